@@ -61,8 +61,8 @@ func TestRedisFlushIsDisabledByDefault(t *testing.T) {
 		<-time.After(10 * time.Second) // the primaries get their leases
 		c.runRedis(c.dialRedis("n1"), `
 			SET a 1        -> +OK
-			FLUSHDB        -> -ERR FLUSHDB and FLUSHALL are disabled...
-			FLUSHALL ASYNC -> -ERR FLUSHDB and FLUSHALL are disabled...
+			FLUSHDB        -> -UNSUPPORTED FLUSHDB and FLUSHALL are disabled...
+			FLUSHALL ASYNC -> -UNSUPPORTED FLUSHDB and FLUSHALL are disabled...
 			GET a          -> "1"`)
 	})
 }
@@ -85,6 +85,12 @@ func TestRedisCommands(t *testing.T) {
 			c.runRedis(conn, "MULTI -> +OK")
 			_, _ = conn.Do(step.Command...) // EXEC fails too
 			got, err := conn.Do("EXEC")
+			if strings.HasPrefix(step.Want, "-UNSUPPORTED") {
+				if got.Code() != "UNSUPPORTED" && got.Code() != "EXECABORT" {
+					t.Errorf("%v inside MULTI: got %v, %v, want an aborted transaction", step.Command, got, err)
+				}
+				continue
+			}
 			if err != nil || len(got.Items) != 1 {
 				t.Fatalf("%v inside MULTI: got %v, %v", step.Command, got, err)
 			}
@@ -93,7 +99,7 @@ func TestRedisCommands(t *testing.T) {
 			}
 		}
 		long := strings.Repeat("k", 1024)
-		c.runRedis(conn, "SET "+long+" 1 PX 500 -> +OK\n GET "+long+"k -> -ERR a key must have 1 to 1024 bytes")
+		c.runRedis(conn, "SET "+long+" 1 PX 500 -> +OK\n GET "+long+"k -> -UNSUPPORTED a key must have 1 to 1024 bytes")
 		<-time.After(time.Second)
 		c.runRedis(conn, "GET "+long+" -> nil\n KEYS k* -> []\n APPEND "+long+" x -> :1\n TTL "+long+" -> :-1")
 	})
@@ -121,7 +127,7 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 			{"", "INCR k -> :2\n APPEND k 0 -> :2\n SETRANGE k 0 3 -> :2\n INCRBYFLOAT k 1 -> \"31\"", "31 text/x"},
 			{"", "MULTI -> +OK\n INCR k -> +QUEUED\n EXEC -> [:2]", "2 text/x"},
 			{"br", "EXPIRE k 9 -> :1\n PERSIST k -> :1\n RENAME k {k}2 -> +OK\n RENAME {k}2 k -> +OK", "1 text/x br"},
-			{"br", "APPEND k 0 -> -ERR the value has a Content-Encoding...\n SETRANGE k 0 3 -> -ERR the value has...\n INCRBYFLOAT k 1 -> -ERR the value has...", "1 text/x br"},
+			{"br", "APPEND k 0 -> -UNSUPPORTED the value has a Content-Encoding...\n SETRANGE k 0 3 -> -UNSUPPORTED the value has...\n INCRBYFLOAT k 1 -> -UNSUPPORTED the value has...", "1 text/x br"},
 		} {
 			header := http.Header{"Content-Type": {"text/x"}}
 			if test.encoding != "" {
@@ -136,8 +142,8 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 		const hashType = "application/vnd.holdfast.hash+json"
 		for _, test := range []struct{ body, script, want string }{
 			{`{ "a": "base64:eA==" }`, "HGET k a -> \"x\"\n HSET k a <é\"> b \xff -> :1", `{"a":"<é\">","b":"base64:/w=="}`},
-			{`{"a":1}`, "HSET k b 1 -> -ERR the value has the content type of a hash, but...", `{"a":1}`},
-			{`{"a":"","a":""}`, "HDEL k a -> -ERR the value has the content type of a hash, but...", `{"a":"","a":""}`},
+			{`{"a":1}`, "HSET k b 1 -> -UNSUPPORTED the value has the content type of a hash, but...", `{"a":1}`},
+			{`{"a":"","a":""}`, "HDEL k a -> -UNSUPPORTED the value has the content type of a hash, but...", `{"a":"","a":""}`},
 			{`1`, "INCR k -> -WRONGTYPE ...", `1`},
 		} {
 			send(http.MethodPut, test.body, http.Header{"Content-Type": {hashType}})

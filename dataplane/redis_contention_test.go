@@ -122,7 +122,7 @@ func TestRedisAtomicMultiKey(t *testing.T) {
 			}
 			return checkBalances(conn.Do("MGET", "a", "b", "c", "d"))
 		})
-		c.runRedis(c.dialRedis("n1"), "MSET"+redisPairs(129)+" -> -ERR an atomic command or a transaction may have 128 keys...")
+		c.runRedis(c.dialRedis("n1"), "MSET"+redisPairs(129)+" -> -UNSUPPORTED an atomic command or a transaction may have 128 keys...")
 	}, func(c *Config) { c.Redis.AtomicMultiKey = true })
 }
 
@@ -139,11 +139,11 @@ func TestRedisTransactionsAcrossSlots(t *testing.T) {
 		c.runRedis(conn, `
 			MULTI                    -> +OK
 			MSET`+redisPairs(129)+`  -> +QUEUED
-			EXEC                     -> -ERR an atomic command or a transaction may have 128 keys...
+			EXEC                     -> -UNSUPPORTED an atomic command or a transaction may have 128 keys...
 			MULTI                    -> +OK
 			SETRANGE a 5000000 x     -> +QUEUED
 			SETRANGE b 5000000 x     -> +QUEUED
-			EXEC                     -> -ERR the values are too large...
+			EXEC                     -> -UNSUPPORTED the values are too large...
 			DBSIZE                   -> :0
 			MSETNX`+redisPairs(128)+` -> :1
 			MSET a 1 b 1             -> +OK
@@ -159,6 +159,7 @@ func TestRedisTransactionsAcrossSlots(t *testing.T) {
 			MSETNX a 1 c 1  -> -CROSSSLOT ...
 			RENAME b a      -> -CROSSSLOT ...
 			WATCH a b       -> -CROSSSLOT ...
+			UNWATCH         -> +OK
 			MULTI           -> +OK
 			MGET a b        -> +QUEUED
 			EXEC            -> -CROSSSLOT ...`)

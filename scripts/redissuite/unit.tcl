@@ -54,7 +54,7 @@ proc ${client}::__dispatch__ {id method args} {
     # The suite continues in database 0 after a failed SELECT. A node demands that the client says so.
     if {$code && [string match "SELECT *" $words]} {catch {suite_dispatch $id select 0}}
     if {$code && $::rejected eq "" && $words ne "DEBUG LOG"} {
-        if {[regexp {^ERR (?:Unknown Redis command called from script: )?unknown command '([^']*)'} $reply -> command]} {
+        if {[regexp {^(?:ERR|UNSUPPORTED) (?:Unknown Redis command called from script: )?unknown command '([^']*)'} $reply -> command]} {
             set ::rejected "needs [string toupper $command]"
         }
     }

@@ -2910,6 +2910,17 @@ components:
         node: { $ref: "#/components/schemas/ServerID" }
         stats: { $ref: "#/components/schemas/Stats" }
         settings: { type: object, additionalProperties: { type: string }, description: The flags that should be the same at all nodes. }
+        unsupported:
+          type: array
+          description: Up to 16 Redis commands that got the error UNSUPPORTED in the last 15 minutes.
+          items:
+            type: object
+            required: [command, reason, count]
+            properties:
+              command: { type: string, description: 'The name in lower case, or "other".' }
+              reason: { type: string, description: The label of holdfast_redis_unsupported_commands_total. }
+              role: { type: string, description: "The caller's role, if it has one." }
+              count: { type: integer, description: Rejections since their last pause of 15 minutes. }
         traffic: { $ref: "#/components/schemas/NodeTraffic" }
         load: { $ref: "#/components/schemas/NodeLoad" }
         hot_keys: { $ref: "#/components/schemas/HotKeys" }

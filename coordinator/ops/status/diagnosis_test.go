@@ -298,6 +298,11 @@ var findingCases = map[string]struct {
 		s.leader.Certificates.CA = s.now.Add(3 * day)
 		s.stats(2).CertificateExpires = s.now.Add(3 * day)
 	}, "warning certificate-expiring", []string{"The certificate authority expires in 3 days", "holdfast cert create-ca"}},
+	"unsupported commands": {func(s *scene) {
+		sadd := UnsupportedCount{UnsupportedUse{"sadd", UnsupportedCommand, "shop"}, 200}
+		s.nodes["n1"].value.Unsupported = []UnsupportedCount{{UnsupportedUse{"select", UnsupportedDatabase, ""}, 1}, sadd}
+		s.nodes["n2"].value.Unsupported = []UnsupportedCount{sadd}
+	}, "info unsupported-commands", []string{"for SADD and SELECT", "SADD from role shop, 400 times: Holdfast lacks the command. SELECT, 1 time"}},
 	"old locks": {func(s *scene) {
 		s.stats(2).OldLocks = []OldLock{{Partition: 1, Home: 3, Age: mapjson.Seconds(time.Minute), LockedKeys: 2}}
 	}, "warning old-locks", []string{"they wait for partition-3", "At n2, partition-1 has 2 locked keys"}},

@@ -16,6 +16,8 @@ type Report struct {
 	Stats Stats            `json:"stats"`
 	// Settings has the flags that should be the same at all nodes, without their dashes.
 	Settings map[string]string `json:"settings,omitempty"`
+	// Unsupported has the Redis commands that the node has rejected last. Stats has no room for them: 0.2.0 limits its size.
+	Unsupported []UnsupportedCount `json:"unsupported,omitempty"`
 	// The other parts are nil unless the parameter "with" names them.
 	Traffic *NodeTraffic `json:"traffic,omitempty"`
 	Load    *NodeLoad    `json:"load,omitempty"`
@@ -26,8 +28,8 @@ type Report struct {
 // largest real size, because a list can take over 100 times the memory of its JSON.
 func (r *Report) UnmarshalJSON(text []byte) error {
 	var raw struct {
-		Node, Stats, Settings, Traffic, Load json.RawMessage
-		HotKeys                              json.RawMessage `json:"hot_keys"`
+		Node, Stats, Settings, Unsupported, Traffic, Load json.RawMessage
+		HotKeys                                           json.RawMessage `json:"hot_keys"`
 	}
 	err := json.Unmarshal(text, &raw)
 	decode := func(name string, part json.RawMessage, limit int, into any) {
@@ -40,6 +42,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("node", raw.Node, 1<<10, &r.Node)
 	decode("stats", raw.Stats, 2<<10, &r.Stats)
 	decode("settings", raw.Settings, 2<<10, &r.Settings)
+	decode("unsupported", raw.Unsupported, 12<<10, &r.Unsupported)
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)

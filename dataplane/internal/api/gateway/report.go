@@ -16,7 +16,7 @@ import (
 // getReport returns the node's own stats, and the parts that the parameter "with" names.
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
-	report := status.Report{Node: g.backend.Self(), Stats: g.stats(), Settings: g.sharedSettings}
+	report := status.Report{Node: g.backend.Self(), Stats: g.stats(), Settings: g.sharedSettings, Unsupported: g.requests.Metrics.Unsupported()}
 	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), ".0"), ".")
 	from, err := strconv.ParseInt(step, 10, 64)
 	if err != nil {

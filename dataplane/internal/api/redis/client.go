@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
@@ -198,9 +199,9 @@ func (cl *client) greet(args [][]byte) (err error) {
 	return nil
 }
 
-const (
-	errOtherDatabase replyError = "ERR DB index is out of range: Holdfast has only database 0. End the URL with /0, and separate data by prefixes of keys"
-	errNoDatabase    replyError = "ERR no database is selected, because a SELECT has failed: Holdfast has only database 0. Send SELECT 0, or end the URL with /0"
+var (
+	errOtherDatabase = unsupported(status.UnsupportedDatabase, "DB index is out of range: Holdfast has only database 0. End the URL with /0, and separate data by prefixes of keys")
+	errNoDatabase    = unsupported(status.UnsupportedDatabase, "no database is selected, because a SELECT has failed: Holdfast has only database 0. Send SELECT 0, or end the URL with /0")
 )
 
 // checkDatabase rejects a SELECT of a database other than 0, and commands for data after a failed SELECT. Many clients

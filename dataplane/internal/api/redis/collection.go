@@ -186,11 +186,11 @@ func (t *collectionType) store(v *value, elements []element, maxValue int) error
 }
 
 func (t *collectionType) tooLarge(limit int) error {
-	return replyError(fmt.Sprintf("ERR a %s may have %d elements and %d bytes; split it over several keys", typeName(t.format), maxElements, limit))
+	return overLimit(fmt.Sprintf("a %s may have %d elements and %d bytes; split it over several keys", typeName(t.format), maxElements, limit))
 }
 
 func (t *collectionType) malformed() error {
-	return replyError(fmt.Sprintf("ERR the value has the content type of a %s, but is no JSON %s; replace or delete it", typeName(t.format), t.shape))
+	return overLimit(fmt.Sprintf("the value has the content type of a %s, but is no JSON %s; replace or delete it", typeName(t.format), t.shape))
 }
 
 // onCollections returns the plan of a command for hashes or lists. form is reading or modifying.

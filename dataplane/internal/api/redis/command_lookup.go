@@ -1,11 +1,11 @@
 package redis
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
@@ -73,19 +73,14 @@ func (cmd *command) acceptsArity(n int) bool {
 	return n >= -cmd.arity
 }
 
-// unknownCommand returns an error that begins with the words that client libraries look for.
-func unknownCommand(words [][]byte, name string) replyError {
-	text := fmt.Sprintf("%.64s", words[0])
-	if len(words) > 1 {
-		text += fmt.Sprintf(" %.64s", words[1])
-	}
-	parent, _, _ := strings.Cut(name, "|")
-	for feature, names := range missingFeatures {
-		if list := strings.Fields(names); slices.Contains(list, name) || slices.Contains(list, parent) {
-			return replyError("ERR unknown command '" + text + "': Holdfast has no " + feature + "; see " + page)
+// nameOf returns the name of a command for the metrics. args has what is known of the command.
+func (t commandTable) nameOf(args [][]byte) string {
+	if len(args) > 0 {
+		if cmd, err := t.lookUp(args); err == nil {
+			return cmd.name
 		}
 	}
-	return replyError("ERR unknown command '" + text + "'; " + page + " lists the commands of Holdfast")
+	return status.OtherCommand
 }
 
 func wrongArity(name string) replyError {

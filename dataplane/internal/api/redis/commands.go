@@ -169,17 +169,3 @@ func commandGroups() map[string][]*command {
 		},
 	}
 }
-
-// missingFeatures has the commands of Redis that Holdfast rejects with a reason.
-var missingFeatures = map[string]string{
-	"expiry of hash fields": "hexpire hexpireat hexpiretime hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl",
-	"blocking commands":     "blmove blmpop blpop brpop brpoplpush",
-	"sets":                  "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove spop srandmember srem sscan sunion sunionstore",
-	"sorted sets": "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount zmpop zmscore zpopmax zpopmin " +
-		"zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex " +
-		"zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
-	"streams":             "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xtrim",
-	"pub/sub":             "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
-	"functions":           "fcall fcall_ro function",
-	"client-side caching": "client|tracking client|caching",
-}

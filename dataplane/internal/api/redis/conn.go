@@ -105,7 +105,7 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	var malformed resp.ProtocolError
 	switch {
 	case errors.Is(err, resp.ErrTooLarge):
-		c.reject(args, replyError(fmt.Sprintf("ERR the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
+		c.reject(args, overLimit(fmt.Sprintf("the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
 	case errors.Is(err, resp.ErrNoMemory):
 		c.reject(args, request.ErrOverloaded)
 	case errors.As(err, &malformed):

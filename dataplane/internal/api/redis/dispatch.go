@@ -83,6 +83,9 @@ func (c *conn) reject(args [][]byte, err error) {
 	} else if isWatch && !errors.Is(err, wrongArity("watch")) { // a WATCH without keys has no condition to lose
 		c.multi.watchErr = err
 	}
+	if isUnsupported(err) {
+		err = withCommand(err, c.server.commands.nameOf(args))
+	}
 	c.pipeline.addReply(c.errorReply(err, severalSlots))
 }
 
@@ -136,7 +139,7 @@ func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err
 	keys = cmd.keysOf(args)
 	for _, key := range keys {
 		if len(key) == 0 || len(key) > request.MaxKeySize {
-			return nil, 0, replyError("ERR a key must have 1 to " + strconv.Itoa(request.MaxKeySize) + " bytes")
+			return nil, 0, overLimit("a key must have 1 to " + strconv.Itoa(request.MaxKeySize) + " bytes")
 		}
 	}
 	slot = slotOf(keys)
@@ -181,6 +184,7 @@ func (c *conn) plan(cmd *command, args, keys [][]byte) (plan, error) {
 	if err != nil {
 		return p, err
 	}
+	p.name = cmd.name
 	p.keys = keys
 	if !p.isRead() {
 		p.order |= cmd.flags & locking

@@ -8,8 +8,8 @@ import (
 // page is the document that errors name.
 const page = "docs/use/redis.md"
 
-// replyError is an error with the text of its reply. Clients compare such texts, so they are those of Redis
-// wherever Redis has the error.
+// replyError is an error with the text of its reply. Clients compare such texts, so they are those of Redis.
+// An error that Redis does not have is an unsupportedError.
 type replyError string
 
 // Error implements error.
@@ -23,13 +23,14 @@ const (
 	errOverflow     replyError = "ERR increment or decrement would overflow"
 	errNotAFloat    replyError = "ERR value is not a valid float"
 	errWrongType    replyError = "WRONGTYPE Operation against a key holding the wrong kind of value"
-	errEncoded      replyError = "ERR the value has a Content-Encoding, so it can only be replaced as a whole"
 	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; give them one {hash tag}, or use a standalone client"
-	errTooManyKeys  replyError = "ERR an atomic command or a transaction may have 128 keys; nothing was applied"
-	errTooLarge     replyError = "ERR the values are too large for one command or transaction; use fewer keys. Nothing was applied"
 )
 
 var (
+	errEncoded     = overLimit("the value has a Content-Encoding, so it can only be replaced as a whole")
+	errTooManyKeys = overLimit("an atomic command or a transaction may have 128 keys; nothing was applied")
+	errTooLarge    = overLimit("the values are too large for one command or transaction; use fewer keys. Nothing was applied")
+
 	errEarlierFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
 	errConflict       = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")
 	errQueueTimeout   = request.NewUnavailable("earlier commands for the same keys took too long; nothing was applied")
@@ -67,6 +68,7 @@ var errorCodes = map[request.Kind]string{
 // errorReply returns the reply for the error of a command for a slot. Not all clients of a cluster retry a command
 // after TRYAGAIN, but all follow MOVED.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
+	c.countUnsupported(err)
 	if isRetryable(err) && !c.execDeadline.IsZero() { // a retry would apply the transaction again
 		return resp.Error("ERR the transaction is committed, but the node could not run this command; send it outside MULTI")
 	}

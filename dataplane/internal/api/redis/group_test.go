@@ -84,7 +84,7 @@ func TestJobsOfGroupKeepTheirOutcomes(t *testing.T) {
 		c[2].want(":2", ":2")
 		watcher.want("nil")
 		failing.want(strings.Fields("+OK" + strings.Repeat(" +QUEUED", 10))...)
-		failing.want("-ERR the values are too large...")
+		failing.want("-UNSUPPORTED the values are too large...")
 		failing.run(`GET a -> "xy"`)
 		if got := n.requests.Load(); got != 1 {
 			t.Errorf("got %d writes, want 1", got)

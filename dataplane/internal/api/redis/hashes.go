@@ -158,7 +158,7 @@ func planHScan(r invocation) (plan, error) {
 		for pair := range slices.Chunk(h.elements, 2) {
 			steps += int64(len(o.pattern)) * int64(1+len(pair[0].bytes()))
 			if steps > maxMatchSteps {
-				return resp.Error("ERR the pattern is too long for a hash of this size; use HGETALL")
+				return overLimit("the pattern is too long for a hash of this size; use HGETALL").reply()
 			}
 			if matches(o.pattern, pair[0].bytes()) {
 				items = append(items, repliesOf(pair)...)
@@ -185,7 +185,7 @@ func planHRandField(r invocation) (plan, error) {
 	case len(r.args) > 3 && !withValues:
 		return plan{}, errSyntax
 	case count < -maxElements:
-		return plan{}, replyError("ERR value is out of range: HRANDFIELD returns at most " + strconv.Itoa(maxElements) + " fields")
+		return plan{}, overLimit("value is out of range: HRANDFIELD returns at most " + strconv.Itoa(maxElements) + " fields")
 	}
 	p := r.onHash(reading, func(h *hash) resp.Reply {
 		var items []resp.Reply

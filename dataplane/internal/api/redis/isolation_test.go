@@ -47,7 +47,7 @@ func TestTransactionReservesRepliesAsTheyGrow(t *testing.T) {
 			n.addProbe(func(*value) { t.Errorf("%s: the transaction has continued beyond the budget", command) })
 			c := n.dial(PlainPort).run("HSET {a}h f v -> :1" + strings.Repeat("\n RPUSH {a}l"+strings.Repeat(" x", 100)+" -> :...", 10))
 			c.run("MULTI -> +OK" + strings.Repeat("\n"+command+" -> +QUEUED", 100))
-			c.run("PROBE a -> +QUEUED\n EXEC -> -ERR the values are too large...")
+			c.run("PROBE a -> +QUEUED\n EXEC -> -UNSUPPORTED the values are too large...")
 		})
 	}
 }

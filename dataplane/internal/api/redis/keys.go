@@ -118,7 +118,7 @@ func (u timeUnit) parse(arg []byte, command string) (time.Duration, error) {
 		n = max(0, n-now)
 	}
 	if n > request.MaxTTL.Milliseconds() {
-		return 0, invalidExpiry(command) + ": a value may expire in at most ten years"
+		return 0, overLimit("invalid expire time in '" + command + "' command: a value may expire in at most ten years")
 	}
 	return time.Duration(n) * time.Millisecond, nil
 }

@@ -3,10 +3,12 @@ package redis
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -25,7 +27,8 @@ type multi struct {
 	queued    []queuedCommand
 	bytes     int // the size of the keys and the commands
 
-	limits *jobLimits // nil unless EXEC runs a script, or a command with a growth
+	limits   *jobLimits // nil unless EXEC runs a script, or a command with a growth
+	exceeded error      // the limit that has aborted the last run
 }
 
 // watchedKey is a key with the ETag that WATCH has read. The ETag is zero if the key had no value.
@@ -162,7 +165,7 @@ func (m *multi) observe(p *plan) {
 func (c *conn) queue(cmd *command, args [][]byte) error {
 	switch {
 	case cmd.flags&notInMulti != 0:
-		return replyError("ERR Command not allowed inside a transaction")
+		return unsupported(status.UnsupportedNested, "Command not allowed inside a transaction")
 	case c.multi.bytes+c.commandBytes > maxCommandBytes:
 		return errTooLarge
 	case !c.reserveHeld():
@@ -172,7 +175,7 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 		if err != nil {
 			return err
 		}
-		if _, err = c.plan(cmd, args, keys); request.KindOf(err) != request.KindNone {
+		if _, err = c.plan(cmd, args, keys); abortsTransaction(err) {
 			return err
 		}
 	}
@@ -181,6 +184,12 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 	c.commandBytes = 0
 	c.pipeline.addReply(resp.Status("QUEUED"))
 	return nil
+}
+
+// abortsTransaction reports whether the error of a plan fails all commands: a missing permission, or a limit that only
+// Holdfast has. As in Redis, another error is the reply of its command, and the other commands commit.
+func abortsTransaction(err error) bool {
+	return request.KindOf(err) != request.KindNone || isUnsupported(err)
 }
 
 // exec adds the transaction to the pipeline, as one command on copies of all its keys.
@@ -209,16 +218,19 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	plans := make([]plan, len(m.queued))
 	replies := make([]resp.Reply, len(m.queued))
 	j := job{plan: modifying(func(values []*value) resp.Reply { return m.run(plans, replies, values) }), isWatched: len(m.watched) > 0}
+	j.name = "exec"
 	j.verbs = access.Read
 	j.keys = m.watchedKeys()
 	j.reply = resp.Array(replies...)
 	for i, q := range m.queued {
-		if q.plan == nil {
+		// A script without keys runs before the commit too, because it may use an undeclared key.
+		cmd := c.server.commands[q.name]
+		if cmd.plan == nil {
 			continue
 		}
-		p, err := c.plan(q.command, q.args, q.keysOf(q.args))
-		if request.KindOf(err) != request.KindNone { // the caller has lost a permission
-			return job{}, err
+		p, err := c.plan(cmd, q.args, cmd.keysOf(q.args))
+		if abortsTransaction(err) {
+			return job{}, withCommand(err, q.name)
 		}
 		if err != nil {
 			replies[i] = resp.Error(err.Error())
@@ -247,6 +259,10 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 
 // completeTransaction runs the commands without keys, in the time that the job has left.
 func (c *conn) completeTransaction(m *multi, j *job) {
+	if m.exceeded != nil {
+		j.reply = c.errorReply(fmt.Errorf("%w. The whole transaction is discarded", m.exceeded), j.slot)
+		return
+	}
 	timeLeft := c.timeLeft()
 	if len(j.keys) > 0 {
 		timeLeft = j.call.TimeLeft()
@@ -258,6 +274,7 @@ func (c *conn) completeTransaction(m *multi, j *job) {
 	for i := range replies {
 		switch q := m.queued[i]; {
 		case q.plan != nil:
+		case len(j.keys) > 0 && c.server.commands[q.name].plan != nil: // the job has run this script
 		case room < 0:
 			replies[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
 		default:
@@ -298,9 +315,10 @@ func (m *multi) checkLimits(p *plan, reply *resp.Reply) error {
 	return l.err
 }
 
-// run runs the commands that have keys, and returns all replies. values has the watched keys, and then the keys of
+// run runs the commands that have plans, and returns all replies. values has the watched keys, and then the keys of
 // each plan.
 func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Reply {
+	m.exceeded = nil
 	for i, w := range m.watched {
 		if w.hasChanged || values[i].etag != w.etag {
 			return resp.NullArray
@@ -311,7 +329,7 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 	rest := values[len(m.watched):]
 	for i := range plans {
 		p := &plans[i]
-		if len(p.keys) == 0 {
+		if p.write == nil && p.onCopies == nil {
 			continue
 		}
 		replies[i] = p.apply(rest[:len(p.keys)])
@@ -320,10 +338,11 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 			work += len(rest[k].data)
 		}
 		rest = rest[len(p.keys):]
+		m.exceeded = withCommand(limitIn(&replies[i]), p.name)
 		if work > maxTransactionWork {
-			return errTooLarge.reply()
+			m.exceeded = withCommand(errTooLarge, "exec")
 		}
-		if err := m.checkLimits(p, &replies[i]); err != nil {
+		if err := cmp.Or(m.exceeded, m.checkLimits(p, &replies[i])); err != nil {
 			return resp.Error(err.Error())
 		}
 	}

@@ -284,9 +284,11 @@ func (p *pipeline) addReplies() {
 		case j.isWatched && isRetryable(j.err): // after another error, a client may retry EXEC without WATCH
 			j.reply = resp.NullArray
 		case j.err != nil:
-			j.reply = p.conn.errorReply(j.err, j.slot)
+			j.reply = p.conn.errorReply(withCommand(j.err, j.name), j.slot)
 		case j.complete != nil:
 			j.complete(j)
+		case j.reply.IsError() && len(j.keys) > 0:
+			p.conn.countUnsupported(withCommand(limitIn(&j.reply), j.name))
 		}
 		memory := j.memory
 		j.memory = nil

@@ -15,6 +15,7 @@ import (
 // plan is a parsed command for keys. It has one of two forms. A write is an operation that the primary can evaluate.
 // Every other command is a function on copies of its keys.
 type plan struct {
+	name  string       // the name of the command
 	keys  [][]byte     // in the order of the command; a key may repeat
 	verbs access.Verbs // the caller needs these permissions for each key
 	order flags        // acquires and releases, from the command or from its options

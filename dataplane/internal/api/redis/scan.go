@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
@@ -75,7 +76,7 @@ type keyspace struct {
 func (c *conn) openKeyspace(verbs access.Verbs, pattern []byte) (*keyspace, error) {
 	k := &keyspace{call: c.newCall(), pattern: pattern, prefix: literalPrefix(pattern), memory: c.server.requests.ResponseMemory.NewReservation()}
 	if len(pattern) > request.MaxKeySize {
-		return nil, replyError("ERR a pattern may have " + strconv.Itoa(request.MaxKeySize) + " bytes")
+		return nil, overLimit("a pattern may have " + strconv.Itoa(request.MaxKeySize) + " bytes")
 	}
 	if err := denied(c.client.session.CheckPrefix(verbs, string(k.prefix))); err != nil {
 		return nil, err
@@ -247,11 +248,11 @@ func (c *conn) allKeys(args [][]byte) resp.Reply {
 			keys = k.appendMatches(keys, &page)
 			switch {
 			case len(keys) > c.server.limits.MaxKeys:
-				return resp.Null, replyError("ERR more than " + strconv.Itoa(c.server.limits.MaxKeys) + " keys match; use SCAN, or raise --redis-max-keys")
+				return resp.Null, overLimit("more than " + strconv.Itoa(c.server.limits.MaxKeys) + " keys match; use SCAN, or raise --redis-max-keys")
 			case !page.More:
 				return resp.Array(keys...), err
 			case k.call.TimeLeft() < c.server.limits.Timeout/4:
-				return resp.Null, replyError("ERR there are too many keys to look at in time; use SCAN, or a pattern that begins with a prefix")
+				return resp.Null, overLimit("there are too many keys to look at in time; use SCAN, or a pattern that begins with a prefix")
 			}
 			after = lastKey(&page)
 		}
@@ -265,6 +266,9 @@ func (c *conn) dbSize([][]byte) resp.Reply {
 	})
 }
 
+var errFlushDisabled = unsupported(status.UnsupportedDisabled,
+	"FLUSHDB and FLUSHALL are disabled, because they delete the keys of all applications. Delete keys by prefix, or start the nodes with --redis-allow-flush")
+
 // flush deletes all keys, page by page. Each page has the timeout of a command, and is authorized against the
 // newest RBAC policy.
 func (c *conn) flush(args [][]byte) resp.Reply {
@@ -272,7 +276,7 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 		return errSyntax.reply()
 	}
 	if !c.server.limits.AllowFlush {
-		return resp.Error("ERR FLUSHDB and FLUSHALL are disabled, because they delete the keys of all applications. Delete keys by prefix, or start the nodes with --redis-allow-flush")
+		return c.errorReply(errFlushDisabled, severalSlots)
 	}
 	if c.pipeline.hasFailed || c.pipeline.moved != nil {
 		return c.errorReply(errEarlierFailure, severalSlots)

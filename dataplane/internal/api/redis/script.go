@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -24,13 +26,11 @@ const (
 	maxScriptWork = 256 << 20
 )
 
-const (
-	errNoScript       replyError = "NOSCRIPT No matching script. Please use EVAL."
-	errNoScriptMemory replyError = "ERR scripts are disabled, because the node's memory limit is below 512 MiB; raise the limit, or set --redis-script-workers 1"
-	errScriptTooLarge replyError = "ERR a script may have 256 KiB; pass data as arguments"
-)
+const errNoScript replyError = "NOSCRIPT No matching script. Please use EVAL."
 
 var (
+	errNoScriptMemory = unsupported(status.UnsupportedDisabled, "scripts are disabled, because the node's memory limit is below 512 MiB; raise the limit, or set --redis-script-workers 1")
+	errScriptTooLarge = overLimit("a script may have 256 KiB; pass data as arguments")
 	errScriptDeadline = request.NewUnavailable("the script has not finished in time, or all workers were busy; nothing was applied")
 	errScriptWorker   = request.NewUnavailable("the worker process for scripts has failed; nothing was applied. The node's log has the reason")
 )
@@ -43,6 +43,8 @@ type script struct {
 	maxValue   int
 	limits     *jobLimits
 	work       int // counts toward maxScriptWork
+	// rejection is the first unsupportedError of a command. It fails the run, even if the script catches it.
+	rejection error
 }
 
 // scriptKeys returns the keys that an EVAL declares.
@@ -126,6 +128,7 @@ func (d drafts) newBytes() (size int) {
 func (s *script) run(values []*value) resp.Reply {
 	l := s.limits
 	s.work = 0
+	s.rejection = nil
 	own := drafts{}
 	for _, v := range values {
 		own[string(v.key)] = new(*v)
@@ -142,7 +145,8 @@ func (s *script) run(values []*value) resp.Reply {
 		},
 		Reserve: func(reply *resp.Reply) error { return l.hold(max(own.newBytes()-before, reply.Size()-minShare, 0)) },
 	})
-	if isRetryable(err) {
+	err = withCommand(cmp.Or(s.rejection, err, limitIn(&reply)), "eval")
+	if isRetryable(err) || isUnsupported(err) {
 		l.err = err
 	}
 	if err != nil {
@@ -154,16 +158,47 @@ func (s *script) run(values []*value) resp.Reply {
 	return reply
 }
 
-// call runs a command of the script.
+// call runs a command of the script. After a rejection the script continues, because only killing its worker would stop it.
 func (s *script) call(args [][]byte, own drafts) resp.Reply {
+	if s.rejection != nil {
+		return resp.Error(s.rejection.Error())
+	}
+	reply := s.runCommand(args, own)
+	if err := cmp.Or(s.rejection, limitIn(&reply)); err != nil {
+		s.rejection = withCommand(err, s.limits.server.commands.nameOf(args))
+	}
+	return reply
+}
+
+func (s *script) reject(e unsupportedError) resp.Reply {
+	s.rejection = e
+	return e.reply()
+}
+
+// onlyInRedisScripts has the commands that the scripts of Redis may call, and those of Holdfast may not.
+var onlyInRedisScripts = strings.Fields("asking cluster command dbsize flushall flushdb info keys readonly readwrite scan select wait waitaof")
+
+func (s *script) notAllowed(cmd *command) resp.Reply {
+	text := "This Redis command is not allowed from script: '" + cmd.name + "'"
+	if parent, _, _ := strings.Cut(cmd.name, "|"); slices.Contains(onlyInRedisScripts, parent) {
+		return s.reject(unsupported(status.UnsupportedNested, text))
+	}
+	return resp.Error("ERR " + text)
+}
+
+func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
+	const unknown = "Unknown Redis command called from script: "
 	cmd, err := s.limits.server.commands.lookUp(args)
-	switch {
+	switch missing, isMissing := errors.AsType[unsupportedError](err); {
+	case isMissing:
+		missing.text = unknown + missing.text
+		return s.reject(missing)
 	case err != nil:
-		return resp.Error("ERR Unknown Redis command called from script: " + strings.TrimPrefix(err.Error(), "ERR "))
+		return resp.Error("ERR " + unknown + strings.TrimPrefix(err.Error(), "ERR "))
 	case !cmd.acceptsArity(len(args)):
 		return resp.Error("ERR Wrong number of args calling Redis command from script")
 	case slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > s.maxValue }):
-		return resp.Error(fmt.Sprintf("ERR the command is too large; a value may have %d bytes", s.maxValue))
+		return s.reject(overLimit(fmt.Sprintf("the command is too large; a value may have %d bytes", s.maxValue)))
 	case cmd.name == "time":
 		return wallTime(nil, args)
 	case cmd.name == "echo", cmd.name == "ping" && len(args) == 2:
@@ -171,7 +206,7 @@ func (s *script) call(args [][]byte, own drafts) resp.Reply {
 	case cmd.name == "ping" && len(args) == 1:
 		return resp.Status("PONG")
 	case cmd.plan == nil || cmd.keys == countedKeys:
-		return resp.Error("ERR This Redis command is not allowed from script: '" + cmd.name + "'")
+		return s.notAllowed(cmd)
 	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
 		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
 	}
@@ -179,7 +214,7 @@ func (s *script) call(args [][]byte, own drafts) resp.Reply {
 	values := make([]*value, len(keys))
 	for i, key := range keys {
 		if values[i] = own[string(key)]; values[i] == nil {
-			return resp.Error(fmt.Sprintf("ERR Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", key))
+			return s.reject(unsupported(status.UnsupportedKey, fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", key)))
 		}
 	}
 	p, err := cmd.plan(invocation{name: cmd.name, args: args, keys: keys, maxValue: s.maxValue})
@@ -209,10 +244,10 @@ func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Rep
 	switch {
 	case errors.Is(err, sandbox.ErrTimeLimit):
 		outcome = request.ScriptTimeLimit
-		err = replyError(fmt.Sprintf("ERR %v of %v; nothing was applied", err, s.limits.scriptTime().Round(time.Millisecond)))
+		err = overLimit(fmt.Sprintf("%v of %v; nothing was applied", err, s.limits.scriptTime().Round(time.Millisecond)))
 	case errors.Is(err, sandbox.ErrMemoryLimit):
 		outcome = request.ScriptMemoryLimit
-		err = replyError(fmt.Sprintf("ERR %v of %d MiB; nothing was applied", err, sandbox.MaxMemory>>20))
+		err = overLimit(fmt.Sprintf("%v of %d MiB; nothing was applied", err, sandbox.MaxMemory>>20))
 	case errors.Is(err, sandbox.ErrDeadline):
 		outcome = request.ScriptDeadline
 		err = errScriptDeadline
@@ -236,7 +271,7 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 	call := c.newCall()
 	limits := jobLimits{server: c.server, timeLeft: call.TimeLeft, hold: func(bytes int) error {
 		if bytes > maxUnreserved-minShare {
-			return replyError("ERR a script without keys may return 64 KiB; declare a key")
+			return overLimit("a script without keys may return 64 KiB; declare a key")
 		}
 		return nil
 	}}

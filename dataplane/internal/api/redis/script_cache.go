@@ -69,6 +69,9 @@ func (sc *scriptCache) flush() {
 // that has no plan. It caches scripts before they run, because the next command of a pipeline may name them.
 func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, error) {
 	if cmd.name == "script|load" && c.multi.isOpen {
+		if len(args[2]) > maxScriptBytes {
+			return cmd, args, errScriptTooLarge
+		}
 		c.server.scripts.add(args[2])
 	}
 	if cmd.keys != countedKeys {

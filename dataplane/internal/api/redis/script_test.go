@@ -34,7 +34,7 @@ func TestHostileScripts(t *testing.T) {
 				c.Send(append([]string{"EVAL", "redis.call('set', KEYS[1], 1) " + line}, strings.Fields("8 {h}1 {h}2 {h}3 {h}4 {h}5 {h}6 {h}7 {h}8")...)...)
 				noError(t, c.Flush())
 				other.run(fmt.Sprint("EVAL return(redis.call('incr','n')) 1 n -> :", count))
-				if got := c.receive(); got.Code() != "ERR" || !want.MatchString(got.Text) {
+				if got := c.receive(); (got.Code() != "ERR" && got.Code() != "UNSUPPORTED") || !want.MatchString(got.Text) {
 					t.Errorf("%s: got %.200s, want an error with %q", line, got, want)
 				}
 				c.run("EXISTS {h}1 {h}2 -> :0")
@@ -67,8 +67,8 @@ func TestScriptsWithoutKeysShareTimeoutOfTransaction(t *testing.T) {
 		n.server.workers = sandbox.NewPool(0, time.Second)
 		n.latency.Store(int64(timeout / 4))
 		c := n.dial(PlainPort)
-		for _, first := range []string{"INCR k", "PING"} {
-			c.run("MULTI -> +OK\n" + first + " -> +QUEUED\n" + strings.Repeat("EVAL return 0 -> +QUEUED\n SCRIPT LOAD return -> +QUEUED\n", 5))
+		for first, script := range map[string]string{"INCR k": "SCRIPT LOAD return", "PING": "EVAL return 0"} {
+			c.run("MULTI -> +OK\n" + first + " -> +QUEUED\n" + strings.Repeat(script+" -> +QUEUED\n", 10))
 			began := time.Now()
 			got := c.do("EXEC").Items
 			if took := time.Since(began); took > timeout || got[0].Code() != "" || got[1].Code() != "ERR" || got[10].Code() != "ERR" {
@@ -84,7 +84,7 @@ func TestScriptsWithoutMemory(t *testing.T) {
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.server.limits.LacksScriptMemory = true
 		for _, command := range []string{"EVAL return 0", "EVAL return 1 k", "SCRIPT LOAD return"} {
-			n.dial(PlainPort).run(command + " -> -" + string(errNoScriptMemory))
+			n.dial(PlainPort).run(command + " -> -" + errNoScriptMemory.Error())
 		}
 	})
 }
@@ -93,10 +93,10 @@ func TestScriptLimits(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		c := n.dial(PlainPort).run(`
-			EVAL return(('x'):rep(1e5)) 0   -> -ERR a script without keys may return 64 KiB...
+			EVAL return(('x'):rep(1e5)) 0   -> -UNSUPPORTED a script without keys may return 64 KiB...
 			EVAL return(('x'):rep(1e5)) 1 k -> "xxx...`)
-		c.run("EVAL_RO return 129" + strings.Repeat(" k", 129) + " -> -" + string(errTooManyKeys))
-		c.run("SCRIPT LOAD " + strings.Repeat("-", maxScriptBytes+1) + " -> -" + string(errScriptTooLarge))
+		c.run("EVAL_RO return 129" + strings.Repeat(" k", 129) + " -> -" + errTooManyKeys.Error())
+		c.run("SCRIPT LOAD " + strings.Repeat("-", maxScriptBytes+1) + " -> -" + errScriptTooLarge.Error())
 		cache := &n.server.scripts
 		used := cache.add([]byte("used"))
 		unused := cache.add([]byte("unused"))
@@ -114,7 +114,7 @@ func TestScriptPermissions(t *testing.T) {
 		n.dial(PlainPort).run("EVAL return 0 -> -NOAUTH ...\n SCRIPT LOAD return -> -NOAUTH ...")
 		n.dialWith(n.newToken(access.Read|access.Write, "{a}/")).run(`
 			EVAL return 2 {a}/1 {a}secret             -> -NOPERM ...
-			EVAL redis.call('get','{a}secret') 1 {a}/1 -> -ERR Script attempted to access the undeclared key...
+			EVAL redis.call('get','{a}secret') 1 {a}/1 -> -UNSUPPORTED Script attempted to access the undeclared key...
 			SCRIPT FLUSH                              -> -NOPERM ...`)
 		reader := n.dialWith(n.newToken(access.Read, ""))
 		reader.Send("EVAL", "#!lua flags=no-writes\nredis.call('del', 'k')", "1", "k")

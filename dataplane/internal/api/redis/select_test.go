@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
-const noDatabase = "-ERR no database is selected..."
+const noDatabase = "-UNSUPPORTED no database is selected..."
 
 func TestFailedSelectRejectsDataCommands(t *testing.T) {
 	t.Parallel()
@@ -28,11 +28,11 @@ func TestFailedSelectRejectsDataCommands(t *testing.T) {
 		DEL a    -> NODB
 	`
 	for name, failure := range map[string]string{
-		"another database":      "SELECT 1 -> -ERR DB index ...",
+		"another database":      "SELECT 1 -> -UNSUPPORTED DB index ...",
 		"no number":             "select x -> -ERR value is not an integer ...",
 		"two numbers":           "SELECT 0 1 -> -ERR wrong number ...",
-		"skipped by the reader": "SELECT 1" + strings.Repeat("0", largeSize) + " -> -ERR the command is too large...",
-		"in a transaction":      "MULTI -> +OK\n DEL a -> +QUEUED\n SELECT 1 -> -ERR DB index ...\n SELECT 0 -> +QUEUED\n EXEC -> -EXECABORT ...",
+		"skipped by the reader": "SELECT 1" + strings.Repeat("0", largeSize) + " -> -UNSUPPORTED the command is too large...",
+		"in a transaction":      "MULTI -> +OK\n DEL a -> +QUEUED\n SELECT 1 -> -UNSUPPORTED DB index ...\n SELECT 0 -> +QUEUED\n EXEC -> -EXECABORT ...",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

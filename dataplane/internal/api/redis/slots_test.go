@@ -19,6 +19,7 @@ func TestPorts(t *testing.T) {
 			GET b      -> "2"
 			GET a      -> -MOVED 15495 n3:16379
 			WATCH d    -> -MOVED 11298 n2:16379
+			UNWATCH    -> +OK
 			READONLY   -> +OK
 			DEL d      -> -MOVED 11298 n2:16379
 			ASKING     -> +OK
@@ -167,14 +168,14 @@ func TestManyKeys(t *testing.T) {
 			pairs = append(pairs, keys[i]+" x")
 		}
 		n.dial(PlainPort).run(`
-			MSETNX ` + strings.Join(pairs[:129], " ") + ` -> -ERR an atomic command or a transaction may have 128 keys...
-			WATCH ` + strings.Join(keys[:129], " ") + `   -> -ERR an atomic command or a transaction may have 128 keys...
+			MSETNX ` + strings.Join(pairs[:129], " ") + ` -> -UNSUPPORTED an atomic command or a transaction may have 128 keys...
+			WATCH ` + strings.Join(keys[:129], " ") + `   -> -UNSUPPORTED an atomic command or a transaction may have 128 keys...
 			MSETNX ` + strings.Join(pairs[:128], " ") + ` -> :1
 			MSET ` + strings.Join(pairs, " ") + `         -> +OK
 			EXISTS ` + strings.Join(keys, " ") + `        -> :2001
 			KEYS {b}19??                                  -> ["{b}1900" ...
-			KEYS {b}19?*                                  -> -ERR more than 100 keys match; use SCAN...
-			KEYS ` + strings.Repeat("?", 1025) + `        -> -ERR a pattern may have 1024 bytes
+			KEYS {b}19?*                                  -> -UNSUPPORTED more than 100 keys match; use SCAN...
+			KEYS ` + strings.Repeat("?", 1025) + `        -> -UNSUPPORTED a pattern may have 1024 bytes
 			DEL ` + strings.Join(keys[:200], " ") + `     -> :200
 			FLUSHALL                                      -> +OK
 			DBSIZE                                        -> :0

@@ -285,8 +285,8 @@ func changingPart(change func(*value) resp.Reply) plan {
 	}).forString()
 }
 
-func valueTooLarge(limit int) replyError {
-	return replyError("ERR string exceeds maximum allowed size: a value may have " + strconv.Itoa(limit) + " bytes")
+func valueTooLarge(limit int) unsupportedError {
+	return overLimit("string exceeds maximum allowed size: a value may have " + strconv.Itoa(limit) + " bytes")
 }
 
 func planAppend(r invocation) (plan, error) {
@@ -299,6 +299,9 @@ func planAppend(r invocation) (plan, error) {
 	}), nil
 }
 
+// maxRedisString is the size above which Redis rejects a string too.
+const maxRedisString = 512 << 20
+
 func planSetRange(r invocation) (plan, error) {
 	offset, err := parseInt(r.args[2])
 	part := r.args[3]
@@ -309,6 +312,8 @@ func planSetRange(r invocation) (plan, error) {
 		return plan{}, replyError("ERR offset is out of range")
 	case len(part) == 0:
 		return changingPart(func(v *value) resp.Reply { return resp.Int(len(v.data)) }), nil
+	case offset > int64(maxRedisString-len(part)):
+		return changingPart(func(*value) resp.Reply { return resp.Error("ERR " + valueTooLarge(r.maxValue).text) }), nil
 	case offset > int64(r.maxValue-len(part)):
 		return changingPart(func(*value) resp.Reply { return valueTooLarge(r.maxValue).reply() }), nil
 	}

@@ -78,6 +78,9 @@ type Metrics struct {
 	activity *activity.Recorder // the recorder gets the failures
 	scripts  scriptMetrics
 
+	unsupported       *prometheus.CounterVec
+	recentUnsupported recentUnsupported
+
 	requests                [methodCount][outcomeCount]prometheus.Counter
 	duration                [methodCount]prometheus.Histogram
 	batchReads, batchWrites [outcomeCount]prometheus.Counter // count operations
@@ -103,6 +106,7 @@ type Metrics struct {
 func newMetrics(r *metrics.Registry) *Metrics {
 	m := &Metrics{
 		scripts:             newScriptMetrics(r),
+		unsupported:         r.CounterVec("redis_unsupported_commands_total", "Redis commands that got the error UNSUPPORTED, by command and reason.", "command", "reason"),
 		retries:             r.Counter("gateway_retries_total", "Retries of client requests."),
 		denied:              r.CounterVec("gateway_requests_denied_total", "Requests denied because of their caller's permissions, by error code.", "code"),
 		connectionsRejected: r.Counter("gateway_connections_rejected_total", "HTTP connections that were beyond the limit."),

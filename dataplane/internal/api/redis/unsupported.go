@@ -1,0 +1,130 @@
+package redis
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// unsupportedCode begins the errors that only Holdfast has. phpredis returns false for ERR, and throws for this code.
+const unsupportedCode = "UNSUPPORTED "
+
+// unsupportedError rejects what Redis would run. No application expects it, so it aborts the whole transaction or script.
+type unsupportedError struct {
+	reason  status.UnsupportedReason
+	text    string // follows the code
+	command string // a name from this package's tables, never a client's bytes; "" until withCommand sets it
+}
+
+func unsupported(reason status.UnsupportedReason, text string) unsupportedError {
+	return unsupportedError{reason: reason, text: text}
+}
+
+func overLimit(text string) unsupportedError { return unsupported(status.UnsupportedLimit, text) }
+
+// Error implements error.
+func (e unsupportedError) Error() string { return unsupportedCode + e.text }
+
+func (e unsupportedError) reply() resp.Reply { return resp.Error(e.Error()) }
+
+func isUnsupported(err error) bool {
+	_, ok := errors.AsType[unsupportedError](err)
+	return ok
+}
+
+// limitIn returns the error of a reply with the code UNSUPPORTED, or nil. Functions on copies and workers report their
+// limits as such replies.
+func limitIn(reply *resp.Reply) error {
+	if !reply.IsError() {
+		return nil
+	}
+	if text, ok := strings.CutPrefix(reply.Content(), unsupportedCode); ok {
+		return overLimit(text)
+	}
+	return nil
+}
+
+// withCommand names the command of an unsupportedError. The first name stays: that inside a script or a transaction.
+func withCommand(err error, name string) error {
+	if e, ok := errors.AsType[unsupportedError](err); ok {
+		e.command = cmp.Or(e.command, name)
+		return e
+	}
+	return err
+}
+
+// countUnsupported counts an unsupportedError that the client gets. Without a name, it belongs to the last command.
+func (c *conn) countUnsupported(err error) {
+	e, ok := errors.AsType[unsupportedError](err)
+	if !ok {
+		return
+	}
+	if last := c.client.lastCommand.Load(); e.command == "" && last != nil {
+		e.command = last.name
+	}
+	c.server.requests.Metrics.CountUnsupported(status.UnsupportedUse{Command: e.command, Reason: e.reason, Role: c.client.session.Role()})
+}
+
+// probes are the commands with which clients and tools ask what a server can do. Their callers expect "ERR unknown
+// command" from an old or a managed Redis, and continue. None of them reads or writes a key.
+var probes = strings.Fields("acl client cluster command config debug lastsave latency memory module role sentinel slowlog")
+
+// unknownCommand returns an error with the words that client libraries look for. name is like that of a command.
+func unknownCommand(words [][]byte, name string) error {
+	text := fmt.Sprintf("%.64s", words[0])
+	if len(words) > 1 {
+		text += fmt.Sprintf(" %.64s", words[1])
+	}
+	text = "unknown command '" + text + "'"
+	parent, _, _ := strings.Cut(name, "|")
+	for _, known := range []string{name, parent} {
+		if feature, ok := featureOf[known]; ok {
+			return withCommand(unsupported(status.UnsupportedCommand, text+": Holdfast has no "+feature+"; see "+page), known)
+		}
+	}
+	text += "; " + page + " lists the commands of Holdfast"
+	if slices.Contains(probes, parent) {
+		return replyError("ERR " + text)
+	}
+	if !slices.Contains(otherMissingCommands, parent) {
+		parent = status.OtherCommand
+	}
+	return withCommand(unsupported(status.UnsupportedCommand, text), parent)
+}
+
+// featureOf has the key of missingFeatures for each of its commands.
+var featureOf = func() map[string]string {
+	features := map[string]string{}
+	for feature, names := range missingFeatures {
+		for name := range strings.FieldsSeq(names) {
+			features[name] = feature
+		}
+	}
+	return features
+}()
+
+// otherMissingCommands has the further commands of Redis that the metrics and the status know by name.
+var otherMissingCommands = strings.Fields("bgrewriteaof bgsave copy delex dump failover hgetdel lcs lmpop migrate monitor move msetex object psync " +
+	"randomkey renamenx replconf replicaof restore save script shutdown slaveof sort sort_ro substr swapdb sync")
+
+// missingFeatures has the commands of Redis that Holdfast rejects with a reason.
+var missingFeatures = map[string]string{
+	"expiry of hash fields": "hexpire hexpireat hexpiretime hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl",
+	"blocking commands":     "blmove blmpop blpop brpop brpoplpush",
+	"sets":                  "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove spop srandmember srem sscan sunion sunionstore",
+	"sorted sets": "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount zmpop zmscore zpopmax zpopmin " +
+		"zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex " +
+		"zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
+	"streams":             "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xtrim",
+	"pub/sub":             "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+	"bitmaps":             "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
+	"HyperLogLog":         "pfadd pfcount pfmerge",
+	"geospatial indexes":  "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
+	"functions":           "fcall fcall_ro function",
+	"client-side caching": "client|tracking client|caching",
+}

@@ -1,0 +1,124 @@
+package redis
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// unsupportedSeries returns the labels and the value of each series of the metric.
+func (n *testNode) unsupportedSeries() (series []string) {
+	families, err := n.metrics.Gather()
+	noError(n.t, err)
+	for _, f := range families {
+		for _, m := range f.GetMetric() {
+			if labels := m.GetLabel(); f.GetName() == "holdfast_redis_unsupported_commands_total" {
+				series = append(series, fmt.Sprintf("%s %s %v", labels[0].GetValue(), labels[1].GetValue(), m.GetCounter().GetValue()))
+			}
+		}
+	}
+	return series
+}
+
+// Each command runs alone, in a transaction, in a script that catches its error, and in both.
+func TestUnsupportedCommandAbortsEverything(t *testing.T) {
+	t.Parallel()
+	for command, labels := range map[string]string{
+		"RPUSH {a}list x": "rpush limit",
+		"HSET {a}new f " + strings.Repeat("\x01", largeSize-9):    "hset limit",
+		"HSET {a}malformed f 1":                                   "hset limit",
+		"HRANDFIELD {a}new -20000":                                "hrandfield limit",
+		"APPEND {a}text " + strings.Repeat("x", largeSize):        "append limit",
+		"SETRANGE {a}new 9000000 x":                               "setrange limit",
+		"SET {a}new 1 EX 2147483647":                              "set limit",
+		"EXPIRE {a}text 2147483647":                               "expire limit",
+		"GETEX {a}text EX 2147483647":                             "getex limit",
+		"SADD {a}new 1":                                           "sadd command",
+		"COPY {a}text {a}new":                                     "copy command",
+		"CLIENT TRACKING on":                                      "client|tracking command",
+		"JSON.SET {a}new $ 1":                                     "other command",
+		"EVAL while(1)do(type)(1)end 1 {a}new":                    "eval limit",
+		"EVAL while(1)do(type)(1)end 0":                           "eval limit",
+		"EVAL t=nil" + strings.Repeat("-", maxScriptBytes) + " 0": "eval limit",
+		"EVAL redis.pcall('incr','b') 0":                          "incr undeclared-key",
+		"EVAL pcall(redis.call,'incr','b') 1 {a}new":              "incr undeclared-key",
+		"EVAL redis.pcall('keys','*') 1 {a}new":                   "keys nested",
+	} {
+		t.Run(labels, func(t *testing.T) {
+			t.Parallel()
+			withNode(t, request.Options{Limits: request.Limits{MaxValueBytes: largeSize}}, func(t *testing.T, n *testNode) {
+				if labels == "eval limit" {
+					n.server.workers = sandbox.NewPool(1, 20*time.Millisecond)
+				}
+				n.locked(func() { n.store("{a}malformed", value{exists: true, data: []byte("1"), format: entry.HashFormat}) })
+				c := n.dial(PlainPort).run("SET {a}text x -> +OK\n RPUSH {a}list" + strings.Repeat(" x", maxElements) + " -> :16384")
+				forms := []string{command}
+				if !strings.HasPrefix(command, "EVAL") {
+					forms = append(forms, "EVAL redis.call('incr',KEYS[1])redis.pcall(unpack(ARGV)) 5 {a}1 {a}list {a}new {a}text {a}malformed "+command)
+				}
+				for _, form := range forms {
+					c.run(form + " -> -UNSUPPORTED ...")
+					c.pipeline("MULTI -> +OK\n INCR {a}1 -> +QUEUED\n" + form + " -> ...\n INCR {a}2 -> +QUEUED\n EXEC -> -...")
+					c.run("EXISTS {a}1 {a}2 {a}new -> :0")
+				}
+				if got, want := n.unsupportedSeries(), fmt.Sprint(labels, " ", 2*len(forms)); !slices.Equal(got, []string{want}) {
+					t.Errorf("got the series %q, want %q", got, want)
+				}
+			})
+		})
+	}
+}
+
+func TestErrorOfRedisFailsOnlyItsCommand(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dial(PlainPort).run("SET {a}text x -> +OK")
+		for _, command := range []string{"LPOP {a}text", "INCR {a}text", "SET {a}text 1 EX 0", "SETRANGE {a}text 536870912 x", "EVAL error() 0"} {
+			c.run("MULTI -> +OK\n INCR {a}1 -> +QUEUED\n" + command + " -> +QUEUED\n EXEC -> [:1 -...")
+			c.run("EVAL redis.call('incr',KEYS[1])redis.pcall(unpack(ARGV)) 2 {a}1 {a}text " + command + " -> nil")
+			c.run(`GETDEL {a}1 -> "2"`)
+		}
+		for _, probe := range []string{"CLIENT MAINT_NOTIFICATIONS on", "CLIENT CAPA redirect", "CONFIG SET a b", "SENTINEL MASTERS", "SLOWLOG LEN"} {
+			c.run(probe + " -> -ERR unknown command ...")
+		}
+		if got := n.unsupportedSeries(); got != nil {
+			t.Errorf("got the series %q, want none", got)
+		}
+	})
+}
+
+func TestUnsupportedCommandsAreReported(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		c := n.dialWith(n.newToken(access.Read, ""))
+		for i := range 400 {
+			c.run(fmt.Sprint("secret", i, " -> -UNSUPPORTED unknown command ..."))
+		}
+		c.run("SELECT 1 -> -UNSUPPORTED ...\n GET a -> -UNSUPPORTED ...")
+		if got, want := n.unsupportedSeries(), []string{"get database 1", "other command 400", "select database 1"}; !slices.Equal(got, want) {
+			t.Errorf("got the series %q, want %q", got, want)
+		}
+		recent := n.server.requests.Metrics.Unsupported
+		if got := recent(); len(got) != 3 || got[0].Count != 400 || got[0].Role == "" {
+			t.Errorf("got %+v, want three commands with a role", got)
+		}
+		for name := range strings.FieldsSeq(missingFeatures["sorted sets"]) {
+			c.run(name + " -> -UNSUPPORTED ...")
+		}
+		if got := recent(); len(got) != status.MaxUnsupported || got[len(got)-1].Command != "zunionstore" {
+			t.Errorf("got %+v, want the last %d commands", got, status.MaxUnsupported)
+		}
+		<-time.After(status.UnsupportedLifetime)
+		if got := recent(); got != nil {
+			t.Errorf("got %+v after a pause, want none", got)
+		}
+	})
+}
