@@ -302,7 +302,7 @@ var findingCases = map[string]struct {
 		sadd := UnsupportedCount{UnsupportedUse{"sadd", UnsupportedCommand, "shop"}, 200}
 		s.nodes["n1"].value.Unsupported = []UnsupportedCount{{UnsupportedUse{"select", UnsupportedDatabase, ""}, 1}, sadd}
 		s.nodes["n2"].value.Unsupported = []UnsupportedCount{sadd}
-	}, "info unsupported-commands", []string{"for SADD and SELECT", "SADD from role shop, 400 times: Holdfast lacks the command. SELECT, 1 time"}},
+	}, "info unsupported-commands", []string{"for SADD from role shop and SELECT", "400 rejections of SADD from role shop: Holdfast lacks the command. 1 rejection of SELECT"}},
 	"old locks": {func(s *scene) {
 		s.stats(2).OldLocks = []OldLock{{Partition: 1, Home: 3, Age: mapjson.Seconds(time.Minute), LockedKeys: 2}}
 	}, "warning old-locks", []string{"they wait for partition-3", "At n2, partition-1 has 2 locked keys"}},

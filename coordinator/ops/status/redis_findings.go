@@ -55,19 +55,22 @@ type UnsupportedCount struct {
 	Count int `json:"count"`
 }
 
-func (u UnsupportedUse) name() string {
+func (u UnsupportedUse) commandName() string {
 	if u.Command == OtherCommand {
-		return "(unknown name)"
+		return "unknown commands"
 	}
 	return strings.ToUpper(strings.ReplaceAll(u.Command, "|", " "))
 }
 
-func (u UnsupportedUse) describe(count int) string {
-	subject := u.name()
-	if u.Role != "" {
-		subject += " from role " + u.Role
+func (u UnsupportedUse) name() string {
+	if u.Role == "" {
+		return u.commandName()
 	}
-	return fmt.Sprintf("%s, %s: %s.", subject, plural(count, "time", "times"), cmp.Or(unsupportedTexts[u.Reason], string(u.Reason)))
+	return u.commandName() + " from role " + u.Role
+}
+
+func (u UnsupportedUse) describe(count int) string {
+	return fmt.Sprintf("%s of %s: %s.", plural(count, "rejection", "rejections"), u.name(), cmp.Or(unsupportedTexts[u.Reason], string(u.Reason)))
 }
 
 // checkUnsupportedCommands reports what Redis clients send in vain, the most frequent first.
