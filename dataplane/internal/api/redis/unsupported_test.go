@@ -20,7 +20,8 @@ func (n *testNode) unsupportedSeries() (series []string) {
 	noError(n.t, err)
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
-			if labels := m.GetLabel(); f.GetName() == "holdfast_redis_unsupported_commands_total" {
+			labels := m.GetLabel()
+			if f.GetName() == "holdfast_redis_unsupported_commands_total" {
 				series = append(series, fmt.Sprintf("%s %s %v", labels[0].GetValue(), labels[1].GetValue(), m.GetCounter().GetValue()))
 			}
 		}
