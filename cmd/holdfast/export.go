@@ -138,23 +138,46 @@ func (w *exportWriter) finish() error {
 // errExpired says that the value of a line has expired since the export. That is not a failure.
 var errExpired = errors.New("the value has expired")
 
-// parseExportLine returns the operation that sets the key of a line. The decoder rejects texts that are not
+// parseExportLine decodes a key, or the last line of an export. The decoder rejects texts that are not
 // Unicode, and duplicate or unknown fields: the wrong key could be written.
-func parseExportLine(line string) (client.Op, error) {
-	var item exportLine
+func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 	if err := json.Unmarshal([]byte(line), &item, json.RejectUnknownMembers(true)); err != nil {
+		if isExportEnd(line) {
+			return item, true, nil
+		}
 		var semantic *json.SemanticError
 		if errors.As(err, &semantic) && semantic.Err != nil {
 			err = fmt.Errorf("%s: %w", semantic.JSONPointer, semantic.Err) // the message then names no Go types
 		}
-		return client.Op{}, fmt.Errorf("line %.80q: %w", line, err)
+		return item, false, fmt.Errorf("line %.80q: %w", line, err)
 	}
-	key, value := string(item.Bytes()), item.ValueBase64
+	switch {
+	case item.Text != "" && item.Base64 != nil:
+		err = fmt.Errorf("line %.80q has both key and key_base64: leave one out", line)
+	case item.Value != nil && item.ValueBase64 != nil:
+		err = fmt.Errorf("line %.80q has both value and value_base64: leave one out", line)
+	case len(item.Bytes()) == 0, item.IsPrefix, item.Value == nil && item.ValueBase64 == nil:
+		err = fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", line)
+	case item.ExpiresIn != nil:
+		err = fmt.Errorf("line %.80q has expires_in, and does not say since when: use expires_at, as holdfast export does", line)
+	}
+	return item, false, err
+}
+
+// isExportEnd reports whether a line is exportEnd. Another tool may have changed its spelling.
+func isExportEnd(line string) bool {
+	var marker struct {
+		End bool `json:"end"`
+	}
+	err := json.Unmarshal([]byte(line), &marker, json.RejectUnknownMembers(true))
+	return err == nil && marker.End
+}
+
+// operation returns the operation that sets the key now, or errExpired.
+func (item *exportLine) operation() (client.Op, error) {
+	value := item.ValueBase64
 	if item.Value != nil {
 		value = []byte(*item.Value)
-	}
-	if key == "" || item.IsPrefix || value == nil {
-		return client.Op{}, fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", line)
 	}
 	var options []client.Option
 	if item.ContentType != "" {
@@ -163,9 +186,6 @@ func parseExportLine(line string) (client.Op, error) {
 	if item.Encoding != "" {
 		options = append(options, client.ContentEncoding(item.Encoding))
 	}
-	if item.ExpiresIn != nil {
-		return client.Op{}, fmt.Errorf("line %.80q has expires_in, and does not say since when: use expires_at, as holdfast export does", line)
-	}
 	if !item.ExpiresAt.IsZero() {
 		ttl := time.Until(item.ExpiresAt).Truncate(time.Millisecond)
 		if ttl <= 0 {
@@ -173,5 +193,5 @@ func parseExportLine(line string) (client.Op, error) {
 		}
 		options = append(options, client.TTL(ttl))
 	}
-	return client.PutOp(key, value, options...), nil
+	return client.PutOp(string(item.Bytes()), value, options...), nil
 }

@@ -27,18 +27,18 @@ const (
 
 type importCommand struct {
 	serverFlags
-	File string `arg:"" optional:"" help:"File that holdfast export has written. Without it, or if it is -, the command reads standard input."`
+	File string `arg:"" optional:"" help:"File that holdfast export has written, or several of them concatenated. Without it, or if it is -, the command reads standard input."`
 }
 
 // Run sets the keys of an export. It continues after a failure, and prints the lines that failed, so that
-// they can be imported again. After them it prints the last line of an export, if it has read it.
+// they can be imported again. After them it prints the last line of an export, if the input ends with one.
 func (c *importCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	in, err := t.openInput(c.File)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	i := importer{server: server, failed: t.out, progress: newImportProgress(t.err, sizeOf(in))}
+	i := importer{server: server, failed: t.out, pending: map[string]bool{}, progress: newImportProgress(t.err, sizeOf(in))}
 	if i.progress.bars != nil && isTerminal(t.out) {
 		i.failed = i.progress.bars // the bars print other lines above themselves
 	}
@@ -77,74 +77,117 @@ type importer struct {
 	server   *client.Client
 	progress *importProgress
 
-	mu       sync.Mutex // mu guards the fields below
-	failed   io.Writer  // the lines that failed are written here
+	mu       sync.Mutex      // mu guards the fields below
+	failed   io.Writer       // the lines that failed are written here
+	pending  map[string]bool // the keys that are read, and whose batch has not ended
 	done     int
 	expired  int
 	failures int
 	firstErr error
 }
 
-// run imports all lines. complete is false if the last line of the export is missing.
+// run imports all lines, also those after the end of an export. complete is false unless the last line ends an export.
 func (i *importer) run(ctx context.Context, in io.Reader) (complete bool, err error) {
-	batches := make(chan []string)
-	var workers sync.WaitGroup
-	for range parallelBatches {
-		workers.Go(func() {
-			for lines := range batches {
-				i.importLines(ctx, lines)
-			}
-		})
-	}
-	defer workers.Wait()
-	defer close(batches)
+	batches := batcher{slots: make(chan struct{}, parallelBatches), write: func(lines []importLine) { i.importLines(ctx, lines) }}
+	defer batches.running.Wait()
 	reader := bufio.NewReader(in)
-	var lines []string
-	bytes := 0
-	for {
-		line, err := readInterruptibly(ctx, func() (string, error) { return reader.ReadString('\n') })
+	for err == nil {
+		var line string
+		line, err = readInterruptibly(ctx, func() (string, error) { return reader.ReadString('\n') })
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
 		line = strings.TrimSpace(line)
-		isEnd := line == exportEnd
-		if len(lines) > 0 && (isEnd || err != nil || len(lines) == batchLines || bytes+len(line) > batchBytes) {
-			batches <- lines
-			lines = nil
-			bytes = 0
-		}
-		if isEnd {
-			return true, nil
-		}
 		if line != "" {
-			lines = append(lines, line)
-			bytes += len(line)
+			complete = i.addLine(&batches, line)
 		}
-		if err == nil {
-			continue
-		}
-		if len(lines) > 0 { // the last line has no line feed
-			batches <- lines
-		}
-		if errors.Is(err, io.EOF) {
-			return false, nil
-		}
+	}
+	batches.flush()
+	if !errors.Is(err, io.EOF) {
 		return false, fmt.Errorf("read the export: %w", err)
+	}
+	return complete, nil
+}
+
+// addLine adds a line to the next batch, and reports whether the line ends an export.
+func (i *importer) addLine(batches *batcher, text string) (isEnd bool) {
+	item, isEnd, err := parseExportLine(text)
+	switch {
+	case err != nil:
+		i.note(text, err)
+		i.progress.add(1, len(text)+1)
+	case isEnd:
+		batches.flush() // the next export may take long to begin
+	default:
+		for !i.claim(string(item.Bytes())) { // batches have no order, and the last line of a key must win
+			batches.flush()
+			batches.running.Wait()
+		}
+		batches.add(importLine{text: text, item: item})
+	}
+	return isEnd
+}
+
+// claim marks a key as pending. It returns false if the key is pending already.
+func (i *importer) claim(key string) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	wasPending := i.pending[key]
+	i.pending[key] = true
+	return !wasPending
+}
+
+// release ends the claims of a batch.
+func (i *importer) release(lines []importLine) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	for _, line := range lines {
+		delete(i.pending, string(line.item.Bytes()))
 	}
 }
 
-// importLines writes some lines.
-func (i *importer) importLines(ctx context.Context, lines []string) {
-	var batch []importLine
+// batcher collects lines, and writes each batch in a goroutine of its own.
+type batcher struct {
+	write   func([]importLine)
+	slots   chan struct{} // an element for each running batch
+	running sync.WaitGroup
+	lines   []importLine
+	bytes   int
+}
+
+func (b *batcher) add(line importLine) {
+	if len(b.lines) == batchLines || b.bytes+len(line.text) > batchBytes {
+		b.flush()
+	}
+	b.lines = append(b.lines, line)
+	b.bytes += len(line.text)
+}
+
+// flush starts to write the collected lines.
+func (b *batcher) flush() {
+	lines := b.lines
+	b.lines = nil
+	b.bytes = 0
+	b.slots <- struct{}{}
+	b.running.Go(func() {
+		b.write(lines)
+		<-b.slots
+	})
+}
+
+// importLines writes the lines whose values have not expired.
+func (i *importer) importLines(ctx context.Context, lines []importLine) {
+	defer i.release(lines)
+	batch := make([]importLine, 0, len(lines))
 	bytes := 0
 	for _, line := range lines {
-		bytes += len(line) + 1
-		operation, err := parseExportLine(line)
-		if err != nil {
-			i.note(line, err)
+		bytes += len(line.text) + 1
+		var err error
+		if line.operation, err = line.item.operation(); err != nil {
+			i.note(line.text, err)
 			continue
 		}
-		batch = append(batch, importLine{line, operation})
+		batch = append(batch, line)
 	}
 	i.write(ctx, batch, 1)
 	i.progress.add(len(lines), bytes)
@@ -176,7 +219,8 @@ const importAttempts = 3
 // importLine is a line of an export, with its operation.
 type importLine struct {
 	text      string
-	operation client.Op
+	item      exportLine
+	operation client.Op // importLines sets it, because its TTL counts from then
 }
 
 // write writes the keys in one batch, and notes the result of each. It retries only those whose outcome is unknown.
@@ -190,7 +234,7 @@ func (i *importer) write(ctx context.Context, lines []importLine, attempt int) {
 	}
 	results, err := i.server.Batch(ctx, operations)
 	if results == nil && isInvalidRequest(err) && len(lines) > 1 {
-		// Nothing was applied. One of the lines is not valid, or two have the same key.
+		// Nothing was applied. One of the lines is not valid.
 		i.write(ctx, lines[:len(lines)/2], attempt)
 		i.write(ctx, lines[len(lines)/2:], attempt)
 		return

@@ -164,3 +164,64 @@ func TestPutWithoutValueIsRejected(t *testing.T) {
 		t.Errorf("got exit code %d and %q, want a usage error", code, errOut)
 	}
 }
+
+func TestImportReadsAllOfItsInput(t *testing.T) {
+	t.Parallel()
+	const a, b = `{"key":"a","value":""}`, `{"key":"b","value":""}`
+	for _, test := range []struct {
+		lines      []string
+		keys, code int
+	}{
+		{[]string{a, exportEnd, b, exportEnd}, 2, exitOK},
+		{[]string{exportEnd, exportEnd, a, exportEnd, "", " "}, 1, exitOK},
+		{[]string{a, `{"end": true}`, b, " {\t\"\\u0065nd\" : true }\r"}, 2, exitOK},
+		{[]string{a, exportEnd, b}, 2, exitFailure},
+		{[]string{a, exportEnd, "garbage"}, 1, exitNotApplied},
+		{[]string{a, exportEnd + b, exportEnd}, 1, exitNotApplied},
+		{[]string{a, `{"end":false}`}, 1, exitNotApplied},
+		{[]string{a, `{"end":false,"end":true}`}, 1, exitNotApplied},
+		{[]string{`{"end":true,"key":"a","value":""}`}, 0, exitNotApplied},
+		{[]string{`{"key":"a","key_base64":"Yg==","value":""}`, exportEnd}, 0, exitNotApplied},
+		{[]string{`{"key":"a","value":"","value_base64":"Yg=="}`, exportEnd}, 0, exitNotApplied},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			node := &batchNode{written: map[string]int{}}
+			server := memnet.NewHTTPServer(node)
+			defer server.Close()
+			code, _, errOut := execute(t, strings.Join(test.lines, "\n"), "import", "--server", server.URL)
+			if code != test.code || len(node.written) != test.keys {
+				t.Errorf("%q: got exit code %d, %d keys and %q, want code %d and %d keys", test.lines, code, len(node.written), errOut, test.code, test.keys)
+			}
+		})
+	}
+}
+
+// The last line of a key wins, although the batch with an earlier one is slow.
+func TestImportKeepsOrderOfOneKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		node := &batchNode{written: map[string]int{}}
+		applied := make(chan string, 2)
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			if bytes.Contains(body, []byte("text/old")) {
+				<-time.After(time.Second)
+				applied <- "old"
+			} else if bytes.Contains(body, []byte("text/new")) {
+				applied <- "new"
+			}
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			node.ServeHTTP(w, r)
+		}))
+		defer server.Close()
+		lines := []string{`{"key":"k","value":"","content_type":"text/old"}`}
+		for i := range batchLines {
+			lines = append(lines, fmt.Sprintf(`{"key":"%d","value":""}`, i))
+		}
+		lines = append(lines, `{"key":"k","value":"","content_type":"text/new"}`, exportEnd)
+		code, _, errOut := execute(t, strings.Join(lines, "\n"), "import", "--server", server.URL)
+		if code != exitOK || len(applied) != 2 || <-applied != "old" {
+			t.Errorf("got exit code %d and %q, want the old value written before the new one", code, errOut)
+		}
+	})
+}
