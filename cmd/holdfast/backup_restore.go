@@ -28,7 +28,7 @@ type backupRestoreCommand struct {
 	Overwrite   bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
 	Partial     bool    `env:"-" help:"Accept a partial backup. The keys of its missing partitions are not restored."`
 	AllowWeaker bool    `env:"-" help:"Continue although the cluster has a lower replication factor or min-in-sync than the backup's cluster had."`
-	Abort       bool    `env:"-" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
+	Abort       bool    `env:"-" excludes:"partial,allow-weaker" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
 
 func (c *backupRestoreCommand) validate() error {

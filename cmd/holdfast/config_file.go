@@ -21,14 +21,14 @@ import (
 // it, so that several commands can share a file. Any other key is an error.
 type configFlag string
 
-// configFromEnvironment are the commands that read HOLDFAST_CONFIG. A container image may set it for
+// serverCommands run a server. Only they read HOLDFAST_CONFIG. A container image may set it for
 // its server, and other commands run in the same container.
-var configFromEnvironment = []string{"coordinator", "node"}
+var serverCommands = []string{"coordinator", "node"}
 
 // BeforeResolve loads the file. kong calls it when it knows the command.
 func (f configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	given := slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag == trace.Flag })
-	if selected := ctx.Selected(); !given && (selected == nil || !slices.Contains(configFromEnvironment, selected.Name)) {
+	if selected := ctx.Selected(); !given && (selected == nil || !slices.Contains(serverCommands, selected.Name)) {
 		return nil
 	}
 	path, _ := ctx.FlagValue(trace.Flag).(configFlag)
@@ -169,6 +169,9 @@ func flagText(value any, flag *kong.Flag) (string, error) {
 	case []any:
 		if !flag.IsSlice() && !flag.IsMap() {
 			return "", errors.New("want one value, not a list")
+		}
+		if flag.IsSlice() && flag.Tag.Sep != ',' && len(v) > 1 { // the flag would take the joined list as one value
+			return "", errors.New("want one value; for more, repeat the flag on the command line")
 		}
 		parts := make([]string, len(v))
 		for i, one := range v {

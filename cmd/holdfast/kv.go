@@ -159,8 +159,8 @@ type putCommand struct {
 	writeFlags
 	TTL             *time.Duration `name:"ttl" env:"-" placeholder:"DURATION" computed:"none" limit:"1ms to 10 years" help:"Time after which the value expires."`
 	KeepTTL         bool           `name:"keep-ttl" env:"-" help:"The new value expires when the old one would have. Not with --ttl."`
-	ContentType     string         `env:"-" placeholder:"TYPE" computed:"none" limit:"255 bytes" help:"What the value is, as in text/plain. Readers get it back."`
-	ContentEncoding string         `env:"-" placeholder:"ENCODING" computed:"none" limit:"255 bytes" help:"How the value is encoded, as in gzip. Readers get it back."`
+	ContentType     string         `env:"-" empty:"" placeholder:"TYPE" computed:"none" limit:"255 bytes" help:"What the value is, as in text/plain. Readers get it back."`
+	ContentEncoding string         `env:"-" empty:"" placeholder:"ENCODING" computed:"none" limit:"255 bytes" help:"How the value is encoded, as in gzip. Readers get it back."`
 	Key             string         `arg:"" help:"The key."`
 	Value           *string        `arg:"" optional:"" help:"The value. With -, the command reads it from standard input."`
 }

@@ -61,7 +61,7 @@ type movesCommand struct {
 
 type movesListCommand struct {
 	serverFlags
-	Watch bool `short:"w" help:"Show the moves until none is left."`
+	Watch bool `short:"w" excludes:"json" help:"Show the moves until none is left."`
 }
 
 // Run lists the moves.
@@ -195,6 +195,9 @@ type throttleCommand struct {
 
 // Run sets the limits on moves.
 func (c *throttleCommand) Run(ctx context.Context, t *terminal) error {
+	if lowest := min(c.MaxConcurrentMoves, c.MaxConcurrentMovesPerNode); lowest < -1 {
+		return usageError(fmt.Errorf("a limit of %d moves: want 0 or more, or -1 for no change", lowest))
+	}
 	var rate byteSize
 	if c.Rate != "0" {
 		if err := rate.UnmarshalText([]byte(c.Rate)); err != nil {

@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -66,7 +67,16 @@ func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
 	if err := cleanEnvironment(parser.Model.Node); err != nil {
 		return nil, err
 	}
-	return parser.Parse(t.args)
+	parsed, err := parser.Parse(t.args)
+	if err != nil {
+		return nil, err
+	}
+	ignored := ignoredFlags(parsed)
+	if slices.Contains(serverCommands, parsed.Selected().Name) {
+		t.ignoredFlags = ignored // after an upgrade, a server must start with the flags that it had before
+		return parsed, nil
+	}
+	return parsed, errors.Join(ignored...)
 }
 
 // runParsed calls the Run method of the selected command. kong passes the arguments that the method asks for: the
@@ -115,6 +125,7 @@ func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option)
 		groups,
 		kong.DefaultEnvars("HOLDFAST"),
 		kong.Vars{"version": versionText()},
+		kong.TypeMapper(reflect.TypeFor[map[string]string](), kong.MapperFunc(decodePairs)),
 		kong.KindMapper(reflect.String, kong.MapperFunc(decodeRawString)),
 	)...)
 }

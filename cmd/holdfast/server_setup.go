@@ -167,6 +167,9 @@ type logFlags struct {
 func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
 	signal.Ignore(syscall.SIGPIPE)
 	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
+	for _, err := range t.ignoredFlags {
+		logger.Warn("flag value ignored; starting without it", "err", err)
+	}
 	stop := onHangup(func() {
 		line := &commandLine{}
 		if _, err := newParser(line, io.Discard, io.Discard).Parse(t.args); err != nil {

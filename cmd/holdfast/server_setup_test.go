@@ -2,6 +2,7 @@ package main
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -23,7 +24,8 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 			t.Fatalf("cert %q: got exit code %d: %s", args, code, errOut)
 		}
 	}
-	coordinator := []string{"coordinator", "--id", "c1", "--data-dir", filepath.Join(dir, "c1"), "--initial-cluster", "c1=127.0.0.1:1", "--peer-addr", "127.0.0.1:1"}
+	withoutCluster := []string{"coordinator", "--id", "c1", "--data-dir", filepath.Join(dir, "c1"), "--peer-addr", "127.0.0.1:1"}
+	coordinator := slices.Concat(withoutCluster, []string{"--initial-cluster", "c1=127.0.0.1:1"})
 	for _, c := range []struct {
 		server, flags []string
 		want          string
@@ -36,7 +38,7 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 		{node, []string{"--redis-addr", "127.0.0.1:6379", "--redis-cluster-addr", ":7"}, ":7: other machines"},
 		{node, []string{"--redis-addr", "127.0.0.1:6379", "--advertise-redis-cluster-addr", "n1.example:7"}, "n1.example:7: other machines"},
 		{coordinator, []string{"--http-addr", "10.0.0.1:7080"}, "other machines"},
-		{coordinator, []string{"--initial-cluster", "c1=10.0.0.1:1"}, "other machines"},
+		{withoutCluster, []string{"--initial-cluster", "c1=10.0.0.1:1"}, "other machines"},
 		{node, []string{"--insecure", "--certs-dir", dir}, "mutually exclusive"},
 		{node, []string{"--certs-dir", dir}, "--certs-dir needs --cluster-name"},
 		{node, []string{"--cluster-name", "shop"}, "--cluster-name needs --certs-dir"},

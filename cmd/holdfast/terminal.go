@@ -20,6 +20,8 @@ type terminal struct {
 	in       io.Reader
 	out, err io.Writer
 	args     []string // the command line
+
+	ignoredFlags []error // a server logs them as warnings
 }
 
 // errInterrupted says that a signal came while the command waited for input.

@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
@@ -53,6 +55,9 @@ type tokenRevokeCommand struct {
 
 // Run revokes the token. It also accepts the whole token, whose secret is not sent.
 func (c *tokenRevokeCommand) Run(ctx context.Context, t *terminal) error {
+	if strings.Count(c.ID, "_") > 2 { // TokenID would take all further tokens for the secret of the first
+		return usageError(errors.New("the argument is not one token; give one token or its ID, and repeat the command for others"))
+	}
 	id := access.TokenID(c.ID)
 	return c.changePolicy(ctx, t, "/v1/tokens/"+url.PathEscape(id)+"/revoke", nil, fmt.Sprintf("Token %s is revoked.", id))
 }

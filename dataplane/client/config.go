@@ -145,7 +145,10 @@ func ParseServer(text, scheme string) (string, error) {
 		full = scheme + "://" + strings.Replace(full, "%", "%25", 1) // the address has an IPv6 zone, as in [fe80::1%eth0]:7070
 	}
 	u, err := url.Parse(full)
-	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+	if err == nil && u.User != nil {
+		return "", fmt.Errorf("server %q: want an address without a user and a password; authenticate with a token or a certificate", u.Host)
+	}
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
 		return "", fmt.Errorf("server %q: want HOST:PORT, http://HOST:PORT or https://HOST:PORT", text)
 	}
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host}).String(), nil

@@ -6,6 +6,7 @@
 package ca
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -149,6 +150,9 @@ func encodeKey(key crypto.Signer) ([]byte, error) {
 
 // decodeKey returns a private key in one of the usual formats.
 func decodeKey(text []byte) (crypto.Signer, error) {
+	if bytes.Count(text, []byte("PRIVATE KEY-----")) > 2 { // the first and the last line of a key end with this text
+		return nil, errors.New("the file has several private keys: want only the one that signs")
+	}
 	block, _ := pem.Decode(text)
 	if block == nil {
 		return nil, errors.New("want a private key in PEM format")

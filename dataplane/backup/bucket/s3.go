@@ -43,13 +43,22 @@ func openS3(text string) (backup.Bucket, error) {
 	if err != nil || u.Host == "" || u.User != nil { // the text may have a secret
 		return nil, errors.New("the URL is not valid: want s3://BUCKET/PREFIX, with the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
+	if u.Fragment != "" {
+		return nil, errors.New("the URL has a #, which would end it: write %23")
+	}
 	query, err := url.ParseQuery(u.RawQuery)
+	if len(query["region"]) > 1 || len(query["endpoint"]) > 1 {
+		return nil, errors.New("the URL repeats a parameter: want at most one endpoint and one region")
+	}
 	region := cmp.Or(query.Get("region"), os.Getenv("AWS_REGION"))
 	address := cmp.Or(query.Get("endpoint"), os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
 	query.Del("region")
 	query.Del("endpoint")
 	if err != nil || len(query) > 0 {
 		return nil, errors.New("the URL has an unknown parameter: want only endpoint and region")
+	}
+	if strings.ContainsAny(address, "@?#") { // the address may have a secret
+		return nil, errors.New("the endpoint has a user, a query or a fragment: want https://HOST:PORT or http://HOST:PORT")
 	}
 	endpoint, err := url.Parse(address)
 	if err != nil || (endpoint.Scheme != "http" && endpoint.Scheme != "https") || strings.Trim(endpoint.Path, "/") != "" {

@@ -1,0 +1,99 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/alecthomas/kong"
+)
+
+// groupNeeds names the flag without which the others of a group have no effect.
+var groupNeeds = map[string]string{"redis": "redis-addr", "authorization": "certs-dir"}
+
+// ignoredFlags returns an error for each flag that kong has accepted, but that the command would ignore.
+// It reads two struct tags. "excludes" names flags that have no effect beside this one on the command line; kong's
+// "xor" would also count a default in the environment. "empty" says that the empty value has a meaning.
+func ignoredFlags(parsed *kong.Context) (errs []error) {
+	onCommandLine := map[string]int{}
+	inFile := map[string]bool{}
+	for _, p := range parsed.Path {
+		if p.Flag != nil && p.Resolved {
+			inFile[p.Flag.Name] = true
+		} else if p.Flag != nil {
+			onCommandLine[p.Flag.Name]++
+		}
+	}
+	hasValue := map[string]bool{}
+	for _, flag := range parsed.Flags() {
+		hasValue[flag.Name] = !flag.Target.IsZero()
+	}
+	for _, flag := range parsed.Flags() {
+		inEnvironment := slices.ContainsFunc(flag.Envs, func(name string) bool { return os.Getenv(name) != "" })
+		if onCommandLine[flag.Name] == 0 && !inFile[flag.Name] && !inEnvironment {
+			continue
+		}
+		if onCommandLine[flag.Name] > 1 && !flag.IsCumulative() {
+			errs = append(errs, fmt.Errorf("--%s is repeated, and takes one value; give it once", flag.Name))
+		}
+		if looksAbsent(flag) {
+			errs = append(errs, fmt.Errorf("--%s is empty or 0; give a value, or leave the flag out", flag.Name))
+		}
+		if !hasValue[flag.Name] {
+			continue
+		}
+		if needed := neededFlag(flag); needed != "" && !hasValue[needed] {
+			errs = append(errs, fmt.Errorf("--%s has no effect without --%s; add that flag, or leave this one out", flag.Name, needed))
+		}
+		for other := range strings.SplitSeq(flag.Tag.Get("excludes"), ",") {
+			if onCommandLine[other] > 0 && hasValue[other] {
+				errs = append(errs, fmt.Errorf("--%s has no effect with --%s; leave one out", other, flag.Name))
+			}
+		}
+	}
+	return errs
+}
+
+func neededFlag(flag *kong.Flag) string {
+	if flag.Group == nil {
+		return ""
+	}
+	return groupNeeds[flag.Group.Key]
+}
+
+// looksAbsent reports whether a command would take a flag's value for a missing flag. With an unset shell
+// variable, --if-match "$etag" would write without a condition.
+func looksAbsent(flag *kong.Flag) bool {
+	switch {
+	case flag.HasDefault, flag.IsBool(), flag.Tag.Has("empty"):
+		return false
+	case flag.Target.Kind() == reflect.String, flag.IsCumulative():
+		return flag.Target.Len() == 0 && len(flag.Envs) == 0 // an empty flag may override an environment variable
+	}
+	return flag.Target.IsZero()
+}
+
+// decodePairs decodes NAME=VALUE,... for a map. kong's own decoder keeps only the last value of a name.
+func decodePairs(ctx *kong.DecodeContext, target reflect.Value) error {
+	token, err := ctx.Scan.PopValue("list")
+	if err != nil {
+		return err
+	}
+	if target.IsNil() {
+		target.Set(reflect.MakeMap(target.Type()))
+	}
+	pairs := target.Interface().(map[string]string)
+	for _, pair := range kong.SplitEscaped(token.String(), ',') {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			return fmt.Errorf("%q: want %s", pair, ctx.Value.Tag.PlaceHolder)
+		}
+		if first, isRepeated := pairs[name]; isRepeated && first != value {
+			return fmt.Errorf("%s is both %s and %s; name it once", name, first, value)
+		}
+		pairs[name] = value
+	}
+	return nil
+}
