@@ -284,6 +284,9 @@ func (c *conn) clientList(args [][]byte) resp.Reply {
 	}
 	switch options := args[2:]; {
 	case len(options) == 2 && is(options[0], "type"):
+		if !slices.Contains([]string{"normal", "master", "replica", "slave", "pubsub"}, strings.ToLower(string(options[1]))) {
+			return resp.Error(fmt.Sprintf("ERR Unknown client type '%.128s'", options[1]))
+		}
 		if !is(options[1], "normal") {
 			conns = nil
 		}
