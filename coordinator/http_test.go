@@ -147,6 +147,12 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 			{"POST", "/v1/rebalance", `{"throttle":9000000000000000000}`, "rejected", 409},
 			{"POST", "/v1/rebalance", `{"max_concurrent_moves":-2}`, "rejected", 409},
 			{"POST", "/v1/rebalance", `{"max_concurrent_moves_per_node":9000000000000000000}`, "rejected", 409},
+			{"POST", "/v1/rebalance", `{"paused":true,"paused":false}`, "bad-request", 400},
+			{"POST", "/v1/nodes/n1/remove", `{"incarnation":7}`, "bad-request", 400},
+			{"POST", "/v1/roles/r", `{"grants":[{"prefix":"a/","prefix":"","verbs":["read"]}]}`, "bad-request", 400},
+			{"POST", "/v1/roles/r", `{"grants":[{"prefix":"a/","Prefix":"","verbs":["read"]}]}`, "bad-request", 400},
+			{"POST", "/v1/roles/r", `{"grants":null}`, "rejected", 409}, // the body is valid, but authorization is off
+			{"POST", "/v1/moves/cancel", `{"partitions":[null]}`, "bad-request", 400},
 			{"POST", "/v1/moves/cancel", "", "rejected", 409},
 			{"POST", "/v1/moves/cancel", `{"partitions":[-1]}`, "bad-request", 400},
 		} {
@@ -392,5 +398,14 @@ func TestSecondStartKeepsRevocations(t *testing.T) {
 		}
 		g.Stop("c1")
 		g.Start() // the first coordinator has released the certificates
+	})
+}
+
+func TestNoRouteIgnoresInput(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Start()
+		openapitest.CheckInput(t, "coordinators", memnet.NewHTTPClient(), "http://"+g.Leader().HTTPAddr())
 	})
 }

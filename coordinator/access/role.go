@@ -6,6 +6,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	strictjson "github.com/go-json-experiment/json"
 )
 
 // Role is a named set of permissions. Users and tokens have one role each.
@@ -77,7 +79,7 @@ func (g Grant) MarshalJSON() ([]byte, error) {
 // be for all keys.
 func (g *Grant) UnmarshalJSON(text []byte) error {
 	var in grantJSON
-	if err := unmarshalStrictly(text, &in); err != nil {
+	if err := strictjson.Unmarshal(text, &in, strictjson.RejectUnknownMembers(true)); err != nil { // encoding/json lets "Prefix" replace "prefix"
 		return err
 	}
 	switch {

@@ -1,5 +1,6 @@
 // Package httpguard protects an HTTP port: from web pages of other origins, from clients that open too
 // many connections, from requests that waited while the process was paused, and from handlers that panic.
+// Input and DecodeJSON reject the parts of a request that a handler would ignore.
 // With certificates the package adds TLS, and says who sent a request.
 // A port with another protocol may share the guard: see ConnLimiter.Share and ConnOf.
 // Data nodes and coordinators use the package, which defines their error format and serves no routes.

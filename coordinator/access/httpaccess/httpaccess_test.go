@@ -53,7 +53,7 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 	s.routes = s.Routes(s.router, http.NotFound)
 	ok := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") }
 	for route, permission := range map[string]Permission{"GET /public": Public, "GET /nodes/{id}": Identified, "GET /view": CanView, "POST /operate": CanOperate} {
-		s.routes.Add(route, permission, ok)
+		s.routes.WithInput(httpguard.Input{Headers: []string{"Holdfast-Operation-Id"}}).Add(route, permission, ok)
 	}
 	s.routes.Add("GET /kv/*", PerKey, func(w http.ResponseWriter, r *http.Request) {
 		if err := s.Session(r).CheckKey(access.Read, chi.URLParam(r, "*")); err != nil {

@@ -34,6 +34,7 @@ var (
 type Routes struct {
 	router     *chi.Mux
 	authorizer *Authorizer
+	input      httpguard.Input
 }
 
 // Routes prepares a router that has no routes yet. notFound responds to requests for unknown paths.
@@ -48,7 +49,7 @@ func (a *Authorizer) Routes(router *chi.Mux, notFound http.HandlerFunc) Routes {
 		w.Header().Set("Allow", allowed)
 		httpguard.ErrorResponse{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path does not support " + r.Method + "; use one of " + allowed}.Write(w)
 	})
-	return Routes{router, a}
+	return Routes{router: router, authorizer: a}
 }
 
 // allowedMethods returns the value of an Allow header for a path.
@@ -62,12 +63,25 @@ func allowedMethods(router *chi.Mux, path string) string {
 	return strings.Join(methods, ", ")
 }
 
-// Add adds a route, such as "GET /v1/partitions/{id}". A route for GET serves HEAD too.
-func (r Routes) Add(route string, permission Permission, handler http.HandlerFunc) {
+// WithInput returns Routes whose handlers read this input. By default a route takes only its path.
+func (r Routes) WithInput(input httpguard.Input) Routes {
+	r.input = input
+	return r
+}
+
+// WithParameters returns Routes whose handlers read only these query parameters.
+func (r Routes) WithParameters(names ...string) Routes {
+	return r.WithInput(httpguard.Input{Parameters: names})
+}
+
+// Add adds a route, such as "GET /v1/partitions/{id}". A route for GET serves HEAD too. Add returns the handler with
+// the checks of the permission and the input.
+func (r Routes) Add(route string, permission Permission, handler http.HandlerFunc) http.HandlerFunc {
 	method, pattern, _ := strings.Cut(route, " ")
-	handler = r.authorizer.Require(permission, handler)
+	handler = r.authorizer.Require(permission, r.input.Restrict(handler))
 	r.router.Method(method, pattern, handler)
 	if method == http.MethodGet {
 		r.router.Head(pattern, handler)
 	}
+	return handler
 }

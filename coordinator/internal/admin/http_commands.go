@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/go-chi/chi/v5"
@@ -15,13 +14,22 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // OperationHeader carries the operation ID of an admin command: see coordinator.OperationHeader.
 const OperationHeader = "Holdfast-Operation-Id"
 
+// commandInput is what post reads. All malformed commands get the same code.
+var commandInput = httpguard.Input{
+	Parameters: []string{"timeout"}, Headers: []string{OperationHeader}, HasBody: true,
+	Reject: func(w http.ResponseWriter, _ *http.Request, rejection *httpguard.ErrorResponse) {
+		problem(w, http.StatusBadRequest, "bad-request", rejection.Detail)
+	},
+}
+
 // parseCommand returns the admin command of a request. id is the parameter in the path. A request without a body
-// has the zero Body.
+// has the zero Body. Body has only the fields that the command uses, so that all others are rejected.
 type parseCommand[Body any] func(operation, id string, body Body) (protocol.Message, error)
 
 // post returns the handler of an admin command.
@@ -92,14 +100,7 @@ func adminParameters(r *http.Request) (operation string, timeout time.Duration, 
 	if err := state.ValidateOperationID(operation); err != nil {
 		return "", 0, fmt.Errorf("%s: %w", OperationHeader, err)
 	}
-	query, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return "", 0, fmt.Errorf("read the query: %w", err)
-	}
-	for name, values := range query {
-		if name != "timeout" || len(values) != 1 {
-			return "", 0, fmt.Errorf("query parameter %q: want at most one timeout, for example ?timeout=5s", name)
-		}
+	if values, ok := r.URL.Query()["timeout"]; ok {
 		if timeout, err = time.ParseDuration(values[0]); err != nil || timeout <= 0 || timeout > protocol.MaxRequestTimeout {
 			return "", 0, fmt.Errorf("timeout %q: want a duration above 0 and at most %v, for example 5s", values[0], protocol.MaxRequestTimeout)
 		}
@@ -127,25 +128,42 @@ func writeAdminReply(w http.ResponseWriter, reply protocol.Reply) {
 	}
 }
 
-type memberBody struct {
-	Lost        bool              `json:"lost"`
-	Confirm     bool              `json:"confirm"`
-	Weight      partition.Weight  `json:"weight"`
-	Incarnation uint64            `json:"incarnation"` // a lost disk needs the incarnation of the preview
-	Store       partition.StoreID `json:"store_id"`    // accept-start accepts this store
+// plainCommand is a command without a body. The path may name a node or a coordinator.
+func plainCommand(action protocol.AdminAction) parseCommand[struct{}] {
+	return func(operation, id string, _ struct{}) (protocol.Message, error) {
+		return protocol.AdminRequest{Operation: operation, Action: action, Node: partition.NodeID(id)}, nil
+	}
 }
 
-// memberCommand is a command about a node or a coordinator.
-func memberCommand(action protocol.AdminAction) parseCommand[memberBody] {
-	return func(operation, id string, body memberBody) (protocol.Message, error) {
-		if err := body.Weight.Validate(); err != nil && (action == protocol.ActionWeight || body.Weight != 0) {
-			return nil, err
-		}
-		return protocol.AdminRequest{
-			Operation: operation, Action: action, Node: partition.NodeID(id), DiskLost: body.Lost, Confirmed: body.Confirm, Weight: body.Weight,
-			IncarnationNumber: body.Incarnation, Store: body.Store,
-		}, nil
+// removeCommand removes a node, or previews the loss of its disk.
+func removeCommand(operation, id string, body struct {
+	Lost        bool   `json:"lost"`
+	Confirm     bool   `json:"confirm"`
+	Incarnation uint64 `json:"incarnation"` // the incarnation of the preview
+}) (protocol.Message, error) {
+	if !body.Lost && (body.Confirm || body.Incarnation != 0) {
+		return nil, errors.New(`confirm and incarnation need "lost": true; leave them out to drain and remove the node`)
 	}
+	return protocol.AdminRequest{
+		Operation: operation, Action: protocol.ActionRemove, Node: partition.NodeID(id), DiskLost: body.Lost, Confirmed: body.Confirm, IncarnationNumber: body.Incarnation,
+	}, nil
+}
+
+// weightCommand sets a node's weight.
+func weightCommand(operation, id string, body struct {
+	Weight partition.Weight `json:"weight"`
+}) (protocol.Message, error) {
+	if err := body.Weight.Validate(); err != nil {
+		return nil, err
+	}
+	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionWeight, Node: partition.NodeID(id), Weight: body.Weight}, nil
+}
+
+// acceptStartCommand accepts a node's data directory.
+func acceptStartCommand(operation, id string, body struct {
+	Store partition.StoreID `json:"store_id"`
+}) (protocol.Message, error) {
+	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionAcceptStart, Node: partition.NodeID(id), Store: body.Store}, nil
 }
 
 type addressBody struct {
@@ -194,20 +212,30 @@ func restoreCommand(operation, _ string, step partition.RestoreStep) (protocol.M
 type recoverBody struct {
 	Partition *partition.ID    `json:"partition"`
 	Node      partition.NodeID `json:"node"`
-	Confirm   bool             `json:"confirm"`
-	Epoch     partition.Epoch  `json:"epoch"` // the epoch of the preview
+	Epoch     partition.Epoch  `json:"epoch"` // the partition must still be in this epoch
 }
 
-// recoverCommand recovers a partition.
-func recoverCommand(allowDataLoss bool) parseCommand[recoverBody] {
-	return func(operation, _ string, body recoverBody) (protocol.Message, error) {
-		if body.Partition == nil {
-			return nil, errors.New(`partition is missing: want for example {"partition": 5}`)
-		}
-		return protocol.RecoverPartitionRequest{
-			Operation: operation, Partition: *body.Partition, Node: body.Node, AllowDataLoss: allowDataLoss, Confirmed: body.Confirm, Epoch: body.Epoch,
-		}, nil
+func (b recoverBody) request(operation string) (m protocol.RecoverPartitionRequest, err error) {
+	if b.Partition == nil {
+		return m, errors.New(`partition is missing: want for example {"partition": 5}`)
 	}
+	return protocol.RecoverPartitionRequest{Operation: operation, Partition: *b.Partition, Node: b.Node, Epoch: b.Epoch}, nil
+}
+
+// recoverCommand promotes an eligible replica. It has no preview.
+func recoverCommand(operation, _ string, body recoverBody) (protocol.Message, error) {
+	return body.request(operation)
+}
+
+// unsafeRecoverCommand promotes the best replica left, or previews the loss.
+func unsafeRecoverCommand(operation, _ string, body struct {
+	recoverBody
+	Confirm bool `json:"confirm"`
+}) (protocol.Message, error) {
+	m, err := body.request(operation)
+	m.AllowDataLoss = true
+	m.Confirmed = body.Confirm
+	return m, err
 }
 
 // cancelMovesCommand cancels the moves of the partitions in the body, or all moves without a body.

@@ -25,21 +25,22 @@ func (s *Server) addRBACRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/certificates", httpaccess.CanAdmin, s.getPolicy(func(p *access.Policy) any {
 		return map[string]any{"revoked": revocationsOf(p)}
 	}))
-	r.Add("POST /v1/users/{id}", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
+	commands := r.WithInput(commandInput)
+	commands.Add("POST /v1/users/{id}", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
 		Role string `json:"role"`
 	}) access.Change {
 		return access.SetUser{User: access.User{Name: id, Role: body.Role}}
 	}))
-	r.Add("POST /v1/users/{id}/delete", httpaccess.CanAdmin, postPolicy(s, func(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }))
-	r.Add("POST /v1/tokens", httpaccess.CanAdmin, post(s, tokenCommand))
-	r.Add("POST /v1/tokens/{id}/revoke", httpaccess.CanAdmin, postPolicy(s, func(id string, _ struct{}) access.Change { return access.RevokeToken{ID: access.TokenID(id)} }))
-	r.Add("POST /v1/roles/{id}", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
+	commands.Add("POST /v1/users/{id}/delete", httpaccess.CanAdmin, postPolicy(s, func(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }))
+	commands.Add("POST /v1/tokens", httpaccess.CanAdmin, post(s, tokenCommand))
+	commands.Add("POST /v1/tokens/{id}/revoke", httpaccess.CanAdmin, postPolicy(s, func(id string, _ struct{}) access.Change { return access.RevokeToken{ID: access.TokenID(id)} }))
+	commands.Add("POST /v1/roles/{id}", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
 		Capability access.Capability `json:"capability"`
 		Grants     []access.Grant    `json:"grants"`
 	}) access.Change {
 		return access.SetRole{Role: access.Role{Name: id, Capability: body.Capability, Grants: body.Grants}}
 	}))
-	r.Add("POST /v1/roles/{id}/delete", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
+	commands.Add("POST /v1/roles/{id}/delete", httpaccess.CanAdmin, postPolicy(s, func(id string, body struct {
 		Force bool `json:"force"`
 	}) access.Change {
 		return access.DeleteRole{Name: id, Force: body.Force}
@@ -47,10 +48,10 @@ func (s *Server) addRBACRoutes(r httpaccess.Routes) {
 	type certificate struct {
 		Subject access.CertificateSubject `json:"subject"`
 	}
-	r.Add("POST /v1/certificates/revoke", httpaccess.CanAdmin, postPolicy(s, func(_ string, body certificate) access.Change {
+	commands.Add("POST /v1/certificates/revoke", httpaccess.CanAdmin, postPolicy(s, func(_ string, body certificate) access.Change {
 		return access.RevokeCertificate{Revocation: access.Revocation{Subject: string(body.Subject)}}
 	}))
-	r.Add("POST /v1/certificates/unrevoke", httpaccess.CanAdmin, postPolicy(s, func(_ string, body certificate) access.Change {
+	commands.Add("POST /v1/certificates/unrevoke", httpaccess.CanAdmin, postPolicy(s, func(_ string, body certificate) access.Change {
 		return access.UnrevokeCertificate{Subject: string(body.Subject)}
 	}))
 }

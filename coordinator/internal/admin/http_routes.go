@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httpprofile"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -26,30 +27,31 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/plan", httpaccess.CanView, s.getPlan)
 	r.Add("GET /v1/moves", httpaccess.CanView, s.getMoves)
 	r.Add("GET /v1/settings", httpaccess.CanView, s.getSettings)
-	r.Add("GET /v1/events", httpaccess.CanView, s.getEvents)
+	r.WithParameters(status.EventParameters...).Add("GET /v1/events", httpaccess.CanView, s.getEvents)
 	r.Add("GET /v1/recover-map", httpaccess.CanView, s.getRecoverMap)
 	r.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
-	r.Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(s.Authorizer == nil))
+	r.WithParameters(httpprofile.Parameters...).Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(s.Authorizer == nil))
 	r.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(s.CoordinatorConfig))
 
-	r.Add("POST /v1/nodes/{id}/drain", httpaccess.CanOperate, post(s, memberCommand(protocol.ActionDrain)))
-	r.Add("POST /v1/nodes/{id}/undrain", httpaccess.CanOperate, post(s, memberCommand(protocol.ActionUndrain)))
-	r.Add("POST /v1/nodes/{id}/remove", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionRemove)))
-	r.Add("POST /v1/nodes/{id}/weight", httpaccess.CanOperate, post(s, memberCommand(protocol.ActionWeight)))
-	r.Add("POST /v1/nodes/{id}/accept-start", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionAcceptStart)))
-	r.Add("POST /v1/rebalance", httpaccess.CanOperate, post(s, rebalanceCommand))
-	r.Add("POST /v1/settings", httpaccess.CanAdmin, post(s, settingsCommand))
-	r.Add("POST /v1/moves/cancel", httpaccess.CanOperate, post(s, cancelMovesCommand))
-	r.Add("POST /v1/coordinators/{id}/add", httpaccess.CanAdmin, post(s, addressCommand(protocol.ActionAddCoordinator)))
-	r.Add("POST /v1/coordinators/{id}/move", httpaccess.CanAdmin, post(s, addressCommand(protocol.ActionMoveCoordinator)))
-	r.Add("POST /v1/coordinators/{id}/remove", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionRemoveCoordinator)))
-	r.Add("POST /v1/new-lineage", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionNewLineage)))
-	r.Add("POST /v1/upgrade/finish", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionFinishUpgrade)))
-	r.Add("POST /v1/upgrade/hold", httpaccess.CanOperate, post(s, memberCommand(protocol.ActionHoldUpgrade)))
-	r.Add("POST /v1/restore", httpaccess.CanAdmin, post(s, restoreCommand))
-	r.Add("POST /v1/recover-map", httpaccess.CanAdmin, post(s, recoverMapCommand))
-	r.Add("POST /v1/recover", httpaccess.CanAdmin, post(s, recoverCommand(false)))
-	r.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, recoverCommand(true)))
+	commands := r.WithInput(commandInput)
+	commands.Add("POST /v1/nodes/{id}/drain", httpaccess.CanOperate, post(s, plainCommand(protocol.ActionDrain)))
+	commands.Add("POST /v1/nodes/{id}/undrain", httpaccess.CanOperate, post(s, plainCommand(protocol.ActionUndrain)))
+	commands.Add("POST /v1/nodes/{id}/remove", httpaccess.CanAdmin, post(s, removeCommand))
+	commands.Add("POST /v1/nodes/{id}/weight", httpaccess.CanOperate, post(s, weightCommand))
+	commands.Add("POST /v1/nodes/{id}/accept-start", httpaccess.CanAdmin, post(s, acceptStartCommand))
+	commands.Add("POST /v1/rebalance", httpaccess.CanOperate, post(s, rebalanceCommand))
+	commands.Add("POST /v1/settings", httpaccess.CanAdmin, post(s, settingsCommand))
+	commands.Add("POST /v1/moves/cancel", httpaccess.CanOperate, post(s, cancelMovesCommand))
+	commands.Add("POST /v1/coordinators/{id}/add", httpaccess.CanAdmin, post(s, addressCommand(protocol.ActionAddCoordinator)))
+	commands.Add("POST /v1/coordinators/{id}/move", httpaccess.CanAdmin, post(s, addressCommand(protocol.ActionMoveCoordinator)))
+	commands.Add("POST /v1/coordinators/{id}/remove", httpaccess.CanAdmin, post(s, plainCommand(protocol.ActionRemoveCoordinator)))
+	commands.Add("POST /v1/new-lineage", httpaccess.CanAdmin, post(s, plainCommand(protocol.ActionNewLineage)))
+	commands.Add("POST /v1/upgrade/finish", httpaccess.CanAdmin, post(s, plainCommand(protocol.ActionFinishUpgrade)))
+	commands.Add("POST /v1/upgrade/hold", httpaccess.CanOperate, post(s, plainCommand(protocol.ActionHoldUpgrade)))
+	commands.Add("POST /v1/restore", httpaccess.CanAdmin, post(s, restoreCommand))
+	commands.Add("POST /v1/recover-map", httpaccess.CanAdmin, post(s, recoverMapCommand))
+	commands.Add("POST /v1/recover", httpaccess.CanAdmin, post(s, recoverCommand))
+	commands.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, unsafeRecoverCommand))
 
 	s.addRBACRoutes(r)
 	s.status.AddRoutes(r)
@@ -59,7 +61,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	// others. The next process may then start.
 	r.Add("GET /startupz", httpaccess.Public, getStatus("started"))
 	r.Add("GET /readyz", httpaccess.Public, s.getReady) // the reason needs the view capability
-	r.Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
+	r.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
 }
 
 // NewAuthorizer returns the authorizer for these settings, or nil if authorization is off.

@@ -6,9 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"mime"
 	"net"
 	"net/http"
 	"slices"
@@ -203,26 +201,6 @@ func (s *Server) Handler(hasConsole bool) http.Handler {
 	})
 	s.addRoutes(s.Authorizer.Routes(r, s.otherPaths(hasConsole)))
 	return r
-}
-
-// maxBodySize limits the body of an admin command, in bytes.
-const maxBodySize = 64 << 10
-
-// decodeBody reads a body of one JSON object without unknown fields. It requires the content type of
-// JSON, which a web page cannot send to another origin without permission.
-func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
-	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		return errors.New("read the body: want Content-Type: application/json")
-	}
-	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodySize))
-	d.DisallowUnknownFields()
-	if err := d.Decode(into); err != nil {
-		return fmt.Errorf("read the body: %w", err)
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("read the body: got more than one JSON object")
-	}
-	return nil
 }
 
 // writeJSON responds with a value as JSON.

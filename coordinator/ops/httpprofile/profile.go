@@ -23,6 +23,9 @@ import (
 // Route is the chi pattern of the Handler's route.
 const Route = "/v1/debug/pprof/{profile}"
 
+// Parameters are the query parameters of Route.
+var Parameters = []string{"seconds", "debug", "gc"}
+
 // maxSeconds is the longest duration of a profile.
 const maxSeconds = 30
 
@@ -33,6 +36,8 @@ var (
 		Detail: "there is no such profile; use allocs, block, goroutine, heap, mutex, profile, threadcreate or trace"}
 	badSeconds = httpguard.ErrorResponse{Status: http.StatusBadRequest, Code: "bad-parameter",
 		Detail: fmt.Sprintf("seconds is not valid; use a whole number from 1 to %d, without debug", maxSeconds)}
+	badOption = httpguard.ErrorResponse{Status: http.StatusBadRequest, Code: "bad-parameter",
+		Detail: "debug or gc is not valid; use debug=0, 1 or 2 except for profile and trace, and gc=0 or 1 only for heap and allocs without seconds"}
 	inProgress = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "profile-in-progress",
 		Detail: fmt.Sprintf("another profile is in progress; it ends within %d s", maxSeconds)}
 )
@@ -69,6 +74,8 @@ func Handler(isOpen bool) http.HandlerFunc {
 			unknown.Write(w)
 		case !hasValidSeconds(r):
 			badSeconds.Write(w)
+		case !hasValidOptions(r):
+			badOption.Write(w)
 		case !begin(r.Context()):
 			w.Header().Set("Retry-After", "1")
 			inProgress.Write(w)
@@ -89,6 +96,14 @@ func hasValidSeconds(r *http.Request) bool {
 	return err == nil && seconds >= 1 && seconds <= maxSeconds && !r.Form.Has("debug")
 }
 
+// hasValidOptions reports whether the profile honours debug and gc.
+func hasValidOptions(r *http.Request) bool {
+	profile := chi.URLParam(r, "profile")
+	isDebugValid := profile != "profile" && profile != "trace" && slices.Contains([]string{"0", "1", "2"}, r.Form.Get("debug"))
+	isGCValid := (profile == "heap" || profile == "allocs") && !r.Form.Has("seconds") && slices.Contains([]string{"0", "1"}, r.Form.Get("gc"))
+	return (isDebugValid || !r.Form.Has("debug")) && (isGCValid || !r.Form.Has("gc"))
+}
+
 // handlerOf returns nil if there is no such profile.
 func handlerOf(profile string) http.HandlerFunc {
 	switch {
@@ -100,6 +115,9 @@ func handlerOf(profile string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			if r.Form.Has("seconds") && (profile == "block" || profile == "mutex") {
 				defer recordWaits()()
+			}
+			if profile == "allocs" && r.Form.Get("gc") == "1" {
+				runtime.GC() // net/http/pprof does this only for heap
 			}
 			pprof.Handler(profile).ServeHTTP(w, r)
 		}

@@ -21,7 +21,7 @@ info:
       `Cache-Control: no-store`. The console, at `/` and below `/console/`, is not part of this interface,
       and has headers of its own.
     - Errors are problems (RFC 9457). Decide by their `code`, which never changes.
-    - Requests for keys and admin commands with an unknown query parameter get 400.
+    - A request gets 400 if it has a query parameter, a body, a JSON field or a condition that its operation does not take.
     - Clients must ignore JSON fields that they do not know.
     - Servers with certificates need `https://`, and a token or a client certificate. `x-permission` says what
       an operation requires of the caller: nothing, any valid credential, verbs for the keys in the request
@@ -690,7 +690,7 @@ paths:
         "400": &invalidParameter
           description: A parameter is invalid.
           headers: *errorHeaders
-          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: bad-request } } } } }
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, bad-parameter, bad-body, unsupported-condition, bad-cursor, bad-header] } } } } }
         "503": { $ref: "#/components/responses/Unavailable" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
@@ -843,7 +843,7 @@ paths:
         "400":
           description: The request is malformed, of a cluster version that the node does not know, or for another cluster.
           headers: *serverHeaders
-          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-body] } } } } }
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-body, bad-parameter, unsupported-condition, bad-cursor, bad-header, partial-value, bad-idempotency-key] } } } } }
         "408": { $ref: "#/components/responses/RequestTimeout" }
         "413": { $ref: "#/components/responses/ValueTooLarge", description: The body has more than 2 MiB. }
         "429": { $ref: "#/components/responses/Overloaded" }
@@ -1542,7 +1542,7 @@ paths:
         "400":
           description: The duration is not valid. `detail` names the limit.
           headers: *errorHeaders
-          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, bad-parameter] } } } } }
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, bad-parameter, bad-body, unsupported-condition, bad-cursor, bad-header] } } } } }
         "403": { $ref: "#/components/responses/LocalOnly" }
         "429":
           description: Another profile is in progress.
@@ -1764,6 +1764,8 @@ components:
         |---|---|---|
         | 400 | `tls-required` | the server has certificates, and the request came over `http://` |
         | 400 | `wrong-port` | the address is a peer port, not an HTTP port |
+        | 400 | `bad-parameter`, `bad-body` | the operation does not take this query, or takes no body |
+        | 400 | `unsupported-condition`, `partial-value`, `bad-idempotency-key`, `bad-cursor`, `bad-header` | the operation cannot honour a header |
         | 401 | `unauthenticated` | there is no valid token or client certificate |
         | 401 | `token-required` | another server must serve the request, and a client certificate cannot be relayed |
         | 401 | `certificate-rejected` | the client's certificate is not valid any more |
@@ -1798,6 +1800,13 @@ components:
                 enum:
                   - tls-required
                   - wrong-port
+                  - bad-parameter
+                  - bad-body
+                  - unsupported-condition
+                  - partial-value
+                  - bad-idempotency-key
+                  - bad-cursor
+                  - bad-header
                   - unauthenticated
                   - token-required
                   - overloaded
@@ -1813,7 +1822,7 @@ components:
     InvalidRead:
       description: The request is not valid.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [empty-key, key-too-long, bad-parameter, bad-timeout, bad-consistency, bad-ttl, bad-etag] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [empty-key, key-too-long, bad-parameter, bad-timeout, bad-consistency, bad-ttl, bad-etag, bad-body, unsupported-condition, bad-cursor, bad-header] } } } } }
     InvalidWrite:
       description: The request is not valid, or has a header that Holdfast cannot honour.
       headers: *errorHeaders
@@ -1835,15 +1844,17 @@ components:
                   - partial-value
                   - bad-format
                   - bad-idempotency-key
+                  - bad-cursor
+                  - bad-header
                   - bad-body
     InvalidList:
       description: The request is not valid.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-parameter, bad-timeout, bad-delimiter, bad-limit, confirmation-needed, unsupported-condition] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-parameter, bad-timeout, bad-delimiter, bad-limit, confirmation-needed, unsupported-condition, bad-body, bad-cursor, bad-header, partial-value, bad-idempotency-key] } } } } }
     InvalidWatch:
       description: The request is not valid, or the cursor is that of another watch.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-parameter, bad-body, empty-key, key-too-long, bad-cursor] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-parameter, bad-body, empty-key, key-too-long, bad-cursor, unsupported-condition, bad-header, partial-value, bad-idempotency-key] } } } } }
     InvalidOperations:
       description: The request is not valid. `detail` names the operation.
       headers: *errorHeaders
@@ -1861,6 +1872,8 @@ components:
                   - unsupported-condition
                   - partial-value
                   - bad-idempotency-key
+                  - bad-cursor
+                  - bad-header
                   - bad-body
                   - bad-operation
                   - duplicate-key
@@ -1869,11 +1882,11 @@ components:
     InvalidKey:
       description: The key has no bytes, or more than 1,024.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [empty-key, key-too-long, bad-key] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [empty-key, key-too-long, bad-key, bad-parameter, bad-body, unsupported-condition, bad-cursor, bad-header] } } } } }
     InvalidPartition:
       description: The partition is neither a number nor a name.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-partition] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-partition, bad-parameter, bad-body, unsupported-condition, bad-cursor, bad-header] } } } } }
     LocalOnly:
       description: The request comes from another machine, through a proxy, or from a web page of another origin.
       headers: *errorHeaders

@@ -13,9 +13,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
+// EventParameters are the query parameters that mapjson.ParseEventFilter reads.
+var EventParameters = []string{"after", "limit", "node", "partition", "kind"}
+
 // AddRoutes adds the routes that describe the whole cluster.
 func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
-	r.Add("GET /v1/status", httpaccess.CanView, g.getStatus)
+	r.WithParameters("fresh").Add("GET /v1/status", httpaccess.CanView, g.getStatus)
 	r.Add("GET /v1/traffic", httpaccess.CanView, g.merged("traffic", func(parts *gatheredParts, _ *http.Request) any {
 		now := time.Now()
 		return g.traffic.merge(parts, now, now.Sub(g.started))
@@ -27,9 +30,9 @@ func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
 		return keys
 	}))
 	if g.config.OwnReport == nil {
-		r.Add("GET /v1/events", httpaccess.CanView, g.getEvents) // a coordinator has the events itself
+		r.WithParameters(EventParameters...).Add("GET /v1/events", httpaccess.CanView, g.getEvents) // a coordinator has the events itself
 	} else {
-		r.Add("GET /v1/coordinator-report", httpaccess.CanView, g.getCoordinatorReport)
+		r.WithParameters("after").Add("GET /v1/coordinator-report", httpaccess.CanView, g.getCoordinatorReport)
 	}
 }
 

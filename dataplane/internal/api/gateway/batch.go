@@ -61,12 +61,8 @@ func (req *batchRequest) serve() *problem {
 
 // read checks the header, and reads the body.
 func (req *batchRequest) read() *problem {
-	idempotencyKey, p := req.parseJSONHeader()
-	if p != nil {
+	if _, p := req.parseJSONHeader(); p != nil {
 		return p
-	}
-	if idempotencyKey != noIdempotencyKey {
-		return badIdempotencyKey.with("a batch has no Idempotency-Key; make its operations safe to retry with conditions. Nothing was applied")
 	}
 	return req.readBody(request.MaxJSONBytes)
 }

@@ -215,7 +215,7 @@ func TestExplain(t *testing.T) {
 		} {
 			n := serve(t, newFakeBackend(partition.NodeID(test.self)), Limits{})
 			w := n.do("PUT", "/v1/kv/a", "v", "Holdfast-Explain", "1").want(t, 201, "")
-			r := n.do("GET", "/v1/kv/a", "v", "Holdfast-Explain", "1").want(t, 200, "")
+			r := n.do("GET", "/v1/kv/a", "", "Holdfast-Explain", "1").want(t, 200, "")
 			if got := w.Header.Get("Holdfast-Route"); got != test.write {
 				t.Errorf("write at %s: got %q, want %q", test.self, got, test.write)
 			}

@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"mime"
 	"net/http"
-	"reflect"
-	"strings"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // maxJSONElements limits each list while it is decoded. The real limits are lower: a list that is only a
@@ -26,12 +25,6 @@ func (e *exchange) parseJSONHeader() (idempotencyKey string, p *problem) {
 		return noIdempotencyKey, p
 	}
 	e.timeout = q.timeout
-	if hasConditionFields(e.r) {
-		return noIdempotencyKey, badCondition.with("conditions belong in the body here; leave out If-Match and If-None-Match. Nothing was applied")
-	}
-	if p = checkWriteFields(e.r); p != nil {
-		return noIdempotencyKey, p
-	}
 	if idempotencyKey, p = parseIdempotencyKey(e.r.Header); p != nil {
 		return noIdempotencyKey, p
 	}
@@ -62,50 +55,16 @@ var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.D
 	return errors.ErrUnsupported // the default applies
 }))
 
-// decodeJSON decodes a body strictly: unknown, duplicate or differently cased members, and strings that
-// are not Unicode, are errors. Otherwise one part of the code could check a member that another
-// part ignores.
+// decodeJSON decodes a body strictly.
 func decodeJSON(body []byte, into any) *problem {
-	options := []json.Options{json.RejectUnknownMembers(true)}
+	var options []json.Options
 	if bytes.Contains(body, []byte("null")) || bytes.Count(body, []byte("{")) > maxJSONElements {
 		options = append(options, rejectNull)
 	}
-	err := json.Unmarshal(body, into, options...)
-	if err == nil {
-		return nil
+	if err := httpguard.DecodeJSON(body, into, options...); err != nil {
+		return badBody.with(err.Error() + ". Nothing was applied")
 	}
-	var semantic *json.SemanticError
-	if errors.As(err, &semantic) && semantic.JSONPointer != "" {
-		cause := "want " + describeType(semantic.GoType)
-		if semantic.Err != nil {
-			cause = semantic.Err.Error()
-		}
-		return badBody.with(fmt.Sprintf("the body is not valid at %s: %s. Nothing was applied", quoteInput(string(semantic.JSONPointer)), cause))
-	}
-	return badBody.with("the body is not valid JSON: " + strings.TrimPrefix(err.Error(), "jsontext: ") + ". Nothing was applied")
-}
-
-// describeType returns the JSON that the decoder takes for a type.
-func describeType(t reflect.Type) string {
-	if t == nil {
-		return "another type"
-	}
-	switch t.Kind() {
-	case reflect.Pointer:
-		return describeType(t.Elem())
-	case reflect.Bool:
-		return "true or false"
-	case reflect.Int64:
-		return "an integer"
-	case reflect.Struct:
-		return "an object"
-	case reflect.Slice:
-		if t.Elem().Kind() != reflect.Uint8 {
-			return "a list"
-		}
-	default:
-	}
-	return "a string"
+	return nil
 }
 
 // jsonText is a JSON string as bytes. The decoder copies the string once.

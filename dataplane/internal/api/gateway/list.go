@@ -44,7 +44,7 @@ func (req *listRequest) serve() (p *problem) {
 		w := req.w
 		defer context.AfterFunc(req.r.Context(), func() { w.endWithin(lastLineTimeout) })()
 	}
-	if strings.Contains(req.r.Header.Get("Accept"), "application/x-ndjson") {
+	if acceptsLines(req.r) {
 		return req.stream()
 	}
 	page, p := req.next()
@@ -64,6 +64,9 @@ func (req *listRequest) serve() (p *problem) {
 // stream sends all keys, one on each line, page by page. Only a problem of the first page has a status. Later
 // ones are reported in the last line.
 func (req *listRequest) stream() *problem {
+	if req.r.URL.Query().Has("limit") {
+		return badLimit.with("a response in application/x-ndjson has all keys; leave out limit, or ask for a page in application/json")
+	}
 	req.query.Limit = maxListLimit // each page begins with a search in every partition
 	page, p := req.next()
 	if p != nil {

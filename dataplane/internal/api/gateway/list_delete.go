@@ -69,8 +69,6 @@ func (req *listRequest) parseDeletion() (p *problem) {
 		return badParameter.with("a deletion has no delimiter; leave it out")
 	case len(req.query.Prefix) == 0 && !req.query.confirmed:
 		return confirmationNeeded
-	case hasConditionFields(req.r):
-		return badCondition.with("a deletion of many keys has no conditions; leave them out. Nothing was applied")
 	}
 	return nil
 }

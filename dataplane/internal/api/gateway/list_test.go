@@ -124,7 +124,8 @@ func TestListStream(t *testing.T) {
 		for i := range 25 {
 			n.do("PUT", fmt.Sprintf("/v1/kv/k%02d", i), "v").want(t, 201, "")
 		}
-		r := n.do("GET", "/v1/kv?limit=10&values=true", "", "Accept", "application/x-ndjson").want(t, 200, "")
+		n.do("GET", "/v1/kv?limit=10", "", "Accept", "application/x-ndjson").want(t, 400, "bad-limit")
+		r := n.do("GET", "/v1/kv?values=true", "", "Accept", "text/plain", "Accept", "application/x-ndjson").want(t, 200, "")
 		lines := strings.Split(strings.TrimSpace(string(r.body)), "\n")
 		if len(lines) != 26 || lines[25] != `{"end":true}` || !strings.Contains(lines[24], `"key":"k24"`) || !strings.Contains(lines[24], `"value":"v"`) {
 			t.Errorf("got %d lines, which end with %q; want 25 keys and the end", len(lines), lines[max(0, len(lines)-2):])

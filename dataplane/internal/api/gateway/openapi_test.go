@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
@@ -51,6 +52,24 @@ func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
 			"EndEvent":        endEvent{},
 		} {
 			openapitest.CheckSchema(t, name, value)
+		}
+	})
+}
+
+func TestNoRouteIgnoresInput(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		n := serve(t, f, Limits{})
+		openapitest.CheckInput(t, "nodes", memnet.NewHTTPClient(), n.url)
+		for _, path := range []string{"report?from=a.1", "debug/pprof/heap?debug=x", "debug/pprof/mutex?gc=1", "debug/pprof/trace?debug=1"} {
+			n.do("GET", "/v1/"+path, "").want(t, 400, "bad-parameter")
+		}
+		if sent := f.attempts(); sent > 0 {
+			t.Errorf("the gateway sent %d operations, want 0", sent)
+		}
+		if r, body := n.sendRaw(t, "DELETE /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"); r.StatusCode != 204 {
+			t.Errorf("DELETE with an empty chunked body: got %d %s, want 204", r.StatusCode, body)
 		}
 	})
 }

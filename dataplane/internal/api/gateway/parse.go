@@ -194,6 +194,11 @@ func parseTimeout(s string, maxTimeout time.Duration) (time.Duration, error) {
 	return d, nil
 }
 
+// acceptsLines reports whether the client asks for one JSON value on each line.
+func acceptsLines(r *http.Request) bool {
+	return strings.Contains(strings.Join(r.Header["Accept"], ","), linesType[0])
+}
+
 // hasConditionFields reports whether a request has If-Match or If-None-Match.
 func hasConditionFields(r *http.Request) bool {
 	return len(r.Header[headerIfMatch])+len(r.Header[headerIfNoneMatch]) > 0
@@ -215,63 +220,9 @@ func parseConditions(r *http.Request) (c replica.Condition, p *problem) {
 	return c, nil
 }
 
-// checkWriteFields returns a problem if a write has a header field that Holdfast cannot honour.
-// RFC 9110 allows a server to ignore most of these fields. But then a part of a value would
-// replace the whole value, or a write would be applied without evaluating its condition.
-//
-// checkWriteFields iterates over the header once, which is a third faster than looking up each field. If there
-// are several such fields, it reports any of them.
-func checkWriteFields(r *http.Request) *problem {
-	hasLength := r.ContentLength != 0 || r.ProtoMajor != 1
-	for name, lines := range r.Header {
-		switch name {
-		case "Content-Length":
-			hasLength = true
-		case "Content-Range", "Range":
-			return partialValue.with(partialValueDetail(name))
-		case "Upload-Complete":
-			if len(lines) != 1 || strings.TrimSpace(lines[0]) != "?1" {
-				return partialValue.with(partialValueDetail(name))
-			}
-		case "Content-Type":
-			if isByteRanges(lines) {
-				return partialValue.with(partialValueDetail("multipart/byteranges"))
-			}
-		case "If-Unmodified-Since":
-			if len(r.Header[headerIfMatch]) == 0 {
-				return badCondition.with(conditionDetail(name))
-			}
-		case "If-Modified-Since":
-			if len(r.Header[headerIfNoneMatch]) == 0 {
-				return badCondition.with(conditionDetail(name))
-			}
-		case "If-Range", "If":
-			return badCondition.with(conditionDetail(name))
-		}
-	}
-	if r.Method == http.MethodPut && !hasLength {
-		return lengthRequired
-	}
-	return nil
-}
-
-func partialValueDetail(field string) string {
-	return field + " is not supported, because a write replaces or deletes the whole value; send the whole value without it. Nothing was applied"
-}
-
-func conditionDetail(field string) string {
-	return field + " is not supported for a write; use If-Match or If-None-Match with ETags. Nothing was applied"
-}
-
-// isByteRanges reports whether a Content-Type is multipart/byteranges.
-func isByteRanges(lines []string) bool {
-	for _, line := range lines {
-		kind, _, _ := strings.Cut(line, ";")
-		if strings.EqualFold(strings.TrimSpace(kind), "multipart/byteranges") {
-			return true
-		}
-	}
-	return false
+// hasLength reports whether a request says where its body ends. Otherwise net/http takes the body as empty.
+func hasLength(r *http.Request) bool {
+	return r.ContentLength != 0 || r.ProtoMajor != 1 || r.Header[headerContentLength] != nil
 }
 
 // parseFormat returns the Content-Type and the Content-Encoding of a value.

@@ -38,6 +38,10 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+	if query.Has("from") && report.Traffic == nil {
+		badParameter.with("from has no meaning without with=traffic; leave it out").write(w)
+		return
+	}
 	writeJSON(w, report)
 }
 

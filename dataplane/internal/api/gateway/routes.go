@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"net/http"
+	"strings"
 
 	"github.com/go-chi/chi/v5"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -20,28 +21,14 @@ func (g *Gateway) addRoutes(o Options) {
 	g.router = chi.NewRouter()
 	routes := g.authorizer.Routes(g.router, g.otherPaths(o.HTTPClient))
 
-	g.keyRoutes = map[string]http.HandlerFunc{}
-	for method, handler := range map[string]http.HandlerFunc{
-		http.MethodGet: g.get, http.MethodHead: g.get,
-		http.MethodPut: g.write(request.MethodPut, replica.Put), http.MethodPatch: g.write(request.MethodPatch, replica.Touch), http.MethodDelete: g.write(request.MethodDelete, replica.Delete),
-	} {
-		routes.Add(method+" "+kvPrefix+"*", httpaccess.PerKey, handler)
-		g.keyRoutes[method] = g.authorizer.Require(httpaccess.PerKey, handler)
-	}
-	routes.Add("GET /v1/kv", httpaccess.PerKey, g.list)
-	routes.Add("DELETE /v1/kv", httpaccess.PerKey, g.deletePrefix)
-	routes.Add("POST /v1/batch", httpaccess.PerKey, g.batch)
-	routes.Add("POST /v1/txn", httpaccess.PerKey, g.transact)
-	routes.Add("GET /v1/watch", httpaccess.PerKey, g.watch)
-	routes.Add("POST /v1/watch", httpaccess.PerKey, g.watch)
-
+	g.addKeyRoutes(routes)
 	routes.Add("GET /v1/partitions", httpaccess.Identified, g.getPartitions) // clients find nodes with these routes
 	routes.Add("GET /v1/partitions/{id}", httpaccess.Identified, g.getPartition)
 	routes.Add("GET /v1/nodes", httpaccess.Identified, g.getNodes)
 	routes.Add("GET /v1/cluster", httpaccess.Identified, g.getCluster)
 	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
 	routes.Add("GET /v1/caller", httpaccess.Identified, g.authorizer.ServeCaller)
-	routes.Add("GET /v1/report", httpaccess.CanView, g.getReport)
+	routes.WithParameters("with", "from").Add("GET /v1/report", httpaccess.CanView, g.getReport)
 	routes.Add("GET /v1/rbac-policy", httpaccess.CanBackUp, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, g.requests.RBACPolicy()) })
 
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
@@ -49,17 +36,54 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.Add("GET /readyz", httpaccess.Public, g.readyz) // the reason needs the view capability
 	routes.Add("GET /syncz", httpaccess.Public, g.syncz)   // the reason needs the view capability
 	routes.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
-	routes.Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
+	routes.WithParameters(httpprofile.Parameters...).Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
 	routes.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(o.NodeConfig))
 	if o.Gatherer != nil {
-		routes.Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
+		routes.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
 	}
 	g.status.AddRoutes(routes)
 	if o.Capture != nil {
-		routes.Add("POST "+capture.Path, httpaccess.CanBackUp, g.captureHandler(o.Capture))
+		routes.WithInput(httpguard.Input{HasBody: true}).Add("POST "+capture.Path, httpaccess.CanBackUp, g.captureHandler(o.Capture))
 	}
 	if o.StorageAdmin != nil {
 		addStorageRoutes(routes, o.StorageAdmin)
+	}
+}
+
+// addKeyRoutes adds the routes for keys, each with the header fields that it honours.
+func (g *Gateway) addKeyRoutes(routes httpaccess.Routes) {
+	add := func(route string, method request.Method, handler http.HandlerFunc, headers ...string) http.HandlerFunc {
+		input := httpguard.Input{
+			ParsesQuery: true, Headers: headers, Reject: g.rejectInput(method),
+			HasBody: strings.HasPrefix(route, http.MethodPut) || strings.HasPrefix(route, http.MethodPost),
+		}
+		return routes.WithInput(input).Add(route, httpaccess.PerKey, handler)
+	}
+	addWrite := func(route string, method request.Method, action replica.Action, headers ...string) http.HandlerFunc {
+		return add(route, method, g.write(method, action), append(headers, headerIfMatch, headerIfNoneMatch, headerIdempotencyKey)...)
+	}
+	get := add("GET /v1/kv/*", request.MethodGet, g.get, headerIfMatch, headerIfNoneMatch)
+	g.keyRoutes = map[string]http.HandlerFunc{
+		http.MethodGet:    get,
+		http.MethodHead:   get,
+		http.MethodPut:    addWrite("PUT /v1/kv/*", request.MethodPut, replica.Put, headerContentEncoding),
+		http.MethodPatch:  addWrite("PATCH /v1/kv/*", request.MethodPatch, replica.Touch),
+		http.MethodDelete: addWrite("DELETE /v1/kv/*", request.MethodDelete, replica.Delete),
+	}
+	add("GET /v1/kv", request.MethodList, g.list)
+	add("DELETE /v1/kv", request.MethodDeletePrefix, g.deletePrefix)
+	add("POST /v1/batch", request.MethodBatch, g.batch)
+	add("POST /v1/txn", request.MethodTransaction, g.transact, headerIdempotencyKey)
+	add("GET /v1/watch", request.MethodWatch, g.watch, headerLastEventID)
+	add("POST /v1/watch", request.MethodWatch, g.watch, headerIdempotencyKey) // a watch only reads, so it is safe to retry
+}
+
+// rejectInput returns a function that sends a rejection, and counts it like any other invalid request.
+func (g *Gateway) rejectInput(method request.Method) func(http.ResponseWriter, *http.Request, *httpguard.ErrorResponse) {
+	return func(w http.ResponseWriter, r *http.Request, rejection *httpguard.ErrorResponse) {
+		e := g.newExchange(w, r, method)
+		defer e.finish()
+		e.fail(&problem{status: rejection.Status, code: rejection.Code, detail: rejection.Detail})
 	}
 }
 

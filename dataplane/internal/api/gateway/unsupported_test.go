@@ -49,7 +49,7 @@ func TestUnsupportedWritesAreRejected(t *testing.T) {
 			if got := first.Header.Get("ETag"); got != `"0badcafe-1"` {
 				t.Fatalf("PUT: got ETag %s, want \"0badcafe-1\"", got)
 			}
-			response := n.do(test.method, "/v1/kv/k", "part", test.headers...)
+			response := n.do(test.method, "/v1/kv/k", map[string]string{put: "part"}[test.method], test.headers...)
 			if response.StatusCode != test.status || !strings.Contains(string(response.body), `"code":"`+test.code+`"`) {
 				t.Errorf("%s with %q: got %d %s, want %d %s", test.method, test.headers, response.StatusCode, response.body, test.status, test.code)
 			}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"os"
-	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
@@ -15,7 +14,7 @@ import (
 // watch serves a stream of changes. If the request is valid, its status is always 200, and the last
 // message says why the stream ends: a browser gives up after any other status.
 func (g *Gateway) watch(w http.ResponseWriter, r *http.Request) {
-	s := &stream{exchange: g.newExchange(w, r, request.MethodWatch), isLines: strings.Contains(r.Header.Get("Accept"), "application/x-ndjson")}
+	s := &stream{exchange: g.newExchange(w, r, request.MethodWatch), isLines: acceptsLines(r)}
 	defer s.finish()
 	s.fail(s.serve())
 }

@@ -101,11 +101,8 @@ func parseWatchQuery(r *http.Request) (w watchBody, p *problem) {
 
 // parseBody reads and parses the body of a POST.
 func (s *stream) parseBody() (w watchBody, p *problem) {
-	switch {
-	case s.r.URL.RawQuery != "":
+	if s.r.URL.RawQuery != "" {
 		return w, badParameter.with("a POST has no query; send everything in the body")
-	case len(s.r.Header[headerLastEventID]) > 0:
-		return w, badCursor.with("a POST has its cursor in the body; leave out Last-Event-ID")
 	}
 	if p = checkJSONType(s.r); p != nil {
 		return w, p

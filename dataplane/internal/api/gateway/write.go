@@ -81,10 +81,10 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	if req.op.Condition, p = parseConditions(req.r); p != nil {
 		return p
 	}
-	if p = checkWriteFields(req.r); p != nil {
-		return p
-	}
 	if req.method == request.MethodPut {
+		if !hasLength(req.r) {
+			return lengthRequired
+		}
 		if req.op.Format, p = parseFormat(req.r.Header); p != nil {
 			return p
 		}
@@ -120,9 +120,6 @@ func (req *writeRequest) awaitPartition() *problem {
 
 // readValue reads the body of a PUT.
 func (req *writeRequest) readValue() *problem {
-	if req.method == request.MethodPatch && req.r.ContentLength != 0 {
-		return badBody.with("a PATCH only changes the ttl and takes no body; use PUT for a new value. Nothing was applied")
-	}
 	if req.method != request.MethodPut {
 		return nil
 	}

@@ -1,0 +1,158 @@
+package httpguard
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Input is what the handler of a route reads. The zero value is a handler that reads only the path.
+type Input struct {
+	Parameters  []string // query parameters; only a name that ends with [] may be repeated
+	ParsesQuery bool     // the handler itself rejects unknown and repeated parameters
+	Headers     []string // the handler honours these of the fields in checkField, in their canonical form
+	HasBody     bool
+	// Reject sends the response to other input. If it is nil, the response is sent as it is.
+	Reject func(http.ResponseWriter, *http.Request, *ErrorResponse)
+}
+
+// Restrict returns a handler that rejects a request if next would ignore a part of it.
+func (in Input) Restrict(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		switch rejection := in.check(r); {
+		case rejection == nil:
+			next(w, r)
+		case in.Reject != nil:
+			in.Reject(w, r, rejection)
+		default:
+			rejection.Write(w)
+		}
+	}
+}
+
+func (in Input) check(r *http.Request) *ErrorResponse {
+	for name, lines := range r.Header { // one iteration is a third faster than a lookup of each field
+		if rejection := in.checkField(r, name, lines); rejection != nil {
+			return rejection
+		}
+	}
+	if !in.HasBody && hasBody(r) {
+		return badBody.withDetail("a " + r.Method + " of this path takes no body; leave it out")
+	}
+	if in.ParsesQuery || r.URL.RawQuery == "" {
+		return nil
+	}
+	return in.checkQuery(r.URL.RawQuery)
+}
+
+var (
+	badParameter      = ErrorResponse{Status: http.StatusBadRequest, Code: "bad-parameter"}
+	badBody           = ErrorResponse{Status: http.StatusBadRequest, Code: "bad-body"}
+	badHeader         = ErrorResponse{Status: http.StatusBadRequest, Code: "bad-header"}
+	badCondition      = ErrorResponse{Status: http.StatusBadRequest, Code: "unsupported-condition"}
+	badIdempotencyKey = ErrorResponse{Status: http.StatusBadRequest, Code: "bad-idempotency-key"}
+	badCursor         = ErrorResponse{Status: http.StatusBadRequest, Code: "bad-cursor"}
+	partialValue      = ErrorResponse{Status: http.StatusBadRequest, Code: "partial-value"}
+)
+
+func (e ErrorResponse) withDetail(detail string) *ErrorResponse {
+	return &ErrorResponse{Status: e.Status, Code: e.Code, Detail: detail + ". Nothing was applied"}
+}
+
+func (in Input) checkQuery(text string) *ErrorResponse {
+	query, err := url.ParseQuery(text)
+	if err != nil {
+		return badParameter.withDetail("the query is not valid: " + err.Error())
+	}
+	for name, values := range query {
+		switch {
+		case len(in.Parameters) == 0:
+			return badParameter.withDetail(fmt.Sprintf("unknown query parameter %.40q; this path takes none", name))
+		case !slices.Contains(in.Parameters, name):
+			return badParameter.withDetail(fmt.Sprintf("unknown query parameter %.40q; this path takes %s", name, strings.Join(in.Parameters, ", ")))
+		case len(values) > 1 && !strings.HasSuffix(name, "[]"):
+			return badParameter.withDetail(fmt.Sprintf("the query has %q more than once; send it once", name))
+		}
+	}
+	return nil
+}
+
+// hasBody reads a byte of a body without a length, because some clients and proxies send an empty one.
+// The server's ReadTimeout limits the wait.
+func hasBody(r *http.Request) bool {
+	if r.ContentLength >= 0 {
+		return r.ContentLength > 0
+	}
+	_, err := io.ReadFull(r.Body, make([]byte, 1))
+	return !errors.Is(err, io.EOF)
+}
+
+const (
+	conditionAdvice = "send If-Match or If-None-Match with a request for one key, or conditions in the body of a batch or a transaction"
+	retryAdvice     = "a write of one key and a transaction take Idempotency-Key, and an admin command takes Holdfast-Operation-Id"
+)
+
+// checkField rejects a header field that asks for something that the handler does not do. Other fields pass, because
+// proxies and libraries add their own.
+func (in Input) checkField(r *http.Request, name string, lines []string) *ErrorResponse {
+	switch name {
+	case "If-Match":
+		return in.requireHonoured(name, badCondition, conditionAdvice)
+	case "Last-Event-Id":
+		return in.requireHonoured(name, badCursor, "only a GET of a watch takes it, and a POST has its cursor in the body")
+	case "Holdfast-Operation-Id", "Holdfast-Restore":
+		if len(lines) > 1 || lines[0] == "" {
+			return badHeader.withDetail(name + " is repeated or empty; send one ID")
+		}
+	}
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		return nil // a read is safe to retry, and status 200 says that the response is whole and current
+	}
+	return in.checkWriteField(r.Header, name, lines)
+}
+
+// checkWriteField is stricter than RFC 9110, which allows a server to ignore most of these fields. A part of a value
+// would then replace the whole value, or a write would be applied without its condition, or twice.
+func (in Input) checkWriteField(h http.Header, name string, lines []string) *ErrorResponse {
+	switch {
+	case name == "If-None-Match", name == "If-Range", name == "If",
+		name == "If-Unmodified-Since" && h["If-Match"] == nil, // an ETag replaces the time (RFC 9110, section 13.2.2)
+		name == "If-Modified-Since" && h["If-None-Match"] == nil:
+		return in.requireHonoured(name, badCondition, conditionAdvice)
+	case name == "Idempotency-Key":
+		return in.requireHonoured(name, badIdempotencyKey, retryAdvice)
+	case name == "Holdfast-Operation-Id":
+		return in.requireHonoured(name, badHeader, retryAdvice)
+	case name == "Content-Encoding" && !isOnly(lines, "identity"):
+		return in.requireHonoured(name, badHeader, "only the PUT of a value takes it")
+	case name == "Content-Range", name == "Range", name == "Upload-Complete" && !isOnly(lines, "?1"):
+		return rejectPart(name)
+	case name == "Content-Type" && slices.ContainsFunc(lines, isByteRanges):
+		return rejectPart("multipart/byteranges")
+	}
+	return nil
+}
+
+func (in Input) requireHonoured(name string, rejection ErrorResponse, advice string) *ErrorResponse {
+	if slices.Contains(in.Headers, name) {
+		return nil
+	}
+	return rejection.withDetail(name + " is not supported for this request; " + advice)
+}
+
+func rejectPart(field string) *ErrorResponse {
+	return partialValue.withDetail(field + " is not supported, because a write replaces or deletes the whole value; send the whole value without it")
+}
+
+func isOnly(lines []string, value string) bool {
+	return len(lines) == 1 && strings.EqualFold(strings.TrimSpace(lines[0]), value)
+}
+
+func isByteRanges(contentType string) bool {
+	kind, _, _ := strings.Cut(contentType, ";")
+	return strings.EqualFold(strings.TrimSpace(kind), "multipart/byteranges")
+}
