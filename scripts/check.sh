@@ -222,6 +222,7 @@ nightly() {
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race
   stage "fuzz tests" scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
+  stage "random Lua scripts" go test ./dataplane/internal/api/redis/interpreter -timeout 30m -run TestRandomScripts -scripts 200000 -seed "$RANDOM"
   stage "simulation" go run ./scripts/simulate -minutes 8
   stage "random walk" make walk MINUTES=5
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation

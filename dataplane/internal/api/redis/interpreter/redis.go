@@ -5,8 +5,8 @@ import (
 	"encoding/hex"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
-
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lualib"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
@@ -16,6 +16,11 @@ const (
 	itemBytes     = 128
 	// maxReplyDepth limits the nesting of a reply.
 	maxReplyDepth = 32
+	// commandDigits is the precision of a number in a command.
+	commandDigits = 17
+
+	replicateAll   = 3.0
+	wrongArguments = "ERR wrong number or type of arguments"
 )
 
 // Digest returns the name of a script.
@@ -25,124 +30,138 @@ func Digest(text []byte) string {
 }
 
 // redisLibrary returns the table of https://redis.io/docs/latest/develop/programmability/lua-api/.
-func (in *Interpreter) redisLibrary() library {
-	lib := library{"REDIS_VERSION": lua.LString("7.2.0"), "REDIS_VERSION_NUM": lua.LNumber(0x070200)}
-	for name, n := range map[string]lua.LNumber{
-		"LOG_DEBUG": 0, "LOG_VERBOSE": 1, "LOG_NOTICE": 2, "LOG_WARNING": 3, "REPL_NONE": 0, "REPL_AOF": 1, "REPL_REPLICA": 2, "REPL_SLAVE": 2, "REPL_ALL": 3,
-	} {
-		lib[name] = n
-	}
-	return lib.with(map[string]lua.LGFunction{
+func (in *Interpreter) redisLibrary() *lua.Table {
+	t := lualib.Functions{
 		"call":               in.command(true),
 		"pcall":              in.command(false),
 		"setresp":            in.setVersion,
 		"error_reply":        errorReply,
-		"status_reply":       func(l *lua.LState) int { return push(l, tagged(l, "ok", lua.LString(checkText(l, 1)))) },
-		"replicate_commands": func(l *lua.LState) int { return push(l, lua.LTrue) },
-		"log":                func(*lua.LState) int { return 0 }, // a client must not fill the node's log
-		"sha1hex": func(l *lua.LState) int {
-			if l.GetTop() != 1 {
-				raise(l, "ERR wrong number of arguments")
+		"status_reply":       statusReply,
+		"replicate_commands": func(lua.Call) []lua.Value { return lualib.Return(true) },
+		"log":                func(lua.Call) []lua.Value { return nil }, // a client must not fill the node's log
+		"sha1hex": func(c lua.Call) []lua.Value {
+			if len(c.Args) != 1 {
+				raise(c, "ERR wrong number of arguments")
 			}
-			return push(l, lua.LString(Digest([]byte(lua.LVAsString(asText(l.Get(1)))))))
+			text, _ := lua.ToText(c.Arg(1)) // other values count as empty
+			return lualib.Return(Digest([]byte(text)))
 		},
-		"set_repl": func(l *lua.LState) int {
-			if l.Get(1) != lib["REPL_ALL"] {
-				raise(l, "ERR Invalid replication flags: Holdfast replicates every write, so use REPL_ALL")
+		"set_repl": func(c lua.Call) []lua.Value {
+			if c.Arg(1) != replicateAll {
+				c.Abort("Invalid replication flags: Holdfast replicates every write, so use REPL_ALL")
 			}
-			return 0
+			return nil
 		},
-	})
+	}.Table()
+	t.Set("REDIS_VERSION", "7.2.0")
+	for name, n := range map[string]float64{
+		"REDIS_VERSION_NUM": 0x070200, "LOG_DEBUG": 0, "LOG_VERBOSE": 1, "LOG_NOTICE": 2, "LOG_WARNING": 3,
+		"REPL_NONE": 0, "REPL_AOF": 1, "REPL_REPLICA": 2, "REPL_SLAVE": 2, "REPL_ALL": replicateAll,
+	} {
+		t.Set(name, n)
+	}
+	return t
 }
 
 // tagged returns a table with one field, which stands for a type that Lua lacks.
-func tagged(l *lua.LState, name string, v lua.LValue) lua.LValue { return library{name: v}.table(l) }
+func tagged(name string, v lua.Value) *lua.Table {
+	t := &lua.Table{}
+	t.Set(name, v)
+	return t
+}
 
-func raise(l *lua.LState, text string) { l.Error(tagged(l, "err", lua.LString(text)), 0) }
+func raise(c lua.Call, text string) { c.Throw(tagged("err", text)) }
 
-func errorReply(l *lua.LState) int {
-	text, ok := l.Get(1).(lua.LString)
-	if !ok || l.GetTop() != 1 {
-		text = "ERR wrong number or type of arguments"
+func statusReply(c lua.Call) []lua.Value {
+	if text, ok := c.Arg(1).(string); ok && len(c.Args) == 1 {
+		return lualib.Return(tagged("ok", text))
 	}
-	message := strings.TrimPrefix(string(text), "-")
+	return lualib.Return(tagged("err", wrongArguments))
+}
+
+func errorReply(c lua.Call) []lua.Value {
+	text, ok := c.Arg(1).(string)
+	if !ok || len(c.Args) != 1 {
+		text = wrongArguments
+	}
+	message := strings.TrimPrefix(text, "-")
 	if !strings.Contains(message, " ") {
 		message = "ERR " + message
 	}
-	return push(l, tagged(l, "err", lua.LString(strings.Trim(message, "\r\n"))))
+	return lualib.Return(tagged("err", strings.Trim(message, "\r\n")))
 }
 
-func (in *Interpreter) setVersion(l *lua.LState) int {
-	version := checkInt(l, 1)
+func (in *Interpreter) setVersion(c lua.Call) []lua.Value {
+	version := c.Int(1)
 	if version != 2 && version != 3 {
-		raise(l, "ERR RESP version must be 2 or 3.")
+		raise(c, "ERR RESP version must be 2 or 3.")
 	}
 	in.version = resp.Version(version)
-	return 0
+	return nil
 }
 
-func (in *Interpreter) command(raisesErrors bool) lua.LGFunction {
-	return func(l *lua.LState) int {
-		reply := in.send(l)
+func (in *Interpreter) command(raisesErrors bool) func(lua.Call) []lua.Value {
+	return func(c lua.Call) []lua.Value {
+		reply := in.send(c)
 		if raisesErrors && reply.IsError() {
-			raise(l, reply.Content())
+			raise(c, reply.Content())
 		}
-		return push(l, in.toLua(l, &reply))
+		return lualib.Return(in.toLua(&reply))
 	}
 }
 
-func (in *Interpreter) send(l *lua.LState) resp.Reply {
-	if l.GetTop() == 0 {
+func (in *Interpreter) send(c lua.Call) resp.Reply {
+	if len(c.Args) == 0 {
 		return resp.Error("ERR Please specify at least one argument for this redis lib call")
 	}
-	args := make([]resp.Reply, l.GetTop())
+	args := make([]resp.Reply, len(c.Args))
 	size := 0
 	for i := range args {
-		switch v := l.Get(i + 1).(type) {
-		case lua.LNumber:
-			args[i] = resp.Text(formatNumber(float64(v), commandDigits))
-		case lua.LString:
-			args[i] = resp.Text(string(v))
+		switch v := c.Arg(i + 1).(type) {
+		case float64:
+			args[i] = resp.Text(lua.FormatNumber(v, commandDigits))
+		case string:
+			args[i] = resp.Text(v)
 		default:
 			return resp.Error("ERR Lua redis lib command arguments must be strings or integers")
 		}
 		size += itemBytes + len(args[i].Content())
 	}
 	if size > MaxReplyBytes {
-		return resp.Error("ERR the command is too large")
+		c.Abort("the command is too large; Holdfast allows %d MiB", MaxReplyBytes>>20)
 	}
 	return in.call(args)
 }
 
 // toLua converts the reply of a command.
-func (in *Interpreter) toLua(l *lua.LState, r *resp.Reply) lua.LValue {
+func (in *Interpreter) toLua(r *resp.Reply) lua.Value {
 	switch r.Type(in.version) {
 	case '_':
 		if in.version == 3 {
-			return lua.LNil
+			return nil
 		}
-		return lua.LFalse
+		return false
 	case ':':
-		return lua.LNumber(r.Integer())
+		return float64(r.Integer())
 	case '+':
-		return tagged(l, "ok", lua.LString(r.Content()))
+		return tagged("ok", r.Content())
 	case '-':
-		return tagged(l, "err", lua.LString(r.Content()))
+		return tagged("err", r.Content())
 	case '%':
-		t := l.CreateTable(0, len(r.Items)/2)
+		t := &lua.Table{}
 		for i := 1; i < len(r.Items); i += 2 {
-			t.RawSet(in.toLua(l, &r.Items[i-1]), in.toLua(l, &r.Items[i]))
+			t.Set(in.toLua(&r.Items[i-1]), in.toLua(&r.Items[i]))
 		}
-		return tagged(l, "map", t)
+		return tagged("map", t)
 	case '*':
 		items := r.In(in.version).Items
-		t := l.CreateTable(len(items), 0)
+		t := &lua.Table{}
 		for i := range items {
-			t.RawSetInt(i+1, in.toLua(l, &items[i]))
+			t.SetAt(i+1, in.toLua(&items[i]))
 		}
 		return t
 	}
-	return lua.LString(r.Content())
+	return r.Content()
 }
 
 // converter converts the result of a script. A small table can have a huge reply, because it may contain itself.
@@ -152,23 +171,23 @@ type converter struct {
 	isTooLarge bool
 }
 
-func (c *converter) toReply(v lua.LValue, depth int) (r resp.Reply) {
+func (c *converter) toReply(v lua.Value, depth int) (r resp.Reply) {
 	c.isTooLarge = c.isTooLarge || depth > maxReplyDepth
 	if c.isTooLarge {
 		return resp.Null
 	}
 	switch v := v.(type) {
-	case lua.LNumber:
-		r = resp.Int(truncate(float64(v)))
-	case lua.LString:
-		r = resp.Text(string(v))
-	case lua.LBool:
+	case float64:
+		r = resp.Int(lua.Truncate(v))
+	case string:
+		r = resp.Text(v)
+	case bool:
 		if c.version == 3 {
-			r = resp.Boolean(bool(v))
+			r = resp.Boolean(v)
 		} else if v {
 			r = resp.Int(1)
 		}
-	case *lua.LTable:
+	case *lua.Table:
 		r = c.tableToReply(v, depth+1)
 	}
 	c.bytes += itemBytes + len(r.Content())
@@ -176,37 +195,44 @@ func (c *converter) toReply(v lua.LValue, depth int) (r resp.Reply) {
 	return r
 }
 
-func (c *converter) tableToReply(t *lua.LTable, depth int) resp.Reply {
-	if text, ok := field(t, "err").(lua.LString); ok {
-		return resp.Error(shorten(string(text)))
+func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
+	if text, ok := t.Get("err").(string); ok {
+		return resp.Error(shorten(text))
 	}
-	if text, ok := field(t, "ok").(lua.LString); ok {
-		return resp.Status(string(text))
+	if text, ok := t.Get("ok").(string); ok {
+		return resp.Status(text)
 	}
-	if n, ok := field(t, "double").(lua.LNumber); ok {
-		return resp.Double(formatNumber(float64(n), commandDigits))
+	if n, ok := t.Get("double").(float64); ok {
+		return resp.Double(lua.FormatNumber(n, commandDigits))
 	}
-	if text, ok := field(t, "big_number").(lua.LString); ok {
-		return resp.BigNumber(strings.NewReplacer("\r", " ", "\n", " ").Replace(string(text)))
+	if text, ok := t.Get("big_number").(string); ok {
+		return resp.BigNumber(strings.NewReplacer("\r", " ", "\n", " ").Replace(text))
 	}
-	if text, ok := field(field(t, "verbatim_string"), "string").(lua.LString); ok {
-		return resp.Verbatim(string(text))
+	verbatim, _ := t.Get("verbatim_string").(*lua.Table)
+	if text, ok := verbatim.Get("string").(string); ok {
+		return resp.Verbatim(text)
 	}
 	var items []resp.Reply
-	if m, ok := field(t, "map").(*lua.LTable); ok {
-		for key, v := m.Next(lua.LNil); key != lua.LNil && !c.isTooLarge; key, v = m.Next(key) {
+	if m, ok := t.Get("map").(*lua.Table); ok {
+		for key, v := range m.All() {
+			if c.isTooLarge {
+				break
+			}
 			items = append(items, c.toReply(key, depth), c.toReply(v, depth))
 		}
 		return resp.Map(items...)
 	}
-	if set, ok := field(t, "set").(*lua.LTable); ok {
-		for key, _ := set.Next(lua.LNil); key != lua.LNil && !c.isTooLarge; key, _ = set.Next(key) {
+	if set, ok := t.Get("set").(*lua.Table); ok {
+		for key := range set.All() {
+			if c.isTooLarge {
+				break
+			}
 			items = append(items, c.toReply(key, depth))
 		}
 		return resp.Set(items...)
 	}
-	for i := 1; t.RawGetInt(i) != lua.LNil && !c.isTooLarge; i++ {
-		items = append(items, c.toReply(t.RawGetInt(i), depth))
+	for i := 1; t.At(i) != nil && !c.isTooLarge; i++ {
+		items = append(items, c.toReply(t.At(i), depth))
 	}
 	return resp.Array(items...)
 }

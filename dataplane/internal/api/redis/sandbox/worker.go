@@ -11,8 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	lua "github.com/yuin/gopher-lua"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
@@ -92,7 +90,6 @@ func confine() error {
 	debug.SetGCPercent(400)
 	debug.SetMemoryLimit(MaxMemory * 3 / 4)
 	debug.SetMaxStack(MaxMemory / 4)
-	lua.MaxArrayIndex = MaxMemory / 16 // no array can be that long, so larger keys belong in the hash table
 	err := confineMemory()
 	for _, resource := range []int{syscall.RLIMIT_NOFILE, syscall.RLIMIT_FSIZE, syscall.RLIMIT_CORE} {
 		err = errors.Join(err, syscall.Setrlimit(resource, &syscall.Rlimit{}))

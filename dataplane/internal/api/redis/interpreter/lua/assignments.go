@@ -1,0 +1,126 @@
+package lua
+
+import "slices"
+
+// declaration compiles what follows "local".
+func (c *compiler) declaration() statement {
+	if c.accept("function") {
+		v := c.addVariable(c.expect(tokenName))
+		function := c.function(c.line, false)
+		return func(f *frame) flow {
+			v.declare(f, nil) // the function may capture itself
+			*v.place(f) = function.value(f)
+			return flowNext
+		}
+	}
+	names := c.names()
+	var list []*expression
+	if c.accept("=") {
+		list = c.expressions()
+	}
+	variables := c.addVariables(names)
+	if len(variables) == 1 && len(list) == 1 {
+		return declare(variables[0], list[0])
+	}
+	return func(f *frame) flow {
+		f.declare(variables, f.list(list))
+		return flowNext
+	}
+}
+
+func declare(v *variable, e *expression) statement {
+	return func(f *frame) flow {
+		v.declare(f, e.value(f))
+		return flowNext
+	}
+}
+
+// namedFunction compiles what follows "function" in a statement.
+func (c *compiler) namedFunction(line int) statement {
+	defer c.keepVariables(len(c.visible))
+	target := c.variable()
+	for c.accept(".") {
+		target = c.index(target, constant(c.expect(tokenName)))
+	}
+	isMethod := c.accept(":")
+	if isMethod {
+		target = c.index(target, constant(c.expect(tokenName)))
+	}
+	a := assignment{scope: c.scope}
+	a.addTarget(target)
+	return a.from([]*expression{c.function(line, isMethod)}, line)
+}
+
+func (c *compiler) assignment(first *expression) statement {
+	defer c.keepVariables(len(c.visible))
+	a := assignment{scope: c.scope}
+	for target := first; ; target = c.suffixed() {
+		if target.assign == nil && target.object == nil {
+			c.fail("syntax error")
+		}
+		a.addTarget(target)
+		if !c.accept(",") {
+			break
+		}
+	}
+	c.expect("=")
+	list := c.expressions()
+	return a.from(list, c.lastLine)
+}
+
+// assignment builds a statement that keeps Lua's order. It evaluates the objects and keys of the targets, then the
+// values, and then assigns from right to left. As in frame.pair, a local variable is read only when it is used.
+type assignment struct {
+	scope   *scope
+	steps   []statement
+	targets []*expression
+}
+
+func (a *assignment) addTarget(target *expression) {
+	if target.object != nil {
+		a.saveParts(target, nil)
+	}
+	for _, earlier := range a.targets {
+		if target.local != nil && earlier.object != nil { // t[i], i = 1, 2 uses the old i
+			a.saveParts(earlier, target.local)
+		}
+	}
+	a.targets = append(a.targets, target)
+}
+
+// saveParts evaluates those parts of object[key] into hidden variables that are a given local variable, or none.
+func (a *assignment) saveParts(target *expression, local *variable) {
+	for _, part := range []*expression{target.object, target.key} {
+		if part.local == local && !part.isConstant {
+			hidden := a.scope.addVariable("")
+			a.steps = append(a.steps, declare(hidden, part.operand()))
+			*part = expression{name: part.name, value: func(f *frame) Value { return *hidden.place(f) }}
+		}
+	}
+}
+
+func (a *assignment) from(list []*expression, line int) statement {
+	targets := a.targets
+	if len(targets) == 1 && len(list) == 1 {
+		return sequence(append(a.steps, func(f *frame) flow {
+			f.store(targets[0], list[0].value(f), line)
+			return flowNext
+		}))
+	}
+	return sequence(append(a.steps, func(f *frame) flow {
+		values := f.list(list)
+		for i, target := range slices.Backward(targets) {
+			f.store(target, At(values, i), line)
+		}
+		return flowNext
+	}))
+}
+
+func (f *frame) store(target *expression, value Value, line int) {
+	if target.assign != nil {
+		target.assign(f, value)
+		return
+	}
+	f.line = line
+	f.setIndex(target.object.value(f), target.key.value(f), value, target.object.name)
+}

@@ -1,0 +1,176 @@
+package lua
+
+import "slices"
+
+// maxNesting is Lua's limit for nested blocks and expressions.
+const maxNesting = 200
+
+// compiler parses by recursive descent, and returns a closure for each expression and statement.
+type compiler struct {
+	lexer
+	*scope
+	nesting int
+}
+
+// scope is a function while it is compiled.
+type scope struct {
+	code     *code
+	outer    *scope
+	visible  []*variable // the index is the variable's slot
+	captures []*variable // the variables of outer functions, in the order of Function.upvalues
+	hasDots  bool
+	loops    int
+}
+
+// variable is a local variable. If a function captures it, its slot has a *Value, which is new for each declaration.
+// That function may come later in the text, so closures read isCaptured when they run.
+type variable struct {
+	name       string
+	slot       int
+	isCaptured bool
+}
+
+func (v *variable) declare(f *frame, value Value) {
+	if v.isCaptured {
+		value = new(value)
+	}
+	f.slots[v.slot] = value
+}
+
+func (v *variable) place(f *frame) *Value {
+	if v.isCaptured {
+		return f.slots[v.slot].(*Value)
+	}
+	return &f.slots[v.slot]
+}
+
+// Compile returns the function of a text. It is immutable, so any State can run it. Errors name the chunk.
+func Compile(text, chunk string) (f *Function, err error) {
+	defer func() {
+		switch cause := recover().(type) {
+		case nil:
+		case syntaxError:
+			err = cause.error
+		default:
+			panic(cause)
+		}
+	}()
+	c := &compiler{lexer: lexer{chunk: chunk, rest: newlines.Replace(text), line: 1}, scope: &scope{code: &code{chunk: chunk}, hasDots: true}}
+	c.advance()
+	c.code.body = c.block()
+	c.expect(tokenEnd)
+	return &Function{code: c.code}, nil
+}
+
+func (c *compiler) descend() {
+	c.nesting++
+	if c.nesting > maxNesting {
+		c.fail("chunk has too many syntax levels")
+	}
+}
+
+func (c *compiler) ascend() { c.nesting-- }
+
+func (s *scope) addVariable(name string) *variable {
+	v := &variable{name: name, slot: len(s.visible)}
+	s.visible = append(s.visible, v)
+	s.code.slots = max(s.code.slots, len(s.visible))
+	return v
+}
+
+func (s *scope) addVariables(names []string) (added []*variable) {
+	for _, name := range names {
+		added = append(added, s.addVariable(name))
+	}
+	return added
+}
+
+// keepVariables ends the scope of all but the first variables.
+func (s *scope) keepVariables(count int) { s.visible = s.visible[:count] }
+
+// resolve returns the variable with a name, or nil. Each function between its use and its declaration captures it.
+func (s *scope) resolve(name string) *variable {
+	if s == nil {
+		return nil
+	}
+	for _, v := range slices.Backward(s.visible) {
+		if v.name == name {
+			return v
+		}
+	}
+	v := s.outer.resolve(name)
+	if v != nil && !slices.Contains(s.captures, v) {
+		v.isCaptured = true
+		s.captures = append(s.captures, v)
+	}
+	return v
+}
+
+func (c *compiler) variable() *expression {
+	name := c.expect(tokenName)
+	v := c.resolve(name)
+	if v == nil {
+		global := c.index(&expression{value: func(f *frame) Value { return f.Globals }}, constant(name))
+		global.name = "global '" + name + "'"
+		return global
+	}
+	if i := slices.Index(c.captures, v); i >= 0 {
+		return &expression{
+			name:   "upvalue '" + name + "'",
+			value:  func(f *frame) Value { return *f.function.upvalues[i] },
+			assign: func(f *frame, value Value) { *f.function.upvalues[i] = value },
+		}
+	}
+	return &expression{
+		name: "local '" + name + "'", local: v,
+		value:  func(f *frame) Value { return *v.place(f) },
+		assign: func(f *frame, value Value) { *v.place(f) = value },
+	}
+}
+
+// function compiles the parameters and the body of a function that began in a line.
+func (c *compiler) function(line int, isMethod bool) *expression {
+	compiled := &code{chunk: c.chunk}
+	c.scope = &scope{code: compiled, outer: c.scope}
+	c.parameters(isMethod)
+	compiled.body = c.block()
+	c.expectClosing("end", "function", line)
+	captures := c.captures
+	c.scope = c.outer
+
+	inherited := make([]int, len(captures)) // the index among the outer function's upvalues, or -1
+	for i, v := range captures {
+		inherited[i] = slices.Index(c.captures, v)
+	}
+	return &expression{value: func(f *frame) Value {
+		upvalues := make([]*Value, len(captures))
+		for i, v := range captures {
+			if inherited[i] >= 0 {
+				upvalues[i] = f.function.upvalues[inherited[i]]
+			} else {
+				upvalues[i] = v.place(f)
+			}
+		}
+		return &Function{code: compiled, upvalues: upvalues}
+	}}
+}
+
+func (c *compiler) parameters(isMethod bool) {
+	var names []string
+	if isMethod {
+		names = append(names, "self")
+	}
+	c.expect("(")
+	for hasMore := c.kind != ")"; hasMore; hasMore = c.accept(",") {
+		if c.accept("...") {
+			c.hasDots = true
+			break
+		}
+		names = append(names, c.expect(tokenName))
+	}
+	c.expect(")")
+	c.code.parameters = c.addVariables(names)
+	if c.hasDots {
+		c.code.arg = c.addVariable("arg")
+	}
+}

@@ -1,0 +1,91 @@
+package lua
+
+import "math/bits"
+
+// elementsPerBatch is how many fields without keys Lua stores at a time. So {1, [1] = 2} has the value 1.
+const elementsPerBatch = 50
+
+// constructor is an expression such as {1, k = 2, f()}.
+type constructor struct {
+	fields   []field
+	trailing *expression // a last element with several values
+	elements int         // counts the fields without keys
+}
+
+type field struct {
+	key, value *expression // an element has no key
+	line       int
+}
+
+func (c *compiler) constructor() *expression {
+	line := c.line
+	c.expect("{")
+	t := &constructor{}
+	for hasMore := c.kind != "}"; hasMore; {
+		next := c.field()
+		hasMore = (c.accept(",") || c.accept(";")) && c.kind != "}"
+		if !hasMore && next.key == nil && next.value.values != nil {
+			t.trailing = next.value
+			break
+		}
+		t.fields = append(t.fields, next)
+		if next.key == nil {
+			t.elements++
+		}
+	}
+	c.expectClosing("}", "{", line)
+	return &expression{value: t.build}
+}
+
+func (c *compiler) field() (f field) {
+	if c.accept("[") {
+		f.key = c.expression()
+		c.expect("]")
+		c.expect("=")
+	} else if c.kind == tokenName && c.nextKind() == "=" {
+		f.key = constant(c.expect(tokenName))
+		c.expect("=")
+	}
+	f.value = c.expression()
+	f.line = c.lastLine
+	return f
+}
+
+func (c *constructor) build(f *frame) Value {
+	t := &Table{}
+	t.resize(roundSize(c.elements), roundSize(len(c.fields)-c.elements))
+	batch := make([]Value, 0, 8)
+	stored := 0
+	for _, field := range c.fields {
+		if field.key == nil {
+			batch = append(batch, field.value.value(f))
+		} else {
+			key, value := f.pair(field.key, field.value)
+			f.line = field.line
+			f.RawSet(t, key, value)
+		}
+		if len(batch) == elementsPerBatch {
+			stored += t.setElements(stored, batch)
+			batch = batch[:0]
+		}
+	}
+	if c.trailing != nil {
+		batch = append(batch, c.trailing.values(f)...)
+	}
+	t.setElements(stored, batch)
+	return t
+}
+
+// setElements copies values into the array, and returns their number.
+func (t *Table) setElements(from int, values []Value) int {
+	if end := from + len(values); end > len(t.array) {
+		t.resize(end, len(t.nodes))
+	}
+	return copy(t.array[from:], values)
+}
+
+// roundSize rounds up to four significant bits, as Lua does with the sizes of a new table.
+func roundSize(n int) int {
+	unit := 1 << max(0, bits.Len(uint(n))-4)
+	return (n + unit - 1) / unit * unit
+}

@@ -1,0 +1,295 @@
+package lua
+
+// expression is a compiled expression. Only value is always set.
+type expression struct {
+	value  func(*frame) Value
+	values func(*frame) []Value // a call and "..." have any number of values
+	name   string               // errors describe the expression like "local 'a'"
+
+	isConstant  bool                              // value needs no frame
+	local       *variable                         // value only reads this variable
+	assign      func(*frame, Value)               // assign sets a variable
+	object, key *expression                       // the parts of object[key]
+	callee      func(*frame) (*Function, []Value) // callee evaluates the function and the arguments of a call
+	joined      []*expression                     // the operands of a .. b .. c
+}
+
+func constant(v Value) *expression {
+	return &expression{isConstant: true, value: func(*frame) Value { return v }}
+}
+
+// operand returns the expression in parentheses: it has one value, and cannot be assigned.
+func (e *expression) operand() *expression {
+	return &expression{value: e.value, name: e.name, isConstant: e.isConstant, local: e.local}
+}
+
+// pair evaluates two operands. Lua does not copy a local variable, so a + f() sees what f has assigned to a.
+func (f *frame) pair(left, right *expression) (a, b Value) {
+	if left.local != nil {
+		b = right.value(f)
+		return *left.local.place(f), b
+	}
+	a = left.value(f)
+	return a, right.value(f)
+}
+
+// list evaluates expressions, after some leading values. Only the last expression can have several values.
+func (f *frame) list(list []*expression, leading ...Value) []Value {
+	values := append(make([]Value, 0, len(leading)+len(list)), leading...)
+	for i, e := range list {
+		if i == len(list)-1 && e.values != nil {
+			return append(values, e.values(f)...)
+		}
+		values = append(values, e.value(f))
+	}
+	return values
+}
+
+const unaryPrecedence = 7
+
+var precedences = map[string]int{
+	"or": 1, "and": 2, "<": 3, "<=": 3, ">": 3, ">=": 3, "==": 3, "~=": 3, "..": 4, "+": 5, "-": 5, "*": 6, "/": 6, "%": 6, "^": 8,
+}
+
+func (c *compiler) expression() *expression { return c.above(0) }
+
+func (c *compiler) expressions() []*expression {
+	list := []*expression{c.expression()}
+	for c.accept(",") {
+		list = append(list, c.expression())
+	}
+	return list
+}
+
+// above compiles an expression whose binary operators exceed a precedence.
+func (c *compiler) above(limit int) (e *expression) {
+	c.descend()
+	defer c.ascend()
+	operator := c.kind
+	if c.accept("not") || c.accept("-") || c.accept("#") {
+		e = c.unary(operator, c.above(unaryPrecedence))
+	} else {
+		e = c.simple()
+	}
+	for precedences[c.kind] > limit {
+		operator = c.expect(c.kind)
+		precedence := precedences[operator]
+		if operator == ".." || operator == "^" { // these are right associative
+			precedence--
+		}
+		e = c.binary(operator, e, c.above(precedence))
+	}
+	return e
+}
+
+func (c *compiler) unary(operator string, e *expression) *expression {
+	line := c.lastLine
+	switch operator {
+	case "not":
+		return &expression{isConstant: e.isConstant, value: func(f *frame) Value { return !IsTrue(e.value(f)) }}
+	case "#":
+		return &expression{value: func(f *frame) Value {
+			v := e.value(f)
+			f.line = line
+			return f.length(v, e.name)
+		}}
+	}
+	if folded := fold(negation, e, e); folded != nil {
+		return folded
+	}
+	return &expression{value: func(f *frame) Value {
+		v := e.value(f)
+		f.line = line
+		return negation.compute(f.State, v, v, e, e)
+	}}
+}
+
+// fold returns the result for two constant numbers, and otherwise nil.
+func fold(op arithmetic, left, right *expression) *expression {
+	if left.isConstant && right.isConstant {
+		if x, y, ok := both[float64](left.value(nil), right.value(nil)); ok {
+			return constant(op.apply(x, y))
+		}
+	}
+	return nil
+}
+
+func (c *compiler) binary(operator string, left, right *expression) *expression {
+	switch operator {
+	case "and", "or":
+		return logical(operator == "or", left, right)
+	case "..":
+		return c.concatenation(left, right)
+	}
+	line := c.lastLine
+	if compare := comparisons[operator]; compare != nil {
+		return &expression{value: func(f *frame) Value {
+			a, b := f.pair(left, right)
+			f.line = line
+			return compare(f.State, a, b)
+		}}
+	}
+	op := arithmetics[operator]
+	if folded := fold(op, left, right); folded != nil {
+		return folded
+	}
+	return &expression{value: func(f *frame) Value {
+		a, b := f.pair(left, right)
+		if x, y, ok := both[float64](a, b); ok {
+			return op.apply(x, y)
+		}
+		f.line = line
+		return op.compute(f.State, a, b, left, right)
+	}}
+}
+
+// logical compiles "and" or "or". The result is the left value if its truth is the decisive one.
+func logical(decisive bool, left, right *expression) *expression {
+	if left.isConstant && IsTrue(left.value(nil)) != decisive {
+		return right.operand()
+	}
+	return &expression{value: func(f *frame) Value {
+		if v := left.value(f); IsTrue(v) == decisive {
+			return v
+		}
+		return right.value(f)
+	}}
+}
+
+func (c *compiler) concatenation(left, right *expression) *expression {
+	line := c.lastLine
+	operands := []*expression{left, right.operand()}
+	if right.joined != nil {
+		operands = append(operands[:1], right.joined...)
+	}
+	return &expression{joined: operands, value: func(f *frame) Value {
+		values := f.list(operands)
+		f.line = line
+		return f.concat(values, operands)
+	}}
+}
+
+func (c *compiler) simple() *expression {
+	literal := c.value
+	switch {
+	case c.accept(tokenNumber), c.accept(tokenString):
+		return constant(literal)
+	case c.accept("nil"):
+		return constant(nil)
+	case c.accept("true"):
+		return constant(true)
+	case c.accept("false"):
+		return constant(false)
+	case c.accept("function"):
+		return c.function(c.line, false)
+	case c.kind == "{":
+		return c.constructor()
+	case c.kind == "...":
+		if !c.hasDots {
+			c.fail("cannot use '...' outside a vararg function")
+		}
+		c.advance()
+		c.code.usesDots = true
+		return &expression{value: func(f *frame) Value { return At(f.dots, 0) }, values: func(f *frame) []Value { return f.dots }}
+	}
+	return c.suffixed()
+}
+
+func (c *compiler) prefix() *expression {
+	if c.kind == tokenName {
+		return c.variable()
+	}
+	line := c.line
+	if !c.accept("(") {
+		c.fail("unexpected symbol")
+	}
+	e := c.expression()
+	c.expectClosing(")", "(", line)
+	return e.operand()
+}
+
+// suffixed compiles an expression such as a.b[c]:d(e).
+func (c *compiler) suffixed() *expression {
+	for e := c.prefix(); ; {
+		switch {
+		case c.accept("."):
+			e = c.index(e, constant(c.expect(tokenName)))
+		case c.accept("["):
+			e = c.index(e, c.expression())
+			c.expect("]")
+		case c.accept(":"):
+			e = c.methodCall(e, c.expect(tokenName))
+		case c.kind == "(", c.kind == "{", c.kind == tokenString:
+			e = c.call(e)
+		default:
+			return e
+		}
+	}
+}
+
+func (c *compiler) index(object, key *expression) *expression {
+	line := c.lastLine
+	name := "?"
+	if key.isConstant {
+		if text, ok := key.value(nil).(string); ok {
+			name = text
+		}
+	}
+	return &expression{name: "field '" + name + "'", object: object, key: key, value: func(f *frame) Value {
+		o, k := f.pair(object, key)
+		f.line = line
+		return f.Index(o, k, object.name)
+	}}
+}
+
+func (c *compiler) arguments() (list []*expression) {
+	line := c.line
+	switch {
+	case c.kind == "{", c.kind == tokenString:
+		return []*expression{c.simple()}
+	case c.kind != "(":
+		c.fail("function arguments expected")
+	case line != c.lastLine:
+		c.fail("ambiguous syntax (function call x new statement)")
+	}
+	c.advance()
+	if c.kind != ")" {
+		list = c.expressions()
+	}
+	c.expectClosing(")", "(", line)
+	return list
+}
+
+func (c *compiler) call(function *expression) *expression {
+	line := c.line
+	list := c.arguments()
+	return callOf(func(f *frame) (*Function, []Value) {
+		callee := function.value(f)
+		args := f.list(list)
+		f.line = line
+		return f.callable(callee, args, function.name)
+	})
+}
+
+func (c *compiler) methodCall(object *expression, method string) *expression {
+	line := c.line
+	list := c.arguments()
+	key := Value(method)
+	name := "method '" + method + "'"
+	return callOf(func(f *frame) (*Function, []Value) {
+		self := object.value(f)
+		f.line = line
+		callee := f.Index(self, key, object.name)
+		args := f.list(list, self)
+		f.line = line
+		return f.callable(callee, args, name)
+	})
+}
+
+func callOf(callee func(*frame) (*Function, []Value)) *expression {
+	return &expression{
+		callee: callee,
+		value:  func(f *frame) Value { return At(f.call(callee(f)), 0) },
+		values: func(f *frame) []Value { return f.call(callee(f)) },
+	}
+}

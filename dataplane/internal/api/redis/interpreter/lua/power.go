@@ -1,0 +1,98 @@
+package lua
+
+import "math"
+
+// Package math is often wrong in the last bits, where C's library is right. Scripts see that: math.floor of
+// math.log10(1000) would be 2. So the functions here compute with twice the precision, and round once.
+
+// wide is the unevaluated sum of two numbers, known as a double-double.
+type wide struct{ high, low float64 }
+
+// Go computes constants exactly, so each difference is the error of the first number.
+var (
+	ln2    = wide{0x1.62e42fefa39efp-1, math.Ln2 - 0x1.62e42fefa39efp-1}
+	log10E = wide{0x1.bcb7b1526e50ep-2, math.Log10E - 0x1.bcb7b1526e50ep-2}
+)
+
+// maxExponent is beyond the logarithm of any number.
+const maxExponent = 750
+
+func exactSum(a, b float64) wide {
+	sum := a + b
+	fromB := sum - a
+	return wide{sum, (a - (sum - fromB)) + (b - fromB)}
+}
+
+func (a wide) plus(b wide) wide {
+	sum := exactSum(a.high, b.high)
+	return exactSum(sum.high, sum.low+a.low+b.low)
+}
+
+func (a wide) times(b wide) wide {
+	product := float64(a.high * b.high) // the conversion keeps the compiler from fusing this with a sum
+	return exactSum(product, math.FMA(a.high, b.high, -product)+a.high*b.low+a.low*b.high)
+}
+
+// expMinusOne sums the Taylor series of a number between -0.35 and 0.35.
+func (a wide) expMinusOne() (sum wide) {
+	for n := 18.0; n > 0; n-- {
+		inverse := wide{1 / n, math.FMA(-1/n, n, 1) / n}
+		sum = sum.plus(wide{high: 1}).times(a.times(inverse))
+	}
+	return sum
+}
+
+func (a wide) exp() float64 {
+	doublings := math.Round(a.high / math.Ln2)
+	rest := a.plus(ln2.times(wide{high: -doublings}))
+	return math.Ldexp(rest.expMinusOne().plus(wide{high: 1}).high, int(doublings))
+}
+
+// wideLog improves the result of package math by one step of Newton's method.
+func wideLog(x float64) wide {
+	fraction, doublings := math.Frexp(x)
+	if fraction < math.Sqrt2/2 {
+		fraction *= 2
+		doublings--
+	}
+	guess := math.Log(fraction)
+	excess := wide{high: guess}.expMinusOne().plus(wide{high: 1 - fraction})
+	return exactSum(guess, -excess.high/fraction).plus(ln2.times(wide{high: float64(doublings)}))
+}
+
+// Exp is C's exp.
+func Exp(x float64) float64 {
+	if math.Abs(x) < maxExponent {
+		return wide{high: x}.exp()
+	}
+	return math.Exp(max(-maxExponent, min(x, maxExponent)))
+}
+
+// Log is C's log.
+func Log(x float64) float64 {
+	if x > 0 && IsFinite(x) {
+		return wideLog(x).high
+	}
+	return math.Log(x)
+}
+
+// Log10 is C's log10.
+func Log10(x float64) float64 {
+	if x > 0 && IsFinite(x) {
+		return wideLog(x).times(log10E).high
+	}
+	return math.Log10(x)
+}
+
+// Pow is C's pow.
+func Pow(x, y float64) float64 {
+	rough := math.Pow(x, y)
+	isExact := x == math.Trunc(x) && y == math.Trunc(y) && y >= 0 && math.Abs(rough) < 1<<53
+	switch {
+	case math.IsNaN(rough):
+		return negativeNaN
+	case isExact, y == 2, rough == 0, !IsFinite(rough), !IsFinite(x), !IsFinite(y):
+		return rough
+	}
+	return math.Copysign(wideLog(math.Abs(x)).times(wide{high: y}).exp(), rough)
+}

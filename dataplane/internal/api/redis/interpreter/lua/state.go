@@ -1,0 +1,221 @@
+package lua
+
+import (
+	"fmt"
+	"slices"
+)
+
+// These are Lua's limits for nested calls: all of one coroutine, and those from libraries and metamethods.
+const (
+	maxCalls   = 20_000
+	maxGoCalls = 200
+)
+
+// Function is a function of Go or of Lua.
+type Function struct {
+	name     string
+	native   func(Call) []Value
+	code     *code
+	upvalues []*Value
+}
+
+// NewFunction returns a function that belongs to no State. Errors about its arguments have the name.
+func NewFunction(name string, f func(Call) []Value) *Function {
+	return &Function{name: name, native: f}
+}
+
+// IsNative reports whether NewFunction has made the function.
+func (f *Function) IsNative() bool { return f.native != nil }
+
+// code is a compiled function. It is immutable.
+type code struct {
+	chunk      string
+	parameters []*variable
+	arg        *variable // the table of extra arguments, which Lua 5.1 has inherited from 5.0
+	usesDots   bool      // arg is nil in a function that uses "..."
+	slots      int
+	body       statement
+}
+
+// frame is a call in progress. The next call at the same depth reuses it.
+type frame struct {
+	*State
+	function  *Function
+	slots     []Value // the local variables
+	dots      []Value
+	line      int       // an operation that can fail sets the line first
+	results   []Value   // the results, or the arguments for tail
+	tail      *Function // the function that replaces this one
+	tailCalls int
+}
+
+// stack has the calls of one coroutine.
+type stack struct {
+	frames []*frame
+	depth  int
+}
+
+// State runs functions. It is not safe for concurrent use. Call Close at the end.
+type State struct {
+	Globals    *Table
+	StringMeta *Table
+
+	stack
+	goCalls int
+	running *Coroutine
+	started map[*Coroutine]bool // the coroutines that have a goroutine
+}
+
+// Error is an error of a running script.
+type Error struct {
+	Value   Value
+	Line    int  // the line of the innermost Lua function
+	IsFatal bool // Redis would have no error, so the script cannot catch this one
+}
+
+// Run calls a function, and returns its results or any error.
+func (s *State) Run(f Value, args ...Value) (results []Value, err *Error) {
+	depth := s.depth
+	goCalls := s.goCalls
+	defer func() {
+		switch cause := recover().(type) {
+		case nil:
+		case *Error:
+			err = cause
+		default:
+			err = &Error{Value: fmt.Sprint("bug in Holdfast's interpreter: ", cause), Line: s.innermostLine(), IsFatal: true}
+		}
+		s.depth = depth
+		s.goCalls = goCalls
+	}()
+	return s.Call(f, args...), nil
+}
+
+// Try is Run for a library function. It does not catch the errors of Abort.
+func (s *State) Try(f Value, args ...Value) ([]Value, *Error) {
+	results, err := s.Run(f, args...)
+	if err != nil && err.IsFatal {
+		panic(err)
+	}
+	return results, err
+}
+
+// Call calls a function from Go. That function cannot yield.
+func (s *State) Call(f Value, args ...Value) []Value {
+	if s.goCalls >= maxGoCalls {
+		s.Raise("C stack overflow")
+	}
+	s.goCalls++
+	results := s.call(s.callable(f, args, ""))
+	s.goCalls--
+	return results
+}
+
+// callable returns the function that runs when a value is called, and its arguments.
+func (s *State) callable(v Value, args []Value, name string) (*Function, []Value) {
+	if f, ok := v.(*Function); ok {
+		return f, args
+	}
+	f, ok := s.Metatable(v).Get("__call").(*Function)
+	if !ok {
+		s.raiseType("call", v, name)
+	}
+	return f, append([]Value{v}, args...)
+}
+
+func (s *State) call(function *Function, args []Value) []Value {
+	if s.depth == len(s.frames) {
+		if s.depth == maxCalls {
+			s.Raise("stack overflow")
+		}
+		s.frames = append(s.frames, &frame{State: s})
+	}
+	f := s.frames[s.depth]
+	s.depth++
+	f.function = function
+	f.tailCalls = 0
+	var results []Value
+	if function.IsNative() {
+		results = function.native(Call{s, args})
+	} else {
+		results = f.run(args)
+	}
+	s.depth--
+	return results
+}
+
+func (f *frame) run(args []Value) []Value {
+	for {
+		f.bind(args)
+		ending := f.function.code.body(f)
+		results := f.results
+		f.results = nil
+		clear(f.slots)
+		if ending != flowTailCall {
+			return results
+		}
+		f.function = f.tail
+		f.tailCalls++
+		args = results
+	}
+}
+
+func (f *frame) bind(args []Value) {
+	c := f.function.code
+	f.slots = slices.Grow(f.slots[:0], c.slots)[:c.slots]
+	f.declare(c.parameters, args)
+	f.dots = args[min(len(args), len(c.parameters)):]
+	switch {
+	case c.arg == nil:
+	case c.usesDots:
+		c.arg.declare(f, nil)
+	default:
+		extra := &Table{array: slices.Clone(f.dots)}
+		extra.resize(len(f.dots), 1)
+		extra.Set("n", float64(len(f.dots)))
+		c.arg.declare(f, extra)
+	}
+}
+
+func (f *frame) declare(variables []*variable, values []Value) {
+	for i, v := range variables {
+		v.declare(f, At(values, i))
+	}
+}
+
+// Position returns a prefix for an error, such as "user_script:1: ". Level 0 is the running function, and 1 is its
+// caller. Go functions and the callers in tail calls have no position.
+func (s *State) Position(level int) string {
+	for _, f := range slices.Backward(s.frames[:s.depth]) {
+		if level == 0 && !f.function.IsNative() {
+			return fmt.Sprintf("%s:%d: ", f.function.code.chunk, f.line)
+		}
+		level -= 1 + f.tailCalls
+	}
+	return ""
+}
+
+func (s *State) innermostLine() int {
+	for _, f := range slices.Backward(s.frames[:s.depth]) {
+		if !f.function.IsNative() {
+			return f.line
+		}
+	}
+	return 1
+}
+
+// Throw raises an error with any value.
+func (s *State) Throw(v Value) { panic(&Error{Value: v, Line: s.innermostLine()}) }
+
+// Raise raises an error with the position of the running function.
+func (s *State) Raise(format string, args ...any) {
+	s.Throw(s.Position(0) + fmt.Sprintf(format, args...))
+}
+
+// raiseType rejects an operand. Its name is like "local 'a'", or empty.
+func (s *State) raiseType(operation string, v Value, name string) {
+	if name == "" {
+		s.Raise("attempt to %s a %s value", operation, TypeName(v))
+	}
+	s.Raise("attempt to %s %s (a %s value)", operation, name, TypeName(v))
+}

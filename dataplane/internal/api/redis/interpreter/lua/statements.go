@@ -1,0 +1,248 @@
+package lua
+
+import "slices"
+
+// flow says how a function continues after a statement.
+type flow uint8
+
+const (
+	flowNext flow = iota
+	flowBreak
+	flowReturn
+	flowTailCall
+)
+
+// afterLoop returns the flow of a loop that its body has ended.
+func (w flow) afterLoop() flow {
+	if w == flowBreak {
+		return flowNext
+	}
+	return w
+}
+
+// statement is a compiled statement.
+type statement func(*frame) flow
+
+func sequence(list []statement) statement {
+	if len(list) == 1 {
+		return list[0]
+	}
+	return func(f *frame) flow {
+		for _, s := range list {
+			if w := s(f); w != flowNext {
+				return w
+			}
+		}
+		return flowNext
+	}
+}
+
+func (c *compiler) isAtEndOfBlock() bool {
+	return slices.Contains([]string{"end", "else", "elseif", "until", tokenEnd}, c.kind)
+}
+
+func (c *compiler) block() statement {
+	defer c.keepVariables(len(c.visible))
+	return c.statements()
+}
+
+// statements compiles a block, and leaves its variables visible.
+func (c *compiler) statements() statement {
+	c.descend()
+	defer c.ascend()
+	var list []statement
+	for isLast := false; !isLast && !c.isAtEndOfBlock(); c.accept(";") {
+		isLast = c.kind == "return" || c.kind == "break"
+		list = append(list, c.statement())
+	}
+	return sequence(list)
+}
+
+func (c *compiler) statement() statement {
+	line := c.line
+	switch {
+	case c.accept("if"):
+		return c.conditional(line)
+	case c.accept("while"):
+		return c.whileLoop(line)
+	case c.accept("repeat"):
+		return c.repeatLoop(line)
+	case c.accept("for"):
+		return c.forLoop(line)
+	case c.accept("function"):
+		return c.namedFunction(line)
+	case c.accept("local"):
+		return c.declaration()
+	case c.accept("return"):
+		return c.returning()
+	case c.accept("do"):
+		body := c.block()
+		c.expectClosing("end", "do", line)
+		return body
+	case c.accept("break"):
+		if c.loops == 0 {
+			c.fail("no loop to break")
+		}
+		return func(*frame) flow { return flowBreak }
+	}
+	e := c.suffixed()
+	if e.callee == nil {
+		return c.assignment(e)
+	}
+	return func(f *frame) flow {
+		f.call(e.callee(f))
+		return flowNext
+	}
+}
+
+func (c *compiler) conditional(line int) statement {
+	var conditions []*expression
+	var bodies []statement
+	for hasMore := true; hasMore; hasMore = c.accept("elseif") {
+		conditions = append(conditions, c.expression())
+		c.expect("then")
+		bodies = append(bodies, c.block())
+	}
+	if c.accept("else") {
+		conditions = append(conditions, constant(true))
+		bodies = append(bodies, c.block())
+	}
+	c.expectClosing("end", "if", line)
+	return func(f *frame) flow {
+		for i, condition := range conditions {
+			if IsTrue(condition.value(f)) {
+				return bodies[i](f)
+			}
+		}
+		return flowNext
+	}
+}
+
+// loopBody compiles "do ... end", in which the loop's variables are visible.
+func (c *compiler) loopBody(keyword string, line int, names ...string) (statement, []*variable) {
+	defer c.keepVariables(len(c.visible))
+	variables := c.addVariables(names)
+	c.expect("do")
+	c.loops++
+	body := c.statements()
+	c.loops--
+	c.expectClosing("end", keyword, line)
+	return body, variables
+}
+
+func (c *compiler) whileLoop(line int) statement {
+	condition := c.expression()
+	body, _ := c.loopBody("while", line)
+	return func(f *frame) flow {
+		for IsTrue(condition.value(f)) {
+			if w := body(f); w != flowNext {
+				return w.afterLoop()
+			}
+		}
+		return flowNext
+	}
+}
+
+func (c *compiler) repeatLoop(line int) statement {
+	defer c.keepVariables(len(c.visible))
+	c.loops++
+	body := c.statements()
+	c.loops--
+	c.expectClosing("until", "repeat", line)
+	condition := c.expression()
+	return func(f *frame) flow {
+		for {
+			if w := body(f); w != flowNext || IsTrue(condition.value(f)) {
+				return w.afterLoop()
+			}
+		}
+	}
+}
+
+func (c *compiler) names() []string {
+	names := []string{c.expect(tokenName)}
+	for c.accept(",") {
+		names = append(names, c.expect(tokenName))
+	}
+	return names
+}
+
+func (c *compiler) forLoop(line int) statement {
+	names := c.names()
+	if len(names) == 1 && c.accept("=") {
+		return c.numericLoop(line, names[0])
+	}
+	c.expect("in")
+	list := c.expressions()
+	body, variables := c.loopBody("for", line, names...)
+	return func(f *frame) flow {
+		header := f.list(list)
+		for control := At(header, 2); ; {
+			f.line = line
+			values := f.Call(At(header, 0), At(header, 1), control)
+			if control = At(values, 0); control == nil {
+				return flowNext
+			}
+			f.declare(variables, values)
+			if w := body(f); w != flowNext {
+				return w.afterLoop()
+			}
+		}
+	}
+}
+
+func (c *compiler) numericLoop(line int, name string) statement {
+	list := []*expression{c.expression()}
+	c.expect(",")
+	list = append(list, c.expression(), constant(1.0))
+	if c.accept(",") {
+		list[2] = c.expression().operand()
+	}
+	body, variables := c.loopBody("for", line, name)
+	return func(f *frame) flow {
+		header := f.list(list)
+		f.line = line
+		first := f.loopNumber(header[0], "initial value")
+		limit := f.loopNumber(header[1], "limit")
+		step := f.loopNumber(header[2], "step")
+		// Lua begins one step early, which can round the first value.
+		for i := first - step + step; (step > 0 && i <= limit) || (step <= 0 && i >= limit); i += step {
+			variables[0].declare(f, i)
+			if w := body(f); w != flowNext {
+				return w.afterLoop()
+			}
+		}
+		return flowNext
+	}
+}
+
+func (f *frame) loopNumber(v Value, what string) float64 {
+	n, ok := ToNumber(v)
+	if !ok {
+		f.Raise("'for' %s must be a number", what)
+	}
+	return n
+}
+
+func (c *compiler) returning() statement {
+	var list []*expression
+	if !c.isAtEndOfBlock() && c.kind != ";" {
+		list = c.expressions()
+	}
+	if len(list) != 1 || list[0].callee == nil {
+		return func(f *frame) flow {
+			f.results = f.list(list)
+			return flowReturn
+		}
+	}
+	return func(f *frame) flow {
+		function, args := list[0].callee(f)
+		if function.IsNative() { // its errors need this frame's position
+			f.results = f.call(function, args)
+			return flowReturn
+		}
+		f.tail = function
+		f.results = args
+		return flowTailCall
+	}
+}

@@ -1,0 +1,277 @@
+package lua
+
+import (
+	"hash/maphash"
+	"iter"
+	"math"
+	"math/bits"
+	"slices"
+)
+
+// maxArrayBits limits the keys of a table's array.
+const maxArrayBits = 26
+
+// Table has the layout of section 4 in "The Implementation of Lua 5.0": an array, and a chained scatter table with
+// Brent's variation. A Go map would be simpler, but the layout decides the order of pairs, and the length of a table
+// with holes. The zero Table is empty. Its methods call no metamethods.
+type Table struct {
+	array      []Value // the values of the keys from 1 on
+	nodes      []node  // the length is 0 or a power of two
+	unused     int     // all nodes from this index on have a key
+	Meta       *Table
+	IsReadOnly bool // scripts cannot change the table, but Set can
+}
+
+// node keeps its key when its value becomes nil, so that a traversal can continue there.
+type node struct {
+	key, value Value
+	next       int // the position of the next node in the chain. Positions begin at 1, and 0 means none
+}
+
+var addressSeed = maphash.MakeSeed()
+
+// home returns the position at which the chain of a key begins.
+func (t *Table) home(key Value) int {
+	mask := uint32(len(t.nodes) - 1)
+	var hash uint32
+	switch k := key.(type) {
+	case string:
+		hash = uint32(len(k))
+		for i := len(k) - 1; i >= 0; i-- {
+			hash ^= hash<<5 + hash>>2 + uint32(k[i])
+		}
+	case float64:
+		if k != 0 { // 0 and -0 are one key
+			raw := math.Float64bits(k)
+			hash = (uint32(raw) + uint32(raw>>32)) % (mask | 1)
+		}
+	case bool:
+		if k {
+			hash = 1
+		}
+	case *Table:
+		hash = uint32(maphash.Comparable(addressSeed, k))
+	case *Function:
+		hash = uint32(maphash.Comparable(addressSeed, k))
+	case *Coroutine:
+		hash = uint32(maphash.Comparable(addressSeed, k))
+	}
+	return int(hash&mask) + 1
+}
+
+func (t *Table) node(position int) *node { return &t.nodes[position-1] }
+
+// find returns the position of a key's node, or 0.
+func (t *Table) find(key Value) int {
+	if len(t.nodes) == 0 {
+		return 0
+	}
+	position := t.home(key)
+	for position != 0 && t.node(position).key != key {
+		position = t.node(position).next
+	}
+	return position
+}
+
+// arrayIndex returns the index that a key has in an array of some length.
+func arrayIndex(key Value, length int) (int, bool) {
+	n, _ := key.(float64)
+	i := int(n)
+	return i - 1, float64(i) == n && 1 <= i && i <= length
+}
+
+// Get returns the value of a key. A nil table has no values.
+func (t *Table) Get(key Value) Value {
+	if t == nil {
+		return nil
+	}
+	if i, ok := arrayIndex(key, len(t.array)); ok {
+		return t.array[i]
+	}
+	if position := t.find(key); position != 0 {
+		return t.node(position).value
+	}
+	return nil
+}
+
+// At returns the value of an integer key.
+func (t *Table) At(i int) Value { return t.Get(float64(i)) }
+
+// Set stores a value. The key must be neither nil nor NaN.
+func (t *Table) Set(key, value Value) { *t.slot(key) = value }
+
+// SetAt stores the value of an integer key.
+func (t *Table) SetAt(i int, value Value) {
+	if 1 <= i && i <= len(t.array) {
+		t.array[i-1] = value
+	} else {
+		t.Set(float64(i), value)
+	}
+}
+
+// slot returns the place of a key's value, and adds the key if necessary.
+func (t *Table) slot(key Value) *Value {
+	if i, ok := arrayIndex(key, len(t.array)); ok {
+		return &t.array[i]
+	}
+	position := t.find(key)
+	if position == 0 && len(t.nodes) > 0 {
+		position = t.add(key)
+	}
+	if position == 0 {
+		t.rehash(key)
+		return t.slot(key)
+	}
+	return &t.node(position).value
+}
+
+// add returns the position of a new key, or 0 if the nodes are full.
+func (t *Table) add(key Value) int {
+	position := t.home(key)
+	home := t.node(position)
+	if home.value == nil {
+		home.key = key
+		return position
+	}
+	for t.unused > 0 && t.node(t.unused).key != nil {
+		t.unused--
+	}
+	spare := t.unused
+	if spare == 0 {
+		return 0
+	}
+	previous := t.node(t.home(home.key))
+	if previous == home {
+		*t.node(spare) = node{key: key, next: home.next}
+		home.next = spare
+		return spare
+	}
+	// The node belongs to another chain, so it moves away.
+	for previous.next != position {
+		previous = t.node(previous.next)
+	}
+	previous.next = spare
+	*t.node(spare) = *home
+	*home = node{key: key}
+	return position
+}
+
+// rehash makes room for a key. The array gets the largest power of two that is more than half full.
+func (t *Table) rehash(newKey Value) {
+	var byBits [maxArrayBits + 1]int
+	total := 0
+	count := func(key, value Value) {
+		if value == nil {
+			return
+		}
+		total++
+		if i, ok := arrayIndex(key, 1<<maxArrayBits); ok {
+			byBits[bits.Len(uint(i))]++
+		}
+	}
+	count(newKey, true)
+	for i, v := range t.array {
+		count(float64(i+1), v)
+	}
+	for _, n := range t.nodes {
+		count(n.key, n.value)
+	}
+	var length, inArray, sum int
+	for power, keys := range byBits {
+		sum += keys
+		if 2*sum > 1<<power {
+			length = 1 << power
+			inArray = sum
+		}
+	}
+	t.resize(length, total-inArray)
+}
+
+func (t *Table) resize(length, otherKeys int) {
+	old := *t
+	if length != len(old.array) {
+		t.array = make([]Value, length)
+		copy(t.array, old.array)
+	}
+	t.nodes = nil
+	if otherKeys > 0 {
+		t.nodes = make([]node, 1<<bits.Len(uint(otherKeys-1)))
+	}
+	t.unused = len(t.nodes)
+	for i := length; i < len(old.array); i++ {
+		if old.array[i] != nil {
+			t.SetAt(i+1, old.array[i])
+		}
+	}
+	for _, n := range slices.Backward(old.nodes) {
+		if n.value != nil {
+			t.Set(n.key, n.value)
+		}
+	}
+}
+
+// Len is the operator #. It bisects between a key that is present and one that is absent.
+func (t *Table) Len() int {
+	present := 0
+	absent := len(t.array)
+	if absent == 0 || t.array[absent-1] != nil {
+		present = absent
+		for absent++; t.At(absent) != nil; absent *= 2 {
+			if absent > math.MaxInt32/2 {
+				return t.lenBeforeHole()
+			}
+			present = absent
+		}
+	}
+	for absent-present > 1 {
+		if middle := (present + absent) / 2; t.At(middle) == nil {
+			absent = middle
+		} else {
+			present = middle
+		}
+	}
+	return present
+}
+
+func (t *Table) lenBeforeHole() (length int) {
+	for t.At(length+1) != nil {
+		length++
+	}
+	return length
+}
+
+// Next returns the entry after a key, or the first one for nil. At the end it returns a nil key. ok is false for a key
+// that the table does not have.
+func (t *Table) Next(after Value) (key, value Value, ok bool) {
+	from := 0 // an index into the array, followed by the nodes
+	if i, isInArray := arrayIndex(after, len(t.array)); isInArray {
+		from = i + 1
+	} else if after != nil {
+		position := t.find(after)
+		if position == 0 {
+			return nil, nil, false
+		}
+		from = len(t.array) + position
+	}
+	for ; from < len(t.array); from++ {
+		if t.array[from] != nil {
+			return float64(from + 1), t.array[from], true
+		}
+	}
+	for _, n := range t.nodes[from-len(t.array):] {
+		if n.value != nil {
+			return n.key, n.value, true
+		}
+	}
+	return nil, nil, true
+}
+
+// All returns the entries in the order of Next. The caller must not add keys meanwhile.
+func (t *Table) All() iter.Seq2[Value, Value] {
+	return func(yield func(key, value Value) bool) {
+		key, value, _ := t.Next(nil)
+		for key != nil && yield(key, value) {
+			key, value, _ = t.Next(key)
+		}
+	}
+}

@@ -1,0 +1,175 @@
+package lualib
+
+import (
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
+)
+
+// longText is the length from which %s copies a string as it is, also its zero bytes.
+const longText = 100
+
+var quoting = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
+
+// format is string.format. It has the directives of C, which differ from those of package fmt in many details.
+func format(c lua.Call) []lua.Value {
+	var out strings.Builder
+	for rest, i := c.Text(1), 2; rest != ""; {
+		before, after, ok := strings.Cut(rest, "%")
+		out.WriteString(before)
+		rest = after
+		if strings.HasPrefix(rest, "%") {
+			out.WriteByte('%')
+			rest = rest[1:]
+		} else if ok {
+			var d directive
+			d, rest = cutDirective(c, rest)
+			out.WriteString(d.format(c, i))
+			i++
+		}
+	}
+	return Return(out.String())
+}
+
+// directive is a part of a format, such as %-8.3f.
+type directive struct {
+	flags     string
+	width     int
+	precision int // -1 means none
+	verb      byte
+}
+
+func cutDirective(c lua.Call, text string) (d directive, rest string) {
+	rest = strings.TrimLeft(text, "-+ #0")
+	d = directive{flags: text[:len(text)-len(rest)], precision: -1}
+	if len(d.flags) > 5 {
+		c.Fail("invalid format (repeated flags)")
+	}
+	d.width, rest = cutDigits(c, rest)
+	if strings.HasPrefix(rest, ".") {
+		d.precision, rest = cutDigits(c, rest[1:])
+	}
+	if rest == "" {
+		c.Fail("invalid option '%%' to 'format'")
+	}
+	d.verb = rest[0]
+	return d, rest[1:]
+}
+
+func cutDigits(c lua.Call, text string) (n int, rest string) {
+	length := 0
+	for ; isDigit(byteAt(text, length)); length++ {
+		n = 10*n + int(text[length]-'0')
+	}
+	if length > 2 {
+		c.Fail("invalid format (width or precision too long)")
+	}
+	return n, text[length:]
+}
+
+func (d directive) has(flag string) bool { return strings.Contains(d.flags, flag) }
+
+func (d directive) format(c lua.Call, i int) string {
+	switch d.verb {
+	case 'X', 'E', 'G':
+		d.verb |= lowerBit
+		return strings.ToUpper(d.format(c, i))
+	case 'd', 'i':
+		digits, isNegative := lua.CutSign(strconv.FormatInt(lua.Truncate(c.Number(i)), 10))
+		return d.pad(d.sign(isNegative), d.withPrecision(digits), d.precision < 0)
+	case 'o', 'u', 'x':
+		return d.unsigned(c.Number(i))
+	case 'e', 'f', 'g':
+		n := c.Number(i)
+		return d.pad(d.sign(math.Signbit(n)), d.float(math.Abs(n)), lua.IsFinite(n))
+	case 'c':
+		n := max(math.MinInt32, min(lua.Truncate(c.Number(i)), math.MaxInt32+1))
+		return lua.BeforeZero(d.pad("", string([]byte{byte(n)}), false))
+	case 'q':
+		return `"` + quoting.Replace(c.Text(i)) + `"`
+	case 's':
+		text := c.Text(i)
+		if d.precision >= 0 {
+			text = text[:min(len(text), d.precision)]
+		}
+		if len(text) >= longText {
+			return text
+		}
+		return d.pad("", lua.BeforeZero(text), false)
+	}
+	c.Fail("invalid option '%%%c' to 'format'", d.verb)
+	return ""
+}
+
+func (d directive) sign(isNegative bool) string {
+	switch {
+	case isNegative:
+		return "-"
+	case d.has("+"):
+		return "+"
+	case d.has(" "):
+		return " "
+	}
+	return ""
+}
+
+func (d directive) withPrecision(digits string) string {
+	if d.precision == 0 && digits == "0" {
+		return ""
+	}
+	return strings.Repeat("0", max(0, d.precision-len(digits))) + digits
+}
+
+var bases = map[byte]int{'o': 8, 'u': 10, 'x': 16}
+
+func (d directive) unsigned(number float64) string {
+	n := uint64(lua.Truncate(number))
+	if number >= 1<<63 {
+		n = uint64(lua.Truncate(number-1<<63)) + 1<<63
+	}
+	digits := d.withPrecision(strconv.FormatUint(n, bases[d.verb]))
+	prefix := ""
+	switch {
+	case !d.has("#"):
+	case d.verb == 'x' && n != 0:
+		prefix = "0x"
+	case d.verb == 'o' && !strings.HasPrefix(digits, "0"):
+		prefix = "0"
+	}
+	return d.pad(prefix, digits, d.precision < 0)
+}
+
+// float formats a number that has no sign.
+func (d directive) float(n float64) string {
+	if !lua.IsFinite(n) {
+		return Describe(n)
+	}
+	if d.precision < 0 {
+		d.precision = 6
+	}
+	text := strconv.FormatFloat(n, d.verb, d.precision, 64)
+	if !d.has("#") {
+		return text
+	}
+	// The flag # keeps the point, and the trailing zeros of %g.
+	mantissa, _, _ := strings.Cut(text, "e")
+	whole, fraction, _ := strings.Cut(mantissa, ".")
+	if d.verb == 'g' {
+		significant := max(1, len(strings.TrimLeft(whole+fraction, "0")))
+		fraction += strings.Repeat("0", max(0, d.precision-significant))
+	}
+	return whole + "." + fraction + text[len(mantissa):]
+}
+
+func (d directive) pad(prefix, text string, allowsZeros bool) string {
+	missing := max(0, d.width-len(prefix)-len(text))
+	switch {
+	case d.has("-"):
+		return prefix + text + strings.Repeat(" ", missing)
+	case d.has("0") && allowsZeros:
+		return prefix + strings.Repeat("0", missing) + text
+	}
+	return strings.Repeat(" ", missing) + prefix + text
+}

@@ -1,0 +1,234 @@
+package lualib
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
+)
+
+const (
+	// maxJSONDepth is the limit of cjson.
+	maxJSONDepth = 1000
+	// JSON writes each of escapedBytes as a backslash and its counterpart in escapeNames.
+	escapedBytes = "\"\\/\b\f\n\r\t"
+	escapeNames  = `"\/bfnrt`
+)
+
+// jsonLibrary returns cjson with its default settings. Strings pass through it as bytes, even if they are not UTF-8.
+func jsonLibrary() *lua.Table {
+	t := Functions{"encode": encode, "decode": decode}.unsupported(`new encode_sparse_array encode_max_depth decode_max_depth
+		encode_number_precision encode_keep_buffer encode_invalid_numbers decode_invalid_numbers`).Table()
+	t.Set("null", lua.Null{})
+	return t
+}
+
+func encode(c lua.Call) []lua.Value {
+	c.Require(len(c.Args) == 1, 1, "expected 1 argument")
+	return Return(string(appendValue(c, nil, c.Arg(1), 1)))
+}
+
+func appendValue(c lua.Call, out []byte, v lua.Value, depth int) []byte {
+	switch v := v.(type) {
+	case nil, lua.Null:
+		return append(out, "null"...)
+	case bool:
+		return strconv.AppendBool(out, v)
+	case string:
+		return appendQuoted(out, v)
+	case float64:
+		if !lua.IsFinite(v) {
+			c.Fail("Cannot serialise number: must not be NaN or Inf")
+		}
+		return append(out, Describe(v)...)
+	case *lua.Table:
+		return appendTable(c, out, v, depth)
+	}
+	c.Fail("Cannot serialise %s: type not supported", lua.TypeName(v))
+	return nil
+}
+
+func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
+	if depth > maxJSONDepth {
+		c.Fail("Cannot serialise, excessive nesting (%d)", depth)
+	}
+	separator := ""
+	if length := arrayLength(c, t); length > 0 {
+		out = append(out, '[')
+		for i := range length {
+			out = appendValue(c, append(out, separator...), t.At(i+1), depth+1)
+			separator = ","
+		}
+		return append(out, ']')
+	}
+	out = append(out, '{')
+	for key, v := range t.All() {
+		name, ok := key.(string)
+		if _, isNumber := key.(float64); isNumber {
+			name = string(appendValue(c, nil, key, depth))
+		} else if !ok {
+			c.Fail("Cannot serialise %s: table key must be a number or string", lua.TypeName(key))
+		}
+		out = appendQuoted(append(out, separator...), name)
+		out = appendValue(c, append(out, ':'), v, depth+1)
+		separator = ","
+	}
+	return append(out, '}')
+}
+
+// arrayLength returns the highest key of a table whose keys are positive integers, and otherwise 0.
+func arrayLength(c lua.Call, t *lua.Table) int {
+	var count, highest int
+	for key := range t.All() {
+		switch n, _ := key.(float64); {
+		case n < 1 || n != math.Floor(n):
+			return 0
+		case n > math.MaxInt32: // cjson overflows, so a table with timestamps as keys becomes an object
+			return 0
+		default:
+			count++
+			highest = max(highest, int(n))
+		}
+	}
+	if highest > max(10, 2*count) {
+		c.Fail("Cannot serialise table: excessively sparse array")
+	}
+	return highest
+}
+
+func appendQuoted(out []byte, text string) []byte {
+	out = append(out, '"')
+	for _, b := range []byte(text) {
+		switch i := strings.IndexByte(escapedBytes, b); {
+		case i >= 0:
+			out = append(out, '\\', escapeNames[i])
+		case b < ' ' || b == 0x7f:
+			out = fmt.Appendf(out, `\u%04x`, b)
+		default:
+			out = append(out, b)
+		}
+	}
+	return append(out, '"')
+}
+
+// decoder accepts what cjson accepts. That is more than JSON: 007, +1, 0x10, nan, and control characters in strings.
+type decoder struct {
+	call       lua.Call
+	text, rest string
+}
+
+func decode(c lua.Call) []lua.Value {
+	c.Require(len(c.Args) == 1, 1, "expected 1 argument")
+	text := lua.BeforeZero(c.Text(1))
+	if len(text) < 2 && len(c.Text(1)) >= 2 {
+		c.Fail("JSON parser does not support UTF-16 or UTF-32")
+	}
+	d := decoder{call: c, text: text, rest: text}
+	v := d.value(1)
+	d.skipSpaces()
+	d.require(d.rest == "", "the end")
+	return Return(v)
+}
+
+func (d *decoder) require(ok bool, want string) {
+	if !ok {
+		d.call.Fail("Expected %s but found invalid token at character %d", want, len(d.text)-len(d.rest)+1)
+	}
+}
+
+func (d *decoder) skipSpaces() { d.rest = strings.TrimLeft(d.rest, " \t\n\r") }
+
+func (d *decoder) cut(prefix string) (ok bool) {
+	d.rest, ok = strings.CutPrefix(d.rest, prefix)
+	return ok
+}
+
+func (d *decoder) accept(token string) bool {
+	d.skipSpaces()
+	return d.cut(token)
+}
+
+func (d *decoder) value(depth int) lua.Value {
+	d.skipSpaces()
+	switch {
+	case d.cut(`"`):
+		return d.quoted()
+	case d.cut("["):
+		return d.table("]", depth)
+	case d.cut("{"):
+		return d.table("}", depth)
+	case d.cut("true"):
+		return true
+	case d.cut("false"):
+		return false
+	case d.cut("null"):
+		return lua.Null{}
+	}
+	length := 0
+	for isInSet(byteAt(d.rest, length), "[%w.+-]") {
+		length++
+	}
+	n, ok := lua.ToNumber(d.rest[:length])
+	d.require(ok && d.rest[0] != '.', "value")
+	d.rest = d.rest[length:]
+	return n
+}
+
+func (d *decoder) table(closing string, depth int) *lua.Table {
+	if depth > maxJSONDepth {
+		d.call.Fail("Found too many nested data structures (%d) at character %d", depth, len(d.text)-len(d.rest))
+	}
+	t := &lua.Table{}
+	for i := 1; !d.accept(closing); i++ {
+		d.require(i == 1 || d.accept(","), "comma or end")
+		if closing == "]" {
+			t.SetAt(i, d.value(depth+1))
+			continue
+		}
+		d.require(d.accept(`"`), "object key string")
+		key := d.quoted()
+		d.require(d.accept(":"), "colon")
+		t.Set(key, d.value(depth+1))
+	}
+	return t
+}
+
+// quoted reads a string after its first quote.
+func (d *decoder) quoted() string {
+	var text []byte
+	for {
+		length := strings.IndexAny(d.rest, `"\`)
+		d.require(length >= 0, "the end of a string")
+		text = append(text, d.rest[:length]...)
+		d.rest = d.rest[length:]
+		if d.cut(`"`) {
+			return string(text)
+		}
+		text = utf8.AppendRune(text, d.escaped())
+	}
+}
+
+func (d *decoder) escaped() rune {
+	if i := strings.IndexByte(escapeNames, byteAt(d.rest, 1)); i >= 0 {
+		d.rest = d.rest[2:]
+		return rune(escapedBytes[i])
+	}
+	r := d.codeUnit()
+	if utf16.IsSurrogate(r) {
+		r = utf16.DecodeRune(r, d.codeUnit())
+		d.require(r != utf8.RuneError, "surrogate pair")
+	}
+	return r
+}
+
+func (d *decoder) codeUnit() rune {
+	d.require(d.cut(`\u`) && len(d.rest) >= 4, "escape code")
+	n, err := strconv.ParseUint(d.rest[:4], 16, 16)
+	d.require(err == nil, "escape code")
+	d.rest = d.rest[4:]
+	return rune(n)
+}

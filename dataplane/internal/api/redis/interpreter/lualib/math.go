@@ -1,0 +1,147 @@
+package lualib
+
+import (
+	"fmt"
+	"math"
+	"math/bits"
+	"math/rand/v2"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
+)
+
+func mathLibrary(random *generator) *lua.Table {
+	const degree = math.Pi / 180
+	functions := Functions{
+		"random": random.draw, "randomseed": random.seed, "modf": splitFraction,
+		"max":   extreme(func(a, b float64) bool { return a > b }),
+		"min":   extreme(func(a, b float64) bool { return a < b }),
+		"ldexp": func(c lua.Call) []lua.Value { return Return(math.Ldexp(c.Number(1), c.Int(2))) },
+		"frexp": func(c lua.Call) []lua.Value {
+			fraction, exponent := math.Frexp(c.Number(1))
+			return Return(fraction, float64(exponent))
+		},
+	}
+	for name, f := range map[string]func(float64) float64{
+		"abs": math.Abs, "ceil": math.Ceil, "floor": math.Floor, "sqrt": math.Sqrt, "exp": lua.Exp, "log": lua.Log, "log10": lua.Log10,
+		"sin": math.Sin, "cos": math.Cos, "tan": math.Tan, "asin": math.Asin, "acos": math.Acos, "atan": math.Atan,
+		"sinh": math.Sinh, "cosh": math.Cosh, "tanh": math.Tanh,
+		"deg": func(x float64) float64 { return x / degree },
+		"rad": func(x float64) float64 { return x * degree },
+	} {
+		functions[name] = func(c lua.Call) []lua.Value { return Return(f(c.Number(1))) }
+	}
+	for name, f := range map[string]func(x, y float64) float64{"atan2": math.Atan2, "fmod": math.Mod, "mod": math.Mod, "pow": lua.Pow} {
+		functions[name] = func(c lua.Call) []lua.Value { return Return(f(c.Number(1), c.Number(2))) }
+	}
+	t := functions.Table()
+	t.Set("pi", math.Pi)
+	t.Set("huge", math.Inf(1))
+	return t
+}
+
+func splitFraction(c lua.Call) []lua.Value {
+	whole, fraction := math.Modf(c.Number(1))
+	if math.IsInf(whole, 0) {
+		fraction = math.Copysign(0, whole)
+	}
+	return Return(whole, fraction)
+}
+
+func extreme(isBetter func(a, b float64) bool) func(lua.Call) []lua.Value {
+	return func(c lua.Call) []lua.Value {
+		best := c.Number(1)
+		for i := 2; i <= len(c.Args); i++ {
+			if n := c.Number(i); isBetter(n, best) {
+				best = n
+			}
+		}
+		return Return(best)
+	}
+}
+
+// generator is lrand48 of POSIX, so a seed gives the same numbers as in Redis.
+type generator uint64
+
+func newGenerator() generator { return generator(rand.Uint64()) }
+
+func (g *generator) seed(c lua.Call) []lua.Value {
+	*g = generator(uint32(c.Int(1)))<<16 | 0x330e
+	return nil
+}
+
+func (g *generator) draw(c lua.Call) []lua.Value {
+	*g = (*g*0x5deece66d + 0xb) % (1 << 48)
+	fraction := float64((*g>>17)%math.MaxInt32) / math.MaxInt32
+	if len(c.Args) == 0 {
+		return Return(fraction)
+	}
+	if len(c.Args) > 2 {
+		c.Fail("wrong number of arguments")
+	}
+	low, high := 1, c.Int(1)
+	if len(c.Args) == 2 {
+		low, high = high, c.Int(2)
+	}
+	c.Require(low <= high, len(c.Args), "interval is empty")
+	return Return(math.Floor(fraction*float64(int32(high-low+1))) + float64(low))
+}
+
+// bitLibrary returns the operations on 32 bits of https://bitop.luajit.org/api.html.
+func bitLibrary() *lua.Table {
+	functions := Functions{"tohex": toHex}
+	for name, f := range map[string]func(uint32) uint32{
+		"tobit": func(a uint32) uint32 { return a },
+		"bnot":  func(a uint32) uint32 { return ^a },
+		"bswap": bits.ReverseBytes32,
+	} {
+		functions[name] = func(c lua.Call) []lua.Value { return returnBits(f(checkBits(c, 1))) }
+	}
+	for name, f := range map[string]func(a uint32, n int) uint32{
+		"lshift":  func(a uint32, n int) uint32 { return a << n },
+		"rshift":  func(a uint32, n int) uint32 { return a >> n },
+		"arshift": func(a uint32, n int) uint32 { return uint32(int32(a) >> n) },
+		"ror":     func(a uint32, n int) uint32 { return bits.RotateLeft32(a, -n) },
+		"rol":     bits.RotateLeft32,
+	} {
+		functions[name] = func(c lua.Call) []lua.Value { return returnBits(f(checkBits(c, 1), int(checkBits(c, 2)%32))) }
+	}
+	for name, f := range map[string]func(a, b uint32) uint32{
+		"band": func(a, b uint32) uint32 { return a & b },
+		"bor":  func(a, b uint32) uint32 { return a | b },
+		"bxor": func(a, b uint32) uint32 { return a ^ b },
+	} {
+		functions[name] = func(c lua.Call) []lua.Value {
+			result := checkBits(c, 1)
+			for i := 2; i <= len(c.Args); i++ {
+				result = f(result, checkBits(c, i))
+			}
+			return returnBits(result)
+		}
+	}
+	return functions.Table()
+}
+
+// checkBits rounds an argument. The sum has the integer in the low bits of its mantissa.
+func checkBits(c lua.Call, i int) uint32 {
+	n := c.Number(i)
+	if math.IsNaN(n) {
+		return 0
+	}
+	return uint32(math.Float64bits(n + 3<<51))
+}
+
+func returnBits(n uint32) []lua.Value { return Return(float64(int32(n))) }
+
+func toHex(c lua.Call) []lua.Value {
+	text := fmt.Sprintf("%08x", checkBits(c, 1))
+	digits := len(text)
+	if len(c.Args) > 1 {
+		digits = int(int32(checkBits(c, 2)))
+	}
+	if digits < 0 {
+		text = strings.ToUpper(text)
+		digits = -digits
+	}
+	return Return(text[max(0, len(text)-digits):])
+}

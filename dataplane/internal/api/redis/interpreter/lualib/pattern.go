@@ -1,0 +1,291 @@
+package lualib
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
+)
+
+// maxCaptures is Lua's limit.
+const maxCaptures = 32
+
+// These values of capture.end are no offsets.
+const (
+	captureOpen     = -1
+	capturePosition = -2
+)
+
+type capture struct{ start, end int }
+
+// matcher matches a pattern by backtracking. As in Lua, a malformed part is an error only when a match reaches it.
+type matcher struct {
+	call             lua.Call
+	subject, pattern string
+	isAnchored       bool
+	start, end       int // the offsets of the last match
+	captures         []capture
+}
+
+func newMatcher(c lua.Call, allowsAnchor bool) *matcher {
+	m := &matcher{call: c, subject: c.Text(1), pattern: lua.BeforeZero(c.Text(2))}
+	if allowsAnchor {
+		m.pattern, m.isAnchored = strings.CutPrefix(m.pattern, "^")
+	}
+	return m
+}
+
+// search finds the first match from an offset on.
+func (m *matcher) search(from int) bool {
+	m.captures = m.captures[:0]
+	for m.start = from; m.start <= len(m.subject); m.start++ {
+		if ok := m.matches(m.start, m.pattern); ok || m.isAnchored {
+			return ok
+		}
+	}
+	return false
+}
+
+func (m *matcher) nextStart() int { return max(m.end, m.start+1) }
+
+func (m *matcher) whole() string { return m.subject[m.start:m.end] }
+
+// result returns a capture. Without captures, the whole match is the first.
+func (m *matcher) result(i int) lua.Value {
+	switch {
+	case i == 0 && len(m.captures) == 0:
+		return m.whole()
+	case i >= len(m.captures):
+		m.call.Fail("invalid capture index")
+	case m.captures[i].end == captureOpen:
+		m.call.Fail("unfinished capture")
+	case m.captures[i].end == capturePosition:
+		return float64(m.captures[i].start + 1)
+	}
+	return m.subject[m.captures[i].start:m.captures[i].end]
+}
+
+func (m *matcher) results() []lua.Value {
+	values := make([]lua.Value, max(1, len(m.captures)))
+	for i := range values {
+		values[i] = m.result(i)
+	}
+	return values
+}
+
+// matches reports whether the rest of the pattern matches at an offset. If not, the captures stay as they were.
+func (m *matcher) matches(at int, pattern string) bool {
+	switch {
+	case pattern == "", pattern == "$":
+		m.end = at
+		return pattern == "" || at == len(m.subject)
+	case strings.HasPrefix(pattern, "()"):
+		return m.openCapture(capture{at, capturePosition}, pattern[2:])
+	case pattern[0] == '(':
+		return m.openCapture(capture{at, captureOpen}, pattern[1:])
+	case pattern[0] == ')':
+		return m.closeCapture(at, pattern[1:])
+	case strings.HasPrefix(pattern, "%b"):
+		return m.balanced(at, pattern[2:])
+	case strings.HasPrefix(pattern, "%f"):
+		return m.frontier(at, pattern[2:])
+	case pattern[0] == '%' && isDigit(byteAt(pattern, 1)):
+		return m.backReference(at, int(pattern[1])-'1', pattern[2:])
+	}
+	class, rest := m.cutClass(pattern)
+	switch byteAt(rest, 0) {
+	case '?':
+		return (m.has(at, class) && m.matches(at+1, rest[1:])) || m.matches(at, rest[1:])
+	case '+':
+		return m.has(at, class) && m.longest(at+1, class, rest[1:])
+	case '*':
+		return m.longest(at, class, rest[1:])
+	case '-':
+		return m.shortest(at, class, rest[1:])
+	}
+	return m.has(at, class) && m.matches(at+1, rest)
+}
+
+func (m *matcher) longest(at int, class, rest string) bool {
+	end := at
+	for m.has(end, class) {
+		end++
+	}
+	for end >= at && !m.matches(end, rest) {
+		end--
+	}
+	return end >= at
+}
+
+func (m *matcher) shortest(at int, class, rest string) bool {
+	for ; !m.matches(at, rest); at++ {
+		if !m.has(at, class) {
+			return false
+		}
+	}
+	return true
+}
+
+func (m *matcher) openCapture(c capture, rest string) bool {
+	if len(m.captures) == maxCaptures {
+		m.call.Fail("too many captures")
+	}
+	m.captures = append(m.captures, c)
+	ok := m.matches(c.start, rest)
+	if !ok {
+		m.captures = m.captures[:len(m.captures)-1]
+	}
+	return ok
+}
+
+func (m *matcher) closeCapture(at int, rest string) bool {
+	for i, c := range slices.Backward(m.captures) {
+		if c.end == captureOpen {
+			m.captures[i].end = at
+			ok := m.matches(at, rest)
+			if !ok {
+				m.captures[i] = c
+			}
+			return ok
+		}
+	}
+	m.call.Fail("invalid pattern capture")
+	return false
+}
+
+func (m *matcher) backReference(at, i int, rest string) bool {
+	if i < 0 || i >= len(m.captures) || m.captures[i].end == captureOpen {
+		m.call.Fail("invalid capture index")
+	}
+	text, ok := m.result(i).(string)
+	return ok && strings.HasPrefix(m.subject[at:], text) && m.matches(at+len(text), rest)
+}
+
+// balanced matches what follows %b.
+func (m *matcher) balanced(at int, pattern string) bool {
+	if len(pattern) < 2 {
+		m.call.Fail("unbalanced pattern")
+	}
+	if byteAt(m.subject, at) != pattern[0] {
+		return false
+	}
+	depth := 1
+	for at++; depth > 0 && at < len(m.subject); at++ {
+		switch m.subject[at] {
+		case pattern[1]:
+			depth--
+		case pattern[0]:
+			depth++
+		}
+	}
+	return depth == 0 && m.matches(at, pattern[2:])
+}
+
+// frontier matches what follows %f.
+func (m *matcher) frontier(at int, pattern string) bool {
+	if byteAt(pattern, 0) != '[' {
+		m.call.Fail("missing '[' after '%%f' in pattern")
+	}
+	set, rest := m.cutClass(pattern)
+	return !isInSet(byteAt(m.subject, at-1), set) && isInSet(byteAt(m.subject, at), set) && m.matches(at, rest)
+}
+
+// cutClass splits a pattern after its first character class: a, %a or [a].
+func (m *matcher) cutClass(pattern string) (class, rest string) {
+	switch {
+	case pattern == "%":
+		m.call.Fail("malformed pattern (ends with '%%')")
+	case pattern[0] == '%':
+		return pattern[:2], pattern[2:]
+	case pattern[0] != '[':
+		return pattern[:1], pattern[1:]
+	}
+	first := len(pattern) - len(strings.TrimPrefix(pattern[1:], "^"))
+	for i := first; i < len(pattern); i++ {
+		if pattern[i] == '%' {
+			i++
+		} else if pattern[i] == ']' && i > first {
+			return pattern[:i+1], pattern[i+1:]
+		}
+	}
+	m.call.Fail("malformed pattern (missing ']')")
+	return "", ""
+}
+
+// has reports whether the subject has a character of a class at an offset.
+func (m *matcher) has(at int, class string) bool {
+	switch {
+	case at >= len(m.subject):
+		return false
+	case class[0] == '%':
+		return isInClass(m.subject[at], class[1])
+	case class[0] == '[':
+		return isInSet(m.subject[at], class)
+	}
+	return class == "." || class[0] == m.subject[at]
+}
+
+// isInSet takes a set with its brackets.
+func isInSet(b byte, set string) bool {
+	rest, isNegated := strings.CutPrefix(set[1:], "^")
+	isFound := false
+	for !isFound && len(rest) > 1 {
+		switch {
+		case rest[0] == '%':
+			isFound = isInClass(b, rest[1])
+			rest = rest[2:]
+		case len(rest) > 3 && rest[1] == '-':
+			isFound = rest[0] <= b && b <= rest[2]
+			rest = rest[3:]
+		default:
+			isFound = b == rest[0]
+			rest = rest[1:]
+		}
+	}
+	return isFound != isNegated
+}
+
+// lowerBit turns an ASCII letter into lower case.
+const lowerBit = 'a' - 'A'
+
+// isInClass takes the character after a %. A capital letter names the complement of a class.
+func isInClass(b, name byte) bool {
+	var ok bool
+	switch name | lowerBit {
+	case 'a':
+		ok = isLetter(b)
+	case 'c':
+		ok = b < ' ' || b == 0x7f
+	case 'd':
+		ok = isDigit(b)
+	case 'l':
+		ok = b-'a' < 26
+	case 'p':
+		ok = ' ' < b && b < 0x7f && !isLetter(b) && !isDigit(b)
+	case 's':
+		ok = strings.IndexByte(lua.Spaces, b) >= 0
+	case 'u':
+		ok = b-'A' < 26
+	case 'w':
+		ok = isLetter(b) || isDigit(b)
+	case 'x':
+		ok = isDigit(b) || (b|lowerBit)-'a' < 6
+	case 'z':
+		ok = b == 0
+	default:
+		return b == name
+	}
+	return ok == (name&lowerBit != 0)
+}
+
+func isDigit(b byte) bool { return b-'0' < 10 }
+
+func isLetter(b byte) bool { return (b|lowerBit)-'a' < 26 }
+
+// byteAt returns 0 outside of the text.
+func byteAt(text string, i int) byte {
+	if i < 0 || i >= len(text) {
+		return 0
+	}
+	return text[i]
+}

@@ -1,0 +1,146 @@
+package lualib
+
+import (
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
+)
+
+func tableLibrary() *lua.Table {
+	return Functions{
+		"concat": concat, "insert": insert, "remove": remove, "sort": sortTable, "maxn": maxIndex,
+		"getn": func(c lua.Call) []lua.Value { return Return(float64(c.Table(1).Len())) },
+	}.unsupported("foreach foreachi").Table()
+}
+
+func concat(c lua.Call) []lua.Value {
+	t := c.Table(1)
+	var parts []string
+	for i, last := c.IntOr(3, 1), c.IntOr(4, t.Len()); i <= last; i++ {
+		text, ok := lua.ToText(t.At(i))
+		if !ok {
+			c.Fail("invalid value (%s) at index %d in table for 'concat'", lua.TypeName(t.At(i)), i)
+		}
+		parts = append(parts, text)
+	}
+	return Return(strings.Join(parts, c.TextOr(2, "")))
+}
+
+func insert(c lua.Call) []lua.Value {
+	t := c.Writable(c.Table(1))
+	switch len(c.Args) {
+	case 2:
+		t.SetAt(t.Len()+1, c.Arg(2))
+	case 3:
+		at := c.Int(2)
+		for i := t.Len(); i >= at; i-- {
+			t.SetAt(i+1, t.At(i))
+		}
+		t.SetAt(at, c.Arg(3))
+	default:
+		c.Fail("wrong number of arguments to 'insert'")
+	}
+	return nil
+}
+
+func remove(c lua.Call) []lua.Value {
+	t := c.Writable(c.Table(1))
+	last := t.Len()
+	at := c.IntOr(2, last)
+	if at < 1 || at > last {
+		return nil
+	}
+	removed := t.At(at)
+	for i := at; i < last; i++ {
+		t.SetAt(i, t.At(i+1))
+	}
+	t.SetAt(last, nil)
+	return Return(removed)
+}
+
+func maxIndex(c lua.Call) []lua.Value {
+	highest := 0.0
+	for key := range c.Table(1).All() {
+		n, _ := key.(float64)
+		highest = max(highest, n)
+	}
+	return Return(highest)
+}
+
+func sortTable(c lua.Call) []lua.Value {
+	s := sorter{call: c, Table: c.Writable(c.Table(1)), less: c.Less}
+	if c.Arg(2) != nil {
+		f := c.Function(2)
+		s.less = func(a, b lua.Value) bool { return lua.IsTrue(lua.At(c.Call(f, a, b), 0)) }
+	}
+	s.sort(1, s.Len())
+	return nil
+}
+
+// sorter is Sedgewick's quicksort with the median of three. Another algorithm would order equal elements differently
+// from Redis.
+type sorter struct {
+	*lua.Table
+	call lua.Call
+	less func(a, b lua.Value) bool
+}
+
+func (s sorter) swap(i, j int) {
+	a, b := s.At(i), s.At(j)
+	s.SetAt(i, b)
+	s.SetAt(j, a)
+}
+
+// order swaps two elements if the second is less, and reports whether it did.
+func (s sorter) order(i, j int) bool {
+	isLess := s.less(s.At(j), s.At(i))
+	if isLess {
+		s.swap(i, j)
+	}
+	return isLess
+}
+
+func (s sorter) sort(low, high int) {
+	for low < high {
+		s.order(low, high)
+		middle := (low + high) / 2
+		if middle > low && !s.order(low, middle) {
+			s.order(middle, high)
+		}
+		if high-low <= 2 {
+			return
+		}
+		s.swap(middle, high-1)
+		if pivot := s.partition(low, high); pivot-low < high-pivot {
+			s.sort(low, pivot-1)
+			low = pivot + 1
+		} else {
+			s.sort(pivot+1, high)
+			high = pivot - 1
+		}
+	}
+}
+
+// partition moves the pivot from high-1 to its final index, and returns that.
+func (s sorter) partition(low, high int) int {
+	pivot := s.At(high - 1)
+	for i, j := low+1, high-2; ; i, j = i+1, j-1 {
+		for ; s.less(s.At(i), pivot); i++ {
+			s.require(i <= high)
+		}
+		for ; s.less(pivot, s.At(j)); j-- {
+			s.require(j >= low)
+		}
+		if j < i {
+			s.swap(high-1, i)
+			return i
+		}
+		s.swap(i, j)
+	}
+}
+
+func (s sorter) require(isInRange bool) {
+	if !isInRange {
+		s.call.Fail("invalid order function for sorting")
+	}
+}
