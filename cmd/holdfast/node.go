@@ -46,6 +46,7 @@ type redisFlags struct {
 	RedisMaxConnectionAge     time.Duration `placeholder:"DURATION" default:"0" limit:"0, or at least 1s" help:"Like --max-connection-age, for --redis-addr. The protocol cannot announce a close, so a client that does not retry may see a command fail. 0: no limit."`
 	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Maximum number of keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
 	RedisScriptWorkers        int           `placeholder:"N" default:"4" limit:"1 to 256" help:"Maximum number of processes that run Lua scripts. They start on demand, and each may use 128 MiB."`
+	RedisDisableScripts       bool          `help:"Reject EVAL, EVALSHA and SCRIPT. Most libraries for locks and rate limits need them."`
 	RedisAtomicMultiKey       bool          `help:"Make MGET, MSET, DEL and EXISTS atomic across hash slots, except on the cluster port. They become slower, and take at most 128 keys."`
 	RedisAllowFlush           bool          `help:"Allow FLUSHDB and FLUSHALL. They delete the keys of all applications, also those written over HTTP."`
 }
@@ -179,7 +180,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
 		Redis: dataplane.RedisLimits{
 			Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush,
-			ScriptWorkers: c.RedisScriptWorkers, AtomicMultiKey: c.RedisAtomicMultiKey,
+			ScriptWorkers: c.RedisScriptWorkers, DisableScripts: c.RedisDisableScripts, AtomicMultiKey: c.RedisAtomicMultiKey,
 		},
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
 		MemtableSize: int64(c.MemtableSize), WALRetention: int64(c.WALRetention),

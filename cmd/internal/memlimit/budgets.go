@@ -89,11 +89,13 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 		mib(limit), mib(memoryNeeded(c, limit)*10/9))
 }
 
+func runsScripts(c *dataplane.Config) bool { return c.RedisAddr != "" && !c.Redis.DisableScripts }
+
 // lacksScriptMemory reports whether a script worker has no room within a limit. A user who sets the number of workers
 // accepts the risk. Call it before FitBudgets.
 func lacksScriptMemory(c *dataplane.Config, limit int64) bool {
 	defaults := dataplane.Config{}.WithDefaults()
-	return c.RedisAddr != "" && limit != 0 && limit < limitPerWorker && c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers
+	return runsScripts(c) && limit != 0 && limit < limitPerWorker && c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers
 }
 
 // memoryNeeded is the most memory that a node uses with its budgets, in bytes. With a low limit
@@ -103,7 +105,7 @@ func memoryNeeded(c *dataplane.Config, limit int64) int64 {
 	if limit != 0 {
 		base = min(base, limit/4)
 	}
-	if c.RedisAddr != "" && limit >= limitPerWorker {
+	if runsScripts(c) && limit >= limitPerWorker {
 		base += int64(c.Redis.ScriptWorkers) * dataplane.RedisScriptMemory
 	}
 	return base + c.WatchHistory + c.LearnerMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory + 2*int64(c.Executors)*c.InboxBytes

@@ -33,3 +33,14 @@ func TestSmallLimitDisablesScripts(t *testing.T) {
 		}
 	}
 }
+
+func TestDisabledScriptsNeedNoMemory(t *testing.T) {
+	t.Parallel()
+	c := dataplane.Config{}.WithDefaults()
+	want := memoryNeeded(&c, 1<<30)
+	c.RedisAddr = "127.0.0.1:0"
+	c.Redis.DisableScripts = true
+	if got := memoryNeeded(&c, 1<<30); got != want || lacksScriptMemory(&c, 256<<20) {
+		t.Errorf("got %s, want %s and no warning", mib(got), mib(want))
+	}
+}

@@ -37,6 +37,7 @@ var (
 
 // script is a parsed EVAL.
 type script struct {
+	role       string
 	text       []byte
 	keys, args [][]byte
 	verbs      access.Verbs // the caller has these permissions for each key, and no command may need more
@@ -45,6 +46,20 @@ type script struct {
 	work       int // counts toward maxScriptWork
 	// rejection is the first unsupportedError of a command. It fails the run, even if the script catches it.
 	rejection error
+}
+
+const errScriptsDisabled replyError = "UNSUPPORTED scripts are disabled by the node's flag --redis-disable-scripts"
+
+// checkScripting rejects a command for scripts before it can use a worker, the cache or another node. A script without
+// keys passes the checks of keys, so the caller needs a grant for any key.
+func (c *conn) checkScripting(cmd *command) error {
+	switch {
+	case cmd.keys != countedKeys && !strings.HasPrefix(cmd.name, "script|"):
+		return nil
+	case c.server.limits.DisableScripts:
+		return errScriptsDisabled
+	}
+	return denied(c.client.session.Check((*access.Caller).CheckAnyKey))
 }
 
 // scriptKeys returns the keys that an EVAL declares.
@@ -73,7 +88,7 @@ func planEval(r invocation) (plan, error) {
 	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
 		return plan{}, errTooManyKeys
 	}
-	s := &script{text: r.args[1], keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
+	s := &script{role: r.session.Role(), text: r.args[1], keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
 	isReadOnly, err := parseHeader(s.text)
 	if !isReadOnly && r.name == "eval" {
 		s.verbs |= access.Write
@@ -135,7 +150,7 @@ func (s *script) run(values []*value) resp.Reply {
 	}
 	before := own.newBytes()
 	reply, err := l.server.runScript(l.timeLeft(), &sandbox.Script{
-		Text: s.text, Keys: s.keys, Args: s.args,
+		Role: s.role, Text: s.text, Keys: s.keys, Args: s.args,
 		Call: func(args [][]byte) (resp.Reply, error) {
 			reply := s.call(args, own)
 			if s.work > maxScriptWork || own.newBytes()+reply.Size() > maxTransactionWork {

@@ -68,6 +68,9 @@ func (sc *scriptCache) flush() {
 // withScript turns EVALSHA into EVAL, so that a queued command keeps its script. For a script without keys, it returns a command
 // that has no plan. It caches scripts before they run, because the next command of a pipeline may name them.
 func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, error) {
+	if err := c.checkScripting(cmd); err != nil {
+		return cmd, args, err
+	}
 	if cmd.name == "script|load" && c.multi.isOpen {
 		if len(args[2]) > maxScriptBytes {
 			return cmd, args, errScriptTooLarge
@@ -97,7 +100,7 @@ func (c *conn) scriptLoad(args [][]byte) resp.Reply {
 		return c.errorReply(err, severalSlots)
 	}
 	call := c.newCall()
-	reply, err := c.server.runScript(call.TimeLeft(), &sandbox.Script{Text: args[2]})
+	reply, err := c.server.runScript(call.TimeLeft(), &sandbox.Script{Role: c.client.session.Role(), Text: args[2]})
 	switch {
 	case err != nil:
 		return c.errorReply(err, severalSlots)

@@ -57,6 +57,7 @@ type Limits struct {
 	AtomicMultiKey   bool          // MGET, MSET, DEL and their relatives are always atomic on the PlainPort: false
 	MaxConnectionAge time.Duration // a client of the PlainPort must reconnect within this time: no limit
 	ScriptWorkers    int           // limits the processes that run scripts: 4
+	DisableScripts   bool          // EVAL, SCRIPT and their relatives get an error: false
 
 	LacksScriptMemory bool // a worker might cause an OOM kill, so scripts get an error: false
 }

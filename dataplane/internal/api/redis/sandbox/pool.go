@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
@@ -26,6 +24,7 @@ var (
 
 // Script is one run of a script. Its functions are called on the goroutine of Run.
 type Script struct {
+	Role       string // the caller's role, or "" if authorization is off
 	Text       []byte
 	Keys, Args [][]byte
 	// Call runs a command, and may keep its arguments. An error ends the script. Without Call, the script is only compiled.
@@ -38,11 +37,8 @@ type Script struct {
 // Pool has the workers of a node. It starts them when they are needed, and has no goroutine. It is safe for
 // concurrent use.
 type Pool struct {
-	cpuTime time.Duration
-	running chan struct{} // an element for each script that has a worker
-	// shares limit each script to half of the workers, so that an endless one does not stop all others. The hash of
-	// its text selects the share.
-	shares [256]chan struct{}
+	cpuTime   time.Duration
+	scheduler scheduler
 
 	mu       sync.Mutex
 	idle     []*process
@@ -51,24 +47,18 @@ type Pool struct {
 
 // NewPool returns a pool that gives each script this much CPU time.
 func NewPool(workers int, cpuTime time.Duration) *Pool {
-	p := &Pool{cpuTime: cpuTime, running: make(chan struct{}, workers)}
-	for i := range p.shares {
-		p.shares[i] = make(chan struct{}, max(1, workers/2))
-	}
-	return p
+	return &Pool{cpuTime: cpuTime, scheduler: scheduler{workers: workers, roles: map[string]*role{}}}
 }
 
 // Run returns the reply of a script, which may be an error reply. The error is one of this package, or that of Call
 // or Reserve.
-func (p *Pool) Run(ctx context.Context, s *Script) (resp.Reply, error) {
-	for _, limit := range []chan struct{}{p.shares[xxhash.Sum64(s.Text)%uint64(len(p.shares))], p.running} {
-		select {
-		case limit <- struct{}{}:
-			defer func() { <-limit }()
-		case <-ctx.Done():
-			return resp.Null, ErrDeadline
-		}
-	}
+func (p *Pool) Run(ctx context.Context, s *Script) (reply resp.Reply, err error) {
+	err = ErrDeadline
+	p.scheduler.withWorker(ctx, s, func() { reply, err = p.runWithRetries(ctx, s) })
+	return reply, err
+}
+
+func (p *Pool) runWithRetries(ctx context.Context, s *Script) (resp.Reply, error) {
 	for ctx.Err() == nil {
 		reply, err := p.runOnce(ctx, s)
 		if err == nil && s.Reserve != nil {

@@ -1,0 +1,124 @@
+package sandbox
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// scheduler decides which script gets the next worker. DESIGN.md has its rules. It is safe for concurrent use.
+type scheduler struct {
+	workers int
+
+	mu      sync.Mutex
+	roles   map[string]*role // the roles that have scripts
+	running int
+	turns   uint64
+}
+
+// role has the scripts of one role. The scheduler's lock guards it.
+type role struct {
+	scripts  int // counts the scripts that run or wait
+	running  int
+	lastTurn uint64
+	waiting  []chan struct{} // closing a channel gives its script a worker
+	// shares limit each text to half of the workers, so that an endless script does not stop the role's others.
+	// The hash of the text selects the share.
+	shares map[uint8]chan struct{}
+}
+
+// withWorker calls run when the script may have a worker. If ctx ends first, it does nothing.
+func (s *scheduler) withWorker(ctx context.Context, script *Script, run func()) {
+	r, share := s.enter(script.Role, uint8(xxhash.Sum64(script.Text)))
+	defer s.leave(script.Role)
+	select {
+	case share <- struct{}{}:
+		defer func() { <-share }()
+	case <-ctx.Done():
+		return
+	}
+	turn := s.enqueue(r)
+	defer s.release(r, turn)
+	select {
+	case <-turn:
+		run()
+	case <-ctx.Done():
+	}
+}
+
+func (s *scheduler) enter(name string, hash uint8) (r *role, share chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r = s.roles[name]; r == nil {
+		s.turns++
+		r = &role{lastTurn: s.turns, shares: map[uint8]chan struct{}{}}
+		s.roles[name] = r
+	}
+	if r.shares[hash] == nil {
+		r.shares[hash] = make(chan struct{}, max(1, s.workers/2))
+	}
+	r.scripts++
+	return r, r.shares[hash]
+}
+
+func (s *scheduler) leave(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.roles[name].scripts--
+	if s.roles[name].scripts == 0 {
+		delete(s.roles, name)
+	}
+}
+
+func (s *scheduler) enqueue(r *role) chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	turn := make(chan struct{})
+	r.waiting = append(r.waiting, turn)
+	s.assignLocked()
+	return turn
+}
+
+// release frees a script's worker, or its place in the queue.
+func (s *scheduler) release(r *role, turn chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := slices.Index(r.waiting, turn); i >= 0 {
+		r.waiting = slices.Delete(r.waiting, i, i+1)
+		return
+	}
+	s.turns++
+	r.lastTurn = s.turns
+	r.running--
+	s.running--
+	s.assignLocked()
+}
+
+func (s *scheduler) assignLocked() {
+	for r := s.nextLocked(); r != nil; r = s.nextLocked() {
+		close(r.waiting[0])
+		r.waiting = r.waiting[1:]
+		r.running++
+		s.running++
+	}
+}
+
+// nextLocked returns the role that gets a worker now, or nil.
+func (s *scheduler) nextLocked() (next *role) {
+	for name, r := range s.roles {
+		free := s.workers - s.running
+		if r.running > 0 && name != "" {
+			free-- // a script cannot be preempted, so the last worker stays free for a role that has none
+		}
+		if free <= 0 || len(r.waiting) == 0 {
+			continue
+		}
+		if next == nil || cmp.Or(cmp.Compare(r.running, next.running), cmp.Compare(r.lastTurn, next.lastTurn)) < 0 {
+			next = r
+		}
+	}
+	return next
+}
