@@ -156,7 +156,8 @@ func (d directive) float(n float64) string {
 	// The flag # keeps the point, and the trailing zeros of %g.
 	mantissa, _, _ := strings.Cut(text, "e")
 	whole, fraction, _ := strings.Cut(mantissa, ".")
-	if d.verb == 'g' {
+	isRoundedToExponent := strings.Contains(text, "e+") && n < math.Pow10(d.precision) // glibc then writes no zeros
+	if d.verb == 'g' && !isRoundedToExponent {
 		significant := max(1, len(strings.TrimLeft(whole+fraction, "0")))
 		fraction += strings.Repeat("0", max(0, d.precision-significant))
 	}
