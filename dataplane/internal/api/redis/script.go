@@ -29,10 +29,11 @@ const (
 const errNoScript replyError = "NOSCRIPT No matching script. Please use EVAL."
 
 var (
-	errNoScriptMemory = unsupported(status.UnsupportedDisabled, "scripts are disabled, because the node's memory limit is below 512 MiB; raise the limit, or set --redis-script-workers 1")
-	errScriptTooLarge = overLimit("a script may have 256 KiB; pass data as arguments")
-	errScriptDeadline = request.NewUnavailable("the script has not finished in time, or all workers were busy; nothing was applied")
-	errScriptWorker   = request.NewUnavailable("the worker process for scripts has failed; nothing was applied. The node's log has the reason")
+	errNoScriptMemory  = unsupported(status.UnsupportedDisabled, "scripts are disabled, because the node's memory limit is below 512 MiB; raise the limit, or set --redis-script-workers 1")
+	errScriptsDisabled = unsupported(status.UnsupportedDisabled, "scripts are disabled by the node's flag --redis-disable-scripts")
+	errScriptTooLarge  = overLimit("a script may have 256 KiB; pass data as arguments")
+	errScriptDeadline  = request.NewUnavailable("the script has not finished in time, or all workers were busy; nothing was applied")
+	errScriptWorker    = request.NewUnavailable("the worker process for scripts has failed; nothing was applied. The node's log has the reason")
 )
 
 // script is a parsed EVAL.
@@ -47,8 +48,6 @@ type script struct {
 	// rejection is the first unsupportedError of a command. It fails the run, even if the script catches it.
 	rejection error
 }
-
-const errScriptsDisabled replyError = "UNSUPPORTED scripts are disabled by the node's flag --redis-disable-scripts"
 
 // checkScripting rejects a command for scripts before it can use a worker, the cache or another node. A script without
 // keys passes the checks of keys, so the caller needs a grant for any key.

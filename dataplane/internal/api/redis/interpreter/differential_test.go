@@ -23,7 +23,7 @@ import (
 var (
 	scriptCount = flag.Int("scripts", 5000, "the number of random scripts")
 	scriptSeed  = flag.Uint64("seed", 1, "the seed of the random scripts")
-	reference    = flag.String("reference", "redis-server", "the server of Redis or Valkey that computes the right results")
+	reference   = flag.String("reference", "redis-server", "the server of Redis or Valkey that computes the right results")
 )
 
 // harness runs the script in ARGV[1]. It returns how the script has ended, and the values that it has passed to say.
@@ -101,7 +101,7 @@ func startReference(t *testing.T) *redistest.Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { server.Wait() })
-	for began := time.Now(); ; wait.Sleep(t.Context(), 10 * time.Millisecond) {
+	for began := time.Now(); ; wait.Sleep(t.Context(), 10*time.Millisecond) {
 		socket, err := new(net.Dialer).DialContext(t.Context(), "unix", filepath.Join(server.Dir, "socket"))
 		if err == nil {
 			t.Cleanup(func() { socket.Close() })
