@@ -92,8 +92,10 @@ func (w *world) loseMachine(nodes []*node) []*node {
 		w.runFor(w.drawDuration(2 * time.Second))
 	}
 	if !isClean || len(coordinators) > 0 {
-		w.runFor(2 * time.Second) // the coordinators elect a leader
-		w.recoverFrom(absent)
+		for range 6 { // the coordinators may have no leader yet, or the epoch may change first
+			w.runFor(time.Second)
+			w.recoverFrom(absent)
+		}
 	}
 	w.runFor(lastingRecoveryTime)
 	if isClean && w.coverage[logsAccepted] > accepted {
@@ -109,11 +111,6 @@ func (w *world) recoverFrom(absent *node) {
 		if len(c.Replicas) == 1 && c.Primary == absent.id && len(c.Eligible) > 0 {
 			w.coverage[solePrimariesLostForever]++
 			w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: c.Eligible[0].Node, Epoch: c.Epoch})
-			w.runFor(time.Second)
-			if !w.hasFailed() && w.now < instant(forever) {
-				w.recoverFrom(absent) // the epoch may have changed first
-			}
-			return
 		}
 	}
 }

@@ -127,7 +127,9 @@ func TestDamagedWALKeepsWaiting(t *testing.T) {
 func TestSilentlyLostWriteIsPreserved(t *testing.T) {
 	t.Parallel()
 	o := newOutage(t, "--replace-after", "3s")
-	n1, n2, n3 := o.Nodes[0], o.Nodes[1], o.Nodes[2]
+	n1 := o.Nodes[0]
+	n2 := o.Nodes[1]
+	n3 := o.Nodes[2]
 	must(t, n1.Kill())
 	o.awaitInSync(2)
 	o.put("the kept value")

@@ -4,6 +4,9 @@ import "regexp"
 
 // coordinatorRules has the rules of the coordinators.
 var coordinatorRules = []rule{
+	{"X9 primaries stay at the ends of a cut link", []edit{{"coordinator/core/rebalance/rebalancer.go",
+		"now-since >= relieveAfter", "now < since"}}},
+
 	// The state machine and its map.
 	{"4 a change is applied to another epoch than it was proposed for", []edit{{stateDir + "changes.go",
 		"case epoch != cur.Epoch, cur.Epoch != before.Epoch:", "case cur.Epoch != before.Epoch:"}}},

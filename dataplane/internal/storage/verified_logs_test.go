@@ -33,7 +33,8 @@ func TestCleanStopKeepsLogsVerified(t *testing.T) {
 				t.Fatal(err)
 			}
 			f = open(t, smallOptions(crashImage(t, o.Dir)))
-			if got, other := f.recovered(1).Verified, f.recovered(2).Verified; got != test.want || other {
+			other := f.recovered(2).Verified
+			if got := f.recovered(1).Verified; got != test.want || other {
 				t.Errorf("verified: %v and %v, want %v and false", got, other, test.want)
 			}
 		})

@@ -163,14 +163,13 @@ func (s *replicaSet) checkProgress() {
 
 // checkLastFault injects a last fault into a repaired partition. No later fault hides a repair that never starts.
 func (s *replicaSet) checkLastFault() {
-	switch draw := s.w.IntN(4); {
+	switch {
 	case !s.isFullyReplicated():
-	case draw == 0 && s.configuration().MinInSync < len(s.members):
-		s.checkStaggeredStart()
-	case draw >= 2 && s.configuration().MinInSync < len(s.members):
-		s.checkLostMachine()
-	case draw == 1:
+	case s.w.IntN(4) == 0:
 		s.checkDamagedLearner(pick(s.w, s.members))
+	case s.configuration().MinInSync < len(s.members):
+		s.checkStaggeredStart()
+		s.checkLostMachine()
 	}
 }
 

@@ -53,7 +53,9 @@ func (s *replicaSet) stopInTurn(isClean bool) {
 		s.serves()
 	}
 	for _, i := range w.Perm(len(w.nodes)) {
-		s.serves()
+		if w.IntN(2) == 0 {
+			s.serves()
+		}
 		if isClean {
 			w.nodes[i].resign()
 			w.advance()
@@ -63,6 +65,9 @@ func (s *replicaSet) stopInTurn(isClean bool) {
 		for range w.IntN(12) {
 			w.advance()
 		}
+	}
+	for range 2 { // until its heartbeat is old, the last node may still become the sole primary
+		w.advance()
 	}
 }
 

@@ -60,7 +60,8 @@ func (w *walk) tick(d time.Duration) {
 	for _, c := range w.detector.Tick(w.now, w.machine.Map()) {
 		w.propose(c)
 	}
-	if m := w.machine.Map(); w.replaceAfter > 0 {
+	if w.replaceAfter > 0 {
+		m := w.machine.Map()
 		for _, c := range liveness.EndWaits(m, w.detector.Survey(w.now, m), w.replaceAfter) {
 			w.propose(c)
 		}
