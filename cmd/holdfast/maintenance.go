@@ -139,7 +139,7 @@ func compactionSummary(c dataplane.CompactionStatus) string {
 }
 
 type quarantineCommand struct {
-	List  quarantineListCommand  `cmd:"" default:"withargs" help:"List the quarantined files of corrupt replicas."`
+	List  quarantineListCommand  `cmd:"" default:"withargs" help:"List the quarantined files of corrupt and preserved replicas."`
 	Empty quarantineEmptyCommand `cmd:"" help:"Delete the quarantined files of partitions that have all replicas in sync."`
 }
 
@@ -165,16 +165,16 @@ type quarantineListCommand struct{ nodeSetFlags }
 
 // Run lists the files.
 func (c *quarantineListCommand) Run(ctx context.Context, t *terminal) error {
-	rows := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "KEPT UNTIL", "FILE IN THE DATA DIRECTORY"}}
+	rows := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "DELETION", "FILE IN THE DATA DIRECTORY"}}
 	responses := 0
 	err := c.askQuarantines(ctx, t, http.MethodGet, "/v1/quarantine", func(id string, q quarantineResponse) error {
 		responses++
 		for _, f := range q.Files {
-			until := "the limit"
+			deletion := "automatic"
 			if f.Preserved {
-				until = "emptied"
+				deletion = "manual"
 			}
-			rows.add(id, f.Partition, byteSize(f.Bytes), f.Modified.UTC().Format(time.DateTime), until, f.Path)
+			rows.add(id, f.Partition, byteSize(f.Bytes), f.Modified.UTC().Format(time.DateTime), deletion, f.Path)
 		}
 		return nil
 	})

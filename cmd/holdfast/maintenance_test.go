@@ -81,7 +81,7 @@ func TestQuarantineListsAndDeletesFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := newCompactingNode(t, "n1", new(atomic.Int64))
-		if code, out, errOut := execute(t, "", "quarantine", "--server", server); code != exitOK || !strings.Contains(out, "n1    partition-7  2 KiB  2026-01-02 03:04:05  the limit   quarantine/00007.db") {
+		if code, out, errOut := execute(t, "", "quarantine", "--server", server); code != exitOK || !strings.Contains(out, "n1    partition-7  2 KiB  2026-01-02 03:04:05  automatic  quarantine/00007.db") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
 		if code, out, errOut := execute(t, "", "quarantine", "empty", "--server", server); code != exitOK || out != "n1: deleted 1 file, 2 KiB\n" {

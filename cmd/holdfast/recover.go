@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/partition"
@@ -46,17 +47,26 @@ func (c *recoverCommand) recoverAll(ctx context.Context, t *terminal) error {
 		return err
 	}
 	done := []coordinator.PartitionRecovery{}
-	rejections := newPartitionGroups()
+	reasons := map[partition.ID]string{}
 	for _, p := range waiting {
 		var one coordinator.PartitionRecovery
 		err := c.flagsFor(p.id).apply(ctx, "/v1/recover", recoveryRequest{Partition: p.id, Node: partition.NodeID(c.Node)}, &one)
 		switch {
 		case exitCodeOf(err) == exitPrecondition:
-			rejections.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v: ", p.id)), p.id)
+			reasons[p.id] = strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v: ", p.id))
 		case err != nil:
 			return fmt.Errorf("stopped after %s: %w", plural(len(done), "partition", "partitions"), err)
 		default:
 			done = append(done, one)
+		}
+	}
+	if waiting, err = c.waitingPartitions(ctx); err != nil { // a wait may have ended by itself meanwhile
+		return err
+	}
+	rejections := newPartitionGroups()
+	for _, p := range waiting {
+		if reason, isRejected := reasons[p.id]; isRejected {
+			rejections.add(reason, p.id)
 		}
 	}
 	rejections.print(t, "rejected: ")
@@ -87,16 +97,21 @@ type waitingPartition struct {
 	absentPrimary partition.NodeID // the last replica stays primary when its node dies
 }
 
-// knownNodes returns the nodes once the coordinators know which ones run. That takes up to 10 s after their start.
+// coordinatorStartTime is how long restarted coordinators wait for a node before they call it down.
+const coordinatorStartTime = 10 * time.Second
+
+// knownNodes returns the nodes once the coordinators have their map, and know which nodes run.
 func (f adminFlags) knownNodes(ctx context.Context) (mapjson.Nodes, error) {
+	isUnknown := func(n mapjson.Node) bool { return n.State == "unknown" }
+	deadline := time.Now().Add(coordinatorStartTime + f.Timeout)
 	for {
 		var nodes mapjson.Nodes
 		err := f.getFromCoordinators(ctx, "/v1/nodes", &nodes)
-		if err != nil || !slices.ContainsFunc(nodes.Nodes, func(n mapjson.Node) bool { return n.State == "unknown" }) {
+		if err != nil || (len(nodes.Nodes) > 0 && !slices.ContainsFunc(nodes.Nodes, isUnknown)) {
 			return nodes, err
 		}
-		if !wait.Sleep(ctx, retryInterval) {
-			return nodes, context.Cause(ctx)
+		if !wait.Sleep(ctx, retryInterval) || time.Now().After(deadline) {
+			return nodes, exitError{errors.New("the coordinators do not know yet which nodes run; see holdfast status, then retry the command"), exitNotApplied}
 		}
 	}
 }

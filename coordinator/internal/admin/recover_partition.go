@@ -34,6 +34,7 @@ var (
 	errNothingToRecover  = errors.New("the partition has a live primary: there is nothing to recover")
 	errCorruptReplica    = errors.New("the eligible replica is corrupt")
 	errDamagedLog        = errors.New("the replica cannot show that its WAL and its file are intact")
+	errUnknownState      = errors.New("the coordinators have just started, and do not know yet which nodes run")
 	errStillComparing    = errors.New("the replica is still looking for other logs")
 	errNoLiveNode        = errors.New("no node is live")
 	errUnreportedReplica = errors.New("nodes that may have a better replica have not reported how much it has")
@@ -54,7 +55,7 @@ func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverParti
 	command, preview, err := c.planPartitionRecovery(current, &m)
 	preview.Operation = op.id
 	switch previewOnly := m.AllowDataLoss && !m.Confirmed; {
-	case errors.Is(err, errStillComparing):
+	case errors.Is(err, errStillComparing), errors.Is(err, errUnknownState):
 		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	case previewOnly && err != nil:
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
@@ -111,6 +112,10 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 	}
 	preview.Epoch = config.Epoch
 	health := c.Detector.Health(current)
+	isUnknown := func(r partition.Replica) bool { return health[r.Node].State == liveness.Unknown }
+	if !m.AllowDataLoss && slices.ContainsFunc(config.Complete(), isUnknown) {
+		return nil, preview, errUnknownState
+	}
 	if hasWorkingPrimary(config, health) && config.Primary != m.Node {
 		return nil, preview, errNothingToRecover
 	}

@@ -147,11 +147,11 @@ func (d *diagnosis) checkPreservedReplicas() {
 	slices.Sort(ids)
 	d.add(Finding{
 		Code: "preserved-replica", Severity: Warning, Nodes: nodes, Runbook: "A node returns with writes that a partition lacks",
-		Title:  nodesAre(nodes) + " back with writes that the cluster lacks.",
+		Title:  nodesAre(nodes) + " back with writes that the cluster lacks. They may never have been acknowledged.",
 		Detail: sentences(partitionsHave(slices.Compact(ids), "continued without them"), "The old copies are in the quarantine."),
-		ToDo:   "Read the copies with `holdfast salvage`, and write again what you need. Then run `holdfast quarantine empty`.",
+		ToDo:   fmt.Sprintf("Read the copies with `holdfast salvage`, and write again what you need. Then run `holdfast quarantine empty` on %s.", list(nodes)),
 		Wait:   "The copies keep their disk space.",
-		Risk:   "Either these writes were in progress at the crash, or they were acknowledged and another disk has lost them.",
+		Risk:   "Usually these writes were in progress at the crash. Otherwise another disk has lost acknowledged writes.",
 	})
 }
 
@@ -164,10 +164,14 @@ func (d *diagnosis) canChangeMap() bool {
 func (d *diagnosis) isAllServed() bool {
 	served := d.out.Served
 	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil && len(d.withoutIntactReplica()) == 0 &&
-		len(d.failingNodes()) == 0 && len(d.nodesWhere(hasUnreachablePrimary)) == 0
+		len(d.failingNodes()) == 0 && len(d.nodesWhere(blocksRequests)) == 0
 }
 
-func hasUnreachablePrimary(n *Node) bool { return n.Primaries > 0 && len(n.UnreachableFrom) > 0 }
+// blocksRequests reports whether requests may fail because of a node that no failover removes yet: not all nodes
+// reach its primaries, or restarted coordinators still wait for its first heartbeat.
+func blocksRequests(n *Node) bool {
+	return (n.Primaries > 0 && len(n.UnreachableFrom) > 0) || (n.Replicas > 0 && n.State == "unknown")
+}
 
 // awaitsSolePrimary reports whether an eligible replica runs, and needs an operator to take over (rule C5).
 func (d *diagnosis) awaitsSolePrimary(p underReplicatedPartition) bool {
