@@ -28,14 +28,14 @@ const exportEnd = `{"end":true}`
 // same time after an import.
 type exportLine struct {
 	listedItem
-	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	ExpiresAt *time.Time `json:"expires_at,omitzero"`
 }
 
 func newExportLine(i *client.Item) exportLine {
 	line := exportLine{listedItem: newListedItem(i, true)}
 	if i.HasTTL {
 		line.ExpiresIn = nil
-		line.ExpiresAt = time.Now().Add(i.ExpiresIn).UTC().Truncate(time.Millisecond)
+		line.ExpiresAt = new(time.Now().Add(i.ExpiresIn).UTC().Truncate(time.Millisecond))
 	}
 	return line
 }
@@ -135,7 +135,8 @@ func (w *exportWriter) finish() error {
 	return errors.Join(err, w.out.Flush())
 }
 
-// errExpired says that the value of a line has expired since the export. That is not a failure.
+// errExpired says that the value of a line has expired since the export. That is not a failure. The line deletes
+// nothing: an import does not remember its keys, so the value could be that of another client.
 var errExpired = errors.New("the value has expired")
 
 // parseExportLine decodes a key, or the last line of an export. The decoder rejects texts that are not
@@ -186,8 +187,8 @@ func (item *exportLine) operation() (client.Op, error) {
 	if item.Encoding != "" {
 		options = append(options, client.ContentEncoding(item.Encoding))
 	}
-	if !item.ExpiresAt.IsZero() {
-		ttl := time.Until(item.ExpiresAt).Truncate(time.Millisecond)
+	if item.ExpiresAt != nil {
+		ttl := time.Until(*item.ExpiresAt).Truncate(time.Millisecond)
 		if ttl <= 0 {
 			return client.Op{}, errExpired
 		}

@@ -49,7 +49,7 @@ func (c *importCommand) Run(ctx context.Context, t *terminal, server *client.Cli
 	}
 	fmt.Fprintf(t.err, "%s.\n", plural(i.done, "key imported", "keys imported"))
 	if i.expired > 0 {
-		fmt.Fprintf(t.err, "%s since the export.\n", plural(i.expired, "key has expired", "keys have expired"))
+		fmt.Fprintf(t.err, "%s since the export. Expired lines are skipped: their keys keep any earlier value, also one from this import.\n", plural(i.expired, "key has expired", "keys have expired"))
 	}
 	switch {
 	case err != nil:

@@ -151,7 +151,7 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 		}))
 		defer target.Close()
 		code, _, errOut := execute(t, export, "import", "--server", target.URL)
-		if code != exitOK || !strings.Contains(errOut, "1 key imported.\n1 key has expired") || !strings.Contains(string(batch), `"ttl":"52s"`) {
+		if code != exitOK || !strings.Contains(errOut, "1 key imported.\n1 key has expired since the export. Expired lines are skipped") || !strings.Contains(string(batch), `"ttl":"52s"`) {
 			t.Errorf("import of %s: got exit code %d, %q and the batch %s, want one key for 52 s", export, code, errOut, batch)
 		}
 	})
@@ -175,6 +175,7 @@ func TestImportReadsAllOfItsInput(t *testing.T) {
 		{[]string{a, exportEnd, b, exportEnd}, 2, exitOK},
 		{[]string{exportEnd, exportEnd, a, exportEnd, "", " "}, 1, exitOK},
 		{[]string{a, `{"end": true}`, b, " {\t\"\\u0065nd\" : true }\r"}, 2, exitOK},
+		{[]string{a, `{"key":"b","value":"","expires_at":"0001-01-01T00:00:00Z"}`, exportEnd}, 1, exitOK},
 		{[]string{a, exportEnd, b}, 2, exitFailure},
 		{[]string{a, exportEnd, "garbage"}, 1, exitNotApplied},
 		{[]string{a, exportEnd + b, exportEnd}, 1, exitNotApplied},
