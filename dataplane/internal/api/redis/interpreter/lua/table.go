@@ -15,9 +15,10 @@ const maxArrayBits = 26
 // Brent's variation. A Go map would be simpler, but the layout decides the order of pairs, and the length of a table
 // with holes. The zero Table is empty. Its methods call no metamethods.
 type Table struct {
-	array      []Value // the values of the keys from 1 on
-	nodes      []node  // the length is 0 or a power of two
-	unused     int     // all nodes from this index on have a key
+	array      []Value     // the values of the keys from 1 on
+	nodes      []node      // the length is 0 or a power of two
+	unused     int         // all nodes from this index on have a key
+	lastLong   *hashedText // the last long key; nil in a read-only table, which outlives the script
 	Meta       *Table
 	IsReadOnly bool // scripts cannot change the table, but Set can
 }
@@ -30,16 +31,35 @@ type node struct {
 
 var addressSeed = maphash.MakeSeed()
 
+// longKeyBytes is the length from which a table remembers the hash of a key. Hashing takes over 1 ns for each byte.
+const longKeyBytes = 256
+
+type hashedText struct {
+	text string
+	hash uint32
+}
+
+func (t *Table) hashText(text string) uint32 {
+	if t.lastLong != nil && t.lastLong.text == text {
+		return t.lastLong.hash
+	}
+	hash := uint32(len(text))
+	for i := len(text) - 1; i >= 0; i-- {
+		hash ^= hash<<5 + hash>>2 + uint32(text[i])
+	}
+	if len(text) >= longKeyBytes && !t.IsReadOnly {
+		t.lastLong = &hashedText{text, hash}
+	}
+	return hash
+}
+
 // home returns the position at which the chain of a key begins.
 func (t *Table) home(key Value) int {
 	mask := uint32(len(t.nodes) - 1)
 	var hash uint32
 	switch k := key.(type) {
 	case string:
-		hash = uint32(len(k))
-		for i := len(k) - 1; i >= 0; i-- {
-			hash ^= hash<<5 + hash>>2 + uint32(k[i])
-		}
+		hash = t.hashText(k)
 	case float64:
 		if k != 0 { // 0 and -0 are one key
 			raw := math.Float64bits(k)
@@ -95,7 +115,34 @@ func (t *Table) Get(key Value) Value {
 }
 
 // At returns the value of an integer key.
-func (t *Table) At(i int) Value { return t.Get(float64(i)) }
+func (t *Table) At(i int) Value {
+	if t != nil && 1 <= i && i <= len(t.array) {
+		return t.array[i-1]
+	}
+	return t.Get(float64(i))
+}
+
+// ShiftUp copies the value of each key from first to last to the next key.
+func (t *Table) ShiftUp(first, last int) {
+	for ; last >= first; last-- {
+		if first >= 1 && last < len(t.array) {
+			copy(t.array[first:], t.array[first-1:last])
+			return
+		}
+		t.SetAt(last+1, t.At(last))
+	}
+}
+
+// ShiftDown copies the value of each key from first to last to the previous key. first must be 2 or more.
+func (t *Table) ShiftDown(first, last int) {
+	if end := min(last, len(t.array)); first <= end {
+		copy(t.array[first-2:], t.array[first-1:end])
+		first = end + 1
+	}
+	for ; first <= last; first++ {
+		t.SetAt(first-1, t.At(first))
+	}
+}
 
 // Set stores a value. The key must be neither nil nor NaN.
 func (t *Table) Set(key, value Value) { *t.slot(key) = value }

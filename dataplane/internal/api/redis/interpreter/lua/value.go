@@ -8,6 +8,7 @@ package lua
 import (
 	"errors"
 	"math"
+	"math/big"
 	"strconv"
 	"strings"
 )
@@ -24,6 +25,8 @@ const (
 	Spaces = " \t\n\v\f\r"
 	// textDigits is the precision of a number that Lua converts to a string.
 	textDigits = 14
+	// maxParsedDigits is the length beyond which strconv.ParseFloat can misplace the decimal point.
+	maxParsedDigits = 800
 )
 
 // TypeName returns the result of Lua's function type.
@@ -109,7 +112,13 @@ func parseNumber(text string) (float64, bool) {
 		text += "p0"
 	}
 	n, err := strconv.ParseFloat(text, 64)
-	return n, (err == nil || errors.Is(err, strconv.ErrRange)) && !strings.Contains(text, "_")
+	isValid := (err == nil || errors.Is(err, strconv.ErrRange)) && !strings.Contains(text, "_")
+	if isValid && len(text) > maxParsedDigits {
+		if exact, ok := new(big.Rat).SetString(text); ok && exact.Sign() != 0 {
+			n, _ = exact.Float64()
+		}
+	}
+	return n, isValid
 }
 
 // FormatNumber is C's %g.

@@ -24,10 +24,12 @@ func mathLibrary(random *generator) *lua.Table {
 	}
 	for name, f := range map[string]func(float64) float64{
 		"abs": math.Abs, "ceil": math.Ceil, "floor": math.Floor, "sqrt": math.Sqrt, "exp": lua.Exp, "log": lua.Log, "log10": lua.Log10,
-		"sin": math.Sin, "cos": math.Cos, "tan": math.Tan, "asin": math.Asin, "acos": math.Acos, "atan": math.Atan,
-		"sinh": math.Sinh, "cosh": math.Cosh, "tanh": math.Tanh,
-		"deg": func(x float64) float64 { return x / degree },
-		"rad": func(x float64) float64 { return x * degree },
+		"sin": math.Sin, "cos": math.Cos, "tan": math.Tan, "atan": math.Atan,
+		"sinh": hyperbolic(math.Sinh), "cosh": hyperbolic(math.Cosh), "tanh": math.Tanh,
+		"asin": func(x float64) float64 { return math.Atan2(x, otherLeg(x)) },
+		"acos": func(x float64) float64 { return math.Atan2(otherLeg(x), x) },
+		"deg":  func(x float64) float64 { return x / degree },
+		"rad":  func(x float64) float64 { return x * degree },
 	} {
 		functions[name] = func(c lua.Call) []lua.Value { return Return(f(c.Number(1))) }
 	}
@@ -38,6 +40,21 @@ func mathLibrary(random *generator) *lua.Table {
 	t.Set("pi", math.Pi)
 	t.Set("huge", math.Inf(1))
 	return t
+}
+
+// otherLeg returns the root of 1-x*x. math.Asin and math.Acos compute it in a way that loses digits near 1.
+func otherLeg(x float64) float64 { return math.Sqrt((1 - x) * (1 + x)) }
+
+// hyperbolic corrects math.Sinh or math.Cosh, which overflow as soon as math.Exp does.
+func hyperbolic(f func(float64) float64) func(float64) float64 {
+	return func(x float64) float64 {
+		y := f(x)
+		if !math.IsInf(y, 0) {
+			return y
+		}
+		root := lua.Exp(math.Abs(x) / 2)
+		return math.Copysign(root/2*root, y)
+	}
 }
 
 func splitFraction(c lua.Call) []lua.Value {

@@ -33,9 +33,7 @@ func insert(c lua.Call) []lua.Value {
 		t.SetAt(t.Len()+1, c.Arg(2))
 	case 3:
 		at := c.Int(2)
-		for i := t.Len(); i >= at; i-- {
-			t.SetAt(i+1, t.At(i))
-		}
+		t.ShiftUp(at, t.Len())
 		t.SetAt(at, c.Arg(3))
 	default:
 		c.Fail("wrong number of arguments to 'insert'")
@@ -51,9 +49,7 @@ func remove(c lua.Call) []lua.Value {
 		return nil
 	}
 	removed := t.At(at)
-	for i := at; i < last; i++ {
-		t.SetAt(i, t.At(i+1))
-	}
+	t.ShiftDown(at+1, last)
 	t.SetAt(last, nil)
 	return Return(removed)
 }
