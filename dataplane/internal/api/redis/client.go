@@ -126,7 +126,7 @@ func (cl *client) describe() string {
 // checkName rejects a name that would break the lines of CLIENT LIST.
 func checkName(what string, name []byte) error {
 	if len(name) > maxName {
-		return replyError(fmt.Sprintf("ERR %s cannot have more than %d bytes.", what, maxName))
+		return overLimit(fmt.Sprintf("%s cannot have more than %d bytes.", what, maxName))
 	}
 	if slices.ContainsFunc(name, func(c byte) bool { return c < '!' || c > '~' }) {
 		return replyError("ERR " + what + " cannot contain spaces, newlines or special characters.")

@@ -198,7 +198,7 @@ func (r invocation) onCollections(form func(func([]*value) resp.Reply) plan, run
 	p := form(func(values []*value) resp.Reply {
 		reply, err := run(values)
 		if err != nil {
-			return resp.Error(err.Error())
+			return replyFor(err)
 		}
 		return reply
 	})

@@ -37,6 +37,7 @@ func (c *conn) dispatch(args [][]byte) {
 	if err == nil {
 		err = c.checkDatabase(cmd, args)
 	}
+	sent := cmd
 	if err == nil {
 		cmd, args, err = c.withScript(cmd, args)
 	}
@@ -58,6 +59,9 @@ func (c *conn) dispatch(args [][]byte) {
 	default:
 		c.pipeline.run()
 		c.pipeline.addReply(cmd.run(c, args))
+	}
+	if err == nil {
+		c.cacheScript(sent, args)
 	}
 	if isExec { // even after an error, the client considers the transaction finished
 		c.multi = multi{}

@@ -151,7 +151,7 @@ func planHScan(r invocation) (plan, error) {
 	}
 	return r.onHash(reading, func(h *hash) resp.Reply {
 		if err != nil && len(h.index) > 0 { // Redis checks the options only if there is a hash
-			return resp.Error(err.Error())
+			return replyFor(err)
 		}
 		var items []resp.Reply
 		steps := int64(0)

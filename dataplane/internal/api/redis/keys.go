@@ -170,7 +170,7 @@ func (u timeUnit) planExpire(r invocation) (plan, error) {
 	}
 	ttl, err := u.parse(r.args[2], r.name)
 	var order flags
-	if ttl == 0 {
+	if !gt { // a shorter TTL may end before the earlier writes commit
 		order = releases
 	}
 	switch {

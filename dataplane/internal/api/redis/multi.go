@@ -3,6 +3,7 @@ package redis
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -229,11 +230,11 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 			continue
 		}
 		p, err := c.plan(cmd, q.args, cmd.keysOf(q.args))
-		if abortsTransaction(err) {
+		if abortsTransaction(err) || errors.Is(err, errNoScript) { // the cache may have evicted a script that Redis would keep
 			return job{}, withCommand(err, q.name)
 		}
 		if err != nil {
-			replies[i] = resp.Error(err.Error())
+			replies[i] = replyFor(err)
 			continue
 		}
 		plans[i] = p
@@ -339,11 +340,14 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 		}
 		rest = rest[len(p.keys):]
 		m.exceeded = withCommand(limitIn(&replies[i]), p.name)
+		if p.script != nil && p.script.hasDroppedWrites {
+			m.exceeded = withCommand(overLimit("a script has failed after a write: "+replies[i].Content()), p.name)
+		}
 		if work > maxTransactionWork {
 			m.exceeded = withCommand(errTooLarge, "exec")
 		}
 		if err := cmp.Or(m.exceeded, m.checkLimits(p, &replies[i])); err != nil {
-			return resp.Error(err.Error())
+			return replyFor(err)
 		}
 	}
 	return resp.Array(replies...)

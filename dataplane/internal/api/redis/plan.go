@@ -32,6 +32,8 @@ type plan struct {
 
 	// bind is set if onCopies may need much time or memory, as scripts do. The job calls it first.
 	bind func(*jobLimits)
+	// script is set for EVAL.
+	script *script
 }
 
 // reading returns the plan of a command that changes nothing.
@@ -106,6 +108,10 @@ func (v *value) reply() resp.Reply {
 		return errWrongType.reply()
 	}
 	return resp.Bytes(v.data)
+}
+
+func (v *value) equals(other *value) bool {
+	return v.exists == other.exists && v.ttl == other.ttl && v.format == other.format && bytes.Equal(v.data, other.data)
 }
 
 func (v *value) isChanged() bool { return v.hasNewData || v.hasNewTTL }

@@ -47,6 +47,8 @@ type script struct {
 	work       int // counts toward maxScriptWork
 	// rejection is the first unsupportedError of a command. It fails the run, even if the script catches it.
 	rejection error
+	// hasDroppedWrites means that the last run has failed after it had changed a key. Redis would keep the change.
+	hasDroppedWrites bool
 }
 
 // checkScripting rejects a command for scripts before it can use a worker, the cache or another node. A script without
@@ -92,7 +94,7 @@ func planEval(r invocation) (plan, error) {
 	if !isReadOnly && r.name == "eval" {
 		s.verbs |= access.Write
 	}
-	return plan{verbs: s.verbs, onCopies: s.run, bind: func(l *jobLimits) { s.limits = l }}, err
+	return plan{verbs: s.verbs, script: s, onCopies: s.run, bind: func(l *jobLimits) { s.limits = l }}, err
 }
 
 // parseHeader checks the size of a script, and its first line if that is like "#!lua flags=no-writes".
@@ -143,6 +145,7 @@ func (s *script) run(values []*value) resp.Reply {
 	l := s.limits
 	s.work = 0
 	s.rejection = nil
+	s.hasDroppedWrites = false
 	own := drafts{}
 	for _, v := range values {
 		own[string(v.key)] = new(*v)
@@ -164,10 +167,14 @@ func (s *script) run(values []*value) resp.Reply {
 		l.err = err
 	}
 	if err != nil {
-		return resp.Error(err.Error())
+		return replyFor(err)
 	}
-	for i := 0; i < len(values) && !reply.IsError(); i++ {
-		*values[i] = *own[string(values[i].key)]
+	if reply.IsError() {
+		s.hasDroppedWrites = slices.ContainsFunc(values, func(v *value) bool { return !v.equals(own[string(v.key)]) })
+		return reply
+	}
+	for _, v := range values {
+		*v = *own[string(v.key)]
 	}
 	return reply
 }
@@ -175,7 +182,7 @@ func (s *script) run(values []*value) resp.Reply {
 // call runs a command of the script. After a rejection the script continues, because only killing its worker would stop it.
 func (s *script) call(args [][]byte, own drafts) resp.Reply {
 	if s.rejection != nil {
-		return resp.Error(s.rejection.Error())
+		return replyFor(s.rejection)
 	}
 	reply := s.runCommand(args, own)
 	if err := cmp.Or(s.rejection, limitIn(&reply)); err != nil {
@@ -207,8 +214,8 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	case isMissing:
 		missing.text = unknown + missing.text
 		return s.reject(missing)
-	case err != nil:
-		return resp.Error("ERR " + unknown + strings.TrimPrefix(err.Error(), "ERR "))
+	case err != nil: // a probe, whose result could decide what the script writes
+		return s.reject(unsupported(status.UnsupportedCommand, unknown+strings.TrimPrefix(err.Error(), "ERR ")))
 	case !cmd.acceptsArity(len(args)):
 		return resp.Error("ERR Wrong number of args calling Redis command from script")
 	case slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > s.maxValue }):
@@ -233,7 +240,7 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	}
 	p, err := cmd.plan(invocation{name: cmd.name, args: args, keys: keys, maxValue: s.maxValue})
 	if err != nil {
-		return resp.Error(err.Error())
+		return replyFor(err)
 	}
 	for i := 0; p.growth > 0 && i < len(values); i++ {
 		s.work += len(values[i].data)

@@ -66,33 +66,45 @@ func (sc *scriptCache) flush() {
 }
 
 // withScript turns EVALSHA into EVAL, so that a queued command keeps its script. For a script without keys, it returns a command
-// that has no plan. It caches scripts before they run, because the next command of a pipeline may name them.
+// that has no plan.
 func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, error) {
 	if err := c.checkScripting(cmd); err != nil {
 		return cmd, args, err
 	}
-	if cmd.name == "script|load" && c.multi.isOpen {
-		if len(args[2]) > maxScriptBytes {
-			return cmd, args, errScriptTooLarge
-		}
-		c.server.scripts.add(args[2])
+	if cmd.name == "script|load" && c.multi.isOpen && len(args[2]) > maxScriptBytes {
+		return cmd, args, errScriptTooLarge
 	}
 	if cmd.keys != countedKeys {
 		return cmd, args, nil
 	}
-	if suffix, hasDigest := strings.CutPrefix(cmd.name, "evalsha"); !hasDigest {
-		c.server.scripts.add(args[1])
-	} else if text, ok := c.findScript(args[1]); ok {
-		cmd = c.server.commands["eval"+suffix]
-		args = slices.Concat([][]byte{[]byte(cmd.name), text}, args[2:])
-		if !c.reserve(c.commandBytes + len(text)) {
-			return cmd, args, request.ErrOverloaded
+	if suffix, hasDigest := strings.CutPrefix(cmd.name, "evalsha"); hasDigest {
+		if text, ok := c.findScript(args[1]); ok {
+			cmd = c.server.commands["eval"+suffix]
+			args = slices.Concat([][]byte{[]byte(cmd.name), text}, args[2:])
+			if !c.reserve(c.commandBytes + len(text)) {
+				return cmd, args, request.ErrOverloaded
+			}
 		}
 	}
 	if len(cmd.keysOf(args)) == 0 {
 		cmd = withoutKeys(cmd.name, cmd.arity, cmd.flags, (*conn).evalWithoutKeys, cmd.summary)
 	}
 	return cmd, args, nil
+}
+
+// cacheScript caches the text in an accepted command. It does not wait for the run, because the next command of a
+// pipeline may name the script.
+func (c *conn) cacheScript(cmd *command, args [][]byte) {
+	switch {
+	case cmd.name == "eval", cmd.name == "eval_ro":
+		if _, err := planEval(invocation{name: cmd.name, args: args, session: c.client.session}); err == nil {
+			c.server.scripts.add(args[1])
+		}
+	case cmd.name == "script|load" && c.multi.isOpen:
+		if _, err := parseHeader(args[2]); err == nil {
+			c.server.scripts.add(args[2])
+		}
+	}
 }
 
 func (c *conn) scriptLoad(args [][]byte) resp.Reply {

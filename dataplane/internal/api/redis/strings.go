@@ -231,7 +231,7 @@ func planGetEx(r invocation) (plan, error) {
 		return planGet(r)
 	}
 	var order flags
-	if timeUnits[o.expiry].isAbsolute { // the time may have passed when the command runs
+	if o.expiry != "persist" { // a shorter TTL may end before the earlier writes commit
 		order = releases
 	}
 	return modifying(func(v []*value) resp.Reply {
@@ -239,7 +239,7 @@ func planGetEx(r invocation) (plan, error) {
 		if unit, ok := timeUnits[o.expiry]; ok && v[0].exists {
 			ttl, err := unit.parsePositive(o.time, r.name) // Redis checks the time only if there is a value
 			if err != nil {
-				return resp.Error(err.Error())
+				return replyFor(err)
 			}
 			v[0].expireIn(ttl)
 		} else if v[0].ttl != noTTL {

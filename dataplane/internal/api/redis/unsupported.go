@@ -11,9 +11,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
-// unsupportedCode begins the errors that only Holdfast has. phpredis returns false for ERR, and throws for this code.
-const unsupportedCode = "UNSUPPORTED "
-
 // unsupportedError rejects what Redis would run. No application expects it, so it aborts the whole transaction or script.
 type unsupportedError struct {
 	reason  status.UnsupportedReason
@@ -28,25 +25,30 @@ func unsupported(reason status.UnsupportedReason, text string) unsupportedError 
 func overLimit(text string) unsupportedError { return unsupported(status.UnsupportedLimit, text) }
 
 // Error implements error.
-func (e unsupportedError) Error() string { return unsupportedCode + e.text }
+func (e unsupportedError) Error() string { return resp.UnsupportedCode + e.text }
 
-func (e unsupportedError) reply() resp.Reply { return resp.Error(e.Error()) }
+func (e unsupportedError) reply() resp.Reply { return resp.Unsupported(e.text) }
+
+// replyFor returns an error as a reply, in which limitIn finds an unsupportedError again.
+func replyFor(err error) resp.Reply {
+	if e, ok := errors.AsType[unsupportedError](err); ok {
+		return e.reply()
+	}
+	return resp.Error(err.Error())
+}
 
 func isUnsupported(err error) bool {
 	_, ok := errors.AsType[unsupportedError](err)
 	return ok
 }
 
-// limitIn returns the error of a reply with the code UNSUPPORTED, or nil. Functions on copies and workers report their
+// limitIn returns the error of a reply from resp.Unsupported, or nil. Functions on copies and workers report their
 // limits as such replies.
 func limitIn(reply *resp.Reply) error {
-	if !reply.IsError() {
+	if !reply.IsUnsupported() {
 		return nil
 	}
-	if text, ok := strings.CutPrefix(reply.Content(), unsupportedCode); ok {
-		return overLimit(text)
-	}
-	return nil
+	return overLimit(strings.TrimPrefix(reply.Content(), resp.UnsupportedCode))
 }
 
 // withCommand names the command of an unsupportedError. The first name stays: that inside a script or a transaction.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -52,6 +53,7 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 		"EVAL redis.pcall('incr','b') 0":                          "incr undeclared-key",
 		"EVAL pcall(redis.call,'incr','b') 1 {a}new":              "incr undeclared-key",
 		"EVAL redis.pcall('keys','*') 1 {a}new":                   "keys nested",
+		"EVAL redis.pcall('lastsave') 1 {a}new":                   "other command",
 	} {
 		t.Run(labels, func(t *testing.T) {
 			t.Parallel()
@@ -121,5 +123,43 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 		if got := recent(); got != nil {
 			t.Errorf("got %+v after a pause, want none", got)
 		}
+	})
+}
+
+func TestFailedScriptInTransaction(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		c := n.dial(PlainPort)
+		exec := func(command, reply, value string) {
+			c.run("MULTI -> +OK\n INCR k -> +QUEUED\n" + command + " -> +QUEUED\n EXEC -> " + reply + "\n GETDEL k -> " + value)
+		}
+		for _, failure := range []string{"error()", "return(redis.error_reply('LOW'))", `return{err='UNSUPPORTED\32currency'}`, `error{err='UNSUPPORTED\32currency'}`} {
+			script := "EVAL redis.call(unpack(ARGV))" + failure + " 1 k "
+			for _, write := range []string{"SET k 2", "DEL k", "EXPIRE k 9"} {
+				exec(script+write, "-UNSUPPORTED a script has failed after a write: ...", "nil")
+			}
+			exec(script+"SETNX k 2", "[:1 -...", `"1"`)
+		}
+		for _, keys := range []string{" 0", " 1 k"} {
+			exec("EVALSHA "+strings.Repeat("a", digestLength)+keys, "-"+errNoScript.Error(), "nil")
+		}
+	})
+}
+
+func TestRejectedScriptsAreNotCached(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(_ *testing.T, n *testNode) {
+		c := n.dialWith(n.newToken(access.Read, ""))
+		for _, command := range []string{"EVAL_RO return -1", "EVAL_RO return 2 k", "EVAL_RO #!other 0", "EVAL return 1 k"} {
+			digest := interpreter.Digest([]byte(strings.Fields(command)[1]))
+			c.run(command + " -> -...\n SCRIPT EXISTS " + digest + " -> [:0]")
+		}
+	})
+}
+
+func TestLongClientNameIsUnsupported(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.dial(PlainPort).run("CLIENT SETNAME " + strings.Repeat("x", maxName+1) + " -> -UNSUPPORTED ...")
 	})
 }

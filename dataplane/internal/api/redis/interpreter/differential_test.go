@@ -113,6 +113,13 @@ func startReference(t *testing.T) *redistest.Conn {
 	}
 }
 
+func TestTableRedisHasAllFields(t *testing.T) {
+	t.Parallel()
+	compareScripts(t, 1, func() string {
+		return `local types = {} for name, v in pairs(redis) do types[name] = type(v) end say(types)`
+	})
+}
+
 func TestRandomScripts(t *testing.T) {
 	t.Parallel()
 	g := readGrammar(t)

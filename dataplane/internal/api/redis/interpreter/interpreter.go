@@ -21,8 +21,6 @@ const (
 	compiledOverhead = 256
 	// maxErrorBytes limits the text of an error.
 	maxErrorBytes = 4 << 10
-	// unsupportedCode begins the errors that Redis would not have.
-	unsupportedCode = "UNSUPPORTED "
 )
 
 // Interpreter runs one script at a time.
@@ -79,19 +77,23 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 	defer state.Globals.Set("ARGV", false)
 	results, err := state.Run(in.compiled[text])
 	if err != nil {
-		return resp.Error(fmt.Sprintf("%s script: %s, on @%s:%d.", shorten(errorText(err)), Digest([]byte(text)), chunkName, err.Line))
+		message := fmt.Sprintf("%s script: %s, on @%s:%d.", shorten(errorText(err)), Digest([]byte(text)), chunkName, err.Line)
+		if err.IsFatal {
+			return resp.Unsupported(message)
+		}
+		return resp.Error(message)
 	}
 	c := converter{version: in.version}
 	reply = c.toReply(lua.At(results, 0), 0)
 	if c.isTooLarge {
-		return resp.Error(unsupportedCode + "the reply of the script is too large, or nested too deeply; nothing was applied")
+		return resp.Unsupported("the reply of the script is too large, or nested too deeply; nothing was applied")
 	}
 	return reply
 }
 
 func errorText(err *lua.Error) string {
 	if err.IsFatal {
-		return unsupportedCode + lualib.Describe(err.Value)
+		return lualib.Describe(err.Value)
 	}
 	t, isTable := err.Value.(*lua.Table)
 	if text, ok := t.Get("err").(string); ok {

@@ -86,12 +86,19 @@ func TestSharedTablesAreReadOnly(t *testing.T) {
 func TestScriptsCannotCatchWhatIsUnsupported(t *testing.T) {
 	t.Parallel()
 	in := newEchoing()
-	for _, use := range []string{`cmsgpack.pack(1)`, `struct.size("b")`, `cjson.encode_sparse_array(true)`, `string.dump(f)`, `("x"):rep(1e8)`, `redis.set_repl(0)`} {
+	for _, use := range []string{`cmsgpack.pack(1)`, `struct.size("b")`, `cjson.encode_sparse_array(true)`, `string.dump(f)`, `("x"):rep(1e8)`, `redis.set_repl(0)`, `redis.acl_check_cmd("get")`} {
 		for _, catch := range []string{`pcall(f)`, `xpcall(f, type)`, `xpcall(error, f)`, `coroutine.resume(coroutine.create(f))`, `pcall(coroutine.wrap(f))`} {
 			if got := eval(t, in, "local function f() "+use+" end "+catch); !strings.HasPrefix(got, "-UNSUPPORTED ") {
 				t.Errorf("%s in %s: got %s, want an error", use, catch, got)
 			}
 		}
+	}
+}
+
+func TestErrorsAreTruncated(t *testing.T) {
+	t.Parallel()
+	if got := eval(t, newEchoing(), `return redis.error_reply(("x"):rep(5000))`); len(got) != len("-")+maxErrorBytes {
+		t.Errorf("got %d bytes, want %d after the minus", len(got), maxErrorBytes)
 	}
 }
 
@@ -135,6 +142,8 @@ func BenchmarkScripts(b *testing.B) {
 		"calls":   `local function f(n) if n < 2 then return n end return f(n - 1) + f(n - 2) end return f(18)`,
 		"tables":  `local t = {} for i = 1, 1000 do t[#t + 1] = {id = i * 37 % 101} end table.sort(t, function(a, b) return a.id < b.id end)`,
 		"strings": `for i = 1, 1000 do local a, b = ("%s:%d"):format("user" .. i, i):match("^(%w+):(%d+)$") end`,
+		"shifts":  `local t = {} for i = 1, 5000 do table.insert(t, 1, i) end while #t > 0 do table.remove(t, 1) end`,
+		"longkey": `local k = ("x"):rep(10000) local t = {[k] = 1} for i = 1, 50000 do local v = t[k] end`,
 		"cjson":   `for i = 1, 100 do cjson.encode(cjson.decode('{"id":12,"tags":["a","b"],"name":"Ada Lovelace"}')) end`,
 	} {
 		b.Run(name, func(b *testing.B) {

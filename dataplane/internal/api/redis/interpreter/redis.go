@@ -19,6 +19,7 @@ const (
 	// commandDigits is the precision of a number in a command.
 	commandDigits = 17
 
+	logWarning     = 3
 	replicateAll   = 3.0
 	wrongArguments = "ERR wrong number or type of arguments"
 )
@@ -38,7 +39,13 @@ func (in *Interpreter) redisLibrary() *lua.Table {
 		"error_reply":        errorReply,
 		"status_reply":       statusReply,
 		"replicate_commands": func(lua.Call) []lua.Value { return lualib.Return(true) },
-		"log":                func(lua.Call) []lua.Value { return nil }, // a client must not fill the node's log
+		"log":                discardLog,
+		"debug":              func(lua.Call) []lua.Value { return nil }, // as in Redis outside its debugger
+		"breakpoint":         func(lua.Call) []lua.Value { return lualib.Return(false) },
+		"acl_check_cmd": func(c lua.Call) []lua.Value {
+			c.Abort("Holdfast does not support the function 'acl_check_cmd'")
+			return nil
+		},
 		"sha1hex": func(c lua.Call) []lua.Value {
 			if len(c.Args) != 1 {
 				raise(c, "ERR wrong number of arguments")
@@ -55,7 +62,7 @@ func (in *Interpreter) redisLibrary() *lua.Table {
 	}.Table()
 	t.Set("REDIS_VERSION", "7.2.0")
 	for name, n := range map[string]float64{
-		"REDIS_VERSION_NUM": 0x070200, "LOG_DEBUG": 0, "LOG_VERBOSE": 1, "LOG_NOTICE": 2, "LOG_WARNING": 3,
+		"REDIS_VERSION_NUM": 0x070200, "LOG_DEBUG": 0, "LOG_VERBOSE": 1, "LOG_NOTICE": 2, "LOG_WARNING": logWarning,
 		"REPL_NONE": 0, "REPL_AOF": 1, "REPL_REPLICA": 2, "REPL_SLAVE": 2, "REPL_ALL": replicateAll,
 	} {
 		t.Set(name, n)
@@ -71,6 +78,19 @@ func tagged(name string, v lua.Value) *lua.Table {
 }
 
 func raise(c lua.Call, text string) { c.Throw(tagged("err", text)) }
+
+// discardLog only checks its arguments, because a client must not fill the node's log.
+func discardLog(c lua.Call) []lua.Value {
+	switch _, isNumber := lua.ToNumber(c.Arg(1)); {
+	case len(c.Args) < 2:
+		raise(c, "ERR redis.log() requires two arguments or more.")
+	case !isNumber:
+		raise(c, "ERR First argument must be a number (log level).")
+	case c.Int(1) < 0 || c.Int(1) > logWarning:
+		raise(c, "ERR Invalid debug level.")
+	}
+	return nil
+}
 
 func statusReply(c lua.Call) []lua.Value {
 	if text, ok := c.Arg(1).(string); ok && len(c.Args) == 1 {

@@ -58,7 +58,7 @@ func decode(in *codec.Reader, depth int) Reply {
 		for len(r.Items) < count && in.Err() == nil {
 			r.Items = append(r.Items, decode(in, depth+1))
 		}
-	case kindStatus, kindError, kindBulk, kindVerbatim, kindDouble, kindBigNumber:
+	case kindStatus, kindError, kindUnsupported, kindBulk, kindVerbatim, kindDouble, kindBigNumber:
 		r.text = in.String("text")
 	default:
 		in.Fail("type")

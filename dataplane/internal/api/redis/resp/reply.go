@@ -35,6 +35,7 @@ const (
 	kindBoolean
 	kindDouble
 	kindBigNumber
+	kindUnsupported
 )
 
 // These replies have no arguments. Null stands for a missing value, and NullArray for a transaction that has not run.
@@ -49,6 +50,14 @@ func Status(text string) Reply { return Reply{kind: kindStatus, text: text} }
 
 // Error returns an error. Clients decide by the first word of the text.
 func Error(text string) Reply { return Reply{kind: kindError, text: text} }
+
+// UnsupportedCode begins the errors that only Holdfast has. phpredis returns false for ERR, and throws for this code.
+const UnsupportedCode = "UNSUPPORTED "
+
+// Unsupported returns an error with UnsupportedCode. Its type tells it from a script's own error with that code.
+func Unsupported(text string) Reply {
+	return Reply{kind: kindUnsupported, text: UnsupportedCode + text}
+}
 
 // Int returns an integer.
 func Int[T int | int64](n T) Reply { return Reply{kind: kindInteger, integer: int64(n)} }
@@ -91,9 +100,9 @@ func BigNumber(text string) Reply { return Reply{kind: kindBigNumber, text: text
 // Type returns the first byte of the reply's encoding. For null it is '_' in both versions.
 func (r *Reply) Type(v Version) byte {
 	if v == 3 {
-		return "__+-:$=**~%#,("[r.kind]
+		return "__+-:$=**~%#,(-"[r.kind]
 	}
-	return "__+-:$$****:$$"[r.kind]
+	return "__+-:$$****:$$-"[r.kind]
 }
 
 // Integer returns the value of an integer.
@@ -126,7 +135,10 @@ func (r *Reply) Detach() {
 }
 
 // IsError reports whether the reply is an error.
-func (r *Reply) IsError() bool { return r.kind == kindError }
+func (r *Reply) IsError() bool { return r.kind == kindError || r.IsUnsupported() }
+
+// IsUnsupported reports whether the reply is a result of Unsupported.
+func (r *Reply) IsUnsupported() bool { return r.kind == kindUnsupported }
 
 // Size returns at least the length of the reply's encoding, in bytes.
 func (r *Reply) Size() int {
@@ -148,7 +160,7 @@ func (r *Reply) Append(out []byte, v Version) []byte {
 		return append(out, "*-1\r\n"...)
 	case r.kind == kindStatus:
 		return appendLine(append(out, '+'), r.text)
-	case r.kind == kindError:
+	case r.IsError():
 		return appendLine(append(out, '-'), r.text)
 	case r.kind == kindBoolean && v == 3:
 		return append(out, '#', "ft"[r.integer&1], '\r', '\n')
