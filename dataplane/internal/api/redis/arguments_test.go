@@ -22,7 +22,6 @@ func TestNoCommandIgnoresArguments(t *testing.T) {
 	}
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		c := n.dial(PlainPort)
-		c.do("hset", "h", "f", "v") // as in Redis, HSCAN reads its options only if the key exists
 		for name, cmd := range n.server.commands {
 			if cmd.arity > 0 || slices.Contains(takesList, name) || (cmd.run == nil && cmd.plan == nil) {
 				continue
@@ -32,6 +31,7 @@ func TestNoCommandIgnoresArguments(t *testing.T) {
 				t.Errorf("%s: add valid arguments to this test", name)
 			}
 			args := append(strings.Split(name, "|"), strings.Fields(text)...)
+			c.do("hset", "h", "f", "v") // as in Redis, HSCAN reads its options only if the key exists
 			without := c.do(args...)
 			with := c.do(append(args, "junk")...)
 			if with.Code() == "" || with.Text == without.Text {
