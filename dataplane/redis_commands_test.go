@@ -85,7 +85,14 @@ func TestRedisCommands(t *testing.T) {
 			c.runRedis(conn, "MULTI -> +OK")
 			_, _ = conn.Do(step.Command...) // EXEC fails too
 			got, err := conn.Do("EXEC")
-			if strings.HasPrefix(step.Want, "-UNSUPPORTED") {
+			if strings.HasPrefix(step.Want, "-NOSCRIPT") {
+				if err := step.Check(got); err != nil {
+					t.Errorf("as the reply of EXEC: %v", err)
+				}
+				continue
+			}
+			failsAfterWrite := step.Command[0] == "EVAL" && strings.HasPrefix(step.Command[1], "redis.call('del'") && step.Want[0] == '-'
+			if strings.HasPrefix(step.Want, "-UNSUPPORTED") || failsAfterWrite {
 				if got.Code() != "UNSUPPORTED" && got.Code() != "EXECABORT" {
 					t.Errorf("%v inside MULTI: got %v, %v, want an aborted transaction", step.Command, got, err)
 				}

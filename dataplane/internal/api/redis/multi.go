@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
@@ -341,7 +342,7 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 		rest = rest[len(p.keys):]
 		m.exceeded = withCommand(limitIn(&replies[i]), p.name)
 		if p.script != nil && p.script.hasDroppedWrites {
-			m.exceeded = withCommand(overLimit("a script has failed after a write: "+replies[i].Content()), p.name)
+			m.exceeded = withCommand(overLimit("a script has failed after a write: "+strings.TrimSuffix(replies[i].Content(), ".")), p.name)
 		}
 		if work > maxTransactionWork {
 			m.exceeded = withCommand(errTooLarge, "exec")
