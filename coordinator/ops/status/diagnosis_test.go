@@ -527,3 +527,23 @@ func TestSupersededFindingContinuesItsCondition(t *testing.T) {
 		t.Errorf("got %+v, want only requests-fail", got)
 	}
 }
+
+func TestBlockedRequestsAreNotCalledServed(t *testing.T) {
+	t.Parallel()
+	for name, block := range map[string]func(*scene){
+		"a link to a primary is cut":       func(s *scene) { s.node(2).UnreachableFrom = []partition.NodeID{"n3"} },
+		"the coordinators wait for a node": func(s *scene) { s.node(2).State = "unknown" },
+	} {
+		s := healthyScene()
+		s.leaveSync(3)
+		for i := range s.m.Partitions {
+			s.m.Partitions[i].MinInSync = 1
+		}
+		block(s)
+		for _, f := range diagnose(&s.facts).Findings {
+			if strings.Contains(f.Title, "All requests are served") {
+				t.Errorf("%s: %s", name, f.Title)
+			}
+		}
+	}
+}
