@@ -29,7 +29,7 @@ func TestPipelinesShareCommits(t *testing.T) {
 		"INCR a -> :#\n",
 		"SET a # -> +OK\n GET a -> \"#\"\n",
 		"APPEND a x -> :#\n INCR a -> -ERR value is not an integer...\n",
-		"MULTI -> +OK\n INCR k# -> +QUEUED\n EXPIRE k# 60 GT -> +QUEUED\n EXEC -> [:1 :0]\n",
+		"MULTI -> +OK\n INCR k# -> +QUEUED\n EXPIRE k# 60 -> +QUEUED\n EXEC -> [:1 :1]\n",
 		"MULTI -> +OK\n INCR b -> +QUEUED\n DECR {b}2 -> +QUEUED\n EXEC -> [:# :-#]\n",
 	} {
 		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {

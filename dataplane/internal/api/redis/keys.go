@@ -151,6 +151,11 @@ func (u timeUnit) planTTL(invocation) (plan, error) {
 	}), nil
 }
 
+// releasingTTL is the TTL below which EXPIRE counts as the release of a lock, because the key may expire before the
+// earlier writes commit. A longer TTL outlasts a failover. If all counted, pipelines of rate limiters would take up to
+// five times as long.
+const releasingTTL = 10 * time.Second
+
 // planExpire parses the commands that set an expiry.
 func (u timeUnit) planExpire(r invocation) (plan, error) {
 	var nx, xx, gt, lt bool
@@ -170,7 +175,7 @@ func (u timeUnit) planExpire(r invocation) (plan, error) {
 	}
 	ttl, err := u.parse(r.args[2], r.name)
 	var order flags
-	if !gt { // a shorter TTL may end before the earlier writes commit
+	if !gt && ttl < releasingTTL {
 		order = releases
 	}
 	switch {
