@@ -114,7 +114,10 @@ install_packages() {
 }
 
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
-other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir ../scripts/compare linux/amd64); }
+other_systems() {
+  go list -C scripts/compare -deps ./... >/dev/null || return # a new import of the product needs go mod tidy there
+  (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir ../scripts/compare linux/amd64)
+}
 
 # unit_exposure fails if systemd rates a unit above 2.0 of 10.
 unit_exposure() {
