@@ -227,7 +227,7 @@ func (a storageAdmin) CompactionStatus() gateway.CompactionStatus {
 }
 
 // PreservedReplicas implements gateway.StorageAdmin.
-func (a storageAdmin) PreservedReplicas() []partition.ID { return a.engine.DiskUsage().Preserved }
+func (a storageAdmin) PreservedReplicas() int { return a.engine.DiskUsage().Preserved }
 
 // QuarantinedFiles implements gateway.StorageAdmin.
 func (a storageAdmin) QuarantinedFiles() ([]gateway.QuarantinedFile, error) {

@@ -2972,10 +2972,7 @@ components:
         max_connections: { type: integer }
         rejected_connections: { type: integer, description: Connections beyond the limit in the last minute. }
         certificate_expires: { type: string, format: date-time, description: The earliest expiry of the node's certificate and its CAs. }
-        preserved_replicas:
-          type: array
-          description: Partitions that lack writes which this node keeps in its quarantine.
-          items: { $ref: "#/components/schemas/PartitionID" }
+        preserved_replicas: { type: integer, description: Partitions with a preserved copy in this node's quarantine. }
         old_locks:
           type: array
           description: Up to 16 partitions of this primary in which a transaction's lock is at least 5 s old.

@@ -370,8 +370,8 @@ var findingCases = map[string]struct {
 		s.node(2).UnverifiedReplicas = []partition.ID{0}
 	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast unsafe-recover --all-lost`"}},
 	"node that returns with lost writes": {func(s *scene) {
-		s.stats(2).PreservedReplicas = []partition.ID{1, 1}
-	}, "warning preserved-replica", []string{"Node n2 is back with writes", "1 partition has continued without them", "`holdfast salvage`"}},
+		s.stats(2).PreservedReplicas = partition.MaxPartitions
+	}, "warning preserved-replica", []string{"Node n2 is back with writes", "384 replicas are preserved", "`holdfast quarantine list`", "`holdfast salvage`"}},
 	"corrupt replica that was replaced": {func(s *scene) {
 		s.happened(corruptionRetention, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})

@@ -136,19 +136,18 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 
 // checkPreservedReplicas finds the nodes that have returned with writes that their partitions lack (rule T5).
 func (d *diagnosis) checkPreservedReplicas() {
-	nodes := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && len(n.Stats.PreservedReplicas) > 0 })
+	nodes := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && n.Stats.PreservedReplicas > 0 })
 	if len(nodes) == 0 {
 		return
 	}
-	var ids []partition.ID
+	count := 0
 	for _, node := range nodes {
-		ids = append(ids, d.byID[node].Stats.PreservedReplicas...)
+		count += d.byID[node].Stats.PreservedReplicas
 	}
-	slices.Sort(ids)
 	d.add(Finding{
 		Code: "preserved-replica", Severity: Warning, Nodes: nodes, Runbook: "A node returns with writes that a partition lacks",
 		Title:  nodesAre(nodes) + " back with writes that the cluster lacks. They may never have been acknowledged.",
-		Detail: sentences(partitionsHave(slices.Compact(ids), "continued without them"), "The old copies are in the quarantine."),
+		Detail: plural(count, "replica is", "replicas are") + " preserved in the quarantine. `holdfast quarantine list` names the partitions.",
 		ToDo:   fmt.Sprintf("Read the copies with `holdfast salvage`, and write again what you need. Then run `holdfast quarantine empty` on %s.", list(nodes)),
 		Wait:   "The copies keep their disk space.",
 		Risk:   "Usually these writes were in progress at the crash. Otherwise another disk has lost acknowledged writes.",

@@ -82,8 +82,9 @@ type Stats struct {
 	CertificateExpires time.Time `json:"certificate_expires,omitzero"`
 	// HotPartition is nil unless one key is hot enough to be a finding.
 	HotPartition *HotPartition `json:"hot_partition,omitempty"`
-	// PreservedReplicas are the partitions that lack writes which this node keeps in its quarantine (rule T5).
-	PreservedReplicas []partition.ID `json:"preserved_replicas,omitempty"`
+	// PreservedReplicas counts the partitions with a preserved copy in the quarantine (rule T5). A list could exceed
+	// the size limit of Stats.
+	PreservedReplicas int `json:"preserved_replicas,omitempty"`
 	// OldLocks has up to MaxOldLocks partitions that this node serves as primary, the oldest lock first.
 	OldLocks []OldLock `json:"old_locks,omitempty"`
 }

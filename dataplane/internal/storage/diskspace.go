@@ -102,10 +102,10 @@ func (e *Engine) SpaceForSnapshot(id partition.ID, bytes int64) int64 {
 
 // DiskUsage is the disk space that the engine's files take. It is immutable.
 type DiskUsage struct {
-	Preserved []partition.ID // the partition of each preserved file in the quarantine
-	Files     []FileSize     // the partition files, the largest first
-	FileBytes int64          // the sum of Files
-	OwnBytes  int64          // FileBytes, the WAL, the quarantine and the reserve file
+	Preserved int        // counts the partitions with a preserved copy in the quarantine
+	Files     []FileSize // the partition files, the largest first
+	FileBytes int64      // the sum of Files
+	OwnBytes  int64      // FileBytes, the WAL, the quarantine and the reserve file
 }
 
 // FileSize is the size of a partition's file.
@@ -137,11 +137,13 @@ func (e *Engine) measureUsage() *DiskUsage {
 	}
 	slices.SortFunc(u.Files, func(a, b FileSize) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	quarantined, _ := e.QuarantinedFiles() // Open has logged a directory that cannot be read
+	preserved := map[partition.ID]bool{}
 	for _, f := range quarantined {
 		if f.Preserved {
-			u.Preserved = append(u.Preserved, f.Partition)
+			preserved[f.Partition] = true
 		}
 	}
+	u.Preserved = len(preserved)
 	u.OwnBytes = u.FileBytes + e.retention.bytes() + totalBytes(quarantined)
 	if info, err := os.Stat(e.options.reservePath()); err == nil {
 		u.OwnBytes += info.Size()

@@ -20,8 +20,8 @@ type StorageAdmin interface {
 	Compact() CompactionStatus
 	// CompactionStatus returns the status of the last compaction.
 	CompactionStatus() CompactionStatus
-	// PreservedReplicas returns the partition of each preserved file in the quarantine. It does not wait for the disk.
-	PreservedReplicas() []partition.ID
+	// PreservedReplicas counts the partitions with a preserved copy in the quarantine. It does not wait for the disk.
+	PreservedReplicas() int
 	// QuarantinedFiles returns the files of corrupt replicas, the oldest first.
 	QuarantinedFiles() ([]QuarantinedFile, error)
 	// EmptyQuarantine deletes these files and returns them.

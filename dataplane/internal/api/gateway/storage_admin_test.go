@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // fakeStorage counts commands.
@@ -35,7 +34,7 @@ func (d *fakeStorage) CompactionStatus() CompactionStatus {
 	return CompactionStatus{Number: uint64(d.compactions.Load())}
 }
 
-func (d *fakeStorage) PreservedReplicas() []partition.ID { return nil }
+func (d *fakeStorage) PreservedReplicas() int { return 0 }
 
 func (d *fakeStorage) QuarantinedFiles() ([]QuarantinedFile, error) {
 	return []QuarantinedFile{{Partition: 3, Bytes: 5}, {Partition: 4, Bytes: 6}}, d.err
