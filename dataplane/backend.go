@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"slices"
 	"sync"
@@ -66,15 +67,23 @@ func (b backend) Read(op *replica.Operation) (replica.Response, bool) {
 	}
 	a, read := b.published.Read(op, b.cfg.Clock)
 	b.metrics.Reads[read].Inc()
+	if read == metrics.ReadCold {
+		b.executors.Of(op.Partition).NoteColdRead(op)
+	}
 	return a, read == metrics.ReadLocal && b.Fenced() == nil // the fence is checked after the read, like the lease
 }
 
 // ReadStale implements gateway.Backend.
-func (b backend) ReadStale(op *replica.Operation) (replica.Response, bool) {
+func (b backend) ReadStale(ctx context.Context, op *replica.Operation) (a replica.Response, ok bool) {
 	if !b.ready.Load() {
 		return replica.Response{}, false
 	}
-	a, ok := b.published.ReadStale(op)
+	read := func() { a, ok = b.published.ReadStale(op) }
+	if !b.published.IsCold(op) {
+		read()
+	} else if !b.coldReads.Do(ctx.Done(), op.Deadline.Sub(b.Now()), read) {
+		return replica.Response{Outcome: replica.Overloaded, Partition: op.Partition}, true
+	}
 	return a, ok && b.Fenced() == nil
 }
 
@@ -130,22 +139,32 @@ func (b backend) NodeState(id partition.NodeID) string {
 func newListSlots() chan struct{} { return make(chan struct{}, 2*runtime.GOMAXPROCS(0)) }
 
 // listReplicas returns a page of the partitions that this node's replicas can serve, and the other
-// partitions.
+// partitions. ctx must have a deadline.
 func (n *DataNode) listReplicas(ctx context.Context, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
-	select {
-	case n.lists <- struct{}{}:
-		defer func() { <-n.lists }()
-	case <-ctx.Done():
-		return listing.Page{}, partitions
-	}
 	if !n.ready.Load() {
 		return listing.Page{}, partitions
 	}
-	page, others := n.published.List(q, partitions, n.cfg.Clock)
-	if n.Fenced() != nil { // the fence is checked after the read, like the lease
+	page, others, err := n.listFromCache(ctx, q, partitions)
+	if errors.Is(err, storage.ErrCold) {
+		deadline, _ := ctx.Deadline()
+		n.coldLists.Do(ctx.Done(), time.Until(deadline), func() {
+			page, others, err = n.published.List(storage.ForList, q, partitions, n.cfg.Clock)
+		})
+	}
+	if err != nil || n.Fenced() != nil { // the fence is checked after the read, like the lease
 		return listing.Page{}, partitions
 	}
 	return page, others
+}
+
+func (n *DataNode) listFromCache(ctx context.Context, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID, error) {
+	select {
+	case n.lists <- struct{}{}:
+		defer func() { <-n.lists }()
+		return n.published.List(storage.CacheOnly, q, partitions, n.cfg.Clock)
+	case <-ctx.Done():
+		return listing.Page{}, nil, ctx.Err()
+	}
 }
 
 // List implements request.Backend.

@@ -47,6 +47,7 @@ const (
 	DefaultWatchHistory    = 256 << 20
 	DefaultDiskReserve     = 512 << 20
 	DefaultExpiryRate      = 4000
+	DefaultMaxColdReads    = 16
 	DefaultScrubRate       = 2 << 20
 	DefaultCompactRate     = 16 << 20
 	DefaultDiskHeadroom    = 15
@@ -114,6 +115,8 @@ type Config struct {
 	// ExpiryRate limits how many expired values the node deletes per second in the background. A read
 	// deletes an expired value at once.
 	ExpiryRate int
+	// MaxColdReads is how many requests for keys read from the disk at a time. A quarter as many lists do.
+	MaxColdReads int
 	// ScrubRate is how many stored bytes the scrub checks per second. A negative number disables the scrub.
 	ScrubRate int64
 	// CompactRate is how many bytes per second compactions write. A negative number disables automatic
@@ -184,6 +187,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.DiskReserve, DefaultDiskReserve)
 	setDefault(&c.DiskResume, c.DiskReserve+c.DiskReserve/4)
 	setDefault(&c.ExpiryRate, DefaultExpiryRate)
+	setDefault(&c.MaxColdReads, DefaultMaxColdReads)
 	setDefault(&c.ScrubRate, DefaultScrubRate)
 	setDefault(&c.CompactRate, DefaultCompactRate)
 	setDefault(&c.DiskHeadroom, DefaultDiskHeadroom)
@@ -275,6 +279,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("limits: %w", err))
 	}
 	errorIf(c.Limits.MaxValueBytes > peer.MaxValue, "limits: got values of %d bytes, want at most %d", c.Limits.MaxValueBytes, peer.MaxValue)
+	errorIf(c.MaxColdReads < 1 || c.MaxColdReads > 1024, "max-cold-reads: got %d, want 1 to 1024", c.MaxColdReads)
 	errorIf(c.InboxBytes < 2*c.Limits.MaxValueBytes, "inbox-memory: got %d, want at least two values of the largest size, %d", c.InboxBytes, 2*c.Limits.MaxValueBytes)
 	errorIf(c.Executors < 1 || c.Executors > replica.ExecutorGroups, "executors: got %d, want 1 to %d", c.Executors, replica.ExecutorGroups)
 	errorIf(c.Timings.Promise*9 < c.Timings.Lease*11, // clock rates may differ by 10 %

@@ -59,13 +59,16 @@ type DataNode struct {
 	executors executor.Set
 	watches   *watches
 
-	lists   chan struct{} // a semaphore for the pages that are being built
-	ready   atomic.Bool   // the replicas run
-	started chan struct{} // startReplicas closes the channel after it has set ready
-	freeze  freeze
-	catchUp catchUp
-	leaving leaving
-	fence   fence
+	lists chan struct{} // a semaphore for the pages that are being built
+
+	// A cold list reads hundreds of pages, so lists have a queue of their own.
+	coldReads, coldLists *executor.ColdQueue
+	ready                atomic.Bool   // the replicas run
+	started              chan struct{} // startReplicas closes the channel after it has set ready
+	freeze               freeze
+	catchUp              catchUp
+	leaving              leaving
+	fence                fence
 
 	isolated    atomic.Bool // see detectIsolation
 	noticeLog   noticeLog

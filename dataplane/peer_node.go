@@ -26,25 +26,13 @@ func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, b
 	return n.executors[executor].Deliver(c, messages, bytes)
 }
 
-// Operation implements peer.Handler. The connection's next frames do not wait for a read from the disk.
-// The connection limits its pending requests, and so the goroutines.
+// Operation implements peer.Handler. It serves a read without the executor if possible, as for the clients of this node.
 func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
-	switch {
-	case op.Action != replica.Get:
-		n.executors.Of(op.Partition).SubmitForwarded(op, reply)
-	case n.published.IsCold(&op):
-		cold := op // the copy keeps op on the stack
-		n.workers.Go(func() { n.readForwarded(cold, reply) })
-	default:
-		n.readForwarded(op, reply)
-	}
-}
-
-// readForwarded serves a read without the executor if possible, as for the clients of this node.
-func (n peerNode) readForwarded(op replica.Operation, reply func(body []byte)) {
-	if a, read := n.published.Read(&op, n.cfg.Clock); read == metrics.ReadLocal && n.Fenced() == nil {
-		peer.Reply(reply, &a)
-		return
+	if op.Action == replica.Get {
+		if a, read := n.published.Read(&op, n.cfg.Clock); read == metrics.ReadLocal && n.Fenced() == nil {
+			peer.Reply(reply, &a)
+			return
+		}
 	}
 	n.executors.Of(op.Partition).SubmitForwarded(op, reply)
 }

@@ -114,6 +114,7 @@ func TestLimitsOfFlagsAreEnforced(t *testing.T) {
 		{node, "--inbox-memory", "16383KiB"},
 		{node, "--watch-history", "1023KiB"},
 		{node, "--disk-resume", "511MiB"},
+		{node, "--max-cold-reads", "0"}, {node, "--max-cold-reads", "1025"},
 		{node, "--expiry-rate", "-1"}, {node, "--expiry-rate", "0"}, {node, "--hash-check-interval", "0"},
 		{node, "--redis-timeout", "0"}, {node, "--redis-max-keys", "0"}, {node, "--redis-script-workers", "0"},
 		{node, "--max-watches", "0"}, {node, "--max-initial-reads", "0"},

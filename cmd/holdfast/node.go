@@ -71,6 +71,7 @@ type diskFlags struct {
 
 type backgroundFlags struct {
 	CompactRate       byteSize      `placeholder:"SIZE" default:"16MiB" help:"Bytes that compaction writes per second. Compaction returns the disk space of deleted values. The rate is four times as high while the disk is full."`
+	MaxColdReads      int           `placeholder:"N" default:"16" limit:"1 to 1024" help:"Requests that read from the disk at a time. Others that need the disk wait."`
 	ScrubRate         byteSize      `placeholder:"SIZE" default:"2MiB" help:"Stored bytes that the node reads and verifies per second."`
 	ExpiryRate        int           `placeholder:"N" default:"4000" limit:"above 0" help:"Maximum number of expired values that the node deletes per second."`
 	HashCheckInterval time.Duration `placeholder:"DURATION" default:"1m" limit:"above 0" help:"Time between comparisons of a partition's replicas by their hashes."`
@@ -84,7 +85,8 @@ type shutdownFlags struct {
 
 // Run runs the node until ctx is done, its disk fails, or the coordinators reject it.
 func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
-	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
+	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("max-cold-reads", c.MaxColdReads),
+		checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
 		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads),
 		checkAboveZero("redis-timeout", c.RedisTimeout), checkAboveZero("redis-max-keys", c.RedisMaxKeys), checkAboveZero("redis-script-workers", c.RedisScriptWorkers))
 	if err != nil {
@@ -190,7 +192,8 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 			IdleTimeout: c.HTTPIdleTimeout, MaxConnectionAge: c.MaxConnectionAge,
 		},
 		DiskReserve: int64(c.DiskReserve), DiskResume: int64(c.DiskResume), DiskHeadroom: c.DiskHeadroom, ExpiryRate: c.ExpiryRate, ScrubRate: int64(c.ScrubRate),
-		CompactRate: int64(c.CompactRate), QuarantineLimit: int64(c.QuarantineLimit),
+		MaxColdReads: c.MaxColdReads,
+		CompactRate:  int64(c.CompactRate), QuarantineLimit: int64(c.QuarantineLimit),
 		OpenRepository: openRepository,
 		Registerer:     registry, Gatherer: registry, Logger: log, Version: version,
 		Failed: fail,

@@ -17,6 +17,9 @@ type Counters struct {
 	OperationsRejected  [rejections]prometheus.Counter // the index is a Rejection
 	OperationsForwarded prometheus.Counter             // the operations that other nodes forwarded to this one
 
+	ColdQueueLength  prometheus.Gauge
+	ColdQueueSeconds prometheus.Histogram
+
 	Takeovers         prometheus.Counter
 	LearnersPaused    prometheus.Counter
 	ReplicasDeleted   prometheus.Counter
@@ -34,14 +37,15 @@ type Rejection int
 
 // The rejections.
 const (
-	RejectedByInbox  Rejection = iota // an executor's inbox was full
-	RejectedByLink                    // too many bytes waited for another node
-	RejectedByMemory                  // a node that must log the write had too little memory
-	RejectedByDisk                    // a node that must log the write had too little disk space
+	RejectedByInbox     Rejection = iota // an executor's inbox was full
+	RejectedByLink                       // too many bytes waited for another node
+	RejectedByMemory                     // a node that must log the write had too little memory
+	RejectedByDisk                       // a node that must log the write had too little disk space
+	RejectedByColdQueue                  // too many requests waited for the disk
 	rejections
 )
 
-var rejectionNames = [rejections]string{"inbox", "link", "memory", "disk"}
+var rejectionNames = [rejections]string{"inbox", "link", "memory", "disk", "cold"}
 
 // Read says whether a node served a linearizable read from its own replica, or why not.
 type Read int
@@ -51,11 +55,12 @@ const (
 	ReadForwarded Read = iota // sent to the primary: this node has neither a lease nor a read grant
 	ReadDirty                 // sent to the primary: the key has an unapplied entry (R1)
 	ReadTTL                   // sent to the primary, which decides whether the value has expired
+	ReadCold                  // sent to the primary, which may be this node: the key is not in the page cache
 	ReadLocal                 // served by this node
 	reads
 )
 
-var readNames = [reads]string{"forwarded", "dirty", "ttl", "local"}
+var readNames = [reads]string{"forwarded", "dirty", "ttl", "cold", "local"}
 
 // NewCounters registers the counters of a data node. messageKinds has the names of the replication
 // messages, by kind.
@@ -73,6 +78,8 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		ReplicasDeleted:     r.Counter("replicas_deleted_total", "Replicas deleted because their partition moved to another node."),
 		ReplicasCorrupted:   r.Counter("replicas_quarantined_total", "Corrupt replicas that were quarantined, to be copied from another node."),
 		Holds:               r.Histogram("hold_seconds", "How long backups have stopped the commits of primaries. Each primary counts.", []float64{0.002, 0.01, 0.05, 0.1, 0.25}),
+		ColdQueueLength:     r.Gauge("cold_queue_length", "Requests that need the disk, and wait because --max-cold-reads others read from it."),
+		ColdQueueSeconds:    r.Histogram("cold_queue_seconds", "Time for which a request that needs the disk waited for its turn.", prometheus.ExponentialBuckets(0.001, 4, 8)),
 		snapshots:           r.CounterVec("snapshots_total", "Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),
 		CoordinatorConnected: r.GaugeVec("coordinator_connected",
 			"1 if this node is connected to the coordinator at that address, otherwise 0.", "addr"),
@@ -88,13 +95,14 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 	}
 	routes := r.CounterVec("reads_total",
 		"Linearizable reads of this node's clients. Route local: served by this node's replica. Others were sent to the primary, because "+
-			"the key has an unapplied write (dirty), the value has a TTL (ttl), or this node has neither a lease nor a read grant (forwarded).", "route")
+			"the key has an unapplied write (dirty), the value has a TTL (ttl), the key is not in the page cache (cold), "+
+			"or this node has neither a lease nor a read grant (forwarded).", "route")
 	for read, name := range readNames {
 		n.Reads[read] = routes.WithLabelValues(name)
 	}
 	rejected := r.CounterVec("operations_rejected_total",
 		"Operations rejected for backpressure, by cause: an executor's inbox is full (inbox), too many bytes wait for another node (link), "+
-			"or a node that must log the write has too little memory or disk space (memory, disk).", "cause")
+			"too many requests wait for the disk (cold), or a node that must log the write has too little memory or disk space (memory, disk).", "cause")
 	for cause, name := range rejectionNames {
 		n.OperationsRejected[cause] = rejected.WithLabelValues(name)
 	}

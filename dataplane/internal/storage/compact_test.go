@@ -248,7 +248,7 @@ func TestReadRetriesAfterCompaction(t *testing.T) {
 	}
 	var err error
 	waittest.Eventually(t, "the old file is closed", func() bool {
-		_, _, _, _, err = old.Get([]byte("key-000001"), 0)
+		_, _, _, _, err = old.Get(ForRequest, []byte("key-000001"), 0)
 		return err != nil
 	})
 	if !p.wasCompacted(old, err) {

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"container/heap"
+	"errors"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
@@ -48,6 +49,9 @@ func (h *expiryHeap) popExpired(keys [][]byte, until entry.LoggedTime, limit int
 // Expired returns up to limit keys whose values may have expired by a logged time. It returns
 // each key once, and again only after a flush. The primary then appends deletes. Until the
 // deletes are applied, Get returns the values. Expired is not safe for concurrent use with itself.
+//
+// Neither Expired nor a Lookup of its keys waits for the disk. A later call returns a cold key, after the expiry
+// loader has read its pages.
 func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, err error) {
 	p.mu.Lock()
 	keys = p.mutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool { return p.mutable.entries[string(e.Key)] == e })
@@ -61,11 +65,13 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	if f == nil || scan.Next == partitionfile.Never || scan.Next > until || len(keys) >= limit {
 		return keys, nil
 	}
-	found, scan, err := f.Expired(scan, until, limit-len(keys))
+	found, scan, err := f.Expired(CacheOnly, scan, until, limit-len(keys))
 	if p.wasCompacted(f, err) {
 		return keys, nil // the next call reads the new file
 	}
-	if err != nil {
+	if errors.Is(err, ErrCold) {
+		p.requestLoad(expiryLoad{partition: p, until: until, limit: limit})
+	} else if err != nil {
 		return keys, p.reportError("look for expired values", err)
 	}
 	p.mu.Lock()
@@ -79,6 +85,48 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 		p.fileExpiries = scan
 	}
 	return keys, nil
+}
+
+// expiryLoad asks the expiry loader for the pages of the next call of Expired.
+type expiryLoad struct {
+	partition *Partition
+	until     entry.LoggedTime
+	limit     int
+}
+
+// requestLoad queues a request, unless the partition has one already.
+func (p *Partition) requestLoad(l expiryLoad) {
+	if p.isLoadingExpired.Swap(true) {
+		return
+	}
+	select {
+	case p.expiryLoads <- l:
+	default: // the next sweep asks again
+		p.isLoadingExpired.Store(false)
+	}
+}
+
+// loadExpired is the expiry loader. It serves one partition at a time, so that requests keep their share of the disk.
+func loadExpired(loads <-chan expiryLoad, quit <-chan struct{}) {
+	for {
+		select {
+		case l := <-loads:
+			l.run()
+		case <-quit:
+			return
+		}
+	}
+}
+
+func (l expiryLoad) run() {
+	p := l.partition
+	defer p.isLoadingExpired.Store(false)
+	p.mu.RLock()
+	f := p.file
+	scan := p.fileExpiries
+	p.mu.RUnlock()
+	_, _, err := f.Expired(partitionfile.ForExpiry, scan, l.until, l.limit)
+	_ = p.reportError("look for expired values", err) // corruption goes to Options.OnCorruption
 }
 
 // NextExpiry returns a logged time before which no value expires, or partitionfile.Never.

@@ -60,6 +60,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		if f, err = e.createFile(h, p.id); err != nil {
 			return err
 		}
+		f.ObserveWaits(e.options.onDiskWait)
 	}
 	meta, _ := e.manifest.get(p.id)
 	b.Meta.ClusterVersion = e.ClusterVersion()
@@ -231,21 +232,8 @@ func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired b
 		p.total.Add(-p.immutable.bytes)
 	}
 	p.immutable = memtable{}
-	p.cachedUntil = time.Time{}
-	if b.stats.Bytes <= min(maxCachedBytes, int64(b.keys)*cachedBytesPerKey) {
-		p.cachedUntil = time.Now().Add(cachedFor)
-	}
 	return p.retired
 }
-
-// A flush that changes a key for each cachedBytesPerKey of data writes nearly all pages. If the file has at most
-// maxCachedBytes of data, it counts as being in the page cache for cachedFor. An operation on any other file
-// takes a goroutine and a second lookup, so that its executor does not wait for the disk.
-const (
-	cachedBytesPerKey = 1 << 10
-	maxCachedBytes    = 256 << 10
-	cachedFor         = time.Minute
-)
 
 // postponeFlush ends a failed flush that is to be retried.
 func (p *Partition) postponeFlush(b *flushBatch) {
@@ -292,6 +280,7 @@ func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
 
 // load initializes the partition from a file and the file's meta record.
 func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
+	f.ObserveWaits(o.onDiskWait)
 	m := f.Meta()
 	p.applied = m.Applied
 	p.flushed = m.Applied
@@ -307,7 +296,7 @@ func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
 	}
 	p.loggedSince = time.Now()
 	p.history = o.History.Begin(m.Applied.Sequence)
-	p.fileExpiries.Next, err = f.NextExpiry()
+	p.fileExpiries.Next, err = f.NextExpiry(partitionfile.ForMaintenance)
 	return err
 }
 
@@ -320,7 +309,6 @@ func (p *Partition) replaceFile(f *partitionfile.File) bool {
 		return false
 	}
 	p.file = f
-	p.cachedUntil = time.Time{}
 	return true
 }
 

@@ -147,7 +147,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 		f.mu.Unlock()
 		if hasFile {
 			waittest.Eventually(t, "the file is closed", func() bool {
-				_, _, err := p.file.Lookup([]byte("key"))
+				_, _, err := p.file.Lookup(ForRequest, []byte("key"))
 				return partitionfile.IsClosed(err)
 			})
 		}

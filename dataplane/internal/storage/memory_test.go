@@ -2,8 +2,6 @@ package storage
 
 import (
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
@@ -55,32 +53,4 @@ func TestOverwritesAreFlushedEarly(t *testing.T) {
 	if got, _ := other.unflushedSize(); f.MemtableBytes() != got {
 		t.Errorf("got memtables of %d bytes, want only the %d of the other partition", f.MemtableBytes(), got)
 	}
-}
-
-func TestOnlyRewrittenSmallFileIsInMemory(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		f := open(t, smallOptions(t.TempDir()))
-		p := f.CreatePartition(0, lineage)
-		for _, step := range []struct {
-			name        string
-			first, last uint64
-			wait        time.Duration
-			want        bool
-		}{
-			{"a new small file", 1, 100, 0, true},
-			{"few keys have changed", 101, 102, 0, false},
-			{"the flush is long ago", 103, 200, cachedFor, false},
-			{"a large file", 201, 3000, 0, false},
-		} {
-			p.Apply(puts(step.first, step.last, 100))
-			if err := f.flush(0, false); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(step.wait) //nolint:forbidigo // virtual time
-			if got := p.IsInMemory([]byte("key-000001")); got != step.want {
-				t.Errorf("%s: got %v, want %v", step.name, got, step.want)
-			}
-		}
-	})
 }

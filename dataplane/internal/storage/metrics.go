@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 )
 
 // storageMetrics are the engine's counters and histograms. Sizes are bytes, times seconds.
@@ -23,12 +24,14 @@ type storageMetrics struct {
 	scrubBytes, scrubErrors, scrubPasses       prometheus.Counter
 	scrubPassSeconds, scrubProgress, lastScrub prometheus.Gauge
 	compactions, compactedBytes                prometheus.Counter
+	coldReads                                  [len(partitionfile.ReaderNames)]prometheus.Counter
+	coldReadSeconds                            prometheus.Histogram
 }
 
 func newMetrics(to prometheus.Registerer) *storageMetrics {
 	r := metrics.NewRegistry(to)
 	seconds := prometheus.ExponentialBuckets(0.0001, 2, 16) // 0.1 ms to 3.3 s
-	return &storageMetrics{
+	m := &storageMetrics{
 		registry:      r,
 		commits:       r.Counter("storage_wal_commits_total", "Group commits of the WAL."),
 		commitRecords: r.Histogram("storage_wal_commit_records", "Records in one group commit.", prometheus.ExponentialBuckets(1, 2, 14)),
@@ -48,7 +51,18 @@ func newMetrics(to prometheus.Registerer) *storageMetrics {
 		lastScrub:        r.Gauge("storage_scrub_last_pass_timestamp_seconds", "Unix time at which the last scrub pass ended; 0 before the first."),
 		compactions:      r.Counter("storage_compactions_total", "Compactions of partition files."),
 		compactedBytes:   r.Counter("storage_compacted_bytes_total", "Disk space that compactions freed, in bytes."),
+		coldReadSeconds:  r.Histogram("storage_cold_read_seconds", "Time for which one read of a partition file waited for the disk.", seconds),
 	}
+	coldReads := r.CounterVec("storage_cold_reads_total", "Reads of partition files that waited for the disk, by reader.", "reader")
+	for reader, name := range partitionfile.ReaderNames {
+		m.coldReads[reader] = coldReads.WithLabelValues(name)
+	}
+	return m
+}
+
+func (m *storageMetrics) observeDiskWait(reader Reader, took time.Duration) {
+	m.coldReads[reader].Inc()
+	m.coldReadSeconds.Observe(took.Seconds())
 }
 
 // register exports the gauges that read the engine's state. The engine must be loaded.

@@ -62,11 +62,13 @@ func (e *Engine) load() (err error) {
 			return err
 		}
 	}
+	e.metrics = newMetrics(o.Registerer)
+	o.onDiskWait = e.metrics.observeDiskWait
+	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions)
 	if err := e.recoverReplicas(); err != nil {
 		return err
 	}
 	e.intactWAL.Store(e.identity.get().IntactWAL)
-	e.metrics = newMetrics(o.Registerer)
 	e.writer = newWALWriter(e.wal, e.manifest, e.retention, e.metrics, e.fail)
 	e.writer.onBlocked = e.onWALBlocked
 	e.writer.beforeWrite = e.storeQueuedClusterVersion
@@ -108,6 +110,7 @@ func (e *Engine) start() {
 	e.tasks.Go(e.flusher.run)
 	e.tasks.Go(func() { e.watchDisk(e.flusher.quit) })
 	e.tasks.Go(e.compactor.run)
+	e.tasks.Go(func() { loadExpired(e.options.expiryLoads, e.flusher.quit) })
 	if e.options.ScrubRate > 0 {
 		scrub := scrubber{engine: e, rate: e.options.ScrubRate, quit: e.flusher.quit}
 		e.tasks.Go(scrub.run)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -79,6 +80,10 @@ type Options struct {
 	// reserveFileBytes is the size of the reserve file. Default: the largest WAL segment, and 256 KiB
 	// for the other files that a start writes.
 	reserveFileBytes int64
+
+	// Open sets these fields for the engine's partitions.
+	onDiskWait  func(Reader, time.Duration)
+	expiryLoads chan expiryLoad
 }
 
 const (

@@ -26,12 +26,14 @@ import (
 type Partition struct {
 	preservation preservation
 
-	id           partition.ID
-	generation   uint64
-	total        *atomic.Int64 // size of all memtables of the engine, in bytes
-	onCorruption func(partition.ID, error)
-	history      *history.History
-	skips        atomic.Int64 // how often scans have skipped a deleted key since the last flush
+	id               partition.ID
+	generation       uint64
+	total            *atomic.Int64 // size of all memtables of the engine, in bytes
+	onCorruption     func(partition.ID, error)
+	history          *history.History
+	expiryLoads      chan<- expiryLoad
+	isLoadingExpired atomic.Bool  // expiryLoads has a request of this partition, or the request runs
+	skips            atomic.Int64 // how often scans have skipped a deleted key since the last flush
 
 	mu           sync.RWMutex   // mu guards the fields below
 	mutable      memtable       // Apply puts the entries here
@@ -45,7 +47,6 @@ type Partition struct {
 	unfinished   entry.Unfinished
 	fileExpiries partitionfile.ExpiryScan
 	fileStats    partitionfile.DataStats // the file's statistics as of the last flush
-	cachedUntil  time.Time               // the page cache is assumed to hold the whole file until then
 	flushCount   uint64                  // how many flushes have ended
 	postponed    *flushBatch             // a failed flush that is to be retried
 	flushErr     error                   // why no flush is possible any more
@@ -106,7 +107,7 @@ func (t *memtable) sort() {
 
 func newPartition(id partition.ID, generation uint64, total *atomic.Int64, o *Options) *Partition {
 	return &Partition{
-		id: id, generation: generation, total: total, onCorruption: o.OnCorruption, history: o.History.Begin(0),
+		id: id, generation: generation, total: total, onCorruption: o.OnCorruption, history: o.History.Begin(0), expiryLoads: o.expiryLoads,
 		mutable: memtable{entries: map[string]*entry.Entry{}}, requests: partitionfile.NewRequests(),
 	}
 }
@@ -135,7 +136,7 @@ func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 		if f == nil {
 			return entry.Version{}, false, nil
 		}
-		version, found, err := f.Lookup(key)
+		version, found, err := f.Lookup(partitionfile.ForExecutor, key)
 		if p.wasCompacted(f, err) {
 			continue
 		}
@@ -143,29 +144,16 @@ func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 	}
 }
 
-// IsInMemory reports whether Lookup and Get can look up the key without a wait for the disk: from a memtable, or
-// from a small file that a flush has just rewritten.
-func (p *Partition) IsInMemory(key []byte) bool {
-	p.mu.RLock()
-	cached := time.Until(p.cachedUntil) > 0
-	p.mu.RUnlock()
-	if cached {
-		return true
-	}
-	e, f := p.lookupMemory(key)
-	return e != nil || f == nil
-}
-
 // Get returns a key's value and its version; false if the key has none. The caller must not
 // change the value.
 func (p *Partition) Get(key []byte) ([]byte, entry.Version, bool, error) {
-	value, _, version, found, err := p.GetUpTo(key, partitionfile.AnySize)
+	value, _, version, found, err := p.GetUpTo(partitionfile.ForExecutor, key, partitionfile.AnySize)
 	return value, version, found, err
 }
 
 // GetUpTo is Get for a caller with memory for a value of maxSize bytes, or partitionfile.AnySize. For a
 // larger value GetUpTo returns the size instead, and allocates nothing.
-func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
+func (p *Partition) GetUpTo(reader Reader, key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
 	for {
 		e, f := p.lookupMemory(key)
 		if e != nil {
@@ -180,7 +168,7 @@ func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, ve
 		if f == nil {
 			return nil, 0, entry.Version{}, false, nil
 		}
-		value, size, version, found, err = f.Get(key, maxSize)
+		value, size, version, found, err = f.Get(reader, key, maxSize)
 		if p.wasCompacted(f, err) {
 			continue
 		}
@@ -226,8 +214,8 @@ func (p *Partition) ForgetDamage() {
 // reportError adds the operation to an error. If the error is corruption, reportError calls
 // Options.OnCorruption.
 func (p *Partition) reportError(operation string, err error) error {
-	if err == nil {
-		return nil
+	if err == nil || errors.Is(err, ErrCold) {
+		return err
 	}
 	err = fmt.Errorf("%s in %s: %w", operation, p.id, err)
 	if disk.IsCorrupt(err) {
@@ -331,15 +319,13 @@ func (p *Partition) apply(entries []*entry.Entry) {
 	}
 }
 
-// IsResultInMemory reports whether IdempotencyResult can look up an ID without a wait for the disk.
-func (p *Partition) IsResultInMemory(id entry.IdempotencyID) bool {
-	f := p.currentFile()
-	return f == nil || !f.MayHaveResult(id)
-}
-
 // IdempotencyResult returns the result of an applied request with an Idempotency-Key; false if
 // there is none, or if it is forgotten.
-func (p *Partition) IdempotencyResult(id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+func (p *Partition) IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error) {
+	return p.idempotencyResult(partitionfile.ForExecutor, id)
+}
+
+func (p *Partition) idempotencyResult(reader Reader, id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
 	for {
 		p.mu.RLock()
 		r, found = p.mutable.idempotency[id]
@@ -350,7 +336,7 @@ func (p *Partition) IdempotencyResult(id entry.IdempotencyID) (r entry.Idempoten
 		f := p.file
 		p.mu.RUnlock()
 		if !found && f != nil {
-			r, found, err = f.IdempotencyResult(id)
+			r, found, err = f.IdempotencyResult(reader, id)
 			if p.wasCompacted(f, err) {
 				continue
 			}

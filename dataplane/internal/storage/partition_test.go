@@ -49,7 +49,7 @@ func TestGetUpToOmitsLongValue(t *testing.T) {
 	f.write(1, p, put(1, "key", value))
 	for _, where := range []string{"memtable", "file"} {
 		for maxSize, want := range map[int]string{0: value, 100: value, 99: ""} {
-			got, size, v, found, err := p.GetUpTo([]byte("key"), maxSize)
+			got, size, v, found, err := p.GetUpTo(ForRequest, []byte("key"), maxSize)
 			if err != nil || !found || v.Sequence != 1 || string(got) != want || (size == 100) != (want == "") {
 				t.Errorf("from %s, limit %d: value of %d bytes, size %d, %+v, found %v, %v; want a value of %d bytes", where, maxSize, len(got), size, v, found, err, len(want))
 			}

@@ -25,7 +25,7 @@ type Scan struct {
 }
 
 // Scan begins a scan of the keys that are less than end, or of all keys if end is nil. Seek moves the scan to its first key.
-func (p *Partition) Scan(end []byte) (*Scan, error) {
+func (p *Partition) Scan(reader Reader, end []byte) (*Scan, error) {
 	for {
 		p.mu.RLock()
 		f := p.file
@@ -33,7 +33,7 @@ func (p *Partition) Scan(end []byte) (*Scan, error) {
 		p.mu.RUnlock()
 		s := &Scan{partition: p, end: end}
 		if f != nil {
-			if err := s.file.Begin(f); p.wasCompacted(f, err) {
+			if err := s.file.Begin(f, reader); p.wasCompacted(f, err) {
 				continue
 			} else if err != nil {
 				return nil, p.reportError("scan", err)

@@ -53,7 +53,7 @@ func (req *keyRequest) responseProblem(resp *replica.Response) *problem {
 	p := responseProblem(resp)
 	switch p {
 	case overloaded:
-		return p.with("a node with a replica of " + req.partition.id.String() + " is short of memory; retry after Retry-After. Nothing was applied")
+		return p.with("a node with a replica of " + req.partition.id.String() + " is short of memory, or its disk is overloaded; retry after Retry-After. Nothing was applied")
 	case diskFull:
 		return p
 	case preconditionFailed:

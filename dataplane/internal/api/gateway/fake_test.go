@@ -166,7 +166,7 @@ func (f *fakeBackend) Read(op *replica.Operation) (replica.Response, bool) {
 	return f.apply(op), true
 }
 
-func (f *fakeBackend) ReadStale(op *replica.Operation) (replica.Response, bool) {
+func (f *fakeBackend) ReadStale(_ context.Context, op *replica.Operation) (replica.Response, bool) {
 	if !f.partitionMap.Load().Partitions[op.Partition].InSync(f.self) {
 		return replica.Response{}, false
 	}

@@ -40,7 +40,8 @@ type Backend interface {
 
 	// ReadStale serves a read from this node's replica, even if the replica is out of date.
 	// ReadStale returns false if this node has no replica of the partition.
-	ReadStale(op *replica.Operation) (replica.Response, bool)
+	// It may wait for the disk until the operation's deadline.
+	ReadStale(ctx context.Context, op *replica.Operation) (replica.Response, bool)
 	// Watch runs a watch until ctx is done, send returns an error, or the watch cannot continue. Watch returns the
 	// reason, such as watch.ErrSlow, and never nil. Watch calls send on the caller's goroutine.
 	Watch(ctx context.Context, q watch.Request, send func(*watch.Content) error) error

@@ -97,7 +97,7 @@ func (c *deletionCounts) problem(keys int) *problem {
 	case c.unavailable > 0:
 		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; retry the request")
 	case c.overloaded > 0:
-		return overloaded.with(failed + " were not deleted, because a node is short of memory; retry the request after Retry-After")
+		return overloaded.with(failed + " were not deleted, because a node is short of memory or its disk is overloaded; retry the request after Retry-After")
 	}
 	return nil
 }

@@ -106,7 +106,8 @@ func (req *readRequest) fetchOnce(f *request.Forwarder, resp *replica.Response) 
 	op := &f.Operations[0].Op
 	isLocal := false
 	if req.isStale {
-		*resp, isLocal = req.gateway.backend.ReadStale(op)
+		op.Deadline = req.expectWait(req.gateway.backend.Now())
+		*resp, isLocal = req.gateway.backend.ReadStale(req.r.Context(), op)
 	} else {
 		*resp, isLocal = req.gateway.backend.Read(op)
 	}

@@ -182,11 +182,7 @@ func (req *keyRequest) forward(f *request.Forwarder) (*replica.Response, *proble
 	ctx := req.r.Context()
 	o := &f.Operations[0]
 	now := g.backend.Now()
-	if req.deadline == deadlineNotSet {
-		req.deadline = req.newDeadline(now)
-	}
-	req.w.expectWait(req.deadline.Sub(now) + routing.DeadlineGrace)
-	o.Op.Deadline = req.deadline
+	o.Op.Deadline = req.expectWait(now)
 	if req.trace != nil {
 		f.Tracer = req.trace
 	}
@@ -200,6 +196,15 @@ func (req *keyRequest) forward(f *request.Forwarder) (*replica.Response, *proble
 		return nil, req.verdictProblem(o)
 	}
 	return &o.Decision.Response, nil
+}
+
+// expectWait returns the request's deadline, and keeps the connection open until then.
+func (req *keyRequest) expectWait(now replica.Time) replica.Time {
+	if req.deadline == deadlineNotSet {
+		req.deadline = req.newDeadline(now)
+	}
+	req.w.expectWait(req.deadline.Sub(now) + routing.DeadlineGrace)
+	return req.deadline
 }
 
 // operation describes an operation of the request, for the load of its key.

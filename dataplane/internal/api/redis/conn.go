@@ -52,8 +52,7 @@ type conn struct {
 	isClosing bool      // the connection closes after the replies so far
 	flushedAt time.Time // no unsent reply is older
 
-	get           replica.Operation // getAtOnce reuses this operation
-	localReadTime time.Duration     // getAtOnce has delayed the unsent replies by at most this time
+	get replica.Operation // getAtOnce reuses this operation
 
 	hasFailedSelect bool // the client may believe that it uses a database other than 0
 
@@ -121,7 +120,6 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 func (c *conn) Read(b []byte) (int, error) {
 	c.pipeline.run()
 	c.output.flush()
-	c.localReadTime = 0
 	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline continues
 		c.pipeline.hasFailed = false
 		c.pipeline.moved = nil

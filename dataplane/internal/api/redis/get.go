@@ -35,7 +35,7 @@ func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
 func (c *conn) getAtOnce(p *plan, slot int) {
 	var result request.Result
 	c.get.Key = p.keys[0]
-	c.localReadTime += c.server.requests.ReadLocal(c.client.addr, c.reader.IsInsideCommand(), &c.get, &result)
+	c.server.requests.ReadLocal(c.client.addr, c.reader.IsInsideCommand(), &c.get, &result)
 	c.get.Key = nil
 	switch response := &result.Response; {
 	case response.Outcome == replica.NotFound:
@@ -47,9 +47,5 @@ func (c *conn) getAtOnce(p *plan, slot int) {
 		p.keys = [][]byte{bytes.Clone(p.keys[0])}
 		c.pipeline.add(job{plan: *p, slot: slot})
 		c.pipeline.results = append(c.pipeline.results, result) // the job's operation is the first of the first wave
-	}
-	if c.localReadTime >= maxReplyDelay { // the disk is slow
-		c.localReadTime = 0
-		c.output.flush()
 	}
 }

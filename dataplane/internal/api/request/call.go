@@ -42,23 +42,21 @@ const (
 	needsPrimary
 )
 
-// ReadLocal serves a read of the client at an address from this node's replica, and returns the time that it took.
+// ReadLocal serves a read of the client at an address from this node's replica, if it needs no disk.
 // It needs no deadline, and does not keep the key. If the result has no outcome, or omits the value, the caller
 // passes the result on to Call.Do.
-func (s *Service) ReadLocal(from string, isPipelined bool, op *replica.Operation, r *Result) time.Duration {
+func (s *Service) ReadLocal(from string, isPipelined bool, op *replica.Operation, r *Result) {
 	m := s.Backend.Map()
 	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() {
-		return 0
+		return
 	}
 	began := time.Since(s.created) // time.Now would read the wall clock too
 	op.Partition = partition.Of(op.Key, len(m.Partitions))
 	c := Call{service: s, from: from, IsPipelined: isPipelined}
 	c.readLocal(op, r, len(m.Partitions))
-	took := time.Since(s.created) - began
 	if r.local == servedLocally && r.Response.OmittedSize == 0 {
-		s.Metrics.CountRequest(MethodGet, r.outcome(), took)
+		s.Metrics.CountRequest(MethodGet, r.outcome(), time.Since(s.created)-began)
 	}
-	return took
 }
 
 func (c *Call) readLocal(op *replica.Operation, r *Result, partitions int) {

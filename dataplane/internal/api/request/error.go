@@ -15,7 +15,7 @@ const (
 	KindNone             Kind = iota // KindOf returns this for nil, and for errors of other types
 	KindUnavailable                  // the request was not applied, and never will be; a retry may succeed
 	KindOutcomeUnknown               // the write may have been applied, or may yet be
-	KindOverloaded                   // a node is short of memory; a retry may succeed
+	KindOverloaded                   // a node is short of memory, or its disk is overloaded; a retry may succeed
 	KindDiskFull                     // the disk of a replica is nearly full
 	KindUnauthenticated              // the caller has no valid credential
 	KindPermissionDenied             // the caller lacks a permission
@@ -34,7 +34,7 @@ func (e *Error) Error() string { return e.Detail }
 // These errors always have the same detail.
 var (
 	ErrOutcomeUnknown = &Error{KindOutcomeUnknown, "the write may have been applied, or may yet be; read the key to find out"}
-	ErrOverloaded     = &Error{KindOverloaded, "a node is short of memory; nothing was applied"}
+	ErrOverloaded     = &Error{KindOverloaded, "a node is short of memory, or its disk is overloaded; nothing was applied"}
 	ErrDiskFull       = &Error{KindDiskFull, "the disk of a replica is nearly full; nothing was applied. Reads and deletes still work"}
 	ErrRestoring      = NewUnavailable("a backup is being restored; the cluster serves requests when holdfast backup restore is complete. Nothing was applied")
 )

@@ -105,14 +105,19 @@ func (t *Transaction) LargestValue() (size int) {
 
 // Keys calls yield for the key of each check and operation. Keys may come several times.
 func (t *Transaction) Keys(yield func(key []byte) bool) {
+	t.Reads(func(key []byte, _ bool) bool { return yield(key) })
+}
+
+// Reads is Keys, and also says whether the primary may read the key's value. Otherwise it reads only the version.
+func (t *Transaction) Reads(yield func(key []byte, readsValue bool) bool) {
 	for i := range t.Checks {
-		if !yield(t.Checks[i].Key) {
+		if !yield(t.Checks[i].Key, t.ReturnCurrent || t.Checks[i].Condition == HasValue) {
 			return
 		}
 	}
 	for _, branch := range [2][]Op{t.Then, t.Else} {
 		for i := range branch {
-			if !yield(branch[i].Key) {
+			if !yield(branch[i].Key, branch[i].Action != Put && branch[i].Action != Delete) {
 				return
 			}
 		}

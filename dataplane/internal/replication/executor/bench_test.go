@@ -85,7 +85,7 @@ func BenchmarkList(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
 					q := listing.Query{After: keyNumber(rand.IntN(keys - pageSize)), Limit: pageSize, MaxBytes: 1 << 20, Values: true}
-					if page, others := p.List(&q, ids, readClock); len(page.Items) != pageSize || len(others) > 0 {
+					if page, others, _ := p.List(storage.ForList, &q, ids, readClock); len(page.Items) != pageSize || len(others) > 0 {
 						b.Fatalf("got %d keys, want %d; %d partitions are missing", len(page.Items), pageSize, len(others))
 					}
 				}

@@ -31,6 +31,7 @@ type Config struct {
 	Metrics    *metrics.Counters
 	Links      *peer.Links
 	Published  Published
+	ColdQueue  *ColdQueue // all executors of a node share the queue
 
 	Host         Host
 	Workers      Workers
@@ -88,6 +89,7 @@ type Throttle interface {
 // meantime share one write to the WAL, and one frame to each node.
 type Executor struct {
 	Config
+	stopped  chan struct{} // Run closes the channel at its end
 	inbox    *inbox
 	outbox   *outbox
 	groups   []*ownedGroup
@@ -118,7 +120,7 @@ type ownedGroup struct {
 
 // New returns an executor without groups.
 func New(c Config) *Executor {
-	e := &Executor{Config: c, inbox: newInbox(c.InboxBytes), outbox: newOutbox(&c), ticker: time.NewTimer(TickInterval)}
+	e := &Executor{Config: c, stopped: make(chan struct{}), inbox: newInbox(c.InboxBytes), outbox: newOutbox(&c), ticker: time.NewTimer(TickInterval)}
 	e.requests.init()
 	e.status.Store(&Status{})
 	return e
@@ -135,6 +137,7 @@ func (e *Executor) Load(c replica.Copy) { e.byNumber[replica.ExecutorGroupOf(c.P
 
 // Run handles inputs until stop is closed. Then Run ends all waiting operations.
 func (e *Executor) Run(stop <-chan struct{}) {
+	defer close(e.stopped)
 	defer e.ticker.Stop()
 	var b batch
 	for {

@@ -116,6 +116,7 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 		InboxBytes: limit, Now: readClock, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
 		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, WAL: d, Throttle: testHost{},
 	})
+	e.ColdQueue = NewColdQueue(1, e.Metrics)
 	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	m := &partition.Map{
 		Version: 1, Settings: partition.Settings{Partitions: 16, ReplicationFactor: 1, MinInSync: 1},

@@ -82,7 +82,7 @@ func (p Published) MayReadAny(now replica.Time) bool {
 }
 
 // Read serves a linearizable read from this node's replica, if a lease or a read grant allows it.
-// The result is then metrics.ReadLocal. Any other result is the reason to ask the primary.
+// The result is then metrics.ReadLocal. Any other result is the reason to ask the primary. Read does not wait for the disk.
 //
 // Read takes these steps, in this order (see replica.View):
 //
@@ -111,8 +111,10 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 	if before.view.MayBeLocked(op.Key) {
 		return replica.Response{}, metrics.ReadDirty
 	}
-	a, version, ok := lookup(before.state, op)
-	if !ok {
+	a, version, err := lookup(storage.CacheOnly, before.state, op)
+	if errors.Is(err, storage.ErrCold) {
+		return a, metrics.ReadCold
+	} else if err != nil {
 		return a, metrics.ReadForwarded
 	}
 	after := p[op.Partition].Load()
@@ -142,13 +144,13 @@ func (p *publishedReplica) validAfter(after *publishedReplica, t replica.Time) b
 }
 
 // ReadStale reads from this node's replica without a lease, so the value may be old. It returns
-// false if there is no replica.
+// false if there is no replica. It may wait for the disk.
 func (p Published) ReadStale(op *replica.Operation) (replica.Response, bool) {
 	at := p.load(op.Partition)
 	if at == nil {
 		return replica.Response{}, false
 	}
-	a, version, ok := lookup(at.state, op)
+	a, version, err := lookup(storage.ForRequest, at.state, op)
 	if version.Expires != entry.Never {
 		a.ExpiresIn = version.TimeLeft(at.state.LoggedNow())
 	}
@@ -156,15 +158,15 @@ func (p Published) ReadStale(op *replica.Operation) (replica.Response, bool) {
 		a.Epoch = at.view.Epoch
 		a.Lineage = at.view.Lineage
 	}
-	return a, ok && p.load(op.Partition) != nil // a copy that is being preserved applies uncommitted entries (T5)
+	return a, err == nil && p.load(op.Partition) != nil // a copy that is being preserved applies uncommitted entries (T5)
 }
 
-// lookup reads a value. The version is zero if there is none. ok is false if storage failed. The
-// caller then sends the read to a replica, which responds with the error.
-func lookup(state *storage.Partition, op *replica.Operation) (a replica.Response, version entry.Version, ok bool) {
-	value, size, version, found, err := state.GetUpTo(op.Key, op.MaxValueSize)
+// lookup reads a value. The version is zero if there is none. After an error the caller sends the read to the
+// primary, which waits for the disk, or responds with the error.
+func lookup(reader storage.Reader, state *storage.Partition, op *replica.Operation) (a replica.Response, version entry.Version, err error) {
+	value, size, version, found, err := state.GetUpTo(reader, op.Key, op.MaxValueSize)
 	if err != nil {
-		return replica.Response{}, entry.Version{}, false
+		return replica.Response{}, entry.Version{}, err
 	}
 	a = replica.Response{Outcome: replica.NotFound, Partition: op.Partition}
 	if found {
@@ -173,9 +175,9 @@ func lookup(state *storage.Partition, op *replica.Operation) (a replica.Response
 		a.OmittedSize = size
 		a.Format = version.Format
 		a.Result = entry.Result{Sequence: version.Sequence}
-		return a, version, true
+		return a, version, nil
 	}
-	return a, entry.Version{}, true
+	return a, entry.Version{}, nil
 }
 
 // Changes returns what this node's replica knows of a followed partition; false if there is none. Applied
@@ -209,27 +211,26 @@ func (p Published) HasChanges(f *watch.Followed) bool {
 
 // List returns a linearizable page of the partitions that this node's replicas may serve now, and the
 // other partitions. It takes the steps of Read for each partition. Instead of one key, all keys of a
-// secondary must be clean when its scan begins.
-func (p Published) List(q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID) {
+// secondary must be clean when its scan begins. The only error is storage.ErrCold.
+func (p Published) List(reader storage.Reader, q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID, _ error) {
 	// Scans that begin in another order can deadlock with flushes: see storage.Scan.
 	partitions = slices.Compact(slices.Sorted(slices.Values(partitions)))
 	if q.Count {
-		return p.count(partitions, q.Stale, now)
+		page, others = p.count(partitions, q.Stale, now)
+		return page, others, nil
 	}
-	end := q.End()
 	for len(partitions) > 0 {
-		sources := make([]listing.Source, 0, len(partitions))
-		for _, id := range partitions {
-			if s := p.scan(id, end, q.Stale); s != nil {
-				sources = append(sources, s)
-			} else {
-				others = append(others, id)
-			}
+		sources, unserved, err := p.scanAll(reader, q, partitions)
+		if err == nil {
+			page, err = listing.Merge(q, sources)
 		}
-		page, err := listing.Merge(q, sources)
 		for _, s := range sources {
 			s.(*replicaScan).Close()
 		}
+		if errors.Is(err, storage.ErrCold) {
+			return listing.Page{}, nil, err
+		}
+		others = append(others, unserved...)
 		var failed *listing.SourceError
 		errors.As(err, &failed) // storage has reported the error
 		valid := partitions[:0:0]
@@ -246,11 +247,11 @@ func (p Published) List(q *listing.Query, partitions []partition.ID, now func() 
 			if q.Offsets {
 				page.Offsets = offsetsOf(sources)
 			}
-			return page, others
+			return page, others, nil
 		}
 		partitions = valid // the page is made again, because it has keys of the other partitions
 	}
-	return listing.Page{}, others
+	return listing.Page{}, others, nil
 }
 
 // count is List for a query that asks for the number of keys. It reads no file.
@@ -314,21 +315,31 @@ func (p Published) listable(id partition.ID, stale bool) *publishedReplica {
 	return at
 }
 
-// scan begins a scan of a replica; nil if this node may not serve the partition.
-func (p Published) scan(id partition.ID, end []byte, stale bool) *replicaScan {
-	at := p.listable(id, stale)
-	if at == nil {
-		return nil
+// scanAll begins scans of the partitions that this node may serve, and returns the other partitions. The caller closes
+// the scans, also after storage.ErrCold, which is the only error.
+func (p Published) scanAll(reader storage.Reader, q *listing.Query, partitions []partition.ID) (scans []listing.Source, others []partition.ID, _ error) {
+	scans = make([]listing.Source, 0, len(partitions))
+	end := q.End()
+	for _, id := range partitions {
+		at := p.listable(id, q.Stale)
+		if at == nil {
+			others = append(others, id)
+			continue
+		}
+		s, err := at.state.Scan(reader, end)
+		if errors.Is(err, storage.ErrCold) {
+			return scans, nil, err
+		} else if err != nil {
+			others = append(others, id)
+			continue
+		}
+		scan := &replicaScan{Scan: s, id: id, published: at, logged: at.state.LoggedNow()}
+		if at.view != nil {
+			scan.lineage = at.view.Lineage
+		}
+		scans = append(scans, scan)
 	}
-	s, err := at.state.Scan(end)
-	if err != nil {
-		return nil
-	}
-	out := &replicaScan{Scan: s, id: id, published: at, logged: at.state.LoggedNow()}
-	if at.view != nil {
-		out.lineage = at.view.Lineage
-	}
-	return out
+	return scans, others, nil
 }
 
 // replicaScan is the scan of a replica as a source of a page.
@@ -349,47 +360,4 @@ func (s *replicaScan) Item(withValue bool) (listing.Item, error) {
 		out.ExpiresIn = time.Duration(max(expires, s.logged)-s.logged) * time.Millisecond
 	}
 	return out, err
-}
-
-// IsCold reports whether an operation may have to read the partition's file.
-func (p Published) IsCold(op *replica.Operation) bool {
-	at := p.load(op.Partition)
-	if at == nil {
-		return false
-	}
-	if op.Idempotency != nil && !at.state.IsResultInMemory(op.Idempotency.ID) {
-		return true
-	}
-	if op.Transaction == nil {
-		return !at.state.IsInMemory(op.Key)
-	}
-	for key := range op.Transaction.Keys {
-		if !at.state.IsInMemory(key) {
-			return true
-		}
-	}
-	return false
-}
-
-// warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.
-// It may block. It ignores errors: the executor gets the same errors, and reports them.
-func (p Published) warm(op *replica.Operation) {
-	at := p.load(op.Partition)
-	if at == nil {
-		return
-	}
-	state := at.state
-	if op.Idempotency != nil {
-		_, _, _ = state.IdempotencyResult(op.Idempotency.ID)
-	}
-	switch {
-	case op.Transaction != nil:
-		for key := range op.Transaction.Keys {
-			_, _, _ = state.Lookup(key)
-		}
-	case op.Action == replica.Get, op.Action == replica.Touch:
-		_, _, _, _, _ = state.GetUpTo(op.Key, op.MaxValueSize)
-	default:
-		_, _, _ = state.Lookup(op.Key)
-	}
 }

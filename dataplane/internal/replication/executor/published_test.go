@@ -223,7 +223,7 @@ func TestListScansEachPartitionOnceInOrder(t *testing.T) {
 		p.Install(id, engine.CreatePartition(id, 7))
 	}
 	q := &listing.Query{Limit: 1, MaxBytes: 1 << 10, Stale: true, Offsets: true}
-	page, _ := p.List(q, []partition.ID{2, 0, 1, 2}, func() replica.Time { return 1 })
+	page, _, _ := p.List(storage.ForList, q, []partition.ID{2, 0, 1, 2}, func() replica.Time { return 1 })
 	var scanned []partition.ID
 	for _, at := range page.Offsets { // each scan adds one, in the order in which the scans began
 		scanned = append(scanned, at.Partition)
@@ -252,7 +252,7 @@ func TestCountHasOnlyPartitionsThatMayBeRead(t *testing.T) {
 		p.Install(partition.ID(id), state)
 		p.Publish(partition.ID(id), view)
 	}
-	page, others := p.List(&listing.Query{Count: true}, []partition.ID{0, 1, 1, 2, 3, 4, 5, 6}, func() replica.Time { return 100 })
+	page, others, _ := p.List(storage.ForList, &listing.Query{Count: true}, []partition.ID{0, 1, 1, 2, 3, 4, 5, 6}, func() replica.Time { return 100 })
 	slices.Sort(others)
 	if page.Count != 1+2 || len(page.Items) != 0 || !slices.Equal(others, []partition.ID{2, 3, 4, 5, 6}) {
 		t.Errorf("got %+v without %v, want the 3 keys of partitions 0 and 1", page, others)
@@ -268,7 +268,7 @@ func BenchmarkCount(b *testing.B) {
 		p.Publish(id, &replica.View{Serving: true, SoleReplica: true})
 	}
 	for b.Loop() {
-		p.List(&listing.Query{Count: true}, all, func() replica.Time { return 1 })
+		p.List(storage.ForList, &listing.Query{Count: true}, all, func() replica.Time { return 1 })
 	}
 }
 

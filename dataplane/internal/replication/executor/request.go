@@ -49,10 +49,7 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 		r.rejectOverloaded(&op)
 	case e.Published.IsCold(&op):
 		cold := op // the copy keeps op on the stack
-		e.Workers.Go(func() {
-			e.Published.warm(&cold)
-			e.enqueue(&cold, r)
-		})
+		e.Workers.Go(func() { e.submitCold(&cold, r) })
 	default:
 		e.enqueue(&op, r)
 	}

@@ -97,10 +97,13 @@ func (s *DataStats) addItem(key, stored []byte, sign int64) {
 }
 
 // bucketWriter writes items in one transaction and keeps the sums and statistics up to date. All
-// writes to the buckets must go through a bucketWriter.
+// writes to the buckets must go through a bucketWriter. bbolt must meet neither a cold page nor a loop, so load
+// precedes the write of a key, unless the caller has just read or written the key's leaf.
 type bucketWriter struct {
-	tx            *bbolt.Tx
+	tx            *mappedTx
 	buckets       [numBuckets]*bbolt.Bucket // a bucket is nil until its first use
+	cursors       [numBuckets]*cursor
+	merges        merges
 	sums          bucketSums
 	stats         DataStats
 	recordChanges bool // the writer fills changes
@@ -110,7 +113,8 @@ type bucketWriter struct {
 // bucket returns a bucket; nil if it does not exist.
 func (w *bucketWriter) bucket(kind bucketKind) *bbolt.Bucket {
 	if w.buckets[kind] == nil {
-		w.buckets[kind] = w.tx.Bucket(bucketNames[kind])
+		w.cursors[kind] = w.tx.cursor(bucketNames[kind])
+		w.buckets[kind] = w.tx.bolt.Bucket(bucketNames[kind])
 	}
 	return w.buckets[kind]
 }
@@ -120,17 +124,37 @@ func (w *bucketWriter) ensureBucket(kind bucketKind) (*bbolt.Bucket, error) {
 	if b := w.bucket(kind); b != nil {
 		return b, nil
 	}
-	b, err := w.tx.CreateBucket(bucketNames[kind])
+	b, err := w.tx.bolt.CreateBucket(bucketNames[kind])
 	w.buckets[kind] = b
 	return b, err
 }
 
 // get returns the value of a key; nil if there is none.
 func (w *bucketWriter) get(kind bucketKind, key []byte) []byte {
+	w.load(kind, key)
 	if b := w.bucket(kind); b != nil {
 		return b.Get(key)
 	}
 	return nil
+}
+
+// load loads the pages that a put of a key reads. It returns the value that the key had before the transaction, or nil.
+func (w *bucketWriter) load(kind bucketKind, key []byte) []byte {
+	if w.bucket(kind) == nil || w.cursors[kind] == nil {
+		return nil
+	}
+	old := w.cursors[kind].Get(key)
+	w.cursors[kind].loadLeaf()
+	return old
+}
+
+// loadForDelete is load for a key that is deleted next. It also loads the pages that the commit reads for that.
+func (w *bucketWriter) loadForDelete(kind bucketKind, key []byte) []byte {
+	old := w.load(kind, key)
+	if old != nil {
+		w.merges.noteDelete(w.cursors[kind], len(key)+len(old), w.buckets[kind].FillPercent)
+	}
+	return old
 }
 
 // put stores an item. old is the current value, as get returns it; nil for a new key. key and
@@ -297,8 +321,11 @@ func (s *DataStats) walk(w *codec.Walker) {
 	}
 }
 
-func putMeta(tx *bbolt.Tx, m *Meta) error {
-	b, err := tx.CreateBucketIfNotExists(metaBucket)
+func putMeta(tx *mappedTx, m *Meta) error {
+	if c := tx.cursor(metaBucket); c != nil {
+		c.Get(metaKey) // bucketWriter says why
+	}
+	b, err := tx.bolt.CreateBucketIfNotExists(metaBucket)
 	if err != nil {
 		return err
 	}

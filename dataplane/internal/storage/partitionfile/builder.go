@@ -3,8 +3,6 @@ package partitionfile
 import (
 	"errors"
 	"os"
-
-	"go.etcd.io/bbolt"
 )
 
 const (
@@ -24,7 +22,7 @@ const (
 type fileBuilder struct {
 	path           string
 	file           *File         // nil after Abort
-	tx             *bbolt.Tx     // the open transaction; nil between transactions
+	tx             *mappedTx     // the open transaction; nil between transactions
 	writer         *bucketWriter // the writer of tx
 	sums           bucketSums    // the sums as of the last commit
 	stats          DataStats     // the statistics as of the last commit
@@ -56,13 +54,13 @@ func (b *fileBuilder) begin() (err error) {
 	if b.tx != nil {
 		return nil
 	}
-	if b.tx, err = b.file.begin(true); err != nil {
+	if b.tx, err = b.file.begin(ForMaintenance, true); err != nil {
 		return err
 	}
 	b.writer = &bucketWriter{tx: b.tx, sums: b.sums, stats: b.stats}
 	if !b.bucketsCreated {
 		for _, name := range [][]byte{dataBucket, requestBucket, metaBucket} {
-			if _, err := b.tx.CreateBucket(name); err != nil {
+			if _, err := b.tx.bolt.CreateBucket(name); err != nil {
 				return err
 			}
 		}
@@ -87,7 +85,7 @@ func (b *fileBuilder) commit() error {
 	if b.tx == nil {
 		return nil
 	}
-	tx := b.tx
+	tx := b.tx.bolt
 	b.sums = b.writer.sums
 	b.stats = b.writer.stats
 	b.tx = nil
@@ -129,7 +127,9 @@ func (b *fileBuilder) Abort() error {
 		return nil
 	}
 	b.file = nil
-	_ = f.rollBack(b.tx) // the file is removed anyway
+	if b.tx != nil {
+		_ = f.rollBack(b.tx.bolt) // the file is removed anyway
+	}
 	b.tx = nil
 	err := withoutCorruption(f.Close())
 	if f.path == b.path {

@@ -6,8 +6,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-
-	"go.etcd.io/bbolt"
 )
 
 const (
@@ -36,6 +34,7 @@ func (f *File) BeginCompaction(path string, mapSize int64) (*Compaction, error) 
 	if err != nil {
 		return nil, err
 	}
+	target.file.ObserveWaits(f.cache.onWait)
 	c := &Compaction{source: f, target: target, changed: &changedKeys{}}
 	f.compactionChanges.Store(c.changed)
 	return c, nil
@@ -48,8 +47,8 @@ func (c *Compaction) Finish() (*File, error) {
 		return nil, err
 	}
 	var meta Meta
-	err := c.source.view(func(tx *bbolt.Tx) (err error) {
-		meta, err = decodeMeta(tx.Bucket(metaBucket).Get(metaKey))
+	err := c.source.view(ForMaintenance, func(tx *mappedTx) (err error) {
+		meta, err = tx.meta()
 		return err
 	})
 	if err != nil {
@@ -119,13 +118,12 @@ func (c *Compaction) Copy(throttle func(size int64) error) error {
 func (c *Compaction) copyBatch() error {
 	var items []copiedItem
 	next := c.position
-	err := c.source.view(func(tx *bbolt.Tx) error {
+	err := c.source.view(ForMaintenance, func(tx *mappedTx) error {
 		for bytes := 0; next.kind < numBuckets; next = (scanPosition{kind: next.kind + 1}) {
-			b := tx.Bucket(bucketNames[next.kind])
-			if b == nil {
+			cursor := tx.cursor(bucketNames[next.kind])
+			if cursor == nil {
 				continue
 			}
-			cursor := b.Cursor()
 			for k, stored := cursor.Seek([]byte(next.key)); k != nil; k, stored = cursor.Next() {
 				if bytes >= buildBatchBytes {
 					next.key = string(k)
@@ -172,10 +170,10 @@ func (c *Compaction) catchUp() error {
 	changed := slices.DeleteFunc(c.changed.take(), func(k changedKey) bool { return !c.position.hasPassed(k.kind, k.key) })
 	for len(changed) > 0 {
 		var items []copiedItem
-		err := c.source.view(func(tx *bbolt.Tx) error {
+		err := c.source.view(ForMaintenance, func(tx *mappedTx) error {
 			for bytes := 0; bytes < buildBatchBytes && len(changed) > 0; changed = changed[1:] {
 				item := copiedItem{changedKey: changed[0]}
-				if b := tx.Bucket(bucketNames[item.kind]); b != nil {
+				if b := tx.cursor(bucketNames[item.kind]); b != nil {
 					item.stored = slices.Clone(b.Get([]byte(item.key)))
 				}
 				if item.stored != nil {
@@ -296,10 +294,10 @@ const usageSamples = 64
 // file leave half-empty pages and few free ones. ok is false if flushes replaced the meta page
 // meanwhile.
 func (f *File) Usage() (u Usage, ok bool, err error) {
-	err = f.view(func(tx *bbolt.Tx) error {
+	err = f.view(ForMaintenance, func(tx *mappedTx) error {
 		r := pageReader{file: f.handle, pageSize: f.pageSize}
-		m, valid, err := r.readMetaPage(uint64(tx.ID()) % 2)
-		if err != nil || !valid || m.txID != uint64(tx.ID()) {
+		m, valid, err := r.readMetaPage(uint64(tx.bolt.ID()) % 2)
+		if err != nil || !valid || m.txID != uint64(tx.bolt.ID()) {
 			return err
 		}
 		r.pageCount = m.pageCount

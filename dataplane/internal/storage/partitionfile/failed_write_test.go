@@ -6,7 +6,6 @@ import (
 	"syscall"
 	"testing"
 
-	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -28,7 +27,7 @@ func TestFailedCommitIsRetriedOnlyIfInvisible(t *testing.T) {
 			if visible {
 				cache.flush(put(2, "key", "new"))
 			}
-			err = f.update(func(*bbolt.Tx) error {
+			err = f.update(func(*mappedTx) error {
 				_, err := f.handle.WriteAt(readFile(t, cache.path), 0)
 				return errors.Join(err, unix.Dup2(int(full.Fd()), int(f.handle.Fd())))
 			})

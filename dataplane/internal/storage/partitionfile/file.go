@@ -51,6 +51,7 @@ type File struct {
 	mu        sync.Mutex                   // mu guards snapshots
 	snapshots map[*SnapshotReader]struct{} // open snapshots; nil once the file is closed
 
+	cache   pageCache
 	readers openReaders
 	kept    keptReader
 
@@ -84,6 +85,8 @@ func openFile(path string, mapSize int64) (*File, error) {
 			return err
 		}
 		f.pageSize = f.db.Info().PageSize
+		f.cache.file = f.handle
+		f.cache.setMap(f.db.Info().Data, 0)
 		return nil
 	})
 	return f, err
@@ -104,19 +107,14 @@ func Open(path string, mapSize int64) (f *File, err error) {
 	if f, err = openFile(path, max(mapSize, 2*info.Size())); err != nil {
 		return nil, err
 	}
-	err = f.view(func(tx *bbolt.Tx) error {
-		if size := tx.Size(); size > info.Size() {
+	err = f.view(ForMaintenance, func(tx *mappedTx) error {
+		if size := tx.bolt.Size(); size > info.Size() {
 			return fmt.Errorf("%w: it has %d bytes, want %d", disk.ErrCorrupt, info.Size(), size)
 		}
-		if err := f.checkLoops(tx.ID()); err != nil {
-			return err
-		}
-		b := tx.Bucket(metaBucket)
-		if b == nil || tx.Bucket(dataBucket) == nil || tx.Bucket(requestBucket) == nil {
-			return fmt.Errorf("%w: a bucket is missing", disk.ErrCorrupt)
-		}
-		f.committedTx.Store(int64(tx.ID()))
-		m, err = decodeMeta(b.Get(metaKey))
+		tx.requiredCursor(dataBucket)
+		tx.requiredCursor(requestBucket)
+		f.committedTx.Store(int64(tx.bolt.ID()))
+		m, err = tx.meta()
 		return err
 	})
 	if err != nil {
@@ -260,14 +258,23 @@ func recoverFault(path string, f func() error) (err error) {
 	previous := debug.SetPanicOnFault(true)
 	defer func() {
 		debug.SetPanicOnFault(previous)
-		if p := recover(); p != nil {
+		switch p := recover().(type) {
+		case nil:
+		case readFailure:
+			err = withPath(path, p.err)
+		default:
 			err = fmt.Errorf("%s is %w: %v", path, disk.ErrCorrupt, p)
 		}
 	}()
-	if err := f(); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+	return withPath(path, f())
+}
+
+// withPath names the file in an error. ErrCold is frequent, and never shown.
+func withPath(path string, err error) error {
+	if err == nil || errors.Is(err, ErrCold) {
+		return err
 	}
-	return nil
+	return fmt.Errorf("%s: %w", path, err)
 }
 
 // bbolt maps a file into memory, and replaces the map when the file outgrows it. For that bbolt
@@ -304,7 +311,10 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 	db, err = bbolt.Open(path, 0o600, &bbolt.Options{
 		Timeout: time.Second, FreelistType: bbolt.FreelistArrayType, InitialMmapSize: mapSize, NoStatistics: true,
 		OpenFile: func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
-			handle, err = os.OpenFile(name, flag, mode)
+			if handle, err = os.OpenFile(name, flag, mode); err == nil {
+				disk.ExpectRandomReads(handle)
+				loadFreelist(handle)
+			}
 			return handle, err
 		},
 	})
@@ -313,6 +323,20 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 	}
 	db.AllocSize = GrowStep
 	return db, handle, nil
+}
+
+// loadFreelist reads the newest freelist in one request. bbolt.Open would take a page fault for each 2 MiB of free
+// space. bbolt reports any damage.
+func loadFreelist(file *os.File) {
+	r := pageReader{file: file, pageSize: systemPageSize}
+	var newest boltMeta
+	for which := range uint64(2) {
+		if m, valid, _ := r.readMetaPage(which); valid && m.txID > newest.txID {
+			newest = m
+		}
+	}
+	r.pageCount = newest.pageCount
+	_, _ = r.readFreelist(newest.freelist)
 }
 
 // classifyOpenError marks an error of opening a file with disk.ErrCorrupt if the file's content is the

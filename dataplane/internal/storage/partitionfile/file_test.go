@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"testing"
 
-	"go.etcd.io/bbolt"
 	bboltErrors "go.etcd.io/bbolt/errors"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -168,8 +167,8 @@ func TestKeysInOrderFillPages(t *testing.T) {
 	t.Parallel()
 	f := newTestFile(t, puts(1, 1000, 100)...)
 	f.flush(puts(1001, 2000, 100)...)
-	err := f.view(func(tx *bbolt.Tx) error {
-		if s := tx.Bucket(dataBucket).Stats(); s.LeafInuse < s.LeafAlloc*8/10 {
+	err := f.view(ForRequest, func(tx *mappedTx) error {
+		if s := tx.bolt.Bucket(dataBucket).Stats(); s.LeafInuse < s.LeafAlloc*8/10 {
 			t.Errorf("the leaves use %d of %d bytes, want at least 80 %%", s.LeafInuse, s.LeafAlloc)
 		}
 		return nil

@@ -12,7 +12,6 @@ import (
 	"syscall"
 
 	"github.com/cespare/xxhash/v2"
-	"go.etcd.io/bbolt"
 	bboltErrors "go.etcd.io/bbolt/errors"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -57,8 +56,7 @@ type flushPlan struct {
 	stepBytes  int64
 	stepPages  int64
 
-	current    Meta             // the meta record of the latest step
-	nextExpiry entry.LoggedTime // the last step sets the earliest expiry in the file
+	current Meta // the meta record of the latest step
 }
 
 // Write writes a flush, in synced transactions that each take at most about stepBytes of memory. It returns the
@@ -70,7 +68,7 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 		return Never, fmt.Errorf("%s: the flush up to %v must be finished first", f.path, p.current.Unfinished.End)
 	}
 	p.pageBytes = max(int64(f.pageSize), maxLargeItemsPerPage*p.current.Stats.Bytes/max(1, p.current.Stats.Keys))
-	if err := f.view(p.prepare); err != nil {
+	if err := f.view(ForFlush, p.prepare); err != nil {
 		return Never, err
 	}
 	readerWait := maxReaderWait
@@ -80,7 +78,7 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 		}
 		if !p.current.IsUnfinished() {
 			f.dropForgottenFilters(p.current.LoggedTime)
-			return p.nextExpiry, nil
+			return f.NextExpiry(ForFlush)
 		}
 		if !b.IsUrgent && !f.HasSnapshots() { // a snapshot reads for minutes
 			readerWait = f.readers.awaitEarlier(int(f.committedTx.Load()), readerWait)
@@ -101,23 +99,22 @@ func latestWrites(entries []*entry.Entry) []*entry.Entry {
 	return sorted
 }
 
-// bbolt reads the pages that are not in the page cache one after the other, and each read blocks one of the Go
-// scheduler's processors. So a flush that changes a key for each readWholePerKey bytes of the file prefetches the
-// whole file. The WAL's fsyncs would wait too long behind more than maxReadWhole bytes.
+// A flush that changes a key for each readWholePerKey bytes of the file prefetches the whole file, which takes fewer
+// I/Os than its pages one by one. The WAL's fsyncs would wait too long behind more than maxReadWhole bytes.
 const (
 	readWholePerKey = 32 << 10
 	maxReadWhole    = 32 << 20
 )
 
 // prepare completes the plan from the file's state.
-func (p *flushPlan) prepare(tx *bbolt.Tx) (err error) {
+func (p *flushPlan) prepare(tx *mappedTx) (err error) {
 	if len(p.writes) == 0 {
 		return nil
 	}
-	p.stepPages = max(minStepPages, tx.Size()/p.pageBytes/stepsPerFile)
+	p.stepPages = max(minStepPages, tx.bolt.Size()/p.pageBytes/stepsPerFile)
 	p.isAppended[dataKind] = followsLastKey(tx, dataKind, p.writes[len(p.writes)/2].Key)
-	if !p.isAppended[dataKind] && tx.Size() <= min(maxReadWhole, int64(len(p.writes))*readWholePerKey) {
-		_ = willNeed(tx, 0, tx.Size()) // the request is only a hint
+	if !p.isAppended[dataKind] && tx.bolt.Size() <= min(maxReadWhole, int64(len(p.writes))*readWholePerKey) {
+		tx.file.cache.prefetch(0, len(tx.data))
 	}
 	p.index, err = indexChanges(tx, p.writes)
 	if len(p.index) > 0 { // up to half of the changes remove the items of overwritten values
@@ -128,35 +125,41 @@ func (p *flushPlan) prepare(tx *bbolt.Tx) (err error) {
 
 // followsLastKey reports whether a key is higher than all keys of a bucket. bbolt leaves a new
 // page half empty, and the pages of such keys would stay so: the file would be 1.8 times as large.
-func followsLastKey(tx *bbolt.Tx, kind bucketKind, key []byte) bool {
-	b := tx.Bucket(bucketNames[kind])
-	if b == nil {
+func followsLastKey(tx *mappedTx, kind bucketKind, key []byte) bool {
+	c := tx.cursor(bucketNames[kind])
+	if c == nil {
 		return true
 	}
-	following, _ := b.Cursor().Seek(key)
+	following, _ := c.Seek(key)
 	return following == nil
 }
 
 // put writes the next step, and its meta record.
 func (p *flushPlan) put(w *bucketWriter) error {
-	for _, kind := range []bucketKind{dataKind, dedupKind} {
-		if _, err := w.ensureBucket(kind); err != nil {
+	kinds := []bucketKind{dataKind, dedupKind}
+	if len(p.index) > 0 {
+		kinds = append(kinds, expiryKind)
+	}
+	for _, kind := range kinds {
+		b, err := w.ensureBucket(kind)
+		if err != nil {
 			return err
+		}
+		if p.isAppended[kind] {
+			b.FillPercent = sortedFillPercent
 		}
 	}
 	if err := p.putChanges(w); err != nil {
 		return err
-	}
-	for kind, b := range w.buckets {
-		if b != nil && p.isAppended[kind] {
-			b.FillPercent = sortedFillPercent
-		}
 	}
 	end := p.finish
 	if len(p.writes) > 0 {
 		end = p.split
 	}
 	if err := end(w); err != nil {
+		return err
+	}
+	if err := w.merges.check(); err != nil {
 		return err
 	}
 	p.current.sums = w.sums
@@ -166,24 +169,43 @@ func (p *flushPlan) put(w *bucketWriter) error {
 
 // putChanges writes changes until the step is full.
 func (p *flushPlan) putChanges(w *bucketWriter) (err error) {
+	var ahead lookahead
 	for size := 0; len(p.writes) > 0 && err == nil; size += itemOverhead {
-		stats := w.tx.Stats()
+		stats := w.tx.bolt.Stats()
 		pages := stats.GetNodeCount()
 		isFull := int64(size)+pages*p.pageBytes >= p.stepBytes || (pages >= p.stepPages && !p.IsUrgent)
-		switch e := p.writes[0]; {
-		case isFull && size > 0:
+		if isFull && size > 0 {
 			return nil
-		case len(p.index) > 0:
-			size += len(p.index[0].key)
-			err = p.index[0].put(w)
-			p.index = p.index[1:]
-		default:
-			size += len(e.Format) + len(e.Key) + len(e.Value)
-			err = putEntry(w, e)
-			p.writes = p.writes[1:]
 		}
+		ahead.advance(w.tx, len(p.index)+len(p.writes), func(i int) { p.oldValue(w, i) })
+		old := p.oldValue(w, 0)
+		if len(p.index) > 0 {
+			size += len(p.index[0].key)
+			err = p.index[0].put(w, old)
+			p.index = p.index[1:]
+			continue
+		}
+		e := p.writes[0]
+		size += len(e.Format) + len(e.Key) + len(e.Value)
+		err = putEntry(w, e, old)
+		p.writes = p.writes[1:]
 	}
 	return err
+}
+
+// oldValue returns the item that one of the remaining changes replaces, or nil. No two changes have the same key.
+func (p *flushPlan) oldValue(w *bucketWriter, i int) []byte {
+	if i < len(p.index) && p.index[i].isRemoval {
+		return w.loadForDelete(expiryKind, p.index[i].key)
+	}
+	if i < len(p.index) {
+		return w.load(expiryKind, p.index[i].key)
+	}
+	e := p.writes[i-len(p.index)]
+	if e.Kind == entry.Delete {
+		return w.loadForDelete(dataKind, e.Key)
+	}
+	return w.load(dataKind, e.Key)
 }
 
 // split ends a step that is not the last one.
@@ -205,7 +227,7 @@ func (p *flushPlan) split(*bucketWriter) error {
 
 // finish ends the last step. It writes the results of requests, the locks and the commit records, which
 // therefore always match the file's position.
-func (p *flushPlan) finish(w *bucketWriter) (err error) {
+func (p *flushPlan) finish(w *bucketWriter) error {
 	p.current = p.Meta
 	if err := putSessions(w, p.Sessions); err != nil {
 		return err
@@ -213,11 +235,7 @@ func (p *flushPlan) finish(w *bucketWriter) (err error) {
 	if err := putIdempotency(w, p.Flush); err != nil {
 		return err
 	}
-	if err := putTwoPhase(w, p.Entries); err != nil {
-		return err
-	}
-	p.nextExpiry, err = nextExpiry(w.tx)
-	return err
+	return putTwoPhase(w, p.Entries)
 }
 
 // writeStep writes a step in one synced transaction. After an error that wraps disk.ErrTransient, the
@@ -229,12 +247,12 @@ func (f *File) writeStep(p *flushPlan) error {
 	before := f.meta.Load()
 	compactionChanges := f.compactionChanges.Load()
 	w := &bucketWriter{sums: before.sums, stats: before.Stats, recordChanges: compactionChanges != nil || f.scrubScan.Load() != nil}
-	err := f.update(func(tx *bbolt.Tx) error {
+	err := f.update(func(tx *mappedTx) error {
 		w.tx = tx
 		if err := p.put(w); err != nil {
 			return err
 		}
-		txID = tx.ID()
+		txID = tx.bolt.ID()
 		if s := f.scrubScan.Load(); s != nil && w.recordChanges {
 			a = s.announce(txID, w.changes)
 		}
@@ -246,7 +264,7 @@ func (f *File) writeStep(p *flushPlan) error {
 		}
 		return err
 	}
-	stats := w.tx.Stats()
+	stats := w.tx.bolt.Stats()
 	f.flushedBytes.Add(stats.GetPageAlloc() + int64(f.pageSize)) // bbolt does not count its meta page
 	meta := p.current                                            // a copy, because the next step changes the plan
 	f.meta.Store(&meta)
@@ -261,8 +279,7 @@ func (f *File) writeStep(p *flushPlan) error {
 	return nil
 }
 
-func putEntry(w *bucketWriter, e *entry.Entry) error {
-	old := w.get(dataKind, e.Key)
+func putEntry(w *bucketWriter, e *entry.Entry, old []byte) error {
 	if e.Kind == entry.Delete {
 		return w.delete(dataKind, e.Key, old)
 	}

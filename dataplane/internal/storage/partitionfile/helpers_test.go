@@ -73,7 +73,7 @@ func (f *testFile) flush(entries ...*entry.Entry) {
 
 // get is Get without a limit.
 func (f *File) get(key []byte) (value []byte, version entry.Version, found bool, err error) {
-	value, _, version, found, err = f.Get(key, AnySize)
+	value, _, version, found, err = f.Get(ForRequest, key, AnySize)
 	return value, version, found, err
 }
 

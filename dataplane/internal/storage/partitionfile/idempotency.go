@@ -130,17 +130,16 @@ func putBlock(w *bucketWriter, key, stored []byte) error {
 		return err
 	}
 	b.FillPercent = 1
-	return w.put(idempotencyKind, key, b.Get(key), stored)
+	return w.put(idempotencyKind, key, w.get(idempotencyKind, key), stored)
 }
 
 // deleteForgottenRuns deletes the oldest runs. It begins no further run after limit blocks.
 func deleteForgottenRuns(w *bucketWriter, now entry.LoggedTime, limit int) error {
-	b := w.bucket(idempotencyKind)
-	if b == nil {
+	c := w.tx.cursor(idempotencyBucket)
+	if c == nil {
 		return nil
 	}
 	var keys [][]byte
-	c := b.Cursor()
 	for k, stored := c.First(); k != nil; k, stored = c.Next() {
 		if _, err := verifyBlock(k, stored); err != nil {
 			return err
@@ -151,7 +150,7 @@ func deleteForgottenRuns(w *bucketWriter, now entry.LoggedTime, limit int) error
 		keys = append(keys, k)
 	}
 	for _, k := range keys {
-		if err := w.delete(idempotencyKind, k, b.Get(k)); err != nil {
+		if err := w.delete(idempotencyKind, k, w.loadForDelete(idempotencyKind, k)); err != nil {
 			return err
 		}
 	}

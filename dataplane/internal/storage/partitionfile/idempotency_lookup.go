@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
-	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
@@ -71,23 +70,17 @@ func (f *File) currentFilters() *runFilters {
 	return nil
 }
 
-// MayHaveResult reports whether IdempotencyResult would read the file.
-func (f *File) MayHaveResult(id entry.IdempotencyID) bool {
-	s := f.currentFilters()
-	return s == nil || len(s.candidates(id)) > 0
-}
-
 // IdempotencyResult returns the latest result of an ID. In a file that is known to be corrupt,
 // IdempotencyResult reports no result as absent.
-func (f *File) IdempotencyResult(id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+func (f *File) IdempotencyResult(reader Reader, id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
 	s := f.currentFilters()
 	if s == nil {
-		if s, err = f.updateFilters(); err != nil {
+		if s, err = f.updateFilters(reader); err != nil {
 			return r, false, err
 		}
 	}
 	for _, name := range s.candidates(id) {
-		if r, found, err = f.findInRun(name, id); found || err != nil {
+		if r, found, err = f.findInRun(reader, name, id); found || err != nil {
 			return r, found, err
 		}
 	}
@@ -97,14 +90,14 @@ func (f *File) IdempotencyResult(id entry.IdempotencyID) (r entry.IdempotencyRes
 	return r, false, err
 }
 
-func (f *File) findInRun(name runName, id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
-	err = f.view(func(tx *bbolt.Tx) error {
-		b := tx.Bucket(idempotencyBucket)
+func (f *File) findInRun(reader Reader, name runName, id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+	err = f.view(reader, func(tx *mappedTx) error {
+		c := tx.requiredCursor(idempotencyBucket)
 		key := name.key(id)
-		if _, err := findItem(b.Cursor(), idempotencyKind, key); err != nil { // damage may mislead the search
+		if _, err := findItem(c, idempotencyKind, key); err != nil { // damage may mislead the search
 			return err
 		}
-		k, stored := b.Cursor().Seek(key)
+		k, stored := c.Seek(key)
 		if !bytes.HasPrefix(k, name[:]) {
 			return nil
 		}
@@ -120,8 +113,13 @@ func (f *File) findInRun(name runName, id entry.IdempotencyID) (r entry.Idempote
 }
 
 // updateFilters brings the filters up to date, and verifies that they cover all results.
-func (f *File) updateFilters() (*runFilters, error) {
-	f.filtersMu.Lock()
+// CacheOnly builds only the filters of new runs: the whole bucket takes too long, even from the page cache.
+func (f *File) updateFilters(reader Reader) (*runFilters, error) {
+	if reader != CacheOnly {
+		f.filtersMu.Lock()
+	} else if len(f.filters.Load().runs) == 0 || !f.filtersMu.TryLock() {
+		return nil, ErrCold
+	}
 	defer f.filtersMu.Unlock()
 	if s := f.currentFilters(); s != nil {
 		return s, nil
@@ -130,12 +128,12 @@ func (f *File) updateFilters() (*runFilters, error) {
 		return nil, fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
 	s := &runFilters{}
-	err := f.view(func(tx *bbolt.Tx) error {
-		m, err := decodeMeta(tx.Bucket(metaBucket).Get(metaKey))
+	err := f.view(reader, func(tx *mappedTx) error {
+		m, err := tx.meta()
 		if err != nil {
 			return err
 		}
-		if s.runs, err = readRuns(tx.Bucket(idempotencyBucket), f.filters.Load().runs); err != nil {
+		if s.runs, err = readRuns(tx.cursor(idempotencyBucket), f.filters.Load().runs); err != nil {
 			return err
 		}
 		for i := range s.runs {
@@ -150,11 +148,10 @@ func (f *File) updateFilters() (*runFilters, error) {
 }
 
 // readRuns returns the filters of all runs. It reads only the runs that follow the known ones.
-func readRuns(b *bbolt.Bucket, known []runFilter) (runs []runFilter, err error) {
-	if b == nil { // a compaction omits an empty bucket
+func readRuns(c *cursor, known []runFilter) (runs []runFilter, err error) {
+	if c == nil { // a compaction omits an empty bucket
 		return nil, nil
 	}
-	c := b.Cursor()
 	k, stored := c.First()
 	if first := slices.IndexFunc(known, func(r runFilter) bool { return bytes.HasPrefix(k, r.name[:]) }); first >= 0 {
 		runs = slices.Clone(known[first:])

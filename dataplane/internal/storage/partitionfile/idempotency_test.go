@@ -5,8 +5,6 @@ import (
 	"errors"
 	"testing"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
@@ -31,7 +29,7 @@ func keyedPuts(first, last uint64, at entry.LoggedTime) (entries []*entry.Entry)
 func wantResults(t *testing.T, f *File, first, last uint64) {
 	t.Helper()
 	for s := uint64(1); s <= last+100; s++ {
-		r, found, err := f.IdempotencyResult(idOf(s))
+		r, found, err := f.IdempotencyResult(ForRequest, idOf(s))
 		if err != nil || found != (first <= s && s <= last) || (found && r.Result.Sequence != s) {
 			t.Fatalf("result %d: %+v, found %v, %v; want the results %d to %d", s, r, found, err, first, last)
 		}
@@ -49,7 +47,7 @@ func TestRunsAreFoundUntilForgotten(t *testing.T) {
 	}
 	reads := 0
 	for n := range uint64(10_000) {
-		if f.MayHaveResult(idOf(1<<32 + n)) {
+		if len(f.currentFilters().candidates(idOf(1<<32+n))) > 0 {
 			reads++
 		}
 	}
@@ -73,7 +71,7 @@ func TestLatestResultCounts(t *testing.T) {
 	}
 	f := newTestFile(t, entries[0])
 	f.flush(entries[1:]...)
-	if r, _, err := f.IdempotencyResult(idOf(1)); err != nil || r.Result.Sequence != 3 {
+	if r, _, err := f.IdempotencyResult(ForRequest, idOf(1)); err != nil || r.Result.Sequence != 3 {
 		t.Errorf("got %+v, %v; want the result of entry 3", r, err)
 	}
 }
@@ -81,15 +79,15 @@ func TestLatestResultCounts(t *testing.T) {
 func TestHiddenBlockIsNotAbsent(t *testing.T) {
 	t.Parallel()
 	f := newTestFile(t, keyedPuts(1, 100, 0)...)
-	err := f.update(func(tx *bbolt.Tx) error {
-		c := tx.Bucket(idempotencyBucket).Cursor()
+	err := f.update(func(tx *mappedTx) error {
+		c := tx.bolt.Bucket(idempotencyBucket).Cursor()
 		c.Last()
 		return c.Delete()
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := f.IdempotencyResult(idOf(101)); !errors.Is(err, disk.ErrCorrupt) {
+	if _, _, err := f.IdempotencyResult(ForRequest, idOf(101)); !errors.Is(err, disk.ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)
 	}
 }
@@ -124,14 +122,18 @@ func TestEarlierLayoutIsRejected(t *testing.T) {
 	}
 }
 
-// An executor looks up an ID without help only if MayHaveResult is false. It must not be the one that builds the filters.
+// A reader that must not wait does not read the whole bucket.
 func TestLookupIsColdUntilFiltersExist(t *testing.T) {
 	t.Parallel()
 	f := newTestFile(t, keyedPuts(1, 100, 0)...)
-	if !f.MayHaveResult(idOf(101)) || len(f.filters.Load().runs) > 0 {
+	if _, _, err := f.IdempotencyResult(CacheOnly, idOf(101)); !errors.Is(err, ErrCold) || len(f.filters.Load().runs) > 0 {
 		t.Error("want a cold lookup, and no filters yet")
 	}
-	if _, _, err := f.IdempotencyResult(idOf(101)); err != nil || f.MayHaveResult(idOf(101)) {
-		t.Errorf("the second lookup is cold too; the first returned %v", err)
+	if _, _, err := f.IdempotencyResult(ForRequest, idOf(101)); err != nil {
+		t.Fatal(err)
+	}
+	f.flush(keyedPuts(101, 200, 0)...)
+	if _, found, err := f.IdempotencyResult(CacheOnly, idOf(101)); !found {
+		t.Errorf("the result of the next flush is not found in the page cache: %v", err)
 	}
 }

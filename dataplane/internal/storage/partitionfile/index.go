@@ -3,10 +3,9 @@ package partitionfile
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
-
-	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -38,17 +37,14 @@ func decodeIndexItem(k, stored []byte) (entry.LoggedTime, error) {
 
 // scanIndex returns copies of up to limit keys of the index that follow the key after, as long as their times
 // are at most until. next is the time of the following item, or Never.
-func scanIndex(tx *bbolt.Tx, after []byte, limit int, until entry.LoggedTime) (due [][]byte, next entry.LoggedTime, err error) {
-	b := tx.Bucket(expiryBucket)
-	if b == nil {
+func scanIndex(tx *mappedTx, after []byte, limit int, until entry.LoggedTime) (due [][]byte, next entry.LoggedTime, err error) {
+	c := tx.cursor(expiryBucket)
+	if c == nil {
 		return nil, Never, nil
 	}
-	c := b.Cursor()
-	k, stored := c.First()
-	if after != nil {
-		if k, stored = c.Seek(after); bytes.Equal(k, after) {
-			k, stored = c.Next()
-		}
+	k, stored := c.Seek(after)
+	if after != nil && bytes.Equal(k, after) {
+		k, stored = c.Next()
 	}
 	for ; k != nil; k, stored = c.Next() {
 		at, err := decodeIndexItem(k, stored)
@@ -69,31 +65,38 @@ type ExpiryScan struct {
 	after []byte           // Expired has returned the items up to this key
 }
 
-// Expired continues a scan, and returns up to limit keys whose values expire by a logged time.
-func (f *File) Expired(scan ExpiryScan, until entry.LoggedTime, limit int) (keys [][]byte, next ExpiryScan, err error) {
-	err = f.view(func(tx *bbolt.Tx) (err error) {
-		keys, scan.Next, err = scanIndex(tx, scan.after, limit, until)
-		return err
+// Expired continues a scan, and returns up to limit keys whose values expire by a logged time. It loads the pages that
+// Lookup needs for these keys. With ErrCold, the keys and the scan end before the first key that needs the disk.
+func (f *File) Expired(reader Reader, scan ExpiryScan, until entry.LoggedTime, limit int) (keys [][]byte, _ ExpiryScan, err error) {
+	err = f.view(reader, func(tx *mappedTx) error {
+		due, next, err := scanIndex(tx, scan.after, limit, until)
+		if err != nil {
+			return err
+		}
+		values := tx.values()
+		var ahead lookahead
+		for i, item := range due {
+			ahead.advance(tx, len(due)-i, func(j int) { values.Get(due[i+j][8:]) })
+			err := recoverFault(f.path, func() error {
+				_, err := findItem(values, dataKind, item[8:])
+				return err
+			})
+			if errors.Is(err, ErrCold) || (err != nil && reader != CacheOnly) { // otherwise Lookup reports the damage
+				return err
+			}
+			keys = append(keys, item[8:])
+			scan.after = item
+		}
+		scan.Next = next
+		return nil
 	})
-	if len(keys) > 0 {
-		scan.after = bytes.Clone(keys[len(keys)-1])
-	}
-	for i, k := range keys {
-		keys[i] = k[8:]
-	}
 	return keys, scan, err
 }
 
-// nextExpiry returns the earliest expiry in the file, or Never.
-func nextExpiry(tx *bbolt.Tx) (entry.LoggedTime, error) {
-	_, next, err := scanIndex(tx, nil, 0, Never)
-	return next, err
-}
-
 // NextExpiry returns the earliest expiry in the file, or Never.
-func (f *File) NextExpiry() (at entry.LoggedTime, err error) {
-	err = f.view(func(tx *bbolt.Tx) error {
-		at, err = nextExpiry(tx)
+func (f *File) NextExpiry(reader Reader) (at entry.LoggedTime, err error) {
+	err = f.view(reader, func(tx *mappedTx) error {
+		_, at, err = scanIndex(tx, nil, 0, Never)
 		return err
 	})
 	return at, err
@@ -106,16 +109,18 @@ type indexChange struct {
 }
 
 // indexChanges returns how writes change the index, in key order. It reads no value if the file has no index.
-func indexChanges(tx *bbolt.Tx, writes []*entry.Entry) (changes []indexChange, err error) {
-	var values *bbolt.Cursor
-	if tx.Bucket(expiryBucket) != nil {
-		values = tx.Bucket(dataBucket).Cursor()
+func indexChanges(tx *mappedTx, writes []*entry.Entry) (changes []indexChange, err error) {
+	var values *cursor
+	if tx.cursor(expiryBucket) != nil {
+		values = tx.values()
 	}
-	for _, e := range writes {
+	var ahead lookahead
+	for i, e := range writes {
 		var old entry.Version
 		if values != nil {
-			if k, stored := values.Seek(e.Key); bytes.Equal(k, e.Key) {
-				old, err = decodeVersion(k, stored)
+			ahead.advance(tx, len(writes)-i, func(j int) { values.Get(writes[i+j].Key) })
+			if stored := values.Get(e.Key); stored != nil {
+				old, err = decodeVersion(e.Key, stored)
 			}
 		}
 		if err != nil {
@@ -135,8 +140,7 @@ func indexChanges(tx *bbolt.Tx, writes []*entry.Entry) (changes []indexChange, e
 	return changes, nil
 }
 
-func (c indexChange) put(w *bucketWriter) error {
-	old := w.get(expiryKind, c.key)
+func (c indexChange) put(w *bucketWriter, old []byte) error {
 	if c.isRemoval {
 		return w.delete(expiryKind, c.key, old)
 	}
@@ -149,5 +153,5 @@ func indexExpiry(w *bucketWriter, key []byte, at entry.LoggedTime) error {
 		return nil
 	}
 	k := indexKey(at, key)
-	return w.put(expiryKind, k, nil, indexValue(k))
+	return w.put(expiryKind, k, w.load(expiryKind, k), indexValue(k))
 }

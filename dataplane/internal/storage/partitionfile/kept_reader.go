@@ -1,9 +1,8 @@
 package partitionfile
 
 import (
+	"errors"
 	"sync"
-
-	"go.etcd.io/bbolt"
 )
 
 // maxKeptLookups is how many lookups share a transaction. bbolt verifies its meta pages only when one begins.
@@ -13,11 +12,11 @@ const maxKeptLookups = 1024
 // 7 allocations, and 13 % of the CPU time of a pipelined GET.
 //
 // The transaction never overlaps a write transaction or Close: see suspendKept. So it has the newest state, keeps no
-// page from being reused, and delays no new memory map.
+// page from being reused, and delays no new memory map. It never waits for the disk, because a flush would wait too.
 type keptReader struct {
-	mu      sync.Mutex    // a lookup never waits for mu, but begins a transaction of its own
-	tx      *bbolt.Tx     // nil until the next lookup
-	cursor  *bbolt.Cursor // the cursor of the data bucket
+	mu      sync.Mutex // a lookup never waits for mu, but begins a transaction of its own
+	tx      *mappedTx  // nil until the next lookup
+	cursor  *cursor    // the cursor of the data bucket
 	lookups int
 }
 
@@ -39,36 +38,36 @@ func (f *File) endKept() {
 	k.lookups = 0
 }
 
-// viewBucket is view for one lookup in a bucket. The cursor is nil if the bucket does not exist.
-func (f *File) viewBucket(kind bucketKind, read func(*bbolt.Cursor) error) error {
-	k := &f.kept
-	if kind != dataKind || f.corrupt.Load() || !k.mu.TryLock() {
-		return f.view(func(tx *bbolt.Tx) error { return read(cursorOf(tx, kind)) })
+// viewValues is view for one lookup in the data bucket. It may call read twice.
+func (f *File) viewValues(reader Reader, read func(*cursor) error) error {
+	if !f.corrupt.Load() && f.kept.mu.TryLock() {
+		err := f.viewKept(read)
+		f.kept.mu.Unlock()
+		if reader == CacheOnly || !errors.Is(err, ErrCold) {
+			return err
+		}
 	}
-	defer k.mu.Unlock()
+	return f.view(reader, func(tx *mappedTx) error { return read(tx.values()) })
+}
+
+// viewKept runs a lookup in the kept transaction. The caller holds kept.mu.
+func (f *File) viewKept(read func(*cursor) error) error {
+	k := &f.kept
 	err := recoverFault(f.path, func() (err error) {
 		// A transaction that began just after a commit may have fallen back to the older meta page: see beginRead.
-		if k.tx == nil || k.lookups == maxKeptLookups || int64(k.tx.ID()) < f.committedTx.Load() {
+		if k.cursor == nil || k.lookups == maxKeptLookups || int64(k.tx.bolt.ID()) < f.committedTx.Load() {
 			f.endKept()
-			if k.tx, err = f.beginRead(); err != nil {
+			if k.tx, err = f.beginRead(CacheOnly); err != nil {
 				return err
 			}
-			k.cursor = cursorOf(k.tx, kind)
+			k.cursor = k.tx.values()
 		}
 		k.lookups++
 		return read(k.cursor)
 	})
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrCold) {
 		f.endKept()
 		f.NoteError(err)
 	}
 	return err
-}
-
-// cursorOf returns a new cursor, or nil if the bucket does not exist.
-func cursorOf(tx *bbolt.Tx, kind bucketKind) *bbolt.Cursor {
-	if b := tx.Bucket(bucketNames[kind]); b != nil {
-		return b.Cursor()
-	}
-	return nil
 }

@@ -3,13 +3,11 @@ package partitionfile
 import (
 	"strconv"
 	"testing"
-
-	"go.etcd.io/bbolt"
 )
 
 func wantValue(t *testing.T, f *File, key, want string) {
 	t.Helper()
-	if got, _, _, _, err := f.Get([]byte(key), AnySize); err != nil || string(got) != want {
+	if got, _, _, _, err := f.Get(ForRequest, []byte(key), AnySize); err != nil || string(got) != want {
 		t.Fatalf("%s: got %q, %v, want %q", key, got, err, want)
 	}
 }
@@ -27,7 +25,7 @@ func TestKeptTransactionIsCurrentAndHoldsNoPage(t *testing.T) {
 				wantValue(t, f.File, "k", value)
 			}
 		}
-		f.view(func(tx *bbolt.Tx) error { size = tx.Size(); return nil })
+		f.view(ForRequest, func(tx *mappedTx) error { size = tx.bolt.Size(); return nil })
 		return size
 	}
 	if got, want := usedBytes(5), usedBytes(0); got != want {
@@ -46,9 +44,9 @@ func TestKeptTransactionBlocksNeitherRemapNorClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantValue(t, small, "k", "v")
-	err = small.update(func(tx *bbolt.Tx) error {
+	err = small.update(func(tx *mappedTx) error {
 		wantValue(t, small, "k", "v")
-		return tx.Bucket(requestBucket).Put([]byte("large"), make([]byte, small.mapSize))
+		return tx.bolt.Bucket(requestBucket).Put([]byte("large"), make([]byte, small.mapSize))
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +55,7 @@ func TestKeptTransactionBlocksNeitherRemapNorClose(t *testing.T) {
 	if err := small.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := small.Lookup([]byte("k")); !IsClosed(err) {
+	if _, _, err := small.Lookup(ForRequest, []byte("k")); !IsClosed(err) {
 		t.Errorf("lookup after Close: got %v", err)
 	}
 }
@@ -65,7 +63,7 @@ func TestKeptTransactionBlocksNeitherRemapNorClose(t *testing.T) {
 func TestGetAllocatesOnlyTheValue(t *testing.T) { // AllocsPerRun does not allow t.Parallel
 	f := newTestFile(t, puts(1, 200, 100)...)
 	key := []byte("key-000001")
-	if got := testing.AllocsPerRun(2*maxKeptLookups, func() { f.Get(key, AnySize) }); got != 1 {
+	if got := testing.AllocsPerRun(2*maxKeptLookups, func() { f.Get(ForRequest, key, AnySize) }); got != 1 {
 		t.Errorf("got %v allocations, want 1", got)
 	}
 }

@@ -74,6 +74,43 @@ type page struct {
 	b     []byte
 }
 
+// decodePage decodes the header at the start of b.
+func decodePage(b []byte) page {
+	return page{id: binary.NativeEndian.Uint64(b), flags: binary.NativeEndian.Uint16(b[8:]), count: int(binary.NativeEndian.Uint16(b[10:])), b: b}
+}
+
+func (p *page) overflow() uint64 { return uint64(binary.NativeEndian.Uint32(p.b[12:])) }
+
+// checkPageID verifies a reference to a page.
+func checkPageID(id, pageCount uint64) error {
+	if id < 2 || id >= pageCount {
+		return corruptPage(id, "a page refers to it, but the file uses only %d pages", pageCount)
+	}
+	return nil
+}
+
+// checkHeader verifies the ID and the size of the page that was read as page id.
+func (p *page) checkHeader(id, pageCount uint64) error {
+	if p.id != id {
+		return corruptPage(id, "its header has ID %d", p.id)
+	}
+	if p.overflow() >= pageCount-id {
+		return corruptPage(id, "its %d overflow pages exceed the file", p.overflow())
+	}
+	return nil
+}
+
+// checkKind verifies that the page may be a part of a tree.
+func (p *page) checkKind() error {
+	if p.flags != leafPage && p.flags != branchPage {
+		return corruptPage(p.id, "it has kind %#x, want a leaf or a branch", p.flags)
+	}
+	if p.flags == branchPage && p.count == 0 {
+		return corruptPage(p.id, "it is a branch without children")
+	}
+	return nil
+}
+
 func corruptPage(id uint64, why string, args ...any) error {
 	return fmt.Errorf("%w: page %d: %s", disk.ErrCorrupt, id, fmt.Sprintf(why, args...))
 }
@@ -99,8 +136,8 @@ func (r *pageReader) readPages(b []byte, id uint64) error {
 // run is how many consecutive pages the caller will read, beginning with this one; readPage reads
 // these pages together.
 func (r *pageReader) readPage(id uint64, level, run int) (page, error) {
-	if id < 2 || id >= r.pageCount {
-		return page{}, corruptPage(id, "a page refers to it, but the file uses only %d pages", r.pageCount)
+	if err := checkPageID(id, r.pageCount); err != nil {
+		return page{}, err
 	}
 	if level >= maxTreeDepth {
 		return page{}, corruptPage(id, "it is more than %d levels below its bucket", maxTreeDepth)
@@ -142,17 +179,11 @@ func (r *pageReader) fillWindow(id uint64, run int) error {
 
 // finishPage verifies the header of the page in b, and reads its overflow pages.
 func (r *pageReader) finishPage(b []byte, id uint64, level int) (page, error) {
-	p := page{
-		id: binary.NativeEndian.Uint64(b), flags: binary.NativeEndian.Uint16(b[8:]),
-		count: int(binary.NativeEndian.Uint16(b[10:])), b: b,
+	p := decodePage(b)
+	if err := p.checkHeader(id, r.pageCount); err != nil {
+		return p, err
 	}
-	if p.id != id {
-		return p, corruptPage(id, "its header has ID %d", p.id)
-	}
-	overflow := uint64(binary.NativeEndian.Uint32(b[12:]))
-	if overflow >= r.pageCount-id {
-		return p, corruptPage(id, "its %d overflow pages exceed the file", overflow)
-	}
+	overflow := p.overflow()
 	if err := r.freelist.checkNotFree(id, id+overflow); err != nil {
 		return p, err
 	}
@@ -177,8 +208,8 @@ type element struct {
 
 // elements returns the elements of a leaf or branch, in order. The elements alias the page.
 func (p *page) elements(pageSize int) ([]element, error) {
-	if p.flags != leafPage && p.flags != branchPage {
-		return nil, corruptPage(p.id, "it has kind %#x, want a leaf or a branch", p.flags)
+	if err := p.checkKind(); err != nil {
+		return nil, err
 	}
 	next := pageHeaderSize + p.count*pageElementSize
 	if next > len(p.b) {
@@ -228,6 +259,64 @@ func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint
 func (p *page) child(i int) uint64 {
 	return binary.NativeEndian.Uint64(p.b[pageHeaderSize+i*pageElementSize+8:])
 }
+
+// key returns the key of element i. It panics if the key is outside the page.
+func (p *page) key(i int) []byte {
+	e := p.b[pageHeaderSize+i*pageElementSize:]
+	fields := e
+	if p.flags == leafPage {
+		fields = e[4:]
+	}
+	size := binary.NativeEndian.Uint32(fields[4:])
+	return e[binary.NativeEndian.Uint32(fields):][:size:size]
+}
+
+// value returns the value of element i of a leaf. It panics if the value is outside the page.
+func (p *page) value(i int) (value []byte, isBucket bool) {
+	e := p.b[pageHeaderSize+i*pageElementSize:]
+	keySize := binary.NativeEndian.Uint32(e[8:])
+	size := binary.NativeEndian.Uint32(e[12:])
+	return e[binary.NativeEndian.Uint32(e[4:]):][keySize:][:size:size], binary.NativeEndian.Uint32(e)&bucketElement != 0
+}
+
+// isMergedWithout reports whether bbolt merges a leaf with a sibling after some of its items are deleted. size is the
+// bytes of their keys and values, and fill is the bytes up to which bbolt fills a page.
+func (p *page) isMergedWithout(items, size, fill int) bool {
+	left := pageHeaderSize + (p.count-items)*pageElementSize - size
+	for i := 0; i < p.count && left <= fill/2; i++ {
+		value, _ := p.value(i)
+		left += len(p.key(i)) + len(value)
+	}
+	return p.count-items <= 1 || left <= fill/2
+}
+
+// decodeBucket decodes an item of the list of buckets. The result aliases the value.
+func decodeBucket(name, value []byte) (bucketRoot, error) {
+	if len(value) < bucketHeader {
+		return bucketRoot{}, fmt.Errorf("%w: %q is not a bucket", disk.ErrCorrupt, name)
+	}
+	b := bucketRoot{root: binary.NativeEndian.Uint64(value)}
+	if b.root == inlineRoot {
+		b.inline = value[bucketHeader:]
+	}
+	return b, nil
+}
+
+// decodeInlinePage returns the only page of a small bucket.
+func decodeInlinePage(b []byte) (page, error) {
+	if len(b) < pageHeaderSize {
+		return page{}, corruptPage(inlineRoot, "an inline bucket has only %d bytes", len(b))
+	}
+	p := decodePage(b)
+	p.id = inlineRoot
+	if p.flags != leafPage {
+		return p, corruptPage(inlineRoot, "an inline bucket has kind %#x, want a leaf", p.flags)
+	}
+	return p, nil
+}
+
+// freelistOf returns the page ID of the freelist in a valid meta page.
+func freelistOf(meta []byte) uint64 { return binary.NativeEndian.Uint64(meta[pageHeaderSize+32:]) }
 
 // boltMeta is the content of a meta page.
 type boltMeta struct {

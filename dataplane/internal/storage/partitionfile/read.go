@@ -4,15 +4,13 @@ import (
 	"bytes"
 	"fmt"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
 // Lookup returns the version of a key's value.
-func (f *File) Lookup(key []byte) (version entry.Version, found bool, err error) {
-	found, err = f.find(dataKind, key, func(stored []byte) (err error) {
+func (f *File) Lookup(reader Reader, key []byte) (version entry.Version, found bool, err error) {
+	found, err = f.find(reader, key, func(_ *mappedTx, stored []byte) (err error) {
 		version, err = decodeVersion(key, stored)
 		return err
 	})
@@ -24,9 +22,9 @@ const AnySize = 0
 
 // Get returns a copy of a key's value, and its version. For a value of more than maxSize bytes, Get
 // returns only the size.
-func (f *File) Get(key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
-	found, err = f.find(dataKind, key, func(stored []byte) (err error) {
-		if value, version, err = decodeValue(key, stored); maxSize != AnySize && len(value) > maxSize {
+func (f *File) Get(reader Reader, key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
+	found, err = f.find(reader, key, func(tx *mappedTx, stored []byte) (err error) {
+		if value, version, err = decodeValue(key, tx.load(stored)); maxSize != AnySize && len(value) > maxSize {
 			size = len(value)
 			value = nil
 		}
@@ -36,22 +34,28 @@ func (f *File) Get(key []byte, maxSize int) (value []byte, size int, version ent
 	return value, size, version, found, err
 }
 
-// find passes the item of a key to decode, if the bucket has the key. In a file that is known to be corrupt,
+// Load brings the pages into the page cache that Lookup needs for a key, or with withValue those that Get needs.
+func (f *File) Load(reader Reader, key []byte, withValue bool) error {
+	_, err := f.find(reader, key, func(tx *mappedTx, stored []byte) error {
+		if withValue {
+			tx.load(stored)
+		}
+		return nil
+	})
+	return err
+}
+
+// find passes the stored value of a key to decode, if the key has one. In a file that is known to be corrupt,
 // find reports no key as absent: several corrupt keys, or an item that a flush has moved to another page, can
 // hide a key from findItem.
-func (f *File) find(kind bucketKind, key []byte, decode func(stored []byte) error) (found bool, err error) {
-	err = f.viewBucket(kind, func(c *bbolt.Cursor) (err error) {
-		var stored []byte
-		if c != nil {
-			stored, err = findItem(c, kind, key)
-		} else if kind == dataKind {
-			err = fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, dataBucket)
-		}
+func (f *File) find(reader Reader, key []byte, decode func(tx *mappedTx, stored []byte) error) (found bool, err error) {
+	err = f.viewValues(reader, func(c *cursor) error {
+		stored, err := findItem(c, dataKind, key)
 		if found = stored != nil; found {
-			return decode(stored)
+			return decode(c.tx, stored)
 		}
 		if err == nil && f.corrupt.Load() {
-			return fmt.Errorf("key %q of bucket %s: %w", key, bucketNames[kind], errMayBeHidden)
+			return fmt.Errorf("key %q of bucket %s: %w", key, dataBucket, errMayBeHidden)
 		}
 		return err
 	})
@@ -64,12 +68,9 @@ func (f *File) find(kind bucketKind, key []byte, decode func(stored []byte) erro
 //
 // The offsets in bbolt's pages have no checksum. Corruption there can hide a key until the scrub
 // finds the corruption.
-func findItem(c *bbolt.Cursor, kind bucketKind, key []byte) ([]byte, error) {
+func findItem(c *cursor, kind bucketKind, key []byte) ([]byte, error) {
 	k, stored := c.Seek(key)
 	if bytes.Equal(k, key) && k != nil {
-		if stored == nil { // a corrupt page marks the item as a bucket
-			return nil, fmt.Errorf("%w: key %q has no value", disk.ErrCorrupt, key)
-		}
 		return stored, nil
 	}
 	previous := c.Prev
@@ -104,8 +105,8 @@ func checkNeighbour(kind bucketKind, key, stored []byte) error {
 // iterator without keys. An Iterator is not safe for concurrent use.
 type Iterator struct {
 	file    *File
-	tx      *bbolt.Tx // nil without a file, and after Close
-	cursor  *bbolt.Cursor
+	tx      *mappedTx // nil without a file, and after Close
+	cursor  *cursor
 	key     []byte // a copy, because a read of the memory map may fail
 	buffer  []byte // the buffer holds key
 	stored  []byte
@@ -125,14 +126,14 @@ type ScanItem struct {
 
 // Begin begins to read a file. The caller must close the iterator soon: the file cannot reuse free pages
 // meanwhile.
-func (c *Iterator) Begin(f *File) error {
+func (c *Iterator) Begin(f *File, reader Reader) error {
 	c.file = f
 	if f.corrupt.Load() {
 		return fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
 	err := recoverFault(f.path, func() (err error) {
-		if c.tx, err = f.beginRead(); err == nil {
-			c.cursor = c.tx.Bucket(dataBucket).Cursor()
+		if c.tx, err = f.beginRead(reader); err == nil {
+			c.cursor = c.tx.values()
 		}
 		return err
 	})
@@ -190,7 +191,7 @@ func (c *Iterator) Item(withValue bool) (i ScanItem, err error) {
 			i.Size = valueLength(c.stored)
 			return err
 		}
-		i.Value, i.Version, err = decodeValue(c.key, c.stored)
+		i.Value, i.Version, err = decodeValue(c.key, c.tx.load(c.stored))
 		i.Size = len(i.Value)
 		i.Value = bytes.Clone(i.Value)
 		return err

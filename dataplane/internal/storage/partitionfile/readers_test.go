@@ -13,7 +13,7 @@ func TestStepsWaitForReaders(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newTestFile(t)
 			var reader Iterator
-			if err := reader.Begin(f.File); err != nil {
+			if err := reader.Begin(f.File, ForList); err != nil {
 				t.Fatal(err)
 			}
 			time.AfterFunc(readFor, reader.Close)

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -248,9 +246,9 @@ func readResult(r *codec.Reader) entry.Result {
 // Requests reads all sessions, and verifies that none is missing.
 func (f *File) Requests() (Requests, error) {
 	r := NewRequests()
-	err := f.view(func(tx *bbolt.Tx) error {
+	err := f.view(ForMaintenance, func(tx *mappedTx) error {
 		sum := uint64(0)
-		err := tx.Bucket(requestBucket).ForEach(func(k, v []byte) error {
+		err := tx.requiredCursor(requestBucket).ForEach(func(k, v []byte) error {
 			origin, s, err := decodeSessionItem(k, v)
 			r.sessions[origin] = s
 			sum += itemSum(dedupKind, k, v)

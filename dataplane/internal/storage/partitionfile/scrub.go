@@ -9,8 +9,6 @@ import (
 	"slices"
 	"sync"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -94,12 +92,12 @@ func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 // scrubBatch reads one transaction. After an error the scan is where it was.
 func (s *Scrub) scrubBatch() (done bool, err error) {
 	err = recoverFault(s.file.path, func() error {
-		var tx *bbolt.Tx
+		var tx *mappedTx
 		at, sums, err := s.scan.begin(func() (txID int, err error) {
-			if tx, err = s.file.beginRead(); err != nil {
+			if tx, err = s.file.beginRead(ForMaintenance); err != nil {
 				return 0, err
 			}
-			return tx.ID(), nil
+			return tx.bolt.ID(), nil
 		})
 		if err != nil {
 			return err
@@ -107,7 +105,7 @@ func (s *Scrub) scrubBatch() (done bool, err error) {
 		defer s.file.endRead(tx)
 		defer func() { s.scan.end(at, sums) }()
 		read := sums
-		to, err := s.readFrom(tx.ID(), at, &read)
+		to, err := s.readFrom(tx.bolt.ID(), at, &read)
 		if err == nil {
 			at = to
 			sums = read

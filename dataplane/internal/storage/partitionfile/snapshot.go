@@ -6,9 +6,6 @@ import (
 	"io"
 	"sync"
 
-	"go.etcd.io/bbolt"
-	"golang.org/x/sys/unix"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -172,7 +169,7 @@ type SnapshotReader struct {
 	clusterVersion partition.ClusterVersion
 
 	mu         sync.Mutex // mu guards the fields below
-	tx         *bbolt.Tx  // nil once the snapshot has ended
+	tx         *mappedTx  // nil once the snapshot has ended
 	items      itemReader
 	nextChunk  uint64
 	chunkBytes int64 // size of the chunks so far
@@ -199,10 +196,10 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 	if s.file.snapshots == nil {
 		return disk.ErrClosed
 	}
-	if s.tx, err = s.file.beginRead(); err != nil {
+	if s.tx, err = s.file.beginRead(ForMaintenance); err != nil {
 		return err
 	}
-	m, err := decodeMeta(s.tx.Bucket(metaBucket).Get(metaKey))
+	m, err := s.tx.meta()
 	if err != nil {
 		return err
 	}
@@ -210,7 +207,7 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 		return fmt.Errorf("%w: a flush is unfinished", disk.ErrTransient)
 	}
 	s.Applied = m.Applied
-	s.EstimatedBytes = s.tx.Size()
+	s.EstimatedBytes = s.tx.bolt.Size()
 	s.clusterVersion = m.ClusterVersion
 	s.items = itemReader{
 		header: snapshotHeader{partition: m.Partition, lineage: lineage, applied: m.Applied, loggedTime: m.LoggedTime, hash: m.Hash},
@@ -279,7 +276,7 @@ type itemReader struct {
 
 	unread      []sentBucket
 	current     sentBucket
-	cursor      *bbolt.Cursor
+	cursor      *cursor
 	key, stored []byte // the next item of the current bucket; key is nil at the bucket's end
 }
 
@@ -293,7 +290,7 @@ type sentBucket struct {
 var sentBuckets = []sentBucket{{twoPhaseKind, itemTwoPhase}, {dataKind, itemValue}, {dedupKind, itemSession}, {idempotencyKind, itemIdempotency}}
 
 // next verifies and returns the next item. After an invalid item it returns the same error again.
-func (r *itemReader) next(tx *bbolt.Tx) (chunkItem, error) {
+func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
 	if !r.hasBegun {
 		r.hasBegun = true
 		return chunkItem{kind: itemHeader, header: r.header}, nil
@@ -301,8 +298,7 @@ func (r *itemReader) next(tx *bbolt.Tx) (chunkItem, error) {
 	for r.key == nil && len(r.unread) > 0 {
 		r.current = r.unread[0]
 		r.unread = r.unread[1:]
-		if b := tx.Bucket(bucketNames[r.current.bucket]); b != nil { // verifyTotals notices a lost bucket
-			r.cursor = b.Cursor()
+		if r.cursor = tx.cursor(bucketNames[r.current.bucket]); r.cursor != nil { // verifyTotals notices a lost bucket
 			r.key, r.stored = r.cursor.First()
 		}
 	}
@@ -355,9 +351,9 @@ type readahead struct {
 // advance requests the next part of the file. bytes is how much the scan has read. The scan reads
 // by key, and only a received snapshot has its keys in file order. So readahead runs through the
 // file twice as fast as the scan.
-func (r *readahead) advance(tx *bbolt.Tx, bytes int64) {
-	if from, to := r.nextRange(bytes, tx.Size()); from < to {
-		_ = willNeed(tx, from, to) // the request is only a hint
+func (r *readahead) advance(tx *mappedTx, bytes int64) {
+	if from, to := r.nextRange(bytes, tx.bolt.Size()); from < to {
+		tx.file.cache.prefetch(int(from), int(to))
 	}
 }
 
@@ -370,17 +366,4 @@ func (r *readahead) nextRange(bytes, size int64) (from, to int64) {
 	}
 	r.requested = max(from, to)
 	return from, r.requested
-}
-
-// willNeed asks the system to read a part of a transaction's file soon. from must be the start of
-// a page. The open transaction keeps the memory map at its addresses.
-func willNeed(tx *bbolt.Tx, from, to int64) error {
-	data := tx.DB().Info().Data
-	for ; from < to; from += readaheadStep {
-		_, _, errno := unix.Syscall(unix.SYS_MADVISE, data+uintptr(from), uintptr(min(readaheadStep, to-from)), unix.MADV_WILLNEED)
-		if errno != 0 {
-			return errno
-		}
-	}
-	return nil
 }

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"testing"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
@@ -89,7 +87,7 @@ func TestSnapshotWriterRejectsNonEmptyFile(t *testing.T) {
 	from := newTestFile(t, puts(1, 50, 100)...)
 	r := newWriter(t, from.Meta().Applied)
 	all := from.chunks()
-	if err := r.file.update(func(tx *bbolt.Tx) error { _, err := tx.CreateBucket(dataBucket); return err }); err != nil {
+	if err := r.file.update(func(tx *mappedTx) error { _, err := tx.bolt.CreateBucket(dataBucket); return err }); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Write(all[0]); err == nil {
@@ -147,27 +145,5 @@ func TestReadaheadRanges(t *testing.T) {
 		if calls > 2+size/(2*readaheadStep) {
 			t.Errorf("file of %d bytes: %d requests, want fewer", size, calls)
 		}
-	}
-}
-
-// TestWillNeed checks that the system accepts the requests of a scan.
-func TestWillNeed(t *testing.T) {
-	t.Parallel()
-	f := newTestFile(t, puts(1, 4000, 1000)...)
-	var size int64
-	err := f.view(func(tx *bbolt.Tx) error {
-		size = tx.Size()
-		var a readahead
-		for read := int64(0); read < size; read += targetChunkSize + 77 {
-			if from, to := a.nextRange(read, size); from < to {
-				if err := willNeed(tx, from, to); err != nil {
-					t.Errorf("request %d to %d of %d bytes: %v", from, to, size, err)
-				}
-			}
-		}
-		return nil
-	})
-	if err != nil || size < 4*readaheadWindow {
-		t.Fatalf("file has %d bytes, %v; want at least %d", size, err, 4*readaheadWindow)
 	}
 }

@@ -17,22 +17,30 @@ import (
 var errStuck = fmt.Errorf("%w: bbolt has panicked, and cannot use the file any more", disk.ErrCorrupt)
 
 // begin begins a transaction. The caller runs under recoverFault.
-func (f *File) begin(writable bool) (tx *bbolt.Tx, err error) {
+func (f *File) begin(reader Reader, writable bool) (*mappedTx, error) {
+	// bbolt reads the meta pages under a lock that all readers need.
+	if _, err := f.cache.load(reader, currentPeriod(), 0, 2*f.pageSize); err != nil {
+		return nil, err
+	}
 	f.gate.Lock()
 	defer f.gate.Unlock()
 	if f.gate.hasPanicked {
 		return nil, errStuck
 	}
 	f.gate.hasPanicked = true // a panic skips the reset
-	err = f.stickOnPanic(func() (err error) {
+	var tx *bbolt.Tx
+	err := f.stickOnPanic(func() (err error) {
 		tx, err = f.db.Begin(writable)
 		return err
 	})
 	f.gate.hasPanicked = false
-	if err == nil && !writable {
+	if err != nil {
+		return nil, err
+	}
+	if !writable {
 		f.readers.add(tx.ID())
 	}
-	return tx, err
+	return f.mapTx(tx, reader), nil
 }
 
 // stickOnPanic runs a call that begins or ends a transaction. If bbolt panics, the file is stuck.
@@ -50,13 +58,13 @@ func (f *File) stickOnPanic(call func() error) error {
 
 // beginRead begins a read transaction, and checks that the transaction reads the newest state. If the newer
 // of bbolt's two meta pages is corrupt, bbolt silently uses the state of the older one.
-func (f *File) beginRead() (*bbolt.Tx, error) {
+func (f *File) beginRead(reader Reader) (*mappedTx, error) {
 	committed := f.committedTx.Load()
-	tx, err := f.begin(false)
+	tx, err := f.begin(reader, false)
 	if err != nil {
 		return nil, err
 	}
-	if id := tx.ID(); int64(id) < committed {
+	if id := tx.bolt.ID(); int64(id) < committed {
 		f.endRead(tx)
 		return nil, fmt.Errorf("%w: its newest meta page is invalid: bbolt reads transaction %d, but %d was committed", disk.ErrCorrupt, id, committed)
 	}
@@ -64,15 +72,15 @@ func (f *File) beginRead() (*bbolt.Tx, error) {
 }
 
 // endRead ends a read transaction.
-func (f *File) endRead(tx *bbolt.Tx) {
+func (f *File) endRead(tx *mappedTx) {
 	if !f.gate.TryLock() {
 		// A running Begin may panic. It may also wait for this transaction, behind Close or a new memory map.
-		go f.rollBackRead(tx)
+		go f.rollBackRead(tx.bolt)
 		return
 	}
 	defer f.gate.Unlock()
 	if !f.gate.hasPanicked {
-		f.rollBackRead(tx)
+		f.rollBackRead(tx.bolt)
 	}
 }
 
@@ -83,9 +91,9 @@ func (f *File) rollBackRead(tx *bbolt.Tx) {
 }
 
 // view runs a read transaction.
-func (f *File) view(read func(tx *bbolt.Tx) error) error {
+func (f *File) view(reader Reader, read func(tx *mappedTx) error) error {
 	err := recoverFault(f.path, func() error {
-		tx, err := f.beginRead()
+		tx, err := f.beginRead(reader)
 		if err != nil {
 			return err
 		}
@@ -97,15 +105,18 @@ func (f *File) view(read func(tx *bbolt.Tx) error) error {
 }
 
 // update runs a write transaction. The transaction is synced when update returns nil.
-func (f *File) update(write func(tx *bbolt.Tx) error) error {
+func (f *File) update(write func(tx *mappedTx) error) error {
 	resume := f.suspendKept()
 	defer resume()
 	var tx *bbolt.Tx
-	err := recoverFault(f.path, func() (err error) {
-		if tx, err = f.begin(true); err != nil {
+	err := recoverFault(f.path, func() error {
+		mapped, err := f.begin(ForFlush, true)
+		if err != nil {
 			return err
 		}
-		return write(tx)
+		tx = mapped.bolt
+		mapped.loadFreelistHeader()
+		return write(mapped)
 	})
 	if errors.Is(err, bboltErrors.ErrIncompatibleValue) { // a corrupt page marks an item as a bucket, or the reverse
 		err = fmt.Errorf("%w: %w", disk.ErrCorrupt, err)
@@ -152,10 +163,10 @@ func (f *File) rollBack(tx *bbolt.Tx) error {
 // cache before it rejects the write. If that is the meta page, bbolt continues from a commit that the disk
 // lacks: a retry would store wrong sums, and overwrite pages that the meta page on the disk needs.
 func (f *File) isVisible(txID int) bool {
-	tx, err := f.begin(false)
+	tx, err := f.begin(ForFlush, false)
 	if err != nil {
 		return false // a file that cannot be read cannot be written either
 	}
 	defer f.endRead(tx)
-	return tx.ID() >= txID
+	return tx.bolt.ID() >= txID
 }

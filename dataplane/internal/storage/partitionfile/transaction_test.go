@@ -5,8 +5,6 @@ import (
 	"sync"
 	"testing"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
@@ -26,7 +24,7 @@ func TestDestroyedFileBlocksNoCaller(t *testing.T) {
 			t.Parallel()
 			f := newTestFile(t, puts(1, 200, 100)...)
 			var scan Iterator
-			if err := scan.Begin(f.File); err != nil {
+			if err := scan.Begin(f.File, ForList); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := f.BeginSnapshot(lineage); err != nil {
@@ -37,7 +35,7 @@ func TestDestroyedFileBlocksNoCaller(t *testing.T) {
 				readers.Go(func() {
 					var err error
 					for err == nil {
-						_, _, err = f.Lookup([]byte("key-000001"))
+						_, _, err = f.Lookup(ForRequest, []byte("key-000001"))
 					}
 					wantCorrupt(t, "lookup", err)
 				})
@@ -72,11 +70,11 @@ func TestFlushOfEmptiedFileDoesNotBlockClose(t *testing.T) {
 func TestFlushEndsAfterPanicOfReader(t *testing.T) {
 	t.Parallel()
 	f := newTestFile(t, puts(1, 10, 100)...)
-	wantCorrupt(t, "commit", f.update(func(*bbolt.Tx) error {
+	wantCorrupt(t, "commit", f.update(func(*mappedTx) error {
 		if _, err := f.handle.WriteAt(make([]byte, 2*pageSize), 0); err != nil {
 			return err
 		}
-		_, _, err := f.Lookup([]byte("key-000001"))
+		_, _, err := f.Lookup(ForRequest, []byte("key-000001"))
 		wantCorrupt(t, "lookup", err)
 		return nil
 	}))

@@ -6,8 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -85,10 +83,10 @@ func (r *twoPhaseReader) add(key, stored []byte) error {
 	return nil
 }
 
-func readTwoPhase(tx *bbolt.Tx, sums *bucketSums) (entry.Unfinished, error) {
+func readTwoPhase(tx *mappedTx, sums *bucketSums) (entry.Unfinished, error) {
 	var r twoPhaseReader
-	if b := tx.Bucket(twoPhaseBucket); b != nil { // the sum shows a lost bucket
-		if err := b.ForEach(r.add); err != nil {
+	if c := tx.cursor(twoPhaseBucket); c != nil { // the sum shows a lost bucket
+		if err := c.ForEach(r.add); err != nil {
 			return nil, err
 		}
 	}
@@ -97,7 +95,7 @@ func readTwoPhase(tx *bbolt.Tx, sums *bucketSums) (entry.Unfinished, error) {
 
 // Transactions reads all locks and commit records, and verifies that none is missing.
 func (f *File) Transactions() (u entry.Unfinished, err error) {
-	err = f.view(func(tx *bbolt.Tx) (err error) {
+	err = f.view(ForMaintenance, func(tx *mappedTx) (err error) {
 		u, err = readTwoPhase(tx, &f.meta.Load().sums)
 		return err
 	})

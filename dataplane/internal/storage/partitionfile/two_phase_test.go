@@ -57,7 +57,8 @@ func TestListOfBucketsWithSeveralLeaves(t *testing.T) {
 	if !slices.ContainsFunc(slices.Collect(slices.Chunk(b, pageSize)), func(page []byte) bool { return page[8] == branchPage }) {
 		t.Fatal("the file has no branch")
 	}
-	if err := errors.Join(scrubOnce(f.File, 1, 1), f.checkLoops(int(f.committedTx.Load()))); err != nil {
+	_, err := f.Transactions()
+	if err := errors.Join(scrubOnce(f.File, 1, 1), err); err != nil {
 		t.Error(err)
 	}
 	clear(b[:2*pageSize])

@@ -20,9 +20,10 @@ import (
 // bbolt checks only its two meta pages, so every item has its own checksum. The head checksum
 // lets Lookup verify a version without reading the value.
 const (
-	valueHeaderSize = 8 + 4 + 4
-	expiresFlag     = 1 << 63
-	formatFlag      = 1 << 62
+	valueHeaderSize    = 8 + 4 + 4
+	maxValueHeaderSize = valueHeaderSize + 8 + 2 + 2*entry.MaxFormatField + 1
+	expiresFlag        = 1 << 63
+	formatFlag         = 1 << 62
 )
 
 // storedSize returns the size of a stored value.

@@ -2,7 +2,6 @@ package partitionfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"math"
 )
@@ -40,9 +39,6 @@ func (w *treeWalk) visitTree(id uint64, level, run int, low, high []byte) error 
 	}
 	if p.flags == leafPage {
 		return w.visitLeaf(id, all, high)
-	}
-	if len(all) == 0 {
-		return corruptPage(id, "it is a branch without children")
 	}
 	for i := range all {
 		bound := high
@@ -106,15 +102,9 @@ const inlineRoot = 0
 func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
 	out := map[string]bucketRoot{}
 	w := treeWalk{pages: r, until: math.MaxInt64, isBucketList: true, item: func(name, value []byte) error {
-		if len(value) < bucketHeader {
-			return corruptPage(root, "%q is not a bucket", name)
-		}
-		b := bucketRoot{root: binary.NativeEndian.Uint64(value)}
-		if b.root == inlineRoot {
-			b.inline = bytes.Clone(value[bucketHeader:])
-		}
+		b, err := decodeBucket(name, bytes.Clone(value))
 		out[string(name)] = b
-		return nil
+		return err
 	}}
 	if err := w.visitTree(root, 0, 1, nil, nil); err != nil {
 		return nil, err
@@ -127,14 +117,9 @@ func (w *treeWalk) visitBucket(b bucketRoot) error {
 	if b.root != inlineRoot {
 		return w.visitTree(b.root, 0, 1, nil, nil)
 	}
-	if len(b.inline) < pageHeaderSize {
-		return corruptPage(0, "an inline bucket has only %d bytes", len(b.inline))
-	}
-	p := page{
-		flags: binary.NativeEndian.Uint16(b.inline[8:]), count: int(binary.NativeEndian.Uint16(b.inline[10:])), b: b.inline,
-	}
-	if p.flags != leafPage {
-		return corruptPage(0, "an inline bucket has kind %#x, want a leaf", p.flags)
+	p, err := decodeInlinePage(b.inline)
+	if err != nil {
+		return err
 	}
 	items, err := p.elements(w.pages.pageSize)
 	if err != nil {

@@ -21,3 +21,9 @@ func reserveBlocks(fd uintptr, size int64) error {
 	}
 	return err
 }
+
+// ExpectRandomReads does nothing on macOS.
+func ExpectRandomReads(*os.File) {}
+
+// MissingPages reports no page as missing on macOS. So a reader waits for the disk in a page fault.
+func MissingPages(uintptr, int) uint32 { return 0 }

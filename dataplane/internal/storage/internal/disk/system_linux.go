@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -44,4 +45,32 @@ func reserveBlocks(fd uintptr, size int64) error {
 			return err
 		}
 	}
+}
+
+// ExpectRandomReads makes a read of the file fetch only the pages that it asks for. It also turns off the access
+// time, because its update may wait for the file system's journal. Both are hints.
+func ExpectRandomReads(f *os.File) {
+	if raw, err := f.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) {
+			_ = unix.Fadvise(int(fd), 0, 0, unix.FADV_RANDOM)
+			_, _ = unix.FcntlInt(fd, unix.F_SETFL, unix.O_NOATIME)
+		})
+	}
+}
+
+// MissingPages returns a bit for each of at most 32 mapped pages that is not in the page cache (mincore(2)). The
+// lowest bit is for the page at the address. If the system cannot tell, no page counts as missing.
+func MissingPages(address uintptr, pages int) (missing uint32) {
+	var buffer [32]byte
+	states := buffer[:pages]
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE, address, uintptr(pages*os.Getpagesize()), uintptr(unsafe.Pointer(&buffer)))
+	if errno != 0 {
+		return 0
+	}
+	for i, state := range states {
+		if state&1 == 0 {
+			missing |= 1 << i
+		}
+	}
+	return missing
 }

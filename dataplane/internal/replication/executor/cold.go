@@ -1,0 +1,72 @@
+package executor
+
+import (
+	"bytes"
+	"math/rand/v2"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+)
+
+// An executor serves many partitions and their leases, so it must not wait for the disk. It gets an operation only
+// when all pages that the operation reads are in the page cache.
+
+// IsCold reports whether an operation needs the disk.
+func (p Published) IsCold(op *replica.Operation) bool { return !p.loadPages(storage.CacheOnly, op) }
+
+// loadPages loads the pages that an operation reads. It returns false if the reader may not wait for one. The replica
+// gets any other error again, and responds with it.
+func (p Published) loadPages(reader storage.Reader, op *replica.Operation) bool {
+	at := p.load(op.Partition)
+	if at == nil || op.Action.EndsTransaction() { // locks and commit records are in memory
+		return true
+	}
+	if op.Idempotency != nil && !at.state.LoadResult(reader, op.Idempotency.ID) {
+		return false
+	}
+	if op.Transaction == nil {
+		return at.state.Load(reader, op.Key, op.Action == replica.Get || op.Action == replica.Touch)
+	}
+	for key, readsValue := range op.Transaction.Reads {
+		if !at.state.Load(reader, key, readsValue) {
+			return false
+		}
+	}
+	return true
+}
+
+// submitCold waits for the pages of an operation, and then passes it on. A read needs the executor only without a lease.
+func (e *Executor) submitCold(op *replica.Operation, r *request) {
+	if !e.ColdQueue.Do(e.stopped, op.Deadline.Sub(e.Now()), func() { e.Published.loadPages(storage.ForRequest, op) }) {
+		e.held.Add(-r.size)
+		r.rejectOverloaded(op)
+		return
+	}
+	if op.Action == replica.Get {
+		if a, read := e.Published.Read(op, e.Now); read == metrics.ReadLocal && e.Host.Fenced() == nil {
+			e.held.Add(-r.size)
+			r.respond(a)
+			return
+		}
+	}
+	e.enqueue(op, r)
+}
+
+// coldReadsPerLoad is how many cold reads a secondary forwards for each key that it loads itself.
+const coldReadsPerLoad = 16
+
+// NoteColdRead reports that a read goes to the primary because its key is cold here. So the nodes share the I/Os, and
+// each caches other keys. But a frequently read key should need no round trip, so a secondary loads a sample of the keys.
+func (e *Executor) NoteColdRead(op *replica.Operation) {
+	at := e.Published.load(op.Partition)
+	isSecondary := at != nil && at.view != nil && !at.view.Serving
+	if !isSecondary || rand.IntN(coldReadsPerLoad) > 0 || !e.ColdQueue.tryAcquire() {
+		return
+	}
+	key := bytes.Clone(op.Key)
+	e.Workers.Go(func() {
+		defer e.ColdQueue.release()
+		at.state.Load(storage.ForRequest, key, true)
+	})
+}

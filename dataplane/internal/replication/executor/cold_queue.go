@@ -1,0 +1,71 @@
+package executor
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+)
+
+// maxColdWaiters limits the requests in a ColdQueue. Each takes a goroutine.
+const maxColdWaiters = 8192
+
+// ColdQueue limits how many requests read from the disk at a time. More would not be faster, and the WAL's syncs would
+// wait behind their reads. The other requests wait in the order of arrival, and hold no lock and no transaction
+// meanwhile. A ColdQueue is safe for concurrent use.
+type ColdQueue struct {
+	slots   chan struct{}
+	metrics *metrics.Counters
+	waiters atomic.Int64
+}
+
+// NewColdQueue returns a queue that admits a number of requests at a time.
+func NewColdQueue(readers int, m *metrics.Counters) *ColdQueue {
+	return &ColdQueue{slots: make(chan struct{}, readers), metrics: m}
+}
+
+// Do waits for the request's turn, and calls read. It returns false without a call if the queue is full, if cancel is closed,
+// or if only an eighth of the request's time is left: a write that began later would end with an unknown outcome.
+func (q *ColdQueue) Do(cancel <-chan struct{}, timeLeft time.Duration, read func()) bool {
+	start := time.Now()
+	isAdmitted := q.tryAcquire() || q.acquire(cancel, timeLeft-timeLeft/8)
+	q.metrics.ColdQueueSeconds.Observe(time.Since(start).Seconds())
+	if !isAdmitted {
+		q.metrics.OperationsRejected[metrics.RejectedByColdQueue].Inc()
+		return false
+	}
+	defer q.release()
+	read()
+	return true
+}
+
+// Waiters returns the number of requests that wait for their turn.
+func (q *ColdQueue) Waiters() int { return int(q.waiters.Load()) }
+
+func (q *ColdQueue) tryAcquire() bool {
+	select {
+	case q.slots <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+func (q *ColdQueue) acquire(cancel <-chan struct{}, timeout time.Duration) bool {
+	defer q.waiters.Add(-1)
+	if q.waiters.Add(1) > maxColdWaiters {
+		return false
+	}
+	q.metrics.ColdQueueLength.Inc()
+	defer q.metrics.ColdQueueLength.Dec()
+	select {
+	case q.slots <- struct{}{}:
+		return true
+	case <-time.After(timeout):
+		return false
+	case <-cancel:
+		return false
+	}
+}
+
+func (q *ColdQueue) release() { <-q.slots }

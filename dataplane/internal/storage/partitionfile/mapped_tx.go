@@ -1,0 +1,150 @@
+package partitionfile
+
+import (
+	"fmt"
+	"unsafe"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// mappedTx reads the state at the beginning of a bbolt transaction from the memory map. It takes no page fault.
+// Like bbolt, its methods and cursors panic if they fail, so a failure never looks like the end of a bucket. They run
+// under recoverFault. A mappedTx is not safe for concurrent use.
+type mappedTx struct {
+	bolt   *bbolt.Tx
+	file   *File
+	reader Reader
+	data   []byte // the pages in use
+	root   uint64 // page ID of the list of buckets
+	now    period // cursors update the period when they enter a leaf
+	waits  int    // how often the transaction has waited for the disk
+}
+
+// readFailure is the panic of a mappedTx. recoverFault returns the error.
+type readFailure struct{ err error }
+
+func must(err error) {
+	if err != nil {
+		panic(readFailure{err})
+	}
+}
+
+// mapTx returns the mappedTx of a transaction. It is valid until the transaction commits or ends.
+func (f *File) mapTx(tx *bbolt.Tx, reader Reader) *mappedTx {
+	address := f.db.Info().Data
+	f.cache.setMap(address, int(tx.Size()))
+	data := unsafe.Slice((*byte)(unsafe.Add(nil, address)), tx.Size())
+	return &mappedTx{bolt: tx, file: f, reader: reader, data: data, root: uint64(tx.Cursor().Bucket().Root()), now: currentPeriod()}
+}
+
+// load brings a part of data into the page cache, and returns the part.
+func (t *mappedTx) load(part []byte) []byte {
+	if len(part) == 0 {
+		return part
+	}
+	from := int(uintptr(unsafe.Pointer(unsafe.SliceData(part))) - uintptr(unsafe.Pointer(unsafe.SliceData(t.data))))
+	hasWaited, err := t.file.cache.load(t.reader, t.now, from, from+len(part))
+	must(err)
+	if hasWaited {
+		t.waits++
+	}
+	return part
+}
+
+// maxWholePage is the size up to which a page is loaded with all its overflow pages, in bytes. Of a larger page, a
+// cursor loads only the keys and values that it needs.
+const maxWholePage = 64 << 10
+
+// page returns a leaf or a branch.
+func (t *mappedTx) page(id uint64) page {
+	size := t.file.pageSize
+	count := uint64(len(t.data) / size)
+	must(checkPageID(id, count))
+	rest := t.data[int(id)*size:]
+	p := decodePage(t.load(rest[:size]))
+	must(p.checkHeader(id, count))
+	must(p.checkKind())
+	end := int(p.overflow()+1) * size
+	p.b = rest[:end:end]
+	if end > size && end <= maxWholePage {
+		t.load(p.b)
+	}
+	return p
+}
+
+// cursor returns a cursor of a bucket, or nil if the bucket does not exist.
+func (t *mappedTx) cursor(bucket []byte) *cursor {
+	c := &cursor{tx: t, root: bucketRoot{root: t.root}, isBucketList: true, path: make([]place, 0, usualTreeDepth)}
+	value := c.Get(bucket)
+	if value == nil {
+		return nil
+	}
+	root, err := decodeBucket(bucket, value)
+	must(err)
+	c.root = root
+	c.isBucketList = false
+	return c
+}
+
+// requiredCursor returns a cursor of a bucket that every file has.
+func (t *mappedTx) requiredCursor(bucket []byte) *cursor {
+	c := t.cursor(bucket)
+	if c == nil {
+		must(fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, bucket))
+	}
+	return c
+}
+
+// values returns a cursor of the data bucket. Of a large value it loads only the header: the caller loads the rest.
+func (t *mappedTx) values() *cursor {
+	c := t.requiredCursor(dataBucket)
+	c.loadsOnlyHeaders = true
+	return c
+}
+
+// meta returns the meta record.
+func (t *mappedTx) meta() (Meta, error) { return decodeMeta(t.requiredCursor(metaBucket).Get(metaKey)) }
+
+// loadFreelistHeader loads the first page of the freelist, which the commit of a write transaction reads.
+func (t *mappedTx) loadFreelistHeader() {
+	size := t.file.pageSize
+	meta := t.data[(t.bolt.ID()-1)%2*size:]
+	t.load(t.data[int(freelistOf(meta))*size:][:size])
+}
+
+// prefetch runs a read up to its first missing page, and asks the system for that page. The real read reports errors.
+func (t *mappedTx) prefetch(read func()) {
+	reader := t.reader
+	t.reader = forPrefetch
+	_ = recoverFault(t.file.path, func() error {
+		read()
+		return nil
+	})
+	t.reader = reader
+}
+
+// lookaheadReads is how many reads of a flush or of the expiry the disk gets at a time.
+const lookaheadReads = 16
+
+// lookahead lets the disk work in parallel for a series of reads that are known in advance. It costs nothing while
+// all pages are cached. The zero value is ready for one transaction.
+type lookahead struct {
+	waits int // mappedTx.waits at the last prefetch
+	pause int // this many reads pass before the next prefetch
+}
+
+// advance is called before each read. left is the number of remaining reads, and read makes one of them. The
+// prefetches overlap, so that a read with two missing pages gets both.
+func (l *lookahead) advance(tx *mappedTx, left int, read func(i int)) {
+	l.pause--
+	if l.pause > 0 || tx.waits == l.waits {
+		return
+	}
+	for i := range min(left, lookaheadReads) {
+		tx.prefetch(func() { read(i) })
+	}
+	l.waits = tx.waits
+	l.pause = lookaheadReads / 2
+}

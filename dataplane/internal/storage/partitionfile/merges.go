@@ -1,0 +1,75 @@
+package partitionfile
+
+// merges follows the deletes of one transaction. Its commit merges each page that has become too small with a sibling,
+// which is on the path to no key. So merges loads these siblings, and checks them for loops.
+type merges struct {
+	branches map[uint64]page // the branches that a merge may change, by ID
+	roots    map[uint64]bool
+
+	// Deletes come in key order. They have taken this much from the latest leaf.
+	leaf         uint64
+	items, bytes int
+}
+
+// noteDelete is called with the cursor at an item that is deleted next. size is the bytes of its key and value.
+func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) {
+	leaf := c.top()
+	items := 1
+	if m.leaf == leaf.id {
+		items += m.items
+		size += m.bytes
+	}
+	if c.tx.reader != forPrefetch {
+		m.leaf = leaf.id
+		m.items = items
+		m.bytes = size
+	}
+	if m.branches == nil {
+		m.branches = map[uint64]page{}
+		m.roots = map[uint64]bool{}
+	}
+	m.roots[c.path[0].id] = true
+	isMerged := leaf.isMergedWithout(items, size, int(fillPercent*float64(c.tx.file.pageSize)))
+	for level := range len(c.path) - 1 {
+		parent := &c.path[level]
+		m.branches[parent.id] = parent.page
+		if !isMerged {
+			continue
+		}
+		// A first child merges with the next one, and any other with the previous one. Each merge shrinks the parent.
+		m.loadChild(c.tx, &parent.page, parent.index-1)
+		if parent.index == 0 || c.path[level+1].flags == branchPage {
+			m.loadChild(c.tx, &parent.page, parent.index+1)
+		}
+	}
+}
+
+func (m *merges) loadChild(tx *mappedTx, parent *page, i int) {
+	if i < 0 || i >= parent.count {
+		return
+	}
+	child := tx.page(parent.child(i))
+	tx.load(child.b)
+	if child.flags == branchPage {
+		m.branches[child.id] = child
+	}
+}
+
+// check returns an error unless the branches form trees. After a merge in a loop, bbolt overflows its stack, and Go
+// cannot recover from that.
+func (m *merges) check() error {
+	hasParent := map[uint64]bool{}
+	for _, parent := range m.branches {
+		for i := range parent.count {
+			id := parent.child(i)
+			if _, isBranch := m.branches[id]; !isBranch {
+				continue
+			}
+			if hasParent[id] || m.roots[id] {
+				return corruptPage(id, "it has two parents")
+			}
+			hasParent[id] = true
+		}
+	}
+	return nil
+}

@@ -1,0 +1,173 @@
+package partitionfile
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// A goroutine in a page fault keeps its processor, so two cold reads would stop a node with two CPUs. A system call
+// releases the processor. So a reader uses a part of the memory map only after pageCache.load has found the part in
+// the page cache, or has read it with pread.
+
+// Reader says for whom a file is read. All readers but CacheOnly may wait for the disk.
+type Reader uint8
+
+// The readers.
+const (
+	ForRequest  Reader = iota
+	ForList            // a list or SCAN
+	ForExecutor        // an executor waits only for a page that has left the cache since ForRequest loaded it
+	ForFlush
+	ForExpiry
+	ForMaintenance
+	CacheOnly   // the read fails with ErrCold instead of waiting
+	forPrefetch // as CacheOnly, but the system begins to read the missing pages
+)
+
+// ReaderNames has the names of the readers that may wait.
+var ReaderNames = [CacheOnly]string{"request", "list", "executor", "flush", "expiry", "maintenance"}
+
+// ErrCold is the error of a read with CacheOnly that needs the disk.
+var ErrCold = errors.New("not in the page cache")
+
+const (
+	// groupPages is how many pages one system call checks.
+	groupPages = 32
+	// trustPeriod is the longest time for which a page counts as cached after a check. A check for each use would
+	// double the CPU time of a lookup. A page that is evicted earlier costs a page fault.
+	trustPeriod = 250 * time.Millisecond
+	// maxReadBytes limits one read, so that a large value does not fill the disk's queue.
+	maxReadBytes = 256 << 10
+	// maxPrefetchBytes is how much Linux reads for one madvise call with the default read_ahead_kb.
+	maxPrefetchBytes = 128 << 10
+)
+
+var (
+	systemPageSize = os.Getpagesize()
+	firstPeriod    = time.Now().Add(-trustPeriod)
+	readBuffers    = sync.Pool{New: func() any { return new([maxReadBytes]byte) }}
+)
+
+// period numbers the trust periods, from 1.
+type period uint32
+
+func currentPeriod() period { return period(time.Since(firstPeriod) / trustPeriod) }
+
+// pageCache knows which of the system's pages of one mapped file are cached. It is safe for concurrent use.
+type pageCache struct {
+	file   *os.File
+	onWait func(Reader, time.Duration) // nil unless the waits are observed
+
+	address atomic.Uintptr // where the latest transaction found the memory map
+	pages   atomic.Int64   // the size of the file, as far as transactions have used it
+	// groups has a word for each groupPages pages: the period of the last check, and a bit for each cached page.
+	groups atomic.Pointer[[]atomic.Uint64]
+}
+
+// ObserveWaits makes the file report each wait for the disk. It must be called before other goroutines use the file.
+func (f *File) ObserveWaits(onWait func(Reader, time.Duration)) { f.cache.onWait = onWait }
+
+// setMap records the address of the memory map, and how many of its bytes are in use.
+func (c *pageCache) setMap(address uintptr, size int) {
+	c.address.Store(address)
+	if pages := int64(size / systemPageSize); pages > c.pages.Load() {
+		c.pages.Store(pages)
+	}
+}
+
+// load brings the bytes from one offset to another into the page cache, and reports whether it has waited.
+func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited bool, err error) {
+	for page := from / systemPageSize; page*systemPageSize < to; page++ {
+		if c.isCached(page, now) {
+			continue
+		}
+		start := page * systemPageSize
+		size := min(to-start, maxReadBytes)
+		if reader == forPrefetch {
+			c.prefetch(start, start+size)
+		}
+		if reader == forPrefetch || reader == CacheOnly {
+			return false, ErrCold
+		}
+		if err := c.read(reader, start, size); err != nil {
+			return true, err
+		}
+		hasWaited = true
+		for read := page; read*systemPageSize < start+size; read++ {
+			c.group(read).Or(bitOf(read))
+			page = read
+		}
+	}
+	return hasWaited, nil
+}
+
+func bitOf(page int) uint64 { return 1 << (page % groupPages) }
+
+// group returns the word of a page. A larger table begins empty, which costs only checks.
+func (c *pageCache) group(page int) *atomic.Uint64 {
+	i := page / groupPages
+	groups := c.groups.Load()
+	if groups == nil || i >= len(*groups) {
+		groups = new(make([]atomic.Uint64, i+i/4+1))
+		c.groups.Store(groups)
+	}
+	return &(*groups)[i]
+}
+
+// isCached reports whether a page was in the page cache in this period, or is now.
+func (c *pageCache) isCached(page int, now period) bool {
+	group := c.group(page)
+	if known := group.Load(); period(known>>groupPages) >= now && known&bitOf(page) != 0 {
+		return true
+	}
+	first := page - page%groupPages
+	count := min(groupPages, max(int(c.pages.Load()), page+1)-first)
+	missing := uint64(disk.MissingPages(c.address.Load()+uintptr(first*systemPageSize), count))
+	cached := (1<<count - 1) &^ missing
+	group.Store(uint64(now)<<groupPages | cached)
+	if cached&bitOf(page) == 0 {
+		return false
+	}
+	if missing != 0 { // memory may be short
+		c.touch(page)
+	}
+	return true
+}
+
+// touch tells the system that a cached page is in use. Linux ignores a use through bbolt's memory map, which has
+// MADV_RANDOM, and would evict the root of a tree as soon as any leaf.
+func (c *pageCache) touch(page int) {
+	var b [1]byte
+	_, _ = c.file.ReadAt(b[:], int64(page*systemPageSize)) // the use of the page reports an error
+}
+
+// read waits until the disk has delivered a part of the file to the page cache.
+func (c *pageCache) read(reader Reader, from, size int) error {
+	buffer := readBuffers.Get().(*[maxReadBytes]byte)
+	defer readBuffers.Put(buffer)
+	start := time.Now()
+	_, err := c.file.ReadAt(buffer[:size], int64(from))
+	if c.onWait != nil {
+		c.onWait(reader, time.Since(start))
+	}
+	if err != nil && !IsClosed(err) {
+		return fmt.Errorf("%w: byte %d cannot be read: %s", disk.ErrCorrupt, from, err.Error())
+	}
+	return err
+}
+
+// prefetch asks the system to read a part of the file soon. from must be the start of a page.
+func (c *pageCache) prefetch(from, to int) {
+	for ; from < to; from += maxPrefetchBytes {
+		size := min(maxPrefetchBytes, to-from)
+		_, _, _ = unix.Syscall(unix.SYS_MADVISE, c.address.Load()+uintptr(from), uintptr(size), unix.MADV_WILLNEED) // only a hint
+	}
+}

@@ -1,0 +1,179 @@
+package partitionfile
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/transport/waittest"
+)
+
+// evict removes the file from the page cache. It skips the test on a file system in memory.
+func (f *testFile) evict() {
+	f.t.Helper()
+	f.evictUnnoticed()
+	f.cache.groups.Store(nil)
+}
+
+func (f *testFile) evictUnnoticed() {
+	f.t.Helper()
+	if err := f.view(ForRequest, func(tx *mappedTx) error { return unix.Madvise(tx.data, unix.MADV_DONTNEED) }); err != nil {
+		f.t.Fatal(err)
+	}
+	disk.DropPageCache(f.handle)
+	if disk.MissingPages(f.cache.address.Load(), groupPages) == 0 {
+		f.t.Skip("the file system of the temporary directory keeps files in memory")
+	}
+}
+
+func majorFaults(t *testing.T) int64 {
+	t.Helper()
+	var usage unix.Rusage
+	if err := unix.Getrusage(unix.RUSAGE_SELF, &usage); err != nil {
+		t.Fatal(err)
+	}
+	return usage.Majflt
+}
+
+// newMixedFile returns a file with small values, values of a few pages, large ones, and items in all buckets.
+func newMixedFile(t *testing.T) *testFile {
+	t.Helper()
+	entries := slices.Concat(puts(1, 6000, 900), puts(6001, 6010, 9000), puts(6011, 6020, 600_000))
+	for _, e := range entries {
+		e.Expires = entry.LoggedTime(1 + e.Sequence*7919%6020)
+	}
+	return newTestFile(t, slices.Concat(entries, keyedPuts(7001, 8000, 0))...)
+}
+
+func keyOf(n int) []byte { return fmt.Appendf(nil, "key-%06d", n) }
+
+// coldReads has each kind of read of a mixed file.
+var coldReads = map[string]func(*File, Reader) error{
+	"small value":  func(f *File, r Reader) error { return getAll(f, r, 1, 3000) },
+	"medium value": func(f *File, r Reader) error { return getAll(f, r, 6002, 6009) },
+	"large value":  func(f *File, r Reader) error { return getAll(f, r, 6012, 6020) },
+	"list":         scanAll,
+	"version of a large value": func(f *File, r Reader) error {
+		_, _, err := f.Lookup(r, keyOf(6016))
+		return err
+	},
+	"absent keys": func(f *File, r Reader) (err error) {
+		for n := 5900; n < 6030 && err == nil; n += 7 {
+			_, _, err = f.Lookup(r, append(keyOf(n), 'x'))
+		}
+		return err
+	},
+	"idempotency result": func(f *File, r Reader) error {
+		_, _, err := f.IdempotencyResult(r, idOf(7500))
+		return err
+	},
+	"expiry": func(f *File, r Reader) error {
+		keys, _, err := f.Expired(r, ExpiryScan{}, 10_000, 300)
+		for _, key := range keys {
+			if _, _, err := f.Lookup(CacheOnly, key); err != nil {
+				return errors.New("an expired key is cold")
+			}
+		}
+		return err
+	},
+}
+
+func getAll(f *File, reader Reader, keys ...int) error {
+	for _, n := range keys {
+		if _, _, _, _, err := f.Get(reader, keyOf(n), AnySize); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// The test counts the page faults of the process, so it does not run in parallel.
+func TestColdReadsTakeNoPageFault(t *testing.T) {
+	f := newMixedFile(t)
+	waits := 0
+	f.ObserveWaits(func(Reader, time.Duration) { waits++ })
+	for name, read := range coldReads {
+		_ = read(f.File, ForRequest) // the code of the test may be cold too
+		f.evict()
+		waits = 0
+		before := majorFaults(t)
+		if err := read(f.File, CacheOnly); !errors.Is(err, ErrCold) || waits > 0 {
+			t.Errorf("%s from the cache: got %v after %d waits, want ErrCold at once", name, err, waits)
+		}
+		if err := read(f.File, ForRequest); err != nil || waits == 0 {
+			t.Errorf("%s from the disk: got %v after %d waits", name, err, waits)
+		}
+		if err := read(f.File, CacheOnly); err != nil {
+			t.Errorf("%s after the read from the disk: %v", name, err)
+		}
+		if faults := majorFaults(t) - before; faults > 0 {
+			t.Errorf("%s: %d page faults", name, faults)
+		}
+	}
+}
+
+func TestColdFlushTakesNoPageFault(t *testing.T) {
+	f := newMixedFile(t)
+	for round := range 2 { // in the first round, the code of the test may be cold
+		entries := keyedPuts(uint64(9001+round), uint64(9001+round), 0)
+		for n := 100 + 500*round; n < 6000; n += 1000 {
+			entries = append(entries, put(1, string(keyOf(n+100)), "update"), put(1, string(keyOf(n+200))+"x", "insert"))
+			for i := range 3 { // a leaf with one key is merged
+				entries = append(entries, &entry.Entry{Kind: entry.Delete, Key: keyOf(n + i + n/1000)})
+			}
+		}
+		entries = append(entries, put(uint64(9100+round), string(keyOf(6012+5*round)), "beside large values"))
+		f.evict()
+		before := majorFaults(t)
+		f.flush(entries...)
+		if faults := majorFaults(t) - before; faults > 0 && round > 0 {
+			t.Errorf("%d page faults", faults)
+		}
+	}
+}
+
+func TestEvictionIsNoticedAfterTrustPeriod(t *testing.T) {
+	t.Parallel()
+	f := newTestFile(t, puts(1, 1000, 900)...)
+	if err := getAll(f.File, ForRequest, 500); err != nil {
+		t.Fatal(err)
+	}
+	f.evictUnnoticed()
+	evicted := currentPeriod()
+	waittest.Eventually(t, "the next period", func() bool { return currentPeriod() > evicted })
+	if err := getAll(f.File, CacheOnly, 500); !errors.Is(err, ErrCold) {
+		t.Errorf("got %v, want ErrCold", err)
+	}
+}
+
+// The time of a start must not grow with the data.
+func TestOpenReadsFewPages(t *testing.T) {
+	t.Parallel()
+	entries := puts(1, 3000, 10)
+	for _, e := range entries {
+		e.Key = fmt.Appendf(e.Key, "%*s", pageSize/10, "") // long keys make many branches
+	}
+	f := newTestFile(t, entries...)
+	f.evict()
+	f.Close()
+	opened, err := Open(f.path, minMapSize)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer opened.Close()
+	cached := 0
+	for page := range int(opened.cache.pages.Load()) {
+		if opened.cache.isCached(page, currentPeriod()) {
+			cached++
+		}
+	}
+	if cached > 10 {
+		t.Errorf("Open has read %d pages, want at most 10", cached)
+	}
+}
