@@ -63,6 +63,7 @@ type DataNode struct {
 
 	// A cold list reads hundreds of pages, so lists have a queue of their own.
 	coldReads, coldLists *executor.ColdQueue
+	saturation           diskSaturation
 	ready                atomic.Bool   // the replicas run
 	started              chan struct{} // startReplicas closes the channel after it has set ready
 	freeze               freeze
@@ -239,7 +240,7 @@ func (n *DataNode) serveHTTP(context.Context) error {
 	n.gateway, err = gateway.New(gateway.Options{
 		Backend: backend{n}, Requests: n.requestService, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Logger: n.cfg.Logger,
 		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
-		Insecure: n.cfg.Insecure, OldLocks: n.oldLocks,
+		Insecure: n.cfg.Insecure, OldLocks: n.oldLocks, DiskSaturation: n.saturation.get,
 		Hosts: slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}), SharedSettings: n.cfg.sharedSettings(),
 	})
 	if err != nil {

@@ -36,6 +36,7 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 	r.UnreachableNodes = n.links.Unreachable(unreachableAfter)
 	r.SlowNodes = n.executors.SlowNodes()
 	now := n.cfg.Clock()
+	n.sampleDisk(now)
 	r.Stuck = n.isStuck()
 	r.Notices = n.notices(now)
 	for _, e := range n.executors {
@@ -131,6 +132,9 @@ func (n *DataNode) registerGauges() {
 			return time.Duration(n.longestHold.Load()).Seconds()
 		}},
 		{"slow_nodes", "Nodes whose disk or process delays the writes of this node's primaries. This node is counted if its own disk is slow.", func() float64 { return float64(len(n.executors.SlowNodes())) }},
+		{"disk_saturation", "Share of about the last 10 s in which cold reads queued, or writes waited for flushes: the larger of the two, from 0 to 1.", func() float64 {
+			return n.saturation.get().Max()
+		}},
 		{"corrupt_replicas", "Corrupt replicas on this node that are not replaced yet.", func() float64 { return float64(len(n.corruptReplicas())) }},
 		{"map_version", "Version of the newest map that all executors have.", func() float64 { return float64(n.executors.MapStamp().Version) }},
 	} {

@@ -2972,6 +2972,13 @@ components:
         max_connections: { type: integer }
         rejected_connections: { type: integer, description: Connections beyond the limit in the last minute. }
         certificate_expires: { type: string, format: date-time, description: The earliest expiry of the node's certificate and its CAs. }
+        disk_saturation:
+          type: object
+          description: Shares of about the last 10 s, from 0 to 1. Absent while the disk keeps up with the requests.
+          required: [reads, writes]
+          properties:
+            reads: { type: number, description: Cold reads had to queue. }
+            writes: { type: number, description: "Writes were slowed, because flushes were behind." }
         preserved_replicas: { type: integer, description: Partitions with a preserved copy in this node's quarantine. }
         old_locks:
           type: array

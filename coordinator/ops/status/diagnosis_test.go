@@ -377,6 +377,11 @@ var findingCases = map[string]struct {
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})
 	}, "info corrupt-replica", []string{"Node n3 had corrupt data", "5 min ago, in partition-1", "`holdfast quarantine list --server 10.0.0.3:7070`"}},
 
+	"saturated disks": {func(s *scene) {
+		s.stats(1).DiskSaturation = DiskSaturation{Reads: 0.4, Writes: 0.4}
+		s.stats(2).DiskSaturation.Reads = 0.9
+		s.stats(3).DiskSaturation.Writes = 0.6
+	}, "warning disk-saturated", []string{"n2 and n3 are limited", "page cache queue 90 %", "flushes 60 %", "memory", "IOPS", "add nodes"}},
 	"too many connections": {func(s *scene) {
 		s.stats(2).Connections = 50
 		s.stats(2).RejectedConnections = 7

@@ -104,6 +104,31 @@ func (d *diagnosis) checkHotKeys() {
 	})
 }
 
+// saturatedShare is the DiskSaturation from which a node counts as limited by its disk.
+const saturatedShare = 0.5
+
+// checkDiskSaturation reports the nodes whose requests queue for the disk.
+func (d *diagnosis) checkDiskSaturation() {
+	nodes := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && n.Stats.DiskSaturation.Max() >= saturatedShare })
+	if len(nodes) == 0 {
+		return
+	}
+	d.add(Finding{
+		Code: "disk-saturated", Severity: Warning, Nodes: nodes, Runbook: "A node is limited by its disk",
+		Title: fmt.Sprintf(english.PluralWord(len(nodes), "Node %s is limited by its disk.", "Nodes %s are limited by their disks."), list(nodes)),
+		Detail: d.eachNode(nodes, func(n *Node) string {
+			s := n.Stats.DiskSaturation
+			if s.Writes >= saturatedShare {
+				return fmt.Sprintf("At %s, writes wait for flushes %.0f %% of the time.", n.ID, 100*s.Writes)
+			}
+			return fmt.Sprintf("At %s, requests for keys outside the page cache queue %.0f %% of the time.", n.ID, 100*s.Reads)
+		}),
+		ToDo: "Add memory for the page cache, use disks with more IOPS, or add nodes. If a bulk load is the cause, wait for its end.",
+		Wait: "Reads of cached keys stay fast. Other requests are served at the rate of the disk.",
+		Risk: "With more load, requests that need the disk get status 429.",
+	})
+}
+
 // checkOldLocks reports the keys that transactions keep locked, and the partitions that the locks wait for.
 func (d *diagnosis) checkOldLocks() {
 	nodes := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && len(n.Stats.OldLocks) > 0 })

@@ -67,6 +67,8 @@ type Stats struct {
 	DiskTotal int64 `json:"disk_total,omitempty"`
 	// DiskOwn is the part of DiskUsed that this node's files take.
 	DiskOwn int64 `json:"disk_own,omitempty"`
+	// DiskSaturation is zero while the disk keeps up with the requests.
+	DiskSaturation DiskSaturation `json:"disk_saturation,omitzero"`
 	// LargestReplica is the replica with the most bytes of keys and values.
 	LargestReplica ReplicaSize `json:"largest_replica,omitzero"`
 	// MemoryUsed is the memory of the Go runtime, and MemoryLimit is its soft limit: the sum of the node's budgets.
@@ -95,6 +97,15 @@ const (
 	// MaxOldLocks limits Stats.OldLocks.
 	MaxOldLocks = 16
 )
+
+// DiskSaturation has the shares of about the last 10 s in which requests waited for a node's disk, from 0 to 1.
+type DiskSaturation struct {
+	Reads  float64 `json:"reads"`  // cold reads had to queue
+	Writes float64 `json:"writes"` // writes were slowed, because flushes were behind
+}
+
+// Max returns the larger share.
+func (s DiskSaturation) Max() float64 { return max(s.Reads, s.Writes) }
 
 // OldLock describes the oldest lock of a partition.
 type OldLock struct {

@@ -57,6 +57,15 @@ groups:
           description: Requests on new connections get 429. Make clients reuse their connections, or raise ulimit -n.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#too-many-connections
 
+      - alert: HoldfastDiskSaturated
+        expr: holdfast_disk_saturation >= 0.5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is limited by its disk."
+          description: Requests that need the disk queue. Add memory, IOPS or nodes.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-node-is-limited-by-its-disk
+
       - alert: HoldfastOldLocks
         expr: holdfast_transaction_oldest_lock_seconds >= 5
         for: 1m

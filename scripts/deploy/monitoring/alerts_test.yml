@@ -153,6 +153,17 @@ tests:
           - {value: 1, labels: '{alertname="HoldfastTooManyConnections", severity="critical", job="holdfast", instance="n1"}'}
           - {value: 1, labels: '{alertname="HoldfastTooManyConnections", severity="critical", job="holdfast", instance="c1"}'}
 
+  - name: a saturated disk
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_disk_saturation{job="holdfast", instance="n1"}', values: 0.9x30}
+      - {series: 'holdfast_disk_saturation{job="holdfast", instance="n2"}', values: 1x5 0.1x24}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastDiskSaturated", severity="warning", job="holdfast", instance="n1"}'}
+
   - name: old locks
     interval: 1m
     input_series:

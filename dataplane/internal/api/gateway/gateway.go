@@ -80,7 +80,8 @@ type Gateway struct {
 
 	nodeHeader         []string // the value of Holdfast-Node
 	sharedSettings     map[string]string
-	oldLocks           func() []status.OldLock // nil without Options.OldLocks
+	oldLocks           func() []status.OldLock      // nil without Options.OldLocks
+	diskSaturation     func() status.DiskSaturation // nil without Options.DiskSaturation
 	keepAlivesDisabled atomic.Bool
 	partitionHeaders   atomic.Pointer[[][]string] // the values of Holdfast-Partition
 	// partitionsJSON caches the response of /v1/partitions: some MB for 16,384 partitions.
@@ -111,6 +112,7 @@ func New(o Options) (*Gateway, error) {
 	g.watches.setLimit(limits.MaxWatches)
 	g.sharedSettings = o.SharedSettings
 	g.oldLocks = o.OldLocks
+	g.diskSaturation = o.DiskSaturation
 	g.status = g.newGatherer(o)
 	g.addRoutes(o)
 	g.server = newServer(g)

@@ -31,4 +31,6 @@ type Options struct {
 	SharedSettings map[string]string
 	// OldLocks returns the old locks of the node's primaries, for /v1/report. It may be nil.
 	OldLocks func() []status.OldLock
+	// DiskSaturation returns how much the disk limits the node, for /v1/report. It may be nil.
+	DiskSaturation func() status.DiskSaturation
 }

@@ -68,6 +68,9 @@ func (g *Gateway) stats() status.Stats {
 	f.CPUUsed = status.Round(cores)
 	f.CPULimit = runtime.GOMAXPROCS(0)
 	f.MemoryUsed, f.MemoryLimit = processMemory()
+	if g.diskSaturation != nil {
+		f.DiskSaturation = g.diskSaturation()
+	}
 	if g.oldLocks != nil {
 		f.OldLocks = g.oldLocks()
 	}

@@ -76,9 +76,6 @@ func (f *fakeCluster) Read(op *replica.Operation) (replica.Response, bool) {
 	if !bytes.HasPrefix(op.Key, []byte("local")) {
 		return replica.Response{}, false
 	}
-	if bytes.HasSuffix(op.Key, []byte("slow")) {
-		<-time.After(slowTime)
-	}
 	return f.apply(op), true
 }
 

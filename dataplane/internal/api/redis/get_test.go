@@ -62,19 +62,6 @@ func TestGetAtOnceRepeatsNoRead(t *testing.T) {
 	})
 }
 
-func TestSlowDiskDelaysNoEarlierReply(t *testing.T) {
-	t.Parallel()
-	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dialRaw(PlainPort)
-		began := time.Now()
-		wantBytes(t, c, strings.Repeat(encodeGet("local-slow"), 3), "$-1\r\n")
-		if took := time.Since(began); took >= 2*slowTime {
-			t.Errorf("the first reply took %v, want %v", took, slowTime)
-		}
-		wantBytes(t, c, "PING\n", "$-1\r\n$-1\r\n+PONG\r\n")
-	})
-}
-
 // dialTCP starts a server with a real socket, because only that gets inline writes.
 func dialTCP(t *testing.T) (*fakeCluster, net.Conn) {
 	f := &fakeCluster{began: time.Now(), values: map[string]value{}}

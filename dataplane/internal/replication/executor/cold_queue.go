@@ -8,7 +8,7 @@ import (
 )
 
 // maxColdWaiters limits the requests in a ColdQueue. Each takes a goroutine.
-const maxColdWaiters = 8192
+const maxColdWaiters = 4096
 
 // ColdQueue limits how many requests read from the disk at a time. More would not be faster, and the WAL's syncs would
 // wait behind their reads. The other requests wait in the order of arrival, and hold no lock and no transaction
@@ -39,8 +39,8 @@ func (q *ColdQueue) Do(cancel <-chan struct{}, timeLeft time.Duration, read func
 	return true
 }
 
-// Waiters returns the number of requests that wait for their turn.
-func (q *ColdQueue) Waiters() int { return int(q.waiters.Load()) }
+// IsSaturated reports whether a new request would have to wait.
+func (q *ColdQueue) IsSaturated() bool { return len(q.slots) == cap(q.slots) }
 
 func (q *ColdQueue) tryAcquire() bool {
 	select {

@@ -36,7 +36,12 @@ type testFile struct {
 // newTestFile returns a file with entries. The file is closed at the end of the test.
 func newTestFile(t *testing.T, entries ...*entry.Entry) *testFile {
 	t.Helper()
-	file, err := Create(filepath.Join(t.TempDir(), "00001.db"), minMapSize)
+	return newTestFileIn(t, t.TempDir(), entries...)
+}
+
+func newTestFileIn(t *testing.T, dir string, entries ...*entry.Entry) *testFile {
+	t.Helper()
+	file, err := Create(filepath.Join(dir, "00001.db"), minMapSize)
 	if err != nil {
 		t.Fatal(err)
 	}

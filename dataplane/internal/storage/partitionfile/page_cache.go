@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,9 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// A goroutine in a page fault keeps its processor, so two cold reads would stop a node with two CPUs. A system call
-// releases the processor. So a reader uses a part of the memory map only after pageCache.load has found the part in
-// the page cache, or has read it with pread.
+// A goroutine in a page fault keeps its processor, so two cold reads would stop a node with two CPUs. So a reader
+// uses a part of the memory map only after pageCache.load has found the part in the page cache, or has read it.
 
 // Reader says for whom a file is read. All readers but CacheOnly may wait for the disk.
 type Reader uint8
@@ -125,8 +125,13 @@ func (c *pageCache) group(page int) *atomic.Uint64 {
 // isCached reports whether a page was in the page cache in this period, or is now.
 func (c *pageCache) isCached(page int, now period) bool {
 	group := c.group(page)
-	if known := group.Load(); period(known>>groupPages) >= now && known&bitOf(page) != 0 {
-		return true
+	if known := group.Load(); period(known>>groupPages) >= now {
+		if known&bitOf(page) != 0 {
+			return true
+		}
+		if disk.MissingPages(c.address.Load()+uintptr(page*systemPageSize), 1) != 0 { // one page is cheaper than the group
+			return false
+		}
 	}
 	first := page - page%groupPages
 	count := min(groupPages, max(int(c.pages.Load()), page+1)-first)
@@ -149,11 +154,38 @@ func (c *pageCache) touch(page int) {
 	_, _ = c.file.ReadAt(b[:], int64(page*systemPageSize)) // the use of the page reports an error
 }
 
+// blockingReads limits the goroutines of the process that wait in pread. Go takes the processor from a system call
+// only after up to 20 ms, so reads of 1 ms would occupy all processors, as page faults do. With two processors, cached
+// reads then took a second, and the disk had one request at a time.
+var blockingReads = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/4))
+
+// maxTurnWait is how long a read waits for blockingReads, so that one bad block does not stop all reads.
+const maxTurnWait = 50 * time.Millisecond
+
+// awaitTurn takes a slot of blockingReads, and reports whether it got one. The disk works on the read meanwhile.
+func (c *pageCache) awaitTurn(from, size int) bool {
+	select {
+	case blockingReads <- struct{}{}:
+		return true
+	default:
+	}
+	c.prefetch(from, from+size)
+	select {
+	case blockingReads <- struct{}{}:
+		return true
+	case <-time.After(maxTurnWait):
+		return false
+	}
+}
+
 // read waits until the disk has delivered a part of the file to the page cache.
 func (c *pageCache) read(reader Reader, from, size int) error {
+	start := time.Now()
+	if reader != ForExecutor && c.awaitTurn(from, size) {
+		defer func() { <-blockingReads }()
+	}
 	buffer := readBuffers.Get().(*[maxReadBytes]byte)
 	defer readBuffers.Put(buffer)
-	start := time.Now()
 	_, err := c.file.ReadAt(buffer[:size], int64(from))
 	if c.onWait != nil {
 		c.onWait(reader, time.Since(start))

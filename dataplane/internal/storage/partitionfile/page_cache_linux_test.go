@@ -10,11 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
-// evict removes the file from the page cache. It skips the test on a file system in memory.
+// evict removes the file from the page cache.
 func (f *testFile) evict() {
 	f.t.Helper()
 	f.evictUnnoticed()
@@ -27,9 +28,6 @@ func (f *testFile) evictUnnoticed() {
 		f.t.Fatal(err)
 	}
 	disk.DropPageCache(f.handle)
-	if disk.MissingPages(f.cache.address.Load(), groupPages) == 0 {
-		f.t.Skip("the file system of the temporary directory keeps files in memory")
-	}
 }
 
 func majorFaults(t *testing.T) int64 {
@@ -48,7 +46,7 @@ func newMixedFile(t *testing.T) *testFile {
 	for _, e := range entries {
 		e.Expires = entry.LoggedTime(1 + e.Sequence*7919%6020)
 	}
-	return newTestFile(t, slices.Concat(entries, keyedPuts(7001, 8000, 0))...)
+	return newTestFileIn(t, faultfiles.DiskDir(t), slices.Concat(entries, keyedPuts(7001, 8000, 0))...)
 }
 
 func keyOf(n int) []byte { return fmt.Appendf(nil, "key-%06d", n) }
@@ -140,7 +138,7 @@ func TestColdFlushTakesNoPageFault(t *testing.T) {
 
 func TestEvictionIsNoticedAfterTrustPeriod(t *testing.T) {
 	t.Parallel()
-	f := newTestFile(t, puts(1, 1000, 900)...)
+	f := newTestFileIn(t, faultfiles.DiskDir(t), puts(1, 1000, 900)...)
 	if err := getAll(f.File, ForRequest, 500); err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +157,7 @@ func TestOpenReadsFewPages(t *testing.T) {
 	for _, e := range entries {
 		e.Key = fmt.Appendf(e.Key, "%*s", pageSize/10, "") // long keys make many branches
 	}
-	f := newTestFile(t, entries...)
+	f := newTestFileIn(t, faultfiles.DiskDir(t), entries...)
 	f.evict()
 	f.Close()
 	opened, err := Open(f.path, minMapSize)

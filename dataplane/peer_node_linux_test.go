@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -17,14 +18,10 @@ import (
 func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
+		dir := faultfiles.DiskDir(t)
+		c := newConfiguredCluster(t, 1, 1, onDisk(dir))
 		n := c.node("n1")
-		// A small file would count as being in the page cache after its flush.
-		for key, value := range map[string][]byte{"key": []byte("the value"), "filler": make([]byte, 512<<10)} {
-			if status, _ := c.do("n1", http.MethodPut, key, value); status/100 != 2 {
-				t.Fatalf("put %s: got %d, want 2xx", key, status)
-			}
-		}
+		c.wantStatus("n1", http.StatusCreated, "PUT /v1/kv/key", "the value")
 		blocksConnection := func() bool {
 			op := replica.Operation{
 				Action: replica.Get, Key: []byte("key"), Epoch: c.coordinators.currentMap().Partitions[0].Epoch, Deadline: c.now().Add(time.Minute),
@@ -44,13 +41,9 @@ func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 		}
 		// Otherwise an executor would serve both reads, and the test would show nothing.
 		waittest.Eventually(t, "a key in the memtable read by the connection's goroutine", blocksConnection)
-		s, err := n.storage.Snapshot(0) // Snapshot flushes the key
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer s.Close()
+		c.evict()
 		if blocksConnection() {
-			t.Error("the connection's goroutine reads a key from the file")
+			t.Error("the connection's goroutine reads a key from the disk")
 		}
 	})
 }

@@ -1,0 +1,49 @@
+package dataplane
+
+import (
+	"math"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// saturationWindow is the time constant of diskSaturation. A burst of a few seconds is no finding.
+const saturationWindow = 10 * time.Second
+
+// diskSaturation averages how often requests queue for the disk. Each heartbeat adds a sample, so an idle node needs
+// no further timer. It is safe for concurrent use.
+type diskSaturation struct {
+	mu      sync.Mutex
+	at      replica.Time // the time of the last sample
+	average status.DiskSaturation
+}
+
+// sampleDisk records whether the disk limits reads and writes now.
+func (n *DataNode) sampleDisk(now replica.Time) {
+	n.saturation.add(now, n.coldReads.IsSaturated() || n.coldLists.IsSaturated(), n.storage.MemoryNearlyFull())
+}
+
+func (s *diskSaturation) add(now replica.Time, readsWait, writesWait bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	elapsed := min(max(now.Sub(s.at), 0), time.Second) // one sample says nothing about a long gap
+	weight := 1 - math.Exp(-elapsed.Seconds()/saturationWindow.Seconds())
+	s.at = now
+	s.average.Reads *= 1 - weight
+	s.average.Writes *= 1 - weight
+	if readsWait {
+		s.average.Reads += weight
+	}
+	if writesWait {
+		s.average.Writes += weight
+	}
+}
+
+// get returns the averages, in whole percents.
+func (s *diskSaturation) get() status.DiskSaturation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return status.DiskSaturation{Reads: math.Round(100*s.average.Reads) / 100, Writes: math.Round(100*s.average.Writes) / 100}
+}
