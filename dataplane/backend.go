@@ -81,7 +81,7 @@ func (b backend) ReadStale(ctx context.Context, op *replica.Operation) (a replic
 	read := func() { a, ok = b.published.ReadStale(op) }
 	if !b.published.IsCold(op) {
 		read()
-	} else if !b.coldReads.Do(ctx.Done(), op.Deadline.Sub(b.Now()), read) {
+	} else if !b.cold.Keys.Do(ctx.Done(), op.Deadline.Sub(b.Now()), read) {
 		return replica.Response{Outcome: replica.Overloaded, Partition: op.Partition}, true
 	}
 	return a, ok && b.Fenced() == nil
@@ -147,7 +147,11 @@ func (n *DataNode) listReplicas(ctx context.Context, q *listing.Query, partition
 	page, others, err := n.listFromCache(ctx, q, partitions)
 	if errors.Is(err, storage.ErrCold) {
 		deadline, _ := ctx.Deadline()
-		n.coldLists.Do(ctx.Done(), time.Until(deadline), func() {
+		queue := n.cold.Lists
+		if q.IsKey {
+			queue = n.cold.Keys
+		}
+		queue.Do(ctx.Done(), time.Until(deadline), func() {
 			page, others, err = n.published.List(storage.ForList, q, partitions, n.cfg.Clock)
 		})
 	}

@@ -150,7 +150,7 @@ func TestSaturatedDiskDelaysOnlyColdRequests(t *testing.T) {
 		c.wantStatus("n1", 200, "GET /v1/kv?prefix={a}1", "")
 		hang := make(chan struct{})
 		for _, n := range c.nodes {
-			for _, q := range []*executor.ColdQueue{n.coldReads, n.coldLists} {
+			for _, q := range []*executor.ColdQueue{n.cold.Keys, n.cold.Lists} {
 				for range DefaultMaxColdReads {
 					go q.Do(hang, time.Hour, func() { <-hang })
 				}
@@ -165,6 +165,8 @@ func TestSaturatedDiskDelaysOnlyColdRequests(t *testing.T) {
 				c.wantStatus(id, 429, request+"timeout=1s", "")
 			}
 		}
+		// A transaction does not queue behind these reads while it holds locks.
+		c.wantStatus("n1", 200, "POST /v1/txn", `{"then":[{"op":"delete","key":"{a}zz"},{"op":"delete","key":"b"},{"op":"delete","key":"c"},{"op":"delete","key":"d"}]}`)
 		close(hang)
 		c.checkLarge("n1", "{a}z", 40)
 	})

@@ -115,7 +115,8 @@ type Config struct {
 	// ExpiryRate limits how many expired values the node deletes per second in the background. A read
 	// deletes an expired value at once.
 	ExpiryRate int
-	// MaxColdReads is how many requests for keys read from the disk at a time. A quarter as many lists do.
+	// MaxColdReads is how many requests for keys read from the disk at a time. Half as many parts of transactions
+	// and a quarter as many lists read beside them.
 	MaxColdReads int
 	// ScrubRate is how many stored bytes the scrub checks per second. A negative number disables the scrub.
 	ScrubRate int64

@@ -61,15 +61,14 @@ type DataNode struct {
 
 	lists chan struct{} // a semaphore for the pages that are being built
 
-	// A cold list reads hundreds of pages, so lists have a queue of their own.
-	coldReads, coldLists *executor.ColdQueue
-	saturation           diskSaturation
-	ready                atomic.Bool   // the replicas run
-	started              chan struct{} // startReplicas closes the channel after it has set ready
-	freeze               freeze
-	catchUp              catchUp
-	leaving              leaving
-	fence                fence
+	cold       executor.ColdQueues
+	saturation diskSaturation
+	ready      atomic.Bool   // the replicas run
+	started    chan struct{} // startReplicas closes the channel after it has set ready
+	freeze     freeze
+	catchUp    catchUp
+	leaving    leaving
+	fence      fence
 
 	isolated    atomic.Bool // see detectIsolation
 	noticeLog   noticeLog

@@ -70,13 +70,12 @@ func (n *DataNode) startReplicas(context.Context) error {
 
 // createExecutors creates the executors, and divides the executor groups among them.
 func (n *DataNode) createExecutors(earlierPromise time.Duration) {
-	n.coldReads = executor.NewColdQueue(n.cfg.MaxColdReads, n.metrics)
-	n.coldLists = executor.NewColdQueue(max(1, n.cfg.MaxColdReads/4), n.metrics)
+	n.cold = executor.NewColdQueues(n.cfg.MaxColdReads, n.metrics)
 	startedAt := n.cfg.Clock()
 	for i := range n.executors {
 		n.executors[i] = executor.New(executor.Config{
 			InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links, Published: n.published,
-			ColdQueue: n.coldReads, Host: replicaHost{n}, Workers: &n.workers, WAL: n.storage,
+			ColdQueues: n.cold, Host: replicaHost{n}, Workers: &n.workers, WAL: n.storage,
 			Coordinators: n.cluster.client(), Snapshots: n.snapshots.sender, Throttle: n.snapshots.throttle,
 		})
 	}

@@ -70,7 +70,7 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 		return keys, nil // the next call reads the new file
 	}
 	if errors.Is(err, ErrCold) {
-		p.requestLoad(expiryLoad{partition: p, until: until, limit: limit})
+		p.requestLoad(expiryLoad{partition: p, until: until})
 	} else if err != nil {
 		return keys, p.reportError("look for expired values", err)
 	}
@@ -87,11 +87,13 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	return keys, nil
 }
 
-// expiryLoad asks the expiry loader for the pages of the next call of Expired.
+// expiryLoadKeys is how many keys of a partition the expiry loader reads ahead. They last for several sweeps.
+const expiryLoadKeys = 128
+
+// expiryLoad asks the expiry loader for the pages of the next calls of Expired.
 type expiryLoad struct {
 	partition *Partition
 	until     entry.LoggedTime
-	limit     int
 }
 
 // requestLoad queues a request, unless the partition has one already.
@@ -124,9 +126,18 @@ func (l expiryLoad) run() {
 	p.mu.RLock()
 	f := p.file
 	scan := p.fileExpiries
+	flushes := p.flushCount
 	p.mu.RUnlock()
-	_, _, err := f.Expired(partitionfile.ForExpiry, scan, l.until, l.limit)
-	_ = p.reportError("look for expired values", err) // corruption goes to Options.OnCorruption
+	loaded, rest, err := f.Expired(partitionfile.ForExpiry, scan, l.until, expiryLoadKeys)
+	if !errors.Is(p.reportError("look for expired values", err), ErrCorrupt) || len(loaded) > 0 {
+		return
+	}
+	// The next key cannot be read, so it would stay cold, and no sweep would pass it.
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.flushCount == flushes {
+		p.fileExpiries = rest
+	}
 }
 
 // NextExpiry returns a logged time before which no value expires, or partitionfile.Never.

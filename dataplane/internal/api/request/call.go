@@ -106,14 +106,9 @@ func (c *Call) Map() (*partition.Map, *Error) {
 // deadlines of the operations. The node may keep their keys and values. Each result is zero, or comes from ReadLocal.
 func (c *Call) Do(ops []replica.Operation, results []Result) {
 	began := time.Now()
-	running := Reservation{budget: c.service.RunningOperations}
-	defer running.Release()
 	m, err := c.Map()
-	if err == nil && len(ops) > 1 && !running.Grow(c.ctx, len(ops), c.TimeLeft()) {
-		err = ErrOverloaded
-	}
 	if err == nil {
-		c.run(len(m.Partitions), ops, results)
+		err = c.run(len(m.Partitions), ops, results)
 	}
 	took := time.Since(began)
 	for i := range ops {
@@ -129,8 +124,9 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 // SizeOnly is the MaxValueSize of a read that needs no value.
 const SizeOnly = 1
 
-// run serves reads from this node's replicas if possible, and forwards the other operations.
-func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
+// run serves reads from this node's replicas if possible, and forwards the other operations. Only those count as
+// running, so cached reads never wait for the operations of others.
+func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *Error {
 	s := c.service
 	sent := make([]int, 0, 16)
 	for i := range ops {
@@ -145,7 +141,12 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 		}
 	}
 	if len(sent) == 0 {
-		return
+		return nil
+	}
+	running := Reservation{budget: s.RunningOperations}
+	defer running.Release()
+	if len(sent) > 1 && !running.Grow(c.ctx, len(sent), c.TimeLeft()) {
+		return ErrOverloaded
 	}
 	f := s.AcquireForwarder(0)
 	defer f.Finish()
@@ -163,6 +164,7 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) {
 		}
 		s.Metrics.CountRetries(o)
 	}
+	return nil
 }
 
 func (c *Call) result(o *Forwarded) Result {

@@ -36,9 +36,34 @@ func (p Published) loadPages(reader storage.Reader, op *replica.Operation) bool 
 	return true
 }
 
-// submitCold waits for the pages of an operation, and then passes it on. A read needs the executor only without a lease.
-func (e *Executor) submitCold(op *replica.Operation, r *request) {
-	if !e.ColdQueue.Do(e.stopped, op.Deadline.Sub(e.Now()), func() { e.Published.loadPages(storage.ForRequest, op) }) {
+// needsDisk reports whether the replica would wait for the disk. It rejects an operation of an earlier epoch without a read.
+func (e *Executor) needsDisk(op *replica.Operation) bool {
+	at := e.Published.load(op.Partition)
+	isOutdated := at != nil && at.view != nil && op.Epoch < at.view.Epoch
+	return !isOutdated && e.Published.IsCold(op)
+}
+
+// submitCold starts a goroutine for a cold operation. Cold operations leave most of the inbox to the others.
+func (e *Executor) submitCold(op replica.Operation, r *request) {
+	if others := e.heldCold.Add(r.size) - r.size; others >= e.InboxBytes/4 {
+		e.heldCold.Add(-r.size)
+		e.held.Add(-r.size)
+		e.Metrics.OperationsRejected[metrics.RejectedByColdQueue].Inc()
+		r.rejectOverloaded(&op)
+		return
+	}
+	e.Workers.Go(func() { e.runCold(&op, r) })
+}
+
+// runCold waits for the pages of an operation, and then passes it on. A read needs the executor only without a lease.
+func (e *Executor) runCold(op *replica.Operation, r *request) {
+	queue := e.ColdQueues.Keys
+	if op.Action == replica.Prepare || op.Action == replica.Decide || op.Turn != (replica.Turn{}) {
+		queue = e.ColdQueues.Locking
+	}
+	isLoaded := queue.Do(e.stopped, op.Deadline.Sub(e.Now()), func() { e.Published.loadPages(storage.ForRequest, op) })
+	e.heldCold.Add(-r.size)
+	if !isLoaded {
 		e.held.Add(-r.size)
 		r.rejectOverloaded(op)
 		return
@@ -61,12 +86,12 @@ const coldReadsPerLoad = 16
 func (e *Executor) NoteColdRead(op *replica.Operation) {
 	at := e.Published.load(op.Partition)
 	isSecondary := at != nil && at.view != nil && !at.view.Serving
-	if !isSecondary || rand.IntN(coldReadsPerLoad) > 0 || !e.ColdQueue.tryAcquire() {
+	if !isSecondary || rand.IntN(coldReadsPerLoad) > 0 || !e.ColdQueues.Keys.tryAcquire() {
 		return
 	}
 	key := bytes.Clone(op.Key)
 	e.Workers.Go(func() {
-		defer e.ColdQueue.release()
+		defer e.ColdQueues.Keys.release()
 		at.state.Load(storage.ForRequest, key, true)
 	})
 }

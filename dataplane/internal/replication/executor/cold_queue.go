@@ -7,21 +7,45 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 )
 
-// maxColdWaiters limits the requests in a ColdQueue. Each takes a goroutine.
+// maxColdWaiters limits the requests for keys in a ColdQueue. Each takes a goroutine.
 const maxColdWaiters = 4096
+
+// ColdQueues are the cold queues of a node.
+type ColdQueues struct {
+	Keys *ColdQueue
+	// Locking is for the parts of a transaction. Requests for cached keys may wait for the locks or turns of its other parts.
+	Locking *ColdQueue
+	// Lists read hundreds of pages each. Few may wait, because each holds the memory for its response.
+	Lists *ColdQueue
+}
+
+// NewColdQueues returns the queues for a number of requests for keys that read from the disk at a time.
+func NewColdQueues(readers int, m *metrics.Counters) ColdQueues {
+	lists := max(1, readers/4)
+	return ColdQueues{
+		Keys:    newColdQueue(readers, maxColdWaiters, m),
+		Locking: newColdQueue(max(1, readers/2), maxColdWaiters, m),
+		Lists:   newColdQueue(lists, 4*lists, m),
+	}
+}
+
+// IsSaturated reports whether a new request would have to wait in one of the queues.
+func (q ColdQueues) IsSaturated() bool {
+	return q.Keys.isBusy() || q.Locking.isBusy() || q.Lists.isBusy()
+}
 
 // ColdQueue limits how many requests read from the disk at a time. More would not be faster, and the WAL's syncs would
 // wait behind their reads. The other requests wait in the order of arrival, and hold no lock and no transaction
 // meanwhile. A ColdQueue is safe for concurrent use.
 type ColdQueue struct {
-	slots   chan struct{}
-	metrics *metrics.Counters
-	waiters atomic.Int64
+	slots      chan struct{}
+	metrics    *metrics.Counters
+	maxWaiters int64
+	waiters    atomic.Int64
 }
 
-// NewColdQueue returns a queue that admits a number of requests at a time.
-func NewColdQueue(readers int, m *metrics.Counters) *ColdQueue {
-	return &ColdQueue{slots: make(chan struct{}, readers), metrics: m}
+func newColdQueue(readers, maxWaiters int, m *metrics.Counters) *ColdQueue {
+	return &ColdQueue{slots: make(chan struct{}, readers), maxWaiters: int64(maxWaiters), metrics: m}
 }
 
 // Do waits for the request's turn, and calls read. It returns false without a call if the queue is full, if cancel is closed,
@@ -39,8 +63,7 @@ func (q *ColdQueue) Do(cancel <-chan struct{}, timeLeft time.Duration, read func
 	return true
 }
 
-// IsSaturated reports whether a new request would have to wait.
-func (q *ColdQueue) IsSaturated() bool { return len(q.slots) == cap(q.slots) }
+func (q *ColdQueue) isBusy() bool { return len(q.slots) == cap(q.slots) }
 
 func (q *ColdQueue) tryAcquire() bool {
 	select {
@@ -53,7 +76,7 @@ func (q *ColdQueue) tryAcquire() bool {
 
 func (q *ColdQueue) acquire(cancel <-chan struct{}, timeout time.Duration) bool {
 	defer q.waiters.Add(-1)
-	if q.waiters.Add(1) > maxColdWaiters {
+	if q.waiters.Add(1) > q.maxWaiters {
 		return false
 	}
 	q.metrics.ColdQueueLength.Inc()

@@ -10,7 +10,7 @@ import (
 )
 
 func newTestQueue(readers int) *ColdQueue {
-	return NewColdQueue(readers, metrics.NewCounters(metrics.NewRegistry(nil), nil))
+	return newColdQueue(readers, maxColdWaiters, metrics.NewCounters(metrics.NewRegistry(nil), nil))
 }
 
 // Each read takes 2 s, and each request has 8 s. So four rounds begin in time, in the order of arrival.

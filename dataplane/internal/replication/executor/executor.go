@@ -31,7 +31,7 @@ type Config struct {
 	Metrics    *metrics.Counters
 	Links      *peer.Links
 	Published  Published
-	ColdQueue  *ColdQueue // all executors of a node share the queue
+	ColdQueues ColdQueues
 
 	Host         Host
 	Workers      Workers
@@ -96,6 +96,7 @@ type Executor struct {
 	byNumber [replica.ExecutorGroups]*ownedGroup // the groups of other executors are nil
 
 	held      atomic.Int64 // bytes of operations that are accepted and not completed
+	heldCold  atomic.Int64 // the part of held that waits for the disk
 	completed atomic.Uint64
 	stepAt    atomic.Int64 // the replica.Time at which the running step began; replica.NoTime between steps
 	status    atomic.Pointer[Status]

@@ -116,7 +116,7 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 		InboxBytes: limit, Now: readClock, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
 		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, WAL: d, Throttle: testHost{},
 	})
-	e.ColdQueue = NewColdQueue(1, e.Metrics)
+	e.ColdQueues = NewColdQueues(1, e.Metrics)
 	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	m := &partition.Map{
 		Version: 1, Settings: partition.Settings{Partitions: 16, ReplicationFactor: 1, MinInSync: 1},
@@ -241,7 +241,7 @@ func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
 	})
 }
 
-// The disk read of a cold operation hangs. That delays no other operation, but takes room in the inbox.
+// The disk read of a cold operation hangs. That delays no other operation, and cold operations get only a part of the inbox.
 func TestColdOperationDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	var d testDisk
@@ -270,7 +270,7 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 		e.Submit(op, func(a replica.Response, d routing.Delivery) { end <- result{a, d} })
 		return end
 	}
-	cold := replica.Operation{Action: replica.Put, Value: make([]byte, 6_000), Idempotency: &entry.Idempotency{}}
+	cold := replica.Operation{Action: replica.Put, Value: make([]byte, 2_000), Idempotency: &entry.Idempotency{}}
 	first, second := submit(cold), submit(cold)
 	if len(reads) != 1 {
 		t.Fatalf("got %d reads from the disk, want one for the operation that fits", len(reads))

@@ -47,9 +47,8 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 		e.held.Add(-r.size)
 		e.Metrics.OperationsRejected[metrics.RejectedByInbox].Inc()
 		r.rejectOverloaded(&op)
-	case e.Published.IsCold(&op):
-		cold := op // the copy keeps op on the stack
-		e.Workers.Go(func() { e.submitCold(&cold, r) })
+	case e.needsDisk(&op):
+		e.submitCold(op, r)
 	default:
 		e.enqueue(&op, r)
 	}

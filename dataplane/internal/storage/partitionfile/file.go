@@ -39,7 +39,7 @@ type File struct {
 	metaPagesValid atomic.Bool // both bbolt meta pages were valid when last read or written
 
 	filters   atomic.Pointer[runFilters] // the filters may be out of date: see currentFilters
-	filtersMu sync.Mutex                 // one lookup at a time updates filters
+	filtersMu sync.Mutex                 // the lock keeps cold requests from building the same filters
 
 	flushedBytes atomic.Int64
 

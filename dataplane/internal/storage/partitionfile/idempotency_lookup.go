@@ -115,25 +115,27 @@ func (f *File) findInRun(reader Reader, name runName, id entry.IdempotencyID) (r
 // updateFilters brings the filters up to date, and verifies that they cover all results.
 // CacheOnly builds only the filters of new runs: the whole bucket takes too long, even from the page cache.
 func (f *File) updateFilters(reader Reader) (*runFilters, error) {
-	if reader != CacheOnly {
-		f.filtersMu.Lock()
-	} else if len(f.filters.Load().runs) == 0 || !f.filtersMu.TryLock() {
+	if reader == CacheOnly && len(f.filters.Load().runs) == 0 {
 		return nil, ErrCold
 	}
-	defer f.filtersMu.Unlock()
+	if reader == ForRequest { // the others must not wait behind a reader of the disk
+		f.filtersMu.Lock()
+		defer f.filtersMu.Unlock()
+	}
 	if s := f.currentFilters(); s != nil {
 		return s, nil
 	}
 	if f.corrupt.Load() { // each lookup would read the whole bucket again
 		return nil, fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
+	known := f.filters.Load().runs // the transaction begins later, so it is not older than these runs
 	s := &runFilters{}
 	err := f.view(reader, func(tx *mappedTx) error {
 		m, err := tx.meta()
 		if err != nil {
 			return err
 		}
-		if s.runs, err = readRuns(tx.cursor(idempotencyBucket), f.filters.Load().runs); err != nil {
+		if s.runs, err = readRuns(tx.cursor(idempotencyBucket), known); err != nil {
 			return err
 		}
 		for i := range s.runs {

@@ -66,7 +66,8 @@ type ExpiryScan struct {
 }
 
 // Expired continues a scan, and returns up to limit keys whose values expire by a logged time. It loads the pages that
-// Lookup needs for these keys. With ErrCold, the keys and the scan end before the first key that needs the disk.
+// Lookup needs for these keys. With ErrCold, the keys and the scan end before the first key that needs the disk. If the disk
+// cannot deliver a key, the keys end before it, and the scan after it.
 func (f *File) Expired(reader Reader, scan ExpiryScan, until entry.LoggedTime, limit int) (keys [][]byte, _ ExpiryScan, err error) {
 	err = f.view(reader, func(tx *mappedTx) error {
 		due, next, err := scanIndex(tx, scan.after, limit, until)
@@ -81,11 +82,14 @@ func (f *File) Expired(reader Reader, scan ExpiryScan, until entry.LoggedTime, l
 				_, err := findItem(values, dataKind, item[8:])
 				return err
 			})
-			if errors.Is(err, ErrCold) || (err != nil && reader != CacheOnly) { // otherwise Lookup reports the damage
+			if errors.Is(err, ErrCold) {
+				return err
+			}
+			scan.after = item
+			if err != nil && reader != CacheOnly { // otherwise Lookup reports the damage
 				return err
 			}
 			keys = append(keys, item[8:])
-			scan.after = item
 		}
 		scan.Next = next
 		return nil

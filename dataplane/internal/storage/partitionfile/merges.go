@@ -33,12 +33,13 @@ func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) {
 	for level := range len(c.path) - 1 {
 		parent := &c.path[level]
 		m.branches[parent.id] = parent.page
-		if !isMerged {
+		isBranch := c.path[level+1].flags == branchPage
+		if !isMerged && !isBranch { // branches are usually cached, so their merges are not predicted
 			continue
 		}
-		// A first child merges with the next one, and any other with the previous one. Each merge shrinks the parent.
+		// A first child merges with the next one, and any other with the previous one. A branch may merge twice.
 		m.loadChild(c.tx, &parent.page, parent.index-1)
-		if parent.index == 0 || c.path[level+1].flags == branchPage {
+		if parent.index == 0 || isBranch {
 			m.loadChild(c.tx, &parent.page, parent.index+1)
 		}
 	}

@@ -68,7 +68,7 @@ type pageCache struct {
 
 	address atomic.Uintptr // where the latest transaction found the memory map
 	pages   atomic.Int64   // the size of the file, as far as transactions have used it
-	// groups has a word for each groupPages pages: the period of the last check, and a bit for each cached page.
+	// groups has a word for each groupPages pages: the period of the last check, and a bit for each trusted page.
 	groups atomic.Pointer[[]atomic.Uint64]
 }
 
@@ -122,29 +122,36 @@ func (c *pageCache) group(page int) *atomic.Uint64 {
 	return &(*groups)[i]
 }
 
-// isCached reports whether a page was in the page cache in this period, or is now.
+// isCached reports whether a page was in the page cache in this period, or is now. If its whole group is cached, one
+// check covers all these pages. Otherwise memory may be short, so each page is checked and touched when it is used.
 func (c *pageCache) isCached(page int, now period) bool {
 	group := c.group(page)
-	if known := group.Load(); period(known>>groupPages) >= now {
-		if known&bitOf(page) != 0 {
+	known := group.Load()
+	switch {
+	case period(known>>groupPages) < now:
+		first := page - page%groupPages
+		count := min(groupPages, max(int(c.pages.Load()), page+1)-first)
+		missing := c.missing(first, count)
+		if missing == 0 {
+			group.Store(uint64(now)<<groupPages | (1<<count - 1))
 			return true
 		}
-		if disk.MissingPages(c.address.Load()+uintptr(page*systemPageSize), 1) != 0 { // one page is cheaper than the group
+		group.Store(uint64(now) << groupPages)
+		if missing&bitOf(page) != 0 {
 			return false
 		}
-	}
-	first := page - page%groupPages
-	count := min(groupPages, max(int(c.pages.Load()), page+1)-first)
-	missing := uint64(disk.MissingPages(c.address.Load()+uintptr(first*systemPageSize), count))
-	cached := (1<<count - 1) &^ missing
-	group.Store(uint64(now)<<groupPages | cached)
-	if cached&bitOf(page) == 0 {
+	case known&bitOf(page) != 0:
+		return true
+	case c.missing(page, 1) != 0:
 		return false
 	}
-	if missing != 0 { // memory may be short
-		c.touch(page)
-	}
+	c.touch(page)
+	group.Or(bitOf(page))
 	return true
+}
+
+func (c *pageCache) missing(first, count int) uint64 {
+	return uint64(disk.MissingPages(c.address.Load()+uintptr(first*systemPageSize), count))
 }
 
 // touch tells the system that a cached page is in use. Linux ignores a use through bbolt's memory map, which has
@@ -189,6 +196,9 @@ func (c *pageCache) read(reader Reader, from, size int) error {
 	_, err := c.file.ReadAt(buffer[:size], int64(from))
 	if c.onWait != nil {
 		c.onWait(reader, time.Since(start))
+	}
+	if errors.Is(err, unix.ENOMEM) {
+		return nil // the file is intact, and the page fault waits for memory
 	}
 	if err != nil && !IsClosed(err) {
 		return fmt.Errorf("%w: byte %d cannot be read: %s", disk.ErrCorrupt, from, err.Error())
