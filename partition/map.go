@@ -156,12 +156,11 @@ const (
 	ThrottleLimit        = 1<<62 - 1
 )
 
-// DefaultRebalance are the settings of a new cluster. With this throttle, the clients' p99
-// latency stays below twice its normal value while a node joins a cluster with 1 GiB of
-// small values on two CPUs and one disk. At 16 MiB/s it rose up to threefold (`make measure
-// WHAT=elastic`). 1,000 nodes reach the per-node limit at 2,000 moves, so the cluster-wide limit only bounds the size of
+// DefaultRebalance are the settings of a new cluster. The throttle is a quarter of what a basic cloud disk
+// transfers. docs/operate/capacity.md has the resulting time of a repair.
+// 1,000 nodes reach the per-node limit at 2,000 moves, so the cluster-wide limit only bounds the size of
 // a map change.
-var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 4096, MaxConcurrentMovesPerNode: 4, Throttle: 8 << 20}
+var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 4096, MaxConcurrentMovesPerNode: 4, Throttle: 32 << 20}
 
 // RebalanceChange changes some of the rebalance settings. A nil field keeps its setting, so
 // that concurrent changes of different settings do not undo each other.

@@ -184,7 +184,7 @@ func (d *demo) showFailover(ctx context.Context, key string, victim *cluster.Mem
 // showChanges adds nodes, drains one and kills one under load.
 func (d *demo) showChanges(ctx context.Context, victim *cluster.Member) error {
 	d.title("Two nodes join under load. Replicas move to them, and no others move.")
-	if err := d.holdfast(ctx, victim, "   ", "throttle", "32MiB"); err != nil {
+	if err := d.holdfast(ctx, victim, "   ", "throttle", "128MiB"); err != nil {
 		return err
 	}
 	stopLoad := d.startLoad(ctx)

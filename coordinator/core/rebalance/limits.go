@@ -96,6 +96,10 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 // second, and writes became several times slower.
 const moveCost = 4 << 20
 
+// payoffRate returns how many bytes of debt a throttle pays off in a second. From 8 to 32 MiB/s, the defaults of old
+// and new clusters, that is two moves: the higher default is for large partitions, not for more changes of the map.
+func payoffRate(throttle int64) int64 { return max(min(throttle, 2*moveCost), throttle/4) }
+
 // moveThrottle is a token bucket for each node. It spreads the moves of a node over time.
 type moveThrottle struct {
 	now  time.Duration
@@ -110,7 +114,7 @@ func newMoveThrottle() *moveThrottle { return &moveThrottle{debt: map[partition.
 
 // advance pays debts off for the time since the last call, at the present throttle.
 func (p *moveThrottle) advance(now time.Duration, r partition.RebalanceSettings) {
-	paid := (now - p.now).Seconds() * float64(r.Throttle)
+	paid := (now - p.now).Seconds() * float64(payoffRate(r.Throttle))
 	p.now = now
 	p.rate = r.Throttle
 	p.minDebt = -moveCost * float64(r.MaxConcurrentMovesPerNode)

@@ -45,8 +45,8 @@ func TestMovesAreThrottled(t *testing.T) {
 	t.Parallel()
 	const seconds = 10
 	for _, drain := range []bool{false, true} {
-		for _, throttle := range []int64{2 * moveCost, 8 * moveCost} {
-			limit := int(throttle/moveCost)*seconds + partition.DefaultRebalance.MaxConcurrentMovesPerNode
+		for throttle, perSecond := range map[int64]int{8 << 20: 2, 32 << 20: 2, 128 << 20: 8} {
+			limit := perSecond*seconds + partition.DefaultRebalance.MaxConcurrentMovesPerNode
 			if got := countBegun(t, throttle, drain, seconds*time.Second); got > limit || got < limit*3/4 {
 				t.Errorf("drain %v, throttle %d: got %d moves in %d s, want %d to %d", drain, throttle, got, seconds, limit*3/4, limit)
 			}

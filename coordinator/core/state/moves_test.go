@@ -213,12 +213,23 @@ func TestRemoveLostNode(t *testing.T) {
 	c.wantPartition("5  [] [n4] [] [n2]")
 }
 
+// A coordinator of release 0.2.0 may apply the same command, so the default of its cluster version never changes.
+func TestDefaultThrottleFollowsClusterVersion(t *testing.T) {
+	t.Parallel()
+	settings := partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
+	for version, throttle := range map[partition.ClusterVersion]int64{partition.FirstClusterVersion: 8 << 20, partition.ClusterVersion3: 32 << 20} {
+		m := New()
+		m.Apply(1, CreateCluster{ClusterID: "c", Application: "a", Settings: settings, ClusterVersion: version})
+		want := partition.RebalanceSettings{MaxConcurrentMoves: 4096, MaxConcurrentMovesPerNode: 4, Throttle: throttle}
+		if got := m.Map().Rebalance; got != want {
+			t.Errorf("cluster version %d: got %+v, want %+v", version, got, want)
+		}
+	}
+}
+
 func TestRebalanceSettings(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	if got := c.m.Map().Rebalance; got != partition.DefaultRebalance {
-		t.Errorf("new cluster: got %+v, want %+v", got, partition.DefaultRebalance)
-	}
 	c.mustReject(SetRebalance{Change: partition.RebalanceSettings{MaxConcurrentMoves: -1}.AsChange()}, ErrInvalid)
 	want := partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 1, MaxConcurrentMovesPerNode: 1}
 	c.mustApply(SetRebalance{Change: want.AsChange()})

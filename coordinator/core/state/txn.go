@@ -48,6 +48,9 @@ func (t *txn) commit() *partition.Map {
 		next.Application = t.created.Application
 		next.Settings = t.created.Settings
 		next.Rebalance = partition.DefaultRebalance
+		if next.ClusterVersion < partition.ClusterVersion3 {
+			next.Rebalance.Throttle = throttleOfClusterVersion2
+		}
 		if t.created.Settings.Ephemeral { // a restarted server is empty, and its data is in memory
 			next.Rebalance.MaxConcurrentMoves = partition.ConcurrentMovesLimit
 			next.Rebalance.MaxConcurrentMovesPerNode = partition.ConcurrentMovesLimit
@@ -230,3 +233,6 @@ func union(a, b []partition.Replica) []partition.Replica {
 	slices.SortFunc(out, func(x, y partition.Replica) int { return strings.Compare(string(x.Node), string(y.Node)) })
 	return out
 }
+
+// throttleOfClusterVersion2 is the default of release 0.2.0. All releases must make the same map of the same log.
+const throttleOfClusterVersion2 = 8 << 20

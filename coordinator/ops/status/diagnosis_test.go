@@ -285,7 +285,7 @@ var findingCases = map[string]struct {
 	}, "warning stuck-move", []string{"1 move is stuck", "from n1 to n3: no progress for 42s", "network of n3", "`holdfast moves cancel partition-2`", "10 minutes"}},
 	"paused moves": {func(s *scene) { s.m.Rebalance.Paused = true }, "info moves-paused", []string{"`holdfast resume`"}},
 	"no moves allowed": {func(s *scene) { s.m.Rebalance.MaxConcurrentMoves = 0 },
-		"info moves-paused", []string{"`holdfast throttle 8388608 --max-concurrent-moves 4096 --max-concurrent-moves-per-node 4`"}},
+		"info moves-paused", []string{"`holdfast throttle 33554432 --max-concurrent-moves 4096 --max-concurrent-moves-per-node 4`"}},
 
 	"certificate of a node": {func(s *scene) { s.stats(2).CertificateExpires = s.now.Add(12 * day) }, "info certificate-expiring", []string{
 		"The certificate of node n2 expires in 12 days", "`holdfast cert create-node n2 10.0.0.2 --certs-dir n2 --ca-key ca/ca.key --overwrite`",
