@@ -20,6 +20,9 @@ type Snapshot interface {
 const (
 	// maxPieceBytes is the size from which a piece gets no more chunks or entries.
 	maxPieceBytes = 1 << 20
+	// maxPieceTime is the time after which a piece gets no more chunks. A chunk of a cold file may take a second, and
+	// the request for a piece has a timeout.
+	maxPieceTime = 2 * time.Second
 	// maxSessions limits the snapshots that a node has open for backups.
 	maxSessions = 4 * maxTransfers
 	// sessionTimeout is how long a node keeps a snapshot without a request that names it. The caller may be
@@ -78,8 +81,11 @@ func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, e
 			s.ahead, s.err = s.snapshot.Next()
 		}
 		s.last = nil
-		for ; s.err == nil && len(s.last) < max(1, maxBytes); s.ahead, s.err = s.snapshot.Next() {
+		began := time.Now()
+		for isFull := false; s.err == nil && !isFull; {
 			s.last = codec.AppendString(s.last, s.ahead)
+			s.ahead, s.err = s.snapshot.Next()
+			isFull = len(s.last) >= maxBytes || time.Since(began) >= maxPieceTime
 		}
 		s.count++
 	}
