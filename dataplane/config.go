@@ -49,10 +49,14 @@ const (
 	DefaultExpiryRate      = 4000
 	DefaultMaxColdReads    = 16
 	DefaultScrubRate       = 2 << 20
+	DefaultMaintenanceRate = 64 << 20
 	DefaultCompactRate     = 16 << 20
 	DefaultDiskHeadroom    = 15
 	DefaultQuarantineLimit = 1 << 30
 )
+
+// minMaintenanceRate lets a backup's pieces arrive within their timeout, in bytes per second.
+const minMaintenanceRate = 8 << 20
 
 // maxDefaultExecutors limits the default of Config.Executors.
 const maxDefaultExecutors = 4
@@ -123,6 +127,8 @@ type Config struct {
 	// CompactRate is how many bytes per second compactions write. A negative number disables automatic
 	// compactions.
 	CompactRate int64
+	// MaintenanceRate is how many bytes per second snapshots and compactions read from the disk and write to it.
+	MaintenanceRate int64
 	// QuarantineLimit limits the quarantined files of corrupt replicas, in bytes.
 	QuarantineLimit int64
 	// AddressSpace is divided among the partitions, for the memory maps of their files, in bytes.
@@ -190,6 +196,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.ExpiryRate, DefaultExpiryRate)
 	setDefault(&c.MaxColdReads, DefaultMaxColdReads)
 	setDefault(&c.ScrubRate, DefaultScrubRate)
+	setDefault(&c.MaintenanceRate, DefaultMaintenanceRate)
 	setDefault(&c.CompactRate, DefaultCompactRate)
 	setDefault(&c.DiskHeadroom, DefaultDiskHeadroom)
 	setDefault(&c.QuarantineLimit, DefaultQuarantineLimit)
@@ -270,6 +277,7 @@ func (c Config) Validate() error {
 	errs = append(errs, c.checkRedis(), c.Redis.Validate(), c.checkSecurity())
 	errorIf(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
 	errorIf(c.WALRetention < 0, "wal-retention: %d is negative", c.WALRetention)
+	errorIf(c.MaintenanceRate < minMaintenanceRate, "maintenance-rate: got %d, want at least %d", c.MaintenanceRate, minMaintenanceRate)
 	errorIf(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)
 	errorIf(c.DiskHeadroom < 1 || c.DiskHeadroom > 90, "disk-headroom: got %d, want 1 to 90", c.DiskHeadroom)
 	errorIf(c.QuarantineLimit < 0, "quarantine-limit: %d is negative", c.QuarantineLimit)

@@ -178,7 +178,8 @@ func (n *DataNode) openStorage(context.Context) error {
 		Logger:  n.cfg.Logger, Registerer: n.cfg.Registerer,
 		OnFailure:    n.fail,
 		OnCorruption: n.onCorruption, ScrubRate: n.cfg.ScrubRate,
-		CompactRate: n.cfg.CompactRate, QuarantineLimit: n.cfg.QuarantineLimit, IsFullyReplicated: n.isFullyReplicated, AddressSpace: n.cfg.AddressSpace,
+		CompactRate: n.cfg.CompactRate, MaintenanceRate: n.cfg.MaintenanceRate,
+		QuarantineLimit: n.cfg.QuarantineLimit, IsFullyReplicated: n.isFullyReplicated, AddressSpace: n.cfg.AddressSpace,
 	})
 	if err != nil {
 		return fmt.Errorf("open %s: %w", n.cfg.DataDir, err)

@@ -113,6 +113,7 @@ func TestLimitsOfFlagsAreEnforced(t *testing.T) {
 		{node, "--response-memory", "8191KiB"},
 		{node, "--inbox-memory", "16383KiB"},
 		{node, "--watch-history", "1023KiB"},
+		{node, "--maintenance-rate", "8191KiB"}, {node, "--maintenance-rate", "0"},
 		{node, "--disk-resume", "511MiB"},
 		{node, "--max-cold-reads", "0"}, {node, "--max-cold-reads", "1025"},
 		{node, "--expiry-rate", "-1"}, {node, "--expiry-rate", "0"}, {node, "--hash-check-interval", "0"},

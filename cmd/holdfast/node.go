@@ -57,7 +57,7 @@ type memoryFlags struct {
 	RequestMemory   byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 8MiB" help:"Memory for request bodies. Above it, clients get status 429."`
 	ResponseMemory  byteSize `placeholder:"SIZE" default:"128MiB" limit:"at least 8MiB" help:"Memory for values over 64 KiB while clients read them. Above it, clients get status 429."`
 	InboxMemory     byteSize `placeholder:"SIZE" default:"64MiB" limit:"at least 16MiB" help:"Memory for waiting operations, for each executor. A node has one executor for two CPUs, at most four. Above the limit, clients get status 429."`
-	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can resume after a disconnect. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch, and outside backups, a node uses 1/32 of it, and at least 8MiB."`
+	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can resume after a disconnect. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch, and outside backups, a node uses 1/32 of it."`
 	MaxWatches      int      `placeholder:"N" default:"8000" limit:"above 0" help:"Maximum number of concurrent watches, including GETs that wait for a change. Each takes up to 32 KiB. Above the limit, clients are told to use another node."`
 	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Maximum number of watches that read their initial contents, or many changes that they have missed, at a time. Others wait up to 2 s, and are then told to retry later."`
 }
@@ -71,6 +71,7 @@ type diskFlags struct {
 
 type backgroundFlags struct {
 	CompactRate       byteSize      `placeholder:"SIZE" default:"16MiB" help:"Bytes that compaction writes per second. Compaction returns the disk space of deleted values. The rate is four times as high while the disk is full."`
+	MaintenanceRate   byteSize      `placeholder:"SIZE" default:"64MiB" limit:"at least 8MiB" help:"Bytes that moves, backups and compactions together read from the disk and write to it per second. A request counts as at least 64 KiB. Set it to half of the disk's throughput."`
 	MaxColdReads      int           `placeholder:"N" default:"16" limit:"1 to 1024" help:"Requests that read from the disk at a time. Others that need the disk wait."`
 	ScrubRate         byteSize      `placeholder:"SIZE" default:"2MiB" help:"Stored bytes that the node reads and verifies per second."`
 	ExpiryRate        int           `placeholder:"N" default:"4000" limit:"above 0" help:"Maximum number of expired values that the node deletes per second."`
@@ -193,7 +194,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		},
 		DiskReserve: int64(c.DiskReserve), DiskResume: int64(c.DiskResume), DiskHeadroom: c.DiskHeadroom, ExpiryRate: c.ExpiryRate, ScrubRate: int64(c.ScrubRate),
 		MaxColdReads: c.MaxColdReads,
-		CompactRate:  int64(c.CompactRate), QuarantineLimit: int64(c.QuarantineLimit),
+		CompactRate:  int64(c.CompactRate), MaintenanceRate: int64(c.MaintenanceRate), QuarantineLimit: int64(c.QuarantineLimit),
 		OpenRepository: openRepository,
 		Registerer:     registry, Gatherer: registry, Logger: log, Version: version,
 		Failed: fail,

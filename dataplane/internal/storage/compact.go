@@ -51,7 +51,7 @@ func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
 	if c.source == nil {
 		return nil, errReplaced
 	}
-	if c.copy, err = c.source.BeginCompaction(compactingPath(e.partitionsDir(), id), e.mapSize()); err != nil {
+	if c.copy, err = c.source.BeginCompaction(compactingPath(e.partitionsDir(), id), e.mapSize(), e.pacer); err != nil {
 		return nil, err
 	}
 	return c, nil

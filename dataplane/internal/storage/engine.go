@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -51,6 +52,7 @@ type Engine struct {
 	writer          *walWriter
 	flusher         *flusher
 	compactor       *compactor
+	pacer           *partitionfile.Pacer
 	metrics         *storageMetrics
 	disk            diskMonitor
 	backpressure    backpressure

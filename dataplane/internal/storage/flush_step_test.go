@@ -141,7 +141,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 			}
 			return
 		}
-		if _, err := p.file.BeginSnapshot(lineage); !errors.Is(err, disk.ErrTransient) {
+		if _, err := p.file.BeginSnapshot(lineage, f.pacer); !errors.Is(err, disk.ErrTransient) {
 			t.Fatalf("snapshot of an unfinished flush: %v, want an error that is retried", err)
 		}
 		f.write(1, p, entries[last:]...)

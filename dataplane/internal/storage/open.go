@@ -62,6 +62,7 @@ func (e *Engine) load() (err error) {
 			return err
 		}
 	}
+	e.pacer = partitionfile.NewPacer(o.MaintenanceRate)
 	e.metrics = newMetrics(o.Registerer)
 	o.onDiskWait = e.metrics.observeDiskWait
 	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions)

@@ -39,6 +39,8 @@ type Options struct {
 	// CompactRate limits how fast compactions write. Default 16 MiB/s. With a negative rate only
 	// Compact starts compactions.
 	CompactRate int64
+	// MaintenanceRate limits what all snapshots and compactions read from the disk and write to it. Default 64 MiB/s.
+	MaintenanceRate int64
 	// QuarantineLimit limits the size of all quarantined files. The oldest are removed first.
 	// Default 1 GiB.
 	QuarantineLimit int64
@@ -92,6 +94,7 @@ const (
 	defaultDiskReserve      = 512 << 20
 	defaultScrubRate        = 2 << 20
 	defaultCompactRate      = 16 << 20
+	defaultMaintenanceRate  = 64 << 20
 	defaultQuarantineLimit  = 1 << 30
 	defaultAddressSpace     = 16 << 40
 	defaultReserveFileBytes = maxSegmentBytes + 256<<10
@@ -120,6 +123,7 @@ func (o Options) withDefaults() (Options, error) {
 		{"WAL retention", &o.WALRetention, defaultWALRetention},
 		{"size of the reserve file", &o.reserveFileBytes, defaultReserveFileBytes},
 		{"disk reserve", &o.DiskReserve, defaultDiskReserve},
+		{"maintenance rate", &o.MaintenanceRate, defaultMaintenanceRate},
 		{"quarantine limit", &o.QuarantineLimit, defaultQuarantineLimit},
 		{"address space", &o.AddressSpace, defaultAddressSpace},
 	} {

@@ -41,7 +41,7 @@ func (e *Engine) Snapshot(id partition.ID) (*Snapshot, error) {
 		return nil, fmt.Errorf("snapshot: %s: %w", id, ErrNoReplica) // the replica was replaced after the flush
 	}
 	meta, _ := e.manifest.get(id)
-	r, err := f.BeginSnapshot(meta.lineage)
+	r, err := f.BeginSnapshot(meta.lineage, e.pacer)
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", p.reportError("begin", err))
 	}
@@ -90,7 +90,7 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 	// The WAL does not record the generation of an unfinished snapshot, so a snapshot after a crash
 	// can have the same generation. The writer replaces the earlier file.
 	meta := partitionfile.Meta{Store: e.identity.get().StoreID, Partition: id, Lineage: lineage, Generation: generation, Applied: applied}
-	w, err := partitionfile.NewSnapshotWriter(receivingPath(e.partitionsDir(), id, generation), e.mapSize(), meta)
+	w, err := partitionfile.NewSnapshotWriter(receivingPath(e.partitionsDir(), id, generation), e.mapSize(), meta, e.pacer)
 	if err != nil {
 		return nil, fmt.Errorf("receive snapshot of %s: %w", id, err)
 	}

@@ -10,8 +10,8 @@ const (
 	// commit keeps a CPU busy that requests need.
 	buildBatchBytes = 256 << 10
 	// buildSyncBytes is how many bytes are written between two syncs. The number is small, because the
-	// WAL's fsyncs wait for the same disk.
-	buildSyncBytes = 4 << 20
+	// WAL's fsyncs and cold reads wait for the same disk.
+	buildSyncBytes = 1 << 20
 	// sortedFillPercent is bbolt's fill percent for pages whose keys are inserted in order. The
 	// rest is space for later changes.
 	sortedFillPercent = 0.9
@@ -21,6 +21,7 @@ const (
 // must not be used, until finish has returned nil.
 type fileBuilder struct {
 	path           string
+	pacer          *Pacer
 	file           *File         // nil after Abort
 	tx             *mappedTx     // the open transaction; nil between transactions
 	writer         *bucketWriter // the writer of tx
@@ -32,7 +33,7 @@ type fileBuilder struct {
 }
 
 // newFileBuilder creates the file, and first removes one that a crash has left.
-func newFileBuilder(path string, mapSize int64) (*fileBuilder, error) {
+func newFileBuilder(path string, mapSize int64, pacer *Pacer) (*fileBuilder, error) {
 	err := os.Remove(path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -45,7 +46,7 @@ func newFileBuilder(path string, mapSize int64) (*fileBuilder, error) {
 	// write and finish sync the file.
 	f.db.NoSync = true
 	f.db.NoGrowSync = true
-	return &fileBuilder{path: path, file: f}, nil
+	return &fileBuilder{path: path, file: f, pacer: pacer}, nil
 }
 
 // begin begins a transaction if none is open. The first transaction creates the buckets, and
@@ -77,6 +78,7 @@ func (b *fileBuilder) write(last bool) error {
 	if err := b.commit(); err != nil || (b.unsynced < buildSyncBytes && !last) {
 		return err
 	}
+	b.pacer.wait(1, b.unsynced)
 	b.unsynced = 0
 	return b.file.db.Sync()
 }

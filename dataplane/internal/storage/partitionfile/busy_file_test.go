@@ -133,7 +133,7 @@ func (b *busyFile) pagesOf(kind bucketKind) (branches, leaves []int) {
 	}
 	var visit func(id uint64, level int)
 	visit = func(id uint64, level int) {
-		p, err := r.readPage(id, level, 1)
+		p, err := r.readPage(id, level)
 		if err != nil {
 			b.t.Fatal(err)
 		}

@@ -2,7 +2,6 @@ package partitionfile
 
 import (
 	"cmp"
-	"encoding/binary"
 	"maps"
 	"slices"
 	"sync"
@@ -21,21 +20,22 @@ const (
 // they change. The compaction copies those keys again. The caller calls Copy, and then Finish with its write
 // lock held. After an error it calls Abort. A Compaction is not safe for concurrent use.
 type Compaction struct {
-	source   *File
-	target   *fileBuilder
-	position scanPosition // everything before the position is copied
-	changed  *changedKeys
+	source    *File
+	target    *fileBuilder
+	position  scanPosition // everything before the position is copied
+	changed   *changedKeys
+	preloader preloader
 }
 
 // BeginCompaction begins to copy the file to a path. The caller holds the write lock: a running flush
 // would not report its changes.
-func (f *File) BeginCompaction(path string, mapSize int64) (*Compaction, error) {
-	target, err := newFileBuilder(path, mapSize)
+func (f *File) BeginCompaction(path string, mapSize int64, pacer *Pacer) (*Compaction, error) {
+	target, err := newFileBuilder(path, mapSize, pacer)
 	if err != nil {
 		return nil, err
 	}
 	target.file.ObserveWaits(f.cache.onWait)
-	c := &Compaction{source: f, target: target, changed: &changedKeys{}}
+	c := &Compaction{source: f, target: target, changed: &changedKeys{}, preloader: preloader{file: f, pacer: pacer}}
 	f.compactionChanges.Store(c.changed)
 	return c, nil
 }
@@ -85,7 +85,9 @@ func (i *copiedItem) size() int { return len(i.key) + len(i.stored) }
 // each batch, and aborts if throttle returns an error. An error wraps disk.ErrCorrupt only if the old file is
 // corrupt.
 func (c *Compaction) Copy(throttle func(size int64) error) error {
+	defer c.preloader.stop()
 	for c.position.kind < numBuckets {
+		c.preloader.beginBatch()
 		if err := c.copyBatch(); err != nil {
 			return err
 		}
@@ -127,6 +129,7 @@ func (c *Compaction) copyBatch() error {
 			for k, stored := cursor.Seek([]byte(next.key)); k != nil; k, stored = cursor.Next() {
 				if bytes >= buildBatchBytes {
 					next.key = string(k)
+					c.preloader.endBatch(cursor, next.kind, k, bytes)
 					return nil
 				}
 				if err := checkItem(next.kind, k, stored); err != nil {
@@ -322,7 +325,7 @@ func (r *pageReader) fullness(free *freelist) (float64, error) {
 	b := make([]byte, r.pageSize)
 	sum := 0.0
 	samples := 0
-	for id := uint64(2); id < r.pageCount; id += max(1, r.pageCount/usageSamples) {
+	for id := uint64(metaPages); id < r.pageCount; id += max(1, r.pageCount/usageSamples) {
 		if free.checkNotFree(id, id) != nil {
 			continue
 		}
@@ -336,27 +339,4 @@ func (r *pageReader) fullness(free *freelist) (float64, error) {
 		return 1, nil
 	}
 	return sum / float64(samples), nil
-}
-
-// pageFullness returns how full a leaf or branch page is, from 0 to 1. It returns 1 for a page
-// that belongs to a large value.
-func pageFullness(b []byte, id uint64) float64 {
-	flags := binary.NativeEndian.Uint16(b[8:])
-	count := int(binary.NativeEndian.Uint16(b[10:]))
-	overflow := binary.NativeEndian.Uint32(b[12:])
-	last := pageHeaderSize + (count-1)*pageElementSize
-	if binary.NativeEndian.Uint64(b) != id || overflow > 0 || count == 0 || last+pageElementSize > len(b) {
-		return 1
-	}
-	h := b[last:] // the last element ends where the page's content ends
-	end := int64(last)
-	switch flags {
-	case leafPage: // the element has offset, key size and value size
-		end += int64(binary.NativeEndian.Uint32(h[4:])) + int64(binary.NativeEndian.Uint32(h[8:])) + int64(binary.NativeEndian.Uint32(h[12:]))
-	case branchPage: // the element has offset and key size
-		end += int64(binary.NativeEndian.Uint32(h)) + int64(binary.NativeEndian.Uint32(h[4:]))
-	default:
-		return 1
-	}
-	return min(1, float64(end)/float64(len(b)))
 }

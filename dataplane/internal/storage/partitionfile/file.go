@@ -329,14 +329,7 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 // space. bbolt reports any damage.
 func loadFreelist(file *os.File) {
 	r := pageReader{file: file, pageSize: systemPageSize}
-	var newest boltMeta
-	for which := range uint64(2) {
-		if m, valid, _ := r.readMetaPage(which); valid && m.txID > newest.txID {
-			newest = m
-		}
-	}
-	r.pageCount = newest.pageCount
-	_, _ = r.readFreelist(newest.freelist)
+	_, _ = r.readNewestFreelist()
 }
 
 // classifyOpenError marks an error of opening a file with disk.ErrCorrupt if the file's content is the

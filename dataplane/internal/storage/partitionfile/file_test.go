@@ -30,7 +30,7 @@ func TestReadsNeverUseOlderMetaPage(t *testing.T) {
 		if value, _, found, err := b.get([]byte("key")); !errors.Is(err, disk.ErrCorrupt) {
 			t.Errorf("flush %d: get returns %q, found %v, %v; want ErrCorrupt", n, value, found, err)
 		}
-		if s, err := b.BeginSnapshot(lineage); !errors.Is(err, disk.ErrCorrupt) {
+		if s, err := b.BeginSnapshot(lineage, unpaced()); !errors.Is(err, disk.ErrCorrupt) {
 			t.Errorf("flush %d: snapshot %v, %v; want ErrCorrupt", n, s, err)
 		}
 		b.writeBytes(which, pageHeaderSize+48, whole)
@@ -142,7 +142,7 @@ func TestCompactionDetectsCorruption(t *testing.T) {
 				}
 				id := pages[len(pages)/2]
 				h.apply(b, kind, b.page(id), id)
-				c, err := b.BeginCompaction(b.path+".new", minMapSize)
+				c, err := b.BeginCompaction(b.path+".new", minMapSize, unpaced())
 				if err != nil {
 					t.Fatal(err)
 				}

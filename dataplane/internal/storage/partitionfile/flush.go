@@ -272,6 +272,7 @@ func (f *File) writeStep(p *flushPlan) error {
 	f.metaPagesValid.Store(true) // one meta page was valid before, and the commit has written the other
 	if a != nil {
 		a.markCommitted()
+		a.scan.sweep.forgetFreePages(f)
 	}
 	if compactionChanges != nil {
 		compactionChanges.add(w.changes)

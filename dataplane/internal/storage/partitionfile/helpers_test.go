@@ -85,7 +85,7 @@ func (f *File) get(key []byte) (value []byte, version entry.Version, found bool,
 // newWriter returns a writer for a snapshot of partition 1 at a position.
 func newWriter(t *testing.T, at entry.Position) *SnapshotWriter {
 	t.Helper()
-	w, err := NewSnapshotWriter(filepath.Join(t.TempDir(), "00001.db"), minMapSize, Meta{Partition: 1, Lineage: lineage, Applied: at})
+	w, err := NewSnapshotWriter(filepath.Join(t.TempDir(), "00001.db"), minMapSize, Meta{Partition: 1, Lineage: lineage, Applied: at}, unpaced())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func newWriter(t *testing.T, at entry.Position) *SnapshotWriter {
 // chunks reads a whole snapshot.
 func (f *testFile) chunks() (all [][]byte) {
 	f.t.Helper()
-	s, err := f.BeginSnapshot(lineage)
+	s, err := f.BeginSnapshot(lineage, unpaced())
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -178,3 +178,5 @@ func scrubOnce(f *File, id partition.ID, generation uint64) error {
 	}
 	return err
 }
+
+func unpaced() *Pacer { return NewPacer(1 << 60) }

@@ -100,7 +100,7 @@ func scanAll(f *File, reader Reader) error {
 }
 
 func readSnapshot(f *File) error {
-	s, err := f.BeginSnapshot(lineage)
+	s, err := f.BeginSnapshot(lineage, unpaced())
 	if err != nil {
 		return err
 	}

@@ -48,6 +48,7 @@ const (
 	boltVersion     = 2
 	boltMetaSize    = 64
 	bucketHeader    = 16
+	metaPages       = 2
 	// maxTreeDepth limits the search in a tree. A corrupt branch may point to one of its ancestors.
 	maxTreeDepth = 32
 )
@@ -56,14 +57,12 @@ const (
 // kind, and the positions of its items. The caller must have a read transaction open, so that the
 // pages in use do not change.
 type pageReader struct {
-	file        io.ReaderAt
-	pageSize    int
-	pageCount   uint64 // pages from this ID on are not in use
-	bytesRead   int64
-	freelist    *freelist            // if the freelist is set, it must have no page that is read
-	buffers     [maxTreeDepth][]byte // there is one buffer for each level of the tree
-	window      []byte               // consecutive pages that were read together
-	windowStart uint64               // ID of the first page in window
+	file      io.ReaderAt
+	pageSize  int
+	pageCount uint64 // pages from this ID on are not in use
+	bytesRead int64
+	freelist  *freelist            // if the freelist is set, it must have no page that is read
+	buffers   [maxTreeDepth][]byte // there is one buffer for each level of the tree
 }
 
 // page is a page with its overflow pages.
@@ -83,7 +82,7 @@ func (p *page) overflow() uint64 { return uint64(binary.NativeEndian.Uint32(p.b[
 
 // checkPageID verifies a reference to a page.
 func checkPageID(id, pageCount uint64) error {
-	if id < 2 || id >= pageCount {
+	if id < metaPages || id >= pageCount {
 		return corruptPage(id, "a page refers to it, but the file uses only %d pages", pageCount)
 	}
 	return nil
@@ -133,48 +132,21 @@ func (r *pageReader) readPages(b []byte, id uint64) error {
 }
 
 // readPage reads a page in use. The page is valid until the next one of the same level is read.
-// run is how many consecutive pages the caller will read, beginning with this one; readPage reads
-// these pages together.
-func (r *pageReader) readPage(id uint64, level, run int) (page, error) {
+func (r *pageReader) readPage(id uint64, level int) (page, error) {
 	if err := checkPageID(id, r.pageCount); err != nil {
 		return page{}, err
 	}
 	if level >= maxTreeDepth {
 		return page{}, corruptPage(id, "it is more than %d levels below its bucket", maxTreeDepth)
 	}
-	if run > 1 && !r.inWindow(id) {
-		if err := r.fillWindow(id, run); err != nil {
-			return page{}, err
-		}
-	}
 	if len(r.buffers[level]) == 0 {
 		r.buffers[level] = alignedBuffer(r.pageSize, r.pageSize)
 	}
 	b := r.buffers[level][:r.pageSize]
-	if r.inWindow(id) {
-		copy(b, r.window[int(id-r.windowStart)*r.pageSize:])
-	} else if err := r.readPages(b, id); err != nil {
+	if err := r.readPages(b, id); err != nil {
 		return page{}, err
 	}
 	return r.finishPage(b, id, level)
-}
-
-func (r *pageReader) inWindow(id uint64) bool {
-	return id >= r.windowStart && id-r.windowStart < uint64(len(r.window)/r.pageSize)
-}
-
-func (r *pageReader) fillWindow(id uint64, run int) error {
-	n := int(min(uint64(run), r.pageCount-id))
-	if cap(r.window) < n*r.pageSize {
-		r.window = alignedBuffer(n*r.pageSize, r.pageSize)
-	}
-	r.window = r.window[:n*r.pageSize]
-	r.windowStart = id
-	err := r.readPages(r.window, id)
-	if err != nil {
-		r.window = r.window[:0]
-	}
-	return err
 }
 
 // finishPage verifies the header of the page in b, and reads its overflow pages.
@@ -318,6 +290,21 @@ func decodeInlinePage(b []byte) (page, error) {
 // freelistOf returns the page ID of the freelist in a valid meta page.
 func freelistOf(meta []byte) uint64 { return binary.NativeEndian.Uint64(meta[pageHeaderSize+32:]) }
 
+// pageFullness returns how full the page in b is, from 0 to 1. It returns 1 for a part of a large value, and for any
+// other page that is not a valid leaf or branch.
+func pageFullness(b []byte, id uint64) float64 {
+	p := decodePage(b)
+	all, err := p.elements(len(b))
+	if p.id != id || err != nil || len(all) == 0 {
+		return 1
+	}
+	used := pageHeaderSize
+	for _, e := range all {
+		used += pageElementSize + len(e.key) + len(e.value)
+	}
+	return float64(used) / float64(len(b))
+}
+
 // boltMeta is the content of a meta page.
 type boltMeta struct {
 	root, freelist uint64 // page IDs
@@ -353,7 +340,7 @@ type freelist struct{ ids []uint64 }
 // readFreelist reads the freelist: page IDs, 8 bytes each. If there are more than fit into the
 // header's count, the count is 0xFFFF, and the number of IDs (8 bytes) precedes the IDs.
 func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
-	p, err := r.readPage(id, 0, 1)
+	p, err := r.readPage(id, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -372,12 +359,28 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	free := &freelist{ids: make([]uint64, count)}
 	for i := range free.ids {
 		free.ids[i] = binary.NativeEndian.Uint64(b[8*i:])
-		if n := free.ids[i]; n < 2 || n >= r.pageCount || (i > 0 && n <= free.ids[i-1]) {
+		if n := free.ids[i]; n < metaPages || n >= r.pageCount || (i > 0 && n <= free.ids[i-1]) {
 			return nil, corruptPage(id, "the freelist is out of order or out of range at page %d", n)
 		}
 	}
 	err = free.checkNotFree(id, id+uint64(len(p.b)/r.pageSize)-1)
 	return free, err
+}
+
+// readNewestFreelist reads the freelist of the newest valid meta page, and sets pageCount.
+func (r *pageReader) readNewestFreelist() (*freelist, error) {
+	var newest boltMeta
+	for which := range uint64(metaPages) {
+		m, valid, err := r.readMetaPage(which)
+		if err != nil {
+			return nil, err
+		}
+		if valid && m.txID > newest.txID {
+			newest = m
+		}
+	}
+	r.pageCount = newest.pageCount
+	return r.readFreelist(newest.freelist)
 }
 
 // checkNotFree checks that the pages from first to last, which are in use, are not in the

@@ -141,7 +141,7 @@ type salvageWalk struct {
 
 // read returns the elements of a page; none if the page is damaged.
 func (w *salvageWalk) read(id uint64, level int) (all []element, isLeaf bool) {
-	p, err := w.pages.readPage(id, level, 1)
+	p, err := w.pages.readPage(id, level)
 	if err != nil {
 		return nil, false
 	}

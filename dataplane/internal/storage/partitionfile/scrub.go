@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Scrub verifies one partition's file in many steps. It reads the disk, not the page cache. A
-// Scrub is not safe for concurrent use.
+// Scrub verifies one partition's file in many steps. It reads the disk, not the page cache. It first sweeps the
+// leaves, and then walks the trees. A Scrub is not safe for concurrent use.
 type Scrub struct {
 	file       *File
 	expected   Meta     // only Partition and Generation are set
@@ -40,6 +40,7 @@ func (f *File) BeginScrub(id partition.ID, generation uint64) (*Scrub, error) {
 		s.Close()
 		return nil, err
 	}
+	s.scan.sweep.unchanged = f.sweepUsedPages()
 	f.scrubScan.Store(&s.scan)
 	return s, nil
 }
@@ -56,7 +57,7 @@ func (s *Scrub) Close() {
 // crash may leave one meta page invalid until the next flush writes that page.
 func (s *Scrub) checkMetaPages() error {
 	valid := 0
-	for which := range uint64(2) {
+	for which := range uint64(metaPages) {
 		_, ok, err := s.pages.readMetaPage(which)
 		if err != nil {
 			return err
@@ -72,11 +73,15 @@ func (s *Scrub) checkMetaPages() error {
 	return nil
 }
 
-// Step verifies about batch bytes in one read transaction. It returns how many bytes it read, and whether
-// it reached the file's end.
+// Step verifies about batch bytes in one read transaction, or sweeps twice as many without one. It returns how many
+// bytes it read, and whether it reached the file's end.
 func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 	s.batch = batch
 	before := s.pages.bytesRead
+	if !s.scan.sweep.isDone {
+		s.scan.sweep.step(&s.pages, 2*int(batch))
+		return s.pages.bytesRead - before, false, nil
+	}
 	done, err = s.scrubBatch()
 	if disk.IsCorrupt(err) && s.direct != nil {
 		// Flushed pages may not be on the disk yet. So the scrub syncs and reads again before it
@@ -119,7 +124,6 @@ func (s *Scrub) scrubBatch() (done bool, err error) {
 // readFrom reads a transaction, starting at position at, and adds the items to sums. It returns the
 // new position. The position is unchanged if flushes have replaced the transaction's meta page.
 func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosition, error) {
-	s.pages.window = s.pages.window[:0]
 	root, current, err := s.readTx(txID)
 	if err != nil || !current {
 		return at, err
@@ -174,10 +178,15 @@ func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
 func (s *Scrub) readBuckets(buckets map[string]bucketRoot, want *bucketSums, at scanPosition, sums *bucketSums) (scanPosition, error) {
 	until := s.pages.bytesRead + s.batch
 	for ; at.kind < numBuckets; at = (scanPosition{kind: at.kind + 1}) {
-		w := treeWalk{pages: &s.pages, from: at.key, batch: s.batch, until: until, item: func(k, v []byte) error {
+		w := treeWalk{pages: &s.pages, from: at.key, until: until, item: func(k, v []byte) error {
 			sums[at.kind] += itemSum(at.kind, k, v)
 			return checkItem(at.kind, k, v)
 		}}
+		w.skipLeaf = func(id uint64, low, high []byte) bool {
+			sum, isProven := s.scan.sweep.sumOf(id, at.kind, low, high, s.pages.freelist)
+			sums[at.kind] += sum
+			return isProven
+		}
 		if b, there := buckets[string(bucketNames[at.kind])]; there {
 			if err := w.visitBucket(b); errors.Is(err, errBatchFull) {
 				return scanPosition{at.kind, w.next}, nil
@@ -204,7 +213,7 @@ func isKnownBucket(name string) bool {
 // readMeta reads the meta record, and verifies that the record belongs to the expected replica.
 func (s *Scrub) readMeta(buckets map[string]bucketRoot) (m Meta, err error) {
 	found := 0
-	w := treeWalk{pages: &s.pages, batch: s.batch, item: func(k, v []byte) error {
+	w := treeWalk{pages: &s.pages, item: func(k, v []byte) error {
 		found++
 		if !bytes.Equal(k, metaKey) {
 			return fmt.Errorf("%w: bucket %s has an unknown key %q", disk.ErrCorrupt, metaBucket, k)
@@ -237,7 +246,9 @@ func (s *Scrub) readMeta(buckets map[string]bucketRoot) (m Meta, err error) {
 // So a flush causes no false alarm, and the scrub reads every unchanged item once. scrubScan
 // is safe for concurrent use.
 type scrubScan struct {
-	mu       sync.Mutex
+	sweep scrubSweep
+
+	mu       sync.Mutex // mu guards the fields below
 	position scanPosition
 	sums     bucketSums
 	reading  bool              // a transaction is being read; sums does not have its items yet

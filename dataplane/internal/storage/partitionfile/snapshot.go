@@ -168,18 +168,19 @@ type SnapshotReader struct {
 	file           *File
 	clusterVersion partition.ClusterVersion
 
-	mu         sync.Mutex // mu guards the fields below
-	tx         *mappedTx  // nil once the snapshot has ended
-	items      itemReader
-	nextChunk  uint64
-	chunkBytes int64 // size of the chunks so far
-	readahead  readahead
+	nextMu    sync.Mutex // nextMu admits one Next at a time. Next waits for the preloader without mu, which Close needs
+	preloader preloader
+
+	mu        sync.Mutex // mu guards the fields below
+	tx        *mappedTx  // nil once the snapshot has ended
+	items     itemReader
+	nextChunk uint64
 }
 
 // BeginSnapshot begins a snapshot for a replica of a lineage. The caller holds the write lock: a running
 // flush may be about to replace the memory map.
-func (f *File) BeginSnapshot(lineage uint32) (*SnapshotReader, error) {
-	s := &SnapshotReader{file: f}
+func (f *File) BeginSnapshot(lineage uint32, pacer *Pacer) (*SnapshotReader, error) {
+	s := &SnapshotReader{file: f, preloader: preloader{file: f, pacer: pacer}}
 	if err := recoverFault(f.path, func() error { return s.begin(lineage) }); err != nil {
 		s.release()
 		return nil, err
@@ -220,6 +221,9 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 // Next returns the next chunk, of about 64 KiB or one larger value. The caller owns the chunk.
 // After the last one the error is io.EOF. If the file was closed, the error wraps disk.ErrClosed.
 func (s *SnapshotReader) Next() (chunk []byte, err error) {
+	s.nextMu.Lock()
+	defer s.nextMu.Unlock()
+	s.preloader.beginBatch()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.items.hasEnded {
@@ -228,7 +232,6 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 	if s.tx == nil {
 		return nil, fmt.Errorf("snapshot of %s: %w", s.items.header.partition, disk.ErrClosed)
 	}
-	s.readahead.advance(s.tx, s.chunkBytes)
 	b := beginChunk(s.clusterVersion, s.nextChunk, targetChunkSize+4096)
 	err = recoverFault(s.file.path, func() error {
 		for len(b) < targetChunkSize && !s.items.hasEnded {
@@ -238,13 +241,15 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 			}
 			b = appendItem(b, &i)
 		}
+		if r := &s.items; r.key != nil {
+			s.preloader.endBatch(r.cursor, r.current.bucket, r.key, len(b))
+		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
 	s.nextChunk++
-	s.chunkBytes += int64(len(b))
 	return disk.AppendChecksum(b, 0), nil
 }
 
@@ -261,6 +266,7 @@ func (s *SnapshotReader) Close() error {
 func (s *SnapshotReader) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.preloader.stop()
 	if s.tx != nil {
 		s.file.endRead(s.tx)
 		s.tx = nil
@@ -329,41 +335,4 @@ func (r *itemReader) verifyTotals() error {
 		return fmt.Errorf("%w: the request results, locks and commit records have sum %x, want %x", disk.ErrCorrupt, got, want)
 	}
 	return nil
-}
-
-const (
-	// readaheadWindow is the minimum distance between a scan and the end of its readahead, in
-	// bytes. It is small, so that the WAL's fsyncs do not wait long for these reads.
-	readaheadWindow = 1 << 20
-	// readaheadStep is the size of one request, in bytes: what Linux reads for one madvise call
-	// with the default read_ahead_kb.
-	readaheadStep = 128 << 10
-)
-
-// readahead makes the system read a file before a scan needs the pages. A page that is not in memory is
-// read when the scan touches the page. Each such read blocks one of the Go scheduler's processors.
-// While partitions moved, that happened 600 times a second on each of five nodes and took a sixth
-// of their CPU time.
-type readahead struct {
-	requested int64 // offset up to which the file was requested
-}
-
-// advance requests the next part of the file. bytes is how much the scan has read. The scan reads
-// by key, and only a received snapshot has its keys in file order. So readahead runs through the
-// file twice as fast as the scan.
-func (r *readahead) advance(tx *mappedTx, bytes int64) {
-	if from, to := r.nextRange(bytes, tx.bolt.Size()); from < to {
-		tx.file.cache.prefetch(int(from), int(to))
-	}
-}
-
-// nextRange returns what to request now. It requests no byte twice, and avoids small requests.
-func (r *readahead) nextRange(bytes, size int64) (from, to int64) {
-	from = r.requested
-	to = min(size, (2*bytes+readaheadWindow)/readaheadStep*readaheadStep) // madvise needs the start of a page
-	if to < from+2*readaheadStep && to < size {
-		return from, from
-	}
-	r.requested = max(from, to)
-	return from, r.requested
 }

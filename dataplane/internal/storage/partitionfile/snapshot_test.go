@@ -101,7 +101,7 @@ func TestClosedSnapshotIsReleased(t *testing.T) {
 	t.Parallel()
 	f := newTestFile(t, puts(1, 50, 5000)...)
 	for _, read := range []int{0, 1, 1 << 20} {
-		s, err := f.BeginSnapshot(lineage)
+		s, err := f.BeginSnapshot(lineage, unpaced())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -117,33 +117,6 @@ func TestClosedSnapshotIsReleased(t *testing.T) {
 		open := s.tx != nil
 		if registered != 0 || open {
 			t.Errorf("after %d chunks: %d snapshots registered, transaction open: %t; want none", read, registered, open)
-		}
-	}
-}
-
-// TestReadaheadRanges checks that readahead requests each byte once, stays ahead of the scan, and
-// has requested the whole file when half of it is scanned.
-func TestReadaheadRanges(t *testing.T) {
-	t.Parallel()
-	for _, size := range []int64{1, 4096, readaheadWindow - 1, readaheadWindow, 7<<20 + 4096, 1 << 30} {
-		var a readahead
-		requested := int64(0)
-		calls := int64(0)
-		for read := int64(0); read < size; read += 64 << 10 {
-			from, to := a.nextRange(read, size)
-			if from < to {
-				calls++
-				if from != requested || to > size {
-					t.Fatalf("file of %d bytes, %d read: request %d to %d, want it to begin at %d", size, read, from, to, requested)
-				}
-				requested = to
-			}
-			if requested < min(size, read+readaheadWindow/2) || (read >= size/2 && requested < size) {
-				t.Fatalf("file of %d bytes, %d read: requested only %d", size, read, requested)
-			}
-		}
-		if calls > 2+size/(2*readaheadStep) {
-			t.Errorf("file of %d bytes: %d requests, want fewer", size, calls)
 		}
 	}
 }

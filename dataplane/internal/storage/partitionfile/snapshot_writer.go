@@ -23,8 +23,8 @@ type SnapshotWriter struct {
 
 // NewSnapshotWriter creates the file for a snapshot, in place of any file at the path. meta is the file's
 // meta record, except for ClusterVersion, LoggedTime, Hash and WALEnd.
-func NewSnapshotWriter(path string, mapSize int64, meta Meta) (*SnapshotWriter, error) {
-	b, err := newFileBuilder(path, mapSize)
+func NewSnapshotWriter(path string, mapSize int64, meta Meta, pacer *Pacer) (*SnapshotWriter, error) {
+	b, err := newFileBuilder(path, mapSize, pacer)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ func TestDestroyedFileBlocksNoCaller(t *testing.T) {
 			if err := scan.Begin(f.File, ForList); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := f.BeginSnapshot(lineage); err != nil {
+			if _, err := f.BeginSnapshot(lineage, unpaced()); err != nil {
 				t.Fatal(err)
 			}
 			var readers sync.WaitGroup

@@ -16,17 +16,21 @@ type treeWalk struct {
 	pages *pageReader
 	from  string                        // items with lower keys are skipped
 	item  func(key, value []byte) error // the walk calls item for each other item
-	batch int64                         // a transaction reads about this many bytes
 	until int64                         // the walk ends after the leaf with which pages.bytesRead reaches until
 	next  string                        // where the walk has ended: all lower keys were visited; "" at the end
 
+	// skipLeaf, if set, may account for a whole leaf with these bounds. Then the walk does not read the page.
+	skipLeaf     func(id uint64, low, high []byte) bool
 	isBucketList bool // all items must be buckets; otherwise none may be one
 }
 
 // visitTree visits a page and its descendants. All keys must be in [low, high); high nil
-// means no upper bound. run is that of pageReader.readPage.
-func (w *treeWalk) visitTree(id uint64, level, run int, low, high []byte) error {
-	p, err := w.pages.readPage(id, level, run)
+// means no upper bound.
+func (w *treeWalk) visitTree(id uint64, level int, low, high []byte) error {
+	if w.skipLeaf != nil && string(low) >= w.from && w.skipLeaf(id, low, high) {
+		return w.endLeaf(high)
+	}
+	p, err := w.pages.readPage(id, level)
 	if err != nil {
 		return err
 	}
@@ -48,23 +52,11 @@ func (w *treeWalk) visitTree(id uint64, level, run int, low, high []byte) error 
 		if w.from != "" && bound != nil && string(bound) <= w.from {
 			continue
 		}
-		if err := w.visitTree(all[i].child, level+1, w.contiguousChildren(all[i:]), all[i].key, bound); err != nil {
+		if err := w.visitTree(all[i].child, level+1, all[i].key, bound); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// contiguousChildren returns how many children, beginning with the first, have consecutive page
-// IDs, so that they can be read together. It assumes one page for each, and returns at most half
-// a batch.
-func (w *treeWalk) contiguousChildren(children []element) int {
-	n := 1
-	limit := min(len(children), int(w.batch)/2/w.pages.pageSize)
-	for n < limit && children[n].child == children[n-1].child+1 {
-		n++
-	}
-	return n
 }
 
 func (w *treeWalk) visitLeaf(id uint64, items []element, high []byte) error {
@@ -80,8 +72,12 @@ func (w *treeWalk) visitLeaf(id uint64, items []element, high []byte) error {
 			return err
 		}
 	}
+	return w.endLeaf(high)
+}
+
+func (w *treeWalk) endLeaf(high []byte) error {
 	w.next = string(high)
-	if high != nil && w.pages.bytesRead >= w.until && !w.pages.inWindow(id+1) {
+	if high != nil && w.pages.bytesRead >= w.until {
 		return errBatchFull
 	}
 	return nil
@@ -106,7 +102,7 @@ func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
 		out[string(name)] = b
 		return err
 	}}
-	if err := w.visitTree(root, 0, 1, nil, nil); err != nil {
+	if err := w.visitTree(root, 0, nil, nil); err != nil {
 		return nil, err
 	}
 	return out, nil
@@ -115,7 +111,7 @@ func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
 // visitBucket visits the items of a bucket. It returns errBatchFull if the walk did not reach the end.
 func (w *treeWalk) visitBucket(b bucketRoot) error {
 	if b.root != inlineRoot {
-		return w.visitTree(b.root, 0, 1, nil, nil)
+		return w.visitTree(b.root, 0, nil, nil)
 	}
 	p, err := decodeInlinePage(b.inline)
 	if err != nil {

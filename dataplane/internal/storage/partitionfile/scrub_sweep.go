@@ -1,0 +1,158 @@
+package partitionfile
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+	"sync"
+	"unsafe"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// maxSummaryBytes limits the memory of a scrub. With keys of 20 bytes it suffices for 2.4 GiB of leaves. The walk
+// reads further leaves one by one.
+const maxSummaryBytes = 32 << 20
+
+// scrubSweep is the first phase of a scrub. It verifies leaves in the order of the file, and keeps a summary of each.
+// The walk of the tree then takes the summary instead of reading the leaf. The sweep reports no damage: a damaged leaf
+// gets no summary, so the walk reads it.
+//
+// The sweep needs no transaction. bbolt overwrites a page only after an earlier commit has put the page into the
+// freelist. So a summary is current if no freelist has had its page since the scrub began.
+//
+// Only forgetFreePages may run concurrently with the other methods.
+type scrubSweep struct {
+	mu        sync.Mutex // mu guards unchanged.pages
+	unchanged sweep
+
+	isDone    bool
+	buffer    []byte
+	summaries []leafSummary // in the order of their IDs
+	lastKeys  []byte
+}
+
+// leafSummary describes a leaf whose layout, key order and items are valid.
+type leafSummary struct {
+	sum          uint64 // the sum of itemSum over the items
+	firstKeyHash uint64
+	id, overflow uint32
+	lastKeyAt    uint32 // offset in scrubSweep.lastKeys
+	lastKeySize  uint16
+	kind         uint8 // the bucketKind whose format the items have
+}
+
+// forgetFreePages must be called after each commit, before the next one.
+func (s *scrubSweep) forgetFreePages(f *File) {
+	r := pageReader{file: f.handle, pageSize: f.pageSize}
+	free, err := r.readNewestFreelist()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil {
+		s.unchanged.pages = nil
+		return
+	}
+	s.unchanged.pages.remove(free.ids)
+}
+
+// isUnchanged reports whether a page and its overflow pages have been in use since the scrub began.
+func (s *scrubSweep) isUnchanged(id, overflow uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range overflow + 1 {
+		if !s.unchanged.pages.has(id + i) {
+			return false
+		}
+	}
+	return true
+}
+
+// step reads up to maxBytes, and the rest of a leaf that begins in them.
+func (s *scrubSweep) step(r *pageReader, maxBytes int) {
+	s.mu.Lock()
+	first, count := s.unchanged.next(maxBytes)
+	s.mu.Unlock()
+	isFull := len(s.summaries)*int(unsafe.Sizeof(leafSummary{}))+len(s.lastKeys) >= maxSummaryBytes
+	s.buffer = s.buffer[:0]
+	if count == 0 || isFull || first+uint64(count) > math.MaxUint32 || s.fill(r, first, count) != nil {
+		s.isDone = true
+		return
+	}
+	for i := 0; i < count; i++ {
+		p := decodePage(s.buffer[i*r.pageSize:])
+		if p.id != first+uint64(i) || p.flags != leafPage || !s.isUnchanged(p.id, p.overflow()) {
+			continue
+		}
+		end := i + 1 + int(p.overflow())
+		if s.fill(r, first, end) != nil {
+			return
+		}
+		p.b = s.buffer[i*r.pageSize : end*r.pageSize]
+		s.summarize(&p, r.pageSize)
+		i = end - 1
+	}
+	s.unchanged.position = first + uint64(len(s.buffer)/r.pageSize)
+}
+
+// fill reads until the buffer, which begins with page first, has count pages.
+func (s *scrubSweep) fill(r *pageReader, first uint64, count int) error {
+	size := count * r.pageSize
+	if cap(s.buffer) < size {
+		s.buffer = append(alignedBuffer(size, r.pageSize)[:0], s.buffer...)
+	}
+	for from := len(s.buffer); from < size; from = len(s.buffer) {
+		s.buffer = s.buffer[:min(size, from+maxReadBytes)]
+		if err := r.readPages(s.buffer[from:], first+uint64(from/r.pageSize)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// summarize adds the summary of a leaf, if the leaf is valid. A leaf does not name its bucket, so summarize tries each.
+func (s *scrubSweep) summarize(p *page, pageSize int) {
+	items, err := p.elements(pageSize)
+	if err != nil || len(items) == 0 {
+		return
+	}
+	last := items[len(items)-1].key
+	for kind := range numBuckets {
+		if sum, areValid := sumItems(kind, items); areValid && len(last) <= math.MaxUint16 {
+			s.summaries = append(s.summaries, leafSummary{
+				sum: sum, firstKeyHash: xxhash.Sum64(items[0].key), id: uint32(p.id), overflow: uint32(p.overflow()),
+				lastKeyAt: uint32(len(s.lastKeys)), lastKeySize: uint16(len(last)), kind: uint8(kind),
+			})
+			s.lastKeys = append(s.lastKeys, last...)
+			return
+		}
+	}
+}
+
+func sumItems(kind bucketKind, items []element) (sum uint64, areValid bool) {
+	for _, e := range items {
+		if e.bucket || checkItem(kind, e.key, e.value) != nil {
+			return 0, false
+		}
+		sum += itemSum(kind, e.key, e.value)
+	}
+	return sum, true
+}
+
+// sumOf returns the sum of a page's items, if a current summary proves all that the walk would verify. The page's
+// parent sets the bounds [low, high).
+func (s *scrubSweep) sumOf(id uint64, kind bucketKind, low, high []byte, free *freelist) (sum uint64, isProven bool) {
+	i, found := slices.BinarySearchFunc(s.summaries, id, func(l leafSummary, id uint64) int { return cmp.Compare(uint64(l.id), id) })
+	if !found {
+		return 0, false
+	}
+	leaf := &s.summaries[i]
+	overflow := uint64(leaf.overflow)
+	beginsInBounds := low == nil || xxhash.Sum64(low) == leaf.firstKeyHash // a branch has the first key of each child
+	endsInBounds := high == nil || bytes.Compare(s.lastKeys[leaf.lastKeyAt:][:leaf.lastKeySize], high) < 0
+	isInUse := s.isUnchanged(id, overflow) && free.checkNotFree(id, id+overflow) == nil
+	if bucketKind(leaf.kind) != kind || !beginsInBounds || !endsInBounds || !isInUse {
+		return 0, false
+	}
+	return leaf.sum, true
+}
