@@ -129,6 +129,8 @@ type Config struct {
 	CompactRate int64
 	// MaintenanceRate is how many bytes per second snapshots and compactions read from the disk and write to it.
 	MaintenanceRate int64
+	// MemoryLimit is the memory of the node's container in bytes, with the page cache. 0 means that of the machine.
+	MemoryLimit int64
 	// QuarantineLimit limits the quarantined files of corrupt replicas, in bytes.
 	QuarantineLimit int64
 	// AddressSpace is divided among the partitions, for the memory maps of their files, in bytes.

@@ -178,7 +178,7 @@ func (n *DataNode) openStorage(context.Context) error {
 		Logger:  n.cfg.Logger, Registerer: n.cfg.Registerer,
 		OnFailure:    n.fail,
 		OnCorruption: n.onCorruption, ScrubRate: n.cfg.ScrubRate,
-		CompactRate: n.cfg.CompactRate, MaintenanceRate: n.cfg.MaintenanceRate,
+		CompactRate: n.cfg.CompactRate, MaintenanceRate: n.cfg.MaintenanceRate, MemoryLimit: n.cfg.MemoryLimit,
 		QuarantineLimit: n.cfg.QuarantineLimit, IsFullyReplicated: n.isFullyReplicated, AddressSpace: n.cfg.AddressSpace,
 	})
 	if err != nil {

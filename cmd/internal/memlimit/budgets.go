@@ -51,6 +51,7 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 	if limit == 0 {
 		return nil
 	}
+	c.MemoryLimit = limit
 	defaults := dataplane.Config{}.WithDefaults()
 	if c.Limits.MaxWatches == defaults.Limits.MaxWatches {
 		c.Limits.MaxWatches = min(c.Limits.MaxWatches, int(limit/8/watchMemory)) // watches get half of the smallest base

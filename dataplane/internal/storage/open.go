@@ -62,7 +62,7 @@ func (e *Engine) load() (err error) {
 			return err
 		}
 	}
-	e.pacer = partitionfile.NewPacer(o.MaintenanceRate)
+	e.pacer = partitionfile.NewPacer(o.MaintenanceRate, o.MemoryLimit/2)
 	e.metrics = newMetrics(o.Registerer)
 	o.onDiskWait = e.metrics.observeDiskWait
 	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions)

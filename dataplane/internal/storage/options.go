@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -41,6 +42,9 @@ type Options struct {
 	CompactRate int64
 	// MaintenanceRate limits what all snapshots and compactions read from the disk and write to it. Default 64 MiB/s.
 	MaintenanceRate int64
+	// MemoryLimit is the node's memory, with the page cache. Snapshots and compactions preload files into half of it.
+	// Default and maximum: the machine's memory.
+	MemoryLimit int64
 	// QuarantineLimit limits the size of all quarantined files. The oldest are removed first.
 	// Default 1 GiB.
 	QuarantineLimit int64
@@ -145,6 +149,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.flushStepBytes == 0 {
 		o.flushStepBytes = min(max(o.MemtableSize/4, minFlushStepBytes), maxFlushStepBytes)
+	}
+	if machine := disk.MachineMemory(); o.MemoryLimit <= 0 || o.MemoryLimit > machine {
+		o.MemoryLimit = machine
 	}
 	if o.ScrubRate == 0 {
 		o.ScrubRate = defaultScrubRate

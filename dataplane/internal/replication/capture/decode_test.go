@@ -39,7 +39,7 @@ func snapshotOf(t *testing.T, flush *partitionfile.Flush) (pieces [][]byte) {
 	if _, err := f.Write(flush, 1<<20); err != nil {
 		t.Fatal(err)
 	}
-	s, err := f.BeginSnapshot(0, partitionfile.NewPacer(1<<30))
+	s, err := f.BeginSnapshot(0, partitionfile.NewPacer(1<<30, 0))
 	for err == nil {
 		var chunk []byte
 		if chunk, err = s.Next(); err == nil {

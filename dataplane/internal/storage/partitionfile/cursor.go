@@ -164,7 +164,7 @@ const maxReadaheadLeaves = 4
 // no read.
 func (c *cursor) readAhead() {
 	c.leaves++
-	if c.tx.waits == 0 {
+	if c.tx.waits == 0 || c.tx.reader == ForMaintenance { // the pacer would not see these requests
 		return
 	}
 	parent := c.top()

@@ -179,4 +179,4 @@ func scrubOnce(f *File, id partition.ID, generation uint64) error {
 	return err
 }
 
-func unpaced() *Pacer { return NewPacer(1 << 60) }
+func unpaced() *Pacer { return NewPacer(1<<60, 1<<60) }

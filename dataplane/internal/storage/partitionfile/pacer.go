@@ -7,9 +7,10 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Pacer limits the disk traffic of all snapshots and compactions of a node. It is safe for concurrent use.
+// Pacer limits the disk traffic and the page cache of all snapshots and compactions of a node. It is safe for concurrent use.
 type Pacer struct {
 	limiter *rate.Limiter
+	cache   *semaphore.Weighted // the bytes of whole files that may be preloaded
 	// turn admits one sweep at a time. So one file is sent while the next is read. Otherwise all would be read first,
 	// and then the disk would be idle.
 	turn *semaphore.Weighted
@@ -19,8 +20,8 @@ type Pacer struct {
 const pacerBurst = 2 * maxReadBytes
 
 // NewPacer returns a pacer for reads and writes together.
-func NewPacer(bytesPerSecond int64) *Pacer {
-	return &Pacer{limiter: rate.NewLimiter(rate.Limit(bytesPerSecond), pacerBurst), turn: semaphore.NewWeighted(1)}
+func NewPacer(bytesPerSecond, cacheBytes int64) *Pacer {
+	return &Pacer{limiter: rate.NewLimiter(rate.Limit(bytesPerSecond), pacerBurst), cache: semaphore.NewWeighted(cacheBytes), turn: semaphore.NewWeighted(1)}
 }
 
 // wait waits until the rate allows some disk requests, which have this many bytes together.

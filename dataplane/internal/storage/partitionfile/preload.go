@@ -13,15 +13,14 @@ const (
 	// maxPreloadWait is how long a batch waits for a sweep. So a copy makes steady progress, and no
 	// timeout depends on the size of the file.
 	maxPreloadWait = time.Second
-	// windowLeaves is how many leaves one sweep loads if the page cache does not hold the file.
-	windowLeaves = 2048
+	// windowBytes is the size of the leaves of one window.
+	windowBytes = 8 << 20
 )
 
 // preloader fills the page cache for a snapshot or a compaction, which copy a file in key order, in batches.
 //
-//  1. When a batch first waits for the disk, the preloader sweeps the whole file. It stops early if the cache evicts
-//     what the sweep has loaded.
-//  2. Whenever a later batch waits, the preloader sweeps a window: the next leaves in key order.
+// When a batch has waited for the disk, the preloader sweeps the whole file, if the pacer has room for the file.
+// Otherwise, and if the cache evicts the file all the same, it sweeps a window: the next leaves in key order.
 //
 // Only the speed of the copy depends on the preloader. It is not safe for concurrent use, except that stop may run during
 // beginBatch.
@@ -33,8 +32,8 @@ type preloader struct {
 	cancel     context.CancelFunc // nil before the first sweep
 	sweepEnded <-chan struct{}    // nil while no sweep runs
 
-	hasSweptFile bool
-	windowEnd    struct {
+	reserved  int64 // the file's bytes in Pacer.cache; 0 before the sweep of the whole file
+	windowEnd struct {
 		kind bucketKind
 		key  string // the first key of the window's last leaf
 	}
@@ -63,11 +62,11 @@ func (p *preloader) endBatch(c *cursor, kind bucketKind, key []byte, bytes int) 
 	}
 	switch {
 	case p.sweepEnded != nil: // the batch has not waited long enough
-	case !p.hasSweptFile:
+	case p.reserved == 0 && p.pacer.cache.TryAcquire(int64(len(c.tx.data))):
 		p.start(p.file.sweepUsedPages())
-		p.hasSweptFile = true
+		p.reserved = int64(len(c.tx.data))
 	case kind != p.windowEnd.kind || string(key) >= p.windowEnd.key: // a tiny cache must not load a window again and again
-		leaves, lastKey := nextLeaves(c, windowLeaves)
+		leaves, lastKey := nextLeaves(c, windowBytes/p.file.pageSize)
 		p.start(sweep{pages: leaves, pageSize: p.file.pageSize})
 		p.windowEnd.kind = kind
 		p.windowEnd.key = string(lastKey)
@@ -77,11 +76,13 @@ func (p *preloader) endBatch(c *cursor, kind bucketKind, key []byte, bytes int) 
 	c.tx.waits = 0
 }
 
-// nextLeaves returns up to limit leaves that follow a cursor's leaf, and the first key of the last one. It reads only
-// branches, because all leaves have the same level.
+// nextLeaves returns about limit pages of the leaves that follow a cursor's leaf, and the first key of the last one. It reads only
+// branches, because all leaves have the same level. A branch does not have the sizes of its leaves, so nextLeaves
+// assumes that of the cursor's leaf.
 func nextLeaves(c *cursor, limit int) (leaves pageSet, lastKey []byte) {
 	pageCount := uint64(len(c.tx.data) / c.tx.file.pageSize)
 	leaves = newPageSet(pageCount)
+	leafPages := c.top().overflow() + 1
 	parentLevel := len(c.path) - 2
 	var addChildren func(branch page, from, level int)
 	addChildren = func(branch page, from, level int) {
@@ -91,9 +92,11 @@ func nextLeaves(c *cursor, limit int) (leaves pageSet, lastKey []byte) {
 				continue
 			}
 			must(checkPageID(branch.child(i), pageCount))
-			leaves.add(branch.child(i))
+			for page := range min(leafPages, pageCount-branch.child(i)) {
+				leaves.add(branch.child(i) + page)
+			}
 			lastKey = c.key(&branch, i)
-			limit--
+			limit -= int(leafPages)
 		}
 	}
 	for level := parentLevel; level >= 0; level-- {
@@ -116,51 +119,52 @@ func (p *preloader) start(s sweep) {
 	})
 }
 
-// stop ends a running sweep. The owner must call stop after its last batch.
+// stop ends a running sweep, and leaves the file's room to other files. The owner must call stop after its last batch.
 func (p *preloader) stop() {
 	if p.cancel != nil {
 		p.cancel()
 	}
 	p.goroutine.Wait()
+	p.pacer.cache.Release(p.reserved)
+	p.reserved = 0
 }
 
 // load makes the requests of a sweep, except for those whose pages are cached.
 func (p *preloader) load(ctx context.Context, s sweep) {
-	var oldest uint64 // a page of the first request
 	for first, count := s.next(maxReadBytes); count > 0 && ctx.Err() == nil; first, count = s.next(maxReadBytes) {
-		missing, runs := p.findMissing(first, count)
-		wanted := slices.IndexFunc(missing, s.pages.has)
-		switch {
-		case wanted < 0:
+		missing := p.findMissing(first, count)
+		if !slices.ContainsFunc(missing, s.pages.has) {
 			continue
-		case oldest == 0:
-			oldest = missing[wanted]
-		case p.isMissing(oldest):
-			return // the cache is full
 		}
-		p.pacer.wait(runs, len(missing)*s.pageSize)
+		p.pacer.wait(len(splitRuns(missing)), len(missing)*s.pageSize) // the system splits a request at cached pages
 		if p.file.cache.read(ForMaintenance, int(first)*s.pageSize, count*s.pageSize) != nil {
 			return // the batch that needs the page reports the error
 		}
+		gaps := slices.DeleteFunc(missing, s.pages.has) // they would take several times the memory of a window
+		for _, run := range splitRuns(gaps) {
+			disk.DropPages(p.file.handle, int64(run[0])*int64(s.pageSize), int64(len(run)*s.pageSize))
+		}
 	}
 }
 
-// findMissing returns the pages of a request that are not cached. The system skips the others, so the disk gets a
-// request for each run of missing pages.
-func (p *preloader) findMissing(first uint64, count int) (missing []uint64, runs int) {
+// findMissing returns the pages of a request that are not cached. Unlike pageCache.isCached, it marks none as used.
+func (p *preloader) findMissing(first uint64, count int) (missing []uint64) {
 	for id := first; id < first+uint64(count); id++ {
-		if !p.isMissing(id) {
-			continue
+		if disk.MissingPages(p.file.cache.address.Load()+uintptr(id)*uintptr(p.file.pageSize), 1) != 0 {
+			missing = append(missing, id)
 		}
-		if len(missing) == 0 || missing[len(missing)-1] != id-1 {
-			runs++
-		}
-		missing = append(missing, id)
 	}
-	return missing, runs
+	return missing
 }
 
-// isMissing asks the system about a page. Unlike pageCache.isCached, it does not mark the page as used.
-func (p *preloader) isMissing(id uint64) bool {
-	return disk.MissingPages(p.file.cache.address.Load()+uintptr(id)*uintptr(p.file.pageSize), 1) != 0
+// splitRuns splits ascending page IDs into runs of consecutive ones.
+func splitRuns(ids []uint64) (runs [][]uint64) {
+	start := 0
+	for i, id := range ids {
+		if i+1 == len(ids) || ids[i+1] != id+1 {
+			runs = append(runs, ids[start:i+1])
+			start = i + 1
+		}
+	}
+	return runs
 }

@@ -35,46 +35,42 @@ var copies = map[string]func(f *File, pacer *Pacer, afterBatch func()) error{
 	},
 }
 
-// TestColdCopyIsPreloaded evicts the file again during the copy, as a cache does that is too small. The bubble's clock
-// advances only in the pacer, so it measures the cost of all requests.
+// TestColdCopyIsPreloaded copies a file with and without room for it in the page cache. The bubble's clock advances
+// only in the pacer.
 func TestColdCopyIsPreloaded(t *testing.T) {
 	t.Parallel()
-	for what, copyFile := range copies {
-		t.Run(what, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				f, pages := newAgedFile(t)
-				var requests atomic.Int64
-				f.ObserveWaits(func(Reader, time.Duration) { requests.Add(1) })
+	synctest.Test(t, func(t *testing.T) {
+		f, pages := newAgedFile(t)
+		size := int64(pages * pageSize)
+		var requests atomic.Int64
+		f.ObserveWaits(func(Reader, time.Duration) { requests.Add(1) })
+		for what, copyFile := range copies {
+			for _, room := range []int64{size, size / 2} {
 				f.evict()
+				requests.Store(0)
+				pacer := NewPacer(10*size, room)
 				began := time.Now()
-				batches := 0
-				err := copyFile(f.File, NewPacer(int64(10*pages*pageSize)), func() {
-					batches++
-					if batches == 2 || batches == 4 {
-						if missing := countMissing(f, pages); missing > pages/2 {
-							t.Errorf("after batch %d, %d of %d pages are not cached", batches, missing, pages)
-						}
-					}
-					if batches == 2 {
-						f.evict()
+				var cached []int // the bytes after the first two batches
+				err := copyFile(f.File, pacer, func() {
+					if p := (preloader{file: f.File}); len(cached) < 2 {
+						cached = append(cached, (pages-len(p.findMissing(0, pages)))*pageSize)
 					}
 				})
 				if err != nil || requests.Load() > int64(pages/5) {
-					t.Errorf("%d requests for %d pages, %v; want at most %d", requests.Load(), pages, err, pages/5)
+					t.Fatalf("%s with room for %d bytes: %d requests, %v; want at most %d", what, room, requests.Load(), err, pages/5)
 				}
-				if took := time.Since(began); took < 150*time.Millisecond {
-					t.Errorf("two reads of the file took %v at 10 files a second", took)
+				if isWhole := cached[1] > windowBytes*5/4; isWhole != (room == size) {
+					t.Errorf("%s with room for %d bytes: %d of %d are preloaded", what, room, cached[1], size)
 				}
-			})
-		})
-	}
-}
-
-func countMissing(f *testFile, pages int) int {
-	p := preloader{file: f.File}
-	missing, _ := p.findMissing(0, pages)
-	return len(missing)
+				if took := time.Since(began); took < 80*time.Millisecond {
+					t.Errorf("%s took %v at 10 files a second", what, took)
+				}
+				if !pacer.cache.TryAcquire(room) {
+					t.Errorf("%s keeps its room after the end", what)
+				}
+			}
+		}
+	})
 }
 
 // TestSnapshotOutrunsSlowSweep checks that neither chunks nor Close depend on the sweep of another file.
@@ -89,22 +85,4 @@ func TestSnapshotOutrunsSlowSweep(t *testing.T) {
 			t.Error(err)
 		}
 	})
-}
-
-func TestSweepStopsWhenCacheIsFull(t *testing.T) {
-	t.Parallel()
-	f := newTestFile(t, puts(1, 2000, 800)...)
-	f.evict()
-	requests := 0
-	f.ObserveWaits(func(reader Reader, _ time.Duration) {
-		if reader == ForMaintenance {
-			requests++
-			f.evict()
-		}
-	})
-	p := preloader{file: f.File, pacer: unpaced()}
-	p.load(t.Context(), f.sweepUsedPages())
-	if requests != 1 {
-		t.Errorf("got %d requests, want 1", requests)
-	}
 }

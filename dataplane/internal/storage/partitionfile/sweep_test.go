@@ -117,7 +117,7 @@ func TestScrubForgetsReusedPages(t *testing.T) {
 func TestPacer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPacer(64 << 20)
+		p := NewPacer(64<<20, 0)
 		p.wait(1, pacerBurst)
 		for requests, bytes := range map[int]int{1: 64 << 20, 1024: 4 << 20} {
 			began := time.Now()
@@ -134,7 +134,7 @@ func TestReceivedSnapshotIsPaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFile(t, puts(1, 300, 10_000)...)
 		w := newWriter(t, f.Meta().Applied)
-		w.pacer = NewPacer(1 << 20)
+		w.pacer = NewPacer(1<<20, 0)
 		began := time.Now()
 		for _, chunk := range f.chunks() {
 			if err := w.Write(chunk); err != nil {

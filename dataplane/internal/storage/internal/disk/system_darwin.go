@@ -27,3 +27,9 @@ func ExpectRandomReads(*os.File) {}
 
 // MissingPages reports no page as missing on macOS. So a reader waits for the disk in a page fault.
 func MissingPages(uintptr, int) uint32 { return 0 }
+
+// DropPages does nothing on macOS.
+func DropPages(*os.File, int64, int64) {}
+
+// MachineMemory returns 0, which means unknown.
+func MachineMemory() int64 { return 0 }

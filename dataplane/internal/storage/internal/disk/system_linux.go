@@ -28,9 +28,12 @@ func OpenDirect(f *os.File) *os.File {
 }
 
 // DropPageCache asks the system to drop a file's synced pages from the page cache.
-func DropPageCache(f *os.File) {
+func DropPageCache(f *os.File) { DropPages(f, 0, 0) }
+
+// DropPages is DropPageCache for a range of bytes. Size 0 means the rest of the file.
+func DropPages(f *os.File, from, size int64) {
 	if raw, err := f.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { _ = unix.Fadvise(int(fd), 0, 0, unix.FADV_DONTNEED) })
+		_ = raw.Control(func(fd uintptr) { _ = unix.Fadvise(int(fd), from, size, unix.FADV_DONTNEED) })
 	}
 }
 
@@ -73,4 +76,11 @@ func MissingPages(address uintptr, pages int) (missing uint32) {
 		}
 	}
 	return missing
+}
+
+// MachineMemory returns the size of the machine's memory in bytes; 0 if it is unknown.
+func MachineMemory() int64 {
+	var info unix.Sysinfo_t
+	_ = unix.Sysinfo(&info) // info stays zero after an error
+	return int64(info.Totalram) * int64(info.Unit)
 }
