@@ -13,6 +13,8 @@ import (
 const (
 	// maxTransfers is how many snapshots Run reads at a time, at most.
 	maxTransfers = 8
+	// maxTransfersPerNode is how many of them one node sends. A cold file is read faster if the page cache has room.
+	maxTransfersPerNode = 4
 	// minTransferRate is the share of the rate, in bytes per second, that each snapshot gets if Run reads several.
 	// While a snapshot is open, its file cannot reuse free space.
 	minTransferRate = 4 << 20
@@ -55,6 +57,9 @@ func (r *run) requestPieces() {
 	for len(r.transfers) < transfers && len(r.waiting) > 0 && !now.Before(r.waiting[0].retryAt) {
 		c := r.waiting[0]
 		r.choose(c) // its node may have failed meanwhile
+		if r.countTransfers(c.source) >= maxTransfersPerNode {
+			break
+		}
 		r.waiting = r.waiting[1:]
 		r.transfers = append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
 	}
@@ -66,6 +71,15 @@ func (r *run) requestPieces() {
 		q := &request{kind: kindPiece, to: t.source.node, session: t.session, partition: t.copy.id, index: t.pieces, maxBytes: maxBytes}
 		r.start(q, func(a *reply, err error) { r.takePiece(t, a, err) })
 	}
+}
+
+func (s *snapshots) countTransfers(from *source) (count int) {
+	for _, t := range s.transfers {
+		if t.source == from {
+			count++
+		}
+	}
+	return count
 }
 
 func (r *run) takePiece(t *transfer, a *reply, err error) {

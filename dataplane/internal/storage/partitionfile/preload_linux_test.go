@@ -52,7 +52,8 @@ func TestColdCopyIsPreloaded(t *testing.T) {
 				began := time.Now()
 				var cached []int // the bytes after the first two batches
 				err := copyFile(f.File, pacer, func() {
-					if p := (preloader{file: f.File}); len(cached) < 2 {
+					p := preloader{file: f.File}
+					if len(cached) < 2 {
 						cached = append(cached, (pages-len(p.findMissing(0, pages)))*pageSize)
 					}
 				})
