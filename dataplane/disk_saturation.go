@@ -22,7 +22,7 @@ type diskSaturation struct {
 
 // sampleDisk records whether the disk limits reads and writes now.
 func (n *DataNode) sampleDisk(now replica.Time) {
-	n.saturation.add(now, n.cold.IsSaturated(), n.storage.MemoryNearlyFull())
+	n.saturation.add(now, n.cold.IsSaturated(), n.storage.SlowsWrites())
 }
 
 func (s *diskSaturation) add(now replica.Time, readsWait, writesWait bool) {

@@ -199,13 +199,8 @@ func (n replicaHost) Recover(o replica.Overdue) { n.requestService.Recover(o) }
 
 // Backpressure implements executor.Host. Primaries on other nodes get the same flags in the replies to
 // their beacons.
-func (n replicaHost) Backpressure() (s replica.Backpressure) {
-	if n.storage.MemoryFull() {
-		s |= replica.MemoryPressure
-	}
-	if n.storage.MemoryNearlyFull() {
-		s |= replica.LargeValuePressure
-	}
+func (n replicaHost) Backpressure() replica.Backpressure {
+	s := replica.BacklogPressure(n.storage.FlushBacklog())
 	if n.storage.DiskFull() {
 		s |= replica.DiskPressure
 	}

@@ -172,6 +172,7 @@ var counterNames = [counters]string{
 	responsesForgotten:    "responses: request forgotten",
 	responsesExpired:      "responses: lease expired",
 	responsesBackpressure: "responses: backpressure",
+	responsesSlowed:       "responses: slowed for too long",
 	responsesInProgress:   "responses: idempotency key in progress",
 	responsesKeyReused:    "responses: idempotency key reused",
 	responsesReplayed:     "responses replayed for an idempotency key",

@@ -187,6 +187,7 @@ const (
 	responsesForgotten
 	responsesExpired
 	responsesBackpressure
+	responsesSlowed
 	responsesInProgress
 	responsesKeyReused
 	responsesReplayed

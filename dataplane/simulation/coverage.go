@@ -55,8 +55,8 @@ func (c *Coverage) Undecided() (undecided, all uint64) {
 // Acknowledged returns how many writes a primary acknowledged.
 func (c *Coverage) Acknowledged() uint64 { return c[responsesDone] }
 
-func (c *Coverage) countOutcome(o replica.Outcome) {
-	switch o {
+func (c *Coverage) countResponse(a *replica.Response) {
+	switch a.Outcome {
 	case replica.Done:
 		c[responsesDone]++
 	case replica.Found, replica.NotFound, replica.Decided:
@@ -79,6 +79,9 @@ func (c *Coverage) countOutcome(o replica.Outcome) {
 		c[responsesExpired]++
 	case replica.Overloaded, replica.DiskFull:
 		c[responsesBackpressure]++
+		if a.Epoch == 0 {
+			c[responsesSlowed]++
+		}
 	case replica.Voted:
 		c[responsesVoted]++
 	case replica.Aborted:

@@ -134,6 +134,9 @@ func (w *world) applyBackpressure(n *node) {
 	w.coverage[faultBackpressure]++
 	d := w.drawDuration(4 * time.Second)
 	n.backpressure = replica.Backpressure(1 + w.pick(int(replica.AllBackpressure)))
+	if w.pick(2) == 0 { // simulated clients write too little for the lower levels
+		n.backpressure = replica.NoBackpressure.WithSlowdown(replica.MaxSlowdown - replica.Slowdown(w.pick(2)))
+	}
 	w.logf("%s is short of memory or disk space (%d) for %v", n.id, n.backpressure, d)
 	n.reportBackpressure()
 	w.after(d, func() {

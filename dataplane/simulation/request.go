@@ -254,7 +254,7 @@ func (p *process) settleResponse(a replica.Response) {
 func (p *process) deliverResponse(a replica.Response) {
 	w := p.n.w
 	t := a.Tag.(*attempt)
-	w.coverage.countOutcome(a.Outcome)
+	w.coverage.countResponse(&a)
 	truth := w.truth[a.Partition]
 	if t.q.op.Action.IsTwoPhase() {
 		truth.checkStepResponse(p, t.q, a)

@@ -161,7 +161,7 @@ var nodeRules = []rule{
 	{"Q2 a transaction is not remembered under its Idempotency-Key", []edit{{replicaDir + "transact.go",
 		"	e.Idempotency = op.Idempotency\n", ""}}},
 	{"Q4 backpressure rejects a request before its ID is looked up", []edit{{replicaDir + "propose.go",
-		"	if r.respondToKnownRequest(&op) ||", "	if outcome := r.backpressure().rejection(&op); outcome != 0 {\n		r.respond(Response{Tag: op.Tag, Outcome: outcome})\n		return\n	}\n	if r.respondToKnownRequest(&op) ||"}}},
+		"	if r.respondToKnownRequest(&op) ||", "	if outcome := r.rejection(&op); outcome != 0 {\n		r.respond(Response{Tag: op.Tag, Outcome: outcome})\n		return\n	}\n	if r.respondToKnownRequest(&op) ||"}}},
 	{"Q4 a primary accepts a forwarded write of another epoch", []edit{{replicaDir + "propose.go",
 		"case op.Epoch < r.conf.Epoch || r.role < Waiting:", "case r.role < Waiting:"}}},
 	{"Q4 a logged write is reported as not applied", []edit{{replicaDir + "adopt.go",

@@ -55,7 +55,6 @@ type Engine struct {
 	pacer           *partitionfile.Pacer
 	metrics         *storageMetrics
 	disk            diskMonitor
-	backpressure    backpressure
 	memtableBytes   atomic.Int64 // size of all memtables
 	onFlushed       atomic.Pointer[func(id partition.ID, sequence uint64)]
 	intactWAL       atomic.Bool // the value in store.json
@@ -138,17 +137,20 @@ func (e *Engine) WALStall() time.Duration { return e.writer.stall() }
 // MemtableBytes returns the size of all memtables.
 func (e *Engine) MemtableBytes() int64 { return e.memtableBytes.Load() }
 
-// MemoryFull reports whether flushes fall behind writes, so that too many unflushed entries are
-// in memory. The caller should reject writes until MemoryFull returns false.
-func (e *Engine) MemoryFull() bool {
-	return e.backpressure.all.update(e.retention.unflushedBytes.Load())
+// minHeadroom is the least memory for unflushed entries beyond MemtableSize, in bytes. One burst of large values would
+// fill a smaller headroom.
+const minHeadroom = 64 << 20
+
+// FlushBacklog returns how far flushes are behind writes. It is 0 while the unflushed entries fit in MemtableSize, and 1
+// when they also fill the headroom. The caller should slow writes down in between, and reject them from 1 on.
+func (e *Engine) FlushBacklog() float64 {
+	limit := e.options.MemtableSize
+	excess := max(0, e.retention.unflushedBytes.Load()-limit)
+	return float64(excess) / float64(max(limit/2, minHeadroom))
 }
 
-// MemoryNearlyFull reports whether the caller should reject large values. The method returns true earlier
-// than MemoryFull.
-func (e *Engine) MemoryNearlyFull() bool {
-	return e.backpressure.large.update(e.retention.unflushedBytes.Load())
-}
+// SlowsWrites reports whether the rate of writes is limited, because flushes are behind.
+func (e *Engine) SlowsWrites() bool { return e.FlushBacklog() > 0 }
 
 // fail reports a failure after which the process must restart. Only the first call counts.
 func (e *Engine) fail(err error) {
@@ -197,37 +199,4 @@ func sleep(quit <-chan struct{}, d time.Duration) bool {
 	case <-quit:
 		return false
 	}
-}
-
-// backpressure decides when to reject writes because of unflushed entries in memory. Large values
-// are rejected first, which leaves space for small ones. Writes resume well below the limit, so
-// that the flusher can catch up.
-type backpressure struct{ large, all hysteresis }
-
-// hysteresis turns on above high and off below low. It is safe for concurrent use.
-type hysteresis struct {
-	high, low int64 // thresholds in bytes
-	exceeded  atomic.Bool
-}
-
-// minHeadroom is the smallest distance between the flush limit and backpressure.all.high, in
-// bytes. With small limits one burst of large values would exceed the limits otherwise.
-const minHeadroom = 64 << 20
-
-// setLimit sets the thresholds for a limit that flushes normally keep.
-func (b *backpressure) setLimit(limit int64) {
-	b.all.high = limit + max(limit/2, minHeadroom)
-	b.all.low = limit + max(limit/4, minHeadroom/2)
-	b.large.high = b.all.low
-	b.large.low = limit + max(limit/8, minHeadroom/4)
-}
-
-// update takes the current size and reports whether the limit is exceeded.
-func (h *hysteresis) update(bytes int64) bool {
-	exceeded := h.exceeded.Load()
-	if (exceeded && bytes < h.low) || (!exceeded && bytes > h.high) {
-		exceeded = !exceeded
-		h.exceeded.Store(exceeded)
-	}
-	return exceeded
 }

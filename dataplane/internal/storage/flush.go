@@ -67,7 +67,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	b.Meta.Store = e.identity.get().StoreID
 	b.Meta.Lineage = meta.lineage
 	b.Meta.WALEnd = e.wal.LastIndex()
-	b.IsUrgent = e.MemoryNearlyFull()
+	b.IsUrgent = e.SlowsWrites()
 	b.BeforeSplit = func() error { return e.awaitLogged(p.id, b.Meta.Applied) }
 	before := f.FlushedBytes()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)

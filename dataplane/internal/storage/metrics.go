@@ -75,6 +75,7 @@ func (m *storageMetrics) register(e *Engine) error {
 		{"keys", "Keys in partition files. Keys in memtables are counted after their flush.", func() float64 { return float64(e.dataStats().Keys) }},
 		{"data_bytes", "Size of the keys and values in partition files.", func() float64 { return float64(e.dataStats().Bytes) }},
 		{"unflushed_bytes", "Memory of log entries that are in no partition file, applied or not.", func() float64 { return float64(e.retention.unflushedBytes.Load()) }},
+		{"flush_backlog", "How far flushes are behind. Above 0 writes are slowed, from 0.5 large values are rejected, and from 1 all writes.", e.FlushBacklog},
 		{"wal_queue_seconds", "Age of the oldest append that is not synced.", func() float64 { return e.WALQueueAge().Seconds() }},
 		{"wal_stall_seconds", "Duration of the running group commit, or the age of the oldest append minus 3 s if that is more.", func() float64 { return e.WALStall().Seconds() }},
 		{"reclaimable_bytes", "Estimate of the disk space that compactions would free.", func() float64 { return float64(e.compactor.reclaimable.Load()) }},

@@ -75,7 +75,6 @@ func (e *Engine) load() (err error) {
 	e.writer.beforeWrite = e.storeQueuedClusterVersion
 	e.flusher = newFlusher(e)
 	e.compactor = newCompactor(e)
-	e.backpressure.setLimit(max(o.MemtableSize, o.WALRetention))
 	if err := e.recordWatchedPaths(); err != nil {
 		return err
 	}

@@ -195,22 +195,17 @@ func TestRequestsSurviveFlushAndReplay(t *testing.T) {
 	}
 }
 
-func TestBackpressure(t *testing.T) {
+// The backlog follows the memory at once, and a long WAL does not allow more memory.
+func TestFlushBacklog(t *testing.T) {
 	t.Parallel()
-	var h backpressure
-	h.setLimit(1 << 30)
 	for _, c := range []struct {
-		bytes int64
-		full  bool
-	}{{3 << 29, false}, {3<<29 + 1, true}, {5 << 28, true}, {5<<28 - 1, false}, {3 << 29, false}} {
-		if got := h.all.update(c.bytes); got != c.full {
-			t.Errorf("%d bytes: full %v, want %v", c.bytes, got, c.full)
+		limit, unflushed int64 // MiB
+		want             float64
+	}{{256, 0, 0}, {256, 256, 0}, {256, 320, 0.5}, {256, 384, 1}, {4, 20, 0.25}, {4, 68, 1}} {
+		e := &Engine{options: Options{MemtableSize: c.limit << 20, WALRetention: defaultWALRetention}, retention: newRetention()}
+		e.retention.unflushedBytes.Store(c.unflushed << 20)
+		if got := e.FlushBacklog(); got != c.want || e.SlowsWrites() != (c.want > 0) {
+			t.Errorf("%d of %d MiB: got backlog %v and slowed %t, want backlog %v", c.unflushed, c.limit, got, e.SlowsWrites(), c.want)
 		}
-	}
-	if !h.large.update(5<<28+1) || h.all.update(5<<28+1) {
-		t.Error("large values are not rejected before small ones")
-	}
-	if h.large.update(1 << 30) {
-		t.Error("large values are still rejected at the flush limit")
 	}
 }

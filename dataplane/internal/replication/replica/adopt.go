@@ -245,6 +245,7 @@ func (g *ExecutorGroup) Fence(now Time) {
 	for _, r := range g.sorted {
 		r.fence()
 	}
+	g.releaseDelayed()
 	g.discardOutput()
 }
 

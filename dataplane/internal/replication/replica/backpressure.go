@@ -2,13 +2,14 @@ package replica
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Backpressure is the set of resources that a node lacks for more writes. It does not affect
+// Backpressure is the set of resources that a node lacks for more writes, and its Slowdown. It does not affect
 // safety: a rejected write was not logged.
 type Backpressure uint8
 
@@ -24,9 +25,40 @@ const (
 
 	// NoBackpressure means that the node lacks nothing.
 	NoBackpressure Backpressure = 0
-	// AllBackpressure has all bits set.
+	// AllBackpressure has all resources, and no Slowdown.
 	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure | LowDiskSpace
+
+	// slowdownShift is the position of the Slowdown. Messages have it from cluster version 3 on.
+	slowdownShift = 4
 )
+
+// BacklogPressure returns the backpressure of a node whose flushes are behind. The backlog is 0 if they keep up, and 1
+// if the memory is full. Large values are rejected first, because a few of them would fill the rest.
+func BacklogPressure(backlog float64) (b Backpressure) {
+	if backlog >= 0.5 {
+		b |= LargeValuePressure
+	}
+	if backlog >= 1 {
+		b |= MemoryPressure
+	}
+	return b.WithSlowdown(Slowdown(math.Ceil(min(backlog, 1) * float64(MaxSlowdown))))
+}
+
+// Slowdown returns how much writes are slowed.
+func (b Backpressure) Slowdown() Slowdown { return Slowdown(b >> slowdownShift) }
+
+// WithSlowdown returns the same resources with another Slowdown.
+func (b Backpressure) WithSlowdown(s Slowdown) Backpressure {
+	return b&AllBackpressure | Backpressure(s)<<slowdownShift
+}
+
+// At returns the part that a message of a cluster version can have.
+func (b Backpressure) At(v partition.ClusterVersion) Backpressure {
+	if v < partition.ClusterVersion3 {
+		return b.WithSlowdown(NoSlowdown)
+	}
+	return b
+}
 
 // SetBackpressure sets what this node lacks. The next replies to beacons tell the primaries on other nodes.
 func (g *ExecutorGroup) SetBackpressure(now Time, b Backpressure) {
@@ -51,12 +83,13 @@ func (g *ExecutorGroup) isFull(node partition.NodeID) bool {
 }
 
 // backpressure returns what this node lacks, or any other node that must log this primary's entries. A
-// secondary cannot reject entries, so the primary rejects the write.
+// secondary cannot reject entries, so the primary delays or rejects the write.
 func (r *replica) backpressure() Backpressure {
 	b := r.group.backpressure
 	for _, pr := range r.progress {
 		if r.mustWaitFor(pr) {
-			b |= r.group.backpressureOf(pr.node)
+			other := r.group.backpressureOf(pr.node)
+			b = (b | other).WithSlowdown(max(b.Slowdown(), other.Slowdown()))
 		}
 	}
 	return b
@@ -66,16 +99,24 @@ func (r *replica) backpressure() Backpressure {
 const notRejected Outcome = 0
 
 // rejection returns the outcome of a write that is rejected, or notRejected. Deletes are
-// accepted on a full disk, because their entries are small and free space later. A Touch logs the
-// value again, which may be large.
-func (b Backpressure) rejection(op *Operation) Outcome {
-	switch {
+// accepted on a full disk, because their entries are small and free space later.
+func (r *replica) rejection(op *Operation) Outcome {
+	switch b := r.backpressure(); {
 	case b&DiskPressure != 0 && op.Action != Delete:
 		return DiskFull
-	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && (len(op.Value) >= LargeValue || op.Action == Touch):
+	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && r.logsLargeValue(op):
 		return Overloaded
 	}
 	return notRejected
+}
+
+// logsLargeValue reports whether the entry of a write has a large value. A Touch logs the key's value again.
+func (r *replica) logsLargeValue(op *Operation) bool {
+	value := op.Value
+	if op.Action == Touch {
+		value, _, _ = r.newestValue(op.Key) // logWrite reports a failed read
+	}
+	return len(value) >= LargeValue
 }
 
 // rejectionOf is rejection for the writes of a transaction.

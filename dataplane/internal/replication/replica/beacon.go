@@ -215,7 +215,7 @@ type sentReply struct {
 // onBeacon promises or rejects each claimed partition (L1, L2), and takes the read grants
 // (L6).
 func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
-	reply := &BeaconReply{ID: b.ID, Backpressure: g.backpressure, ShuttingDown: g.shuttingDown, Starting: g.inStartupWait()}
+	reply := &BeaconReply{ID: b.ID, Backpressure: g.backpressure.At(g.clusterVersion), ShuttingDown: g.shuttingDown, Starting: g.inStartupWait()}
 	received := g.beacons.receivedFrom(from)
 	if g.shuttingDown {
 		received.recordShutdown(b)

@@ -56,6 +56,7 @@ type ExecutorGroup struct {
 	beacons          beacons
 	shuttingDown     bool // read grants are recalled, and no new ones are given (L4)
 	backpressure     Backpressure
+	pacing           pacing
 	commitsUpdatedAt Time // when idle replicas were last notified of commits before a tick
 	throttle         throttle
 	delays           delays
@@ -158,9 +159,15 @@ func (g *ExecutorGroup) Propose(now Time, op Operation) {
 		g.out.Responses = append(g.out.Responses, Response{Tag: op.Tag, Partition: op.Partition, Outcome: NotPrimary})
 		return
 	}
-	r := g.replica(op.Partition)
+	if r := g.replica(op.Partition); !g.pacing.delay(r, &op) {
+		r.admit(&op)
+	}
+}
+
+// admit handles an operation that is new to this replica.
+func (r *replica) admit(op *Operation) {
 	r.wake()
-	r.propose(op)
+	r.propose(*op)
 	if op.Turn.Step == EndTurn || op.Turn.Step == CancelTurn {
 		r.retryLockQueue()
 	}

@@ -70,13 +70,13 @@ func (r *replica) nextSweep() Time {
 }
 
 // sweepExpired deletes up to limit expired values of this partition, and returns the number of examined
-// keys. The sweep does nothing while operations wait in the queue, or many entries wait to be
-// committed.
+// keys. The sweep does nothing while operations wait in the queue, many entries wait to be
+// committed, or a node lacks the memory.
 func (r *replica) sweepExpired(limit int) int {
 	if r.role != Serving || r.change != nil || len(r.queue) > 0 || r.isBelowMinInSync() {
 		return 0
 	}
-	if r.log.bytes(r.committed, r.log.last().Sequence) > r.group.cfg.MaxInflightBytes/4 {
+	if r.log.bytes(r.committed, r.log.last().Sequence) > r.group.cfg.MaxInflightBytes/4 || !r.group.pacing.allowsSweep(r) {
 		return 0
 	}
 	if freed := r.transactions.locks.takeExpired(limit); len(freed) > 0 {

@@ -106,7 +106,7 @@ func (r *replica) write(op Operation) {
 		r.respondUnlogged(&op, current.Sequence, Response{Tag: op.Tag, Outcome: Done})
 		return
 	}
-	if outcome := r.backpressure().rejection(&op); outcome != notRejected {
+	if outcome := r.rejection(&op); outcome != notRejected {
 		r.rejectOrQueue(&op, outcome)
 		return
 	}
@@ -180,6 +180,7 @@ func (r *replica) appendOwnEntry(e *entry.Entry) {
 	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.group.now))
 	r.appendEntry(e)
 	r.indexEntry(e)
+	r.group.pacing.charge(r, e)
 	r.queueSend()
 }
 

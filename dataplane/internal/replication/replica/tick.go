@@ -47,7 +47,7 @@ const (
 // has passed, the driver calls Tick every 10 to 50 ms.
 func (g *ExecutorGroup) NextTick() Time {
 	// The driver reports the end of backpressure with a tick. Low disk space rejects no write, and may last for months.
-	if g.schedule.allDue || g.beacons.due || !g.registered || g.backpressure&^LowDiskSpace != NoBackpressure {
+	if g.schedule.allDue || g.beacons.due || !g.registered || len(g.pacing.delayed) > 0 || g.backpressure&^LowDiskSpace != NoBackpressure {
 		return NoTime
 	}
 	return min(g.schedule.earliest, g.beacons.nextAt, g.schedule.lastTick.Add(maxRest))
@@ -70,6 +70,7 @@ func (g *ExecutorGroup) Tick(now Time) {
 		g.schedule.allDue = true
 	}
 	g.compareDelays()
+	g.releaseDelayed()
 	due := g.schedule.takeDue(g.now)
 	for _, r := range due {
 		if paused {

@@ -39,7 +39,7 @@ type heldTurn struct {
 
 // blocks reports whether the operation must wait for the turn of another node.
 func (t turnTable) blocks(op *Operation) bool {
-	if len(t) == 0 || op.ignoresTurns() {
+	if len(t) == 0 || op.onlyReads() {
 		return false
 	}
 	for key := range op.keys {
@@ -67,8 +67,8 @@ func (t turnTable) expire(now Time) bool {
 	return len(t) < before
 }
 
-// ignoresTurns reports whether the operation only reads.
-func (op *Operation) ignoresTurns() bool {
+// onlyReads reports whether the operation only reads.
+func (op *Operation) onlyReads() bool {
 	if op.Action == Transact {
 		return op.Transaction.IsReadOnly() && op.Turn.Step != TakeTurn
 	}

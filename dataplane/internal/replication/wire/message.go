@@ -103,7 +103,7 @@ func walkMessage(w *codec.Walker, m *replica.Message) {
 	case m.Kind == replica.BeaconMessage && codec.Optional(w, &m.Beacon, "beacon"):
 		walkBeacon(w, m.Beacon)
 	case m.Kind == replica.BeaconReplyMessage && codec.Optional(w, &m.Reply, "beacon reply"):
-		walkBeaconReply(w, m.Reply)
+		walkBeaconReply(w, m.Reply, m.ClusterVersion)
 	}
 }
 
@@ -121,10 +121,10 @@ func walkBeacon(w *codec.Walker, b *replica.Beacon) {
 	}
 }
 
-func walkBeaconReply(w *codec.Walker, a *replica.BeaconReply) {
+func walkBeaconReply(w *codec.Walker, a *replica.BeaconReply, v partition.ClusterVersion) {
 	codec.Uint(w, &a.ID, "beacon ID")
 	codec.Uint(w, &a.Backpressure, "backpressure")
-	w.Check(a.Backpressure&^replica.AllBackpressure == 0, "backpressure")
+	w.Check(a.Backpressure == a.Backpressure.At(v), "backpressure")
 	codec.Bool(w, &a.Starting, "starting")
 	codec.Bool(w, &a.ShuttingDown, "shutting down")
 	for r := range codec.List(w, &a.Rejected, "rejected claims") {
