@@ -8,10 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -19,6 +16,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -129,31 +127,19 @@ func uploadSlowly(ctx context.Context, conn net.Conn) {
 // A node reads the memory limit of its cgroup. It does not start if that is too low.
 func TestTooLowMemoryLimitIsRejected(t *testing.T) {
 	t.Parallel()
-	processes := newMemoryCgroup(t, 100*mib)
+	cgroup, err := machine.NewCgroup(100 * mib)
+	if errors.Is(err, machine.ErrUnsupported) {
+		t.Skip(err)
+	}
+	must(t, err)
+	t.Cleanup(func() { must(t, cgroup.Close()) })
 	binary, err := cluster.Binary()
 	must(t, err)
-	out, err := exec.CommandContext(t.Context(), "sh", "-c", `echo $$ > "$0" && exec "$@"`, processes, binary,
-		"node", "--id", "n1", "--data-dir", t.TempDir(), "--http-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0", "--coordinators", "127.0.0.1:1").CombinedOutput()
+	command := append(cgroup.Command(), binary,
+		"node", "--id", "n1", "--data-dir", t.TempDir(), "--http-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0", "--coordinators", "127.0.0.1:1")
+	out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != 2 || !strings.Contains(string(out), "memory limit of 100 MiB") {
 		t.Errorf("got %v, want exit code 2 and the limit: %s", err, out)
 	}
-}
-
-// newMemoryCgroup creates a cgroup with a memory limit, and returns the file that takes its
-// processes. It skips the test if that is not possible.
-func newMemoryCgroup(t *testing.T, bytes int) (processes string) {
-	t.Helper()
-	for _, version := range [][2]string{{"/sys/fs/cgroup/memory", "memory.limit_in_bytes"}, {"/sys/fs/cgroup", "memory.max"}} {
-		dir, err := os.MkdirTemp(version[0], "holdfast-test-")
-		if err != nil {
-			continue
-		}
-		t.Cleanup(func() { must(t, os.Remove(dir)) })
-		if os.WriteFile(filepath.Join(dir, version[1]), []byte(strconv.Itoa(bytes)), 0o600) == nil {
-			return filepath.Join(dir, "cgroup.procs")
-		}
-	}
-	t.Skip("needs root, to create a cgroup with a memory limit")
-	return ""
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os/exec"
 	"strings"
 	"time"
 
@@ -64,4 +65,14 @@ func (a *AdminCommand) send(ctx context.Context, to *Member) error {
 		a.MaybeApplied = true
 	}
 	return fmt.Errorf("%s: POST %s: %d %.200s", to.Name, a.Path, response.Status, response.Body)
+}
+
+// RunCommand runs a command of the binary, such as "throttle 0", at the first node of a cluster without certificates.
+func (c *Cluster) RunCommand(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, c.Options.Binary, args...)
+	cmd.Env = append(cmd.Environ(), "HOLDFAST_SERVER="+c.Nodes[0].HTTP)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("holdfast %s: %w: %s", strings.Join(args, " "), err, out)
+	}
+	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/ca"
+	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -46,6 +47,10 @@ type Options struct {
 	// Place, if set, returns the host for a process, and the command that starts a
 	// binary there.
 	Place func(name string) (host string, command []string, err error)
+	// Machine, if set, gives each node a machine with these limits. Close removes the machines with their data.
+	Machine *machine.Spec
+	// Saved, if set, is a directory from Cluster.Save. Run starts the cluster on a copy of it.
+	Saved string
 }
 
 // Member is a coordinator or a data node. Addresses are host:port.
@@ -54,8 +59,9 @@ type Member struct {
 	Node       bool // false: a coordinator
 	HTTP, Peer string
 	Zone       string
-	Data       string // the member's data directory
-	Certs      string // the directory of the member's certificates; "" without Options.Secure
+	Data       string           // the member's data directory
+	Machine    *machine.Machine // nil for a coordinator, and without Options.Machine
+	Certs      string           // the directory of the member's certificates; "" without Options.Secure
 	// With Options.Redis, a node has these addresses for clients of Redis and of Redis Cluster.
 	RedisAddr, RedisClusterAddr string
 	// Client has the certificates for requests to the member, and ClientCerts is their directory.
@@ -73,6 +79,7 @@ type Cluster struct {
 	Nodes        []*Member
 	created      int // number in the name of the newest node
 	hasStarted   bool
+	machines     []*machine.Machine // the machines of removed nodes stay until Close
 
 	// With Options.Secure: the CA, and the certificates of a client named admin.
 	CA          *ca.CA
@@ -102,9 +109,8 @@ func Binary() (string, error) {
 }
 
 // New returns a cluster whose processes have not started.
-func New(o Options) (*Cluster, error) {
+func New(o Options) (_ *Cluster, err error) {
 	if o.Binary == "" {
-		var err error
 		if o.Binary, err = Binary(); err != nil {
 			return nil, err
 		}
@@ -116,6 +122,11 @@ func New(o Options) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{Options: o}
+	defer func() {
+		if err != nil {
+			c.closeMachines()
+		}
+	}()
 	if o.Secure {
 		if err := c.createCertificates(); err != nil {
 			return nil, err
@@ -150,7 +161,10 @@ func (c *Cluster) newNode() (*Member, error) {
 	if c.Options.Zones > 0 {
 		m.Zone = "z" + strconv.Itoa((c.created-1)%c.Options.Zones+1)
 	}
-	return m, nil
+	if c.Options.Machine != nil {
+		err = c.addMachine(m)
+	}
+	return m, err
 }
 
 // newMember chooses the host, ports and paths of a process.
@@ -351,13 +365,14 @@ func (c *Cluster) Kill() (wait func()) {
 	}
 }
 
-// Close stops all processes at the same time.
+// Close stops all processes at the same time, and removes their machines.
 func (c *Cluster) Close() {
 	var exiting sync.WaitGroup
 	for _, m := range c.Members() {
 		exiting.Go(func() { m.Stop(10 * time.Second) })
 	}
 	exiting.Wait()
+	c.closeMachines()
 	if c.Client != nil {
 		c.Client.Close()
 	}
@@ -390,7 +405,12 @@ func Run(ctx context.Context, o Options, use func(c *Cluster) error) (err error)
 		return err
 	}
 	defer c.Close()
-	if err := c.Start(); err != nil {
+	if o.Saved != "" {
+		err = c.WithoutDiskLimits(func() error { return c.StartFrom(ctx, o.Saved) })
+	} else {
+		err = c.Start()
+	}
+	if err != nil {
 		return err
 	}
 	if o.Server == nil { // other applications need not have /readyz

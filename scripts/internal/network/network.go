@@ -94,7 +94,8 @@ func (n *Network) Place(name string) (host string, command []string, err error) 
 	if err != nil {
 		return "", nil, err
 	}
-	return p.addr.String(), []string{"ip", "netns", "exec", p.namespace}, nil
+	// ip netns exec would mount a new /sys, in which a node finds no memory limit.
+	return p.addr.String(), []string{"nsenter", "--net=/var/run/netns/" + p.namespace}, nil
 }
 
 // add creates a port. An empty namespace means the one in which this process runs.

@@ -61,17 +61,17 @@ func Mount(dir string) (*FS, error) {
 		},
 	}
 	var err error
-	if f.server, err = mountCloseOnExec(f.dir, &node{fs: f, inode: f.mu.root}, options); err != nil {
+	if f.server, err = MountCloseOnExec(f.dir, &node{fs: f, inode: f.mu.root}, options); err != nil {
 		return nil, fmt.Errorf("mount powerfs at %s: %w", f.dir, err)
 	}
 	return f, nil
 }
 
-// mountCloseOnExec mounts without leaving file descriptors to child processes. go-fuse
+// MountCloseOnExec mounts without leaving file descriptors to child processes. go-fuse
 // opens two without O_CLOEXEC: a file in the mount, for a moment, and /dev/fuse. A child
 // with the first keeps the mount busy. A child with the second keeps the file system
 // waiting for responses after this process has died.
-func mountCloseOnExec(dir string, root fs.InodeEmbedder, options *fs.Options) (*fuse.Server, error) {
+func MountCloseOnExec(dir string, root fs.InodeEmbedder, options *fs.Options) (*fuse.Server, error) {
 	syscall.ForkLock.RLock() // no child starts until the descriptors are closed or marked
 	defer syscall.ForkLock.RUnlock()
 	server, err := fs.Mount(dir, root, options)

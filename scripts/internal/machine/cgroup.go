@@ -1,0 +1,113 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/prometheus/procfs"
+)
+
+// cgroupFiles are the names of the control files in one version of cgroups.
+type cgroupFiles struct{ limit, swap, reclaim string }
+
+var (
+	cgroupV1 = cgroupFiles{limit: "memory.limit_in_bytes", swap: "memory.swappiness", reclaim: "memory.force_empty"}
+	cgroupV2 = cgroupFiles{limit: "memory.max", swap: "memory.swap.max", reclaim: "memory.reclaim"}
+)
+
+// Cgroup limits the memory of processes, including their page cache. They cannot swap.
+type Cgroup struct {
+	dir   string
+	files cgroupFiles
+	limit int64
+}
+
+// NewCgroup creates a cgroup with a limit in bytes. The caller must call Close.
+func NewCgroup(limit int64) (*Cgroup, error) {
+	self, err := procfs.Self()
+	if err != nil || os.Geteuid() != 0 {
+		return nil, fmt.Errorf("%w: it needs root on Linux", ErrUnsupported)
+	}
+	own, err := self.Cgroups()
+	if err != nil {
+		return nil, fmt.Errorf("%w: it needs cgroups: %w", ErrUnsupported, err)
+	}
+	parent, files, err := findParent("/sys/fs/cgroup", own)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp(parent, "holdfast-")
+	if err != nil {
+		return nil, fmt.Errorf("%w: it needs to create a cgroup: %w", ErrUnsupported, err)
+	}
+	c := &Cgroup{dir: dir, files: files, limit: limit}
+	if err := c.set(files.limit, limit); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	if err := c.set(files.swap, 0); err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel without swap lacks the file
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// findParent returns the nearest cgroup whose children can have memory limits. In version 1, that is the process's
+// own. In version 2 it is an ancestor, because a cgroup with processes cannot pass controllers on.
+func findParent(root string, own []procfs.Cgroup) (string, cgroupFiles, error) {
+	unified := root
+	for _, c := range own {
+		if slices.Contains(c.Controllers, "memory") {
+			dir := filepath.Join(root, "memory", c.Path)
+			if _, err := os.Stat(dir); err != nil { // a container sees its own cgroup at the top
+				dir = filepath.Join(root, "memory")
+			}
+			return dir, cgroupV1, nil
+		}
+		if c.HierarchyID == 0 {
+			unified = filepath.Join(root, c.Path)
+		}
+	}
+	for dir := unified; strings.HasPrefix(dir, root); dir = filepath.Dir(dir) {
+		controllers, err := os.ReadFile(filepath.Join(dir, "cgroup.subtree_control"))
+		if err == nil && slices.Contains(strings.Fields(string(controllers)), "memory") {
+			return dir, cgroupV2, nil
+		}
+	}
+	return "", cgroupFiles{}, fmt.Errorf("%w: it needs the memory controller for the children of %s, or of a cgroup above", ErrUnsupported, unified)
+}
+
+func (c *Cgroup) set(name string, value int64) error {
+	f, err := os.OpenFile(filepath.Join(c.dir, name), os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	// After EAGAIN, f.Write would wait and retry forever.
+	if _, err := syscall.Write(int(f.Fd()), strconv.AppendInt(nil, value, 10)); err != nil {
+		return fmt.Errorf("write %s: %w", f.Name(), err)
+	}
+	return nil
+}
+
+// Command returns the command line that runs a binary in the cgroup, with the same process ID.
+func (c *Cgroup) Command() []string {
+	return []string{"sh", "-c", `echo $$ >"$0" && exec "$@"`, filepath.Join(c.dir, "cgroup.procs")}
+}
+
+// EvictCache evicts as much of the cgroup's page cache as the kernel can, including mapped pages.
+func (c *Cgroup) EvictCache() error {
+	err := c.set(c.files.reclaim, c.limit)
+	if errors.Is(err, syscall.EAGAIN) || errors.Is(err, syscall.EINTR) { // the kernel evicted less than the limit
+		return nil
+	}
+	return err
+}
+
+// Close removes the cgroup. Its processes must have exited.
+func (c *Cgroup) Close() error { return os.Remove(c.dir) }
