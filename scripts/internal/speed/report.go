@@ -6,7 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/results"
 )
 
 // Report has the results of make bench.
@@ -126,7 +127,7 @@ func (r *Report) summary(plotPath string) string {
 		header = append(header, r.OldName)
 		memory = append(memory, fmt.Sprintf("%d MiB", r.peakMemory(first.old.System)>>20))
 	}
-	rows := table{append(header, "control")}
+	rows := results.Table{append(header, "control")}
 	for _, c := range r.rates {
 		rows = append(rows, c.row(c.build.Workload.Title+": rate, times "+c.base.System.Name, sample.rate))
 	}
@@ -141,7 +142,7 @@ func (r *Report) summary(plotPath string) string {
 
 // Markdown returns the summary, and the figures of each trial.
 func (r *Report) Markdown() string {
-	rows := table{{"workload", "system", "rate", "p50", "p99", "CPU", "flushed keys", "memory"}}
+	rows := results.Table{{"workload", "system", "rate", "p50", "p99", "CPU", "flushed keys", "memory"}}
 	for _, t := range trialsOf(r.rates) {
 		rows = append(rows, []string{t.Workload.Title, t.System.Name, t.rateText(), fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(50)),
 			fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(99)), t.cpuText(), t.each(t.counters.flushedKeys), t.memoryText()})
@@ -153,11 +154,7 @@ func (r *Report) Markdown() string {
 	return text
 }
 
-const (
-	plotName    = "benchmarks.svg"
-	beginMarker = "<!-- make bench: begin -->\n\n"
-	endMarker   = "\n<!-- make bench: end -->\n"
-)
+const plotName = "benchmarks.svg"
 
 // Save writes the results and the plot into a directory.
 func (r *Report) Save(dir string) error {
@@ -173,18 +170,8 @@ func (r *Report) Save(dir string) error {
 // Publish replaces the results in the README and the benchmarks page of the repository at root.
 func (r *Report) Publish(root string) error {
 	const plotPath = "docs/reference/" + plotName
-	for name, results := range map[string]string{"README.md": r.summary(plotPath), "docs/reference/benchmarks.md": r.Markdown()} {
-		path := filepath.Join(root, name)
-		page, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		before, rest, _ := strings.Cut(string(page), beginMarker)
-		_, after, found := strings.Cut(rest, endMarker)
-		if !found {
-			return fmt.Errorf("%s: want the results between %q and %q", path, beginMarker, endMarker)
-		}
-		if err := os.WriteFile(path, []byte(before+beginMarker+results+endMarker+after), 0o644); err != nil {
+	for name, text := range map[string]string{"README.md": r.summary(plotPath), "docs/reference/benchmarks.md": r.Markdown()} {
+		if err := results.Publish(filepath.Join(root, name), "make bench", text); err != nil {
 			return err
 		}
 	}

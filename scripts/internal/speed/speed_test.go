@@ -143,8 +143,8 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 	}
 	for name, old := range pages {
 		page, _ := os.ReadFile(filepath.Join(root, name))
-		before, _, _ := strings.Cut(old, beginMarker)
-		_, after, _ := strings.Cut(old, endMarker)
+		before, _, _ := strings.Cut(old, "<!-- make bench: begin -->")
+		_, after, _ := strings.Cut(old, "<!-- make bench: end -->")
 		for _, want := range []string{before, after, "| **3.00 ± 0.00** | 2.00 ± 0.00 | 1.10 ± 0.00 |", "set changed; repeat", "caused no flush;"} {
 			if n := strings.Count(string(page), want); n != 1 {
 				t.Errorf("%s has %.60q %d times, want once", name, want, n)

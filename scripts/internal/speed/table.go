@@ -2,32 +2,12 @@ package speed
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/results"
 )
-
-// table is a table in Markdown. Its first row is the header.
-type table [][]string
-
-// String aligns the columns, so that the table is also readable in a terminal.
-func (t table) String() string {
-	widths := make([]int, len(t[0]))
-	for _, row := range t {
-		for i, cell := range row {
-			widths[i] = max(widths[i], len([]rune(cell)))
-		}
-	}
-	var b strings.Builder
-	for _, row := range slices.Insert(slices.Clone(t), 1, slices.Repeat([]string{"---"}, len(widths))) {
-		for i, cell := range row {
-			fmt.Fprintf(&b, "| %-*s ", widths[i], cell)
-		}
-		b.WriteString("|\n")
-	}
-	return b.String()
-}
 
 func (t *Trial) rateText() string   { return humanize.Comma(int64(t.sum().rate())) + "/s" }
 func (t *Trial) cpuText() string    { return fmt.Sprintf("%.1f µs", t.sum().cpuEach()*1e6) }
@@ -43,7 +23,7 @@ func (t *Trial) each(count float64) string {
 
 // CostTable compares the costs of an operation with those in the first trial.
 func CostTable(trials []*Trial) string {
-	rows := table{{"workload", "system", "CPU", "times the first", "allocations", "messages", "WAL commits", "flushed keys", "memory"}}
+	rows := results.Table{{"workload", "system", "CPU", "times the first", "allocations", "messages", "WAL commits", "flushed keys", "memory"}}
 	for i, t := range trials {
 		times := ""
 		if i > 0 {
