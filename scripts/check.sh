@@ -102,7 +102,7 @@ install_packages() {
   [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
-  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless redis-server:redis-server "$@"; do
+  for need in "$cc:gcc libc6-dev" ip:iproute2 mkfs.ext4:e2fsprogs chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless redis-server:redis-server "$@"; do
     [[ $need != :* || "$(dpkg-query -Wf '${db:Status-Status}' "${need#:}" 2>/dev/null)" != installed ]] || continue
     # shellcheck disable=SC2206 # a tool may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
@@ -239,6 +239,7 @@ nightly() {
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m
+  stage "chaos on rented machines" go run ./scripts/chaos -rented -network none -no-wipes -nodes 4 -keys 200 -large 0 -duration 150s # snapshots through modelled links would starve two CPUs
   stage "backups" chaos -backups 200 -partitions 64 -large 0 -duration 2m
   stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
   stage "golden files" go run ./scripts/golden check

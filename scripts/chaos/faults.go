@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/ledger"
+	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
@@ -38,6 +39,7 @@ type faultsCommand struct {
 	Small      bool          `help:"Give the nodes small memtables and WALs: they flush all the time, and a replica that returns gets a snapshot."`
 	Wipes      bool          `default:"true" negatable:"" help:"Wipe the disk of a node now and then."`
 	Grey       bool          `help:"Also inject slow, stalled, full and failing disks, and processes that stutter. Needs root and /dev/fuse."`
+	Rented     bool          `help:"Run each node on a model of a rented machine, with a slow disk and more data than memory. Needs root, FUSE, loop devices and a memory cgroup."`
 	Only       []string      `sep:"none" placeholder:"KIND" help:"Inject only this kind of fault, such as \"stalled disk\". Repeat the flag for several kinds: each gets a cluster of its own. \"long\" names all long kinds, which are injected once, whatever the duration."`
 	Longest    time.Duration `help:"Fail if a key took no write for longer than this because of a single fault. Some faults have a higher limit. 0: no limit."`
 	Secure     bool          `help:"All processes and clients use certificates."`
@@ -110,6 +112,9 @@ func (c *faultsCommand) newTrial(only *kind) trial {
 		if c.Secure && only.isLong {
 			return nil, errors.New("-secure: long kinds run without certificates")
 		}
+		if c.Rented && (c.Secure || c.Backups > 0 || only.isLong || needs&failingDisks != 0) {
+			return nil, errors.New("-rented runs without certificates, backups, long kinds and faults of disks")
+		}
 		o.Nodes = c.Nodes
 		o.Partitions = c.Partitions
 		o.Secure = c.Secure
@@ -117,6 +122,10 @@ func (c *faultsCommand) newTrial(only *kind) trial {
 		o.NodeFlags = []string{"--hash-check-interval", "2s", "--shutdown-delay", "0s"}
 		if c.Small {
 			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB", "--wal-retention", "256KiB")
+		}
+		if c.Rented {
+			o.Machine = &machine.Rented
+			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB") // a written key is soon only in its file
 		}
 		if only.configure != nil {
 			only.configure(o)
@@ -142,7 +151,8 @@ type faultsTest struct {
 	flags *faultsCommand
 	*nemesis
 	only    *kind
-	starved []*fault // times at which the machine was too busy
+	starved []*fault   // times at which the machine was too busy
+	cold    *coldReads // nil without the flag -rented
 }
 
 func (t *faultsTest) run(ctx context.Context) error {
@@ -153,6 +163,11 @@ func (t *faultsTest) run(ctx context.Context) error {
 	}
 	if !t.only.isLong { // large values would change the disks' free space, and cause failovers on a busy machine
 		t.workload.LargeOneIn = f.Large
+	}
+	if f.Rented {
+		t.workload.ValueSize = coldValueSize
+		t.workload.UncheckedUpTo = ballastEnd
+		t.cold = &coldReads{sums: map[string]float64{}}
 	}
 	if f.Tellers > 0 && !t.only.isLong {
 		t.ledger = new(ledger.Ledger)
@@ -185,7 +200,10 @@ func (t *faultsTest) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(t.checkEnough(), t.checkEnoughOfEach(findings))
+	if f.Rented {
+		err = t.cold.checkEnough()
+	}
+	return cmp.Or(err, t.checkEnough(), t.checkEnoughOfEach(findings))
 }
 
 // injectUnderLoad returns when the cluster has recovered from the last fault, and all clients have stopped.
@@ -209,6 +227,11 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 	}
 	for i := range t.flags.Redis {
 		load.Go(func() error { return t.workload.RunRedisClient(loading, firstRedis+i, t.flags.Seed) })
+	}
+	if t.flags.Rented {
+		for _, m := range t.cluster.Nodes {
+			load.Go(func() error { return t.cold.provoke(loading, m, t.cluster.Nodes) })
+		}
 	}
 	load.Go(func() error { t.watchRecovery(loading); return nil })
 	load.Go(func() error { t.starved = t.watchStarvation(loading); return nil })

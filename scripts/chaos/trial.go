@@ -107,7 +107,12 @@ func (t *trial) runCluster(ctx context.Context, n *nemesis, o *cluster.Options) 
 	if o.Secure {
 		workload.UseCertificates(n.cluster.Client)
 	}
-	if err := n.cluster.Start(); err != nil {
+	if o.Machine != nil {
+		err = startWithBallast(ctx, n.cluster)
+	} else {
+		err = n.cluster.Start()
+	}
+	if err != nil {
 		return err
 	}
 	if err := n.waitForRecovery(); err != nil {

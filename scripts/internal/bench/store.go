@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Store is one interface of a system, with the requests that the systems have in common. One goroutine
@@ -70,13 +71,21 @@ func Calls(targets []string, open func(target string) Store, count int, newCall 
 
 // FillStore writes keys with the numbers from 0, in batches. open returns a store for a target.
 func FillStore(ctx context.Context, targets []string, open func(target string) Store, prefix string, keys, batch int, value []byte) error {
+	return FillWith(ctx, targets, open, keys, batch, func(number int) string { return KeyName(prefix, number) }, func() []byte { return value })
+}
+
+// FillWith is FillStore with any names, and a new value for each batch. It retries a batch for a minute, because
+// a bulk load can overload a store.
+func FillWith(ctx context.Context, targets []string, open func(target string) Store, keys, batch int, name func(number int) string, value func() []byte) error {
 	calls, closeAll := Calls(targets, open, 8, func(s Store) load.Call {
 		return func(ctx context.Context, number int) error {
 			names := make([]string, min(batch, keys-number*batch))
 			for n := range names {
-				names[n] = KeyName(prefix, number*batch+n)
+				names[n] = name(number*batch + n)
 			}
-			return s.PutAll(ctx, names, value)
+			ctx, cancel := context.WithTimeout(ctx, time.Minute)
+			defer cancel()
+			return wait.Until(ctx, "a batch is written", func(ctx context.Context) error { return s.PutAll(ctx, names, value()) })
 		}
 	})
 	defer closeAll()

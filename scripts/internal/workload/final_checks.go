@@ -64,7 +64,7 @@ func (w *Workload) CheckNode(ctx context.Context, number int, m *cluster.Member)
 			return fmt.Errorf("at %s: %w", m.Name, err)
 		}
 	}
-	if err := NewSeveralKeys(w, number, 0).listThrough(m.Name, m.URL()); err != nil {
+	if err := NewSeveralKeys(w, number, 0).listThrough(m.Name, m.URL(), w.UncheckedUpTo); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)

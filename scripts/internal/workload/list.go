@@ -31,9 +31,9 @@ func (c *SeveralKeys) list(keys *KeySet) error {
 	return c.listPages(q)
 }
 
-// listThrough lists all keys through one node. The cluster must be fully replicated: a list that fails is
+// listThrough lists the keys after a key through one node. The cluster must be fully replicated: a list that fails is
 // an error. Afterwards the client may not be used.
-func (c *SeveralKeys) listThrough(name, address string) error {
+func (c *SeveralKeys) listThrough(name, address, after string) error {
 	defer closeIdleConnections()
 	c.usesFullTimeout = true
 	record := c.Record
@@ -45,7 +45,7 @@ func (c *SeveralKeys) listThrough(name, address string) error {
 			failed = &o
 		}
 	}
-	err := c.listPages(listQuery{hasValues: true, pages: math.MaxInt})
+	err := c.listPages(listQuery{after: after, hasValues: true, pages: math.MaxInt})
 	if err == nil && failed != nil {
 		err = fmt.Errorf("list all keys through %s, after all faults have ended: %s", name, failed.Detail)
 	}

@@ -37,6 +37,8 @@ type Workload struct {
 	LargeOneIn  int                        // one value in so many has up to 8 MiB; 0: none
 	Pause       time.Duration              // mean time between two operations of a client
 	IsReachable func(*cluster.Member) bool // whether a node's links work; nil: all do
+	// UncheckedUpTo, if set, sorts after all keys that are not in the history. No client lists or watches those.
+	UncheckedUpTo string
 	// Certificates are those of the clients. Nil: the nodes use plain HTTP. UseCertificates needs the same ones.
 	Certificates *certs.Store
 	Retries      atomic.Int64 // writes that were retried and got a response
@@ -191,7 +193,10 @@ func NewWatchers(w *Workload, count, first int, seed uint64) (out []*Watcher) {
 	for i := range count {
 		one := &Watcher{Number: first + i, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(first+i)))}
 		switch i {
-		case 0: // the first watcher watches everything
+		case 0: // the first watcher watches everything that it can check
+			if w.UncheckedUpTo != "" {
+				one.Prefix = w.Prefix
+			}
 		case 1:
 			one.Prefix = w.Prefix
 		default: // the others watch a group of keys that transactions write
