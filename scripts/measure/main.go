@@ -1,6 +1,6 @@
 // Command measure starts clusters on this machine, sends requests to them, and prints
 // what it measured. Each kind of measurement is a subcommand; make measure WHAT=growth
-// runs one. Only recovery and transactions check their results; the others fail only if a measurement could not be made.
+// runs one. Only coldreads, recovery and transactions check their results; the others fail only if a measurement could not be made.
 package main
 
 import (
@@ -24,6 +24,9 @@ func main() {
 		Listing      listingCommand      `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
 		Watches      watchesCommand      `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`
 		Consoles     consolesCommand     `cmd:"" help:"What open consoles add to the CPU time of a request."`
+		YCSB         ycsbCommand         `cmd:"" help:"The YCSB workloads with more data than memory, on a model of a rented machine. Needs root."`
+		Coldreads    coldReadsCommand    `cmd:"" help:"Check that many reads from the disk of a rented machine do not disturb a cluster. Needs root."`
+		Maintenance  maintenanceCommand  `cmd:"" help:"Time of a start, a move, a compaction, a backup and the scrub on a rented machine. Needs root."`
 		Load         loadCommand         `cmd:"" help:"Send requests to servers that run already."`
 		IdleApp      idleAppCommand      `cmd:"" hidden:"" help:"An application that idle measures."`
 	}{})

@@ -43,7 +43,8 @@ type StatusError struct {
 // Error implements error.
 func (e *StatusError) Error() string { return fmt.Sprintf("status %d", e.Status) }
 
-func (c *Conn) dial() (err error) {
+// Connect dials now, so that the latency of the first request excludes it.
+func (c *Conn) Connect() (err error) {
 	dial := c.Dial
 	if dial == nil {
 		dialer := net.Dialer{}
@@ -102,7 +103,7 @@ func (c *Conn) readBody(response *http.Response) (body []byte, err error) {
 // the next request. Errors are those of Do.
 func (c *Conn) Open(r *Request) (*http.Response, error) {
 	if c.conn == nil {
-		if err := c.dial(); err != nil {
+		if err := c.Connect(); err != nil {
 			return nil, err
 		}
 	}

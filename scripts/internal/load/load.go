@@ -99,7 +99,7 @@ func Run(ctx context.Context, c Config) (*Result, error) {
 	conns := make([]Conn, c.Connections)
 	for i := range conns {
 		conns[i] = Conn{Target: c.Targets[i%len(c.Targets)], Timeout: c.Timeout}
-		if err := conns[i].dial(); err != nil {
+		if err := conns[i].Connect(); err != nil {
 			return nil, fmt.Errorf("load: %w", err)
 		}
 		defer conns[i].Close()

@@ -11,6 +11,9 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
+// failurePause keeps a worker from spinning while a server is down or overloaded.
+const failurePause = 50 * time.Millisecond
+
 // Pace says when requests start, and when the last one has started.
 type Pace struct {
 	Duration time.Duration // the length of the round, unless Count is set
@@ -45,6 +48,29 @@ func Repeat(ctx context.Context, p Pace, calls []Call) (*Round, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		r.All.Record(took)
+		return nil
+	})
+	r.Elapsed = elapsed
+	return r, err
+}
+
+// RepeatDespiteErrors is Repeat, but counts the calls that fail. A worker pauses after a failure.
+func RepeatDespiteErrors(ctx context.Context, p Pace, calls []Call) (*Result, error) {
+	var mu sync.Mutex
+	r := &Result{Errors: map[string]uint64{}}
+	elapsed, err := p.run(ctx, len(calls), func(ctx context.Context, worker, number int, due time.Time) error {
+		err := calls[worker](ctx, number)
+		took := time.Since(due)
+		if err != nil {
+			wait.Sleep(ctx, failurePause)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			r.Errors[reason(err)]++
+		} else {
+			r.All.Record(took)
+		}
 		return nil
 	})
 	r.Elapsed = elapsed

@@ -27,7 +27,7 @@ func (r *run) request(ctx context.Context, conn *Conn, number int, due time.Time
 	found, err := r.send(conn, r.KeyPrefix+strconv.Itoa(r.FirstKey+key), read)
 	r.record(read, found, err, time.Since(due))
 	if err != nil && conn.conn == nil {
-		wait.Sleep(ctx, 50*time.Millisecond) // the server may be down
+		wait.Sleep(ctx, failurePause)
 	}
 }
 

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/results"
+	"github.com/holdfast-io/holdfast/scripts/internal/ycsb"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+// maintenanceCommand times the work of a node on a rented machine, with cold files and without clients.
+type maintenanceCommand struct {
+	Jobs []string `default:"start,move,compaction,backup,scrub" enum:"start,move,compaction,backup,scrub" help:"The jobs to time. Each gets a new cluster."`
+	ycsb.Dataset
+}
+
+type maintenanceJob struct {
+	title     string
+	nodeFlags []string
+	prepare   func(context.Context, *cluster.Cluster, *ycsb.Runner) error // nil: the job needs no preparation
+	run       func(context.Context, *cluster.Cluster) error
+}
+
+var maintenanceJobs = map[string]maintenanceJob{
+	"start":      {title: "start after kill -9", prepare: crashNode, run: startNode},
+	"move":       {title: "move of 4 partitions", prepare: joinNode, run: awaitMoves},
+	"compaction": {title: "compaction of 1 partition", run: compactPartition},
+	"backup":     {title: "backup", run: createBackup},
+	"scrub":      {title: "scrub of 128 MiB at 64 MiB/s", nodeFlags: []string{"--scrub-rate=64MiB"}, run: awaitScrub},
+}
+
+// Run prints a table.
+func (m *maintenanceCommand) Run(ctx context.Context) error {
+	table := results.Table{{"job", "build", "time", "reads", "writes", "transferred"}}
+	defer func() { fmt.Print(table) }()
+	for _, name := range m.Jobs {
+		job := maintenanceJobs[name]
+		for _, build := range m.Builds() {
+			err := m.Dataset.Run(ctx, build, 1, func(c *cluster.Cluster) error {
+				cells, err := job.measure(ctx, c, m.NewRunner(c))
+				if err == nil {
+					table = append(table, append([]string{job.title, build.Name}, cells...))
+				}
+				return err
+			}, job.nodeFlags...)
+			if err != nil {
+				return fmt.Errorf("%s, %s: %w", build.Name, job.title, err)
+			}
+		}
+	}
+	return nil
+}
+
+// measure returns the time of the job, and the I/Os of the first node.
+func (j *maintenanceJob) measure(ctx context.Context, c *cluster.Cluster, r *ycsb.Runner) (cells []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute)
+	defer cancel()
+	if j.prepare != nil {
+		if err := j.prepare(ctx, c, r); err != nil {
+			return nil, err
+		}
+	}
+	disk := c.Nodes[0].Machine.Disk
+	before := disk.Counters()
+	start := time.Now()
+	err = j.run(ctx, c)
+	used := disk.Counters().Since(before)
+	return []string{fmt.Sprintf("%.1f s", time.Since(start).Seconds()), humanize.Comma(used.Reads), humanize.Comma(used.Writes), humanize.Bytes(uint64(used.Bytes))}, err
+}
+
+func crashNode(ctx context.Context, c *cluster.Cluster, r *ycsb.Runner) error {
+	return errors.Join(r.FillMemtables(ctx), c.Nodes[0].Kill(), c.Nodes[0].Machine.Disk.Remount())
+}
+
+func startNode(ctx context.Context, c *cluster.Cluster) error {
+	if err := c.Start(); err != nil {
+		return err
+	}
+	return c.Wait(ctx, "the node has started", func(ctx context.Context) error { return c.Nodes[0].Get(ctx, "/startupz", nil) })
+}
+
+// joinNode returns when the first move to a new node has begun.
+func joinNode(ctx context.Context, c *cluster.Cluster, _ *ycsb.Runner) error {
+	if err := c.RunCommand(ctx, "throttle", "0"); err != nil {
+		return err
+	}
+	if _, err := c.Join(); err != nil {
+		return err
+	}
+	return awaitMetric(ctx, c, c.Coordinators[0], "holdfast_coordinator_moves_in_progress", 1)
+}
+
+func awaitMoves(ctx context.Context, c *cluster.Cluster) error {
+	return c.Wait(ctx, "4 partitions have moved", func(ctx context.Context) error {
+		replicas, err := c.ReplicasPerNode(ctx)
+		if err == nil && replicas["n2"] < 4 {
+			err = fmt.Errorf("replicas on each node: %v", replicas)
+		}
+		return err
+	})
+}
+
+func compactPartition(ctx context.Context, c *cluster.Cluster) error {
+	return bench.Beside(ctx,
+		func(ctx context.Context) error { return c.RunCommand(ctx, "compact") },
+		func(ctx context.Context) error {
+			return awaitMetric(ctx, c, c.Nodes[0], "holdfast_storage_compactions_total", 1)
+		})
+}
+
+func createBackup(ctx context.Context, c *cluster.Cluster) error {
+	return c.RunCommand(ctx, "backup", "create", filepath.Join(c.Options.Dir, "backup"))
+}
+
+func awaitScrub(ctx context.Context, c *cluster.Cluster) error {
+	const metric = "holdfast_storage_scrubbed_bytes_total"
+	before, err := bench.SumMetric(ctx, c, metric)
+	if err != nil {
+		return err
+	}
+	return awaitMetric(ctx, c, c.Nodes[0], metric, before+128<<20)
+}
+
+func awaitMetric(ctx context.Context, c *cluster.Cluster, m *cluster.Member, name string, least float64) error {
+	return c.Wait(ctx, fmt.Sprintf("%s reaches %.0f", name, least), func(ctx context.Context) error {
+		wait.Sleep(ctx, 100*time.Millisecond) // the metrics cost the member CPU time
+		metrics, err := m.Metrics(ctx)
+		if err == nil && metrics.Sum(name) < least {
+			err = fmt.Errorf("it is %.0f", metrics.Sum(name))
+		}
+		return err
+	})
+}
