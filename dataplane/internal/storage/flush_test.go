@@ -349,3 +349,20 @@ func TestFirstSweepIsBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestRestEndsWhenWritesAreSlowed(t *testing.T) {
+	t.Parallel()
+	e := &Engine{options: Options{MemtableSize: 100}, retention: newRetention()}
+	f := newFlusher(e)
+	for _, test := range []struct {
+		unflushed           int64
+		isResting, isPaused bool
+	}{{60, true, true}, {101, true, false}, {101, false, true}} {
+		f.pauseFor(time.Hour)
+		f.isResting = test.isResting
+		e.retention.unflushedBytes.Store(test.unflushed)
+		if f.isPaused() != test.isPaused {
+			t.Errorf("%+v: got the opposite", test)
+		}
+	}
+}

@@ -44,6 +44,7 @@ type flusher struct {
 	engine       *Engine
 	wake         chan struct{}              // wake has a token if there may be something in flushesDone
 	notBefore    time.Time                  // the flusher flushes no partition before this time
+	isResting    bool                       // notBefore only saves work; no flush has failed
 	retryAt      map[partition.ID]time.Time // the flusher does not flush a partition before its time
 	walCorrupt   chan struct{}              // walCorrupt has a token if a WAL repair was requested
 	memoryLimit  int64                      // the last result of usefulMemory
@@ -150,7 +151,7 @@ func (e *Engine) usefulMemory() int64 {
 
 // flushUntilIdle flushes until the pressure is low enough or a pause is due.
 func (f *flusher) flushUntilIdle() error {
-	for !time.Now().Before(f.notBefore) {
+	for !f.isPaused() {
 		flushed, err := f.flushNext()
 		if err != nil || !flushed {
 			return err
@@ -183,6 +184,7 @@ func (f *flusher) flushNext() (flushed bool, err error) {
 		return false, err
 	}
 	f.pauseFor(time.Duration(float64(time.Since(start)) * maxPauseFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
+	f.isResting = true
 	return true, nil
 }
 
@@ -233,7 +235,18 @@ func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 }
 
 // pauseFor delays the next flush of any partition.
-func (f *flusher) pauseFor(d time.Duration) { f.notBefore = time.Now().Add(d) }
+func (f *flusher) pauseFor(d time.Duration) {
+	f.notBefore = time.Now().Add(d)
+	f.isResting = false
+}
+
+// isPaused reports whether the next flush must wait. The rest after a slow flush is long, and ends when writers wait.
+func (f *flusher) isPaused() bool {
+	if f.isResting && f.engine.SlowsWrites() {
+		return false
+	}
+	return time.Now().Before(f.notBefore)
+}
 
 // largestHolder returns the partition with the largest memtable among those whose flush helps to
 // remove the oldest WAL segment. holders is the result of retention.oldestHolders.
