@@ -79,6 +79,9 @@ func (p *pacing) delay(r *replica, op *Operation) bool {
 	if isNext || !op.isPaced() || !r.isSlowed() {
 		return false
 	}
+	if op.Action == Put && r.rejection(op) != notRejected {
+		return false // a large value would hold the memory of others until its rejection
+	}
 	p.delayed = append(p.delayed, delayedWrite{Operation: *op, rejectAt: op.Deadline.Add(-op.Deadline.Sub(now) / 4)})
 	return true
 }

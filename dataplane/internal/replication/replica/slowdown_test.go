@@ -171,3 +171,10 @@ func TestSweepUnderBackpressure(t *testing.T) {
 		t.Errorf("got %d values swept, want more than the clients' writes, and not all", swept)
 	}
 }
+
+func TestRejectedWriteIsNotDelayedFirst(t *testing.T) {
+	t.Parallel()
+	c := slowedCluster(t)
+	c.do("n1", c.operation("large", Put, "large", strings.Repeat("v", LargeValue)))
+	c.want("large", Overloaded)
+}

@@ -74,7 +74,9 @@ func (b *fileBuilder) begin() (err error) {
 // write commits the transaction. It syncs the file every buildSyncBytes, and after the last
 // transaction, so that finish has little left to sync.
 func (b *fileBuilder) write(last bool) error {
-	b.pacer.wait(0, b.pending)
+	if b.pacer != nil {
+		b.pacer.wait(0, b.pending)
+	}
 	b.unsynced += b.pending
 	if err := b.commit(); err != nil || (b.unsynced < buildSyncBytes && !last) {
 		return err

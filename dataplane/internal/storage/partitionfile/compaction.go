@@ -43,6 +43,7 @@ func (f *File) BeginCompaction(path string, mapSize int64, pacer *Pacer) (*Compa
 // Finish copies the last changes, compares the sums of both files, and syncs the new file. The caller
 // holds the write lock, renames the new file, and writes no more to the old file.
 func (c *Compaction) Finish() (*File, error) {
+	c.target.pacer = nil // flushes wait for Finish
 	if err := c.catchUp(); err != nil {
 		return nil, err
 	}

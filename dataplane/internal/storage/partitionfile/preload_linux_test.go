@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
 )
 
 // copies has the ways to copy a file. Each calls afterBatch after each batch.
@@ -40,7 +42,7 @@ var copies = map[string]func(f *File, pacer *Pacer, afterBatch func()) error{
 func TestColdCopyIsPreloaded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, pages := newAgedFile(t)
+		f, pages := newAgedFile(t, faultfiles.DiskDir(t))
 		size := int64(pages * pageSize)
 		var requests atomic.Int64
 		f.ObserveWaits(func(Reader, time.Duration) { requests.Add(1) })
@@ -78,12 +80,33 @@ func TestColdCopyIsPreloaded(t *testing.T) {
 func TestSnapshotOutrunsSlowSweep(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := newTestFile(t, puts(1, 400, 800)...)
+		f := newTestFileIn(t, faultfiles.DiskDir(t), puts(1, 400, 800)...)
 		f.evict()
 		pacer := unpaced()
 		pacer.turn.TryAcquire(1)
 		if err := copies["snapshot"](f.File, pacer, func() {}); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// Flushes wait for the end of a compaction, so it must not wait for the pacer.
+func TestEndOfCompactionIsNotPaced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newTestFile(t, puts(1, 10, 100)...)
+		c, err := f.BeginCompaction(f.path+".new", minMapSize, NewPacer(1<<20, 1<<20))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Abort()
+		if err := c.Copy(func(int64) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		f.flush(puts(11, 12, 1<<20)...)
+		began := time.Now()
+		if _, err := c.Finish(); err != nil || time.Since(began) > 0 {
+			t.Errorf("got %v after a wait of %v", err, time.Since(began))
 		}
 	})
 }

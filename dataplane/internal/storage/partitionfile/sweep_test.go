@@ -10,7 +10,7 @@ import (
 )
 
 // newAgedFile returns a file whose leaves many flushes have scattered, and its number of pages.
-func newAgedFile(t *testing.T) (f *testFile, pages int) {
+func newAgedFile(t *testing.T, dir string) (f *testFile, pages int) {
 	t.Helper()
 	entries := slices.Concat(puts(1, 8000, 800), puts(8001, 8004, 300_000))
 	rand.New(rand.NewPCG(1, 1)).Shuffle(len(entries), func(i, j int) {
@@ -18,7 +18,7 @@ func newAgedFile(t *testing.T) (f *testFile, pages int) {
 		entries[i].Key = entries[j].Key
 		entries[j].Key = key
 	})
-	f = newTestFile(t)
+	f = newTestFileIn(t, dir)
 	f.db.NoSync = true
 	for some := range slices.Chunk(entries, 500) {
 		f.flush(some...)
@@ -71,7 +71,7 @@ func (r *countingReader) ReadAt(b []byte, at int64) (int, error) {
 // TestScrubReadsAgedFileInLargeRequests also checks that a flush costs only the leaves that it changes.
 func TestScrubReadsAgedFileInLargeRequests(t *testing.T) {
 	t.Parallel()
-	f, pages := newAgedFile(t)
+	f, pages := newAgedFile(t, t.TempDir())
 	s, err := f.BeginScrub(1, 1)
 	if err != nil {
 		t.Fatal(err)
