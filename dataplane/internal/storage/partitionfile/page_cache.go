@@ -43,7 +43,7 @@ const (
 	groupPages = 32
 	// trustPeriod is the longest time for which a page counts as cached after a check. A check for each use would
 	// double the CPU time of a lookup. A page that is evicted earlier costs a page fault.
-	trustPeriod = 250 * time.Millisecond
+	trustPeriod = time.Second
 	// maxReadBytes limits one read, so that a large value does not fill the disk's queue.
 	maxReadBytes = 256 << 10
 	// maxPrefetchBytes is how much Linux reads for one madvise call with the default read_ahead_kb.
