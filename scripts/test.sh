@@ -62,7 +62,7 @@ case "$kind" in
     # The detector itself can crash when two threads run timers of one synctest bubble (golang/go#78156). So each
     # package gets one thread. The detector finds races by the order of events, and needs no parallelism.
     # The test of replays takes a minute here, and runs the same code as the other tests of its package.
-    CGO_ENABLED=1 go_test -race -cpu 1 -parallel 2 -p 3 -timeout 25m -skip '^TestSeedReplaysSchedule$' "$@" $list
+    CGO_ENABLED=1 go_test -race -cpu 1 -parallel 2 -p 3 -timeout 15m -skip '^TestSeedReplaysSchedule$' "$@" $list
     ;;
   planted)
     list=$(packages "$planting" '')
