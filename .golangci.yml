@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  timeout: 10m
+  timeout: 0 # none: make ci gives the linter the lowest priority, so the other stages decide how long it takes
   tests: true
 
 formatters:
