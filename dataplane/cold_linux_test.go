@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -185,4 +186,21 @@ func TestSecondaryLoadsKeyThatIsReadOften(t *testing.T) {
 			}
 		}
 	})
+}
+
+// With a high rate, one sweep reads more leaves of the index than the expiry loader does by default.
+func TestColdKeysExpireAtAnyRate(t *testing.T) {
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		var sets strings.Builder
+		for i := range 500 {
+			fmt.Fprintf(&sets, "SET {a}%0100d v EX 10 -> +OK\n", i)
+		}
+		conn := c.dialRedis("n1")
+		if err := conn.RunPipeline(strings.TrimSpace(sets.String())); err != nil {
+			t.Fatal(err)
+		}
+		c.evict()
+		<-time.After(15 * time.Second)
+		c.runRedis(conn, "DBSIZE -> :0")
+	}, onDisk(faultfiles.DiskDir(t)), func(c *Config) { c.ExpiryRate = 100_000 })
 }

@@ -70,7 +70,7 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 		return keys, nil // the next call reads the new file
 	}
 	if errors.Is(err, ErrCold) {
-		p.requestLoad(expiryLoad{partition: p, until: until})
+		p.requestLoad(expiryLoad{partition: p, until: until, keys: max(expiryLoadKeys, limit)})
 	} else if err != nil {
 		return keys, p.reportError("look for expired values", err)
 	}
@@ -87,13 +87,14 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	return keys, nil
 }
 
-// expiryLoadKeys is how many keys of a partition the expiry loader reads ahead. They last for several sweeps.
+// expiryLoadKeys is how many keys of a partition the expiry loader reads ahead at least. They last for several sweeps.
 const expiryLoadKeys = 128
 
 // expiryLoad asks the expiry loader for the pages of the next calls of Expired.
 type expiryLoad struct {
 	partition *Partition
 	until     entry.LoggedTime
+	keys      int // at least the limit of Expired, which returns no key while any of its index items is cold
 }
 
 // requestLoad queues a request, unless the partition has one already.
@@ -128,7 +129,7 @@ func (l expiryLoad) run() {
 	scan := p.fileExpiries
 	flushes := p.flushCount
 	p.mu.RUnlock()
-	loaded, rest, err := f.Expired(partitionfile.ForExpiry, scan, l.until, expiryLoadKeys)
+	loaded, rest, err := f.Expired(partitionfile.ForExpiry, scan, l.until, l.keys)
 	if !errors.Is(p.reportError("look for expired values", err), ErrCorrupt) || len(loaded) > 0 {
 		return
 	}
