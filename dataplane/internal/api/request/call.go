@@ -125,7 +125,7 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 const SizeOnly = 1
 
 // run serves reads from this node's replicas if possible, and forwards the other operations. Only those count as
-// running, so cached reads never wait for the operations of others.
+// running, so a local read never waits for the operations of others.
 func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *Error {
 	s := c.service
 	sent := make([]int, 0, 16)

@@ -24,6 +24,11 @@ const (
 	maxPacerCredit = 100 * time.Millisecond
 	// maxPacerDebt is the longest time for which a large entry delays the next one.
 	maxPacerDebt = 500 * time.Millisecond
+
+	// A write that is delayed for longDelay may have lost its pages from the cache, and then blocks the executor for one
+	// I/O. So a tick admits only maxLongDelayed of them, and the next beacon is still in time.
+	longDelay      = time.Second
+	maxLongDelayed = 16
 )
 
 // pacer spaces entries by their sizes.
@@ -46,13 +51,13 @@ type pacing struct {
 	// Deletions of expired values have their own pacer, so they never wait for clients. A deletion is smaller than the
 	// write of its value, so at the same rate the sweep keeps up.
 	writes, expiries pacer
-	delayed          []delayedWrite // in the order of arrival
+	delayed          []delayedWrite // in the order of admission
 }
 
 // delayedWrite is an operation that its replica has not seen yet. So the delay is as safe as one in the network.
 type delayedWrite struct {
 	Operation
-	rejectAt Time
+	since, rejectAt Time
 }
 
 // isPaced reports whether a slowdown delays the operation. An operation that ends a turn or decides a transaction is
@@ -82,17 +87,40 @@ func (p *pacing) delay(r *replica, op *Operation) bool {
 	if op.Action == Put && r.rejection(op) != notRejected {
 		return false // a large value would hold the memory of others until its rejection
 	}
-	p.delayed = append(p.delayed, delayedWrite{Operation: *op, rejectAt: op.Deadline.Add(-op.Deadline.Sub(now) / 4)})
+	w := delayedWrite{Operation: *op, since: now, rejectAt: op.Deadline.Add(-op.Deadline.Sub(now) / 4)}
+	p.delayed = slices.Insert(p.delayed, p.placeOf(op), w)
 	return true
 }
 
+// placeOf returns the index of a new operation in the queue. While a Prepare or a turn waits, its other partitions may
+// hold keys that readers wait for. So these operations alternate with the others from the front, and starve none.
+func (p *pacing) placeOf(op *Operation) int {
+	if !op.takesKeys() {
+		return len(p.delayed)
+	}
+	at := len(p.delayed)
+	for at > 0 && !p.delayed[at-1].takesKeys() {
+		at--
+	}
+	return min(at+1, len(p.delayed))
+}
+
+func (op *Operation) takesKeys() bool { return op.Action == Prepare || op.Turn.Step == TakeTurn }
+
 // releaseDelayed proposes the delayed writes that the pacer allows, and rejects those that have waited too long.
 func (g *ExecutorGroup) releaseDelayed() {
+	longDelayed := 0
 	g.pacing.delayed = slices.DeleteFunc(g.pacing.delayed, func(w delayedWrite) bool {
-		switch r := g.replicas[w.Partition]; {
+		r := g.replicas[w.Partition]
+		isDue := g.pacing.writes.isDue(g.now) || !r.isSlowed()
+		if isDue && g.now.Sub(w.since) >= longDelay {
+			longDelayed++
+			isDue = longDelayed <= maxLongDelayed
+		}
+		switch {
 		case g.fenced:
 			g.Propose(g.now, w.Operation)
-		case g.pacing.writes.isDue(g.now), !r.isSlowed():
+		case isDue:
 			r.admit(&w.Operation)
 		case g.now >= w.rejectAt: // the response has no epoch, because the request ID was not looked up (Q4)
 			g.out.Responses = append(g.out.Responses, Response{Tag: w.Tag, Partition: w.Partition, Outcome: Overloaded})

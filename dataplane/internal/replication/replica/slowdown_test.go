@@ -178,3 +178,42 @@ func TestRejectedWriteIsNotDelayedFirst(t *testing.T) {
 	c.do("n1", c.operation("large", Put, "large", strings.Repeat("v", LargeValue)))
 	c.want("large", Overloaded)
 }
+
+func TestPreparesAlternateWithDelayedWrites(t *testing.T) {
+	t.Parallel()
+	c := slowedCluster(t)
+	for _, tag := range []string{"put1", "put2", "put3", "put4"} {
+		c.do("n1", c.operation(tag, Put, tag, "v"))
+	}
+	c.do("n1", c.step("prepare1", Prepare, 1, "a"))
+	c.do("n1", c.step("prepare2", Prepare, 2, "b"))
+	var order []any
+	for _, w := range c.nodes["n1"].group.pacing.delayed {
+		order = append(order, w.Tag)
+	}
+	if got, want := fmt.Sprint(order), "[put1 prepare1 put2 prepare2 put3 put4]"; got != want {
+		t.Errorf("got the order %s, want %s", got, want)
+	}
+}
+
+// Each of these writes may have to wait for the disk in the executor.
+func TestEndOfSlowdownAdmitsOldWritesGradually(t *testing.T) {
+	t.Parallel()
+	const writes = 10 * maxLongDelayed
+	c := slowedCluster(t)
+	for i := range writes {
+		op := c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), strings.Repeat("v", 1<<10))
+		op.Deadline = c.now.Add(time.Minute)
+		c.do("n1", op)
+	}
+	c.advance(longDelay)
+	g := c.nodes["n1"].group
+	g.SetBackpressure(c.now, BacklogPressure(1))
+	before := len(g.pacing.delayed)
+	g.Tick(c.now)
+	if admitted := before - len(g.pacing.delayed); admitted != maxLongDelayed {
+		t.Errorf("one tick has admitted %d writes, want %d", admitted, maxLongDelayed)
+	}
+	c.advance(time.Second)
+	c.want(fmt.Sprint(writes-1), Overloaded)
+}
