@@ -11,14 +11,17 @@ import (
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/scripts/internal/results"
 	"github.com/holdfast-io/holdfast/scripts/internal/ycsb"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// maintenanceCommand times the work of a node on a rented machine, with cold files and without clients.
+// maintenanceCommand times the work of a node on a rented machine, with cold files.
 type maintenanceCommand struct {
-	Jobs []string `default:"start,move,compaction,backup,scrub" enum:"start,move,compaction,backup,scrub" help:"The jobs to time. Each gets a new cluster."`
+	Jobs   []string `default:"start,move,compaction,backup,scrub" enum:"start,move,compaction,backup,scrub" help:"The jobs to time. Each gets a new cluster."`
+	Rate   float64  `help:"Requests a second of YCSB B beside each job but the start. Their p99 is compared with that before the job."`
+	Memory int64    `default:"1200" help:"MiB of memory. A file has 118 MB, and a real node's cache holds several files. With 256, it does not."`
 	ycsb.Dataset
 }
 
@@ -27,6 +30,7 @@ type maintenanceJob struct {
 	nodeFlags []string
 	prepare   func(context.Context, *cluster.Cluster, *ycsb.Runner) error // nil: the job needs no preparation
 	run       func(context.Context, *cluster.Cluster) error
+	rate      float64 // the clients' requests a second; 0: no clients
 }
 
 var maintenanceJobs = map[string]maintenanceJob{
@@ -39,10 +43,16 @@ var maintenanceJobs = map[string]maintenanceJob{
 
 // Run prints a table.
 func (m *maintenanceCommand) Run(ctx context.Context) error {
-	table := results.Table{{"job", "build", "time", "reads", "writes", "transferred"}}
+	spec := machine.Rented
+	spec.Memory = m.Memory << 20
+	m.Machine = &spec
+	table := results.Table{{"job", "build", "time", "reads", "writes", "transferred", "p99 before", "p99 meanwhile", "failed"}}
 	defer func() { fmt.Print(table) }()
 	for _, name := range m.Jobs {
 		job := maintenanceJobs[name]
+		if name != "start" {
+			job.rate = m.Rate
+		}
 		for _, build := range m.Builds() {
 			err := m.Dataset.Run(ctx, build, 1, func(c *cluster.Cluster) error {
 				cells, err := job.measure(ctx, c, m.NewRunner(c))
@@ -59,10 +69,39 @@ func (m *maintenanceCommand) Run(ctx context.Context) error {
 	return nil
 }
 
-// measure returns the time of the job, and the I/Os of the first node.
+// measure returns the time of the job, the I/Os of the first node, and the latency of its clients.
 func (j *maintenanceJob) measure(ctx context.Context, c *cluster.Cluster, r *ycsb.Runner) (cells []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute)
 	defer cancel()
+	if j.rate == 0 {
+		cells, err = j.time(ctx, c, r)
+		return append(cells, "", "", ""), err
+	}
+	if err := r.FillCaches(ctx); err != nil {
+		return nil, err
+	}
+	// The start has replayed the WAL, and those flushes would raise the p99 to compare with.
+	if err := bench.WaitFlushed(ctx, c, 400*time.Millisecond); err != nil {
+		return nil, err
+	}
+	alone, err := r.Beside(ctx, j.rate, func(ctx context.Context) error {
+		wait.Sleep(ctx, 10*time.Second)
+		return ctx.Err()
+	})
+	if err != nil {
+		return nil, err
+	}
+	beside, err := r.Beside(ctx, j.rate, func(ctx context.Context) (err error) {
+		cells, err = j.time(ctx, c, r)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return append(cells, ycsb.P99(alone), ycsb.P99(beside), fmt.Sprint(beside.Failed())), nil
+}
+
+func (j *maintenanceJob) time(ctx context.Context, c *cluster.Cluster, r *ycsb.Runner) (cells []string, err error) {
 	if j.prepare != nil {
 		if err := j.prepare(ctx, c, r); err != nil {
 			return nil, err

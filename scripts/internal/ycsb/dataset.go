@@ -4,6 +4,7 @@
 package ycsb
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -53,6 +54,9 @@ type Dataset struct {
 	Old     string `type:"existingfile" help:"An older binary to measure too. It also prepares the data, so that both builds can read it."`
 	OldName string `default:"older build" help:"Name of the older binary in the results."`
 	bench.ClusterFlags
+
+	// Machine replaces machine.Rented, if it is set.
+	Machine *machine.Spec `kong:"-"`
 }
 
 // Build is a binary to measure.
@@ -83,7 +87,7 @@ func (d *Dataset) Run(ctx context.Context, b Build, nodes int, use func(*cluster
 	o.Coordinators = 1
 	o.Partitions = Partitions
 	o.Redis = true
-	o.Machine = &machine.Rented
+	o.Machine = cmp.Or(d.Machine, &machine.Rented)
 	o.NodeFlags = append(o.NodeFlags, "--memtable-size="+strconv.Itoa(memtableSize))
 	o.NodeFlags = append(o.NodeFlags, nodeFlags...)
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
 	"github.com/holdfast-io/holdfast/scripts/internal/results"
 )
 
@@ -52,7 +53,11 @@ func milliseconds(ms float64) string {
 	return count(ms) + " ms"
 }
 
-func (r *Result) rate() float64      { return r.Load.Rate() }
+func (r *Result) rate() float64 { return r.Load.Rate() }
+
+// P99 formats the 99th percentile of a load's latencies.
+func P99(r *load.Result) string { return milliseconds(r.All.Milliseconds(99)) }
+
 func (r *Result) cachedP99() float64 { return r.Cached.All.Milliseconds(99) }
 
 func (r *Result) perOperation(ios int64) string {

@@ -203,6 +203,18 @@ func (r *Runner) countKeys(ctx context.Context) (int, error) {
 	return reply.Int(), err
 }
 
+// Beside sends a rate of workload B while a job runs.
+func (r *Runner) Beside(ctx context.Context, rate float64, job func(context.Context) error) (result *load.Result, err error) {
+	steady := workloadB
+	steady.rate = rate
+	send := func(ctx context.Context) (err error) {
+		result, err = r.send(ctx, steady, untilCancelled)
+		return err
+	}
+	err = bench.Beside(ctx, send, job)
+	return result, err
+}
+
 // Observe calls send, and meanwhile watches the disks, the map, and the latency of a cached key.
 func (r *Runner) Observe(ctx context.Context, send func(context.Context) (*load.Result, error)) (*Result, error) {
 	coordinator := r.cluster.Coordinators[0]
