@@ -200,6 +200,7 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 		v := f.values[string(c.Key)]
 		return (c.Condition == transaction.HasETag && v.etag != c.ETag) || (c.Condition != transaction.HasETag && !v.meets(&c))
 	})}
+	var written []value // a rejected transaction writes nothing
 	for i := 0; r.FailedCheck == transaction.NoFailedCheck && i < len(t.Then); i++ {
 		op := &t.Then[i]
 		v := f.values[string(op.Key)]
@@ -208,11 +209,14 @@ func (f *fakeCluster) transact(t *transaction.Transaction) *transaction.Result {
 			if result, r.Rejection = v.apply(op); r.Rejection != transaction.NotRejected {
 				return r
 			}
-			f.store(string(op.Key), v)
+			written = append(written, v)
 		} else if v.exists {
 			result.Value = &transaction.Value{Lineage: 1, Sequence: v.etag.Sequence, ExpiresIn: v.ttl, Format: v.format, Data: v.data}
 		}
 		r.Operations = append(r.Operations, result)
+	}
+	for i, v := range written {
+		f.store(string(t.Then[i].Key), v)
 	}
 	return r
 }

@@ -44,6 +44,9 @@ type member struct {
 // run ends the leader and any number of the other jobs, in their order.
 func (g *group) run() {
 	j := g.leader
+	if j.blind != nil && len(g.chains[0].jobs) == 1 && !j.server.queues.hasWaiting(g.keys) { // jobs for the same keys are faster as a group
+		j.blind.run(j)
+	}
 	for conflicts := 0; !j.isDone; {
 		err := g.attempt(j.needsTurn(conflicts))
 		kind := request.KindOf(err)

@@ -17,8 +17,9 @@ const maxOperations = 1000
 type job struct {
 	plan
 	slot      int
-	isWatched bool // the job is an EXEC after WATCH
-	isSplit   bool // each key is read or written separately
+	isWatched bool        // the job is an EXEC after WATCH
+	isSplit   bool        // each key is read or written separately
+	blind     *blindWrite // set if the job is an EXEC that needs no copies
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
 	complete func(*job)
 

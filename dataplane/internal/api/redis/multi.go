@@ -247,6 +247,8 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	}
 	if j.isWatched { // a conditional write can change the state of a lock
 		j.order = locking
+	} else {
+		j.blind = newBlindWrite(plans, replies, j.keys)
 	}
 	j.bind = m.bindAll(plans)
 	if len(j.keys) > 0 {

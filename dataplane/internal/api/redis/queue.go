@@ -90,6 +90,12 @@ func (q *queues) await(keys keySet, c *chain) {
 	}
 }
 
+func (q *queues) hasWaiting(keys keySet) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.waiting[keys]) > 0
+}
+
 // take removes and returns some waiting chains.
 func (q *queues) take(keys keySet, isWanted func(*chain) bool) (taken []*chain) {
 	q.mu.Lock()

@@ -1,0 +1,63 @@
+package redis
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// blindWrite is an EXEC without WATCH whose commands are unconditional writes of different keys. The primaries can
+// evaluate it, so it needs no read and no turn, and cannot conflict.
+type blindWrite struct {
+	plans   []plan       // one for each command
+	replies []resp.Reply // the replies of the commands that have no plan
+}
+
+// newBlindWrite returns nil unless the plans of a transaction are a blindWrite. keys has the keys of all plans.
+func newBlindWrite(plans []plan, replies []resp.Reply, keys [][]byte) *blindWrite {
+	needsCopies := func(p plan) bool { return p.onCopies != nil || (p.write != nil && len(p.write.Checks) > 0) }
+	if len(keys) == 0 || slices.ContainsFunc(plans, needsCopies) {
+		return nil
+	}
+	if _, distinct := newCopies(keys); len(distinct) < len(keys) {
+		return nil
+	}
+	return &blindWrite{plans: plans, replies: replies}
+}
+
+// run ends the job, unless an increment or the size is rejected. Then nothing is written, and the job must run on
+// copies, because Redis commits the other commands.
+func (b *blindWrite) run(j *job) {
+	t := new(transaction.Transaction)
+	for i := range b.plans {
+		if write := b.plans[i].write; write != nil {
+			t.Then = append(t.Then, write.Then...)
+		}
+	}
+	op, err := operationFor(t, j.hidesAbsence)
+	if err != nil {
+		return
+	}
+	result, err := j.resultOf(&op, j.do(op))
+	if result.Rejection != transaction.NotRejected {
+		return
+	}
+	if err == nil {
+		j.reply = b.replyTo(result.Operations)
+	}
+	j.end(err)
+}
+
+// replyTo gives each command its part of the results.
+func (b *blindWrite) replyTo(results []transaction.OperationResult) resp.Reply {
+	replies := slices.Clone(b.replies)
+	for i := range b.plans {
+		if p := &b.plans[i]; p.write != nil {
+			n := len(p.write.Then)
+			replies[i] = p.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: results[:n]})
+			results = results[n:]
+		}
+	}
+	return resp.Array(replies...)
+}
