@@ -49,7 +49,7 @@ func newConfiguredCluster(t *testing.T, nodes, partitions int, configure func(*C
 	c := &testCluster{
 		t: t, dir: t.TempDir(), network: memnet.New(), configure: configure, nodes: map[partition.NodeID]*DataNode{}, dirs: map[partition.NodeID]string{},
 		client: &http.Client{Transport: memnet.NewHTTPTransport()}, began: time.Now(),
-		coordinators: newFakeCoordinators(&partition.Map{Version: 1, ClusterID: "test cluster", Settings: partition.Settings{
+		coordinators: newFakeCoordinators(&partition.Map{Version: 1, ClusterID: "test cluster", ClusterVersion: partition.LatestClusterVersion, Settings: partition.Settings{
 			Partitions: partitions, ReplicationFactor: min(nodes, 3), MinInSync: min(nodes, 2), ExpectNodes: nodes,
 		}}),
 	}

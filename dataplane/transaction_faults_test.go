@@ -215,6 +215,7 @@ func TestUnavailableHomeDelaysNoOtherRecovery(t *testing.T) {
 		clients.Wait()
 		s.setPrimary(2, "")
 		s.postTxn(t.Context(), "n2", "?timeout=1s", thenEach(other, opGet)).want(t, 200, "")
+		synctest.Wait() // all recoveries begin in the same tick, each on its own goroutine
 		if got := s.metric("n1", "holdfast_transaction_recoveries_total"); got != 16+1 {
 			t.Errorf("got %v recoveries, want 16 for one home and 1 for the other", got)
 		}

@@ -221,12 +221,14 @@ const (
 	transactionsRetried
 	readsWithoutLocks
 	readsWithLocks
+	transactionGets
 	lockedKeyReads
 	responsesVoted
 	responsesAborted
 	responsesDuplicate
 	locksAborted
 	locksOverdue
+	locksPreempted
 	commitRecordsOverdue
 	recoveriesEarly
 	driversStopped

@@ -68,16 +68,16 @@ func (t *groundTruth) checkHorizon(reader *process, v *replica.View) {
 
 // checkUnexpired checks a value with a TTL that is read without the executor, against true time (rule R2). Within
 // an epoch, logged time runs at least as fast as the slowest clock.
-func (t *groundTruth) checkUnexpired(c *call, v *replica.View, read entry.Version) {
+func (t *groundTruth) checkUnexpired(q *request, v *replica.View, read entry.Version) {
 	w := t.w
 	w.coverage[localReadsWithTTL]++
-	for _, s := range t.key(c.key.name).versions {
+	for _, s := range t.key(q.op.Key).versions {
 		if s.sequence != read.Sequence || s.put.Epoch != v.Epoch || t.recoveredAt != never {
 			continue
 		}
 		longest := time.Duration(float64(read.TimeLeft(s.put.LoggedAt)) / minClockRate)
 		if age := time.Duration(w.now - s.at); age > longest {
-			w.fail("%s finds the value with sequence %d after %v, want at most %v", c, s.sequence, age, longest)
+			w.fail("%s finds the value with sequence %d after %v, want at most %v", q, s.sequence, age, longest)
 		}
 	}
 }

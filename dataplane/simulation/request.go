@@ -135,7 +135,7 @@ func (p *process) readLocally(q *request) {
 			p.checkFencedRead(q)
 			w.truth[id].checkHorizon(p, after)
 			if found && version.Expires != entry.Never {
-				w.truth[id].checkUnexpired(q.call, after, version)
+				w.truth[id].checkUnexpired(q, after, version)
 			}
 			q.finish(routing.Responded, a)
 		})

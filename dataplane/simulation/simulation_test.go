@@ -117,7 +117,7 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 		valuesExpired, localReadsWithTTL, readsNearExpiry, valuesRefreshed, expiriesKept, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
 		watchesSynced, watchesResumed, watchesRestarted, changesWatched, pointsInTimeFound, holdsOver, holdsWithoutLease,
 		transactionsSpanning, transactionsRetried, readsWithoutLocks, readsWithLocks, lockedKeyReads, responsesVoted, responsesAborted, responsesDuplicate,
-		locksAborted, locksOverdue, commitRecordsOverdue, recoveriesEarly, driversStopped, backupLocksApplied, backupLocksDropped, turnsUsed, turnsCancelled, turnsAbandoned,
+		locksAborted, locksOverdue, locksPreempted, transactionGets, commitRecordsOverdue, recoveriesEarly, driversStopped, backupLocksApplied, backupLocksDropped, turnsUsed, turnsCancelled, turnsAbandoned,
 		adminRetried, adminRepliesLost, adminAttemptsLate, adminResultsLate, adminRejected, adminUnknown,
 	} {
 		if sum[c] == 0 {

@@ -20,6 +20,19 @@ type transactionDriver struct {
 	hasResponded bool
 }
 
+// Self implements twophase.Node.
+func (d *transactionDriver) Self() partition.NodeID { return d.p.n.id }
+
+// HotKey implements twophase.Node. Any choice must be safe.
+func (d *transactionDriver) HotKey(t *transaction.Transaction) []byte {
+	w := d.p.n.w
+	if w.chance(0.5) {
+		return nil
+	}
+	keys := slices.Collect(t.Keys)
+	return keys[w.pick(len(keys))]
+}
+
 // Now implements twophase.Node.
 func (d *transactionDriver) Now() replica.Time { return d.p.now() }
 
@@ -62,9 +75,12 @@ func (p *process) recoverTransaction(o replica.Overdue) {
 
 // handleOverdue starts the recovery that a replica asks for (rule X9).
 func (p *process) handleOverdue(o replica.Overdue) {
-	if o.Partition == o.Step.Home {
+	switch {
+	case o.IsPreempted:
+		p.n.w.coverage[locksPreempted]++
+	case o.Partition == o.Step.Home:
 		p.n.w.coverage[commitRecordsOverdue]++
-	} else {
+	default:
 		p.n.w.coverage[locksOverdue]++
 	}
 	p.recoverTransaction(o)
@@ -113,7 +129,7 @@ func (d *transactionDriver) runRound() {
 	}
 }
 
-// route routes one operation as a write, sometimes late.
+// route routes one operation, sometimes late.
 func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.Decision)) {
 	p := d.p
 	w := p.n.w
@@ -122,6 +138,13 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 		delay = w.drawDuration(1500 * time.Millisecond)
 	}
 	p.later(delay, func() {
+		if op.Action == replica.Get {
+			w.coverage[transactionGets]++
+			q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
+			q.open(op.Action)
+			p.readLocally(q)
+			return
+		}
 		op.Request = p.newRequestID()
 		if op.Action == replica.Decide {
 			w.callsByRequest[op.Request] = d.call

@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// Rule X10. Recovery would end a deadlock after a second, so random schedules cannot tell one from a fault. Here
+// Rules X10 and X12. Recovery would end a deadlock after a second, so random schedules cannot tell one from a fault. Here
 // nothing fails, and the coordinators are down.
 func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
 	t.Parallel()
@@ -23,8 +23,8 @@ func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
 			t.Errorf("seed %d: %d overdue locks and %d conflicts, want conflicts only", r.Seed, overdue, r.Coverage[transactionsRetried])
 		}
 		for _, c := range w.calls {
-			if c.tries > 2 {
-				t.Fatalf("seed %d: %s needed %d tries, want at most 2", r.Seed, c, c.tries)
+			if c.tries > 3 { // a conflict, and a preemption
+				t.Fatalf("seed %d: %s needed %d tries, want at most 3", r.Seed, c, c.tries)
 			}
 		}
 	})

@@ -25,12 +25,25 @@ type route struct {
 	done func(routing.Decision)
 }
 
+// Self often names a node without replicas. All three have every replica, so few reads would use Inspect otherwise.
+func (r *router) Self() partition.NodeID {
+	return pick(r.n.w, []partition.NodeID{r.n.self.Node, "elsewhere"})
+}
+
 func (r *router) Now() replica.Time   { return r.n.now }
 func (r *router) Map() *partition.Map { return r.current }
 
 func (r *router) Reaches(id partition.NodeID) bool {
 	return r.n.cutFrom != r.n.w.node(id) || r.n.w.IntN(2) == 0
 } // it may not know yet
+
+// HotKey chooses any key. Only the transactions of commitsAt have all keys. They must not wait for a tick.
+func (r *router) HotKey(t *transaction.Transaction) []byte {
+	if len(t.Then) == len(r.n.w.keys) || r.n.w.IntN(2) == 0 {
+		return nil
+	}
+	return pick(r.n.w, slices.Collect(t.Keys))
+}
 
 func (r *router) NewTransactionID() entry.TransactionID { return entry.TransactionID(r.newRequestID()) }
 
@@ -75,12 +88,14 @@ func (r *router) drive(d *twophase.Driver, c *call) {
 		r.drive(d, c)
 	}
 	for i, op := range d.Round() {
-		part, err := transaction.DecodePart(op.Part.Encode())
-		if err != nil {
-			r.n.w.failf("%w", err)
+		if op.Part != nil {
+			part, err := transaction.DecodePart(op.Part.Encode())
+			if err != nil {
+				r.n.w.failf("%w", err)
+			}
+			op.Part = part
+			op.Transaction = &part.Transaction
 		}
-		op.Part = part
-		op.Transaction = &part.Transaction
 		r.route(op, c, func(verdict routing.Decision) {
 			verdicts[i] = verdict
 			left--

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
@@ -49,7 +50,17 @@ func (g *driverGroup) close(grace time.Duration) {
 }
 
 // driverNode implements twophase.Node.
-type driverNode struct{ Backend }
+type driverNode struct {
+	Backend
+	popularity *popularity
+}
+
+func (s *Service) driverNode() driverNode { return driverNode{s.Backend, &s.popularity} }
+
+// HotKey implements twophase.Node.
+func (n driverNode) HotKey(t *transaction.Transaction) []byte {
+	return n.popularity.hotKey(n.Now(), t.Keys)
+}
 
 // Reaches implements twophase.Node.
 func (n driverNode) Reaches(id partition.NodeID) bool { return n.NodeState(id) != "unreachable" }

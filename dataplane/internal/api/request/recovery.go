@@ -54,8 +54,10 @@ func (s *Service) recoverAll(class recoveryClass) {
 	r := s.recoveries
 	ctx := r.workers.ctx
 	for o, ok := r.take(class); ok && ctx.Err() == nil; o, ok = r.take(class) {
-		s.Metrics.recoveries.Inc()
-		for d := twophase.Recover(driverNode{s.Backend}, o); len(d.Round()) > 0; {
+		if !o.IsPreempted {
+			s.Metrics.recoveries.Inc()
+		}
+		for d := twophase.Recover(s.driverNode(), o); len(d.Round()) > 0; {
 			d.Advance(s.routeRound(ctx, d.Round(), never, nil))
 		}
 		r.remove(o)

@@ -58,6 +58,7 @@ type Service struct {
 
 	drivers    *driverGroup
 	recoveries *recoveries
+	popularity popularity
 
 	created    time.Time
 	log        *slog.Logger

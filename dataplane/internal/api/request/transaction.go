@@ -98,7 +98,7 @@ func (t *drivenTransaction) run(ctx context.Context) {
 		t.publish(twophase.Result{Decision: overloaded, Partition: t.op.Partition})
 		return
 	}
-	d := twophase.Begin(driverNode{s.Backend}, t.partitions, t.op)
+	d := twophase.Begin(s.driverNode(), t.partitions, t.op)
 	for d.Result() == nil {
 		d.Advance(t.route(ctx, d.Round()))
 	}
@@ -127,7 +127,31 @@ func (t *drivenTransaction) route(ctx context.Context, round []replica.Operation
 	if action == replica.Prepare || action == replica.Decide || action == replica.Finish {
 		ctx = t.service.drivers.ctx
 	}
+	if action == replica.Get {
+		return t.readLocally(round)
+	}
 	return t.service.routeRound(ctx, round, t.abandonAt, t.targets)
+}
+
+// readLocally returns the verdicts of a round of Gets. It forwards none: the driver then needs only one operation for
+// each partition.
+func (t *drivenTransaction) readLocally(round []replica.Operation) []routing.Decision {
+	backend := t.service.Backend
+	verdicts := slices.Repeat([]routing.Decision{notSent}, len(round))
+	if m := backend.Map(); m == nil || m.Restore.IsRunning() {
+		return verdicts
+	}
+	for i := range round {
+		a, isServed := backend.Read(&round[i])
+		if !isServed {
+			break
+		}
+		verdicts[i] = routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: a}
+		if t.targets != nil {
+			t.targets[round[i].Partition] = backend.Self()
+		}
+	}
+	return verdicts
 }
 
 // mayContinue records the next round, and reports whether the handler still waits.

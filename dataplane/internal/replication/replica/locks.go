@@ -92,25 +92,26 @@ func (t *transactionTable) find(kind entry.Kind, id entry.TransactionID) *unfini
 	return nil
 }
 
-// Overdue is a lock or a commit record whose driver may have failed (X9).
+// Overdue is a lock or a commit record whose driver may have failed (X9), or a lock that is preempted (X12).
 type Overdue struct {
-	Partition partition.ID // the partition has a commit record if it is the step's home, otherwise a lock
-	Step      entry.Step
+	Partition   partition.ID // the partition has a commit record if it is the step's home, otherwise a lock
+	Step        entry.Step
+	IsPreempted bool
 }
 
 // RecoveryInterval is how often a replica reports an Overdue again.
 const RecoveryInterval = time.Second
 
 // takeOverdue returns the committed entries whose recovery is due, in the order of the log.
-func (t *transactionTable) takeOverdue(now Time, logged entry.LoggedTime, committed uint64, delay time.Duration) (due []*entry.Entry) {
+func (t *transactionTable) takeOverdue(now Time, committed uint64, needsRecovery func(*unfinished) bool) (due []*unfinished) {
 	for _, u := range t.byID {
-		isOld := u.Sequence <= committed && u.endedBy == noSequence && u.age(logged) >= u.Step().Timeout+delay
-		if isOld && (u.reportedAt == NoTime || now.Sub(u.reportedAt) >= RecoveryInterval) {
+		isDue := u.Sequence <= committed && u.endedBy == noSequence && needsRecovery(u)
+		if isDue && (u.reportedAt == NoTime || now.Sub(u.reportedAt) >= RecoveryInterval) {
 			u.reportedAt = now
-			due = append(due, u.Entry)
+			due = append(due, u)
 		}
 	}
-	slices.SortFunc(due, func(a, b *entry.Entry) int { return cmp.Compare(a.Sequence, b.Sequence) })
+	slices.SortFunc(due, func(a, b *unfinished) int { return cmp.Compare(a.Sequence, b.Sequence) })
 	return due
 }
 
@@ -144,9 +145,10 @@ func (t *transactionTable) status(now entry.LoggedTime) TransactionStatus {
 type lockTable struct {
 	// keys has the number of locks of each key. A follower may get a key's next Prepare before it applies a Finish.
 	keys       map[string]int
-	published  DirtyKeys // readers outside the executor see the same keys
-	groupBytes *int      // the size of all locks of the executor group
-	hasFreed   bool      // a lock or a turn has ended since the waiting operations were last retried
+	written    map[string]int // the same for the locks that may change their key
+	published  DirtyKeys      // readers outside the executor see the written keys
+	groupBytes *int           // the size of all locks of the executor group
+	hasFreed   bool           // a lock or a turn has ended since the waiting operations were last retried
 	// expired has the keys that a sweep has found locked, sorted. Storage reports them again only after a flush.
 	expired []string
 }
@@ -158,17 +160,28 @@ func (l *lockTable) count(e *entry.Entry, n int) {
 	}
 	if l.keys == nil {
 		l.keys = map[string]int{}
+		l.written = map[string]int{}
 	}
 	*l.groupBytes += n * e.Size()
 	for _, key := range e.Lock().Keys {
+		l.countKey(l.keys, key, n)
+	}
+	for _, key := range e.Lock().WrittenKeys() {
 		l.published.count(key, n)
-		l.keys[string(key)] += n
-		if l.keys[string(key)] == 0 {
-			delete(l.keys, string(key))
-			l.hasFreed = true
-		}
+		l.countKey(l.written, key, n)
 	}
 }
+
+func (l *lockTable) countKey(counts map[string]int, key []byte, n int) {
+	counts[string(key)] += n
+	if counts[string(key)] == 0 {
+		delete(counts, string(key))
+		l.hasFreed = true
+	}
+}
+
+// mayChange reports whether a lock has a write of the key.
+func (l *lockTable) mayChange(key []byte) bool { return l.written[string(key)] > 0 }
 
 func (l *lockTable) isLocked(key []byte) bool { return l.keys[string(key)] > 0 }
 
@@ -223,6 +236,8 @@ func (q *lockQueue) add(op *Operation) {
 		q.keys[string(key)]++
 	}
 }
+
+func (q *lockQueue) hasKey(key []byte) bool { return q.keys[string(key)] > 0 }
 
 // take empties the queue.
 func (q *lockQueue) take() []Operation {

@@ -47,8 +47,8 @@ func (v *View) GrantUntil() Time {
 	return Time(v.until.Load())
 }
 
-// MayBeLocked reports whether a transaction may have locked the key (X3). A reader at any replica calls it before it
-// reads the value, and leaves such a key to the primary's executor.
+// MayBeLocked reports whether a transaction may have locked the key to write it (X3). A reader at any replica calls it
+// before it reads the value, and leaves such a key to the primary's executor.
 func (v *View) MayBeLocked(key []byte) bool {
 	return v.lockedKeys != nil && !v.lockedKeys.AllClean() && !v.lockedKeys.IsClean(key)
 }
@@ -128,12 +128,15 @@ func (r *replica) read(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	if r.waitsForLock(&op) {
+	// A key that a transaction only reads or checks has the same value whether or not the transaction commits (X3).
+	if r.transactions.locks.mayChange(op.Key) && r.waitsForLock(&op) {
 		return
 	}
 	value, version, ok, err := r.state.Get(op.Key)
 	if err == nil && ok && r.isExpired(version) {
-		r.readExpired(op)
+		if !r.waitsForLock(&op) { // an expiry is a write
+			r.readExpired(op)
+		}
 		return
 	}
 	a := Response{Tag: op.Tag, Outcome: Found, Value: value, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}

@@ -10,7 +10,7 @@ import (
 )
 
 // twoPhase is a primary as a participant or the home of transactions across partitions. Package twophase sends the
-// operations, and its DESIGN.md has the rules X1 to X11.
+// operations, and its DESIGN.md has the rules X1 to X13.
 type twoPhase struct{ *replica }
 
 // maxPreparedBytes limits the locks of an executor group, because no backpressure stops their Finish entries (X7).
@@ -195,9 +195,26 @@ func (p twoPhase) reportOverdue(delay time.Duration) {
 	if len(p.transactions.byID) == 0 { // the empty search took 1 % of the instructions of a PUT
 		return
 	}
-	for _, e := range p.transactions.takeOverdue(p.group.now, p.loggedNow(), p.committed, delay) {
-		p.group.out.Overdue = append(p.group.out.Overdue, Overdue{Partition: p.id, Step: *e.Step()})
+	logged := p.loggedNow()
+	isOld := func(u *unfinished) bool { return u.age(logged) >= u.Step().Timeout+delay }
+	needsRecovery := func(u *unfinished) bool { return isOld(u) || p.mustPreempt(u) }
+	for _, u := range p.transactions.takeOverdue(p.group.now, p.committed, needsRecovery) {
+		p.group.out.Overdue = append(p.group.out.Overdue, Overdue{Partition: p.id, Step: *u.Step(), IsPreempted: !isOld(u)})
 	}
+}
+
+// mustPreempt reports whether a lock may be part of a deadlock (X12). Its Decide waits in an earlier partition, against
+// the order of locks. Transactions with the same home still agree on their order. Any other transaction here may hold
+// what that Decide waits for, and may wait for this lock behind another operation.
+func (p twoPhase) mustPreempt(u *unfinished) bool {
+	home := u.Step().Home
+	if home >= p.id || !slices.ContainsFunc(u.Lock().Keys, p.lockQueue.hasKey) {
+		return false
+	}
+	return slices.ContainsFunc(p.lockQueue.operations, func(op Operation) bool {
+		mayHoldLocks := op.Action == Prepare || op.Action == Decide
+		return op.Turn.Step == TakeTurn || (mayHoldLocks && op.Part.Step.Home != home)
+	})
 }
 
 // respondVote gives a vote as a verdict, once the log is committed up to sequence (W5).

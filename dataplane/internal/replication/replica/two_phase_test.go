@@ -219,3 +219,24 @@ func TestReadsAndWritesOfVoteHaveSeparateLimits(t *testing.T) {
 		t.Errorf("got %+v, %v, want that the branches are too large for one entry", vote, err)
 	}
 }
+
+func TestReadPassesLockThatDoesNotWriteItsKey(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	put := c.operation("put", Put, "checked", "old")
+	put.TTL = time.Second
+	c.ask(put, Done)
+	prepare := c.step("prepare", Prepare, 1, "written")
+	prepare.Transaction.Checks = []transaction.Check{{Key: []byte("checked"), Condition: transaction.Exists}}
+	prepare.Part.CheckIndexes = []int{0}
+	c.ask(prepare, Voted)
+	c.wantLocked("written", true)
+	c.wantLocked("checked", false)
+	c.ask(c.operation("get", Get, "checked", ""), Found)
+
+	c.advance(1500 * time.Millisecond)
+	c.do("n1", c.operation("get after the TTL", Get, "checked", ""))
+	c.wantNoResponse("get after the TTL")
+	c.ask(c.step("finish", Finish, 1), Done)
+	c.want("get after the TTL", NotFound)
+}

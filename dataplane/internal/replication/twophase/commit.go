@@ -104,6 +104,7 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 		return
 	case outcome == replica.Aborted && verdict.Response.Epoch == d.step.HomeEpoch:
 		d.step.Timeout *= 2
+		d.wasBarred = true
 	case outcome == replica.Aborted:
 		d.step.HomeEpoch = verdict.Response.Epoch // this node's map may be old
 	case outcome == replica.Duplicate:
@@ -126,10 +127,14 @@ func (d *Driver) abort() {
 		}
 	}
 	d.then(func([]routing.Decision) {
-		if d.result == nil {
-			d.isOrdered = true
-			d.awaitPartitions()
+		if d.result != nil {
+			return
 		}
+		if d.wasBarred { // a try with a hot home could be preempted again and again (X12)
+			d.setHome(d.lastPartition())
+		}
+		d.isOrdered = true
+		d.awaitPartitions()
 	})
 }
 

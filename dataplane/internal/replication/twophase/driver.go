@@ -2,7 +2,7 @@
 // Obermarck, 1986), in which one of the transaction's partitions decides. A Driver says which operations to send
 // next. The node's request layer and the simulator route them.
 //
-// The package is pure: it has no goroutines, no clock and no I/O. DESIGN.md has the rules X1 to X11.
+// The package is pure: it has no goroutines, no clock and no I/O. DESIGN.md has the rules X1 to X13.
 package twophase
 
 import (
@@ -29,6 +29,8 @@ const (
 
 // Node is what a driver needs of the node that runs it.
 type Node interface {
+	// Self returns the node's ID.
+	Self() partition.NodeID
 	// Now returns the node's clock.
 	Now() replica.Time
 	// Map returns the node's newest map; nil if the node is fenced.
@@ -37,6 +39,8 @@ type Node interface {
 	Reaches(partition.NodeID) bool
 	// NewTransactionID returns a request ID that is not open, and is never used again.
 	NewTransactionID() entry.TransactionID
+	// HotKey returns a key of the transaction that many other transactions have too, or nil. Any key is safe.
+	HotKey(*transaction.Transaction) []byte
 }
 
 // Driver is the state of one transaction, or of one recovery. It works in rounds:
@@ -45,9 +49,9 @@ type Node interface {
 //		d.Advance(route(ops))
 //	}
 //
-// The caller routes the operations of a round concurrently, each as a write with a request ID of its own. It may
-// respond as soon as there is a Result, and may stop at any time: recovery does the rest. A Driver is not safe for
-// concurrent use.
+// The caller routes the operations of a round concurrently, each as a write with a request ID of its own. Only a Get
+// is a read, and may fail if this node's replica cannot serve it. The caller may respond as soon as there is a Result,
+// and may stop at any time: recovery does the rest. A Driver is not safe for concurrent use.
 type Driver struct {
 	node    Node
 	request replica.Operation // zero in a recovery
@@ -56,6 +60,7 @@ type Driver struct {
 	step      entry.Step // the current try
 	tries     int
 	isOrdered bool // the try prepares one participant after the other, and waits for locks (X10)
+	wasBarred bool // recovery has aborted a try
 
 	round  []replica.Operation
 	next   func([]routing.Decision) // this function takes the verdicts of round
@@ -95,12 +100,22 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	}
 	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout}
 	d.isOrdered = len(d.participants()) == 1
-	if request.MaxValueSize > replica.LargeValue {
+	d.preferHotHome(partitions)
+	if d.mayReadLocally() {
+		read := &localRead{Driver: d, partitions: partitions}
+		read.begin()
+	} else {
+		d.askPrimaries()
+	}
+	return d
+}
+
+func (d *Driver) askPrimaries() {
+	if d.request.MaxValueSize > replica.LargeValue {
 		d.measure()
 	} else {
 		d.start()
 	}
-	return d
 }
 
 func (d *Driver) start() {

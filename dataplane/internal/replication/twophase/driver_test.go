@@ -1,7 +1,9 @@
 package twophase
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,10 +18,13 @@ type testNode struct {
 	cutFrom partition.NodeID
 	m       partition.Map
 	ids     uint64
+	hot     []byte
 }
 
-func (n *testNode) Now() replica.Time   { return 1 }
-func (n *testNode) Map() *partition.Map { return &n.m }
+func (n *testNode) Self() partition.NodeID                 { return "n2" }
+func (n *testNode) HotKey(*transaction.Transaction) []byte { return n.hot }
+func (n *testNode) Now() replica.Time                      { return 1 }
+func (n *testNode) Map() *partition.Map                    { return &n.m }
 
 func (n *testNode) Reaches(id partition.NodeID) bool { return id != n.cutFrom }
 
@@ -58,12 +63,16 @@ var (
 		"decided":   responded(replica.Response{Outcome: replica.Decided, Value: []byte{byte(entry.Then)}}),
 		"aborted":   responded(replica.Response{Outcome: replica.Aborted, Epoch: 1}),
 		"epoch-5":   responded(replica.Response{Outcome: replica.Aborted, Epoch: 5}),
+		"found":     responded(replica.Response{Outcome: replica.Found, Result: entry.Result{Sequence: 1}}),
+		"newer":     responded(replica.Response{Outcome: replica.Found, Result: entry.Result{Sequence: 2}}),
+		"large":     responded(replica.Response{Outcome: replica.Found, OmittedSize: replica.LargeValue}),
+		"absent":    responded(replica.Response{Outcome: replica.NotFound}),
 		"507":       responded(replica.Response{Outcome: replica.DiskFull}),
 		"503":       {Verdict: routing.Unavailable},
 		"504":       {Verdict: routing.OutcomeUnknown},
 	}
 	actionNames = map[replica.Action]string{
-		replica.Inspect: "inspect", replica.Prepare: "prepare", replica.Decide: "decide",
+		replica.Get: "get", replica.Inspect: "inspect", replica.Prepare: "prepare", replica.Decide: "decide",
 		replica.Resolve: "resolve", replica.Finish: "commit", replica.Forget: "forget",
 	}
 )
@@ -75,7 +84,7 @@ func describe(round []replica.Operation) string {
 	text := actionNames[round[0].Action]
 	if round[0].Action == replica.Finish && round[0].Part.Step.Branch == entry.Abort {
 		text = "abort"
-	} else if round[0].Part.MayWait {
+	} else if round[0].Action == replica.Prepare && round[0].Part.MayWait {
 		text = "wait"
 	}
 	for i := range round {
@@ -222,5 +231,47 @@ func TestRoundCopiesNoValue(t *testing.T) {
 	op := Begin(newTestNode(), 3, request).Round()[0]
 	if op.Value != nil || &op.Transaction.Then[0].Value[0] != &value[0] || op.ValueSize() < len(value) {
 		t.Errorf("got %d encoded bytes and size %d, want only the request's %d bytes", len(op.Value), op.ValueSize(), len(value))
+	}
+}
+
+// keyIn returns the key of begin in a partition.
+func keyIn(id partition.ID) []byte {
+	keys := bytes.Fields([]byte("a b c"))
+	return keys[slices.IndexFunc(keys, func(key []byte) bool { return partition.Of(key, 3) == id })]
+}
+
+func TestHotPartitionIsHomeUntilTryIsPreempted(t *testing.T) {
+	t.Parallel()
+	n := newTestNode()
+	n.hot = keyIn(0)
+	play(t, begin(n, transaction.Put), "prepare 0 1") // the primaries may be of release 0.2.0
+	n.m.ClusterVersion = partition.ClusterVersion3
+	const conflict = "prepare 1 2: voted aborted; abort 1: done; wait 1: voted; wait 2: voted; "
+	play(t, begin(n, transaction.Put), conflict+"decide 0: done; commit 1 2: done done; = done; forget 0")
+	play(t, begin(n, transaction.Put), conflict+"decide 0: aborted; abort 1 2: done done; wait 0: voted; wait 1: voted; decide 2")
+
+	request := begin(n, transaction.Put).request
+	request.Idempotency = new(entry.Idempotency)
+	play(t, Begin(n, 3, request), prepared+"decide 2")
+}
+
+func TestRoundsOfLocalRead(t *testing.T) {
+	t.Parallel()
+	n := newTestNode()
+	for i := range n.m.Partitions {
+		n.m.Partitions[i].Replicas = []partition.Replica{{Node: n.Self()}}
+	}
+	const all = "get 2 0 1: "
+	for name, script := range map[string]string{
+		"unchanged":       all + "found found found; " + all + "found found found; = decided; end",
+		"changed":         all + "found found found; " + all + "found newer found; inspect 0 1 2",
+		"deleted":         all + "found found found; " + all + "found absent found; inspect 0 1 2",
+		"one absent key":  all + "found absent found; get 0: absent; get 2 1: found found; = decided; end",
+		"created":         all + "found absent found; get 0: found; inspect 0 1 2",
+		"two absent keys": all + "absent absent found; inspect 0 1 2",
+		"large value":     all + "found large found; inspect 0 1 2",
+		"not served":      all + "found 503 found; inspect 0 1 2",
+	} {
+		t.Run(name, func(t *testing.T) { play(t, begin(n, transaction.Get), script) })
 	}
 }

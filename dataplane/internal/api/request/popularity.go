@@ -1,0 +1,64 @@
+package request
+
+import (
+	"iter"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// popularityHalfLife is the time after which a use counts half.
+	popularityHalfLife = time.Second
+	// hotFactor is how many times as popular as each other slot of its transaction a hot slot is.
+	hotFactor = 4
+)
+
+// popularity counts the recent transactions of this node for each hash slot. It only guides choices that cannot change
+// a result. The type is safe for concurrent use.
+type popularity struct {
+	mu     sync.Mutex
+	period int64 // the counts have decayed up to this multiple of popularityHalfLife
+	counts [partition.Slots]uint32
+}
+
+// hotKey counts a transaction, and returns a key of its hot slot; nil if it has none.
+func (p *popularity) hotKey(now replica.Time, keys iter.Seq[[]byte]) (hot []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.decay(int64(time.Duration(now) / popularityHalfLife))
+	var highest, second uint32
+	counted := make([]int, 0, 16)
+	for key := range keys {
+		slot := int(partition.SlotOf(key))
+		if slices.Contains(counted, slot) {
+			continue
+		}
+		counted = append(counted, slot)
+		p.counts[slot]++
+		count := p.counts[slot]
+		second = max(second, min(count, highest))
+		if count > highest {
+			highest = count
+			hot = key
+		}
+	}
+	if len(counted) < 2 || highest < hotFactor*second {
+		return nil
+	}
+	return hot
+}
+
+// decay halves the counts once for each period that has ended. The caller holds mu.
+func (p *popularity) decay(period int64) {
+	if period <= p.period {
+		return
+	}
+	for i := range p.counts {
+		p.counts[i] >>= period - p.period
+	}
+	p.period = period
+}

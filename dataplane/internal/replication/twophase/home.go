@@ -1,0 +1,43 @@
+package twophase
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// A home holds no lock, so transactions that share a key of their home commit as fast as single writes do. Atomicity
+// does not depend on which partition decides. Only the order of locks does (X10, X12).
+
+// preferHotHome makes the partition of a hot key the home, if the transaction has one.
+func (d *Driver) preferHotHome(partitions int) {
+	m := d.node.Map()
+	switch {
+	case d.request.Transaction.IsReadOnly():
+	case d.request.Idempotency != nil: // a retry at any node must find the first result, which the home stores
+	case m == nil || m.ClusterVersion < partition.ClusterVersion3: // earlier primaries preempt no lock
+	default:
+		if hot := d.node.HotKey(d.request.Transaction); hot != nil {
+			d.setHome(partition.Of(hot, partitions))
+		}
+	}
+}
+
+// lastPartition returns the home that is last in the order of locks.
+func (d *Driver) lastPartition() partition.ID { return slices.MaxFunc(d.members, byPartition).id }
+
+// setHome names the home of the next try.
+func (d *Driver) setHome(id partition.ID) {
+	if id == d.home().id {
+		return
+	}
+	slices.SortFunc(d.members, byPartition)
+	at := slices.IndexFunc(d.members, func(m member) bool { return m.id == id })
+	home := d.members[at]
+	d.members = append(slices.Delete(d.members, at, at+1), home)
+	d.step.Home = id
+	d.step.HomeEpoch = 0
+}
+
+func byPartition(a, b member) int { return cmp.Compare(a.id, b.id) }
