@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/console"
@@ -79,9 +80,24 @@ func (n *DataNode) createExecutors(earlierPromise time.Duration) {
 			Coordinators: n.cluster.client(), Snapshots: n.snapshots.sender, Throttle: n.snapshots.throttle,
 		})
 	}
+	detector := &sharedSlowDetector{detector: replica.NewSlowDetector(n.self, n.cfg.Timings)}
 	for group := range replica.ExecutorGroups {
-		n.executors[n.executors.Index(group)].AddGroup(group, replica.NewExecutorGroup(n.executorGroupConfig(group, startedAt, earlierPromise)))
+		config := n.executorGroupConfig(group, startedAt, earlierPromise)
+		config.DetectSlow = detector.update
+		n.executors[n.executors.Index(group)].AddGroup(group, replica.NewExecutorGroup(config))
 	}
+}
+
+// sharedSlowDetector lets all executors of a node use one detector. Each executor group calls it once in a tick.
+type sharedSlowDetector struct {
+	mu       sync.Mutex
+	detector *replica.SlowDetector
+}
+
+func (s *sharedSlowDetector) update(now replica.Time, times replica.AckTimes) (replica.Speeds, []replica.Observation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.detector.Update(now, times)
 }
 
 // retainedShare limits the flushed entries that stay in memory for replicas that return. These entries take

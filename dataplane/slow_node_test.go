@@ -52,6 +52,30 @@ func TestSlowNodeIsReportedAndRemoved(t *testing.T) {
 	})
 }
 
+// Partition 1 has too few writes to show that n3 is slow. Its executor group learns that from the group of partition 0.
+func TestExecutorGroupsShareSlowNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 2, func(c *Config) { c.Executors = 2 })
+		c.coordinators.changeMap(func(m *partition.Map) {
+			for i := range m.Partitions {
+				m.Partitions[i].Epoch++
+				m.Partitions[i].Primary = "n1"
+			}
+		})
+		put := func(id partition.ID) bool {
+			status, _ := c.do("n1", http.MethodPut, keyOf(id, 2, 0), []byte("v"))
+			return status/100 == 2
+		}
+		isRemoved := func(id partition.ID) bool { return !c.coordinators.currentMap().Partitions[id].InSync("n3") }
+		waittest.Eventually(t, "writes accepted by n1", func() bool { return put(0) && put(1) })
+		c.network.Delay("n3", "n1", 400*time.Millisecond)
+		waittest.Eventually(t, "n3 removed from partition 0", func() bool { return put(0) && isRemoved(0) })
+		put(1)
+		waittest.Eventually(t, "n3 removed from partition 1", func() bool { return isRemoved(1) })
+	})
+}
+
 // keyOf returns the n-th key of a partition.
 func keyOf(id partition.ID, partitions, n int) string {
 	for i := 0; ; i++ {

@@ -27,6 +27,7 @@ type disk struct {
 	oldestPending instant // when the first pending record was written
 	slowUntil     instant // until then, a sync takes up to 1.5 s
 	verySlowUntil instant // until then, every sync takes 0.7 s
+	stallsUntil   instant // until then, the disk stops for stallTime in every stallPeriod
 }
 
 // pendingRecord is a record of the WAL.
@@ -220,6 +221,8 @@ func (d *disk) syncTime() time.Duration {
 		return w.between(300*time.Microsecond, 3*time.Millisecond)
 	case w.now < d.verySlowUntil:
 		return 700 * time.Millisecond
+	case w.now < d.stallsUntil && time.Duration(w.now)%stallPeriod < stallTime:
+		return stallTime - time.Duration(w.now)%stallPeriod
 	case w.now < d.slowUntil:
 		return w.between(100*time.Millisecond, 1500*time.Millisecond)
 	case w.chance(w.profile.slowSyncs):

@@ -36,7 +36,7 @@ func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *execu
 	g.replicas = replica.NewExecutorGroup(replica.Config{
 		Self:    p.self,
 		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention, DegradedLogRetention: degradedRetentionFactor * w.profile.logRetention,
-		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p,
+		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p, DetectSlow: p.slowDetector.Update,
 		Owns: func(id partition.ID) bool { return p.group(id) == g },
 	})
 	return g

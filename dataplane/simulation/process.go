@@ -15,6 +15,7 @@ type process struct {
 	self                  replica.Peer
 	highestClusterVersion partition.ClusterVersion
 	groups                []*executorGroup
+	slowDetector          *replica.SlowDetector
 	states                []*replicaState // the state of each partition; nil without a copy
 	views                 []*replica.View // the published view of each partition
 	leases                []replica.Time  // the expiry of each view's lease, when it was last checked
@@ -50,6 +51,7 @@ func (n *node) newProcess() *process {
 		registrationState: registrationState{accepted: starts.accepted, acceptedVersion: starts.acceptedVersion, unaccepted: slices.Clone(starts.unaccepted)},
 	}
 	p.watches = w.newWatchFeeds()
+	p.slowDetector = replica.NewSlowDetector(p.self, w.timings)
 	heldPromise := n.disk.heldPromise
 	n.disk.heldPromise = max(heldPromise, w.timings.Promise) // the disk syncs this value before the first promise
 	for number := range w.profile.groups {

@@ -80,6 +80,7 @@ func TestSlowNodeDelaysWritesBriefly(t *testing.T) {
 		isPrimary bool
 	}{
 		{"disk of a secondary", func(w *world, n *node) { n.disk.verySlowUntil = w.now.add(time.Minute) }, false},
+		{"stalling disk of a secondary", func(w *world, n *node) { n.disk.stallsUntil = w.now.add(time.Minute) }, false},
 		{"process of a secondary", func(w *world, n *node) { w.stutter(n, w.now.add(time.Minute)) }, false},
 		{"disk of a primary", func(w *world, n *node) { n.disk.verySlowUntil = w.now.add(time.Minute) }, true},
 	} {

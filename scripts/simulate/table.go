@@ -29,7 +29,7 @@ const (
 )
 
 func allRules() []rule {
-	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules, transactionWalkRules, coordinatorRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
+	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules, transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
@@ -224,4 +224,13 @@ var nodeRules = []rule{
 var lateDuplicateRules = []rule{
 	{"Q3 a request below the lowest in-flight ID is applied", []edit{{replicaDir + "propose.go",
 		"	case forgotten:\n", "	case forgotten && false:\n"}}},
+}
+
+// slowNodeRules has the rules for slow nodes. Their absence loses no data, so only tests notice it.
+var slowNodeRules = []rule{
+	{"C7 only slow seconds in a row add up", []edit{{replicaDir + "slow_detector.go", "d.round - slowWindowFactor*d.slowRounds()", "d.round - d.slowRounds()"}}},
+	{"C7 a node is slow although the others stall as often", []edit{{replicaDir + "slow_detector.go", "otherStallWeight = 4", "otherStallWeight = 0"}}},
+	{"C7 a node is compared with old times of others", []edit{{replicaDir + "slow_detector.go", " && d.round-o.latest().number < recentRounds", ""}}},
+	{"C7 a slow replica is removed only while a write waits for it", []edit{{replicaDir + "slow.go",
+		"r.group.now.Sub(r.appendedAt) < r.group.cfg.Timings.SlowReplicaAfter", "pr.match < r.log.last().Sequence"}}},
 }

@@ -138,6 +138,7 @@ var testedRules = map[test][]rule{
 	{"dataplane/simulation/walk", "^TestWalk$/^replication$", failedWalk}:                           walkRules,
 	{"dataplane/simulation", "^TestCompetingTransactions", failedTest}:                              lockOrderRules,
 	{replicaDir, "^TestLateDuplicateOfClosedRequest", failedTest}:                                   lateDuplicateRules,
+	{replicaDir, "Slow|Stall", failedTest}:                                                          slowNodeRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,

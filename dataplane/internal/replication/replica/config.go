@@ -19,7 +19,7 @@ type Timings struct {
 	ChangeRetry       time.Duration // the time between two proposals of the same change
 	ReadmitBackoff    time.Duration // a replica removed twice in a minute is readmitted after this long, doubled each time (K3)
 	HashCheckInterval time.Duration // the time between two comparisons of the replicas' hashes
-	SlowReplicaAfter  time.Duration // a replica that is slow for this long is removed, or hands over (C7, C8); negative: never
+	SlowReplicaAfter  time.Duration // a replica whose slow seconds add up to this is removed, or hands over (C7, C8); negative: never
 	SteadyAfter       time.Duration // a removed slow replica is readmitted after this long without being slow (C7)
 }
 
@@ -49,6 +49,9 @@ type Config struct {
 	// EarlierPromise is the longest promise that an earlier incarnation may have given; zero for a
 	// new store (L2, L5).
 	EarlierPromise time.Duration
+	// DetectSlow calls Update of the SlowDetector that all executor groups of the node share; nil: the group has
+	// a detector of its own.
+	DetectSlow func(Time, AckTimes) (Speeds, []Observation)
 	// Driver keeps the states of the replicas, and gets their views.
 	Driver Driver
 }
@@ -72,18 +75,25 @@ type Driver interface {
 // Unlimited is a number of bytes that sets no limit: see SetLearnerLogLimit and AllowCatchUp.
 const Unlimited = -1
 
+func (t *Timings) setDefaults() {
+	if *t == (Timings{}) {
+		*t = DefaultTimings()
+	}
+	if t.HashCheckInterval == 0 {
+		t.HashCheckInterval = DefaultTimings().HashCheckInterval
+	}
+	if t.SlowReplicaAfter == 0 {
+		t.SlowReplicaAfter = DefaultTimings().SlowReplicaAfter
+	}
+	if t.SteadyAfter == 0 {
+		t.SteadyAfter = DefaultTimings().SteadyAfter
+	}
+}
+
 func (c *Config) setDefaults() {
-	if c.Timings == (Timings{}) {
-		c.Timings = DefaultTimings()
-	}
-	if c.Timings.HashCheckInterval == 0 {
-		c.Timings.HashCheckInterval = DefaultTimings().HashCheckInterval
-	}
-	if c.Timings.SlowReplicaAfter == 0 {
-		c.Timings.SlowReplicaAfter = DefaultTimings().SlowReplicaAfter
-	}
-	if c.Timings.SteadyAfter == 0 {
-		c.Timings.SteadyAfter = DefaultTimings().SteadyAfter
+	c.Timings.setDefaults()
+	if c.DetectSlow == nil {
+		c.DetectSlow = NewSlowDetector(c.Self, c.Timings).Update
 	}
 	if c.MaxAppendBytes == 0 {
 		c.MaxAppendBytes = 1 << 20

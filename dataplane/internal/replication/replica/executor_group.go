@@ -59,7 +59,8 @@ type ExecutorGroup struct {
 	pacing           pacing
 	commitsUpdatedAt Time // when idle replicas were last notified of commits before a tick
 	throttle         throttle
-	delays           delays
+	ackTimes         AckTimes // the times that were measured since the last tick
+	speeds           Speeds
 	learnerLogLimit  int    // the most bytes of log that stay in memory for one learner alone
 	preparedBytes    int    // the size of the locks of all replicas
 	lastSnapshotID   uint64 // the highest ID of this incarnation's snapshot requests

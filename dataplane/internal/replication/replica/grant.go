@@ -96,7 +96,7 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 		return false
 	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != to.incarnation:
 		return false // the keys of entries that the replica lacks would look clean (R1)
-	case r.recallingGrants, r.isAvoidingFull(), r.move.successor != noNode, r.move.outgoing == pr.node, r.group.delays.disk.slow, to.isSlow && r.mayRemoveSlow(pr), r.isMarked():
+	case r.recallingGrants, r.isAvoidingFull(), r.move.successor != noNode, r.move.outgoing == pr.node, r.group.hasSlowDisk(), to.isSlow && r.mayRemoveSlow(pr), r.isMarked():
 		return false // the change that is planned would wait for the grant
 	}
 	// The grants of an earlier incarnation, at another address, must expire first.

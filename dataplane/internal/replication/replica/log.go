@@ -19,6 +19,7 @@ func (r *replica) appendEntry(e *entry.Entry) {
 	r.dirtyKeys.add(e)
 	r.transactions.appended(e)
 	r.log.append(e)
+	r.appendedAt = r.group.now
 	if r.log.bytes(r.durable, e.Sequence) <= maxTimedBytes {
 		r.diskTimer.start(e.Sequence, r.group.now)
 	}
@@ -98,7 +99,7 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 	}
 	if last.Sequence > r.durable && r.log.has(last) { // the sync does not count if another entry has replaced the last one
 		r.durable = last.Sequence
-		r.diskTimer.stop(r.durable, r.group.now, &r.group.delays.disk)
+		r.measureSync()
 	}
 	r.maybeVerify()
 	switch r.role {

@@ -69,11 +69,12 @@ type localData struct {
 	adoptedConf    *partition.Configuration // the configuration of that epoch
 	adoptedDurable partition.Epoch          // the highest epoch on disk
 
-	state     State // nil: this node has no copy
-	log       window
-	clock     loggedClock
-	diskTimer stopwatch
-	dirtyKeys *DirtyKeys // readers outside the executor see the keys of the entries after applied
+	state      State // nil: this node has no copy
+	log        window
+	clock      loggedClock
+	appendedAt Time // when this incarnation last appended an entry
+	diskTimer  stopwatch
+	dirtyKeys  *DirtyKeys // readers outside the executor see the keys of the entries after applied
 
 	durable   uint64 // entries up to this sequence are on disk
 	committed uint64

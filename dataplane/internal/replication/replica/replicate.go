@@ -197,7 +197,7 @@ func (r *replica) onAck(from Peer, m *Message) {
 		pr.next = max(pr.next, pr.match+1)
 		pr.progressAt = r.group.now
 		pr.snapshot.failures = 0
-		r.measureAck(pr)
+		r.measureAck(from, pr)
 	}
 	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, so the primary resends the update
 	if pr.match+1 >= pr.next {

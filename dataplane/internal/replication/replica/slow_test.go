@@ -15,6 +15,7 @@ type slowDisks struct {
 	*cluster
 	primary      partition.NodeID
 	ackDelay     map[partition.NodeID]time.Duration
+	stallsAt     map[partition.NodeID]time.Duration // these disks stop for 600 ms every 3 s, from this offset on
 	delayed      []lateAck
 	syncedAt     Time // when the primary's disk last synced
 	writes       int
@@ -55,6 +56,9 @@ func (s *slowDisks) idle(d time.Duration) {
 		own.stalled = s.ackDelay[s.primary] > 0 && s.now.Sub(s.syncedAt) < s.ackDelay[s.primary]
 		if !own.stalled {
 			s.syncedAt = s.now
+		}
+		for id, offset := range s.stallsAt {
+			s.nodes[id].stalled = (time.Duration(s.now)-offset)%(3*time.Second) < 600*time.Millisecond
 		}
 		s.advance(25 * time.Millisecond)
 		for _, h := range s.held {
@@ -132,6 +136,60 @@ func TestStutteringReplicaIsSlow(t *testing.T) { // C7
 	}
 }
 
+// A disk that stalls is quick most of the time, also while its replica is a learner.
+func TestStallingDiskStaysRemoved(t *testing.T) { // C7, C8
+	t.Parallel()
+	for id, within := range map[partition.NodeID]time.Duration{
+		"n3": 35 * time.Second,
+		"n1": 70 * time.Second, // the primary hands over, and its successor has not measured it yet
+	} {
+		s := newSlowDisks(t, 3)
+		s.stallsAt = map[partition.NodeID]time.Duration{id: 0}
+		s.write(within)
+		if s.inSync(id) {
+			t.Fatalf("%s is in sync after %v", id, within)
+		}
+		version := s.m.Version
+		s.write(5 * time.Minute)
+		if s.m.Version != version {
+			t.Errorf("the map changed %d times while %s kept stalling, want no change", s.m.Version-version, id)
+		}
+		s.stallsAt = nil
+		s.nodes[id].stalled = false
+		s.write(65 * time.Second)
+		if !s.inSync(id) {
+			t.Errorf("%s is not in sync 65 s after its last stall", id)
+		}
+	}
+}
+
+func TestDisksThatStallInTurnAreKept(t *testing.T) { // C7, C8
+	t.Parallel()
+	s := newSlowDisks(t, 3)
+	s.stallsAt = map[partition.NodeID]time.Duration{"n1": 0, "n2": time.Second, "n3": 2 * time.Second}
+	s.write(2 * time.Minute)
+	if len(s.proposed) > 0 {
+		t.Errorf("got proposals %+v, want none", s.proposed)
+	}
+}
+
+// The writes of other partitions have shown that n3 is slow. No write of this partition waits for it.
+func TestSlowNodeLeavesPartitionWithRecentWrite(t *testing.T) { // C7
+	t.Parallel()
+	for idle, wantInSync := range map[time.Duration]bool{5 * time.Second: false, 15 * time.Second: true} {
+		s := newSlowDisks(t, 3)
+		s.write(time.Second)
+		s.idle(idle)
+		s.nodes["n1"].group.cfg.DetectSlow = func(Time, AckTimes) (Speeds, []Observation) {
+			return Speeds{slow: []Peer{s.nodes["n3"].self}, detections: 1}, nil
+		}
+		s.idle(time.Second)
+		if s.inSync("n3") != wantInSync {
+			t.Errorf("%v after the last write: got n3 in sync %t, want %t", idle, s.inSync("n3"), wantInSync)
+		}
+	}
+}
+
 // Without writes a slow replica delays nothing.
 func TestIdlePartitionKeepsSlowReplica(t *testing.T) { // C7
 	t.Parallel()
@@ -177,8 +235,8 @@ func TestPrimaryWithSlowDiskHandsOver(t *testing.T) { // C8
 		t.Fatalf("got proposals %+v after 8 s, want none", s.proposed)
 	}
 	s.write(6 * time.Second)
-	if s.m.Partitions[0].Primary == "n1" || !s.nodes["n1"].group.delays.disk.slow {
-		t.Fatalf("primary is %s, n1's disk is slow: %t; want another primary, and true", s.m.Partitions[0].Primary, s.nodes["n1"].group.delays.disk.slow)
+	if s.m.Partitions[0].Primary == "n1" || !s.nodes["n1"].group.hasSlowDisk() {
+		t.Fatalf("primary is %s, n1's disk is slow: %t; want another primary, and true", s.m.Partitions[0].Primary, s.nodes["n1"].group.hasSlowDisk())
 	}
 	for _, c := range s.proposed {
 		if c.Proposer == "n1" && len(c.Replicas) < 3 {

@@ -66,10 +66,10 @@ func (g *ExecutorGroup) Tick(now Time) {
 			c.since = g.now
 			g.connections[node] = c
 		}
-		g.delays.discard()
+		g.ackTimes = g.ackTimes[:0]
 		g.schedule.allDue = true
 	}
-	g.compareDelays()
+	g.updateSpeeds()
 	g.releaseDelayed()
 	due := g.schedule.takeDue(g.now)
 	for _, r := range due {
@@ -144,7 +144,7 @@ func (r *replica) quiescentUntil() Time {
 		return NoTime
 	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone && len(r.transactions.byID) == 0:
 		return never
-	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.group.delays.disk.slow,
+	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.group.hasSlowDisk(),
 		len(r.transactions.byID) > 0, len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
 		return NoTime
 	}
@@ -158,7 +158,7 @@ func (r *replica) quiescentUntil() Time {
 // for that replica.
 func (r *replica) needsAttention(pr *progress) bool {
 	return !pr.inSync || pr.state != stateReplicate || !pr.knowsEpoch || pr.inflight ||
-		pr.match < r.committed || pr.sentCommit < r.committed || !r.group.connections[pr.node].up
+		pr.match < r.committed || pr.sentCommit < r.committed || !r.group.connections[pr.node].up || r.delaysWrites(pr)
 }
 
 // Quiescent describes the replicas of an executor group that have nothing to do.

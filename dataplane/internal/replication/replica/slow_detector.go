@@ -1,0 +1,255 @@
+package replica
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+const (
+	// slowCheckInterval is the length of a round: the nodes' times are compared at its end.
+	slowCheckInterval = time.Second
+	// slowAck is the least acknowledgement time that counts as slow.
+	slowAck = 100 * time.Millisecond
+	// slowAckFactor is the factor by which a node is slower than the others in a slow round.
+	slowAckFactor = 10
+	// slowWindowFactor is the length of the window in which slow rounds add up, in multiples of SlowReplicaAfter.
+	// So a disk that stalls in every fifth second becomes slow.
+	slowWindowFactor = 5
+	// otherStallWeight is how many slow rounds of a node are cancelled by one stall of the others. With random stalls
+	// at all nodes, chance gives one node ten slow rounds far more often than it gives the others none.
+	otherStallWeight = 4
+	// recentRounds is for how many rounds a node's time is compared with those of others. An older time may be from
+	// before a load that now slows all nodes.
+	recentRounds = 3
+)
+
+// AckTimes has how long nodes took to write entries to disk. The disk of this node counts as a node.
+type AckTimes []ackSums
+
+// ackSums are the sums of one node's times and of their squares, in nanoseconds.
+type ackSums struct {
+	peer         Peer
+	sum, squares float64
+}
+
+func (a *AckTimes) add(peer Peer, took time.Duration) {
+	t := float64(max(took, 1)) // mean divides by the sum
+	a.merge(ackSums{peer: peer, sum: t, squares: t * t})
+}
+
+func (a *AckTimes) merge(more ackSums) {
+	for i := range *a {
+		if s := &(*a)[i]; s.peer == more.peer {
+			s.sum += more.sum
+			s.squares += more.squares
+			return
+		}
+	}
+	*a = append(*a, more)
+}
+
+// mean is weighted by duration, because more requests meet a long wait than a short one. So a process that stops
+// repeatedly is as slow as its stops are long.
+func (s ackSums) mean() time.Duration { return time.Duration(s.squares / s.sum) }
+
+// Speeds is the immutable result of a round.
+type Speeds struct {
+	ackTimes   map[Peer]time.Duration // a slow node has the time of its last slow round, any other its latest time
+	slow       []Peer
+	detections int // how often a node has become slow
+}
+
+// SlowDetector finds the slow nodes (C7), from the times of all executor groups of a node. One group alone may have
+// too few writes to meet each stall. A SlowDetector is not safe for concurrent use.
+type SlowDetector struct {
+	self    Peer
+	timings Timings
+
+	round     int // only rounds with measurements count
+	startedAt Time
+	times     AckTimes // the times of this round
+	nodes     map[Peer]*ackHistory
+	speeds    Speeds
+}
+
+// NewSlowDetector returns the detector of a node.
+func NewSlowDetector(self Peer, timings Timings) *SlowDetector {
+	timings.setDefaults()
+	return &SlowDetector{self: self, timings: timings, nodes: map[Peer]*ackHistory{}}
+}
+
+// Update adds an executor group's times, and ends the round if it is over. It returns the result of the last round,
+// and an observation for each node that has become slow in this call.
+func (d *SlowDetector) Update(now Time, times AckTimes) (Speeds, []Observation) {
+	if d.timings.SlowReplicaAfter < 0 {
+		return Speeds{}, nil
+	}
+	for _, s := range times {
+		d.times.merge(s)
+	}
+	isIdle := len(d.times) == 0 && len(d.speeds.slow) == 0
+	if isIdle || now.Sub(d.startedAt) < slowCheckInterval {
+		return d.speeds, nil
+	}
+	d.startedAt = now
+	d.recordRound()
+	observations := d.compare(now)
+	d.times = d.times[:0]
+	d.publish(now)
+	return d.speeds, observations
+}
+
+// slowRounds returns how many slow rounds make a node slow.
+func (d *SlowDetector) slowRounds() int {
+	return int((d.timings.SlowReplicaAfter + slowCheckInterval - 1) / slowCheckInterval)
+}
+
+// recordRound adds this round's times to the histories, and forgets the rounds before the window.
+func (d *SlowDetector) recordRound() {
+	if len(d.times) == 0 {
+		return
+	}
+	d.round++
+	for _, s := range d.times {
+		if d.nodes[s.peer] == nil {
+			d.nodes[s.peer] = &ackHistory{}
+		}
+		h := d.nodes[s.peer]
+		h.rounds = append(h.rounds, ackRound{number: d.round, ackTime: s.mean()})
+	}
+	lastForgotten := d.round - slowWindowFactor*d.slowRounds()
+	for _, h := range d.nodes {
+		for len(h.rounds) > 0 && h.rounds[0].number <= lastForgotten {
+			h.rounds = h.rounds[1:]
+		}
+	}
+}
+
+// compare marks the nodes for which this round was slow, and reports those that become slow.
+func (d *SlowDetector) compare(now Time) (observations []Observation) {
+	for _, s := range d.times {
+		if s.mean() < slowAck {
+			continue
+		}
+		h := d.nodes[s.peer]
+		others := d.comparableWith(h)
+		if len(others) == 0 || !isMuchSlower(s.mean(), d.usualTime(s.peer, others)) {
+			continue
+		}
+		h.latest().isSlow = true
+		h.slowAt = now
+		h.slowTime = s.mean()
+		if !h.isSlow && h.standsOut(others, d.slowRounds()) {
+			h.isSlow = true
+			d.speeds.detections++
+			observations = append(observations, Observation{Kind: SlowNode, Slow: s.peer.Node, AckTime: h.slowTime})
+		}
+	}
+	return observations
+}
+
+// comparableWith returns the other nodes that have a recent time and are not slow. A slow disk of this node stays
+// in the list: all writes of its primaries wait for it, so the removal of an equally slow node would not help.
+func (d *SlowDetector) comparableWith(h *ackHistory) (others []*ackHistory) {
+	for peer, o := range d.nodes {
+		isRecent := len(o.rounds) > 0 && d.round-o.latest().number < recentRounds
+		if o != h && isRecent && (!o.isSlow || peer == d.self) {
+			others = append(others, o)
+		}
+	}
+	return others
+}
+
+// usualTime returns the time that a node is compared with: the median of the others. This node's disk is compared
+// with the quickest of them, because their times include the network.
+func (d *SlowDetector) usualTime(peer Peer, others []*ackHistory) time.Duration {
+	times := make([]time.Duration, len(others))
+	for i, o := range others {
+		times[i] = o.latest().ackTime
+	}
+	if peer == d.self {
+		return slices.Min(times)
+	}
+	return upperMedian(times)
+}
+
+// publish ends the slowness of steady nodes, and replaces the speeds.
+func (d *SlowDetector) publish(now Time) {
+	maps.DeleteFunc(d.nodes, func(_ Peer, h *ackHistory) bool {
+		if h.isSlow {
+			return now.Sub(h.slowAt) >= d.timings.SteadyAfter
+		}
+		return len(h.rounds) == 0
+	})
+	d.speeds.ackTimes = make(map[Peer]time.Duration, len(d.nodes))
+	d.speeds.slow = nil
+	for peer, h := range d.nodes {
+		if h.isSlow {
+			d.speeds.ackTimes[peer] = h.slowTime
+			d.speeds.slow = append(d.speeds.slow, peer)
+		} else {
+			d.speeds.ackTimes[peer] = h.latest().ackTime
+		}
+	}
+}
+
+// ackHistory has the times of one incarnation of a node.
+type ackHistory struct {
+	rounds   []ackRound    // the rounds of the window in which the node was measured, the oldest first
+	slowAt   Time          // the end of the last slow round
+	slowTime time.Duration // the time of that round
+	isSlow   bool          // the node stood out, and has had no SteadyAfter without a slow round since
+}
+
+type ackRound struct {
+	number  int
+	ackTime time.Duration
+	isSlow  bool
+}
+
+func (h *ackHistory) latest() *ackRound { return &h.rounds[len(h.rounds)-1] }
+
+// standsOut reports whether the node has had enough slow rounds, after the stalls of the others are deducted. Nodes
+// that are equally short of CPU or I/O stall in turn, so each has slow rounds. The removal of one would not help.
+func (h *ackHistory) standsOut(others []*ackHistory, enough int) bool {
+	var stalls []time.Duration
+	for _, r := range h.rounds {
+		if r.isSlow {
+			stalls = append(stalls, r.ackTime)
+		}
+	}
+	if len(stalls) < enough {
+		return false
+	}
+	similar := upperMedian(stalls) / 2
+	shares := make([]float64, len(others))
+	for i, o := range others {
+		shares[i] = o.shareFrom(similar)
+	}
+	otherStalls := upperMedian(shares) * float64(len(h.rounds)) // the others may have been measured in fewer rounds
+	return len(stalls)-int(otherStallWeight*otherStalls) >= enough
+}
+
+// shareFrom returns the share of the rounds in which the node took at least that long.
+func (h *ackHistory) shareFrom(ackTime time.Duration) float64 {
+	count := 0
+	for _, r := range h.rounds {
+		if r.ackTime >= ackTime {
+			count++
+		}
+	}
+	return float64(count) / float64(len(h.rounds))
+}
+
+func isMuchSlower(ackTime, than time.Duration) bool {
+	return ackTime >= slowAck && ackTime >= slowAckFactor*than
+}
+
+// upperMedian sorts the values, and returns the middle one. Of two it returns the larger: if one other node is as
+// slow, a removal does not help.
+func upperMedian[T cmp.Ordered](values []T) T {
+	slices.Sort(values)
+	return values[len(values)/2]
+}
