@@ -252,6 +252,9 @@ func (a storageAdmin) CompactionStatus() gateway.CompactionStatus {
 // PreservedReplicas implements gateway.StorageAdmin.
 func (a storageAdmin) PreservedReplicas() int { return a.engine.DiskUsage().Preserved }
 
+// SyncTime implements gateway.StorageAdmin.
+func (a storageAdmin) SyncTime() (time.Duration, bool) { return a.engine.SyncTime() }
+
 // QuarantinedFiles implements gateway.StorageAdmin.
 func (a storageAdmin) QuarantinedFiles() ([]gateway.QuarantinedFile, error) {
 	return convertFiles(a.engine.QuarantinedFiles())

@@ -2979,6 +2979,7 @@ components:
           properties:
             reads: { type: number, description: Cold reads had to queue. }
             writes: { type: number, description: "Writes were slowed, because flushes were behind." }
+        sync_time: { type: number, description: "The median seconds to write and sync a small commit of the WAL in the last 20 s; at least 0.001. Absent with too few commits." }
         preserved_replicas: { type: integer, description: Partitions with a preserved copy in this node's quarantine. }
         old_locks:
           type: array

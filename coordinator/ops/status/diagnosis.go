@@ -54,7 +54,7 @@ func diagnose(f *facts) *Status {
 		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkPreservedReplicas,
 		d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkSpace, d.checkCorruptReplicas,
-		d.checkConnections, d.checkOtherPartitions, d.checkOldLocks, d.checkDiskSaturation, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
+		d.checkConnections, d.checkOtherPartitions, d.checkOldLocks, d.checkDiskSaturation, d.checkSlowerDisks, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 		d.checkFailingRequests, d.checkZones, d.checkLoadBalance, d.checkEqualSettings, d.checkUnsupportedCommands,
 	} {
 		check()

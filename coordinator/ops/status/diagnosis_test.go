@@ -382,6 +382,15 @@ var findingCases = map[string]struct {
 		s.stats(2).DiskSaturation.Reads = 0.9
 		s.stats(3).DiskSaturation.Writes = 0.6
 	}, "warning disk-saturated", []string{"n2 and n3 are limited", "page cache queue 90 %", "flushes 60 %", "memory", "IOPS", "add nodes"}},
+	"slower disk": {func(s *scene) { s.setSyncTimes(2, 42, 3) },
+		"info slower-disk", []string{"The disk of node n2 is slower", "42 ms at n2", "other nodes it takes 2 ms", "n2 on 10.0.0.2", "`iostat -x 1`"}},
+	"disks that differ by little": {func(s *scene) { s.setSyncTimes(1, 9, 1) }, "", nil},
+	"equally busy disks":          {func(s *scene) { s.setSyncTimes(40, 90, 50) }, "", nil},
+	"slower disk of a slow node": {func(s *scene) {
+		s.setSyncTimes(2, 2, 300)
+		s.node(3).ReportedSlowBy = []partition.NodeID{"n1"}
+	}, "warning slow-node", nil},
+	"two slower disks": {func(s *scene) { s.setSyncTimes(30, 42, 1) }, "info slower-disk", []string{"The disks of nodes n1 and n2 are slower"}},
 	"too many connections": {func(s *scene) {
 		s.stats(2).Connections = 50
 		s.stats(2).RejectedConnections = 7
@@ -495,6 +504,12 @@ func (s *scene) setRequests(rates ...float64) {
 	for i, rate := range rates {
 		s.m.Nodes[i].Weight = 1
 		s.stats(i + 1).Requests = rate
+	}
+}
+
+func (s *scene) setSyncTimes(milliseconds ...time.Duration) {
+	for i, ms := range milliseconds {
+		s.stats(i + 1).SyncTime = mapjson.Seconds(ms * time.Millisecond)
 	}
 }
 

@@ -129,6 +129,45 @@ func (d *diagnosis) checkDiskSaturation() {
 	})
 }
 
+// A disk is slower if its syncs take slowerDiskFactor times as long as those of the others, and slowerDiskMargin more.
+const (
+	slowerDiskFactor = 3
+	slowerDiskMargin = 10 * time.Millisecond
+)
+
+// checkSlowerDisks names the disks that delay writes, but too little for the removal of their replicas (rule C7).
+func (d *diagnosis) checkSlowerDisks() {
+	var times []time.Duration
+	for i := range d.out.Nodes {
+		if s := d.out.Nodes[i].Stats; s != nil && s.SyncTime > 0 {
+			times = append(times, time.Duration(s.SyncTime))
+		}
+	}
+	if len(times) < 2 {
+		return
+	}
+	slices.Sort(times)
+	usual := times[(len(times)-2)/2] // for a slower disk, this is the lower median of the others
+	limit := max(slowerDiskFactor*usual, usual+slowerDiskMargin)
+	nodes := d.nodesWhere(func(n *Node) bool {
+		hasWarning := n.State != live || len(n.ReportedSlowBy) > 0
+		return !hasWarning && n.Stats != nil && time.Duration(n.Stats.SyncTime) >= limit
+	})
+	if len(nodes) == 0 {
+		return
+	}
+	d.add(Finding{
+		Code: "slower-disk", Severity: Info, Nodes: nodes, Runbook: "A disk is slower than the others",
+		Title: fmt.Sprintf(english.PluralWord(len(nodes), "The disk of node %s is", "The disks of nodes %s are"), list(nodes)) + " slower than the others.",
+		Detail: d.eachNode(nodes, func(n *Node) string {
+			return fmt.Sprintf("An fsync takes %d ms at %s.", time.Duration(n.Stats.SyncTime).Milliseconds(), n.ID)
+		}) + fmt.Sprintf(" At other nodes it takes %d ms.", usual.Milliseconds()),
+		ToDo: fmt.Sprintf("Check the disk of %s, for example with `iostat -x 1`. Compare its type and its limits with those of the other disks.", d.listWithHosts(nodes)),
+		Wait: "Holdfast removes replicas only from a node that takes at least 100 ms, and ten times as long as the others.",
+		Risk: "A write waits for every in-sync replica, so it is as slow as the slowest of their disks.",
+	})
+}
+
 // checkOldLocks reports the keys that transactions keep locked, and the partitions that the locks wait for.
 func (d *diagnosis) checkOldLocks() {
 	nodes := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && len(n.Stats.OldLocks) > 0 })

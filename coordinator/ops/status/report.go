@@ -69,6 +69,8 @@ type Stats struct {
 	DiskOwn int64 `json:"disk_own,omitempty"`
 	// DiskSaturation is zero while the disk keeps up with the requests.
 	DiskSaturation DiskSaturation `json:"disk_saturation,omitzero"`
+	// SyncTime is the median time to write and sync a small commit of the WAL in the last 20 s, and at least 1 ms.
+	SyncTime mapjson.Seconds `json:"sync_time,omitempty"`
 	// LargestReplica is the replica with the most bytes of keys and values.
 	LargestReplica ReplicaSize `json:"largest_replica,omitzero"`
 	// MemoryUsed is the memory of the Go runtime, and MemoryLimit is its soft limit: the sum of the node's budgets.

@@ -33,6 +33,7 @@ type walWriter struct {
 	lastIdle  atomic.Uint64 // index of the last batch that has only idle records
 	idle      idleTimer     // writeIdleRecord owns the timer
 	isBlocked atomic.Bool   // the writer waits for disk space or another resource
+	syncTimes syncTimes
 
 	mu           sync.Mutex // mu guards the fields up to closing
 	wake         *sync.Cond
@@ -228,7 +229,9 @@ func (w *walWriter) commit() error {
 	w.metrics.commits.Inc()
 	w.metrics.commitRecords.Observe(float64(w.recordCount))
 	w.metrics.writtenBytes.Add(float64(len(w.buf)))
-	w.metrics.commitSeconds.Observe(time.Since(start).Seconds())
+	took := time.Since(start)
+	w.metrics.commitSeconds.Observe(took.Seconds())
+	w.syncTimes.add(start, took, len(w.buf))
 	w.retention.addBytes(len(w.buf))
 	w.metrics.walBytes.Set(float64(w.retention.bytes()))
 	w.buf = w.buf[:0]

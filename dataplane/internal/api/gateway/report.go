@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // getReport returns the node's own stats, and the parts that the parameter "with" names.
@@ -77,6 +78,9 @@ func (g *Gateway) stats() status.Stats {
 	if g.storage != nil {
 		f.DiskOwn, f.DiskUsed, f.DiskTotal = g.storage.Disk()
 		f.PreservedReplicas = g.storage.PreservedReplicas()
+		if took, isKnown := g.storage.SyncTime(); isKnown {
+			f.SyncTime = mapjson.Seconds(max(took, time.Millisecond)) // the JSON has milliseconds, and zero means unknown
+		}
 		for _, size := range g.storage.ReplicaSizes() {
 			if size.Bytes > f.LargestReplica.Bytes {
 				f.LargestReplica = size

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 func reportOf(t *testing.T, r response) (report status.Report) {
@@ -47,6 +48,7 @@ func TestReportHasStats(t *testing.T) {
 		want := status.Stats{
 			Started: started.UTC(), Version: "1.2", Requests: 5, DiskOwn: 20, LargestReplica: new(fakeStorage).ReplicaSizes()[0], DiskUsed: 30, DiskTotal: 100, MemoryUsed: r.Stats.MemoryUsed, MemoryLimit: r.Stats.MemoryLimit,
 			Connections: 1, MaxConnections: 50, CertificateExpires: started.Add(time.Hour).UTC(), CPUUsed: r.Stats.CPUUsed, CPULimit: runtime.GOMAXPROCS(0),
+			SyncTime: mapjson.Seconds(time.Millisecond),
 		}
 		if !reflect.DeepEqual(r, status.Report{Node: "n4", Stats: want}) || want.MemoryUsed < 1<<20 {
 			t.Errorf("got %+v, want %+v", r, want)

@@ -22,6 +22,8 @@ type StorageAdmin interface {
 	CompactionStatus() CompactionStatus
 	// PreservedReplicas counts the partitions with a preserved copy in the quarantine. It does not wait for the disk.
 	PreservedReplicas() int
+	// SyncTime returns the median duration of the WAL's recent small commits, or false if there were too few.
+	SyncTime() (time.Duration, bool)
 	// QuarantinedFiles returns the files of corrupt replicas, the oldest first.
 	QuarantinedFiles() ([]QuarantinedFile, error)
 	// EmptyQuarantine deletes these files and returns them.

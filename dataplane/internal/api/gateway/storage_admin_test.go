@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
@@ -35,6 +36,8 @@ func (d *fakeStorage) CompactionStatus() CompactionStatus {
 }
 
 func (d *fakeStorage) PreservedReplicas() int { return 0 }
+
+func (d *fakeStorage) SyncTime() (time.Duration, bool) { return 200 * time.Microsecond, true }
 
 func (d *fakeStorage) QuarantinedFiles() ([]QuarantinedFile, error) {
 	return []QuarantinedFile{{Partition: 3, Bytes: 5}, {Partition: 4, Bytes: 6}}, d.err
