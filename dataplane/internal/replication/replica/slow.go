@@ -98,7 +98,7 @@ func (g *ExecutorGroup) SlowNodes() (nodes []partition.NodeID) {
 // and is added again once its node is steady.
 func (r *replica) avoidSlow() {
 	if r.group.hasSlowDisk() {
-		if to := r.quickestReplica(); to != noNode {
+		if to := r.quickerReplica(); to != noNode {
 			r.handOver(to, fmt.Sprintf("the disk of %s is slow", r.self()))
 		}
 		return
@@ -128,19 +128,19 @@ func (r *replica) mayRemoveSlow(pr *progress) bool {
 	})
 }
 
-// quickestReplica returns the in-sync replica on the quickest node, if that node is much quicker than
-// this node's disk; otherwise noNode.
-func (r *replica) quickestReplica() partition.NodeID {
+// quickerReplica returns an in-sync replica on a node that is much quicker than this node's disk, or noNode. The
+// choice depends on the partition, so that one node does not get all primaries.
+func (r *replica) quickerReplica() partition.NodeID {
 	g := r.group
-	best := noNode
+	var quicker []partition.NodeID
 	for _, pr := range r.progress {
 		ackTime := g.ackTime(pr.node)
-		if pr.inSync && !g.isSlow(pr.node) && ackTime > 0 && (best == noNode || ackTime < g.ackTime(best)) {
-			best = pr.node
+		if pr.inSync && !g.isSlow(pr.node) && ackTime > 0 && isMuchSlower(g.speeds.ackTimes[g.cfg.Self], ackTime) {
+			quicker = append(quicker, pr.node)
 		}
 	}
-	if best == noNode || !isMuchSlower(g.speeds.ackTimes[g.cfg.Self], g.ackTime(best)) {
+	if len(quicker) == 0 {
 		return noNode
 	}
-	return best
+	return quicker[int(r.id)%len(quicker)]
 }
