@@ -175,3 +175,47 @@ func TestPrimariesOfAccuserAreSpread(t *testing.T) {
 		t.Errorf("got primaries %v, want 4 each on n2 and n3", counts)
 	}
 }
+
+// Accusations at one moment share a survey, but not across a heartbeat or an election.
+func TestAccusationSeesLatestHealth(t *testing.T) {
+	t.Parallel()
+	w := newTestDetector(t, 3, 2, "n1 n2 n3")
+	w.mustStayIdle(3 * time.Second)
+	w.silentNodes["n2"] = true
+	w.silentNodes["n3"] = true
+	w.runUntilCommands(2 * time.Second)
+	c := proposal("n1", "n1")
+	c.Epoch = 1
+	mustChoose := func(want partition.NodeID) {
+		t.Helper()
+		if got, _ := w.d.EvaluateAccusation(w.now, w.m.Map(), c); got.Primary != want {
+			t.Errorf("got %+v, want the primary %q", got, want)
+		}
+	}
+	mustChoose("n1")
+	heartbeatOf("n2", Report{})(w)
+	mustChoose("n2")
+	w.d.BecameLeader(w.now)
+	mustChoose("") // the state of n3 is unknown
+}
+
+// BenchmarkAccusations evaluates what the primaries of 400 nodes propose when the larger of two zones has failed.
+// The leader's detector does nothing else meanwhile.
+func BenchmarkAccusations(b *testing.B) {
+	w := newTestDetector(b, 400, 2, slices.Repeat([]string{"n1 n2 n3"}, 1024)...)
+	w.mustStayIdle(3 * time.Second)
+	w.silentNodes["n2"] = true
+	w.silentNodes["n3"] = true
+	w.runUntilCommands(2 * time.Second)
+	for b.Loop() {
+		w.sendHeartbeats()
+		for _, p := range w.m.Map().Partitions {
+			c := proposal("n1", "n1")
+			c.Partition = p.ID
+			c.Epoch = p.Epoch
+			if got, _ := w.d.EvaluateAccusation(w.now, w.m.Map(), c); got.Primary != "n1" {
+				b.Fatalf("got %+v, want the proposal", got)
+			}
+		}
+	}
+}

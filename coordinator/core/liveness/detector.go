@@ -65,6 +65,7 @@ type Detector struct {
 	previousComparisons map[partition.NodeID]mapComparison // the comparisons from before electedAt
 
 	accused       accusedCounts
+	lastSurvey    accusationSurvey // a heartbeat or a reset clears it
 	idleSituation situation
 }
 
@@ -100,7 +101,7 @@ type nodeState struct {
 }
 
 // New returns a detector that has received no heartbeats. It starts with its first call.
-// The caller calls Tick after each tickInterval.
+// The caller calls Tick or Watch after each tickInterval.
 func New(tickInterval time.Duration) *Detector {
 	return &Detector{
 		tickInterval: tickInterval, incarnations: map[NodeIncarnation]*incarnationState{}, nodes: map[partition.NodeID]*nodeState{},
@@ -151,11 +152,13 @@ func (d *Detector) reset(now time.Duration) {
 	d.versions = nil
 	clear(d.unservedPartitions)
 	d.idleSituation = situation{}
+	d.lastSurvey = accusationSurvey{}
 }
 
 // Heartbeat records a heartbeat of a process.
 func (d *Detector) Heartbeat(now time.Duration, key NodeIncarnation, r Report) {
 	d.ensureStarted(now)
+	d.lastSurvey = accusationSurvey{}
 	b := d.incarnations[key]
 	if b == nil {
 		b = &incarnationState{continuousSince: now}

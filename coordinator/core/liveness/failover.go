@@ -15,10 +15,7 @@ import (
 // replicas, and confirmations. Until a command has changed the map, the next Tick returns the command again.
 // That is harmless, because commands are compare-and-sets.
 func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
-	d.resetAfterPause(now)
-	d.lastTick = now
-	d.forgetIncarnations(now, m)
-	health := d.Survey(now, m)
+	health := d.Watch(now, m)
 	var commands []state.Command
 	if current := situationOf(m, health); !d.idleSituation.equal(current) {
 		commands = d.planner(now, m, health).plan()
@@ -27,6 +24,14 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 		}
 	}
 	return append(commands, d.proposeConfirmations(now, m, health)...)
+}
+
+// Watch replaces Tick while the caller cannot propose commands. It returns the health of all nodes.
+func (d *Detector) Watch(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
+	d.resetAfterPause(now)
+	d.lastTick = now
+	d.forgetIncarnations(now, m)
+	return d.Survey(now, m)
 }
 
 // situation identifies the input of a failoverPlanner. If the planner returned no commands for a situation,
@@ -356,7 +361,7 @@ func (d *Detector) EvaluateAccusation(now time.Duration, m *partition.Map, c par
 	if len(c.Replicas) >= current.MinInSync {
 		return c, true
 	}
-	health := d.Survey(now, m)
+	health := d.surveyForAccusations(now, m)
 	var alive, remaining []partition.Replica
 	for _, r := range current.Replicas {
 		if _, stays := partition.FindReplica(c.Replicas, r.Node); stays {
@@ -391,6 +396,22 @@ func (d *Detector) EvaluateAccusation(now time.Duration, m *partition.Map, c par
 		Partition: c.Partition, Epoch: c.Epoch, Primary: primary, Replicas: remaining,
 		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken", c.Proposer, joinNodes(alive)),
 	}, true
+}
+
+// accusationSurvey is the result of a Survey, with its arguments.
+type accusationSurvey struct {
+	now    time.Duration
+	m      *partition.Map
+	health map[partition.NodeID]Health
+}
+
+// surveyForAccusations is a Survey that all changes of one batch share. When a zone with two replicas of its
+// partitions fails, the primaries propose thousands of changes, and heartbeats wait while the detector evaluates them.
+func (d *Detector) surveyForAccusations(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
+	if d.lastSurvey.now != now || d.lastSurvey.m != m {
+		d.lastSurvey = accusationSurvey{now: now, m: m, health: d.Survey(now, m)}
+	}
+	return d.lastSurvey.health
 }
 
 // proposerCanVerify is canVerify for a primary's own change. It reads only the reports that it needs, because a

@@ -113,6 +113,13 @@ func (d *Detector) tick(m *partition.Map) []state.Command {
 	return d.mu.detector.Tick(d.scope.Now(), m)
 }
 
+// watch is a tick without commands.
+func (d *Detector) watch(m *partition.Map) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.detector.Watch(d.scope.Now(), m)
+}
+
 // evaluateChanges applies the rule for accusations (C4) to changes that nodes propose. It leaves out a change that
 // is too early to decide; the node proposes that change again.
 func (d *Detector) evaluateChanges(changes []partition.Change) []partition.Change {

@@ -2,6 +2,8 @@ package loops
 
 import (
 	"slices"
+	"sync"
+	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
@@ -35,41 +37,43 @@ func (l *Loops) logCorruptReplicas(node partition.NodeID, previous, current *pro
 	l.log.Error("node has corrupt replicas; each is rebuilt as soon as an intact one is live", "node", node, "corrupt", current.CorruptPartitions())
 }
 
-// livenessLoop ticks the detector. Only the leader's commands are committed, by detectorCommitLoop.
-// This loop never waits for Raft, because a late tick restarts all periods of the detector.
+// livenessLoop ticks the detector. It never waits for Raft, because a late tick restarts all periods of the
+// detector. It plans only when it can commit: a plan for a whole zone keeps heartbeats waiting for the detector.
 func (l *Loops) livenessLoop() {
+	var isCommitting atomic.Bool
 	for l.Scope.WaitTick(l.TickInterval) {
-		m := l.FSM.Map()
-		commands := l.Detector.tick(m)
-		if !l.mayChangeMap() {
+		if isCommitting.Load() || !l.mayChangeMap() {
+			l.Detector.watch(l.FSM.Map())
 			continue
 		}
+		m := l.FSM.Map()
+		commands := l.Detector.tick(m)
 		if placement := l.initialPlacement(m); placement != nil {
 			commands = append(commands, placement)
 		}
 		if len(commands) == 0 {
 			continue
 		}
-		select {
-		case l.detectorCommands <- commands:
-		default: // the last ones are being committed; the next tick returns these again if necessary
-		}
+		isCommitting.Store(true)
+		l.Scope.Go(func() {
+			defer isCommitting.Store(false)
+			l.commitDetectorCommands(commands)
+		})
 	}
 }
 
-// detectorCommitLoop commits the leader's commands, one tick's at a time.
-func (l *Loops) detectorCommitLoop() {
-	for {
-		var commands []state.Command
-		select {
-		case <-l.Scope.Context().Done():
-			return
-		case commands = <-l.detectorCommands:
-		}
-		for _, command := range commands {
+// commitDetectorCommands commits the commands of one tick concurrently. When a zone fails, each of its nodes has a
+// command, and Raft writes and replicates those that wait at the same time as one batch. Their order does not
+// matter, because a tick changes each partition at most once.
+func (l *Loops) commitDetectorCommands(commands []state.Command) {
+	var commits sync.WaitGroup
+	for _, command := range commands {
+		commits.Go(func() {
+			defer l.Scope.StopOnPanic()
 			l.commitDetectorCommand(command)
-		}
+		})
 	}
+	commits.Wait()
 }
 
 func (l *Loops) commitDetectorCommand(command state.Command) {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/rebalance"
-	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
@@ -47,15 +46,14 @@ type Loops struct {
 	Config
 	log *slog.Logger
 
-	detectorCommands chan []state.Command // livenessLoop sends, detectorCommitLoop receives
-	proposals        *proposals
-	rebalancing      rebalancing
-	reports          chan protocol.CoordinatorReport // HandleReport sends, eventsLoop receives
+	proposals   *proposals
+	rebalancing rebalancing
+	reports     chan protocol.CoordinatorReport // HandleReport sends, eventsLoop receives
 }
 
 // New returns loops that do not run yet.
 func New(c Config) *Loops {
-	l := &Loops{Config: c, log: c.Scope.Logger(), detectorCommands: make(chan []state.Command)}
+	l := &Loops{Config: c, log: c.Scope.Logger()}
 	l.reports = make(chan protocol.CoordinatorReport, maxReports)
 	l.proposals = newProposals(l.commitChanges)
 	l.rebalancing.rebalancer = rebalance.New(c.ReplaceAfter)
@@ -66,7 +64,6 @@ func New(c Config) *Loops {
 // Start starts the loops. They run until the coordinator stops.
 func (l *Loops) Start() {
 	l.Scope.Go(l.livenessLoop)
-	l.Scope.Go(l.detectorCommitLoop)
 	l.Scope.Go(l.rebalanceLoop)
 	l.Scope.Go(l.ownersLoop)
 	l.Scope.Go(l.eventsLoop)
