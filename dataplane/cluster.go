@@ -130,6 +130,9 @@ func (n *DataNode) setMap(m *partition.Map) {
 	if m.Restore.IsRunning() {
 		n.gateway.EndWatchesForRestore()
 	}
+	if n.cfg.OnMap != nil {
+		n.cfg.OnMap(m)
+	}
 }
 
 // storeSettings writes changed settings to the data directory, before the replicas act on them. Coordinators

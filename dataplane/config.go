@@ -176,6 +176,8 @@ type Config struct {
 	Registerer prometheus.Registerer
 	// Gatherer collects the metrics for /metrics.
 	Gatherer prometheus.Gatherer
+	// OnMap, if set, is called with each map that the node adopts, one at a time. It must not block, or change the map.
+	OnMap func(m *partition.Map)
 	// Failed, if set, is called once when the node cannot continue, for example because its disk
 	// failed. The process should then exit. Close waits for Failed, so Failed must not call Close.
 	Failed func(err error)

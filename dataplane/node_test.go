@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -34,6 +35,15 @@ func TestFailedNodeReportsReason(t *testing.T) {
 		if r := n.heartbeat(nil); !r.Leaving {
 			t.Error("heartbeat of a failed node: got Leaving false, want true")
 		}
+	})
+}
+
+func TestOnMapGetsAdoptedMaps(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var last atomic.Pointer[partition.Map]
+		n := newConfiguredCluster(t, 1, 8, func(c *Config) { c.OnMap = last.Store }).nodes["n1"]
+		waittest.Eventually(t, "a call with the newest map", func() bool { return last.Load() == n.cluster.Map() })
 	})
 }
 

@@ -12,7 +12,7 @@ import (
 // configuration.
 var notConfig = map[string]bool{
 	"help": true, "config": true, "log-level": true, "log-format": true, "shutdown-timeout": true, "shutdown-delay": true,
-	"certs-dir": true, "cluster-name": true,
+	"certs-dir": true, "cluster-name": true, "cluster-size": true,
 }
 
 // Every flag changes the configuration that the server starts with. A flag that is not passed on would

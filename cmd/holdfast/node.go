@@ -60,6 +60,7 @@ type memoryFlags struct {
 	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can resume after a disconnect. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch, and outside backups, a node uses 1/32 of it."`
 	MaxWatches      int      `placeholder:"N" default:"8000" limit:"above 0" help:"Maximum number of concurrent watches, including GETs that wait for a change. Each takes up to 32 KiB. Above the limit, clients are told to use another node."`
 	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Maximum number of watches that read their initial contents, or many changes that they have missed, at a time. Others wait up to 2 s, and are then told to retry later."`
+	ClusterSize     int      `placeholder:"N" default:"20" limit:"above 0" help:"Number of nodes for whose connections the memory budgets leave room, 800 KiB each. It matters only under a memory limit, and does not limit the cluster."`
 }
 
 type diskFlags struct {
@@ -88,7 +89,7 @@ type shutdownFlags struct {
 func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("max-cold-reads", c.MaxColdReads),
 		checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
-		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads),
+		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads), checkAboveZero("cluster-size", c.ClusterSize),
 		checkAboveZero("redis-timeout", c.RedisTimeout), checkAboveZero("redis-max-keys", c.RedisMaxKeys), checkAboveZero("redis-script-workers", c.RedisScriptWorkers))
 	if err != nil {
 		return usageError(err)
@@ -107,7 +108,7 @@ func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	if err := config.Validate(); err != nil {
 		return usageError(err)
 	}
-	if err := memlimit.ApplyToNode(&config); err != nil {
+	if err := memlimit.ApplyToNode(&config, c.ClusterSize); err != nil {
 		return usageError(err)
 	}
 	if err := datadir.Prepare(config.DataDir, datadir.Node); err != nil {

@@ -127,7 +127,13 @@ func uploadSlowly(ctx context.Context, conn net.Conn) {
 // A node reads the memory limit of its cgroup. It does not start if that is too low.
 func TestTooLowMemoryLimitIsRejected(t *testing.T) {
 	t.Parallel()
-	cgroup, err := machine.NewCgroup(100 * mib)
+	checkMemoryLimitIsRejected(t, 100)
+	checkMemoryLimitIsRejected(t, 512, "--cluster-size", "1000")
+}
+
+func checkMemoryLimitIsRejected(t *testing.T, limitMiB int64, flags ...string) {
+	t.Helper()
+	cgroup, err := machine.NewCgroup(limitMiB * mib)
 	if errors.Is(err, machine.ErrUnsupported) {
 		t.Skip(err)
 	}
@@ -137,9 +143,10 @@ func TestTooLowMemoryLimitIsRejected(t *testing.T) {
 	must(t, err)
 	command := append(cgroup.Command(), binary,
 		"node", "--id", "n1", "--data-dir", t.TempDir(), "--http-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0", "--coordinators", "127.0.0.1:1")
+	command = append(command, flags...)
 	out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput()
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != 2 || !strings.Contains(string(out), "memory limit of 100 MiB") {
+	if !errors.As(err, &exit) || exit.ExitCode() != 2 || !strings.Contains(string(out), fmt.Sprintf("memory limit of %d MiB", limitMiB)) {
 		t.Errorf("got %v, want exit code 2 and the limit: %s", err, out)
 	}
 }

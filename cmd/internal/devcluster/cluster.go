@@ -177,7 +177,7 @@ func (c *Cluster) nodeConfig(a Addresses, memoryLimit int64) dataplane.Config {
 // get as much as one node. If the part is too small, the node gets the smallest budgets: in a
 // small container, a development cluster has little data.
 func shareMemory(c *dataplane.Config, limit int64, nodes int) {
-	if err := memlimit.FitBudgets(c, limit/int64(nodes+1)); err != nil {
+	if err := memlimit.FitBudgets(c, limit/int64(nodes+1), nodes); err != nil {
 		c.Logger.Warn("memory limit too low for this number of nodes; large amounts of data may crash the process", "cgroup_limit_bytes", limit)
 	}
 }

@@ -19,6 +19,10 @@ const (
 	// watchMemory is what an idle watch needs: see BenchmarkIdleWatchers in package gateway. It belongs to
 	// the base.
 	watchMemory = 32 << 10
+	// peerMemory is what the eight idle connections to and from another node need, with TLS: goroutines and buffers.
+	peerMemory = 800 << 10
+	// nodesInBase is the size of a cluster whose connections belong to the base. They take a quarter of the smallest one.
+	nodesInBase = 20
 	// limitPerWorker is the limit that a node needs for each process that runs scripts. Below it, the one worker
 	// has no room of its own.
 	limitPerWorker = 4 * dataplane.RedisScriptMemory
@@ -39,7 +43,8 @@ var budgets = []struct {
 }
 
 // FitBudgets lowers a node's memory budgets until their sum fits a limit in bytes; 0 means no
-// limit. Budgets that differ from their defaults stay. It tries, in this order:
+// limit. It leaves room for the connections of a cluster with that many nodes. Budgets that differ
+// from their defaults stay. It tries, in this order:
 //
 //  1. Lower all budgets by the same share.
 //  2. Keep less of the log in memory for learners.
@@ -47,7 +52,7 @@ var budgets = []struct {
 //
 // It also lowers the numbers of watches and script workers. If nothing fits, the smallest budgets stay in c, and the error says
 // how much memory the node needs.
-func FitBudgets(c *dataplane.Config, limit int64) error {
+func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 	if limit == 0 {
 		return nil
 	}
@@ -71,7 +76,7 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 				}
 			}
 			c.LearnerMemory = max(minLearnerMemory, learnerFactor*max(c.MemtableSize, c.WALRetention))
-			if memoryNeeded(c, limit) <= usable(limit) {
+			if memoryNeeded(c, limit, nodes) <= usable(limit) {
 				return true
 			}
 		}
@@ -86,8 +91,8 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 		}
 	}
 	return fmt.Errorf("the cgroup has a memory limit of %s, but a node with these settings needs %s: "+
-		"raise the limit, or lower --memtable-size, --wal-retention, --request-memory, --response-memory, --inbox-memory or --watch-history",
-		mib(limit), mib(memoryNeeded(c, limit)*10/9))
+		"raise the limit, or lower --cluster-size, --memtable-size, --wal-retention, --request-memory, --response-memory, --inbox-memory or --watch-history",
+		mib(limit), mib(memoryNeeded(c, limit, nodes)*10/9))
 }
 
 func runsScripts(c *dataplane.Config) bool { return c.RedisAddr != "" && !c.Redis.DisableScripts }
@@ -99,9 +104,9 @@ func lacksScriptMemory(c *dataplane.Config, limit int64) bool {
 	return runsScripts(c) && limit != 0 && limit < limitPerWorker && c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers
 }
 
-// memoryNeeded is the most memory that a node uses with its budgets, in bytes. With a low limit
-// the base is smaller, because the runtime collects garbage more often.
-func memoryNeeded(c *dataplane.Config, limit int64) int64 {
+// memoryNeeded is the most memory that a node uses with its budgets in a cluster of that many nodes, in bytes.
+// With a low limit the base is smaller, because the runtime collects garbage more often.
+func memoryNeeded(c *dataplane.Config, limit int64, nodes int) int64 {
 	base := int64(baseMemory)
 	if limit != 0 {
 		base = min(base, limit/4)
@@ -109,5 +114,6 @@ func memoryNeeded(c *dataplane.Config, limit int64) int64 {
 	if runsScripts(c) && limit >= limitPerWorker {
 		base += int64(c.Redis.ScriptWorkers) * dataplane.RedisScriptMemory
 	}
+	base += int64(max(0, nodes-nodesInBase)) * peerMemory
 	return base + c.WatchHistory + c.LearnerMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory + 2*int64(c.Executors)*c.InboxBytes
 }

@@ -15,17 +15,19 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // ApplyToNode lowers the memory budgets of a node until they fit the cgroup's memory limit, logs
 // them, and sets the soft limit of the Go runtime. It returns an error if the budgets do not fit.
-func ApplyToNode(c *dataplane.Config) error {
+// They leave room for a cluster with that many nodes. ApplyToNode sets c.OnMap to notice a larger one.
+func ApplyToNode(c *dataplane.Config, nodes int) error {
 	limit := readLimit(c.Logger)
 	if lacksScriptMemory(c, limit) {
 		c.Redis.LacksScriptMemory = true
 		c.Logger.Warn("Redis scripts disabled: the memory limit is below 512 MiB; raise it, or set --redis-script-workers 1", "cgroup_limit", mib(limit))
 	}
-	if err := FitBudgets(c, limit); err != nil {
+	if err := FitBudgets(c, limit, nodes); err != nil {
 		return err
 	}
 	attrs := []any{"cgroup_limit", "none"}
@@ -36,8 +38,28 @@ func ApplyToNode(c *dataplane.Config) error {
 		attrs = append(attrs, strings.ReplaceAll(b.flag, "-", "_"), mib(*b.field(c)))
 	}
 	c.Logger.Info("memory budgets", attrs...)
-	setSoftLimit(memoryNeeded(c, limit))
+	setSoftLimit(memoryNeeded(c, limit, nodes))
+	c.OnMap = followClusterSize(*c, limit, nodes, setSoftLimit)
 	return nil
+}
+
+// followClusterSize returns a function that counts the connections of a cluster that outgrows the planned number
+// of nodes. It raises the soft limit as far as the cgroup's limit allows, and then warns: the budgets of a running
+// node cannot shrink.
+func followClusterSize(c dataplane.Config, limit int64, nodes int, setSoftLimit func(bytes int64)) func(*partition.Map) {
+	return func(m *partition.Map) {
+		if len(m.Nodes) <= nodes {
+			return
+		}
+		nodes = len(m.Nodes)
+		needed := memoryNeeded(&c, limit, nodes)
+		if limit != 0 && needed > usable(limit) {
+			c.Logger.Warn("memory budgets leave no room for the connections to all nodes; restart this node with a higher --cluster-size",
+				"nodes", nodes, "cgroup_limit", mib(limit))
+			needed = usable(limit)
+		}
+		setSoftLimit(needed)
+	}
 }
 
 // ApplyToProcess sets the soft limit of the Go runtime to nine tenths of the cgroup's memory

@@ -33,7 +33,7 @@ func TestBudgetsFitMemoryLimit(t *testing.T) {
 		"memtable larger than the limit": {512, 400, 400, true},
 	} {
 		c := dataplane.Config{MemtableSize: test.memtable * testMiB, Executors: 1}.WithDefaults()
-		err := FitBudgets(&c, test.limit*testMiB)
+		err := FitBudgets(&c, test.limit*testMiB, 3)
 		if (err != nil) != test.wantErr || c.MemtableSize/testMiB != test.want {
 			t.Errorf("%s: got a memtable of %d MiB and error %v, want %d MiB and error %v", name, c.MemtableSize/testMiB, err, test.want, test.wantErr)
 		}
@@ -55,12 +55,12 @@ func TestExecutorsFitMemoryLimit(t *testing.T) {
 	t.Parallel()
 	for limit, want := range map[int64]int{256: 1, 4096: 4} {
 		c := dataplane.Config{Executors: 4}.WithDefaults()
-		if err := FitBudgets(&c, limit*testMiB); err != nil || c.Executors != want {
+		if err := FitBudgets(&c, limit*testMiB, 3); err != nil || c.Executors != want {
 			t.Errorf("%d MiB: got %d executors and error %v, want %d", limit, c.Executors, err, want)
 		}
 	}
 	c := dataplane.Config{Executors: 1, MemtableSize: 512 * testMiB}.WithDefaults()
-	if err := FitBudgets(&c, 2048*testMiB); err != nil {
+	if err := FitBudgets(&c, 2048*testMiB, 3); err != nil {
 		t.Errorf("memtable of 512 MiB in 2 GiB: %v", err)
 	}
 }
@@ -71,7 +71,7 @@ func TestWatchesFitMemoryLimit(t *testing.T) {
 		c := dataplane.Config{Executors: 1}
 		c.Limits.MaxWatches = test.set
 		c = c.WithDefaults()
-		if err := FitBudgets(&c, int64(test.limit)*testMiB); err != nil || c.Limits.MaxWatches != test.want {
+		if err := FitBudgets(&c, int64(test.limit)*testMiB, 3); err != nil || c.Limits.MaxWatches != test.want {
 			t.Errorf("%d MiB: got %d watches and error %v, want %d", test.limit, c.Limits.MaxWatches, err, test.want)
 		}
 	}
@@ -82,7 +82,7 @@ func TestMemoryNeededFollowsSettings(t *testing.T) {
 	c := dataplane.Config{LearnerMemory: 900, Executors: 2, InboxBytes: 10}
 	c.Limits.RequestMemory = 1000
 	c.Limits.ResponseMemory = 500
-	if got, want := memoryNeeded(&c, 0), int64(baseMemory+900+1500+40); got != want {
+	if got, want := memoryNeeded(&c, 0, 3), int64(baseMemory+900+1500+40); got != want {
 		t.Errorf("got %d, want %d", got, want)
 	}
 }

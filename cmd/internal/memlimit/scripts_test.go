@@ -10,11 +10,11 @@ func TestScriptWorkersFitTheLimit(t *testing.T) {
 	t.Parallel()
 	for limit, want := range map[int64]int{256 << 20: 1, 512 << 20: 1, 1 << 30: 2, 2 << 30: 4, 8 << 30: 4} {
 		c := dataplane.Config{RedisAddr: "127.0.0.1:0"}.WithDefaults()
-		if err := FitBudgets(&c, limit); err != nil || c.Redis.ScriptWorkers != want {
+		if err := FitBudgets(&c, limit, 3); err != nil || c.Redis.ScriptWorkers != want {
 			t.Errorf("%s: got %d workers, %v, want %d", mib(limit), c.Redis.ScriptWorkers, err, want)
 		}
 		c.RedisAddr = ""
-		if left := usable(limit) - memoryNeeded(&c, limit); limit >= limitPerWorker && left < int64(want)*dataplane.RedisScriptMemory {
+		if left := usable(limit) - memoryNeeded(&c, limit, 3); limit >= limitPerWorker && left < int64(want)*dataplane.RedisScriptMemory {
 			t.Errorf("%s: got %s for %d workers", mib(limit), mib(left), want)
 		}
 	}
@@ -37,10 +37,10 @@ func TestSmallLimitDisablesScripts(t *testing.T) {
 func TestDisabledScriptsNeedNoMemory(t *testing.T) {
 	t.Parallel()
 	c := dataplane.Config{}.WithDefaults()
-	want := memoryNeeded(&c, 1<<30)
+	want := memoryNeeded(&c, 1<<30, 3)
 	c.RedisAddr = "127.0.0.1:0"
 	c.Redis.DisableScripts = true
-	if got := memoryNeeded(&c, 1<<30); got != want || lacksScriptMemory(&c, 256<<20) {
+	if got := memoryNeeded(&c, 1<<30, 3); got != want || lacksScriptMemory(&c, 256<<20) {
 		t.Errorf("got %s, want %s and no warning", mib(got), mib(want))
 	}
 }

@@ -1,0 +1,62 @@
+package memlimit
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func TestBudgetsLeaveRoomForPeers(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		limit   int64 // MiB
+		nodes   int
+		want    int64 // MiB of the memtable
+		wantErr bool
+	}{
+		{512, 3, 51, false},
+		{512, 20, 51, false},
+		{512, 100, 40, false},
+		{512, 1000, 16, true},
+		{4096, 1000, 256, false},
+	} {
+		c := dataplane.Config{Executors: 1}.WithDefaults()
+		err := FitBudgets(&c, test.limit*testMiB, test.nodes)
+		if (err != nil) != test.wantErr || c.MemtableSize/testMiB != test.want {
+			t.Errorf("%+v: got a memtable of %d MiB and error %v", test, c.MemtableSize/testMiB, err)
+		}
+	}
+}
+
+func TestGrowingClusterRaisesSoftLimit(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		limit        int64
+		wantWarnings int
+	}{
+		"no limit":      {0, 0},
+		"a large limit": {4096 * testMiB, 0},
+		"a small limit": {512 * testMiB, 1},
+	} {
+		var log strings.Builder
+		c := dataplane.Config{Executors: 1, Logger: slog.New(slog.NewTextHandler(&log, nil))}.WithDefaults()
+		if err := FitBudgets(&c, test.limit, 20); err != nil {
+			t.Fatal(err)
+		}
+		softLimit := memoryNeeded(&c, test.limit, 20)
+		want := softLimit + 100*peerMemory
+		if test.wantWarnings > 0 {
+			want = usable(test.limit)
+		}
+		onMap := followClusterSize(c, test.limit, 20, func(bytes int64) { softLimit = bytes })
+		for _, nodes := range []int{3, 20, 120, 120, 30} {
+			onMap(&partition.Map{Nodes: make([]partition.Node, nodes)})
+		}
+		if warnings := strings.Count(log.String(), "--cluster-size"); softLimit != want || warnings != test.wantWarnings {
+			t.Errorf("%s: got a soft limit of %s and %d warnings, want %s and %d", name, mib(softLimit), warnings, mib(want), test.wantWarnings)
+		}
+	}
+}
