@@ -103,7 +103,7 @@ bench: build $(ETCD_SERVER) ## compare writes and reads with etcd and Valkey: OL
 instructions: ## count the instructions of a write at three nodes; needs valgrind: CASES=put
 	@scripts/instructions.sh $(CASES)
 
-MEASUREMENTS := batches builds coldreads consoles elastic failover growth idle largevalues listing maintenance memory recovery routing transactions watches ycsb
+MEASUREMENTS := batches builds coldreads consoles elastic failover growth idle largevalues listing maintenance memory recovery routing transactions watches ycsb zones
 COMPARISONS  := clients etcd libraries locks
 
 # $(call require_what,CHOICES) stops make unless WHAT is exactly one of the choices.

@@ -18,6 +18,7 @@ func main() {
 		Largevalues  largeValuesCommand  `cmd:"" help:"Latency of small requests beside connections that write large values."`
 		Idle         idleCommand         `cmd:"" help:"CPU time and memory of nodes and coordinators that get no requests."`
 		Failover     failoverCommand     `cmd:"" help:"Kill and restart a server of the cluster library's example, and check all values."`
+		Zones        zonesCommand        `cmd:"" help:"Time until the map has changed after a node or a whole zone fails, with hundreds of simulated nodes."`
 		Builds       buildsCommand       `cmd:"" help:"Compare the CPU time of an operation in several builds, with an identical control."`
 		Batches      batchesCommand      `cmd:"" help:"Compare PUTs in batches with single ones."`
 		Transactions transactionsCommand `cmd:"" help:"Latency of a transaction over two partitions, and fairness when many clients compete for few keys."`
