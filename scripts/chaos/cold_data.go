@@ -60,7 +60,7 @@ func startWithBallast(ctx context.Context, c *cluster.Cluster) error {
 	if err := saveBallast(ctx, &c.Options, dir); err != nil {
 		return err
 	}
-	return c.WithoutDiskLimits(func() error {
+	return c.WithoutLimits(func() error {
 		if err := c.StartFrom(ctx, dir); err != nil {
 			return err
 		}

@@ -33,7 +33,7 @@ func WriteCertificate(a *ca.CA, dir string, role certs.Role, name string, hosts 
 // secure creates a member's certificate, and the flags that use it.
 func (c *Cluster) secure(m *Member, host string) error {
 	if !c.Options.Secure {
-		if c.Options.Place != nil {
+		if c.Options.Place != nil || c.hasRoundTrips() {
 			m.security = []string{"--insecure"}
 		}
 		return nil

@@ -48,6 +48,7 @@ type Options struct {
 	// binary there.
 	Place func(name string) (host string, command []string, err error)
 	// Machine, if set, gives each node a machine with these limits. Close removes the machines with their data.
+	// With round trips, the hosts of the machines replace those of Place.
 	Machine *machine.Spec
 	// Saved, if set, is a directory from Cluster.Save. Run starts the cluster on a copy of it.
 	Saved string
@@ -79,7 +80,8 @@ type Cluster struct {
 	Nodes        []*Member
 	created      int // number in the name of the newest node
 	hasStarted   bool
-	machines     []*machine.Machine // the machines of removed nodes stay until Close
+	// Machines is nil without Options.Machine. The machines of removed nodes stay until Close.
+	Machines *machine.Region
 
 	// With Options.Secure: the CA, and the certificates of a client named admin.
 	CA          *ca.CA
@@ -127,6 +129,11 @@ func New(o Options) (_ *Cluster, err error) {
 			c.closeMachines()
 		}
 	}()
+	if o.Machine != nil {
+		if c.Machines, err = machine.NewRegion(*o.Machine); err != nil {
+			return nil, err
+		}
+	}
 	if o.Secure {
 		if err := c.createCertificates(); err != nil {
 			return nil, err
@@ -161,10 +168,7 @@ func (c *Cluster) newNode() (*Member, error) {
 	if c.Options.Zones > 0 {
 		m.Zone = "z" + strconv.Itoa((c.created-1)%c.Options.Zones+1)
 	}
-	if c.Options.Machine != nil {
-		err = c.addMachine(m)
-	}
-	return m, err
+	return m, nil
 }
 
 // newMember chooses the host, ports and paths of a process.
@@ -175,12 +179,9 @@ func (c *Cluster) newMember(name string, isNode bool) (*Member, error) {
 		Process: &Process{Name: name, Log: filepath.Join(o.Dir, "logs", name+".log")},
 		Data:    filepath.Join(o.Data, name),
 	}
-	host := "127.0.0.1"
-	if o.Place != nil {
-		var err error
-		if host, m.Args, err = o.Place(name); err != nil {
-			return nil, err
-		}
+	host, err := c.place(m)
+	if err != nil {
+		return nil, err
 	}
 	addresses := []*string{&m.HTTP, &m.Peer}
 	if isNode && o.Redis {
@@ -406,7 +407,7 @@ func Run(ctx context.Context, o Options, use func(c *Cluster) error) (err error)
 	}
 	defer c.Close()
 	if o.Saved != "" {
-		err = c.WithoutDiskLimits(func() error { return c.StartFrom(ctx, o.Saved) })
+		err = c.WithoutLimits(func() error { return c.StartFrom(ctx, o.Saved) })
 	} else {
 		err = c.Start()
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -121,6 +122,25 @@ func (c *Cluster) ReplicasPerNode(ctx context.Context) (map[partition.NodeID]int
 		}
 	}
 	return counts, err
+}
+
+// WaitBalanced waits until all replicas are in sync, and the coordinators have spread the primaries.
+func (c *Cluster) WaitBalanced(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	return c.Wait(ctx, "the cluster is balanced", func(ctx context.Context) error {
+		all, err := c.Partitions(ctx)
+		primaries := map[string]int{}
+		for _, p := range all.Partitions {
+			primaries[string(p.Primary)]++
+		}
+		for _, m := range c.Nodes {
+			if err == nil && primaries[m.Name] < len(all.Partitions)/len(c.Nodes) {
+				err = fmt.Errorf("primaries on each node: %v", primaries)
+			}
+		}
+		return errors.Join(err, c.FullyReplicated(ctx), c.Balanced(ctx, len(c.Nodes)))
+	})
 }
 
 // Balanced returns nil if exactly that many nodes have replicas, their numbers of replicas

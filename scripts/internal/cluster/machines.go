@@ -9,49 +9,54 @@ import (
 	"os/exec"
 	"path/filepath"
 	"time"
-
-	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 )
 
-// addMachine gives a node a machine of its own.
-func (c *Cluster) addMachine(m *Member) (err error) {
-	if m.Machine, err = machine.New(*c.Options.Machine, m.Data); err != nil {
-		return err
-	}
-	c.machines = append(c.machines, m.Machine)
-	m.Data = filepath.Join(m.Machine.Disk.Dir, "data")
-	m.Args = append(m.Machine.Command(), m.Args...)
-	return nil
-}
-
-// closeMachines prints its errors, because they tell the user what is left to remove.
-func (c *Cluster) closeMachines() {
-	for _, m := range c.machines {
-		if err := m.Close(); err != nil {
-			fmt.Fprintln(os.Stderr, "remove a machine:", err)
+// place chooses where a process runs. It sets the start of the command line, and returns the host.
+func (c *Cluster) place(m *Member) (host string, err error) {
+	host = "127.0.0.1"
+	if c.Options.Place != nil {
+		if host, m.Args, err = c.Options.Place(m.Name); err != nil {
+			return "", err
 		}
 	}
-	c.machines = nil
+	if c.Machines == nil {
+		return host, nil
+	}
+	hostInRegion := c.Machines.Host()
+	if m.Node {
+		if m.Machine, err = c.Machines.Add(m.Name, m.Data); err != nil {
+			return "", err
+		}
+		hostInRegion = m.Machine.Host
+		m.Data = filepath.Join(m.Machine.Disk.Dir, "data")
+		m.Args = append(m.Machine.Command(), m.Args...)
+	}
+	if c.hasRoundTrips() {
+		return hostInRegion, nil
+	}
+	return host, nil
 }
 
-// WithoutDiskLimits lifts the limits of the machines' disks while prepare runs.
-func (c *Cluster) WithoutDiskLimits(prepare func() error) error {
-	for _, m := range c.machines {
-		m.Disk.SetUnlimited(true)
-		defer m.Disk.SetUnlimited(false)
-	}
-	return prepare()
+func (c *Cluster) hasRoundTrips() bool {
+	return c.Options.Machine != nil && c.Options.Machine.RoundTrip > 0
 }
 
-// DiskCounters returns the sums over the disks of all machines.
-func (c *Cluster) DiskCounters() (sum machine.Counters) {
-	for _, m := range c.machines {
-		one := m.Disk.Counters()
-		sum.Reads += one.Reads
-		sum.Writes += one.Writes
-		sum.Bytes += one.Bytes
+// closeMachines prints its error, because that tells the user what is left to remove.
+func (c *Cluster) closeMachines() {
+	if c.Machines == nil {
+		return
 	}
-	return sum
+	if err := c.Machines.Close(); err != nil {
+		fmt.Fprintln(os.Stderr, "remove the machines:", err)
+	}
+}
+
+// WithoutLimits lifts the limits of the machines' disks and CPUs while prepare runs.
+func (c *Cluster) WithoutLimits(prepare func() error) error {
+	if c.Machines == nil {
+		return prepare()
+	}
+	return c.Machines.WithoutLimits(prepare)
 }
 
 // Save kills all processes, and copies their data to a new directory.

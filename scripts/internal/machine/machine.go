@@ -1,6 +1,7 @@
-// Package machine models a rented machine: a memory limit that includes the page cache, and a disk with the
-// limits of a cloud volume. Package cluster runs each node on one. It needs Linux, root, FUSE, loop devices and a
-// memory cgroup. It changes only cgroups and devices that it has created. DESIGN.md says what the model leaves out.
+// Package machine models rented machines: a memory limit that includes the page cache, a share of the CPUs, a disk
+// with the limits of a cloud volume, and round trips between the machines. Package cluster runs each node on one.
+// It needs Linux, root, FUSE, loop devices and cgroups. It changes only cgroups, devices and namespaces that it has
+// created. DESIGN.md says what the model leaves out.
 package machine
 
 import (
@@ -22,6 +23,8 @@ type Spec struct {
 	IOPS       int64         // reads and writes a second, of up to 256 KiB each
 	Throughput int64         // bytes a second
 	Latency    time.Duration // the duration of an I/O that does not wait for a limit
+	CPU        float64       // the share of one core for the processes; 0: no limit
+	RoundTrip  time.Duration // the round trip to any other machine; 0: the machines share the loopback device
 }
 
 // Rented is a machine of 16 GiB at a scale of 1:64. Its disk is not scaled: it is a gp3 volume of AWS.
@@ -32,15 +35,18 @@ func (s Spec) Utilization(c Counters, period time.Duration) float64 {
 	return max(float64(c.Reads+c.Writes)/float64(s.IOPS), float64(c.Bytes)/float64(s.Throughput)) / period.Seconds()
 }
 
-// Machine is a cgroup and a mounted disk.
+// Machine is a cgroup, a mounted disk, and an address. Region.Add creates it.
 type Machine struct {
+	Name   string
+	Host   string // the address for its servers
 	Cgroup *Cgroup
 	Disk   *Disk
+
+	enterNetwork []string // the command that runs a binary in the machine's network namespace, if it has one
 }
 
-// New creates a machine with an empty disk. It keeps its files in dir. The caller must call Close.
-func New(spec Spec, dir string) (*Machine, error) {
-	cgroup, err := NewCgroup(spec.Memory)
+func newMachine(spec Spec, name, dir string) (*Machine, error) {
+	cgroup, err := NewCgroup(spec.Memory, spec.CPU)
 	if err != nil {
 		return nil, err
 	}
@@ -48,21 +54,20 @@ func New(spec Spec, dir string) (*Machine, error) {
 	if err != nil {
 		return nil, errors.Join(err, cgroup.Close())
 	}
-	return &Machine{Cgroup: cgroup, Disk: disk}, nil
+	return &Machine{Name: name, Host: loopback, Cgroup: cgroup, Disk: disk}, nil
 }
 
 // Command returns the command line that runs a binary on the machine. A Go process gets two CPUs.
 // GOGC replaces a node's allowance for garbage, which does not scale down and would displace the page cache.
 func (m *Machine) Command() []string {
-	return append(m.Cgroup.Command(), "env", "GOMAXPROCS=2", "GOGC=100")
+	return slices.Concat(m.Cgroup.Command(), m.enterNetwork, []string{"env", "GOMAXPROCS=2", "GOGC=100"})
 }
 
-// Close removes the machine and its data. Its processes must have exited.
-func (m *Machine) Close() error { return errors.Join(m.Disk.close(), m.Cgroup.Close()) }
+func (m *Machine) close() error { return errors.Join(m.Disk.close(), m.Cgroup.Close()) }
 
 // Check returns ErrUnsupported with the first thing that the host lacks. A tool calls it before a long preparation.
 func Check() error {
-	cgroup, err := NewCgroup(Rented.Memory)
+	cgroup, err := NewCgroup(Rented.Memory, Rented.CPU)
 	if err != nil {
 		return err
 	}

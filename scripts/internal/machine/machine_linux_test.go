@@ -21,15 +21,37 @@ func must(t testing.TB, err error) {
 	}
 }
 
+// newMachines returns a region and its machines. It skips the test if the host cannot model them.
+func newMachines(t testing.TB, spec Spec, names ...string) (region *Region, machines []*Machine) {
+	t.Helper()
+	mustBeSupported := func(err error) {
+		if errors.Is(err, ErrUnsupported) {
+			t.Skip(err)
+		}
+		must(t, err)
+	}
+	dir := t.TempDir() // the removal of the directory fails if Close leaves a mount
+	region, err := NewRegion(spec)
+	mustBeSupported(err)
+	t.Cleanup(func() { must(t, region.Close()) })
+	for _, name := range names {
+		m, err := region.Add(name, filepath.Join(dir, name))
+		mustBeSupported(err)
+		machines = append(machines, m)
+	}
+	return region, machines
+}
+
+func (m *Machine) shell(script string) *exec.Cmd {
+	command := append(m.Command(), "bash", "-c", script)
+	return exec.Command(command[0], command[1:]...)
+}
+
 // newWithFile returns a machine, and the path of a file on its disk that is in no cache.
 func newWithFile(t testing.TB, spec Spec, size int) (*Machine, string) {
 	t.Helper()
-	m, err := New(spec, t.TempDir()) // the removal of the directory fails if Close leaves a mount
-	if errors.Is(err, ErrUnsupported) {
-		t.Skip(err)
-	}
-	must(t, err)
-	t.Cleanup(func() { must(t, m.Close()) })
+	_, machines := newMachines(t, spec, "one")
+	m := machines[0]
 	path := filepath.Join(m.Disk.Dir, "file")
 	m.Disk.SetUnlimited(true)
 	must(t, os.WriteFile(path, make([]byte, size), 0o600))
@@ -107,18 +129,61 @@ func TestMemoryLimitsTheCache(t *testing.T) {
 	}
 }
 
-func TestParentInCgroupV2(t *testing.T) {
+// The test has only a lower bound, which holds on a busy host too. It runs after the limits were lifted once.
+func TestCPUShareSlowsAProcess(t *testing.T) {
+	t.Parallel()
+	spec := Rented
+	spec.CPU = 0.1
+	region, machines := newMachines(t, spec, "one")
+	must(t, region.WithoutLimits(func() error { return nil }))
+	// The loop ends after 100 ms of CPU time, which /proc counts in steps of 10 ms.
+	busy := machines[0].shell(`while read -ra stat </proc/$$/stat && ((stat[13] + stat[14] < 10)); do :; done`)
+	start := time.Now()
+	must(t, busy.Run())
+	if took := time.Since(start); took < 500*time.Millisecond {
+		t.Errorf("100 ms of CPU time took %v, want about a second", took)
+	}
+}
+
+// A connection to a closed port takes one round trip.
+func TestMachinesAreARoundTripApart(t *testing.T) {
+	t.Parallel()
+	spec := Rented
+	spec.RoundTrip = 300 * time.Millisecond
+	_, machines := newMachines(t, spec, "one", "two")
+	start := time.Now()
+	out, _ := machines[0].shell("LC_ALL=C; : </dev/tcp/" + machines[1].Host + "/1").CombinedOutput()
+	if took := time.Since(start); took < spec.RoundTrip || !strings.Contains(string(out), "refused") {
+		t.Errorf("got %q after %v, want a refused connection after at least %v", out, took, spec.RoundTrip)
+	}
+}
+
+func TestCgroupV2(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
 	own := []procfs.Cgroup{{Path: "/user.slice/session.scope"}}
 	must(t, os.MkdirAll(filepath.Join(root, own[0].Path), 0o700))
-	if _, _, err := findParent(root, own); !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "memory controller") {
-		t.Errorf("without the controller: got %v", err)
+	enable := func(dir, controllers string) {
+		must(t, os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte(controllers), 0o600))
 	}
-	for _, want := range []string{root, filepath.Join(root, "user.slice")} {
-		must(t, os.WriteFile(filepath.Join(want, "cgroup.subtree_control"), []byte("cpu memory\n"), 0o600))
-		if got, files, err := findParent(root, own); got != want || files != cgroupV2 {
-			t.Errorf("got %s, %v, %v; want %s", got, files, err, want)
+	c := &Cgroup{dirs: map[string]string{}, cpu: 0.25}
+	enable(root, "cpuset memory\n")
+	if err := c.create(root, own); !errors.Is(err, ErrUnsupported) {
+		t.Errorf("without the CPU controller: got %v", err)
+	}
+	for _, parent := range []string{root, filepath.Join(root, "user.slice")} {
+		enable(parent, "cpu memory\n")
+		must(t, c.create(root, own))
+		if dirs := c.distinctDirs(); len(dirs) != 1 || filepath.Dir(dirs[0]) != parent || c.files != cgroupV2 {
+			t.Errorf("got %+v; want one child of %s", c, parent)
+		}
+	}
+	limit := filepath.Join(c.dirs["cpu"], "cpu.max")
+	for isUnlimited, want := range map[bool]string{false: "10000 40000", true: "max"} {
+		must(t, os.WriteFile(limit, nil, 0o600))
+		must(t, c.setUnlimitedCPU(isUnlimited))
+		if got, err := os.ReadFile(limit); string(got) != want {
+			t.Errorf("cpu.max has %q, %v; want %q", got, err, want)
 		}
 	}
 }

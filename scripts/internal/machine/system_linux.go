@@ -11,24 +11,6 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// sleepPrecisely waits for a timer of the kernel. In an idle process, Go's own timers are up to 1 ms late.
-func sleepPrecisely(d time.Duration) error {
-	if d <= 0 {
-		return nil
-	}
-	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
-	if err != nil {
-		return err
-	}
-	timer := os.NewFile(uintptr(fd), "timer")
-	defer timer.Close()
-	if err := unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d))}, nil); err != nil {
-		return err
-	}
-	_, err = timer.Read(make([]byte, 8))
-	return err
-}
-
 func addLoopDevice() (number int, err error) {
 	const anyNumber = -1
 	return controlLoop(unix.LOOP_CTL_ADD, anyNumber)

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
+	"github.com/holdfast-io/holdfast/scripts/internal/precise"
 )
 
 const (
@@ -92,7 +93,7 @@ func (v *volume) transfer(do func([]byte, int64) (int, error), data []byte, offs
 	if _, err := do(data, offset); err != nil {
 		return err
 	}
-	return sleepPrecisely(time.Until(due))
+	return precise.Sleep(time.Until(due))
 }
 
 // admit returns when an I/O completes. I/Os queue for both limits, and then take the latency in parallel.

@@ -1,7 +1,7 @@
 // Package network runs processes on links that can be cut, in one direction or in both, and
 // delayed. Each process has a network namespace of its own, and this process is the switch
 // between them. The package needs root, iproute2 and /dev/net/tun. It adds one TUN device to
-// the machine's own network, until Close. scripts/chaos uses the package.
+// the machine's own network, until Close. scripts/chaos and package machine use it.
 package network
 
 import (
@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,16 +29,11 @@ type Network struct {
 
 	mu    sync.Mutex
 	ports []*port
-	links map[direction]linkState // the map has only links that are cut or delayed
+	links map[direction]*link
 }
 
 // direction is a link from one process to another. The name of this process is "".
 type direction struct{ from, to string }
-
-type linkState struct {
-	cut   bool
-	delay time.Duration
-}
 
 // port is the TUN device of a process. This process has one too, with the name and the
 // namespace "".
@@ -57,7 +53,7 @@ func New() (*Network, error) {
 	if err := removeLeftovers(); err != nil {
 		return nil, err
 	}
-	n := &Network{links: map[direction]linkState{}}
+	n := &Network{links: map[direction]*link{}}
 	if _, err := n.add("", ""); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
@@ -85,6 +81,13 @@ func removeLeftovers() error {
 		}
 	}
 	return nil
+}
+
+// Host returns the address at which the processes in the network reach this one.
+func (n *Network) Host() string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.ports[0].addr.String()
 }
 
 // Place creates a namespace for a process. It returns the host at which others reach the
@@ -143,6 +146,12 @@ func ip(args ...string) error {
 
 // forward delivers the packets that a port sends, until the port is closed.
 func (n *Network) forward(from *port) {
+	queues := map[*link]chan delayedPacket{}
+	defer func() {
+		for _, queue := range queues {
+			close(queue)
+		}
+	}()
 	packet := make([]byte, 64<<10)
 	for {
 		size, err := from.tun.Read(packet)
@@ -152,55 +161,66 @@ func (n *Network) forward(from *port) {
 		if size < 20 || packet[0]>>4 != 4 {
 			continue // the packet is not IPv4
 		}
-		to, link := n.route(from, netip.AddrFrom4([4]byte(packet[16:20])))
+		to := n.portAt(netip.AddrFrom4([4]byte(packet[16:20])))
+		if to == nil {
+			continue
+		}
+		l := n.link(from.name, to.name)
+		delay := time.Duration(l.delay.Load())
 		switch {
-		case to == nil || link.cut:
-		case link.delay > 0:
-			delayed := append([]byte(nil), packet[:size]...)
-			time.AfterFunc(link.delay, func() {
-				if _, link := n.route(from, to.addr); !link.cut {
-					_, _ = to.tun.Write(delayed) // the network may be closed
-				}
-			})
+		case l.isCut.Load():
+		case delay > 0:
+			if queues[l] == nil {
+				queue := make(chan delayedPacket, maxDelayedPackets)
+				queues[l] = queue
+				n.forwarding.Go(func() { l.deliver(queue, to) })
+			}
+			select {
+			case queues[l] <- delayedPacket{time.Now().Add(delay), slices.Clone(packet[:size])}:
+			default:
+			}
 		default:
 			_, _ = to.tun.Write(packet[:size]) // IP may lose packets
 		}
 	}
 }
 
-// route returns the port with an address, and the state of the link to it.
-func (n *Network) route(from *port, addr netip.Addr) (*port, linkState) {
+// portAt returns the port with an address, or nil.
+func (n *Network) portAt(addr netip.Addr) *port {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, to := range n.ports {
-		if to.addr == addr {
-			return to, n.links[direction{from.name, to.name}]
+	for _, p := range n.ports {
+		if p.addr == addr {
+			return p
 		}
 	}
-	return nil, linkState{}
+	return nil
+}
+
+func (n *Network) link(from, to string) *link {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	d := direction{from, to}
+	if n.links[d] == nil {
+		n.links[d] = new(link)
+	}
+	return n.links[d]
 }
 
 // Cut stops everything that one process sends to another.
-func (n *Network) Cut(from, to string) { n.change(from, to, func(s *linkState) { s.cut = true }) }
+func (n *Network) Cut(from, to string) { n.link(from, to).isCut.Store(true) }
 
 // Delay makes everything that one process sends to another take longer.
-func (n *Network) Delay(from, to string, by time.Duration) {
-	n.change(from, to, func(s *linkState) { s.delay = by })
-}
+func (n *Network) Delay(from, to string, by time.Duration) { n.link(from, to).delay.Store(int64(by)) }
 
 // HealAll repairs all links.
 func (n *Network) HealAll() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	clear(n.links)
-}
-
-func (n *Network) change(from, to string, do func(*linkState)) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	s := n.links[direction{from, to}]
-	do(&s)
-	n.links[direction{from, to}] = s
+	for _, l := range n.links {
+		l.isCut.Store(false)
+		l.delay.Store(0)
+	}
 }
 
 // Close removes the network. The processes in it must have exited.

@@ -43,7 +43,7 @@ func TestNetworkCutsAndDelays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", n.ports[0].addr.String()+":0")
+	l, err := net.Listen("tcp", n.Host()+":0")
 	if err != nil {
 		t.Fatal(err)
 	}

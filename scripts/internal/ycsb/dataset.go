@@ -16,7 +16,6 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -92,7 +91,7 @@ func (d *Dataset) Run(ctx context.Context, b Build, nodes int, use func(*cluster
 	o.NodeFlags = append(o.NodeFlags, nodeFlags...)
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		defer func() { c.Kill()() }() // handovers would only take time
-		if err := waitBalanced(ctx, c); err != nil {
+		if err := c.WaitBalanced(ctx); err != nil {
 			return err
 		}
 		return errors.Join(use(c), c.UnexpectedExit())
@@ -152,24 +151,5 @@ func replicate(ctx context.Context, c *cluster.Cluster) error {
 			return err
 		}
 	}
-	return waitBalanced(ctx, c)
-}
-
-// waitBalanced waits until all replicas are in sync, and the coordinators have spread the primaries.
-func waitBalanced(ctx context.Context, c *cluster.Cluster) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
-	defer cancel()
-	return c.Wait(ctx, "the cluster is balanced", func(ctx context.Context) error {
-		all, err := c.Partitions(ctx)
-		primaries := map[string]int{}
-		for _, p := range all.Partitions {
-			primaries[string(p.Primary)]++
-		}
-		for _, m := range c.Nodes {
-			if err == nil && primaries[m.Name] < Partitions/len(c.Nodes) {
-				err = fmt.Errorf("primaries on each node: %v", primaries)
-			}
-		}
-		return errors.Join(err, c.FullyReplicated(ctx), c.Balanced(ctx, len(c.Nodes)))
-	})
+	return c.WaitBalanced(ctx)
 }

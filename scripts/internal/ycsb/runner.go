@@ -104,7 +104,7 @@ func (r *Runner) warmUp(ctx context.Context, d distribution) error {
 	if d == zipfian {
 		count *= 3 // two of three reads hit the cache
 	}
-	return r.cluster.WithoutDiskLimits(func() error {
+	return r.cluster.WithoutLimits(func() error {
 		return r.prepare(ctx, Workload{distribution: d, read: (*client).get}, load.Pace{Count: count})
 	})
 }
@@ -117,7 +117,7 @@ func (r *Runner) Measure(ctx context.Context, w Workload, d time.Duration) (*Res
 	if w.Name == churn.Name {
 		return r.measureChurn(ctx, d)
 	}
-	if err := r.cluster.WithoutDiskLimits(func() error { return r.settleMemtables(ctx, w) }); err != nil {
+	if err := r.cluster.WithoutLimits(func() error { return r.settleMemtables(ctx, w) }); err != nil {
 		return nil, err
 	}
 	return r.measureSustained(ctx, w, d)
@@ -172,7 +172,7 @@ func (r *Runner) measureChurn(ctx context.Context, d time.Duration) (*Result, er
 	if err != nil {
 		return nil, err
 	}
-	err = r.cluster.WithoutDiskLimits(func() error {
+	err = r.cluster.WithoutLimits(func() error {
 		return bench.Beside(ctx,
 			func(ctx context.Context) error { return r.prepare(ctx, workloadC, untilCancelled) },
 			func(ctx context.Context) error { return r.prepare(ctx, churn, load.Pace{Duration: churnTTL}) })
@@ -223,7 +223,7 @@ func (r *Runner) Observe(ctx context.Context, send func(context.Context) (*load.
 		return nil, err
 	}
 	result := new(Result)
-	disk := r.cluster.DiskCounters()
+	disk := r.cluster.Machines.DiskCounters()
 	start := time.Now()
 	err = bench.Beside(ctx,
 		func(ctx context.Context) (err error) {
@@ -238,7 +238,7 @@ func (r *Runner) Observe(ctx context.Context, send func(context.Context) (*load.
 		return nil, err
 	}
 	result.Load.Elapsed = time.Since(start)
-	result.Disk = r.cluster.DiskCounters().Since(disk)
+	result.Disk = r.cluster.Machines.DiskCounters().Since(disk)
 	result.Utilization = r.cluster.Options.Machine.Utilization(result.Disk, result.Load.Elapsed) / float64(len(r.cluster.Nodes))
 	after, err := coordinator.Metrics(ctx)
 	increase := func(name string) int {
