@@ -19,9 +19,8 @@ import (
 // therefore last for a cycle, in which each replica is flushed once. A cycle of batches comes first: it
 // replaces the keys that the fill has left in the memtables, which are in order and cheap to flush.
 type growthCommand struct {
-	Axes        []string      `default:"keys,nodes,values,partitions" enum:"keys,nodes,values,partitions" help:"Sizes that grow, one at a time. The others keep their first value."`
+	Axes        []string      `default:"keys,values,partitions" enum:"keys,values,partitions" help:"Sizes that grow, one at a time. The others keep their first value."`
 	Keys        []int         `default:"100000,10000000" help:"Numbers of keys. Lines with larger values have at most 256 MiB of them."`
-	Nodes       []int         `default:"3,12" help:"Numbers of nodes."`
 	Values      []int         `default:"100,32768,8388608" help:"Bytes of a value."`
 	Partitions  []int         `default:"256,4096" help:"Numbers of partitions."`
 	Connections int           `default:"256" help:"Connections, spread over all nodes. There are fewer if their values exceed 32 MiB."`
@@ -33,11 +32,11 @@ type growthCommand struct {
 
 // sizes returns the first size, and then those of each axis.
 func (g *growthCommand) sizes() []workSize {
-	all := []workSize{{g.Keys[0], g.Nodes[0], g.Values[0], g.Partitions[0]}}
+	all := []workSize{{g.Keys[0], g.Values[0], g.Partitions[0]}}
 	for _, axis := range g.Axes {
-		for _, n := range map[string][]int{"keys": g.Keys, "nodes": g.Nodes, "values": g.Values, "partitions": g.Partitions}[axis][1:] {
+		for _, n := range map[string][]int{"keys": g.Keys, "values": g.Values, "partitions": g.Partitions}[axis][1:] {
 			w := all[0]
-			*map[string]*int{"keys": &w.keys, "nodes": &w.nodes, "values": &w.valueSize, "partitions": &w.partitions}[axis] = n
+			*map[string]*int{"keys": &w.keys, "values": &w.valueSize, "partitions": &w.partitions}[axis] = n
 			if axis == "values" {
 				w.keys = min(w.keys, 256<<20/n)
 			}
@@ -49,24 +48,24 @@ func (g *growthCommand) sizes() []workSize {
 
 // Run prints a line for each size.
 func (g *growthCommand) Run(ctx context.Context) error {
-	for _, numbers := range [][]int{g.Keys, g.Nodes, g.Values, g.Partitions, {g.Connections}} {
+	for _, numbers := range [][]int{g.Keys, g.Values, g.Partitions, {g.Connections}} {
 		if len(numbers) == 0 || slices.Min(numbers) < 1 {
-			return errors.New("keys, nodes, values, partitions, connections: want at least one number each, all above 0")
+			return errors.New("keys, values, partitions, connections: want at least one number each, all above 0")
 		}
 	}
 	if g.Memtables > 0 {
 		fmt.Printf("All nodes together have %d MiB for memtables and for the WAL; -memtables 0 gives each node its defaults.\n", g.Memtables)
 	}
 	fmt.Println("CPU is that of all servers; a PUT's includes its flushes. Memory and disk are sums, too. x: against the first line.")
-	fmt.Println("\n                               | PUT                                  flushed | GET                                  |   memory, MiB      disk")
-	fmt.Println("    keys nodes    value  parts.|    /s   CPU µs       x  p99 ms      x    keys |    /s   CPU µs       x  p99 ms      x | resident  anon.     MiB   took")
+	fmt.Println("\n                         | PUT                                  flushed | GET                                  |   memory, MiB      disk")
+	fmt.Println("    keys    value  parts.|    /s   CPU µs       x  p99 ms      x    keys |    /s   CPU µs       x  p99 ms      x | resident  anon.     MiB   took")
 	var first *cost
 	for _, w := range g.sizes() {
-		o := g.Options(w.nodes)
+		o := g.Options(workNodes)
 		start := time.Now()
 		o.Partitions = w.partitions
 		if g.Memtables > 0 {
-			size := fmt.Sprintf("%dMiB", g.Memtables/w.nodes)
+			size := fmt.Sprintf("%dMiB", g.Memtables/workNodes)
 			o.NodeFlags = append([]string{"--memtable-size", size, "--wal-retention", size}, o.NodeFlags...)
 		}
 		var c cost
@@ -74,7 +73,7 @@ func (g *growthCommand) Run(ctx context.Context) error {
 			return fmt.Errorf("%+v: %w", w, err)
 		}
 		first = cmp.Or(first, &c)
-		fmt.Printf("%8d %5d %8d %6d |%s %7.2f |%s | %8d %6d %7d %5.0f s", w.keys, w.nodes, w.valueSize, w.partitions,
+		fmt.Printf("%8d %8d %6d |%s %7.2f |%s | %8d %6d %7d %5.0f s", w.keys, w.valueSize, w.partitions,
 			costColumns(&c.puts, &first.puts), c.flushedKeys/float64(c.puts.Latencies.Count()), costColumns(&c.gets, &first.gets),
 			max(c.puts.Memory, c.gets.Memory)>>20, max(c.puts.Anonymous, c.gets.Anonymous)>>20, c.disk>>20, time.Since(start).Seconds())
 		if c.rejected > 0 {

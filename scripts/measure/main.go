@@ -10,7 +10,7 @@ import (
 
 func main() {
 	cli.Main("Measure clusters on this machine.", &struct {
-		Growth       growthCommand       `cmd:"" help:"CPU time and p99 of PUTs and GETs with more keys, nodes, partitions, and larger values."`
+		Growth       growthCommand       `cmd:"" help:"CPU time and p99 of PUTs and GETs with more keys, more partitions, and larger values."`
 		Recovery     recoveryCommand     `cmd:"" help:"How soon the throughput is back after an overload, and after slow disks."`
 		Memory       memoryCommand       `cmd:"" help:"Memory of the nodes under writes, and the time until a killed node is in sync."`
 		Elastic      elasticCommand      `cmd:"" help:"Latency and time while a node joins, is drained, and comes back."`

@@ -43,7 +43,7 @@ type recoveryCommand struct {
 }
 
 // recoverySize is the cluster of recoveryCommand, and its data.
-var recoverySize = workSize{keys: 100_000, nodes: 3, valueSize: 100, partitions: 256}
+var recoverySize = workSize{keys: 100_000, valueSize: 100, partitions: 256}
 
 // Run fails if the cluster recovers too late from a fault.
 func (r *recoveryCommand) Run(ctx context.Context) error {
@@ -62,7 +62,7 @@ func (r *recoveryCommand) Run(ctx context.Context) error {
 // inCluster starts a cluster, and writes a cycle of batches: a node with empty memtables would be too fast
 // before the fault. use gets the batches a second that the cluster took. data is as in cluster.Options.
 func (r *recoveryCommand) inCluster(ctx context.Context, data string, use func(c *cluster.Cluster, capacity float64) error) error {
-	o := r.Options(recoverySize.nodes)
+	o := r.Options(workNodes)
 	o.Data = data
 	o.Partitions = recoverySize.partitions
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {

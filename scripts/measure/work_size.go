@@ -15,7 +15,10 @@ import (
 )
 
 // workSize is the size of a cluster and of its data. Its methods bring such a cluster into a steady state.
-type workSize struct{ keys, nodes, valueSize, partitions int }
+type workSize struct{ keys, valueSize, partitions int }
+
+// workNodes is the number of nodes in such a cluster. Each has a replica of every partition.
+const workNodes = 3
 
 // numberedPrefix makes bench.KeyName return the keys of workSize.requests: the digit comes before the zeros.
 const numberedPrefix = bench.SpreadPrefix + "1"
@@ -69,7 +72,7 @@ func (w workSize) fill(ctx context.Context, c *cluster.Cluster) error {
 func (w workSize) repeatForCycle(ctx context.Context, c *cluster.Cluster, longest time.Duration, write func() error) error {
 	const flushes = "holdfast_storage_flushes_total"
 	before, err := bench.SumMetric(ctx, c, flushes)
-	for now, start := before, time.Now(); err == nil && time.Since(start) < longest && int(now-before) < min(3, w.nodes)*min(w.partitions, w.keys); {
+	for now, start := before, time.Now(); err == nil && time.Since(start) < longest && int(now-before) < workNodes*min(w.partitions, w.keys); {
 		if err = write(); err == nil {
 			now, err = bench.SumMetric(ctx, c, flushes)
 		}
