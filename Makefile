@@ -19,7 +19,7 @@ ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p'
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage bench instructions measure compare dist install-test vulncheck release
+.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage bench scale instructions measure compare dist install-test vulncheck release
 
 ##@ Build and run
 
@@ -99,6 +99,9 @@ damage: build ## damage the files of one machine: TRIALS=300
 
 bench: build $(ETCD_SERVER) ## compare writes and reads with etcd and Valkey: OLD=path/to/holdfast
 	@$(COMPARE) bench --etcd $(ETCD_SERVER) $(if $(OLD),--old '$(OLD)') $(FLAGS)
+
+scale: build $(ETCD_SERVER) ## compare 3, 6 and 12 nodes, and latency across zones, with etcd (root)
+	@$(COMPARE) scale --etcd $(ETCD_SERVER) $(FLAGS)
 
 instructions: ## count the instructions of a write at three nodes; needs valgrind: CASES=put
 	@scripts/instructions.sh $(CASES)

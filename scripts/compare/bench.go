@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/speed"
 )
 
-// benchCommand measures the table of the README. docs/reference/benchmarks.md explains the method.
+// benchCommand compares three nodes with etcd and Valkey. docs/reference/benchmarks.md explains the method.
 type benchCommand struct {
 	Build   string `default:"bin/holdfast" help:"The build to measure: the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE."`
 	Old     string `help:"An older build to measure too."`

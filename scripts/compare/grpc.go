@@ -45,6 +45,15 @@ func (c etcdClients) close() {
 	}
 }
 
+// term returns the term of Raft.
+func (c etcdClients) term(ctx context.Context) (uint64, error) {
+	var response clientv3.OpResponse
+	if err := c[0].do(ctx, clientv3.OpGet("term"), &response); err != nil {
+		return 0, err
+	}
+	return response.Get().Header.RaftTerm, nil
+}
+
 // newCall is speed.System.NewCall. A transaction stands for a pipeline, which only the fill uses.
 func (c etcdClients) newCall(w speed.Workload, connection int, next func() string, value []byte) load.Call {
 	s := c[connection%len(c)]

@@ -35,31 +35,54 @@ func printVersion(name, binary, meaning string) error {
 	return err
 }
 
-// newEtcd returns three members with etcd's defaults, except for a higher limit of the store's
-// size: a long run would reach the default.
+// newEtcd returns three members on the loopback device.
 func (f *peerFlags) newEtcd(dir string) (*bench.System, error) {
-	addresses, err := cluster.FreeAddresses(6)
+	s, err := f.newEtcdAt(dir, slices.Repeat([]etcdPlace{{host: "127.0.0.1", data: dir}}, 3))
 	if err != nil {
 		return nil, err
 	}
-	s := &bench.System{Targets: addresses[:3], Client: load.Config{Etcd: true}}
-	s.Ready = s.WaitForWrites
-	var initial []string
-	for i := range 3 {
-		initial = append(initial, fmt.Sprintf("e%d=http://%s", i+1, addresses[3+i]))
-	}
-	for i := range 3 {
-		name := "e" + strconv.Itoa(i+1)
-		client := "http://" + addresses[i]
-		peer := "http://" + addresses[3+i]
-		s.Processes = append(s.Processes, &cluster.Process{Name: name, Log: filepath.Join(dir, name+".log"), Args: []string{
-			f.Etcd, "--name", name, "--data-dir", filepath.Join(dir, name),
-			"--listen-client-urls", client, "--advertise-client-urls", client,
-			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-			"--initial-cluster", strings.Join(initial, ","), "--initial-cluster-state", "new",
-			"--quota-backend-bytes", strconv.Itoa(8 << 30)}})
-	}
 	return s, printVersion("etcd", f.Etcd, "3 members; a write waits for the fsyncs of 2, reads are linearizable")
+}
+
+// etcdPlace says where a member runs.
+type etcdPlace struct {
+	host    string
+	data    string   // the parent of its data directory
+	command []string // the start of its command line
+}
+
+func etcdName(index int) string { return "e" + strconv.Itoa(index+1) }
+
+// newEtcdAt returns a member for each place. They have etcd's defaults, except for the flags, and for a higher
+// limit of the store's size: a long run would reach the default.
+func (f *peerFlags) newEtcdAt(logs string, places []etcdPlace, flags ...string) (*bench.System, error) {
+	s := &bench.System{Client: load.Config{Etcd: true}}
+	s.Ready = s.WaitForWrites
+	var peers, initial []string
+	for i, place := range places {
+		addresses, err := cluster.FreeAddresses(2)
+		if err != nil {
+			return nil, err
+		}
+		for j, address := range addresses {
+			_, port, _ := net.SplitHostPort(address)
+			addresses[j] = net.JoinHostPort(place.host, port)
+		}
+		s.Targets = append(s.Targets, addresses[0])
+		peers = append(peers, "http://"+addresses[1])
+		initial = append(initial, etcdName(i)+"="+peers[i])
+	}
+	for i, place := range places {
+		name := etcdName(i)
+		client := "http://" + s.Targets[i]
+		s.Processes = append(s.Processes, &cluster.Process{Name: name, Log: filepath.Join(logs, name+".log"), Args: slices.Concat(place.command, []string{
+			f.Etcd, "--name", name, "--data-dir", filepath.Join(place.data, name),
+			"--listen-client-urls", client, "--advertise-client-urls", client,
+			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
+			"--initial-cluster", strings.Join(initial, ","), "--initial-cluster-state", "new",
+			"--quota-backend-bytes", strconv.Itoa(8 << 30)}, flags)})
+	}
+	return s, nil
 }
 
 // redisShards is the number of primaries in a cluster of Redis or Valkey. They are its first targets.

@@ -118,7 +118,7 @@ func (r *Report) peakMemory(s *System) (peak int64) {
 }
 
 // summary returns the plot and the ratios in Markdown.
-func (r *Report) summary(plotPath string) string {
+func (r *Report) summary() string {
 	first := r.rates[0]
 	peak := r.peakMemory(first.build.System)
 	header := []string{"", "Holdfast"}
@@ -137,7 +137,7 @@ func (r *Report) summary(plotPath string) string {
 	rows = append(rows, append(memory, fmt.Sprintf("%.2f", float64(r.peakMemory(first.control.System))/float64(peak))))
 	return fmt.Sprintf("![Operations a second of Holdfast, etcd and Valkey; the table has the ratios](%s)\n\n%s\n"+
 		"± is the 95 %% confidence interval from %d rounds. The control is the ratio between two identical clusters: its distance from 1 is noise.\n%s",
-		plotPath, rows, r.Rounds, Warnings(trialsOf(slices.Concat(r.rates, r.costs))))
+		plotName, rows, r.Rounds, Warnings(trialsOf(slices.Concat(r.rates, r.costs))))
 }
 
 // Markdown returns the summary, and the figures of each trial.
@@ -147,7 +147,7 @@ func (r *Report) Markdown() string {
 		rows = append(rows, []string{t.Workload.Title, t.System.Name, t.rateText(), fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(50)),
 			fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(99)), t.cpuText(), t.each(t.counters.flushedKeys), t.memoryText()})
 	}
-	text := fmt.Sprintf("%s\n%s\n\nOne system at a time:\n\n%s\nAll clusters of a table at the same time:\n", r.summary(plotName), r.Machine, rows)
+	text := fmt.Sprintf("%s\n%s\n\nOne system at a time:\n\n%s\nAll clusters of a table at the same time:\n", r.summary(), r.Machine, rows)
 	for _, c := range r.costs {
 		text += "\n" + CostTable(c.trials())
 	}
@@ -167,13 +167,23 @@ func (r *Report) Save(dir string) error {
 	return os.WriteFile(filepath.Join(dir, plotName), []byte(r.plot()), 0o644)
 }
 
-// Publish replaces the results in the README and the benchmarks page of the repository at root.
-func (r *Report) Publish(root string) error {
-	const plotPath = "docs/reference/" + plotName
-	for name, text := range map[string]string{"README.md": r.summary(plotPath), "docs/reference/benchmarks.md": r.Markdown()} {
-		if err := results.Publish(filepath.Join(root, name), "make bench", text); err != nil {
-			return err
+// behind returns the rows of the README, which has the workloads in which Holdfast is furthest behind.
+func (r *Report) behind() (rows [][]string) {
+	for _, c := range r.rates {
+		if w := c.build.Workload; w == workloads["txn"] || w.Pipeline > 1 {
+			rows = append(rows, []string{w.Title, c.build.rateText(), c.base.System.Name + ": " + c.base.rateText()})
 		}
 	}
-	return os.WriteFile(filepath.Join(root, plotPath), []byte(r.plot()), 0o644)
+	return rows
+}
+
+// Publish replaces the results in the README and the benchmarks page of the repository at root.
+func (r *Report) Publish(root string) error {
+	if err := results.Publish(filepath.Join(root, "docs/reference/benchmarks.md"), "make bench", r.Markdown()); err != nil {
+		return err
+	}
+	if err := results.PublishRows(filepath.Join(root, "README.md"), r.behind()); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(root, "docs/reference", plotName), []byte(r.plot()), 0o644)
 }

@@ -67,7 +67,7 @@ type Trial struct {
 	counters    counters // the increase during all rounds
 	isDisturbed bool     // a primary or an in-sync set has changed
 
-	clients *clients
+	clients *Clients
 	epochs  uint64
 }
 
@@ -101,7 +101,7 @@ func (m *Method) measure(ctx context.Context, trials []*Trial, atOnce int) error
 	defer func() {
 		for _, t := range trials {
 			if t.clients != nil {
-				t.clients.close()
+				t.clients.Close()
 			}
 		}
 	}()
@@ -162,6 +162,24 @@ func (m *Method) prepare(ctx context.Context, t *Trial) error {
 	return m.write(ctx, s, s.filled, routes, atRandom, cmp.Or(m.agingWrites, m.Keys/2))
 }
 
+// Fill writes all keys, and waits for the flushes that are due then.
+func (m *Method) Fill(ctx context.Context, s *System) error {
+	if err := m.prepare(ctx, &Trial{System: s}); err != nil {
+		return err
+	}
+	_, err := s.finishFlushes(ctx)
+	return err
+}
+
+// Connect returns a call for each connection. The calls use random keys, and are spread over the servers.
+func (m *Method) Connect(ctx context.Context, s *System, w Workload) (*Clients, error) {
+	routes, err := s.routes(ctx, w, m.keys())
+	if err != nil {
+		return nil, err
+	}
+	return s.connect(ctx, w, routes, m.Connections, atRandom, m.value())
+}
+
 // write writes at least count keys.
 func (m *Method) write(ctx context.Context, s *System, w Workload, routes []route, choose chooser, count int) error {
 	inFlight := min(200<<10/m.ValueSize, m.Keys/16) // more writes at once could fill the memtables
@@ -170,8 +188,8 @@ func (m *Method) write(ctx context.Context, s *System, w Workload, routes []rout
 	if err != nil {
 		return err
 	}
-	defer c.close()
-	_, err = s.repeat(ctx, w, load.Pace{Count: count/w.operations() + 1}, c.calls)
+	defer c.Close()
+	_, err = s.repeat(ctx, w, load.Pace{Count: count/w.operations() + 1}, c.Calls)
 	return err
 }
 
@@ -181,14 +199,10 @@ func (m *Method) begin(ctx context.Context, t *Trial) (err error) {
 	if t.epochs, err = s.waitInSync(ctx); err != nil {
 		return err
 	}
-	routes, err := s.routes(ctx, t.Workload, m.keys())
-	if err != nil {
+	if t.clients, err = m.Connect(ctx, s, t.Workload); err != nil {
 		return err
 	}
-	if t.clients, err = s.connect(ctx, t.Workload, routes, m.Connections, atRandom, m.value()); err != nil {
-		return err
-	}
-	if _, err := s.repeat(ctx, t.Workload, load.Pace{Duration: m.Duration}, t.clients.calls); err != nil {
+	if _, err := s.repeat(ctx, t.Workload, load.Pace{Duration: m.Duration}, t.clients.Calls); err != nil {
 		return err
 	}
 	if _, err := s.finishFlushes(ctx); err != nil {
@@ -206,7 +220,7 @@ func (t *Trial) addRound(ctx context.Context, d time.Duration) error {
 	var stats bench.Stats
 	var round *load.Round
 	err = stats.Add(s.Processes, func() (_ *load.Round, err error) {
-		round, err = s.repeat(ctx, t.Workload, load.Pace{Duration: d}, t.clients.calls)
+		round, err = s.repeat(ctx, t.Workload, load.Pace{Duration: d}, t.clients.Calls)
 		return round, err
 	})
 	if err != nil {

@@ -55,7 +55,7 @@ func TestLateFlushesLowerTheRate(t *testing.T) {
 
 func TestBuildOptions(t *testing.T) {
 	t.Parallel()
-	o, err := parseBuild("sh,secure,partitions=64,GODEBUG=a=1,--memtable-size=1GiB")
+	o, err := ParseBuild("sh,secure,partitions=64,GODEBUG=a=1,--memtable-size=1GiB")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func TestBuildOptions(t *testing.T) {
 		t.Errorf("got %+v, started with %v", o, command)
 	}
 	for _, build := range []string{"", "./absent", "sh,", "sh,partitions=x", "sh,parts=4"} {
-		if _, err := parseBuild(build); err == nil {
+		if _, err := ParseBuild(build); err == nil {
 			t.Errorf("%q: want an error", build)
 		}
 	}
@@ -80,6 +80,9 @@ func TestRedisCallsCountOnlyFullSuccesses(t *testing.T) {
 		{"set", "+OK *2 :1 :1 ", false},
 		{"set", "+OK *2 :0 :2 ", false},
 		{"set", "-MOVED *2 :1 :2 ", false},
+		{"multi-shared", "+OK +QUEUED +QUEUED *2 +OK :7 ", true},
+		{"multi-shared", "+OK +QUEUED +QUEUED *2 +OK -ERR ", false},
+		{"multi-shared", "+OK +QUEUED +QUEUED -TRYAGAIN ", false},
 		{"redis-get", "$1 v ", true},
 		{"redis-get", "$1 w ", false},
 		{"redis-get-16", strings.Repeat("$1 v ", 15) + "$-1 ", false},
@@ -121,7 +124,7 @@ func TestHTTPWorkloads(t *testing.T) {
 func TestPublishReplacesOnlyTheResults(t *testing.T) {
 	t.Parallel()
 	trial := func(name string, operations float64) *Trial {
-		return &Trial{System: &System{Name: name}, Workload: workloads["put"], memory: 1, rounds: []sample{{operations, 1, 1}, {operations, 1, 1}}}
+		return &Trial{System: &System{Name: name}, Workload: workloads["txn"], memory: 1, rounds: []sample{{operations, 1, 1}, {operations, 1, 1}}}
 	}
 	c := comparison{build: trial("Holdfast", 300), base: trial("etcd", 100), old: trial("<old>", 200), control: trial("control", 330)}
 	c.twin = c.build
@@ -141,11 +144,15 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name, old := range pages {
+	const benchmarks = "docs/reference/benchmarks.md"
+	before, _, _ := strings.Cut(pages[benchmarks], "<!-- make bench: begin -->")
+	_, after, _ := strings.Cut(pages[benchmarks], "<!-- make bench: end -->")
+	for name, wanted := range map[string][]string{
+		benchmarks:  {before, after, "| **3.00 ± 0.00** | 2.00 ± 0.00 | 1.10 ± 0.00 |", "set changed; repeat", "caused no flush;"},
+		"README.md": {"| Transaction of 2 PUTs | 300/s | etcd: 100/s |\n"},
+	} {
 		page, _ := os.ReadFile(filepath.Join(root, name))
-		before, _, _ := strings.Cut(old, "<!-- make bench: begin -->")
-		_, after, _ := strings.Cut(old, "<!-- make bench: end -->")
-		for _, want := range []string{before, after, "| **3.00 ± 0.00** | 2.00 ± 0.00 | 1.10 ± 0.00 |", "set changed; repeat", "caused no flush;"} {
+		for _, want := range wanted {
 			if n := strings.Count(string(page), want); n != 1 {
 				t.Errorf("%s has %.60q %d times, want once", name, want, n)
 			}

@@ -35,12 +35,17 @@ type System struct {
 	filled  Workload         // the writes that prepared the data; zero: the system is empty
 }
 
+// NewSystem returns the system of a cluster with the options of ParseBuild.
+func NewSystem(name string, c *cluster.Cluster) *System {
+	return &System{Name: name, Processes: c.Processes(), SlotsAddr: c.Nodes[0].RedisClusterAddr, cluster: c}
+}
+
 // buildHelp says how a flag names a build.
 const buildHelp = "the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE"
 
-// parseBuild returns the options of a cluster. It has one coordinator: no request uses the coordinators, and their
+// ParseBuild returns the options of a cluster. It has one coordinator: no request uses the coordinators, and their
 // heartbeats would dilute the differences between builds.
-func parseBuild(build string) (o cluster.Options, err error) {
+func ParseBuild(build string) (o cluster.Options, err error) {
 	parts := strings.Split(build, ",")
 	o = cluster.Options{Coordinators: 1, Redis: true, NodeFlags: []string{"--redis-timeout=20s"}}
 	if o.Binary, err = exec.LookPath(parts[0]); err != nil {
@@ -86,7 +91,7 @@ func WithoutScrub(builds []Build) (changed []Build) {
 func WithBuilds(dir string, builds []Build, use func([]*System) error) error {
 	var systems []*System
 	for i, b := range builds {
-		o, err := parseBuild(b.Spec)
+		o, err := ParseBuild(b.Spec)
 		if err != nil {
 			return err
 		}
@@ -100,7 +105,7 @@ func WithBuilds(dir string, builds []Build, use func([]*System) error) error {
 		if err := c.Start(); err != nil {
 			return err
 		}
-		systems = append(systems, &System{Name: b.Name, Processes: c.Processes(), SlotsAddr: c.Nodes[0].RedisClusterAddr, cluster: c})
+		systems = append(systems, NewSystem(b.Name, c))
 	}
 	return use(systems)
 }

@@ -22,9 +22,27 @@ type Workload struct {
 	IsTransaction bool // each request has two keys of different partitions
 	Pipeline      int  // commands that a connection sends at once in the Redis protocol; 0: HTTP
 
-	hasTTL     bool // all values expire after an hour
-	isKeyed    bool // each write has an Idempotency-Key
-	reconnects bool // each request has a connection of its own
+	hasTTL     bool        // all values expire after an hour
+	isKeyed    bool        // each write has an Idempotency-Key
+	reconnects bool        // each request has a connection of its own
+	counter    counterKind // a transaction sets one key, and increments this counter
+}
+
+// counterKind says which counter a transaction increments.
+type counterKind int
+
+const (
+	noCounter     counterKind = iota
+	ownCounter                // each key has a counter
+	sharedCounter             // all keys have the same counter
+)
+
+// of returns the counter of a key.
+func (k counterKind) of(key string) string {
+	if k == sharedCounter {
+		return "counter"
+	}
+	return "counter-" + key
 }
 
 var workloads = map[string]Workload{
@@ -36,6 +54,10 @@ var workloads = map[string]Workload{
 	"get-connect":      {Title: "GET with a new connection", IsRead: true, reconnects: true},
 	"txn":              {Title: "Transaction of 2 PUTs", IsTransaction: true},
 	"txn-get":          {Title: "Transaction of 2 GETs", IsTransaction: true, IsRead: true},
+	"txn-own":          {Title: "/v1/txn with a random counter", counter: ownCounter},
+	"txn-shared":       {Title: "/v1/txn with a shared counter", counter: sharedCounter},
+	"multi-own":        {Title: "MULTI with a random counter", Pipeline: 1, counter: ownCounter},
+	"multi-shared":     {Title: "MULTI with a shared counter", Pipeline: 1, counter: sharedCounter},
 	"set":              {Title: "Redis SET", Pipeline: 1},
 	"set-16":           {Title: "Redis SET, pipelines of 16", Pipeline: 16},
 	"set-16-ttl":       {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
@@ -67,13 +89,14 @@ func (w Workload) aging() Workload {
 	return w.fill()
 }
 
-// clients are the connections of a workload to a system.
-type clients struct {
-	calls   []load.Call
+// Clients are the connections of a workload to a system.
+type Clients struct {
+	Calls   []load.Call
 	closers []func()
 }
 
-func (c *clients) close() {
+// Close closes the connections.
+func (c *Clients) Close() {
 	for _, closeOne := range c.closers {
 		closeOne()
 	}
@@ -107,25 +130,25 @@ func (s *System) routes(ctx context.Context, w Workload, keys []string) (all []r
 }
 
 // connect spreads connections over the routes.
-func (s *System) connect(ctx context.Context, w Workload, routes []route, connections int, choose chooser, value []byte) (*clients, error) {
-	c := &clients{}
+func (s *System) connect(ctx context.Context, w Workload, routes []route, connections int, choose chooser, value []byte) (*Clients, error) {
+	c := &Clients{}
 	for i := range connections {
 		r := routes[i%len(routes)]
 		switch {
 		case s.NewCall != nil:
-			c.calls = append(c.calls, s.NewCall(w, i, choose(r.keys), value))
+			c.Calls = append(c.Calls, s.NewCall(w, i, choose(r.keys), value))
 		case w.Pipeline > 0:
 			conn, err := s.dial(ctx, "tcp", r.address)
 			if err != nil {
-				c.close()
+				c.Close()
 				return nil, err
 			}
 			c.closers = append(c.closers, func() { conn.Close() })
-			c.calls = append(c.calls, w.redisCall(conn, choose(r.keys), string(value)))
+			c.Calls = append(c.Calls, w.redisCall(conn, choose(r.keys), string(value)))
 		default:
 			conn := &load.Conn{Target: r.address, Timeout: bench.RequestTimeout, Dial: s.dial}
 			c.closers = append(c.closers, conn.Close)
-			c.calls = append(c.calls, w.httpCall(conn, choose(r.keys), value))
+			c.Calls = append(c.Calls, w.httpCall(conn, choose(r.keys), value))
 		}
 	}
 	return c, nil
@@ -153,7 +176,18 @@ func (w Workload) transactionCall(conn *load.Conn, next func() string, value []b
 	}
 }
 
+func (w Workload) counterCall(conn *load.Conn, next func() string, value []byte) load.Call {
+	return func(context.Context, int) error {
+		key := next()
+		body := fmt.Appendf(nil, `{"then":[{"op":"put","key":%q,"value":%q},{"op":"increment","key":%q,"delta":1}]}`, key, value, w.counter.of(key))
+		return bench.Post(conn, "/v1/txn", body, nil)
+	}
+}
+
 func (w Workload) httpCall(conn *load.Conn, next func() string, value []byte) load.Call {
+	if w.counter != noCounter {
+		return w.counterCall(conn, next, value)
+	}
 	if w.IsTransaction {
 		return w.transactionCall(conn, next, value)
 	}

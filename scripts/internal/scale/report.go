@@ -1,0 +1,188 @@
+package scale
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/results"
+)
+
+const (
+	plotName = "scale.svg"
+	// leastBusy is the part of its CPU share that a node of Holdfast uses if that share limits the rate.
+	leastBusy = 0.9
+)
+
+// titles names the workloads in the tables and the plot.
+var titles = map[string]string{
+	"get": "GET", "put": "PUT", "txn-get": "transaction of 2 GETs", "txn": "transaction of 2 PUTs",
+	"txn-own": "`/v1/txn`", "multi-own": "MULTI",
+}
+
+// Report has the results of make scale. A part that was not measured is nil.
+type Report struct {
+	Method
+	Stores [2]Store // Holdfast, and the store to compare it with
+	Host   string   // a sentence about the builds and the real machine
+
+	byNodes, acrossZones, contended samples
+}
+
+func count(n float64) string         { return humanize.Comma(int64(math.Round(n))) }
+func perSecond(n float64) string     { return count(n) + "/s" }
+func percent(share float64) string   { return fmt.Sprintf("%.0f %%", 100*share) }
+func milliseconds(ms float64) string { return fmt.Sprintf("%.1f ms", ms) }
+func times(factor float64) string    { return fmt.Sprintf("× %.2f", factor) }
+
+func (r *Report) mostNodes() int { return r.Nodes[len(r.Nodes)-1] }
+
+// speedup divides the median rate with a number of nodes by that with the fewest.
+func (r *Report) speedup(store, workload string, nodes int) float64 {
+	return r.byNodes[subject{store, nodes, workload}].rate() / r.byNodes[subject{store, r.Nodes[0], workload}].rate()
+}
+
+func (r *Report) nodesTable() string {
+	table := results.Table{{"request", "store", "nodes", "rate", fmt.Sprint("times ", r.Nodes[0], " nodes"), "lowest and highest rate", "share used", "failed", "runs with a failover"}}
+	var warnings strings.Builder
+	for _, workload := range []string{"put", "get"} {
+		for i, store := range r.Stores {
+			for _, nodes := range r.Nodes {
+				s := r.byNodes[subject{store.Name, nodes, workload}]
+				busy := s.median(func(one *sample) float64 { return one.cpu / r.CPU })
+				failed, disturbed := s.troubles()
+				table = append(table, []string{
+					titles[workload], store.Name, strconv.Itoa(nodes), perSecond(s.rate()), times(r.speedup(store.Name, workload, nodes)),
+					s.spread((*sample).rate, count), percent(busy), strconv.Itoa(failed), strconv.Itoa(disturbed),
+				})
+				if i == 0 && busy < leastBusy {
+					fmt.Fprintf(&warnings, "\n**Warning:** %s, %d nodes: the CPU share did not limit the rate. Lower `-cpu`, or raise `-connections`.\n", titles[workload], nodes)
+				}
+			}
+		}
+	}
+	return fmt.Sprintf("Throughput, with %s of a core and %d concurrent requests for each node:\n\n%s%s", percent(r.CPU), r.Connections, table, &warnings)
+}
+
+func (r *Report) zonesTable() string {
+	table := results.Table{{"request", "store", "p50", "lowest and highest p50", "p99", "failed", "runs with a failover"}}
+	for _, workload := range zonesWorkloads {
+		for _, store := range r.Stores {
+			s := r.acrossZones[subject{store.Name, zones, workload}]
+			failed, disturbed := s.troubles()
+			table = append(table, []string{
+				titles[workload], store.Name, milliseconds(s.p50()), s.spread((*sample).p50, milliseconds), milliseconds(s.median((*sample).p99)),
+				strconv.Itoa(failed), strconv.Itoa(disturbed),
+			})
+		}
+	}
+	return fmt.Sprintf("Latency, with one node in each of three zones, and round trips of %s:\n\n%s", r.roundTripText(), table)
+}
+
+func (r *Report) roundTripText() string { return fmt.Sprintf("%g ms", r.RoundTrip.Seconds()*1000) }
+
+func (r *Report) contentionTable() string {
+	table := results.Table{{"transaction", "random counter", "shared counter", "ratio", "p50 with the shared counter", "failed"}}
+	for i := 0; i < len(contentionWorkloads); i += 2 {
+		own := r.contended[subject{r.Stores[0].Name, zones, contentionWorkloads[i]}]
+		shared := r.contended[subject{r.Stores[0].Name, zones, contentionWorkloads[i+1]}]
+		failed, _ := slices.Concat(own, shared).troubles()
+		table = append(table, []string{
+			titles[contentionWorkloads[i]], perSecond(own.rate()), perSecond(shared.rate()), fmt.Sprintf("**%.2f**", shared.rate()/own.rate()),
+			milliseconds(shared.p50()), strconv.Itoa(failed),
+		})
+	}
+	return table.String()
+}
+
+func (r *Report) hasPlot() bool { return r.byNodes != nil && r.acrossZones != nil }
+
+// section is the text between two comments of the benchmarks page.
+type section struct{ command, text string }
+
+func (r *Report) sections() (all []section) {
+	footer := fmt.Sprintf("\nEach figure is the median of %d runs. %s\n", r.Runs, r.Host)
+	var parts []string
+	if r.hasPlot() {
+		parts = append(parts, fmt.Sprintf("![%s; the tables have the figures](%s)\n", plotTitle, plotName))
+	}
+	if r.byNodes != nil {
+		parts = append(parts, r.nodesTable())
+	}
+	if r.acrossZones != nil {
+		parts = append(parts, r.zonesTable())
+	}
+	if parts != nil {
+		all = append(all, section{"make scale", strings.Join(parts, "\n") + footer})
+	}
+	if r.contended != nil {
+		all = append(all, section{"make scale, contention", r.contentionTable() + footer})
+	}
+	return all
+}
+
+// Markdown returns the tables of all parts that were measured.
+func (r *Report) Markdown() string {
+	var texts []string
+	for _, s := range r.sections() {
+		texts = append(texts, s.text)
+	}
+	return strings.Join(texts, "\n")
+}
+
+// Save writes the tables and the plot into a directory.
+func (r *Report) Save(dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(dir, "benchmarks.md"), []byte(r.Markdown()), 0o644); err != nil || !r.hasPlot() {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, plotName), []byte(r.plot()), 0o644)
+}
+
+// Publish replaces the results in the README and the benchmarks page of the repository at root.
+func (r *Report) Publish(root string) error {
+	if (r.byNodes == nil) != (r.acrossZones == nil) {
+		return errors.New("publish: the parts nodes and zones share a plot, so measure both")
+	}
+	for _, s := range r.sections() {
+		if err := results.Publish(filepath.Join(root, "docs/reference/benchmarks.md"), s.command, s.text); err != nil {
+			return err
+		}
+	}
+	if !r.hasPlot() {
+		return nil
+	}
+	if err := os.WriteFile(filepath.Join(root, "docs/reference", plotName), []byte(r.plot()), 0o644); err != nil {
+		return err
+	}
+	return results.PublishRows(filepath.Join(root, "README.md"), r.summary())
+}
+
+// summary returns the rows of the README.
+func (r *Report) summary() (rows [][]string) {
+	ours := r.Stores[0].Name
+	theirs := r.Stores[1].Name
+	for _, workload := range nodesWorkloads {
+		rows = append(rows, []string{
+			fmt.Sprintf("%ss a second, %d nodes against %d", titles[workload], r.mostNodes(), r.Nodes[0]),
+			times(r.speedup(ours, workload, r.mostNodes())), theirs + ": " + times(r.speedup(theirs, workload, r.mostNodes())),
+		})
+	}
+	labels := map[string]string{"get": "median latency of a GET", "put": "median latency of a PUT", "txn": "the same across zones, median latency"}
+	for workload, label := range labels {
+		rows = append(rows, []string{
+			label,
+			milliseconds(r.acrossZones[subject{ours, zones, workload}].p50()), theirs + ": " + milliseconds(r.acrossZones[subject{theirs, zones, workload}].p50()),
+		})
+	}
+	return rows
+}
