@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -43,6 +44,19 @@ func (c etcdClients) close() {
 	for _, s := range c {
 		s.Close()
 	}
+}
+
+// writeEach sends a write to each server. Its timeout is short, because etcd drops writes during an election.
+func (c etcdClients) writeEach(ctx context.Context) error {
+	for _, s := range c {
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		err := s.Put(ctx, "warm", nil)
+		cancel()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // term returns the term of Raft.

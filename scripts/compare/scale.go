@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/scripts/internal/scale"
 	"github.com/holdfast-io/holdfast/scripts/internal/speed"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // scaleCommand measures the picture of the README. docs/reference/benchmarks.md explains the method.
@@ -97,7 +98,7 @@ func (s *scaleCommand) newRentedEtcd(dir string, spec machine.Spec, nodes int) (
 					return err
 				}
 			}
-			return etcd.Ready(ctx)
+			return wait.Until(ctx, "each member applies a write", clients.writeEach)
 		},
 		Term: clients.term,
 		Close: func() {
