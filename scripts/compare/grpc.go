@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -46,13 +45,10 @@ func (c etcdClients) close() {
 	}
 }
 
-// writeEach sends a write to each server. Its timeout is short, because etcd drops writes during an election.
+// writeEach sends a write to each server. A new member responds when it has joined the cluster.
 func (c etcdClients) writeEach(ctx context.Context) error {
 	for _, s := range c {
-		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		err := s.Put(ctx, "warm", nil)
-		cancel()
-		if err != nil {
+		if err := s.Put(ctx, "warm", nil); err != nil {
 			return err
 		}
 	}

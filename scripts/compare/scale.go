@@ -92,12 +92,15 @@ func (s *scaleCommand) newRentedEtcd(dir string, spec machine.Spec, nodes int) (
 		System:   &speed.System{Name: "etcd", Processes: etcd.Processes, NewCall: clients.newCall},
 		Machines: region,
 		Nodes:    etcd.Processes,
-		Start: func(ctx context.Context) error {
+		Start: func() error {
 			for _, p := range etcd.Processes {
 				if err := p.Start(); err != nil {
 					return err
 				}
 			}
+			return nil
+		},
+		Ready: func(ctx context.Context) error {
 			return wait.Until(ctx, "each member applies a write", clients.writeEach)
 		},
 		Term: clients.term,

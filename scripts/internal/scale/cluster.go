@@ -20,8 +20,9 @@ type Cluster struct {
 	System   *speed.System
 	Machines *machine.Region
 	Nodes    []*cluster.Process
-	// Start starts the processes, and waits until they serve.
-	Start func(context.Context) error
+	Start    func() error
+	// Ready waits until all nodes serve, and have their share of the work.
+	Ready func(context.Context) error
 	// Term returns a number that each failover raises: the version of the map, or the term of Raft.
 	Term func(context.Context) (uint64, error)
 	// Close kills the processes, and removes the machines.
@@ -54,12 +55,8 @@ func holdfastCluster(name string, c *cluster.Cluster) *Cluster {
 		System:   speed.NewSystem(name, c),
 		Machines: c.Machines,
 		Nodes:    c.Processes()[len(c.Coordinators):],
-		Start: func(ctx context.Context) error {
-			if err := c.Start(); err != nil {
-				return err
-			}
-			return c.WaitBalanced(ctx)
-		},
+		Start:    c.Start,
+		Ready:    c.WaitBalanced,
 		Term: func(ctx context.Context) (uint64, error) {
 			all, err := c.Partitions(ctx)
 			return all.Version, err

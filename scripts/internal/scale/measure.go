@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/scripts/internal/speed"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -135,15 +136,7 @@ func (s *setup) run(ctx context.Context, parent string, into samples) error {
 	}
 	defer c.Close()
 	data := &speed.Method{Connections: s.connections, Keys: keys, ValueSize: valueSize}
-	err = c.Machines.WithoutLimits(func() error {
-		ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-		defer cancel()
-		if err := c.Start(ctx); err != nil {
-			return err
-		}
-		return data.Fill(ctx, c.System)
-	})
-	if err != nil {
+	if err := c.Machines.WithoutLimits(func() error { return prepare(ctx, c, data) }); err != nil {
 		return err
 	}
 	for _, name := range s.workloads {
@@ -156,6 +149,22 @@ func (s *setup) run(ctx context.Context, parent string, into samples) error {
 		into[key] = append(into[key], one)
 	}
 	return nil
+}
+
+// prepare starts and fills a cluster. It retries the fill, which fails if a busy host makes a replica fall behind.
+func prepare(ctx context.Context, c *Cluster, data *speed.Method) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	if err := c.Start(); err != nil {
+		return err
+	}
+	if err := c.Ready(ctx); err != nil {
+		return err
+	}
+	if err := wait.Until(ctx, "the keys are written", func(ctx context.Context) error { return data.Fill(ctx, c.System) }); err != nil {
+		return err
+	}
+	return c.Ready(ctx)
 }
 
 // sample measures a workload. The warm-up has no limits, so that it opens all connections in a short time.
