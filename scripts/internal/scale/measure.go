@@ -22,7 +22,7 @@ import (
 
 const (
 	zones     = 3
-	keys      = 10_000
+	keys      = 5_000
 	valueSize = 100
 
 	// With these two, waits limit the rate of transactions, and CPU time does not. A CPU-bound rate without
@@ -43,8 +43,8 @@ var (
 type Method struct {
 	Runs        int           `default:"5" help:"Runs of each measurement, each with a new cluster."`
 	Nodes       []int         `default:"3,6,12" help:"Numbers of nodes, in ascending order."`
-	CPU         float64       `default:"0.08" help:"Share of one core for each node. All nodes together should have at most half of this machine."`
-	Connections int           `default:"64" help:"Requests at a time, for each node."`
+	CPU         float64       `default:"0.04" help:"Share of one core for each node. All nodes together should have at most a quarter of this machine."`
+	Connections int           `default:"48" help:"Requests at a time, for each node."`
 	Duration    time.Duration `default:"4s" help:"How long a rate is measured. A latency takes a third of that."`
 	RoundTrip   time.Duration `default:"2ms" help:"Round trip between zones."`
 }
