@@ -45,7 +45,7 @@ type Method struct {
 	Nodes       []int         `default:"3,6,12" help:"Numbers of nodes, in ascending order."`
 	CPU         float64       `default:"0.04" help:"Share of one core for each node. All nodes together should have at most a quarter of this machine."`
 	Connections int           `default:"48" help:"Requests at a time, for each node."`
-	Duration    time.Duration `default:"4s" help:"How long a rate is measured. A latency takes a third of that."`
+	Duration    time.Duration `default:"3s" help:"How long a rate is measured. A latency takes a third of that."`
 	RoundTrip   time.Duration `default:"2ms" help:"Round trip between zones."`
 }
 
@@ -167,7 +167,7 @@ func prepare(ctx context.Context, c *Cluster, data *speed.Method) error {
 	return c.Ready(ctx)
 }
 
-// sample measures a workload. The warm-up has no limits, so that it opens all connections in a short time.
+// sample measures a workload, after a warm-up that opens the connections.
 func (s *setup) sample(ctx context.Context, c *Cluster, data *speed.Method, name string) (*sample, error) {
 	w, err := speed.FindWorkload(name)
 	if err != nil {
@@ -182,11 +182,7 @@ func (s *setup) sample(ctx context.Context, c *Cluster, data *speed.Method, name
 	if s.isSerial {
 		calls = []load.Call{func(ctx context.Context, n int) error { return clients.Calls[n%len(clients.Calls)](ctx, n) }}
 	}
-	err = c.Machines.WithoutLimits(func() error {
-		_, err := load.RepeatDespiteErrors(ctx, load.Pace{Duration: s.duration / 10}, calls)
-		return err
-	})
-	if err != nil {
+	if _, err := load.RepeatDespiteErrors(ctx, load.Pace{Duration: s.duration / 10}, calls); err != nil {
 		return nil, err
 	}
 	return observe(ctx, c, s.duration, calls)
