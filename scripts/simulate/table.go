@@ -133,7 +133,7 @@ var nodeRules = []rule{
 	{"Q5 each node uses its own clock for logged time", []edit{{replicaDir + "log.go",
 		"return c.last + entry.LoggedTime(max(0, now.Sub(c.at))/time.Millisecond)", "return max(c.last, entry.LoggedTime(now)/1e6)"}}},
 	{"7 a read reports an expiry before it is committed", []edit{{replicaDir + "read.go",
-		"		r.readExpired(op)\n		return\n", "		ok = false\n"}}},
+		"			r.readExpired(op)\n", "			r.respondLeased(Response{Tag: op.Tag, Outcome: NotFound})\n"}}},
 	{"7 an expiry deletes a newer value", []edit{{replicaDir + "expiry.go",
 		"if err == nil && ok && r.isExpired(version) {", "if err == nil && ok && (version.Expires == 0 || r.isExpired(version)) {"}}},
 	{"7 a put with keep_ttl takes the expiry of the committed value", []edit{{replicaDir + "propose.go",
