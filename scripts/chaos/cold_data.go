@@ -64,11 +64,28 @@ func startWithBallast(ctx context.Context, c *cluster.Cluster) error {
 		if err := c.StartFrom(ctx, dir); err != nil {
 			return err
 		}
+		if err := moveCoordinators(ctx, c); err != nil {
+			return err
+		}
 		if err := bench.WaitFlushed(ctx, c, time.Second); err != nil {
 			return err
 		}
 		return checkExceedsMemory(ctx, c)
 	})
+}
+
+// moveCoordinators replaces the addresses of the saved group. Otherwise it would reject a replaced coordinator.
+func moveCoordinators(ctx context.Context, c *cluster.Cluster) error {
+	for _, m := range c.Coordinators {
+		body := fmt.Sprintf(`{"peer_addr":%q}`, c.AdvertisedPeer(m))
+		err := c.Wait(ctx, m.Name+" has its new address", func(ctx context.Context) error {
+			return c.Send(ctx, &cluster.AdminCommand{Path: "/v1/coordinators/" + m.Name + "/move", Body: body})
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func checkExceedsMemory(ctx context.Context, c *cluster.Cluster) error {
