@@ -22,10 +22,17 @@ func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
 		if overdue := r.Coverage[locksOverdue]; overdue > 0 || r.Coverage[transactionsRetried] == 0 {
 			t.Errorf("seed %d: %d overdue locks and %d conflicts, want conflicts only", r.Seed, overdue, r.Coverage[transactionsRetried])
 		}
+		var thirdTries uint64
 		for _, c := range w.calls {
 			if c.tries > 3 { // a conflict, and a preemption
 				t.Fatalf("seed %d: %s needed %d tries, want at most 3", r.Seed, c, c.tries)
 			}
+			if c.tries == 3 {
+				thirdTries++
+			}
+		}
+		if preempted := r.Coverage[locksPreempted]; thirdTries > preempted {
+			t.Errorf("seed %d: %d third tries, want at most one for each of %d preempted locks", r.Seed, thirdTries, preempted)
 		}
 	})
 }
