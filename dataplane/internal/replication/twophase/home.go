@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A home holds no lock, so transactions that share a key of their home commit as fast as single writes do. Atomicity
-// does not depend on which partition decides. Only the order of locks does (X10, X12).
+// A home holds no lock, so transactions that share a key of their home do not wait for each other. Any partition may
+// be the home without harm to atomicity. But a hot home breaks the order of locks, so primaries preempt locks (X12).
 
 // preferHotHome makes the partition of a hot key the home, if the transaction has one.
 func (d *Driver) preferHotHome(partitions int) {

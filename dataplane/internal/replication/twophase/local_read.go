@@ -11,7 +11,7 @@ import (
 )
 
 // localRead serves a transaction of gets with linearizable reads of single keys, which need no round trip at an
-// in-sync replica. No ETag returns once it is replaced. So if two reads of each key agree, all values were the newest
+// in-sync replica. A key never gets an old ETag again. So if two reads of each key agree, all values were the newest
 // at every moment between the rounds. An absent key has no ETag, and may have had a value in between. So only one key
 // may be absent: a read between the rounds finds it so, and that read is the transaction's moment (X13).
 type localRead struct {
@@ -29,7 +29,7 @@ func (d *Driver) mayReadLocally() bool {
 	return hasOnlyGets && d.request.Turn.ID == 0 && !slices.ContainsFunc(d.members, isRemote)
 }
 
-// begin reads all keys. A key that is large, or that the replica cannot serve, takes the way through the primaries.
+// begin reads all keys. If a value is large, or a replica cannot serve it, the driver asks the primaries.
 func (r *localRead) begin() {
 	gets := r.request.Transaction.Then
 	size := min(cmp.Or(r.request.MaxValueSize, replica.LargeValue), replica.LargeValue)
