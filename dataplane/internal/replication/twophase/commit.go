@@ -8,6 +8,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A transaction writes in all of its partitions, or in none. The driver keeps that true in each try:
+//
+//   - It sends the Decide only with the vote of every participant. So all locks are committed before the home can
+//     commit, and no participant can lose its writes in a failover (X1, X4).
+//   - After a Decide that may write, it aborts only with a proof that the home never logs that Decide. After a mere
+//     timeout, the participants could drop the writes of a committed transaction (X6).
+//   - It reports success, and removes the commit record, only when every Finish has committed. Otherwise a list could
+//     lack an acknowledged write, and recovery could abort a lock of a committed transaction (X8).
+
 // awaitPartitions begins a try when its partitions accept writes, so that a known outage or a cut link locks no
 // keys elsewhere. A Forget of an unknown ID waits like a write, and changes nothing. The try gets its ID afterwards, so that a late
 // duplicate of that Forget cannot remove the try's commit record.
@@ -42,7 +51,8 @@ func (d *Driver) configuration(id partition.ID) *partition.Configuration {
 	return &m.Partitions[id]
 }
 
-// prepare locks the keys of the remaining participants: all at once, or in order (X1, X10).
+// prepare locks the keys of the remaining participants. Prepares that are sent at once never wait for a lock. Only
+// Prepares in the order of partitions do, so they cannot wait for each other in a cycle (X10).
 func (d *Driver) prepare(remaining []member) {
 	if len(remaining) == 0 {
 		d.decide()
@@ -83,7 +93,7 @@ func (d *Driver) takeVotes(asked []member, verdicts []routing.Decision) bool {
 	return haveAllVoted
 }
 
-// decide asks the home to commit (X4).
+// decide asks the home to commit.
 func (d *Driver) decide() {
 	part := *d.home().part
 	part.Votes = mergeVotes(d.participants())
@@ -92,8 +102,8 @@ func (d *Driver) decide() {
 	d.then(func(verdicts []routing.Decision) { d.takeDecision(verdicts[0]) })
 }
 
-// takeDecision commits or aborts. Routing's verdicts are proofs (Q4): all but two say that no attempt at the Decide
-// was logged, or ever will be (X6).
+// takeDecision commits or aborts. Routing's verdicts are proofs (Q4): all but a commit and an unknown outcome say that
+// no attempt at the Decide was logged, or ever will be. An unknown outcome leaves the locks to recovery.
 func (d *Driver) takeDecision(verdict routing.Decision) {
 	switch outcome := outcomeOf(&verdict); {
 	case outcome == replica.Done:
@@ -138,7 +148,7 @@ func (d *Driver) abort() {
 	})
 }
 
-// commit applies the participants' writes. The result waits for all of them (X8).
+// commit applies the participants' writes, and then sets the result.
 func (d *Driver) commit(decided routing.Decision) {
 	result, err := transaction.DecodeResult([]byte(decided.Response.Result.Details))
 	if err != nil {
@@ -168,7 +178,7 @@ func (d *Driver) finish(branch entry.Branch) {
 	}
 }
 
-// forget removes the commit record, if every Finish has committed (X8).
+// forget removes the commit record, if every Finish has committed.
 func (d *Driver) forget(finished []routing.Decision) {
 	for i := range finished {
 		if outcomeOf(&finished[i]) != replica.Done {

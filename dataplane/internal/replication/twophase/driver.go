@@ -17,6 +17,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A driver holds nothing that the outcome depends on: the locks and the commit record are in the partitions' logs, and
+// each of them has the step that recovery needs. So a driver may stop or pause after any operation (X2, X9).
+//
+// The first result is final. A later failure, for example of an abort, does not change what the client learns. The
+// rounds after the result have deadlines of their own. With the request's deadline, a transaction that has timed out
+// could not remove its locks, and its keys would wait for recovery.
+
 const (
 	// LockTimeout is the age at which a lock is recovered. It doubles after each try that recovery has aborted, so
 	// that a slow transaction can commit (X9).
@@ -59,7 +66,7 @@ type Driver struct {
 
 	step      entry.Step // the current try
 	tries     int
-	isOrdered bool // the try prepares one participant after the other, and waits for locks (X10)
+	isOrdered bool // the try prepares one participant after the other, so it may wait for locks (X10)
 	wasBarred bool // recovery has aborted a try
 
 	round  []replica.Operation

@@ -7,8 +7,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A home holds no lock, so transactions that share a key of their home do not wait for each other. Any partition may
-// be the home without harm to atomicity. But a hot home breaks the order of locks, so primaries preempt locks (X12).
+// The home is always the last of the members, and the participants stay in the order of partitions. Prepares wait for
+// locks in that order, so they form no cycle (X10).
+//
+// A home holds no lock, so transactions that share a key of their home do not wait for each other. Any partition may be
+// the home without harm to atomicity. But a hot home may come before a participant, and its Decide could then wait in a
+// cycle. So a home is hot only if the primaries preempt such locks (X12).
 
 // preferHotHome makes the partition of a hot key the home, if the transaction has one.
 func (d *Driver) preferHotHome(partitions int) {

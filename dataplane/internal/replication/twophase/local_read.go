@@ -10,10 +10,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// localRead serves a transaction of gets with linearizable reads of single keys, which need no round trip at an
-// in-sync replica. A key never gets an old ETag again. So if two reads of each key agree, all values were the newest
-// at every moment between the rounds. An absent key has no ETag, and may have had a value in between. So only one key
-// may be absent: a read between the rounds finds it so, and that read is the transaction's moment (X13).
+// A local read returns only values that were all the newest at one moment. With one read of each key, it could see half
+// of another transaction. So it reads each key twice. A key never gets an old ETag again, so equal ETags show that no
+// value has changed between the rounds (X13).
+//
+// An absent key has no ETag, and may have had a value in between. So only one key may be absent: a read between the
+// rounds finds it so, and that read is the transaction's moment. In any other case the driver asks the primaries.
+
+// localRead serves a transaction of gets with linearizable reads of single keys, which need no round trip at an in-sync
+// replica.
 type localRead struct {
 	*Driver
 	partitions int

@@ -5,6 +5,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
+// A transaction without writes returns values that were all the newest at one moment, and first tries that without
+// locks. With one read of each partition, it could see half of another transaction. So it reads all partitions twice.
+// Within a lineage, each change of a key raises the sequence of its partition's vote. If both rounds agree, no key has
+// changed between them. Otherwise the transaction takes locks, because more rounds might never agree (X11).
+
 // measure divides a large MaxValueSize among the partitions. Otherwise each of them could send that much, and the node
 // has reserved it only once. A partition gets what the result needs of it now, and an equal share for growth.
 func (d *Driver) measure() {
@@ -25,7 +30,7 @@ func (d *Driver) measure() {
 	})
 }
 
-// inspect reads all partitions of a read-only transaction without locks (X11).
+// inspect is the first round, which reads the values.
 func (d *Driver) inspect() {
 	for _, m := range d.members {
 		d.send(replica.Inspect, m.id, *m.part)
@@ -48,8 +53,7 @@ func (d *Driver) takeInspections(verdicts []routing.Decision) bool {
 	return true
 }
 
-// validate reads all partitions again. If no key has changed, all values were the newest between the two rounds.
-// Otherwise the transaction takes locks.
+// validate is the second round, which reads only the versions.
 func (d *Driver) validate() {
 	d.sendWithoutValues()
 	d.then(func(verdicts []routing.Decision) {

@@ -7,8 +7,14 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
-// Recover returns a driver that ends a lock or a commit record (X9). It has two rounds of about 2 s at most, and no
-// Result. Any number of drivers may work on one transaction.
+// Recovery never chooses an outcome. It ends a lock only with the home's verdict, and removes a commit record only when
+// every participant has finished. If the home does not respond, the lock stays: an abort after a timeout could drop the
+// writes of a committed transaction (X5, X8).
+//
+// So recovery is safe at any time, also beside the first driver or another recovery. A driver that fails does not
+// retry, because the replica reports the lock or the record again (X9).
+
+// Recover returns a driver that ends a lock or a commit record. It has two rounds of about 2 s at most, and no Result.
 func Recover(node Node, o replica.Overdue) *Driver {
 	d := &Driver{node: node, step: o.Step}
 	d.step.Participants = nil
@@ -26,7 +32,7 @@ func Recover(node Node, o replica.Overdue) *Driver {
 	return d
 }
 
-// resolve asks the home for its decision, and ends one lock with it (X5).
+// resolve asks the home for its decision, and ends one lock with it.
 func (d *Driver) resolve() {
 	d.send(replica.Resolve, d.step.Home, transaction.Part{})
 	d.then(func(verdicts []routing.Decision) {
