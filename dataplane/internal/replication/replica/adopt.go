@@ -8,6 +8,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A replica's epoch never falls, not even below the one that an earlier incarnation stored. Otherwise it could
+// acknowledge entries to a deposed primary (W4). A new configuration ends what held only in the old epoch: waiting
+// verdicts, the change in flight, the attempts in doubt, and a follower's match and grant.
+//
+//   - A node acts in no epoch before the map names its incarnation, because a restart may have lost entries that a
+//     primary counts on (W4). A superseded process stops permanently, so two processes never act as one node (F1).
+//   - A former primary reports its logged writes as unknown, because its successor may still commit them (Q4).
+//   - A node deletes a copy only if enough other replicas are in sync, and never for a configuration older than the
+//     copy. So an outdated map cannot delete a copy that is needed (K3).
+
 // mapState is what the executor group knows of the partition map.
 type mapState struct {
 	current        *partition.Map
@@ -90,8 +100,8 @@ const NotFrozen = 0
 // may still arrive.
 func (g *ExecutorGroup) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }
 
-// adopt switches to a newer configuration (W4). The adoption is not yet on disk when adopt returns.
-// Whatever acts in the new epoch waits for adoptedDurable.
+// adopt switches to a newer configuration. The adoption is not yet on disk when adopt returns. Acknowledgements,
+// commits, claims and changes wait for adoptedDurable, because a crash could undo the adoption (W4).
 func (r *replica) adopt(c *partition.Configuration) {
 	if (r.conf != nil && c.Epoch <= r.conf.Epoch) || c.Epoch < r.adopted || r.group.frozenUpTo != NotFrozen {
 		return // if the map is behind the disk, the partition waits for an operator
@@ -112,7 +122,7 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	}
 	r.rejectUnlogged()
 	r.follower = follower{}
-	// The higher epoch has decided the change and the attempts (C1, Q4).
+	// Each change and each attempt names its epoch, so none of them can take effect any more (C1, Q4).
 	r.change = nil
 	r.attempts = nil
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
@@ -134,15 +144,15 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.queueSend()
 }
 
-// followMap adopts the map's configuration. If this replica has another configuration of the same
-// epoch, that configuration came from a copy of the cluster. The replica's entries may come from there
-// too (C9).
+// followMap adopts the map's configuration. If this replica has another configuration of the same epoch, that
+// configuration came from a copy of the cluster. The replica's entries may come from there too, so its copy is marked
+// (C9).
 func (r *replica) followMap(c *partition.Configuration) {
 	if r.conf == nil || r.state == nil || c.Epoch != r.conf.Epoch || c.Equal(r.conf) {
 		r.adopt(c)
 		return
 	}
-	r.release = release{} // a takeover in another cluster has ended no lease of this one (L4)
+	r.release = release{} // a release would be false, because a takeover in another cluster has ended no lease here (L4)
 	r.markCorrupt(partition.Diverged, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
 		"a copy of this cluster has the same addresses, or the coordinators were restored without mark-restored", c.Epoch))
 	r.switchTo(c) // otherwise the replica would pass the other configuration on
@@ -220,9 +230,8 @@ func (r *replica) adoptLineage() {
 	}
 }
 
-// stepDown ends this replica's time as primary. The outcome of logged operations is unknown (Q4).
-// Queued operations stay in the queue. The next call of retryQueue rejects the operations of an earlier
-// epoch, and their senders try the new primary.
+// stepDown ends this replica's time as primary. Queued operations stay in the queue. The next call of retryQueue
+// rejects the operations of an earlier epoch, and their senders try the new primary.
 func (r *replica) stepDown() {
 	for _, w := range r.waiters {
 		r.respond(Response{Tag: w.tag, Outcome: Unknown})
@@ -284,9 +293,8 @@ func (r *replica) fence() {
 	r.publish()
 }
 
-// tryDrop deletes a copy that is no longer needed (K3): the map lists it in no role, in an epoch
-// that is not older than the copy's, and enough other replicas are in sync. The obligations of this
-// replica stay in memory. The obligations bind a later copy in the same incarnation.
+// tryDrop deletes a copy that the map lists in no role. The obligations of this replica stay in memory, and bind a
+// later copy in the same incarnation.
 func (r *replica) tryDrop() {
 	c := r.conf
 	if r.role != Idle || r.state == nil || c == nil || r.isWriting() || r.release.pending || !r.group.registered ||

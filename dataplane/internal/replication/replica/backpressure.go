@@ -9,8 +9,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Backpressure is the set of resources that a node lacks for more writes, and its Slowdown. It does not affect
-// safety: a rejected write was not logged.
+// A secondary cannot reject entries. So the primary rejects a write, before it logs anything, if any node that commits
+// need lacks memory or disk space. A rejected write has no effect, so old reports from other nodes cannot harm safety.
+//
+// A full node would stop more writes than a dead one, so the primary removes it (C11). It does so only when a write has
+// met the full disk, and min-in-sync others have room. Disks of one size fill together, and a removal would then cost a
+// replica for almost no writes. A full disk still accepts deletes, because they free its space.
+
+// Backpressure is the set of resources that a node lacks for more writes, and its Slowdown.
 type Backpressure uint8
 
 const (
@@ -82,8 +88,7 @@ func (g *ExecutorGroup) isFull(node partition.NodeID) bool {
 	return g.backpressureOf(node)&DiskPressure != 0
 }
 
-// backpressure returns what this node lacks, or any other node that must log this primary's entries. A
-// secondary cannot reject entries, so the primary delays or rejects the write.
+// backpressure returns what this node lacks, or any other node that must log this primary's entries.
 func (r *replica) backpressure() Backpressure {
 	b := r.group.backpressure
 	for _, pr := range r.progress {
@@ -98,8 +103,7 @@ func (r *replica) backpressure() Backpressure {
 // notRejected is the result of rejection for a write that may be logged.
 const notRejected Outcome = 0
 
-// rejection returns the outcome of a write that is rejected, or notRejected. Deletes are
-// accepted on a full disk, because their entries are small and free space later.
+// rejection returns the outcome of a write that is rejected, or notRejected.
 func (r *replica) rejection(op *Operation) Outcome {
 	switch b := r.backpressure(); {
 	case b&DiskPressure != 0 && op.Action != Delete:
@@ -167,7 +171,7 @@ func (r *replica) checkFullDisks() {
 }
 
 // removableFullNode returns an in-sync node with a full disk, if min-in-sync others have room; otherwise noNode. A
-// marked primary keeps all other replicas (C9).
+// marked primary removes none, because the full node may have the only intact copy (C9).
 func (r *replica) removableFullNode() partition.NodeID {
 	if r.isMarked() || len(r.nodesWithRoom()) < r.conf.MinInSync {
 		return noNode

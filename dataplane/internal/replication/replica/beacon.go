@@ -9,8 +9,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// beacons is the state of an executor group's beacons. One beacon goes to each other node, and covers all
-// partitions of the group (L1).
+// A primary's lease expires before the promise behind it. So no successor takes over while the old primary still serves
+// reads. One beacon to each node claims all partitions of the executor group (L1), and its reply is the promise:
+//
+//   - The receiver counts its promise from the beacon's arrival, and G/L times as long as the lease. That covers the
+//     difference between two clocks (L2).
+//   - The sender counts its lease from when it sent the beacon. From the reply's arrival, a late reply would give a
+//     lease that outlasts the promise (L3).
+//   - A node that knows a new primary rejects the old one's claims. Otherwise the takeover would wait forever (L4).
+//   - Only the newest beacon gives a read grant, because a delayed one could renew a grant that was recalled (L6).
+
+// beacons is the state of an executor group's beacons.
 type beacons struct {
 	lastID      uint64
 	lastSentAt  Time
@@ -35,7 +44,7 @@ type peerReply struct {
 	beaconID     uint64
 	backpressure Backpressure
 	shuttingDown bool
-	starting     bool // the node cannot take partitions over yet (L5)
+	starting     bool // the node is in its startup wait, so a handover to it would stall (L5)
 }
 
 // The interval between two beacons to a node is at least minBeaconInterval, and at least
@@ -146,8 +155,7 @@ func (l *reusedList[T]) add(v T) {
 // list returns the added elements. The result has no spare capacity, so an append copies it.
 func (l *reusedList[T]) list() []T { return slices.Clip(l.all[:l.length]) }
 
-// onBeaconReply extends the leases of the promised partitions. A lease counts from when the beacon
-// was sent (L3).
+// onBeaconReply extends the leases of the promised partitions.
 func (g *ExecutorGroup) onBeaconReply(from Peer, a *BeaconReply) {
 	at := slices.IndexFunc(g.beacons.sent[from.Node], func(b sentBeacon) bool { return b.id == a.ID })
 	if at < 0 {
@@ -212,18 +220,17 @@ type sentReply struct {
 	at Time
 }
 
-// onBeacon promises or rejects each claimed partition (L1, L2), and takes the read grants
-// (L6).
+// onBeacon promises or rejects each claimed partition, and takes the read grants.
 func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 	reply := &BeaconReply{ID: b.ID, Backpressure: g.backpressure.At(g.clusterVersion), ShuttingDown: g.shuttingDown, Starting: g.inStartupWait()}
 	received := g.beacons.receivedFrom(from)
 	if g.shuttingDown {
 		received.recordShutdown(b)
 	}
-	newest := b.ID > received.highestID // a delayed beacon must not renew a grant that a newer beacon took back
+	newest := b.ID > received.highestID
 	received.highestID = max(received.highestID, b.ID)
 	since, known := received.repliedAt(b.LastReply)
-	tooLong := b.Lease > g.cfg.Timings.Lease // this node stored a shorter longest promise (L5)
+	tooLong := b.Lease > g.cfg.Timings.Lease // the promise could outlast the startup wait after a restart (L5)
 	length := g.promiseDuration(b.Lease)
 	replicas := reusedList[*replica]{all: received.replicas}
 	for i := range b.Claims {

@@ -9,6 +9,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// An entry stays in memory until it is applied and flushed. After that it stays only for replicas that are behind,
+// because they would otherwise need a snapshot.
+//
+// A learner that is slower than the writes would make its primary keep ever more of the log, until writes are rejected
+// for lack of memory (K1). Writes do not wait for it. Instead the primary pauses the learner, when the retained entries
+// exceed the limit, or when the learner has come no closer to the end of the log for learnerStallTimeout.
+
 // Trim reports that a partition's entries up to sequence are flushed, so recovery does not need these
 // entries. The executor group keeps flushed entries in memory for learners, within Config.LogRetention or
 // DegradedLogRetention.
@@ -20,7 +27,7 @@ func (g *ExecutorGroup) Trim(id partition.ID, sequence uint64) {
 	}
 }
 
-// trim removes flushed entries from memory, except for the entries that learners in progress need (K1),
+// trim removes flushed entries from memory, except for the entries that learners in progress need,
 // and as many as the retention allows.
 func (r *replica) trim(flushed uint64) {
 	r.flushed = max(r.flushed, min(flushed, r.applied))
@@ -50,11 +57,6 @@ func (r *replica) retention() int {
 	}
 	return total / max(1, len(r.group.sorted))
 }
-
-// A learner that is slower than the writes would make its primary keep ever more of the log in
-// memory (K1). Writes do not wait for it. Instead the primary pauses the learner, when the retained
-// entries exceed the limit, or when the learner has come no closer to the end of the log for
-// learnerStallTimeout.
 
 const learnerStallTimeout = time.Minute
 

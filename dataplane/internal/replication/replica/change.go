@@ -9,9 +9,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// change is a change of the configuration that the primary proposed to the coordinators. The change is
-// in flight from its first proposal until the map shows a higher epoch. No timeout or rejection ends a
-// change, because a coordinator may still apply a proposal (C1). changeNotSent is the one exception.
+// The coordinators may apply a change before the primary learns of it. So the primary has at most one change in flight,
+// and its commits and leases need the replicas of both configurations. Either may yield the next primary (C2).
+//
+// A change stays in flight until the primary adopts a higher epoch. No timeout or rejection ends it, because a
+// coordinator may still apply a proposal (C1). The primary withdraws a change only if no proposal was ever sent. If it
+// no longer wants a change, it proposes one that only raises the epoch, and the coordinators apply one of the two.
+//
+// Writes wait for every in-sync replica, so the primary removes those that do not respond (C3). A handover, or the
+// removal of a replica that responds, first waits for the read grants. Otherwise commits would wait for them.
+
+// change is a change of the configuration that the primary proposed to the coordinators.
 type change struct {
 	partition.Change
 	proposedAt, retryAt Time
@@ -28,11 +36,12 @@ const addReplicaTimeout = time.Second
 
 // maybeProposeChange proposes the most urgent change of the configuration, if none is in flight:
 //
-//  1. remove replicas that do not respond (C3);
-//  2. add learners that have caught up (K2);
-//  3. avoid a full node (C11);
-//  4. hand over, or remove a replica, as the map's move says;
-//  5. avoid a slow node (C7, C8).
+//  1. remove replicas that do not respond;
+//  2. add learners that have caught up;
+//  3. raise the epoch, to end the attempts in doubt;
+//  4. avoid a full node;
+//  5. hand over, or remove a replica, as the map's move says;
+//  6. avoid a slow node.
 func (r *replica) maybeProposeChange() {
 	if r.adoptedDurable < r.conf.Epoch {
 		return
@@ -82,7 +91,7 @@ func (r *replica) proposeRemoval(accused []partition.NodeID) {
 	r.change.accused = accused
 }
 
-// proposeAddition proposes to add learners to the in-sync set (K2).
+// proposeAddition proposes to add learners that have caught up to the in-sync set.
 func (r *replica) proposeAddition(learners []*progress) {
 	added := slices.Clone(r.conf.Replicas)
 	names := make([]partition.NodeID, len(learners))
@@ -94,8 +103,8 @@ func (r *replica) proposeAddition(learners []*progress) {
 	r.proposeChange(added, r.self(), "caught up: "+joinNodes(names), true)
 }
 
-// proposeChange puts a change in flight. From now on commits and leases need the replicas of both
-// configurations (C2). So commits need a learner before a coordinator can add the learner (L7).
+// proposeChange puts a change in flight. Commits and leases need an added learner from now on, because a coordinator
+// may add it at any moment (L7).
 func (r *replica) proposeChange(replicas []partition.Replica, primary partition.NodeID, reason string, addsReplica bool) {
 	var promoted []partition.Promoted
 	for _, c := range replicas {
@@ -114,8 +123,7 @@ func (r *replica) proposeChange(replicas []partition.Replica, primary partition.
 	r.resendChange()
 }
 
-// resendChange proposes the change again, with identical content, or proposes only a higher epoch
-// (C1).
+// resendChange proposes the change again, with identical content, or proposes only a higher epoch.
 func (r *replica) resendChange() {
 	c := r.change
 	if r.group.now < c.retryAt {
@@ -180,8 +188,7 @@ func (r *replica) ackTimeout(pr *progress) time.Duration {
 	return r.group.cfg.Timings.SecondaryTimeout
 }
 
-// removeReplica proposes to remove a replica that responds, once no grant is outstanding. Then no commit
-// has to wait for a grant (C3).
+// removeReplica proposes to remove a replica that responds, once it can hold no grant.
 func (r *replica) removeReplica(node partition.NodeID, reason string) {
 	if r.group.now < max(r.grants.to(node).until, r.unknownGrantsUntil) {
 		return

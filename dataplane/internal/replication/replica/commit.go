@@ -7,6 +7,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// An entry commits when it is on the disk of every in-sync replica, and at least min-in-sync replicas are in sync. Any
+// of them may be the next primary, so each must have every acknowledged write (W3). The primary applies an entry before
+// it responds, so a later read finds the value. commitLimit has the whole rule:
+//
+//   - During a change, the replicas of both configurations count, because the map may have either one (C2).
+//   - Commits wait while a process that they do not need may hold a read grant. It would serve old values (C3, L6).
+//   - A new primary commits earlier entries only together with its no-op entry. Until all have that entry, a later
+//     takeover could prefer another log, and replace them (T3).
+//   - The epoch must be on disk, or a crash could return this replica to an earlier one (W4).
+
 // WaitCause is the reason why a primary does not commit its next entry.
 type WaitCause uint8
 
@@ -48,8 +58,8 @@ type CommitWait struct {
 	Node  partition.NodeID // WaitReplica, WaitLearner: the node that is furthest behind
 }
 
-// commitLimit is the commit rule (W3), and explains why a write does not commit. It returns the last entry
-// that the primary may commit now, and what later entries wait for. It changes nothing.
+// commitLimit returns the last entry that the primary may commit now, and what later entries wait for. So it explains
+// why a write does not commit. It changes nothing.
 func (r *replica) commitLimit() (uint64, CommitWait) {
 	switch {
 	case r.role < Committing:
@@ -132,7 +142,7 @@ func (r *replica) apply(sequence uint64) {
 	entries := r.log.between(r.applied, sequence)
 	r.state.Apply(entries)
 	for _, e := range entries {
-		r.dirtyKeys.remove(e) // the key stays dirty until the value is readable (R1)
+		r.dirtyKeys.remove(e) // this follows Apply, or a reader could take the old value for the newest (R1)
 		r.transactions.applied(e)
 	}
 	r.applied = sequence
@@ -175,8 +185,8 @@ func (r *replica) mustWaitFor(pr *progress) bool {
 	return ok
 }
 
-// isBelowMinInSync reports whether too few replicas are in sync to commit anything (W3). The number is that of
-// the current epoch (C10).
+// isBelowMinInSync reports whether too few replicas are in sync to commit anything. The number is that of the current
+// epoch, because the coordinators use that number to decide which removed replicas stay eligible (C10).
 func (r *replica) isBelowMinInSync() bool { return r.inSyncCount() < r.conf.MinInSync }
 
 // inSyncCount returns the number of replicas that min-in-sync is compared with. While a change is
@@ -199,8 +209,7 @@ func (r *replica) inSyncCount() int {
 	return n
 }
 
-// blockCommits updates commitsBlockedUntil. Commits wait while a process may hold a read grant
-// although commits do not need the process's acknowledgement: the process could return an old value (C3, L6).
+// blockCommits sets commitsBlockedUntil to the expiry of the grants whose holders commits do not need.
 func (r *replica) blockCommits() {
 	if !r.isPrimary() {
 		return
@@ -278,7 +287,7 @@ func (r *replica) respondToWaiters(sequence uint64) {
 }
 
 // respondCommitted responds to a write whose entry is committed. The response counts the other in-sync replicas that
-// have acknowledged the entry to this primary (W6).
+// have acknowledged the entry to this primary, because the map of the client's node may be outdated (W6).
 func (r *replica) respondCommitted(tag any, result entry.Result) {
 	r.respond(Response{Tag: tag, Outcome: Done, Result: result, Replicas: r.replicasWith(result.Sequence)})
 }
@@ -302,7 +311,7 @@ type uncommittedIndex struct {
 	uncommittedRequests    map[entry.RequestID]*entry.Entry
 	uncommittedIdempotency map[entry.IdempotencyID]*entry.Entry
 	unindexedUpTo          uint64 // entries up to this one are in none of the maps
-	lastDelete             uint64 // the last indexed entry that removes a value (X11)
+	lastDelete             uint64 // the last indexed entry that removes a value, so that an absent key has a version (X11)
 }
 
 // indexUncommitted indexes all uncommitted entries of the log.

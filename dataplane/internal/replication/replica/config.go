@@ -7,6 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// This file has what a driver gives an executor group: the settings, the storage, and the copies that a restart has
+// found. The group checks little of it, and relies on each contract below.
+//
+// Safety depends on one relation of the timings: Promise must exceed Lease by as much as two clocks can differ.
+// Otherwise a successor could commit while the old primary still serves reads (L2). For the same reason, EarlierPromise
+// must cover every promise from before the restart (L5). The other timings affect only speed and availability.
+
 // Timings are the protocol's durations, on the node's own clock. A clock may run up to 10 % fast or
 // slow, so Promise must be at least 1.1/0.9 = 1.222 times Lease.
 type Timings struct {

@@ -2,9 +2,12 @@ package replica
 
 import "github.com/holdfast-io/holdfast/partition"
 
-// A copy never goes backwards. It is discarded only after the coordinators have removed it in a higher epoch (C9):
+// A copy never goes backwards. It is discarded only after the coordinators have removed it in a higher epoch (C9). In
+// the epoch of its mark, it may have acknowledged entries, and an addition in flight would put the emptied copy in
+// sync.
 //
-//  1. Any detected corruption marks the copy. Heartbeats report the mark once it is on disk.
+//  1. Any detected corruption marks the copy. Heartbeats report the mark once it is on disk, so a restart cannot undo
+//     what the coordinators have learned.
 //  2. If a better copy is live, the coordinators make this one a learner that is not eligible.
 //  3. When its primary contacts it, the replica discards the copy, and continues as an empty learner.
 

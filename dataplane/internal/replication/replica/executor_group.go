@@ -18,6 +18,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The output of an executor group depends only on its inputs and their order, so the simulator can replay any run. Code
+// that produces output must not depend on the order of a Go map. The group's time never goes back, although an input
+// may have an older reading. Otherwise an expired lease could hold again.
+//
+// Step admits messages only from the newest known incarnation of a node, and from the store that the map names. An
+// acknowledgement of any other process says nothing about the disk that the map relies on (W2).
+
 // ExecutorGroups is the number of executor groups per node. It is part of the protocol between nodes: a
 // beacon is about one group, and goes to the same group of the other node.
 const ExecutorGroups = 8
@@ -54,7 +61,7 @@ type ExecutorGroup struct {
 	connections map[partition.NodeID]connection // the state of each replication link
 
 	beacons          beacons
-	shuttingDown     bool // read grants are recalled, and no new ones are given (L4)
+	shuttingDown     bool // read grants are recalled, so that a successor need not wait for them (L4)
 	backpressure     Backpressure
 	pacing           pacing
 	commitsUpdatedAt Time // when idle replicas were last notified of commits before a tick

@@ -7,6 +7,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
+// A value expires by an entry of its own, and the primary reports it as gone only when that entry is committed. The
+// next primary's logged time may be behind, so an expiry without an entry could let the value appear again (Q5, W5).
+//
+// The sweep deletes a value only if it is the newest version of its key, because an uncommitted write may have replaced
+// it. A locked key waits, because its transaction has voted on the value (X3).
+
 // readExpired serves a read of a key whose applied value has expired. The response comes from an
 // uncommitted entry, and so waits until that entry commits (W5): a newer entry of the key, or the
 // deletion of the expired value.
@@ -30,8 +36,7 @@ func (r *replica) readExpired(op Operation) {
 	r.respondUnlogged(&op, e.Sequence, a)
 }
 
-// deleteExpired logs the deletion of an expired value. The primary reports the value as gone only
-// when the deletion is committed, because another primary's logged time may be behind.
+// deleteExpired logs the deletion of an expired value.
 func (r *replica) deleteExpired(key []byte) *entry.Entry {
 	// The entry has a copy of the key, because the key may share an array with a large value.
 	e := &entry.Entry{Kind: entry.Delete, Existed: true, Key: bytes.Clone(key)}
@@ -105,13 +110,13 @@ func (r *replica) sweepExpired(limit int) int {
 	return len(keys)
 }
 
-// sweepKey deletes a key's value if it has expired. A locked key waits for a later sweep (X3).
+// sweepKey deletes a key's value if it has expired. It leaves a locked key to a later sweep.
 func (r *replica) sweepKey(key []byte) {
 	if r.transactions.locks.isLocked(key) {
 		r.transactions.locks.deferExpiry(key)
 		return
 	}
-	version, ok, err := r.newestVersion(key) // an uncommitted entry may have replaced the value
+	version, ok, err := r.newestVersion(key)
 	if err == nil && ok && r.isExpired(version) {
 		r.deleteExpired(key)
 	}

@@ -10,6 +10,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A follower acknowledges only entries that are on its disk and match the log of this epoch's primary. The primary
+// commits on that word, so an unsynced entry, or one of a deposed primary, could lose an acknowledged write (W2). The
+// epoch must be on disk too, or a crash could return the follower to an earlier primary (W4).
+//
+// A follower drops an entry only when a different one arrives for its sequence or an earlier one. It learns of a commit
+// later than the client, so a log that is cut to the known commit could lose acknowledged writes (T2). If a committed
+// entry differs, the copy is corrupt, and acknowledges nothing more (C9).
+
 // isFollowing reports whether this replica follows the sender as its primary.
 func (r *replica) isFollowing(from Peer) bool {
 	return (r.role == Secondary || r.role == Learner) && !r.isSilent() && r.conf.Primary == from.Node
@@ -21,7 +29,7 @@ func (r *replica) isSilent() bool {
 	return r.isDiverged() || r.isObsolete() || (r.role == Learner && r.group.shuttingDown)
 }
 
-// onProbe reports the end of this log to the primary (T1, K1).
+// onProbe reports the end of this log, so that the primary knows what to fetch or to send (T1, K1).
 func (r *replica) onProbe(from Peer) {
 	if !r.isFollowing(from) {
 		return
@@ -30,7 +38,7 @@ func (r *replica) onProbe(from Peer) {
 	r.send(from.Node, Message{Kind: ProbeReply, Last: r.log.last(), First: r.log.base.Sequence + 1, Committed: r.committed})
 }
 
-// onFetch sends a new primary the entries that the primary lacks (T1).
+// onFetch sends a new primary the entries that it lacks, because they may be committed (T1).
 func (r *replica) onFetch(from Peer, m *Message) {
 	if !r.isFollowing(from) {
 		return
@@ -51,7 +59,7 @@ func (r *replica) onFetch(from Peer, m *Message) {
 	r.send(from.Node, reply)
 }
 
-// onAppend adds the primary's entries to the log (W2, T2).
+// onAppend adds the primary's entries to the log.
 func (r *replica) onAppend(from Peer, m *Message) {
 	if !r.isFollowing(from) {
 		return
@@ -107,10 +115,9 @@ func (r *replica) rejectAppend(from Peer, m *Message) {
 	r.send(from.Node, Message{Kind: Reject, Previous: m.Previous, Last: hint})
 }
 
-// storeEntries appends the entries that this log lacks, and returns the sequence up to which the log
-// now matches the primary's log. Matching entries are not written again. An entry that differs is
-// dropped, with all later entries, only when its replacement has arrived (T2). A committed entry that
-// differs makes the copy corrupt; ok is false then.
+// storeEntries appends the entries that this log lacks, and returns the sequence up to which the log now matches the
+// primary's log. Matching entries are not written again. An entry that differs is dropped with all later ones. If it is
+// committed, ok is false.
 func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint64, ok bool) {
 	last = m.Previous.Sequence
 	for _, e := range m.Entries {
@@ -171,8 +178,7 @@ func (r *replica) tickAck() {
 	}
 }
 
-// sendAck acknowledges the entries that are on disk and match the primary's log, once the epoch is
-// on disk too (W2, W4).
+// sendAck sends the acknowledgement that is due.
 func (r *replica) sendAck() {
 	if r.ackDue != ackNow || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == noNode || r.isSilent() {
 		return

@@ -7,6 +7,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A grant lets a secondary serve reads. It ends for its holder before any primary commits without that holder, which
+// would otherwise serve old values (L6, C3):
+//
+//   - The holder counts from its own reply to an earlier beacon, so a delay shortens the grant. The primary counts from
+//     when it sends the grant, and G/L times as long. It forgets a grant earlier only with a proof of its end.
+//   - A grant never outlasts the primary's lease. So a successor that has waited for its promises, or has a release,
+//     has waited for all grants too (L4).
+//   - A learner may have promised nothing. It is added only after the grants from that time have ended, because as a
+//     primary it would not wait for them (L7).
+
 // issuedGrant is the state of the read grants that this node gave to another node (L6). The state
 // outlives this node's time as primary, because a release waits for the grants (L4).
 type issuedGrant struct {
@@ -51,8 +61,7 @@ func (r *replica) dropGrants(hasEnded func(issuedGrant) bool) bool {
 // when its holder fails (C3).
 const grantMargin = 100 * time.Millisecond
 
-// issueGrant returns the duration of the read grant in a beacon, or NoGrant. A grant lasts no longer
-// than this primary's lease (L6).
+// issueGrant returns the duration of the read grant in a beacon, or NoGrant.
 func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Duration {
 	if !r.mayGrant(pr, to) {
 		return NoGrant
@@ -110,9 +119,9 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 	return stays
 }
 
-// receiveGrant takes the read grant of a claim. The grant counts from since: when this node sent the
-// reply that the beacon acknowledges, if that time is known. A claim without a grant ends earlier
-// grants (L6). logged is the primary's logged time when it sent the claim (R2).
+// receiveGrant takes the read grant of a claim. The grant counts from since: when this node sent the reply that the
+// beacon acknowledges, if that time is known. A claim without a grant ends earlier grants. logged is the primary's
+// logged time when it sent the claim. It gives the horizon, so that readers serve no value that may have expired (R2).
 func (r *replica) receiveGrant(from Peer, c *Claim, logged time.Duration, since Time, known bool) {
 	if r.role != Secondary || r.conf.Primary != from.Node {
 		return
@@ -193,7 +202,7 @@ func (g *ExecutorGroup) BeginShutdown(now Time) {
 	g.shuttingDown = true
 	g.beacons.due = true
 	for _, r := range g.sorted {
-		if r.grantUntil != NoTime || r.role == Serving { // a sole primary resigns (C5)
+		if r.grantUntil != NoTime || r.role == Serving { // a sole primary resigns, so an eligible replica may follow (C5)
 			r.grantUntil = NoTime
 			r.publish()
 		}

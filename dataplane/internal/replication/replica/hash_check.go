@@ -9,15 +9,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A check compares the rolling hashes of all in-sync replicas at one sequence. They differ only if a replica has
+// applied other entries than the rest, because of a hardware fault or a bug. Hashes of different sequences would accuse
+// healthy replicas, so a replica that has applied more takes no part.
+//
+// A replica is marked only if it differs from a majority of all in-sync replicas, not just of those that replied. A
+// marked copy is discarded, so a guess could destroy the correct one. Without a majority, the primary only reports.
+
 // hashCheckTimeout is how long a primary waits for the hashes of one check.
 const hashCheckTimeout = 5 * time.Second
 
 // hashRecheckDelay is the time until the next check after a secondary has differed. MarkCorrupt may be lost.
 const hashRecheckDelay = time.Second
 
-// hashCheck is the state of a primary's hash checks. A check compares the rolling hashes of all
-// in-sync replicas at one sequence. The hashes differ only if a replica applied different entries from the
-// rest, because of a hardware fault or a bug.
+// hashCheck is the state of a primary's hash checks.
 type hashCheck struct {
 	nextAt    Time   // when the next check starts; NoTime before the first check
 	sequence  uint64 // the running check compares the hashes at this entry; noSequence: no check runs

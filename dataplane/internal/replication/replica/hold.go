@@ -8,6 +8,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A backup needs all partitions at one point in time, or it could have a client's later write without an earlier one.
+// So each primary stops committing, and reports its position (B1). Resume confirms that position only if the hold has
+// lasted, and the primary has its lease. Without the lease, another primary could have committed meanwhile (B2).
+//
+// A hold stops only commits, and ends by itself after MaxHold, so a backup that fails cannot stop the writes (B3). A
+// primary that cannot commit its no-op entry adds its tail, because it may have the last copy of acknowledged writes
+// (B4).
+
 // MaxHold is how long a hold lasts without a Resume, on the node's own clock. The next tick then commits (B3).
 const MaxHold = 200 * time.Millisecond
 
@@ -51,7 +59,7 @@ func (r *replica) isHeld() bool { return r.hold != hold{} }
 func (r *replica) isStranded() bool { return r.role == Committing && r.isBelowMinInSync() }
 
 // Tail returns the unapplied entries of a stranded primary, up to its no-op entry. The previous primary may have
-// acknowledged them, so a backup needs them (B4). Any other replica has no tail.
+// acknowledged them. Any other replica has no tail.
 func (g *ExecutorGroup) Tail(p partition.ID) []*entry.Entry {
 	r := g.replicas[p]
 	if r == nil || !r.isStranded() || !r.hasLease() {
@@ -60,7 +68,8 @@ func (g *ExecutorGroup) Tail(p partition.ID) []*entry.Entry {
 	return r.log.between(r.applied, r.noopSequence)
 }
 
-// Decisions returns a held primary's commit records as of its applied state and its Tail (B5).
+// Decisions returns a held primary's commit records as of its applied state and its Tail. A backup needs them because
+// it keeps the writes of a lock only if the lock's home has a commit record (B5).
 func (g *ExecutorGroup) Decisions(p partition.ID) []entry.Decision {
 	r := g.replicas[p]
 	if r == nil || !r.isHeld() {

@@ -9,6 +9,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// Every replica knows the locks and commit records of its state and its log, whatever its role. So a new primary has
+// them at once, and a secondary's readers see the locks too (X2). Each counts from when its entry is appended until its
+// end is applied. No timeout removes one, because its transaction may have committed: its age only starts a recovery
+// (X9).
+//
+// A write waits for the lock of its key, or it could change a value that a vote relies on. A read waits if the lock may
+// change its key, or it could see half of a transaction (X3). A Prepare does not overtake an operation that waits for
+// one of its keys, because a series of transactions could otherwise starve that operation.
+
 // unfinished is a lock or a commit record.
 type unfinished struct {
 	*entry.Entry        // the Prepare or the Decide
@@ -21,8 +30,7 @@ func (u *unfinished) age(now entry.LoggedTime) time.Duration {
 	return time.Duration(max(now, u.LoggedAt)-u.LoggedAt) * time.Millisecond
 }
 
-// transactionTable has the locks and commit records of a replica's state and log, in every role. Each counts from
-// when its entry is appended until its end is applied (X2, X3).
+// transactionTable has the locks and commit records of a replica's state and log.
 type transactionTable struct {
 	byID  map[entry.TransactionID]*unfinished
 	locks lockTable
@@ -92,7 +100,8 @@ func (t *transactionTable) find(kind entry.Kind, id entry.TransactionID) *unfini
 	return nil
 }
 
-// Overdue is a lock or a commit record whose driver may have failed (X9), or a lock that is preempted (X12).
+// Overdue is a lock or a commit record whose driver may have failed (X9), or a lock that is preempted because it may be
+// part of a deadlock (X12).
 type Overdue struct {
 	Partition   partition.ID // the partition has a commit record if it is the step's home, otherwise a lock
 	Step        entry.Step

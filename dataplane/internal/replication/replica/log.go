@@ -13,6 +13,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The log has no gaps, and its epochs never fall. Only one primary logs in an epoch, so two logs with the same sequence
+// and epoch have the same entries up to there. Every comparison of logs relies on that (W2, T2).
+//
+//   - An entry counts as durable only if the log still has it when its sync is reported. Otherwise the sync of a
+//     replaced entry would count for its replacement (W2).
+//   - A key is dirty from before its entry can be acknowledged until its value is readable. So a secondary never serves
+//     a value that an acknowledged write has replaced (R1).
+//   - Logged time follows the entries and the monotonic clock, so no TTL depends on a node's wall clock (Q5).
+
 // appendEntry adds an entry to the log in memory, and hands it to the disk.
 func (r *replica) appendEntry(e *entry.Entry) {
 	r.clock.observeEntry(e.LoggedAt, r.group.now)
@@ -91,8 +100,7 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 	if adopted > r.adoptedDurable {
 		r.adoptedDurable = adopted
 		if r.isPrimary() {
-			// The primary sent nothing in this epoch until now, so no replica can have replied
-			// (C3).
+			// The primary has sent nothing in this epoch, so no replica may be removed for its silence (C3).
 			r.resetTimeouts()
 			r.group.beacons.due = true
 		}
@@ -332,9 +340,8 @@ func (r *replica) isExpired(v entry.Version) bool {
 	return v.Expires != entry.Never && v.Expires <= r.loggedNow()
 }
 
-// DirtyKeys tells readers outside the executor which keys have entries that are not applied yet
-// (R1). DirtyKeys counts entries by a hash of their keys. So a clean key may look dirty, but never the
-// other way round. An entry counts from before the disk gets the entry until its value is readable.
+// DirtyKeys tells readers outside the executor which keys have entries that are not applied yet. It counts entries by a
+// hash of their keys. So a clean key may look dirty, but never the other way round.
 //
 // The replica's owner updates the counters. IsClean is safe for concurrent use.
 type DirtyKeys struct {

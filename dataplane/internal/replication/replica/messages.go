@@ -7,6 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// This file has the messages between replicas; package wire encodes them. A message may be lost, delayed, reordered or
+// duplicated. So each names what it refers to: an epoch and a log position, or the ID of a beacon. A replica takes no
+// entries and no acknowledgements from another epoch, or a deposed primary could still commit (W4).
+//
+// Lease and Grant are durations, and each node measures them with its own clock. No node compares another node's
+// reading with its own. The reasons for the other rules are in the files that handle the messages.
+
 // Peer identifies one incarnation of a node, as it named itself in the handshake of its connection.
 type Peer struct {
 	Node        partition.NodeID
@@ -69,8 +76,7 @@ func MessageKindNames() []string { return messageKindNames[:] }
 // connection of their own.
 const LargeValue = 64 << 10
 
-// Message is sent between replicas of different nodes. All messages but beacons are about one
-// partition in one epoch. Messages may be lost, delayed, reordered or duplicated.
+// Message is sent between replicas of different nodes. All messages but beacons are about one partition in one epoch.
 type Message struct {
 	Kind           MessageKind
 	ClusterVersion partition.ClusterVersion // the one that the sender knows; it determines the encoding

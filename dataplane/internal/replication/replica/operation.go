@@ -9,6 +9,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// This file has what a driver asks of a primary, and the responses. Each operation gets exactly one response.
+//
+// Senders retry on the strength of an Outcome, so "nothing was logged" must be a proof. An operation is logged only in
+// the epoch that it names, and before its deadline. Once a write is logged, its outcome is Done or Unknown. Otherwise a
+// retry could apply it twice (Q4). A Prepare differs: its vote is a verdict, so NotPrimary or TimedOut may leave a
+// lock.
+//
+// A response that relies on the lease is valid only after CheckLease, because the process may have paused since the
+// replica gave the response (L3, W5).
+
 // Action is what a client's request does to a key.
 type Action uint8
 
@@ -46,7 +56,8 @@ const (
 // IsTwoPhase reports whether the action belongs to a transaction across partitions. Its operations have a Part.
 func (a Action) IsTwoPhase() bool { return a >= Inspect }
 
-// EndsTransaction reports whether the action helps to remove a lock or a commit record. No limit may reject it (X7).
+// EndsTransaction reports whether the action helps to remove a lock or a commit record. No limit may reject it, because
+// keys would stay locked (X7).
 func (a Action) EndsTransaction() bool { return a >= Resolve }
 
 // Condition must hold for a key before a write changes it. The zero value always holds.
@@ -178,7 +189,7 @@ const (
 	LastOutcome = Duplicate
 )
 
-// Response ends an Operation. Each operation gets exactly one.
+// Response ends an Operation.
 type Response struct {
 	Tag       any // the Tag of the Operation
 	Outcome   Outcome

@@ -7,6 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The primary commits by each replica's match, so a match must describe the disk that the replica has now (W2). It is
+// void for another store, and for a new incarnation, because a restart may lose the end of the log. A learner's match
+// is also void in the next epoch, because the learner may discard its copy there (K2).
+//
+// An in-sync replica keeps its match and its lease from one epoch to the next, so a change does not interrupt the
+// primary (C6). assumedMatch and next only guess what to send, and no commit relies on them.
+
 // progress is what a primary knows of one other replica.
 type progress struct {
 	node        partition.NodeID
@@ -78,8 +85,7 @@ func (r *replica) progressOf(node partition.NodeID) *progress {
 	return nil
 }
 
-// updateProgress makes the list match the configuration. Replicas that stay keep their progress
-// (C6).
+// updateProgress makes the list match the configuration.
 func (r *replica) updateProgress() {
 	var all []*progress
 	for _, c := range r.conf.Replicas {
@@ -105,7 +111,7 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 		fresh := &progress{node: r.group.shared(c.Node), store: c.Store}
 		if pr != nil && pr.store == c.Store {
 			fresh.lease.unpromisedUntil = pr.lease.unpromisedUntil
-			if inSync { // the node restarted at the same address, and still keeps its promises (L5)
+			if inSync { // the node restarted at the same address, so its startup wait keeps its promises (L5)
 				fresh.lease.until = pr.lease.until
 			}
 		}
@@ -184,8 +190,8 @@ func (pr *progress) retained(now Time) (uint64, bool) {
 	return 0, false
 }
 
-// configurationFor returns the configuration until the replica has replied in this epoch, then nil
-// (W4).
+// configurationFor returns the configuration until the replica has replied in this epoch, then nil. So the replica need
+// not wait for the map to adopt the epoch (W4).
 func (r *replica) configurationFor(pr *progress) *partition.Configuration {
 	if pr.knowsEpoch {
 		return nil

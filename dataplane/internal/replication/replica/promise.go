@@ -8,6 +8,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A node takes no partition over while another primary may serve reads under its promise. Otherwise it could commit a
+// write that those reads miss (L2). Promises are only in memory, so a restarted node first waits for as long as its
+// longest one may last (L5).
+//
+// A release ends that wait early. A former primary sends it only when it serves no more reads, and all its grants have
+// ended. It frees the successor from the promises to the sender and to earlier primaries, whose leases had expired when
+// the sender took over. Promises to later primaries hold, because the sender knows nothing of their leases (L4).
+
 // promise binds this node not to take the partition over before the promise expires, except from the
 // process that has the promise (L2).
 type promise struct {
@@ -57,8 +65,8 @@ func (r *replica) hasActivePromise() bool {
 	return false
 }
 
-// inStartupWait reports whether promises, leases or grants of an earlier incarnation may still
-// hold. Until all of them have expired, this node takes nothing over and releases nothing (L5).
+// inStartupWait reports whether promises, leases or grants of an earlier incarnation may still hold. Until then this
+// node takes nothing over and releases nothing.
 func (g *ExecutorGroup) inStartupWait() bool {
 	return g.now < g.cfg.StartedAt.Add(g.cfg.EarlierPromise)
 }
@@ -83,8 +91,7 @@ func (r *replica) tryRelease() {
 	r.release.pending = r.release.remaining > 0
 }
 
-// onRelease ends the promise to the sender, and the promises to primaries before lastEpoch: their
-// leases and grants had expired when the sender took over. Promises to later primaries hold (L4).
+// onRelease ends the promise to the sender, and the promises to primaries before lastEpoch.
 func (r *replica) onRelease(from Peer, lastEpoch partition.Epoch) {
 	if r.role != Waiting {
 		return

@@ -7,6 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// An in-sync replica may become primary at any moment. So the primary adds a learner only when the learner has
+// acknowledged every committed entry and the no-op entry, in this epoch (K2). It also needs the learner's promise
+// behind every grant that is still valid, or the learner could take over and commit while a secondary still reads (L7).
+//
+// The other conditions only protect the writes: a replica that is unstable, slow or full would interrupt them again
+// (K3, C7, C11). They do not apply below min-in-sync, where nothing commits without the learner.
+
 // promotableLearners returns the learners that may be added to the in-sync set now (K2, L7).
 func (r *replica) promotableLearners() []*progress {
 	var out []*progress
@@ -67,8 +74,7 @@ func (r *replica) awaitLearners() {
 	}
 }
 
-// isCaughtUp reports whether a learner has every committed entry and the no-op entry on disk, by its
-// acknowledgements in this epoch (K2).
+// isCaughtUp reports whether a learner has every committed entry and the no-op entry on disk.
 func (r *replica) isCaughtUp(pr *progress) bool {
 	return pr.state == stateReplicate && pr.knowsEpoch && pr.match >= r.committed && pr.match >= r.noopSequence
 }

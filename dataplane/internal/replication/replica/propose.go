@@ -6,6 +6,15 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
+// The primary evaluates a write against its newest state, uncommitted entries included, and logs only the effect. So
+// all replicas apply the same change, and two writers cannot both create one key (W1).
+//
+// A write is applied once. The primary looks up its request ID and its Idempotency-Key before the condition, or the
+// retry of a successful "create if absent" would fail (Q1, Q2). Backpressure comes after that lookup too, so its
+// rejection proves that no attempt was logged. That proof must last: an operation is not logged in another epoch, after
+// its deadline, or after a later attempt has arrived (Q4). A request whose result is forgotten is rejected, because it
+// may have been applied (Q3).
+
 // propose handles an operation as primary, in the operation's epoch (Q4). If that epoch is higher
 // than this replica's, the operation waits in the queue. If the epoch is lower, or this replica is not
 // primary, the operation is rejected.
@@ -65,8 +74,7 @@ func (r *replica) isCommitStalled() bool {
 	return r.isBelowMinInSync() || r.log.bytes(r.committed, r.log.last().Sequence) > r.group.cfg.MaxInflightBytes
 }
 
-// write evaluates a write against the newest state, uncommitted entries included, and logs its
-// effect (W1).
+// write evaluates a write of one key, and logs its effect.
 func (r *replica) write(op Operation) {
 	if r.role < Serving {
 		r.queue = append(r.queue, op)

@@ -8,6 +8,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A read returns the newest acknowledged value. A primary needs a lease from every replica that commits need, because
+// without one, a successor may have committed newer values (L3, C2). Until its no-op entry commits, it cannot tell
+// whether its uncommitted entries were acknowledged, so their keys wait (T3).
+//
+// A secondary needs a grant and a clean key: every acknowledged write is in its log, but may not be applied yet (L6,
+// R1). A read at any replica waits for a lock that may change its key, or it could see half of a transaction (X3).
+//
+// A process may pause at any moment. So a reader takes the value first, and checks the lease or the grant afterwards,
+// with the clock read last.
+
 // View is what readers outside the executor may know of a replica. Only the times of its lease or grant change.
 // For any other change, a replica publishes a new View (Driver.Publish).
 type View struct {
@@ -15,7 +25,7 @@ type View struct {
 	Lineage     uint32
 	Serving     bool // a primary whose no-op entry is committed: its applied values are the newest acknowledged
 	SoleReplica bool // no other replica is in sync, so reads need no lease
-	Diverged    bool // the copy serves nothing, not even stale reads (C9)
+	Diverged    bool // the data may be wrong, so the copy serves not even stale reads (C9)
 	DirtyKeys   *DirtyKeys
 	lockedKeys  *DirtyKeys
 
@@ -77,8 +87,9 @@ func (v *View) LoggedAt(now Time) entry.LoggedTime {
 	return toLoggedTime(now.Sub(Time(v.origin.Load())))
 }
 
-// IsUnexpired reports whether a value with that expiry has certainly not expired at the primary (R2). The reader
-// calls it after MayRead or MayReadClean, with the same time.
+// IsUnexpired reports whether a value with that expiry has certainly not expired at the primary. The entry that deletes
+// a value may be late, so a value could otherwise outlive its TTL (R2). The reader calls IsUnexpired after MayRead or
+// MayReadClean, with the same time.
 func (v *View) IsUnexpired(expires entry.LoggedTime, now Time) bool {
 	if v.Serving {
 		return expires > v.LoggedAt(now)
@@ -121,14 +132,13 @@ func (r *replica) publish() {
 	r.group.cfg.Driver.Publish(r.id, r.view)
 }
 
-// read serves a read under the lease (L3). Until the no-op entry is committed, keys with
-// uncommitted entries wait (T3).
+// read serves a read at the primary.
 func (r *replica) read(op Operation) {
 	if r.role < Committing || !r.hasLease() || (r.role == Committing && r.uncommitted[string(op.Key)] != nil) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	// A key that a transaction only reads or checks has the same value whether or not the transaction commits (X3).
+	// A key that a transaction only reads or checks does not wait, because no decision changes its value (X3).
 	if r.transactions.locks.mayChange(op.Key) && r.waitsForLock(&op) {
 		return
 	}

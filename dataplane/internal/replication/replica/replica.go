@@ -7,6 +7,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A replica's fields are grouped by how long they hold, so that one assignment resets each group:
+//
+//   - follower holds for one epoch, because the next primary's log may differ (W4).
+//   - primary holds until the replica steps down. Another primary may then replace what the others have acknowledged.
+//   - localData holds as long as the copy. Only the adopted epoch and the dirty keys' table outlive it.
+//   - obligations outlive the role and the copy, because other nodes serve reads under these promises and grants.
+//
+// step passes on only messages of the replica's own epoch. Otherwise a deposed primary could still commit (W4).
+
 // Role is what a replica does for its partition. The roles of a primary come last, in the order of
 // a takeover.
 type Role uint8
@@ -108,7 +117,7 @@ type obligations struct {
 type follower struct {
 	matched         uint64 // entries up to this sequence match the primary's log
 	leaderCommit    uint64 // the primary has committed up to this sequence
-	primaryEnd      uint64 // the end of the primary's log in its first Append, or noSequence (T4)
+	primaryEnd      uint64 // the end of the primary's log in its first Append, or noSequence; a log that has it is verified (T4)
 	ackDue          ackUrgency
 	ackDueSince     Time
 	ackedSinceProbe bool             // the follower has sent an acknowledgement since the last Probe or Reject
@@ -138,7 +147,7 @@ type primary struct {
 	throttled           bool // a learner waits for ExecutorGroup.AllowCatchUp
 
 	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4), and barred tries (X5)
-	votedOn  uint64                  // the newest entry that the vote on any Decide has relied on (X5)
+	votedOn  uint64                  // the newest entry that a vote on a Decide relies on; the vote's locks must last until it commits (X5)
 
 	queue        []Operation // these operations wait until this replica can handle them
 	lockQueue    lockQueue
@@ -161,8 +170,7 @@ func (r *replica) resetPrimary() {
 	r.primary = primary{queue: append(r.lockQueue.operations, r.queue...), removals: r.removals}
 }
 
-// step handles a message about this partition. A message of another epoch gets the reply
-// WrongEpoch, and has no other effect (W4).
+// step handles a message about this partition. A message of another epoch gets the reply WrongEpoch.
 func (r *replica) step(from Peer, m *Message) {
 	if m.Configuration != nil && m.Configuration.ID == r.id {
 		r.adopt(m.Configuration)

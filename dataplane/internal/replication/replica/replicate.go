@@ -7,6 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
+// The primary resends entries and commits until each replica has confirmed them, so a lost message only delays. Each
+// Append names the entry before its first one. A replica that lacks that entry rejects the Append, and the primary goes
+// back until the logs match (T2).
+//
+// Only an acknowledgement raises a replica's match, because what was sent may not be on its disk (W2, W3). The primary
+// sends no entries before its epoch is on its own disk, where a crash cannot undo it (W4).
+
 // broadcastAppend sends each replica a probe, or the replica's missing entries.
 func (r *replica) broadcastAppend() {
 	if r.adoptedDurable < r.conf.Epoch {
@@ -167,8 +174,8 @@ func transferTime(bytes int) time.Duration {
 	return time.Duration(bytes) * time.Second / bytesPerSecond
 }
 
-// resetTimeouts restarts all timeouts and measurements. A process that was paused, or whose disk was
-// paused, has sent nothing that the others could have replied to (C3).
+// resetTimeouts restarts all timeouts and measurements. A process that was paused, or whose disk was paused, has sent
+// nothing that the others could have replied to. It would otherwise remove healthy replicas (C3).
 func (r *replica) resetTimeouts() {
 	r.diskTimer = stopwatch{}
 	for _, pr := range r.progress {
@@ -179,7 +186,7 @@ func (r *replica) resetTimeouts() {
 	}
 }
 
-// onAck records which entries a replica has on disk, and commits what it can (W2, W3).
+// onAck records which entries a replica has on disk, and commits what it can.
 func (r *replica) onAck(from Peer, m *Message) {
 	pr := r.recordReply(from)
 	if pr == nil || pr.state != stateReplicate {

@@ -10,6 +10,9 @@ import (
 
 // A write waits for every in-sync replica (W3), so one slow disk or process delays all writes. Primaries measure how
 // long each node takes to acknowledge entries. The SlowDetector compares these times, and avoidSlow acts on its result.
+//
+// A removal costs a replica, so a partition loses only one to slowness, only if it has writes, and never falls below
+// min-in-sync (C7). A primary whose own disk is slow hands over instead, because no removal would speed it up (C8).
 
 // maxTimedBytes is the most bytes that may be on the way to a disk while an entry is timed.
 // More bytes take long on any disk.

@@ -7,6 +7,13 @@ import (
 	"time"
 )
 
+// A node counts as slow only if it is much slower than the others, in many rounds, and they do not stall as often.
+// Under a load that slows all nodes, a removal would cost a replica and gain nothing (C7).
+//
+// The slow rounds need not follow each other, because a disk that stalls every few seconds sets the 99th percentile. A
+// node stays slow until it has had no slow round for SteadyAfter, or it would be added and removed again and again. The
+// result only leads to ordinary changes, so a wrong one loses no write.
+
 const (
 	// slowCheckInterval is the length of a round: the nodes' times are compared at its end.
 	slowCheckInterval = time.Second

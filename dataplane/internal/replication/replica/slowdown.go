@@ -7,6 +7,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
+// A slowdown delays a write before its replica sees it. So the delay is as safe as one in the network, and the rules of
+// the protocol need not know of it. A write that is rejected here was not looked up, so its response has no epoch and
+// proves nothing about earlier attempts (Q4).
+//
+// Reads are not delayed. Nor is an operation that ends a turn or a transaction, because others wait for its keys.
+
 // Slowdown says how far a node's flushes are behind its writes. Each level halves the rate at which an executor group
 // logs entries for that node. So the backlog grows until all groups together write as fast as the node flushes, and no
 // node needs to know that rate or the number of writers. The write throttle of ZFS works in the same way.
@@ -54,14 +60,14 @@ type pacing struct {
 	delayed          []delayedWrite // in the order of admission
 }
 
-// delayedWrite is an operation that its replica has not seen yet. So the delay is as safe as one in the network.
+// delayedWrite is an operation that its replica has not seen yet.
 type delayedWrite struct {
 	Operation
 	since, rejectAt Time
 }
 
-// isPaced reports whether a slowdown delays the operation. An operation that ends a turn or decides a transaction is
-// not delayed, because others wait for its keys. Its TakeTurn or its Prepares were delayed instead.
+// isPaced reports whether a slowdown delays the operation. A turn is delayed at its TakeTurn, and a transaction at its
+// Prepares.
 func (op *Operation) isPaced() bool {
 	if op.Action.IsTwoPhase() && op.Action != Prepare {
 		return false

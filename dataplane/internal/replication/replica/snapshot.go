@@ -8,6 +8,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A snapshot never takes a copy backwards. Only a learner installs one, and only if the snapshot is ahead of every
+// entry that the learner has accepted. Otherwise a late snapshot could remove entries that a primary counts on (K1).
+// During the installation the replica ignores messages, because what it wrote meanwhile would be lost with the old
+// copy.
+//
+// From the start of a snapshot, the primary keeps all later entries in memory. Otherwise the learner of a busy
+// partition would need one snapshot after another. Each request has its own ID, so parts of two snapshots are never
+// mixed.
+
 // SnapshotRequest asks the driver to send the partition's state to a learner (K1). The driver calls
 // StartSnapshotSend at the start, and FinishSnapshotSend at the end.
 type SnapshotRequest struct {
@@ -134,8 +143,8 @@ type SnapshotMeta struct {
 	EstimatedBytes int64            // the rough size of all chunks, for progress displays and the check of disk space
 }
 
-// WantsSnapshot reports whether a learner on this node can use a snapshot. A copy never goes backwards, so the
-// snapshot must be ahead of every entry that a primary may rely on (K1). A marked copy is discarded first (C9).
+// WantsSnapshot reports whether a learner on this node can use a snapshot. A marked copy takes none, because it must be
+// discarded first (C9).
 func (g *ExecutorGroup) WantsSnapshot(meta SnapshotMeta) bool {
 	r := g.replicas[meta.Partition]
 	if r == nil || r.role != Learner || r.installingSnapshot || r.isMarked() {
@@ -147,9 +156,8 @@ func (g *ExecutorGroup) WantsSnapshot(meta SnapshotMeta) bool {
 	return meta.Lineage == r.conf.Lineage && meta.Lineage == r.lineage && meta.Applied.Sequence > max(r.applied, r.accepted)
 }
 
-// StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If
-// so, the replica ignores messages and takes nothing over until FinishSnapshotInstall or
-// AbortSnapshotInstall: what the replica wrote meanwhile would be lost with the old copy.
+// StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If so, the replica
+// ignores messages and takes nothing over until FinishSnapshotInstall or AbortSnapshotInstall.
 func (g *ExecutorGroup) StartSnapshotInstall(meta SnapshotMeta) bool {
 	if !g.WantsSnapshot(meta) {
 		return false

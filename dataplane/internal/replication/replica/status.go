@@ -6,6 +6,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// This file has what an executor group reports about its replicas. Reading a status changes nothing.
+//
+// Most fields are for operators and metrics, but heartbeats carry some, and the coordinators act on those. A mark is
+// reported only when it is on disk, so that a restart cannot bring the removed copy back unmarked (C9). Unverified
+// keeps the coordinators from removing the only complete log (T4). LogEnd is set only when the whole log is on disk,
+// because it may become a switchpoint (T5).
+
 // Status describes a replica for operators, metrics and invariants.
 type Status struct {
 	Partition partition.ID

@@ -11,6 +11,9 @@ import (
 //  1. The replica takes what the learners have, and reports the end of its log.
 //  2. The coordinators accept that log. It begins a new lineage, and its end is the switchpoint.
 //  3. Another copy joins the new lineage, unless it has entries beyond the switchpoint. Then it is preserved.
+//
+// Such entries may be acknowledged writes that the accepted log has lost, so their copy is not deleted before it is in
+// the quarantine. The new lineage uses their sequences again, so that copy must never join it.
 
 // comparisonTime is how long a replica looks for other logs in an epoch, before it reports that it waits.
 const comparisonTime = 2 * time.Second

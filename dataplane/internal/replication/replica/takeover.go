@@ -7,10 +7,21 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// takeover is the state of a takeover. DESIGN.md describes its steps.
+// A new primary has every acknowledged write before it serves, and no earlier primary still serves then:
+//
+//  1. Waiting: its promises expire, and with them the old primary's lease (L4, L5). If it cannot know all grants, its
+//     commits also wait until any grant has expired (L6).
+//  2. Comparing: it fetches the newest in-sync log, because damage may have cut off the end of its own (T1). After a
+//     crash, a sole in-sync replica waits for an eligible log, or until the coordinators accept its own (T4, T5).
+//  3. Committing: it logs a no-op entry, which commits all earlier entries. It cannot tell which of them were
+//     acknowledged, so it keeps them all (T2, T3).
+//
+// Only the primary of the epoch just before may skip these steps, because no other primary can have come between (C6).
+
+// takeover is the state of a takeover.
 type takeover struct {
 	takeoverStartedAt Time             // when the map named this node as primary
-	tookOverAt        Time             // when Waiting ended; beacons sent before give no lease (L3)
+	tookOverAt        Time             // when Waiting ended; earlier beacons give no lease, because a release may have ended it (L3)
 	noopSequence      uint64           // the no-op entry that starts this primary's entries (T3)
 	fetchingFrom      partition.NodeID // this node has a newer log; noNode: no fetch is under way
 	fetchSentAt       Time
@@ -61,9 +72,8 @@ func (r *replica) maybeBecomePrimary() {
 	r.queueSend()
 }
 
-// continueAsPrimary moves a primary to the next epoch without a takeover: it keeps its leases and
-// the progress of replicas that stay, and logs no no-op entry (C6). Continuing is safe only if no epoch
-// is skipped.
+// continueAsPrimary moves a primary to the next epoch without a takeover: it keeps its leases and the progress of
+// replicas that stay, and logs no no-op entry.
 func (r *replica) continueAsPrimary(old *partition.Configuration) {
 	r.dropGrantsOfExited(old)
 	r.updateProgress()
@@ -172,8 +182,8 @@ func (r *replica) needsEligibleLog() bool {
 	return r.unverified && len(r.conf.Replicas) == 1 && len(r.conf.Eligible) > 0
 }
 
-// comparesWith reports whether a new primary asks the replica for the end of its log. A learner that is not
-// eligible verifies nothing, but may have entries that this log has lost (T5).
+// comparesWith reports whether a new primary asks the replica for the end of its log. A learner that is not eligible
+// verifies nothing. It is asked because it may have entries that this log has lost (T5).
 func (r *replica) comparesWith(pr *progress) bool {
 	return pr.inSync || r.needsEligibleLog()
 }

@@ -9,9 +9,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// A tick visits only the replicas that have something due. After its visit, a replica is quiescent until the time
-// that quiescentUntil returns. Each input that may give the replica work calls wake first. Visits of all replicas
-// took 19 % of a core on an idle node with 16,384 partitions.
+// A tick visits only the replicas that have something due. Visits of all replicas took 19 % of a core on an idle node
+// with 16,384 partitions. After its visit, a replica is quiescent until the time that quiescentUntil returns.
+//
+// A visit that is skipped must have had no effect. So each input that may give a replica work calls wake first, and all
+// work in replica.tick needs its condition in quiescentUntil. Otherwise a timeout or a resend would wait for an
+// unrelated input. CheckSkipped tests this.
 
 // never is after all readings of the clock.
 const never Time = math.MaxInt64
@@ -127,7 +130,8 @@ func (r *replica) rest() {
 	c.earliest = min(c.earliest, c.slots[r.slot].dueAt)
 }
 
-// dueAt returns when a tick must visit this replica: when it has work, or a reply to a beacon is late (C3).
+// dueAt returns when a tick must visit this replica: when it has work, or when a reply to a beacon is late. Beacons
+// wake no replica, so a failed secondary would otherwise stay in sync (C3).
 func (r *replica) dueAt() Time {
 	at := r.workAt
 	for _, pr := range r.progress {

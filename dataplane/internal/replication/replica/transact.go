@@ -9,9 +9,15 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// transact evaluates a transaction against the newest state, uncommitted entries included, and logs the
-// effect of the chosen branch as one entry (W1). If the branch writes nothing, the response is a verdict
-// (W5).
+// A transaction in one partition is evaluated in one input, on the newest state, and all its writes are one entry. So
+// no other write comes between its checks and its writes, and no failover keeps only a part of them (W1). Its expired
+// values are deleted first, so that all keys are evaluated at one logged time.
+//
+// The entry has the result, so a retry gets the same one. A transaction without writes may have read uncommitted
+// entries. Its verdict waits for the newest of them, or it could report a value that a failover loses (W5).
+
+// transact evaluates a transaction, and logs the effect of the chosen branch. If the branch writes nothing, the
+// response is a verdict.
 func (r *replica) transact(op Operation) {
 	if r.role < Serving {
 		r.queue = append(r.queue, op)

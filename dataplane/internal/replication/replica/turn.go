@@ -5,11 +5,17 @@ import (
 	"time"
 )
 
+// A node that reads keys, computes and writes them back could lose against plain writes forever. A turn makes the other
+// writes of these keys wait meanwhile (W7).
+//
+// No guarantee depends on a turn. It is only in the primary's memory, and may end at any time, so the write must still
+// check its keys. It ends after MaxTurn, or a dead node would block the keys. Turns and locks wait in one queue, so the
+// order that prevents deadlocks among locks covers turns too (X10).
+
 // MaxTurn is how long a turn lasts if its node does not end it.
 const MaxTurn = time.Second
 
-// Turn lets a node read keys, compute and write them back, while other writes of these keys wait. A turn only delays
-// operations. It is in the primary's memory, and may end at any time, so the write must still check its keys.
+// Turn lets a node read keys, compute and write them back, while other writes of these keys wait.
 type Turn struct {
 	ID   uint64 // a random number other than zero
 	Step TurnStep
@@ -75,7 +81,7 @@ func (op *Operation) onlyReads() bool {
 	return op.Action == Get || op.Action == Inspect
 }
 
-// takeTurn begins a turn when a Prepare could lock the keys. So turns and locks have one order (X10).
+// takeTurn begins a turn when a Prepare could lock the keys.
 func (r *replica) takeTurn(op *Operation) {
 	if !r.isNextFor(op) {
 		r.lockQueue.add(op)

@@ -9,6 +9,16 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
+// The commit of the home's Decide is the only event that commits a transaction across partitions (X4). A participant
+// votes only when its lock is committed, with the writes of both branches, so no failover keeps it from finishing (X1).
+// A repeated Prepare never locks again after its Finish, or the writes could be applied twice.
+//
+// A Resolve that finds no commit record returns "aborted", so no Decide may follow it. The home bars that Decide in
+// memory. That suffices because a Decide is logged only in the epoch that it names, and a restart ends the epoch (X5).
+//
+// Backpressure rejects no Finish, Resolve or Forget, because keys would stay locked. It stops new Prepares instead
+// (X7).
+
 // twoPhase is a primary as a participant or the home of transactions across partitions. Package twophase sends the
 // operations, and its DESIGN.md has the rules X1 to X13.
 type twoPhase struct{ *replica }
@@ -37,7 +47,8 @@ func (p twoPhase) handle(op *Operation) {
 	}
 }
 
-// inspect votes without a lock. The verdict has a sequence that rises with each change of a key (X11).
+// inspect votes without a lock. The verdict has a sequence that rises with each change of a key, so a driver that gets
+// it twice knows that no key has changed (X11).
 func (p twoPhase) inspect(op *Operation) {
 	if !p.mayEvaluate(op) {
 		return
@@ -52,7 +63,7 @@ func (p twoPhase) inspect(op *Operation) {
 	p.respondVote(op, b.vote, b.newest)
 }
 
-// prepare locks a participant's keys, and votes when the lock is committed (X1).
+// prepare locks a participant's keys, and votes.
 func (p twoPhase) prepare(op *Operation) {
 	if p.respondToKnownPrepare(op) {
 		return
@@ -102,8 +113,7 @@ func (p twoPhase) respondToKnownPrepare(op *Operation) bool {
 	return hasEnded
 }
 
-// decide chooses the branch at the home. If the branch writes in any partition, the commit of the home's entry commits
-// the transaction (X4).
+// decide chooses the branch at the home. It logs an entry only if the branch writes in any partition.
 func (p twoPhase) decide(op *Operation) {
 	step := op.Part.Step
 	if p.respondToKnownRequest(op) {
@@ -132,7 +142,7 @@ func (p twoPhase) decide(op *Operation) {
 	}
 }
 
-// resolve tells a participant's recovery the decision. Without a commit record, there will never be one (X5).
+// resolve tells a participant's recovery the decision.
 func (p twoPhase) resolve(op *Operation) {
 	step := &op.Part.Step
 	if p.conf.Epoch < step.HomeEpoch {
@@ -151,7 +161,6 @@ func (p twoPhase) resolve(op *Operation) {
 }
 
 // end removes a lock with a Finish, or a commit record with a Forget. kind is that of the entry to remove.
-// Backpressure rejects neither (X7).
 func (p twoPhase) end(op *Operation, kind entry.Kind) {
 	step := op.Part.Step
 	switch u := p.transactions.find(kind, step.ID); {
@@ -217,7 +226,8 @@ func (p twoPhase) mustPreempt(u *unfinished) bool {
 	})
 }
 
-// respondVote gives a vote as a verdict, once the log is committed up to sequence (W5).
+// respondVote gives a vote as a verdict. It waits until the log is committed up to sequence, because a failover could
+// lose what the vote relies on (W5).
 func (p twoPhase) respondVote(op *Operation, vote *transaction.Vote, sequence uint64) {
 	vote.OmitValues(op.Part.MaxValueSize)
 	p.respondUnlogged(op, sequence, Response{Tag: op.Tag, Outcome: Voted, Value: vote.Encode(), Result: entry.Result{Sequence: sequence}})
