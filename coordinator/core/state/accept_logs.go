@@ -10,9 +10,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// AcceptLogs ends the wait of unverified replicas for another log (rule T5). Each becomes the only in-sync replica
-// of a new lineage, and the map gets a partition.Switchpoint. A log is skipped if its partition has changed; the
-// command fails if all are. It needs cluster version 3.
+// An accepted log may lack acknowledged writes, and the partition would use their sequences again. So it begins a new
+// lineage, in which no earlier ETag matches (rule T5).
+//
+// The lineage and its switchpoint enter the map together. Without the switchpoint, another copy could not tell whether
+// it may join the lineage, or has entries to preserve. A log is accepted only in the epoch of its report, because a
+// later configuration may have found a better one.
+
+// AcceptLogs ends the wait of unverified replicas for another log. Each becomes the only in-sync replica of a new
+// lineage, and the map gets a partition.Switchpoint. A log is skipped if its partition has changed; the command fails
+// if all are. It needs cluster version 3.
 type AcceptLogs struct {
 	Logs []AcceptedLog
 }

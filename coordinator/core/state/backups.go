@@ -6,8 +6,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The map has the last scheduled backup, and the node whose turn is next. Alerts rely on it, so it must not hide that
+// backups have stopped. A report counts only for the schedule's present URL, and no backup is recorded as later than
+// its log entry.
+//
+// A report may come late or twice. So an older backup does not replace a newer one, and only the node that has the turn
+// can pass it on.
+
 // RecordBackup records a node's attempt at a scheduled backup. A failure passes the turn to the next node, which may
-// have the mount or the credentials that this one lacks. The command may come late or twice.
+// have the mount or the credentials that this one lacks.
 type RecordBackup struct{ Report partition.BackupReport }
 
 func (t *txn) recordBackup(r partition.BackupReport) error {

@@ -12,12 +12,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// This file has what the machine remembers besides the map. Later commands depend on it, so all of it is in each
+// snapshot. Otherwise a coordinator that starts from a snapshot would make other maps than the rest.
+//
+// Coordinators that were restored from a backup use the same map versions and epochs again, so a number alone
+// identifies nothing. The machine keeps hashes of its recent maps and configurations, to notice a node that has
+// followed another history. What is older than these hashes counts as known, so a node that was away for long freezes
+// no map.
+
 // maxRetiredStores limits the replaced stores that are remembered for each node. Applications
 // without a disk use a new store for each incarnation.
 const maxRetiredStores = 16
 
-// bookkeeping is what the machine remembers besides the map. Snapshots contain it as it is, so all its
-// fields are exported, and new ones go to the end.
+// bookkeeping is the machine's state besides the map. Snapshots contain it as it is, so all its fields are exported,
+// and new ones go to the end.
 type bookkeeping struct {
 	// Unconfirmed are the nodes, with their stores, that may not have their replicas of the
 	// first placement on disk yet. Sorted by node.
@@ -126,9 +134,7 @@ func (m *bookkeeping) retireStore(n *partition.Node) {
 // exceeded, the older half is dropped.
 const maxRecentStamps = 1024
 
-// mapHistory tells this machine's maps from those of another history. Coordinators that were
-// restored from an old backup use the same versions again, so a version alone does not
-// identify a map.
+// mapHistory tells this machine's maps from those of another history.
 type mapHistory struct {
 	// Hash covers every command so far, with its index. Restored coordinators apply other
 	// commands, so they never get the same hash again.

@@ -7,6 +7,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A partition's primary has every acknowledged write, and each epoch has one configuration:
+//
+//   - A change applies only in the epoch that it names, and raises that epoch by one. So of two competing changes only
+//     one takes effect, and a late one takes none (rule C1).
+//   - A new primary was in sync or eligible before. Only the primary adds a learner, by its store and incarnation,
+//     because only the primary knows what that process has on disk (rule K2).
+//   - A marked copy is never removed as the last one that is in sync or eligible (rule C9).
+//
+// An unsafe recovery is the exception. It begins a new lineage, because the sequences of lost writes are used again.
+
 // changePartitions accepts or rejects each change on its own. A second change of the same
 // partition is stale, because the first has raised the epoch.
 func (t *txn) changePartitions(list []partition.Change) []PartitionResult {
@@ -86,8 +96,8 @@ func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) err
 	return nil
 }
 
-// promotesEligible reports whether the coordinators make an eligible replica the primary of a partition that has
-// lost all in-sync replicas (rule C5).
+// promotesEligible reports whether the coordinators make an eligible replica the primary of a partition that has lost
+// all in-sync replicas. Nothing commits below min-in-sync, so that replica lacks no write (rule C5).
 func promotesEligible(c *partition.Change, cur *partition.Configuration) bool {
 	r, eligible := partition.FindReplica(cur.Eligible, c.Primary)
 	return eligible && c.Proposer == "" && len(cur.Replicas) == 0 && slices.Equal(c.Replicas, []partition.Replica{r})

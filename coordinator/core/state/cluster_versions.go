@@ -10,6 +10,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The cluster version never falls, because processes may have written its formats. It rises only if every recorded
+// process knows the new one, and a node that does not know it cannot register. So no process gets data that it cannot
+// read.
+//
+// After the rise, no earlier release can run. So the leader waits for UpgradeDelay, and the machine checks its proposal
+// again: a late one must not overtake a hold or a rollback.
+
 // UpgradeDelay is how long all processes must know a higher cluster version before the leader proposes it.
 const UpgradeDelay = 24 * time.Hour
 

@@ -9,6 +9,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// This file has most commands, their results and their errors. A command may be applied late or twice, or come from a
+// leader that was replaced. So one that rests on a decision names what its proposer saw: an epoch, a store, an
+// incarnation. The machine rejects the command if that has changed.
+//
+// What only the leader knows, such as the live nodes or a random number, is a field of the command. Otherwise the
+// coordinators would make different maps of one log. The log stores these types, so a new field or effect needs a new
+// cluster version.
+
 // Command is an entry of the coordinators' Raft log: one of the types in commands, by value. The order
 // of its fields is the format: add new ones at the end.
 type Command interface{ isCommand() }
@@ -103,8 +111,9 @@ type FailNode struct {
 	Silence   time.Duration
 }
 
-// LoseReplicas treats marked replicas as lost (rule C9). Each becomes a learner that is not eligible, whatever
-// min-in-sync is, and its node then discards the copy. Each loss is accepted or rejected on its own.
+// LoseReplicas treats marked replicas as lost, so that none becomes primary beside a better copy (rule C9). Each
+// becomes a learner that is not eligible, whatever min-in-sync is, and its node then discards the copy. Each loss is
+// accepted or rejected on its own.
 type LoseReplicas struct {
 	Losses []Loss
 }

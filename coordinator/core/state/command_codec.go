@@ -8,9 +8,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrUnknown says that a log entry or a snapshot has a cluster version, or a log entry a
-// command, that this binary does not know. The coordinator must stop: if it skipped
-// the entry, its state would differ from that of the others.
+// Every coordinator decodes a log entry to the same command, or stops. If it skipped an entry, its map would differ
+// from that of the others. So the number of a kind never changes, and is never used for another command.
+//
+// An entry that cannot be decoded would stop all coordinators, and again at each restart. So EncodeAt decodes each
+// entry before the leader appends it.
+
+// ErrUnknown says that a log entry or a snapshot has a cluster version, or a log entry a command, that this binary does
+// not know. The coordinator must stop.
 var ErrUnknown = errors.New("unknown cluster version or command")
 
 var commands = pack.Kinds[Command]{
@@ -91,8 +96,8 @@ func (AdjustMinInSync) isCommand()        {}
 // Encode is EncodeAt for the first cluster version.
 func Encode(c Command) ([]byte, error) { return EncodeAt(partition.FirstClusterVersion, c) }
 
-// EncodeAt returns the Raft log entry of a command, in the format of a cluster version. Its error wraps ErrInvalid if no
-// coordinator could decode the entry: in the log it would stop all of them.
+// EncodeAt returns the Raft log entry of a command, in the format of a cluster version. Its error wraps ErrInvalid if
+// no coordinator could decode the entry.
 func EncodeAt(clusterVersion partition.ClusterVersion, c Command) ([]byte, error) {
 	if c == nil {
 		return nil, fmt.Errorf("encode command: %w: it is nil", ErrInvalid)

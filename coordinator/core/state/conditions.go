@@ -10,6 +10,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A condition, such as a full disk, is part of the replicated state from its first event to its last. So a retried
+// command or a new leader does not report it again, and the last event knows the duration. A condition names the
+// incarnation that the leader saw, so a late command does not accuse a node that has restarted.
+//
+// Conditions are only for operators. They change no map, and no command is accepted or rejected because of one.
+
 // RecordEvents records what only the leader knows, and ends the batches of events. It never changes the map,
 // and may be retried: a condition that persists does not begin again.
 type RecordEvents struct {
@@ -19,8 +25,7 @@ type RecordEvents struct {
 	Election Election
 }
 
-// Condition is a state that lasts. It has an event when it begins, and one when it ends. The machine
-// remembers it meanwhile, so that a new leader does not report it again.
+// Condition is a state that lasts. It has an event when it begins, and one when it ends.
 type Condition struct {
 	Kind    ConditionKind
 	Subject string // a node, a coordinator, or the code of a finding

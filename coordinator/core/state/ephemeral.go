@@ -7,6 +7,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// In an ephemeral cluster, a node's data ends with its lease, and a partition that has lost all replicas starts empty.
+// Two processes must still never serve one partition:
+//
+//   - A node expires only in the term in which the leader decided so, because another leader may have renewed its
+//     lease.
+//   - A new incarnation waits until the earlier one has expired. An expired one must not join again: it may still get
+//     an old map, in which it is the primary of partitions that have started empty since.
+//   - A partition starts empty only without an in-sync or eligible replica, and in a new lineage, so that no old value
+//     counts again.
+
 // DataNodeApplication is the application of the data nodes.
 const DataNodeApplication = "holdfast"
 
@@ -29,11 +39,7 @@ type PlaceEmpty struct{ Configurations []partition.Configuration }
 // again for as long as it does not know that it was removed.
 const maxExpiredNodes = 256
 
-// checkEphemeral decides whether an incarnation may join an ephemeral cluster. known is the node in
-// the map, or nil.
-//
-// A removed incarnation must not join again. It may still get an old map, in which it is the primary of
-// partitions that have started empty since.
+// checkEphemeral decides whether an incarnation may join an ephemeral cluster. known is the node in the map, or nil.
 func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 	_, expired := t.lastIncarnation(c.Node.ID, c.Node.Store)
 	switch {

@@ -10,6 +10,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The events are part of the replicated state, so every coordinator has the same ones. Their times come from the log
+// entries, never from a local clock. Their IDs always rise, so a reader can ask for what follows an ID.
+//
+// Each snapshot contains the events, and nodes choose parts of their texts. So the number of events, their texts and
+// their lists have limits.
+
 const (
 	// MaxEvents is how many events the machine keeps.
 	MaxEvents = 2000
@@ -43,7 +49,7 @@ type Event struct {
 	Code       string
 }
 
-// eventLog is the machine's events, and what it needs to make the next ones. No change of the map depends on it.
+// eventLog is the machine's events, and what it needs to make the next ones. Changes of the map use only its Now.
 type eventLog struct {
 	Events     []Event      // the oldest comes first
 	Now        access.Time  // the time of the last log entry, by its leader's clock
@@ -82,7 +88,7 @@ func (l *eventLog) lastID() uint64 {
 }
 
 // add appends an event, within the limits. The ID is at least the time in milliseconds. So coordinators that
-// were restored from a backup do not use an ID again, and readers can always ask for what follows an ID.
+// were restored from a backup do not use an ID again.
 func (l *eventLog) add(e Event) {
 	if e.Time == 0 {
 		e.Time = l.Now

@@ -10,7 +10,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// eventRecorder records the events of one applied command. It reads the maps, and changes only the events.
+// The recorder derives the events of a command from the maps before and after it, in the same log entry. So an event is
+// never missing or duplicated after a change of the leader, and costs no write.
+//
+// The recorder changes only the event log, so it cannot affect a decision. A release may change the wording of an
+// event, but not which events there are: coordinators of two releases must have the same Machine.Hash.
+
+// eventRecorder records the events of one applied command.
 type eventRecorder struct {
 	*eventLog
 	old, next *partition.Map

@@ -9,6 +9,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// This file records the events of partitions and moves. Only accepted changes have events. One cause often changes
+// hundreds of partitions in many commands, and an event for each would push all others out of the log. So the
+// partitions collect in a batch for each node and code.
+//
+// Snapshots store the codes, so they never change. The texts may change.
+
 // failNode records why a node has failed, and then what followed. Operators wait for a failover, so its batch
 // ends at once.
 func (n *eventRecorder) failNode(c FailNode, r Result) {

@@ -11,11 +11,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// FrozenMap is what the coordinators know while their map is frozen. The map is frozen because they
-// were restored from a backup: a mark in a data directory says so (ReportRestore), or a node or
-// follower has a newer map. Any part of the old map may be wrong, so nothing is decided from it.
-// The nodes report what they have, until RecoverMap continues from that. The zero value means
-// that the map is not frozen.
+// Coordinators that were restored from a backup have an old map. A change of it could use an epoch a second time, or
+// make a replica primary that lacks later writes. So the first proof that the map is old freezes it, and only
+// RecoverMap changes it afterwards.
+//
+// Meanwhile a registration only records what its node has. Each new or changed report raises ReportsRevision, so that
+// RecoverMap uses exactly the reports that the operator has seen.
+
+// FrozenMap is what the coordinators know while their map is frozen: a mark in a data directory says that they were
+// restored (ReportRestore), or a node or follower has a newer map. The zero value means that the map is not frozen.
 type FrozenMap struct {
 	Since           uint64           // the index of the command that froze the map
 	ReportsRevision uint64           // the index of the last command that changed this value

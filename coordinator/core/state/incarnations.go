@@ -8,6 +8,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A store registers only from the data directory that has its last accepted incarnation. An older copy of the directory
+// lacks acknowledged writes, but would count as in sync. Such a copy uses incarnation numbers again, but cannot name
+// the random IDs that were drawn since.
+//
+// If the machine cannot tell which directory is right, an operator decides. The approval names the incarnation that the
+// operator saw, so it fails if another one has tried to register since. After a conflict, the next incarnation must be
+// above all numbers of both histories, or other nodes could take it for a superseded one.
+
 // keepOldDirectory follows any advice to start a node with an empty data directory.
 const keepOldDirectory = ". Keep the old directory: it may have the last copy of some keys"
 
@@ -67,9 +75,8 @@ func (t *txn) storeOf(node partition.NodeID) partition.StoreID {
 	return partition.NoStore
 }
 
-// checkIncarnation checks whether a registration comes from the data directory that the map
-// knows. A directory that was restored from an earlier copy reuses incarnation numbers, but
-// cannot name the random IDs of the incarnations since. DESIGN.md has a table of the cases.
+// checkIncarnation checks whether a registration comes from the data directory that the map knows. DESIGN.md has a
+// table of the cases.
 func (t *txn) checkIncarnation(c *RegisterNode) error {
 	n := &c.Node
 	last, replaced := t.lastIncarnation(n.ID, n.Store)

@@ -21,6 +21,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// All coordinators have the same state after the same log entry, whatever their release, and also after Restore.
+// Otherwise a new leader could publish another configuration for an epoch that nodes have adopted. So a command's
+// effect depends only on the state and on its entry: the command, the term, the index and the leader's time.
+//
+// Every command passes through apply, so none can forget what holds for all: a frozen map admits only the listed
+// commands, each new map gets its stamp and the hashes of its epochs, and an owner that is no longer primary is
+// revoked.
+
 // Machine is the replicated state. Any goroutine may call Map. Only the goroutine that
 // applies the Raft log may call the other methods.
 type Machine struct {
@@ -60,10 +68,9 @@ func (m *Machine) RemovedStores() []partition.Replica { return m.bookkeeping.Rem
 // and store. The list is immutable.
 func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.bookkeeping.Unsettled }
 
-// ApplyEntry applies one entry of the Raft log, with its term and index, and the time at which
-// the leader appended it. No map depends on that time. ApplyEntry returns an error, and
-// changes nothing, if the entry cannot be decoded: the coordinator must then stop. If the
-// command is rejected, the Result has the reason. ApplyEntry also returns an error if the command has raised the
+// ApplyEntry applies one entry of the Raft log, with its term and index, and the time at which the leader appended it.
+// ApplyEntry returns an error, and changes nothing, if the entry cannot be decoded: the coordinator must then stop. If
+// the command is rejected, the Result has the reason. ApplyEntry also returns an error if the command has raised the
 // cluster version beyond this binary's. The machine must not be used then.
 func (m *Machine) ApplyEntry(term, index uint64, at access.Time, entry []byte) (Result, error) {
 	c, err := Decode(entry)

@@ -8,6 +8,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A node stops being active only if as many other nodes stay active as a partition has replicas. Otherwise its replicas
+// would have nowhere to go. The leader checks this too, but two drains may pass that check at the same time.
+//
+// RemoveNode needs a node without replicas, unless an operator declares its disk lost. It names the incarnation and the
+// membership that it was decided for, so a late one cannot remove a node that has restarted, or whose removal was
+// cancelled. A removed store is remembered forever, so its old data cannot return.
+
 // setMembership sets a node's membership. The rebalancer names the incarnation and the
 // membership that it decided about, so that an operator's command takes precedence.
 func (t *txn) setMembership(c SetMembership) error {
@@ -39,8 +46,7 @@ func (t *txn) setMembership(c SetMembership) error {
 	return nil
 }
 
-// checkRemainingNodes returns an error if there are fewer other active nodes than replicas of
-// each partition. The leader checks this too, but two nodes may be drained at the same time.
+// checkRemainingNodes returns an error if there are fewer other active nodes than replicas of each partition.
 func (t *txn) checkRemainingNodes(id partition.NodeID) error {
 	remaining := 0
 	for i := range t.old.Nodes {

@@ -6,6 +6,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A move adds before it removes, so a partition does not lose a copy on the way. The outgoing replica goes only when
+// the incoming one, if any, is in sync, and min-in-sync replicas remain. Neither the completion nor the cancellation of
+// a move removes an eligible replica, which may be the last one with every write (rule C5).
+//
+// A partition has one move at a time, and an end names its start, so a late command cannot end the next move. No move
+// begins from a plan that is older than the nodes or the settings, so none begins after an operator has paused moves.
+
 // beginMoves starts moves, unless the nodes or the settings have changed since the
 // moves were planned.
 func (t *txn) beginMoves(c BeginMoves) Result {

@@ -8,6 +8,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// An operator's command takes effect once for each operation ID. A caller that gets no response retries, and a second
+// application could undo what another operator has done in between.
+//
+// The result is recorded in the same log entry as the effect, so it survives a change of the leader. Rejections are
+// recorded too. Otherwise a late duplicate could be applied after the operator has learned that the command failed.
+
 const (
 	// MaxOperations is how many admin commands the machine remembers with their results. The
 	// ID of an older one counts as new.

@@ -7,6 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A partition has at most one owner, so two processes never do its exclusive work at once. Only the primary's
+// incarnation can acquire it, and only while it has no owner.
+//
+// A change of the primary only revokes the ownership, because the old owner may not know of it yet. The ownership ends
+// when the owner gives it back, or when the leader has seen its lease expire. Each owner gets a higher token than all
+// before it, so another system can reject a former owner that was paused.
+
 // Owner is the node that owns a partition exclusively. The zero value means that no node does.
 type Owner struct {
 	Token   uint64 // each owner of any partition gets a higher token than all owners before

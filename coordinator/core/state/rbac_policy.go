@@ -6,6 +6,14 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
+// The version of the RBAC policy only rises, so every process can tell which of two policies is newer. Restored
+// coordinators adopt a node's policy if it has a higher version. Otherwise a token that was revoked after the backup
+// would be valid again. Any change raises their own version, so the leader proposes none while a connected node has a
+// newer policy.
+//
+// A node must not give itself permissions that way. So the machine adopts only a policy with its own signature. If it
+// has lost the key, only an operator's RecoverMap brings a policy back.
+
 // initialPolicy is the policy of a cluster in which nothing was changed yet.
 var initialPolicy = &access.Policy{Version: 1}
 

@@ -8,6 +8,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// RecoverMap replaces a frozen map in one step, with the plan that the operator has seen. It needs a report from every
+// known node that is not declared lost, because a silent one may have adopted a later configuration.
+//
+// The versions of the new map and of the RBAC policy are far above all known ones, so no number of the lost history is
+// used again. The plan names each partition that may have lost an acknowledged write. In doubt it names the partition,
+// because the operator decides on that basis.
+
 // recoveryVersionGap is added to the highest known version of the map, as partition.RecoveryEpochGap is to epochs.
 const recoveryVersionGap = 1 << 20
 

@@ -10,6 +10,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// Each partition continues from the highest configuration that a node has adopted. A write is acknowledged only after
+// all in-sync replicas have adopted its configuration (rule W4). So no write belongs to a later one, unless disks are
+// lost. The new epoch is far above all reported ones, so no epoch of the lost history is used again.
+//
+// A replica stays in sync only if its report shows the same store, and a copy that was in sync or eligible. Any other
+// one may lack writes, and must not become primary. If two histories may both have written in one epoch, the planner
+// chooses neither: the partition waits for an operator.
+
 // recoveryPlanner computes a new map from the nodes' reports.
 type recoveryPlanner struct {
 	*txn

@@ -10,6 +10,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A restart may lose unsynced entries, so nothing that an earlier incarnation has said may count afterwards. An
+// accepted registration therefore raises the epoch of every partition that lists the node, in the same map (rule W4). A
+// replica that is missing, or was on another store, becomes a learner. As a primary it would overwrite the intact
+// copies.
+//
+// At another address, the directory may be an old copy, and the earlier process may still run. So the node's replicas
+// become learners wherever another live node is in sync. If it has the only current replica, an operator must approve
+// it.
+
 // registerNode puts a node's new incarnation into the map. While the map is frozen, it only
 // records what the node reports.
 func (t *txn) registerNode(c RegisterNode) Result {
@@ -221,9 +230,7 @@ func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Conf
 	return next
 }
 
-// demote returns the partition's next configuration with the node as a learner. Its earlier
-// incarnation may still run at another address, and its data directory may be an old copy. So
-// the node must copy from the other in-sync replicas what it lacks.
+// demote returns the partition's next configuration with the node as a learner that is not eligible.
 func (b *nodeUpdate) demote(cur *partition.Configuration) partition.Configuration {
 	self := []partition.Replica{{Node: b.node.ID, Store: b.node.Store}}
 	next := *cur

@@ -7,9 +7,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// SetRestore begins the restore of a backup of the data, records its progress, or ends it. The beginning and the
-// end give every partition a new lineage and a new epoch. So a write that is still under way cannot cross
-// either of them, and cursors from before the restore get a resync.
+// A cluster has one restore of its data at a time, and the phase of a restore never goes back. So a late step cannot
+// reopen a restore, and overwrite what clients have written since its end.
+//
+// The beginning and the end give every partition a new lineage and a new epoch. So a write that is still under way
+// cannot cross either of them, and cursors from before the restore get a resync. A restore that is rejected has written
+// nothing, and needs no second lineage.
+
+// SetRestore begins the restore of a backup of the data, records its progress, or ends it.
 type SetRestore struct {
 	Step partition.RestoreStep
 	Mask uint32 // the mask of the NewLineage

@@ -9,6 +9,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A change of the settings changes no partition. Each partition gets a new min-in-sync only with a new epoch, so its
+// primary and the coordinators always use the same number. A primary with a lower one could commit without the replicas
+// that the coordinators call eligible (rule C10).
+//
+// The number rises only while that many replicas are in sync, or the change would stop the writes. If a lower number
+// lets commits continue, the same epoch clears the eligible replicas, because they miss those writes (rule C5).
+
 // ChangeSettings changes some of the cluster's settings, and keeps the others as they are when it is
 // applied. It changes no partition: moves add and remove replicas, and AdjustMinInSync follows.
 type ChangeSettings struct {
@@ -46,7 +53,7 @@ func (t *txn) changeSettings(c ChangeSettings) error {
 }
 
 // CanAdjustMinInSync reports whether a partition differs from the settings in its min-in-sync, and may be adjusted
-// now. A higher one needs as many in-sync replicas (rule C10).
+// now.
 func CanAdjustMinInSync(c *partition.Configuration, s *partition.Settings) bool {
 	return s.MinInSync < c.MinInSync || (s.MinInSync > c.MinInSync && len(c.Replicas) >= s.MinInSync)
 }
@@ -58,7 +65,7 @@ func (t *txn) adjustMinInSync(c AdjustMinInSync) {
 			next.Epoch = cur.Epoch + 1
 			next.MinInSync = t.old.Settings.MinInSync
 			if len(next.Replicas) >= next.MinInSync {
-				next.Eligible = nil // commits continue without them (rule C5)
+				next.Eligible = nil
 			}
 			t.setPartition(next)
 		}

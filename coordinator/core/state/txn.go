@@ -8,8 +8,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// txn applies one command. It copies the parts of the map that the command changes, because
-// other goroutines read the old map.
+// A published map never changes, because other goroutines read it without a lock. A txn copies each list before its
+// first change, and commit makes one new map, with a higher version. The copies are shallow, so a configuration's lists
+// are replaced, never changed in place.
+//
+// There is no rollback: apply commits the txn of a rejected command too, and the bookkeeping changes in place. So each
+// command, or each of its parts, must finish its checks before it changes anything.
+
+// txn applies one command.
 type txn struct {
 	index          uint64
 	old            *partition.Map
@@ -184,9 +190,9 @@ func reconfigure(cur *partition.Configuration, replicas []partition.Replica, pri
 	return next
 }
 
-// eligibleReplicas implements rule C5. A replica is eligible if it was removed by the command
-// that brought the in-sync set below min-in-sync, or by a later one. The command that brings
-// the set back to min-in-sync clears the list.
+// eligibleReplicas returns the replicas that were removed by the command that brought the in-sync set below
+// min-in-sync, or by a later one. Nothing commits below min-in-sync, so they have every acknowledged write (rule C5).
+// The command that brings the set back to min-in-sync clears the list.
 func eligibleReplicas(cur *partition.Configuration, replicas, removed []partition.Replica, minInSync int) []partition.Replica {
 	if len(replicas) >= minInSync {
 		return nil
