@@ -1,6 +1,7 @@
 package documents
 
 import (
+	"go/ast"
 	"go/parser"
 	"go/token"
 	"path/filepath"
@@ -64,4 +65,56 @@ func importablePackages(t *testing.T) map[string]string {
 		}
 	}
 	return comments
+}
+
+// protocolPackages have the invariants on which acknowledged writes depend.
+var protocolPackages = []string{
+	"coordinator/core/state",
+	"dataplane/internal/replication/replica",
+	"dataplane/internal/replication/twophase",
+}
+
+func TestProtocolFilesBeginWithTheirInvariants(t *testing.T) {
+	t.Parallel()
+	paths := sourceFiles(t)
+	for _, dir := range protocolPackages {
+		files := slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
+			return filepath.Dir(path) != dir || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go")
+		})
+		if len(files) == 0 {
+			t.Errorf("%s is listed as a protocol package, but has no Go files", dir)
+		}
+		for _, path := range files {
+			if !hasHeader(t, path) {
+				t.Errorf("%s: after the imports, say what the file keeps true and why, in a comment followed by an empty line", path)
+			}
+		}
+	}
+}
+
+// hasHeader reports whether a comment that belongs to no declaration follows the imports of a Go file.
+func hasHeader(t *testing.T, path string) bool {
+	t.Helper()
+	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, path), nil, parser.ParseComments)
+	if err != nil {
+		t.Fatal(err)
+	}
+	importsEnd := file.Name.End()
+	for _, declaration := range file.Decls {
+		var doc *ast.CommentGroup
+		switch d := declaration.(type) {
+		case *ast.FuncDecl:
+			doc = d.Doc
+		case *ast.GenDecl:
+			if d.Tok == token.IMPORT {
+				importsEnd = d.End()
+				continue
+			}
+			doc = d.Doc
+		}
+		return slices.ContainsFunc(file.Comments, func(c *ast.CommentGroup) bool {
+			return c != doc && c.Pos() > importsEnd && c.End() < declaration.Pos()
+		})
+	}
+	return true // the file declares nothing
 }
