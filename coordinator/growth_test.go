@@ -292,22 +292,6 @@ func TestNodeRejectsOldDirectoryOfInitialMember(t *testing.T) {
 	})
 }
 
-// With a mark, the old directory is the backup of a group that is lost.
-func TestNodeFollowsMarkedDirectoryOfInitialMember(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		g, node := growFromCopy(t, "")
-		if _, err := coordinator.MarkRestored(g.DataDir("c1")); err != nil {
-			t.Fatal(err)
-		}
-		g.Start("c1")
-		coordinatortest.Eventually(t, "the map to be recovered", func() bool {
-			return node.Status().Leader == "c1" && sendCommand(t, g.Leader(), "", "/v1/recover-map", `{"confirm":true}`).status == http.StatusOK
-		})
-		g.waitFollows(node, "c1")
-	})
-}
-
 // A coordinator was removed while it was down. The only member that it still knows does not lead.
 func TestRemovedCoordinatorStopsWithoutLeader(t *testing.T) {
 	t.Parallel()

@@ -57,9 +57,8 @@ type commandLine struct {
 	Recover       recoverCommand       `cmd:"" group:"recovery" help:"Serve partitions that wait for an absent node. Loses no data of intact disks."`
 	UnsafeRecover unsafeRecoverCommand `cmd:"" group:"recovery" help:"Promote the best replica left of a partition. May lose acknowledged writes."`
 	Salvage       salvageCommand       `cmd:"" group:"recovery" help:"Print the keys that remain in damaged data directories, for holdfast import."`
-	RecoverMap    recoverMapCommand    `cmd:"" group:"recovery" help:"Rebuild the partition map from the nodes after coordinators were restored from a backup."`
+	RecoverMap    recoverMapCommand    `cmd:"" group:"recovery" help:"Rebuild the partition map from the nodes after the coordinators were lost."`
 	NewLineage    newLineageCommand    `cmd:"" group:"recovery" help:"Make earlier ETags and cursors invalid, after all data directories were restored from copies."`
-	Fork          forkCommand          `cmd:"" group:"recovery" help:"Make copied data directories a cluster of their own, which the original rejects."`
 	AcceptStart   acceptStartCommand   `cmd:"" group:"recovery" help:"Accept a node's data directory that the coordinators cannot verify."`
 	Coordinators  coordinatorsCommand  `cmd:"" group:"recovery" help:"List the coordinators, or replace one."`
 

@@ -13,12 +13,11 @@ import (
 )
 
 type coordinatorsCommand struct {
-	List         coordinatorsListCommand         `cmd:"" default:"withargs" group:"state" help:"List the coordinators."`
-	Bootstrap    coordinatorsBootstrapCommand    `cmd:"" help:"Permit an empty data directory to create a cluster. Run it once, never in a start script."`
-	Add          coordinatorsAddCommand          `cmd:"" help:"Add a coordinator that runs with an empty data directory."`
-	Remove       coordinatorsRemoveCommand       `cmd:"" help:"Remove a coordinator. If it runs, it exits."`
-	Move         coordinatorsMoveCommand         `cmd:"" help:"Change the address of a coordinator that runs there with its data directory."`
-	MarkRestored coordinatorsMarkRestoredCommand `cmd:"" help:"Mark a coordinator's data directory as restored from a backup. Run it before the coordinator starts."`
+	List      coordinatorsListCommand      `cmd:"" default:"withargs" group:"state" help:"List the coordinators."`
+	Bootstrap coordinatorsBootstrapCommand `cmd:"" help:"Permit an empty data directory to create a cluster. Run it once, never in a start script."`
+	Add       coordinatorsAddCommand       `cmd:"" help:"Add a coordinator that runs with an empty data directory."`
+	Remove    coordinatorsRemoveCommand    `cmd:"" help:"Remove a coordinator. If it runs, it exits."`
+	Move      coordinatorsMoveCommand      `cmd:"" help:"Change the address of a coordinator that runs there with its data directory."`
 }
 
 type coordinatorsListCommand struct {
@@ -98,21 +97,4 @@ func (c *coordinatorsBootstrapCommand) Run(_ context.Context, t *terminal) error
 		return err
 	}
 	return c.printResult(t, map[string]string{"data_dir": dir}, fmt.Sprintf("The coordinator with --data-dir %s may bootstrap a cluster, once. Start it, unless it runs already.", dir))
-}
-
-type coordinatorsMarkRestoredCommand struct {
-	DataDir directory `required:"" env:"-" placeholder:"DIR" help:"The coordinator's data directory. The coordinator must not run."`
-	outputFlags
-}
-
-// Run marks the directory. It asks no server.
-func (c *coordinatorsMarkRestoredCommand) Run(_ context.Context, t *terminal) error {
-	if err := datadir.CheckUser(string(c.DataDir), datadir.Coordinator); err != nil {
-		return err
-	}
-	marked, err := coordinator.MarkRestored(string(c.DataDir))
-	if err != nil {
-		return err
-	}
-	return c.printResult(t, marked, fmt.Sprintf("Coordinator %s is marked as restored. Mark the directories of the other coordinators too, start them all, then run: holdfast recover-map", marked.ID))
 }

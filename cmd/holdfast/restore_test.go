@@ -1,20 +1,13 @@
 package main
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
 
-	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/dataplane"
-	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
@@ -78,57 +71,4 @@ func TestRecoverMapNeedsAllReports(t *testing.T) {
 			t.Errorf("got a confirmed request, want none: %s", requests())
 		}
 	})
-}
-
-func TestFork(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	if !t.Run("create a node's directory", func(t *testing.T) { startWithRegistries(t, dir) }) {
-		return
-	}
-	forked := filepath.Join(dir, "n1")
-	foreign := t.TempDir()
-	errCopy := os.CopyFS(foreign, os.DirFS(forked))
-	settings, errFork := dataplane.Fork("other", []string{foreign})
-	if err := errors.Join(errCopy, errFork); err != nil {
-		t.Fatal(err)
-	}
-	for want, args := range map[string][]string{
-		"letters, digits":       {"a/b", forked},
-		"that of the others is": {"staging", forked, foreign},
-	} {
-		if code, _, errOut := execute(t, "", append([]string{"fork", "--cluster-id"}, args...)...); code == 0 || !strings.Contains(errOut, want) {
-			t.Errorf("fork %q: got exit code %d, %s; want %q", args, code, errOut, want)
-		}
-	}
-
-	code, out, errOut := execute(t, "", "fork", "--cluster-id", "staging", "--json", forked) // needs an unchanged directory
-	var got struct {
-		ClusterID string `json:"cluster_id"`
-		Settings  partition.Settings
-	}
-	if err := json.Unmarshal([]byte(out), &got); code != 0 || err != nil || got.ClusterID != "staging" || got.Settings != settings {
-		t.Fatalf("got exit code %d, %s%s; want cluster staging with %+v", code, out, errOut, settings)
-	}
-}
-
-// The server could not read a file that such a command has replaced.
-func TestOfflineCommandsRejectFilesOfAnotherUser(t *testing.T) {
-	t.Parallel()
-	for kind, command := range map[datadir.Kind][]string{
-		datadir.Node:        {"fork", "--cluster-id", "staging"},
-		datadir.Coordinator: {"coordinators", "mark-restored", "--data-dir"},
-	} {
-		dir := t.TempDir()
-		file := filepath.Join(dir, string(kind))
-		if err := os.WriteFile(file, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chown(file, os.Geteuid()+1, -1); err != nil {
-			t.Skip("needs root:", err)
-		}
-		if code, _, errOut := execute(t, "", append(command, dir)...); code == 0 || !strings.Contains(errOut, "as that user") {
-			t.Errorf("%q: got exit code %d, %s; want an error", command, code, errOut)
-		}
-	}
 }

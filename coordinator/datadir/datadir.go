@@ -36,19 +36,6 @@ func Prepare(dir string, kind Kind) error {
 	return checkOwner(dir, kind)
 }
 
-// CheckUser returns an error if a user other than the process's owns the server's files. Commands call it
-// before they change a directory, because the server could not read a file that they replace.
-func CheckUser(dir string, kind Kind) error {
-	return checkUser(dir, kind, os.Geteuid())
-}
-
-func checkUser(dir string, kind Kind, user int) error {
-	if info, err := os.Stat(filepath.Join(dir, string(kind))); err == nil && userOf(info) != user {
-		return fmt.Errorf("the files in %s belong to user %d: run this command as that user", dir, userOf(info))
-	}
-	return nil
-}
-
 // checkOwner returns an error for the directory of another kind of server. A node would mistake such
 // a directory for an empty one, and its own disk would count as lost.
 func checkOwner(dir string, kind Kind) error {

@@ -11,14 +11,14 @@ import (
 
 // bug breaks one guarantee. The flag -sabotage plants the bug, and a trial must notice it.
 type bug struct {
-	name         string
-	noticedBy    string                 // a kind of fault, a kind of file, or an example
-	edits        []overlay.Edit         // changes of the binary
-	lie          func(path string) bool // the paths whose fsync has no effect
-	isRace       bool                   // only the race detector notices the bug
-	backups      int                    // this value replaces the flag -backups
-	tellers      int                    // this value replaces the flag -tellers
-	restoreEvery int                    // this value replaces the flag -restore
+	name          string
+	noticedBy     string                 // a kind of fault, a kind of file, or an example
+	edits         []overlay.Edit         // changes of the binary
+	lie           func(path string) bool // the paths whose fsync has no effect
+	isRace        bool                   // only the race detector notices the bug
+	backups       int                    // this value replaces the flag -backups
+	tellers       int                    // this value replaces the flag -tellers
+	recreateEvery int                    // this value replaces the flag -recreate
 }
 
 func edit(file, old, replacement string) []overlay.Edit {
@@ -77,8 +77,8 @@ var powerBugs = []bug{
 	{name: "wal", lie: matches("wal/*.wal")},
 	{name: "directories", lie: func(path string) bool { return strings.HasSuffix(path, "/") }},
 	// Records of adopted epochs are in the same WAL as entries, so the binary must omit these records. The
-	// coordinators' map has the epochs too, so their loss shows only after the map was restored from a backup.
-	{name: "epochs", restoreEvery: 2, edits: edit("dataplane/internal/storage/wal_writer.go",
+	// coordinators' map has the epochs too, so their loss shows only after the coordinators were lost.
+	{name: "epochs", recreateEvery: 2, edits: edit("dataplane/internal/storage/wal_writer.go",
 		"func (w *walWriter) add(r record) {\n",
 		"func (w *walWriter) add(r record) {\n	if r.kind == adoptedRecord {\n		r = record{kind: idleRecord}\n	}\n")},
 	{name: "partitions", lie: matches("partitions/*.db")},

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,16 +16,13 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 )
 
-// powerLosses has the totals of a trial's power losses, and the backup of its coordinators.
+// powerLosses has the totals of a trial's power losses.
 type powerLosses struct {
-	restoreEvery        int // number of losses from one restore of the coordinators to the next
-	hasBackup           bool
-	count, restored     int
+	clusterID           string
+	recreateEvery       int // number of power losses from one loss of all coordinators to the next; 0 means never
+	count, recreated    int
 	coordinators, nodes powerfs.Loss
 }
-
-// neverRestore is the restoreEvery of trials without a backup.
-const neverRestore = 0
 
 // add counts a power loss, and describes what was lost.
 func (p *powerLosses) add(lost map[string]powerfs.Loss, members []*cluster.Member) string {
@@ -95,46 +91,23 @@ func (n *nemesis) loseUnsynced(ctx context.Context) error {
 	return n.cluster.UnexpectedExit()
 }
 
-// startAfterLoss starts all processes. After some losses it first copies the coordinators' directories to a
-// backup, and after others it restores the backup. The nodes have the current partition map too, so no
-// acknowledged write may be lost.
+// startAfterLoss starts all processes. After some losses, the coordinators start with empty directories. The nodes
+// have the current partition map too, so no acknowledged write may be lost.
 func (n *nemesis) startAfterLoss(ctx context.Context) error {
 	p := &n.power
-	switch {
-	case p.restoreEvery == neverRestore:
-	case p.hasBackup && p.count%p.restoreEvery == 0:
-		n.log("the coordinators' directories are restored from an earlier backup")
-		p.restored++
-		if err := errors.Join(forEach(n.cluster.Coordinators, n.restore), n.cluster.Start()); err != nil {
-			return inconclusive("restore the coordinators: %w", err)
-		}
-		return n.recoverMap(ctx)
-	case !p.hasBackup || p.count%p.restoreEvery == p.restoreEvery/2:
-		p.hasBackup = true
-		if err := forEach(n.cluster.Coordinators, n.backUp); err != nil {
-			return inconclusive("back up the coordinators: %w", err)
-		}
+	if p.recreateEvery == 0 || p.count%p.recreateEvery != 0 {
+		return cli.Inconclusively(n.cluster.Start())
 	}
-	return cli.Inconclusively(n.cluster.Start())
+	n.log("the coordinators' directories are lost")
+	p.recreated++
+	parent := filepath.Dir(n.cluster.Coordinators[0].Data) // the next power loss must not bring the directories back
+	if err := errors.Join(n.cluster.RecreateCoordinators(p.clusterID), syncPath(parent), n.cluster.Start()); err != nil {
+		return inconclusive("recreate the coordinators: %w", err)
+	}
+	return n.recoverMap(ctx)
 }
 
-func (n *nemesis) backupOf(m *cluster.Member) string { return filepath.Join(n.dir, "backup", m.Name) }
-
-func (n *nemesis) backUp(m *cluster.Member) error {
-	return errors.Join(os.RemoveAll(n.backupOf(m)), os.CopyFS(n.backupOf(m), os.DirFS(m.Data)))
-}
-
-func (n *nemesis) restore(m *cluster.Member) error {
-	if err := errors.Join(m.Wipe(), os.CopyFS(m.Data, os.DirFS(n.backupOf(m))), syncAll(m.Data), syncPath(filepath.Dir(m.Data))); err != nil {
-		return err
-	}
-	if out, err := exec.Command(n.cluster.Options.Binary, "coordinators", "mark-restored", "--data-dir", m.Data).CombinedOutput(); err != nil {
-		return fmt.Errorf("mark %s as restored: %w: %s", m.Name, err, out)
-	}
-	return nil
-}
-
-// recoverMap makes restored coordinators continue from the map that the nodes have. The
+// recoverMap makes new coordinators continue from the map that the nodes have. The
 // command works once all nodes have reported.
 func (n *nemesis) recoverMap(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
@@ -154,10 +127,6 @@ func (n *nemesis) recoverMap(ctx context.Context) error {
 		}
 		return last
 	})
-}
-
-func syncAll(dir string) error {
-	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error { return errors.Join(err, syncPath(path)) })
 }
 
 func syncPath(path string) error {

@@ -31,23 +31,23 @@ type powerLossCommand struct {
 	Partitions int           `default:"16" help:"Partitions."`
 	Tellers    int           `default:"6" help:"Clients that make transfers between 1,000 accounts without hash tags. Half of them use Redis."`
 	Sync       time.Duration `default:"2ms" help:"Delay of each fsync."`
-	Restore    int           `default:"10" help:"Number of power losses from one restore of the coordinators' directories to the next. The directories come from an earlier backup. 0: never."`
+	Recreate   int           `default:"10" help:"Number of power losses from one loss of all coordinators' directories to the next. 0: never."`
 }
 
 // Run runs one trial, or one for each bug.
 func (c *powerLossCommand) Run(ctx context.Context) error {
 	if c.Sabotage == "" {
-		return c.runTrials(ctx, []trial{c.newTrial(c.Restore)})
+		return c.runTrials(ctx, []trial{c.newTrial(c.Recreate)})
 	}
-	return c.runBugs(ctx, powerBugs, func(b *bug) trial { return c.newTrial(b.restoreEvery) })
+	return c.runBugs(ctx, powerBugs, func(b *bug) trial { return c.newTrial(b.recreateEvery) })
 }
 
-func (c *powerLossCommand) newTrial(restoreEvery int) trial {
+func (c *powerLossCommand) newTrial(recreateEvery int) trial {
 	return trial{name: "power losses", needs: failingDisks, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
 		o.Nodes = c.Nodes
 		o.Partitions = c.Partitions
 		o.Redis = true
-		n.power.restoreEvery = restoreEvery
+		n.power.recreateEvery = recreateEvery
 		// With small limits, the nodes flush memtables and remove WAL segments all the time.
 		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "1MiB", "--wal-retention", "4MiB", "--shutdown-timeout", "1s"}
 		return (&powerLossTest{flags: c, nemesis: n}).run, nil
@@ -68,6 +68,9 @@ func (t *powerLossTest) run(ctx context.Context) (err error) {
 	for _, m := range t.cluster.Members() {
 		t.disks.Faults(m.Name).Delay(powerfs.Sync, t.flags.Sync)
 	}
+	if t.power.clusterID, err = t.cluster.ID(ctx); err != nil {
+		return cli.Inconclusively(err)
+	}
 	if t.stores, err = t.readStores(ctx); err != nil {
 		return err
 	}
@@ -82,8 +85,8 @@ func (t *powerLossTest) run(ctx context.Context) (err error) {
 	err = t.runRounds(ctx)
 	p := &t.power
 	acknowledged := countAcknowledged(t.history.Operations())
-	fmt.Printf("\n%d power losses in %.0f s, %d of them with coordinators from an earlier backup; %d acknowledged writes\n",
-		p.count, time.Since(t.start).Seconds(), p.restored, acknowledged)
+	fmt.Printf("\n%d power losses in %.0f s, %d of them with new coordinators; %d acknowledged writes\n",
+		p.count, time.Since(t.start).Seconds(), p.recreated, acknowledged)
 	fmt.Printf("Unsynced data that was lost: %d bytes and %d names of coordinators, %d bytes and %d names of nodes\n",
 		p.coordinators.Bytes, p.coordinators.Names, p.nodes.Bytes, p.nodes.Names)
 	switch {

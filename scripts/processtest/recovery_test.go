@@ -169,7 +169,7 @@ func backUpCoordinators(t *testing.T, c *cluster.Cluster) (dir string) {
 	return dir
 }
 
-// Coordinators are restored from an old backup. It lacks a failure, a node that joined, and
+// The coordinators' disks go back to an old snapshot. It lacks a failure, a node that joined, and
 // moves. No process serves the old map, and recover-map restores the current one.
 func TestRecoverMapAfterOldBackup(t *testing.T) {
 	t.Parallel()
@@ -210,13 +210,13 @@ func TestRecoverMapAfterOldBackup(t *testing.T) {
 	waitForExitCode(t, c.Coordinators, 0, nil, "status")
 }
 
-// Coordinators are restored from a backup while the nodes with newer data are down. The
-// backup is marked as restored, so the coordinators wait for all nodes.
-func TestRestoredCoordinatorsWaitForAllNodes(t *testing.T) {
+// The coordinators are lost while the nodes with newer data are down. New coordinators wait for these nodes.
+func TestNewCoordinatorsWaitForAllNodes(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	written := writeKeys(t, c, "before")
-	backup := backUpCoordinators(t, c)
+	id, err := c.ID(t.Context())
+	must(t, err)
 	n1 := c.Nodes[0]
 	n2 := c.Nodes[1]
 	n3 := c.Nodes[2]
@@ -224,9 +224,8 @@ func TestRestoredCoordinatorsWaitForAllNodes(t *testing.T) {
 	written = append(written, writeKeys(t, c, "without-n3")...)
 
 	killAll(t, append(slices.Clone(c.Coordinators), n1, n2)...)
+	must(t, c.RecreateCoordinators(id))
 	for _, m := range c.Coordinators {
-		must(t, m.Wipe(), os.CopyFS(m.Data, os.DirFS(filepath.Join(backup, m.Name))))
-		mustRun(t, nil, "coordinators", "mark-restored", "--data-dir", m.Data)
 		must(t, m.Start())
 	}
 	must(t, n3.Start())
@@ -287,58 +286,4 @@ func TestEmptyCoordinatorsCreateNoNewCluster(t *testing.T) {
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "new-coordinators")...))
 	waitForExitCode(t, c.Coordinators, 0, nil, "status")
-}
-
-// A forked copy has the data of its time, runs beside the original, and cannot join the original.
-func TestForkedCopyIsClusterOfItsOwn(t *testing.T) {
-	t.Parallel()
-	options := cluster.Options{Nodes: 3, Partitions: recoverable}
-	original := start(t, options)
-	written := writeKeys(t, original, "before")
-	options.CoordinatorFlags = []string{"--cluster-id", "staging"}
-	copied := newCluster(t, options)
-	killAll(t, original.Nodes...)
-	fork := []string{"fork", "--cluster-id", "staging"}
-	for i, n := range copied.Nodes {
-		must(t, os.CopyFS(n.Data, os.DirFS(original.Nodes[i].Data)), os.Chmod(n.Data, 0o700))
-		fork = append(fork, n.Data)
-	}
-	must(t, original.Start())
-	waitForReplicas(t, original)
-	for dir, want := range map[string]string{original.Nodes[0].Data: "fork only a copy", original.Coordinators[0].Data: "not the data directory of a node"} {
-		if code, out := holdfast(t, nil, append(slices.Clone(fork), dir)...); code == 0 || !strings.Contains(out, want) {
-			t.Errorf("fork with %s: got exit code %d, %s; want %q", dir, code, out, want)
-		}
-	}
-	mustRun(t, nil, fork...) // it would be rejected if the failed commands had changed the directories
-	if code, out := holdfast(t, nil, fork...); code == 0 || !strings.Contains(out, "already") {
-		t.Errorf("fork into the same cluster: got exit code %d, %s; want a rejection", code, out)
-	}
-
-	// Coordinators with other settings than the nodes' would give the keys to other partitions.
-	for _, m := range copied.Coordinators {
-		m.Args = append(m.Args, "--partitions", "4")
-	}
-	must(t, copied.Bootstrap(), copied.Start())
-	waitForExitCode(t, copied.Coordinators, 3, []string{"--partitions 8"}, "recover-map", "--yes")
-	killAll(t, copied.Coordinators...)
-	for _, m := range copied.Coordinators {
-		m.Args = m.Args[:len(m.Args)-2]
-		must(t, m.Wipe(), m.Start())
-	}
-	must(t, copied.Bootstrap())
-	waitForExitCode(t, copied.Coordinators, 0, nil, "recover-map", "--yes")
-	waitForReplicas(t, copied)
-	checkKeys(t, copied, slices.Concat(written, writeKeys(t, copied, "copy")))
-
-	// The copy's n1 takes the place of the original's, with its addresses and coordinators.
-	n1 := original.Nodes[0]
-	killAll(t, n1, copied.Nodes[0])
-	must(t, n1.Wipe(), os.Rename(copied.Nodes[0].Data, n1.Data), n1.Start())
-	waitUntil(t, time.Minute, "the original rejects the forked node", func() error {
-		if log := n1.LogTail(20); n1.Running() || !strings.Contains(log, "staging") {
-			return errors.New(log)
-		}
-		return nil
-	})
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -221,14 +220,14 @@ func testHotKey(t *testing.T) {
 
 // A node starts with the data directory of another cluster.
 func testWrongSettings(t *testing.T) {
+	other := start(t, cluster.Options{Coordinators: 1, Partitions: 8})
+	killAll(t, other.Members()...)
 	c := start(t, cluster.Options{Partitions: 8})
 	i := expectIncident(t, c, "wrong-settings", "HoldfastSettingsDoNotMatch")
 	n3 := c.Nodes[2]
-	foreign := filepath.Join(t.TempDir(), "n3")
-	must(t, n3.Terminate(t.Context()), os.CopyFS(foreign, os.DirFS(n3.Data)))
-	mustRun(t, nil, "fork", "--cluster-id", "staging", foreign)
+	must(t, n3.Terminate(t.Context()))
 	dataDir := &n3.Args[slices.Index(n3.Args, "--data-dir")+1]
-	*dataDir = foreign
+	*dataDir = other.Nodes[2].Data
 	must(t, n3.Start())
 	i.waitForReports(n3)
 	i.waitForEvent()

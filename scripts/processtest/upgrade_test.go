@@ -17,7 +17,7 @@ import (
 
 // make upgrade tests restarts under load. This test covers what the operator sees, and the automatic raise after
 // 24 hours, which take a second here. The test itself is an old binary that follows the map.
-func TestClusterVersionIsRaisedAndSurvivesRestore(t *testing.T) {
+func TestClusterVersionIsRaisedAndSurvivesLostCoordinators(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
 	nightlyOnly(t) // it compiles the binary again
@@ -39,10 +39,7 @@ func TestClusterVersionIsRaisedAndSurvivesRestore(t *testing.T) {
 	}
 	waitForStatus := func(texts ...string) { t.Helper(); waitForExitCode(t, c.Nodes, 0, texts, "status") }
 	mustRun(t, c.Nodes, "put", "k", "v")
-	killAll(t, c.Coordinators...)
-	for _, m := range c.Coordinators {
-		must(t, os.CopyFS(m.Data+".backup", os.DirFS(m.Data)), m.Start())
-	}
+	must(t, c3.Kill(), os.CopyFS(c3.Data+".backup", os.DirFS(c3.Data)), c3.Start())
 	follower := mapclient.New(t.Context(), mapclient.Config{IsFollower: true, Coordinators: []string{c3.Peer}}, nil)
 	follower.Start()
 	defer follower.Close(context.Background())
@@ -60,23 +57,18 @@ func TestClusterVersionIsRaisedAndSurvivesRestore(t *testing.T) {
 	defer cancel()
 	must(t, follower.WaitFor(ctx, func(m *partition.Map) bool { return m.ClusterVersion == trial }))
 
-	restore := func(m *cluster.Member, binary string) {
-		t.Helper()
-		m.Stop(time.Second)
-		m.Args[0] = binary
-		must(t, m.Wipe(), os.CopyFS(m.Data, os.DirFS(m.Data+".backup")))
-	}
-	restore(c3, old)
-	must(t, c3.Start())
+	c3.Stop(time.Second)
+	c3.Args[0] = old
+	must(t, c3.Wipe(), os.CopyFS(c3.Data, os.DirFS(c3.Data+".backup")), c3.Start())
 	waitForExit(t, c3, 1, `needs holdfast release "next"`)
 	must(t, c3.Wipe(), c3.Start())
 	waitForExit(t, c3, 1, fmt.Sprintf(`rejects c3: cluster version %d needs holdfast release "next"`, trial))
 
-	for _, m := range c.Coordinators {
-		restore(m, next)
-		mustRun(t, nil, "coordinators", "mark-restored", "--data-dir", m.Data)
-	}
-	must(t, c.Start())
+	id, err := c.ID(t.Context())
+	must(t, err)
+	killAll(t, c.Coordinators[:2]...)
+	c3.Args[0] = next
+	must(t, c.RecreateCoordinators(id), c.Start())
 	waitForExitCode(t, c.Coordinators, 0, []string{"recovered"}, "recover-map", "--yes")
 	waitForExitCode(t, c.Coordinators, 0, []string{"rebuilt"}, "events")
 	if events := mustRun(t, c.Coordinators, "events"); strings.Contains(events, "Cluster version raised") {

@@ -74,7 +74,7 @@ type ConfirmTerm struct{}
 type ProposeChanges struct{ Changes []partition.Change }
 
 // ReportRestoreRequest tells the leader that a coordinator's data directory was restored from a
-// backup. The last entry in the backup's Raft log has this term and index.
+// backup. The last entry in the backup's Raft log has this term and index. Only release 0.2.0 sends it.
 type ReportRestoreRequest struct{ Term, Index uint64 }
 
 // CoordinatorReport tells the leader of findings that only another coordinator knows, for the events.

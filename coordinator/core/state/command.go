@@ -250,7 +250,7 @@ type ReportForeignMap struct{ Stamp partition.Stamp }
 
 // ReportRestore freezes the map, because a coordinator's data directory was restored from a
 // backup. Every restored coordinator reports that. So the command changes nothing if another
-// one was applied after the last entry of the backup.
+// one was applied after the last entry of the backup. Only coordinators of release 0.2.0 report a restore.
 type ReportRestore struct {
 	LastEntry RaftPosition // the last entry in the backup's Raft log
 	Term      uint64       `codec:"-"` // the term of this command itself, which ApplyEntry sets

@@ -18,8 +18,8 @@ import (
 // Meanwhile a registration only records what its node has. Each new or changed report raises ReportsRevision, so that
 // RecoverMap uses exactly the reports that the operator has seen.
 
-// FrozenMap is what the coordinators know while their map is frozen: a mark in a data directory says that they were
-// restored (ReportRestore), or a node or follower has a newer map. The zero value means that the map is not frozen.
+// FrozenMap is what the coordinators know while their map is frozen: they were recreated, a node or follower has a newer
+// map, or release 0.2.0 has reported a restore. The zero value means that the map is not frozen.
 type FrozenMap struct {
 	Since           uint64           // the index of the command that froze the map
 	ReportsRevision uint64           // the index of the last command that changed this value

@@ -25,6 +25,15 @@ func (m *Machine) RBACPolicy() *access.Policy {
 	return m.bookkeeping.rbacPolicy()
 }
 
+// RBACPolicyForNodes returns the RBAC policy that nodes may store. While the coordinators have lost theirs, that is
+// the initial one. A revocation in this time has a high version, and would overwrite the only copies of the real policy.
+func (m *Machine) RBACPolicyForNodes() *access.Policy {
+	if m.HasLostRBACPolicy() {
+		return initialPolicy
+	}
+	return m.RBACPolicy()
+}
+
 // CheckAdoptRBACPolicy returns why AdoptRBACPolicy would be rejected now, or nil.
 func (m *Machine) CheckAdoptRBACPolicy(p *access.Policy) error {
 	return m.bookkeeping.checkAdoptPolicy(p)

@@ -113,7 +113,7 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 			s.configuration = v.placeEmpty(partition.ID(i))
 		}
 		if s.configuration == nil {
-			return nil, fmt.Errorf("%w: no node has reported a replica of %v, and the map is from before the first placement; start the nodes that have one, restore a later backup, or name the nodes whose disks are lost with --lost. If the cluster has never had data, start all its processes with empty data directories",
+			return nil, fmt.Errorf("%w: no node has reported a replica of %v, and the map is from before the first placement; start the nodes that have one, or name the nodes whose disks are lost with --lost. If the cluster has never had data, start all its processes with empty data directories",
 				ErrNoReplica, partition.ID(i))
 		}
 	}

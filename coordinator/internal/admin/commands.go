@@ -12,7 +12,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/rebalance"
@@ -20,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -45,7 +45,7 @@ type Nodes interface {
 	NodeWithNewerRBACPolicy(version uint64) string
 	WaitRBACPolicyStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string)
 	WaitForOffers(context.Context)
-	ChooseRBACPolicy(reported, lost []partition.NodeID) (*access.Policy, []partition.NodeID)
+	ChooseRBACPolicy([]partition.NodeID) streams.RBACPolicyChoice
 }
 
 // CommandsConfig has what admin commands need. The fields up to Certificates are those of coordinator.Config.

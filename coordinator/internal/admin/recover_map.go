@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -74,7 +75,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 			out.Waiting = append(out.Waiting, n.ID)
 		}
 	}
-	_, out.RBACPolicyFrom = c.Nodes.ChooseRBACPolicy(out.Reported, lost)
+	out.RBACPolicyFrom = c.chooseRBACPolicy(&out).From
 	plan, err := c.FSM.PlanRecovery(lost)
 	if err != nil {
 		out.Problem = err.Error()
@@ -153,8 +154,37 @@ func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRe
 		return nil, fmt.Errorf("%w: %s; if its earlier process is permanently stopped, and this is its data directory and not a copy, run holdfast accept-start; otherwise start the node at its known address, or name it with --lost",
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
-	policy, _ := c.Nodes.ChooseRBACPolicy(preview.Reported, m.LostNodes)
-	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, RBACPolicy: policy}, nil
+	choice := c.chooseRBACPolicy(preview)
+	if err := checkRBACPolicyChoice(&choice); err != nil {
+		return nil, err
+	}
+	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, RBACPolicy: choice.Policy}, nil
+}
+
+// chooseRBACPolicy compares the policies of the nodes whose reports count. Only data nodes with authorization store one.
+func (c *Commands) chooseRBACPolicy(preview *MapRecovery) streams.RBACPolicyChoice {
+	isLost := func(id partition.NodeID) bool { return slices.Contains(preview.Lost, id) }
+	choice := c.Nodes.ChooseRBACPolicy(slices.DeleteFunc(slices.Clone(preview.Reported), isLost))
+	if !c.IsAuthorizing || c.FSM.Map().Application != state.DataNodeApplication {
+		choice.Unknown = nil
+	}
+	return choice
+}
+
+// checkRBACPolicyChoice returns an error if the recovery could undo a revocation. A newer policy on a minority of the
+// nodes is either the last copy of a change or a forgery, and only the operator knows which.
+func checkRBACPolicyChoice(c *streams.RBACPolicyChoice) error {
+	switch {
+	case len(c.Unknown) > 0:
+		return fmt.Errorf("the leader has not received the users and tokens of %s; start these nodes and retry, or name each with --lost if its disk is lost or its key is stolen", joinIDs(c.Unknown))
+	case len(c.Newer) == 0:
+		return nil
+	case c.Policy == nil:
+		return fmt.Errorf("the coordinators have older users and tokens than %s; name a node with --lost if its key is stolen; "+
+			"otherwise retry, and if the error stays, start new coordinators with empty directories and --cluster-id", joinIDs(c.Newer))
+	}
+	return fmt.Errorf("the newest users and tokens are only on %s, and more nodes have older ones: %s; name a node with --lost if its key is stolen; "+
+		"otherwise copy the newest rbac-policy.json into the data directories of the other nodes, and restart them", joinIDs(c.Newer), joinIDs(c.From))
 }
 
 // unknownNodes returns the nodes that neither the map nor a report names.

@@ -276,6 +276,13 @@ func (f *FSM) HasLostRBACPolicy() bool {
 	return f.mu.machine.HasLostRBACPolicy()
 }
 
+// RBACPolicyForNodes returns the RBAC policy that nodes may store, or nil before the cluster exists.
+func (f *FSM) RBACPolicyForNodes() *access.Policy {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.RBACPolicyForNodes()
+}
+
 // CheckAdoptRBACPolicy returns why the RBAC policy of a node would not be adopted now, or nil.
 func (f *FSM) CheckAdoptRBACPolicy(p *access.Policy) error {
 	f.mu.Lock()

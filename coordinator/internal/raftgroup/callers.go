@@ -157,11 +157,16 @@ func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 	}
 	if given := d.config.ClusterID; given != "" {
 		return fmt.Errorf("the coordinators have --cluster-id %s, but %s belongs to cluster %s, so no cluster is created. "+
-			"Correct the flag, or stop the node. If the node's directory is a copy: holdfast fork --cluster-id %[1]s DIR", given, first, list[0].ClusterID)
+			"Correct the flag, or stop the node", given, first, list[0].ClusterID)
 	}
 	return fmt.Errorf("the coordinators' data directories are empty, but %s belongs to cluster %s, so no new cluster is created. "+
-		"Put the coordinators' directories back. If those of all coordinators are lost: start all coordinators with empty directories and --cluster-id %s, "+
-		"run holdfast coordinators bootstrap for one of them, then run holdfast recover-map", first, list[0].ClusterID, list[0].ClusterID)
+		"Put the coordinators' directories back. If those of all coordinators are lost: %s", first, list[0].ClusterID, recreateSteps(list[0].ClusterID))
+}
+
+// recreateSteps says how a cluster continues after its coordinators are lost.
+func recreateSteps(clusterID string) string {
+	return fmt.Sprintf("start all coordinators with empty directories and --cluster-id %s, "+
+		"run holdfast coordinators bootstrap for one of them, then run holdfast recover-map", cmp.Or(clusterID, "ID"))
 }
 
 // canCreateCluster reports whether this leader may create the cluster. It asks the other members

@@ -96,8 +96,8 @@ type memberRecord struct {
 	InitialCluster map[string]string `json:"initial_cluster,omitempty"`
 	// RaftStarted is written before Raft runs for the first time. From then on Raft's files must exist.
 	RaftStarted bool `json:"started,omitempty"`
-	// RestoredThrough is the last Raft entry of a directory that MarkRestored has marked. It is zero
-	// when the group has recorded the restore.
+	// RestoredThrough is the last Raft entry of a backup that release 0.2.0 has marked as restored. It is zero
+	// when the group has recorded the restore. loadRecord rejects a directory with a mark.
 	RestoredThrough state.RaftPosition `json:"restored,omitzero"`
 	// ClusterID, Application and Settings are what the cluster was created with, once this member has
 	// applied that.
@@ -115,9 +115,6 @@ func (m memberRecord) identity() protocol.CoordinatorIdentity {
 func (m memberRecord) isAdded() bool {
 	return len(m.InitialMembers) > 0 && !m.InitialMembers.has(m.identity())
 }
-
-// isRestored reports whether MarkRestored has marked the directory, and the group has not recorded that.
-func (m memberRecord) isRestored() bool { return m.RestoredThrough.Index != 0 }
 
 // groupToken returns the token that Raft's connections begin with. It identifies the group.
 func (m *memberRecord) groupToken() uint64 {
@@ -143,6 +140,9 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 		return nil, fmt.Errorf("open the coordinator's directory: %w", err)
 	case m.ID != id:
 		return nil, fmt.Errorf("open %s: the directory belongs to coordinator %q, not to %q", dir, m.ID, id)
+	case m.RestoredThrough.Index != 0: // its map is old, and this release would not freeze it
+		return nil, fmt.Errorf("open %s: release 0.2.0 has marked the directory as restored, and later releases restore no coordinators from a backup. "+
+			"Finish the restore with 0.2.0, or %s", dir, recreateSteps(m.ClusterID))
 	}
 	return m, nil
 }

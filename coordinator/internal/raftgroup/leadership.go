@@ -115,10 +115,6 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 			mb.scope.Sleep(RetryInterval)
 			continue
 		}
-		if !mb.commitRestored() {
-			mb.scope.Sleep(RetryInterval)
-			continue
-		}
 		if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != term {
 			continue // this coordinator was elected again, and other leaders may have led in between
 		}

@@ -176,7 +176,6 @@ func (mb *Member) startGroup() error {
 func (mb *Member) Start() {
 	mb.scope.Go(mb.leadershipLoop)
 	mb.scope.Go(mb.saveClusterSettings)
-	mb.scope.Go(mb.restoredLoop)
 	mb.scope.Go(mb.diskLoop)
 	mb.scope.Go(mb.announceLoop)
 	mb.scope.Go(mb.membersLoop)

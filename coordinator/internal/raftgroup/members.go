@@ -216,7 +216,7 @@ func (mb *Member) checkGeneration() error {
 		return nil
 	}
 	return fmt.Errorf("data directory %s is older than the last change or restore of the coordinators, and would lead a second group. Start %s with its present directory. If that is lost, and most other coordinators run: %s. "+
-		"Only if all coordinators are lost: holdfast coordinators mark-restored", mb.config.DataDir, mb.config.ID, replaceSteps(mb.config.ID))
+		"Only if most coordinators are lost: %s", mb.config.DataDir, mb.config.ID, replaceSteps(mb.config.ID), recreateSteps(d.ClusterID()))
 }
 
 // checkMembership returns an error if a member says that this data directory is not a member. Unless this

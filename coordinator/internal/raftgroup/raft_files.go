@@ -18,7 +18,6 @@ import (
 type raftFiles struct {
 	log       *checkedLog
 	snapshots *checkedSnapshots
-	last      state.RaftPosition // the last entry of the log or the snapshot when they were opened
 }
 
 // createRaftFiles creates Raft's files. It first deletes what an interrupted attempt has left: Raft has never
@@ -108,10 +107,6 @@ func (f *raftFiles) verify(dir string) error {
 	})
 	if err != nil {
 		return errDamaged(filepath.Join(dir, raftFile), err)
-	}
-	f.last = entry
-	if snapshot.IsAfter(entry) {
-		f.last = snapshot
 	}
 	return f.log.progress.update(func(p *progress) {
 		p.VoteRevision = f.log.vote.Revision

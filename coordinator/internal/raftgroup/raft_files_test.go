@@ -140,7 +140,9 @@ func (files image) load(t *testing.T) (string, error) {
 			io.Copy(&out, r)
 			first = m.Index + 1
 		}
-		for index := first; index <= s.last.Index; index++ {
+		last, err := s.log.LastIndex()
+		must(t, err)
+		for index := first; index <= last; index++ {
 			var l raft.Log
 			must(t, s.log.GetLog(index, &l))
 			fmt.Fprintln(&out, l.Index, l.Term, l.Type, string(l.Data), string(l.Extensions), l.AppendedAt.UnixNano())

@@ -142,16 +142,29 @@ func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from 
 	return policies[best], owners[best]
 }
 
-// lacks reports whether one of these nodes has not sent its policy.
-func (o *policyOffers) lacks(nodes []string) bool {
+// version returns the version of the policy that a node has sent, or 0.
+func (o *policyOffers) version(node partition.NodeID) uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return slices.ContainsFunc(nodes, func(id string) bool { return o.policies[partition.NodeID(id)] == nil })
+	if p := o.policies[node]; p != nil {
+		return p.Version
+	}
+	return 0
+}
+
+// unsentPolicies returns the connected nodes that have a newer RBAC policy than the coordinators, and have not
+// sent it.
+func (s *Streams) unsentPolicies() (nodes []partition.NodeID) {
+	for name, version := range s.policies.newerVersions() {
+		if id := partition.NodeID(name); s.policyOffers.version(id) < version {
+			nodes = append(nodes, id)
+		}
+	}
+	return nodes
 }
 
 // WaitForOffers waits until the nodes with a newer RBAC policy have sent it. A coordinator that has just become
-// leader has none yet, and without one, recover-map would delete all users and tokens. The wait is short, because a
-// node with a stolen key may never send its policy.
+// leader has none yet. The wait is short, because a node with a stolen key may never send its policy.
 func (s *Streams) WaitForOffers(ctx context.Context) {
 	if !s.FSM.HasLostRBACPolicy() {
 		return
@@ -160,7 +173,7 @@ func (s *Streams) WaitForOffers(ctx context.Context) {
 	defer cancel()
 	ticks := time.NewTicker(raftgroup.RetryInterval)
 	defer ticks.Stop()
-	for s.policyOffers.lacks(s.policies.nodesWithNewer()) {
+	for len(s.unsentPolicies()) > 0 {
 		select {
 		case <-ticks.C:
 		case <-ctx.Done():
@@ -169,11 +182,34 @@ func (s *Streams) WaitForOffers(ctx context.Context) {
 	}
 }
 
-// ChooseRBACPolicy returns the RBAC policy that recover-map brings back, and the nodes that have it.
-// The policy is nil if the coordinators have not lost theirs.
-func (s *Streams) ChooseRBACPolicy(reported, lost []partition.NodeID) (*access.Policy, []partition.NodeID) {
-	if !s.FSM.HasLostRBACPolicy() {
-		return nil, nil
+// RBACPolicyChoice is what the nodes contribute to the RBAC policy after a recovery of the map. The recovery
+// overwrites the policies of all nodes. So it could undo a revocation unless Unknown and Newer are empty.
+type RBACPolicyChoice struct {
+	Policy  *access.Policy     // nil if the coordinators keep theirs
+	From    []partition.NodeID // the nodes that have Policy
+	Unknown []partition.NodeID // the nodes whose policy this leader has not seen
+	Newer   []partition.NodeID // the nodes with a newer policy than the one that would continue
+}
+
+// ChooseRBACPolicy compares the RBAC policies of these nodes.
+func (s *Streams) ChooseRBACPolicy(nodes []partition.NodeID) (c RBACPolicyChoice) {
+	connected := s.ReportedNodes()
+	newer := s.policies.newerVersions()
+	isLost := s.FSM.HasLostRBACPolicy()
+	if isLost {
+		c.Policy, c.From = s.policyOffers.choose(nodes)
 	}
-	return s.policyOffers.choose(slices.DeleteFunc(slices.Clone(reported), func(id partition.NodeID) bool { return slices.Contains(lost, id) }))
+	for _, id := range nodes {
+		var sent uint64
+		if isLost { // otherwise an offer is from an earlier recovery
+			sent = s.policyOffers.version(id)
+		}
+		switch {
+		case !isLost && newer[string(id)] > 0, c.Policy != nil && sent > c.Policy.Version:
+			c.Newer = append(c.Newer, id)
+		case sent < newer[string(id)], sent == 0 && !connected[string(id)]:
+			c.Unknown = append(c.Unknown, id)
+		}
+	}
+	return c
 }

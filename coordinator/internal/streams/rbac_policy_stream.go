@@ -178,17 +178,18 @@ func (s *policyStream) reported() map[string]bool {
 	return out
 }
 
-// nodesWithNewer returns the names of the connected nodes that have a newer policy than the coordinators.
-func (s *policyStream) nodesWithNewer() (names []string) {
+// newerVersions returns the connected nodes that have a newer policy than the coordinators, with its version.
+func (s *policyStream) newerVersions() map[string]uint64 {
 	p := s.current()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	versions := map[string]uint64{}
 	for _, n := range s.mu.nodes {
 		if !n.isPeer && p != nil && n.stored > p.Version {
-			names = append(names, n.name)
+			versions[n.name] = max(versions[n.name], n.stored)
 		}
 	}
-	return names
+	return versions
 }
 
 // waitStored waits until all connected servers have stored a version, or ctx is done. It returns those that have

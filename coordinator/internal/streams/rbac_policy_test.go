@@ -60,7 +60,7 @@ func TestRecoverMapWaitsForRBACPolicies(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.FSM.Apply(&raft.Log{Index: 1, Data: entry})
-			c.policies = newPolicyStream(c.FSM.RBACPolicy, func() bool { return true })
+			c.policies = newPolicyStream(c.FSM.RBACPolicyForNodes, func() bool { return true })
 			c.policies.setStored(&policyConn{}, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 7)
 			sent := time.AfterFunc(test.sentAfter, func() { c.policyOffers.add("n1", &access.Policy{Version: 7}) })
 			defer sent.Stop()

@@ -48,9 +48,9 @@ type Streams struct {
 
 // New returns streams without connections.
 func New(c Config) *Streams {
-	s := &Streams{Config: c, log: c.Scope.Logger(), policies: newPolicyStream(c.FSM.RBACPolicy, c.Member.Leading), conns: newNodeConns()}
+	s := &Streams{Config: c, log: c.Scope.Logger(), policies: newPolicyStream(c.FSM.RBACPolicyForNodes, c.Member.Leading), conns: newNodeConns()}
 	s.maps = newMapStream(mapSource{
-		current: c.FSM.Map, compareStamp: c.FSM.CompareStamp, keepalive: s.keepalive, onUnknownMap: s.checkFollowerMap, mayBeStale: c.Member.MapMayBeStale,
+		current: c.FSM.Map, compareStamp: c.FSM.CompareStamp, keepalive: s.keepalive, onUnknownMap: s.checkFollowerMap, mayBeStale: c.FSM.IsFrozen,
 	})
 	return s
 }

@@ -172,15 +172,15 @@ func (d *diagnosis) checkReports() {
 	d.add(f)
 }
 
-// checkFrozenMap finds coordinators that were restored from an old backup.
+// checkFrozenMap finds coordinators that were recreated, or that have an old map.
 func (d *diagnosis) checkFrozenMap() {
 	frozen := d.report.FrozenMap
 	if frozen == nil {
 		return
 	}
 	f := Finding{
-		Code: "map-frozen", Severity: Warning, Nodes: frozen.Waiting, Title: "The partition map is frozen.", Runbook: "Restore coordinators from a backup",
-		Detail: "The coordinators were restored, or started with `--cluster-id`.",
+		Code: "map-frozen", Severity: Warning, Nodes: frozen.Waiting, Title: "The partition map is frozen.", Runbook: "Most coordinators are lost",
+		Detail: "The coordinators were started with `--cluster-id`, or have an older map than the nodes.",
 		ToDo:   "Start all nodes. To see what is missing: `holdfast recover-map --dry-run`. To continue: `holdfast recover-map`.",
 		Wait:   "The map stays frozen.", Risk: "No node takes over from one that fails, and a node that restarts serves nothing.",
 	}

@@ -262,10 +262,12 @@ func TestOpenRejectsWrongDirectories(t *testing.T) {
 		t.Errorf("running nodes: got %v", err)
 	}
 	c.stop()
-	_, err := storage.Fork("other", c.dirs[1:])
+	foreign := t.TempDir()
+	e, err := storage.Open(storage.Options{Dir: foreign, NodeID: "n9", DiskReserve: 1, AddressSpace: 1 << 26})
 	must(t, err)
+	must(t, errors.Join(e.BindCluster("other", partition.Settings{Partitions: partitions, MinInSync: 1}), e.Close()))
 	for want, dirs := range map[string][]string{
-		"its cluster is":         c.dirs,
+		"its cluster is":         {c.dirs[0], foreign},
 		"the same store":         {c.dirs[0], c.dirs[0]},
 		"not the data directory": {t.TempDir()},
 	} {

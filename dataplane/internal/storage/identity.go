@@ -88,56 +88,6 @@ func (e *Engine) BindCluster(id string, settings partition.Settings) error {
 	})
 }
 
-// Fork gives data directories another cluster ID, durably. It returns the cluster's settings. No process
-// may use the directories, and all must belong to one cluster; after an interrupted call, some may have the new ID.
-// Otherwise Fork changes nothing.
-func Fork(clusterID string, dirs []string) (settings partition.Settings, err error) {
-	var files []*identityFile
-	from := ""
-	for _, dir := range dirs {
-		if _, err := os.Stat(filepath.Join(dir, storeFile)); err != nil { // the check comes before lockDir creates a file
-			return settings, fmt.Errorf("%s is not the data directory of a node; leave out those of coordinators: %w", dir, err)
-		}
-		lock, err := lockDir(dir)
-		if errors.Is(err, ErrLocked) {
-			return settings, fmt.Errorf("data directory %s is %w: fork only a copy, before its node starts", dir, ErrLocked)
-		}
-		if err != nil {
-			return settings, err
-		}
-		defer lock.Unlock() //nolint:errcheck // the lock is released when the process exits, at the latest
-		f := &identityFile{path: filepath.Join(dir, storeFile), releaseReserve: func() bool { return false }}
-		if err := f.read(); err != nil {
-			return settings, err
-		}
-		switch id := f.state.ClusterID; {
-		case id == "":
-			return settings, fmt.Errorf("data directory %s has never joined a cluster: leave it out", dir)
-		case id == clusterID:
-		case from == "" || from == id:
-			from = id
-		default:
-			return settings, fmt.Errorf("data directory %s %w: its cluster is %q, that of the others is %q", dir, ErrWrongCluster, id, from)
-		}
-		files = append(files, f)
-		settings = f.state.Settings
-	}
-	if from == "" {
-		return settings, fmt.Errorf("the directories belong to cluster %q already: either they are forked, or this is the original's ID", clusterID)
-	}
-	fork := func(s *storeState) error {
-		s.ClusterID = clusterID
-		s.Settings.Backup = partition.BackupSchedule{} // the copy would take the names of the original's backups
-		return nil
-	}
-	for _, f := range files {
-		if err := f.update(fork); err != nil {
-			return settings, err
-		}
-	}
-	return settings, nil
-}
-
 // PersistPromise records durably that this incarnation may give promises of up to d. The recorded
 // duration never decreases (rule L2).
 func (e *Engine) PersistPromise(d time.Duration) error {

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"net/http"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // ErrRejected means that the coordinators rejected an admin command permanently. A new
@@ -75,4 +77,25 @@ func (c *Cluster) RunCommand(ctx context.Context, args ...string) error {
 		return fmt.Errorf("holdfast %s: %w: %s", strings.Join(args, " "), err, out)
 	}
 	return nil
+}
+
+// ID returns the cluster's ID.
+func (c *Cluster) ID(ctx context.Context) (string, error) {
+	var described mapjson.Cluster
+	err := c.Nodes[0].Get(ctx, "/v1/cluster", &described)
+	return described.ID, err
+}
+
+// RecreateCoordinators prepares the coordinators' next start as the runbook for lost coordinators says. They must not
+// run. Their map is then frozen until it is recovered from the nodes.
+func (c *Cluster) RecreateCoordinators(clusterID string) error {
+	for _, m := range c.Coordinators {
+		if err := m.Wipe(); err != nil {
+			return err
+		}
+		if !slices.Contains(m.Args, "--cluster-id") {
+			m.Args = append(m.Args, "--cluster-id", clusterID)
+		}
+	}
+	return c.Bootstrap()
 }

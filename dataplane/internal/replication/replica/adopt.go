@@ -154,7 +154,7 @@ func (r *replica) followMap(c *partition.Configuration) {
 	}
 	r.release = release{} // a release would be false, because a takeover in another cluster has ended no lease here (L4)
 	r.markCorrupt(partition.Diverged, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
-		"a copy of this cluster has the same addresses, or the coordinators were restored without mark-restored", c.Epoch))
+		"a copy of this cluster has the same addresses, or the coordinators were restored from old copies", c.Epoch))
 	r.switchTo(c) // otherwise the replica would pass the other configuration on
 }
 
