@@ -120,7 +120,7 @@ func wantEnd(t *testing.T, what string, after time.Time, code string, all []long
 		select {
 		case end := <-l.ended:
 			t.Logf("%s: %s ended %v later: %d %s", what, l.name, end.at.Sub(after).Round(time.Millisecond), end.status, end.last)
-			if end.at.After(after.Add(2*time.Second)) || !strings.Contains(end.last, code) {
+			if runningBetween(after, end.at) > 2*time.Second || !strings.Contains(end.last, code) {
 				t.Errorf("%s: %s: got %+v, want the end within 2s with %s", what, l.name, end, code)
 			}
 		case <-time.After(20 * time.Second):

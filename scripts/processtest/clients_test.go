@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -133,6 +134,8 @@ func TestClientIgnoresPagesOfProxies(t *testing.T) {
 		t.Cleanup(proxy.Close)
 		return newClient(t, client.Config{Servers: []string{proxy.URL}, Timeout: timeout})
 	}
+	var waiting sync.WaitGroup // these calls last until their timeout
+	defer waiting.Wait()
 	for _, status := range []int{200, 201, 404, 412, 500, 502, 503, 504} {
 		key := fmt.Sprintf("page-%d", status)
 		half := newProxy(10*time.Second, func(n int64) int { return int(n%2) * status })
@@ -143,13 +146,15 @@ func TestClientIgnoresPagesOfProxies(t *testing.T) {
 		if v, err := half.Get(t.Context(), key); err != nil || string(v.Data) != "v" || v.ETag != w.ETag {
 			t.Errorf("page %d, get: got %+v, %v, want v", status, v, err)
 		}
-		none := newProxy(500*time.Millisecond, func(int64) int { return status })
-		if _, err := none.Delete(t.Context(), key); !errors.Is(err, client.ErrOutcomeUnknown) {
-			t.Errorf("page %d, delete without a response: got %v, want %v", status, err, client.ErrOutcomeUnknown)
-		}
-		if v, err := none.Get(t.Context(), key); v != nil || errors.Is(err, client.ErrNotFound) || !errors.Is(err, client.ErrUnavailable) {
-			t.Errorf("page %d, get without a response: got %+v, %v, want %v", status, v, err, client.ErrUnavailable)
-		}
+		none := newProxy(3*time.Second, func(int64) int { return status })
+		waiting.Go(func() {
+			if _, err := none.Delete(t.Context(), key); !errors.Is(err, client.ErrOutcomeUnknown) {
+				t.Errorf("page %d, delete without a response: got %v, want %v", status, err, client.ErrOutcomeUnknown)
+			}
+			if v, err := none.Get(t.Context(), key); v != nil || errors.Is(err, client.ErrNotFound) || !errors.Is(err, client.ErrUnavailable) {
+				t.Errorf("page %d, get without a response: got %+v, %v, want %v", status, v, err, client.ErrUnavailable)
+			}
+		})
 	}
 }
 

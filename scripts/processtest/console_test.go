@@ -52,7 +52,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	for _, other := range tabs[1:] {
 		other.waitForText(".node-table tr:is(.warn, .bad)", victim.Name)
 	}
-	if took := time.Since(killed); took > 3*time.Second {
+	if took := runningSince(killed); took > 3*time.Second {
 		t.Errorf("eight tabs have shown the killed node after %v, want at most 3 s", took)
 	}
 	t.Logf("the page has loaded in %.0f ms, and shown the killed node after %v", loaded, time.Since(killed))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // embeddedCoordinator returns the configuration of a coordinator in this process, with its disk.
@@ -42,7 +43,7 @@ func startEmbedded(t *testing.T, config coordinator.Config) *coordinator.Coordin
 // wantHang checks that a call has ended with its context, and says that the directory stays in use.
 func wantHang(t *testing.T, call string, err error) {
 	t.Helper()
-	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "while waiting for") || !strings.Contains(err.Error(), "stays in use") {
+	if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "while waiting for") || !strings.Contains(err.Error(), "stays in use") {
 		t.Errorf("%s: got error %v, want that the disk hangs and the directory stays in use", call, err)
 	}
 }
@@ -51,14 +52,20 @@ func wantHang(t *testing.T, call string, err error) {
 // is free.
 func TestEmbeddedCoordinatorWhileDiskHangs(t *testing.T) {
 	config, disk := embeddedCoordinator(t)
-	shortly := func() context.Context {
-		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-		t.Cleanup(cancel)
+	// untilHang returns a context that is done a moment after a sync has begun to wait.
+	untilHang := func() context.Context {
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() {
+			defer cancel()
+			for hasHung := false; !hasHung && wait.Sleep(ctx, 100*time.Millisecond); {
+				hasHung = disk.Waiting() > 0
+			}
+		}()
 		return ctx
 	}
 	for _, state := range []string{"a new directory", "an existing directory"} {
 		release := disk.Hold(powerfs.Sync)
-		_, err := coordinator.Start(shortly(), config)
+		_, err := coordinator.Start(untilHang(), config)
 		wantHang(t, "Start with "+state, err)
 		release()
 		waitUntil(t, 20*time.Second, "the directory is free", func() error {
@@ -77,7 +84,7 @@ func TestEmbeddedCoordinatorWhileDiskHangs(t *testing.T) {
 		}
 		return nil
 	})
-	wantHang(t, "Close", c.Close(shortly()))
+	wantHang(t, "Close", c.Close(untilHang()))
 	release()
 	must(t, c.Close(t.Context()))
 	must(t, startEmbedded(t, config).Close(t.Context()))

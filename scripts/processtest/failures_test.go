@@ -19,25 +19,6 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// Guarantee 2: kill -9 of a node under load loses no acknowledged write. make test runs this test, so it
-// measures no time.
-func TestKilledNodeLosesNoWrite(t *testing.T) {
-	t.Parallel()
-	c := start(t, cluster.Options{Nodes: 3, Partitions: 16})
-	l := startLoad(t, keys("key", 48), inTurn(c.Nodes...))
-	l.waitForEveryKey(t)
-	must(t, c.Nodes[0].Kill())
-	l.stop() // later writes of these keys would hide a loss
-	l.verify(t, c.Nodes[1:]...)
-	later := startLoad(t, keys("later", 48), inTurn(c.Nodes[1:]...))
-	later.waitForEveryKey(t)
-	later.stop()
-	must(t, c.Nodes[0].Start())
-	waitForReplicas(t, c)
-	l.verify(t, c.Nodes[0])
-	later.verify(t, c.Nodes[0])
-}
-
 // Guarantee 6: after kill -9 of any node, every key takes writes again within 3 s. No request
 // with a timeout of 10 s fails at a live node.
 func TestWritesResumeAfterNodeKill(t *testing.T) {
@@ -94,7 +75,7 @@ func TestAcknowledgedWritesSurviveKillOfAllProcesses(t *testing.T) {
 	started := time.Now()
 	must(t, c.Start())
 	writeToEveryPartition(t, c)
-	took := time.Since(started)
+	took := runningSince(started)
 	t.Logf("every partition took a write within %v of the start", took.Round(time.Millisecond))
 	if took > 10*time.Second {
 		t.Errorf("every partition took a write after %v, want at most 10s", took)

@@ -102,7 +102,7 @@ func (l *load) use(number int, key string) {
 		l.mu.Lock()
 		l.lowest[key] = value
 		l.writes++
-		if gap := time.Since(last); gap > l.longest {
+		if gap := runningSince(last); gap > l.longest {
 			l.longest = gap
 			l.slowest = key
 		}

@@ -27,7 +27,8 @@ import (
 func TestMain(m *testing.M) {
 	os.Setenv("AWS_ACCESS_KEY_ID", "test") // the commands must not look for the credentials of this machine
 	os.Setenv("AWS_SECRET_ACCESS_KEY", "test")
-	goleak.VerifyTestMain(m)
+	go pauses.watch()
+	goleak.VerifyTestMain(m, goleak.IgnoreCurrent())
 }
 
 // defaultPartitions is how many partitions a cluster has. With so few, files and moves take less time. make nightly

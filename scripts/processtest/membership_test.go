@@ -128,7 +128,7 @@ func TestRetriedDrainReturnsOutcome(t *testing.T) {
 	if code, out := holdfast(t, c.Nodes, append(drain, "--timeout", "3s")...); code != 5 || !strings.Contains(out, "--operation-id drain-n4") {
 		t.Errorf("got exit code %d, want 5 and the operation ID: %s", code, out)
 	}
-	if took := time.Since(begin); took > 6*time.Second {
+	if took := runningSince(begin); took > 6*time.Second {
 		t.Errorf("the command took %v with a timeout of 3s", took)
 	}
 	for _, m := range c.Coordinators {

@@ -115,7 +115,7 @@ func TestStalledRequestsTimeOut(t *testing.T) {
 	defer close(stalled)
 	c := load.Config{
 		Targets:     serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-stalled })),
-		Connections: 2, Duration: 20 * time.Millisecond, Keys: 1, Timeout: 50 * time.Millisecond,
+		Connections: 2, Count: 2, Keys: 1, Timeout: 50 * time.Millisecond,
 	}
 	result, err := load.Run(t.Context(), c)
 	if err != nil || result.Errors["timeout"] == 0 {

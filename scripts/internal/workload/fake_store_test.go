@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -18,9 +19,15 @@ import (
 func TestRequestsKeepPromises(t *testing.T) {
 	t.Parallel()
 	store := &fakeStore{values: map[string]storedValue{}, remembered: map[string][]byte{}}
-	c, recorded := severalKeys(t, store.ServeHTTP)
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	var requests atomic.Int64
+	c, recorded := severalKeys(t, func(w http.ResponseWriter, r *http.Request) {
+		if requests.Add(1) == 500 {
+			cancel()
+		}
+		store.ServeHTTP(w, r)
+	})
 	if err := c.Run(ctx); err != nil {
 		t.Fatal(err)
 	}

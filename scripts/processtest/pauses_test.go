@@ -1,0 +1,52 @@
+package processtest
+
+import (
+	"sync"
+	"time"
+)
+
+// shortestPause is longer than a process waits for a CPU while other tests run.
+const shortestPause = 300 * time.Millisecond
+
+// pauses has the times at which this process did not run. A promised time holds only while the machine runs, and a
+// virtual machine can stop for half a second. PAUSES=1 causes such pauses.
+var pauses pauseLog
+
+type pauseLog struct {
+	mu      sync.Mutex
+	lastRan time.Time
+	all     []pause
+}
+
+type pause struct{ from, to time.Time }
+
+// watch records pauses until the process exits.
+func (l *pauseLog) watch() {
+	for range time.Tick(20 * time.Millisecond) {
+		l.update()
+	}
+}
+
+// update notes that the process runs, and returns all pauses so far.
+func (l *pauseLog) update() []pause {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	if !l.lastRan.IsZero() && now.Sub(l.lastRan) >= shortestPause {
+		l.all = append(l.all, pause{l.lastRan, now})
+	}
+	l.lastRan = now
+	return l.all
+}
+
+// runningBetween returns the time between two moments, less the pauses.
+func runningBetween(from, to time.Time) time.Duration {
+	running := to.Sub(from)
+	for _, p := range pauses.update() {
+		running -= max(0, min(p.to.Sub(from), to.Sub(from))-max(p.from.Sub(from), 0))
+	}
+	return running
+}
+
+// runningSince is time.Since less the pauses. A test compares this time with a promised one.
+func runningSince(from time.Time) time.Duration { return runningBetween(from, time.Now()) }
