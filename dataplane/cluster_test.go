@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -99,6 +100,10 @@ func (c *testCluster) wipe(id partition.NodeID) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	// A node keeps a reserve file that exists. To allocate its 32 MiB took a fifth of these tests' time.
+	if err := os.WriteFile(filepath.Join(dir, "reserve"), nil, 0o600); err != nil {
+		c.t.Fatal(err)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dirs[id] = dir
@@ -118,6 +123,7 @@ func (c *testCluster) start(id partition.NodeID) {
 		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))), ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Clock: c.now,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", string(id)),
 	}
+	config.WALRetention = 32 << 20 // larger WAL segments take longer to allocate and to read than most tests run
 	c.configure(&config)
 	n, err := start(context.Background(), config, c.coordinators.join)
 	if err != nil {

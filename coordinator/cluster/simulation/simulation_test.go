@@ -39,7 +39,11 @@ func TestLeasesNeverOverlap(t *testing.T) {
 
 func TestSeedReplaysSchedule(t *testing.T) {
 	t.Parallel()
-	for _, k := range slices.Concat(dropKinds, leaseKinds) {
+	kinds := slices.Concat(dropKinds, leaseKinds)
+	if testing.Short() {
+		kinds = kinds[len(kinds)-1:]
+	}
+	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()
 			for _, s := range seeds(1, 1) {

@@ -21,6 +21,10 @@ var histories = flag.Uint64("histories", 6, "number of histories in TestRandomDa
 // some of its files, and cluster.salvage compares the result with the committed values.
 func TestRandomDamage(t *testing.T) {
 	t.Parallel()
+	trials := 60
+	if testing.Short() {
+		trials = 10
+	}
 	for seed := range *histories {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
@@ -32,7 +36,7 @@ func TestRandomDamage(t *testing.T) {
 			}
 			intact := c.files()
 			paths := slices.DeleteFunc(slices.Sorted(maps.Keys(intact)), func(path string) bool { return strings.HasSuffix(path, "lock") })
-			for trial := range 60 {
+			for trial := range trials {
 				var damaged []string
 				for range 1 + random.IntN(3*len(c.nodes)) {
 					path := paths[random.IntN(len(paths))]

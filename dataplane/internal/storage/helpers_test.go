@@ -229,8 +229,8 @@ func (f *fixture) scrubber() *scrubber {
 	return &scrubber{engine: f.Engine, rate: 1 << 40, quit: f.flusher.quit}
 }
 
-// fullOrShort returns short with the flag -short, else full. Under the race detector a case takes ten times
-// as long, and a few cases run the same goroutines as all do.
+// fullOrShort returns short with the flag -short, else full. make test and the race detector run
+// a sample of the cases, and make ci runs all.
 func fullOrShort[T any](full, short T) T {
 	if testing.Short() {
 		return short

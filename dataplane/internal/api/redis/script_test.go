@@ -31,9 +31,12 @@ func TestHostileScripts(t *testing.T) {
 				want = regexp.MustCompile(pattern)
 			} else if line != "" && line[0] != '#' {
 				count++
+				if testing.Short() && count%6 != 1 { // many scripts use all of their CPU time
+					continue
+				}
 				c.Send(append([]string{"EVAL", "redis.call('set', KEYS[1], 1) " + line}, strings.Fields("8 {h}1 {h}2 {h}3 {h}4 {h}5 {h}6 {h}7 {h}8")...)...)
 				noError(t, c.Flush())
-				other.run(fmt.Sprint("EVAL return(redis.call('incr','n')) 1 n -> :", count))
+				other.run(fmt.Sprint("EVAL return(redis.call('incrby',KEYS[1],", count, ")) 1 n", count, " -> :", count))
 				if got := c.receive(); (got.Code() != "ERR" && got.Code() != "UNSUPPORTED") || !want.MatchString(got.Text) {
 					t.Errorf("%s: got %.200s, want an error with %q", line, got, want)
 				}

@@ -1,4 +1,4 @@
-package raftgroup_test
+package coordinator_test
 
 import (
 	"errors"
