@@ -42,7 +42,7 @@ clean: ## delete the binaries, but keep the tools
 
 ##@ Test
 
-test: ## while you work: unit tests, a short simulation, and a killed node
+test: ## while you work: unit tests, a short simulation, and a killed node; FULL=1, PAUSES=1
 	@scripts/check.sh test
 
 ci: ## before a change lands: adds race detector, linter, faults; installs packages as root

@@ -6,7 +6,8 @@
 #   scripts/check.sh nightly    the stages of ci for longer; skips nothing
 #   scripts/check.sh soak N     simulation and chaos for N hours
 #
-# FROM="chaos" starts ci or nightly at that stage.
+# FROM="chaos" starts ci or nightly at that stage. FULL=1 makes test run all cases of the long tests, as ci does.
+# PAUSES=1 pauses the Go tests at random moments: see scripts/test.sh.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -14,28 +15,58 @@ work=$(mktemp -d)
 table=$work/table skipped=$work/skipped
 touch "$table" "$skipped"
 background= # the process group of the stages in the background
-trap '[[ -z "$background" ]] || kill -- "-$background" 2>/dev/null || true; rm -rf "$work"' EXIT
+progress=   # the process that shows the progress of a step
+trap '[[ -z "$background$progress" ]] || kill -- ${background:+"-$background"} $progress 2>/dev/null || true; rm -rf "$work"' EXIT
+
+# show_progress LINE says how long a step has run, and how many of its packages have passed. On a terminal it
+# rewrites the step's line each second. In a log it adds a line every 15 s.
+show_progress() {
+  local began=$SECONDS ticks=0 total passed text
+  while sleep 1 >/dev/null 2>&1; do
+    total=$(sed -n 's/^testing \([0-9]*\) packages$/\1/p' "$work/output")
+    passed=$(grep -c '^ok ' "$work/output" || true)
+    printf -v text '%s .. %3d s%s' "$1" $((SECONDS - began)) "${total:+, $passed of $total packages}"
+    if [[ -t 1 ]]; then
+      printf '\r%s' "$text"
+    elif ((++ticks % 15 == 0)); then
+      echo "$text"
+    fi
+  done
+}
 
 # step NAME TEXT COMMAND... is a stage of make test. It prints one line, and the command's output only if it fails.
 step() {
-  local name=$1 text=$2 began=$SECONDS
+  local line began=$SECONDS status=0
+  printf -v line '%-11s %-39s' "$1" "$2"
   shift 2
-  printf '%-11s %-60s' "$name" "$text"
-  if ! "$@" >"$work/output" 2>&1; then
-    printf 'FAILED\n\n'
-    grep -Ev '^(ok |go: downloading )' "$work/output" >&2 || true
+  show_progress "$line" &
+  progress=$!
+  "$@" >"$work/output" 2>&1 || status=$?
+  kill "$progress"
+  wait "$progress" 2>/dev/null || true
+  progress=
+  [[ ! -t 1 ]] || printf '\r\033[K'
+  if ((status != 0)); then
+    printf '%s FAILED\n\n' "$line"
+    grep -Ev '^(ok |go: downloading |testing [0-9]+ packages$)' "$work/output" >&2 || true
     exit 1
   fi
-  printf 'ok %4d s\n' $((SECONDS - began))
+  printf '%s ok %3d s\n' "$line" $((SECONDS - began))
 }
 
 quick() {
   export GOGC=${GOGC:-400}
-  step "build" "the binary compiles; the first time takes minutes" make build
-  step "unit tests" "each package does what it promises; documents are intact" scripts/test.sh unit
-  step "simulation" "new random schedules of faults break no guarantee" go run ./scripts/simulate -minutes 0.05
-  step "random walk" "damaged disks and unusual orders of events lose nothing" scripts/test.sh walk -search 3s
-  step "kill -9" "three real nodes, one is killed: no write is lost" scripts/test.sh process -run '^TestKilledNodeLosesNoWrite$'
+  local short=true walk=1s
+  if [[ -n "${FULL:-}" ]]; then
+    short=false
+    walk=3s
+  fi
+  echo "The first run compiles all tests, which takes minutes. Later runs repeat only what has changed."
+  step "build" "the binary compiles" make build
+  step "unit tests" "packages and documents are correct" scripts/test.sh unit -short="$short"
+  step "simulation" "random faults break no guarantee" go run ./scripts/simulate -minutes 0.05
+  step "random walk" "damaged disks lose nothing" scripts/test.sh walk -search "$walk"
+  step "kill -9" "a real node dies, and no write is lost" scripts/test.sh kill
   echo
   echo "All passed in $SECONDS s. There is more, as docs/internals/development.md describes:"
   echo "  make ci       before a change lands: race detector, linter, faults, browser"
@@ -187,7 +218,7 @@ await_background() {
 
 ci() {
   stage "packages" install_packages
-  stage "make test" env SKIPPED= make --no-print-directory test # as a developer runs it
+  stage "make test" env SKIPPED= FULL=1 make --no-print-directory test
   make -s build # FROM may have skipped it
   if [[ -n "${FROM:-}" ]]; then
     source_checks stage 6
@@ -203,11 +234,17 @@ ci() {
   fi
   [[ -z "$background" ]] || run_stage "rest of the stages in the background" await_background || finish 1
   if has "race detector" "$cc"; then
-    stage "race detector" scripts/test.sh race -short # make test has run all cases
+    stage "race detector" scripts/test.sh race -short # the stage "make test" has run all cases
   fi
   stage "simulation" go run ./scripts/simulate -minutes 0.5
   stage "chaos" full_chaos -duration 40s # the race detector's stage has compiled most packages
 }
+
+# with_pauses runs the Go tests of make ci that use real time, with random pauses.
+with_pauses() (
+  export PAUSES=1 HOLDFAST_NIGHTLY=
+  scripts/test.sh unit -short && scripts/test.sh race -short && scripts/test.sh process
+)
 
 nightly() {
   if [[ "$(id -u)" != 0 ]]; then
@@ -232,6 +269,7 @@ nightly() {
   local alone='^TestPrimariesOfManyPartitionsReturn$' # it needs both CPUs
   stage "process tests" scripts/test.sh process -skip "$alone"
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
+  stage "tests with pauses" with_pauses
   stage "installation" make install-test
   stage "Redis clients" make compare WHAT=clients
   stage "Redis libraries" make compare WHAT=libraries

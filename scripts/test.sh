@@ -8,14 +8,23 @@
 #   scenarios    the simulator's own tests
 #   walk         random walks through replication and transactions
 #   process      the binary as real processes
+#   kill         one of these tests, in which a node is killed
 #
 # Except for fuzz, more arguments go to go test. SKIPPED=FILE appends the names of skipped tests to that file,
-# except for those that run only at night.
+# except for those that run only at night. PAUSES=1 pauses each test binary and its children for 500 ms at random
+# moments, which needs Linux.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # make lint runs vet. With more memory, compiler and tests need a seventh less CPU time.
 export GOFLAGS="${GOFLAGS:-} -vet=off" GOGC="${GOGC:-400}"
+
+# run_with is the command that runs a test binary, if there is one. Then no cached result counts.
+run_with=
+if [[ -n "${PAUSES:-}" ]]; then
+  go build -o bin/tools/pause ./scripts/pause
+  run_with="'$PWD/bin/tools/pause'"
+fi
 
 # packages INCLUDED EXCLUDED prints the packages with tests whose directories match the first pattern and not the second.
 packages() {
@@ -24,6 +33,7 @@ packages() {
 
 # go_test ARGUMENT... is go test. Only its verbose output names skipped tests, so most of that is removed again.
 go_test() {
+  [[ -z "$run_with" ]] || set -- -count=1 -exec "$run_with" "$@"
   if [[ -z "${SKIPPED:-}" ]]; then
     go test "$@"
     return
@@ -54,6 +64,7 @@ case "$kind" in
       export TMPDIR=/dev/shm
     fi
     list=$(packages '.*' 'dataplane/simulation.*|scripts/.*')
+    echo "testing $(($(wc -l <<<"$list") + 1)) packages" # scripts/check.sh shows the progress
     go_test -p 4 -parallel 4 "$@" $list ./scripts/documents # tests that wait leave the CPUs to others
     ;;
   race)
@@ -96,12 +107,16 @@ case "$kind" in
     # Some seeds are new each time, so cached results do not count.
     go_test -count=1 -timeout 10m "$@" ./dataplane/simulation ./dataplane/simulation/golden
     ;;
-  process)
+  process | kill)
+    tests=./scripts/processtest
+    # The other files import a browser's protocol, which takes long to compile.
+    [[ $kind != kill ]] || tests=$(echo $tests/{kill,load,main,pauses}_test.go)
     # The servers run with the garbage collector's default, as those of users do.
-    HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -exec "env -u GOGC" -count=1 -parallel 4 -timeout 40m "$@" ./scripts/processtest
+    run_with="env -u GOGC $run_with"
+    HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -parallel 4 -timeout 40m "$@" $tests
     ;;
   *)
-    echo "usage: $0 unit|race|planted|fuzz|walk|scenarios|process" >&2
+    echo "usage: $0 unit|race|planted|fuzz|walk|scenarios|process|kill" >&2
     exit 2
     ;;
 esac
