@@ -26,8 +26,6 @@ var (
 	badHost = ErrorResponse{http.StatusMisdirectedRequest, "host-not-allowed",
 		"the Host header must be an IP address, localhost or the server's advertised host; " +
 			"allow other names with --allowed-hosts. A proxy must pass on the client's header; in nginx: proxy_set_header Host $http_host. Nothing was applied"}
-	badOrigin = ErrorResponse{http.StatusForbidden, "cross-origin",
-		"a web page of another origin must not change data; nothing was applied"}
 	badExpectation = ErrorResponse{http.StatusExpectationFailed, "expectation-failed",
 		"the Expect header is not supported; use 100-continue or leave it out. Nothing was applied"}
 )
@@ -73,18 +71,6 @@ func (g *Guard) CheckHost(host string) *ErrorResponse {
 		return nil
 	}
 	return &badHost
-}
-
-var crossOrigin = http.NewCrossOriginProtection()
-
-// CheckOrigin returns an ErrorResponse if the request changes data and comes from a web page of
-// another origin, else nil.
-func CheckOrigin(r *http.Request) *ErrorResponse {
-	// Only browsers send these headers. Without them there is nothing to check.
-	if r.Method == http.MethodGet || (r.Header["Origin"] == nil && r.Header["Sec-Fetch-Site"] == nil) || crossOrigin.Check(r) == nil {
-		return nil
-	}
-	return &badOrigin
 }
 
 // IsBrowser reports whether a request may come from a web page. All browsers begin their User-Agent like this, and a

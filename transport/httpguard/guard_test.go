@@ -1,9 +1,6 @@
 package httpguard
 
-import (
-	"net/http/httptest"
-	"testing"
-)
+import "testing"
 
 func TestCheckHost(t *testing.T) {
 	t.Parallel()
@@ -20,26 +17,6 @@ func TestCheckHost(t *testing.T) {
 	}
 	if New("*").CheckHost("any.example") != nil {
 		t.Error("New(\"*\") rejected a name")
-	}
-}
-
-func TestCheckOrigin(t *testing.T) {
-	t.Parallel()
-	for _, test := range []struct {
-		method, header, value string
-		allowed               bool
-	}{
-		{"POST", "", "", true}, {"POST", "Sec-Fetch-Site", "same-origin", true}, {"POST", "Sec-Fetch-Site", "none", true},
-		{"POST", "Origin", "http://n1.example", true}, {"GET", "Sec-Fetch-Site", "cross-site", true},
-		{"POST", "Sec-Fetch-Site", "cross-site", false}, {"PUT", "Origin", "http://evil.example", false}, {"DELETE", "Origin", "null", false},
-	} {
-		r := httptest.NewRequestWithContext(t.Context(), test.method, "http://n1.example/v1/kv/a", nil)
-		if test.header != "" {
-			r.Header.Set(test.header, test.value)
-		}
-		if got := CheckOrigin(r) == nil; got != test.allowed {
-			t.Errorf("%s with %s: %s: got allowed %t, want %t", test.method, test.header, test.value, got, test.allowed)
-		}
 	}
 }
 

@@ -199,8 +199,9 @@ var ErrNoCredential = errors.New("this needs a token or a client certificate: se
 
 // These are the other reasons for which a caller is not known, besides those of package access.
 var (
-	errBadHeader     = errors.New("the Authorization header is not valid; want one line, Bearer TOKEN")
-	errPolicyTimeout = errors.New("this server has had no contact with the coordinators for too long to accept tokens; use another one")
+	errBadHeader        = errors.New("the Authorization header is not valid; want one line, Bearer TOKEN")
+	errPageWithoutToken = errors.New("a request from a web page of another origin needs a token, and a client certificate does not count: send Authorization: Bearer TOKEN")
+	errPolicyTimeout    = errors.New("this server has had no contact with the coordinators for too long to accept tokens; use another one")
 )
 
 // ErrorResponseOf returns the response for an error of this package or of package access.
@@ -259,7 +260,8 @@ func (a *Authorizer) deny(w http.ResponseWriter, s *Session, err error) {
 
 // isWrongCredential reports whether a caller has sent a token or a certificate that is not valid.
 func isWrongCredential(err error) bool {
-	return ErrorResponseOf(err).Status == http.StatusUnauthorized && !errors.Is(err, ErrNoCredential) && !errors.Is(err, errTokenRequired)
+	isMissing := errors.Is(err, ErrNoCredential) || errors.Is(err, errTokenRequired) || errors.Is(err, errPageWithoutToken)
+	return ErrorResponseOf(err).Status == http.StatusUnauthorized && !isMissing
 }
 
 // NoteDenial counts a request that was denied before Require, because of its Host or Origin header or its

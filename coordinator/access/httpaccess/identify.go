@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // Client is the other side of a connection whose protocol is not HTTP.
@@ -41,7 +42,8 @@ func (a *Authorizer) Open(ctx context.Context, c Client) (*Session, error) {
 }
 
 // identifyRequest finds the caller of an HTTP request. The certificate of a relayed request belongs to the
-// relaying server, and never counts.
+// relaying server, and never counts. Neither does a browser's certificate count for a page of another origin: the
+// browser presents it whichever page asks.
 func (s *Session) identifyRequest() error {
 	if lines := s.request.Header["Authorization"]; len(lines) > 0 {
 		scheme, token, _ := strings.Cut(strings.TrimSpace(lines[0]), " ")
@@ -49,6 +51,9 @@ func (s *Session) identifyRequest() error {
 			return errBadHeader
 		}
 		return s.identify(token, true)
+	}
+	if httpguard.IsCrossOrigin(s.request) {
+		return errPageWithoutToken
 	}
 	if IsRelayed(s.request) || s.permission.needsToken {
 		return errTokenRequired

@@ -93,7 +93,7 @@ func sentProblems(t *testing.T) map[string]bool {
 	}
 	definition := regexp.MustCompile(`(?:problem\{|ErrorResponse\{|problem\(w, )(?:Status: )?(\d+|http\.Status\w+), (?:Code: )?"([a-z-]+)"`)
 	problems := map[string]bool{}
-	for _, path := range append(sources, "../../../dataplane/internal/api/gateway/problem.go", "../../../transport/httpguard/guard.go", "../../../transport/httpguard/input.go", "../../access/httpaccess/routes.go", "../../access/httpaccess/relayed.go", "../httprelay/relay.go", "../../../transport/httpguard/response.go", "../../../transport/httpguard/secure.go", "../httpprofile/profile.go") {
+	for _, path := range append(sources, "../../../dataplane/internal/api/gateway/problem.go", "../../../transport/httpguard/guard.go", "../../../transport/httpguard/origin.go", "../../../transport/httpguard/input.go", "../../access/httpaccess/routes.go", "../../access/httpaccess/relayed.go", "../httprelay/relay.go", "../../../transport/httpguard/response.go", "../../../transport/httpguard/secure.go", "../httpprofile/profile.go") {
 		source, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
