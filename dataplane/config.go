@@ -9,6 +9,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,9 @@ import (
 	"net"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -31,6 +34,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // MinWatchHistory is the smallest Config.WatchHistory, in bytes.
@@ -144,6 +148,8 @@ type Config struct {
 	// AllowedHosts are the names by which clients may call the node, besides IP addresses, localhost
 	// and the advertised name. "*" allows any name.
 	AllowedHosts []string
+	// AllowedOrigins are the other origins whose web pages may use keys, such as "https://app.example.com".
+	AllowedOrigins []string
 	// Authorization makes HTTP clients authenticate, and limits them to the permissions of their role.
 	// With Certificates, it is always on.
 	Authorization httpaccess.Settings
@@ -241,6 +247,7 @@ func (c *Config) sharedSettings() map[string]string {
 		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
 		"redis-timeout":          c.Redis.Timeout.String(),
 		"http-idle-timeout":      c.Limits.IdleTimeout.String(),
+		"allowed-origins":        cmp.Or(strings.Join(slices.Sorted(slices.Values(c.AllowedOrigins)), ","), presence[false]),
 		"audit-log":              presence[c.Authorization.AuditLog != ""],
 		"trusted-proxies":        presence[len(c.Authorization.TrustedProxies) > 0],
 		"rbac-policy-timeout":    c.Authorization.PolicyTimeout.String(),
@@ -278,7 +285,7 @@ func (c Config) Validate() error {
 	errs = append(errs,
 		checkAdvertised("http-addr", c.HTTPAddr, "advertise-http-addr", c.AdvertiseHTTPAddr),
 		checkAdvertised("peer-addr", c.PeerAddr, "advertise-peer-addr", c.AdvertisePeerAddr))
-	errs = append(errs, c.checkRedis(), c.Redis.Validate(), c.checkSecurity())
+	errs = append(errs, c.checkRedis(), c.Redis.Validate(), c.checkSecurity(), httpguard.ValidateOrigins(c.AllowedOrigins))
 	errorIf(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
 	errorIf(c.WALRetention < 0, "wal-retention: %d is negative", c.WALRetention)
 	errorIf(c.MaintenanceRate < minMaintenanceRate, "maintenance-rate: got %d, want at least %d", c.MaintenanceRate, minMaintenanceRate)

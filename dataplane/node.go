@@ -240,7 +240,7 @@ func (n *DataNode) serveHTTP(context.Context) error {
 	n.gateway, err = gateway.New(gateway.Options{
 		Backend: backend{n}, Requests: n.requestService, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Logger: n.cfg.Logger,
 		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
-		Insecure: n.cfg.Insecure, OldLocks: n.oldLocks, DiskSaturation: n.saturation.get,
+		Origins: n.cfg.AllowedOrigins, Insecure: n.cfg.Insecure, OldLocks: n.oldLocks, DiskSaturation: n.saturation.get,
 		Hosts: slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}), SharedSettings: n.cfg.sharedSettings(),
 	})
 	if err != nil {

@@ -126,6 +126,7 @@ func TestLimitsOfFlagsAreEnforced(t *testing.T) {
 		{coordinator, "--min-in-sync", "4"},
 		{coordinator, "--expect-nodes", "2"},
 		{[]string{"dev"}, "--nodes", "0"},
+		{node, "--allowed-origins", "*"}, {[]string{"dev"}, "--allowed-origins", "*"},
 	} {
 		args := append(append([]string{}, c.server...), c.flag+"="+c.value)
 		if code, _, errOut := execute(t, "", args...); code != exitUsage {

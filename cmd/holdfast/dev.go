@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -31,12 +32,17 @@ type devCommand struct {
 	Port      int        `hidden:"" env:"-" default:"7070" help:"First port to try."`
 	RedisPort int        `hidden:"" env:"-" default:"6379" help:"First port to try for Redis clients."`
 	LogLevel  slog.Level `placeholder:"LEVEL" default:"error" limit:"debug, info, warn or error" help:"Lowest level that is logged."`
+
+	originFlags
 }
 
 // Run runs the cluster until ctx is done or a node fails.
 func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 	if c.Nodes < 1 {
 		return usageError(fmt.Errorf("--nodes %d: want at least 1", c.Nodes))
+	}
+	if err := httpguard.ValidateOrigins(c.AllowedOrigins); err != nil {
+		return usageError(err)
 	}
 	signal.Ignore(syscall.SIGPIPE)       // Ctrl-C may terminate the reader of the output first
 	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores SIGHUP
@@ -67,7 +73,8 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 		return usageError(fmt.Errorf("--nodes %d: the cluster in %s has %d; use that number, or another --data-dir", c.Nodes, dir, n))
 	}
 	config := devcluster.Config{OpenRepository: openRepository, Dir: dir, Layout: layout, Logger: logs.Logger, NewRegistry: newRegistry, Secure: c.Secure, Redis: true, RedisPort: c.RedisPort}
-	guide := devGuide{Layout: layout, dir: dir, isTemporary: isTemporary}
+	config.AllowedOrigins = c.AllowedOrigins
+	guide := devGuide{Layout: layout, dir: dir, isTemporary: isTemporary, origins: c.AllowedOrigins}
 	if c.Secure {
 		if guide.clientDir, err = devcluster.CreateCertificates(dir, layout); err != nil {
 			return err
@@ -161,6 +168,7 @@ type devGuide struct {
 	isTemporary bool
 	clientDir   string   // certificates for clients; "" without TLS
 	redis       []string // an address for each node
+	origins     []string // the value of --allowed-origins
 }
 
 // print prints the servers' addresses, and commands to try.
@@ -183,6 +191,11 @@ func (g devGuide) print(w io.Writer) {
 	fmt.Fprintf(w, "\nOpen the console in a browser: %s://%s/\n", scheme, g.Nodes[0].HTTP)
 	if g.clientDir != "" {
 		fmt.Fprintf(w, "The browser must trust %s, and the console asks for a token.\n", filepath.Join(g.clientDir, certs.CAFile))
+	}
+	if len(g.origins) > 0 {
+		fmt.Fprintf(w, "Web pages of %s may use the keys.\n", strings.Join(g.origins, ", "))
+	} else {
+		fmt.Fprintln(w, "Your own web pages need a flag, such as --allowed-origins http://localhost:5173.")
 	}
 	deletion := ""
 	if g.isTemporary {

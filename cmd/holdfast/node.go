@@ -28,6 +28,7 @@ type nodeCommand struct {
 	MaxConnectionAge time.Duration `group:"addresses" placeholder:"DURATION" default:"10m" limit:"0, or at least 1s" help:"Time within which HTTP clients are told to reconnect, and watches to resume, so that a node that returns gets its share of them. 0: no limit."`
 
 	addressFlags       `group:"addresses"`
+	originFlags        `group:"addresses"`
 	redisFlags         `group:"redis"`
 	securityFlags      `group:"security"`
 	authorizationFlags `group:"authorization"`
@@ -186,7 +187,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 			Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush,
 			ScriptWorkers: c.RedisScriptWorkers, DisableScripts: c.RedisDisableScripts, AtomicMultiKey: c.RedisAtomicMultiKey,
 		},
-		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
+		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, AllowedOrigins: c.AllowedOrigins, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
 		MemtableSize: int64(c.MemtableSize), WALRetention: int64(c.WALRetention),
 		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),
 		Limits: dataplane.Limits{

@@ -89,6 +89,11 @@ func checkAboveZero[T int | time.Duration](flag string, value T) error {
 	return nil
 }
 
+// originFlags open the keys to web pages. holdfast node and holdfast dev have them.
+type originFlags struct {
+	AllowedOrigins []string `placeholder:"ORIGIN" limit:"no wildcards" help:"Origins whose web pages may read, write and watch keys, such as http://localhost:5173. By default, none may."`
+}
+
 // securityFlags say how a server protects its connections.
 type securityFlags struct {
 	CertsDir    directory `placeholder:"DIR" help:"Directory with ca.crt, node.crt and node.key, as holdfast cert creates them. Enables mutual TLS, authentication and RBAC. Required if other machines can reach this server."`

@@ -38,7 +38,8 @@ type Config struct {
 	// Redis gives each node its two Redis ports. The first node tries RedisPort, and the others the next ports. 0 means any.
 	Redis     bool
 	RedisPort int
-	// OpenRepository is that of dataplane.Config.
+	// AllowedOrigins and OpenRepository are those of dataplane.Config.
+	AllowedOrigins []string
 	OpenRepository func(url string) (backup.Repository, error)
 }
 
@@ -166,7 +167,7 @@ func (c *Cluster) nodeConfig(a Addresses, memoryLimit int64) dataplane.Config {
 	config := dataplane.Config{
 		NodeID: partition.NodeID(a.Name), DataDir: filepath.Join(c.cfg.Dir, a.Name), HTTPAddr: a.HTTP, PeerAddr: a.Peer,
 		Coordinators: c.cfg.Layout.coordinatorAddrs(), Registerer: registry, Gatherer: registry, Logger: c.cfg.Logger.With("node", a.Name),
-		DiskReserve: c.cfg.DiskReserve, AddressSpace: nodeAddressSpace,
+		DiskReserve: c.cfg.DiskReserve, AddressSpace: nodeAddressSpace, AllowedOrigins: c.cfg.AllowedOrigins,
 		Failed: func(err error) { c.cfg.Failed(a.Name, err) },
 	}.WithDefaults()
 	shareMemory(&config, memoryLimit, len(c.cfg.Layout.Nodes))

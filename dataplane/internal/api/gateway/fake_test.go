@@ -323,6 +323,7 @@ type testOptions struct {
 	Certificates  *certs.Store
 	Version       string
 	Hosts         []string
+	Origins       []string
 	Authorization httpaccess.Settings
 }
 
@@ -336,7 +337,7 @@ func newGateway(o testOptions) (*Gateway, error) {
 	}
 	return New(Options{
 		Backend: o.Backend, Requests: requests, StorageAdmin: o.StorageAdmin, Capture: o.Capture,
-		Registerer: o.Registerer, Gatherer: o.Gatherer, Logger: o.Logger, Version: o.Version, Hosts: o.Hosts,
+		Registerer: o.Registerer, Gatherer: o.Gatherer, Logger: o.Logger, Version: o.Version, Hosts: o.Hosts, Origins: o.Origins,
 	})
 }
 

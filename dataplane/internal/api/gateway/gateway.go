@@ -69,6 +69,7 @@ type Gateway struct {
 	certificates *certs.Store // nil for plain HTTP
 	insecure     bool
 	guard        *httpguard.Guard
+	origins      *allowedOrigins
 	authorizer   *httpaccess.Authorizer // nil if authorization is off
 	metrics      *gatewayMetrics
 	router       *chi.Mux
@@ -102,6 +103,7 @@ func New(o Options) (*Gateway, error) {
 		requests: o.Requests, limits: limits, certificates: o.Requests.Certificates, authorizer: o.Requests.Authorizer,
 		nodeHeader: []string{string(o.Backend.Self())},
 		guard:      httpguard.New(o.Hosts...),
+		origins:    newAllowedOrigins(o.Origins, o.Logger),
 	}
 	var err error
 	if g.metrics, err = newMetrics(o.Registerer); err != nil {

@@ -27,6 +27,8 @@ type Options struct {
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost
 	// are always allowed. "*" allows all names.
 	Hosts []string
+	// Origins are the other origins whose web pages may use keys, in the form that browsers send.
+	Origins []string
 	// SharedSettings are the flags that should be the same at all nodes, for /v1/report.
 	SharedSettings map[string]string
 	// OldLocks returns the old locks of the node's primaries, for /v1/report. It may be nil.

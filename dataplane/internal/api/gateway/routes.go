@@ -50,7 +50,7 @@ func (g *Gateway) addRoutes(o Options) {
 	}
 }
 
-// addKeyRoutes adds the routes for keys, each with the header fields that it honours.
+// addKeyRoutes adds the routes for keys, each with the header fields that it honours. isForKeys has their paths too.
 func (g *Gateway) addKeyRoutes(routes httpaccess.Routes) {
 	add := func(route string, method request.Method, handler http.HandlerFunc, headers ...string) http.HandlerFunc {
 		input := httpguard.Input{

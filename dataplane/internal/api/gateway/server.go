@@ -172,11 +172,26 @@ func (g *Gateway) Close() error {
 	return nil
 }
 
-// serveHTTP checks and serves a request.
+// serveHTTP checks and serves a request. For a page of an allowed origin, CORS comes before all checks, so the page can
+// read each rejection. A preflight then passes whatever its Host and the load: its response has no data.
 func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
 	defer httpguard.LogPanic(g.log, r)
 	g.setCommonHeaders(w, r)
-	if rejection := cmp.Or(g.guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r), httpguard.CheckOrigin(r)); rejection != nil {
+	crossOrigin := httpguard.CheckOrigin(r)
+	switch {
+	case crossOrigin == nil:
+		g.checkAndRoute(w, r, nil)
+	case g.origins.allows(r):
+		g.origins.cors.ServeHTTP(w, r, func(http.ResponseWriter, *http.Request) { g.checkAndRoute(w, r, nil) })
+	default:
+		g.origins.explainRejection(w, r)
+		g.checkAndRoute(w, r, crossOrigin)
+	}
+}
+
+// checkAndRoute serves a request unless a check fails. crossOrigin is the rejection of the request's origin, or nil.
+func (g *Gateway) checkAndRoute(w *responseWriter, r *http.Request, crossOrigin *httpguard.ErrorResponse) {
+	if rejection := cmp.Or(g.guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r), crossOrigin); rejection != nil {
 		g.authorizer.NoteDenial(r, rejection)
 		rejection.Write(w)
 		return
