@@ -159,7 +159,7 @@ func TestDocumentedCommandsWork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"README.md", "docs/tutorial.md", "docs/operate/security.md", "docs/use/library.md"} {
+	for _, name := range []string{"README.md", "docs/tutorial.md", "docs/operate/security.md", "docs/use/library.md", "docs/use/browsers.md"} {
 		t.Run(name, func(t *testing.T) {
 			for port := 7070; port < 7090; port++ { // the documents name the default ports
 				waitForFreePort(t, fmt.Sprintf("127.0.0.1:%d", port))

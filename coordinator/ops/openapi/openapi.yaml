@@ -26,6 +26,8 @@ info:
     - Servers with certificates need `https://`, and a token or a client certificate. `x-permission` says what
       an operation requires of the caller: nothing, any valid credential, verbs for the keys in the request
       (`keys`), or the capability `view`, `operate`, `backup` or `admin`. See access.md.
+    - Web pages of the origins in a node's `--allowed-origins` may call the operations with the permission `keys`, and
+      no others. The node responds to their CORS preflights. They authenticate only with a token. See browsers.md.
 security:
   - {} # servers without certificates
   - token: []
@@ -1770,7 +1772,7 @@ components:
         | 401 | `token-required` | another server must serve the request, and a client certificate cannot be relayed |
         | 401 | `certificate-rejected` | the client's certificate is not valid any more |
         | 403 | `permission-denied` | the caller lacks a permission. `detail` names it |
-        | 403 | `cross-origin` | a web page of another origin sent a write or a command |
+        | 403 | `cross-origin` | a web page of another origin sent the request, and the origin is not in `--allowed-origins`, or the path is not for keys |
         | 404 | `no-such-route` | there is no such path |
         | 405 | `method-not-allowed` | the path does not support the method |
         | 417 | `expectation-failed` | over HTTP/2, `Expect` is not `100-continue` |
