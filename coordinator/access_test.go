@@ -68,7 +68,7 @@ func joinWithPolicy(t *testing.T, g *coordinatortest.Group, n int, incarnation u
 	c.RBACPolicy = s.newest()
 	c.OnRBACPolicy = s.store
 	var client atomic.Pointer[mapclient.Client]
-	c.CurrentReplicas = func(uint64) (replicas []partition.StoredReplica) { // recover-map needs them
+	c.CurrentReplicas = func(uint64) (replicas []partition.StoredReplica) { // holdfast recover map needs them
 		if joined := client.Load(); joined != nil {
 			for _, p := range joined.Map().Partitions {
 				if p.Contains(c.NodeID) {
@@ -521,7 +521,7 @@ func TestRevokedNodesCanBeUnrevoked(t *testing.T) {
 	})
 }
 
-// Coordinators that have lost all their directories get users and tokens back from the nodes, even if recover-map
+// Coordinators that have lost all their directories get users and tokens back from the nodes, even if holdfast recover map
 // runs at the first possible moment.
 func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 	t.Parallel()
@@ -545,12 +545,12 @@ func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 		g.PermitBootstrap("c1")
 		g.Start()
 		var responseBody string
-		coordinatortest.Eventually(t, "recover-map to be applied", func() bool {
+		coordinatortest.Eventually(t, "recover map to be applied", func() bool {
 			return requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/recover-map", `{"confirm":true}`, &responseBody) == http.StatusOK
 		})
 		requestAsAdmin(t, g.Leader(), http.MethodGet, "/v1/users", "", &responseBody)
 		if !strings.Contains(responseBody, `"ci"`) {
-			t.Errorf("after recover-map: got %s, want the user ci", responseBody)
+			t.Errorf("after recover map: got %s, want the user ci", responseBody)
 		}
 	})
 }

@@ -88,10 +88,10 @@ func TestCopiedDirectoryWaitsForFirstProcess(t *testing.T) {
 		_ = first.Close(t.Context())
 
 		// It has the only replica of each partition, so an operator must confirm the directory.
-		wantRejected(t, copied, "holdfast accept-start n1")
+		wantRejected(t, copied, "holdfast recover node n1")
 		var result coordinator.AdminResult
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &result); status != http.StatusOK || !result.Done {
-			t.Fatalf("accept-start: got %d %+v, want it done", status, result)
+			t.Fatalf("recover node: got %d %+v, want it done", status, result)
 		}
 		mustJoin(t, copied)
 		if n, _ := leader.Map().Node("n1"); n.Incarnation() != copied.Incarnation || n.PeerAddr != "elsewhere:1" {
@@ -109,18 +109,18 @@ func TestOperatorChoosesHistory(t *testing.T) {
 		_ = first.Close(t.Context())
 		var p problem
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &p); status != http.StatusConflict || !strings.Contains(p.Detail, "start the node with the right data directory") {
-			t.Fatalf("accept-start without a rejected incarnation: got %d %+v, want 409", status, p)
+			t.Fatalf("recover node without a rejected incarnation: got %d %+v, want 409", status, p)
 		}
-		rejected := wantRejected(t, nodeConfig(g, 1, newIncarnation(2, 88), newIncarnation(1, 77)), "holdfast accept-start n1")
+		rejected := wantRejected(t, nodeConfig(g, 1, newIncarnation(2, 88), newIncarnation(1, 77)), "holdfast recover node n1")
 		if rejected.HighestIncarnation != 2 {
 			t.Errorf("got highest incarnation %d, want 2", rejected.HighestIncarnation)
 		}
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000009"}`, &p); status != http.StatusConflict {
-			t.Fatalf("accept-start with an unknown store: got %d, want 409", status)
+			t.Fatalf("recover node with an unknown store: got %d, want 409", status)
 		}
 		var result coordinator.AdminResult
 		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000065"}`, &result); status != http.StatusOK || !result.Done {
-			t.Fatalf("accept-start: got %d %+v, want it done", status, result)
+			t.Fatalf("recover node: got %d %+v, want it done", status, result)
 		}
 		chosen := mustJoin(t, nodeConfig(g, 1, newIncarnation(rejected.HighestIncarnation+1, 99), newIncarnation(1, 77), newIncarnation(2, 88)))
 		other := nodeConfig(g, 1, newIncarnation(2, 55), newIncarnation(1, 11))

@@ -71,18 +71,18 @@ func checkUnsafeRecovery(t *testing.T, c *coordinator.Coordinator, n1 *cluster.C
 	before := n1.Map().Partitions[1]
 	var r coordinator.PartitionRecovery
 	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1"}`, &r); status != http.StatusOK || r.Done || r.MayLose == "" || r.Next == "" {
-		t.Errorf("unsafe-recover: got %d %+v, want a preview", status, r)
+		t.Errorf("recover partition --allow-data-loss: got %d %+v, want a preview", status, r)
 	}
 	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1","confirm":true}`, &r); status != http.StatusOK || !r.Done {
-		t.Errorf("confirmed unsafe-recover: got %d %+v, want it done", status, r)
+		t.Errorf("confirmed recover partition --allow-data-loss: got %d %+v, want it done", status, r)
 	}
 	coordinatortest.Eventually(t, "n1 to be primary of partition 1", func() bool { return n1.Map().Partitions[1].Primary == "n1" })
 	if after := n1.Map().Partitions[1]; before.Primary == "n1" || after.Lineage == before.Lineage {
-		t.Errorf("unsafe-recover: got %+v from %+v, want another primary and lineage", after, before)
+		t.Errorf("recover partition --allow-data-loss: got %+v from %+v, want another primary and lineage", after, before)
 	}
 	var p problem
 	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n9"}`, &p); status != http.StatusConflict {
-		t.Errorf("unsafe-recover on an unknown node: got %d %+v, want 409", status, p)
+		t.Errorf("recover partition --allow-data-loss on an unknown node: got %d %+v, want 409", status, p)
 	}
 }
 

@@ -25,7 +25,7 @@ func TestDirectoryMarkedAsRestoredIsRejected(t *testing.T) {
 		marked := markAsRestored(t, path)
 
 		_, err := g.TryStart("c1")
-		for _, want := range []string{"marked the directory as restored", "--cluster-id", "holdfast recover-map"} {
+		for _, want := range []string{"marked the directory as restored", "--cluster-id", "holdfast recover map"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got error %v, want one with %q", err, want)
 			}

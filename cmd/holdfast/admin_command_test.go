@@ -160,7 +160,7 @@ func TestAdminCommandWithoutCoordinatorsIsNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gone := memnet.FreeHTTPAddr()
 		server := newFakeNode(t, map[string]string{"GET /v1/cluster": fmt.Sprintf(clusterJSON, "c1", gone, "follower")}, 200)
-		if code, _, errOut := execute(t, "", "pause", "--server", server, "--timeout", "1s"); code != exitNotApplied || !strings.Contains(errOut, "nothing was changed") {
+		if code, _, errOut := execute(t, "", "moves", "pause", "--server", server, "--timeout", "1s"); code != exitNotApplied || !strings.Contains(errOut, "nothing was changed") {
 			t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 		}
 	})
@@ -172,7 +172,7 @@ func TestOperationIDIsSent(t *testing.T) {
 		done := response{status: 200, body: `{"partition":5,"node":"n2","done":true,"epoch":8,"may_lose":"nothing"}`}
 		s := newFakeCoordinator(t, "", done)
 		// The preview returns the earlier result, so no second request follows.
-		code, out, errOut := execute(t, "", "unsafe-recover", "--partition", "5", "--operation-id", "op-1", "--server", s.URL)
+		code, out, errOut := execute(t, "", "recover", "partition", "5", "--allow-data-loss", "--operation-id", "op-1", "--server", s.URL)
 		if code != exitOK || !strings.Contains(out, "n2 is the primary, in epoch 8") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
@@ -180,7 +180,7 @@ func TestOperationIDIsSent(t *testing.T) {
 			t.Errorf("got operation IDs %q, want op-1 once", sent)
 		}
 		s = newFakeCoordinator(t, "", outcomeUnknown)
-		if code, _, _ = execute(t, "", "unsafe-recover", "--partition", "5", "--yes", "--server", s.URL, "--timeout", "500ms"); code != exitNotApplied {
+		if code, _, _ = execute(t, "", "recover", "partition", "5", "--allow-data-loss", "--yes", "--server", s.URL, "--timeout", "500ms"); code != exitNotApplied {
 			t.Errorf("preview without a response: got exit code %d, want %d", code, exitNotApplied)
 		}
 	})

@@ -37,10 +37,12 @@ coordinator:
 
 ## How to write values
 
+These forms hold for all commands.
+
 | type | examples |
 |---|---|
 | SIZE | ` + "`64KiB`, `512MiB`, `2GiB`" + `; a number without a unit is in bytes, and at least 1 MiB |
-| DURATION | ` + "`500ms`, `10s`, `1h30m`" + ` |
+| DURATION | ` + "`500ms`, `10s`, `1h30m`, `30d`" + ` |
 | list | ` + "`a:1,b:2`" + `; in the file also a YAML list |
 | text that looks like a number | in quotes in the file: ` + "`id: \"007\"`" + ` |
 `

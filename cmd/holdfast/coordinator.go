@@ -42,7 +42,7 @@ type clusterFlags struct {
 // failureFlags say how the cluster recovers from failures of nodes and coordinators.
 type failureFlags struct {
 	ReplaceAfter time.Duration `placeholder:"DURATION" default:"5m" limit:"above 0" help:"Time after which the replicas of a missing node are rebuilt on other nodes, and a node that has crashed stops waiting for it."`
-	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast coordinators bootstrap for one of them, and holdfast recover-map."`
+	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast coordinators bootstrap for one of them, and holdfast recover map."`
 }
 
 // Run runs the coordinator until ctx is done or it fails.

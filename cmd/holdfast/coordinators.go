@@ -6,14 +6,18 @@ import (
 	"crypto/rand"
 	"fmt"
 	"net/url"
+	"slices"
+
+	"github.com/fvbommel/sortorder"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 type coordinatorsCommand struct {
-	List      coordinatorsListCommand      `cmd:"" default:"withargs" group:"state" help:"List the coordinators."`
+	List      coordinatorsListCommand      `cmd:"" default:"withargs" help:"List the coordinators."`
 	Bootstrap coordinatorsBootstrapCommand `cmd:"" help:"Permit an empty data directory to create a cluster. Run it once, never in a start script."`
 	Add       coordinatorsAddCommand       `cmd:"" help:"Add a coordinator that runs with an empty data directory."`
 	Remove    coordinatorsRemoveCommand    `cmd:"" help:"Remove a coordinator. If it runs, it exits."`
@@ -31,6 +35,7 @@ func (c *coordinatorsListCommand) Run(ctx context.Context, t *terminal, server *
 		return dataError(err)
 	}
 	c.refreshFromLeader(ctx, cluster)
+	slices.SortStableFunc(cluster.Coordinators, func(a, b mapjson.Coordinator) int { return sortorder.NaturalCompare(a.ID, b.ID) })
 	rows := table{{"COORDINATOR", "STATE", "PEER ADDRESS", "HTTP ADDRESS"}}
 	for _, one := range cluster.Coordinators {
 		rows.add(one.ID, one.State, one.PeerAddr, one.HTTPAddr)

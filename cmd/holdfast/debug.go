@@ -22,8 +22,8 @@ import (
 
 type debugCommand struct {
 	serverFlags
-	File       string `arg:"" optional:"" help:"ZIP archive to create. By default its name has the time."`
-	CPUSeconds int    `name:"cpu-seconds" placeholder:"N" default:"1" limit:"0 to 30" help:"Duration of each CPU profile. 0: take none."`
+	File       string        `arg:"" optional:"" help:"ZIP archive to create. By default its name has the time."`
+	CPUProfile time.Duration `name:"cpu-profile" placeholder:"DURATION" default:"1s" limit:"0 to 30s, in whole seconds" help:"Duration of each CPU profile. 0: take none."`
 }
 
 const (
@@ -61,8 +61,8 @@ func (c *debugCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return err
 	}
-	if c.CPUSeconds < 0 || c.CPUSeconds > 30 {
-		return usageError(fmt.Errorf("--cpu-seconds %d: want 0 to 30", c.CPUSeconds))
+	if c.CPUProfile < 0 || c.CPUProfile > 30*time.Second || c.CPUProfile%time.Second != 0 {
+		return usageError(fmt.Errorf("--cpu-profile %v: want 0 to 30s, in whole seconds", c.CPUProfile))
 	}
 	now := time.Now().UTC()
 	name := cmp.Or(c.File, now.Format("holdfast-debug-20060102-150405.zip"))
@@ -148,8 +148,8 @@ func (d *debugArchive) collect(ctx context.Context, expected, server string) {
 			return
 		}
 	}
-	if seconds := d.command.CPUSeconds; seconds > 0 {
-		body, _, err := d.get(ctx, fmt.Sprintf("%s/v1/debug/pprof/profile?seconds=%d", server, seconds), time.Duration(seconds)*time.Second)
+	if length := d.command.CPUProfile; length > 0 {
+		body, _, err := d.get(ctx, fmt.Sprintf("%s/v1/debug/pprof/profile?seconds=%d", server, length/time.Second), length)
 		d.add(name+"/cpu.pprof", body, err)
 	}
 }

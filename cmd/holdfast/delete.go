@@ -11,7 +11,7 @@ import (
 type deleteCommand struct {
 	dataFlags
 	writeFlags
-	Prefix *string `env:"-" excludes:"verbose" placeholder:"TEXT" computed:"none" limit:"not empty" help:"Delete all keys that begin with this text, instead of one key. Shows them and asks first."`
+	Prefix *string `env:"-" excludes:"verbose" placeholder:"PREFIX" computed:"none" limit:"not empty" help:"Delete all keys that begin with this text, instead of one key. Shows them and asks first."`
 	Yes    bool    `env:"-" help:"With --prefix: do not ask."`
 	Key    string  `arg:"" optional:"" help:"The key."`
 }

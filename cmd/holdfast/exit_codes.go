@@ -23,20 +23,20 @@ const (
 	exitNodeRemoved         = 8
 )
 
-// exitCodes is the table that the help prints and docs/operate/operations.md contains.
+// exitCodes is the table that the top-level help prints. docs/operate/operations.md adds the commands of each code.
 var exitCodes = []struct {
-	code              int
-	commands, meaning string
+	code    int
+	meaning string
 }{
-	{exitOK, "all", "done"},
-	{exitFailure, "all", "failed; for get: the key does not exist"},
-	{exitUsage, "all", "a flag, variable, file or value is wrong, or the caller lacks a permission"},
-	{exitPrecondition, "writes, admin commands", "the condition does not hold, or the coordinators reject the command"},
-	{exitNotApplied, "clients", "no response, or not applied: retry it"},
-	{exitOutcomeUnknown, "writes, admin commands", "the outcome is unknown: retry it with the same ID"},
-	{exitDegraded, "status, salvage, backup, export", "the cluster is degraded, or saved data is partial or uncertain"},
-	{exitIncarnationRejected, "node, dev", "the coordinators reject this node: do not restart it automatically"},
-	{exitNodeRemoved, "node, coordinator", "the server was removed from the cluster: do not restart it"},
+	{exitOK, "done"},
+	{exitFailure, "failed; for get: the key does not exist"},
+	{exitUsage, "a flag, variable, file or value is wrong, or the caller lacks a permission"},
+	{exitPrecondition, "the condition does not hold, or the coordinators reject the command"},
+	{exitNotApplied, "no response, or not applied: retry it"},
+	{exitOutcomeUnknown, "the outcome is unknown: retry it with the same ID"},
+	{exitDegraded, "the cluster is degraded, or saved data is partial or uncertain"},
+	{exitIncarnationRejected, "the coordinators reject this node: do not restart it automatically"},
+	{exitNodeRemoved, "the server was removed from the cluster: do not restart it"},
 }
 
 // exitHelp formats exitCodes for the help.
@@ -44,7 +44,7 @@ func exitHelp() string {
 	var b strings.Builder
 	b.WriteString("Exit codes:\n")
 	for _, c := range exitCodes {
-		fmt.Fprintf(&b, "  %d  %s (%s)\n", c.code, c.meaning, c.commands)
+		fmt.Fprintf(&b, "  %d  %s\n", c.code, c.meaning)
 	}
 	return b.String()
 }

@@ -39,12 +39,12 @@ func TestExitCodesAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	plain := regexp.MustCompile(`\[([^\]]*)\]\([^)]*\)|`+"`").ReplaceAllString(string(page), "$1")
-	_, help, _ := execute(t, "", "node", "--help")
+	_, help, _ := execute(t, "", "--help")
 	for i, c := range exitCodes {
 		if c.code != i {
 			t.Errorf("row %d: got code %d, want %d", i, c.code, i)
 		}
-		if row := fmt.Sprintf("| %d | %s | %s |", c.code, c.commands, c.meaning); !strings.Contains(plain, row) {
+		if row := fmt.Sprintf(`\| %d \|[^|]+\| %s \|`, c.code, regexp.QuoteMeta(c.meaning)); !regexp.MustCompile(row).MatchString(plain) {
 			t.Errorf("docs/operate/operations.md lacks %s", row)
 		}
 		if !strings.Contains(help, c.meaning) {

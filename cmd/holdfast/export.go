@@ -42,7 +42,7 @@ func newExportLine(i *client.Item) exportLine {
 
 type exportCommand struct {
 	serverFlags
-	Prefix   string `arg:"" optional:"" help:"Export only keys that begin with this text."`
+	Prefix   string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Export only keys that begin with this text."`
 	Snapshot bool   `env:"-" help:"Export one point in time, from a temporary backup of all keys in TMPDIR. The keys are not sorted. The caller needs the capability backup."`
 	Partial  bool   `env:"-" help:"Like --snapshot, but skip the partitions that are unavailable, and name them. The exit code is 6 if there are any."`
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -54,22 +55,66 @@ func (s byteSize) String() string {
 	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + " " + units[unit]
 }
 
-// lifetime is a duration that may be in days: 30d.
-type lifetime time.Duration
+// rateLimit is a byteSize per second, or 0 for no limit.
+type rateLimit byteSize
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (l *lifetime) UnmarshalText(text []byte) error {
-	if days, inDays := strings.CutSuffix(string(text), "d"); inDays {
-		n, err := strconv.ParseUint(days, 10, 16)
-		if err != nil {
-			return fmt.Errorf("%q: want a number of days such as 30d, or a duration such as 12h", text)
-		}
-		*l = lifetime(time.Duration(n) * 24 * time.Hour)
+func (r *rateLimit) UnmarshalText(text []byte) error {
+	if string(text) == "0" {
+		*r = 0
 		return nil
 	}
-	d, err := time.ParseDuration(string(text))
-	*l = lifetime(d)
+	if err := (*byteSize)(r).UnmarshalText(text); err != nil {
+		return fmt.Errorf("%w; or 0 for no limit", err)
+	}
+	return nil
+}
+
+// parseDuration is time.ParseDuration with whole days at the beginning: 30d, 1d12h.
+func parseDuration(text string) (time.Duration, error) {
+	const day = 24 * time.Hour
+	days, rest, hasDays := strings.Cut(text, "d")
+	if !hasDays {
+		days = "0"
+		rest = text
+	} else if rest == "" {
+		rest = "0"
+	}
+	n, daysErr := strconv.ParseUint(days, 10, 16)
+	d, restErr := time.ParseDuration(rest)
+	total := time.Duration(n)*day + d
+	if daysErr != nil || restErr != nil || (hasDays && (d < 0 || total < 0)) {
+		return 0, fmt.Errorf("duration %q: want a number with a unit, such as 500ms, 30s, 5m, 12h or 30d", text)
+	}
+	return total, nil
+}
+
+// decodeDuration decodes all flags of type time.Duration. kong's own decoder has no days.
+func decodeDuration(ctx *kong.DecodeContext, target reflect.Value) error {
+	token, err := ctx.Scan.PopValue("duration")
+	if err != nil {
+		return err
+	}
+	d, err := parseDuration(token.String())
+	target.SetInt(int64(d))
 	return err
+}
+
+// timeToLive is a duration above 0. The text "none" gives 0.
+type timeToLive time.Duration
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (t *timeToLive) UnmarshalText(text []byte) error {
+	if string(text) == "none" {
+		*t = 0
+		return nil
+	}
+	d, err := parseDuration(string(text))
+	if err != nil || d <= 0 {
+		return fmt.Errorf("ttl %q: want a duration such as 30s or 30d, or none", text)
+	}
+	*t = timeToLive(d)
+	return nil
 }
 
 // network is an IP address, or a network such as 10.0.0.0/8.

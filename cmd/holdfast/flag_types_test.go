@@ -1,7 +1,13 @@
 package main
 
 import (
+	"reflect"
+	"regexp"
+	"strings"
 	"testing"
+	"time"
+
+	"github.com/alecthomas/kong"
 )
 
 func TestByteSizeNeedsUnit(t *testing.T) {
@@ -16,5 +22,101 @@ func TestByteSizeNeedsUnit(t *testing.T) {
 		if new(byteSize).UnmarshalText([]byte(text)) == nil {
 			t.Errorf("%q: got no error", text)
 		}
+	}
+}
+
+func TestParseDuration(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]time.Duration{"0": 0, "1.5s": 1500 * time.Millisecond, "30d": 720 * time.Hour, "1d12h": 36 * time.Hour} {
+		if got, err := parseDuration(text); err != nil || got != want {
+			t.Errorf("%s: got %v, %v, want %v", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"", "5", "d", "1.5d", "-1d", "1d-1h", "1h1d", "1d5", "70000d", "65535d2000000h"} {
+		if got, err := parseDuration(text); err == nil {
+			t.Errorf("%q: got %v, want an error", text, got)
+		}
+	}
+}
+
+// valueForms are the kinds of value that many commands take. A flag or an argument is of a kind if its type, its
+// placeholder or its name says so.
+var valueForms = []struct {
+	placeholder string
+	goType      reflect.Type
+	name        *regexp.Regexp
+	valid       map[string]int64
+	invalid     []string
+}{
+	{
+		"DURATION", reflect.TypeFor[time.Duration](), regexp.MustCompile(`(^|-)(ttl|timeout|interval|delay|age|lifetime|every|seconds|minutes|hours|days)$`),
+		map[string]int64{"1500ms": int64(1500 * time.Millisecond), "36h": int64(36 * time.Hour), "2d": int64(48 * time.Hour)}, []string{"5", "2 days"},
+	},
+	{
+		"SIZE", reflect.TypeFor[byteSize](), regexp.MustCompile(`(^|-)(memory|bytes|reserve|retention)$|^rate$`),
+		map[string]int64{"512KiB": 512 << 10, "2GiB": 2 << 30, "1048576": 1 << 20}, []string{"5", "5MB"},
+	},
+}
+
+// visitValues calls visit for the flags and arguments of a command and of all its subcommands.
+func visitValues(command *kong.Node, visit func(command *kong.Node, v *kong.Value)) {
+	for _, flag := range command.Flags {
+		visit(command, flag.Value)
+	}
+	for _, argument := range command.Positional {
+		visit(command, argument)
+	}
+	for _, child := range command.Children {
+		visitValues(child, visit)
+	}
+}
+
+func TestAllCommandsTakeOneFormOfDurationsAndSizes(t *testing.T) {
+	t.Parallel()
+	for _, form := range valueForms {
+		found := 0
+		visitValues(allCommands(), func(command *kong.Node, v *kong.Value) {
+			goType := v.Target.Type()
+			isOfKind := goType == form.goType || goType == reflect.PointerTo(form.goType) || v.Tag.PlaceHolder == form.placeholder || form.name.MatchString(v.Name)
+			if !isOfKind || v.IsBool() {
+				return
+			}
+			found++
+			name := command.Path() + " " + v.Name
+			if v.Tag.PlaceHolder != form.placeholder {
+				t.Errorf("%s has the placeholder %q, want %s", name, v.Tag.PlaceHolder, form.placeholder)
+			}
+			for text, want := range form.valid {
+				err := v.Parse(kong.Scan(text), v.Target)
+				if got := reflect.Indirect(v.Target); err != nil || !got.CanInt() || got.Int() != want {
+					t.Errorf("%s %s: got %v and error %v, want %d", name, text, got, err, want)
+				}
+			}
+			for _, text := range form.invalid {
+				if err := v.Parse(kong.Scan(text), v.Target); err == nil {
+					t.Errorf("%s %s: got no error", name, text)
+				}
+			}
+		})
+		if found < 10 {
+			t.Errorf("got %d values of the kind %s, want at least 10", found, form.placeholder)
+		}
+	}
+}
+
+func TestAllCommandsTakePrefixAsFlag(t *testing.T) {
+	t.Parallel()
+	var got []string
+	visitValues(allCommands(), func(command *kong.Node, v *kong.Value) {
+		if !strings.Contains(v.Name, "prefix") && !strings.Contains(v.Help, "keys that begin with") {
+			return
+		}
+		got = append(got, command.Path())
+		if v.Flag == nil || v.Name != "prefix" || v.Tag.PlaceHolder != "PREFIX" || len(v.Flag.Envs) > 0 {
+			t.Errorf("%s takes a prefix as %s, want --prefix PREFIX without an environment variable", command.Path(), v.Summary())
+		}
+	})
+	if len(got) < 5 {
+		t.Errorf("got the commands %v, want at least 5", got)
 	}
 }

@@ -18,17 +18,19 @@ type helpCommand struct {
 
 // Run prints the same text as the command with --help.
 func (c *helpCommand) Run(t *terminal) error {
+	if err := checkOldName(c.Command); err != nil {
+		return usageError(err)
+	}
 	_, err := newParser(&commandLine{}, t.out, t.err).Parse(append(c.Command, "--help"))
 	return usageError(err)
 }
 
-// printHelp prints the help of a command, and the exit codes.
+// printHelp prints the overview, or the help of a command. The help of a group lists its commands.
 func printHelp(o kong.HelpOptions, ctx *kong.Context) error {
-	if err := kong.DefaultHelpPrinter(o, ctx); err != nil {
-		return err
+	if ctx.Selected() == nil {
+		return printOverview(ctx.Stdout, ctx.Model.Help)
 	}
-	_, err := fmt.Fprint(ctx.Stdout, "\n"+exitHelp())
-	return err
+	return kong.DefaultHelpPrinter(o, ctx)
 }
 
 // describeValue returns the help text of a flag or an argument, with its default, its limit and its

@@ -205,8 +205,8 @@ func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client
 type touchCommand struct {
 	dataFlags
 	writeFlags
-	Key string `arg:"" help:"The key."`
-	TTL string `arg:"" name:"ttl" help:"Time after which the value expires, as in 30s. With none, it does not expire."`
+	Key string     `arg:"" help:"The key."`
+	TTL timeToLive `arg:"" name:"ttl" placeholder:"DURATION" help:"Time after which the value expires, as in 30s. With none, it does not expire."`
 }
 
 // Run changes when the value expires.
@@ -215,13 +215,7 @@ func (c *touchCommand) Run(ctx context.Context, t *terminal, server *client.Clie
 	if err != nil {
 		return err
 	}
-	ttl := time.Duration(0)
-	if c.TTL != "none" {
-		if ttl, err = time.ParseDuration(c.TTL); err != nil || ttl <= 0 {
-			return usageError(fmt.Errorf("ttl %q: want a duration such as 30s, or none", c.TTL))
-		}
-	}
-	touched, err := server.Touch(ctx, c.Key, ttl, append(options, c.dataFlags.options()...)...)
+	touched, err := server.Touch(ctx, c.Key, time.Duration(c.TTL), append(options, c.dataFlags.options()...)...)
 	if err != nil {
 		return dataError(err)
 	}

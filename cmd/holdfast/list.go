@@ -12,7 +12,7 @@ import (
 
 type listCommand struct {
 	serverFlags
-	Prefix    string `arg:"" optional:"" help:"List only keys that begin with this text."`
+	Prefix    string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"List only keys that begin with this text."`
 	Delimiter string `env:"-" empty:"" placeholder:"TEXT" computed:"none" limit:"64 bytes" help:"Print one line for all keys that are equal up to this text, as for the files of a directory with /."`
 	After     string `env:"-" empty:"" placeholder:"KEY" computed:"the first key" help:"Start after this key."`
 	Limit     int    `env:"-" placeholder:"N" default:"0" help:"Number of lines. 0 means all."`

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane"
@@ -37,6 +38,7 @@ func (f nodeSetFlags) nodes(ctx context.Context) ([]string, error) {
 			return nil, err
 		}
 		var servers []string
+		slices.SortFunc(nodes.Nodes, compareNodes)
 		for _, n := range nodes.Nodes {
 			servers = append(servers, asked.sameScheme(n.HTTPAddr))
 		}

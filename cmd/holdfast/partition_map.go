@@ -58,6 +58,7 @@ func (f serverFlags) nodeSummaries(ctx context.Context) ([]nodeSummary, uint64, 
 		return nil, 0, err
 	}
 	primaries, replicas, learners := countReplicas(partitions.Partitions)
+	slices.SortFunc(nodes.Nodes, compareNodes)
 	summaries := make([]nodeSummary, len(nodes.Nodes))
 	for i, n := range nodes.Nodes {
 		summaries[i] = nodeSummary{Node: n, Primaries: primaries[n.ID], Replicas: replicas[n.ID], Learners: learners[n.ID]}

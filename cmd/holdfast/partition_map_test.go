@@ -66,7 +66,7 @@ func TestPlanSaysBalancedOnlyIfItIs(t *testing.T) {
 			leader := newFakeNode(t, map[string]string{"GET /v1/plan": plan}, 200)
 			cluster := fmt.Sprintf(`{"leader":"c1","coordinators":[{"id":"c1","http_addr":%q}]}`, strings.TrimPrefix(leader, "http://"))
 			server := newFakeNode(t, map[string]string{"GET /v1/cluster": cluster}, 200)
-			if _, got, errOut := execute(t, "", "plan", "--server", server); got != want {
+			if _, got, errOut := execute(t, "", "moves", "plan", "--server", server); got != want {
 				t.Errorf("got %q and %q, want %q", got, errOut, want)
 			}
 		})

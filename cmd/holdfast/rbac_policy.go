@@ -38,7 +38,7 @@ func (f adminFlags) applyPolicyChange(ctx context.Context, t *terminal, path str
 		fmt.Fprintf(t.err, "Warning: %s.\n", warning)
 	}
 	if len(done.MissingNodes) > 0 {
-		fmt.Fprintf(t.err, "Warning: these servers have not confirmed the change, and may still enforce the old RBAC policy: %s.\n", strings.Join(done.MissingNodes, ", "))
+		fmt.Fprintf(t.err, "Warning: these servers have not confirmed the change, and may still enforce the old RBAC policy: %s.\n", sortedNodes(done.MissingNodes))
 	}
 	return done, nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,9 +68,12 @@ func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
 	if err := cleanEnvironment(parser.Model.Node); err != nil {
 		return nil, err
 	}
+	if err := checkOldName(withoutConfigFlag(t.args)); err != nil { // before kong, which would print the overview for --help
+		return nil, err
+	}
 	parsed, err := parser.Parse(t.args)
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(checkOldRecover(withoutConfigFlag(t.args)), err)
 	}
 	ignored := ignoredFlags(parsed)
 	if slices.Contains(serverCommands, parsed.Selected().Name) {
@@ -126,6 +130,7 @@ func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option)
 		kong.DefaultEnvars("HOLDFAST"),
 		kong.Vars{"version": versionText()},
 		kong.TypeMapper(reflect.TypeFor[map[string]string](), kong.MapperFunc(decodePairs)),
+		kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(decodeDuration)),
 		kong.KindMapper(reflect.String, kong.MapperFunc(decodeRawString)),
 	)...)
 }
@@ -157,23 +162,24 @@ var wordBoundary = regexp.MustCompile(`([a-z])([A-Z])`)
 // allCommands returns the model of the whole command line. The running parser may lack commands: see onlyCommand.
 func allCommands() *kong.Node { return newParser(&commandLine{}, io.Discard, io.Discard).Model.Node }
 
-// usageHint explains how to write a duration, or to pass a key or a value that begins with a dash.
-// It matches texts, because kong has one error type for all parse errors.
+// usageHint explains how to pass a prefix, or a key or a value that begins with a dash. It also names the successors
+// of flags. It matches texts, because kong has one error type for all parse errors.
 func usageHint(err error) string {
 	var parse *kong.ParseError
-	switch {
-	case !errors.As(err, &parse):
-		return ""
-	case strings.Contains(err.Error(), ": expected duration but got "):
-		return "; use one such as 500ms, 30s or 24h"
-	case !strings.HasPrefix(err.Error(), "unknown flag"):
+	if !errors.As(err, &parse) || parse.Context.Selected() == nil {
 		return ""
 	}
 	selected := parse.Context.Selected()
-	if selected == nil || len(selected.Positional) == 0 {
-		return ""
+	takesPrefix := slices.ContainsFunc(selected.Flags, func(f *kong.Flag) bool { return f.Name == "prefix" })
+	switch text := err.Error(); {
+	case strings.HasPrefix(text, "unexpected argument") && takesPrefix && len(selected.Positional) == 0:
+		return fmt.Sprintf("; a prefix needs its flag: %s --prefix PREFIX", selected.FullPath())
+	case strings.HasPrefix(text, "unknown flag --cpu-seconds"):
+		return "; it is now --cpu-profile, with a duration such as 10s"
+	case strings.HasPrefix(text, "unknown flag") && len(selected.Positional) > 0:
+		return fmt.Sprintf("; put arguments that begin with - after --: %s -- ...", selected.FullPath())
 	}
-	return fmt.Sprintf("; put arguments that begin with - after --: %s -- ...", selected.FullPath())
+	return ""
 }
 
 // decodeRawString takes a string from the command line byte for byte. kong's own decoder goes

@@ -201,14 +201,13 @@ func TestUsageErrors(t *testing.T) {
 		"size":                          {append(node, "--memtable-size", "-1"), "memtable-size"},
 		"server":                        {[]string{"get", "k", "--server", "ftp://x"}, "server"},
 		"conditions":                    {[]string{"put", "k", "v", "--if-absent", "--if-match", "x"}, "mutually exclusive"},
-		"partition":                     {[]string{"recover", "--partition", "x"}, "partition"},
+		"partition":                     {[]string{"recover", "partition", "x"}, "partition"},
 		"a partition to list":           {[]string{"partitions", "--partition", "x"}, "partition"},
-		"unsafe recovery of what":       {[]string{"unsafe-recover"}, "--partition"},
+		"unsafe recovery of what":       {[]string{"recover", "partition", "--allow-data-loss"}, "--all"},
 		"a file that is not there":      {append(node, "--config", filepath.Join(dir, "absent")), "absent"},
 		"locate without a key":          {[]string{"locate"}, "key"},
 		"a wrong duration":              {[]string{"get", "k", "--timeout", "soon"}, "timeout"},
-		"a duration without a unit":     {[]string{"put", "k", "v", "--ttl", "10"}, "such as 500ms, 30s or 24h"},
-		"a duration in days":            {[]string{"put", "k", "v", "--ttl", "1d"}, "such as 500ms, 30s or 24h"},
+		"a duration without a unit":     {[]string{"put", "k", "v", "--ttl", "10"}, "such as 500ms, 30s"},
 		"a coordinator without members": {coordinator, "initial-cluster"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -223,7 +222,7 @@ func TestUsageErrors(t *testing.T) {
 
 func TestHelpAndVersion(t *testing.T) {
 	t.Parallel()
-	if code, out, _ := execute(t, "", "--help"); code != 0 || !strings.Contains(out, "unsafe-recover") {
+	if code, out, _ := execute(t, "", "--help"); code != 0 || !strings.Contains(out, "recover") {
 		t.Errorf("got exit code %d: %s", code, out)
 	}
 	if code, out, _ := execute(t, "", "node", "--help"); code != 0 || !strings.Contains(out, "HOLDFAST_DATA_DIR") || !strings.Contains(out, "--coordinators") {

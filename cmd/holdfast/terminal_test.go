@@ -66,7 +66,7 @@ func TestSignalEndsWaitForInput(t *testing.T) {
 		})
 		t.Cleanup(server.Close)
 		for _, args := range [][]string{
-			{"put", "k", "-"}, {"remove", "n1", "--lost"}, {"unsafe-recover", "--partition", "1"}, {"recover-map"},
+			{"put", "k", "-"}, {"remove", "n1", "--lost"}, {"recover", "partition", "1", "--allow-data-loss"}, {"recover", "map"},
 		} {
 			in, writer := io.Pipe()
 			reader := &notifyingReader{Reader: in, reading: make(chan struct{})}

@@ -12,9 +12,11 @@ import (
 	"unicode/utf8"
 
 	"github.com/dustin/go-humanize/english"
+	"github.com/fvbommel/sortorder"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // plural returns a number with the singular or plural form: "1 partition has". Unlike english.Plural, it puts no commas
@@ -23,25 +25,26 @@ func plural(n int, one, many string) string {
 	return strconv.Itoa(n) + " " + english.PluralWord(n, one, many)
 }
 
-// nodeList returns the nodes in their order, for a cell of a table.
+// nodeList returns the nodes for a cell of a table.
 func nodeList(nodes []partition.NodeID) string {
-	return cmp.Or(strings.Join(nodeNames(nodes), " "), "-")
+	return cmp.Or(strings.Join(sortedNames(nodes), " "), "-")
 }
 
-// sortedNodes returns the nodes in alphabetical order, for a sentence.
-func sortedNodes(nodes []partition.NodeID) string {
-	names := nodeNames(nodes)
-	slices.Sort(names)
-	return strings.Join(names, ", ")
-}
+// sortedNodes returns the nodes for a sentence.
+func sortedNodes[Name ~string](nodes []Name) string { return strings.Join(sortedNames(nodes), ", ") }
 
-func nodeNames(nodes []partition.NodeID) []string {
-	names := make([]string, len(nodes))
-	for i, n := range nodes {
-		names[i] = string(n)
+// sortedNames returns names in natural order: n2 comes before n10.
+func sortedNames[Name ~string](names []Name) []string {
+	sorted := make([]string, len(names))
+	for i, name := range names {
+		sorted[i] = string(name)
 	}
-	return names
+	slices.SortFunc(sorted, sortorder.NaturalCompare)
+	return sorted
 }
+
+// compareNodes is the natural order of nodes.
+func compareNodes(a, b mapjson.Node) int { return sortorder.NaturalCompare(string(a.ID), string(b.ID)) }
 
 // pairList returns the pairs as "key=value", sorted by key. It quotes what is not one readable word,
 // because the text comes from other applications.
@@ -107,7 +110,7 @@ func explainRoute(r client.ResponseInfo, wrote bool) string {
 		parts = append(parts, "forwarded to "+server+", the primary")
 	}
 	if wrote {
-		parts = append(parts, "stored on "+english.WordSeries(append([]string{server}, route.StoredBy...), "and"))
+		parts = append(parts, "stored on "+english.WordSeries(append([]string{server}, sortedNames(route.StoredBy)...), "and"))
 	} else {
 		parts = append(parts, "read on "+server)
 	}

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,6 +26,21 @@ func TestExplainRoute(t *testing.T) {
 		got := explainRoute(client.ResponseInfo{Node: c.node, Role: c.role, Route: c.route, Partition: "partition-12", Duration: 1200 * time.Microsecond, Attempts: 1}, c.wrote)
 		if got != c.want {
 			t.Errorf("%s:\ngot  %s\nwant %s", c.route, got, c.want)
+		}
+	}
+}
+
+func TestListsOfNodesAreInNaturalOrder(t *testing.T) {
+	t.Parallel()
+	server := newFakeNode(t, map[string]string{
+		"GET /v1/nodes":      `{"nodes": [{"id": "n10"}, {"id": "n2"}]}`,
+		"GET /v1/partitions": `{"partitions": [{"id": 0, "replicas": ["n10", "n2"]}]}`,
+		"GET /v1/cluster":    `{"coordinators": [{"id": "n10"}, {"id": "n2"}]}`,
+	}, http.StatusOK)
+	for _, command := range []string{"nodes", "partitions", "coordinators"} {
+		_, out, errOut := execute(t, "", command, "--server", server)
+		if before, _, found := strings.Cut(out, "n10"); !found || !strings.Contains(before, "n2") {
+			t.Errorf("%s: got %s%s, want n2 before n10", command, out, errOut)
 		}
 	}
 }

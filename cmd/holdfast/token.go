@@ -20,8 +20,8 @@ type tokenCommand struct {
 
 type tokenCreateCommand struct {
 	serverFlags
-	Role string   `required:"" env:"-" placeholder:"ROLE" help:"Role of the token. holdfast role list shows all."`
-	TTL  lifetime `name:"ttl" env:"-" placeholder:"DURATION" computed:"no expiry" limit:"1s to 10 years" help:"Time after which the token expires, such as 30d or 12h."`
+	Role string        `required:"" env:"-" placeholder:"ROLE" help:"Role of the token. holdfast role list shows all."`
+	TTL  time.Duration `name:"ttl" env:"-" placeholder:"DURATION" computed:"no expiry" limit:"1s to 10 years" help:"Time after which the token expires, such as 30d or 12h."`
 }
 
 // Run creates the token. Its secret is made here, and the cluster gets only the hash.
@@ -31,7 +31,7 @@ func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal) error {
 	token, text := access.NewToken(random)
 	body := map[string]any{"id": token.ID, "secret_sha256": token.Secret, "role": c.Role}
 	if c.TTL != 0 {
-		body["ttl"] = time.Duration(c.TTL).String()
+		body["ttl"] = c.TTL.String()
 	}
 	done, err := adminFlags{serverFlags: c.serverFlags}.applyPolicyChange(ctx, t, "/v1/tokens", body)
 	if exitCodeOf(err) == exitOutcomeUnknown { // a retried command would make another token

@@ -16,7 +16,7 @@ import (
 
 type watchCommand struct {
 	serverFlags
-	Prefix  string  `arg:"" optional:"" help:"Show only changes of keys that begin with this text."`
+	Prefix  string  `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Show only changes of keys that begin with this text."`
 	Key     *string `env:"-" placeholder:"KEY" computed:"none" help:"Show changes of this key, instead of a prefix."`
 	Values  bool    `env:"-" help:"Print the values too, after a tab."`
 	Initial bool    `env:"-" help:"Begin with all keys that have a value."`
@@ -37,7 +37,7 @@ type watchedEvent struct {
 // Run prints changes until the user stops it. If a node fails, it continues at another one.
 func (c *watchCommand) Run(ctx context.Context, t *terminal, named *client.Client) error {
 	if c.Key != nil && c.Prefix != "" {
-		return usageError(errors.New("--key and a prefix are mutually exclusive; give one of them"))
+		return usageError(errors.New("--key and --prefix are mutually exclusive; give one of them"))
 	}
 	server, err := c.clientOfAllNodes(ctx, named)
 	if err != nil {

@@ -111,7 +111,7 @@ func TestWatchContinuesAtAnotherNode(t *testing.T) {
 		second := newWatchedNode(t, laterEvents, "")
 		first := newWatchedNode(t, firstEvents)
 		first.others = []string{first.address(), second.address()}
-		out, notes := watch(t, "delete  \xff\n", "a/", "--initial", "--values", "--server", first.URL)
+		out, notes := watch(t, "delete  \xff\n", "--prefix", "a/", "--initial", "--values", "--server", first.URL)
 		if want := "item    a\t1\nitem    b\t2\nput     a\t3\ntouch   a\nexpire  a\ndelete  \xff\n"; out != want {
 			t.Errorf("got %q, want %q", out, want)
 		}
@@ -149,7 +149,7 @@ func TestWatchInJSON(t *testing.T) {
 func TestInvalidWatchIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		if code, _, errOut := execute(t, "", "watch", "a/", "--key", "a"); code != exitUsage || !strings.Contains(errOut, "are mutually exclusive") {
+		if code, _, errOut := execute(t, "", "watch", "--prefix", "a/", "--key", "a"); code != exitUsage || !strings.Contains(errOut, "are mutually exclusive") {
 			t.Errorf("got exit code %d and %q, want %d", code, errOut, exitUsage)
 		}
 		n := newWatchedNode(t)
@@ -167,7 +167,7 @@ func TestKeysWithControlCharactersAreQuoted(t *testing.T) {
 		n := newWatchedNode(t, `{"events":[{"type":"synced"}],"cursor":"c1"}
 {"events":[{"type":"put","key":"x\ndelete  a\u001b[2J","etag":"\"0badcafe-3\"","size":1,"partition":1,"sequence":3}],"cursor":"c2"}
 `, "")
-		if out, _ := watch(t, "2J", "a/", "--server", n.URL); out != `put     "x\ndelete  a\x1b[2J"`+"\n" {
+		if out, _ := watch(t, "2J", "--prefix", "a/", "--server", n.URL); out != `put     "x\ndelete  a\x1b[2J"`+"\n" {
 			t.Errorf("got %q, want one line with a quoted key", out)
 		}
 	})

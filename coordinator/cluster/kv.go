@@ -91,7 +91,7 @@ func (k *kv) replica(id PartitionID) *kvReplica {
 	return k.replicas[id]
 }
 
-// emptyLearners returns the partitions without a primary for which this server certainly has no data. unsafe-recover
+// emptyLearners returns the partitions without a primary for which this server certainly has no data. An unsafe recovery
 // chooses a replica only if it knows that of all candidates.
 func (k *kv) emptyLearners() (out []liveness.Learner) {
 	k.mu.Lock()

@@ -91,7 +91,7 @@ func (r *kvReplica) accepted(ctx context.Context, at origin, use func() error) e
 }
 
 // awaitEpoch waits for the sender's map. A replica stores a configuration before the data of its epoch, because
-// recover-map finds the in-sync replicas in the stored configurations.
+// holdfast recover map finds the in-sync replicas in the stored configurations.
 func (r *kvReplica) awaitEpoch(ctx context.Context, epoch Epoch) error {
 	isKnown := func(m *Map) bool {
 		p, placed := m.Partition(r.id)

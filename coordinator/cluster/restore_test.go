@@ -106,8 +106,8 @@ func TestRestoreFromBackup(t *testing.T) {
 		late.OnRejected = func(*cluster.RejectedError) { cancel() }
 		_, err := cluster.Join(soon, late)
 		var waits *cluster.RejectedError
-		if !errors.As(err, &waits) || !waits.Temporary || !strings.Contains(waits.Reason, "recover-map") {
-			t.Errorf("Join with a frozen map: got %v, want a temporary rejection that names recover-map", err)
+		if !errors.As(err, &waits) || !waits.Temporary || !strings.Contains(waits.Reason, "recover map") {
+			t.Errorf("Join with a frozen map: got %v, want a temporary rejection that names recover map", err)
 		}
 		joined := make(chan error, 1)
 		go func() {

@@ -324,7 +324,7 @@ func (p *process) reportCopies(frozen uint64) {
 	})
 }
 
-// recoverMap does what an operator does about a frozen map: the operator runs recover-map once all
+// recoverMap does what an operator does about a frozen map: the operator runs holdfast recover map once all
 // nodes have reported. It returns false if the map is not frozen.
 func (w *world) recoverMap() bool {
 	leader := w.raft.leader()

@@ -65,13 +65,13 @@ func (w *world) mayFail(c *call) bool {
 }
 
 // isRestoredBeforeData reports whether the coordinators were restored to a time before the placement, and no
-// request had been applied. recover-map may then fail permanently, because no node has a replica of some
+// request had been applied. holdfast recover map may then fail permanently, because no node has a replica of some
 // partition. The operator creates a new cluster.
 func (w *world) isRestoredBeforeData() bool {
 	return w.restore.count > 0 && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, func(c *call) bool { return c.outcome == callApplied })
 }
 
-// isRecoveryLeftToOperator reports whether recover-map fails because a partition has never had a replica. The
+// isRecoveryLeftToOperator reports whether holdfast recover map fails because a partition has never had a replica. The
 // coordinators cannot tell that from a lost disk.
 func (w *world) isRecoveryLeftToOperator() bool {
 	_, err := w.raft.machine.PlanRecovery(nil)
@@ -82,7 +82,7 @@ func (w *world) isRecoveryLeftToOperator() bool {
 // cluster's settings or because an operator has to decide.
 //
 // With a min-in-sync of 1, the only in-sync replica's disk may be wiped before the
-// coordinators notice. A recovered map leaves a partition to unsafe-recover if its last
+// coordinators notice. A recovered map leaves a partition to an unsafe recovery if its last
 // in-sync replica had not adopted the epoch that added it: the replica's report looks like that of a
 // new copy.
 func (w *world) dataLossExpected(id partition.ID) bool {

@@ -104,7 +104,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 	return nodes
 }
 
-// recoverFrom runs holdfast recover where the node is the only in-sync replica. The coordinators have not seen it
+// recoverFrom runs holdfast recover partition where the node is the only in-sync replica. The coordinators have not seen it
 // exit, so only an operator knows that it serves no reads (rule C5).
 func (w *world) recoverFrom(absent *node) {
 	for _, c := range w.raft.machine.Map().Partitions {

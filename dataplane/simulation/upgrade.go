@@ -157,7 +157,7 @@ func (w *world) checkClusterVersion(c state.Command, u state.Upgrade, frozen sta
 	w.highestClusterVersion = max(w.highestClusterVersion, after.ClusterVersion)
 	if _, recovers := c.(state.RecoverMap); recovers && after != before {
 		if slices.ContainsFunc(frozen.Reports, func(r state.RecoveryReport) bool { return r.ClusterVersion > after.ClusterVersion }) {
-			w.fail("recover-map leaves the cluster version at %d, but a node has reported a higher one", after.ClusterVersion)
+			w.fail("recover map leaves the cluster version at %d, but a node has reported a higher one", after.ClusterVersion)
 		}
 		if after.ClusterVersion > before.ClusterVersion {
 			w.coverage[clusterVersionsRecovered]++

@@ -37,7 +37,7 @@ func saveBallast(ctx context.Context, like *cluster.Options, dir string) error {
 	fmt.Printf("write %d MiB of ballast\n", keys*ballastValueSize>>20)
 	o := cluster.Options{Binary: like.Binary, Nodes: like.Nodes, Partitions: like.Partitions, NodeFlags: []string{"--memtable-size", "32MiB", "--wal-retention", "32MiB"}}
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
-		if err := c.RunCommand(ctx, "throttle", "0"); err != nil { // a repair must end within recoveryTimeout
+		if err := c.LiftThrottle(ctx); err != nil { // a repair must end within recoveryTimeout
 			return err
 		}
 		value := bytes.Repeat([]byte("b"), ballastValueSize)

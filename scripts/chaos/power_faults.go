@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
@@ -112,20 +111,16 @@ func (n *nemesis) startAfterLoss(ctx context.Context) error {
 func (n *nemesis) recoverMap(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
-	args := []string{"recover-map", "--yes"}
-	for _, m := range n.cluster.Coordinators {
-		args = append(args, "--server", m.HTTP)
+	newCommand := func() *cluster.AdminCommand { // the route is the same in all releases, unlike the command's name
+		return &cluster.AdminCommand{Path: "/v1/recover-map", Body: `{"confirm": true}`}
 	}
-	var last error
+	command := newCommand()
 	return n.cluster.Wait(ctx, "the map is recovered", func(ctx context.Context) error {
-		out, err := exec.CommandContext(ctx, n.cluster.Options.Binary, args...).CombinedOutput()
-		if err == nil {
-			return nil
+		err := n.cluster.Send(ctx, command)
+		if errors.Is(err, cluster.ErrRejected) {
+			command = newCommand()
 		}
-		if ctx.Err() == nil || last == nil { // otherwise the earlier error says more
-			last = fmt.Errorf("recover-map: %w: %s", err, out)
-		}
-		return last
+		return err
 	})
 }
 

@@ -5,6 +5,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -131,26 +132,47 @@ func (d *demo) showRoutes(ctx context.Context, key string) (*cluster.Member, err
 	return primary, nil
 }
 
-// holdfast runs a command of the binary at a node, and prints each line of standard
-// error, or of standard output if there is none, with a prefix.
+// patience is how long the demo waits for one command or request. On a busy machine, the coordinators can have an
+// election at any time.
+const patience = time.Minute
+
+// holdfast runs a command of the binary at a node, and prints its output with a prefix.
 func (d *demo) holdfast(ctx context.Context, at *cluster.Member, prefix string, args ...string) error {
+	text, err := d.run(ctx, at, args...)
+	printLines(prefix, text)
+	return err
+}
+
+// run runs a command of the binary at a node. It returns standard error, or standard output if there is none.
+func (d *demo) run(ctx context.Context, at *cluster.Member, args ...string) (string, error) {
 	var out, errOut bytes.Buffer
-	command := exec.CommandContext(ctx, d.cluster.Options.Binary, append(args, "--server", at.HTTP)...)
+	command := exec.CommandContext(ctx, d.cluster.Options.Binary, append(args, "--timeout", patience.String(), "--server", at.HTTP)...)
 	command.Env = append(os.Environ(), d.credentials(args[0])...)
 	command.Stdout = &out
 	command.Stderr = &errOut
 	err := command.Run()
-	text := errOut.String()
-	if text == "" {
-		text = out.String()
+	if err != nil {
+		err = fmt.Errorf("holdfast %s: %w", strings.Join(args, " "), err)
 	}
+	return cmp.Or(errOut.String(), out.String()), err
+}
+
+// healthyStatus returns the output of holdfast status as soon as the cluster is healthy, or else the last one.
+// Unlike other commands, status does not wait for the end of an election.
+func (d *demo) healthyStatus(ctx context.Context, at *cluster.Member) (text string, err error) {
+	waiting, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	err = d.cluster.Wait(waiting, "the cluster is healthy", func(context.Context) (err error) {
+		text, err = d.run(ctx, at, "status")
+		return err
+	})
+	return text, err
+}
+
+func printLines(prefix, text string) {
 	for line := range strings.Lines(text) {
 		fmt.Print(prefix, line)
 	}
-	if err != nil {
-		return fmt.Errorf("holdfast %s: %w", strings.Join(args, " "), err)
-	}
-	return nil
 }
 
 // showFailover kills the primary of a key, writes the key, and starts the node again.
@@ -178,13 +200,15 @@ func (d *demo) showFailover(ctx context.Context, key string, victim *cluster.Mem
 	if err := d.waitForMoves(ctx, 10, func() error { return nil }); err != nil {
 		return err
 	}
-	return d.holdfast(ctx, victim, "   ", "status")
+	status, err := d.healthyStatus(ctx, victim)
+	printLines("   ", status)
+	return err
 }
 
 // showChanges adds nodes, drains one and kills one under load.
 func (d *demo) showChanges(ctx context.Context, victim *cluster.Member) error {
 	d.title("Two nodes join under load. Replicas move to them, and no others move.")
-	if err := d.holdfast(ctx, victim, "   ", "throttle", "128MiB"); err != nil {
+	if err := d.holdfast(ctx, victim, "   ", "moves", "throttle", "128MiB"); err != nil {
 		return err
 	}
 	stopLoad := d.startLoad(ctx)

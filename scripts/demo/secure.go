@@ -29,7 +29,7 @@ func (u *user) close() {
 }
 
 func (u *user) config(servers ...string) client.Config {
-	c := client.Config{Servers: servers, Certificates: u.servers}
+	c := client.Config{Servers: servers, Certificates: u.servers, Timeout: patience}
 	if u.token != "" {
 		c.Token = client.NewToken(u.token)
 	}
@@ -104,7 +104,7 @@ func (d *demo) revokeToken(ctx context.Context) error {
 
 // output runs a command as the admin, and returns what it prints.
 func (d *demo) output(ctx context.Context, args ...string) (string, error) {
-	command := exec.CommandContext(ctx, d.cluster.Options.Binary, append(args, "--timeout", "1m", "--server", d.running()[0].HTTP)...)
+	command := exec.CommandContext(ctx, d.cluster.Options.Binary, append(args, "--timeout", patience.String(), "--server", d.running()[0].HTTP)...)
 	command.Env = append(os.Environ(), d.credentials(args[0])...)
 	var errOut strings.Builder
 	command.Stderr = &errOut

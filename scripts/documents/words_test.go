@@ -53,6 +53,25 @@ var bannedWords = []struct{ pattern, instead string }{
 	{`for good, for ever, anew`, "permanently, forever, again"},
 }
 
+// Only the changelog and the errors for old names mention the commands that were renamed or removed. HTTP routes
+// have kept their names.
+func TestNoOldCommands(t *testing.T) {
+	t.Parallel()
+	old := regexp.MustCompile(`holdfast (plan|pause|resume|throttle|salvage|fork|unsafe-recover|recover-map|accept-start|new-lineage|coordinators mark-restored)\b`)
+	for _, path := range sourceFiles(t, ".js", ".json") {
+		if path == "CHANGELOG.md" || strings.Contains(path, "old_names") {
+			continue
+		}
+		text, err := os.ReadFile(filepath.Join(root, path))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, found := range old.FindAll(text, -1) {
+			t.Errorf("%s mentions %q; cmd/holdfast/old_names.go has the new name", path, found)
+		}
+	}
+}
+
 func TestNoBannedWords(t *testing.T) {
 	t.Parallel()
 	instead := map[*regexp.Regexp]string{}

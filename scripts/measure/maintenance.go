@@ -128,7 +128,7 @@ func startNode(ctx context.Context, c *cluster.Cluster) error {
 
 // joinNode returns when the first move to a new node has begun.
 func joinNode(ctx context.Context, c *cluster.Cluster, _ *ycsb.Runner) error {
-	if err := c.RunCommand(ctx, "throttle", "0"); err != nil {
+	if err := c.LiftThrottle(ctx); err != nil {
 		return err
 	}
 	if _, err := c.Join(); err != nil {

@@ -97,8 +97,8 @@ func TestRecoverEndsWaitAfterCrash(t *testing.T) {
 			o := newOutage(t)
 			o.stopInTurn((*cluster.Member).Kill)
 			must(t, o.Nodes[0].Start(), o.Member(name).Start())
-			waitForExitCode(t, o.Coordinators, 6, []string{"`holdfast recover`"}, "status")
-			waitForExitCode(t, o.Coordinators, 0, []string{"Recovered 1"}, "recover")
+			waitForExitCode(t, o.Coordinators, 6, []string{"`holdfast recover partition --all`"}, "status")
+			waitForExitCode(t, o.Coordinators, 0, []string{"Recovered 1"}, "recover", "partition", "--all")
 			o.want("the last value")
 			o.put("a new value")
 			if isQuarantined(o.Nodes[0], "00000.db") == nil {
@@ -118,7 +118,7 @@ func TestDamagedWALKeepsWaiting(t *testing.T) {
 	must(t, o.Nodes[0].Start(), n3.Start())
 	waitForExitCode(t, o.Coordinators, 6, []string{"The WAL of n3 may be damaged"}, "status")
 	must(t, n3.Kill(), n3.Start())
-	waitForExitCode(t, o.Coordinators, 3, []string{"cannot show that its WAL"}, "recover")
+	waitForExitCode(t, o.Coordinators, 3, []string{"cannot show that its WAL"}, "recover", "partition", "--all")
 	must(t, o.Nodes[1].Start())
 	o.want("the last value")
 }

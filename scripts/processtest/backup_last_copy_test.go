@@ -14,7 +14,7 @@ func TestLastCopyIsSaved(t *testing.T) {
 	const keys = 20
 	export := func(t *testing.T, at []*cluster.Member, wantCode int, flags ...string) int {
 		t.Helper()
-		code, out := holdfast(t, at, append([]string{"export", "k/"}, flags...)...)
+		code, out := holdfast(t, at, append([]string{"export", "--prefix", "k/"}, flags...)...)
 		if code != wantCode || strings.Contains(out, `{"end":true}`) != (code == 0) {
 			t.Fatalf("export: got exit code %d, want %d:\n%s", code, wantCode, out)
 		}
@@ -23,7 +23,7 @@ func TestLastCopyIsSaved(t *testing.T) {
 	withOneNode := func(t *testing.T, factor string) []*cluster.Member {
 		t.Helper()
 		c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4})
-		mustRun(t, c.Nodes, "throttle", "0")
+		mustRun(t, c.Nodes, "moves", "throttle", "0")
 		mustRun(t, c.Nodes, "settings", "set", "replication-factor", factor)
 		for i := range keys {
 			mustRun(t, c.Nodes, "put", fmt.Sprint("k/", i), "v")

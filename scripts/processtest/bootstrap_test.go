@@ -16,7 +16,7 @@ func TestFirstMachineBootstrapsNoSecondCluster(t *testing.T) {
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	c1 := c.Coordinators[0]
 	n1 := c.Nodes[0]
-	mustRun(t, c.Nodes, "throttle", "0")
+	mustRun(t, c.Nodes, "moves", "throttle", "0")
 	var others []*cluster.Member
 	for _, name := range []string{"c2", "c3"} {
 		node, err := c.Join()

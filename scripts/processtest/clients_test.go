@@ -90,7 +90,7 @@ func TestExportAndImport(t *testing.T) {
 		must(t, err)
 		want[key] = value
 	}
-	exported := mustRun(t, c.Nodes[:1], "export", "dir/")
+	exported := mustRun(t, c.Nodes[:1], "export", "--prefix", "dir/")
 	file := filepath.Join(t.TempDir(), "dir.ndjson")
 	must(t, os.WriteFile(file, []byte(exported), 0o600))
 	mustRun(t, c.Nodes[1:2], "delete", "--prefix", "dir/", "--yes")

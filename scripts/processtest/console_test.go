@@ -198,7 +198,7 @@ func TestConsoleFollowsPermissions(t *testing.T) {
 	t.Cleanup(proxy.Close)
 	p = b.open(proxy.URL, "#/nodes")
 	p.waitForText(".caller", "client/admin")
-	p.command("Pause", "holdfast pause")
+	p.command("Pause", "holdfast moves pause")
 	p.signIn(operator)
 	p.waitForText("h2", "paused")
 }
@@ -234,10 +234,10 @@ func TestConsoleBehindFailingProxy(t *testing.T) {
 	t.Cleanup(server.Close)
 
 	p := b.open(server.URL, "#/nodes")
-	p.command("Pause", "holdfast pause")
+	p.command("Pause", "holdfast moves pause")
 	p.waitForText("dialog .error-message", "Outcome unknown")
 	p.click("dialog button[value=yes]", "")
-	p.waitForText(".done", "holdfast pause")
+	p.waitForText(".done", "holdfast moves pause")
 	p.waitForText("h2", "paused")
 	if first, second := <-operations, <-operations; first == "" || first != second {
 		t.Errorf("got the operation IDs %q and %q, want one ID twice", first, second)

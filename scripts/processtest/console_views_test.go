@@ -71,13 +71,13 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	}
 
 	p := b.open(c.Nodes[0].URL(), "#/nodes?node=n4")
-	p.command("Throttle", "holdfast throttle 2KiB", "0.001")
+	p.command("Throttle", "holdfast moves throttle 2KiB", "0.001")
 	p.waitForText("dialog .error-message", "Not done.")
 	p.inspect("error-message")
 	p.do(chromedp.KeyEvent(kb.Escape))
 	p.waitFor("document.activeElement.innerText === 'Throttle'")
-	done(p, "Throttle", "holdfast throttle 512KiB", "0.5")
-	done(p, "Pause", "holdfast pause")
+	done(p, "Throttle", "holdfast moves throttle 512KiB", "0.5")
+	done(p, "Pause", "holdfast moves pause")
 	done(p, "Drain", "holdfast drain n4")
 	p.waitForText("aside h2", "draining")
 	p.waitForText("h2", "planned, paused")
@@ -86,14 +86,14 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	if !moves.Rebalance.Paused || moves.Rebalance.Throttle != 512<<10 || len(moves.Moves) > 0 {
 		t.Errorf("got %+v, want a pause, a throttle of 512 KiB/s, and no move", moves)
 	}
-	done(p, "Resume", "holdfast resume")
+	done(p, "Resume", "holdfast moves resume")
 
 	// The same move shows two numbers between 0 and 100 %.
 	p.waitFor(`[...document.querySelectorAll('.move-table tbody tr')].some((row) => {
 		const percent = parseInt(row.querySelector('.progress').innerText);
 		return percent > (row.firstSeen ||= percent) && percent < 99;
 	})`)
-	done(p, "Throttle", "holdfast throttle 64KiB", "0.0625") // so the moves last until they are cancelled
+	done(p, "Throttle", "holdfast moves throttle 64KiB", "0.0625") // so the moves last until they are cancelled
 	p.inspect("nodes")
 
 	p.show("#/partitions")
@@ -118,7 +118,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	done(p, "Weight", "holdfast weight n4 2.5", "2.5")
 	done(p, "Remove", "holdfast remove n4")
 	p.waitForText("aside h2", "removing")
-	done(p, "Pause", "holdfast pause")
+	done(p, "Pause", "holdfast moves pause")
 	p.click(".move-table button", "Cancel")
 	cancel := p.text("dialog .command code")
 	p.click("dialog button[value=yes]", "")

@@ -27,7 +27,7 @@ func wantReplicas(t *testing.T, c *cluster.Cluster, replicas, minInSync int) {
 // and the data then survives the loss of the first node's disk.
 func TestClusterGrowsUnderLoad(t *testing.T) {
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 8})
-	mustRun(t, c.Nodes, "throttle", "0")
+	mustRun(t, c.Nodes, "moves", "throttle", "0")
 	l, b := startBalancedLoad(t, c, keys("growth", 8), 50*time.Millisecond, 1)
 	l.waitForEveryKey(t)
 	if code, out := holdfast(t, c.Nodes, "settings", "set", "replication-factor", "3"); code == 0 || !strings.Contains(out, "start more nodes first") {
@@ -64,7 +64,7 @@ func TestClusterGrowsUnderLoad(t *testing.T) {
 // Under load, three replicas become one, and two nodes leave. No request fails.
 func TestClusterShrinksUnderLoad(t *testing.T) {
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4})
-	mustRun(t, c.Nodes, "throttle", "0")
+	mustRun(t, c.Nodes, "moves", "throttle", "0")
 	l := startLoad(t, keys("shrink", 4), inTurn(c.Nodes[0]))
 	l.waitForEveryKey(t)
 	mustRun(t, c.Nodes, "settings", "set", "replication-factor", "1")
@@ -91,6 +91,6 @@ func TestLowerMinInSyncEndsOutage(t *testing.T) {
 	killAll(t, coordinator, left[0])
 	coordinator.Args = append(coordinator.Args, "--cluster-id", settings.ID)
 	must(t, os.RemoveAll(coordinator.Data), c.Bootstrap(), coordinator.Start(), left[0].Start())
-	waitForExitCode(t, c.Coordinators, 0, []string{"min-in-sync 1 (set by hand)"}, "recover-map", "--lost", "n2", "--lost", "n3", "--yes")
+	waitForExitCode(t, c.Coordinators, 0, []string{"min-in-sync 1 (set by hand)"}, "recover", "map", "--lost", "n2", "--lost", "n3", "--yes")
 	waitForExitCode(t, left, 0, nil, "put", "alone", "still")
 }

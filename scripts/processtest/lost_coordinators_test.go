@@ -101,9 +101,9 @@ func TestPermissionsSurviveLostCoordinators(t *testing.T) {
 			p.revoke()
 			killAll(t, p.Members()...)
 			must(t, p.RecreateCoordinators(p.clusterID), p.Start())
-			p.waitForCommand(0, []string{"n1, n2, n3"}, "recover-map", "--dry-run")
+			p.waitForCommand(0, []string{"n1, n2, n3"}, "recover", "map", "--dry-run")
 			meanwhile(p)
-			p.waitForCommand(0, nil, "recover-map", "--yes")
+			p.waitForCommand(0, nil, "recover", "map", "--yes")
 			p.check()
 		})
 	}
@@ -129,7 +129,7 @@ func stopAfterReport(p *permissions) {
 	for _, m := range p.Coordinators {
 		must(t, m.Start())
 	}
-	p.waitForCommand(3, []string{"n1, n2, n3", "users and tokens"}, "recover-map", "--yes")
+	p.waitForCommand(3, []string{"n1, n2, n3", "users and tokens"}, "recover", "map", "--yes")
 	must(t, p.Start())
 }
 
@@ -145,13 +145,13 @@ func TestOutvotedRevocationSurvivesLostCoordinators(t *testing.T) {
 	p.revoke()
 	killAll(t, append(slices.Clone(p.Coordinators), n1, n2)...)
 	must(t, n1.Wipe(), p.RecreateCoordinators(p.clusterID), p.Start())
-	p.waitForCommand(3, []string{"newest users and tokens are only on n2", "n3, n4", "rbac-policy.json"}, "recover-map", "--yes")
+	p.waitForCommand(3, []string{"newest users and tokens are only on n2", "n3, n4", "rbac-policy.json"}, "recover", "map", "--yes")
 
 	newest, err := os.ReadFile(filepath.Join(n2.Data, "rbac-policy.json"))
 	must(t, err)
 	for _, m := range outdated {
 		must(t, m.Kill(), os.WriteFile(filepath.Join(m.Data, "rbac-policy.json"), newest, 0o600), m.Start())
 	}
-	p.waitForCommand(0, nil, "recover-map", "--yes")
+	p.waitForCommand(0, nil, "recover", "map", "--yes")
 	p.check()
 }

@@ -60,7 +60,7 @@ func waitForMembership(t *testing.T, c *cluster.Cluster, name string, want parti
 // and are removed. No request fails.
 func TestGrowAndShrinkWithoutErrors(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 3, CoordinatorFlags: []string{"--replace-after", "2s"}})
-	mustRun(t, c.Nodes, "throttle", "0", "--max-concurrent-moves", "64", "--max-concurrent-moves-per-node", "32")
+	mustRun(t, c.Nodes, "moves", "throttle", "0", "--max-concurrent-moves", "64", "--max-concurrent-moves-per-node", "32")
 	l, b := startBalancedLoad(t, c, keys("elastic", 8), 50*time.Millisecond, 1)
 
 	for range 2 {

@@ -104,7 +104,7 @@ func TestTransferAndIndexRecipesUnderContention(t *testing.T) {
 	worker.want("(for i in {1..5}; do transfer ada bob 30 & done; wait) | grep -c insufficient", "2")
 	worker.want(`echo $(holdfast get accounts/ada) $(holdfast get accounts/bob)`, "10 90")
 	worker.want(`(for i in {1..5}; do register $i ada@example.com & done; wait) | grep -o '"succeeded":true'`, `"succeeded":true`)
-	worker.want(`[[ $(holdfast list users/) == users/$(holdfast get emails/ada@example.com) ]] && echo unique`, "unique")
+	worker.want(`[[ $(holdfast list --prefix users/) == users/$(holdfast get emails/ada@example.com) ]] && echo unique`, "unique")
 }
 
 // Other workers have claimed the oldest 100 jobs. A worker finds the next one, and no job is claimed twice.
@@ -121,5 +121,5 @@ func TestQueueRecipeLooksBeyondClaimedJobs(t *testing.T) {
 	must(t, err)
 	worker := startWorker(t, node.HTTP)
 	worker.want("claim first", "{100}")
-	worker.want("holdfast list attempts/", "attempts/{100}")
+	worker.want("holdfast list --prefix attempts/", "attempts/{100}")
 }

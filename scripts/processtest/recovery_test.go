@@ -95,7 +95,7 @@ func TestEligibleReplicaIsPromoted(t *testing.T) {
 			must(t, n1.Kill(), n1.Wipe(), n2.Resume(), n3.Start())
 			if byOperator {
 				for id := range recoverable {
-					waitForExitCode(t, c.Coordinators, 0, []string{"n2"}, "recover", "--partition", fmt.Sprint(id))
+					waitForExitCode(t, c.Coordinators, 0, []string{"n2"}, "recover", "partition", fmt.Sprint(id))
 				}
 				waitForInSync(t, c, 2)
 			}
@@ -106,7 +106,7 @@ func TestEligibleReplicaIsPromoted(t *testing.T) {
 	}
 }
 
-// All replicas in sync are lost; an older one is left. recover rejects it. unsafe-recover
+// All replicas in sync are lost; an older one is left. A safe recovery rejects it. An unsafe one
 // first says what may be lost.
 func TestUnsafeRecoverPromotesOldReplica(t *testing.T) {
 	t.Parallel()
@@ -121,20 +121,20 @@ func TestUnsafeRecoverPromotesOldReplica(t *testing.T) {
 	must(t, n1.Kill(), n2.Kill(), n1.Wipe(), n2.Wipe(), n1.Start(), n2.Start(), n3.Start())
 	waitForLostPrimaries(t, c)
 	for _, id := range withoutPrimary(t, c) {
-		if code, out := holdfast(t, c.Coordinators, "recover", "--partition", id); code != 3 {
+		if code, out := holdfast(t, c.Coordinators, "recover", "partition", id); code != 3 {
 			t.Errorf("recover %s with an old replica: got exit code %d, want 3: %s", id, code, out)
 		}
-		waitUntil(t, time.Minute, "unsafe-recover offers the replica on n3", func() error {
-			code, out := holdfast(t, c.Coordinators, "unsafe-recover", "--partition", id)
+		waitUntil(t, time.Minute, "recover partition --allow-data-loss offers the replica on n3", func() error {
+			code, out := holdfast(t, c.Coordinators, "recover", "partition", id, "--allow-data-loss")
 			if code == 4 && !strings.Contains(out, "n3 would become the primary. Possible data loss:") {
-				t.Fatalf("unsafe-recover %s offers an empty replica: %s", id, out)
+				t.Fatalf("recover partition --allow-data-loss %s offers an empty replica: %s", id, out)
 			}
 			if code != 4 {
 				return fmt.Errorf("exit code %d: %s", code, out)
 			}
 			return nil
 		})
-		waitForExitCode(t, c.Coordinators, 0, []string{"n3"}, "unsafe-recover", "--partition", id, "--yes")
+		waitForExitCode(t, c.Coordinators, 0, []string{"n3"}, "recover", "partition", id, "--allow-data-loss", "--yes")
 	}
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
@@ -170,7 +170,7 @@ func backUpCoordinators(t *testing.T, c *cluster.Cluster) (dir string) {
 }
 
 // The coordinators' disks go back to an old snapshot. It lacks a failure, a node that joined, and
-// moves. No process serves the old map, and recover-map restores the current one.
+// moves. No process serves the old map, and holdfast recover map restores the current one.
 func TestRecoverMapAfterOldBackup(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
@@ -183,7 +183,7 @@ func TestRecoverMapAfterOldBackup(t *testing.T) {
 	waitForReplicas(t, c)
 	_, err := c.Join()
 	must(t, err)
-	mustRun(t, c.Nodes, "throttle", "0")
+	mustRun(t, c.Nodes, "moves", "throttle", "0")
 	waitForBalance(t, c, 4)
 	written = append(written, writeKeys(t, c, "with-n4")...)
 
@@ -192,19 +192,19 @@ func TestRecoverMapAfterOldBackup(t *testing.T) {
 		must(t, m.Wipe(), os.CopyFS(m.Data, os.DirFS(filepath.Join(backup, m.Name))))
 	}
 	must(t, c.Start())
-	waitForExitCode(t, c.Coordinators, 6, []string{"holdfast recover-map", "frozen", "n4"}, "status")
+	waitForExitCode(t, c.Coordinators, 6, []string{"holdfast recover map", "frozen", "n4"}, "status")
 	for _, m := range c.Nodes {
-		checkNotReady(t, m, "holdfast recover-map")
+		checkNotReady(t, m, "holdfast recover map")
 	}
-	for _, args := range [][]string{{"unsafe-recover", "--partition", "0", "--yes"}, {"drain", "n1"}} {
-		if code, out := holdfast(t, c.Coordinators, args...); code != 3 || !strings.Contains(out, "recover-map") {
+	for _, args := range [][]string{{"recover", "partition", "0", "--allow-data-loss", "--yes"}, {"drain", "n1"}} {
+		if code, out := holdfast(t, c.Coordinators, args...); code != 3 || !strings.Contains(out, "recover map") {
 			t.Errorf("%v with an old map: got exit code %d, want 3: %s", args, code, out)
 		}
 	}
-	if code, out := holdfast(t, c.Coordinators, "recover-map", "--dry-run", "--lost", "n9"); code != 3 || !strings.Contains(out, "n9") {
-		t.Errorf("recover-map without an unknown node: got exit code %d, want 3: %s", code, out)
+	if code, out := holdfast(t, c.Coordinators, "recover", "map", "--dry-run", "--lost", "n9"); code != 3 || !strings.Contains(out, "n9") {
+		t.Errorf("recover map without an unknown node: got exit code %d, want 3: %s", code, out)
 	}
-	waitForExitCode(t, c.Coordinators, 0, nil, "recover-map", "--yes")
+	waitForExitCode(t, c.Coordinators, 0, nil, "recover", "map", "--yes")
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
 	waitForExitCode(t, c.Coordinators, 0, nil, "status")
@@ -229,13 +229,13 @@ func TestNewCoordinatorsWaitForAllNodes(t *testing.T) {
 		must(t, m.Start())
 	}
 	must(t, n3.Start())
-	waitForExitCode(t, c.Coordinators, 6, []string{"holdfast recover-map", "2 nodes have not reported", "n1 and n2"}, "status")
-	if code, out := holdfast(t, c.Coordinators, "recover-map", "--yes"); code != 3 || !strings.Contains(out, "n1, n2") {
-		t.Errorf("recover-map without n1 and n2: got exit code %d, want 3: %s", code, out)
+	waitForExitCode(t, c.Coordinators, 6, []string{"holdfast recover map", "2 nodes have not reported", "n1 and n2"}, "status")
+	if code, out := holdfast(t, c.Coordinators, "recover", "map", "--yes"); code != 3 || !strings.Contains(out, "n1, n2") {
+		t.Errorf("recover map without n1 and n2: got exit code %d, want 3: %s", code, out)
 	}
 	checkNotReady(t, n3)
 	must(t, n1.Start(), n2.Start())
-	waitForExitCode(t, c.Coordinators, 0, nil, "recover-map", "--yes")
+	waitForExitCode(t, c.Coordinators, 0, nil, "recover", "map", "--yes")
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
 }
@@ -282,7 +282,7 @@ func TestEmptyCoordinatorsCreateNoNewCluster(t *testing.T) {
 	must(t, c.Start())
 	checkNotReady(t, c.Coordinators[0], "holdfast coordinators bootstrap")
 	must(t, c.Bootstrap())
-	waitForExitCode(t, c.Coordinators, 0, nil, "recover-map", "--yes")
+	waitForExitCode(t, c.Coordinators, 0, nil, "recover", "map", "--yes")
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "new-coordinators")...))
 	waitForExitCode(t, c.Coordinators, 0, nil, "status")

@@ -34,7 +34,7 @@ func TestDamagedWALTailLosesNoWrite(t *testing.T) {
 			must(t, c.Nodes[1].Start())
 		}, "the last value"},
 		"the operator accepts the risk": {func(t *testing.T, c *cluster.Cluster) {
-			waitForExitCode(t, c.Coordinators, 0, []string{"end of the WAL", "Recovered 1"}, "unsafe-recover", "--all-lost", "--yes")
+			waitForExitCode(t, c.Coordinators, 0, []string{"end of the WAL", "Recovered 1"}, "recover", "partition", "--all", "--allow-data-loss", "--yes")
 			mustRun(t, c.Coordinators, "settings", "set", "min-in-sync", "1")
 		}, "the first value"},
 	} {
@@ -54,7 +54,7 @@ func TestDamagedWALTailLosesNoWrite(t *testing.T) {
 			for _, m := range append(slices.Clone(c.Coordinators), n1) {
 				must(t, m.Start())
 			}
-			waitForExitCode(t, c.Coordinators, 6, []string{"n1 has restarted, and waits", "unsafe-recover"}, "status")
+			waitForExitCode(t, c.Coordinators, 6, []string{"n1 has restarted, and waits", "--allow-data-loss"}, "status")
 			test.endWait(t, c)
 			waitUntil(t, time.Minute, "the key is served", func() error {
 				v, err := user.Get(t.Context(), "key")

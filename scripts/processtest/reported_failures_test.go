@@ -134,7 +134,7 @@ func testNoMajority(t *testing.T) {
 func testStuckMove(t *testing.T) {
 	c := start(t, cluster.Options{Partitions: 4})
 	writeAndRead(t, c, "value")
-	mustRun(t, c.Coordinators, "pause")
+	mustRun(t, c.Coordinators, "moves", "pause")
 	n4, err := c.NewNode()
 	must(t, err)
 	advertised, block := startFirewall(t, n4.Peer)
@@ -144,7 +144,7 @@ func testStuckMove(t *testing.T) {
 	waitUntilReady(t, n4)
 	i := expectIncident(t, c, "stuck-move", "HoldfastMoveStuck")
 	block()
-	mustRun(t, c.Coordinators, "resume")
+	mustRun(t, c.Coordinators, "moves", "resume")
 	i.waitForReports(n4)
 	i.waitForEvent()
 

@@ -37,7 +37,7 @@ func TestClientsNoticeRestoredCluster(t *testing.T) {
 	restart(func(dir string) error { return errors.Join(os.RemoveAll(dir), os.Rename(dir+".backup", dir)) })
 	_, err = user.Put(t.Context(), "k", []byte("other"))
 	must(t, err)
-	mustRun(t, c.Coordinators, "new-lineage")
+	mustRun(t, c.Coordinators, "recover", "lineage")
 	waitUntil(t, 30*time.Second, "every node has the new lineage", func() error {
 		for _, n := range c.Nodes {
 			r, err := n.Do(t.Context(), http.MethodGet, "/v1/kv/k", "")

@@ -11,13 +11,13 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// salvage runs holdfast salvage, and returns a file with its standard output.
+// salvage runs holdfast recover salvage, and returns a file with its standard output.
 func salvage(t *testing.T, wantCode int, wantReport string, args ...string) string {
 	t.Helper()
 	binary, err := cluster.Binary()
 	must(t, err)
 	var report strings.Builder
-	cmd := exec.CommandContext(t.Context(), binary, append([]string{"salvage"}, args...)...)
+	cmd := exec.CommandContext(t.Context(), binary, append([]string{"recover", "salvage"}, args...)...)
 	cmd.Stderr = &report
 	out, err := cmd.Output()
 	if cmd.ProcessState.ExitCode() != wantCode || !strings.Contains(report.String(), wantReport) {

@@ -379,7 +379,7 @@ func TestMissingAndBadCertificates(t *testing.T) {
 	t.Parallel()
 	c := start(t, processes.Options{Partitions: 16, Secure: true})
 	waitForExitCode(t, c.Nodes, 0, nil, "status", "--certs-dir", c.ClientCerts)
-	for _, args := range [][]string{{"put", "a", "b"}, {"get", "a"}, {"throttle", "64MiB"}, {"quarantine", "--all"}, {"wait-ready"}, {"coordinators"}} {
+	for _, args := range [][]string{{"put", "a", "b"}, {"get", "a"}, {"moves", "throttle", "64MiB"}, {"quarantine", "--all"}, {"wait-ready"}, {"coordinators"}} {
 		if code, out := holdfast(t, c.Nodes, append(args, "--certs-dir", c.ClientCerts)...); code != 0 {
 			t.Errorf("holdfast %q: got exit code %d: %s", args, code, out)
 		}

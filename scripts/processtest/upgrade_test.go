@@ -69,7 +69,7 @@ func TestClusterVersionIsRaisedAndSurvivesLostCoordinators(t *testing.T) {
 	killAll(t, c.Coordinators[:2]...)
 	c3.Args[0] = next
 	must(t, c.RecreateCoordinators(id), c.Start())
-	waitForExitCode(t, c.Coordinators, 0, []string{"recovered"}, "recover-map", "--yes")
+	waitForExitCode(t, c.Coordinators, 0, []string{"recovered"}, "recover", "map", "--yes")
 	waitForExitCode(t, c.Coordinators, 0, []string{"rebuilt"}, "events")
 	if events := mustRun(t, c.Coordinators, "events"); strings.Contains(events, "Cluster version raised") {
 		t.Errorf("the cluster version was raised again, want it from the node:\n%s", events)

@@ -22,14 +22,14 @@ var coordinatorRules = []rule{
 		"return NodeIncarnation{n.ID, n.Store, n.Incarnation()}", "return NodeIncarnation{n.ID, n.Store, partition.Incarnation{Number: n.IncarnationNumber}}"}}},
 	{"4 a damaged copy counts as present", []edit{{stateDir + "register.go",
 		"usable := reported && !replica.IsLost() && ", "usable := true || reported && "}}},
-	{"4 recover-map ignores configurations newer than the coordinators' map", []edit{{stateDir + "recover_map_plan.go",
+	{"4 recover map ignores configurations newer than the coordinators' map", []edit{{stateDir + "recover_map_plan.go",
 		"case c == nil || (s.configuration != nil && c.Epoch < s.configuration.Epoch):", "case c == nil || s.configuration != nil:"}}},
-	{"4 recover-map runs before all nodes have reported", []edit{{stateDir + "recover_map_plan.go",
+	{"4 recover map runs before all nodes have reported", []edit{{stateDir + "recover_map_plan.go",
 		"if _, reported := v.report(id); !reported && !v.lostNodes[id] {", "if false {"}}},
-	{"4 recover-map puts learners in sync", []edit{{stateDir + "recover_map_plan.go",
+	{"4 recover map puts learners in sync", []edit{{stateDir + "recover_map_plan.go",
 		"	for _, m := range base.Replicas {\n		switch r,", "	for _, m := range union(base.Replicas, base.Learners) {\n		switch r,"}}},
 
-	// recover-map makes a new map from the nodes' reports.
+	// holdfast recover map makes a new map from the nodes' reports.
 	{"4 coordinators marked as restored keep changing the map", []edit{{stateDir + "frozen_map.go",
 		"\tt.bookkeeping.Frozen = FrozenMap{}\n\tt.freeze()\n\tt.bookkeeping.Frozen.HighestVersion = highest\n", "\t_ = highest\n"}}},
 
@@ -75,7 +75,7 @@ var clusterVersionRules = []rule{
 		"case c.From != t.old.ClusterVersion:", "case false:"}}},
 	{"4 cluster versions: an old binary registers", []edit{{stateDir + "cluster_versions.go",
 		"if n.HighestClusterVersion < t.old.ClusterVersion {", "if false {"}}},
-	{"4 cluster versions: recover-map keeps the cluster version of the backup", []edit{{stateDir + "recover_map.go",
+	{"4 cluster versions: recover map keeps the cluster version of the backup", []edit{{stateDir + "recover_map.go",
 		"	t.recoverClusterVersion()\n", ""}}},
 }
 
@@ -108,7 +108,7 @@ var storageRules = []rule{
 	{"11 a server accepts messages for another process", []edit{{libraryDir + "kv.go", "(r.Receiver); err != nil", "(r.Receiver); false"}}},
 	{"11 a replica accepts an old epoch", []edit{{libraryDir + "kv_replica.go", "c.Accept(p, at.Epoch); err != nil", "c.Accept(p, at.Epoch); false"}}},
 	{"11 a replica stores a write before its configuration", []edit{{libraryDir + "kv_replica.go", "p.Epoch >= epoch", "p.Epoch > 0"}}},
-	{"11 a restarted server hides its replicas from recover-map", []edit{{libraryDir + "layer.go", "hasJoined := ", "hasJoined := true || "}}},
+	{"11 a restarted server hides its replicas from recover map", []edit{{libraryDir + "layer.go", "hasJoined := ", "hasJoined := true || "}}},
 	{"11 a late update replaces a later one", []edit{{libraryDir + "kv_replica.go", "update.Sequence <= r.sequence", "false"}}},
 	{"11 a page replaces a later update", []edit{{libraryDir + "kv_replica.go", "r.updated[change.Key] = true", ""}}},
 	{"11 a page is read during a write", []edit{

@@ -270,7 +270,7 @@ func (c *coordinators) restore(rng randSource) {
 	c.applyLocked(state.ReportRestore{LastEntry: last})
 }
 
-// recoverMap is the operator's holdfast recover-map, once all nodes have reported. It returns the
+// recoverMap is the operator's holdfast recover map, once all nodes have reported. It returns the
 // partitions that may have lost writes.
 func (c *coordinators) recoverMap(rng randSource) (lost []partition.ID, done bool) {
 	c.mu.Lock()

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fvbommel/sortorder"
+
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -467,5 +469,6 @@ func joinNodes(replicas []partition.Replica) string {
 	for i, r := range replicas {
 		out[i] = string(r.Node)
 	}
+	slices.SortFunc(out, sortorder.NaturalCompare)
 	return strings.Join(out, ", ")
 }

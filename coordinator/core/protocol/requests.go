@@ -53,7 +53,7 @@ type SetMetadataRequest struct {
 type RecordBackupRequest struct{ Report partition.BackupReport }
 
 // maxReported limits the map versions and epochs that a node reports, unless those of the coordinators are
-// nearly as high. recover-map continues above the highest ones, and must not overflow.
+// nearly as high. holdfast recover map continues above the highest ones, and must not overflow.
 const maxReported = 1 << 62
 
 // IsPlausible reports whether a map version or an epoch that a node reports can be real. own is the
@@ -174,8 +174,8 @@ const (
 )
 
 var adminActionNames = [...]string{ActionDrain: "drain", ActionUndrain: "undrain", ActionRemove: "remove", ActionWeight: "weight", ActionRebalance: "rebalance",
-	ActionAddCoordinator: "add coordinator", ActionRemoveCoordinator: "remove coordinator", ActionAcceptStart: "accept-start", ActionCancelMoves: "cancel moves",
-	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set",
+	ActionAddCoordinator: "add coordinator", ActionRemoveCoordinator: "remove coordinator", ActionAcceptStart: "recover node", ActionCancelMoves: "cancel moves",
+	ActionNewLineage: "recover lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set",
 	ActionRestore: "backup restore", ActionMoveCoordinator: "move coordinator"}
 
 // String returns the action's name, as on the command line.

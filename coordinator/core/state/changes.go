@@ -194,17 +194,17 @@ func (t *txn) recoverPartition(c RecoverPartition) error {
 // unsafeRecoverPartition promotes the replica that the operator chose. Because of the new
 // lineage, all other replicas are copied again, and earlier ETags match nothing.
 func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
-	cur, err := t.partitionInEpoch("unsafe-recover", c.Partition, c.Epoch)
+	cur, err := t.partitionInEpoch("unsafe recovery of", c.Partition, c.Epoch)
 	if err != nil {
 		return err
 	}
 	if c.Lineage == 0 || c.Lineage == cur.Lineage {
-		return fmt.Errorf("unsafe-recover %v: %w: lineage %d is not new", c.Partition, ErrInvalid, c.Lineage)
+		return fmt.Errorf("unsafe recovery of %v: %w: lineage %d is not new", c.Partition, ErrInvalid, c.Lineage)
 	}
 	all := union(cur.Replicas, cur.Learners)
 	r, found := partition.FindReplica(all, c.Node)
 	if !found {
-		return fmt.Errorf("unsafe-recover %v on node %q: %w", c.Partition, c.Node, ErrNoReplica)
+		return fmt.Errorf("unsafe recovery of %v on node %q: %w", c.Partition, c.Node, ErrNoReplica)
 	}
 	next := partition.Configuration{
 		ID: cur.ID, Epoch: cur.Epoch + 1, Lineage: c.Lineage, Primary: r.Node, MinInSync: cur.MinInSync,

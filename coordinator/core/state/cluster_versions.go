@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fvbommel/sortorder"
+
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -101,6 +103,7 @@ func (u Upgrade) Due(m *partition.Map, now access.Time) (SetClusterVersion, bool
 // know a higher cluster version, and the others prevent it.
 func (u Upgrade) Finish(m *partition.Map) (SetClusterVersion, error) {
 	if highest, behind := u.Behind(m); u.Common <= m.ClusterVersion && highest > m.ClusterVersion {
+		slices.SortFunc(behind, sortorder.NaturalCompare)
 		names := strings.Join(behind[:min(len(behind), maxEventNodes)], ", ")
 		if more := len(behind) - maxEventNodes; more > 0 {
 			names += fmt.Sprintf(" and %d more", more)

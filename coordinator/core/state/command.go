@@ -333,7 +333,7 @@ var (
 	ErrMapNotFrozen            = errors.New("the map is not frozen, so there is nothing to recover")
 	ErrReportsMissing          = errors.New("nodes have not reported yet")
 	ErrBadSignature            = errors.New("the coordinators have not made this RBAC policy")
-	ErrMapFrozen               = errors.New("the coordinators have an old map, so it is frozen until an operator runs holdfast recover-map")
+	ErrMapFrozen               = errors.New("the coordinators have an old map, so it is frozen until an operator runs holdfast recover map")
 )
 
 // StaleError is ErrStale with the partition's current configuration.

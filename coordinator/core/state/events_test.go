@@ -159,7 +159,7 @@ func TestEventsOfOperators(t *testing.T) {
 		"failover critical n1: 1 partition has no primary. Reason: n1 was removed")
 	s.wantEvents(byAnna("h", s.unsafeRecoverPartition("n3", 9)), "recovery critical partition-0: Recovered on n3, with possible loss of acknowledged writes, by token/anna",
 		"replica info n3: All its replicas are in sync again [2s]")
-	s.wantEvents(ReportForeignMap{Stamp: partition.Stamp{Version: 1000}}, "recovery critical cluster: The map is frozen until holdfast recover-map: the coordinators have an old one")
+	s.wantEvents(ReportForeignMap{Stamp: partition.Stamp{Version: 1000}}, "recovery critical cluster: The map is frozen until holdfast recover map: the coordinators have an old one")
 	elected := RecordEvents{Election: Election{Leader: "c1", Term: 3, Leaderless: time.Second}}
 	s.wantEvents(elected, "coordinator info c1: Elected leader in term 3 [1s]")
 	s.wantEvents(elected)

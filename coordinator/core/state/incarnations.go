@@ -86,7 +86,7 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 	case last.IsZero() && c.AcceptedIncarnation.IsZero(), last == n.Incarnation():
 		return nil
 	case last.Number < c.AcceptedIncarnation.Number && c.AcceptedMapVersion != 0 && c.AcceptedMapVersion < t.bookkeeping.RecoveredVersion:
-		return fmt.Errorf("%w: incarnation %v was accepted in map version %d, and recover-map continued without it in version %d; start the node with an empty data directory"+keepOldDirectory,
+		return fmt.Errorf("%w: incarnation %v was accepted in map version %d, and recover map continued without it in version %d; start the node with an empty data directory"+keepOldDirectory,
 			ErrStoreAbandoned, c.AcceptedIncarnation, c.AcceptedMapVersion, t.bookkeeping.RecoveredVersion)
 	case last.IsZero():
 		return fmt.Errorf("%w: it does not have store %v, whose incarnation %v was accepted",
@@ -102,7 +102,7 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 		return fmt.Errorf("%w: it has incarnation %v, and the data directory has the later accepted incarnation %v",
 			ErrMapFrozen, last, c.AcceptedIncarnation)
 	}
-	return fmt.Errorf("%w: %v and %v. To use this directory: holdfast accept-start %s --store %v. To use the map: start the node with an empty data directory"+keepOldDirectory,
+	return fmt.Errorf("%w: %v and %v. To use this directory: holdfast recover node %s --store %v. To use the map: start the node with an empty data directory"+keepOldDirectory,
 		ErrConflictingIncarnations, last, c.AcceptedIncarnation, n.ID, n.Store)
 }
 

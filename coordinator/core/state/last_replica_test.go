@@ -45,7 +45,7 @@ func TestLastReplicaIsRemoved(t *testing.T) {
 		c.mustApply(EndMoves{Moves: []MoveEnd{{StartVersion: started, Cancel: true}}})
 		c.mustApply(c.unsafeRecoverPartition("n4", 8))
 	})
-	t.Run("by recover-map", func(t *testing.T) {
+	t.Run("by recover map", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 4))
 		h.mustApply(h.changePartition("n1", 1, 2))
@@ -100,7 +100,7 @@ func TestLastInSyncStoreReturns(t *testing.T) {
 		c.mustApply(damaged)
 		c.mustReject(c.recoverPartition("n1"), ErrNotEligible)
 	})
-	t.Run("after recover-map declared it lost", func(t *testing.T) {
+	t.Run("after recover map declared it lost", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
 		h.mustApply(h.changePartition("n1", 1))

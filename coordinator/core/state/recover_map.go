@@ -53,16 +53,16 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	p, err := t.planRecovery(c.LostNodes)
 	switch {
 	case err != nil:
-		return fmt.Errorf("recover-map: %w", err)
+		return fmt.Errorf("recover map: %w", err)
 	case c.ReportsRevision != p.ReportsRevision:
-		return fmt.Errorf("recover-map: %w: another node has reported; look at the new preview with --dry-run, then retry the command", ErrStale)
+		return fmt.Errorf("recover map: %w: another node has reported; look at the new preview with --dry-run, then retry the command", ErrStale)
 	case len(p.MissingNodes) > 0:
-		return fmt.Errorf("recover-map: %w: %v; start them, or name each with --lost if its disk is lost", ErrReportsMissing, p.MissingNodes)
+		return fmt.Errorf("recover map: %w: %v; start them, or name each with --lost if its disk is lost", ErrReportsMissing, p.MissingNodes)
 	case len(p.UnapprovedNodes) > 0:
-		return fmt.Errorf("recover-map: %w: %v", ErrOnlyReplica, p.UnapprovedNodes)
+		return fmt.Errorf("recover map: %w: %v", ErrOnlyReplica, p.UnapprovedNodes)
 	}
 	if c.RBACPolicy != nil && !t.bookkeeping.hasLostPolicy() {
-		return fmt.Errorf("recover-map: %w", ErrBadSignature)
+		return fmt.Errorf("recover map: %w", ErrBadSignature)
 	}
 	next := *t.old
 	next.Nodes = p.nodes
@@ -73,7 +73,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 		next.Partitions = append(next.Partitions, p.Partitions[i].After)
 	}
 	if err := next.Validate(); err != nil {
-		return fmt.Errorf("recover-map: %w: %w", ErrInvalid, err)
+		return fmt.Errorf("recover map: %w: %w", ErrInvalid, err)
 	}
 	for i := range t.old.Nodes {
 		if n, _ := next.Node(t.old.Nodes[i].ID); n.Store != t.old.Nodes[i].Store {
@@ -238,13 +238,13 @@ func (v *recoveryPlanner) requireApproval(moved []partition.Replica) {
 func (v *recoveryPlanner) describeLoss(s *partitionSource, next *partition.Configuration) string {
 	switch {
 	case s.isForked:
-		return "the writes of one of two histories; unsafe-recover chooses a replica"
+		return "the writes of one of two histories; holdfast recover partition --allow-data-loss chooses a replica"
 	case s.isEmpty:
-		return "all data: no node has a replica; unsafe-recover starts the partition empty"
+		return "all data: no node has a replica; holdfast recover partition --allow-data-loss starts the partition empty"
 	case len(next.Replicas) == 0 && len(next.Eligible) > 0:
 		return "none, but no replica is in sync; an eligible one becomes primary when its node runs"
 	case len(next.Replicas) == 0:
-		return "unknown, because no replica is in sync; unsafe-recover chooses one"
+		return "unknown, because no replica is in sync; holdfast recover partition --allow-data-loss chooses one"
 	case v.mayHaveLostWrites(s):
 		return "writes that were acknowledged only by lost replicas"
 	}

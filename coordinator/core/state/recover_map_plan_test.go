@@ -154,8 +154,8 @@ func TestRecoverMapOfStatelessApplications(t *testing.T) {
 		for i := range 3 {
 			h.apply(RegisterNode{Node: node(i + 1), Stateless: true, MapStamp: partition.Stamp{Version: 99}})
 		}
-		if p := h.recoverMap(); !strings.Contains(p.Partitions[0].MayLose, "unsafe-recover") {
-			t.Errorf("got possible loss %q, want unsafe-recover", p.Partitions[0].MayLose)
+		if p := h.recoverMap(); !strings.Contains(p.Partitions[0].MayLose, "recover partition --allow-data-loss") {
+			t.Errorf("got possible loss %q, want recover partition --allow-data-loss", p.Partitions[0].MayLose)
 		}
 		h.wantPartition("1048577  [] [n1 n2 n3] [] [n1 n2 n3]")
 	})

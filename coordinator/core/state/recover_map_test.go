@@ -113,7 +113,7 @@ func TestOldMapIsFrozen(t *testing.T) {
 			} else {
 				h.mustReject(PlacePartitions{Configurations: later.Partitions}, ErrMapFrozen)
 			}
-			if err := h.apply(reportOf(later, 3, true)).Err; !errors.Is(err, ErrMapFrozen) || !strings.Contains(err.Error(), "recover-map") {
+			if err := h.apply(reportOf(later, 3, true)).Err; !errors.Is(err, ErrMapFrozen) || !strings.Contains(err.Error(), "recover map") {
 				t.Errorf("registration: got %v, want %v", err, ErrMapFrozen)
 			}
 			if h.m.Map() != before {
@@ -186,8 +186,8 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		h.mustApply(h.changePartition("n2", 2, 3))
 		later := h.restoreBackup()
 		h.apply(reportOf(later, 1, true))
-		if p := h.recoverMap("n2", "n3"); !strings.Contains(p.Partitions[0].MayLose, "unsafe-recover") {
-			t.Errorf("got possible loss %q, want unsafe-recover", p.Partitions[0].MayLose)
+		if p := h.recoverMap("n2", "n3"); !strings.Contains(p.Partitions[0].MayLose, "recover partition --allow-data-loss") {
+			t.Errorf("got possible loss %q, want recover partition --allow-data-loss", p.Partitions[0].MayLose)
 		}
 		h.wantPartition("1048578  [] [n1] [] [n2 n3]") // n1 is not promoted
 		h.mustApply(h.unsafeRecoverPartition("n1", 8))

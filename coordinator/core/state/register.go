@@ -144,7 +144,7 @@ func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode, incar
 		return nil // the disk was lost
 	}
 	if id, only := t.findOnlyReplica(n.ID, c.LiveNodes); only && !t.isApproved(c) {
-		return fmt.Errorf("%w: %v. Start the node at its known address, %s. Or, if the process there is permanently stopped, and this is its data directory and not a copy: holdfast accept-start %s",
+		return fmt.Errorf("%w: %v. Start the node at its known address, %s. Or, if the process there is permanently stopped, and this is its data directory and not a copy: holdfast recover node %s",
 			ErrOnlyReplica, id, known.Address(), n.ID)
 	}
 	return nil

@@ -86,7 +86,7 @@ func commandName(m protocol.Message) string {
 	case protocol.RecoverPartitionRequest:
 		return recoverOperation(&m).name
 	case protocol.RecoverMapRequest:
-		return fmt.Sprintf("recover-map %v", m.LostNodes)
+		return fmt.Sprintf("recover map %v", m.LostNodes)
 	}
 	return fmt.Sprintf("%T", m)
 }

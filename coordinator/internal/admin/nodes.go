@@ -122,7 +122,7 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 	}
 	n, known := m.Node(o.Node)
 	if !known {
-		return nil, fmt.Errorf("%w; want one of %v", state.ErrUnknownNode, nodeIDs(m))
+		return nil, fmt.Errorf("%w; want one of %s", state.ErrUnknownNode, joinIDs(nodeIDs(m)))
 	}
 	preview.Membership = n.Membership
 	preview.Weight = n.Weight
@@ -154,8 +154,12 @@ func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *proto
 	health := c.Detector.Health(m)
 	preview.MayLose = lossWithoutNode(m, n.ID, health)
 	preview.Incarnation = n.IncarnationNumber
-	if health[n.ID].State == liveness.Live {
+	switch health[n.ID].State {
+	case liveness.Live:
 		preview.MayLose += "; the node is live: without --lost its replicas move away first"
+	case liveness.Unknown:
+		preview.MayLose += "; the node may be live: the coordinators still wait for its first heartbeat"
+	default:
 	}
 	return state.RemoveNode{
 		Node: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, Membership: n.Membership, DiskLost: true, LiveNodes: c.Detector.LiveNodes(),
@@ -184,7 +188,7 @@ func lossWithoutNode(m *partition.Map, id partition.NodeID, health map[partition
 	}
 	switch {
 	case onlyReplicas > 0:
-		return fmt.Sprintf("%d partitions without another replica that has every acknowledged write; each then needs unsafe-recover", onlyReplicas)
+		return fmt.Sprintf("%d partitions without another replica that has every acknowledged write; each then needs holdfast recover partition --allow-data-loss", onlyReplicas)
 	case doubtful > 0:
 		return fmt.Sprintf("acknowledged writes of %d partitions whose other replicas are corrupt, or have restarted and may lack the end of their WAL", doubtful)
 	case belowMin > 0:
@@ -210,7 +214,7 @@ const minThrottle = 64 << 10
 // validateRebalance returns an error if a change of the rebalancing settings is not allowed.
 func validateRebalance(m *partition.Map, change *partition.RebalanceChange) error {
 	if t := change.Throttle; t != nil && *t > 0 && *t < minThrottle {
-		return fmt.Errorf("throttle of %d bytes a second: want %d (64 KiB) or more, or 0 for no limit; pause stops all moves", *t, minThrottle)
+		return fmt.Errorf("throttle of %d bytes a second: want %d (64 KiB) or more, or 0 for no limit; holdfast moves pause stops all moves", *t, minThrottle)
 	}
 	return change.ApplyTo(m.Rebalance).Validate()
 }

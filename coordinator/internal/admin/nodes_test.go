@@ -15,7 +15,7 @@ import (
 func TestLossWithoutNode(t *testing.T) {
 	t.Parallel()
 	for replicas, want := range map[string]string{
-		"n1":          "1 partitions without another replica that has every acknowledged write; each then needs unsafe-recover",
+		"n1":          "1 partitions without another replica that has every acknowledged write; each then needs holdfast recover partition --allow-data-loss",
 		"n1 n2":       "no acknowledged write; 1 partitions accept no writes until they have another replica",
 		"n1 n2 n3":    "no acknowledged write",
 		"n2 n3":       "no acknowledged write",
@@ -36,7 +36,7 @@ func TestLossWithoutNode(t *testing.T) {
 func TestLossWithoutLastEligibleReplica(t *testing.T) {
 	t.Parallel()
 	for eligible, want := range map[string]string{
-		"n1":    "1 partitions without another replica that has every acknowledged write; each then needs unsafe-recover",
+		"n1":    "1 partitions without another replica that has every acknowledged write; each then needs holdfast recover partition --allow-data-loss",
 		"n1 n2": "no acknowledged write",
 		"n2":    "no acknowledged write",
 	} {
@@ -82,7 +82,7 @@ func TestEphemeralClusterNeedsNoUnsafeCommands(t *testing.T) {
 		t.Errorf("remove --lost: got %v, want a rejection", err)
 	}
 	if _, _, err := c.planPartitionRecovery(m, &protocol.RecoverPartitionRequest{AllowDataLoss: true}); !errors.Is(err, state.ErrInvalid) {
-		t.Errorf("unsafe-recover: got %v, want a rejection", err)
+		t.Errorf("recover partition --allow-data-loss: got %v, want a rejection", err)
 	}
 }
 

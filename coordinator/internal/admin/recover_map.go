@@ -13,9 +13,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// MapRecovery is the result of recover-map.
+// MapRecovery is the result of holdfast recover map.
 type MapRecovery struct {
-	Frozen bool `json:"frozen"` // the map is frozen until recover-map
+	Frozen bool `json:"frozen"` // the map is frozen until holdfast recover map
 	Done   bool `json:"done"`   // false in a preview, which changes nothing
 	// ReportsRevision identifies the reports that a preview is based on. The command that confirms the
 	// preview sends it back.
@@ -24,7 +24,7 @@ type MapRecovery struct {
 	Reported        []partition.NodeID `json:"reported"` // the nodes that have reported their replicas
 	Missing         []partition.NodeID `json:"missing"`  // the nodes that must report, or be declared lost
 	// UnapprovedNodes have the only replica of a partition, and run at a different address than before. An
-	// operator must accept them with accept-start.
+	// operator must accept them with holdfast recover node.
 	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
 	Waiting         []partition.NodeID `json:"waiting"` // nodes that serve nothing: the map lacks their incarnations
 	Lost            []partition.NodeID `json:"lost"`    // the nodes declared lost
@@ -40,7 +40,7 @@ type MapRecovery struct {
 	Operation        string                 `json:"operation_id,omitempty"`
 }
 
-// MapRecoveryPartition is a partition before and after recover-map.
+// MapRecoveryPartition is a partition before and after holdfast recover map.
 type MapRecoveryPartition struct {
 	ID       partition.ID       `json:"id"`
 	Epoch    partition.Epoch    `json:"epoch"`   // the epoch in the map before the recovery
@@ -52,7 +52,7 @@ type MapRecoveryPartition struct {
 	MayLose  string             `json:"may_lose,omitempty"`
 }
 
-// previewMapRecovery returns what recover-map would do if these nodes are lost.
+// previewMapRecovery returns what holdfast recover map would do if these nodes are lost.
 func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	m := c.FSM.Map()
 	frozen := c.FSM.FrozenMap()
@@ -102,9 +102,9 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	return out
 }
 
-// recoverMap applies or previews recover-map, as the leader.
+// recoverMap applies or previews holdfast recover map, as the leader.
 func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest) protocol.Reply {
-	op := operation{name: "recover-map", id: m.Operation, fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes})}
+	op := operation{name: "recover map", id: m.Operation, fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes})}
 	recorded, found, err := c.lookUpOperation(&op)
 	c.Nodes.WaitForOffers(ctx)
 	done := c.previewMapRecovery(m.LostNodes)
@@ -151,7 +151,7 @@ func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRe
 	case len(preview.Missing) > 0:
 		return nil, fmt.Errorf("%w: %s; start them, or name each with --lost if its disk is lost or its certificate is revoked", state.ErrReportsMissing, joinIDs(preview.Missing))
 	case len(preview.UnapprovedNodes) > 0:
-		return nil, fmt.Errorf("%w: %s; if its earlier process is permanently stopped, and this is its data directory and not a copy, run holdfast accept-start; otherwise start the node at its known address, or name it with --lost",
+		return nil, fmt.Errorf("%w: %s; if its earlier process is permanently stopped, and this is its data directory and not a copy, run holdfast recover node; otherwise start the node at its known address, or name it with --lost",
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
 	choice := c.chooseRBACPolicy(preview)

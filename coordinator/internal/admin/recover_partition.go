@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/fvbommel/sortorder"
+
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
@@ -17,7 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// PartitionRecovery is the result of recover and unsafe-recover.
+// PartitionRecovery is the result of holdfast recover partition.
 type PartitionRecovery struct {
 	Partition partition.ID     `json:"partition"`
 	Node      partition.NodeID `json:"node"`  // the node whose replica becomes primary
@@ -40,7 +42,7 @@ var (
 	errUnreportedReplica = errors.New("nodes that may have a better replica have not reported how much it has")
 )
 
-// recoverPartition applies or previews recover and unsafe-recover, as the leader.
+// recoverPartition applies or previews the recovery of a partition, as the leader.
 func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverPartitionRequest) protocol.Reply {
 	op := recoverOperation(&m)
 	response := func(recorded state.OperationRecord) any { return c.newPartitionRecovery(&op, recorded) }
@@ -79,7 +81,7 @@ func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverParti
 func recoverOperation(m *protocol.RecoverPartitionRequest) operation {
 	op := operation{name: "recover " + m.Partition.String(), id: m.Operation, partition: m.Partition}
 	if m.AllowDataLoss {
-		op.name = "unsafe-" + op.name
+		op.name += " with data loss"
 	}
 	op.fingerprint = fingerprintOf(protocol.RecoverPartitionRequest{Partition: m.Partition, AllowDataLoss: m.AllowDataLoss})
 	return op
@@ -133,7 +135,7 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 
 // planAcceptance ends the wait of an unverified log before --replace-after (rule T5).
 func planAcceptance(v partition.ClusterVersion, config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
-	const otherWays = "start another node with a replica, or run unsafe-recover, which first shows what may be lost"
+	const otherWays = "start another node with a replica, or add --allow-data-loss, which first shows what may be lost"
 	if v < partition.ClusterVersion3 {
 		return nil, preview, fmt.Errorf("%w: recover ends the wait of a restarted node only after holdfast upgrade finish: %s", state.ErrInvalid, otherWays)
 	}
@@ -161,10 +163,10 @@ func planSafeRecovery(config *partition.Configuration, health map[partition.Node
 	_, eligible := partition.FindReplica(config.Eligible, preview.Node)
 	switch {
 	case len(config.Eligible) == 0 && preview.Node == "":
-		return nil, preview, fmt.Errorf("%w: no replica is eligible; unsafe-recover promotes one of the others, and first shows what may be lost",
+		return nil, preview, fmt.Errorf("%w: no replica is eligible; --allow-data-loss promotes one of the others, and first shows what may be lost",
 			state.ErrNotEligible)
 	case len(config.Eligible) > 0 && len(intact) == 0:
-		return nil, preview, fmt.Errorf("%w on %s; unsafe-recover promotes it, and first shows what may be lost", errCorruptReplica, joinNodes(config.Eligible))
+		return nil, preview, fmt.Errorf("%w on %s; --allow-data-loss promotes it, and first shows what may be lost", errCorruptReplica, joinNodes(config.Eligible))
 	case eligible && health[preview.Node].IsCorrupt(config.ID):
 		return nil, preview, fmt.Errorf("%w on %s: choose one of %s", errCorruptReplica, preview.Node, joinNodes(intact))
 	case preview.Node == "", eligible && health[preview.Node].State != liveness.Live:
@@ -217,6 +219,7 @@ func joinIDs(ids []partition.NodeID) string {
 	for _, id := range ids {
 		out = append(out, string(id))
 	}
+	slices.SortFunc(out, sortorder.NaturalCompare)
 	return strings.Join(out, ", ")
 }
 
@@ -299,7 +302,7 @@ func (a candidate) possibleLoss() string {
 		text += ", and whatever is corrupt in it"
 	case a.unverified && (a.inSync || a.eligible):
 		text = "the last writes before its node restarted, if the disk has damaged the end of the WAL; " +
-			"a learner may still have them, so first copy its data directory for holdfast salvage"
+			"a learner may still have them, so first copy its data directory for holdfast recover salvage"
 	case a.inSync:
 		text = "no acknowledged write, because the replica is in sync"
 	case a.eligible:

@@ -37,7 +37,7 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 		}
 	}
 	if got := (candidate{live: true, eligible: true, corrupt: true}).possibleLoss(); !strings.Contains(got, "corrupt") {
-		t.Errorf("unsafe-recover may lose %q, want what is corrupt", got)
+		t.Errorf("recover partition --allow-data-loss may lose %q, want what is corrupt", got)
 	}
 }
 

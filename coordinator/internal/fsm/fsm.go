@@ -252,7 +252,7 @@ func (f *FSM) CheckLease(c *state.RegisterNode) error {
 	return f.mu.machine.CheckLease(c)
 }
 
-// IsFrozen reports whether the map is frozen until recover-map.
+// IsFrozen reports whether the map is frozen until holdfast recover map.
 func (f *FSM) IsFrozen() bool { return f.FrozenMap().IsFrozen() }
 
 // FrozenMap returns since when the map is frozen, and what the nodes have reported.
@@ -290,7 +290,7 @@ func (f *FSM) CheckAdoptRBACPolicy(p *access.Policy) error {
 	return f.mu.machine.CheckAdoptRBACPolicy(p)
 }
 
-// PlanRecovery returns what recover-map would change now.
+// PlanRecovery returns what holdfast recover map would change now.
 func (f *FSM) PlanRecovery(lost []partition.NodeID) (state.RecoveryPlan, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -166,7 +166,7 @@ func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 // recreateSteps says how a cluster continues after its coordinators are lost.
 func recreateSteps(clusterID string) string {
 	return fmt.Sprintf("start all coordinators with empty directories and --cluster-id %s, "+
-		"run holdfast coordinators bootstrap for one of them, then run holdfast recover-map", cmp.Or(clusterID, "ID"))
+		"run holdfast coordinators bootstrap for one of them, then run holdfast recover map", cmp.Or(clusterID, "ID"))
 }
 
 // canCreateCluster reports whether this leader may create the cluster. It asks the other members

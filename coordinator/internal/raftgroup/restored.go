@@ -42,7 +42,7 @@ func (mb *Member) DetectRestore(seen partition.Stamp) {
 		version := mb.fsm.Map().Version
 		if mb.fsm.CompareStamp(seen) != state.KnownStamp {
 			if _, err := mb.CommitInternal(state.ReportForeignMap{Stamp: seen}); err == nil {
-				mb.log.Error("the coordinators have an older map than the nodes: it is frozen until holdfast recover-map", "version", version, "seen", seen.Version)
+				mb.log.Error("the coordinators have an older map than the nodes: it is frozen until holdfast recover map", "version", version, "seen", seen.Version)
 			}
 		}
 		mb.scope.Sleep(detectRestorePause)

@@ -39,7 +39,7 @@ func (mb *Member) createCluster() bool {
 	}
 	_, unassigned := mb.discovery.callers.foreignTo(command.ClusterID)
 	if command.Recreated {
-		mb.log.Warn("coordinators recreated for an existing cluster: the map is frozen until holdfast recover-map", "cluster", command.ClusterID)
+		mb.log.Warn("coordinators recreated for an existing cluster: the map is frozen until holdfast recover map", "cluster", command.ClusterID)
 	}
 	mb.log.Info("cluster created", "cluster", command.ClusterID, "settings", command.Settings, "elapsed", mb.scope.Now(), "nodes", unassigned)
 	if s := command.Settings; s.MinInSync == s.ReplicationFactor {

@@ -135,7 +135,7 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 	}
 	result, err := r.Member.Commit(ctx, command)
 	if errors.Is(err, state.ErrMapFrozen) {
-		r.Logger.Warn("node has reported its replicas, and waits for holdfast recover-map",
+		r.Logger.Warn("node has reported its replicas, and waits for holdfast recover map",
 			"node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "err", err)
 	}
 	if err != nil {

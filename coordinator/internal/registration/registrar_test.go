@@ -72,7 +72,7 @@ func TestRegistrationCode(t *testing.T) {
 	}
 }
 
-// recover-map continues above the highest version and epoch that a node has reported. One that overflows then
+// holdfast recover map continues above the highest version and epoch that a node has reported. One that overflows then
 // would make the map permanently useless.
 func TestImpossibleReportsAreRejected(t *testing.T) {
 	t.Parallel()

@@ -34,7 +34,7 @@ func (s *Streams) HandleRBACPolicy(conn transport.Conn, sender protocol.Handshak
 // adoptPolicy takes a newer policy back from a node, as the leader.
 func (s *Streams) adoptPolicy(node string, p *access.Policy) {
 	if s.Member.Leading() && s.FSM.HasLostRBACPolicy() {
-		s.policyOffers.add(partition.NodeID(node), p) // recover-map decides
+		s.policyOffers.add(partition.NodeID(node), p) // holdfast recover map decides
 		return
 	}
 	if !s.Member.Leading() || s.FSM.CheckAdoptRBACPolicy(p) != nil || !s.adoptingPolicy.CompareAndSwap(false, true) {
@@ -102,8 +102,8 @@ type policyOffers struct {
 	policies map[partition.NodeID]*access.Policy
 }
 
-// maxOfferedVersion limits the versions of these policies. recover-map continues above the version that it brings back.
-// Near the highest valid version, recover-map would write a snapshot that no coordinator can read.
+// maxOfferedVersion limits the versions of these policies. holdfast recover map continues above the version that it brings back.
+// Near the highest valid version, holdfast recover map would write a snapshot that no coordinator can read.
 const maxOfferedVersion = 1 << 61
 
 // add notes the policy that a node has, unless its version cannot be real.

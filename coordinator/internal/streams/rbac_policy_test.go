@@ -46,7 +46,7 @@ func TestChooseRBACPolicy(t *testing.T) {
 	}
 }
 
-// A new leader has no policies yet. recover-map waits for them, but not for long for a node that sends none.
+// A new leader has no policies yet. holdfast recover map waits for them, but not for long for a node that sends none.
 func TestRecoverMapWaitsForRBACPolicies(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ sentAfter, want time.Duration }{

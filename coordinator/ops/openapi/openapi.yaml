@@ -741,7 +741,7 @@ paths:
       tags: [coordinators]
       responses:
         "200":
-          description: The recoveries, and the incarnations that wait for `accept-start`.
+          description: The recoveries, and the incarnations that wait for `recover node`.
           headers: *serverHeaders
           content:
             application/json:
@@ -2641,7 +2641,7 @@ components:
         served: { $ref: "#/components/schemas/Served" }
         backups: { $ref: "#/components/schemas/Backups" }
         nodes: { type: array, items: { $ref: "#/components/schemas/NodeStatus" } }
-        waiting_starts: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" }, description: Starts that wait for `accept-start`. }
+        waiting_starts: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" }, description: Starts that wait for `recover node`. }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
         moves: { type: array, items: { $ref: "#/components/schemas/MoveStatus" } }
         planned_moves: { type: integer, description: Moves that have not begun; absent while that is unknown. }
@@ -2713,7 +2713,7 @@ components:
               since: { type: string, format: date-time }
         events: { $ref: "#/components/schemas/Events" }
     FrozenMap:
-      description: Present while the map waits for `recover-map`. MapRecovery explains the fields.
+      description: Present while the map waits for `recover map`. MapRecovery explains the fields.
       type: object
       required: [frozen_partitions, waiting, missing, unapproved_nodes]
       properties:
@@ -2893,7 +2893,7 @@ components:
         version: { type: integer, format: int64, description: "Version of the map after the recovery; in a preview, the current one." }
         reported: { $ref: "#/components/schemas/NodeIDs", description: Nodes that have reported their replicas. }
         missing: { $ref: "#/components/schemas/NodeIDs", description: "Nodes that must report, or be declared lost." }
-        unapproved_nodes: { $ref: "#/components/schemas/NodeIDs", description: Nodes that need `accept-start`. }
+        unapproved_nodes: { $ref: "#/components/schemas/NodeIDs", description: Nodes that need `recover node`. }
         rbac_policy_from: { $ref: "#/components/schemas/NodeIDs", description: "Nodes whose users, tokens and roles are recovered, because the coordinators have lost theirs." }
         settings: { $ref: "#/components/schemas/Settings", description: The settings after the recovery. }
         waiting: { $ref: "#/components/schemas/NodeIDs", description: Nodes that serve nothing until the recovery. }

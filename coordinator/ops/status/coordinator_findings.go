@@ -181,7 +181,7 @@ func (d *diagnosis) checkFrozenMap() {
 	f := Finding{
 		Code: "map-frozen", Severity: Warning, Nodes: frozen.Waiting, Title: "The partition map is frozen.", Runbook: "Most coordinators are lost",
 		Detail: "The coordinators were started with `--cluster-id`, or have an older map than the nodes.",
-		ToDo:   "Start all nodes. To see what is missing: `holdfast recover-map --dry-run`. To continue: `holdfast recover-map`.",
+		ToDo:   "Start all nodes. To see what is missing: `holdfast recover map --dry-run`. To continue: `holdfast recover map`.",
 		Wait:   "The map stays frozen.", Risk: "No node takes over from one that fails, and a node that restarts serves nothing.",
 	}
 	if n := len(frozen.FrozenPartitions); n > 0 {
@@ -215,7 +215,7 @@ func (d *diagnosis) checkWaitingStarts() {
 		f.Nodes = moved
 		f.Title = fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
 		f.Detail = fmt.Sprintf("They are %s. A copy of a cluster looks the same.", list(moved))
-		f.ToDo = "If this is the original, and the earlier processes are stopped: `holdfast accept-start --all`."
+		f.ToDo = d.approvalOf(moved, "If this is the original, and the earlier processes are stopped: `holdfast recover node --all`.")
 		d.addCause(f)
 	}
 	for _, start := range single {
@@ -225,7 +225,16 @@ func (d *diagnosis) checkWaitingStarts() {
 		if start.Conflicting {
 			f.Detail = "Its data directory and the partition map have different histories."
 		}
-		f.ToDo = fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: `holdfast accept-start %s --store %v`.", start.Node, start.Store)
+		f.ToDo = d.approvalOf(f.Nodes, fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: `holdfast recover node %s --store %v`.", start.Node, start.Store))
 		d.addCause(f)
 	}
+}
+
+// approvalOf returns the advice to approve the starts of nodes, unless the coordinators may still hear from an earlier
+// process. ifSettled would be too strict: a frozen map needs approvals too.
+func (d *diagnosis) approvalOf(nodes []partition.NodeID, advice string) string {
+	if slices.ContainsFunc(nodes, func(id partition.NodeID) bool { return d.byID[id] != nil && d.byID[id].State == unknown }) {
+		return "Wait a few seconds: the coordinators do not know yet whether an earlier process runs."
+	}
+	return advice
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fvbommel/sortorder"
+
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -52,7 +54,7 @@ func diagnose(f *facts) *Status {
 	// partition reports it.
 	for _, check := range []func(){
 		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkPreservedReplicas,
-		d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
+		d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkUnknownNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkSpace, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkOldLocks, d.checkDiskSaturation, d.checkSlowerDisks, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 		d.checkFailingRequests, d.checkZones, d.checkLoadBalance, d.checkEqualSettings, d.checkUnsupportedCommands,
@@ -131,6 +133,8 @@ func (d *diagnosis) describeCluster() {
 			d.out.PlannedMoves = d.report.PlannedMoves
 		}
 	}
+	c.Coordinators = slices.Clone(c.Coordinators) // the reports are shared
+	slices.SortStableFunc(c.Coordinators, func(a, b mapjson.Coordinator) int { return sortorder.NaturalCompare(a.ID, b.ID) })
 	d.out.Cluster = c
 }
 
@@ -139,6 +143,7 @@ func (d *diagnosis) describeCluster() {
 // whether this server reaches the node.
 func (d *diagnosis) describeNodes() {
 	own := mapjson.NodesOf(d.local.Map, d.local.NodeState).Nodes
+	slices.SortFunc(own, func(a, b mapjson.Node) int { return compareNodes(a.ID, b.ID) })
 	d.out.Nodes = make([]Node, len(own))
 	for i := range own {
 		n := &d.out.Nodes[i]
@@ -177,6 +182,28 @@ func (d *diagnosis) describeNodes() {
 // live is the state of a node that works.
 const live = "live"
 
+// unknown is the state of a node that has sent no heartbeat to a coordinator that has just started or become leader.
+const unknown = "unknown"
+
+// ifSettled returns advice that gives up a node or data, or "" unless the leader has determined the state of every
+// node. A node may run although one server cannot reach it, or although a new leader has not heard it yet.
+func (d *diagnosis) ifSettled(advice string) string {
+	isUndecided := func(n *Node) bool { return n.State == unknown || n.State == "unreachable" }
+	hasLeaderReport := d.report.ID != "" && d.report.isFromLeader()
+	if !hasLeaderReport || !d.canChangeMap() || d.isBehind || len(d.nodesWhere(isUndecided)) > 0 {
+		return ""
+	}
+	return advice
+}
+
+// ifSilent is ifSettled for advice that gives up these nodes. A node that sends heartbeats has not lost its machine.
+func (d *diagnosis) ifSilent(nodes []partition.NodeID, advice string) string {
+	if slices.ContainsFunc(nodes, func(id partition.NodeID) bool { return d.byID[id].Reason.Code != mapjson.ReasonNoHeartbeat }) {
+		return ""
+	}
+	return d.ifSettled(advice)
+}
+
 // isDown reports whether a node in this state serves nothing, as far as a server knows.
 func isDown(state string) bool {
 	return state == "unreachable" || state == "suspected"
@@ -210,7 +237,7 @@ func (d *diagnosis) describeMoves() {
 }
 
 // findWaitingStarts finds the starts that wait for the operator. A start needs no decision if another
-// incarnation of its node is live. While the map is frozen, only recover-map knows which starts at a new address
+// incarnation of its node is live. While the map is frozen, only holdfast recover map knows which starts at a new address
 // need approval.
 func (d *diagnosis) findWaitingStarts() {
 	d.out.WaitingStarts = []state.UnsettledIncarnation{}
@@ -222,6 +249,7 @@ func (d *diagnosis) findWaitingStarts() {
 			d.out.WaitingStarts = append(d.out.WaitingStarts, start)
 		}
 	}
+	slices.SortStableFunc(d.out.WaitingStarts, func(a, b state.UnsettledIncarnation) int { return compareNodes(a.Node, b.Node) })
 }
 
 // recentEvents returns the events with a finding's code that are younger than an age, the newest first.

@@ -187,11 +187,20 @@ var findingCases = map[string]struct {
 	"all replicas gone": {func(s *scene) { s.kill(2, 3, 4) }, "critical node-down", []string{"1 partition serves nothing", "cannot be read or written: partition-0"}},
 	"node replaced": {func(s *scene) {
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced})
-		s.unreachable = []partition.NodeID{"n5"}
+		s.leader.Nodes = append(s.leader.Nodes, mapjson.Node{ID: "n5"})
+		s.silence(5)
 	}, "info node-replaced", []string{"`holdfast remove n5 --lost`"}},
+	"nodes before their first heartbeats": {func(s *scene) {
+		s.node(2).State = unknown
+		s.node(3).State = unknown
+	}, "warning node-unknown", []string{"do not know yet whether n2 and n3 run", "Wait a few seconds"}},
+	"small throttle without moves": {func(s *scene) {
+		s.m.Rebalance.Throttle = 64 << 10
+		s.m.Rebalance.MaxConcurrentMoves = 0
+	}, "info moves-paused", []string{"`holdfast moves throttle 64KiB "}},
 	"node back": {func(s *scene) { s.leaveSync(4) }, "warning under-replicated", []string{"catching up", "3 partitions have fewer than 3"}},
 	"no primary": {func(s *scene) { s.m.Partitions[1] = partition.Configuration{ID: 1, MinInSync: 2} },
-		"critical no-primary", []string{"cannot be read or written: partition-1", "holdfast unsafe-recover"}},
+		"critical no-primary", []string{"cannot be read or written: partition-1", "holdfast recover partition --all --allow-data-loss"}},
 	"wrong peer address": {func(s *scene) {
 		s.node(3).UnreachableFrom = []partition.NodeID{"n1", "n2"}
 		s.unreachable = []partition.NodeID{"n3"}
@@ -266,26 +275,26 @@ var findingCases = map[string]struct {
 	}, "critical not-placed", []string{"waits for 3 nodes, has 1", "expect-nodes"}},
 	"frozen map": {func(s *scene) {
 		s.leader.FrozenMap = &FrozenMap{FrozenPartitions: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
-		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // recover-map does not ask for its approval
+		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // holdfast recover map does not ask for its approval
 		s.silence(2)
-	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover-map`", "1 partition is frozen", "partition-3", "1 node serves no requests before the recovery: n2", "has not reported its replicas: n3"}},
+	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover map`", "1 partition is frozen", "partition-3", "1 node serves no requests before the recovery: n2", "has not reported its replicas: n3"}},
 	"start that waits": {func(s *scene) {
 		s.kill(2)
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", Store: 0xaa, AddressChanged: true}}
-	}, "warning start-waits", []string{"`holdfast accept-start n2 --store 00000000000000aa`", "3 partitions have fewer"}},
+	}, "warning start-waits", []string{"`holdfast recover node n2 --store 00000000000000aa`", "3 partitions have fewer"}},
 	"starts that need no decision": {func(s *scene) {
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}, {Node: "n9", Conflicting: true, Approved: true}}
 	}, "", nil},
 	"many starts that wait": {func(s *scene) {
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n7", AddressChanged: true}, {Node: "n8", AddressChanged: true}, {Node: "n9", Conflicting: true}}
-	}, "warning start-waits, warning start-waits", []string{"n7 and n8", "`holdfast accept-start --all`", "different histories", "holdfast accept-start n9"}},
+	}, "warning start-waits, warning start-waits", []string{"n7 and n8", "`holdfast recover node --all`", "different histories", "holdfast recover node n9"}},
 
 	"stuck move": {func(s *scene) {
 		s.leader.Moves.Moves = []mapjson.Move{{Move: partition.Move{Partition: 2, From: "n1", To: "n3"}, StuckReason: "no progress for 42s"}, {}}
 	}, "warning stuck-move", []string{"1 move is stuck", "from n1 to n3: no progress for 42s", "network of n3", "`holdfast moves cancel partition-2`", "10 minutes"}},
-	"paused moves": {func(s *scene) { s.m.Rebalance.Paused = true }, "info moves-paused", []string{"`holdfast resume`"}},
+	"paused moves": {func(s *scene) { s.m.Rebalance.Paused = true }, "info moves-paused", []string{"`holdfast moves resume`"}},
 	"no moves allowed": {func(s *scene) { s.m.Rebalance.MaxConcurrentMoves = 0 },
-		"info moves-paused", []string{"`holdfast throttle 33554432 --max-concurrent-moves 4096 --max-concurrent-moves-per-node 4`"}},
+		"info moves-paused", []string{"`holdfast moves throttle 32MiB --max-concurrent-moves 4096 --max-concurrent-moves-per-node 4`"}},
 
 	"certificate of a node": {func(s *scene) { s.stats(2).CertificateExpires = s.now.Add(12 * day) }, "info certificate-expiring", []string{
 		"The certificate of node n2 expires in 12 days", "`holdfast cert create-node n2 10.0.0.2 --certs-dir n2 --ca-key ca/ca.key --overwrite`",
@@ -356,7 +365,7 @@ var findingCases = map[string]struct {
 		for _, n := range []int{1, 3, 4} {
 			s.node(n).CorruptReplicas = []partition.ID{1}
 		}
-	}, "critical corrupt-replica", []string{"1 partition has no intact replica: partition-1", "`holdfast salvage`"}},
+	}, "critical corrupt-replica", []string{"1 partition has no intact replica: partition-1", "`holdfast recover salvage`"}},
 	"damaged primary beside eligible replicas": {func(s *scene) {
 		p := &s.m.Partitions[0]
 		p.Eligible = p.Replicas[1:]
@@ -368,10 +377,10 @@ var findingCases = map[string]struct {
 		p.Eligible = p.Replicas[1:]
 		p.Replicas = p.Replicas[:1]
 		s.node(2).UnverifiedReplicas = []partition.ID{0}
-	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast unsafe-recover --all-lost`"}},
+	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast recover partition --all --allow-data-loss`"}},
 	"node that returns with lost writes": {func(s *scene) {
 		s.stats(2).PreservedReplicas = partition.MaxPartitions
-	}, "warning preserved-replica", []string{"Node n2 is back with writes", "384 replicas are preserved", "`holdfast quarantine list`", "`holdfast salvage`"}},
+	}, "warning preserved-replica", []string{"Node n2 is back with writes", "384 replicas are preserved", "`holdfast quarantine list`", "`holdfast recover salvage`"}},
 	"corrupt replica that was replaced": {func(s *scene) {
 		s.happened(corruptionRetention, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})

@@ -45,6 +45,7 @@ func findingsToRecord(f *facts) []Finding {
 	s := diagnose(f)
 	report := f.bestReport()
 	findings := slices.DeleteFunc(s.Findings, report.hasEventsByServer)
+	findings = slices.DeleteFunc(findings, func(f Finding) bool { return f.Code == nodeUnknown }) // nothing has happened yet
 	for _, c := range report.Conditions {
 		if slices.Contains(s.superseded, c.Code) {
 			findings = append(findings, Finding{Code: c.Code, Severity: Info})

@@ -35,6 +35,23 @@ func (d *diagnosis) listWithHosts(ids []partition.NodeID) string {
 	return list(names)
 }
 
+// checkUnknownNodes reports the nodes that the coordinators consider neither live nor down yet.
+func (d *diagnosis) checkUnknownNodes() {
+	nodes := d.nodesWhere(func(n *Node) bool { return n.State == unknown && !d.explained[n.ID] })
+	if len(nodes) == 0 {
+		return
+	}
+	d.addCause(Finding{
+		Code: nodeUnknown, Severity: Warning, Nodes: nodes, Runbook: "A process died",
+		Title:  fmt.Sprintf("The coordinators do not know yet whether %s %s.", list(nodes), english.PluralWord(len(nodes), "runs", "run")),
+		Detail: "They wait for a first heartbeat after the start of a node or coordinator, and after an election.",
+		ToDo:   "Wait a few seconds.", Wait: "Within 10 s, each node counts as live or as down.",
+	})
+}
+
+// nodeUnknown is the code of the finding of checkUnknownNodes.
+const nodeUnknown = "node-unknown"
+
 // checkAbsentNodes reports all nodes that are not live in one finding, with the partitions that they leave
 // under-replicated.
 func (d *diagnosis) checkAbsentNodes() {
@@ -58,13 +75,14 @@ func (d *diagnosis) checkAbsentNodes() {
 		d.add(d.withEffects(d.nodesDown(down, affected), affected))
 	}
 	if len(replaced) > 0 {
+		removals := d.eachNode(replaced, func(n *Node) string {
+			return fmt.Sprintf("If %s will not return: `holdfast remove %[1]s --lost`.", n.ID)
+		})
 		d.add(Finding{
 			Code: "node-replaced", Severity: Info, Nodes: replaced, Runbook: "A machine was replaced",
 			Title: nodesAre(replaced) + " down, and other nodes have " + english.PluralWord(len(replaced), "its", "their") + " replicas.",
-			ToDo: d.eachNode(replaced, func(n *Node) string {
-				return fmt.Sprintf("If %s will not return: `holdfast remove %[1]s --lost`.", n.ID)
-			}),
-			Wait: "A node that returns gets replicas again.",
+			ToDo:  cmp.Or(d.ifSilent(replaced, removals), "Nothing."),
+			Wait:  "A node that returns gets replicas again.",
 		})
 	}
 }
@@ -81,7 +99,8 @@ func (d *diagnosis) nodesDown(down []partition.NodeID, affected []underReplicate
 	case slices.ContainsFunc(affected, func(p underReplicatedPartition) bool { return !p.canRead }):
 		f.Runbook = "A partition has no primary"
 	case d.isAllServed():
-		f.ToDo += fmt.Sprintf(" If the machine is permanently gone: `holdfast remove %s --lost`.", english.PluralWord(len(down), string(down[0]), "NODE"))
+		removal := fmt.Sprintf("If the machine is permanently gone: `holdfast remove %s --lost`.", english.PluralWord(len(down), string(down[0]), "NODE"))
+		f.ToDo = sentences(f.ToDo, d.ifSilent(down, removal))
 	}
 	if s := d.local.Map.Settings; s.MinInSync == s.ReplicationFactor && s.MinInSync > 1 {
 		f.Detail += fmt.Sprintf(" `min-in-sync` is %d, so a write needs every replica.", s.MinInSync)
@@ -239,7 +258,7 @@ func (d *diagnosis) checkCorruptReplicas() {
 		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
 			return fmt.Sprintf("%s has %s: %s.", n.ID, plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas"), list(n.CorruptReplicas))
 		})
-		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. `holdfast partitions --partition %v` shows the other replicas. If all are corrupt, keep their directories for `holdfast salvage`.",
+		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. `holdfast partitions --partition %v` shows the other replicas. If all are corrupt, keep their directories for `holdfast recover salvage`.",
 			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
 		f.Wait = "A corrupt replica is replaced as soon as an intact one with all writes is live. The last copy is kept."
 		if ids := d.withoutIntactReplica(); len(ids) > 0 {
@@ -266,7 +285,7 @@ func (d *diagnosis) checkCorruptReplicas() {
 			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
 		})
 		f.ToDo = fmt.Sprintf(cause+" To see the damaged files: `holdfast quarantine list --server %s`.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
-		f.Wait = "The damaged replicas have been removed, unless `unsafe-recover` has accepted them. A last copy stays in the quarantine for `holdfast salvage`. This note ends after an hour."
+		f.Wait = "The damaged replicas have been removed, unless a recovery with `--allow-data-loss` has accepted them. A last copy stays in the quarantine for `holdfast recover salvage`. This note ends after an hour."
 		d.addCause(f)
 	}
 }

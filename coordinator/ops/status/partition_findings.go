@@ -115,17 +115,18 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool { return slices.Contains(nodes, id) })
 	// The finding explains these partitions, so no other one claims that they catch up.
 	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool { return slices.Contains(waiting, p.ID) })
+	start := fmt.Sprintf("Start %s. One more replica of each partition is enough.", list(awaited))
 	f := Finding{
 		Code: "unverified-replica", Severity: Critical, Nodes: nodes, Runbook: "A restarted node waits for another replica",
 		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
 		Detail: sentences("A node cannot tell whether its WAL has lost the last writes.", partitionsHave(waiting, "no in-sync or eligible replica to compare it with")),
-		ToDo:   fmt.Sprintf("Start %s. One more replica of each partition is enough. If they are permanently gone, accept the risk: `holdfast unsafe-recover --all-lost`, which asks first.", list(awaited)),
+		ToDo:   sentences(start, d.ifSettled("If they are permanently gone, accept the risk: `holdfast recover partition --all --allow-data-loss`, which asks first.")),
 		Wait:   "These partitions serve nothing.",
-		Risk:   "If the end of the WAL is damaged, `unsafe-recover` loses the last acknowledged writes.",
+		Risk:   "If the end of the WAL is damaged, `--allow-data-loss` loses the last acknowledged writes.",
 	}
 	switch suspect := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 && !n.IntactWAL }); {
 	case len(suspect) == 0:
-		f.ToDo = fmt.Sprintf("Start %s. One more replica of each partition is enough. Or end the wait now: `holdfast recover`.", list(awaited))
+		f.ToDo = sentences(start, d.ifSettled("Or end the wait now: `holdfast recover partition --all`."))
 		f.Wait = fmt.Sprintf("These partitions serve nothing. If enough nodes run for writes, the wait ends %v after the restart.", time.Duration(d.report.ReplaceAfter))
 		f.Risk = "The WAL shows no sign of damage. The end of the wait loses writes only if the disk has silently lost synced data."
 	case d.local.Map.ClusterVersion >= partition.ClusterVersion3:
@@ -148,7 +149,7 @@ func (d *diagnosis) checkPreservedReplicas() {
 		Code: "preserved-replica", Severity: Warning, Nodes: nodes, Runbook: "A node returns with writes that a partition lacks",
 		Title:  nodesAre(nodes) + " back with writes that the cluster lacks. They may never have been acknowledged.",
 		Detail: plural(count, "replica is", "replicas are") + " preserved in the quarantine. `holdfast quarantine list` names the partitions.",
-		ToDo:   fmt.Sprintf("Read the copies with `holdfast salvage`, and write again what you need. Then run `holdfast quarantine empty` on %s.", list(nodes)),
+		ToDo:   fmt.Sprintf("Read the copies with `holdfast recover salvage`, and write again what you need. Then run `holdfast quarantine empty` on %s.", list(nodes)),
 		Wait:   "The copies keep their disk space.",
 		Risk:   "Usually these writes were in progress at the crash. Otherwise another disk has lost acknowledged writes.",
 	})
@@ -169,7 +170,7 @@ func (d *diagnosis) isAllServed() bool {
 // blocksRequests reports whether requests may fail because of a node that no failover removes yet: not all nodes
 // reach its primaries, or restarted coordinators still wait for its first heartbeat.
 func blocksRequests(n *Node) bool {
-	return (n.Primaries > 0 && len(n.UnreachableFrom) > 0) || (n.Replicas > 0 && n.State == "unknown")
+	return (n.Primaries > 0 && len(n.UnreachableFrom) > 0) || (n.Replicas > 0 && n.State == unknown)
 }
 
 // awaitsSolePrimary reports whether an eligible replica runs, and needs an operator to take over (rule C5).
@@ -232,7 +233,7 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 		f.Title = sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
 		f.Risk = sentences("Acknowledged writes may exist only on the missing replicas. Keep their data directories.", f.Risk)
 		if slices.ContainsFunc(affected, d.awaitsSolePrimary) {
-			f.ToDo = sentences(f.ToDo, "To serve without the last primary, make sure that its process is stopped, and run `holdfast recover`.")
+			f.ToDo = sentences(f.ToDo, d.ifSettled("To serve without the last primary, make sure that its process is stopped, and run `holdfast recover partition --all`."))
 		}
 	case len(unwritable) > 0:
 		f.Severity = Critical
@@ -288,7 +289,7 @@ func (d *diagnosis) checkOtherPartitions() {
 	}
 	f := Finding{
 		Code: "under-replicated", Severity: Warning, Title: "Replicas are catching up.", Runbook: "A replica does not catch up",
-		ToDo: "If it lasts, check the network between the nodes. `holdfast partitions` names the learners, and `holdfast throttle RATE` lets them copy faster.",
+		ToDo: "If it lasts, check the network between the nodes. `holdfast partitions` names the learners, and `holdfast moves throttle RATE` lets them copy faster.",
 		Wait: "Each replica is in sync as soon as it has all writes.",
 	}
 	active := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active })
@@ -297,7 +298,8 @@ func (d *diagnosis) checkOtherPartitions() {
 		f.Code = "no-primary"
 		f.Title = "No replica can become primary."
 		f.Runbook = "A partition has no primary"
-		f.ToDo = "Start the nodes that had the partitions without a primary. If their files are damaged, save the rest with `holdfast salvage`. If their data is lost: `holdfast unsafe-recover --all-lost`, which asks first."
+		f.ToDo = sentences("Start the nodes that had the partitions without a primary. If their files are damaged, save the rest with `holdfast recover salvage`.",
+			d.ifSettled("If their data is lost: `holdfast recover partition --all --allow-data-loss`, which asks first."))
 		f.Wait = "Only a replica that has every acknowledged write becomes primary without an operator."
 	case len(active) < factor:
 		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.", plural(len(active), "active node", "active nodes"), factor)
@@ -351,7 +353,7 @@ func (d *diagnosis) checkMoves() {
 	}
 	if d.out.Rebalance.Paused {
 		d.add(Finding{
-			Code: "moves-paused", Severity: Info, Title: "Moves are paused.", ToDo: "To end the pause: `holdfast resume`.",
+			Code: "moves-paused", Severity: Info, Title: "Moves are paused.", ToDo: "To end the pause: `holdfast moves resume`.",
 			Wait: "Moves in progress finish, and no new one begins.",
 		})
 	}

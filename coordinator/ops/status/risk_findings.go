@@ -54,7 +54,7 @@ func (d *diagnosis) checkZones() {
 		}),
 		ToDo: fmt.Sprintf("Run nodes in at least %d zones, and check the `--zone` of each.",
 			(m.Settings.ReplicationFactor+spare-1)/spare),
-		Wait: "If there are enough zones, moves spread the replicas: see `holdfast plan`.",
+		Wait: "If there are enough zones, moves spread the replicas: see `holdfast moves plan`.",
 		Risk: "Those partitions reject writes until the zone returns, or other nodes get its replicas.",
 	})
 }

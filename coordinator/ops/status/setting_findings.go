@@ -115,8 +115,8 @@ func (d *diagnosis) checkSettings() {
 		usual := partition.DefaultRebalance
 		d.add(Finding{
 			Code: "moves-paused", Severity: Info, Title: "No move can begin, because a limit of moves is 0.", Runbook: settingsRunbook,
-			ToDo: fmt.Sprintf("To allow moves again: `holdfast throttle %d --max-concurrent-moves %d --max-concurrent-moves-per-node %d`.",
-				r.Throttle, usual.MaxConcurrentMoves, usual.MaxConcurrentMovesPerNode),
+			ToDo: fmt.Sprintf("To allow moves again: `holdfast moves throttle %s --max-concurrent-moves %d --max-concurrent-moves-per-node %d`.",
+				sizeArgument(r.Throttle), usual.MaxConcurrentMoves, usual.MaxConcurrentMovesPerNode),
 		})
 	}
 	if servers := d.insecureServers(); len(servers) > 0 {

@@ -84,7 +84,7 @@ func (d *diagnosis) checkUnplacedPartitions() {
 		Detail: each(unplaced, func(u partition.Unplaced) string {
 			return fmt.Sprintf("%v needs %s, because %s.", u.Partition, byteSize(u.Bytes), u.Reason)
 		}),
-		ToDo: "Add a node, enlarge a disk, or delete keys. If nodes have zones, add the space in the zone that lacks it. `holdfast plan` names the nodes without space.",
+		ToDo: "Add a node, enlarge a disk, or delete keys. If nodes have zones, add the space in the zone that lacks it. `holdfast moves plan` names the nodes without space.",
 		Wait: "The copy begins as soon as it fits above a node's `--disk-headroom`.",
 		Risk: "Repairs and drains do not end. When disks are full, writes get status 507.",
 	})

@@ -32,7 +32,7 @@ type Status struct {
 	Served   Served          `json:"served"`
 	Backups  *Backups        `json:"backups,omitempty"` // nil without a schedule
 	Nodes    []Node          `json:"nodes"`
-	// WaitingStarts are the starts of nodes that wait for holdfast accept-start.
+	// WaitingStarts are the starts of nodes that wait for holdfast recover node.
 	WaitingStarts []state.UnsettledIncarnation `json:"waiting_starts"`
 	Rebalance     partition.RebalanceSettings  `json:"rebalance"`
 	Moves         []Move                       `json:"moves"`
@@ -116,7 +116,7 @@ type CoordinatorReport struct {
 // isFromLeader reports whether the leader has made the report.
 func (r *CoordinatorReport) isFromLeader() bool { return r.ID == r.Cluster.Leader }
 
-// FrozenMap says what a map that waits for holdfast recover-map lacks. admin.MapRecovery explains the fields.
+// FrozenMap says what a map that waits for holdfast recover map lacks. admin.MapRecovery explains the fields.
 type FrozenMap struct {
 	FrozenPartitions []partition.ID     `json:"frozen_partitions"`
 	Waiting          []partition.NodeID `json:"waiting"`

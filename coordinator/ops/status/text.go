@@ -8,22 +8,30 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
+	"github.com/fvbommel/sortorder"
+
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // maxListed is how many partitions, moves or servers a sentence lists.
 const maxListed = 8
 
-// list returns the first items for a sentence, and the number of the others: "n1, n2 and n3".
+// list returns the first items in natural order for a sentence, and the number of the others: "n1, n2 and n10".
 func list[T any](items []T) string {
-	var names []string
-	for _, item := range items[:min(len(items), maxListed)] {
-		names = append(names, fmt.Sprint(item))
+	names := make([]string, len(items))
+	for i, item := range items {
+		names[i] = fmt.Sprint(item)
 	}
+	slices.SortFunc(names, sortorder.NaturalCompare)
+	names = names[:min(len(names), maxListed)]
 	if more := len(items) - maxListed; more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
 	return english.WordSeries(names, "and")
 }
+
+// compareNodes is the natural order of nodes: n2 comes before n10.
+func compareNodes(a, b partition.NodeID) int { return sortorder.NaturalCompare(string(a), string(b)) }
 
 // each returns the sentences about the first items, and says how many are left out.
 func each[T any](items []T, describe func(T) string) string {
@@ -68,4 +76,17 @@ func duration(d time.Duration) string {
 		return fmt.Sprintf("%d hours", d.Round(time.Hour)/time.Hour)
 	}
 	return fmt.Sprintf("%d days", d.Round(day)/day)
+}
+
+// sizeArgument returns an exact number of bytes as commands take it: "32MiB".
+func sizeArgument(bytes int64) string {
+	switch {
+	case bytes == 0:
+		return "0"
+	case bytes%(1<<20) == 0:
+		return fmt.Sprintf("%dMiB", bytes>>20)
+	case bytes%(1<<10) == 0:
+		return fmt.Sprintf("%dKiB", bytes>>10)
+	}
+	return fmt.Sprintf("%dB", bytes)
 }

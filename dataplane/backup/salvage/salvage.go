@@ -1,6 +1,6 @@
 // Package salvage merges what remains in the data directories of stopped nodes, when no replica is
 // intact. It decides which values are certain: committed, and neither replaced nor deleted since.
-// The command holdfast salvage calls it. It never writes. dataplane/internal/storage/DESIGN.md#salvage has the rules.
+// The command holdfast recover salvage calls it. It never writes. dataplane/internal/storage/DESIGN.md#salvage has the rules.
 //
 // This package is not a supported API: it may change in any release.
 package salvage

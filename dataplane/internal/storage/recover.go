@@ -14,7 +14,7 @@ import (
 // corruptWALHelp ends the errors about a corrupt WAL. The text tells the operator what to do.
 const corruptWALHelp = "acknowledged records may be lost, so the node cannot use this data directory. Keep it: it may have the last copy of some keys. " +
 	"If holdfast status shows a primary on another node for every partition, rename the directory and start the node again. " +
-	"Otherwise start the other nodes, or save the data with holdfast salvage"
+	"Otherwise start the other nodes, or save the data with holdfast recover salvage"
 
 // recoverReplicas reads the partition files and replays the WAL.
 func (e *Engine) recoverReplicas() (err error) {

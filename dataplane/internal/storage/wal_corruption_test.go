@@ -90,7 +90,7 @@ func wantOpenRejected(t *testing.T, dir, file string) {
 		}
 		return
 	}
-	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "holdfast salvage") {
+	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "holdfast recover salvage") {
 		t.Errorf("open returns %v, want ErrCorrupt with %s and what to do", err, file)
 	}
 }

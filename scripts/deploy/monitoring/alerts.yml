@@ -290,7 +290,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The partition map of {{ $labels.job }} is frozen.
-          description: The coordinators lack the current map, and replace no failed node. Run holdfast recover-map --dry-run.
+          description: The coordinators lack the current map, and replace no failed node. Run holdfast recover map --dry-run.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#most-coordinators-are-lost
 
   - name: holdfast-disks

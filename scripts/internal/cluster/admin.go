@@ -69,7 +69,15 @@ func (a *AdminCommand) send(ctx context.Context, to *Member) error {
 	return fmt.Errorf("%s: POST %s: %d %.200s", to.Name, a.Path, response.Status, response.Body)
 }
 
-// RunCommand runs a command of the binary, such as "throttle 0", at the first node of a cluster without certificates.
+// LiftThrottle lets moves copy at any rate. It uses HTTP, because the name of the command depends on the release.
+func (c *Cluster) LiftThrottle(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	command := &AdminCommand{Path: "/v1/rebalance", Body: `{"throttle": 0}`}
+	return c.Wait(ctx, "the throttle is lifted", func(ctx context.Context) error { return c.Send(ctx, command) })
+}
+
+// RunCommand runs a command of the binary, such as "compact", at the first node of a cluster without certificates.
 func (c *Cluster) RunCommand(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, c.Options.Binary, args...)
 	cmd.Env = append(cmd.Environ(), "HOLDFAST_SERVER="+c.Nodes[0].HTTP)

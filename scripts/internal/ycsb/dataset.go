@@ -146,10 +146,11 @@ func (d *Dataset) fill(ctx context.Context, c *cluster.Cluster) error {
 // replicate copies the data of the first node to all others. That is faster than a fill of all nodes.
 func replicate(ctx context.Context, c *cluster.Cluster) error {
 	c.Options.Replicas = len(c.Nodes)
-	for _, command := range [][]string{{"settings", "set", "replication-factor", strconv.Itoa(len(c.Nodes))}, {"throttle", "0"}} {
-		if err := c.RunCommand(ctx, command...); err != nil {
-			return err
-		}
+	if err := c.RunCommand(ctx, "settings", "set", "replication-factor", strconv.Itoa(len(c.Nodes))); err != nil {
+		return err
+	}
+	if err := c.LiftThrottle(ctx); err != nil {
+		return err
 	}
 	return c.WaitBalanced(ctx)
 }

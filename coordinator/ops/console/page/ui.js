@@ -22,8 +22,10 @@ export const isLive = (node) => !['unreachable', 'suspected'].includes(node.stat
 export const count = (n) => Math.round(n).toLocaleString('en');
 export const plural = (n, one, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
 export const sum = (values) => values.reduce((all, n) => all + n, 0);
+// naturally compares names so that n2 comes before n10.
+export const naturally = new Intl.Collator('en', { numeric: true }).compare;
 export const list = (names) => new Intl.ListFormat('en-GB').format(names);
-export const without = (nodes = []) => (nodes.length ? `, without ${nodes.length > 4 ? plural(nodes.length, 'node') : list(nodes)}` : '');
+export const without = (nodes = []) => (nodes.length ? `, without ${nodes.length > 4 ? plural(nodes.length, 'node') : list(nodes.toSorted(naturally))}` : '');
 const precise = (n) => (n && n < 10 ? n.toFixed(1) : count(n));
 export const rate = (n) => (n >= 1000 ? `${(n / 1000).toFixed(1)}k` : precise(n).replace(/^0\.0$/, '< 0.1'));
 export const millis = (n) => (n >= 1000 ? `${(n / 1000).toFixed(1)} s` : `${n < 1 ? n.toFixed(2) : precise(n)} ms`);

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// recoverUnsafely makes the node's copy the only one, with a new lineage, like unsafe-recover.
+// recoverUnsafely makes the node's copy the only one, with a new lineage, like an unsafe recovery.
 func (c *cluster) recoverUnsafely(id partition.NodeID, lineage uint32) {
 	c.t.Helper()
 	c.configure(func(conf *partition.Configuration) {

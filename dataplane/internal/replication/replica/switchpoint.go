@@ -64,7 +64,7 @@ func (r *replica) crossSwitchpoints() bool {
 	}
 	lineage := r.lineage
 	for _, s := range m.SwitchpointsOf(r.id) {
-		// The copy may have missed a holdfast new-lineage, so the last switchpoint counts whatever it began from.
+		// The copy may have missed a holdfast recover lineage, so the last switchpoint counts whatever it began from.
 		isMissed := s.From == lineage || s.To == r.conf.Lineage
 		if isMissed && r.logEnd().After(s.End) {
 			return r.preserve()

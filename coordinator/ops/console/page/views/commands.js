@@ -74,18 +74,18 @@ export const cancelCommand = (m) => ({
 export function rebalanceCommands({ paused, throttle }) {
   const path = '/v1/rebalance';
   const pause = {
-    name: 'Pause', title: 'Pause moves?', action: 'Pause', command: 'holdfast pause', path, body: () => ({ paused: true }),
+    name: 'Pause', title: 'Pause moves?', action: 'Pause', command: 'holdfast moves pause', path, body: () => ({ paused: true }),
     effects: ['No new move begins. The moves under way finish.', 'No replica of a node that stays down is rebuilt until you resume.'],
   };
   const resume = {
-    name: 'Resume', title: 'Resume moves?', action: 'Resume', command: 'holdfast resume', path, body: () => ({ paused: false }),
+    name: 'Resume', title: 'Resume moves?', action: 'Resume', command: 'holdfast moves resume', path, body: () => ({ paused: false }),
     effects: ['New moves begin when they are needed.'],
   };
   const kib = (v) => Math.ceil(v * 1024); // a tiny rate must not become 0, which means no limit
   const limit = {
     name: 'Throttle', title: 'Limit the rate of moves', action: 'Set the limit', path, body: (v) => ({ throttle: kib(v) * 1024 }),
     field: { label: 'Each node sends at most', value: throttle / MIB, unit: 'MiB/s', type: 'number', min: 0, step: 'any', required: true },
-    command: (v) => `holdfast throttle ${kib(v) % 1024 ? `${kib(v)}KiB` : `${kib(v) / 1024}${kib(v) ? 'MiB' : ''}`}`,
+    command: (v) => `holdfast moves throttle ${kib(v) % 1024 ? `${kib(v)}KiB` : `${kib(v) / 1024}${kib(v) ? 'MiB' : ''}`}`,
     effects: (v) => [
       v > 0 ? `A node sends 1 GiB in ${duration(1024e3 / v)}. 0 means no limit.` : 'Moves have no limit.',
       'The limit also spaces the starts of moves, so a low one delays even small replicas.',

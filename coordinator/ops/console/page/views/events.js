@@ -1,7 +1,7 @@
 // Events: what happened, newest first.
 import { useEvents } from '../api.js';
 import { Choice, Failure, Find, SEVERITIES, Prose, count, duration, go, html, link, nodeLink, partitionLink } from '../ui.js';
-import { plural, sentence, useState, when } from '../ui.js';
+import { naturally, plural, sentence, useState, when } from '../ui.js';
 
 const PAGE = 100;
 
@@ -66,7 +66,7 @@ function Subject({ e }) {
   const partition = /^partition-(\d+)$/.exec(e.subject), node = e.nodes.includes(e.subject);
   if (e.subjects?.size > 1) {
     const few = e.subjects.size <= 3 && e.kind !== 'move';
-    const names = few ? [...e.subjects].sort().join(', ') : (e.kind === 'node' ? plural(e.subjects.size, 'node') : 'several');
+    const names = few ? [...e.subjects].sort(naturally).join(', ') : (e.kind === 'node' ? plural(e.subjects.size, 'node') : 'several');
     return html`<a href=${link('events', { kind: e.kind })}>${names}</a>`;
   }
   if (partition) return partitionLink(partition[1]);

@@ -1,15 +1,14 @@
 // Nodes and moves: the nodes' stats, and what an operator does with them.
 import { useEvents, useLoad } from '../api.js';
 import { Bar, Facts, Find, SEVERITIES, Prose, Table, bytes, count, hasKeys, html, isLive, known, link } from '../ui.js';
-import { partitionLink, perSecond, percent, plural, seconds, useState } from '../ui.js';
+import { naturally, partitionLink, perSecond, percent, plural, seconds, useState } from '../ui.js';
 import { cancelCommand, nodeCommands, rebalanceCommands, useCommands } from './commands.js';
 import { EventList, concerns, fold } from './events.js';
 
 // MANY_NODES is the number of nodes above which the views show less of each.
 export const MANY_NODES = 12;
 
-const { compare } = new Intl.Collator('en', { numeric: true });
-export const sorted = (nodes) => nodes.toSorted((a, b) => compare(a.id, b.id));
+export const sorted = (nodes) => nodes.toSorted((a, b) => naturally(a.id, b.id));
 
 const findingsOf = (status, n) => status.findings.filter((f) => f.nodes?.includes(n.id));
 

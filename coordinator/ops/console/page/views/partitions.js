@@ -1,7 +1,7 @@
 // Partitions: one cell for each, and the path of a request for a key.
 import { useLoad, usePartitions } from '../api.js';
 import { Choice, Facts, Failure, Find, Table, bytes, count, go, hasKeys, html, isLive, known, link, list } from '../ui.js';
-import { nodeLink, perSecond, plural, useMemo, useState } from '../ui.js';
+import { naturally, nodeLink, perSecond, plural, useMemo, useState } from '../ui.js';
 import { label, parseLabel } from './data-bytes.js';
 import { routeOf } from './nodes.js';
 import { Grid, RequestPath } from './partition-drawings.js';
@@ -101,7 +101,7 @@ function States({ rows, show, onShow }) {
 
 const secondariesOf = (p) => p.inSync.filter((id) => id !== p.primary);
 const laggardsOf = (p) => [...p.replicas.filter((id) => id !== p.primary && !p.inSync.includes(id)), ...p.learners];
-const nodeLinks = (ids) => (ids.length ? ids.map((id, i) => html`${i ? ', ' : ''}${nodeLink(id)}`) : '–');
+const nodeLinks = (ids) => (ids.length ? ids.toSorted(naturally).map((id, i) => html`${i ? ', ' : ''}${nodeLink(id)}`) : '–');
 
 // columnsOf returns what both the list and the panel show about a partition.
 const columnsOf = (status) => [
@@ -146,7 +146,7 @@ function Details({ status, p, live, located, name }) {
       ${located && html`<li>${located.tag ? html`The hash tag <code>${label(located.tag)}</code>` : 'The key'} has slot ${count(located.slot)},
         ${' '}in partition-${p.id}.</li>`}
       ${hasKeys(status) && p.state !== 'none' && html`<li>${reader}</li>
-        <li>A write ${p.state === 'blocked' ? 'gets 503' : `is acknowledged when it is on the disk of ${list(p.inSync)}`}.</li>`}
+        <li>A write ${p.state === 'blocked' ? 'gets 503' : `is acknowledged when it is on the disk of ${list(p.inSync.toSorted(naturally))}`}.</li>`}
     </ul>
     <p class="more"><a href=${link('events', { about: `partition-${p.id}` })}>Events of this partition</a></p>`;
 }

@@ -67,7 +67,7 @@ func checkReports(p *coordinator.MapRecovery) error {
 	}
 	if len(p.UnapprovedNodes) > 0 {
 		return exitError{fmt.Errorf("nodes have the only replica of a partition and moved to another address: %s. "+
-			"If the process at the old address is permanently stopped, and the data directory is the original and not a copy: holdfast accept-start. "+
+			"If the process at the old address is permanently stopped, and the data directory is the original and not a copy: holdfast recover node. "+
 			"Otherwise start the node at its old address, or name it with --lost",
 			sortedNodes(p.UnapprovedNodes)), exitPrecondition}
 	}
@@ -110,11 +110,4 @@ func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
 	if len(p.Lost) > 0 && p.Settings.MinInSync > 1 {
 		fmt.Fprintln(w, "This assumes that min-in-sync was not lowered after the remaining nodes got their last map. If it was, any partition of a lost node may lose writes.")
 	}
-}
-
-type newLineageCommand struct{ adminFlags }
-
-// Run gives every partition a new lineage.
-func (c *newLineageCommand) Run(ctx context.Context, t *terminal) error {
-	return c.change(ctx, t, "/v1/new-lineage", nil, "Every partition has a new lineage. Earlier ETags match nothing, and watches begin again.")
 }

@@ -15,7 +15,7 @@ const restoredMapJSON = `{"frozen":true,"reports_revision":77,"version":50,"repo
 	"partitions":[{"id":3,"epoch":5,"adopted":9,"primary":"n2","replicas":["n1","n2"],"learners":[],"eligible":[],"may_lose":"%s"}],"done":%v}`
 
 // newRestoredCoordinator starts a coordinator with an old partition map. requests returns the bodies of
-// the requests for recover-map.
+// the requests for holdfast recover map.
 func newRestoredCoordinator(t *testing.T, missing, mayLose string) (url string, requests func() string) {
 	t.Helper()
 	var got []string
@@ -42,14 +42,14 @@ func TestRecoverMapAsksForConfirmation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		url, requests := newRestoredCoordinator(t, "", "the last writes")
-		if code, out, _ := execute(t, "", "recover-map", "--dry-run", "--server", url); code != 0 ||
+		if code, out, _ := execute(t, "", "recover", "map", "--dry-run", "--server", url); code != 0 ||
 			!strings.Contains(out, "epoch 5 in the map, 9 on the nodes; new primary n2, in sync n1, n2") || !strings.Contains(out, "possible data loss: the last writes") {
 			t.Errorf("--dry-run: got exit code %d: %s", code, out)
 		}
-		if code, _, errOut := execute(t, "no\n", "recover-map", "--server", url); code != exitNotApplied || !strings.Contains(errOut, "possible data loss: the last writes") {
+		if code, _, errOut := execute(t, "no\n", "recover", "map", "--server", url); code != exitNotApplied || !strings.Contains(errOut, "possible data loss: the last writes") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}
-		if code, out, errOut := execute(t, "yes\n", "recover-map", "--lost", "n7", "--lost", "n8", "--server", url); code != 0 || !strings.Contains(out, "recovered") {
+		if code, out, errOut := execute(t, "yes\n", "recover", "map", "--lost", "n7", "--lost", "n8", "--server", url); code != 0 || !strings.Contains(out, "recovered") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
 		want := strings.Join([]string{`{}`, `{}`, `{"lost":["n7","n8"]}`, `{"reports_revision":77,"lost":["n7","n8"],"confirm":true}`}, "\n")
@@ -63,7 +63,7 @@ func TestRecoverMapNeedsAllReports(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		url, requests := newRestoredCoordinator(t, `"n3"`, "")
-		code, _, errOut := execute(t, "yes\n", "recover-map", "--server", url)
+		code, _, errOut := execute(t, "yes\n", "recover", "map", "--server", url)
 		if code != exitPrecondition || !strings.Contains(errOut, "n3") || !strings.Contains(errOut, "--lost") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}

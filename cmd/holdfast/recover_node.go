@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-type acceptStartCommand struct {
+type recoverNodeCommand struct {
 	adminFlags
 	Node  string `arg:"" optional:"" help:"ID of the node, such as n1."`
 	Store string `env:"-" placeholder:"ID" limit:"16 hexadecimal digits" help:"Store ID of the data directory. Required if the coordinators rejected several directories."`
@@ -19,7 +19,7 @@ type acceptStartCommand struct {
 }
 
 // Run accepts a data directory that the coordinators rejected because they cannot verify it.
-func (c *acceptStartCommand) Run(ctx context.Context, t *terminal) error {
+func (c *recoverNodeCommand) Run(ctx context.Context, t *terminal) error {
 	switch {
 	case c.All && c.Node+c.Store != "":
 		return usageError(errors.New("--all takes no node and no --store"))
@@ -41,7 +41,7 @@ func (c *acceptStartCommand) Run(ctx context.Context, t *terminal) error {
 
 // acceptAll accepts the nodes at new addresses. A node with two histories, or with two directories, needs a
 // decision of its own.
-func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal) error {
+func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal) error {
 	current, err := c.getStatus(ctx)
 	if err != nil {
 		return err

@@ -39,16 +39,16 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 		}))
 		defer server.Close()
 		url = server.URL
-		if code, out, errOut := execute(t, "", "recover", "--partition", "5", "--server", url); code != 0 || !strings.Contains(out, "n2 is the primary, in epoch 8") {
+		if code, out, errOut := execute(t, "", "recover", "partition", "5", "--server", url); code != 0 || !strings.Contains(out, "n2 is the primary, in epoch 8") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
-		if code, _, errOut := execute(t, "no\n", "unsafe-recover", "--partition", "partition-5", "--server", url); code != exitNotApplied || !strings.Contains(errOut, tornTransactionsText) || !strings.Contains(errOut, "Possible data loss: the last writes") {
+		if code, _, errOut := execute(t, "no\n", "recover", "partition", "partition-5", "--allow-data-loss", "--server", url); code != exitNotApplied || !strings.Contains(errOut, tornTransactionsText) || !strings.Contains(errOut, "Possible data loss: the last writes") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}
-		if code, out, _ := execute(t, "yes\n", "unsafe-recover", "--partition", "5", "--server", url); code != 0 || !strings.Contains(out, "n2") {
+		if code, out, _ := execute(t, "yes\n", "recover", "partition", "5", "--allow-data-loss", "--server", url); code != 0 || !strings.Contains(out, "n2") {
 			t.Errorf("confirmed: got exit code %d: %s", code, out)
 		}
-		if code, _, _ := execute(t, "", "unsafe-recover", "--partition", "5", "--yes", "--json", "--server", url); code != 0 {
+		if code, _, _ := execute(t, "", "recover", "partition", "5", "--allow-data-loss", "--yes", "--json", "--server", url); code != 0 {
 			t.Errorf("--yes --json: got exit code %d, want 0", code)
 		}
 		want := []string{`POST /v1/recover {"partition":5}`, `POST /v1/unsafe-recover {"partition":5}`,
@@ -58,7 +58,7 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 			t.Errorf("got requests\n%s\nwant\n%s", strings.Join(requests, "\n"), strings.Join(want, "\n"))
 		}
 		status = http.StatusConflict
-		if code, _, errOut := execute(t, "", "recover", "--partition", "5", "--server", url); code != exitPrecondition || !strings.Contains(errOut, "not eligible") {
+		if code, _, errOut := execute(t, "", "recover", "partition", "5", "--server", url); code != exitPrecondition || !strings.Contains(errOut, "not eligible") {
 			t.Errorf("rejected: got exit code %d, want %d: %s", code, exitPrecondition, errOut)
 		}
 	})
@@ -90,7 +90,7 @@ func (l *clusterWithLostPartitions) ServeHTTP(w http.ResponseWriter, r *http.Req
 	var request recoveryRequest
 	if err := json.NewDecoder(r.Body).Decode(&request); err != nil || request.Partition == 3 {
 		w.WriteHeader(http.StatusConflict)
-		fmt.Fprintf(w, `{"code":"rejected","detail":"unsafe-recover %v: [n3] must report first"}`, request.Partition)
+		fmt.Fprintf(w, `{"code":"rejected","detail":"recover %v with data loss: [n3] must report first"}`, request.Partition)
 		return
 	}
 	if request.Confirm {
@@ -109,7 +109,7 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 		server := memnet.NewHTTPServer(l)
 		defer server.Close()
 		l.url = server.URL
-		command := []string{"unsafe-recover", "--all-lost", "--operation-id", "op", "--server", l.url}
+		command := []string{"recover", "partition", "--all", "--allow-data-loss", "--operation-id", "op", "--server", l.url}
 		code, _, errOut := execute(t, "no\n", command...)
 		if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, tornTransactionsText) || !strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
 			t.Errorf("not confirmed: got exit code %d, recovered %v: %s", code, l.done, errOut)
@@ -120,8 +120,8 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 			!strings.Contains(errOut, "partition-3: rejected: [n3] must report first") {
 			t.Errorf("got exit code %d, recovered %v, want %d, %v: %s%s", code, l.done, exitPrecondition, want, out, errOut)
 		}
-		for name, args := range map[string][]string{"both": {"--all-lost", "--partition", "5"}, "neither": nil} {
-			if code, _, errOut := execute(t, "", append([]string{"unsafe-recover", "--server", l.url}, args...)...); code != exitUsage {
+		for name, args := range map[string][]string{"both": {"--all", "5"}, "neither": nil} {
+			if code, _, errOut := execute(t, "", append([]string{"recover", "partition", "--allow-data-loss", "--server", l.url}, args...)...); code != exitUsage {
 				t.Errorf("%s: got exit code %d, want %d: %s", name, code, exitUsage, errOut)
 			}
 		}

@@ -12,12 +12,21 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-type planCommand struct {
+type movesCommand struct {
+	List     movesListCommand     `cmd:"" default:"withargs" help:"List the moves in progress."`
+	Cancel   movesCancelCommand   `cmd:"" help:"Cancel moves in progress, and delete their unfinished replicas."`
+	Plan     movesPlanCommand     `cmd:"" help:"Show which moves rebalancing would make next."`
+	Pause    movesPauseCommand    `cmd:"" help:"Start no new moves. Moves in progress finish."`
+	Resume   movesResumeCommand   `cmd:"" help:"End a pause."`
+	Throttle movesThrottleCommand `cmd:"" help:"Limit the traffic and the number of moves."`
+}
+
+type movesPlanCommand struct {
 	serverFlags
 }
 
 // Run shows the planned moves.
-func (c *planCommand) Run(ctx context.Context, t *terminal) error {
+func (c *movesPlanCommand) Run(ctx context.Context, t *terminal) error {
 	var plan mapjson.Plan
 	if err := c.getFromCoordinators(ctx, "/v1/plan", &plan); err != nil {
 		return err
@@ -48,15 +57,10 @@ func (c *planCommand) Run(ctx context.Context, t *terminal) error {
 		text += fmt.Sprintf(", %d in progress", plan.InProgress)
 	}
 	if plan.Paused {
-		text += "; moves are paused: holdfast resume ends the pause"
+		text += "; moves are paused: holdfast moves resume ends the pause"
 	}
 	_, err := fmt.Fprintln(t.out, text+".")
 	return err
-}
-
-type movesCommand struct {
-	List   movesListCommand   `cmd:"" default:"withargs" help:"List the moves in progress."`
-	Cancel movesCancelCommand `cmd:"" help:"Cancel moves in progress, and delete their unfinished replicas."`
 }
 
 type movesListCommand struct {
@@ -93,7 +97,7 @@ func (c *movesListCommand) Run(ctx context.Context, t *terminal) error {
 	r := moves.Rebalance
 	paused := ""
 	if r.Paused {
-		paused = " New moves are paused: holdfast resume ends the pause."
+		paused = " New moves are paused: holdfast moves resume ends the pause."
 	}
 	_, err = fmt.Fprintf(t.out, "%s in progress.%s Limits: %d moves at a time, %d for each node, %s.\n",
 		plural(len(moves.Moves), "move", "moves"), paused, r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode, throttleText(r.Throttle))
@@ -169,43 +173,37 @@ func (c *movesCancelCommand) Run(ctx context.Context, t *terminal) error {
 		partitions[i] = id
 	}
 	return c.change(ctx, t, "/v1/moves/cancel", map[string]any{"partitions": partitions},
-		"Cancelled. For 10 minutes, the destination nodes get only replicas that no other node can take. To stop all moves: holdfast pause")
+		"Cancelled. For 10 minutes, the destination nodes get only replicas that no other node can take. To stop all moves: holdfast moves pause")
 }
 
-type pauseCommand struct{ adminFlags }
+type movesPauseCommand struct{ adminFlags }
 
 // Run pauses rebalancing.
-func (c *pauseCommand) Run(ctx context.Context, t *terminal) error {
+func (c *movesPauseCommand) Run(ctx context.Context, t *terminal) error {
 	return c.change(ctx, t, "/v1/rebalance", partition.RebalanceChange{Paused: new(true)}, "Paused: no new moves start. Moves in progress finish.")
 }
 
-type resumeCommand struct{ adminFlags }
+type movesResumeCommand struct{ adminFlags }
 
 // Run ends a pause.
-func (c *resumeCommand) Run(ctx context.Context, t *terminal) error {
+func (c *movesResumeCommand) Run(ctx context.Context, t *terminal) error {
 	return c.change(ctx, t, "/v1/rebalance", partition.RebalanceChange{Paused: new(false)}, "Resumed: new moves start when they are needed.")
 }
 
-type throttleCommand struct {
+type movesThrottleCommand struct {
 	adminFlags
-	Rate                      string `arg:"" limit:"at least 64KiB, or 0 for no limit" help:"Bytes that each node sends for moves in a second, such as 32MiB. holdfast moves shows the current rate."`
-	MaxConcurrentMoves        int    `placeholder:"N" default:"-1" help:"Also limit the moves in progress in the cluster. -1: no change."`
-	MaxConcurrentMovesPerNode int    `placeholder:"N" default:"-1" help:"Also limit the moves in progress for each node. -1: no change."`
+	Rate                      rateLimit `arg:"" placeholder:"SIZE" limit:"at least 64KiB, or 0 for no limit" help:"Bytes that each node sends for moves in a second, such as 32MiB. holdfast moves shows the current rate."`
+	MaxConcurrentMoves        int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress in the cluster. -1: no change."`
+	MaxConcurrentMovesPerNode int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress for each node. -1: no change."`
 }
 
 // Run sets the limits on moves.
-func (c *throttleCommand) Run(ctx context.Context, t *terminal) error {
+func (c *movesThrottleCommand) Run(ctx context.Context, t *terminal) error {
 	if lowest := min(c.MaxConcurrentMoves, c.MaxConcurrentMovesPerNode); lowest < -1 {
 		return usageError(fmt.Errorf("a limit of %d moves: want 0 or more, or -1 for no change", lowest))
 	}
-	var rate byteSize
-	if c.Rate != "0" {
-		if err := rate.UnmarshalText([]byte(c.Rate)); err != nil {
-			return usageError(fmt.Errorf("rate: %w; or 0 for no limit", err))
-		}
-	}
-	change := partition.RebalanceChange{Throttle: new(int64(rate))}
-	result := "New limits: " + throttleText(int64(rate))
+	change := partition.RebalanceChange{Throttle: new(int64(c.Rate))}
+	result := "New limits: " + throttleText(int64(c.Rate))
 	if c.MaxConcurrentMoves >= 0 {
 		change.MaxConcurrentMoves = &c.MaxConcurrentMoves
 		result += fmt.Sprintf(", %d moves at a time", c.MaxConcurrentMoves)

@@ -13,14 +13,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-type salvageCommand struct {
+type recoverSalvageCommand struct {
 	Dirs      []directory `arg:"" name:"dir" help:"Data directories of all nodes, which must not run. The command changes nothing in them."`
 	Partition []string    `env:"-" placeholder:"N" computed:"all" help:"Salvage only these partitions: 5 or partition-5."`
 	Uncertain string      `env:"-" placeholder:"FILE" computed:"none" help:"New file for the values that may be stale, deleted or uncommitted, in the same format."`
 }
 
 // Run prints the certain values as an export, and lists what is uncertain on standard error. It asks no server.
-func (c *salvageCommand) Run(ctx context.Context, t *terminal) (err error) {
+func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error) {
 	var dirs []string
 	for _, dir := range c.Dirs {
 		dirs = append(dirs, string(dir))
@@ -64,7 +64,7 @@ func (c *salvageCommand) Run(ctx context.Context, t *terminal) (err error) {
 }
 
 // partitions parses --partition. count is the cluster's number of partitions, or 0 if it is unknown.
-func (c *salvageCommand) partitions(count int) (ids []partition.ID, err error) {
+func (c *recoverSalvageCommand) partitions(count int) (ids []partition.ID, err error) {
 	for _, text := range c.Partition {
 		id, err := partition.ParseID(text)
 		if err != nil {

@@ -33,10 +33,10 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 			io.WriteString(w, applied.body)
 		}))
 		defer server.Close()
-		if code, _, errOut := execute(t, "no\n", "accept-start", "--all", "--server", server.URL); code != exitNotApplied || accepted != nil || !strings.Contains(errOut, "must be permanently stopped") {
+		if code, _, errOut := execute(t, "no\n", "recover", "node", "--all", "--server", server.URL); code != exitNotApplied || accepted != nil || !strings.Contains(errOut, "must be permanently stopped") {
 			t.Errorf("not confirmed: got exit code %d, accepted %v: %s", code, accepted, errOut)
 		}
-		code, out, errOut := execute(t, "yes\n", "accept-start", "--all", "--server", server.URL)
+		code, out, errOut := execute(t, "yes\n", "recover", "node", "--all", "--server", server.URL)
 		if want := []string{"/v1/nodes/n1/accept-start", "/v1/nodes/n2/accept-start"}; code != exitOK || !slices.Equal(accepted, want) {
 			t.Errorf("got exit code %d, accepted %v, want %v: %s%s", code, accepted, want, out, errOut)
 		}

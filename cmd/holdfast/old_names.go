@@ -1,0 +1,55 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// oldCommands says what has replaced each command of release 0.2.0 that no longer exists.
+var oldCommands = map[string]string{
+	"plan":           "is now: holdfast moves plan",
+	"pause":          "is now: holdfast moves pause",
+	"resume":         "is now: holdfast moves resume",
+	"throttle":       "is now: holdfast moves throttle",
+	"unsafe-recover": "is now: holdfast recover partition --allow-data-loss, with a partition or --all",
+	"recover-map":    "is now: holdfast recover map",
+	"accept-start":   "is now: holdfast recover node",
+	"new-lineage":    "is now: holdfast recover lineage",
+	"salvage":        "is now: holdfast recover salvage",
+	"fork":           "was removed; for a test system, fill a new cluster with holdfast backup restore",
+	"coordinators mark-restored": "was removed; start new coordinators with empty directories and --cluster-id, then run holdfast recover map: " +
+		`see the runbook "Most coordinators are lost" in docs/operate/runbooks.md`,
+}
+
+// checkOldName returns an error that gives the new name if the words begin with an old command.
+func checkOldName(words []string) error {
+	for old, fate := range oldCommands {
+		if name := strings.Fields(old); slices.Equal(name, words[:min(len(name), len(words))]) {
+			return fmt.Errorf("%s %s", old, fate)
+		}
+	}
+	return nil
+}
+
+// checkOldRecover returns an error for recover without a subcommand, which release 0.2.0 accepted.
+func checkOldRecover(words []string) error {
+	lacksSubcommand := len(words) == 1 || (len(words) > 1 && strings.HasPrefix(words[1], "-"))
+	if lacksSubcommand && words[0] == "recover" {
+		return errors.New("recover needs a subcommand: partition, map, node, lineage or salvage. " +
+			"The former recover is now: holdfast recover partition, with a partition or --all")
+	}
+	return nil
+}
+
+// withoutConfigFlag returns the arguments from the command on. Only --config can precede a command.
+func withoutConfigFlag(args []string) []string {
+	switch {
+	case len(args) > 1 && args[0] == "--config":
+		return args[2:]
+	case len(args) > 0 && strings.HasPrefix(args[0], "--config="):
+		return args[1:]
+	}
+	return args
+}
