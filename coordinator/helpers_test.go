@@ -125,7 +125,7 @@ func nodeConfig(g *coordinatortest.Group, n int, own, accepted partition.Incarna
 	id := fmt.Sprintf("n%d", n)
 	return cluster.Config{
 		NodeID: partition.NodeID(id), Coordinators: g.PeerAddrs(), PeerAddr: id + ":1", HTTPAddr: id + ":2", Store: partition.StoreID(100 + n),
-		Incarnation: own, AcceptedIncarnation: accepted, LaterIncarnations: later, ManagesReplication: true, Network: g.Host(id),
+		Incarnation: own, AcceptedIncarnation: accepted, LaterIncarnations: later, UsesWrite: true, Network: g.Host(id),
 	}
 }
 

@@ -34,13 +34,12 @@ type Client struct {
 	closing sync.Once
 	closed  chan struct{}
 
-	current      atomic.Pointer[view]            // lookups use this map
-	deliveredMap atomic.Pointer[partition.Stamp] // the last map that OnMap handled
-	redelivery   chan struct{}                   // a signal lets the hooks see the current map again
-	partitions   partitionCache
-	nodes        atomic.Pointer[nodeList] // the last result of Nodes
-	metadata     atomic.Pointer[metadata]
-	leaving      atomic.Bool // heartbeats ask the coordinators for successors
+	current    atomic.Pointer[view] // lookups use this map
+	redelivery chan struct{}        // a signal lets the hooks see the current map again
+	partitions partitionCache
+	nodes      atomic.Pointer[nodeList] // the last result of Nodes
+	metadata   atomic.Pointer[metadata]
+	leaving    atomic.Bool // heartbeats ask the coordinators for successors
 
 	callbacks    callbacks
 	hooks        partitionHooks
@@ -50,7 +49,6 @@ type Client struct {
 	copies       localCopies
 	owners       owners
 	lease        nodeLease
-	releases     releases
 	kv           *kv // nil without a Config.Storage
 }
 
@@ -69,7 +67,7 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 		return nil, fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err)
 	}
 	c.start()
-	if config.NothingToCopy && !config.ManagesReplication {
+	if config.NothingToCopy {
 		c.log.Info("nothing to copy: learners on this node are promoted without a hook", "node", config.NodeID)
 	}
 	err = c.maps.WaitAccepted(ctx)
@@ -107,7 +105,6 @@ func newClient(ctx context.Context, config Config) *Client {
 	c := &Client{config: config, log: config.Logger, closed: make(chan struct{}), redelivery: make(chan struct{}, 1)}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.current.Store(&view{m: &partition.Map{}})
-	c.deliveredMap.Store(&partition.Stamp{})
 	c.metadata.Store(&metadata{values: maps.Clone(config.Metadata)})
 	c.hooks.init(c)
 	c.copyRequests.init(c)
@@ -115,7 +112,6 @@ func newClient(ctx context.Context, config Config) *Client {
 	c.leaderships.init(c)
 	c.owners.init(c)
 	c.lease.c = c
-	c.releases.c = c
 	c.maps = newMapClient(c)
 	return c
 }
@@ -128,10 +124,8 @@ func (c *Client) start() {
 		return
 	}
 	c.wg.Go(c.owners.run)
-	if !c.config.ManagesReplication {
-		c.wg.Go(c.copyRequests.run)
-		c.wg.Go(c.leaderships.run)
-	}
+	c.wg.Go(c.copyRequests.run)
+	c.wg.Go(c.leaderships.run)
 }
 
 // Map returns the newest known map. The map is never nil, and must not be modified. Before the first map
@@ -162,12 +156,6 @@ func (c *Client) namesSelf(m *partition.Map) bool {
 	return c.isSelf(n)
 }
 
-// Propose proposes a change to the coordinators, for an application with Config.ManagesReplication. It returns at
-// once. The proposal may be lost, so the caller resends the proposal until the map shows a higher epoch.
-// The coordinators take this node as the Proposer, whatever the change says. Only the primary of a
-// partition can add a learner to the in-sync replicas.
-func (c *Client) Propose(change partition.Change) { c.maps.Propose(mapclient.Proposal{Change: change}) }
-
 // Close disconnects from the coordinators. The map keeps the node, and the coordinators soon treat the
 // node as failed. Close cancels the contexts of the running hooks and waits until all hooks and other
 // callbacks have returned. If ctx is done first, the error names the callbacks that still run. Inside a callback,
@@ -184,7 +172,6 @@ func (c *Client) Close(ctx context.Context) error {
 		go func() {
 			_ = c.maps.Close(context.WithoutCancel(ctx)) // Close fails only if its context is done
 			c.wg.Wait()
-			c.releases.end()
 			c.hooks.waitDone()
 			if c.kv != nil {
 				c.kv.close()

@@ -241,7 +241,7 @@ func TestMapSurvivesCoordinatorOutage(t *testing.T) {
 		cur, _ := before.Partition(0)
 		change := partition.Change{Partition: 0, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas, Proposer: cur.Primary}
 		coordinatortest.Eventually(t, "a new epoch", func() bool {
-			nodes[0].Propose(change) // resending a change is harmless
+			cluster.Propose(nodes[0], change) // resending a change is harmless
 			now, _ := nodes[0].Map().Partition(0)
 			return now.Epoch == cur.Epoch+1
 		})
@@ -264,7 +264,7 @@ func TestStreamSwitchesCoordinator(t *testing.T) {
 		coordinatortest.Eventually(t, "n1 to see a change that n2 proposed", func() bool {
 			cur, _ := nodes[1].Map().Partition(3)
 			if cur.Epoch < want {
-				nodes[1].Propose(partition.Change{Partition: 3, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas})
+				cluster.Propose(nodes[1], partition.Change{Partition: 3, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas})
 			}
 			return changed() >= want
 		})

@@ -30,7 +30,7 @@ type CorruptReplica = mapclient.CorruptReplica
 type StoredReplica = partition.StoredReplica
 
 // Config is the configuration with which an application joins a cluster. NodeID and Coordinators
-// are required, and one of Storage, NothingToCopy, UsesWrite and ManagesReplication.
+// are required, and one of Storage, NothingToCopy and UsesWrite.
 //
 // The functions in a Config run on goroutines of the client. They may call all methods of the client, Close
 // too, but must not block. The client does not recover their panics, so a panic crashes the process.
@@ -116,22 +116,13 @@ type Config struct {
 	// empty reports. The client fills in MapVersion and Learners if they are zero.
 	Report func() Report
 	// OnMap is called with new maps, in order and on one goroutine. If several maps arrive during a call, only
-	// the newest one follows. During a call, no hook is called for a new map. With ManagesReplication, the
-	// coordinators suspect the node if a call takes longer than a second.
+	// the newest one follows. During a call, no hook is called for a new map.
 	OnMap func(m *partition.Map)
-	// ManagesReplication says that the application replicates its partitions itself: it
-	// proposes changes of the in-sync replicas with Propose, and does not call Write.
-	// Otherwise the client of a partition's primary proposes a learner once the learner's
-	// hooks have returned nil. An application that replicates itself acknowledges no write with
-	// fewer in-sync replicas than the Configuration.MinInSync of the write's epoch.
-	ManagesReplication bool
 	// HookTimeout limits how long a hook, other than that of OnTakeover, runs without
 	// progress. Then its context is cancelled, and the client calls the hook again after the last call has returned. The
 	// hook of OnPartitionEvent reports progress with PartitionEvent.ReportProgress. Default 10
 	// minutes.
 	HookTimeout time.Duration
-	// ReleaseTimeout limits how long a handover waits for the hooks of OnRelease. Default 30 seconds.
-	ReleaseTimeout time.Duration
 	// NothingToCopy says that a new replica needs no data from the primary, because the
 	// application stores nothing or shares its storage. Learners are then promoted without a
 	// hook. Otherwise a node without hooks stays a learner, because an empty replica would
@@ -189,8 +180,8 @@ func (c Config) Validate() error {
 	if c.Weight != 0 {
 		errs = append(errs, c.Weight.Validate())
 	}
-	if c.HookTimeout < 0 || c.ReleaseTimeout < 0 {
-		errs = append(errs, fmt.Errorf("HookTimeout %v, ReleaseTimeout %v: want positive durations, or 0 for the defaults", c.HookTimeout, c.ReleaseTimeout))
+	if c.HookTimeout < 0 {
+		errs = append(errs, fmt.Errorf("HookTimeout %v: want a positive duration, or 0 for the default", c.HookTimeout))
 	}
 	if c.Store == 0 && !c.AcceptedIncarnation.IsZero() {
 		errs = append(errs, errors.New("AcceptedIncarnation is set without a Store"))
@@ -206,12 +197,12 @@ var errNoReplication = errors.New("the Config does not say how data is replicate
 func (c *Config) validateReplication() error {
 	host, port, _ := net.SplitHostPort(c.PeerAddr) // a malformed address has no port
 	switch {
-	case c.Storage == nil && !c.NothingToCopy && !c.UsesWrite && !c.ManagesReplication:
+	case c.Storage == nil && !c.NothingToCopy && !c.UsesWrite:
 		return errNoReplication
 	case c.Storage == nil:
 		return nil
-	case c.NothingToCopy, c.ManagesReplication, c.Store != 0, c.OnAccepted != nil, c.ClusterID != "", c.StoredReplicas != nil, c.CurrentReplicas != nil:
-		return errors.New("the client manages a Storage itself: leave NothingToCopy, ManagesReplication and the fields from Store to CurrentReplicas empty")
+	case c.NothingToCopy, c.Store != 0, c.OnAccepted != nil, c.ClusterID != "", c.StoredReplicas != nil, c.CurrentReplicas != nil:
+		return errors.New("the client manages a Storage itself: leave NothingToCopy and the fields from Store to CurrentReplicas empty")
 	case host == "", net.ParseIP(host).IsUnspecified(), port == "", port == "0":
 		return fmt.Errorf("PeerAddr %q: a Storage needs the host and the port at which the other servers reach this one", c.PeerAddr)
 	case c.Network == nil || transport.ReachesOtherMachines(c.Network):
@@ -238,7 +229,6 @@ func (c Config) withDefaults() Config {
 		c.Incarnation = partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomStore())}
 	}
 	c.HookTimeout = cmp.Or(c.HookTimeout, DefaultHookTimeout)
-	c.ReleaseTimeout = cmp.Or(c.ReleaseTimeout, DefaultReleaseTimeout)
 	if c.Clock == nil {
 		c.Clock = bootclock.Now
 	}

@@ -26,11 +26,8 @@ type copyTask struct {
 // remainsValid reports whether the copy stays valid in a new epoch. The primary decides
 // this: it identifies the copy by its sequence, and opens another one if this copy is
 // invalid. A new primary, or a new incarnation of the same one, does not know this copy.
-// With Config.ManagesReplication, no primary tracks the copy. Then the copy stays valid only in
-// the next epoch, because this node may have been in sync in an epoch that it missed.
-func (task *copyTask) remainsValid(cur *partition.Configuration, from *Node, managesReplication bool) bool {
-	return task.needed && cur.Lineage == task.event.New.Lineage && sameIncarnation(from, task.event.CopyFrom) &&
-		(!managesReplication || cur.Epoch == task.event.Epoch+1)
+func (task *copyTask) remainsValid(cur *partition.Configuration, from *Node) bool {
+	return task.needed && cur.Lineage == task.event.New.Lineage && sameIncarnation(from, task.event.CopyFrom)
 }
 
 // restart invalidates everything that was copied. sequence identifies the next copy; it is noSequence if

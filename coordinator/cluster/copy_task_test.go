@@ -66,7 +66,7 @@ func TestLearnerWithoutHooksIsNotPromoted(t *testing.T) {
 			for i := range n3.Map().Partitions { // the coordinators must ignore a proposal in the primary's name
 				p := &n3.Map().Partitions[i]
 				self, _ := n3.Self()
-				n3.Propose(partition.Change{
+				cluster.Propose(n3, partition.Change{
 					Partition: p.ID, Epoch: p.Epoch, Primary: p.Primary, Proposer: p.Primary, Reason: "test",
 					Replicas: append(slices.Clone(p.Replicas), partition.Replica{Node: "n3", Store: n3.Store()}),
 					Promoted: []partition.Promoted{{Node: "n3", Incarnation: self.Incarnation()}},
@@ -115,7 +115,7 @@ func TestCopyRestartsWithNewPrimary(t *testing.T) {
 		}
 		change := withPrimary(now, old.GetReplicas(now)[0].ID)
 		coordinatortest.Eventually(t, "the new primary", func() bool {
-			old.Propose(change)
+			cluster.Propose(old, change)
 			later, err := old.GetPartitionByID(p.Number)
 			return err == nil && later.Epoch > now.Epoch
 		})

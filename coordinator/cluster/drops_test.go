@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -179,12 +180,11 @@ func TestDropEndsLeadership(t *testing.T) {
 	})
 }
 
-// With Config.ManagesReplication, no primary opens the copy.
+// A late hint of the primary may open a copy while the drop hook runs.
 func TestCopyWaitsForDrop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newPrimary(t)
-		c.config.ManagesReplication = true
 		go c.deliverMaps()
 		proceed := make(chan bool)
 		running := ""
@@ -204,6 +204,8 @@ func TestCopyWaitsForDrop(t *testing.T) {
 			publishAndWait(c, mapAtEpoch(epoch, movedAway))
 			publishAndWait(c, mapAtEpoch(epoch+1, movedBack))
 		}
+		c.hooks.copyOpened(n2, protocol.CopyHint{Kind: protocol.CopyOpened, Epoch: 9, Sequence: 1})
+		synctest.Wait()
 		for _, want := range []string{"drop", "copy"} {
 			if running != want {
 				t.Errorf("got the %q hook, want the %s hook", running, want)

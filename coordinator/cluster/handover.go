@@ -21,7 +21,7 @@ func (c *Client) moveProposals() (proposals []mapclient.Proposal, waits bool) {
 	for i := range m.Moves {
 		switch change, wanted := c.changeForMove(m, &m.Moves[i]); {
 		case !wanted:
-		case change.Primary == c.config.NodeID || c.readyToHandOver(m, &m.Moves[i]):
+		case change.Primary == c.config.NodeID || c.leaderships.readyToHandOver(time.Now(), change.Partition):
 			proposals = append(proposals, mapclient.Proposal{Change: change})
 		default:
 			waits = true
@@ -30,25 +30,8 @@ func (c *Client) moveProposals() (proposals []mapclient.Proposal, waits bool) {
 	return proposals, waits
 }
 
-// readyToHandOver reports whether the application and the open writes allow a handover now.
-func (c *Client) readyToHandOver(m *partition.Map, v *partition.Move) bool {
-	p, placed := m.Partition(v.Partition)
-	return placed && c.releases.isDone(p, v.StartVersion) && c.leaderships.readyToHandOver(time.Now(), v.Partition)
-}
-
-// ChangeForMove returns the change that this node should propose as the partition's primary
-// to advance a rebalancing move: a handover to the successor, or the removal of the
-// outgoing replica. It returns false if there is none. ChangeForMove is for applications with
-// Config.ManagesReplication. Such an application proposes the change when its replication allows.
-func (c *Client) ChangeForMove(p *Partition) (partition.Change, bool) {
-	m := c.Map()
-	v, moving := m.Move(p.Number)
-	if !moving {
-		return partition.Change{}, false
-	}
-	return c.changeForMove(m, v)
-}
-
+// changeForMove returns the change with which this node, as the primary, advances a move: a handover to the
+// successor, or the removal of the outgoing replica.
 func (c *Client) changeForMove(m *partition.Map, v *partition.Move) (change partition.Change, wanted bool) {
 	p, placed := m.Partition(v.Partition)
 	if !placed || p.Primary != c.config.NodeID || !c.namesSelf(m) {

@@ -1,22 +1,24 @@
 package cluster
 
 import (
-	"context"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // The coordinators suspect a node that does not apply new maps. Lookups and Write apply a map at
-// once, so an OnMap that blocks does not matter, unless the application replicates by itself.
+// once, so an OnMap that blocks does not matter.
 func TestAppliedMap(t *testing.T) {
 	t.Parallel()
-	for manages, want := range map[bool]uint64{false: 5, true: 3} {
-		c := newClient(context.Background(), Config{ManagesReplication: manages})
-		c.current.Store(&view{m: &partition.Map{Version: 5}})
-		c.deliveredMap.Store(&partition.Stamp{Version: 3})
-		if got := (&layer{c: c}).AppliedMap().Version; got != want {
-			t.Errorf("with ManagesReplication %t: got version %d, want %d", manages, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		c := newPrimary(t)
+		c.config.OnMap = func(*partition.Map) { <-c.ctx.Done() }
+		go c.deliverMaps()
+		synctest.Wait()
+		publishAndWait(c, mapAtEpoch(6, nil))
+		if got := (&layer{c: c}).AppliedMap().Version; got != 6 {
+			t.Errorf("got version %d, want 6", got)
 		}
-	}
+	})
 }

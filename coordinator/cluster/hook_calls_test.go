@@ -39,7 +39,6 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 				g.Start()
 				c := config(g, 1)
 				c.NothingToCopy = true
-				c.ReleaseTimeout = time.Second
 				client := join(t, c)
 				waitPlaced(t, client)
 				p := partitionOf(t, client, 0)
@@ -53,7 +52,6 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 					return nil
 				}
 				client.OnTakeover(func(ctx context.Context, _ *cluster.Write) error { return run(ctx) })
-				client.OnReleaseEvent(func(ctx context.Context, _ cluster.ReleaseEvent) error { return run(ctx) })
 				client.OnPrimaryEvent(func(ctx context.Context, _ cluster.PrimaryEvent) error { return run(ctx) })
 				client.OnClusterHealth(func(cluster.Health) { _ = run(t.Context()) })
 				writing, cancel := context.WithTimeout(t.Context(), 2*time.Second)

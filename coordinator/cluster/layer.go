@@ -65,14 +65,8 @@ func (l *layer) TakeMap(next *partition.Map) {
 	c.leaderships.handleMap(v)
 }
 
-// AppliedMap implements mapclient.Layer. Lookups and Write use a new map at once, even while OnMap runs. An application
-// with Config.ManagesReplication learns its roles from OnMap.
-func (l *layer) AppliedMap() partition.Stamp {
-	if l.c.config.ManagesReplication {
-		return *l.c.deliveredMap.Load()
-	}
-	return l.c.Map().Stamp()
-}
+// AppliedMap implements mapclient.Layer. Lookups and Write use a new map at once, even while OnMap runs.
+func (l *layer) AppliedMap() partition.Stamp { return l.c.Map().Stamp() }
 
 // HealthChanged implements mapclient.Layer.
 func (l *layer) HealthChanged() { l.c.redeliver() }
@@ -81,7 +75,7 @@ func (l *layer) HealthChanged() { l.c.redeliver() }
 func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 	c := l.c
 	reply := protocol.CopyHints{From: c.incarnation(), To: m.From}
-	if m.To != reply.From || c.config.ManagesReplication {
+	if m.To != reply.From {
 		return reply
 	}
 	for _, hint := range m.List {
@@ -170,15 +164,12 @@ func (c *Client) deliverMaps() {
 		changed := c.maps.Changed()
 		m := c.Map()
 		isNew := m != last && m.Version > 0
+		last = m
 		if isNew && c.kv != nil {
 			_ = c.kv.identity.saveMap(c) // an error fences the server
 		}
 		if isNew && c.config.OnMap != nil {
 			c.callbacks.call("OnMap", func() { c.config.OnMap(m) })
-		}
-		if isNew {
-			c.deliveredMap.Store(new(m.Stamp()))
-			last = m
 		}
 		if isNew || again {
 			c.hooks.handleMap(m)

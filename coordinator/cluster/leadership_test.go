@@ -43,7 +43,7 @@ func allInSync(c *partition.Configuration) {
 
 // newPrimary returns the client of n1, without connections.
 func newPrimary(t *testing.T) *Client {
-	c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: first, NothingToCopy: true, HookTimeout: time.Minute, ReleaseTimeout: time.Minute})
+	c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: first, NothingToCopy: true, HookTimeout: time.Minute})
 	t.Cleanup(c.cancel)
 	c.publish(mapAtEpoch(5, nil))
 	return c

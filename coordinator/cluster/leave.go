@@ -46,7 +46,7 @@ const maxLeavePause = 5 * time.Second
 // planned stop, while the server still serves requests. Clients then need not wait until the coordinators
 // notice that the node is gone.
 //
-// First Leave runs the hooks of OnRelease. Then new writes wait. Once other nodes are the primaries,
+// New writes wait meanwhile. Once other nodes are the primaries,
 // Write returns ErrNotPrimary, and the server forwards the request. Open writes have a second to
 // end. The node stays in the map and may join again. Leave returns an error if ctx is done first, for
 // example because too few other replicas are in sync. In an ephemeral cluster, a partition whose
@@ -68,22 +68,18 @@ func (c *Client) Leave(ctx context.Context) error {
 // handOver pauses new writes, tells the coordinators that this node leaves, and waits for its
 // successors.
 func (c *Client) handOver(ctx context.Context) error {
-	began := time.Time{}
+	began := time.Now()
 	ticks := time.NewTicker(5 * time.Millisecond)
 	defer ticks.Stop()
 	for {
 		m := c.Map()
-		released := c.config.ManagesReplication || c.releases.allDone(m, forLeave)
-		if released && began.IsZero() {
-			began = time.Now()
-		}
 		if c.hasHandedOver(m) {
 			return nil
 		}
 		if err := c.Fenced(); err != nil {
 			return err
 		}
-		if released && (c.config.ManagesReplication || c.leaderships.pauseWrites(m, began.Add(maxLeavePause)) || time.Since(began) > maxHandoverPause) {
+		if c.leaderships.pauseWrites(m, began.Add(maxLeavePause)) || time.Since(began) > maxHandoverPause {
 			c.leaving.Store(true) // the next heartbeat says that the node leaves
 		}
 		select {

@@ -157,25 +157,3 @@ func TestPrimaryEvents(t *testing.T) {
 		})
 	})
 }
-
-// The application finishes its work before others become primary.
-func TestLeaveCallsReleaseHooks(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		_, nodes := newCluster(t)
-		p := partitionOf(t, nodes[0], nodes[0].GetPartitionsForNode("n1")[0].Number)
-		c := primaryOf(t, nodes, p.Number)
-		var called atomic.Int64
-		c.OnRelease(func(id partition.ID) {
-			if now, err := c.GetPartitionByID(id); err != nil || !c.IsPrimary(now) {
-				t.Errorf("%v is released when this node is not the primary any more", id)
-			}
-			called.Add(1)
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
-		defer cancel()
-		if err := c.Leave(ctx); err != nil || called.Load() == 0 {
-			t.Errorf("got %v after %d hooks, want at least one", err, called.Load())
-		}
-	})
-}

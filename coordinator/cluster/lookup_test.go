@@ -40,7 +40,7 @@ func TestPartitionIsSnapshotOfOneMap(t *testing.T) {
 		successor := before[0].ID
 		change := withPrimary(p, successor)
 		coordinatortest.Eventually(t, "the next primary", func() bool {
-			old.Propose(change)
+			cluster.Propose(old, change)
 			now, err := old.GetPartitionByID(p.Number)
 			return err == nil && now.Epoch > p.Epoch
 		})

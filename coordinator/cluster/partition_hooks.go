@@ -29,7 +29,7 @@ type PartitionEvent struct {
 	// Sequence separates the data to copy from new writes. The primary sends every write
 	// with this sequence or a higher one to this node. Every acknowledged write below it is
 	// in the primary's data. So the hook replaces all local data below Sequence by the
-	// primary's, and keeps the rest. Sequence is 0 with Config.ManagesReplication.
+	// primary's, and keeps the rest.
 	Sequence uint64
 
 	reportProgress func(byteProgress)
@@ -62,9 +62,6 @@ type PartitionHook func(ctx context.Context, e PartitionEvent) error
 // If the hook returns an error or panics, the hook is called again after a delay of 100 ms to 10
 // s. The hook is also called again, with a higher Sequence, if the copy may have become
 // incomplete. A hook that is registered late is called for the current copies too.
-//
-// With Config.ManagesReplication, the hook is called as soon as the map names this node as
-// a learner, and its result is not reported. The application itself proposes the change.
 func (c *Client) OnPartitionEvent(hook PartitionHook) {
 	c.hooks.mu.Lock()
 	c.hooks.mu.hooks = append(slices.Clip(c.hooks.mu.hooks), hook)
@@ -149,7 +146,7 @@ func (h *partitionHooks) startCopy(task *copyTask, m *partition.Map, cur, before
 		return
 	}
 	if cur.Epoch != task.event.Epoch || !task.needed {
-		if !task.remainsValid(cur, from, h.c.config.ManagesReplication) {
+		if !task.remainsValid(cur, from) {
 			task.restart(noSequence)
 		}
 		task.needed = true
@@ -175,7 +172,7 @@ func (h *partitionHooks) startWorker(task *copyTask) {
 
 // hasWork reports whether hooks of a partition must be called. The caller holds mu.
 func (h *partitionHooks) hasWork(task *copyTask) bool {
-	return task.needed && task.hooksDone < len(h.mu.hooks) && (task.event.Sequence != noSequence || h.c.config.ManagesReplication)
+	return task.needed && task.hooksDone < len(h.mu.hooks) && task.event.Sequence != noSequence
 }
 
 // copyOpened handles the primary's hint that a copy is open. It ends an earlier copy of the

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"weak"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -45,7 +46,7 @@ func countAlive(versions []version, wanted int) (partitions, nodes int) {
 // events, must not keep old maps in memory.
 func TestHooksDoNotRetainMaps(t *testing.T) {
 	t.Parallel()
-	c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}, ManagesReplication: true})
+	c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}})
 	defer c.hooks.waitDone()
 	defer c.cancel()
 	called := make(chan struct{}, 100)
@@ -74,6 +75,9 @@ func TestHooksDoNotRetainMaps(t *testing.T) {
 	for i := range changes {
 		versions = append(versions, versionOf(m))
 		c.hooks.handleMap(m)
+		for _, p := range m.Partitions {
+			c.hooks.copyOpened(protocol.IncarnationOf(&m.Nodes[1]), protocol.CopyHint{Partition: p.ID, Epoch: p.Epoch, Sequence: m.Version})
+		}
 		c.lifecycle.handleMap(m, Health{})
 		changed := m.Partitions[i%partitions]
 		restarted := m.Nodes[1]

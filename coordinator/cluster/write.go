@@ -97,9 +97,6 @@ func (c *Client) Write(ctx context.Context, p *Partition, function func(ctx cont
 	if p == nil {
 		return fmt.Errorf("write: %w", ErrNotPlaced)
 	}
-	if c.config.ManagesReplication {
-		return fmt.Errorf("write %s: an application with Config.ManagesReplication must not call Write", p.ID)
-	}
 	l, err := c.leaderships.leadership(p.Number)
 	switch {
 	case err != nil:

@@ -261,7 +261,7 @@ func TestSequencesGrowAcrossPrimaries(t *testing.T) {
 			}
 			change := withPrimary(now, next)
 			coordinatortest.Eventually(t, "the next epoch", func() bool {
-				primary.Propose(change)
+				cluster.Propose(primary, change)
 				later, err := primary.GetPartitionByID(p.Number)
 				return err == nil && later.Epoch > now.Epoch
 			})

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -37,8 +38,8 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 					}
 					return nil
 				})
-				p.client.OnRelease(func(id partition.ID) { // it still uses the data after its timeout
-					if !hookRuns && id == 0 {
+				p.client.OnPartitionChange(func(id string, _, _ *cluster.Node) { // the hook uses the data until it returns
+					if !hookRuns && id == "partition-0" {
 						<-proceed
 					}
 				})

@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	dropKinds  = []kind{{name: "with stores", hasStores: true}, {name: "in memory"}, {name: "ephemeral", ephemeral: true}, {name: "own replication", replicate: true}}
+	dropKinds  = []kind{{name: "with stores", hasStores: true}, {name: "in memory"}, {name: "ephemeral", ephemeral: true}}
 	leaseKinds = []kind{{name: "owners", hasStores: true, expiresLeases: true, isIdle: true}, {name: "ephemeral owners", ephemeral: true, expiresLeases: true}}
 )
 
@@ -134,9 +134,6 @@ func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 // run injects the faults, and then waits until the cluster has recovered.
 func (w *world) run() {
 	switch {
-	case w.kind.replicate:
-		w.fill()
-		w.every("moves", 300*time.Millisecond, w.advanceMoves)
 	case w.kind.expiresLeases && !w.kind.isIdle:
 		w.every("load", 100*time.Millisecond, w.load)
 	case !w.kind.isIdle:

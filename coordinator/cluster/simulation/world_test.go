@@ -24,7 +24,6 @@ type kind struct {
 	name          string
 	hasStores     bool // the servers keep their data in a restart
 	ephemeral     bool
-	replicate     bool // the servers replicate their data themselves: Config.ManagesReplication
 	expiresLeases bool // faults may last longer than a lease
 	isIdle        bool // no client writes
 }
@@ -130,7 +129,7 @@ func (w *world) start(id partition.NodeID) {
 	rng := w.seed.newRand("start", p.name)
 	config := cluster.Config{
 		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation", PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(rng),
-		OnMap: p.handleMap, UsesWrite: true, ManagesReplication: w.kind.replicate, Logger: coordinatortest.Logger(w.t).With("self", id),
+		OnMap: p.handleMap, UsesWrite: true, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
 	if w.kind.hasStores {
 		d.forgetIncompleteLineages()
@@ -164,12 +163,8 @@ func (w *world) start(id partition.NodeID) {
 	w.trace.add("%s has joined", p.name)
 	p.client = client
 	client.OnDrop(p.dropPartition)
-	if w.kind.replicate {
-		client.OnPartitionEvent(p.copyAndPropose)
-	} else {
-		client.OnTakeover(p.takeOver)
-		client.OnPartitionEvent(p.copyPartition)
-	}
+	client.OnTakeover(p.takeOver)
+	client.OnPartitionEvent(p.copyPartition)
 	w.mu.Lock()
 	w.running[id] = p
 	w.joined = append(w.joined, p)

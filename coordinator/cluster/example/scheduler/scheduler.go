@@ -113,8 +113,7 @@ func runPartition(ctx context.Context, client *cluster.Client, jobs []*job, log 
 	}
 }
 
-// runJobs runs one job after another until the ownership ends. If a handover must not interrupt a job, let a
-// hook of cluster.Client.OnRelease wait for the job.
+// runJobs runs one job after another until the ownership ends.
 func runJobs(owned *cluster.Ownership, jobs []*job, log *slog.Logger) {
 	ctx := owned.Context()
 	for _, j := range jobs {

@@ -1,0 +1,9 @@
+package cluster
+
+import (
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Propose sends a change to the coordinators in the name of a client. The proposal may be lost.
+func Propose(c *Client, change partition.Change) { c.maps.Propose(mapclient.Proposal{Change: change}) }
