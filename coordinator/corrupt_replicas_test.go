@@ -63,7 +63,7 @@ func TestUnusableReplicaDoesNotStayEligible(t *testing.T) {
 
 		var unusable atomic.Bool
 		c := nodeConfig(g, 1, numbered(2), numbered(1))
-		c.StoredReplicas = []cluster.StoredReplica{{Epoch: 1, Lineage: current().Lineage}}
+		c.Protocol.StoredReplicas = []cluster.StoredReplica{{Epoch: 1, Lineage: current().Lineage}}
 		c.Report = func() cluster.Report {
 			if !unusable.Load() {
 				return cluster.Report{}

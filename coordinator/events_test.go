@@ -181,7 +181,7 @@ func TestEventOfWrongSettings(t *testing.T) {
 			return got.Rejected
 		}
 		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
-		c.ClusterID = "another"
+		c.Protocol.ClusterID = "another"
 		c.Coordinators = []string{coordinatortest.PeerAddr(others(g, leader.ID())[0])}
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -191,7 +191,7 @@ func TestEventOfWrongSettings(t *testing.T) {
 		waitEvent(t, leader, "node=n1", "belongs to cluster another")
 		pass(5 * time.Second) // the follower may have rejected a second connection, and reports that later
 		c = nodeConfig(g, 2, numbered(1), partition.Incarnation{})
-		c.Store = 101
+		c.Protocol.Store = 101
 		join(t, g, 1, 1)
 		if _, err := tryJoin(t, c); err == nil {
 			t.Fatal("a node with the store of another has joined")

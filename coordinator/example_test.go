@@ -44,15 +44,15 @@ func (p *instance) start(ctx context.Context, id, dir string, coordinators map[s
 	if err != nil {
 		return err
 	}
-	config := cluster.Config{NodeID: partition.NodeID("node-" + id), Application: "shop", UsesWrite: true}
+	config := cluster.Config{NodeID: partition.NodeID("node-" + id), Application: "shop", Protocol: &cluster.ProtocolConfig{}}
 	for _, addr := range coordinators {
 		config.Coordinators = append(config.Coordinators, addr)
 	}
 	if p.node, err = cluster.Join(ctx, config); err != nil {
 		return errors.Join(err, p.coordinator.Close(ctx))
 	}
-	p.node.OnTakeover(func(_ context.Context, w *cluster.Write) error { return p.replicate(w, p.read().values) })
-	p.node.OnPartitionEvent(func(_ context.Context, e cluster.PartitionEvent) error {
+	p.node.Protocol().OnTakeover(func(_ context.Context, w *cluster.Write) error { return p.replicate(w, p.read().values) })
+	p.node.Protocol().OnCopy(func(_ context.Context, e cluster.CopyEvent) error {
 		p.keepNewest(p.others[e.CopyFrom.ID].read())
 		return nil
 	})
@@ -76,7 +76,7 @@ func (p *instance) put(ctx context.Context, key, value string) error {
 	if err != nil {
 		return err
 	}
-	return p.node.Write(ctx, place, func(_ context.Context, w *cluster.Write) error {
+	return p.node.Protocol().Write(ctx, place, func(_ context.Context, w *cluster.Write) error {
 		values := maps.Clone(p.read().values)
 		values[key] = value
 		return p.replicate(w, values)
@@ -99,7 +99,7 @@ func (p *instance) replicate(w *cluster.Write, values map[string]string) error {
 func (p *instance) store(w *cluster.Write, values map[string]string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.node.Accept(w.Partition, w.Epoch); err != nil {
+	if err := p.node.Protocol().Accept(w.Partition, w.Epoch); err != nil {
 		return err
 	}
 	if w.Sequence > p.content.sequence {

@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -140,10 +141,10 @@ func TestGroupGrowsAndShrinks(t *testing.T) {
 		g.waitFollows(restarted, g.IDs...)
 
 		// With other flags, or in another cluster, the process may be a copy.
-		for _, other := range []cluster.Config{{Coordinators: []string{"copy:7081"}}, {Coordinators: []string{coordinatortest.PeerAddr("c1")}, ClusterID: "fork"}} {
+		for _, other := range []cluster.Config{{Coordinators: []string{"copy:7081"}}, {Coordinators: []string{coordinatortest.PeerAddr("c1")}, Protocol: &cluster.ProtocolConfig{ClusterID: "fork"}}} {
 			config := g.ClusterConfig("n2")
 			config.Coordinators = other.Coordinators
-			config.ClusterID = other.ClusterID
+			config.Protocol = cmp.Or(other.Protocol, config.Protocol)
 			config.CoordinatorsFile = file
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 			if _, err := cluster.Join(ctx, config); err == nil || strings.Contains(err.Error(), coordinatortest.PeerAddr(g.IDs[0])) {
@@ -280,7 +281,7 @@ func TestNodeRejectsOldDirectoryOfInitialMember(t *testing.T) {
 		config := g.ClusterConfig("n1")
 		config.Coordinators = []string{coordinatortest.PeerAddr("c1")}
 		config.CoordinatorsFile = file
-		config.ClusterID = node.Map().ClusterID
+		config.Protocol.ClusterID = node.Map().ClusterID
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if _, err := cluster.Join(ctx, config); !errors.Is(err, context.DeadlineExceeded) {

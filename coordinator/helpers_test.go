@@ -124,16 +124,16 @@ func numbered(number uint64) partition.Incarnation {
 func nodeConfig(g *coordinatortest.Group, n int, own, accepted partition.Incarnation, later ...partition.Incarnation) cluster.Config {
 	id := fmt.Sprintf("n%d", n)
 	return cluster.Config{
-		NodeID: partition.NodeID(id), Coordinators: g.PeerAddrs(), PeerAddr: id + ":1", HTTPAddr: id + ":2", Store: partition.StoreID(100 + n),
-		Incarnation: own, AcceptedIncarnation: accepted, LaterIncarnations: later, UsesWrite: true, Network: g.Host(id),
+		NodeID: partition.NodeID(id), Coordinators: g.PeerAddrs(), PeerAddr: id + ":1", HTTPAddr: id + ":2", Network: g.Host(id),
+		Protocol: &cluster.ProtocolConfig{Store: partition.StoreID(100 + n), Incarnation: own, AcceptedIncarnation: accepted, LaterIncarnations: later},
 	}
 }
 
 // dataNodeConfig returns a result of nodeConfig for tests of what only data nodes do.
 func dataNodeConfig(c cluster.Config) mapclient.Config {
 	return mapclient.Config{
-		NodeID: c.NodeID, Coordinators: c.Coordinators, PeerAddr: c.PeerAddr, HTTPAddr: c.HTTPAddr, Store: c.Store,
-		Incarnation: c.Incarnation, AcceptedIncarnation: c.AcceptedIncarnation, Network: c.Network,
+		NodeID: c.NodeID, Coordinators: c.Coordinators, PeerAddr: c.PeerAddr, HTTPAddr: c.HTTPAddr, Store: c.Protocol.Store,
+		Incarnation: c.Protocol.Incarnation, AcceptedIncarnation: c.Protocol.AcceptedIncarnation, Network: c.Network,
 	}
 }
 
@@ -162,7 +162,7 @@ func mustJoin(t *testing.T, c cluster.Config) *cluster.Client {
 func join(t *testing.T, g *coordinatortest.Group, n int, incarnation uint64, replicas ...cluster.StoredReplica) *cluster.Client {
 	t.Helper()
 	c := nodeConfig(g, n, numbered(incarnation), numbered(incarnation-1))
-	c.StoredReplicas = replicas
+	c.Protocol.StoredReplicas = replicas
 	return mustJoin(t, c)
 }
 

@@ -46,12 +46,12 @@ func TestAcceptedIncarnationIsReported(t *testing.T) {
 		g, _ := startUnreplicatedGroup(t)
 		config := nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{})
 		failed := errors.New("the disk is full")
-		config.OnAccepted = func(uint64) error { return failed }
+		config.Protocol.OnAccepted = func(uint64) error { return failed }
 		if _, err := tryJoin(t, config); !errors.Is(err, failed) {
 			t.Fatalf("got error %v, want that of OnAccepted", err)
 		}
 		calls := 0
-		config.OnAccepted = func(uint64) error { calls++; return nil }
+		config.Protocol.OnAccepted = func(uint64) error { calls++; return nil }
 		if _, err := tryJoin(t, config); err != nil || calls != 1 {
 			t.Fatalf("got error %v after %d calls of OnAccepted, want none after 1", err, calls)
 		}
@@ -94,8 +94,8 @@ func TestCopiedDirectoryWaitsForFirstProcess(t *testing.T) {
 			t.Fatalf("recover node: got %d %+v, want it done", status, result)
 		}
 		mustJoin(t, copied)
-		if n, _ := leader.Map().Node("n1"); n.Incarnation() != copied.Incarnation || n.PeerAddr != "elsewhere:1" {
-			t.Errorf("got %+v in the map, want incarnation %v at elsewhere:1", n, copied.Incarnation)
+		if n, _ := leader.Map().Node("n1"); n.Incarnation() != copied.Protocol.Incarnation || n.PeerAddr != "elsewhere:1" {
+			t.Errorf("got %+v in the map, want incarnation %v at elsewhere:1", n, copied.Protocol.Incarnation)
 		}
 	})
 }

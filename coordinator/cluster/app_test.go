@@ -33,7 +33,7 @@ func (s *nodeStore) store(id partition.ID, epoch partition.Epoch, key string, v 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.c.Accept(p, epoch); err != nil {
+	if err := s.c.Protocol().Accept(p, epoch); err != nil {
 		return err
 	}
 	if s.values[key].sequence < v.sequence {
@@ -89,7 +89,7 @@ func (app *testApp) at(id partition.NodeID) *nodeStore {
 
 // copyFromPrimary registers the hook that copies partitions to a node.
 func (app *testApp) copyFromPrimary(s *nodeStore) {
-	s.c.OnPartitionEvent(func(_ context.Context, e cluster.PartitionEvent) error {
+	s.c.Protocol().OnCopy(func(_ context.Context, e cluster.CopyEvent) error {
 		for key, v := range app.at(e.CopyFrom.ID).of(e.Partition) {
 			if err := s.store(e.Partition, e.Epoch, key, v); err != nil {
 				return err
@@ -105,7 +105,7 @@ func (app *testApp) put(ctx context.Context, at *nodeStore, key, value string, d
 	if err != nil {
 		return err
 	}
-	return at.c.Write(ctx, p, func(_ context.Context, w *cluster.Write) error {
+	return at.c.Protocol().Write(ctx, p, func(_ context.Context, w *cluster.Write) error {
 		v := stored{w.Sequence, value}
 		for _, n := range w.Targets() {
 			time.Sleep(app.latency) //nolint:forbidigo // virtual time

@@ -38,7 +38,7 @@ func largestMap(tb testing.TB) *partition.Map {
 func largeClient(tb testing.TB) *Client {
 	m := largestMap(tb)
 	self := &m.Nodes[0]
-	c := newClient(context.Background(), Config{NodeID: self.ID, Store: self.Store, Incarnation: self.Incarnation()})
+	c := newClient(context.Background(), Config{NodeID: self.ID, Protocol: &ProtocolConfig{Store: self.Store, Incarnation: self.Incarnation()}})
 	c.current.Store(&view{m: m})
 	return c
 }
@@ -194,13 +194,13 @@ func BenchmarkRoute(b *testing.B) {
 	b.ReportAllocs()
 	b.Run("route", func(b *testing.B) {
 		for b.Loop() {
-			if _, err := c.Route(b.Context(), "user:42", ""); err != nil {
+			if _, err := c.Protocol().Route(b.Context(), "user:42", ""); err != nil {
 				b.Fatal(err)
 			}
 		}
 	})
 	b.Run("text", func(b *testing.B) {
-		route, _ := c.Route(b.Context(), "user:42", "")
+		route, _ := c.Protocol().Route(b.Context(), "user:42", "")
 		for b.Loop() {
 			_ = route.String()
 		}

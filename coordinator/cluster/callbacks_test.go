@@ -57,9 +57,9 @@ func TestCloseInsideCallback(t *testing.T) {
 				joined.OnNodeEvent(func(context.Context, cluster.NodeEvent) error { close(); return nil })
 			}
 		},
-		"OnPartitionEvent": func(_ *cluster.Config, close closer) func(*cluster.Client) {
+		"OnCopy": func(_ *cluster.Config, close closer) func(*cluster.Client) {
 			return func(joined *cluster.Client) {
-				joined.OnPartitionEvent(func(context.Context, cluster.PartitionEvent) error { close(); return nil })
+				joined.Protocol().OnCopy(func(context.Context, cluster.CopyEvent) error { close(); return nil })
 			}
 		},
 	} {
@@ -125,7 +125,7 @@ func TestHookTimeout(t *testing.T) {
 			}
 			return stuck[id]
 		}
-		n3.OnPartitionEvent(func(_ context.Context, e cluster.PartitionEvent) error {
+		n3.Protocol().OnCopy(func(_ context.Context, e cluster.CopyEvent) error {
 			if blocks(e.Partition) {
 				<-release
 			}
@@ -156,10 +156,11 @@ func TestHookThatExitsIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := newCluster(t)
 		var calls atomic.Int32
-		nodes[0].OnNodeJoin(func(*cluster.Node) {
+		nodes[0].OnNodeEvent(func(context.Context, cluster.NodeEvent) error {
 			if calls.Add(1) == 1 {
 				runtime.Goexit()
 			}
+			return nil
 		})
 		coordinatortest.Eventually(t, "all events", func() bool { return calls.Load() == 4 })
 	})
@@ -178,7 +179,7 @@ func TestReportProgress(t *testing.T) {
 		config.HookTimeout = time.Second // a busy machine may stop the hook for some time
 		n4 := join(t, config)
 		seen := make(chan struct{})
-		n4.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
+		n4.Protocol().OnCopy(func(ctx context.Context, e cluster.CopyEvent) error {
 			ticks := time.NewTicker(20 * time.Millisecond)
 			defer ticks.Stop()
 			for copied := int64(1); ; copied++ {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,8 +20,7 @@ import (
 // reached, the Client keeps the last map.
 //
 // With a [Config.Storage], the Client replicates keys and values: see [Client.Put] and [Client.Get]. The lookups, such as
-// [Client.GetReplicas], are not enough to replicate data. A server with a protocol of its own uses [Client.Write], and
-// follows the rules in docs/use/library.md#replicate-with-your-own-protocol.
+// [Client.GetReplicas], are not enough to replicate data. A server with a protocol of its own uses [Client.Protocol].
 type Client struct {
 	config Config
 	log    *slog.Logger
@@ -88,7 +86,7 @@ func Follow(ctx context.Context, config FollowConfig) (*Client, error) {
 		isFollower: true, Application: config.Application, Coordinators: config.Coordinators, OnMap: config.OnMap, Certificates: config.Certificates, Insecure: config.Insecure,
 		CoordinatorsFile: config.CoordinatorsFile, Network: config.Network, Logger: config.Logger,
 	}
-	if err := full.forMapClient().Validate(); err != nil {
+	if err := full.withDefaults().forMapClient().Validate(); err != nil {
 		return nil, fmt.Errorf("follow the map: %w", err)
 	}
 	c := newClient(context.Background(), full)
@@ -108,7 +106,7 @@ func newClient(ctx context.Context, config Config) *Client {
 	c.metadata.Store(&metadata{values: maps.Clone(config.Metadata)})
 	c.hooks.init(c)
 	c.copyRequests.init(c)
-	c.copies.init(config.StoredReplicas)
+	c.copies.init(config.Protocol.StoredReplicas)
 	c.leaderships.init(c)
 	c.owners.init(c)
 	c.lease.c = c
@@ -135,13 +133,6 @@ func (c *Client) Map() *partition.Map { return c.current.Load().m }
 // WaitMap waits for a map with a version above after. It returns an error if ctx is done or the
 // Client is closed first.
 func (c *Client) WaitMap(ctx context.Context, after uint64) error { return c.maps.WaitMap(ctx, after) }
-
-// ClusterID returns the random ID that the cluster got when it was created. Before the first map,
-// ClusterID returns Config.ClusterID.
-func (c *Client) ClusterID() string { return cmp.Or(c.Map().ClusterID, c.config.ClusterID) }
-
-// Store returns the store ID that this node joined with. The ID is random if Config has none.
-func (c *Client) Store() partition.StoreID { return c.config.Store }
 
 // Self returns this node as the newest map describes it. It returns false if the map does
 // not have the node, and for followers.

@@ -22,8 +22,8 @@ func config(g *coordinatortest.Group, n int) cluster.Config {
 	c := g.ClusterConfig(partition.NodeID(id))
 	c.HTTPAddr = id + ":7070"
 	c.PeerAddr = id + ":7071"
-	c.Store = partition.StoreID(100 + n)
-	c.Incarnation = partition.Incarnation{Number: 1, ID: 1}
+	c.Protocol.Store = partition.StoreID(100 + n)
+	c.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: 1}
 	return c
 }
 
@@ -71,8 +71,8 @@ func TestJoinAndPlacement(t *testing.T) {
 		}
 		for _, c := range nodes {
 			self, ok := c.Self()
-			if !ok || self.IncarnationNumber != 1 || c.ClusterID() != m.ClusterID {
-				t.Errorf("Self() = %+v, %t, want incarnation 1 in cluster %s", self, ok, m.ClusterID)
+			if !ok || self.IncarnationNumber != 1 {
+				t.Errorf("Self() = %+v, %t, want incarnation 1", self, ok)
 			}
 		}
 		p, err := nodes[0].GetPartition("some key")
@@ -152,11 +152,11 @@ func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 
 		// n3 returns with its disk. It is in sync once its hooks have run.
 		back := config(g, 3)
-		back.AcceptedIncarnation = back.Incarnation
-		back.Incarnation = partition.Incarnation{Number: 2, ID: 2}
+		back.Protocol.AcceptedIncarnation = back.Protocol.Incarnation
+		back.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: 2}
 		for i := range m.Partitions {
 			c := &m.Partitions[i]
-			back.StoredReplicas = append(back.StoredReplicas, cluster.StoredReplica{Partition: c.ID, Epoch: c.Epoch - 1, Lineage: c.Lineage})
+			back.Protocol.StoredReplicas = append(back.Protocol.StoredReplicas, cluster.StoredReplica{Partition: c.ID, Epoch: c.Epoch - 1, Lineage: c.Lineage})
 		}
 		c := join(t, back)
 		calls := make(chan string, 100)
@@ -181,12 +181,12 @@ func TestFailedHookIsRetried(t *testing.T) {
 		coordinatortest.Eventually(t, "the removal of n3", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 0 })
 
 		wiped := config(g, 3)
-		wiped.Store = 999 // an empty disk
+		wiped.Protocol.Store = 999 // an empty disk
 		c := join(t, wiped)
 		var mu sync.Mutex
 		calls := map[partition.ID]int{}
 		running := map[partition.ID]bool{}
-		c.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
+		c.Protocol().OnCopy(func(ctx context.Context, e cluster.CopyEvent) error {
 			mu.Lock()
 			if running[e.Partition] {
 				t.Errorf("two concurrent calls for %v", e.Partition)
@@ -280,10 +280,10 @@ func TestJoinRejected(t *testing.T) {
 			want   string
 		}{
 			"other application": {func(c *cluster.Config) { c.Application = "other" }, `"holdfast"`},
-			"other cluster":     {func(c *cluster.Config) { c.ClusterID = "0123" }, "cluster 0123"},
+			"other cluster":     {func(c *cluster.Config) { c.Protocol.ClusterID = "0123" }, "cluster 0123"},
 			"ID of another node": {func(c *cluster.Config) {
 				c.NodeID = "n2"
-				c.Store = 77
+				c.Protocol.Store = 77
 			}, "at its known address"},
 		} {
 			c := config(g, 9)
@@ -325,7 +325,7 @@ func TestJoinErrors(t *testing.T) {
 		}
 		for _, bad := range []cluster.Config{
 			{}, {NodeID: "n"}, {NodeID: "n", Coordinators: []string{"nonsense"}},
-			{NodeID: "n", Coordinators: []string{"a:1"}, Store: 5},
+			{NodeID: "n", Coordinators: []string{"a:1"}, Protocol: &cluster.ProtocolConfig{Store: 5}},
 		} {
 			if _, err := cluster.Join(t.Context(), bad); err == nil {
 				t.Errorf("Join accepted %+v", bad)

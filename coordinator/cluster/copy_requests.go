@@ -94,7 +94,7 @@ func (r *copyRequests) warnWithoutHooks(missingHooks bool) {
 		r.noHooksSince = now
 	case !r.warned && now.Sub(r.noHooksSince) >= noHooksWarning:
 		r.warned = true
-		r.c.log.Warn("this node stays a learner: register a hook with OnPartitionEvent, or set Config.NothingToCopy", "node", r.c.config.NodeID)
+		r.c.log.Warn("this node stays a learner: register a hook with Protocol.OnCopy, or set Config.NothingToCopy", "node", r.c.config.NodeID)
 	}
 }
 
@@ -133,5 +133,5 @@ func (c *Client) sendHints(via transport.Link, to protocol.NodeIncarnation, list
 
 // incarnation returns the identity of this incarnation.
 func (c *Client) incarnation() protocol.NodeIncarnation {
-	return protocol.NodeIncarnation{Node: c.config.NodeID, Store: c.config.Store, Incarnation: c.config.Incarnation}
+	return protocol.NodeIncarnation{Node: c.config.NodeID, Store: c.config.Protocol.Store, Incarnation: c.config.Protocol.Incarnation}
 }

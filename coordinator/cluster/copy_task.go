@@ -13,7 +13,7 @@ import (
 type copyTask struct {
 	// event is the argument of the hooks. Its Sequence identifies the copy that the primary
 	// has opened; until then, Sequence is noSequence.
-	event     PartitionEvent
+	event     CopyEvent
 	needed    bool // the map still names this node as a learner
 	attempt   int  // attempt rises when the copied data may be incomplete
 	hooksDone int  // the number of hooks that have returned nil in this attempt
@@ -112,7 +112,7 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 
 // call calls one hook. It limits the number of concurrent calls. A hook that has timed out
 // does not count.
-func (h *partitionHooks) call(ctx context.Context, hook PartitionHook, e PartitionEvent, report func(byteProgress)) error {
+func (h *partitionHooks) call(ctx context.Context, hook CopyHook, e CopyEvent, report func(byteProgress)) error {
 	select {
 	case h.slots <- struct{}{}:
 	case <-ctx.Done():

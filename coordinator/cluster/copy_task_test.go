@@ -68,7 +68,7 @@ func TestLearnerWithoutHooksIsNotPromoted(t *testing.T) {
 				self, _ := n3.Self()
 				cluster.Propose(n3, partition.Change{
 					Partition: p.ID, Epoch: p.Epoch, Primary: p.Primary, Proposer: p.Primary, Reason: "test",
-					Replicas: append(slices.Clone(p.Replicas), partition.Replica{Node: "n3", Store: n3.Store()}),
+					Replicas: append(slices.Clone(p.Replicas), partition.Replica{Node: "n3", Store: self.Store}),
 					Promoted: []partition.Promoted{{Node: "n3", Incarnation: self.Incarnation()}},
 				})
 			}
@@ -98,8 +98,8 @@ func TestCopyRestartsWithNewPrimary(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		calls := make(chan cluster.PartitionEvent, 100)
-		n3.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
+		calls := make(chan cluster.CopyEvent, 100)
+		n3.Protocol().OnCopy(func(ctx context.Context, e cluster.CopyEvent) error {
 			if e.Partition != p.Number {
 				return nil
 			}

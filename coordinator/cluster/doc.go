@@ -1,7 +1,27 @@
 // Package cluster makes a server a node of a Holdfast cluster. The server passes a [Storage] to [Join]. The [Client]
-// then forwards, replicates and moves its keys, and loses no acknowledged write. Lookups and hooks say where each
-// partition is, and never wait for the coordinators. [Follow] only follows the partition map.
+// then forwards, replicates and moves its keys, and loses no acknowledged write:
 //
-// docs/use/library.md has a complete server, and DESIGN.md explains the replication. Package coordinatortest runs
-// coordinators in tests, and checks a Storage.
+//	client, err := cluster.Join(ctx, cluster.Config{
+//		Application:  "shop",
+//		NodeID:       "s1",
+//		PeerAddr:     "127.0.0.1:9101",
+//		Coordinators: []string{"127.0.0.1:7081"},
+//		Storage:      storage, // Get, Apply, Scan and Drop
+//		OnFenced:     func(err error) { log.Fatal(err) },
+//	})
+//	err = client.Put(ctx, "greeting", []byte("hello")) // at any server
+//	value, found, err := client.Get(ctx, "greeting")
+//	err = client.Delete(ctx, "greeting")
+//	err = client.Leave(ctx) // before the process exits
+//
+// Most servers need nothing else. docs/use/library.md has a complete one. The rest of the package is for these tasks:
+//
+//   - Find a key's servers: [Client.GetPartition], [Client.IsPrimary], [Client.IsReplica], [Client.GetPrimary],
+//     [Client.GetReplicas] and [Client.GetPartitionsForNode]. Lookups never wait for the coordinators.
+//   - React to changes: [Client.OnPartitionChange], and the other methods whose names begin with On.
+//   - Do work at one server only: [Client.Own].
+//   - Follow the map without being a node: [Follow].
+//   - Replicate data that is not keys and values: [Protocol].
+//
+// Package coordinatortest runs coordinators in tests, and checks a Storage. DESIGN.md explains the replication.
 package cluster

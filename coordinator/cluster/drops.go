@@ -19,7 +19,7 @@ var errDropping = errors.New("its old data is still being deleted")
 // nodes. There is one such hook: a second call replaces the first.
 //
 // The client calls the hook for each partition in which this process has had a role, and for the
-// partitions in Config.StoredReplicas, as soon as
+// partitions in ProtocolConfig.StoredReplicas, as soon as
 //
 //   - the map gives this node no role in the partition,
 //   - as many other replicas are in sync as the replication factor says, and
@@ -33,7 +33,7 @@ var errDropping = errors.New("its old data is still being deleted")
 // panics, the hook is called again after a delay of 100 ms to 10 s, unless the node has a role in the partition
 // by then. At most 8 partitions are copied or deleted concurrently.
 //
-// An application with a Config.Store first marks its copy as incomplete on disk, and then deletes the copy. At
+// An application with a ProtocolConfig.Store first marks its copy as incomplete on disk, and then deletes the copy. At
 // the next start, StoredReplicas names an incomplete copy with Epoch and Lineage 0.
 //
 // A read outside Write may run at the same time and find nothing. After such a read, look the

@@ -54,7 +54,7 @@ func TestDropConditions(t *testing.T) {
 		"there are too few other replicas": role(func(c *partition.Configuration, _ []partition.Replica) { c.Replicas = c.Replicas[:2] }),
 		"the cluster has lost data":        role(func(c *partition.Configuration, _ []partition.Replica) { c.Lineage++ }),
 		"a later primary has sent data": func(c *Client, _ *partition.Map) {
-			if err := c.Accept(partitionZero(t, c), 7); err != nil {
+			if err := c.Protocol().Accept(partitionZero(t, c), 7); err != nil {
 				t.Error(err)
 			}
 		},
@@ -137,7 +137,7 @@ func TestDropWaitsForWrite(t *testing.T) {
 		proceed := make(chan bool)
 		done := make(chan error)
 		go func() {
-			done <- c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
+			done <- c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
 				<-proceed
 				return nil
 			})
@@ -197,7 +197,7 @@ func TestCopyWaitsForDrop(t *testing.T) {
 			running = ""
 			return nil
 		}
-		c.OnPartitionEvent(func(context.Context, PartitionEvent) error { return run("copy") })
+		c.Protocol().OnCopy(func(context.Context, CopyEvent) error { return run("copy") })
 		c.OnDrop(func(context.Context, partition.ID) error { return run("drop") })
 		synctest.Wait()
 		for epoch := partition.Epoch(6); epoch < 10; epoch += 2 {
@@ -240,7 +240,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 			t.Errorf("got %d calls after an error, want 2", *calls)
 		}
 		publishAndWait(c, mapAtEpoch(7, movedBack))
-		if err := c.Accept(partitionZero(t, c), 7); !errors.Is(err, ErrNotReplica) {
+		if err := c.Protocol().Accept(partitionZero(t, c), 7); !errors.Is(err, ErrNotReplica) {
 			t.Errorf("got %v from Accept during the hook, want ErrNotReplica", err)
 		}
 		if requests, _ := c.hooks.hints(); len(requests) > 0 {
@@ -248,7 +248,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 		}
 		result <- nil // the context is done
 		synctest.Wait()
-		if err := c.Accept(partitionZero(t, c), 7); err != nil {
+		if err := c.Protocol().Accept(partitionZero(t, c), 7); err != nil {
 			t.Errorf("got %v from Accept after the hook, want nil", err)
 		}
 		if requests, _ := c.hooks.hints(); len(requests) != 1 {

@@ -56,7 +56,7 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, n, c := restartEmptied(t, 4*time.Second, nil)
-		old := n.ClusterID()
+		old := n.Map().ClusterID
 		for _, id := range g.IDs {
 			coordinatortest.Eventually(t, id+" to say why it creates no cluster", func() bool {
 				text := clusterSeenBy(t, g.Coordinator(id)).BootstrapBlocked
@@ -84,10 +84,10 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 		if err := n.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		c.Store = 500
-		c.Incarnation = partition.Incarnation{Number: 1, ID: 6}
+		c.Protocol.Store = 500
+		c.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: 6}
 		n = join(t, c)
-		if n.ClusterID() == old {
+		if n.Map().ClusterID == old {
 			t.Error("the node is in the old cluster, want a new one")
 		}
 		if version := n.Map().Version; version > 20 {
@@ -119,7 +119,7 @@ func TestForeignNodeIsRejected(t *testing.T) {
 		}
 		coordinatortest.Eventually(t, "the coordinators to report the node", func() bool {
 			s := clusterSeenBy(t, leader).ForeignNodes
-			return len(s) == 1 && s[0].Node == "n1" && s[0].ClusterID == n.ClusterID()
+			return len(s) == 1 && s[0].Node == "n1" && s[0].ClusterID == n.Map().ClusterID
 		})
 		if _, known := leader.Map().Node("n1"); known {
 			t.Error("the new cluster has the node, want it rejected")

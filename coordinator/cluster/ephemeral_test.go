@@ -181,8 +181,8 @@ func TestEphemeralClusterRejectsStores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := newEphemeralCluster(t)
 		c := ephemeralConfig(g, "n4", "host")
-		c.Store = 9
-		c.Incarnation = partition.Incarnation{Number: 1, ID: 1}
+		c.Protocol.Store = 9
+		c.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: 1}
 		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
 		if client, err := cluster.Join(ctx, c); !errors.Is(err, cluster.ErrFenced) {

@@ -17,15 +17,15 @@ func TestAcceptRejectsStaleEpochs(t *testing.T) {
 	}{
 		{4, ErrStaleEpoch}, {5, nil}, {8, nil}, {7, ErrStaleEpoch}, {5, ErrStaleEpoch}, {8, nil},
 	} {
-		if err := c.Accept(p, test.epoch); !errors.Is(err, test.want) {
+		if err := c.Protocol().Accept(p, test.epoch); !errors.Is(err, test.want) {
 			t.Errorf("Accept(%d) = %v, want %v", test.epoch, err, test.want)
 		}
 	}
 	c.publish(mapAtEpoch(9, nil))
-	if err := c.Accept(p, 8); !errors.Is(err, ErrStaleEpoch) {
+	if err := c.Protocol().Accept(p, 8); !errors.Is(err, ErrStaleEpoch) {
 		t.Errorf("below the map's epoch: got %v, want ErrStaleEpoch", err)
 	}
-	if err := c.Accept(p, 9); err != nil {
+	if err := c.Protocol().Accept(p, 9); err != nil {
 		t.Error(err)
 	}
 	without := mapAtEpoch(10, func(conf *partition.Configuration) {
@@ -33,12 +33,12 @@ func TestAcceptRejectsStaleEpochs(t *testing.T) {
 		conf.Replicas = conf.Replicas[1:]
 	})
 	c.publish(without)
-	if err := c.Accept(p, 10); !errors.Is(err, ErrNotReplica) {
+	if err := c.Protocol().Accept(p, 10); !errors.Is(err, ErrNotReplica) {
 		t.Errorf("without a replica: got %v, want ErrNotReplica", err)
 	}
 	fenced := newPrimary(t)
 	fenced.maps.Fence(&RejectedError{Node: "n1", Reason: "removed"})
-	if err := fenced.Accept(p, 5); !errors.Is(err, ErrFenced) {
+	if err := fenced.Protocol().Accept(p, 5); !errors.Is(err, ErrFenced) {
 		t.Errorf("fenced: got %v, want ErrFenced", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 func ExampleHTTPForwarder() {
 	var client *cluster.Client // from Join, with Services: {"kv": "10.0.0.7:10080"}
 	serve := func(w http.ResponseWriter, r *http.Request, p *cluster.Partition) error {
-		err := client.Write(r.Context(), p, func(_ context.Context, w *cluster.Write) error {
+		err := client.Protocol().Write(r.Context(), p, func(_ context.Context, w *cluster.Write) error {
 			return store(w.Epoch, w.Sequence, r.URL.Path) // here and at w.Targets()
 		})
 		if err == nil {
@@ -30,7 +30,7 @@ func ExampleHTTPForwarder() {
 }
 
 // A server with a protocol of its own sends the route's text along with a forwarded request.
-func ExampleClient_Route() {
+func ExampleProtocol_Route() {
 	coordinators := startCoordinators()
 	defer coordinators.stop()
 	server := coordinators.join("node-1")
@@ -43,13 +43,13 @@ func ExampleClient_Route() {
 	lookup(server, "user:42") // both wait for the first placement
 	lookup(router, "user:42")
 
-	route, err := router.Route(context.Background(), "user:42", "")
+	route, err := router.Protocol().Route(context.Background(), "user:42", "")
 	if err != nil {
 		panic(err) // return "retry"
 	}
 	fmt.Println("forward to", route.Node.ID)
 
-	accepted, err := server.Route(context.Background(), "user:42", route.String())
+	accepted, err := server.Protocol().Route(context.Background(), "user:42", route.String())
 	fmt.Println("the receiver serves it:", accepted.Local, err)
 	// Output:
 	// forward to node-1

@@ -10,6 +10,33 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A server stores a key. It could be any server of the cluster.
+func Example() {
+	ctx := context.Background()
+	coordinators := startCoordinators() // an application uses those of its cluster
+	defer coordinators.stop()
+
+	client, err := cluster.Join(ctx, cluster.Config{
+		NodeID:       "node-1",
+		PeerAddr:     "node-1:9101",
+		Coordinators: coordinators.PeerAddrs(),
+		Storage:      newTestStorage(), // docs/use/library.md shows one
+		OnFenced:     func(err error) { panic(err) },
+		Network:      coordinators.Host("node-1"), // default: TCP
+	})
+	if err != nil {
+		panic(err)
+	}
+	defer client.Close(ctx)
+
+	if err := client.Put(ctx, "greeting", []byte("hello")); err != nil {
+		panic(err)
+	}
+	value, found, err := client.Get(ctx, "greeting")
+	fmt.Println(string(value), found, err)
+	// Output: hello true <nil>
+}
+
 // A server joins the cluster. Other applications find its address in the map.
 func ExampleJoin() {
 	coordinators := startCoordinators() // an application uses those of its cluster
@@ -54,7 +81,7 @@ func ExampleFollow() {
 }
 
 // The primary of a partition replicates a write and acknowledges it.
-func ExampleClient_Write() {
+func ExampleProtocol_Write() {
 	coordinators := startCoordinators()
 	defer coordinators.stop()
 	client := coordinators.join("node-1")
@@ -65,7 +92,7 @@ func ExampleClient_Write() {
 		fmt.Println("forward to", client.GetPrimary(p).Services["kv"])
 		return
 	}
-	err := client.Write(context.Background(), p, func(ctx context.Context, w *cluster.Write) error {
+	err := client.Protocol().Write(context.Background(), p, func(ctx context.Context, w *cluster.Write) error {
 		for _, target := range w.Targets() {
 			switch err := send(ctx, target.Services["kv"], w.Epoch, w.Sequence, "value"); {
 			case errors.Is(err, cluster.ErrStaleEpoch), errors.Is(err, cluster.ErrNotReplica):
@@ -113,20 +140,20 @@ func ExampleClient_OnDrop() {
 	})
 	second := coordinators.join("node-2")
 	defer second.Close(context.Background())
-	second.OnPartitionEvent(func(context.Context, cluster.PartitionEvent) error { return nil }) // a real hook copies the data
+	second.Protocol().OnCopy(func(context.Context, cluster.CopyEvent) error { return nil }) // a real hook copies the data
 	moved, _ := first.GetPartitionByID(<-deleted)
 	fmt.Println("deleted on node-1, now on", first.GetPrimary(moved).ID)
 	// Output: deleted on node-1, now on node-2
 }
 
 // A receiver calls Accept under the lock that protects its data.
-func ExampleClient_Accept() {
+func ExampleProtocol_Accept() {
 	var client *cluster.Client // from Join
 	var mu sync.Mutex
 	receive := func(p *cluster.Partition, epoch partition.Epoch, sequence uint64, value string) error {
 		mu.Lock()
 		defer mu.Unlock()
-		if err := client.Accept(p, epoch); err != nil {
+		if err := client.Protocol().Accept(p, epoch); err != nil {
 			return err
 		}
 		return store(epoch, sequence, value)
@@ -135,9 +162,9 @@ func ExampleClient_Accept() {
 }
 
 // A new primary sends its state to all replicas before its first write.
-func ExampleClient_OnTakeover() {
+func ExampleProtocol_OnTakeover() {
 	var client *cluster.Client // from Join
-	client.OnTakeover(func(ctx context.Context, w *cluster.Write) error {
+	client.Protocol().OnTakeover(func(ctx context.Context, w *cluster.Write) error {
 		for _, target := range w.Targets() {
 			switch err := sendAll(ctx, target.Services["kv"], w.Partition.Number, w.Epoch, w.Sequence); {
 			case errors.Is(err, cluster.ErrStaleEpoch), errors.Is(err, cluster.ErrNotReplica):
@@ -152,9 +179,9 @@ func ExampleClient_OnTakeover() {
 
 // A learner copies a partition. When the hook returns nil, the node has everything below
 // e.Sequence, and the primary proposes it as an in-sync replica.
-func ExampleClient_OnPartitionEvent() {
+func ExampleProtocol_OnCopy() {
 	var client *cluster.Client // from Join
-	client.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
+	client.Protocol().OnCopy(func(ctx context.Context, e cluster.CopyEvent) error {
 		return copyPartition(ctx, e.CopyFrom.Services["kv"], e.Partition, e.Epoch, e.Sequence)
 	})
 }
@@ -171,10 +198,11 @@ func ExampleClient_OnNodeEvent() {
 		}
 		return nil
 	})
-	client.OnClusterHealth(func(h cluster.Health) {
+	client.OnHealthEvent(func(_ context.Context, h cluster.Health) error {
 		if !h.IsHealthy() {
 			fmt.Println("suspected nodes:", h.Suspected, "degraded partitions:", h.Degraded)
 		}
+		return nil
 	})
 }
 

@@ -63,13 +63,13 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 	t.Parallel()
 	for name, second := range map[string]func(*cluster.Config){
 		"without a store": func(c *cluster.Config) {
-			c.Store = 0
-			c.Incarnation = partition.Incarnation{}
+			c.Protocol.Store = 0
+			c.Protocol.Incarnation = partition.Incarnation{}
 		},
-		"with another store": func(c *cluster.Config) { c.Store = 999 },
+		"with another store": func(c *cluster.Config) { c.Protocol.Store = 999 },
 		"with a copy of the store": func(c *cluster.Config) {
-			c.AcceptedIncarnation = c.Incarnation
-			c.Incarnation = partition.Incarnation{Number: 2, ID: 77}
+			c.Protocol.AcceptedIncarnation = c.Protocol.Incarnation
+			c.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: 77}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -120,8 +120,8 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 				}
 				// The fenced process must not register again.
 				m := accepted.Map()
-				if n, _ := m.Node("n1"); n.Store != accepted.Store() {
-					t.Errorf("the map has %+v, want store %v", n, accepted.Store())
+				if n, _ := m.Node("n1"); accepted.Protocol().CheckReceiver(cluster.Receiver(n)) != nil {
+					t.Errorf("the map has %+v, want the accepted process", n)
 				}
 			})
 		})
@@ -174,8 +174,8 @@ func TestFencedBeforeMapIsPublished(t *testing.T) {
 		ready.Done()
 		waitPlaced(t, first)
 		two := config(g, 1)
-		two.AcceptedIncarnation = two.Incarnation
-		two.Incarnation = partition.Incarnation{Number: 2, ID: 77}
+		two.Protocol.AcceptedIncarnation = two.Protocol.Incarnation
+		two.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: 77}
 		two.Network = g.Host("n1b")
 		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
@@ -251,7 +251,7 @@ func TestRejectedProcessIsFenced(t *testing.T) {
 		var rejections rejectionLog
 		c := config(g, 9)
 		c.NodeID = "n2"
-		c.Store = 77
+		c.Protocol.Store = 77
 		rejections.watch(&c)
 		_, err := cluster.Join(t.Context(), c)
 		if !errors.Is(err, cluster.ErrFenced) {

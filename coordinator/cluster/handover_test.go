@@ -17,7 +17,7 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 		done := make(chan error)
 		second := make(chan error, 1)
 		go func() {
-			done <- c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
+			done <- c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
 				<-proceed
 				return nil
 			})
@@ -27,7 +27,7 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 			t.Error("ready to hand over while a write is open")
 		}
 		go func() {
-			second <- c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return nil })
+			second <- c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return nil })
 		}()
 		synctest.Wait()
 		if len(second) > 0 {
@@ -75,7 +75,7 @@ func TestHandoverPauseIsLimited(t *testing.T) {
 		proceed := make(chan bool)
 		done := make(chan error)
 		go func() {
-			done <- c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
+			done <- c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
 				<-proceed
 				return nil
 			})

@@ -23,9 +23,9 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 		},
 		"Own without Release": func(ctx context.Context, c *cluster.Client, p *cluster.Partition) { _, _ = c.Own(ctx, p) },
 		"Write": func(ctx context.Context, c *cluster.Client, p *cluster.Partition) {
-			_ = c.Write(ctx, p, func(context.Context, *cluster.Write) error { return nil })
+			_ = c.Protocol().Write(ctx, p, func(context.Context, *cluster.Write) error { return nil })
 		},
-		"a hook":      func(_ context.Context, c *cluster.Client, _ *cluster.Partition) { c.OnPrimary(func(partition.ID) {}) },
+		"a hook":      func(_ context.Context, c *cluster.Client, _ *cluster.Partition) { copyNothing(c) },
 		"WaitReady":   func(ctx context.Context, c *cluster.Client, _ *cluster.Partition) { _ = c.WaitReady(ctx) },
 		"SetMetadata": func(ctx context.Context, c *cluster.Client, _ *cluster.Partition) { _ = c.SetMetadata(ctx, nil) },
 		"Leave":       func(ctx context.Context, c *cluster.Client, _ *cluster.Partition) { _ = c.Leave(ctx) },
@@ -51,12 +51,12 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 					call(ctx, client, p)
 					return nil
 				}
-				client.OnTakeover(func(ctx context.Context, _ *cluster.Write) error { return run(ctx) })
+				client.Protocol().OnTakeover(func(ctx context.Context, _ *cluster.Write) error { return run(ctx) })
 				client.OnPrimaryEvent(func(ctx context.Context, _ cluster.PrimaryEvent) error { return run(ctx) })
-				client.OnClusterHealth(func(cluster.Health) { _ = run(t.Context()) })
+				client.OnHealthEvent(func(context.Context, cluster.Health) error { return run(t.Context()) })
 				writing, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 				defer cancel()
-				_ = client.Write(writing, p, func(context.Context, *cluster.Write) error { return nil })
+				_ = client.Protocol().Write(writing, p, func(context.Context, *cluster.Write) error { return nil })
 				leaving, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 				defer cancel()
 				_ = client.Leave(leaving)

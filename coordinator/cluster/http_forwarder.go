@@ -58,7 +58,7 @@ type HTTPForwarder struct {
 	Service string
 	Key     func(*http.Request) string
 	// Handler serves the requests of this node's partitions; a follower needs none. Handler returns an error
-	// only if Handler has not responded: usually the error of [Client.Write]. Then HTTPForwarder retries the
+	// only if Handler has not responded: usually the error of [Protocol.Write]. Then HTTPForwarder retries the
 	// request at the next primary, or responds itself.
 	Handler func(w http.ResponseWriter, r *http.Request, p *Partition) error
 	// Transport sends the forwarded requests. The default uses no proxy, and dials with resolver.Dial, so
@@ -101,7 +101,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	tried := false
 	for {
 		version := f.Client.Map().Version
-		route, err := f.Client.Route(r.Context(), key, "")
+		route, err := f.Client.Protocol().Route(r.Context(), key, "")
 		switch {
 		case err != nil:
 		case route.Local:
@@ -163,7 +163,7 @@ func respondWithError(w http.ResponseWriter, err error) {
 
 // serveForwarded serves a request that another server has forwarded, or rejects the request.
 func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, forwarded string) {
-	route, err := f.Client.Route(r.Context(), f.Key(r), forwarded)
+	route, err := f.Client.Protocol().Route(r.Context(), f.Key(r), forwarded)
 	if err == nil {
 		w.Header().Set(ReceiverHeader, forwarded)
 		err = f.Handler(w, r, route.Partition)

@@ -110,7 +110,7 @@ func TestHTTPForwarder(t *testing.T) {
 				}
 			}
 		}
-		route, err := n1.Route(t.Context(), keys["n2"], "")
+		route, err := n1.Protocol().Route(t.Context(), keys["n2"], "")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -72,7 +72,7 @@ func newNodeClient(config Config) (*Client, error) {
 	k := &kv{c: c, storage: storage, identity: identity, replicas: map[PartitionID]*kvReplica{}}
 	c.kv = k
 	storage.fence = func(err error) { c.maps.Fence(&RejectedError{Node: config.NodeID, Cause: err}) }
-	c.OnPartitionEvent(func(ctx context.Context, e PartitionEvent) error { return k.replica(e.Partition).copy(ctx, e) })
+	c.Protocol().OnCopy(func(ctx context.Context, e CopyEvent) error { return k.replica(e.Partition).copy(ctx, e) })
 	c.OnDrop(nil)
 	k.peers = newKVPeers(k)
 	if err := k.peers.listen(); err != nil {
@@ -159,7 +159,7 @@ func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
 
 // attempt serves a read or a write here, or forwards it. A forwarded request is never forwarded again.
 func (k *kv) attempt(ctx context.Context, r kvRequest) (Change, error) {
-	route, err := k.c.Route(ctx, r.Change.Key, r.Route)
+	route, err := k.c.Protocol().Route(ctx, r.Change.Key, r.Route)
 	if err != nil {
 		return Change{}, err
 	}
@@ -204,7 +204,7 @@ func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Ch
 func (k *kv) write(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	own := k.replica(p.Number)
 	change := r.Change
-	err := k.c.Write(ctx, p, func(ctx context.Context, w *Write) (err error) {
+	err := k.c.Protocol().Write(ctx, p, func(ctx context.Context, w *Write) (err error) {
 		at := originOf(w.Partition)
 		if r.Kind == readRequest {
 			if change, err = own.get(ctx, at, r.Change.Key); err != nil {
@@ -244,7 +244,7 @@ func (k *kv) replicate(ctx context.Context, w *Write, update kvRequest) error {
 
 // serve handles the request of another server.
 func (k *kv) serve(ctx context.Context, r *kvRequest) (reply kvReply, err error) {
-	if err := k.c.CheckReceiver(r.Receiver); err != nil {
+	if err := k.c.Protocol().CheckReceiver(r.Receiver); err != nil {
 		return reply, err
 	}
 	p, err := k.c.GetPartitionByID(r.Partition)

@@ -19,7 +19,7 @@ const (
 // maxLaterIncarnations limits the record of a server that restarts in a loop.
 const maxLaterIncarnations = 1000
 
-// storedIdentity is what a server tells the coordinators when it starts. Config explains the fields.
+// storedIdentity is what a server tells the coordinators when it starts. ProtocolConfig explains the fields.
 type storedIdentity struct {
 	NodeID              NodeID
 	Store               partition.StoreID
@@ -45,6 +45,7 @@ type identity struct {
 func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 	i := &identity{storage: storage, epochs: map[PartitionID]Epoch{}}
 	s := &i.stored
+	var replicas []StoredReplica
 	var errDecode error
 	err := storage.scan(metadataPartition, "", func(key string, value []byte) bool {
 		if key == identityKey {
@@ -52,7 +53,7 @@ func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 		} else {
 			var r StoredReplica
 			errDecode = json.Unmarshal(value, &r)
-			config.StoredReplicas = append(config.StoredReplicas, r)
+			replicas = append(replicas, r)
 		}
 		return errDecode == nil
 	})
@@ -68,15 +69,13 @@ func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 	}
 	s.HighestIncarnation++
 	incarnation := partition.Incarnation{Number: s.HighestIncarnation, ID: partition.IncarnationID(randomStore())}
-	config.Store = s.Store
-	config.Incarnation = incarnation
-	config.AcceptedIncarnation = s.AcceptedIncarnation
-	config.AcceptedMapVersion = s.AcceptedMapVersion
-	config.LaterIncarnations = s.LaterIncarnations[max(0, len(s.LaterIncarnations)-maxLaterIncarnations):]
-	config.ClusterID = s.ClusterID
-	config.Settings = s.Settings
-	config.OnAccepted = func(mapVersion uint64) error { return i.accept(incarnation, mapVersion) }
-	s.LaterIncarnations = append(config.LaterIncarnations, incarnation)
+	config.Protocol = &ProtocolConfig{
+		Store: s.Store, Incarnation: incarnation, ClusterID: s.ClusterID, Settings: s.Settings, StoredReplicas: replicas,
+		AcceptedIncarnation: s.AcceptedIncarnation, AcceptedMapVersion: s.AcceptedMapVersion,
+		LaterIncarnations: s.LaterIncarnations[max(0, len(s.LaterIncarnations)-maxLaterIncarnations):],
+		OnAccepted:        func(mapVersion uint64) error { return i.accept(incarnation, mapVersion) },
+	}
+	s.LaterIncarnations = append(config.Protocol.LaterIncarnations, incarnation)
 	err = i.save()
 	return i, err
 }

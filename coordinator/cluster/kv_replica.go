@@ -74,7 +74,7 @@ func (r *kvReplica) accepted(ctx context.Context, at origin, use func() error) e
 		if err != nil {
 			return err
 		}
-		if err := c.Accept(p, at.Epoch); err != nil {
+		if err := c.Protocol().Accept(p, at.Epoch); err != nil {
 			return err
 		}
 		if err := r.k.identity.saveMap(c); err != nil {
@@ -164,7 +164,7 @@ func (r *kvReplica) readPage(ctx context.Context, from string) (page, error) {
 
 // copy is the hook of a learner. It never clears the replica first, because an eligible replica must keep every
 // acknowledged write at each moment.
-func (r *kvReplica) copy(ctx context.Context, e PartitionEvent) error {
+func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 	track := func(ctx context.Context, updated map[string]bool) error {
 		return r.locked(ctx, func() error {
 			r.sequence = max(r.sequence, e.Sequence)

@@ -44,10 +44,10 @@ func newMapClient(c *Client) *mapclient.Client {
 			c.callbacks.call("OnCoordinatorStatus", func() { own.OnCoordinatorStatus(all) })
 		}
 	}
-	if own.CurrentReplicas != nil {
+	if own.Protocol.CurrentReplicas != nil {
 		config.CurrentReplicas = func(frozenUpTo uint64) (replicas []StoredReplica) {
 			c.keepCopies(frozenUpTo)
-			c.callbacks.call("CurrentReplicas", func() { replicas = own.CurrentReplicas(frozenUpTo) })
+			c.callbacks.call("CurrentReplicas", func() { replicas = own.Protocol.CurrentReplicas(frozenUpTo) })
 			return replicas
 		}
 	}
@@ -101,8 +101,8 @@ func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 	r.Node.MetadataRevision = described.revision
 	r.StartsEmpty = c.config.startsEmpty
 	c.keepCopies(frozenUpTo)
-	hasJoined := c.namesSelf(c.Map()) || c.maps.Fenced() != nil // until then, Config.StoredReplicas is current
-	if frozenUpTo != mapclient.NotFrozen && c.config.CurrentReplicas == nil && hasJoined {
+	hasJoined := c.namesSelf(c.Map()) || c.maps.Fenced() != nil // until then, ProtocolConfig.StoredReplicas is current
+	if frozenUpTo != mapclient.NotFrozen && c.config.Protocol.CurrentReplicas == nil && hasJoined {
 		r.Replicas = c.replicasInMap()
 	}
 	r.Replicas = c.copies.withoutDropped(r.Replicas)
@@ -120,7 +120,7 @@ func (c *Client) keepCopies(frozenUpTo uint64) {
 // Registered implements mapclient.Layer.
 func (l *layer) Registered() { l.c.lease.extend(l.registeredFrom) }
 
-// replicasInMap returns the replicas of an application without Config.CurrentReplicas: those that the newest map gives
+// replicasInMap returns the replicas of an application without ProtocolConfig.CurrentReplicas: those that the newest map gives
 // to this incarnation.
 func (c *Client) replicasInMap() []StoredReplica {
 	m := c.Map()

@@ -43,7 +43,7 @@ func allInSync(c *partition.Configuration) {
 
 // newPrimary returns the client of n1, without connections.
 func newPrimary(t *testing.T) *Client {
-	c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: first, NothingToCopy: true, HookTimeout: time.Minute})
+	c := newClient(t.Context(), Config{NodeID: "n1", Protocol: &ProtocolConfig{Store: 1, Incarnation: first}, NothingToCopy: true, HookTimeout: time.Minute})
 	t.Cleanup(c.cancel)
 	c.publish(mapAtEpoch(5, nil))
 	return c
@@ -68,7 +68,7 @@ func partitionZero(t *testing.T, c *Client) *Partition {
 func write(t *testing.T, c *Client) *Write {
 	t.Helper()
 	var made *Write
-	err := c.Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
+	err := c.Protocol().Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
 		made = w
 		return nil
 	})
@@ -168,7 +168,7 @@ func TestInvalidCopyIsNotPromoted(t *testing.T) {
 	t.Parallel()
 	c := newPrimary(t)
 	first, _ := c.leaderships.handleRequest(n3, copyRequested(5, 0))
-	err := c.Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
+	err := c.Protocol().Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
 		w.MarkFailed(w.Targets()[1])
 		w.MarkFailed(w.Targets()[1]) // as another write of that time does
 		return nil
@@ -209,7 +209,7 @@ func TestProposedLearnerIsRemovedAfterFailure(t *testing.T) {
 			failed := make(chan bool)
 			done := make(chan error, 1)
 			go func() {
-				done <- c.Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
+				done <- c.Protocol().Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
 					w.MarkFailed(w.Targets()[1])
 					close(failed)
 					return nil

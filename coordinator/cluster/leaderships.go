@@ -150,7 +150,7 @@ func (l *leaderships) endAll() {
 }
 
 // TakeoverHook brings the in-sync replicas of a partition to the state of this node: see
-// Client.OnTakeover.
+// Protocol.OnTakeover.
 type TakeoverHook func(ctx context.Context, w *Write) error
 
 // OnTakeover registers the hook that runs after this node has become a partition's primary,
@@ -165,10 +165,11 @@ type TakeoverHook func(ctx context.Context, w *Write) error
 // Without the hook, a read after a failover may return an older value than an earlier read.
 // The old primary may have sent its last, unacknowledged writes to some replicas only. So
 // one primary returns these writes and the next primary does not.
-func (c *Client) OnTakeover(hook TakeoverHook) {
-	c.leaderships.mu.Lock()
-	defer c.leaderships.mu.Unlock()
-	c.leaderships.mu.takeover = hook
+func (pr Protocol) OnTakeover(hook TakeoverHook) {
+	l := &pr.c.leaderships
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.takeover = hook
 }
 
 // takeoverHook returns the hook, or nil. takeoverHook logs a missing hook once.
@@ -177,7 +178,7 @@ func (l *leaderships) takeoverHook() TakeoverHook {
 	defer l.mu.Unlock()
 	if l.mu.takeover == nil && l.mu.warnNoTakeover {
 		l.mu.warnNoTakeover = false
-		l.c.log.Warn("no takeover hook: after a failover, reads may return older values than before; register one with OnTakeover", "node", l.c.config.NodeID)
+		l.c.log.Warn("no takeover hook: after a failover, reads may return older values than before; register one with Protocol.OnTakeover", "node", l.c.config.NodeID)
 	}
 	return l.mu.takeover
 }

@@ -118,18 +118,15 @@ func TestPrimaryEvents(t *testing.T) {
 		primary := map[partition.ID]map[partition.NodeID]bool{}
 		for _, c := range nodes {
 			copyNothing(c)
-			set := func(is bool) func(partition.ID) {
-				return func(id partition.ID) {
-					mu.Lock()
-					defer mu.Unlock()
-					if primary[id] == nil {
-						primary[id] = map[partition.NodeID]bool{}
-					}
-					primary[id][c.NodeID()] = is
+			c.OnPrimaryEvent(func(_ context.Context, e cluster.PrimaryEvent) error {
+				mu.Lock()
+				defer mu.Unlock()
+				if primary[e.Partition] == nil {
+					primary[e.Partition] = map[partition.NodeID]bool{}
 				}
-			}
-			c.OnPrimary(set(true))
-			c.OnNotPrimary(set(false))
+				primary[e.Partition][c.NodeID()] = e.IsPrimary
+				return nil
+			})
 		}
 		matches := func() bool {
 			mu.Lock()

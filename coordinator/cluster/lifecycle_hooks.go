@@ -17,7 +17,7 @@ const (
 	// NodeRejoined means that a node has restarted, possibly with another disk.
 	NodeRejoined
 	// NodeLeft means that a node was removed from the cluster. A node that only fails stays
-	// in the map: see OnClusterHealth.
+	// in the map: see OnHealthEvent.
 	NodeLeft
 )
 
@@ -96,25 +96,6 @@ func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) 
 	})
 }
 
-// OnNodeJoin registers a hook for nodes that join. It is a short form of OnNodeEvent.
-func (c *Client) OnNodeJoin(hook func(node *Node)) { c.onNode(NodeJoined, hook) }
-
-// OnNodeRejoin registers a hook for nodes that restart. It is a short form of OnNodeEvent.
-func (c *Client) OnNodeRejoin(hook func(node *Node)) { c.onNode(NodeRejoined, hook) }
-
-// OnNodeLeave registers a hook for nodes that are removed from the cluster. It is a short
-// form of OnNodeEvent.
-func (c *Client) OnNodeLeave(hook func(node *Node)) { c.onNode(NodeLeft, hook) }
-
-func (c *Client) onNode(kind NodeEventKind, hook func(node *Node)) {
-	c.OnNodeEvent(func(_ context.Context, e NodeEvent) error {
-		if e.Kind == kind {
-			hook(e.Node)
-		}
-		return nil
-	})
-}
-
 // OnRebalanceEvent registers a hook that is called when the first move starts and when the
 // last move has ended. It is called like the hook of OnNodeEvent.
 func (c *Client) OnRebalanceEvent(hook func(ctx context.Context, e RebalanceEvent) error) {
@@ -125,28 +106,6 @@ func (c *Client) OnRebalanceEvent(hook func(ctx context.Context, e RebalanceEven
 			moving = now
 			s.add(RebalanceEvent{Started: now, Moves: m.Moves, Version: m.Version})
 		}
-	})
-}
-
-// OnRebalanceStart registers a hook for the start of rebalancing. It is a short form of
-// OnRebalanceEvent.
-func (c *Client) OnRebalanceStart(hook func(moves []partition.Move)) {
-	c.OnRebalanceEvent(func(_ context.Context, e RebalanceEvent) error {
-		if e.Started {
-			hook(e.Moves)
-		}
-		return nil
-	})
-}
-
-// OnRebalanceComplete registers a hook for the end of rebalancing. It is a short form of
-// OnRebalanceEvent.
-func (c *Client) OnRebalanceComplete(hook func()) {
-	c.OnRebalanceEvent(func(_ context.Context, e RebalanceEvent) error {
-		if !e.Started {
-			hook()
-		}
-		return nil
 	})
 }
 
@@ -165,15 +124,6 @@ func (c *Client) OnHealthEvent(hook func(ctx context.Context, h Health) error) {
 	})
 }
 
-// OnClusterHealth registers a hook for the cluster's health. It is a short form of
-// OnHealthEvent.
-func (c *Client) OnClusterHealth(hook func(h Health)) {
-	c.OnHealthEvent(func(_ context.Context, h Health) error {
-		hook(h)
-		return nil
-	})
-}
-
 // PrimaryEvent says whether this node is a partition's primary now.
 type PrimaryEvent struct {
 	Partition partition.ID
@@ -185,8 +135,8 @@ type PrimaryEvent struct {
 // and when it is not the primary any more. It is called like the hook of OnNodeEvent. If the
 // role changes several times at once, only the last change counts.
 //
-// The events are informational: another node may be the primary already while the hook runs. Use
-// OnTakeover to bring data up to date before the first write.
+// The events are informational: another node may be the primary already while the hook runs. Use Own
+// for work that must not run at two servers.
 func (c *Client) OnPrimaryEvent(hook func(ctx context.Context, e PrimaryEvent) error) {
 	s := &subscription[PrimaryEvent]{c: c, name: "primary", hook: hook}
 	primary := make(map[partition.ID]bool)
@@ -199,22 +149,5 @@ func (c *Client) OnPrimaryEvent(hook func(ctx context.Context, e PrimaryEvent) e
 				s.add(PrimaryEvent{Partition: p.ID, Epoch: p.Epoch, IsPrimary: is})
 			}
 		}
-	})
-}
-
-// OnPrimary registers a hook for partitions for which this node becomes the primary. It is a short form
-// of OnPrimaryEvent.
-func (c *Client) OnPrimary(hook func(id partition.ID)) { c.onPrimary(true, hook) }
-
-// OnNotPrimary registers a hook for partitions for which this node is no longer the primary. It is a
-// short form of OnPrimaryEvent.
-func (c *Client) OnNotPrimary(hook func(id partition.ID)) { c.onPrimary(false, hook) }
-
-func (c *Client) onPrimary(becomes bool, hook func(id partition.ID)) {
-	c.OnPrimaryEvent(func(_ context.Context, e PrimaryEvent) error {
-		if e.IsPrimary == becomes {
-			hook(e.Partition)
-		}
-		return nil
 	})
 }

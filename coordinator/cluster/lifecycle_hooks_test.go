@@ -79,8 +79,10 @@ func TestLifecycleHooks(t *testing.T) {
 			}
 			return nil
 		})
-		watcher.OnRebalanceStart(func(moves []partition.Move) { seen.record("moves begin: %t", len(moves) > 0) })
-		watcher.OnRebalanceComplete(func() { seen.record("moves are done") })
+		watcher.OnRebalanceEvent(func(_ context.Context, e cluster.RebalanceEvent) error {
+			seen.record("started: %t, has moves: %t", e.Started, len(e.Moves) > 0)
+			return nil
+		})
 		wait := func(line string) {
 			t.Helper()
 			coordinatortest.Eventually(t, line, func() bool { return seen.has(line) })
@@ -91,8 +93,8 @@ func TestLifecycleHooks(t *testing.T) {
 		n4 := join(t, config(g, 4))
 		copyNothing(n4)
 		wait("n4 joined")
-		wait("moves begin: true")
-		wait("moves are done")
+		wait("started: true, has moves: true")
+		wait("started: false, has moves: false")
 		coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(watcher.GetPartitionsForNode("n4")) == 6 })
 		adminRequest(t, g, "/v1/nodes/n4/remove")
 		wait("n4 left")
@@ -102,8 +104,8 @@ func TestLifecycleHooks(t *testing.T) {
 
 		again := config(g, 2)
 		_ = nodes[1].Close(t.Context())
-		again.AcceptedIncarnation = again.Incarnation
-		again.Incarnation = partition.Incarnation{Number: 2, ID: 2}
+		again.Protocol.AcceptedIncarnation = again.Protocol.Incarnation
+		again.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: 2}
 		join(t, again)
 		wait("n2 rejoined")
 		if seen.has("n1 rejoined") || seen.has("n3 left") {
@@ -118,10 +120,11 @@ func TestHealthHook(t *testing.T) {
 		_, nodes := newCluster(t)
 		var mu sync.Mutex
 		var health []cluster.Health
-		nodes[0].OnClusterHealth(func(h cluster.Health) {
+		nodes[0].OnHealthEvent(func(_ context.Context, h cluster.Health) error {
 			mu.Lock()
 			defer mu.Unlock()
 			health = append(health, h)
+			return nil
 		})
 		waitHealth := func(what string, is func(h cluster.Health) bool) {
 			t.Helper()

@@ -185,7 +185,8 @@ var (
 // no replica of the partition or its hook of OnDrop still runs, ErrFenced if the node was fenced, and
 // ErrNotPlaced if its map has no placement yet. In an ephemeral cluster, a node whose
 // lease has expired has no replica; the error then wraps ErrLeaseExpired too.
-func (c *Client) Accept(p *Partition, epoch partition.Epoch) error {
+func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
+	c := pr.c
 	if p == nil {
 		return fmt.Errorf("accept: %w", ErrNotPlaced)
 	}

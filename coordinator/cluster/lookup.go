@@ -75,8 +75,8 @@ func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 }
 
 // IsPrimary reports whether this node was the partition's primary when p was looked up. The result is only
-// a hint: for a moment, IsPrimary may be true at two nodes. Use Write, or send p.Epoch along and have the
-// receivers call Accept. IsPrimary is false if the map named another incarnation of this node, and always
+// a hint: for a moment, IsPrimary may be true at two nodes. Use Put, Own or Protocol.Write,
+// which fence the older one. IsPrimary is false if the map named another incarnation of this node, and always
 // once this node was fenced. In an ephemeral cluster, IsPrimary is false while the lease of this node has expired.
 func (c *Client) IsPrimary(p *Partition) bool {
 	return p != nil && c.isSelf(p.primary) && c.maps.Fenced() == nil && !c.lease.lapsed.Load()
@@ -107,21 +107,12 @@ func (c *Client) GetReplicas(p *Partition) []*Node {
 	return p.replicas
 }
 
-// GetLearners returns the partition's learners when p was looked up. Learners are being brought
-// up to date and are not in sync. The list must not be modified.
-func (c *Client) GetLearners(p *Partition) []*Node {
-	if p == nil {
-		return nil
-	}
-	return p.learners
-}
-
 // NodeID returns this node's ID, or "" for a follower.
 func (c *Client) NodeID() partition.NodeID { return c.config.NodeID }
 
 // isSelf reports whether a node of the map is this incarnation of this node.
 func (c *Client) isSelf(n *Node) bool {
-	return n != nil && n.ID == c.config.NodeID && n.Store == c.config.Store && n.Incarnation() == c.config.Incarnation
+	return n != nil && n.ID == c.config.NodeID && n.Store == c.config.Protocol.Store && n.Incarnation() == c.config.Protocol.Incarnation
 }
 
 // sameIncarnation reports whether two nodes are the same incarnation of the same node.

@@ -73,11 +73,11 @@ func TestSupersededIncarnationHasNoRole(t *testing.T) {
 		g, nodes := newCluster(t)
 		earlier := nodes[0]
 		again := config(g, 1)
-		again.AcceptedIncarnation = again.Incarnation
-		again.Incarnation = partition.Incarnation{Number: 2, ID: 2}
+		again.Protocol.AcceptedIncarnation = again.Protocol.Incarnation
+		again.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: 2}
 		for i := range earlier.Map().Partitions {
 			p := &earlier.Map().Partitions[i]
-			again.StoredReplicas = append(again.StoredReplicas, cluster.StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage})
+			again.Protocol.StoredReplicas = append(again.Protocol.StoredReplicas, cluster.StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage})
 		}
 		again.Network = g.Host("n1b")
 		again.NothingToCopy = true
@@ -117,7 +117,7 @@ func TestLearnersAreNotReplicas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := names(nodes[0].GetLearners(p)); len(got) != 1 || got[0] != "n3" {
+		if got := partition.NodeIDs(p.Configuration.Learners); len(got) != 1 || got[0] != "n3" {
 			t.Errorf("learners %v, want n3", got)
 		}
 		if got := names(nodes[0].GetReplicas(p)); len(got) != 1 || got[0] == "n3" {

@@ -74,8 +74,8 @@ func TestNodesAndMetadata(t *testing.T) {
 		// A restarted node has the metadata of its new configuration.
 		_ = n2.Close(t.Context())
 		waitNodes(t, n1, "n1:a:true n2:c:false n3::true")
-		two.AcceptedIncarnation = two.Incarnation
-		two.Incarnation = partition.Incarnation{Number: 2, ID: 2}
+		two.Protocol.AcceptedIncarnation = two.Protocol.Incarnation
+		two.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: 2}
 		two.Metadata = map[string]string{"role": "d"}
 		n2 = join(t, two)
 		if err := setRole(t, n2, "e"); err != nil {

@@ -39,7 +39,7 @@ func (o *owners) init(c *Client) {
 	o.c = c
 	o.wake = make(chan struct{}, 1)
 	o.closing, o.close = context.WithCancel(c.ctx)
-	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Incarnation, func() uint64 { return uint64(randomStore()) })
+	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Protocol.Incarnation, func() uint64 { return uint64(randomStore()) })
 	o.mu.waiting = map[partition.ID][]*ownerCall{}
 	o.mu.working = map[partition.ID]*Ownership{}
 	o.mu.changed = make(chan struct{})

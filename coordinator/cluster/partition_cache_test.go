@@ -25,7 +25,7 @@ func smallMap() *partition.Map {
 // An application may keep a Partition for months. It must not keep the map in memory.
 func TestPartitionDoesNotRetainMap(t *testing.T) {
 	t.Parallel()
-	c := newClient(context.Background(), Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}})
+	c := newClient(context.Background(), Config{NodeID: "n1", Protocol: &ProtocolConfig{Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}}})
 	var collected atomic.Int32
 	p := func() *Partition {
 		m := smallMap()
@@ -59,7 +59,7 @@ func TestPartitionDoesNotRetainMap(t *testing.T) {
 // it returns the same value.
 func TestLookupSeesChangedNodes(t *testing.T) {
 	t.Parallel()
-	c := newClient(context.Background(), Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}})
+	c := newClient(context.Background(), Config{NodeID: "n1", Protocol: &ProtocolConfig{Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}}})
 	c.current.Store(&view{m: smallMap()})
 	lookup := func() *Partition {
 		p, err := c.GetPartitionByID(1)

@@ -18,8 +18,8 @@ const (
 	hookRetryMin, hookRetryMax = 100 * time.Millisecond, 10 * time.Second
 )
 
-// PartitionEvent says which partition this node must copy.
-type PartitionEvent struct {
+// CopyEvent says which partition this node must copy.
+type CopyEvent struct {
 	Partition partition.ID
 	Epoch     partition.Epoch
 	Reason    string                   // an explanation for operators
@@ -42,18 +42,18 @@ type byteProgress struct{ copied, total int64 }
 // 0 if that is unknown. Operators see both in holdfast moves. A hook that runs for longer
 // than Config.HookTimeout must report progress, or its context is cancelled and the coordinators
 // cancel the move.
-func (e PartitionEvent) ReportProgress(copied, total int64) {
+func (e CopyEvent) ReportProgress(copied, total int64) {
 	if e.reportProgress != nil {
 		e.reportProgress(byteProgress{copied, total})
 	}
 }
 
-// PartitionHook copies a partition to this node: see Client.OnPartitionEvent. The context
+// CopyHook copies a partition to this node: see Protocol.OnCopy. The context
 // is cancelled when the copy is not needed any more, when the Client is closed, and after
 // Config.HookTimeout without progress.
-type PartitionHook func(ctx context.Context, e PartitionEvent) error
+type CopyHook func(ctx context.Context, e CopyEvent) error
 
-// OnPartitionEvent registers a hook that copies a partition from its primary to this node.
+// OnCopy registers a hook that copies a partition from its primary to this node.
 // The client calls the hook when this node is a learner of the partition and the primary has
 // opened a copy. Once all registered hooks have returned nil, the primary proposes this
 // node as an in-sync replica.
@@ -62,7 +62,8 @@ type PartitionHook func(ctx context.Context, e PartitionEvent) error
 // If the hook returns an error or panics, the hook is called again after a delay of 100 ms to 10
 // s. The hook is also called again, with a higher Sequence, if the copy may have become
 // incomplete. A hook that is registered late is called for the current copies too.
-func (c *Client) OnPartitionEvent(hook PartitionHook) {
+func (pr Protocol) OnCopy(hook CopyHook) {
+	c := pr.c
 	c.hooks.mu.Lock()
 	c.hooks.mu.hooks = append(slices.Clip(c.hooks.mu.hooks), hook)
 	c.hooks.mu.Unlock()
@@ -77,7 +78,7 @@ type partitionHooks struct {
 	wg    sync.WaitGroup
 	mu    struct {
 		sync.Mutex
-		hooks   []PartitionHook
+		hooks   []CopyHook
 		tasks   map[partition.ID]*copyTask
 		lastMap *partition.Map
 
@@ -134,7 +135,7 @@ func (h *partitionHooks) handleMap(m *partition.Map) {
 // there is a primary to copy from.
 func (h *partitionHooks) mustCopy(m *partition.Map, cur *partition.Configuration) bool {
 	r, learner := partition.FindReplica(cur.Learners, h.c.config.NodeID)
-	return learner && r.Store == h.c.config.Store && cur.Primary != "" && h.c.namesSelf(m) && h.c.maps.Fenced() == nil
+	return learner && r.Store == h.c.config.Protocol.Store && cur.Primary != "" && h.c.namesSelf(m) && h.c.maps.Fenced() == nil
 }
 
 // startCopy starts to copy a partition, or updates the copy to a new epoch. The caller
@@ -150,7 +151,7 @@ func (h *partitionHooks) startCopy(task *copyTask, m *partition.Map, cur, before
 			task.restart(noSequence)
 		}
 		task.needed = true
-		task.event = PartitionEvent{
+		task.event = CopyEvent{
 			Partition: cur.ID, Epoch: cur.Epoch, Reason: "this node is a learner of the partition",
 			// The event has clones, because a hook may run for a long time.
 			CopyFrom: from.Clone(), CopyTo: to.Clone(), Old: before.Clone(), New: cur.Clone(),
@@ -206,15 +207,16 @@ func (h *partitionHooks) progress() (out []liveness.Learner) {
 // waitDone waits until all hooks have returned. The client's context must be done.
 func (h *partitionHooks) waitDone() { h.wg.Wait() }
 
-// OnPartitionChange registers a hook that is called when this node gets a partition. copyTo is this
-// node. If copyFrom is not nil, the hook copies the partition from there, as the hook of OnPartitionEvent
-// does, and is called again until a call has returned. If copyFrom is nil, there is nothing to copy: the
-// partition was placed for the first time, or starts empty because all its replicas are lost. If an
-// operator recovers a partition from data that this node has, the hook is not called.
+// OnPartitionChange registers a hook that is called when this node gets a partition. copyTo is this node, and
+// copyFrom is the node that has the data. If copyFrom is nil, there is nothing to copy: the partition was placed
+// for the first time, or starts empty because all its replicas are lost. If an operator recovers a partition from
+// data that this node has, the hook is not called.
 //
-// With a Config.Storage, the client has copied the partition before it calls the hook.
+// With a Config.Storage, the client has copied the partition before it calls the hook. Otherwise the hook may copy it.
+// In both cases the new replica is in sync only after a call has returned. A server that replicates writes itself
+// copies in the hook of Protocol.OnCopy, which also says which writes the copy must have.
 func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyTo *Node)) {
-	c.OnPartitionEvent(func(_ context.Context, e PartitionEvent) error {
+	c.Protocol().OnCopy(func(_ context.Context, e CopyEvent) error {
 		hook(e.Partition.String(), e.CopyFrom, e.CopyTo)
 		return nil
 	})

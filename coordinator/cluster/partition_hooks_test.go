@@ -27,7 +27,7 @@ func TestOutdatedHookDoesNotCount(t *testing.T) {
 
 	calls := make(chan uint64)
 	release := make(chan struct{})
-	c.OnPartitionEvent(func(_ context.Context, e PartitionEvent) error {
+	c.Protocol().OnCopy(func(_ context.Context, e CopyEvent) error {
 		calls <- e.Sequence
 		<-release
 		return nil

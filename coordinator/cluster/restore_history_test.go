@@ -26,7 +26,7 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				g.Start()
 				first := config(g, 1)
 				var frozenReports atomic.Int32
-				first.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
+				first.Protocol.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
 					if frozenUpTo != 0 {
 						frozenReports.Add(1)
 					}
@@ -49,8 +49,8 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				for version := uint64(0); version < has.Version+above; {
 					c := join(t, other)
 					version = c.Map().Version
-					other.AcceptedIncarnation = other.Incarnation
-					other.Incarnation.Number++
+					other.Protocol.AcceptedIncarnation = other.Protocol.Incarnation
+					other.Protocol.Incarnation.Number++
 					if err := c.Close(t.Context()); err != nil {
 						t.Fatal(err)
 					}

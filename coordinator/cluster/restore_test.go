@@ -71,17 +71,17 @@ func TestRestoreFromBackup(t *testing.T) {
 		g.Start()
 		first := config(g, 1)
 		var asked, frozenReports atomic.Int32
-		first.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
+		first.Protocol.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
 			asked.Add(1)
 			if frozenUpTo != 0 {
 				frozenReports.Add(1)
 			}
 			return []cluster.StoredReplica{{Partition: 0, Epoch: 7, Lineage: 5, Configuration: &partition.Configuration{
-				Epoch: 7, Lineage: 5, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: first.Store}},
+				Epoch: 7, Lineage: 5, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: first.Protocol.Store}},
 			}}}
 		}
-		first.Store = 77
-		first.Incarnation = partition.Incarnation{Number: 1, ID: 5}
+		first.Protocol.Store = 77
+		first.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: 5}
 		n := join(t, first)
 		coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
 		restore := backupCoordinators(t, g)

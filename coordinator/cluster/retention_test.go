@@ -46,11 +46,11 @@ func countAlive(versions []version, wanted int) (partitions, nodes int) {
 // events, must not keep old maps in memory.
 func TestHooksDoNotRetainMaps(t *testing.T) {
 	t.Parallel()
-	c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}})
+	c := newClient(t.Context(), Config{NodeID: "n1", Protocol: &ProtocolConfig{Store: 1, Incarnation: partition.Incarnation{Number: 1}}})
 	defer c.hooks.waitDone()
 	defer c.cancel()
 	called := make(chan struct{}, 100)
-	c.OnPartitionEvent(func(ctx context.Context, _ PartitionEvent) error {
+	c.Protocol().OnCopy(func(ctx context.Context, _ CopyEvent) error {
 		called <- struct{}{}
 		<-c.ctx.Done()
 		return nil

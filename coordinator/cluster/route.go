@@ -41,7 +41,8 @@ func (r Route) String() string {
 // the primary, or ErrMisdirected, ErrNotPlaced or ErrFenced.
 //
 // [HTTPForwarder] does all of this for an HTTP server.
-func (c *Client) Route(ctx context.Context, key, forwarded string) (Route, error) {
+func (pr Protocol) Route(ctx context.Context, key, forwarded string) (Route, error) {
+	c := pr.c
 	if forwarded != "" {
 		return c.acceptForwarded(ctx, key, forwarded)
 	}
@@ -58,7 +59,7 @@ func (c *Client) Route(ctx context.Context, key, forwarded string) (Route, error
 // acceptForwarded checks that a forwarded request is for this process, and that this process is the primary.
 func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Route, error) {
 	i := max(0, strings.LastIndexByte(forwarded, '/'))
-	if err := c.CheckReceiver(forwarded[:i]); err != nil {
+	if err := c.Protocol().CheckReceiver(forwarded[:i]); err != nil {
 		return Route{}, fmt.Errorf("accept a forwarded request: %w", err)
 	}
 	epoch, err := strconv.ParseUint(forwarded[i+1:], 10, 64)
@@ -99,8 +100,9 @@ func receiver(id partition.NodeID, store partition.StoreID, incarnation partitio
 
 // CheckReceiver returns an error that wraps ErrMisdirected if the text of Receiver names a different process. Then
 // this process must not act on the message.
-func (c *Client) CheckReceiver(text string) error {
-	if text != receiver(c.config.NodeID, c.config.Store, c.config.Incarnation) {
+func (pr Protocol) CheckReceiver(text string) error {
+	c := pr.c
+	if text != receiver(c.config.NodeID, c.config.Protocol.Store, c.config.Protocol.Incarnation) {
 		return fmt.Errorf("%w: for %.100q, not for this process of node %s", ErrMisdirected, text, c.config.NodeID)
 	}
 	return nil

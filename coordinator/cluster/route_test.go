@@ -22,7 +22,7 @@ func TestRoute(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, sender := range nodes {
-			route, err := sender.Route(t.Context(), "key", "")
+			route, err := sender.Protocol().Route(t.Context(), "key", "")
 			if err != nil || route.Node.ID != p.Configuration.Primary || route.Local != (sender.NodeID() == route.Node.ID) || route.Partition.Number != p.Number {
 				t.Fatalf("%s: got %+v, %v, want primary %s", sender.NodeID(), route, err, p.Configuration.Primary)
 			}
@@ -35,13 +35,13 @@ func TestRoute(t *testing.T) {
 				if self {
 					want = nil
 				}
-				if got, err := receiver.Route(t.Context(), "key", route.String()); !errors.Is(err, want) || got.Local != self {
+				if got, err := receiver.Protocol().Route(t.Context(), "key", route.String()); !errors.Is(err, want) || got.Local != self {
 					t.Errorf("%s accepts a request for %s: got %+v, %v, want %v", receiver.NodeID(), route, got, err, want)
 				}
-				if err := receiver.CheckReceiver(cluster.Receiver(route.Node)); !errors.Is(err, want) {
+				if err := receiver.Protocol().CheckReceiver(cluster.Receiver(route.Node)); !errors.Is(err, want) {
 					t.Errorf("%s receives a message for %s: got %v, want %v", receiver.NodeID(), route.Node.ID, err, want)
 				}
-				if _, err := receiver.Route(t.Context(), "key", later.String()); !errors.Is(err, cluster.ErrMisdirected) {
+				if _, err := receiver.Protocol().Route(t.Context(), "key", later.String()); !errors.Is(err, cluster.ErrMisdirected) {
 					t.Errorf("%s accepts a request for %s: got %v, want ErrMisdirected", receiver.NodeID(), later, err)
 				}
 			}
@@ -49,11 +49,11 @@ func TestRoute(t *testing.T) {
 		for _, c := range nodes {
 			self, _ := c.Self()
 			own := cluster.Route{Partition: p, Node: self}
-			if _, err := c.Route(t.Context(), "key", own.String()); c.IsPrimary(p) != (err == nil) || (err != nil && !errors.Is(err, cluster.ErrNotPrimary)) {
+			if _, err := c.Protocol().Route(t.Context(), "key", own.String()); c.IsPrimary(p) != (err == nil) || (err != nil && !errors.Is(err, cluster.ErrNotPrimary)) {
 				t.Errorf("%s is the primary: %t; got %v", c.NodeID(), c.IsPrimary(p), err)
 			}
 			for _, malformed := range []string{"/", "x", cluster.Receiver(self), cluster.Receiver(self) + "/", cluster.Receiver(self) + "/-1"} {
-				if _, err := c.Route(t.Context(), "key", malformed); !errors.Is(err, cluster.ErrMisdirected) {
+				if _, err := c.Protocol().Route(t.Context(), "key", malformed); !errors.Is(err, cluster.ErrMisdirected) {
 					t.Errorf("%q: got %v, want ErrMisdirected", malformed, err)
 				}
 			}

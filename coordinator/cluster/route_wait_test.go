@@ -26,7 +26,7 @@ func TestRouteWaitsForSendersEpoch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: first})
+				c := newClient(t.Context(), Config{NodeID: "n1", Protocol: &ProtocolConfig{Store: 1, Incarnation: first}})
 				mapAt := func(epoch partition.Epoch, primary partition.NodeID) *partition.Map {
 					m := smallMap()
 					m.Version = uint64(epoch)
@@ -48,7 +48,7 @@ func TestRouteWaitsForSendersEpoch(t *testing.T) {
 					<-arrived
 				}
 				began := time.Now()
-				route, err := c.Route(t.Context(), "key", "n1/0000000000000001/1-0000000000000001/2")
+				route, err := c.Protocol().Route(t.Context(), "key", "n1/0000000000000001/1-0000000000000001/2")
 				if !errors.Is(err, test.want) || err == nil != route.Local {
 					t.Errorf("got %+v, %v, want %v", route, err, test.want)
 				}

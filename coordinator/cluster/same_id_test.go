@@ -43,17 +43,17 @@ func TestProcessesWithSameIDDoNotAlternate(t *testing.T) {
 	t.Parallel()
 	for name, configure := range map[string]func(c *cluster.Config, start int){
 		"copies of an image without a store": func(c *cluster.Config, _ int) {
-			c.Store = 0
-			c.Incarnation = partition.Incarnation{}
+			c.Protocol.Store = 0
+			c.Protocol.Incarnation = partition.Incarnation{}
 			c.PeerAddr = ""
 			c.HTTPAddr = ""
 			c.Services = map[string]string{"kv": "app:10080"}
 		},
 		"with copies of a store": func(c *cluster.Config, start int) {
-			c.Incarnation = (partition.Incarnation{Number: 1, ID: 1})
+			c.Protocol.Incarnation = (partition.Incarnation{Number: 1, ID: 1})
 			if start > 1 {
-				c.AcceptedIncarnation = c.Incarnation
-				c.Incarnation = partition.Incarnation{Number: 2, ID: partition.IncarnationID(start)}
+				c.Protocol.AcceptedIncarnation = c.Protocol.Incarnation
+				c.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: partition.IncarnationID(start)}
 			}
 		},
 	} {

@@ -17,7 +17,7 @@ func TestTakeoverPrecedesFirstWrite(t *testing.T) {
 	c := newPrimary(t)
 	var takeovers []uint64
 	var err error
-	c.OnTakeover(func(_ context.Context, w *Write) error {
+	c.Protocol().OnTakeover(func(_ context.Context, w *Write) error {
 		takeovers = append(takeovers, w.Sequence)
 		if len(w.Targets()) != 1 || w.Targets()[0].ID != "n2" {
 			t.Errorf("got targets %v, want only n2", w.Targets())
@@ -29,7 +29,7 @@ func TestTakeoverPrecedesFirstWrite(t *testing.T) {
 		t.Error("a learner's request caused a takeover")
 	}
 	err = errors.New("takeover failed")
-	if got := c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return nil }); !errors.Is(got, err) || errors.Is(got, ErrOutcomeUnknown) {
+	if got := c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return nil }); !errors.Is(got, err) || errors.Is(got, ErrOutcomeUnknown) {
 		t.Errorf("got %v, want the error of the hook and no unknown outcome", got)
 	}
 	err = nil
@@ -57,7 +57,7 @@ func TestWritesWaitForTakeover(t *testing.T) {
 	c := newPrimary(t)
 	started := make(chan bool)
 	proceed := make(chan bool)
-	c.OnTakeover(func(context.Context, *Write) error {
+	c.Protocol().OnTakeover(func(context.Context, *Write) error {
 		close(started) // close panics if the hook runs twice
 		<-proceed
 		return nil
@@ -69,7 +69,7 @@ func TestWritesWaitForTakeover(t *testing.T) {
 	<-started
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if err := c.Write(ctx, partitionZero(t, c), func(context.Context, *Write) error { return nil }); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) {
+	if err := c.Protocol().Write(ctx, partitionZero(t, c), func(context.Context, *Write) error { return nil }); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("got %v, want DeadlineExceeded and no unknown outcome", err)
 	}
 	if len(done) > 0 {
@@ -86,7 +86,7 @@ func TestTakeoverIncludesPromotedLearner(t *testing.T) {
 	t.Parallel()
 	c := newPrimary(t)
 	var targets []int
-	c.OnTakeover(func(_ context.Context, w *Write) error {
+	c.Protocol().OnTakeover(func(_ context.Context, w *Write) error {
 		targets = append(targets, len(w.Targets()))
 		c.publish(mapAtEpoch(6, allInSync))
 		return nil

@@ -93,7 +93,8 @@ func (w *Write) MarkFailed(node *Node) {
 // ErrNotReplica from a target and this node is still the primary. Targets reject writes for a moment after
 // each change of the partition. Every call must make the same write: a function must not, for
 // example, read a request's body that the first call has read already.
-func (c *Client) Write(ctx context.Context, p *Partition, function func(ctx context.Context, w *Write) error) error {
+func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx context.Context, w *Write) error) error {
+	c := pr.c
 	if p == nil {
 		return fmt.Errorf("write: %w", ErrNotPlaced)
 	}

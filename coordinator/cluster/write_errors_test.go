@@ -25,21 +25,21 @@ func TestWriteErrors(t *testing.T) {
 	}{
 		"other primary": {func(t *testing.T, c *Client) error {
 			c.publish(mapAtEpoch(6, other))
-			return c.Write(t.Context(), partitionZero(t, c), never)
+			return c.Protocol().Write(t.Context(), partitionZero(t, c), never)
 		}, ErrNotPrimary, true},
 		"looked up in an earlier leadership": {func(t *testing.T, c *Client) error {
 			p := partitionZero(t, c)
 			c.publish(mapAtEpoch(6, other))
 			c.publish(mapAtEpoch(7, nil))
-			return c.Write(t.Context(), p, never)
+			return c.Protocol().Write(t.Context(), p, never)
 		}, ErrStaleEpoch, true},
 		"fenced": {func(t *testing.T, c *Client) error {
 			p := partitionZero(t, c)
 			c.maps.Fence(&RejectedError{Node: "n1", Reason: "removed"})
-			return c.Write(t.Context(), p, never)
+			return c.Protocol().Write(t.Context(), p, never)
 		}, ErrFenced, true},
 		"fenced during the write": {func(t *testing.T, c *Client) error {
-			return c.Write(t.Context(), partitionZero(t, c), func(ctx context.Context, _ *Write) error {
+			return c.Protocol().Write(t.Context(), partitionZero(t, c), func(ctx context.Context, _ *Write) error {
 				c.maps.Fence(&RejectedError{Node: "n1", Reason: "removed"})
 				<-ctx.Done()
 				return nil
@@ -47,31 +47,31 @@ func TestWriteErrors(t *testing.T) {
 		}, ErrNotPrimary, false},
 		"too few in sync": {func(t *testing.T, c *Client) error {
 			c.publish(mapAtEpoch(6, few))
-			return c.Write(t.Context(), partitionZero(t, c), never)
+			return c.Protocol().Write(t.Context(), partitionZero(t, c), never)
 		}, ErrTooFewInSync, true},
 		"canceled context": {func(t *testing.T, c *Client) error {
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
-			return c.Write(ctx, partitionZero(t, c), never)
+			return c.Protocol().Write(ctx, partitionZero(t, c), never)
 		}, context.Canceled, true},
 		"function fails": {func(t *testing.T, c *Client) error {
-			return c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return broken })
+			return c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return broken })
 		}, broken, false},
 		"other primary during the write": {func(t *testing.T, c *Client) error {
-			return c.Write(t.Context(), partitionZero(t, c), func(ctx context.Context, _ *Write) error {
+			return c.Protocol().Write(t.Context(), partitionZero(t, c), func(ctx context.Context, _ *Write) error {
 				c.publish(mapAtEpoch(6, other))
 				<-ctx.Done() // the context must be cancelled
 				return nil
 			})
 		}, ErrNotPrimary, false},
 		"too few in sync after the write": {func(t *testing.T, c *Client) error {
-			return c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
+			return c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
 				c.publish(mapAtEpoch(6, few))
 				return nil
 			})
 		}, ErrTooFewInSync, false},
 		"replica restarts during the write": {func(t *testing.T, c *Client) error {
-			return c.Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
+			return c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error {
 				m := mapAtEpoch(6, nil)
 				m.Nodes[1].IncarnationNumber++
 				c.publish(m)
@@ -80,14 +80,14 @@ func TestWriteErrors(t *testing.T) {
 		}, nil, false},
 		"context is done during the write": {func(t *testing.T, c *Client) error {
 			ctx, cancel := context.WithCancel(t.Context())
-			return c.Write(ctx, partitionZero(t, c), func(_ context.Context, w *Write) error {
+			return c.Protocol().Write(ctx, partitionZero(t, c), func(_ context.Context, w *Write) error {
 				w.MarkFailed(w.Targets()[0])
 				cancel()
 				return nil
 			})
 		}, context.Canceled, false},
 		"client closed during the write": {func(t *testing.T, c *Client) error {
-			return c.Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
+			return c.Protocol().Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
 				w.MarkFailed(w.Targets()[0])
 				c.cancel()
 				return nil
@@ -113,7 +113,7 @@ func TestRejectedWriteIsRetried(t *testing.T) {
 		p := partitionZero(t, c)
 		for name, rejection := range map[string]error{"a later epoch": ErrStaleEpoch, "no replica yet": ErrNotReplica} {
 			var sequences []uint64
-			err := c.Write(t.Context(), p, func(_ context.Context, w *Write) error {
+			err := c.Protocol().Write(t.Context(), p, func(_ context.Context, w *Write) error {
 				if sequences = append(sequences, w.Sequence); len(sequences) < 3 {
 					return fmt.Errorf("n2: %w", rejection)
 				}
@@ -123,7 +123,7 @@ func TestRejectedWriteIsRetried(t *testing.T) {
 				t.Errorf("%s: got %v and sequences %v, want success with the third one", name, err, sequences)
 			}
 		}
-		err := c.Write(t.Context(), p, func(context.Context, *Write) error { return ErrStaleEpoch })
+		err := c.Protocol().Write(t.Context(), p, func(context.Context, *Write) error { return ErrStaleEpoch })
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrStaleEpoch) {
 			t.Errorf("got %v from a write that is always rejected, want an unknown outcome", err)
 		}

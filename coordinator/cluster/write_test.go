@@ -24,8 +24,8 @@ func stopNode(t *testing.T, c, seenBy *cluster.Client) {
 // configWithNewDisk returns the configuration of a node that lost its disk.
 func configWithNewDisk(g *coordinatortest.Group, n int) cluster.Config {
 	c := config(g, n)
-	c.Store = partition.StoreID(900 + n)
-	c.Incarnation = partition.Incarnation{Number: 5, ID: 5}
+	c.Protocol.Store = partition.StoreID(900 + n)
+	c.Protocol.Incarnation = partition.Incarnation{Number: 5, ID: 5}
 	return c
 }
 
@@ -49,7 +49,7 @@ func TestNewReplicaHasWritesDuringCopy(t *testing.T) {
 		proceed := make(chan bool)
 		var once sync.Once
 		all.copyFromPrimary(n3)
-		n3.c.OnPartitionEvent(func(_ context.Context, e cluster.PartitionEvent) error { // called after the first hook
+		n3.c.Protocol().OnCopy(func(_ context.Context, e cluster.CopyEvent) error { // called after the first hook
 			if e.Partition == p.Number {
 				once.Do(func() { close(copied) })
 				<-proceed
@@ -94,7 +94,7 @@ func TestCopyOpensAfterEarlierWrites(t *testing.T) {
 		proceed := make(chan bool)
 		ended := make(chan error)
 		go func() {
-			ended <- primary.c.Write(t.Context(), p, func(_ context.Context, w *cluster.Write) error {
+			ended <- primary.c.Protocol().Write(t.Context(), p, func(_ context.Context, w *cluster.Write) error {
 				defer func() { <-proceed }()
 				started <- w.Sequence
 				return primary.store(p.Number, w.Epoch, "k", stored{w.Sequence, "early"})
@@ -103,8 +103,8 @@ func TestCopyOpensAfterEarlierWrites(t *testing.T) {
 		early := <-started
 
 		n3 := all.add(join(t, configWithNewDisk(g, 3)))
-		called := make(chan cluster.PartitionEvent, 100)
-		n3.c.OnPartitionEvent(func(_ context.Context, e cluster.PartitionEvent) error {
+		called := make(chan cluster.CopyEvent, 100)
+		n3.c.Protocol().OnCopy(func(_ context.Context, e cluster.CopyEvent) error {
 			called <- e
 			return nil
 		})
@@ -112,7 +112,7 @@ func TestCopyOpensAfterEarlierWrites(t *testing.T) {
 			var targets []*cluster.Node
 			now, err := primary.c.GetPartitionByID(p.Number)
 			if err == nil {
-				err = primary.c.Write(t.Context(), now, func(_ context.Context, w *cluster.Write) error {
+				err = primary.c.Protocol().Write(t.Context(), now, func(_ context.Context, w *cluster.Write) error {
 					targets = w.Targets()
 					return nil
 				})
@@ -197,8 +197,8 @@ func TestFailedLearnerRestartsCopy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		called := make(chan cluster.PartitionEvent, 100)
-		n3.c.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
+		called := make(chan cluster.CopyEvent, 100)
+		n3.c.Protocol().OnCopy(func(ctx context.Context, e cluster.CopyEvent) error {
 			if e.Partition != p.Number {
 				return nil
 			}
@@ -237,7 +237,7 @@ func TestSequencesGrowAcrossPrimaries(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					err = c.Write(t.Context(), now, func(_ context.Context, w *cluster.Write) error {
+					err = c.Protocol().Write(t.Context(), now, func(_ context.Context, w *cluster.Write) error {
 						if w.Sequence <= last {
 							t.Errorf("%s in epoch %d: got sequence %d after %d", c.NodeID(), w.Epoch, w.Sequence, last)
 						}

@@ -46,7 +46,7 @@ func (s *server) put(ctx context.Context, key, value string) error {
 	if err != nil {
 		return err
 	}
-	return s.client.Write(ctx, p, func(_ context.Context, w *cluster.Write) error {
+	return s.client.Protocol().Write(ctx, p, func(_ context.Context, w *cluster.Write) error {
 		return s.replicate(w, map[string]string{key: value})
 	})
 }
@@ -68,7 +68,7 @@ func (s *server) replicate(w *cluster.Write, values map[string]string) error {
 func (s *server) store(p *cluster.Partition, epoch partition.Epoch, values map[string]string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.client.Accept(p, epoch); err != nil {
+	if err := s.client.Protocol().Accept(p, epoch); err != nil {
 		return err
 	}
 	if s.values == nil {
@@ -96,7 +96,7 @@ func TestFailover(t *testing.T) {
 		takeovers := make(chan partition.NodeID, 2)
 		for _, node := range []partition.NodeID{"n1", "n2"} {
 			s := start(t, g, node, servers)
-			s.client.OnTakeover(func(_ context.Context, w *cluster.Write) error {
+			s.client.Protocol().OnTakeover(func(_ context.Context, w *cluster.Write) error {
 				takeovers <- node
 				return s.replicate(w, s.all())
 			})

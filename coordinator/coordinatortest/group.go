@@ -73,11 +73,11 @@ func New(t testing.TB, coordinators int) *Group {
 
 // ClusterConfig returns the configuration with which a server joins the cluster as the
 // named node: see cluster.Join. With a Storage, set PeerAddr to PeerAddr(node). The configuration has
-// UsesWrite, so a server without a Storage may join too.
+// an empty Protocol, so a server without a Storage may join too.
 func (g *Group) ClusterConfig(node partition.NodeID) cluster.Config {
 	return cluster.Config{
 		NodeID: node, Coordinators: g.PeerAddrs(), Application: g.Application, Network: g.Host(string(node)), Logger: Logger(g.t),
-		UsesWrite: true,
+		Protocol: &cluster.ProtocolConfig{},
 		// Unlike the default, this clock follows virtual time.
 		Clock: func() time.Duration { return time.Hour + time.Since(g.began) },
 	}

@@ -101,7 +101,7 @@ func (p *idleAppCommand) Run(ctx context.Context) error {
 		return err
 	}
 	client.OnPartitionChange(func(string, *library.Node, *library.Node) {})
-	client.OnClusterHealth(func(library.Health) {})
+	client.OnHealthEvent(func(context.Context, library.Health) error { return nil })
 	<-ctx.Done()
 	return client.Close(context.WithoutCancel(ctx))
 }

@@ -88,7 +88,7 @@ type process struct {
 	replaced       time.Time // when the other process joined
 
 	// disk.mu guards the fields below.
-	frozenUpTo uint64 // the highest argument of Config.CurrentReplicas
+	frozenUpTo uint64 // the highest argument of ProtocolConfig.CurrentReplicas
 	exited     bool
 	users      [partitions]int  // the number of Write functions and hooks that are using the data
 	dropping   [partitions]bool // the drop hook runs
@@ -118,7 +118,7 @@ func (p *process) handleMap(m *partition.Map) {
 	}
 }
 
-// currentReplicas is Config.CurrentReplicas.
+// currentReplicas is ProtocolConfig.CurrentReplicas.
 func (p *process) currentReplicas(frozenUpTo uint64) []cluster.StoredReplica {
 	p.disk.mu.Lock()
 	p.frozenUpTo = max(p.frozenUpTo, frozenUpTo)
@@ -142,7 +142,7 @@ func (p *process) store(id partition.ID, epoch partition.Epoch, change func(r *r
 		return errUnreachable
 	}
 	r := p.disk.replica(id)
-	if err := p.client.Accept(part, epoch); err != nil {
+	if err := p.client.Protocol().Accept(part, epoch); err != nil {
 		if errors.Is(err, cluster.ErrNotReplica) && p.dropping[id] {
 			p.w.report("%s gets a write of %v at epoch %d while it deletes its data", p.id, id, epoch)
 		}
@@ -225,7 +225,7 @@ func (p *process) write(rng randSource, id partition.ID) (last attempt, err erro
 	ctx, cancel := context.WithTimeout(p.w.ctx, 5*time.Second+rng.upTo(time.Millisecond))
 	defer cancel()
 	key := rng.IntN(keys)
-	err = p.client.Write(ctx, part, func(ctx context.Context, w *cluster.Write) error {
+	err = p.client.Protocol().Write(ctx, part, func(ctx context.Context, w *cluster.Write) error {
 		defer p.use(id)()
 		last = attempt{began: time.Now(), key: key, sequence: w.Sequence, lineage: w.Partition.Configuration.Lineage}
 		last.isAlone = len(w.Partition.Configuration.Replicas) == 1
@@ -273,7 +273,7 @@ func (p *process) sendToAll(ctx context.Context, rng randSource, w *cluster.Writ
 }
 
 // copyPartition is the hook of a learner.
-func (p *process) copyPartition(_ context.Context, e cluster.PartitionEvent) error {
+func (p *process) copyPartition(_ context.Context, e cluster.CopyEvent) error {
 	defer p.use(e.Partition)()
 	var content map[int]uint64
 	rng := p.w.seed.newRand("copy", p.name, e.Partition)

@@ -89,7 +89,7 @@ func (w *world) checkLeases(m *partition.Map) {
 		return
 	}
 	for _, p := range w.processes() {
-		if n, known := m.Node(p.id); (!known || n.Store != p.client.Store()) && p.mayAct() {
+		if n, known := m.Node(p.id); (!known || p.client.Protocol().CheckReceiver(cluster.Receiver(n)) != nil) && p.mayAct() {
 			w.report("%s may still act as a node, but the coordinators have removed it", p.name)
 		}
 	}
@@ -101,6 +101,6 @@ func (p *process) mayAct() bool {
 	if err != nil || p.hasExited() {
 		return false
 	}
-	err = p.client.Accept(part, 0)
+	err = p.client.Protocol().Accept(part, 0)
 	return errors.Is(err, cluster.ErrStaleEpoch) && !errors.Is(err, cluster.ErrLeaseExpired)
 }

@@ -129,18 +129,18 @@ func (w *world) start(id partition.NodeID) {
 	rng := w.seed.newRand("start", p.name)
 	config := cluster.Config{
 		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation", PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(rng),
-		OnMap: p.handleMap, UsesWrite: true, Logger: coordinatortest.Logger(w.t).With("self", id),
+		OnMap: p.handleMap, Protocol: &cluster.ProtocolConfig{}, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
 	if w.kind.hasStores {
 		d.forgetIncompleteLineages()
-		config.Store = d.store
-		config.Incarnation = d.incarnation
-		config.AcceptedIncarnation = d.accepted
-		config.StoredReplicas = d.stored()
-		config.CurrentReplicas = p.currentReplicas
-		config.LaterIncarnations = slices.Clone(d.later)
-		config.OnAccepted = func(uint64) error {
-			d.accepted = config.Incarnation
+		config.Protocol.Store = d.store
+		config.Protocol.Incarnation = d.incarnation
+		config.Protocol.AcceptedIncarnation = d.accepted
+		config.Protocol.StoredReplicas = d.stored()
+		config.Protocol.CurrentReplicas = p.currentReplicas
+		config.Protocol.LaterIncarnations = slices.Clone(d.later)
+		config.Protocol.OnAccepted = func(uint64) error {
+			d.accepted = config.Protocol.Incarnation
 			d.later = nil
 			return nil
 		}
@@ -163,8 +163,8 @@ func (w *world) start(id partition.NodeID) {
 	w.trace.add("%s has joined", p.name)
 	p.client = client
 	client.OnDrop(p.dropPartition)
-	client.OnTakeover(p.takeOver)
-	client.OnPartitionEvent(p.copyPartition)
+	client.Protocol().OnTakeover(p.takeOver)
+	client.Protocol().OnCopy(p.copyPartition)
 	w.mu.Lock()
 	w.running[id] = p
 	w.joined = append(w.joined, p)
@@ -227,7 +227,7 @@ func (w *world) stop(p *process) {
 func (w *world) send(rng randSource, to *cluster.Node, f func(*process) error) error {
 	pause(rng.upTo(10 * time.Millisecond))
 	p := w.process(to.ID)
-	if p == nil || p.client.CheckReceiver(cluster.Receiver(to)) != nil {
+	if p == nil || p.client.Protocol().CheckReceiver(cluster.Receiver(to)) != nil {
 		return errUnreachable
 	}
 	if rng.oneIn(100) && !w.calm.Load() {

@@ -46,7 +46,7 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 	case expired:
 		return fmt.Errorf("%w: its lease has expired, and it was removed; start the process again", ErrOldIncarnation)
 	case !c.StartsEmpty, len(c.Replicas) > 0:
-		return fmt.Errorf("%w: the cluster is ephemeral, and the application names a store; leave Config.Store empty, start with an empty Storage, or use a cluster without --ephemeral", ErrInvalid)
+		return fmt.Errorf("%w: the cluster is ephemeral, and the application names a store; leave ProtocolConfig.Store empty, start with an empty Storage, or use a cluster without --ephemeral", ErrInvalid)
 	case known != nil:
 		return fmt.Errorf("%w: incarnation %v, until its lease has expired", ErrPreviousMayRun, known.Incarnation())
 	}
