@@ -294,6 +294,11 @@ func TestKVUnsafeRecoveryAfterAllRestartEmpty(t *testing.T) {
 		for _, s := range all {
 			w.start(s.NodeID(), newTestStorage())
 		}
+		err := w.any().Put(t.Context(), "k", []byte("new"))
+		if text := fmt.Sprint(err); !errors.Is(err, cluster.ErrNotPrimary) || strings.Contains(text, cluster.ErrNotPrimary.Error()) ||
+			!strings.Contains(text, "restarted without") || !strings.Contains(text, "--allow-data-loss") {
+			t.Errorf("got %v, want ErrNotPrimary with the cause and the cure in place of its text", err)
+		}
 		w.post("/v1/unsafe-recover", `{"partition": 0, "confirm": true}`)
 		w.put(w.any(), "k", "new")
 	})

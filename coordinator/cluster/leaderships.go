@@ -14,7 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrNotPrimary means that this incarnation of the node is not the partition's primary.
+// ErrNotPrimary means that this incarnation of the node is not the partition's primary. If the partition
+// has none, the error that wraps ErrNotPrimary says why, and what to do.
 var ErrNotPrimary = errors.New("this node is not the partition's primary")
 
 // proposeInterval is the time between two proposals of the same change, until the map shows
@@ -80,6 +81,9 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 	if lead != nil && !lead.advance(p) { // the map is newer than the one that handleMap saw
 		l.remove(id, lead)
 		lead = nil
+	}
+	if p.primary == nil {
+		return nil, l.c.explainNoPrimary(p)
 	}
 	if !l.c.isSelf(p.primary) {
 		return nil, fmt.Errorf("%v at epoch %d: %w", id, p.Epoch, ErrNotPrimary)

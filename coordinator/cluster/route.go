@@ -51,9 +51,32 @@ func (pr Protocol) Route(ctx context.Context, key, forwarded string) (Route, err
 		return Route{}, err
 	}
 	if p.primary == nil {
-		return Route{}, fmt.Errorf("route a request: %s has no primary at epoch %d: %w", p.ID, p.Epoch, ErrNotPrimary)
+		return Route{}, c.explainNoPrimary(p)
 	}
 	return Route{Partition: p, Node: p.primary, Local: c.IsPrimary(p)}, nil
+}
+
+// noPrimaryError is ErrNotPrimary for a partition that has no primary at all. Its text has the cause and the cure.
+type noPrimaryError struct{ text string }
+
+func (e noPrimaryError) Error() string { return e.text }
+
+func (noPrimaryError) Unwrap() error { return ErrNotPrimary }
+
+// explainNoPrimary returns the error for a request to a partition without a primary.
+func (c *Client) explainNoPrimary(p *Partition) error {
+	var why string
+	switch complete := p.Configuration.Complete(); {
+	case len(complete) > 0:
+		why = fmt.Sprintf("it waits for a server that has all its data. Start one of %v", partition.NodeIDs(complete))
+	case c.Map().Settings.Ephemeral:
+		why = "all servers that had its data have exited. It starts empty as soon as enough servers have joined: see holdfast status"
+	default:
+		why = "all servers that had its data have restarted without it, or were removed. " +
+			"Start one with its data, or accept the loss with holdfast recover partition --all --allow-data-loss. " +
+			"If the servers keep their data in memory, a cluster that was created with --ephemeral does that by itself"
+	}
+	return noPrimaryError{fmt.Sprintf("%s has no primary: %s", p.ID, why)}
 }
 
 // acceptForwarded checks that a forwarded request is for this process, and that this process is the primary.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,5 +59,29 @@ func TestRouteWaitsForSendersEpoch(t *testing.T) {
 				<-arrived
 			})
 		})
+	}
+}
+
+// The error advises to give data up only if no server has it, and an operator must decide.
+func TestNoPrimaryIsExplained(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*partition.Map){
+		"Start one of [n3]": func(m *partition.Map) { m.Partitions[0].Eligible = m.Partitions[0].Learners },
+		"starts empty":      func(m *partition.Map) { m.Settings.Ephemeral = true },
+		"accept the loss":   func(*partition.Map) {},
+	} {
+		c := newPrimary(t)
+		m := mapAtEpoch(6, nil)
+		m.Partitions[0].Primary = ""
+		m.Partitions[0].Replicas = nil
+		change(m)
+		c.current.Store(c.partitions.viewOf(m, c.current.Load()))
+		_, errRoute := c.Protocol().Route(t.Context(), "key", "")
+		errWrite := c.Protocol().Write(t.Context(), partitionZero(t, c), nil)
+		for _, err := range []error{errRoute, errWrite} {
+			if !errors.Is(err, ErrNotPrimary) || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want ErrNotPrimary with %q", err, want)
+			}
+		}
 	}
 }
