@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
@@ -157,6 +158,23 @@ func TestHeartbeatReportsSpace(t *testing.T) {
 		}
 		if usage := n.storage.DiskUsage(); sum != load.StoredBytes || usage.OwnBytes <= usage.FileBytes {
 			t.Errorf("got %+v and %+v, want the sizes of all files, and own bytes that include the WAL", load, usage)
+		}
+	})
+}
+
+// The coordinators pace moves only while this count rises. So a node's own periodic work must not count.
+func TestHeartbeatCountsOnlyRequests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 4)
+		count := func() uint64 {
+			<-time.After(10 * time.Second) // virtual time
+			return c.node("n1").heartbeat(nil).Load.Operations
+		}
+		c.putAll(0, 30, "n1")
+		busy := count()
+		if idle := count(); busy < 30 || idle != busy {
+			t.Errorf("got %d operations after 30 requests, and %d later; want at least 30, and no more", busy, idle)
 		}
 	})
 }

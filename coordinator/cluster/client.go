@@ -37,7 +37,8 @@ type Client struct {
 	partitions partitionCache
 	nodes      atomic.Pointer[nodeList] // the last result of Nodes
 	metadata   atomic.Pointer[metadata]
-	leaving    atomic.Bool // heartbeats ask the coordinators for successors
+	writes     atomic.Uint64 // the calls of Write as a primary; the coordinators pace moves while it rises
+	leaving    atomic.Bool   // heartbeats ask the coordinators for successors
 
 	callbacks    callbacks
 	hooks        partitionHooks

@@ -350,3 +350,35 @@ func TestKVRestartUnderRestoredCoordinators(t *testing.T) {
 		}
 	})
 }
+
+// The coordinators pace moves only while the servers report requests. The time is virtual.
+func TestMovesArePacedOnlyForClients(t *testing.T) {
+	t.Parallel()
+	const share = 24 // with pacing, a server gets four replicas at once, and then two a second
+	for name, hasClient := range map[string]bool{"idle": false, "with a client": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newKVCluster(t, 3, partition.Settings{Partitions: 32, ReplicationFactor: 3})
+				s := w.any()
+				w.put(s, "k", "v")
+				pass := func(d time.Duration) {
+					var reading sync.WaitGroup
+					for i, end := 0, time.Now().Add(d); time.Now().Before(end); i++ {
+						if hasClient {
+							reading.Go(func() { _, _, _ = s.Get(t.Context(), fmt.Sprint(i)) })
+						}
+						w.sleep(20 * time.Millisecond)
+					}
+					reading.Wait()
+				}
+				pass(time.Second)
+				w.start("n4", newTestStorage())
+				pass(5 * time.Second)
+				if got := len(s.GetPartitionsForNode("n4")); got == 0 || (got < share) != hasClient {
+					t.Errorf("got %d of %d replicas after 5 s", got, share)
+				}
+			})
+		})
+	}
+}

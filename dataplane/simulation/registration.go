@@ -213,6 +213,7 @@ func (p *process) healthReport() liveness.Report {
 	pending := p.n.disk.pendingTime()
 	// A record may have waited for the end of the previous sync too.
 	r := liveness.Report{OldestFsync: pending, OldestUnsynced: 2 * pending, Leaving: p.grantsReleased, Resigned: p.grantsReleased}
+	r.Load.Operations = uint64(time.Duration(p.n.w.now).Milliseconds()) // the cluster is never idle, so moves are paced
 	r.IntactWAL = p.n.w.mayChangeLineage()
 	r.UnreachableNodes = p.unreachableNodes()
 	if p.currentMap != nil {

@@ -40,6 +40,7 @@ type Health struct {
 	// These are the fields of the node's Load. Callers must not change LargestReplicas.
 	FreeBytes, StoredBytes, HeadroomBytes, ReserveBytes uint64
 	LargestReplicas                                     []ReplicaSize
+	Operations                                          uint64
 	// UnreachableFrom lists the live nodes that cannot connect to this live node.
 	UnreachableFrom []partition.NodeID
 	// ReportedSlowBy lists the live nodes that find this live node slow. It may list itself.
@@ -147,6 +148,7 @@ func (d *Detector) withReport(now time.Duration, n *partition.Node, h Health) He
 		h.heardFor = now - max(b.continuousSince, known.registeredAt)
 	}
 	h.DiskFull = b.report.Load.DiskFull
+	h.Operations = b.report.Load.Operations
 	h.FreeBytes = b.report.Load.FreeBytes
 	h.Learners = b.report.Learners
 	h.StoredBytes = b.report.Load.StoredBytes

@@ -30,11 +30,15 @@ type testCluster struct {
 }
 
 func newTestCluster(t rapid.TB, nodes int, s partition.Settings) *testCluster {
+	return newTestClusterAt(t, partition.FirstClusterVersion, nodes, s)
+}
+
+func newTestClusterAt(t rapid.TB, v partition.ClusterVersion, nodes int, s partition.Settings) *testCluster {
 	w := &testCluster{
 		t: t, m: state.New(), r: New(time.Minute), health: NodeHealth{},
 		epochs: map[partition.ID]partition.Epoch{}, changedAt: map[partition.ID]time.Duration{},
 	}
-	w.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: s})
+	w.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: s, ClusterVersion: v})
 	for i := range nodes {
 		w.join(i + 1)
 	}
@@ -66,6 +70,7 @@ func (w *testCluster) apply(c state.Command) state.Result {
 func (w *testCluster) join(i int) {
 	r := w.apply(state.RegisterNode{Node: partition.Node{
 		ID: nodeID(i), Store: partition.StoreID(100 + i), IncarnationNumber: 1, PeerAddr: string(nodeID(i)), Zone: fmt.Sprint("z", i%3),
+		HighestClusterVersion: partition.LatestClusterVersion,
 	}})
 	if r.Err != nil {
 		w.t.Fatal(r.Err)

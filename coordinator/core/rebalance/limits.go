@@ -93,7 +93,7 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 // moveCost is the least that a move counts for against the throttle, in bytes. A move changes
 // the map about three times, and each new epoch costs a round trip between the partition's replicas.
 // That slows clients as much as copying 4 MiB. Without this cost, 30 small moves began in a
-// second, and writes became several times slower.
+// second, and writes became several times slower. An idle cluster is exempt: see idleness.
 const moveCost = 4 << 20
 
 // payoffRate returns how many bytes of debt a throttle pays off in a second. From 8 to 32 MiB/s, the defaults of old

@@ -59,6 +59,7 @@ type Rebalancer struct {
 	notReplaced    []partition.NodeID                // see PlanState
 
 	throttle  *moveThrottle
+	idleness  idleness
 	cooldown  cooldown
 	stalls    stalls
 	avoided   avoidedNodes
@@ -90,7 +91,7 @@ func New(replaceAfter time.Duration) *Rebalancer {
 	return &Rebalancer{
 		replaceAfter: replaceAfter, suspectedSince: map[nodeIncarnation]time.Duration{}, removableSince: map[moveID]time.Duration{},
 		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(), recent: recentMoves{}, shortages: shortages{},
-		cleared: map[partition.NodeID]bool{}, cutLinks: cutLinks{},
+		cleared: map[partition.NodeID]bool{}, cutLinks: cutLinks{}, idleness: idleness{operations: map[partition.NodeID]uint64{}},
 	}
 }
 
@@ -134,6 +135,7 @@ func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealt
 	r.rememberMoves(now, m, health, m.Moves)
 	r.shortages.observe(now, m, health)
 	r.cutLinks.observe(now, health)
+	r.idleness.observe(now, health)
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
 	ends, failed := r.finishedMoves(r.stalls.watchedTime, m, health)
@@ -145,7 +147,7 @@ func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealt
 
 // beginMoves makes a plan and returns its first moves, as many as the limits allow.
 func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health NodeHealth) []partition.Move {
-	r.throttle.advance(now, m.Rebalance)
+	r.throttle.advance(now, r.idleness.limits(now, m))
 	limits := newMoveLimits(m, r.throttle, func(v *partition.Move) bool { return r.isStuck(v, health) })
 	if m.Rebalance.Paused || limits.remaining <= 0 {
 		r.unplaced = nil
