@@ -22,23 +22,24 @@ import (
 // the protocol's timeouts whatever the binary does. Such a run shows few cores used and
 // much memory allocated for each large value.
 type largeValuesCommand struct {
-	Binary    []string      `help:"Binaries to compare. Default: bin/holdfast."`
-	Beside    []int         `default:"0,1,4,16" help:"Numbers of connections that PUT large values; each is measured."`
-	ValueSize int           `default:"8388608" help:"Bytes of a large value."`
-	Reads     int           `default:"8" help:"Connections that GET small values."`
-	Writes    int           `default:"4" help:"Connections that PUT small values."`
-	Duration  time.Duration `default:"10s" help:"Duration of a measurement."`
-	Rounds    int           `default:"1" help:"Rounds for each binary. The table has the medians."`
+	Binary     []string      `help:"Binaries to compare. Default: bin/holdfast."`
+	Partitions []int         `default:"16,256" help:"Numbers of partitions; each is measured."`
+	Beside     []int         `default:"4,16" help:"Numbers of connections that PUT large values; each is measured."`
+	ValueSize  int           `default:"8388608" help:"Bytes of a large value."`
+	Reads      int           `default:"8" help:"Connections that GET small values."`
+	Writes     int           `default:"4" help:"Connections that PUT small values."`
+	Duration   time.Duration `default:"10s" help:"Duration of a measurement."`
+	Rounds     int           `default:"1" help:"Rounds for each binary. The table has the medians."`
 	bench.ClusterFlags
 }
 
 // largeValuesColumns is the number of values in a row of the table of medians.
-const largeValuesColumns = 6
+const largeValuesColumns = 7
 
 // largeValuesRow has what all rounds measured of one binary beside a number of connections with large values.
 type largeValuesRow [largeValuesColumns][]float64
 
-// Run measures all binaries, and prints a table of medians.
+// Run measures all binaries, and prints a table of medians for each number of partitions.
 func (l *largeValuesCommand) Run(ctx context.Context) error {
 	if len(l.Binary) == 0 {
 		binary, err := cluster.Binary()
@@ -47,29 +48,41 @@ func (l *largeValuesCommand) Run(ctx context.Context) error {
 		}
 		l.Binary = []string{binary}
 	}
+	for _, partitions := range l.Partitions {
+		if err := l.compare(ctx, partitions); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compare measures all binaries with a number of partitions, and prints a table of medians.
+func (l *largeValuesCommand) compare(ctx context.Context, partitions int) error {
 	rows := make([][]largeValuesRow, len(l.Binary))
 	for p := range rows {
 		rows[p] = make([]largeValuesRow, len(l.Beside))
 	}
 	for range l.Rounds {
 		for p, binary := range l.Binary {
-			fmt.Println(binary)
+			fmt.Printf("%s, %d partitions\n", binary, partitions)
 			o := l.Options(3)
 			o.Binary = binary
+			o.Partitions = partitions
 			if err := cluster.Run(ctx, o, func(c *cluster.Cluster) error { return l.round(ctx, c, rows[p]) }); err != nil {
 				return err
 			}
 		}
 	}
-	fmt.Println("\nsmall GET p99  small PUT p99  small GET/s  small PUT/s  large PUT/s  map changes")
+	fmt.Println("\nsmall GET p99  small PUT p50  small PUT p99  small GET/s  small PUT/s  large PUT/s  map changes")
 	for p, binary := range l.Binary {
 		for b, row := range rows[p] {
-			for i, format := range [largeValuesColumns]string{"%10.1f ms", " %11.1f ms", " %12.0f", " %12.0f", " %12.2f", " %12.0f"} {
+			for i, format := range [largeValuesColumns]string{"%10.1f ms", " %11.1f ms", " %11.1f ms", " %12.0f", " %12.0f", " %12.2f", " %12.0f"} {
 				fmt.Printf(format, bench.Median(row[i]))
 			}
-			fmt.Printf("  %s beside %d\n", binary, l.Beside[b])
+			fmt.Printf("  %s, %d partitions, beside %d\n", binary, partitions, l.Beside[b])
 		}
 	}
+	fmt.Println()
 	return nil
 }
 
@@ -136,12 +149,13 @@ func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, be
 		allocatedEach = (allocatedAfter - allocatedBefore) / float64(n)
 	}
 	getP99 := gets.All.Milliseconds(99)
+	putP50 := puts.All.Milliseconds(50)
 	putP99 := puts.All.Milliseconds(99)
 	fmt.Printf("  beside %2d: GET %6.0f/s p99 %.1f ms, PUT %5.0f/s p50 %.1f p95 %.1f p99 %.1f ms, %d failed; ",
-		beside, gets.Rate(), getP99, puts.Rate(), puts.All.Milliseconds(50), puts.All.Milliseconds(95), putP99, gets.Failed()+puts.Failed())
+		beside, gets.Rate(), getP99, puts.Rate(), putP50, puts.All.Milliseconds(95), putP99, gets.Failed()+puts.Failed())
 	fmt.Printf("large %5.2f/s p99 %.0f ms, %d failed, %.0f MiB allocated for each; ", large.Rate(), large.All.Milliseconds(99), large.Failed(), allocatedEach/(1<<20))
 	fmt.Printf("%d map changes, %.1f cores, %d MiB resident\n", mapChanges, cpu.Seconds()/gets.Elapsed.Seconds(), memory>>20)
-	for i, statistic := range [largeValuesColumns]float64{getP99, putP99, gets.Rate(), puts.Rate(), large.Rate(), float64(mapChanges)} {
+	for i, statistic := range [largeValuesColumns]float64{getP99, putP50, putP99, gets.Rate(), puts.Rate(), large.Rate(), float64(mapChanges)} {
 		row[i] = append(row[i], statistic)
 	}
 	return nil
