@@ -223,6 +223,9 @@ func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 	for _, g := range e.groups[1:] {
 		next = min(next, g.NextTick())
 	}
+	if len(e.large.waiting) > 0 {
+		next = soonest // no input marks the end of a reservation
+	}
 	if next = max(next, soonest); ticked || next < e.tickAt {
 		e.tickAt = next
 		e.ticker.Reset(next.Sub(e.Now())) // a delay from t would add the duration of the batch
@@ -253,8 +256,8 @@ func (e *Executor) propose(t replica.Time, op *replica.Operation) {
 	e.requests.add(r)
 	group := e.touch(replica.ExecutorGroupOf(op.Partition))
 	group.Propose(t, *op)
-	if r.reserved > 0 && group.WaitsForLock(op) { // the lock's transaction may need the room for its next large part
-		e.large.release(r)
+	if r.reservation != nil && group.WaitsForLock(op) { // the lock's transaction may need the room for its next large part
+		e.large.release(t, r.reservation)
 	}
 }
 
@@ -328,8 +331,8 @@ var recordsPool sync.Pool
 func (e *Executor) respond(t replica.Time, a *replica.Response) {
 	r := a.Tag.(*request)
 	e.requests.remove(r)
-	if r.reserved > 0 {
-		e.large.release(r)
+	if r.reservation != nil {
+		e.large.release(e.Now(), r.reservation)
 		e.inbox.signal() // the next large write may begin
 	}
 	e.held.Add(-r.size)

@@ -112,8 +112,13 @@ func (memoryDriver) Publish(partition.ID, *replica.View)     {}
 // startExecutor starts the executor of a node that has the only replica of each of 16 partitions.
 func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop func()) {
 	t.Helper()
+	return startExecutorWithClock(t, limit, d, readClock)
+}
+
+func startExecutorWithClock(t testing.TB, limit int64, d *testDisk, now func() replica.Time) (e *Executor, stop func()) {
+	t.Helper()
 	e = New(Config{
-		InboxBytes: limit, Now: readClock, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
+		InboxBytes: limit, Now: now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
 		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, WAL: d, Throttle: testHost{},
 	})
 	e.ColdQueues = NewColdQueues(1, e.Metrics)
@@ -129,7 +134,7 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 	}
 	for i := range replica.ExecutorGroups {
 		e.AddGroup(i, replica.NewExecutorGroup(replica.Config{
-			Self: self, Timings: replica.DefaultTimings(), StartedAt: readClock(),
+			Self: self, Timings: replica.DefaultTimings(), StartedAt: now(),
 			Owns:   func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == i },
 			Driver: memoryDriver{},
 		}))
@@ -154,7 +159,7 @@ func submitPut(e *Executor, id partition.ID, counter uint64, value []byte) <-cha
 	end := make(chan result, 1)
 	e.Submit(replica.Operation{
 		Action: replica.Put, Partition: id, Epoch: 1, Key: []byte("k"), Value: value,
-		Request: entry.RequestID{Origin: 11, Incarnation: 1, Counter: counter}, LowestOpen: 1, Deadline: readClock().Add(time.Minute),
+		Request: entry.RequestID{Origin: 11, Incarnation: 1, Counter: counter}, LowestOpen: 1, Deadline: e.Now().Add(time.Minute),
 	}, func(a replica.Response, d routing.Delivery) { end <- result{a, d} })
 	return end
 }

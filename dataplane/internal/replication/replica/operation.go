@@ -124,6 +124,12 @@ func (op *Operation) ValueSize() int {
 	return len(op.Value)
 }
 
+// IsClientWrite reports whether the operation may log an entry that a client waits for. A turn is not such a
+// write, but the operation that ends it may be.
+func (op *Operation) IsClientWrite() bool {
+	return !op.onlyReads() && !op.Action.EndsTransaction() && op.Turn.Step != TakeTurn
+}
+
 // keys calls yield for each key of the operation. Keys may come several times.
 func (op *Operation) keys(yield func(key []byte) bool) {
 	if op.Transaction != nil {

@@ -57,12 +57,15 @@ type pacing struct {
 	// Deletions of expired values have their own pacer, so they never wait for clients. A deletion is smaller than the
 	// write of its value, so at the same rate the sweep keeps up.
 	writes, expiries pacer
-	delayed          []delayedWrite // in the order of admission
+	// Large values have their own pacer too, because each of them would delay small writes for up to maxPacerDebt.
+	largeWrites pacer
+	delayed     []delayedWrite // in the order of admission
 }
 
 // delayedWrite is an operation that its replica has not seen yet.
 type delayedWrite struct {
 	Operation
+	pacer           *pacer
 	since, rejectAt Time
 }
 
@@ -86,14 +89,20 @@ func (r *replica) isSlowed() bool {
 // operation's time is kept for the commit: a write that is logged just before its deadline has an unknown outcome.
 func (p *pacing) delay(r *replica, op *Operation) bool {
 	now := r.group.now
-	isNext := len(p.delayed) == 0 && p.writes.isDue(now)
-	if isNext || !op.isPaced() || !r.isSlowed() {
+	if !op.isPaced() || !r.isSlowed() {
+		return false
+	}
+	pacer := &p.writes
+	if op.ValueSize() >= LargeValue || r.logsLargeValue(op) {
+		pacer = &p.largeWrites
+	}
+	if pacer.isDue(now) && !slices.ContainsFunc(p.delayed, func(w delayedWrite) bool { return w.pacer == pacer }) {
 		return false
 	}
 	if op.Action == Put && r.rejection(op) != notRejected {
 		return false // a large value would hold the memory of others until its rejection
 	}
-	w := delayedWrite{Operation: *op, since: now, rejectAt: op.Deadline.Add(-op.Deadline.Sub(now) / 4)}
+	w := delayedWrite{Operation: *op, pacer: pacer, since: now, rejectAt: op.Deadline.Add(-op.Deadline.Sub(now) / 4)}
 	p.delayed = slices.Insert(p.delayed, p.placeOf(op), w)
 	return true
 }
@@ -118,7 +127,7 @@ func (g *ExecutorGroup) releaseDelayed() {
 	longDelayed := 0
 	g.pacing.delayed = slices.DeleteFunc(g.pacing.delayed, func(w delayedWrite) bool {
 		r := g.replicas[w.Partition]
-		isDue := g.pacing.writes.isDue(g.now) || !r.isSlowed()
+		isDue := w.pacer.isDue(g.now) || !r.isSlowed()
 		if isDue && g.now.Sub(w.since) >= longDelay {
 			longDelayed++
 			isDue = longDelayed <= maxLongDelayed
@@ -143,7 +152,10 @@ func (g *ExecutorGroup) releaseDelayed() {
 // charge counts a primary's new entry.
 func (p *pacing) charge(r *replica, e *entry.Entry) {
 	pacer := &p.writes
-	if e.Kind == entry.Delete && e.Request.IsZero() {
+	switch {
+	case hasLargeValue(e):
+		pacer = &p.largeWrites
+	case e.Kind == entry.Delete && e.Request.IsZero():
 		pacer = &p.expiries
 	}
 	pacer.charge(r.group.now, r.backpressure().Slowdown(), e)

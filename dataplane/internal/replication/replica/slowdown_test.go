@@ -179,6 +179,24 @@ func TestRejectedWriteIsNotDelayedFirst(t *testing.T) {
 	c.want("large", Overloaded)
 }
 
+func TestSmallWriteIsNotPacedBehindLargeOnes(t *testing.T) {
+	t.Parallel()
+	c := clusterAt(t, partition.ClusterVersion3)
+	c.setBackpressure("n3", BacklogPressure(0.45))
+	value := strings.Repeat("v", 8*LargeValue)
+	c.do("n1", c.operation("first", Put, "first", value))
+	c.want("first", Done)
+	c.do("n1", c.operation("second", Put, "second", value))
+	c.do("n1", c.operation("touch", Touch, "first", ""))
+	c.do("n1", c.operation("small", Put, "small", "v"))
+	c.want("small", Done)
+	c.wantNoResponse("second")
+	c.wantNoResponse("touch")
+	c.advance(3 * maxPacerDebt)
+	c.want("second", Done)
+	c.want("touch", Done)
+}
+
 func TestPreparesAlternateWithDelayedWrites(t *testing.T) {
 	t.Parallel()
 	c := slowedCluster(t)

@@ -1,0 +1,99 @@
+package executor
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+const (
+	// maxLargeBytes limits the large writes that an executor's replicas handle at the same time. One
+	// value of the largest size fits. Other writes wait behind large ones on disks and connections.
+	// Without the limit, 16 clients that PUT values of 8 MiB had 128 MiB in flight. Secondaries then
+	// took seconds to acknowledge, and their primaries removed them.
+	maxLargeBytes = 8 << 20
+	// maxReservation is how long a large write without a response delays others. A write that takes longer
+	// waits for a replica or a primary that does not respond.
+	maxReservation = time.Second
+	// pauseFactor is how long a reservation lasts after its write's response, as a multiple of the write's duration.
+	pauseFactor = 1.5
+	// smallWriteWindow is for how long after a small write large ones pause.
+	smallWriteWindow = time.Second
+)
+
+// largeWrites limits the bytes of large writes in flight. A write reserves its bytes when it reaches
+// the replica. Writes that do not fit wait here, in the order of arrival, and are in no log yet. Only the
+// executor's goroutine uses it.
+//
+// A small write cannot commit before an earlier large write of its partition. That write takes long if it shares
+// disks and connections with the large writes of other primaries, and no primary knows those. So while small writes
+// arrive, each reservation outlasts its write by a pause. The pause grows with the write's duration, and so with the
+// contention.
+type largeWrites struct {
+	reservations []*reservation
+	waiting      []replica.Operation
+	pausesUntil  replica.Time // a write that ends before this time is followed by a pause
+}
+
+// reservation is the share of one write in maxLargeBytes. It has no reference to the write, whose memory is free during the pause.
+type reservation struct {
+	bytes        int
+	since, until replica.Time
+}
+
+// admit reports whether the replica may have the operation now. If not, next returns the operation later.
+func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
+	if op.ValueSize() < replica.LargeValue {
+		if op.IsClientWrite() {
+			l.pausesUntil = now.Add(smallWriteWindow)
+		}
+		return true
+	}
+	if len(l.waiting) > 0 || !l.fits(now, op) {
+		l.waiting = append(l.waiting, *op)
+		return false
+	}
+	l.reserve(now, op)
+	return true
+}
+
+// fits drops the reservations that have ended, and reports whether the others leave room for the operation.
+func (l *largeWrites) fits(now replica.Time, op *replica.Operation) bool {
+	l.reservations = slices.DeleteFunc(l.reservations, func(r *reservation) bool { return now >= r.until })
+	bytes := op.ValueSize()
+	for _, r := range l.reservations {
+		bytes += r.bytes
+	}
+	return len(l.reservations) == 0 || bytes <= maxLargeBytes
+}
+
+func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
+	r := &reservation{bytes: op.ValueSize(), since: now, until: now.Add(maxReservation)}
+	op.Tag.(*request).reservation = r
+	l.reservations = append(l.reservations, r)
+}
+
+// release ends a reservation, now or after a pause. A reservation that has ended stays so.
+func (l *largeWrites) release(now replica.Time, r *reservation) {
+	if now >= r.until {
+		return
+	}
+	r.until = now
+	if now < l.pausesUntil {
+		r.until = now.Add(time.Duration(pauseFactor * float64(now.Sub(r.since))))
+	}
+}
+
+// next returns the first write that waits, if it fits or its deadline has passed. The replica
+// responds to a write whose deadline has passed.
+func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
+	if len(l.waiting) == 0 || (!l.fits(now, &l.waiting[0]) && now < l.waiting[0].Deadline) {
+		return replica.Operation{}, false
+	}
+	op = l.waiting[0]
+	l.waiting[0] = replica.Operation{}
+	l.waiting = l.waiting[1:]
+	l.reserve(now, &op)
+	return op, true
+}
