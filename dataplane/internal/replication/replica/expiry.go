@@ -40,7 +40,7 @@ func (r *replica) readExpired(op Operation) {
 func (r *replica) deleteExpired(key []byte) *entry.Entry {
 	// The entry has a copy of the key, because the key may share an array with a large value.
 	e := &entry.Entry{Kind: entry.Delete, Existed: true, Key: bytes.Clone(key)}
-	r.appendOwnEntry(e)
+	r.appendOwnEntry(nil, e)
 	return e
 }
 
@@ -96,7 +96,7 @@ func (r *replica) sweepExpired(limit int) int {
 	}
 	if next > r.loggedNow() {
 		if r.group.now.Sub(r.clock.at) >= timeEntryInterval {
-			r.appendOwnEntry(&entry.Entry{Kind: entry.Noop})
+			r.appendOwnEntry(nil, &entry.Entry{Kind: entry.Noop})
 		}
 		return 0
 	}

@@ -157,7 +157,7 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	} else if op.KeepTTL && existed {
 		e.Expires = current.Expires
 	}
-	r.appendOwnEntry(e)
+	r.appendOwnEntry(op, e)
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 
@@ -182,13 +182,14 @@ func (r *replica) respondToKnownRequest(op *Operation) bool {
 	return false
 }
 
-// appendOwnEntry gives an entry of this primary its position and time, and logs it.
-func (r *replica) appendOwnEntry(e *entry.Entry) {
+// appendOwnEntry gives an entry of this primary its position and time, and logs it. op is nil if no operation
+// asked for the entry.
+func (r *replica) appendOwnEntry(op *Operation, e *entry.Entry) {
 	e.ClusterVersion = r.group.clusterVersion
 	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.group.now))
 	r.appendEntry(e)
 	r.indexEntry(e)
-	r.group.pacing.charge(r, e)
+	r.group.pacing.charge(r, op, e)
 	r.queueSend()
 }
 

@@ -57,7 +57,7 @@ type pacing struct {
 	// Deletions of expired values have their own pacer, so they never wait for clients. A deletion is smaller than the
 	// write of its value, so at the same rate the sweep keeps up.
 	writes, expiries pacer
-	// Large values have their own pacer too, because each of them would delay small writes for up to maxPacerDebt.
+	// Large writes have their own pacer too, because each of them would delay small writes for up to maxPacerDebt.
 	largeWrites pacer
 	delayed     []delayedWrite // in the order of admission
 }
@@ -85,6 +85,15 @@ func (r *replica) isSlowed() bool {
 	return r.role == Serving && b.Slowdown() != NoSlowdown && b&MemoryPressure == 0
 }
 
+// pacerOf returns the pacer that an operation waits for, and that counts its entry. A large operation that never waits
+// counts as a small one, because the small operations before it must wait in its place.
+func (p *pacing) pacerOf(op *Operation) *pacer {
+	if op != nil && op.ValueSize() >= LargeValue && op.isPaced() {
+		return &p.largeWrites
+	}
+	return &p.writes
+}
+
 // delay queues an operation if it must wait for the pacer, and reports whether it has done so. The last quarter of the
 // operation's time is kept for the commit: a write that is logged just before its deadline has an unknown outcome.
 func (p *pacing) delay(r *replica, op *Operation) bool {
@@ -92,10 +101,7 @@ func (p *pacing) delay(r *replica, op *Operation) bool {
 	if !op.isPaced() || !r.isSlowed() {
 		return false
 	}
-	pacer := &p.writes
-	if op.ValueSize() >= LargeValue || r.logsLargeValue(op) {
-		pacer = &p.largeWrites
-	}
+	pacer := p.pacerOf(op)
 	if pacer.isDue(now) && !slices.ContainsFunc(p.delayed, func(w delayedWrite) bool { return w.pacer == pacer }) {
 		return false
 	}
@@ -149,13 +155,10 @@ func (g *ExecutorGroup) releaseDelayed() {
 	}
 }
 
-// charge counts a primary's new entry.
-func (p *pacing) charge(r *replica, e *entry.Entry) {
-	pacer := &p.writes
-	switch {
-	case hasLargeValue(e):
-		pacer = &p.largeWrites
-	case e.Kind == entry.Delete && e.Request.IsZero():
+// charge counts a primary's new entry. op is nil if no operation asked for the entry.
+func (p *pacing) charge(r *replica, op *Operation, e *entry.Entry) {
+	pacer := p.pacerOf(op)
+	if e.Kind == entry.Delete && e.Request.IsZero() {
 		pacer = &p.expiries
 	}
 	pacer.charge(r.group.now, r.backpressure().Slowdown(), e)

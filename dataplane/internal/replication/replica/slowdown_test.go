@@ -187,14 +187,23 @@ func TestSmallWriteIsNotPacedBehindLargeOnes(t *testing.T) {
 	c.do("n1", c.operation("first", Put, "first", value))
 	c.want("first", Done)
 	c.do("n1", c.operation("second", Put, "second", value))
-	c.do("n1", c.operation("touch", Touch, "first", ""))
 	c.do("n1", c.operation("small", Put, "small", "v"))
 	c.want("small", Done)
 	c.wantNoResponse("second")
-	c.wantNoResponse("touch")
-	c.advance(3 * maxPacerDebt)
+	c.advance(2 * maxPacerDebt)
 	c.want("second", Done)
-	c.want("touch", Done)
+}
+
+// Only the TakeTurn can wait, and it is small.
+func TestLargeEndOfTurnDelaysNextTurn(t *testing.T) {
+	t.Parallel()
+	var p pacing
+	write := &transaction.Transaction{Then: []transaction.Op{{Action: transaction.Put}}}
+	take := &Operation{Action: Transact, Transaction: write, Turn: Turn{1, TakeTurn}}
+	end := &Operation{Action: Transact, Transaction: write, Turn: Turn{1, EndTurn}, Value: make([]byte, LargeValue)}
+	if p.pacerOf(end) != p.pacerOf(take) {
+		t.Error("the entry counts for a pacer that no turn waits for")
+	}
 }
 
 func TestPreparesAlternateWithDelayedWrites(t *testing.T) {

@@ -250,7 +250,7 @@ func (r *replica) startCommitting() {
 	r.role = Committing
 	r.indexUncommitted()
 	noop := &entry.Entry{Kind: entry.Noop}
-	r.appendOwnEntry(noop)
+	r.appendOwnEntry(nil, noop)
 	r.noopSequence = noop.Sequence
 	for _, pr := range r.progress {
 		if pr.probe.replied {

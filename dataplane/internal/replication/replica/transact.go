@@ -63,7 +63,7 @@ func (r *replica) logTransaction(op *Operation, e *entry.Entry) {
 	e.Request = op.Request
 	e.LowestOpen = op.LowestOpen
 	e.Idempotency = op.Idempotency
-	r.appendOwnEntry(e)
+	r.appendOwnEntry(op, e)
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 

@@ -91,7 +91,7 @@ func (p twoPhase) prepare(op *Operation) {
 	e := entry.NewPrepare(op.Part.Step, b.lock)
 	e.Request = op.Request
 	e.LowestOpen = op.LowestOpen
-	p.appendOwnEntry(e)
+	p.appendOwnEntry(op, e)
 	p.respondVote(op, b.vote, e.Sequence)
 }
 
@@ -194,7 +194,7 @@ func (p twoPhase) rejectWaitingPrepares(overdue entry.TransactionID) {
 
 // logEnd logs an entry without a request ID: a retry finds nothing to remove.
 func (p twoPhase) logEnd(op *Operation, e *entry.Entry) {
-	p.appendOwnEntry(e)
+	p.appendOwnEntry(op, e)
 	p.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 
