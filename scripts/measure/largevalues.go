@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
-// largeValuesCommand measures small requests alone, and beside connections that PUT large
+// largeValuesCommand measures small requests beside connections that PUT large
 // values. With several binaries, each round measures all of them, one after another: on a
 // shared machine only their ratio means something.
 //
@@ -24,7 +24,7 @@ import (
 type largeValuesCommand struct {
 	Binary     []string      `help:"Binaries to compare. Default: bin/holdfast."`
 	Partitions []int         `default:"16,256" help:"Numbers of partitions; each is measured."`
-	Beside     []int         `default:"4,16" help:"Numbers of connections that PUT large values; each is measured."`
+	Beside     []int         `default:"4,16" help:"Numbers of connections that PUT large values; each is measured. 0 measures small requests alone."`
 	ValueSize  int           `default:"8388608" help:"Bytes of a large value."`
 	Reads      int           `default:"8" help:"Connections that GET small values."`
 	Writes     int           `default:"4" help:"Connections that PUT small values."`
