@@ -278,6 +278,13 @@ func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
 	return p.mutable.bytes, p.applied != p.flushed && p.immutable.entries == nil
 }
 
+// smallestStep returns about how many bytes of memory a step of the next flush takes, however low its limit is.
+func (p *Partition) smallestStep() int64 {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return partitionfile.SmallestStep(p.fileStats, max(p.mutable.largest, p.immutable.largest))
+}
+
 // load initializes the partition from a file and the file's meta record.
 func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
 	f.ObserveWaits(o.onDiskWait)

@@ -58,16 +58,15 @@ func TestFlusherKeepsLimits(t *testing.T) {
 					f.write(id, p, puts(n, n+9, 100)...)
 				}
 			}
-			waittest.Eventually(t, "the limits are kept", func() bool {
-				return f.MemtableBytes() < f.options.MemtableSize && f.retention.bytes() < f.options.WALRetention
+			waittest.Eventually(t, "the limits are kept, and OnFlushed is called", func() bool {
+				mu.Lock()
+				defer mu.Unlock()
+				return len(flushed) > 0 && f.MemtableBytes() < f.options.MemtableSize && f.retention.bytes() < f.options.WALRetention
 			})
 			f.close()
 			f = open(t, o)
 			mu.Lock()
 			defer mu.Unlock()
-			if len(flushed) == 0 {
-				t.Error("OnFlushed was never called")
-			}
 			for id := range partitions {
 				r := f.recovered(id)
 				if r.Applied.Sequence < flushed[id] || r.Applied.Sequence+uint64(len(r.Log)) != rounds*10 {

@@ -39,9 +39,10 @@ const (
 	memoryPerDataByte = 2
 )
 
-// flusher flushes memtables, one at a time, and truncates the WAL. It has one goroutine.
+// flusher chooses the memtables that its workers flush, and truncates the WAL. It has one goroutine besides the workers.
 type flusher struct {
 	engine       *Engine
+	workers      *flushWorkers
 	wake         chan struct{}              // wake has a token if there may be something in flushesDone
 	notBefore    time.Time                  // the flusher flushes no partition before this time
 	isResting    bool                       // notBefore only saves work; no flush has failed
@@ -65,11 +66,11 @@ func newFlusher(e *Engine) *flusher {
 	return &flusher{
 		engine: e, retryAt: map[partition.ID]time.Time{}, wake: make(chan struct{}, 1), walCorrupt: make(chan struct{}, 1),
 		quit: make(chan struct{}), done: make(chan struct{}), memoryLimit: min(minUsefulMemory, e.options.MemtableSize),
-		searchAt: time.Now().Add(overdueInterval),
+		searchAt: time.Now().Add(overdueInterval), workers: newFlushWorkers(e),
 	}
 }
 
-// stop stops the flusher after the running flush, and waits for it to exit.
+// stop stops the flusher after the running flushes, and waits for it to exit.
 func (f *flusher) stop() {
 	f.stopping.Do(func() { close(f.quit) })
 	<-f.done
@@ -85,6 +86,8 @@ type flushDone struct {
 
 func (f *flusher) run() {
 	defer close(f.done)
+	f.workers.start()
+	defer f.workers.stop()
 	tick := time.NewTimer(flushTick)
 	defer tick.Stop()
 	var idleEnded <-chan struct{}
@@ -93,32 +96,35 @@ func (f *flusher) run() {
 		if f.repairBefore != noRepair {
 			walCorrupt = nil // each repair preallocates a segment, so a request waits for the running repair
 		}
+		var err error
 		select {
 		case <-f.quit:
 			return
 		case <-f.wake:
 			f.handleFlushesDone()
+			continue
 		case <-walCorrupt:
 			f.beginWALRepair()
+			continue
 		case <-idleEnded:
 			idleEnded = nil
 			tick.Reset(flushTick)
+			continue
+		case job := <-f.workers.ended:
+			err = f.endFlush(job)
 		case now := <-tick.C:
 			f.engine.writer.writeIdleRecord(now)
-			err := f.flushUntilIdle()
-			if err == nil && f.repairBefore != noRepair && !now.Before(f.notBefore) {
-				err = f.continueWALRepair()
-			}
-			if err != nil {
-				f.engine.fail(err)
-				return
-			}
-			next := f.nextTick()
-			if idleEnded = f.engine.writer.whileIdle(); idleEnded != nil && next == idleFlushTick {
-				next = idlePollInterval
-			}
-			tick.Reset(next)
 		}
+		if err != nil {
+			f.engine.fail(err)
+			return
+		}
+		f.beginDueWork()
+		next := f.nextTick()
+		if idleEnded = f.engine.writer.whileIdle(); idleEnded != nil && next == idleFlushTick {
+			next = idlePollInterval
+		}
+		tick.Reset(next)
 	}
 }
 
@@ -149,43 +155,33 @@ func (e *Engine) usefulMemory() int64 {
 	return min(max(sum, minUsefulMemory), e.options.MemtableSize)
 }
 
-// flushUntilIdle flushes until the pressure is low enough or a pause is due.
-func (f *flusher) flushUntilIdle() error {
+// beginDueWork begins the flushes that the pressure asks for. If none runs, it continues a WAL repair.
+func (f *flusher) beginDueWork() {
+	f.handleFlushesDone()
 	for !f.isPaused() {
-		flushed, err := f.flushNext()
-		if err != nil || !flushed {
-			return err
-		}
-		select {
-		case <-f.quit:
-			return nil
-		default:
-			f.handleFlushesDone()
+		if !f.beginNextFlush() {
+			break
 		}
 	}
-	return nil
+	if f.repairBefore != noRepair && f.workers.isIdle() && !time.Now().Before(f.notBefore) {
+		f.continueWALRepair()
+	}
 }
 
-// flushNext flushes one partition if one needs a flush, and sets the pause after the flush.
-func (f *flusher) flushNext() (flushed bool, err error) {
+// beginNextFlush begins one flush, if a partition needs one and a worker may take it.
+func (f *flusher) beginNextFlush() (hasBegun bool) {
 	memory, wal := f.pressure()
 	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval { // an idle node does not visit its replicas
 		f.memoryLimit = f.engine.usefulMemory()
 		f.measuredAt = time.Now()
 		memory, wal = f.pressure()
 	}
-	pressure := max(memory, wal, minFlushPressure)
+	urgency := min(max(0, (max(memory, wal)-minFlushPressure)/(1-minFlushPressure)), 1)
+	if !f.workers.hasRoom(urgency) {
+		return false
+	}
 	id, found := f.choose(memory, wal)
-	if !found {
-		return false, nil
-	}
-	start := time.Now()
-	if flushed, err := f.flush(id); !flushed {
-		return false, err
-	}
-	f.pauseFor(time.Duration(float64(time.Since(start)) * maxPauseFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
-	f.isResting = true
-	return true, nil
+	return found && f.workers.begin(id, urgency)
 }
 
 // choose returns the partition to flush at these pressures. If no flush can shorten a WAL that is too long,
@@ -200,7 +196,8 @@ func (f *flusher) choose(memory, wal float64) (id partition.ID, found bool) {
 	}
 	if wal >= min(memory, rewritePressure) {
 		_, holders := f.engine.retention.oldestHolders()
-		if id, found = f.largestHolder(holders); !found && wal >= rewritePressure {
+		id, found = f.largestHolder(holders)
+		if !found && wal >= rewritePressure && !f.workers.isFlushingAny(holders) { // a running flush makes copies needless
 			f.rewriteOldest()
 		}
 	}
@@ -213,25 +210,32 @@ func (f *flusher) choose(memory, wal float64) (id partition.ID, found bool) {
 	return id, true
 }
 
-// flush flushes a partition. An error stops the engine. A flush that failed for lack of space, or
-// because of its replica, returns false.
-func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
-	err = f.engine.flush(id, false)
-	switch {
+// endFlush takes the result of a flush, and sets the pause after it. An error stops the engine. A flush that failed
+// for lack of space, or because of its replica, is no error.
+func (f *flusher) endFlush(job flushJob) error {
+	f.workers.release(job)
+	switch err := job.err; {
 	case errors.Is(err, disk.ErrTransient):
-		if _, known := f.retryAt[id]; !known && !errors.Is(err, errNotLogged) {
-			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", id.String(), "err", err)
+		if _, known := f.retryAt[job.id]; !known && !errors.Is(err, errNotLogged) {
+			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", job.id.String(), "err", err)
 		}
-		f.retryAt[id] = time.Now().Add(flushRetryDelay)
+		f.retryAt[job.id] = time.Now().Add(flushRetryDelay)
 		f.pauseFor(rewriteInterval) // a smaller partition may fit
-		return false, nil
-	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), disk.IsCorrupt(err):
-		return false, nil // corruption was reported already
+	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), disk.IsCorrupt(err): // corruption was reported already
+		f.pauseFor(flushTick) // the partition may be chosen again
 	case err != nil:
-		return false, err
+		return err
+	default:
+		delete(f.retryAt, job.id)
+		f.pauseFor(time.Duration(float64(job.took) * maxPauseFactor * (1 - job.urgency)))
+		f.isResting = true
 	}
-	delete(f.retryAt, id)
-	return true, nil
+	return nil
+}
+
+// canFlush reports whether a flush of the partition may begin.
+func (f *flusher) canFlush(id partition.ID, now time.Time) bool {
+	return !f.workers.isFlushing(id) && !now.Before(f.retryAt[id])
 }
 
 // pauseFor delays the next flush of any partition.
@@ -271,7 +275,7 @@ func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (be
 	largest := int64(-1)
 	now := time.Now()
 	for id, h := range f.engine.handles {
-		if h.current == nil || now.Before(f.retryAt[id]) {
+		if h.current == nil || !f.canFlush(id, now) {
 			continue
 		}
 		if bytes, unflushed := h.current.unflushedSize(); unflushed && bytes > largest && eligible(id, h.current) {

@@ -32,9 +32,12 @@ const hangLimit = time.Minute
 const lineage = 0xabcd1234
 
 // smallOptions returns options with small limits, so that a test soon rotates, flushes and
-// truncates. Files are compacted only where a test does it.
+// truncates. Files are compacted only where a test does it. Flushes run at the same time on any machine.
 func smallOptions(dir string) Options {
-	return Options{Dir: dir, NodeID: "n1", segmentBytes: 16 << 10, reserveFileBytes: 16 << 10, DiskReserve: 1, CompactRate: -1, AddressSpace: 1 << 30}
+	return Options{
+		Dir: dir, NodeID: "n1", segmentBytes: 16 << 10, reserveFileBytes: 16 << 10, DiskReserve: 1, CompactRate: -1, AddressSpace: 1 << 30,
+		flushWorkers: 4,
+	}
 }
 
 // fixture is an engine in a test.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -79,7 +80,10 @@ type Options struct {
 	WALFiles wal.FileSystem
 	// syncPartitionsDir makes the names in partitions/ durable. Default: datadir.SyncDir.
 	syncPartitionsDir func(dir string) error
-	// flushStepBytes limits the pages that one transaction of a flush changes. Default: MemtableSize/4, from 32 KiB to 32 MiB.
+	// flushWorkers is the most flushes that the flusher runs at a time. Default: see defaultFlushWorkers.
+	flushWorkers int
+	// flushStepBytes limits the pages that one transaction of a flush changes. Default: the workers share
+	// MemtableSize/4, from 32 KiB to 32 MiB.
 	flushStepBytes int64
 	// segmentBytes is the size of a WAL segment. Default: WALRetention/32, from 4 KiB to 32 MiB.
 	segmentBytes int64
@@ -105,6 +109,7 @@ const (
 
 	minFlushStepBytes = 32 << 10
 	maxFlushStepBytes = 32 << 20
+	minWorkerMemory   = 4 << 20
 	minSegmentBytes   = 4 << 10
 	maxSegmentBytes   = 32 << 20
 )
@@ -147,8 +152,12 @@ func (o Options) withDefaults() (Options, error) {
 	if o.segmentBytes == 0 {
 		o.segmentBytes = min(max(o.WALRetention/32, minSegmentBytes), maxSegmentBytes)
 	}
+	stepMemory := min(max(o.MemtableSize/4, minFlushStepBytes), maxFlushStepBytes)
+	if o.flushWorkers == 0 {
+		o.flushWorkers = defaultFlushWorkers(runtime.GOMAXPROCS(0), stepMemory)
+	}
 	if o.flushStepBytes == 0 {
-		o.flushStepBytes = min(max(o.MemtableSize/4, minFlushStepBytes), maxFlushStepBytes)
+		o.flushStepBytes = stepMemory / int64(o.flushWorkers)
 	}
 	if machine := disk.MachineMemory(); o.MemoryLimit <= 0 || o.MemoryLimit > machine {
 		o.MemoryLimit = machine
@@ -163,6 +172,12 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("storage options: %w", errors.Join(errs...))
 	}
 	return o.withDefaultHooks(), nil
+}
+
+// defaultFlushWorkers returns one worker for each two CPUs. The workers share the memory for steps, and each step costs
+// two syncs, so little memory means fewer workers.
+func defaultFlushWorkers(cpus int, stepMemory int64) int {
+	return max(1, min(cpus/2, int(stepMemory/minWorkerMemory)))
 }
 
 func (o Options) withDefaultHooks() Options {

@@ -65,7 +65,7 @@ func (f *flusher) nextOverdue() (id partition.ID, found bool) {
 		id = f.unchecked[0]
 		f.unchecked = f.unchecked[1:]
 		_, p, err := f.engine.lookup(id)
-		if err == nil && !now.Before(f.retryAt[id]) && p.isOverdue(now, f.engine.retention.needsOldSegment(id)) {
+		if err == nil && f.canFlush(id, now) && p.isOverdue(now, f.engine.retention.needsOldSegment(id)) {
 			return id, true
 		}
 	}

@@ -80,6 +80,10 @@ func (r *retention) add(id partition.ID, e *entry.Entry) {
 
 // truncate removes the entries from a sequence on, and returns the memory that they took.
 func (u *unflushedLog) truncate(sequence uint64) (freed int64) {
+	// The usual case reads no entry. That cache miss took a sixth of the WAL writer's CPU time.
+	if n := len(u.spans); n > 0 && u.spans[n-1].max < sequence {
+		return 0
+	}
 	for len(u.spans) > 0 {
 		last := &u.spans[len(u.spans)-1]
 		if last.min < sequence {

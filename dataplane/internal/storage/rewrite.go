@@ -109,10 +109,10 @@ func (f *flusher) beginWALRepair() {
 }
 
 // continueWALRepair flushes or rewrites the entries of one partition, or truncates the WAL once
-// no partition needs the old batches.
-func (f *flusher) continueWALRepair() error {
+// no partition needs the old batches. No flush may be running.
+func (f *flusher) continueWALRepair() {
 	if !f.engine.writer.barrier() {
-		return nil
+		return
 	}
 	f.handleFlushesDone()
 	first, holders := f.engine.retention.oldestHolders()
@@ -120,16 +120,15 @@ func (f *flusher) continueWALRepair() error {
 		f.engine.retention.dropBefore(f.repairBefore)
 		if !f.truncateBefore(f.repairBefore) {
 			f.pauseFor(flushRetryDelay)
-			return nil
+			return
 		}
 		f.engine.options.Logger.Warn("WAL repaired: its corrupt part was removed, and no entry is lost", "batch", f.repairBefore)
 		f.repairBefore = noRepair
-		return nil
+		return
 	}
 	if id, found := f.largestHolder(holders); found {
-		_, err := f.flush(id)
-		return err
+		f.workers.begin(id, 1)
+		return
 	}
 	f.rewriteOldest()
-	return nil
 }

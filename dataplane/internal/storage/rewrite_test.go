@@ -147,7 +147,7 @@ func TestNeedlessRewriteIsLeftOut(t *testing.T) {
 			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newSegment: true})
 			f.sync()
 			if test.flushed {
-				if _, err := f.flusher.flush(1); err != nil {
+				if err := f.flush(1, false); err != nil {
 					t.Fatal(err)
 				}
 				f.sync()

@@ -67,7 +67,7 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 	if p.current.IsUnfinished() && p.current.Unfinished.End != b.Meta.Applied {
 		return Never, fmt.Errorf("%s: the flush up to %v must be finished first", f.path, p.current.Unfinished.End)
 	}
-	p.pageBytes = max(int64(f.pageSize), maxLargeItemsPerPage*p.current.Stats.Bytes/max(1, p.current.Stats.Keys))
+	p.pageBytes = max(int64(f.pageSize), largePageBytes(p.current.Stats))
 	if err := f.view(ForFlush, p.prepare); err != nil {
 		return Never, err
 	}
@@ -85,6 +85,13 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 		}
 	}
 }
+
+// largePageBytes returns about the size of a page in a file of large values.
+func largePageBytes(s DataStats) int64 { return maxLargeItemsPerPage * s.Bytes / max(1, s.Keys) }
+
+// SmallestStep returns about how many bytes of memory a step takes that writes only one value to a file. The value is
+// in memory twice: encoded, and in its page.
+func SmallestStep(file DataStats, valueBytes int64) int64 { return largePageBytes(file) + 2*valueBytes }
 
 // latestWrites returns the last write of each key, in key order.
 func latestWrites(entries []*entry.Entry) []*entry.Entry {

@@ -1,0 +1,105 @@
+package storage
+
+import (
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// flushWorkers flush different partitions at the same time. The order in which these flushes end does not matter: each
+// has its own file and its own flushed record, and retention releases the entries of each partition by that record.
+// Only the flusher's goroutine calls the methods.
+type flushWorkers struct {
+	engine *Engine
+	// begun and ended have room for a job of each worker, so no send blocks.
+	begun, ended chan flushJob
+	goroutines   sync.WaitGroup
+
+	running map[partition.ID]struct{} // the jobs that were begun and not released
+	memory  int64                     // the sum of their memory
+}
+
+// flushJob is a flush for a worker.
+type flushJob struct {
+	id      partition.ID
+	urgency float64 // the pressure at the start: 0 at minFlushPressure and below, 1 from pressure 1 on
+	memory  int64   // about how many bytes one step takes
+
+	// The worker sets these fields.
+	took time.Duration
+	err  error
+}
+
+func newFlushWorkers(e *Engine) *flushWorkers {
+	count := e.options.flushWorkers
+	return &flushWorkers{engine: e, begun: make(chan flushJob, count), ended: make(chan flushJob, count), running: map[partition.ID]struct{}{}}
+}
+
+func (w *flushWorkers) start() {
+	for range w.engine.options.flushWorkers {
+		w.goroutines.Go(w.work)
+	}
+}
+
+// stop waits for the running flushes, and for the workers to exit.
+func (w *flushWorkers) stop() {
+	close(w.begun)
+	w.goroutines.Wait()
+}
+
+func (w *flushWorkers) work() {
+	for job := range w.begun {
+		start := time.Now()
+		job.err = w.engine.flush(job.id, false)
+		job.took = time.Since(start)
+		w.ended <- job
+	}
+}
+
+// hasRoom reports whether one more flush may run. The number grows with the urgency, from one to all workers: flushes
+// that begin early are small and so cost more, and they all share the disk with the WAL.
+func (w *flushWorkers) hasRoom(urgency float64) bool {
+	count := w.engine.options.flushWorkers
+	return len(w.running) < min(1+int(urgency*float64(count)), count)
+}
+
+// begin passes a flush to a free worker. It returns false if the running flushes leave too little memory: a
+// flush of large values takes the shares of several workers.
+func (w *flushWorkers) begin(id partition.ID, urgency float64) (hasBegun bool) {
+	o := &w.engine.options
+	_, p, err := w.engine.lookup(id)
+	if err != nil {
+		return false
+	}
+	job := flushJob{id: id, urgency: urgency, memory: max(o.flushStepBytes, p.smallestStep())}
+	if !w.isIdle() && w.memory+job.memory > int64(o.flushWorkers)*o.flushStepBytes {
+		return false
+	}
+	w.running[id] = struct{}{}
+	w.memory += job.memory
+	w.begun <- job
+	return true
+}
+
+// release frees the worker and the memory of a job that has ended.
+func (w *flushWorkers) release(job flushJob) {
+	delete(w.running, job.id)
+	w.memory -= job.memory
+}
+
+func (w *flushWorkers) isIdle() bool { return len(w.running) == 0 }
+
+func (w *flushWorkers) isFlushing(id partition.ID) bool {
+	_, isRunning := w.running[id]
+	return isRunning
+}
+
+func (w *flushWorkers) isFlushingAny(holders map[partition.ID]uint64) bool {
+	for id := range w.running {
+		if _, isHolder := holders[id]; isHolder {
+			return true
+		}
+	}
+	return false
+}
