@@ -62,9 +62,6 @@ const (
 // minMaintenanceRate lets a backup's pieces arrive within their timeout, in bytes per second.
 const minMaintenanceRate = 8 << 20
 
-// maxDefaultExecutors limits the default of Config.Executors.
-const maxDefaultExecutors = 4
-
 // Limits restrict requests and connections. docs/reference/limits.md lists them with their defaults.
 type Limits = request.Limits
 
@@ -158,7 +155,7 @@ type Config struct {
 	// Redis has the additional limits of Redis clients.
 	Redis RedisLimits
 	// Executors is the number of goroutines that drive replicas, at most replica.ExecutorGroups. Default: one
-	// per two CPUs, at most 4.
+	// per two CPUs, and 8 from 10 CPUs on.
 	Executors int
 	// OpenRepository opens the URL of the cluster's backup schedule. If it is nil, other nodes make the backups.
 	OpenRepository func(url string) (backup.Repository, error)
@@ -212,9 +209,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.QuarantineLimit, DefaultQuarantineLimit)
 	c.Limits = c.Limits.WithDefaults()
 	c.setRedisDefaults()
-	// Fewer executors handle larger batches. The rest of the node needs several times the CPU
-	// time of the executors.
-	setDefault(&c.Executors, min(max(runtime.GOMAXPROCS(0)/2, 1), maxDefaultExecutors))
+	setDefault(&c.Executors, defaultExecutors(runtime.GOMAXPROCS(0)))
 	c.Authorization.Enabled = c.Authorization.Enabled || c.Certificates != nil
 	setDefault(&c.Timings, replica.DefaultTimings())
 	setDefault(&c.Logger, slog.New(slog.DiscardHandler))
@@ -233,6 +228,16 @@ func (c Config) WithDefaults() Config {
 		c.Gatherer = registry
 	}
 	return c
+}
+
+// defaultExecutors returns one executor for each two CPUs: fewer executors handle larger batches, and the rest of the
+// node needs more CPU time than they do. Five to seven would be no faster than four, because one of them would still have
+// two executor groups.
+func defaultExecutors(cpus int) int {
+	if cpus/2 > replica.ExecutorGroups/2 {
+		return replica.ExecutorGroups
+	}
+	return max(cpus/2, 1)
 }
 
 // sharedSettings returns the flags that holdfast status compares between nodes. It leaves out addresses, and the sizes

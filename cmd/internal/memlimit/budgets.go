@@ -23,6 +23,9 @@ const (
 	peerMemory = 800 << 10
 	// nodesInBase is the size of a cluster whose connections belong to the base. They take a quarter of the smallest one.
 	nodesInBase = 20
+	// executorsWithLowBudgets is the most executors of a node that must lower its budgets. The inboxes of more would
+	// shrink the memtables further, and smaller flushes cost more CPU time.
+	executorsWithLowBudgets = 4
 	// limitPerWorker is the limit that a node needs for each process that runs scripts. Below it, the one worker
 	// has no room of its own.
 	limitPerWorker = 4 * dataplane.RedisScriptMemory
@@ -46,9 +49,10 @@ var budgets = []struct {
 // limit. It leaves room for the connections of a cluster with that many nodes. Budgets that differ
 // from their defaults stay. It tries, in this order:
 //
-//  1. Lower all budgets by the same share.
-//  2. Keep less of the log in memory for learners.
-//  3. Run fewer executors, because each has an inbox.
+//  1. Run only four executors, because each has an inbox.
+//  2. Lower all budgets by the same share.
+//  3. Keep less of the log in memory for learners.
+//  4. Run even fewer executors.
 //
 // It also lowers the numbers of watches and script workers. If nothing fits, the smallest budgets stay in c, and the error says
 // how much memory the node needs.
@@ -63,6 +67,9 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 	}
 	if c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers {
 		c.Redis.ScriptWorkers = min(c.Redis.ScriptWorkers, max(1, int(limit/limitPerWorker)))
+	}
+	if memoryNeeded(c, limit, nodes) > usable(limit) {
+		c.Executors = min(c.Executors, executorsWithLowBudgets)
 	}
 	setByUser := map[string]bool{}
 	for _, b := range budgets {
