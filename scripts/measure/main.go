@@ -20,6 +20,7 @@ func main() {
 		Failover     failoverCommand     `cmd:"" help:"Kill and restart a server of the cluster library's example, and check all values."`
 		Zones        zonesCommand        `cmd:"" help:"Time until the map has changed after a node or a whole zone fails, with hundreds of simulated nodes."`
 		Builds       buildsCommand       `cmd:"" help:"Compare the CPU time of an operation in several builds, with an identical control."`
+		Stages       stagesCommand       `cmd:"" help:"Estimate from CPU profiles how much of a large node's CPU time each serial stage takes."`
 		Batches      batchesCommand      `cmd:"" help:"Compare PUTs in batches with single ones."`
 		Transactions transactionsCommand `cmd:"" help:"Latency of a transaction over two partitions, and fairness when many clients compete for few keys."`
 		Listing      listingCommand      `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
