@@ -126,6 +126,9 @@ func (r *replica) mayRemoveSlow(pr *progress) bool {
 	if !pr.inSync || !r.group.isSlow(pr.node) || r.group.hasSlowDisk() || len(r.conf.Replicas) <= r.conf.MinInSync {
 		return false
 	}
+	if r.isMarked() { // the slow copy may be the only intact one (C9)
+		return false
+	}
 	return !slices.ContainsFunc(r.progress, func(o *progress) bool {
 		return o != pr && r.group.isSlow(o.node) && (!o.inSync || r.group.ackTime(o.node) > r.group.ackTime(pr.node))
 	})

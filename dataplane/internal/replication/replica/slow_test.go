@@ -214,6 +214,18 @@ func TestSlowReplicaIsKeptAtMinInSync(t *testing.T) { // C7
 	}
 }
 
+// The slow copy may be the only intact one.
+func TestDamagedPrimaryKeepsSlowReplica(t *testing.T) { // C7, C9
+	t.Parallel()
+	s := newSlowDisks(t, 3)
+	s.nodes["n1"].group.MarkDamaged(s.now, 0, "a test")
+	s.ackDelay["n3"] = 700 * time.Millisecond
+	s.write(30 * time.Second)
+	if s.fewestInSync < 3 {
+		t.Errorf("got proposals %+v, want none", s.proposed)
+	}
+}
+
 // If the other replicas are slow too, the removal of one does not help.
 func TestReplicaAsSlowAsOthersIsKept(t *testing.T) { // C7
 	t.Parallel()
