@@ -149,7 +149,7 @@ func (r *replica) quiescentUntil() Time {
 	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone && len(r.transactions.byID) == 0:
 		return never
 	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.group.hasSlowDisk(),
-		len(r.transactions.byID) > 0, len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
+		len(r.transactions.byID) > 0, len(r.turns) > 0, len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
 		return NoTime
 	}
 	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.group.now {
