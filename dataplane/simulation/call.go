@@ -40,7 +40,7 @@ type call struct {
 	action    replica.Action
 	value     []byte
 	condition replica.Condition
-	// transaction is that of a Transact. With an Idempotency-Key, the partition of key is its home.
+	// transaction is that of a Transact. Its home is the partition of key, or that of a hot key.
 	transaction *transaction.Transaction
 	ttl         time.Duration
 	keepTTL     bool // puts and increments keep the expiry; ttl is zero then

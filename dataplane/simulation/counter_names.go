@@ -219,6 +219,7 @@ var counterNames = [counters]string{
 	backupLocksApplied:   "locks that a backup applied",
 	backupLocksDropped:   "locks that a backup dropped",
 	turnsUsed:            "writes in a turn",
+	turnsOfDrivers:       "steps of turns that drivers sent",
 	turnsCancelled:       "cancelled turns",
 	turnsAbandoned:       "abandoned turns",
 

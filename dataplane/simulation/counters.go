@@ -235,6 +235,7 @@ const (
 	backupLocksApplied
 	backupLocksDropped
 	turnsUsed
+	turnsOfDrivers
 	turnsCancelled
 	turnsAbandoned
 

@@ -20,6 +20,32 @@ func (t *groundTruth) checkIdempotency(e *entry.Entry) {
 		t.w.fail("%s: idempotency key %x is applied twice: at sequence %d (logged time %d) and %d (logged time %d)", t.id, e.Idempotency.ID[:8], was.Sequence, was.LoggedAt, e.Sequence, e.LoggedAt)
 	}
 	t.idempotent[e.Idempotency.ID] = append(all, e)
+	if e.Kind == entry.Decide && !t.w.reference.isVoid {
+		t.checkOtherHomes(e)
+	}
+}
+
+// checkOtherHomes checks that no participant of a Decide has been the home of the same request, unless that record had
+// expired when the participant locked its keys (rule X12).
+func (t *groundTruth) checkOtherHomes(decide *entry.Entry) {
+	for _, id := range decide.Step().Participants {
+		other := t.w.truth[id]
+		lock := findStep(other.log, entry.Prepare, decide.Step().ID)
+		for _, was := range other.idempotent[decide.Idempotency.ID] {
+			isRemembered := lock != nil && was.LoggedAt+idempotencyRetention > lock.LoggedAt
+			if isRemembered && was.Idempotency.Fingerprint == decide.Idempotency.Fingerprint {
+				t.w.fail("idempotency key %x is applied twice: with the homes %s and %s", decide.Idempotency.ID[:8], id, t.id)
+			}
+		}
+	}
+}
+
+// partitionsOf returns the partitions of a transaction's keys. A partition may come several times.
+func (w *world) partitionsOf(c *call) (all []*groundTruth) {
+	for key := range c.transaction.Keys {
+		all = append(all, w.truth[w.keyNamed(key).partition])
+	}
+	return all
 }
 
 // idempotentEntry returns the committed entry with a sequence, if the entry has this

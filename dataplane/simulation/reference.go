@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"slices"
 	"sort"
@@ -169,10 +170,11 @@ func (r *reference) checkDecided(c *call, a *replica.Response) {
 	if c.idempotency == nil {
 		return
 	}
-	home := r.w.truth[c.key.partition]
-	for _, first := range home.idempotent[c.idempotency.ID] {
-		if home.commitNumbers[first.Sequence-1] <= c.startMoment && first.LoggedAt+idempotencyRetention > home.log[len(home.log)-1].LoggedAt {
-			r.w.fail("%s is evaluated, but %s has committed with its Idempotency-Key", c, describeEntry(first))
+	for _, home := range r.w.partitionsOf(c) {
+		for _, first := range home.idempotent[c.idempotency.ID] {
+			if home.commitNumbers[first.Sequence-1] <= c.startMoment && first.LoggedAt+idempotencyRetention > home.log[len(home.log)-1].LoggedAt {
+				r.w.fail("%s is evaluated, but %s has committed with its Idempotency-Key", c, describeEntry(first))
+			}
 		}
 	}
 }
@@ -181,10 +183,7 @@ func (r *reference) checkDecided(c *call, a *replica.Response) {
 // must have all its writes (rule X8).
 func (r *reference) checkAcknowledged(c *call, a *replica.Response) {
 	w := r.w
-	e := w.truth[c.key.partition].idempotentEntry(c.idempotency, c.sequence)
-	if e == nil {
-		e = c.committedAs
-	}
+	e := cmp.Or(w.truth[a.Partition].idempotentEntry(c.idempotency, c.sequence), c.committedAs)
 	if e == nil || e.Result() != a.Result {
 		w.fail("%s is acknowledged with %+v, but has not committed with that result", c, a.Result)
 	}

@@ -36,11 +36,7 @@ func (q *request) turnOperations(turn replica.Turn) (ops []replica.Operation) {
 	if q.op.Transaction != nil {
 		keys = slices.Collect(q.op.Transaction.Keys)
 	}
-	var reads transaction.Transaction
-	for _, key := range keys {
-		reads.Then = append(reads.Then, transaction.Op{Action: transaction.Get, Key: key})
-	}
-	parts := reads.Split(q.p.n.w.settings.Partitions)
+	parts := transaction.ReadOf(slices.Values(keys)).Split(q.p.n.w.settings.Partitions)
 	for _, id := range slices.Sorted(maps.Keys(parts)) {
 		t := &parts[id].Transaction
 		ops = append(ops, replica.Operation{Action: replica.Transact, Partition: id, Transaction: t, Value: t.Encode(), Turn: turn, Deadline: q.op.Deadline})

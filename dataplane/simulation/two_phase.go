@@ -33,6 +33,9 @@ func (d *transactionDriver) HotKey(t *transaction.Transaction) []byte {
 	return keys[w.pick(len(keys))]
 }
 
+// IsWide implements twophase.Node. Any choice must be safe.
+func (d *transactionDriver) IsWide(int) bool { return d.p.n.w.chance(0.3) }
+
 // Now implements twophase.Node.
 func (d *transactionDriver) Now() replica.Time { return d.p.now() }
 
@@ -145,6 +148,13 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 			p.readLocally(q)
 			return
 		}
+		if op.Action == replica.Transact { // a step of a turn
+			w.coverage[turnsOfDrivers]++
+			q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
+			q.open(replica.Get)
+			q.advance()
+			return
+		}
 		op.Request = p.newRequestID()
 		if op.Action == replica.Decide {
 			w.callsByRequest[op.Request] = d.call
@@ -181,7 +191,7 @@ func (t *groundTruth) checkStepResponse(by *process, q *request, a replica.Respo
 	switch step := &q.op.Part.Step; {
 	case q.op.Action.EndsTransaction() && (a.Outcome == replica.Overloaded || a.Outcome == replica.DiskFull):
 		w.fail("backpressure at %s rejects %s, so keys stay locked", by.n.id, q)
-	case q.op.Action == replica.Decide:
+	case q.op.Action == replica.Decide || a.Outcome == replica.Duplicate:
 		if a.Outcome == replica.Duplicate {
 			a.Outcome = replica.Done
 		}

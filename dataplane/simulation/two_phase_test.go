@@ -5,9 +5,10 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// Rules X10 and X12. Recovery would end a deadlock after a second, so random schedules cannot tell one from a fault. Here
+// Rules X10, X12 and X14. Recovery would end a deadlock after a second, so random schedules cannot tell one from a fault. Here
 // nothing fails, and the coordinators are down.
 func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
 	t.Parallel()
@@ -18,7 +19,7 @@ func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
 		})
 		w.profile.keys = 4 // each partition has one key
 	}, func(w *world, r *Result) {
-		checkSlowest(t, slowestCall(t, w, nil), 2*time.Second)
+		checkSlowest(t, slowestCall(t, w, nil), replica.MaxTurn)
 		if overdue := r.Coverage[locksOverdue]; overdue > 0 || r.Coverage[transactionsRetried] == 0 {
 			t.Errorf("seed %d: %d overdue locks and %d conflicts, want conflicts only", r.Seed, overdue, r.Coverage[transactionsRetried])
 		}

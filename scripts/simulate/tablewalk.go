@@ -106,6 +106,8 @@ var transactionWalkRules = []rule{
 		"case u == nil:", "case u == nil || u.endedBy != noSequence:"}}},
 	{"X9 only primaries recover", []edit{{replicaDir + "replica.go",
 		"if r.primaryEnd != noSequence {", "if false {"}}},
+	{"X12 a retry returns a participant's result at once", []edit{{twoPhaseDir + "commit.go",
+		"\t\t\td.nextHome = m.id\n", "\t\t\tverdicts[i].Response.Outcome = replica.Done\n\t\t\td.conclude(m.id, verdicts[i])\n"}}},
 	{"X11 a deposed primary votes", []edit{{replicaDir + "two_phase.go",
 		"p.respondUnlogged(op, sequence, ",
 		"func(a Response) { if sequence > p.committed { p.respondUnlogged(op, sequence, a) } else { p.respond(a) } }("}}},

@@ -127,7 +127,12 @@ func failedOf(operations []client.Op, results []client.OpResult) (failed []clien
 	return failed
 }
 
-// hasFailed is false for a key that has kept its value. That may be a client's, or that of an earlier attempt.
+// hasFailed is false for a key that has kept its value. That may be a client's, or that of an earlier attempt. It is
+// also false for a second result of one Idempotency-Key: two different transactions may have stored it in two homes.
 func hasFailed(r client.OpResult) bool {
+	var rejection *client.Error
+	if errors.As(r.Err, &rejection) && rejection.Code == "idempotency-key-reused" {
+		return false
+	}
 	return r.Err != nil && !errors.Is(r.Err, client.ErrPreconditionFailed)
 }

@@ -45,6 +45,8 @@ func (r *router) HotKey(t *transaction.Transaction) []byte {
 	return pick(r.n.w, slices.Collect(t.Keys))
 }
 
+func (r *router) IsWide(int) bool { return r.n.w.IntN(4) == 0 }
+
 func (r *router) NewTransactionID() entry.TransactionID { return entry.TransactionID(r.newRequestID()) }
 
 func (r *router) newRequestID() entry.RequestID {

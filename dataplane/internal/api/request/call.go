@@ -76,6 +76,14 @@ func (s *Service) NewCall(ctx context.Context, from string, timeout time.Duratio
 	return Call{service: s, ctx: ctx, from: from, timeout: timeout, deadline: s.Backend.Now().Add(timeout)}
 }
 
+// Within returns the same call with a shorter timeout, counted from now.
+func (c *Call) Within(timeout time.Duration) Call {
+	shorter := *c
+	shorter.timeout = min(c.timeout, timeout)
+	shorter.deadline = min(c.deadline, c.service.Backend.Now().Add(timeout))
+	return shorter
+}
+
 // TimeLeft returns the time until the call's deadline. A little later, the call abandons operations without a response.
 func (c *Call) TimeLeft() time.Duration {
 	return c.deadline.Sub(c.service.Backend.Now()) - c.responseTime()

@@ -2,6 +2,7 @@ package request
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -62,6 +63,13 @@ func (n driverNode) HotKey(t *transaction.Transaction) []byte {
 	return n.popularity.hotKey(n.Now(), t.Keys)
 }
 
+// wideTransaction is the number of partitions from which a transaction begins with a turn. That costs it one round
+// trip. After a conflict, it would need a commit for each partition, one after the other.
+const wideTransaction = 9
+
+// IsWide implements twophase.Node.
+func (driverNode) IsWide(partitions int) bool { return partitions >= wideTransaction }
+
 // Reaches implements twophase.Node.
 func (n driverNode) Reaches(id partition.NodeID) bool { return n.NodeState(id) != "unreachable" }
 
@@ -70,6 +78,18 @@ func (n driverNode) NewTransactionID() entry.TransactionID {
 	id, _ := n.OpenRequest()
 	n.CloseRequest(id)
 	return entry.TransactionID(id)
+}
+
+// MayTryTurn reports whether a turn for the keys can be tried now: the primaries know replica.TryTurn, and this node
+// knows of no outage in the keys' partitions.
+func (s *Service) MayTryTurn(keys [][]byte) bool {
+	m := s.Backend.Map()
+	if m == nil || len(m.Partitions) == 0 || m.ClusterVersion < partition.ClusterVersion3 {
+		return false
+	}
+	return !slices.ContainsFunc(keys, func(key []byte) bool {
+		return !twophase.AcceptsWrites(s.driverNode(), &m.Partitions[partition.Of(key, len(m.Partitions))])
+	})
 }
 
 // routeRound forwards the operations of a driver's round, and returns their verdicts. It records the node that got each

@@ -23,6 +23,8 @@ func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
 		return "the primary of " + name + " could not be reached within " + timeout
 	case routing.ReplicaFailed:
 		return "the primary of " + name + " cannot read its storage"
+	case routing.Contended:
+		return "other transactions for the same keys took longer than " + timeout
 	case routing.Abandoned:
 		return s.AbandonReason()
 	default: // the primary is reachable

@@ -59,6 +59,7 @@ type Service struct {
 	drivers    *driverGroup
 	recoveries *recoveries
 	popularity popularity
+	gate       keyGate
 
 	created    time.Time
 	log        *slog.Logger

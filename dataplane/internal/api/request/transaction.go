@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -91,21 +92,48 @@ func (f *Forwarder) awaitDriver(ctx context.Context, o *Forwarded) {
 // run drives the transaction to its end. ctx belongs to the request.
 func (t *drivenTransaction) run(ctx context.Context) {
 	s := t.service
-	parts := Reservation{budget: s.TransactionParts}
-	defer parts.Release()
-	if !parts.Grow(ctx, countParts(t.op.Transaction, t.partitions), t.op.Deadline.Sub(s.Backend.Now())) {
-		overloaded := routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: replica.Response{Outcome: replica.Overloaded}}
-		t.publish(twophase.Result{Decision: overloaded, Partition: t.op.Partition})
+	d := twophase.Begin(s.driverNode(), t.partitions, t.op)
+	leaveGate := t.passGate(ctx, d.Round())
+	if leaveGate == nil {
+		t.reject(routing.Decision{Step: routing.Finish, Verdict: routing.Unavailable, Reason: routing.Contended})
 		return
 	}
-	d := twophase.Begin(s.driverNode(), t.partitions, t.op)
+	defer leaveGate()
+	parts := Reservation{budget: s.TransactionParts}
+	defer parts.Release()
+	if !parts.Grow(ctx, countParts(t.op.Transaction, t.partitions), t.timeLeft()) {
+		t.reject(routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: replica.Response{Outcome: replica.Overloaded}})
+		return
+	}
 	for d.Result() == nil {
 		d.Advance(t.route(ctx, d.Round()))
 	}
 	t.publish(*d.Result())
+	leaveGate()
 	for len(d.Round()) > 0 {
 		d.Advance(s.routeRound(s.drivers.ctx, d.Round(), never, nil))
 	}
+}
+
+// passGate waits at the node's gate if the first round asks for a wide turn. The result is that of keyGate.enter.
+func (t *drivenTransaction) passGate(ctx context.Context, first []replica.Operation) (leave func()) {
+	if len(first) < wideTransaction || !first[0].Turn.Begins() {
+		return func() {}
+	}
+	var keys [][]byte
+	for i := range first {
+		keys = slices.AppendSeq(keys, first[i].Transaction.Keys)
+	}
+	return t.service.gate.enter(ctx, keys, t.timeLeft())
+}
+
+func (t *drivenTransaction) timeLeft() time.Duration {
+	return t.op.Deadline.Sub(t.service.Backend.Now())
+}
+
+// reject ends a transaction that has waited in vain to begin.
+func (t *drivenTransaction) reject(verdict routing.Decision) {
+	t.publish(twophase.Result{Decision: verdict, Partition: t.op.Partition})
 }
 
 // countParts returns how many partitions have keys of a transaction.
@@ -184,7 +212,9 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 		a.OmittedSize += resultOverhead * (1 + max(len(t.op.Transaction.Then), len(t.op.Transaction.Else)))
 	}
 	a.OmitLongValue(t.op.MaxValueSize)
-	t.service.Metrics.countTransaction(&r)
+	if !t.op.Turn.Begins() {
+		t.service.Metrics.countTransaction(&r)
+	}
 	t.result = r
 	close(t.done)
 }

@@ -5,6 +5,9 @@
 package transaction
 
 import (
+	"bytes"
+	"iter"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -101,6 +104,15 @@ func (t *Transaction) LargestValue() (size int) {
 		}
 	}
 	return size
+}
+
+// ReadOf returns the transaction that gets each of the keys once, in sorted order.
+func ReadOf(keys iter.Seq[[]byte]) *Transaction {
+	t := new(Transaction)
+	for _, key := range slices.CompactFunc(slices.SortedFunc(keys, bytes.Compare), bytes.Equal) {
+		t.Then = append(t.Then, Op{Action: Get, Key: key})
+	}
+	return t
 }
 
 // Keys calls yield for the key of each check and operation. Keys may come several times.

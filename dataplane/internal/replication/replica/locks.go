@@ -269,11 +269,19 @@ func (r *replica) isNextFor(op *Operation) bool {
 	return !r.isBlocked(op) && (!hasKeyOf(r.lockQueue.keys, op) || r.turns.isHeldBy(op))
 }
 
+// awaitLock queues an operation until a lock or a turn ends.
+func (r *replica) awaitLock(op *Operation) {
+	if op.lateAt == NoTime {
+		op.lateAt = r.group.now.Add(op.Deadline.Sub(r.group.now) / 2)
+	}
+	r.lockQueue.add(op)
+}
+
 // waitsForLock queues an operation if it is blocked, and reports whether it has done so (X3).
 func (r *replica) waitsForLock(op *Operation) bool {
 	isBlocked := r.isBlocked(op)
 	if isBlocked {
-		r.lockQueue.add(op)
+		r.awaitLock(op)
 	} else if op.Turn.Step == EndTurn {
 		r.endTurn(op)
 	}
@@ -281,7 +289,8 @@ func (r *replica) waitsForLock(op *Operation) bool {
 }
 
 // retryLockQueue proposes the operations again that wait for locks. Those that can run and take no lock go first,
-// because they delay no other operation.
+// because they delay no other operation. Those that have waited for half of their time go last. Otherwise a long queue
+// would give its keys only to transactions that time out before they commit (X10).
 func (r *replica) retryLockQueue() {
 	r.transactions.locks.hasFreed = false
 	waiting := r.lockQueue.take()
@@ -293,7 +302,15 @@ func (r *replica) retryLockQueue() {
 			r.propose(op)
 		}
 	}
+	var late []Operation
 	for _, op := range later {
+		if r.group.now >= op.lateAt {
+			late = append(late, op)
+		} else {
+			r.propose(op)
+		}
+	}
+	for _, op := range late {
 		r.propose(op)
 	}
 }

@@ -111,9 +111,11 @@ type Operation struct {
 	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no response; otherwise
 	// Attempt is zero. The primary rejects all earlier attempts from then on (Q4).
 	Attempt  int
-	Turn     Turn // zero unless the sender computes a contended write
+	Turn     Turn // zero unless the sender expects other writes of the keys
 	Deadline Time // the operation is not logged after this time of this node's clock
 	Tag      any  // the driver gets the Tag back in the Response
+
+	lateAt Time // half of the time had passed then that the operation had when it began to wait for a lock; or NoTime
 }
 
 // ValueSize returns the size of Value in bytes, also if it is not encoded yet.
@@ -127,7 +129,7 @@ func (op *Operation) ValueSize() int {
 // IsClientWrite reports whether the operation may log an entry that a client waits for. A turn is not such a
 // write, but the operation that ends it may be.
 func (op *Operation) IsClientWrite() bool {
-	return !op.onlyReads() && !op.Action.EndsTransaction() && op.Turn.Step != TakeTurn
+	return !op.onlyReads() && !op.Action.EndsTransaction() && !op.Turn.Begins()
 }
 
 // keys calls yield for each key of the operation. Keys may come several times.
@@ -187,7 +189,7 @@ const (
 	Voted
 	// Aborted means that this try of a transaction across partitions cannot commit. Nothing was logged.
 	Aborted
-	// Duplicate means that a Decide has the Idempotency-Key of a committed transaction. Nothing was logged.
+	// Duplicate means that a Prepare or a Decide has the Idempotency-Key of a committed transaction. Nothing was logged.
 	// The other fields are those of Done for that transaction.
 	Duplicate
 

@@ -30,7 +30,7 @@ func (r *replica) propose(op Operation) {
 		r.read(op)
 	case r.isEndedAttempt(&op):
 		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
-	case op.Turn.Step == TakeTurn:
+	case op.Turn.Begins():
 		r.takeTurn(&op)
 	case op.Turn.Step == CancelTurn:
 		r.endTurn(&op)
@@ -255,7 +255,7 @@ func (r *replica) respondToKnownIdempotencyKey(op *Operation) bool {
 		return false
 	case first.Fingerprint != op.Idempotency.Fingerprint:
 		r.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: KeyReused})
-	case op.Action == Decide:
+	case op.Action.IsTwoPhase():
 		r.respond(Response{Tag: op.Tag, Outcome: Duplicate, Result: first.Result, Replicas: r.replicasWith(first.Result.Sequence)})
 	default:
 		r.respondCommitted(op.Tag, first.Result)

@@ -69,11 +69,11 @@ type delayedWrite struct {
 	since, rejectAt Time
 }
 
-// isPaced reports whether a slowdown delays the operation. A turn is delayed at its TakeTurn, and a transaction at its
-// Prepares.
+// isPaced reports whether a slowdown delays the operation. A transaction is delayed at its Prepares, and another write
+// with a turn at its TakeTurn. TryTurn logs nothing, so all that waited would pass together.
 func (op *Operation) isPaced() bool {
-	if op.Action.IsTwoPhase() && op.Action != Prepare {
-		return false
+	if op.Action.IsTwoPhase() {
+		return op.Action == Prepare
 	}
 	hasTurn := op.Turn.ID != noID && op.Turn.Step != TakeTurn
 	return !hasTurn && !op.onlyReads()

@@ -107,11 +107,12 @@ func TestReadsAndHoldersOfKeysAreNotPaced(t *testing.T) {
 	for want, operations := range map[bool][]Operation{
 		true: {
 			{Action: Put}, {Action: Delete}, {Action: Touch}, {Action: Prepare}, {Action: Transact, Transaction: write},
-			{Action: Transact, Transaction: read, Turn: Turn{1, TakeTurn}},
+			{Action: Transact, Transaction: read, Turn: Turn{1, TakeTurn}}, {Action: Prepare, Turn: Turn{1, EndTurn}},
 		},
 		false: {
 			{Action: Get}, {Action: Inspect}, {Action: Decide}, {Action: Resolve}, {Action: Finish}, {Action: Forget},
 			{Action: Transact, Transaction: read}, {Action: Transact, Transaction: write, Turn: Turn{1, EndTurn}},
+			{Action: Transact, Transaction: read, Turn: Turn{1, TryTurn}},
 		},
 	} {
 		for _, op := range operations {

@@ -33,7 +33,13 @@ const (
 	EndTurn
 	// CancelTurn undoes TakeTurn, with the same kind of operation.
 	CancelTurn
+	// TryTurn is TakeTurn, but does not wait: the response is Aborted if a write of the keys would. It needs cluster
+	// version 3.
+	TryTurn
 )
+
+// Begins reports whether the operation asks for the turn.
+func (t Turn) Begins() bool { return t.Step == TakeTurn || t.Step == TryTurn }
 
 // turnTable has the current turn of each key that has one.
 type turnTable map[string]heldTurn
@@ -76,22 +82,29 @@ func (t turnTable) expire(now Time) bool {
 // onlyReads reports whether the operation only reads.
 func (op *Operation) onlyReads() bool {
 	if op.Action == Transact {
-		return op.Transaction.IsReadOnly() && op.Turn.Step != TakeTurn
+		return op.Transaction.IsReadOnly() && !op.Turn.Begins()
 	}
 	return op.Action == Get || op.Action == Inspect
 }
 
 // takeTurn begins a turn when a Prepare could lock the keys.
 func (r *replica) takeTurn(op *Operation) {
-	if !r.isNextFor(op) {
-		r.lockQueue.add(op)
+	until := r.group.now.Add(MaxTurn)
+	switch isNext := r.isNextFor(op); {
+	case op.Turn.Step == TakeTurn && !isNext:
+		r.awaitLock(op)
+		return
+	case op.Turn.Step == TakeTurn:
+		until = min(until, op.Deadline)
+	case !isNext || r.role < Serving || r.isBelowMinInSync():
+		r.respond(Response{Tag: op.Tag, Outcome: Aborted})
 		return
 	}
 	if r.turns == nil {
 		r.turns = turnTable{}
 	}
 	for key := range op.keys {
-		r.turns[string(key)] = heldTurn{op.Turn.ID, min(op.Deadline, r.group.now.Add(MaxTurn))}
+		r.turns[string(key)] = heldTurn{op.Turn.ID, until}
 	}
 	r.respond(Response{Tag: op.Tag, Outcome: Decided})
 }

@@ -75,3 +75,39 @@ func TestTurnsAndLocksHaveOneOrder(t *testing.T) {
 	c.ask(c.step("own finish", Finish, 4), Done)
 	c.want("ordered", Voted)
 }
+
+func TestAbandonedTurnExpiresAtRestingPrimary(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.turn("turn", Turn{1, TakeTurn}, "a"), Decided)
+	c.advance(2 * MaxTurn)
+	c.ask(c.turn("next", Turn{2, TryTurn}, "a"), Decided)
+}
+
+func TestTryTurnNeverWaitsOrOvertakes(t *testing.T) { // X14
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.turn("free", Turn{1, TryTurn}, "a"), Decided)
+	c.do("n1", c.turn("waiting", Turn{2, TakeTurn}, "a", "b"))
+	c.ask(c.turn("renewal", Turn{1, TryTurn}, "a"), Decided)
+	c.ask(c.turn("taken", Turn{3, TryTurn}, "a"), Aborted)
+	c.ask(c.turn("awaited", Turn{3, TryTurn}, "b"), Aborted)
+	c.ask(c.step("prepare", Prepare, 1, "c"), Voted)
+	c.ask(c.turn("locked", Turn{3, TryTurn}, "c"), Aborted)
+}
+
+func TestLateWaiterGoesLast(t *testing.T) { // X10
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.turn("first", Turn{1, TakeTurn}, "a"), Decided)
+	late := c.turn("late", Turn{2, TakeTurn}, "a")
+	late.Deadline = c.now.Add(MaxTurn)
+	c.do("n1", late)
+	c.advance(MaxTurn * 6 / 10)
+	c.do("n1", c.turn("timely", Turn{3, TakeTurn}, "a"))
+	c.ask(c.turn("first ends", Turn{1, CancelTurn}, "a"), Decided)
+	c.want("timely", Decided)
+	c.wantNoResponse("late")
+	c.ask(c.turn("timely ends", Turn{3, CancelTurn}, "a"), Decided)
+	c.want("late", Decided)
+}

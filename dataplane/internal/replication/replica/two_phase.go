@@ -20,7 +20,7 @@ import (
 // (X7).
 
 // twoPhase is a primary as a participant or the home of transactions across partitions. Package twophase sends the
-// operations, and its DESIGN.md has the rules X1 to X13.
+// operations, and its DESIGN.md has the rules X1 to X14.
 type twoPhase struct{ *replica }
 
 // maxPreparedBytes limits the locks of an executor group, because no backpressure stops their Finish entries (X7).
@@ -65,12 +65,12 @@ func (p twoPhase) inspect(op *Operation) {
 
 // prepare locks a participant's keys, and votes.
 func (p twoPhase) prepare(op *Operation) {
-	if p.respondToKnownPrepare(op) {
+	if p.respondToKnownPrepare(op) || p.respondToKnownIdempotencyKey(op) {
 		return
 	}
 	if !p.isNextFor(op) {
 		if op.Part.MayWait {
-			p.lockQueue.add(op)
+			p.awaitLock(op)
 		} else {
 			p.respond(Response{Tag: op.Tag, Outcome: Aborted})
 		}

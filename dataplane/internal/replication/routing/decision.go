@@ -79,6 +79,8 @@ const (
 	Abandoned
 	// KeyLocked means that a transaction had locked a key at the deadline.
 	KeyLocked
+	// Contended means that the transaction has waited at its node for others with the same keys.
+	Contended
 )
 
 // Delivery says how an attempt ended at the sending node.

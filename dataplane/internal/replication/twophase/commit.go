@@ -17,13 +17,13 @@ import (
 //   - It reports success, and removes the commit record, only when every Finish has committed. Otherwise a list could
 //     lack an acknowledged write, and recovery could abort a lock of a committed transaction (X8).
 
-// awaitPartitions begins a try when its partitions accept writes, so that a known outage or a cut link locks no
-// keys elsewhere. A Forget of an unknown ID waits like a write, and changes nothing. The try gets its ID afterwards, so that a late
-// duplicate of that Forget cannot remove the try's commit record.
-func (d *Driver) awaitPartitions() {
+// awaitPartitions calls next when all partitions accept writes, so that a known outage or a cut link locks no keys
+// elsewhere. A Forget of an unknown ID waits like a write, and changes nothing. The try gets its ID afterwards, so that a
+// late duplicate of that Forget cannot remove the try's commit record.
+func (d *Driver) awaitPartitions(next func()) {
 	var awaited []partition.ID
 	for _, m := range d.members {
-		if c := d.configuration(m.id); c.Primary == "" || len(c.Replicas) < c.MinInSync || !d.node.Reaches(c.Primary) {
+		if !AcceptsWrites(d.node, d.configuration(m.id)) {
 			awaited = append(awaited, m.id)
 			d.send(replica.Forget, m.id, transaction.Part{})
 		}
@@ -35,11 +35,29 @@ func (d *Driver) awaitPartitions() {
 				return
 			}
 		}
-		d.tries++
-		d.step.ID = d.node.NewTransactionID()
-		d.step.HomeEpoch = max(d.step.HomeEpoch, d.configuration(d.step.Home).Epoch)
-		d.prepare(d.participants())
+		next()
 	})
+}
+
+// AcceptsWrites reports whether a node knows no reason why a write of a partition would have to wait.
+func AcceptsWrites(node Node, c *partition.Configuration) bool {
+	return c.Primary != "" && len(c.Replicas) >= c.MinInSync && node.Reaches(c.Primary)
+}
+
+// beginFirstTry takes a turn first if the transaction is wide, because a conflict would cost it too much (X14).
+func (d *Driver) beginFirstTry() {
+	if d.request.Turn.ID == 0 && d.hasClusterVersion3() && d.node.IsWide(len(d.members)) {
+		d.takeOwnTurn()
+	} else {
+		d.beginTry()
+	}
+}
+
+func (d *Driver) beginTry() {
+	d.tries++
+	d.step.ID = d.node.NewTransactionID()
+	d.step.HomeEpoch = max(d.step.HomeEpoch, d.configuration(d.step.Home).Epoch)
+	d.prepare(d.participants())
 }
 
 // configuration returns a partition's configuration in the node's map. It is empty if there is none.
@@ -75,18 +93,25 @@ func (d *Driver) prepare(remaining []member) {
 	})
 }
 
-// takeVotes reports whether all Prepares have locked their keys. Any failure but a conflict is the result.
+// takeVotes reports whether all Prepares have locked their keys. If a participant has the result of the
+// Idempotency-Key, it is the next try's home: that try returns the result when the first request has no locks left (X8).
+// A conflict leads to another try too. Any other failure is the result.
 func (d *Driver) takeVotes(asked []member, verdicts []routing.Decision) bool {
 	haveAllVoted := true
 	for i := range asked {
 		m := &asked[i]
-		isConflict := outcomeOf(&verdicts[i]) == replica.Aborted
-		m.mayHaveLock = !isConflict
+		m.mayHaveLock = true
 		if m.takeVote(&verdicts[i]) {
+			m.mayHaveTurn = false
 			continue
 		}
 		haveAllVoted = false
-		if !isConflict {
+		switch outcomeOf(&verdicts[i]) {
+		case replica.Aborted:
+			m.mayHaveLock = false
+		case replica.Duplicate:
+			d.nextHome = m.id
+		default:
 			d.fail(m.id, verdicts[i])
 		}
 	}
@@ -114,7 +139,7 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 		return
 	case outcome == replica.Aborted && verdict.Response.Epoch == d.step.HomeEpoch:
 		d.step.Timeout *= 2
-		d.wasBarred = true
+		d.nextHome = d.lastPartition() // a try with a hot home could be preempted again and again (X12)
 	case outcome == replica.Aborted:
 		d.step.HomeEpoch = verdict.Response.Epoch // this node's map may be old
 	case outcome == replica.Duplicate:
@@ -128,7 +153,7 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 	d.abort()
 }
 
-// abort removes the try's locks. Another try follows unless there is a result. Recovery removes what remains.
+// abort removes the try's locks, and its turn. Another try follows unless there is a result. Recovery removes what remains.
 func (d *Driver) abort() {
 	for i := range d.members {
 		if m := &d.members[i]; m.mayHaveLock {
@@ -136,15 +161,14 @@ func (d *Driver) abort() {
 			d.send(replica.Finish, m.id, transaction.Part{})
 		}
 	}
+	d.cancelTurn(d.members)
 	d.then(func([]routing.Decision) {
 		if d.result != nil {
 			return
 		}
-		if d.wasBarred { // a try with a hot home could be preempted again and again (X12)
-			d.setHome(d.lastPartition())
-		}
+		d.setHome(d.nextHome)
 		d.isOrdered = true
-		d.awaitPartitions()
+		d.awaitPartitions(d.beginTry)
 	})
 }
 

@@ -2,7 +2,7 @@
 // Obermarck, 1986), in which one of the transaction's partitions decides. A Driver says which operations to send
 // next. The node's request layer and the simulator route them.
 //
-// The package is pure: it has no goroutines, no clock and no I/O. DESIGN.md has the rules X1 to X13.
+// The package is pure: it has no goroutines, no clock and no I/O. DESIGN.md has the rules X1 to X14.
 package twophase
 
 import (
@@ -48,6 +48,8 @@ type Node interface {
 	NewTransactionID() entry.TransactionID
 	// HotKey returns a key of the transaction that many other transactions have too, or nil. Any key is safe.
 	HotKey(*transaction.Transaction) []byte
+	// IsWide reports whether a transaction with this many partitions begins with a turn. Any answer is safe.
+	IsWide(partitions int) bool
 }
 
 // Driver is the state of one transaction, or of one recovery. It works in rounds:
@@ -64,10 +66,11 @@ type Driver struct {
 	request replica.Operation // zero in a recovery
 	members []member          // the participants in the order of partitions, and then the home
 
-	step      entry.Step // the current try
-	tries     int
-	isOrdered bool // the try prepares one participant after the other, so it may wait for locks (X10)
-	wasBarred bool // recovery has aborted a try
+	step       entry.Step // the current try
+	tries      int
+	isOrdered  bool         // the try prepares one participant after the other, so it may wait for locks (X10)
+	hasHotHome bool         // the first try has the partition of a hot key as its home (X12)
+	nextHome   partition.ID // the home of the next try
 
 	round  []replica.Operation
 	next   func([]routing.Decision) // this function takes the verdicts of round
@@ -83,6 +86,7 @@ type member struct {
 	vote        *transaction.Vote
 	version     entry.ETag // the lineage and the sequence that came with the vote
 	mayHaveLock bool
+	mayHaveTurn bool // the driver has asked for the turn, and no Prepare has ended it
 }
 
 // Result is what the client of a transaction learns.
@@ -97,7 +101,7 @@ type Result struct {
 }
 
 // Begin returns the driver of a Transact operation whose keys are in several partitions. It uses the operation's
-// Transaction, Idempotency, MaxValueSize, Turn and Deadline.
+// Transaction, Idempotency, MaxValueSize, Turn and Deadline. With TakeTurn, the driver only takes that turn.
 func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	d := &Driver{node: node, request: request}
 	parts := request.Transaction.Split(partitions)
@@ -108,10 +112,14 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout}
 	d.isOrdered = len(d.participants()) == 1
 	d.preferHotHome(partitions)
-	if d.mayReadLocally() {
+	d.nextHome = d.step.Home
+	switch {
+	case request.Turn.Step == replica.TakeTurn:
+		d.awaitPartitions(d.takeClientsTurn)
+	case d.mayReadLocally():
 		read := &localRead{Driver: d, partitions: partitions}
 		read.begin()
-	} else {
+	default:
 		d.askPrimaries()
 	}
 	return d
@@ -129,7 +137,7 @@ func (d *Driver) start() {
 	if d.request.Transaction.IsReadOnly() {
 		d.inspect()
 	} else {
-		d.awaitPartitions()
+		d.awaitPartitions(d.beginFirstTry)
 	}
 }
 
@@ -143,7 +151,7 @@ func (d *Driver) Advance(verdicts []routing.Decision) {
 }
 
 // Result returns the result; nil until the client may learn it. A driver from Begin has one before it ends. The
-// rounds after the result do not use the memory of the request.
+// rounds after the result use only the keys of the request.
 func (d *Driver) Result() *Result { return d.result }
 
 func (d *Driver) home() *member { return &d.members[len(d.members)-1] }
@@ -153,20 +161,27 @@ func (d *Driver) participants() []member { return d.members[:len(d.members)-1] }
 // send adds an operation to the round.
 func (d *Driver) send(action replica.Action, to partition.ID, part transaction.Part) {
 	part.Step = d.step
-	op := replica.Operation{Action: action, Partition: to, Part: &part, Transaction: &part.Transaction, Deadline: d.request.Deadline}
-	if d.result != nil || d.request.Transaction == nil {
-		op.Deadline = d.node.Now().Add(cleanupTimeout)
-	}
+	op := replica.Operation{Action: action, Partition: to, Part: &part, Transaction: &part.Transaction, Deadline: d.deadline()}
 	if !action.EndsTransaction() {
 		op.Turn = d.request.Turn
 	}
-	if action == replica.Decide {
+	if action == replica.Prepare || action == replica.Decide { // any partition may have been the home of an earlier request
 		op.Idempotency = d.request.Idempotency
+	}
+	if action == replica.Decide {
 		for _, m := range d.participants() {
 			part.Step.Participants = append(part.Step.Participants, m.id)
 		}
 	}
 	d.round = append(d.round, op)
+}
+
+// deadline returns the deadline of a new operation.
+func (d *Driver) deadline() replica.Time {
+	if d.result != nil || d.request.Transaction == nil {
+		return d.node.Now().Add(cleanupTimeout)
+	}
+	return d.request.Deadline
 }
 
 // then names the function that takes the round's verdicts. It calls the function at once if the round is empty.

@@ -19,11 +19,15 @@ type testNode struct {
 	m       partition.Map
 	ids     uint64
 	hot     []byte
+	isWide  bool
+	now     replica.Time
 }
 
-func (n *testNode) Self() partition.NodeID                 { return "n2" }
+func (n *testNode) Self() partition.NodeID { return "n2" }
+func (n *testNode) IsWide(int) bool        { return n.isWide }
+
 func (n *testNode) HotKey(*transaction.Transaction) []byte { return n.hot }
-func (n *testNode) Now() replica.Time                      { return 1 }
+func (n *testNode) Now() replica.Time                      { return n.now }
 func (n *testNode) Map() *partition.Map                    { return &n.m }
 
 func (n *testNode) Reaches(id partition.NodeID) bool { return id != n.cutFrom }
@@ -71,6 +75,7 @@ var (
 		"503":       {Verdict: routing.Unavailable},
 		"504":       {Verdict: routing.OutcomeUnknown},
 	}
+	turnNames   = map[replica.TurnStep]string{replica.TryTurn: "try", replica.TakeTurn: "take", replica.CancelTurn: "cancel"}
 	actionNames = map[replica.Action]string{
 		replica.Get: "get", replica.Inspect: "inspect", replica.Prepare: "prepare", replica.Decide: "decide",
 		replica.Resolve: "resolve", replica.Finish: "commit", replica.Forget: "forget",
@@ -81,16 +86,26 @@ func describe(round []replica.Operation) string {
 	if len(round) == 0 {
 		return "end"
 	}
-	text := actionNames[round[0].Action]
-	if round[0].Action == replica.Finish && round[0].Part.Step.Branch == entry.Abort {
-		text = "abort"
-	} else if round[0].Action == replica.Prepare && round[0].Part.MayWait {
-		text = "wait"
-	}
+	var words []string
 	for i := range round {
-		text += fmt.Sprintf(" %d", round[i].Partition)
+		if i == 0 || nameOf(&round[i]) != nameOf(&round[i-1]) {
+			words = append(words, nameOf(&round[i]))
+		}
+		words = append(words, fmt.Sprintf("%d", round[i].Partition))
 	}
-	return text
+	return strings.Join(words, " ")
+}
+
+func nameOf(op *replica.Operation) string {
+	switch {
+	case op.Action == replica.Transact:
+		return turnNames[op.Turn.Step]
+	case op.Action == replica.Finish && op.Part.Step.Branch == entry.Abort:
+		return "abort"
+	case op.Action == replica.Prepare && op.Part.MayWait:
+		return "wait"
+	}
+	return actionNames[op.Action]
 }
 
 // play checks a driver against a script. A step is "ROUND: VERDICTS", or "= RESULT" where the result appears.
@@ -249,10 +264,47 @@ func TestHotPartitionIsHomeUntilTryIsPreempted(t *testing.T) {
 	const conflict = "prepare 1 2: voted aborted; abort 1: done; wait 1: voted; wait 2: voted; "
 	play(t, begin(n, transaction.Put), conflict+"decide 0: done; commit 1 2: done done; = done; forget 0")
 	play(t, begin(n, transaction.Put), conflict+"decide 0: aborted; abort 1 2: done done; wait 0: voted; wait 1: voted; decide 2")
+}
 
-	request := begin(n, transaction.Put).request
-	request.Idempotency = new(entry.Idempotency)
-	play(t, Begin(n, 3, request), prepared+"decide 2")
+// The first request may still have locks, so the retry returns its result only after it has passed all partitions (X8).
+func TestRetryFindsResultAtEarlierHome(t *testing.T) {
+	t.Parallel()
+	play(t, begin(newTestNode(), transaction.Put),
+		"prepare 0 1: duplicate voted; abort 0 1: done done; wait 1: voted; wait 2: voted; decide 0: duplicate; = done; abort 1 2")
+}
+
+func TestRoundsOfWideTransaction(t *testing.T) {
+	t.Parallel()
+	n := newTestNode()
+	n.isWide = true
+	play(t, begin(n, transaction.Put), "prepare 0 1") // the primaries may be of release 0.2.0
+	n.m.ClusterVersion = partition.ClusterVersion3
+	for name, script := range map[string]string{
+		"free":     "try 0 1 2: decided decided decided; " + prepared + "decide 2: done; commit 0 1",
+		"conflict": "try 0 1 2: aborted decided decided; take 0 cancel 1 2: decided decided decided; try 1 2: decided aborted; take 2: decided; prepare 0 1",
+		"timeout":  "try 0 1 2: decided 503 503; take 1 cancel 2: 503 503; = 503; cancel 0 1 2: decided decided decided; end",
+		"lost":     "try 0 1 2: decided decided decided; prepare 0 1: voted aborted; abort 0 cancel 1 2: done decided decided; wait 0",
+	} {
+		t.Run(name, func(t *testing.T) { play(t, begin(n, transaction.Put), script) })
+	}
+
+	d := begin(n, transaction.Put)
+	play(t, d, "try 0 1 2: decided decided aborted; take 2")
+	n.now = n.now.Add(replica.MaxTurn)
+	play(t, d, "take 2: decided; try 0 1 2: decided decided decided; prepare 0 1")
+
+	n.hot = keyIn(1)
+	play(t, begin(n, transaction.Put), "try 0 2: decided decided; prepare 0 2")
+}
+
+func TestRoundsOfClientsTurn(t *testing.T) {
+	t.Parallel()
+	n := newTestNode()
+	request := begin(n, transaction.Get).request
+	request.Turn = replica.Turn{ID: 1, Step: replica.TakeTurn}
+	play(t, Begin(n, 3, request), "take 0: decided; take 1: decided; take 2: decided; = decided; end")
+	n.m.ClusterVersion = partition.ClusterVersion3
+	play(t, Begin(n, 3, request), "try 0 1 2: decided decided decided; = decided; end")
 }
 
 func TestRoundsOfLocalRead(t *testing.T) {

@@ -16,16 +16,18 @@ import (
 
 // preferHotHome makes the partition of a hot key the home, if the transaction has one.
 func (d *Driver) preferHotHome(partitions int) {
-	m := d.node.Map()
-	switch {
-	case d.request.Transaction.IsReadOnly():
-	case d.request.Idempotency != nil: // a retry at any node must find the first result, which the home stores
-	case m == nil || m.ClusterVersion < partition.ClusterVersion3: // earlier primaries preempt no lock
-	default:
-		if hot := d.node.HotKey(d.request.Transaction); hot != nil {
-			d.setHome(partition.Of(hot, partitions))
-		}
+	if d.request.Transaction.IsReadOnly() || !d.hasClusterVersion3() { // earlier primaries preempt no lock
+		return
 	}
+	if hot := d.node.HotKey(d.request.Transaction); hot != nil {
+		d.setHome(partition.Of(hot, partitions))
+		d.hasHotHome = true
+	}
+}
+
+func (d *Driver) hasClusterVersion3() bool {
+	m := d.node.Map()
+	return m != nil && m.ClusterVersion >= partition.ClusterVersion3
 }
 
 // lastPartition returns the home that is last in the order of locks.

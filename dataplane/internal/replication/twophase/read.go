@@ -68,7 +68,7 @@ func (d *Driver) validate() {
 		if isUnchanged {
 			d.concludeWithVotes(verdicts[len(verdicts)-1])
 		} else {
-			d.awaitPartitions()
+			d.awaitPartitions(d.beginFirstTry)
 		}
 	})
 }

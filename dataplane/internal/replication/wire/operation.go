@@ -91,7 +91,7 @@ func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Durat
 	codec.Size(w, &op.Attempt, "attempt")
 	codec.Uint(w, &op.Turn.ID, "turn")
 	codec.Uint(w, &op.Turn.Step, "step of the turn")
-	w.Check(op.Turn.Step <= replica.CancelTurn, "step of the turn")
+	w.Check(op.Turn.Step <= replica.TryTurn, "step of the turn")
 	if codec.Optional(w, &op.Idempotency, "idempotency") {
 		codec.Array(w, op.Idempotency.ID[:], "idempotency ID")
 		codec.Array(w, op.Idempotency.Fingerprint[:], "fingerprint")

@@ -1,0 +1,114 @@
+package request
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// keyGate lets only one of this node's wide transactions at a time ask for a key. The others wait here, where they hold
+// no turn and send no message. So many clients cost the primaries no more than a few (X14). The gate only delays
+// transactions. It is safe for concurrent use.
+type keyGate struct {
+	mu      sync.Mutex
+	held    map[string]bool
+	waiting []*gateEntry // in the order of arrival
+}
+
+type gateEntry struct {
+	keys     [][]byte
+	lateAt   time.Time // half of its time has passed then
+	admitted chan struct{}
+}
+
+// enter waits until the keys are free, and returns the function that frees them again. That function may be called
+// several times, and runs by itself after replica.MaxTurn. enter returns nil after the timeout, or when ctx is done.
+func (g *keyGate) enter(ctx context.Context, keys [][]byte, timeout time.Duration) (leave func()) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	e := &gateEntry{keys: keys, lateAt: time.Now().Add(timeout / 2), admitted: make(chan struct{})}
+	g.mu.Lock()
+	g.waiting = append(g.waiting, e)
+	g.admit()
+	g.mu.Unlock()
+	remove := sync.OnceFunc(func() { g.remove(e) })
+	select {
+	case <-ctx.Done():
+		remove()
+		return nil
+	case <-e.admitted:
+	}
+	timer := time.AfterFunc(replica.MaxTurn, remove)
+	return func() {
+		timer.Stop()
+		remove()
+	}
+}
+
+// remove ends an entry's wait, or frees its keys.
+func (g *keyGate) remove(e *gateEntry) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if at := slices.Index(g.waiting, e); at >= 0 {
+		g.waiting = slices.Delete(g.waiting, at, at+1)
+	} else {
+		for _, key := range e.keys {
+			delete(g.held, string(key))
+		}
+	}
+	g.admit()
+}
+
+// admit admits the entries whose keys are free. A late entry might time out before it commits, so it takes no key that
+// a timely one waits for. The caller holds mu.
+func (g *keyGate) admit() {
+	now := time.Now()
+	var timely, late []*gateEntry
+	for _, e := range g.waiting {
+		if now.Before(e.lateAt) {
+			timely = append(timely, e)
+		} else {
+			late = append(late, e)
+		}
+	}
+	g.admitFrom(timely, nil)
+	if len(late) == 0 {
+		return
+	}
+	var wanted map[string]bool
+	for _, e := range timely {
+		wanted = withKeys(wanted, e.keys)
+	}
+	g.admitFrom(late, wanted)
+}
+
+// admitFrom admits some entries in their order, without taking a reserved key. It reserves the keys of the first one
+// that must wait, so none starves. The caller holds mu.
+func (g *keyGate) admitFrom(entries []*gateEntry, reserved map[string]bool) {
+	isTaken := func(key []byte) bool { return g.held[string(key)] || reserved[string(key)] }
+	isFirst := true
+	for _, e := range entries {
+		if !slices.ContainsFunc(e.keys, isTaken) {
+			g.held = withKeys(g.held, e.keys)
+			g.waiting = slices.DeleteFunc(g.waiting, func(other *gateEntry) bool { return other == e })
+			close(e.admitted)
+		} else if isFirst {
+			isFirst = false
+			reserved = withKeys(reserved, e.keys)
+		}
+	}
+}
+
+// withKeys adds keys to a set, which may be nil.
+func withKeys(set map[string]bool, keys [][]byte) map[string]bool {
+	if set == nil {
+		set = map[string]bool{}
+	}
+	for _, key := range keys {
+		set[string(key)] = true
+	}
+	return set
+}

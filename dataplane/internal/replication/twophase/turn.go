@@ -1,0 +1,126 @@
+package twophase
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+)
+
+// A driver waits for the turn in a partition only while it has no turn in a later one, so turns and locks form no cycle
+// (X10). It tries many partitions at once, and gives back those after the first refusal. Locks cannot be given back and
+// taken again, because a late Finish could remove the second lock. Turns can: no outcome depends on them (X14).
+
+// growth is how many partitions a driver tries at once after a wait, and the factor for each later round. A driver
+// that has waited will probably meet another conflict soon.
+const growth = 4
+
+// acquisition takes one turn in several partitions.
+type acquisition struct {
+	*Driver
+	wanted    []member     // in the order of partitions
+	renewedAt replica.Time // no part of the turn is older
+	next      func()       // runs when all partitions have granted the turn
+}
+
+// takeClientsTurn takes the request's turn, and leaves it to the client.
+func (d *Driver) takeClientsTurn() {
+	d.takeTurn(d.members, func() {
+		d.conclude(d.step.Home, routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: replica.Response{Outcome: replica.Decided}})
+	})
+}
+
+// takeOwnTurn takes a turn that the first try ends. Transactions that share a hot home must not take turns there.
+func (d *Driver) takeOwnTurn() {
+	id := d.node.NewTransactionID()
+	unique := uint64(id.Origin) ^ (uint64(id.IncarnationID) + id.Counter)
+	d.request.Turn = replica.Turn{ID: unique<<1 | 1, Step: replica.EndTurn}
+	if d.hasHotHome {
+		d.takeTurn(d.participants(), d.beginTry)
+	} else {
+		d.takeTurn(d.members, d.beginTry)
+	}
+}
+
+func (d *Driver) takeTurn(wanted []member, next func()) {
+	a := &acquisition{Driver: d, wanted: wanted, next: next}
+	a.tryAll()
+}
+
+// tryAll begins the turn, or renews it.
+func (a *acquisition) tryAll() {
+	a.renewedAt = a.node.Now()
+	a.try(0, len(a.wanted))
+}
+
+// try asks up to count partitions at once, without waiting. The driver has the turn in those before from.
+func (a *acquisition) try(from, count int) {
+	asked := a.wanted[from:min(from+count, len(a.wanted))]
+	if len(asked) == 1 || !a.hasClusterVersion3() { // earlier primaries do not know TryTurn
+		a.wait(from)
+		return
+	}
+	for i := range asked {
+		a.sendTurn(replica.TryTurn, &asked[i])
+	}
+	a.then(func(verdicts []routing.Decision) {
+		refused := slices.IndexFunc(verdicts, func(v routing.Decision) bool { return outcomeOf(&v) != replica.Decided })
+		if refused >= 0 {
+			a.wait(from + refused)
+		} else if from == 0 {
+			a.next()
+		} else {
+			a.proceed(from+len(asked), growth*count)
+		}
+	})
+}
+
+// wait gives back the turn in the partitions after one, and waits for that one.
+func (a *acquisition) wait(at int) {
+	a.sendTurn(replica.TakeTurn, &a.wanted[at])
+	a.cancelTurn(a.wanted[at+1:])
+	a.then(func(verdicts []routing.Decision) {
+		if outcomeOf(&verdicts[0]) != replica.Decided {
+			a.fail(a.wanted[at].id, verdicts[0])
+			a.abort()
+			return
+		}
+		for i := at + 1; i < len(a.wanted); i++ {
+			a.wanted[i].mayHaveTurn = false
+		}
+		a.proceed(at+1, growth)
+	})
+}
+
+// proceed continues after the partitions before from. At the end, it renews a turn that might expire before it is used.
+func (a *acquisition) proceed(from, count int) {
+	isOld := a.node.Now().Sub(a.renewedAt) > replica.MaxTurn/2
+	switch {
+	case from < len(a.wanted):
+		a.try(from, count)
+	case isOld && len(a.wanted) > 1 && a.hasClusterVersion3():
+		a.tryAll()
+	default:
+		a.next()
+	}
+}
+
+// cancelTurn adds an operation to the round for each of the members in which the driver may have its turn.
+func (d *Driver) cancelTurn(members []member) {
+	for i := range members {
+		if members[i].mayHaveTurn {
+			d.sendTurn(replica.CancelTurn, &members[i])
+		}
+	}
+}
+
+// sendTurn adds an operation for a member's keys to the round.
+func (d *Driver) sendTurn(step replica.TurnStep, m *member) {
+	t := transaction.ReadOf(m.part.Transaction.Keys)
+	m.mayHaveTurn = true // a cancellation may fail too
+	d.round = append(d.round, replica.Operation{
+		Action: replica.Transact, Partition: m.id, Transaction: t, Value: t.Encode(),
+		Turn: replica.Turn{ID: d.request.Turn.ID, Step: step}, Deadline: d.deadline(),
+	})
+}
