@@ -3,10 +3,14 @@ package dataplane
 import (
 	"fmt"
 	"math/rand/v2"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // The clock of these tests is virtual, so rates and latencies depend only on the number of round trips.
@@ -26,6 +30,93 @@ func TestSharedCounterKeepsRateOfTransactions(t *testing.T) {
 			t.Errorf("got %d commits with a shared counter, and %d without; want at least 0.7 times as many", shared, apart)
 		}
 		c.runRedis(c.dialRedis("n1"), fmt.Sprintf(`GET b -> "%d"`, first+shared))
+	})
+}
+
+// Only n1 learns that the counter b is hot. So the retries at the other nodes choose another home.
+func TestIdempotencyKeyKeepsRateOfSharedCounter(t *testing.T) {
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		send := func(at partition.NodeID, counter string, id int) {
+			body := fmt.Sprintf(`{"then":[{"op":"put","key":"order%d","value":"x"},{"key":%q,%s}]}`, id, counter, opIncrement)
+			c.mustTxn(at, body, "Idempotency-Key", fmt.Sprint(id))
+		}
+		var last atomic.Int64
+		commits := func(counter func() string) int {
+			return sumOfCalls(c.loadRedis(12, 100*time.Millisecond, func(int, *redistest.Conn) error {
+				send("n1", counter(), int(last.Add(1)))
+				return nil
+			}))
+		}
+		first := commits(func() string { return "b" })
+		shared := commits(func() string { return "b" })
+		apart := commits(func() string { return fmt.Sprint("counter", rand.Int()) })
+		if float64(shared) < 0.7*float64(apart) {
+			t.Errorf("got %d commits with a shared counter, and %d without; want at least 0.7 times as many", shared, apart)
+		}
+		for id := first; id < first+20; id++ {
+			<-time.After(5 * time.Second) // the nodes forget the key's popularity
+			send(redisNodes[id%len(redisNodes)], "b", id)
+		}
+		c.runRedis(c.dialRedis("n1"), fmt.Sprintf(`GET b -> "%d"`, first+shared))
+	})
+}
+
+// orderWithHash is a transaction with a new key, and with the hash stats.
+func orderWithHash(_ int, conn *redistest.Conn) error {
+	return conn.RunPipeline(fmt.Sprintf("MULTI -> +OK\n INCR order%d -> +QUEUED\n HINCRBY stats n 1 -> +QUEUED\n EXEC -> [:1 ...", rand.Int()))
+}
+
+func TestJobsWithSharedKeyShareCommits(t *testing.T) {
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		few := sumOfCalls(c.loadRedis(3, 300*time.Millisecond, orderWithHash))
+		many := sumOfCalls(c.loadRedis(30, 300*time.Millisecond, orderWithHash))
+		if many < 5*few {
+			t.Errorf("got %d commits with 3 clients, and %d with 30; want at least 5 times as many", few, many)
+		}
+		c.runRedis(c.dialRedis("n1"), fmt.Sprintf("HGET stats n -> \"%d\"\n DBSIZE -> :%d", few+many, few+many+1))
+	})
+}
+
+func TestJobsWithSharedKeyCountOnceThroughFaults(t *testing.T) {
+	withRedisCluster(t, func(_ *testing.T, c *testCluster) {
+		var faults sync.WaitGroup
+		faults.Go(c.breakLinksAndFailOver)
+		calls := sumOfCalls(c.loadRedis(12, 700*time.Millisecond, orderWithHash))
+		faults.Wait()
+		c.runRedis(c.dialRedis("n1"), fmt.Sprintf("HGET stats n -> \"%d\"\n DBSIZE -> :%d", calls, calls+1))
+	}, func(c *Config) { c.Redis.Timeout = 8 * time.Second })
+}
+
+// Each transaction has about 20 partitions, and conflicts with most others. The timeout is too short for 96 of them.
+func TestWideTransactionsKeepTheirRate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 32, func(c *Config) {
+			c.RedisAddr = "127.0.0.1:0"
+			c.Redis.Timeout = 500 * time.Millisecond
+		})
+		<-time.After(3 * time.Second)
+		load := func(clients int, duration time.Duration) (perSecond float64, failed int) {
+			var commits atomic.Int64
+			began := time.Now()
+			calls := sumOfCalls(c.loadRedis(clients, duration, func(_ int, conn *redistest.Conn) error {
+				mset := []string{"MSET"}
+				for _, n := range rand.Perm(300)[:30] {
+					mset = append(mset, fmt.Sprint("k", n), "v")
+				}
+				_, _ = conn.Do("MULTI")
+				_, _ = conn.Do(mset...)
+				reply, err := conn.Do("EXEC")
+				commits.Add(int64(len(reply.Items)))
+				return err
+			}))
+			return float64(commits.Load()) / time.Since(began).Seconds(), calls - int(commits.Load())
+		}
+		few, failed := load(9, 400*time.Millisecond)
+		many, _ := load(96, time.Second)
+		if failed > 0 || many < 0.75*few {
+			t.Errorf("got %.0f commits a second and %d errors with 9 clients, and %.0f with 96; want no errors, and the same rate", few, failed, many)
+		}
 	})
 }
 

@@ -67,17 +67,20 @@ func TestRedisHotKeyIsShared(t *testing.T) {
 	})
 }
 
+// breakLinksAndFailOver takes 600 ms.
+func (c *testCluster) breakLinksAndFailOver() {
+	for i, id := range redisNodes {
+		<-time.After(100 * time.Millisecond)
+		c.network.Break(string(id), string(redisNodes[(i+1)%len(redisNodes)]))
+		<-time.After(100 * time.Millisecond)
+		c.makePrimary(id)
+	}
+}
+
 func TestRedisHotKeyCountsOnceThroughFaults(t *testing.T) {
 	withRedisCluster(t, func(_ *testing.T, c *testCluster) {
 		var faults sync.WaitGroup
-		faults.Go(func() {
-			for i, id := range redisNodes {
-				<-time.After(100 * time.Millisecond)
-				c.network.Break(string(id), string(redisNodes[(i+1)%len(redisNodes)]))
-				<-time.After(100 * time.Millisecond)
-				c.makePrimary(id)
-			}
-		})
+		faults.Go(c.breakLinksAndFailOver)
 		calls := c.loadRedis(9, 700*time.Millisecond, func(_ int, conn *redistest.Conn) error { return conn.RunPipeline(countWithExpiry) })
 		faults.Wait()
 		c.runRedis(c.dialRedis("n1"), fmt.Sprintf(`GET k -> "%d"`, sumOfCalls(calls)))

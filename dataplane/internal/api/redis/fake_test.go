@@ -50,7 +50,7 @@ type fakeCluster struct {
 }
 
 func fakeMap(version uint64, primaries ...partition.NodeID) *partition.Map {
-	m := &partition.Map{Version: version, ClusterID: "c", Settings: partition.Settings{Partitions: fakePartitions, ReplicationFactor: 3, MinInSync: 2}}
+	m := &partition.Map{Version: version, ClusterID: "c", ClusterVersion: partition.LatestClusterVersion, Settings: partition.Settings{Partitions: fakePartitions, ReplicationFactor: 3, MinInSync: 2}}
 	var replicas []partition.Replica
 	for i := range 3 {
 		id := partition.NodeID(fmt.Sprint("n", i+1))
@@ -102,13 +102,13 @@ func (f *fakeCluster) NodeState(id partition.NodeID) string {
 // slowTime is how long an operation on a slow key takes.
 const slowTime = 400 * time.Millisecond
 
-// Send looks for these words in the first key: stuck, lost, unreachable, overloaded, full, panic, delayed and slow.
+// Send looks for these words in the keys: stuck, lost, unreachable, overloaded, full, panic, delayed and slow.
 func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	f.locked(func() { f.sent = append(f.sent, op) })
 	key := string(op.Key)
 	a := replica.Response{Partition: op.Partition, Epoch: op.Epoch}
 	if op.Transaction != nil {
-		key = string(op.Transaction.Then[0].Key)
+		key = string(bytes.Join(slices.Collect(op.Transaction.Keys), nil))
 	}
 	switch {
 	case strings.Contains(key, "stuck"):

@@ -2,7 +2,9 @@ package redis
 
 import (
 	"errors"
+	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -21,18 +23,20 @@ const (
 // uncommitted is the ETag of a copy that an earlier job of the group has changed. No WATCH has read it.
 var uncommitted = entry.ETag{Sequence: math.MaxUint64}
 
-// group has jobs for the same keys that share one read and one commit. They run one after the other on the same
-// copies. Only the leader can fail alone: after an error, any other job waits for the next group.
+// group has jobs of one queue that share one read and one commit. They run one after the other on the same copies.
+// Only the leader can fail alone: after an error, any other job waits for the next group.
 type group struct {
 	leader  *job // the first job; its call and its memory serve the read and the write
-	keys    keySet
-	chains  []*chain // the leader's chain is the first
-	isAlone bool     // only the leader runs
+	isAlone bool // only the leader runs
+	room    int  // the group may have this many keys that the leader lacks
 
 	// These fields belong to the current attempt.
+	chains    []*chain // the leader's chain is the first, and stays
 	copies    []*value // each key once
+	byKey     map[string]*value
+	otherKeys int // the group has asked for this many keys that the leader lacks
 	members   []member
-	isWriting bool // the write has no result yet
+	isWriting bool // the write may be applied, and the members have not ended yet
 }
 
 // member is a job that has run on the copies.
@@ -41,20 +45,31 @@ type member struct {
 	hasChanges bool
 }
 
-// run ends the leader and any number of the other jobs, in their order.
+// run ends the leader and any number of the other jobs, in their order. But if a conflict shows that the leader belongs
+// into another queue, run returns at once.
 func (g *group) run() {
 	j := g.leader
-	if j.blind != nil && len(g.chains[0].jobs) == 1 && !j.server.queues.hasWaiting(g.keys) { // jobs for the same keys are faster as a group
+	own := g.chains[0]
+	if j.blind != nil && len(own.jobs) == 1 && !j.server.queues.hasWaiting(own.queue) { // jobs for the same keys are faster as a group
 		j.blind.run(j)
 	}
+	if own.sharedKey != nil {
+		g.room = transaction.MaxKeys - len(j.keys)
+	}
 	for conflicts := 0; !j.isDone; {
-		err := g.attempt(j.needsTurn(conflicts))
+		err := g.attempt(g.room > 0 || j.needsTurn(conflicts))
 		kind := request.KindOf(err)
 		switch {
 		case err == nil, kind == request.KindOutcomeUnknown:
 			g.endMembers(err)
-		case errors.Is(err, errConflict) && j.call.TimeLeft() > 0:
+		case j.call.TimeLeft() <= 0:
+			j.end(err)
+		case errors.Is(err, errConflict) && own.chooseQueue():
+			return
+		case errors.Is(err, errConflict):
 			conflicts++
+		case g.otherKeys > 0:
+			g.room = g.otherKeys / 4 // their values may be too large, or one of their partitions has rejected the write
 		case len(g.members) > 1 && (kind == request.KindDiskFull || errors.Is(err, errTooLarge)):
 			g.isAlone = true // another job may have caused the error
 		default:
@@ -68,15 +83,17 @@ func (g *group) run() {
 // has changed a key meanwhile.
 func (g *group) attempt(needsTurn bool) error {
 	j := g.leader
-	j.held = 0
-	_, g.copies = newCopies(j.keys)
+	_, own := newCopies(j.keys)
+	g.addCopies(own)
 	defer j.cancelTurn()
 	if needsTurn {
-		if err := j.takeTurn(g.copies); err != nil {
+		if err := j.takeTurn(own); err != nil {
 			return err
 		}
 	}
-	g.takeWaiting()
+	if !g.isAlone {
+		g.gather()
+	}
 	if err := j.load(g.copies); err != nil {
 		return err
 	}
@@ -86,75 +103,97 @@ func (g *group) attempt(needsTurn bool) error {
 	return g.commit()
 }
 
-// takeWaiting must come before the read: if nothing is written, the jobs take effect at the read. No job may run after
-// its deadline. Nor does a job join a leader that is about to time out, which would leave its outcome unknown.
-func (g *group) takeWaiting() {
-	earliest := g.chains[0].deadline
-	latest := earliest.Add(time.Until(earliest))
-	taken := g.leader.server.queues.take(g.keys, func(c *chain) bool { return !c.deadline.Before(earliest) && !c.deadline.After(latest) })
-	g.chains = append(g.chains, taken...)
+func (g *group) addCopies(values []*value) {
+	if g.byKey == nil {
+		g.byKey = map[string]*value{}
+	}
+	for _, v := range values {
+		g.copies = append(g.copies, v)
+		g.byKey[string(v.key)] = v
+	}
 }
 
-// evaluateAll runs jobs until the group is full. It returns only an error of the leader.
+// gather takes waiting chains, and adds their keys to the turn. It must come before the read: if nothing is written, the
+// jobs take effect at the read. No job may run after its deadline. Nor does a job join a leader that is about to time
+// out, which would leave its outcome unknown.
+func (g *group) gather() {
+	j := g.leader
+	own := g.chains[0]
+	latest := own.deadline.Add(time.Until(own.deadline))
+	wanted := map[string]*value{}
+	isKnown := func(key []byte) bool { return g.byKey[string(key)] != nil || wanted[string(key)] != nil }
+	taken := j.server.queues.take(own.queue, func(c *chain) bool {
+		if c.deadline.Before(own.deadline) || c.deadline.After(latest) {
+			return false
+		}
+		if c.keys == own.keys {
+			return true
+		}
+		_, missing := newCopies(slices.DeleteFunc(slices.Clone(c.jobs[0].keys), isKnown))
+		if len(wanted)+len(missing) > g.room || !j.server.requests.MayTryTurn(c.jobs[0].keys) {
+			return false
+		}
+		for _, v := range missing {
+			wanted[string(v.key)] = v
+		}
+		return true
+	})
+	g.chains = append(g.chains, taken...)
+	if len(wanted) > 0 {
+		g.otherKeys = len(wanted)
+		g.addCopies(j.extendTurn(slices.Collect(maps.Values(wanted))))
+	}
+}
+
+// evaluateAll runs jobs until the group is full. It leaves out the chains with a key that is not in the turn. It returns
+// only an error of the leader.
 func (g *group) evaluateAll() error {
 	began := time.Now()
-	if err := g.evaluate(g.leader); err != nil || g.isAlone {
+	if err := g.evaluate(g.leader, g.leader.ownTime()); err != nil || g.isAlone {
 		return err
 	}
+	lacksCopy := func(key []byte) bool { return g.byKey[string(key)] == nil }
 	held := 0
 	for _, c := range g.chains {
+		if slices.ContainsFunc(c.jobs[0].keys, lacksCopy) {
+			continue
+		}
 		for _, j := range c.jobs {
 			if j == g.leader {
 				continue
 			}
-			if held >= maxGroupBytes || time.Since(began) >= maxGroupTime || !g.tryFollower(j) {
+			if held >= maxGroupBytes || time.Since(began) >= maxGroupTime {
 				return nil
 			}
-			held += j.held
+			if g.evaluate(j, g.leader.followerTime()) != nil {
+				j.reset()
+				return nil
+			}
+			held += j.memory.held
 		}
 	}
 	return nil
 }
 
-// tryFollower runs a job after the leader, within the leader's time, and without waiting for memory.
-func (g *group) tryFollower(j *job) bool {
-	own := j.call
-	j.call = g.leader.call
-	j.mustNotWait = true
-	defer func() {
-		j.call = own
-		j.mustNotWait = false
-	}()
-	err := g.evaluate(j)
-	if err != nil {
-		j.reset()
-	}
-	return err == nil
-}
-
 // evaluate runs a job on copies of the copies, and keeps its changes unless it fails.
-func (g *group) evaluate(j *job) error {
-	private := make(map[string]*value, len(g.copies))
-	for _, shared := range g.copies {
-		v := *shared
+func (g *group) evaluate(j *job, limit timeLimit) error {
+	values, private := newCopies(j.keys)
+	for _, v := range private {
+		*v = *g.byKey[string(v.key)]
 		if v.isChanged() {
 			v.etag = uncommitted
 		}
 		v.hasNewData = false
 		v.hasNewTTL = false
-		private[string(v.key)] = &v
 	}
-	values := make([]*value, len(j.keys))
-	for i, key := range j.keys {
-		values[i] = private[string(key)]
-	}
-	if err := j.evaluate(values); err != nil {
+	if err := j.evaluate(values, limit); err != nil {
 		return err
 	}
 	j.reply.Detach() // a short reply must not keep a large value, whose memory the job does not hold
 	m := member{job: j}
-	for _, shared := range g.copies {
-		if v := private[string(shared.key)]; v.isChanged() && !j.reply.IsError() {
+	for _, v := range private {
+		if v.isChanged() && !j.reply.IsError() {
+			shared := g.byKey[string(v.key)]
 			m.hasChanges = true
 			v.etag = shared.etag
 			v.hasNewData = v.hasNewData || shared.hasNewData
@@ -182,7 +221,7 @@ func (g *group) commit() error {
 	}
 	g.isWriting = true
 	result, err := j.resultOf(&op, j.do(op))
-	g.isWriting = false
+	g.isWriting = err == nil && result.FailedCheck == transaction.NoFailedCheck
 	if err != nil {
 		return err
 	}
@@ -191,11 +230,16 @@ func (g *group) commit() error {
 		j.server.conflicts.note(t.Checks[result.FailedCheck].Key, j.server.backend.Now())
 		return errConflict
 	}
+	shared := g.byKey[string(g.chains[0].sharedKey)]
+	if g.otherKeys > 0 && shared != nil && shared.isChanged() { // without their queue, the jobs would have conflicted
+		j.server.conflicts.note(shared.key, j.server.backend.Now())
+	}
 	return nil
 }
 
 // endMembers ends the jobs that have run. err is nil, or says that the outcome of the write is unknown.
 func (g *group) endMembers(err error) {
+	g.isWriting = false
 	written := g.leader.written
 	for _, m := range g.members {
 		m.written = notWritten
@@ -217,10 +261,13 @@ func (g *group) abandon() {
 	if g.isWriting {
 		g.endMembers(request.ErrOutcomeUnknown)
 	}
-	for _, m := range g.members {
+	for _, m := range append(g.members, member{job: g.leader}) {
 		if !m.isDone {
 			m.reset()
 		}
 	}
-	g.members = nil
+	for _, c := range g.chains[1:] {
+		g.leader.server.queues.giveBack(c)
+	}
+	*g = group{leader: g.leader, isAlone: g.isAlone, room: g.room, chains: g.chains[:1]}
 }

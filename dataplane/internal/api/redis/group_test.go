@@ -140,3 +140,74 @@ func TestTurnWithoutWriteIsCancelled(t *testing.T) {
 		}
 	})
 }
+
+// appendBoth returns a transaction for a key of its own, and for the key {a} in the same slot.
+func appendBoth(key string) string { return "MULTI\nAPPEND {a}" + key + " x\nAPPEND {a} x\nEXEC" }
+
+func wantExec(c testConn, want string) { c.want("+OK", "+QUEUED", "+QUEUED", want) }
+
+func TestJobsShareCommitOfContendedKey(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.server.conflicts.note([]byte("{a}"), n.Now())
+		c := n.inOneGroup("{a}", appendBoth("1"), appendBoth("stuck"), appendBoth("2"))
+		wantExec(c[0], "[:1 :1]")
+		wantExec(c[2], "[:1 :2]")
+		wantExec(c[1], "-TRYAGAIN ...")
+		if got := n.requests.Load(); got != 1 {
+			t.Errorf("got %d writes, want 1", got)
+		}
+	})
+}
+
+func TestStuckLeaderLeavesQueueOfSharedKey(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.server.conflicts.note([]byte("{a}"), n.Now())
+		stuck := n.dial(PlainPort).write(appendBoth("stuck") + "\n")
+		wantExec(n.dial(PlainPort).write(appendBoth("1")+"\n"), "[:1 :1]")
+		wantExec(stuck, "-TRYAGAIN ...")
+	})
+}
+
+func TestLargeValuesOfOtherJobsDoNotFailLeader(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+		n.server.conflicts.note([]byte("{a}"), n.Now())
+		var texts []string
+		for i := range 12 {
+			n.put(fmt.Sprint("{a}", i), make([]byte, largeSize-1))
+			texts = append(texts, appendBoth(fmt.Sprint(i)))
+		}
+		for _, c := range n.inOneGroup("{a}", texts...) {
+			wantExec(c, fmt.Sprintf("[:%d ...", largeSize))
+		}
+		n.dial(PlainPort).run("STRLEN {a} -> :12")
+	})
+}
+
+// A job for only the contended key has the same queue, but it may have no turn.
+func TestLeaderWithOnlyContendedKey(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.server.conflicts.note([]byte("{a}"), n.Now())
+		c := n.inOneGroup("{a}", "MULTI\nSET {a} x\nEXEC", appendBoth("1"), appendBoth("2"))
+		c[0].want("+OK", "+QUEUED", "[+OK]")
+		wantExec(c[1], "[:1 :2]")
+		wantExec(c[2], "[:1 :3]")
+	})
+}
+
+// The primary of the key a is down.
+func TestJobInOutageAvoidsQueueOfSharedKey(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.server.conflicts.note([]byte("b"), n.Now())
+		j := job{server: n.server, plan: plan{keys: [][]byte{[]byte("a"), []byte("b")}}}
+		before := string(j.sharedKey())
+		n.down.Store("n3", true)
+		if after := j.sharedKey(); before != "b" || after != nil {
+			t.Errorf("got the shared key %q, and %q in the outage; want b, and none", before, after)
+		}
+	})
+}

@@ -29,12 +29,8 @@ type job struct {
 	behind int // the previous job of the chain is this many jobs earlier, or 0
 	server *Server
 	call   request.Call
-	share  int                  // the job may hold this many bytes of values without reserved memory
-	held   int                  // counts the bytes of its values
-	memory *request.Reservation // nil within the share
-
-	mustNotWait bool  // other jobs hold memory and wait for this one, so it gets only memory that is free
-	turn        *turn // nil unless the job leads a group in a turn
+	memory jobMemory
+	turn   *turn // nil unless the job leads a group in a turn
 
 	isDone  bool
 	reply   resp.Reply
@@ -49,6 +45,13 @@ const (
 	notWritten durability = 0
 	inDoubt    durability = -1 // the write may have been applied
 )
+
+// begin gives the job its call, and the bytes of values that it may hold without a reservation.
+func (j *job) begin(server *Server, call request.Call, share int) {
+	j.server = server
+	j.call = call
+	j.memory = jobMemory{server: server, share: share}
+}
 
 // onlyOperation returns the operation of a command that needs only one. Call finish with its result.
 func (j *job) onlyOperation() (op replica.Operation, ok bool) {
@@ -73,7 +76,7 @@ func (j *job) finish(op *replica.Operation, r *request.Result) {
 	} else {
 		v := &value{key: op.Key}
 		if j.err = j.fill(v, op, r); j.err == nil {
-			j.err = j.evaluate([]*value{v})
+			j.err = j.evaluate([]*value{v}, j.ownTime())
 		}
 	}
 	j.isDone = true
@@ -113,20 +116,14 @@ func (j *job) end(err error) {
 	}
 	// Other commands of the wave may wait for this memory. A reply of EXEC can be a part of a large value.
 	if j.reply.Size() <= minShare && j.reply.Items == nil {
-		j.releaseMemory()
+		j.memory.release()
 	}
 }
 
 // reset discards the result of a job that will run again.
 func (j *job) reset() {
 	j.reply = resp.Null
-	j.releaseMemory()
-}
-
-func (j *job) releaseMemory() {
-	j.memory.Release()
-	j.memory = nil
-	j.held = 0
+	j.memory.release()
 }
 
 // writeEach writes each key separately.
@@ -163,28 +160,28 @@ func (j *job) read() error {
 	if err := j.load(distinct); err != nil {
 		return err
 	}
-	return j.evaluate(values)
+	return j.evaluate(values, j.ownTime())
 }
 
 // evaluate runs the command on a copy of each key, and sets the reply.
-func (j *job) evaluate(values []*value) error {
+func (j *job) evaluate(values []*value, limit timeLimit) error {
 	needed := j.growth
 	if j.growth > 0 {
 		needed += decodingBytes(values)
 	}
-	if err := j.hold(needed); err != nil {
+	if err := j.memory.hold(needed, limit); err != nil {
 		return err
 	}
 	var limits *jobLimits
 	if j.bind != nil {
-		limits = j.newLimits()
+		limits = &jobLimits{server: j.server, timeLeft: limit.left, hold: func(bytes int) error { return j.memory.hold(bytes, limit) }}
 		j.bind(limits)
 	}
 	j.reply = j.apply(values)
 	if limits != nil && limits.err != nil {
 		return limits.err
 	}
-	return j.holdReply(&j.reply)
+	return j.memory.holdReply(j.reply.Size(), limit)
 }
 
 // jobLimits is what a job lends to its scripts, and to its transaction.
@@ -193,15 +190,6 @@ type jobLimits struct {
 	timeLeft func() time.Duration
 	hold     func(bytes int) error // reserves memory until the job ends
 	err      error                 // fails the whole job
-}
-
-// newLimits returns the limits of one run. If other jobs wait for this one, they keep most of the time for their commit.
-func (j *job) newLimits() *jobLimits {
-	var kept time.Duration
-	if j.mustNotWait {
-		kept = j.call.TimeLeft() * 3 / 4
-	}
-	return &jobLimits{server: j.server, timeLeft: func() time.Duration { return j.call.TimeLeft() - kept }, hold: j.hold}
 }
 
 func (j *job) do(op replica.Operation) *request.Result {

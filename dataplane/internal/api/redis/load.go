@@ -3,7 +3,6 @@ package redis
 import (
 	"slices"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -66,10 +65,9 @@ func (j *job) readOmitted(ops []replica.Operation, results []request.Result) err
 		}
 		bytes += len(results[i].Response.Value) + missingBytes(&ops[i], &results[i])
 	}
-	if err := j.hold(bytes); err != nil {
+	if err := j.memory.reserve(bytes, j.ownTime()); err != nil {
 		return err
 	}
-	j.held -= bytes // fill counts each value
 	for len(ops) > 0 {
 		n := countWithin(ops, results, maxReadTogether)
 		readAgain(&j.call, ops[:n], results[:n])
@@ -130,7 +128,7 @@ func readOf(values []*value) replica.Operation {
 
 func (j *job) loadTogether(values []*value) error {
 	op := readOf(values)
-	op.MaxValueSize = j.share
+	op.MaxValueSize = j.memory.share
 	if j.turn != nil {
 		op.Turn.ID = j.turn.id
 	}
@@ -158,7 +156,7 @@ func (j *job) get(key []byte) replica.Operation {
 	if j.needsNoData {
 		return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: request.SizeOnly}
 	}
-	return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: j.share}
+	return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: j.memory.share}
 }
 
 // fill fills a copy with the result of get.
@@ -180,43 +178,15 @@ func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
 
 // readLarge reads again if the first read has returned only a size. It reserves the memory first.
 func (j *job) readLarge(op *replica.Operation, r *request.Result) (*request.Result, error) {
-	before := j.held
 	for missingBytes(op, r) > 0 {
-		j.held = before
 		op.MaxValueSize = r.Response.OmittedSize
-		if err := j.hold(op.MaxValueSize); err != nil {
+		if err := j.memory.reserve(op.MaxValueSize, j.ownTime()); err != nil {
 			return nil, err
 		}
 		r = j.do(*op)
 	}
-	j.held = before
 	if r.Failure != nil {
 		return nil, r.Failure
 	}
-	return r, j.hold(len(r.Response.Value))
+	return r, j.memory.hold(len(r.Response.Value), j.ownTime())
 }
-
-// hold counts more bytes of values, and reserves memory for them and their encoding.
-func (j *job) hold(bytes int) error {
-	j.held += bytes
-	switch {
-	case j.held <= j.share:
-		return nil
-	case int64(j.held) > max(j.server.requests.Limits.ResponseMemory/2, 2*j.server.requests.Limits.MaxValueBytes):
-		return errTooLarge
-	case j.memory == nil:
-		j.memory = j.server.requests.ResponseMemory.NewReservation()
-	}
-	timeout := j.call.TimeLeft()
-	if j.mustNotWait {
-		timeout = 0
-	}
-	if !j.memory.Grow(j.server.ctx, 2*j.held, timeout) {
-		return request.ErrOverloaded
-	}
-	return nil
-}
-
-// holdReply reserves memory for a reply, which may have one value many times. The few bytes around a value do not
-// count: readers that have filled the budget would wait for each other.
-func (j *job) holdReply(reply *resp.Reply) error { return j.hold(max(0, reply.Size()-j.held-minShare)) }

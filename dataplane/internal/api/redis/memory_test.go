@@ -189,18 +189,19 @@ func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
 func TestCollectionIsDecodedInReservedMemory(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		j := job{server: n.server, share: maxUnreserved, call: n.server.requests.NewCall(t.Context(), "", timeout)}
-		defer j.releaseMemory()
+		var j job
+		j.begin(n.server, n.server.requests.NewCall(t.Context(), "", timeout), maxUnreserved)
+		defer j.memory.release()
 		j.growth = 1
 		j.onCopies = func([]*value) resp.Reply {
-			if got := j.memory.Bytes(); got < 32*maxElements {
+			if got := j.memory.reservation.Bytes(); got < 32*maxElements {
 				t.Errorf("got %d reserved bytes for %d elements", got, maxElements)
 			}
 			return resp.OK
 		}
 		list := &value{}
 		noError(t, listType.store(list, make([]element, maxElements), maxCollectionBytes))
-		noError(t, j.evaluate([]*value{list}))
+		noError(t, j.evaluate([]*value{list}, j.ownTime()))
 	})
 }
 

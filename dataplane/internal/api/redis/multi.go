@@ -88,8 +88,9 @@ func (c *conn) addWatched(args [][]byte) (slot int, err error) {
 	}
 	all := append(c.multi.watchedKeys(), keys...)
 	_, distinct := newCopies(all)
-	j := job{server: c.server, call: c.newCall(), share: maxUnreserved, plan: inspecting(nil), slot: slotOf(all), isSplit: true}
-	defer func() { j.memory.Release() }()
+	j := job{plan: inspecting(nil), slot: slotOf(all), isSplit: true}
+	j.begin(c.server, c.newCall(), maxUnreserved)
+	defer j.memory.release()
 	err = c.checkAtomic(all, j.slot)
 	for i := 0; err == nil && i < len(keys); i++ {
 		err = denied(c.client.session.CheckKey(access.Read, string(keys[i])))

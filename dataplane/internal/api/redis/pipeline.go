@@ -177,9 +177,7 @@ func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
 		if j.wave != wave || j.isDone {
 			continue
 		}
-		j.server = p.conn.server
-		j.call = *call
-		j.share = share
+		j.begin(p.conn.server, *call, share)
 		switch {
 		case p.hasFailed:
 			j.end(errEarlierFailure)
@@ -243,12 +241,8 @@ func (p *pipeline) readAhead(from int) {
 	for ; n < len(jobs) && len(jobs) > 1; n++ {
 		j := jobs[n]
 		j.call = jobs[0].call
-		j.mustNotWait = true
-		err := j.hold(missingBytes(&ops[n], &results[n]))
-		j.mustNotWait = false
-		j.held = 0 // finish counts the value
-		if err != nil {
-			j.releaseMemory()
+		if j.memory.reserve(missingBytes(&ops[n], &results[n]), noWait) != nil {
+			j.memory.release()
 			break
 		}
 	}
@@ -290,9 +284,7 @@ func (p *pipeline) addReplies() {
 		case j.reply.IsError() && len(j.keys) > 0:
 			p.conn.countUnsupported(withCommand(limitIn(&j.reply), j.name))
 		}
-		memory := j.memory
-		j.memory = nil
-		p.conn.output.add(&j.reply, memory)
+		p.conn.output.add(&j.reply, j.memory.take())
 		j.reply = resp.Null
 	}
 }
@@ -312,7 +304,7 @@ func (p *pipeline) release() {
 		return
 	}
 	for i := range r.jobs {
-		r.jobs[i].memory.Release()
+		r.jobs[i].memory.release()
 	}
 	p.round = nil
 	p.bytes = 0

@@ -20,69 +20,115 @@ func keySetOf(keys [][]byte) keySet {
 	return keySet(encoded)
 }
 
+// maxSharingKeys is how many keys a job may have to share a commit with jobs for other keys. With more, a group would
+// have few jobs, and the turn for all their keys would seldom be free.
+const maxSharingKeys = 16
+
+// sharedKey returns the contended key whose queue the job waits in, together with jobs that have other keys beside it.
+// It returns nil if the job waits only with jobs for exactly its keys. A blind write is faster without a turn, and an
+// EXEC after WATCH would only get older in that queue. A job with an unavailable key would block it.
+func (j *job) sharedKey() []byte {
+	if j.blind != nil || j.isWatched || len(j.keys) > maxSharingKeys {
+		return nil
+	}
+	key := j.server.conflicts.firstOf(j.keys, j.server.backend.Now())
+	if key == nil || !j.server.requests.MayTryTurn(j.keys) {
+		return nil
+	}
+	return key
+}
+
 // chain has consecutive jobs of one connection for one keySet. They have the same deadline.
 type chain struct {
 	jobs     []*job
+	keys     keySet
 	deadline time.Time
 	wake     chan struct{} // the channel gets a token when the first job is done, or when the chain is the leader
+
+	sharedKey []byte // see job.sharedKey
+	queue     keySet // the name of the chain's queue: its shared key, or else all its keys
 }
 
-// queues has the chains that wait for each keySet, in the order of their deadlines. A keySet is in the map while it has
-// a leader: a chain whose goroutine runs a group. The type is safe for concurrent use.
+// chooseQueue sets the chain's queue, and reports whether it has changed.
+func (c *chain) chooseQueue() bool {
+	before := c.queue
+	c.queue = c.keys
+	c.sharedKey = c.jobs[0].sharedKey()
+	if c.sharedKey != nil {
+		c.queue = keySetOf([][]byte{c.sharedKey})
+	}
+	return c.queue != before
+}
+
+// queue has the chains that wait for a leader: a chain whose goroutine runs a group.
+type queue struct {
+	leader  *chain
+	waiting []*chain // in the order of their deadlines
+}
+
+// queues has each queue that has a leader. The type is safe for concurrent use.
 type queues struct {
-	mu      sync.Mutex
-	waiting map[keySet][]*chain
+	mu     sync.Mutex
+	byName map[keySet]*queue
 }
 
 // run runs at least the first of some consecutive jobs with the same keys.
 func (q *queues) run(jobs []*job) {
 	first := jobs[0]
-	keys := keySetOf(first.keys)
-	c := &chain{jobs: jobs, deadline: time.Now().Add(first.call.TimeLeft()), wake: make(chan struct{}, 1)}
-	if isLeader := q.enter(keys, c); !isLeader {
-		q.await(keys, c)
+	c := &chain{jobs: jobs, keys: keySetOf(first.keys), deadline: time.Now().Add(first.call.TimeLeft()), wake: make(chan struct{}, 1)}
+	for !first.isDone {
+		c.chooseQueue()
+		if isLeader := q.enter(c); !isLeader {
+			q.await(c)
+		}
+		if !first.isDone {
+			q.lead(c)
+		}
 	}
-	if first.isDone {
-		return
+}
+
+// lead runs a group. A leader may be stuck on a key that the other jobs do not have, so it leaves them half of the time.
+func (q *queues) lead(c *chain) {
+	name := c.queue
+	defer q.passOn(name, c) // after a panic too
+	if name != c.keys {
+		if c.chooseQueue() { // an outage may have begun while the chain has waited
+			return
+		}
+		timer := time.AfterFunc(c.jobs[0].server.limits.Timeout/2, func() { q.passOn(name, c) })
+		defer timer.Stop()
 	}
-	g := group{leader: first, keys: keys, chains: []*chain{c}}
-	defer func() { // after a panic too
-		g.abandon()
-		q.leave(keys, g.chains[1:])
-	}()
+	g := group{leader: c.jobs[0], chains: []*chain{c}}
+	defer g.abandon()
 	g.run()
 }
 
-func (q *queues) enter(keys keySet, c *chain) (isLeader bool) {
+// enter makes the chain the leader of its queue, or lets it wait there.
+func (q *queues) enter(c *chain) (isLeader bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if _, hasLeader := q.waiting[keys]; hasLeader {
-		q.insert(keys, c)
-		return false
+	if q.byName == nil {
+		q.byName = map[keySet]*queue{}
 	}
-	if q.waiting == nil {
-		q.waiting = map[keySet][]*chain{}
+	own := q.byName[c.queue]
+	if own == nil {
+		q.byName[c.queue] = &queue{leader: c}
+		return true
 	}
-	q.waiting[keys] = nil
-	return true
-}
-
-// insert adds a waiting chain. The caller holds mu.
-func (q *queues) insert(keys keySet, c *chain) {
-	waiting := q.waiting[keys]
-	at := len(waiting)
-	for at > 0 && waiting[at-1].deadline.After(c.deadline) {
+	at := len(own.waiting)
+	for at > 0 && own.waiting[at-1].deadline.After(c.deadline) {
 		at--
 	}
-	q.waiting[keys] = slices.Insert(waiting, at, c)
+	own.waiting = slices.Insert(own.waiting, at, c)
+	return false
 }
 
 // await waits until the chain's first job is done, or the chain is the leader.
-func (q *queues) await(keys keySet, c *chain) {
+func (q *queues) await(c *chain) {
 	select {
 	case <-c.wake:
 	case <-time.After(time.Until(c.deadline)):
-		if len(q.take(keys, func(other *chain) bool { return other == c })) > 0 {
+		if len(q.take(c.queue, func(other *chain) bool { return other == c })) > 0 {
 			c.jobs[0].end(errQueueTimeout)
 			return
 		}
@@ -90,18 +136,19 @@ func (q *queues) await(keys keySet, c *chain) {
 	}
 }
 
-func (q *queues) hasWaiting(keys keySet) bool {
+func (q *queues) hasWaiting(name keySet) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.waiting[keys]) > 0
+	own := q.byName[name]
+	return own != nil && len(own.waiting) > 0
 }
 
-// take removes and returns some waiting chains.
-func (q *queues) take(keys keySet, isWanted func(*chain) bool) (taken []*chain) {
+// take removes and returns some waiting chains. It asks about them in their order.
+func (q *queues) take(name keySet, isWanted func(*chain) bool) (taken []*chain) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if waiting := q.waiting[keys]; len(waiting) > 0 {
-		q.waiting[keys] = slices.DeleteFunc(waiting, func(c *chain) bool {
+	if own := q.byName[name]; own != nil {
+		own.waiting = slices.DeleteFunc(own.waiting, func(c *chain) bool {
 			if !isWanted(c) {
 				return false
 			}
@@ -112,22 +159,28 @@ func (q *queues) take(keys keySet, isWanted func(*chain) bool) (taken []*chain) 
 	return taken
 }
 
-// leave ends a leader's work. Each chain that it has taken continues, or waits again.
-func (q *queues) leave(keys keySet, taken []*chain) {
+// giveBack undoes take. The chain continues if its first job is done, and otherwise waits again.
+func (q *queues) giveBack(c *chain) {
+	first := c.jobs[0]
+	if !first.isDone && !time.Now().Before(c.deadline) {
+		first.end(errQueueTimeout)
+	}
+	if first.isDone || q.enter(c) {
+		c.wake <- struct{}{}
+	}
+}
+
+// passOn makes the first waiting chain the leader, if c still is.
+func (q *queues) passOn(name keySet, c *chain) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, c := range taken {
-		if c.jobs[0].isDone {
-			c.wake <- struct{}{}
-		} else {
-			q.insert(keys, c)
-		}
+	switch own := q.byName[name]; {
+	case own == nil || own.leader != c:
+	case len(own.waiting) == 0:
+		delete(q.byName, name)
+	default:
+		own.leader = own.waiting[0]
+		own.waiting = slices.Delete(own.waiting, 0, 1)
+		own.leader.wake <- struct{}{}
 	}
-	waiting := q.waiting[keys]
-	if len(waiting) == 0 {
-		delete(q.waiting, keys)
-		return
-	}
-	waiting[0].wake <- struct{}{}
-	q.waiting[keys] = slices.Delete(waiting, 0, 1)
 }

@@ -1,8 +1,8 @@
 package redis
 
 import (
+	"bytes"
 	"hash/maphash"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
@@ -10,7 +10,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // contendedTime is how long after a conflict the jobs for a key begin with a turn.
@@ -28,10 +27,21 @@ func (c *conflicts) note(key []byte, now replica.Time) {
 	c.of(key).Store(int64(now.Add(contendedTime)))
 }
 
+// firstOf returns the lowest of the keys that is contended; nil if none is.
+func (c *conflicts) firstOf(keys [][]byte, now replica.Time) (first []byte) {
+	for _, key := range keys {
+		isLower := first == nil || bytes.Compare(key, first) < 0
+		if isLower && int64(now) < c.of(key).Load() {
+			first = key
+		}
+	}
+	return first
+}
+
 // turn is a replica.Turn at one or more primaries.
 type turn struct {
-	id       uint64
-	requests []replica.Operation // one for each partition that was asked
+	id   uint64
+	keys []*value // the primaries may hold back the writes of these keys
 }
 
 // needsTurn reports whether a job would probably lose against other writers, after it has lost this many attempts.
@@ -39,43 +49,46 @@ func (j *job) needsTurn(lost int) bool {
 	if j.isWatched { // after one conflict, EXEC usually returns null, and writes nothing
 		return lost > 1
 	}
-	now := int64(j.server.backend.Now())
-	return lost > 0 || slices.ContainsFunc(j.keys, func(key []byte) bool { return now < j.server.conflicts.of(key).Load() })
+	return lost > 0 || j.server.conflicts.firstOf(j.keys, j.server.backend.Now()) != nil
 }
 
-// takeTurn waits until the primaries hold back other writes of the keys. It asks them in the order of partitions, as
-// a transaction takes its locks, so there is no deadlock.
+// takeTurn waits until the primaries hold back other writes of the keys.
 func (j *job) takeTurn(values []*value) error {
-	m, failure := j.call.Map()
-	if failure != nil {
-		return failure
-	}
-	parts := map[partition.ID][]*value{}
-	for _, v := range values {
-		id := partition.Of(v.key, len(m.Partitions))
-		parts[id] = append(parts[id], v)
-	}
-	j.turn = &turn{id: rand.Uint64() | 1}
-	for _, id := range slices.Sorted(maps.Keys(parts)) {
-		op := readOf(parts[id])
-		op.Turn = replica.Turn{ID: j.turn.id, Step: replica.TakeTurn}
-		j.turn.requests = append(j.turn.requests, op)
-		if r := j.do(op); r.Failure != nil {
-			return r.Failure
+	j.turn = &turn{id: rand.Uint64() | 1, keys: slices.Clip(values)}
+	op := readOf(values)
+	op.Turn = replica.Turn{ID: j.turn.id, Step: replica.TakeTurn}
+	return failed(j.do(op).Failure)
+}
+
+// extendTurn adds those keys to the turn that are free now, and returns them. It waits for none: the job holds other
+// keys already, so it could deadlock. If a reply is too late, that key's turn expires unused.
+func (j *job) extendTurn(values []*value) (added []*value) {
+	for i, r := range j.stepTurn(replica.TryTurn, values) {
+		if r.Response.Outcome == replica.Decided {
+			added = append(added, values[i])
 		}
 	}
-	return nil
+	j.turn.keys = append(j.turn.keys, added...)
+	return added
 }
 
 // cancelTurn ends a turn that no write has ended. If that fails, the turn expires.
 func (j *job) cancelTurn() {
-	if j.turn == nil {
-		return
+	if j.turn != nil {
+		j.stepTurn(replica.CancelTurn, j.turn.keys)
+		j.turn = nil
 	}
-	ops := j.turn.requests
-	j.turn = nil
+}
+
+// stepTurn sends a step for each key. It has little time, so that one silent primary does not fail a whole group.
+func (j *job) stepTurn(step replica.TurnStep, values []*value) []request.Result {
+	ops := make([]replica.Operation, len(values))
 	for i := range ops {
-		ops[i].Turn.Step = replica.CancelTurn
+		ops[i] = readOf(values[i : i+1])
+		ops[i].Turn = replica.Turn{ID: j.turn.id, Step: step}
 	}
-	j.call.Do(ops, make([]request.Result, len(ops)))
+	results := make([]request.Result, len(ops))
+	call := j.call.Within(j.server.limits.Timeout / 8)
+	call.Do(ops, results)
+	return results
 }

@@ -1,0 +1,87 @@
+package redis
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+)
+
+// jobMemory accounts for the values and the reply of one job. Only its methods change the counts.
+type jobMemory struct {
+	server      *Server
+	share       int                  // the job may hold this many bytes without a reservation
+	held        int                  // counts the bytes of its values
+	reservation *request.Reservation // nil within the share
+}
+
+// reserve makes room for more bytes of values, and for their encoding. It does not count them: hold does, once the job
+// has them.
+func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
+	limits := &m.server.requests.Limits
+	needed := m.held + bytes
+	switch {
+	case needed <= m.share:
+		return nil
+	case int64(needed) > max(limits.ResponseMemory/2, 2*limits.MaxValueBytes):
+		return errTooLarge
+	case m.reservation == nil:
+		m.reservation = m.server.requests.ResponseMemory.NewReservation()
+	}
+	if !m.reservation.Grow(m.server.ctx, 2*needed, limit.memoryWait()) {
+		return request.ErrOverloaded
+	}
+	return nil
+}
+
+// hold counts more bytes of values, and reserves what is missing.
+func (m *jobMemory) hold(bytes int, limit timeLimit) error {
+	if err := m.reserve(bytes, limit); err != nil {
+		return err
+	}
+	m.held += bytes
+	return nil
+}
+
+// holdReply counts a reply of this size, which may have one value many times. The few bytes around a value do not
+// count: readers that have filled the budget would wait for each other.
+func (m *jobMemory) holdReply(size int, limit timeLimit) error {
+	return m.hold(max(0, size-m.held-minShare), limit)
+}
+
+// take returns the reservation, which may be nil. The caller must release it. The job then holds nothing.
+func (m *jobMemory) take() *request.Reservation {
+	reservation := m.reservation
+	m.reservation = nil
+	m.held = 0
+	return reservation
+}
+
+func (m *jobMemory) release() { m.take().Release() }
+
+// timeLimit is the time for one step of a job. The job's own call never changes, also when a leader runs the job.
+type timeLimit struct {
+	call    *request.Call
+	kept    time.Duration // this much of the call's time is not for the step
+	mayWait bool          // the step may wait for memory
+}
+
+// noWait gets only memory that is free.
+var noWait timeLimit
+
+// ownTime returns the limit of a job that runs for itself.
+func (j *job) ownTime() timeLimit { return timeLimit{call: &j.call, mayWait: true} }
+
+// followerTime returns the limit of a job that this one runs as its leader. Other jobs hold memory and wait for it, so
+// it waits for no memory, and leaves most of the time for their commit.
+func (j *job) followerTime() timeLimit {
+	return timeLimit{call: &j.call, kept: j.call.TimeLeft() * 3 / 4}
+}
+
+func (l timeLimit) left() time.Duration { return l.call.TimeLeft() - l.kept }
+
+func (l timeLimit) memoryWait() time.Duration {
+	if !l.mayWait {
+		return 0
+	}
+	return l.left()
+}
