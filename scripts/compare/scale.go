@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
@@ -18,7 +19,7 @@ import (
 
 // scaleCommand measures the picture of the README. docs/reference/benchmarks.md explains the method.
 type scaleCommand struct {
-	Parts   []string `default:"nodes,zones" enum:"nodes,zones,contention" help:"nodes: throughput by nodes. zones: latency across zones. contention: transactions with a shared counter."`
+	Parts   []string `default:"nodes,zones" enum:"nodes,zones,contention,clients" help:"nodes: throughput by nodes. zones: latency across zones. contention: transactions with a shared counter. clients: contended transactions by clients."`
 	Build   string   `default:"bin/holdfast" help:"The build to measure: the path of a binary, and after commas any of: partitions=N, VARIABLE=VALUE, --node-flag=VALUE."`
 	Dir     string   `help:"Directory for the logs, which are kept there. Default: a temporary directory."`
 	Out     string   `default:"bin/scale" help:"Directory for the results and the plot."`
@@ -36,7 +37,9 @@ func (s *scaleCommand) Run(ctx context.Context) (err error) {
 	if r.Host, err = s.describe(); err != nil {
 		return err
 	}
-	parts := map[string]func(context.Context, string) error{"nodes": r.MeasureNodes, "zones": r.MeasureZones, "contention": r.MeasureContention}
+	parts := map[string]func(context.Context, string) error{
+		"nodes": r.MeasureNodes, "zones": r.MeasureZones, "contention": r.MeasureContention, "clients": r.MeasureClients,
+	}
 	err = cli.InDirectory(s.Dir, false, func(dir string) error {
 		for _, part := range s.Parts {
 			if err := parts[part](ctx, dir); err != nil {
@@ -61,8 +64,15 @@ func (s *scaleCommand) describe() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	theirs, err := version(s.Etcd)
-	return fmt.Sprintf("Measured with Holdfast %s and etcd %s. Servers, disks, links and clients share %d cores.", ours, theirs, runtime.NumCPU()), err
+	stores := "Holdfast " + ours
+	if slices.Contains(s.Parts, "nodes") || slices.Contains(s.Parts, "zones") {
+		theirs, err := version(s.Etcd)
+		if err != nil {
+			return "", err
+		}
+		stores += " and etcd " + theirs
+	}
+	return fmt.Sprintf("Measured with %s. Servers, disks, links and clients share %d cores.", stores, runtime.NumCPU()), nil
 }
 
 // newRentedEtcd is scale.Store.New.

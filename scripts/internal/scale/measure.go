@@ -36,8 +36,14 @@ var (
 	nodesWorkloads = []string{"get", "put"}
 	zonesWorkloads = []string{"get", "txn-get", "put", "txn"}
 	// contentionWorkloads has pairs: a workload without contention, and the same with it.
-	contentionWorkloads = []string{"txn-own", "txn-shared", "multi-own", "multi-shared"}
+	contentionWorkloads = []string{
+		"txn-own", "txn-shared", "txn-keyed-own", "txn-keyed-shared", "multi-own", "multi-shared", "hash-own", "hash-shared", "script-own", "script-shared",
+	}
+	clientsWorkloads = []string{"hash-shared", "multi-50"}
 )
+
+// clientCounts has the numbers of connections for clientsWorkloads.
+var clientCounts = []int{8, 16, 256}
 
 // Method has the sizes of a measurement. Its fields are flags.
 type Method struct {
@@ -107,6 +113,20 @@ func (r *Report) MeasureContention(ctx context.Context, dir string) (err error) 
 		{store: r.Stores[0], nodes: zones, spec: spec, workloads: contentionWorkloads, connections: contentionConnections, duration: r.Duration},
 	})
 	return err
+}
+
+// MeasureClients measures contended transactions with few and with many clients.
+func (r *Report) MeasureClients(ctx context.Context, dir string) (err error) {
+	spec := machine.Rented
+	spec.RoundTrip = r.RoundTrip
+	r.byClients = map[int]samples{}
+	for _, clients := range clientCounts {
+		s := setup{store: r.Stores[0], nodes: zones, spec: spec, workloads: clientsWorkloads, connections: clients, duration: 2 * r.Duration}
+		if r.byClients[clients], err = r.measure(ctx, dir, []setup{s}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // measure runs one cluster at a time. Each run has a new order, so the host's changes of speed hit all alike.

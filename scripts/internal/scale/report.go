@@ -24,7 +24,8 @@ const (
 // titles names the workloads in the tables and the plot.
 var titles = map[string]string{
 	"get": "GET", "put": "PUT", "txn-get": "transaction of 2 GETs", "txn": "transaction of 2 PUTs",
-	"txn-own": "`/v1/txn`", "multi-own": "MULTI",
+	"txn-own": "`/v1/txn`", "txn-keyed-own": "`/v1/txn` with an `Idempotency-Key`", "multi-own": "MULTI",
+	"hash-own": "MULTI with a hash", "script-own": "script", "hash-shared": "MULTI with a shared hash", "multi-50": "MULTI that sets 50 of 2,000 keys",
 }
 
 // Report has the results of make scale. A part that was not measured is nil.
@@ -34,6 +35,7 @@ type Report struct {
 	Host   string   // a sentence about the builds and the real machine
 
 	byNodes, acrossZones, contended samples
+	byClients                       map[int]samples
 }
 
 func count(n float64) string         { return humanize.Comma(int64(math.Round(n))) }
@@ -102,6 +104,20 @@ func (r *Report) contentionTable() string {
 	return table.String()
 }
 
+func (r *Report) clientsTable() string {
+	table := results.Table{{"transaction", "clients", "commits", fmt.Sprintf("times %d clients", clientCounts[0]), "p50", "failed"}}
+	for _, workload := range clientsWorkloads {
+		key := subject{r.Stores[0].Name, zones, workload}
+		for _, clients := range clientCounts {
+			s := r.byClients[clients][key]
+			failed, _ := s.troubles()
+			ratio := s.rate() / r.byClients[clientCounts[0]][key].rate()
+			table = append(table, []string{titles[workload], strconv.Itoa(clients), perSecond(s.rate()), times(ratio), milliseconds(s.p50()), count(float64(failed))})
+		}
+	}
+	return table.String()
+}
+
 func (r *Report) hasPlot() bool { return r.byNodes != nil && r.acrossZones != nil }
 
 // section is the text between two comments of the benchmarks page.
@@ -124,6 +140,9 @@ func (r *Report) sections() (all []section) {
 	}
 	if r.contended != nil {
 		all = append(all, section{"make scale, contention", r.contentionTable() + footer})
+	}
+	if r.byClients != nil {
+		all = append(all, section{"make scale, clients", r.clientsTable() + footer})
 	}
 	return all
 }

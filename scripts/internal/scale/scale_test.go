@@ -53,7 +53,14 @@ func newReport() *Report {
 		r.acrossZones[subject{"etcd", zones, workload}] = newSeries(100, 33*time.Millisecond, 0)
 	}
 	for i, workload := range contentionWorkloads {
-		r.contended[subject{"Holdfast", zones, workload}] = newSeries(100*(4-i), time.Millisecond, 0)
+		r.contended[subject{"Holdfast", zones, workload}] = newSeries(100*(10-i), time.Millisecond, 0)
+	}
+	r.byClients = map[int]samples{}
+	for _, clients := range clientCounts {
+		r.byClients[clients] = samples{}
+		for _, workload := range clientsWorkloads {
+			r.byClients[clients][subject{"Holdfast", zones, workload}] = newSeries(10*clients, time.Millisecond, 0)
+		}
 	}
 	return r
 }
@@ -65,7 +72,8 @@ func TestPublishReplacesTheResults(t *testing.T) {
 		"docs/reference/benchmarks.md": {
 			"| PUT | Holdfast | 12 | 1,200/s | × 4.00 | 120 to 1,201 | 100 % | 1 | 1 |",
 			"**Warning:** GET, 6 nodes", "the CPU share did not limit the rate",
-			"| MULTI | 200/s | 100/s | **0.50** | 1.0 ms | 2 |",
+			"| script | 200/s | 100/s | **0.50** | 1.0 ms | 2 |",
+			"| MULTI with a shared hash | 16 | 160/s | × 2.00 | 1.0 ms | 1 |",
 		},
 	}
 	root := t.TempDir()

@@ -61,7 +61,7 @@ func (s *System) forwardingAddr(address string) string {
 // The call compares the replies in its buffer: parsing them would cost about as much as Valkey's GET.
 func (w Workload) redisCall(conn net.Conn, next func() string, value string) load.Call {
 	out := redistest.NewConn(conn)
-	if w.counter != noCounter {
+	if w.multi != noMulti {
 		return w.multiCall(out, next, value)
 	}
 	in := bufio.NewReaderSize(conn, 8<<10+len(value))
@@ -91,30 +91,6 @@ func (w Workload) redisCall(conn net.Conn, next func() string, value string) loa
 			return err
 		}
 		return expectLines(in, lines)
-	}
-}
-
-// multiCall returns a call that sets a key and increments a counter in a MULTI.
-func (w Workload) multiCall(conn *redistest.Conn, next func() string, value string) load.Call {
-	return func(context.Context, int) (err error) {
-		key := next()
-		commands := [][]string{{"MULTI"}, {"SET", key, value}, {"INCR", w.counter.of(key)}, {"EXEC"}}
-		for _, command := range commands {
-			conn.Send(command...)
-		}
-		if err := conn.Flush(); err != nil {
-			return err
-		}
-		var last redistest.Reply
-		for range commands {
-			if last, err = conn.Receive(); err != nil {
-				return err
-			}
-		}
-		if len(last.Items) != 2 || last.Items[0].Text != "OK" || last.Items[1].Int() < 1 {
-			return fmt.Errorf("EXEC returned %s", last)
-		}
-		return nil
 	}
 }
 

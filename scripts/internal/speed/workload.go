@@ -26,23 +26,7 @@ type Workload struct {
 	isKeyed    bool        // each write has an Idempotency-Key
 	reconnects bool        // each request has a connection of its own
 	counter    counterKind // a transaction sets one key, and increments this counter
-}
-
-// counterKind says which counter a transaction increments.
-type counterKind int
-
-const (
-	noCounter     counterKind = iota
-	ownCounter                // each key has a counter
-	sharedCounter             // all keys have the same counter
-)
-
-// of returns the counter of a key.
-func (k counterKind) of(key string) string {
-	if k == sharedCounter {
-		return "counter"
-	}
-	return "counter-" + key
+	multi      multiKind   // each request is a MULTI with these commands
 }
 
 var workloads = map[string]Workload{
@@ -56,8 +40,15 @@ var workloads = map[string]Workload{
 	"txn-get":          {Title: "Transaction of 2 GETs", IsTransaction: true, IsRead: true},
 	"txn-own":          {Title: "/v1/txn with a random counter", counter: ownCounter},
 	"txn-shared":       {Title: "/v1/txn with a shared counter", counter: sharedCounter},
-	"multi-own":        {Title: "MULTI with a random counter", Pipeline: 1, counter: ownCounter},
-	"multi-shared":     {Title: "MULTI with a shared counter", Pipeline: 1, counter: sharedCounter},
+	"txn-keyed-own":    {Title: "/v1/txn with an Idempotency-Key and a random counter", counter: ownCounter, isKeyed: true},
+	"txn-keyed-shared": {Title: "/v1/txn with an Idempotency-Key and a shared counter", counter: sharedCounter, isKeyed: true},
+	"multi-own":        {Title: "MULTI with a random counter", Pipeline: 1, counter: ownCounter, multi: withIncrement},
+	"multi-shared":     {Title: "MULTI with a shared counter", Pipeline: 1, counter: sharedCounter, multi: withIncrement},
+	"hash-own":         {Title: "MULTI with a random hash", Pipeline: 1, counter: ownCounter, multi: withHash},
+	"hash-shared":      {Title: "MULTI with a shared hash", Pipeline: 1, counter: sharedCounter, multi: withHash},
+	"script-own":       {Title: "Script with a random counter", Pipeline: 1, counter: ownCounter, multi: withScript},
+	"script-shared":    {Title: "Script with a shared counter", Pipeline: 1, counter: sharedCounter, multi: withScript},
+	"multi-50":         {Title: "MULTI that sets 50 of 2,000 keys", Pipeline: 1, multi: withManyKeys},
 	"set":              {Title: "Redis SET", Pipeline: 1},
 	"set-16":           {Title: "Redis SET, pipelines of 16", Pipeline: 16},
 	"set-16-ttl":       {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
@@ -173,14 +164,6 @@ func (w Workload) transactionCall(conn *load.Conn, next func() string, value []b
 			return fmt.Errorf("a read of %q returned %.300q, not both values", keys, body)
 		}
 		return err
-	}
-}
-
-func (w Workload) counterCall(conn *load.Conn, next func() string, value []byte) load.Call {
-	return func(context.Context, int) error {
-		key := next()
-		body := fmt.Appendf(nil, `{"then":[{"op":"put","key":%q,"value":%q},{"op":"increment","key":%q,"delta":1}]}`, key, value, w.counter.of(key))
-		return bench.Post(conn, "/v1/txn", body, nil)
 	}
 }
 
