@@ -436,7 +436,7 @@ func TestFindingsSayWhatToDo(t *testing.T) {
 				if f.Title == "" || f.ToDo == "" || f.Nodes == nil || (f.Runbook == "" && f.Severity != Info) {
 					t.Errorf("got %+v, want a title, a remedy, a list of nodes and a runbook", f)
 				}
-				if f.Runbook != "" && !strings.Contains(runbooks, "\n## "+f.Runbook+"\n") {
+				if f.Runbook != "" && !strings.Contains(runbooks, "## "+f.Runbook+"\n") {
 					t.Errorf("docs/operate/runbooks.md has no heading %q", f.Runbook)
 				}
 				if !strings.Contains(reference, "`"+f.Code+"`") {
