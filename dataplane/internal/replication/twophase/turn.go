@@ -9,7 +9,7 @@ import (
 )
 
 // A driver waits for the turn in a partition only while it has no turn in a later one, so turns and locks form no cycle
-// (X10). It tries many partitions at once, and gives back those after the first refusal. Locks cannot be given back and
+// (X10). It tries many partitions at once, and gives back those after the first rejection. Locks cannot be given back and
 // taken again, because a late Finish could remove the second lock. Turns can: no outcome depends on them (X14).
 
 // growth is how many partitions a driver tries at once after a wait, and the factor for each later round. A driver
