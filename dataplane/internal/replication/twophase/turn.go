@@ -65,9 +65,9 @@ func (a *acquisition) try(from, count int) {
 		a.sendTurn(replica.TryTurn, &asked[i])
 	}
 	a.then(func(verdicts []routing.Decision) {
-		refused := slices.IndexFunc(verdicts, func(v routing.Decision) bool { return outcomeOf(&v) != replica.Decided })
-		if refused >= 0 {
-			a.wait(from + refused)
+		rejected := slices.IndexFunc(verdicts, func(v routing.Decision) bool { return outcomeOf(&v) != replica.Decided })
+		if rejected >= 0 {
+			a.wait(from + rejected)
 		} else if from == 0 {
 			a.next()
 		} else {
