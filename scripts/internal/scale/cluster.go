@@ -2,6 +2,7 @@ package scale
 
 import (
 	"context"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/machine"
@@ -37,6 +38,9 @@ func Holdfast(build string) Store {
 		o, err := speed.ParseBuild(b.Spec)
 		if err != nil {
 			return nil, err
+		}
+		if spec.CPU == 0 { // users have the default timeout, and it decides which contended transactions fail
+			o.NodeFlags = slices.DeleteFunc(o.NodeFlags, func(flag string) bool { return flag == speed.LongRedisTimeout })
 		}
 		o.Dir = dir
 		o.Nodes = nodes
