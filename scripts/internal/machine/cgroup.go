@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,10 +10,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sync/errgroup"
 )
 
 // cpuPeriod is the time in which a cgroup gets its CPU share once. The kernel's default of 100 ms would stop a
@@ -34,6 +37,9 @@ type Cgroup struct {
 	files cgroupFiles
 	limit int64
 	cpu   float64
+
+	forgiven      atomic.Int64 // the time.Duration that forgiveDebts has forgiven
+	stopForgiving func() error // nil while there is no CPU share
 }
 
 // NewCgroup creates a cgroup with a limit in bytes, and a share of one core. A share of 0 is no limit.
@@ -70,6 +76,9 @@ func (c *Cgroup) create(root string, own []procfs.Cgroup) error {
 	c.files = files
 	children := map[string]string{}
 	for controller, parent := range parents {
+		if parent, err = filepath.EvalSymlinks(parent); err != nil { // cpu and cpuacct often link to one hierarchy
+			return fmt.Errorf("%w: it needs the controller %s: %w", ErrUnsupported, controller, err)
+		}
 		if children[parent] == "" {
 			if children[parent], err = os.MkdirTemp(parent, "holdfast-"); err != nil {
 				return fmt.Errorf("%w: it needs to create a cgroup: %w", ErrUnsupported, err)
@@ -83,11 +92,15 @@ func (c *Cgroup) create(root string, own []procfs.Cgroup) error {
 // findParents returns, for each controller, the nearest cgroup whose children can have it. In version 1, that is
 // the process's own. In version 2 it is an ancestor, because a cgroup with processes cannot pass controllers on.
 func findParents(root string, own []procfs.Cgroup, controllers []string) (map[string]string, cgroupFiles, error) {
+	ofV1 := controllers
+	if slices.Contains(controllers, "cpu") { // version 1 counts CPU time with a controller of its own
+		ofV1 = slices.Concat(controllers, []string{"cpuacct"})
+	}
 	parents := map[string]string{}
 	unified := root
 	for _, c := range own {
 		for _, controller := range c.Controllers {
-			if slices.Contains(controllers, controller) {
+			if slices.Contains(ofV1, controller) {
 				parents[controller] = filepath.Join(root, controller, c.Path)
 				if _, err := os.Stat(parents[controller]); err != nil { // a container sees its own cgroup at the top
 					parents[controller] = filepath.Join(root, controller)
@@ -98,7 +111,7 @@ func findParents(root string, own []procfs.Cgroup, controllers []string) (map[st
 			unified = filepath.Join(root, c.Path)
 		}
 	}
-	if len(parents) == len(controllers) {
+	if len(parents) == len(ofV1) {
 		return parents, cgroupV1, nil
 	}
 	for dir := unified; strings.HasPrefix(dir, root); dir = filepath.Dir(dir) {
@@ -131,11 +144,34 @@ func (c *Cgroup) setLimits() error {
 
 // setUnlimitedCPU lifts or restores the CPU share.
 func (c *Cgroup) setUnlimitedCPU(isUnlimited bool) error {
+	if c.cpu == 0 {
+		return nil
+	}
+	if err := errors.Join(c.endForgiving(), c.setQuota(isUnlimited)); err != nil || isUnlimited {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var forgiving errgroup.Group
+	forgiving.Go(func() error { return c.forgiveDebts(ctx) })
+	c.stopForgiving = func() error {
+		cancel()
+		return forgiving.Wait()
+	}
+	return nil
+}
+
+func (c *Cgroup) endForgiving() (err error) {
+	if c.stopForgiving != nil {
+		err = c.stopForgiving()
+		c.stopForgiving = nil
+	}
+	return err
+}
+
+func (c *Cgroup) setQuota(isUnlimited bool) error {
 	period := cpuPeriod.Microseconds()
 	quota := int64(c.cpu * float64(period))
 	switch {
-	case c.cpu == 0:
-		return nil
 	case c.files == cgroupV2 && isUnlimited:
 		return c.set("cpu.max", "max")
 	case c.files == cgroupV2:
@@ -181,7 +217,8 @@ func (c *Cgroup) EvictCache() error {
 }
 
 // Close removes the cgroup. Its processes must have exited.
-func (c *Cgroup) Close() (err error) {
+func (c *Cgroup) Close() error {
+	err := c.endForgiving()
 	for _, dir := range c.distinctDirs() {
 		err = errors.Join(err, os.Remove(dir))
 	}

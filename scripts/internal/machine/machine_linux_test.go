@@ -181,7 +181,7 @@ func TestCgroupV2(t *testing.T) {
 	limit := filepath.Join(c.dirs["cpu"], "cpu.max")
 	for isUnlimited, want := range map[bool]string{false: "10000 40000", true: "max"} {
 		must(t, os.WriteFile(limit, nil, 0o600))
-		must(t, c.setUnlimitedCPU(isUnlimited))
+		must(t, c.setQuota(isUnlimited))
 		if got, err := os.ReadFile(limit); string(got) != want {
 			t.Errorf("cpu.max has %q, %v; want %q", got, err, want)
 		}

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"errors"
+	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 )
@@ -80,6 +81,14 @@ func (r *Region) DiskCounters() (sum Counters) {
 		sum.Reads += one.Reads
 		sum.Writes += one.Writes
 		sum.Bytes += one.Bytes
+	}
+	return sum
+}
+
+// ForgivenCPU returns the CPU time that all machines have used beyond their shares, and have not paid for.
+func (r *Region) ForgivenCPU() (sum time.Duration) {
+	for _, m := range r.machines {
+		sum += time.Duration(m.Cgroup.forgiven.Load())
 	}
 	return sum
 }

@@ -159,11 +159,21 @@ func (s *setup) run(ctx context.Context, parent string, into samples) error {
 	if err := c.Machines.WithoutLimits(func() error { return prepare(ctx, c, data) }); err != nil {
 		return err
 	}
+	before, err := c.Term(ctx)
+	if err != nil {
+		return err
+	}
 	for _, name := range s.workloads {
 		one, err := s.sample(ctx, c, data, name)
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
+		after, err := c.Term(ctx)
+		if err != nil {
+			return err
+		}
+		one.changes = after - before
+		before = after
 		fmt.Fprintf(os.Stderr, "  %-8s %2d nodes  %-12s %v\n", s.store.Name, s.nodes, name, one)
 		key := subject{s.store.Name, s.nodes, name}
 		into[key] = append(into[key], one)
@@ -209,10 +219,7 @@ func (s *setup) sample(ctx context.Context, c *Cluster, data *speed.Method, name
 }
 
 func observe(ctx context.Context, c *Cluster, d time.Duration, calls []load.Call) (*sample, error) {
-	before, err := c.Term(ctx)
-	if err != nil {
-		return nil, err
-	}
+	forgivenBefore := c.Machines.ForgivenCPU()
 	one := new(sample)
 	cpu, err := bench.CPUDuring(func() []*cluster.Process { return c.Nodes }, func() (err error) {
 		one.Result, err = load.RepeatDespiteErrors(ctx, load.Pace{Duration: d}, calls)
@@ -224,8 +231,8 @@ func observe(ctx context.Context, c *Cluster, d time.Duration, calls []load.Call
 	if one.Operations() == 0 {
 		return nil, fmt.Errorf("no request succeeded: %v", one.Errors)
 	}
-	after, err := c.Term(ctx)
-	one.cpu = cpu.Seconds() / one.Elapsed.Seconds() / float64(len(c.Nodes))
-	one.isDisturbed = after != before
-	return one, err
+	nodeSeconds := one.Elapsed.Seconds() * float64(len(c.Nodes))
+	one.cpu = cpu.Seconds() / nodeSeconds
+	one.forgiven = (c.Machines.ForgivenCPU() - forgivenBefore).Seconds() / nodeSeconds
+	return one, nil
 }

@@ -52,17 +52,17 @@ func (r *Report) speedup(store, workload string, nodes int) float64 {
 }
 
 func (r *Report) nodesTable() string {
-	table := results.Table{{"request", "store", "nodes", "rate", fmt.Sprint("times ", r.Nodes[0], " nodes"), "lowest and highest rate", "share used", "failed", "runs with a failover"}}
+	table := results.Table{{"request", "store", "nodes", "rate", fmt.Sprint("times ", r.Nodes[0], " nodes"), "lowest and highest rate", "share used", "most forgiven", "failed", "map changes in each run"}}
 	var warnings strings.Builder
 	for _, workload := range []string{"put", "get"} {
 		for i, store := range r.Stores {
 			for _, nodes := range r.Nodes {
 				s := r.byNodes[subject{store.Name, nodes, workload}]
 				busy := s.median(func(one *sample) float64 { return one.cpu / r.CPU })
-				failed, disturbed := s.troubles()
+				forgiven := slices.Max(s.values(func(one *sample) float64 { return one.forgiven / r.CPU }))
 				table = append(table, []string{
 					titles[workload], store.Name, strconv.Itoa(nodes), perSecond(s.rate()), times(r.speedup(store.Name, workload, nodes)),
-					s.spread((*sample).rate, count), percent(busy), strconv.Itoa(failed), strconv.Itoa(disturbed),
+					s.spread((*sample).rate, count), percent(busy), percent(forgiven), s.failed(), s.changes(),
 				})
 				if i == 0 && busy < leastBusy {
 					fmt.Fprintf(&warnings, "\n**Warning:** %s, %d nodes: the CPU share did not limit the rate. Lower `-cpu`, or raise `-connections`.\n", titles[workload], nodes)
@@ -74,14 +74,13 @@ func (r *Report) nodesTable() string {
 }
 
 func (r *Report) zonesTable() string {
-	table := results.Table{{"request", "store", "p50", "lowest and highest p50", "p99", "failed", "runs with a failover"}}
+	table := results.Table{{"request", "store", "p50", "lowest and highest p50", "p99", "failed", "map changes in each run"}}
 	for _, workload := range zonesWorkloads {
 		for _, store := range r.Stores {
 			s := r.acrossZones[subject{store.Name, zones, workload}]
-			failed, disturbed := s.troubles()
 			table = append(table, []string{
 				titles[workload], store.Name, milliseconds(s.p50()), s.spread((*sample).p50, milliseconds), milliseconds(s.median((*sample).p99)),
-				strconv.Itoa(failed), strconv.Itoa(disturbed),
+				s.failed(), s.changes(),
 			})
 		}
 	}
@@ -95,10 +94,9 @@ func (r *Report) contentionTable() string {
 	for i := 0; i < len(contentionWorkloads); i += 2 {
 		own := r.contended[subject{r.Stores[0].Name, zones, contentionWorkloads[i]}]
 		shared := r.contended[subject{r.Stores[0].Name, zones, contentionWorkloads[i+1]}]
-		failed, _ := slices.Concat(own, shared).troubles()
 		table = append(table, []string{
 			titles[contentionWorkloads[i]], perSecond(own.rate()), perSecond(shared.rate()), fmt.Sprintf("**%.2f**", shared.rate()/own.rate()),
-			milliseconds(shared.p50()), strconv.Itoa(failed),
+			milliseconds(shared.p50()), slices.Concat(own, shared).failed(),
 		})
 	}
 	return table.String()

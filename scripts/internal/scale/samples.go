@@ -3,6 +3,8 @@ package scale
 import (
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
@@ -11,8 +13,9 @@ import (
 // sample is a workload in one run.
 type sample struct {
 	*load.Result
-	cpu         float64 // the mean share of a core that a node used
-	isDisturbed bool    // the map or the leader has changed
+	cpu      float64 // the mean share of a core that a node used
+	forgiven float64 // the part of cpu that the model forgave
+	changes  uint64  // how far Cluster.Term has risen since the previous sample
 }
 
 func (s *sample) rate() float64 { return s.Rate() }
@@ -21,8 +24,11 @@ func (s *sample) p99() float64  { return s.All.Milliseconds(99) }
 
 func (s *sample) String() string {
 	text := fmt.Sprintf("%6.0f/s   %v   CPU of a node %5.1f %%", s.rate(), &s.All, 100*s.cpu)
-	if s.isDisturbed {
-		text += "   failover"
+	if s.forgiven > 0 {
+		text += fmt.Sprintf(", forgiven %.2f %%", 100*s.forgiven)
+	}
+	if s.changes > 0 {
+		text += fmt.Sprint("   map changes: ", s.changes)
 	}
 	if s.Failed() > 0 {
 		text += fmt.Sprint("   failed: ", s.Errors)
@@ -61,13 +67,20 @@ func (s series) spread(figure func(*sample) float64, format func(float64) string
 	return format(slices.Min(values)) + " to " + format(slices.Max(values))
 }
 
-// troubles returns the failed requests, and the runs with a failover.
-func (s series) troubles() (failed, disturbed int) {
+// failed formats the number of failed requests in all runs.
+func (s series) failed() string {
+	var sum uint64
 	for _, one := range s {
-		failed += int(one.Failed())
-		if one.isDisturbed {
-			disturbed++
-		}
+		sum += one.Failed()
 	}
-	return failed, disturbed
+	return strconv.FormatUint(sum, 10)
+}
+
+// changes formats the map changes of each run.
+func (s series) changes() string {
+	var each []string
+	for _, one := range s {
+		each = append(each, strconv.FormatUint(one.changes, 10))
+	}
+	return strings.Join(each, ", ")
 }

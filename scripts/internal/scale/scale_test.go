@@ -29,7 +29,8 @@ func newSeries(rate int, latency time.Duration, cpu float64) (s series) {
 		}
 		s = append(s, one)
 	}
-	s[0].isDisturbed = true
+	s[0].changes = 7
+	s[0].forgiven = cpu / 20
 	s[0].Errors = map[string]uint64{"timeout": 1}
 	return s
 }
@@ -70,7 +71,7 @@ func TestPublishReplacesTheResults(t *testing.T) {
 	pages := map[string][]string{
 		"README.md": {"| PUTs a second, 12 nodes against 3 | × 4.00 | etcd: × 1.00 |", "| median latency of a PUT | 77.1 ms | etcd: 33.0 ms |"},
 		"docs/reference/benchmarks.md": {
-			"| PUT | Holdfast | 12 | 1,200/s | × 4.00 | 120 to 1,201 | 100 % | 1 | 1 |",
+			"| PUT | Holdfast | 12 | 1,200/s | × 4.00 | 120 to 1,201 | 100 % | 5 % | 1 | 7, 0, 0 |",
 			"**Warning:** GET, 6 nodes", "the CPU share did not limit the rate",
 			"| script | 200/s | 100/s | **0.50** | 1.0 ms | 2 |",
 			"| MULTI with a shared hash | 16 | 160/s | × 2.00 | 1.0 ms | 1 |",
