@@ -108,6 +108,7 @@ func (p *process) tick() {
 		}
 		p.checkLearnerLimit(g)
 		p.throttleLearners(g, now)
+		g.PlanTick(now.Add(2 * tickInterval)) // only a pause delays the next tick for longer
 	})
 	p.later(tickInterval+w.between(0, tickInterval/2), p.tick)
 }

@@ -229,6 +229,9 @@ func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 	if next = max(next, soonest); ticked || next < e.tickAt {
 		e.tickAt = next
 		e.ticker.Reset(next.Sub(e.Now())) // a delay from t would add the duration of the batch
+		for _, g := range e.groups {
+			g.PlanTick(next)
+		}
 	}
 	if !ticked {
 		return

@@ -295,3 +295,40 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 
 // readClock reads the default clock of a node.
 func readClock() replica.Time { return replica.Time(bootclock.Now()) }
+
+type proposals []partition.Change
+
+func (p *proposals) ProposeNotify(c partition.Change, _ func()) { *p = append(*p, c) }
+
+// The executor gets a CPU every 100 ms, so it runs for one tick interval in that time. The secondary never replies.
+func TestOverdueTicksDoNotCountAgainstSecondaries(t *testing.T) { // C3
+	t.Parallel()
+	const period = 4 * TickInterval
+	began := replica.Time(time.Hour)
+	now := began
+	var disk testDisk
+	var proposed proposals
+	e := New(Config{
+		Now: func() replica.Time { return now }, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()),
+		Links: peer.NewLinks(peer.Config{}, nil), Host: testHost{}, WAL: &disk, Throttle: testHost{}, Coordinators: &proposed,
+	})
+	self := replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
+	group := replica.NewExecutorGroup(replica.Config{Self: self, StartedAt: now, Driver: memoryDriver{}})
+	group.SetConnected(now, "n2", true)
+	e.AddGroup(0, group)
+	Set{e}.SetMap(&partition.Map{
+		Version: 1, Settings: partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1},
+		Nodes: []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1, IncarnationID: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1, IncarnationID: 2}},
+		Partitions: []partition.Configuration{
+			{Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}}},
+		},
+	})
+	for ; len(proposed) == 0 && now.Sub(began) < time.Minute; now = now.Add(period) {
+		disk.sync()
+		b := e.inbox.take(batch{})
+		e.step(&b, true)
+	}
+	if got := now.Sub(began); got < 3*time.Second || got > 5*time.Second {
+		t.Errorf("got %+v after %v, want the removal of n2 after about 4s", proposed, got)
+	}
+}

@@ -192,7 +192,7 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, a *BeaconReply) {
 		if pr := r.progressOf(from.Node); pr != nil && pr.store == from.Store {
 			hadLease := r.hasLease()
 			pr.lease.until = max(pr.lease.until, sent.at.Add(g.cfg.Timings.Lease))
-			pr.lease.repliedAt = g.now
+			pr.lease.repliedAt = g.runTime()
 			g.schedule.slots[r.slot].dueAt = r.dueAt()
 			r.publish()
 			if !hadLease && r.hasLease() { // a retry is useless otherwise, and the queue can be long

@@ -168,8 +168,8 @@ func (r *replica) unresponsive() []partition.NodeID {
 		}
 		c := r.group.connections[pr.node]
 		disconnected := !c.up && now.Sub(max(c.since, r.tookOverAt)) >= t.ConnectionTimeout
-		ackLate := now.Sub(pr.progressAt) >= r.ackTimeout(pr) && ((r.role == Comparing && !pr.probe.replied) || (r.role != Comparing && pr.match < r.log.last().Sequence))
-		beaconLate := now.Sub(pr.lease.repliedAt) >= t.SecondaryTimeout
+		ackLate := r.group.ranSince(pr.progressAt) >= r.ackTimeout(pr) && ((r.role == Comparing && !pr.probe.replied) || (r.role != Comparing && pr.match < r.log.last().Sequence))
+		beaconLate := r.group.ranSince(pr.lease.repliedAt) >= t.SecondaryTimeout
 		if disconnected || ackLate || beaconLate {
 			out = append(out, pr.node)
 		}

@@ -91,7 +91,7 @@ func NewExecutorGroup(cfg Config) *ExecutorGroup {
 	return &ExecutorGroup{
 		cfg:      cfg,
 		now:      cfg.StartedAt,
-		schedule: schedule{lastTick: cfg.StartedAt},
+		schedule: schedule{lastTick: cfg.StartedAt, plannedTick: never},
 
 		learnerLogLimit: math.MaxInt,
 		replicas:        map[partition.ID]*replica{},

@@ -49,11 +49,11 @@ type replication struct {
 	assumedMatch  uint64 // the logs are assumed to match up to here, until a Reject or match says more
 	awaitingMatch bool   // no reply confirms assumedMatch yet: one message at a time
 
-	inflight   bool   // a message has no reply yet
-	sentAt     Time   // when the oldest such message was sent, or the latest reply since arrived
-	progressAt Time   // when the replica last made progress, or last lacked nothing
-	lastSent   uint64 // the last entry sent, however often; zero after a Reject
-	sentCommit uint64 // the committed sequence that the replica was sent
+	inflight   bool    // a message has no reply yet
+	sentAt     Time    // when the oldest such message was sent, or the latest reply since arrived
+	progressAt runTime // when the replica last made progress, or last lacked nothing
+	lastSent   uint64  // the last entry sent, however often; zero after a Reject
+	sentCommit uint64  // the committed sequence that the replica was sent
 
 	lastLarge  uint64 // the last entry with a large value that was sent
 	lastBulk   uint64 // the last entry that was sent with Message.Large
@@ -69,8 +69,8 @@ type logProbe struct {
 
 // peerLease is what a replica's replies to beacons allow.
 type peerLease struct {
-	until     Time // the expiry of the lease that the replica gives this primary (L3)
-	repliedAt Time // when the latest reply arrived
+	until     Time    // the expiry of the lease that the replica gives this primary (L3)
+	repliedAt runTime // when the latest reply arrived
 	// unpromisedUntil is the expiry of all read grants that were given without this learner's promise
 	// (L7).
 	unpromisedUntil Time
@@ -125,8 +125,8 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 		pr.sendFrom(pr.resumePoint())
 		pr.match = 0
 	}
-	pr.progressAt = r.group.now
-	pr.lease.repliedAt = r.group.now
+	pr.progressAt = r.group.runTime()
+	pr.lease.repliedAt = r.group.runTime()
 	pr.probe.sentAt = NoTime
 	pr.resendUnacked(r.group.now)
 	return pr

@@ -115,10 +115,10 @@ func (r *replica) checkProgress() {
 			}
 		case stateReplicate:
 			if pr.match >= last {
-				pr.progressAt = now
+				pr.progressAt = r.group.runTime()
 			}
 			r.waitForThrottle(pr)
-			if !pr.inSync && now.Sub(pr.progressAt) > learnerIdleTimeout {
+			if !pr.inSync && r.group.ranSince(pr.progressAt) > learnerIdleTimeout {
 				// The primary keeps no more entries for the learner.
 				pr.state = stateProbe
 				pr.match = 0
@@ -179,8 +179,8 @@ func transferTime(bytes int) time.Duration {
 func (r *replica) resetTimeouts() {
 	r.diskTimer = stopwatch{}
 	for _, pr := range r.progress {
-		pr.progressAt = r.group.now
-		pr.lease.repliedAt = r.group.now
+		pr.progressAt = r.group.runTime()
+		pr.lease.repliedAt = r.group.runTime()
 		pr.sentAt = r.group.now
 		pr.ackTimer = stopwatch{}
 	}
@@ -202,7 +202,7 @@ func (r *replica) onAck(from Peer, m *Message) {
 	if m.Last.Sequence > pr.match {
 		pr.match = m.Last.Sequence
 		pr.next = max(pr.next, pr.match+1)
-		pr.progressAt = r.group.now
+		pr.progressAt = r.group.runTime()
 		pr.snapshot.failures = 0
 		r.measureAck(from, pr)
 	}
@@ -265,7 +265,7 @@ func (r *replica) waitForThrottle(pr *progress) bool {
 	r.group.throttle.throttled = true
 	r.throttled = true
 	if pr.lastSent <= pr.match {
-		pr.progressAt = r.group.now
+		pr.progressAt = r.group.runTime()
 	}
 	return true
 }

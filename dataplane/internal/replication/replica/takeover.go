@@ -127,7 +127,7 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 	pr.sendFrom(r.log.findConflictByEpoch(last))
 	pr.backlogEnd = r.log.last().Sequence
 	pr.sentCommit = 0
-	pr.progressAt = r.group.now
+	pr.progressAt = r.group.runTime()
 	pr.pace.reset(r.group.now)
 	r.queueSend()
 	if pr.next > r.log.last().Sequence && r.adoptedDurable >= r.conf.Epoch {

@@ -26,6 +26,9 @@ type schedule struct {
 	allDue   bool       // the next tick visits all replicas
 	visited  []*replica // the replicas of the latest tick
 	lastTick Time
+
+	plannedTick Time          // when the driver means to tick next; never: it has not said so
+	lostTime    time.Duration // the sum of the delays of all ticks
 }
 
 // slot is a replica's place in the schedule.
@@ -56,9 +59,24 @@ func (g *ExecutorGroup) NextTick() Time {
 	return min(g.schedule.earliest, g.beacons.nextAt, g.schedule.lastTick.Add(maxRest))
 }
 
+// PlanTick says that the driver will call Tick at that time at the latest, unless it has to wait for a CPU.
+func (g *ExecutorGroup) PlanTick(at Time) { g.schedule.plannedTick = min(g.schedule.plannedTick, at) }
+
+// runTime is a reading of a clock that stands still while a tick is overdue. The waits for replies use this clock,
+// because a primary without a CPU neither sends messages nor reads replies (C3). Leases and grants must never use it.
+type runTime time.Duration
+
+func (g *ExecutorGroup) runTime() runTime {
+	return runTime(min(g.now, g.schedule.plannedTick).Add(-g.schedule.lostTime))
+}
+
+func (g *ExecutorGroup) ranSince(t runTime) time.Duration { return time.Duration(g.runTime() - t) }
+
 // Tick runs everything that depends on time. A tick before NextTick is harmless.
 func (g *ExecutorGroup) Tick(now Time) {
 	g.advanceClock(now)
+	g.schedule.lostTime += max(0, g.now.Sub(g.schedule.plannedTick))
+	g.schedule.plannedTick = never
 	paused := g.now.Sub(g.schedule.lastTick) > maxTickDelay
 	g.schedule.lastTick = g.now
 	if g.fenced {
@@ -118,7 +136,7 @@ func (r *replica) wake() {
 	c.slots[r.slot].dueAt = NoTime
 	c.earliest = NoTime
 	for _, pr := range r.progress {
-		pr.progressAt = r.group.now // the other replicas lacked nothing during the rest
+		pr.progressAt = r.group.runTime() // the other replicas lacked nothing during the rest
 	}
 }
 
@@ -131,11 +149,12 @@ func (r *replica) rest() {
 }
 
 // dueAt returns when a tick must visit this replica: when it has work, or when a reply to a beacon is late. Beacons
-// wake no replica, so a failed secondary would otherwise stay in sync (C3).
+// wake no replica, so a failed secondary would otherwise stay in sync (C3). The visits begin after half of the timeout,
+// because only frequent ticks show how long the process waits for a CPU.
 func (r *replica) dueAt() Time {
 	at := r.workAt
 	for _, pr := range r.progress {
-		at = min(at, pr.lease.repliedAt.Add(r.group.cfg.Timings.SecondaryTimeout))
+		at = min(at, Time(pr.lease.repliedAt).Add(r.group.schedule.lostTime+r.group.cfg.Timings.SecondaryTimeout/2))
 	}
 	return at
 }

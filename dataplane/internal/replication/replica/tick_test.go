@@ -104,3 +104,73 @@ func TestTrimAsksForTick(t *testing.T) {
 		t.Errorf("got a tick in %v, want one at once: the driver publishes the size of the logs after a tick", next.Sub(c.now))
 	}
 }
+
+// starve moves the clock while all nodes are short of CPU: they get a tick every 100 ms, and not when they have planned it.
+func (c *cluster) starve(d time.Duration) {
+	c.t.Helper()
+	const period, tickInterval = 100 * time.Millisecond, 25 * time.Millisecond
+	for end := c.now.Add(d); c.now < end; {
+		for _, n := range c.sorted() {
+			n.group.PlanTick(max(n.group.NextTick(), c.now.Add(tickInterval)))
+		}
+		c.now = c.now.Add(period)
+		for _, n := range c.sorted() {
+			if c.now >= n.group.NextTick() {
+				n.group.Tick(c.now)
+			}
+		}
+		c.settle()
+	}
+}
+
+func TestWaitForCPUDoesNotCountAsSilence(t *testing.T) { // C3
+	t.Parallel()
+	for name, late := range map[string]MessageKind{"entry": Ack, "beacon": BeaconReplyMessage} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := restingCluster(t)
+			holdReplies := func() {
+				c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n3" && e.Message.Kind == late }
+			}
+			write := func(tag string) {
+				if late == Ack { // without a write the primary rests, and has few ticks
+					c.do("n1", c.operation(tag, Put, "k", "v"))
+				}
+			}
+			holdReplies()
+			write("late")
+			c.starve(2 * time.Second)
+			c.deliverHeld(anyMessage)
+			c.advance(time.Second)
+			if len(c.proposed) > 0 {
+				t.Fatalf("got %+v, want no change while the primary is short of CPU too", c.proposed)
+			}
+			holdReplies()
+			write("lost")
+			c.advance(1050 * time.Millisecond)
+			if len(c.proposed) == 0 {
+				t.Fatal("got no change, want the usual timeout once the primary has enough CPU again")
+			}
+		})
+	}
+}
+
+func TestPrimaryShortOfCPURemovesSilentSecondary(t *testing.T) { // C3
+	t.Parallel()
+	c := restingCluster(t)
+	c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n3" }
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.starve(4100 * time.Millisecond) // the primary runs for a quarter of this time
+	if c.m.Partitions[0].InSync("n3") {
+		t.Error("n3 is still in sync")
+	}
+}
+
+func TestWaitForCPUExtendsNoLease(t *testing.T) { // L3
+	t.Parallel()
+	c := restingCluster(t)
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == BeaconReplyMessage }
+	c.starve(DefaultTimings().Lease)
+	c.do("n1", c.operation("get", Get, "k", ""))
+	c.wantNoResponse("get")
+}
