@@ -33,6 +33,9 @@ type Options struct {
 	// RequestBuffer limits the bytes of a connection's pending requests. At the limit,
 	// the peer's Call fails with ErrBacklog. Default: 64 MiB.
 	RequestBuffer int
+	// NoYield writes small messages at once. It is for few messages that must be on time. Default: other goroutines
+	// run first, and may add their messages. In a process that is short of CPU, that can take very long.
+	NoYield bool
 	// IdleTimeout is how long a peer may send nothing, or accept nothing of a write, before
 	// the connection is closed. A frame, and the next piece of a large message, must arrive
 	// within three times this time. Default: 10 s.

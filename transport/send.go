@@ -159,7 +159,7 @@ func (c *conn) writeQueued() {
 			c.closeWrite()
 			return
 		}
-		if c.queuedBytes() < minWriteSize {
+		if c.queuedBytes() < minWriteSize && !c.options.NoYield {
 			c.mu.Unlock()
 			runtime.Gosched()
 			c.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -263,5 +264,36 @@ func TestLinkWaitsForListener(t *testing.T) {
 		if err := p.link.Err(); err != nil {
 			t.Fatal(err)
 		}
+	})
+}
+
+// With one processor, the goroutine that became ready last runs first. The race detector shuffles half of the trials.
+func TestNoYieldWritesBeforeOtherWork(t *testing.T) { // GOMAXPROCS does not allow t.Parallel
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := newSyncPair(t)
+		p.connect(Options{}, Options{NoYield: true})
+		c := p.link.(*link).current.Load()
+		const trials = 400
+		first := 0
+		for range trials {
+			synctest.Wait()
+			go func() {
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				if c.queuedBytes() == 0 {
+					first++
+				}
+			}()
+			if err := c.Send([]byte("heartbeat")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		synctest.Wait()
+		if first < trials/8 {
+			t.Errorf("the writer went first in %d of %d trials, want most", first, trials)
+		}
+		_ = p.link.Close()
+		_ = p.listener.Close()
 	})
 }

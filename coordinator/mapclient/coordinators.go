@@ -52,6 +52,7 @@ func (c *Client) dial(addr string, configured bool) *coordinator {
 	l.conn = c.config.Network.Dial(addr, transport.Options{
 		Certificates: c.config.Certificates, Handshake: c.handshake, Verify: c.verify, Handler: streamHandler{c: c, from: l}, Logger: c.log,
 		OnDialError: func(error) { signal(c.stream.check) },
+		NoYield:     true, // a heartbeat must not wait for the goroutines of all requests
 	})
 	return l
 }
