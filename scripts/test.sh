@@ -112,7 +112,8 @@ case "$kind" in
     # The other files import a browser's protocol, which takes long to compile.
     [[ $kind != kill ]] || tests=$(echo $tests/{kill,load,main,pauses}_test.go)
     # The servers run with the garbage collector's default, as those of users do.
-    run_with="env -u GOGC $run_with"
+    # A pause restarts a failover, which takes up to 3 s, so these tests get fewer pauses.
+    run_with="env -u GOGC ${run_with:+$run_with -every 6s}"
     HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -parallel 4 -timeout 40m "$@" $tests
     ;;
   *)

@@ -39,14 +39,18 @@ func (l *pauseLog) update() []pause {
 	return l.all
 }
 
-// runningBetween returns the time between two moments, less the pauses.
+// runningBetween returns the longest time without a pause between two moments. It is not enough to subtract the
+// pauses: each can cost the coordinators their leader, and restarts the timeouts that detect a failed node.
 func runningBetween(from, to time.Time) time.Duration {
-	running := to.Sub(from)
+	var longest time.Duration
 	for _, p := range pauses.update() {
-		running -= max(0, min(p.to.Sub(from), to.Sub(from))-max(p.from.Sub(from), 0))
+		if p.to.After(from) && p.from.Before(to) {
+			longest = max(longest, p.from.Sub(from))
+			from = p.to
+		}
 	}
-	return running
+	return max(longest, to.Sub(from))
 }
 
-// runningSince is time.Since less the pauses. A test compares this time with a promised one.
+// runningSince is runningBetween until now. A test compares this time with a promised one.
 func runningSince(from time.Time) time.Duration { return runningBetween(from, time.Now()) }

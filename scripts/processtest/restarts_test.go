@@ -60,21 +60,16 @@ func restartAll(t *testing.T, c *cluster.Cluster, members []*cluster.Member, l *
 
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
-	// Each check of the balancer, and each request to a node that shuts down, needs a new connection. With TLS
-	// on a busy machine, the two together can take longer than a node without a delay takes to exit.
-	o := cluster.Options{Nodes: 4}
-	if allSecure() {
-		o.NodeFlags = []string{"--shutdown-delay", "2s"}
-	}
-	c := start(t, o)
+	// Without a delay, a node can exit before the balancer's next check: after a pause, or with TLS on a busy machine.
+	c := start(t, cluster.Options{Nodes: 4, NodeFlags: []string{"--shutdown-delay", "2s"}})
 	l, _ := startBalancedLoad(t, c, keys("rolling", 24), 50*time.Millisecond, 1)
 	restartAll(t, c, c.Members(), l, waitUntilReady)
 }
 
-// The load balancer takes two seconds to notice that a node shuts down.
+// The load balancer takes two seconds to notice that a node shuts down, and longer after a pause.
 func TestRollingRestartBehindSlowBalancer(t *testing.T) {
 	t.Parallel()
-	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{"--shutdown-delay", "3s"}})
+	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{"--shutdown-delay", "4s"}})
 	l, _ := startBalancedLoad(t, c, keys("balanced", 12), time.Second, 2)
 	restartAll(t, c, c.Members(), l, waitUntilReady)
 }
