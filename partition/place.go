@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/fvbommel/sortorder"
 )
 
 // Place computes the first placement: every partition gets epoch 1, as many replicas as the
@@ -64,7 +62,6 @@ func (m *Map) PlacementStatus(silent []NodeID) string {
 	case len(m.Nodes) < m.Settings.ExpectNodes:
 		return fmt.Sprintf("waits for %d nodes, has %d", m.Settings.ExpectNodes, len(m.Nodes))
 	case len(m.Nodes)-len(silentNodes) < m.Settings.ExpectNodes:
-		slices.SortFunc(silentNodes, sortorder.NaturalCompare)
 		return fmt.Sprintf("waits for %d live nodes, has %d: the leading coordinator receives no heartbeats from %s",
 			m.Settings.ExpectNodes, len(m.Nodes)-len(silentNodes), strings.Join(silentNodes, ", "))
 	}
