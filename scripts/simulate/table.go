@@ -92,6 +92,8 @@ var nodeRules = []rule{
 		"length := g.promiseDuration(b.Lease)", "length := b.Lease"}}},
 	{"L3 a primary serves reads without a lease", []edit{{replicaDir + "read.go",
 		"return v != nil && v.Serving && (v.SoleReplica || now < v.LeaseUntil())", "return v != nil && v.Serving"}}},
+	{"L3 a lease is longer by the primary's waits for a CPU", []edit{{replicaDir + "beacon.go",
+		"sent.at.Add(g.cfg.Timings.Lease)", "sent.at.Add(g.cfg.Timings.Lease + g.schedule.lostTime)"}}},
 	{"L3 a lease begins when the reply arrives, not when the beacon was sent", []edit{{replicaDir + "beacon.go",
 		"sent.at.Add(g.cfg.Timings.Lease)", "g.now.Add(g.cfg.Timings.Lease)"}}},
 	{"L4 a new primary does not wait for promises to expire", []edit{{replicaDir + "takeover.go",
