@@ -15,13 +15,15 @@ import (
 type keyGate struct {
 	mu      sync.Mutex
 	held    map[string]bool
-	waiting []*gateEntry // in the order of arrival
+	waiting []*gateEntry  // in the order of arrival
+	usual   time.Duration // a moving average of the time for which entries have held their keys
 }
 
 type gateEntry struct {
-	keys     [][]byte
-	lateAt   time.Time // half of its time has passed then
-	admitted chan struct{}
+	keys       [][]byte
+	deadline   time.Time
+	admittedAt time.Time
+	admitted   chan struct{}
 }
 
 // enter waits until the keys are free, and returns the function that frees them again. That function may be called
@@ -29,7 +31,7 @@ type gateEntry struct {
 func (g *keyGate) enter(ctx context.Context, keys [][]byte, timeout time.Duration) (leave func()) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	e := &gateEntry{keys: keys, lateAt: time.Now().Add(timeout / 2), admitted: make(chan struct{})}
+	e := &gateEntry{keys: keys, deadline: time.Now().Add(timeout), admitted: make(chan struct{})}
 	g.mu.Lock()
 	g.waiting = append(g.waiting, e)
 	g.admit()
@@ -58,17 +60,18 @@ func (g *keyGate) remove(e *gateEntry) {
 		for _, key := range e.keys {
 			delete(g.held, string(key))
 		}
+		g.usual += (time.Since(e.admittedAt) - g.usual) / 8
 	}
 	g.admit()
 }
 
-// admit admits the entries whose keys are free. A late entry might time out before it commits, so it takes no key that
-// a timely one waits for. The caller holds mu.
+// admit admits the entries whose keys are free. An entry is late if it has little more than the usual time left. It
+// might time out before it commits, so it takes no key that a timely one waits for. The caller holds mu.
 func (g *keyGate) admit() {
-	now := time.Now()
+	limit := time.Now().Add(g.usual * 3 / 2)
 	var timely, late []*gateEntry
 	for _, e := range g.waiting {
-		if now.Before(e.lateAt) {
+		if e.deadline.After(limit) {
 			timely = append(timely, e)
 		} else {
 			late = append(late, e)
@@ -82,6 +85,7 @@ func (g *keyGate) admit() {
 	for _, e := range timely {
 		wanted = withKeys(wanted, e.keys)
 	}
+	slices.Reverse(late) // the newest has the most time left
 	g.admitFrom(late, wanted)
 }
 
@@ -94,6 +98,7 @@ func (g *keyGate) admitFrom(entries []*gateEntry, reserved map[string]bool) {
 		if !slices.ContainsFunc(e.keys, isTaken) {
 			g.held = withKeys(g.held, e.keys)
 			g.waiting = slices.DeleteFunc(g.waiting, func(other *gateEntry) bool { return other == e })
+			e.admittedAt = time.Now()
 			close(e.admitted)
 		} else if isFirst {
 			isFirst = false

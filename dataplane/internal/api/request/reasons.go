@@ -11,7 +11,7 @@ import (
 // UnavailableReason says why an operation was not served.
 func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
 	name := o.Op.Partition.String()
-	timeout := waited.String()
+	timeout := waited.Round(time.Millisecond).String()
 	switch o.Decision.Reason {
 	case routing.NoMap, routing.NotPlaced:
 		return s.NotPlacedReason()
