@@ -108,9 +108,8 @@ func (r *Report) clientsTable() string {
 		key := subject{r.Stores[0].Name, zones, workload}
 		for _, clients := range clientCounts {
 			s := r.byClients[clients][key]
-			failed, _ := s.troubles()
 			ratio := s.rate() / r.byClients[clientCounts[0]][key].rate()
-			table = append(table, []string{titles[workload], strconv.Itoa(clients), perSecond(s.rate()), times(ratio), milliseconds(s.p50()), count(float64(failed))})
+			table = append(table, []string{titles[workload], strconv.Itoa(clients), perSecond(s.rate()), times(ratio), milliseconds(s.p50()), s.failed()})
 		}
 	}
 	return table.String()

@@ -113,7 +113,7 @@ func TestHTTPWorkloads(t *testing.T) {
 			}
 			r := <-requests
 			key := r.Header.Get("Idempotency-Key")
-			if seen[key] == (name == "put-keyed") || r.URL.Query().Has("ttl") != (name == "put-ttl") {
+			if seen[key] == strings.Contains(name, "-keyed") || r.URL.Query().Has("ttl") != (name == "put-ttl") {
 				t.Errorf("%s sent %s with the Idempotency-Key %q", name, r.URL, key)
 			}
 			seen[key] = true
