@@ -109,6 +109,7 @@ func (r *Report) MeasureZones(ctx context.Context, dir string) (err error) {
 func (r *Report) MeasureContention(ctx context.Context, dir string) (err error) {
 	spec := machine.Rented
 	spec.RoundTrip = contentionRoundTrip
+	spec.Memory = 1 << 30 // a smaller node runs no scripts
 	r.contended, err = r.measure(ctx, dir, []setup{
 		{store: r.Stores[0], nodes: zones, spec: spec, workloads: contentionWorkloads, connections: contentionConnections, duration: r.Duration},
 	})
