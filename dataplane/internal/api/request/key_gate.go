@@ -73,7 +73,7 @@ func (g *keyGate) admit() {
 	for _, e := range g.waiting {
 		if e.deadline.After(limit) {
 			timely = append(timely, e)
-		} else {
+		} else if !slices.ContainsFunc(e.keys, g.isHeld) { // usually none remains, which saves the set below
 			late = append(late, e)
 		}
 	}
@@ -92,7 +92,7 @@ func (g *keyGate) admit() {
 // admitFrom admits some entries in their order, without taking a reserved key. It reserves the keys of the first one
 // that must wait, so none starves. The caller holds mu.
 func (g *keyGate) admitFrom(entries []*gateEntry, reserved map[string]bool) {
-	isTaken := func(key []byte) bool { return g.held[string(key)] || reserved[string(key)] }
+	isTaken := func(key []byte) bool { return g.isHeld(key) || reserved[string(key)] }
 	isFirst := true
 	for _, e := range entries {
 		if !slices.ContainsFunc(e.keys, isTaken) {
@@ -106,6 +106,8 @@ func (g *keyGate) admitFrom(entries []*gateEntry, reserved map[string]bool) {
 		}
 	}
 }
+
+func (g *keyGate) isHeld(key []byte) bool { return g.held[string(key)] }
 
 // withKeys adds keys to a set, which may be nil.
 func withKeys(set map[string]bool, keys [][]byte) map[string]bool {
