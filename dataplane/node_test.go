@@ -176,5 +176,14 @@ func TestHeartbeatCountsOnlyRequests(t *testing.T) {
 		if idle := count(); busy < 30 || idle != busy {
 			t.Errorf("got %d operations after 30 requests, and %d later; want at least 30, and no more", busy, idle)
 		}
+		for _, path := range []string{"/v1/kv/missing", "/v1/kv/missing?consistency=stale", "/v1/kv"} {
+			before := count()
+			for range 30 {
+				c.request(c.node("n1"), "GET", path, nil)
+			}
+			if got := count() - before; got < 30 {
+				t.Errorf("GET %s: got %d operations after 30 requests, want at least 30", path, got)
+			}
+		}
 	})
 }

@@ -39,6 +39,7 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 	n.sampleDisk(now)
 	r.Stuck = n.isStuck()
 	r.Notices = n.notices(now)
+	r.Load.Operations = n.requestService.Metrics.ReadsWithoutExecutor()
 	for _, e := range n.executors {
 		r.Load.Operations += e.Completed()
 		n.reportStatus(&r, e.Status(), now)

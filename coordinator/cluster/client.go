@@ -37,7 +37,7 @@ type Client struct {
 	partitions partitionCache
 	nodes      atomic.Pointer[nodeList] // the last result of Nodes
 	metadata   atomic.Pointer[metadata]
-	writes     atomic.Uint64 // the calls of Write as a primary; the coordinators pace moves while it rises
+	requests   atomic.Uint64 // the calls of Route and Write; the coordinators pace moves while it rises
 	leaving    atomic.Bool   // heartbeats ask the coordinators for successors
 
 	callbacks    callbacks

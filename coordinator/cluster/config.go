@@ -111,7 +111,8 @@ type Config struct {
 	OnRejected func(*RejectedError)
 	// Report returns the content of each heartbeat, which is sent every 250 ms. Default:
 	// empty reports. The client fills in MapVersion and Learners if they are zero. It adds the calls of Put,
-	// Get, Delete and Write to Load.Operations. Count other requests there, so that moves are paced for their sake too.
+	// Get, Delete, Route and Write to Load.Operations; HTTPForwarder calls Route. Count other requests there, so
+	// that moves are paced for their sake too.
 	Report func() Report
 	// Network carries all connections of the client. Default: transport.TCP().
 	Network transport.Network

@@ -159,7 +159,7 @@ func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
 
 // attempt serves a read or a write here, or forwards it. A forwarded request is never forwarded again.
 func (k *kv) attempt(ctx context.Context, r kvRequest) (Change, error) {
-	route, err := k.c.Protocol().Route(ctx, r.Change.Key, r.Route)
+	route, err := k.c.route(ctx, r.Change.Key, r.Route) // Write counts the request
 	if err != nil {
 		return Change{}, err
 	}

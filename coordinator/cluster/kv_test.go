@@ -355,7 +355,8 @@ func TestKVRestartUnderRestoredCoordinators(t *testing.T) {
 func TestMovesArePacedOnlyForClients(t *testing.T) {
 	t.Parallel()
 	const share = 24 // with pacing, a server gets four replicas at once, and then two a second
-	for name, hasClient := range map[string]bool{"idle": false, "with a client": true} {
+	for _, name := range []string{"idle", "Get", "Route"} {
+		hasClient := name != "idle"
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -365,8 +366,11 @@ func TestMovesArePacedOnlyForClients(t *testing.T) {
 				pass := func(d time.Duration) {
 					var reading sync.WaitGroup
 					for i, end := 0, time.Now().Add(d); time.Now().Before(end); i++ {
-						if hasClient {
+						switch name {
+						case "Get":
 							reading.Go(func() { _, _, _ = s.Get(t.Context(), fmt.Sprint(i)) })
+						case "Route":
+							_, _ = s.Protocol().Route(t.Context(), fmt.Sprint(i), "")
 						}
 						w.sleep(20 * time.Millisecond)
 					}

@@ -149,7 +149,7 @@ func (c *Client) report() (r Report) {
 		r.OldestFsync = max(r.OldestFsync, c.kv.storage.oldestCall())
 		r.Learners = append(slices.Clip(r.Learners), c.kv.emptyLearners()...)
 	}
-	r.Load.Operations += c.writes.Load()
+	r.Load.Operations += c.requests.Load()
 	r.Leaving = r.Leaving || c.leaving.Load()
 	return r
 }

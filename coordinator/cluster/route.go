@@ -42,7 +42,14 @@ func (r Route) String() string {
 //
 // [HTTPForwarder] does all of this for an HTTP server.
 func (pr Protocol) Route(ctx context.Context, key, forwarded string) (Route, error) {
-	c := pr.c
+	if forwarded == "" { // the sender has counted a forwarded request
+		pr.c.requests.Add(1)
+	}
+	return pr.c.route(ctx, key, forwarded)
+}
+
+// route is Route for a request that is counted elsewhere.
+func (c *Client) route(ctx context.Context, key, forwarded string) (Route, error) {
 	if forwarded != "" {
 		return c.acceptForwarded(ctx, key, forwarded)
 	}

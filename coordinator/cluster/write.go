@@ -108,7 +108,7 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 	if !c.lease.isValid() {
 		return fmt.Errorf("write %s: %w: %w", p.ID, ErrNotPrimary, ErrLeaseExpired)
 	}
-	c.writes.Add(1)
+	c.requests.Add(1)
 	if err := l.ensureTakenOver(ctx); err != nil {
 		return fmt.Errorf("write %s: take over: %w", p.ID, err)
 	}

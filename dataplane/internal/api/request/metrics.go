@@ -226,3 +226,8 @@ func (m *Metrics) CountRetries(o *Forwarded) {
 
 // RejectedConnections returns how many connections were beyond the limit.
 func (m *Metrics) RejectedConnections() int64 { return valueOf(m.connectionsRejected) }
+
+// ReadsWithoutExecutor returns the number of local reads and list pages, which no executor counts.
+func (m *Metrics) ReadsWithoutExecutor() uint64 {
+	return uint64(valueOf(m.served[RouteLocal]) + valueOf(m.requests[MethodList][OutcomeOK]))
+}
