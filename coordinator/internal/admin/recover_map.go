@@ -183,8 +183,14 @@ func checkRBACPolicyChoice(c *streams.RBACPolicyChoice) error {
 		return fmt.Errorf("the coordinators have older users and tokens than %s; name a node with --lost if its key is stolen; "+
 			"otherwise retry, and if the error stays, start new coordinators with empty directories and --cluster-id", joinIDs(c.Newer))
 	}
+	isTrusted := func(id partition.NodeID) bool { return !c.Policy.IsRevoked(access.NodeSubject(string(id)), "") }
+	if revoked := slices.DeleteFunc(slices.Clone(c.Newer), isTrusted); len(revoked) > 0 {
+		return fmt.Errorf("the newer users and tokens of %s may be forged, because their certificates are revoked according to %s; "+
+			"stop each revoked node, and name it with --lost", joinIDs(revoked), joinIDs(c.From))
+	}
 	return fmt.Errorf("the newest users and tokens are only on %s, and more nodes have older ones: %s; name a node with --lost if its key is stolen; "+
-		"otherwise copy the newest rbac-policy.json into the data directories of the other nodes, and restart them", joinIDs(c.Newer), joinIDs(c.From))
+		"otherwise compare the nodes' rbac-policy.json, because the newest may be forged; only if an admin has made every change in it, "+
+		"copy it into the data directories of the other nodes, and restart them", joinIDs(c.Newer), joinIDs(c.From))
 }
 
 // unknownNodes returns the nodes that neither the map nor a report names.
