@@ -13,8 +13,8 @@ const (
 	// Without the limit, 16 clients that PUT values of 8 MiB had 128 MiB in flight. Secondaries then
 	// took seconds to acknowledge, and their primaries removed them.
 	maxLargeBytes = 8 << 20
-	// maxReservation is how long a large write without a response delays others. A write that takes longer
-	// waits for a replica or a primary that does not respond.
+	// maxReservation is how long a large write delays others, with its pause. A write that takes longer
+	// waits for a replica or a primary that does not respond. A longer pause would outlast turns and locks.
 	maxReservation = time.Second
 	// pauseFactor is how long a reservation lasts after its write's response, as a multiple of the write's duration.
 	pauseFactor = 1.5
@@ -81,7 +81,8 @@ func (l *largeWrites) release(now replica.Time, r *reservation) {
 	}
 	r.until = now
 	if now < l.pausesUntil {
-		r.until = now.Add(time.Duration(pauseFactor * float64(now.Sub(r.since))))
+		pause := time.Duration(pauseFactor * float64(now.Sub(r.since)))
+		r.until = min(now.Add(pause), r.since.Add(maxReservation))
 	}
 }
 

@@ -95,6 +95,7 @@ func TestLargeWritesPauseForSmallOnes(t *testing.T) {
 		"beside its own Finish":   {replica.Finish, 0, maxLargeBytes, took, 0},
 		"long after a write":      {replica.Put, smallWriteWindow, maxLargeBytes, took, 0},
 		"with room for both":      {replica.Put, 0, maxLargeBytes / 2, took, 0},
+		"after a slow write":      {replica.Put, 0, maxLargeBytes, maxReservation - took, took},
 		"after a rejection":       {replica.Put, 0, maxLargeBytes, 0, 0},
 		"after a stuck partition": {replica.Put, -maxReservation, maxLargeBytes, maxReservation, 0},
 	} {
