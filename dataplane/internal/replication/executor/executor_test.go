@@ -328,7 +328,7 @@ func TestOverdueTicksDoNotCountAgainstSecondaries(t *testing.T) { // C3
 		b := e.inbox.take(batch{})
 		e.step(&b, true)
 	}
-	if got := now.Sub(began); got < 3*time.Second || got > 5*time.Second {
-		t.Errorf("got %+v after %v, want the removal of n2 after about 4s", proposed, got)
+	if got := now.Sub(began); got < 3*time.Second || got > 3500*time.Millisecond {
+		t.Errorf("got %+v after %v, want the removal of n2 after about 3s", proposed, got)
 	}
 }

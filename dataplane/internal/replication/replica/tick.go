@@ -47,6 +47,9 @@ const (
 	maxTickDelay = 500 * time.Millisecond
 	// maxRest is the longest time from a tick to NextTick.
 	maxRest = maxTickDelay / 2
+	// maxStretch is the factor by which overdue ticks can lengthen a wait for a reply. The ticks of a busy executor are
+	// overdue too, and writes wait for as long as a silent secondary stays in sync (C3).
+	maxStretch = 3
 )
 
 // NextTick returns when the executor group needs its next tick. Any input may make that time earlier. While the time
@@ -64,13 +67,19 @@ func (g *ExecutorGroup) PlanTick(at Time) { g.schedule.plannedTick = min(g.sched
 
 // runTime is a reading of a clock that stands still while a tick is overdue. The waits for replies use this clock,
 // because a primary without a CPU neither sends messages nor reads replies (C3). Leases and grants must never use it.
-type runTime time.Duration
-
-func (g *ExecutorGroup) runTime() runTime {
-	return runTime(min(g.now, g.schedule.plannedTick).Add(-g.schedule.lostTime))
+type runTime struct {
+	ran time.Duration // the time without the delays of ticks
+	at  Time          // the real time of the reading
 }
 
-func (g *ExecutorGroup) ranSince(t runTime) time.Duration { return time.Duration(g.runTime() - t) }
+func (g *ExecutorGroup) runTime() runTime {
+	return runTime{ran: time.Duration(min(g.now, g.schedule.plannedTick)) - g.schedule.lostTime, at: g.now}
+}
+
+// ranSince returns how much of the time since t counts against a timeout.
+func (g *ExecutorGroup) ranSince(t runTime) time.Duration {
+	return max(g.runTime().ran-t.ran, g.now.Sub(t.at)/maxStretch)
+}
 
 // Tick runs everything that depends on time. A tick before NextTick is harmless.
 func (g *ExecutorGroup) Tick(now Time) {
@@ -153,8 +162,10 @@ func (r *replica) rest() {
 // because only frequent ticks show how long the process waits for a CPU.
 func (r *replica) dueAt() Time {
 	at := r.workAt
+	timeout := r.group.cfg.Timings.SecondaryTimeout
 	for _, pr := range r.progress {
-		at = min(at, Time(pr.lease.repliedAt).Add(r.group.schedule.lostTime+r.group.cfg.Timings.SecondaryTimeout/2))
+		replied := pr.lease.repliedAt
+		at = min(at, Time(replied.ran).Add(r.group.schedule.lostTime+timeout/2), replied.at.Add(maxStretch*timeout))
 	}
 	return at
 }

@@ -160,7 +160,7 @@ func TestPrimaryShortOfCPURemovesSilentSecondary(t *testing.T) { // C3
 	c := restingCluster(t)
 	c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n3" }
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.starve(4100 * time.Millisecond) // the primary runs for a quarter of this time
+	c.starve(3100 * time.Millisecond) // the primary runs for only a quarter of this time, so maxStretch ends the wait
 	if c.m.Partitions[0].InSync("n3") {
 		t.Error("n3 is still in sync")
 	}
