@@ -159,7 +159,7 @@ func (d *diagnosis) checkReports() {
 		}
 	}
 	f := Finding{
-		Code: "no-report", Severity: Warning, Title: "No coordinator responds over HTTP.", Runbook: settingsRunbook,
+		Code: "no-report", Severity: Warning, Title: "No coordinator responds over HTTP.", Runbook: silentRunbook,
 		Detail: sentences(d.self+" does not know whether the partition map is frozen, a disk is full, or a move is stuck.", each(errs, sentence)),
 		ToDo:   "Ask a coordinator: `holdfast status --server ADDRESS`. Check the coordinators' `--advertise-http-addr`, and the firewall.",
 	}

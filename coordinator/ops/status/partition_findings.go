@@ -333,7 +333,7 @@ func (d *diagnosis) checkMoves() {
 	stuck := slices.DeleteFunc(slices.Clone(d.out.Moves), func(v Move) bool { return v.StuckReason == "" })
 	if len(stuck) > 0 {
 		f := Finding{
-			Code: "stuck-move", Severity: Warning, Title: plural(len(stuck), "move is", "moves are") + " stuck.", Runbook: "A move is stuck",
+			Code: "stuck-move", Severity: Warning, Title: plural(len(stuck), "move is", "moves are") + " stuck.", Runbook: movesRunbook,
 			Detail: each(stuck, func(v Move) string { return fmt.Sprintf("%v: %s.", v.Move.Move, v.StuckReason) }),
 			Wait:   "A stuck move is cancelled after 10 minutes, and planned again.",
 			Risk:   "No data is at risk. Other moves and repairs may wait for the same nodes.",
@@ -354,7 +354,7 @@ func (d *diagnosis) checkMoves() {
 	if d.out.Rebalance.Paused {
 		d.add(Finding{
 			Code: "moves-paused", Severity: Info, Title: "Moves are paused.", ToDo: "To end the pause: `holdfast moves resume`.",
-			Wait: "Moves in progress finish, and no new one begins.",
+			Wait: "Moves in progress finish, and no new one begins.", Runbook: movesRunbook,
 		})
 	}
 }

@@ -16,6 +16,8 @@ import (
 const (
 	wrongSettings   = "wrong-settings"
 	settingsRunbook = "Settings do not match"
+	silentRunbook   = "A server is silent over HTTP"
+	movesRunbook    = "A move is stuck"
 )
 
 // checkRejections finds the processes that the coordinators reject.
@@ -76,7 +78,7 @@ func (d *diagnosis) checkHTTPAddresses() {
 	})
 	if len(silent) > 0 {
 		d.add(Finding{
-			Code: code, Severity: Info, Nodes: silent, Title: nodesAre(silent) + " live, but silent over HTTP.", Runbook: settingsRunbook,
+			Code: code, Severity: Info, Nodes: silent, Title: nodesAre(silent) + " live, but silent over HTTP.", Runbook: silentRunbook,
 			Detail: d.eachNode(silent, func(n *Node) string {
 				return sentence(fmt.Sprintf("%s cannot ask %v", d.self, d.nodes[string(n.ID)].err))
 			}),
@@ -105,7 +107,7 @@ func (d *diagnosis) checkSettings() {
 	}
 	if n := mapjson.SettingsOf(m, func(*partition.Node) uint64 { return 0 }).OtherMinInSync; n > 0 {
 		d.add(Finding{
-			Code: "min-in-sync-pending", Severity: Info, Runbook: settingsRunbook,
+			Code: "min-in-sync-pending", Severity: Info, Runbook: movesRunbook,
 			Title: fmt.Sprintf("Min-in-sync %d does not hold yet for %s.", m.Settings.MinInSync, plural(n, "partition", "partitions")),
 			ToDo:  "Nothing, unless it lasts. `holdfast settings` shows what is left, and `holdfast moves` the copies.",
 			Wait:  "A partition gets a higher min-in-sync when its replicas are copied, and enough of them are in sync.",
@@ -114,7 +116,7 @@ func (d *diagnosis) checkSettings() {
 	if r := m.Rebalance; m.Placed() && (r.MaxConcurrentMoves == 0 || r.MaxConcurrentMovesPerNode == 0) {
 		usual := partition.DefaultRebalance
 		d.add(Finding{
-			Code: "moves-paused", Severity: Info, Title: "No move can begin, because a limit of moves is 0.", Runbook: settingsRunbook,
+			Code: "moves-paused", Severity: Info, Title: "No move can begin, because a limit of moves is 0.", Runbook: movesRunbook,
 			ToDo: fmt.Sprintf("To allow moves again: `holdfast moves throttle %s --max-concurrent-moves %d --max-concurrent-moves-per-node %d`.",
 				sizeArgument(r.Throttle), usual.MaxConcurrentMoves, usual.MaxConcurrentMovesPerNode),
 		})
