@@ -49,7 +49,7 @@ var twoPhaseRules = []rule{
 	{"X3 the sweep ignores locks", []edit{{replicaDir + "expiry.go",
 		"if r.transactions.locks.isLocked(key) {", "if false && r.transactions.locks.isLocked(key) {"}}},
 	{"X4 the first result of an Idempotency-Key commits the retry", []edit{{replicaDir + "propose.go",
-		"case op.Action == Decide:", "case false && op.Action == Decide:"}}},
+		"\tcase op.Action.IsTwoPhase():\n\t\tr.respond(", "\tcase false:\n\t\tr.respond("}}},
 	{"X5 the request's result serves as the commit record", []edit{{replicaDir + "two_phase.go",
 		"\t\tp.respondUnlogged(op, record.Sequence,",
 		"\t\tif _, _, forgotten := p.state.Request(record.Request); forgotten {\n\t\t\tp.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Aborted})\n\t\t\treturn\n\t\t}\n\t\tp.respondUnlogged(op, record.Sequence,"}}},
