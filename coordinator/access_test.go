@@ -207,7 +207,7 @@ func TestRBACCommands(t *testing.T) {
 			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `","ttl":"720h"}`, "", "", 200},
 			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "rejected", "exists already", 409},
 			{"/v1/tokens", `{"id":"b","role":"reader"}`, "bad-request", "secret_sha256", 400},
-			{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"` + secret + `","ttl":"30d"}`, "bad-request", "720h", 400},
+			{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"` + secret + `","ttl":"1.5d"}`, "bad-request", "720h", 400},
 			{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"00"}`, "bad-request", "64", 400},
 			{"/v1/users/ci", `{"role":"reader"}`, "", "", 200},
 			{"/v1/users/ci", `{"role":"readr"}`, "unknown-role", "reader", 422},

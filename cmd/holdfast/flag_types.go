@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // byteSize is a number of bytes. Its text ends with B, KiB, MiB, GiB or TiB.
@@ -70,32 +72,13 @@ func (r *rateLimit) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// parseDuration is time.ParseDuration with whole days at the beginning: 30d, 1d12h.
-func parseDuration(text string) (time.Duration, error) {
-	const day = 24 * time.Hour
-	days, rest, hasDays := strings.Cut(text, "d")
-	if !hasDays {
-		days = "0"
-		rest = text
-	} else if rest == "" {
-		rest = "0"
-	}
-	n, daysErr := strconv.ParseUint(days, 10, 16)
-	d, restErr := time.ParseDuration(rest)
-	total := time.Duration(n)*day + d
-	if daysErr != nil || restErr != nil || (hasDays && (d < 0 || total < 0)) {
-		return 0, fmt.Errorf("duration %q: want a number with a unit, such as 500ms, 30s, 5m, 12h or 30d", text)
-	}
-	return total, nil
-}
-
 // decodeDuration decodes all flags of type time.Duration. kong's own decoder has no days.
 func decodeDuration(ctx *kong.DecodeContext, target reflect.Value) error {
 	token, err := ctx.Scan.PopValue("duration")
 	if err != nil {
 		return err
 	}
-	d, err := parseDuration(token.String())
+	d, err := httpguard.ParseDuration(token.String())
 	target.SetInt(int64(d))
 	return err
 }
@@ -109,9 +92,9 @@ func (t *timeToLive) UnmarshalText(text []byte) error {
 		*t = 0
 		return nil
 	}
-	d, err := parseDuration(string(text))
+	d, err := httpguard.ParseDuration(string(text))
 	if err != nil || d <= 0 {
-		return fmt.Errorf("ttl %q: want a duration such as 30s or 30d, or none", text)
+		return fmt.Errorf("ttl %q: want a duration such as 30s or 30d, or none; days must be whole", text)
 	}
 	*t = timeToLive(d)
 	return nil

@@ -25,16 +25,11 @@ func TestByteSizeNeedsUnit(t *testing.T) {
 	}
 }
 
-func TestParseDuration(t *testing.T) {
+func TestTTLNeedsWholeDays(t *testing.T) {
 	t.Parallel()
-	for text, want := range map[string]time.Duration{"0": 0, "1.5s": 1500 * time.Millisecond, "30d": 720 * time.Hour, "1d12h": 36 * time.Hour} {
-		if got, err := parseDuration(text); err != nil || got != want {
-			t.Errorf("%s: got %v, %v, want %v", text, got, err, want)
-		}
-	}
-	for _, text := range []string{"", "5", "d", "1.5d", "-1d", "1d-1h", "1h1d", "1d5", "70000d", "65535d2000000h"} {
-		if got, err := parseDuration(text); err == nil {
-			t.Errorf("%q: got %v, want an error", text, got)
+	for _, line := range []string{"put k v --ttl 1.5d", "token create --role r --ttl 1.5d"} {
+		if code, _, errOut := execute(t, "", strings.Fields(line)...); code != exitUsage || !strings.Contains(errOut, "days must be whole") {
+			t.Errorf("%s: got exit code %d, %s; want %d and the rule for days", line, code, errOut, exitUsage)
 		}
 	}
 }

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// oldCommands says what has replaced each command of release 0.2.0 that no longer exists.
+// oldCommands says what has replaced each command of release 0.2.0 that no longer exists. It also has
+// subcommands that users try without their command.
 var oldCommands = map[string]string{
 	"plan":           "is now: holdfast moves plan",
 	"pause":          "is now: holdfast moves pause",
@@ -18,6 +19,8 @@ var oldCommands = map[string]string{
 	"accept-start":   "is now: holdfast recover node",
 	"new-lineage":    "is now: holdfast recover lineage",
 	"salvage":        "is now: holdfast recover salvage",
+	"restore":        "is a subcommand: holdfast backup restore",
+	"bootstrap":      "is a subcommand: holdfast coordinators bootstrap",
 	"fork":           "was removed; for a test system, fill a new cluster with holdfast backup restore",
 	"coordinators mark-restored": "was removed; start new coordinators with empty directories and --cluster-id, then run holdfast recover map: " +
 		`see the runbook "Most coordinators are lost" in docs/operate/runbooks.md`,

@@ -22,6 +22,8 @@ func TestOldNameGetsNewOne(t *testing.T) {
 		"accept-start n1":                         "holdfast recover node",
 		"debug --cpu-seconds 5":                   "--cpu-profile",
 		"list users/":                             "holdfast list --prefix",
+		"restore dir a":                           "holdfast backup restore",
+		"bootstrap --data-dir d":                  "holdfast coordinators bootstrap",
 		"new-lineage":                             "holdfast recover lineage",
 		"fork --cluster-id staging dir":           "holdfast backup restore",
 		"coordinators mark-restored --data-dir d": "holdfast recover map",

@@ -63,7 +63,7 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
 // checkReports returns an error if the coordinators need more from nodes or from the operator.
 func checkReports(p *coordinator.MapRecovery) error {
 	if len(p.Missing) > 0 {
-		return exitError{fmt.Errorf("nodes have not reported yet: %s; start them, or name each node with --lost whose disk is permanently lost or whose certificate is revoked", sortedNodes(p.Missing)), exitPrecondition}
+		return exitError{fmt.Errorf("nodes have not reported yet: %s; if they run, retry in a few seconds. Otherwise start them, or name each node with --lost whose disk is permanently lost or whose certificate is revoked", sortedNodes(p.Missing)), exitPrecondition}
 	}
 	if len(p.UnapprovedNodes) > 0 {
 		return exitError{fmt.Errorf("nodes have the only replica of a partition and moved to another address: %s. "+
@@ -89,7 +89,7 @@ func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
 	line("Nodes that reported:", p.Reported)
 	line("Nodes that did not report:", p.Missing)
 	line("Nodes that need approval:", p.UnapprovedNodes)
-	line("Nodes that serve nothing:", p.Waiting)
+	line("Nodes newer than the map:", p.Waiting)
 	line("Nodes declared lost:", p.Lost)
 	line("Users and tokens are those of:", p.RBACPolicyFrom)
 	fmt.Fprintf(w, "The cluster continues with replication factor %d and min-in-sync %s.\n", p.Settings.ReplicationFactor, minInSyncText(p.Settings))

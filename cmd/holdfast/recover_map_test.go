@@ -42,7 +42,7 @@ func TestRecoverMapAsksForConfirmation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		url, requests := newRestoredCoordinator(t, "", "the last writes")
-		if code, out, _ := execute(t, "", "recover", "map", "--dry-run", "--server", url); code != 0 ||
+		if code, out, _ := execute(t, "", "recover", "map", "--dry-run", "--server", url); code != 0 || !strings.Contains(out, "Nodes newer than the map:") ||
 			!strings.Contains(out, "epoch 5 in the map, 9 on the nodes; new primary n2, in sync n1, n2") || !strings.Contains(out, "possible data loss: the last writes") {
 			t.Errorf("--dry-run: got exit code %d: %s", code, out)
 		}

@@ -18,6 +18,9 @@ import (
 // one may lack writes, and must not become primary. If two histories may both have written in one epoch, the planner
 // chooses neither: the partition waits for an operator.
 
+// retryAdvice begins the advice of an error that a late report may end.
+const retryAdvice = "Running nodes report soon after the coordinators start, so retry in a few seconds. If the error remains"
+
 // recoveryPlanner computes a new map from the nodes' reports.
 type recoveryPlanner struct {
 	*txn
@@ -113,8 +116,8 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 			s.configuration = v.placeEmpty(partition.ID(i))
 		}
 		if s.configuration == nil {
-			return nil, fmt.Errorf("%w: no node has reported a replica of %v, and the map is from before the first placement; start the nodes that have one, or name the nodes whose disks are lost with --lost. If the cluster has never had data, start all its processes with empty data directories",
-				ErrNoReplica, partition.ID(i))
+			return nil, fmt.Errorf("%w: no node has reported a replica of %v, and the map is from before the first placement. %s, start the nodes that have one, or name the nodes whose disks are lost with --lost. If the cluster has never had data, start all its processes with empty data directories",
+				ErrNoReplica, partition.ID(i), retryAdvice)
 		}
 	}
 	return out, nil
@@ -147,9 +150,12 @@ func (v *recoveryPlanner) checkSettings() error {
 				ErrInvalid, r.Node.ID, s.Partitions)
 		}
 	}
+	if !known && count == 0 {
+		return fmt.Errorf("%w: no node has reported a replica yet. %s, start the nodes that are missing", ErrNoReplica, retryAdvice)
+	}
 	if !known && count != configured.Partitions {
-		return fmt.Errorf("%w: the coordinators were started for %d partitions, and the last one on any node that has reported is %v; start the nodes that are missing",
-			ErrNoReplica, configured.Partitions, partition.ID(max(0, count-1)))
+		return fmt.Errorf("%w: the coordinators were started for %d partitions, and the last one on any node that has reported is %v. %s, start the nodes that are missing",
+			ErrNoReplica, configured.Partitions, partition.ID(max(0, count-1)), retryAdvice)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // maxTokenTTL is the longest lifetime of a token that expires.
@@ -117,8 +118,8 @@ func tokenCommand(operation, _ string, body struct {
 	}
 	m := protocol.ChangeRBACPolicyRequest{Operation: operation, Change: access.CreateToken{Token: access.Token{ID: body.ID, Role: body.Role, Secret: body.Secret}}}
 	if body.TTL != "" {
-		if m.TTL, err = time.ParseDuration(body.TTL); err != nil || m.TTL < time.Second || m.TTL > maxTokenTTL {
-			return nil, fmt.Errorf("ttl %q: want a duration from 1s to %v, for example 720h", body.TTL, maxTokenTTL)
+		if m.TTL, err = httpguard.ParseDuration(body.TTL); err != nil || m.TTL < time.Second || m.TTL > maxTokenTTL {
+			return nil, fmt.Errorf("ttl %q: want a duration from 1s to %v, for example 720h or 30d; days must be whole", body.TTL, maxTokenTTL)
 		}
 	}
 	return m, nil

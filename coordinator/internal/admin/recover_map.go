@@ -26,7 +26,7 @@ type MapRecovery struct {
 	// UnapprovedNodes have the only replica of a partition, and run at a different address than before. An
 	// operator must accept them with holdfast recover node.
 	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
-	Waiting         []partition.NodeID `json:"waiting"` // nodes that serve nothing: the map lacks their incarnations
+	Waiting         []partition.NodeID `json:"waiting"` // the map lacks their incarnations: they serve only if they had a map before
 	Lost            []partition.NodeID `json:"lost"`    // the nodes declared lost
 	// RBACPolicyFrom are the nodes whose users, tokens and roles the coordinators adopt, because they have lost
 	// theirs. Most nodes have the same.

@@ -1296,7 +1296,7 @@ paths:
                 id: { type: string, pattern: "^[a-z0-9]{1,16}$" }
                 role: { type: string }
                 secret_sha256: { type: string, pattern: "^[0-9a-f]{64}$", description: SHA-256 of the text of the secret. }
-                ttl: { $ref: "#/components/schemas/Duration", description: The token expires after this time. }
+                ttl: { type: string, pattern: "^([0-9]+d|([0-9]+d)?([0-9]*\\.?[0-9]+(ns|us|µs|ms|s|m|h))+)$", description: The token expires after this duration. It may begin with whole days. }
       responses: *policyResponses
 
   /v1/tokens/{id}/revoke:
@@ -2014,10 +2014,10 @@ components:
       pattern: "^([0-9]*\\.?[0-9]+(ns|us|µs|ms|s|m|h))+$"
       examples: [500ms, 5s, 1h30m]
     TTL:
-      description: A duration from 1 ms to 87600h in whole milliseconds, or `none` for a value that does not expire.
+      description: A duration from 1 ms to 87600h in whole milliseconds, or `none` for a value that does not expire. It may begin with whole days.
       type: string
-      pattern: "^(none|([0-9]*\\.?[0-9]+(ns|us|µs|ms|s|m|h))+)$"
-      examples: [30s, none]
+      pattern: "^(none|[0-9]+d|([0-9]+d)?([0-9]*\\.?[0-9]+(ns|us|µs|ms|s|m|h))+)$"
+      examples: [30s, 7d, 1d12h, none]
     ETag:
       type: string
       pattern: '^"[0-9a-f]{8}-[0-9]+"$'
@@ -2896,7 +2896,7 @@ components:
         unapproved_nodes: { $ref: "#/components/schemas/NodeIDs", description: Nodes that need `recover node`. }
         rbac_policy_from: { $ref: "#/components/schemas/NodeIDs", description: "Nodes whose users, tokens and roles are recovered, because the coordinators have lost theirs." }
         settings: { $ref: "#/components/schemas/Settings", description: The settings after the recovery. }
-        waiting: { $ref: "#/components/schemas/NodeIDs", description: Nodes that serve nothing until the recovery. }
+        waiting: { $ref: "#/components/schemas/NodeIDs", description: Nodes that are newer than the map. Those that have not served since their start wait for the recovery. }
         lost: { $ref: "#/components/schemas/NodeIDs", description: Nodes declared lost. }
         frozen_partitions: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: Partitions whose nodes have a newer configuration than the map. }
         partitions: { type: array, items: { $ref: "#/components/schemas/RecoveredPartition" } }

@@ -189,7 +189,8 @@ func (d *diagnosis) checkFrozenMap() {
 	}
 	if n := len(frozen.Waiting); n > 0 {
 		f.Severity = Critical
-		f.Detail += fmt.Sprintf(" %s no requests before the recovery: %s.", plural(n, "node serves", "nodes serve"), list(frozen.Waiting))
+		f.Detail += fmt.Sprintf(" %s newer than the map: %s. Such a node keeps serving if it has served since its start. Otherwise it waits for the recovery.",
+			plural(n, "node is", "nodes are"), list(frozen.Waiting))
 	}
 	if n := len(frozen.Missing); n > 0 {
 		f.Detail += fmt.Sprintf(" %s: %s.", plural(n, "node has not reported its replicas", "nodes have not reported their replicas"), list(frozen.Missing))

@@ -273,11 +273,20 @@ var findingCases = map[string]struct {
 		s.m.Partitions = nil
 		s.m.Nodes = s.m.Nodes[:1]
 	}, "critical not-placed", []string{"waits for 3 nodes, has 1", "expect-nodes"}},
+	"all nodes before the first placement": {func(s *scene) { s.m.Partitions = nil }, "critical not-placed", []string{"has all nodes", "Wait a few seconds."}},
+	"ephemeral servers gone": {func(s *scene) {
+		s.m.Settings.Ephemeral = true
+		s.kill(2, 3, 4)
+	}, "critical node-down", []string{"again. If the process runs", "a partition starts empty"}},
+	"frozen map with an old cluster version": {func(s *scene) {
+		s.leader.FrozenMap = &FrozenMap{}
+		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestClusterVersion: 1}
+	}, "warning map-frozen", nil},
 	"frozen map": {func(s *scene) {
 		s.leader.FrozenMap = &FrozenMap{FrozenPartitions: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // holdfast recover map does not ask for its approval
 		s.silence(2)
-	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover map`", "1 partition is frozen", "partition-3", "1 node serves no requests before the recovery: n2", "has not reported its replicas: n3"}},
+	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover map`", "1 partition is frozen", "partition-3", "1 node is newer than the map: n2. Such a node keeps serving", "has not reported its replicas: n3"}},
 	"start that waits": {func(s *scene) {
 		s.kill(2)
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", Store: 0xaa, AddressChanged: true}}

@@ -88,10 +88,14 @@ func (d *diagnosis) checkAbsentNodes() {
 }
 
 func (d *diagnosis) nodesDown(down []partition.NodeID, affected []underReplicatedPartition) Finding {
+	how := ", with the same data directory"
+	if d.local.Map.Settings.Ephemeral {
+		how = ""
+	}
 	f := Finding{
 		Code: "node-down", Severity: Warning, Nodes: down, Title: nodesAre(down) + " down.", Runbook: "A process died",
 		Detail: d.eachNode(down, d.describeAbsence), Wait: d.describeReplacement(down),
-		ToDo: fmt.Sprintf("Start %s again, with the same data directory. If the process runs, check its log and its network.", d.listWithHosts(down)),
+		ToDo: fmt.Sprintf("Start %s again%s. If the process runs, check its log and its network.", d.listWithHosts(down), how),
 	}
 	switch {
 	case d.out.Cluster.Leader == "":

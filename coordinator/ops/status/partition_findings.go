@@ -231,7 +231,11 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 	case len(unreadable) > 0:
 		f.Severity = Critical
 		f.Title = sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
-		f.Risk = sentences("Acknowledged writes may exist only on the missing replicas. Keep their data directories.", f.Risk)
+		risk := "Acknowledged writes may exist only on the missing replicas. Keep their data directories."
+		if d.local.Map.Settings.Ephemeral {
+			risk = "The cluster is ephemeral: a partition starts empty if all its servers have exited."
+		}
+		f.Risk = sentences(risk, f.Risk)
 		if slices.ContainsFunc(affected, d.awaitsSolePrimary) {
 			f.ToDo = sentences(f.ToDo, d.ifSettled("To serve without the last primary, make sure that its process is stopped, and run `holdfast recover partition --all`."))
 		}
@@ -319,14 +323,21 @@ func (d *diagnosis) hasNoSuccessor(p underReplicatedPartition) bool {
 
 // checkPlacement finds a cluster that waits for its first nodes.
 func (d *diagnosis) checkPlacement() {
-	if m := d.local.Map; !m.Placed() && m.ClusterID != "" && d.report.FrozenMap == nil {
-		d.add(Finding{
-			Code: "not-placed", Severity: Critical, Title: "No partition is placed yet.", Runbook: "A node does not become ready",
-			Detail: "The cluster " + m.PlacementStatus(d.nodesWhere(func(n *Node) bool { return isDown(n.State) })) + ".",
-			ToDo:   fmt.Sprintf("Start nodes until %d run. `holdfast settings set expect-nodes N` changes this number.", m.Settings.ExpectNodes),
-			Wait:   "Requests for keys get status 503.",
-		})
+	m := d.local.Map
+	if m.Placed() || m.ClusterID == "" || d.report.FrozenMap != nil {
+		return
 	}
+	down := d.nodesWhere(func(n *Node) bool { return isDown(n.State) })
+	f := Finding{
+		Code: "not-placed", Severity: Critical, Title: "No partition is placed yet.", Runbook: "A node does not become ready",
+		Detail: "The cluster " + m.PlacementStatus(down) + ".",
+		ToDo:   "Wait a few seconds.",
+		Wait:   "Requests for keys get status 503.",
+	}
+	if len(m.Nodes)-len(down) < m.Settings.ExpectNodes {
+		f.ToDo = fmt.Sprintf("Start nodes until %d run. `holdfast settings set expect-nodes N` changes this number.", m.Settings.ExpectNodes)
+	}
+	d.add(f)
 }
 
 func (d *diagnosis) checkMoves() {

@@ -135,7 +135,7 @@ func (d *diagnosis) checkSettings() {
 func (d *diagnosis) checkUpgrade() {
 	clusterVersion := d.out.Cluster.ClusterVersion
 	u := d.out.Cluster.Upgrade
-	if u == nil {
+	if u == nil || d.report.FrozenMap != nil { // the recovery takes the cluster version from the nodes
 		return
 	}
 	f := Finding{

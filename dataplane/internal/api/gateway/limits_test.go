@@ -24,6 +24,8 @@ func TestLimitsAreInclusive(t *testing.T) {
 			{"timeout=" + (longest + 1).String(), false},
 			{"ttl=" + minTTL.String(), true},
 			{"ttl=" + request.MaxTTL.String(), true},
+			{"ttl=3650d", true},
+			{"ttl=3650d1ms", false},
 			{"ttl=" + (minTTL - 1).String(), false},
 			{"ttl=" + (request.MaxTTL + time.Millisecond).String(), false},
 			{"ttl=1001us", false},

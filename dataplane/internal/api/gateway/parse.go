@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // These paths end with a key.
@@ -138,10 +139,10 @@ func parseTTL(s string) (time.Duration, error) {
 	if s == "none" {
 		return noTTL, nil
 	}
-	d, err := time.ParseDuration(s)
+	d, err := httpguard.ParseDuration(s)
 	switch {
 	case err != nil:
-		return 0, errors.New("ttl " + quoteInput(s) + " is not a duration; use one such as 500ms or 24h, or none")
+		return 0, errors.New("ttl " + quoteInput(s) + " is not a duration; use one such as 500ms or 24h, whole days such as 7d, or none")
 	case d < minTTL || d > request.MaxTTL:
 		return 0, errors.New("ttl " + quoteInput(s) + " is out of range; use 1ms to 87600h")
 	case d%time.Millisecond != 0:
