@@ -113,7 +113,12 @@ func TestWideTransactionsKeepTheirRate(t *testing.T) {
 			return float64(commits.Load()) / time.Since(began).Seconds(), calls - int(commits.Load())
 		}
 		few, failed := load(9, 400*time.Millisecond)
+		parts := make(chan float64, 1)
+		time.AfterFunc(300*time.Millisecond, func() { parts <- c.metric("n1", "holdfast_transaction_parts_running") })
 		many, _ := load(96, time.Second)
+		if got := <-parts; got > 200 { // all 32 clients of the node would have about 640
+			t.Errorf("got %.0f parts of running transactions, want most clients to wait at the node's gate", got)
+		}
 		if failed > 0 || many < 0.75*few {
 			t.Errorf("got %.0f commits a second and %d errors with 9 clients, and %.0f with 96; want no errors, and the same rate", few, failed, many)
 		}

@@ -201,6 +201,20 @@ func TestRestoredKeyIsNotWrittenAgain(t *testing.T) {
 	}
 }
 
+// Two different transactions with one Idempotency-Key may have left a result in each of their homes.
+func TestSecondResultOfIdempotencyKeyIsSkipped(t *testing.T) {
+	t.Parallel()
+	c, err := client.New(fakeNode(t, nil, func(string) string { return `{"status":422,"code":"idempotency-key-reused"}` }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	b := batcher{client: c}
+	if err := errors.Join(b.remember(t.Context(), "a", capture.Remembered{TTL: time.Minute}), b.flush(t.Context())); err != nil {
+		t.Errorf("got %v, want the restore to continue", err)
+	}
+}
+
 func TestBatchOfEndedRestoreIsNotRetried(t *testing.T) {
 	t.Parallel()
 	c, err := client.New(fakeNode(t, nil, func(string) string { return `{"status":504,"code":"outcome-unknown"}` }))
