@@ -78,15 +78,15 @@ func TestSharedTablesAreReadOnly(t *testing.T) {
 			for key, field in pairs(v) do visit(field, key) end
 		end
 		visit(_G, "_G") visit(getmetatable(""), "metatable of strings") return count`
-	if got := eval(t, newEchoing(), search); got != ":10" {
-		t.Errorf("got %s, want 10 read-only tables", got)
+	if got := eval(t, newEchoing(), search); got != ":12" {
+		t.Errorf("got %s, want 12 read-only tables", got)
 	}
 }
 
 func TestScriptsCannotCatchWhatIsUnsupported(t *testing.T) {
 	t.Parallel()
 	in := newEchoing()
-	for _, use := range []string{`cmsgpack.pack(1)`, `struct.size("b")`, `cjson.encode_sparse_array(true)`, `string.dump(f)`, `("x"):rep(1e8)`, `redis.set_repl(0)`, `redis.acl_check_cmd("get")`} {
+	for _, use := range []string{`os.clock()`, `cmsgpack.unpack(("\145"):rep(3000))`, `cjson.encode_sparse_array(true)`, `string.dump(f)`, `("x"):rep(1e8)`, `redis.set_repl(0)`, `redis.acl_check_cmd("get")`} {
 		for _, catch := range []string{`pcall(f)`, `xpcall(f, type)`, `xpcall(error, f)`, `coroutine.resume(coroutine.create(f))`, `pcall(coroutine.wrap(f))`} {
 			if got := eval(t, in, "local function f() "+use+" end "+catch); !strings.HasPrefix(got, "-UNSUPPORTED ") {
 				t.Errorf("%s in %s: got %s, want an error", use, catch, got)
@@ -132,6 +132,15 @@ func FuzzJSON(f *testing.F) {
 		if got := eval(t, in, `cjson.decode(ARGV[1])`, resp.Text(text)); got != "nil" && !strings.HasPrefix(got, "-ERR user_script:1: ") {
 			t.Errorf("got %s, want a value or an error of cjson", got)
 		}
+	})
+}
+
+// FuzzUnpack finds panics.
+func FuzzUnpack(f *testing.F) {
+	f.Add(">!4Bc0i3s", "\x92\x81\xa1a\xcb\x00\x01\x02\x03\x04\x05\x06\x07\xdd\xff\xff\xff\xff")
+	in := newEchoing()
+	f.Fuzz(func(t *testing.T, format, data string) {
+		eval(t, in, `pcall(struct.unpack, ARGV[1], ARGV[2]) cmsgpack.pack(cmsgpack.unpack(ARGV[2]))`, resp.Text(format), resp.Text(data))
 	})
 }
 

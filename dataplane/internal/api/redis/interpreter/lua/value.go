@@ -98,8 +98,8 @@ func CutSign(text string) (rest string, isNegative bool) {
 	return strings.CutPrefix(text, "-")
 }
 
-// negativeNaN is the result of an invalid operation on amd64.
-var negativeNaN = math.Copysign(math.NaN(), -1)
+// negativeNaN is the result of an invalid operation on amd64. A script can pack its bits, and math.NaN has others.
+var negativeNaN = math.Float64frombits(0xfff8 << 48)
 
 // parseNumber is C's strtod, for a whole string.
 func parseNumber(text string) (float64, bool) {
@@ -107,7 +107,7 @@ func parseNumber(text string) (float64, bool) {
 	case strings.EqualFold(rest, "nan") && isNegative:
 		return negativeNaN, true
 	case strings.EqualFold(rest, "nan"):
-		return math.NaN(), true
+		return math.Copysign(negativeNaN, 1), true
 	case strings.ContainsAny(rest, "xX") && !strings.ContainsAny(rest, "pP"):
 		text += "p0"
 	}

@@ -1,5 +1,5 @@
 // Package lualib has the libraries that Redis gives a script, except for the table redis: the base functions, string,
-// table, math, coroutine, bit and cjson. Package interpreter uses it. No function does I/O.
+// table, math, coroutine, bit, cjson, cmsgpack and struct. Package interpreter uses it. No function does I/O.
 //
 // Scripts share the libraries, so each table is read-only. A function that changes a table must call State.Writable.
 package lualib
@@ -22,7 +22,7 @@ const (
 )
 
 // missingGlobals exist in some version of Redis.
-var missingGlobals = strings.Fields("cmsgpack struct os load getfenv setfenv collectgarbage gcinfo newproxy")
+var missingGlobals = strings.Fields("os load getfenv setfenv collectgarbage gcinfo newproxy")
 
 // Functions are the functions of a library, by name.
 type Functions map[string]func(lua.Call) []lua.Value
@@ -62,7 +62,7 @@ func NewEnvironment() *Environment {
 	e := &Environment{Globals: baseLibrary(), stringMeta: &lua.Table{IsReadOnly: true}}
 	for name, v := range map[string]lua.Value{
 		"_G": e.Globals, "_VERSION": "Lua 5.1", "string": stringLibrary(), "table": tableLibrary(), "math": mathLibrary(&e.random),
-		"coroutine": coroutineLibrary(), "bit": bitLibrary(), "cjson": jsonLibrary(),
+		"coroutine": coroutineLibrary(), "bit": bitLibrary(), "cjson": jsonLibrary(), "cmsgpack": msgpackLibrary(), "struct": structLibrary(),
 	} {
 		e.Globals.Set(name, v)
 	}

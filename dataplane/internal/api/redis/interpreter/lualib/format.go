@@ -125,10 +125,7 @@ func (d directive) withPrecision(digits string) string {
 var bases = map[byte]int{'o': 8, 'u': 10, 'x': 16}
 
 func (d directive) unsigned(number float64) string {
-	n := uint64(lua.Truncate(number))
-	if number >= 1<<63 {
-		n = uint64(lua.Truncate(number-1<<63)) + 1<<63
-	}
+	n := toUnsigned(number)
 	digits := d.withPrecision(strconv.FormatUint(n, bases[d.verb]))
 	prefix := ""
 	switch {
@@ -173,4 +170,13 @@ func (d directive) pad(prefix, text string, allowsZeros bool) string {
 		return prefix + strings.Repeat("0", missing) + text
 	}
 	return strings.Repeat(" ", missing) + prefix + text
+}
+
+// toUnsigned converts as C does on amd64.
+func toUnsigned(n float64) uint64 {
+	const highBit = 1 << 63
+	if n >= highBit {
+		return uint64(lua.Truncate(n-highBit)) ^ highBit
+	}
+	return uint64(lua.Truncate(n))
 }
