@@ -73,17 +73,25 @@ func planMemoryUsage(r invocation) (plan, error) {
 	}), nil
 }
 
-func planRename(invocation) (plan, error) {
+// planRename parses RENAME and RENAMENX.
+func planRename(r invocation) (plan, error) {
+	mayReplace := r.name == "rename"
 	return modifying(func(v []*value) resp.Reply {
 		from, to := v[0], v[1]
 		if !from.exists {
 			return resp.Error("ERR no such key")
+		}
+		if to.exists && !mayReplace {
+			return resp.Int(0)
 		}
 		if from != to {
 			to.setData(from.data)
 			to.setTTL(from.ttl)
 			to.format = from.format
 			from.remove()
+		}
+		if !mayReplace {
+			return resp.Int(1)
 		}
 		return resp.OK
 	}), nil

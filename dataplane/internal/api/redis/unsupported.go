@@ -111,8 +111,8 @@ var featureOf = func() map[string]string {
 }()
 
 // otherMissingCommands has the further commands of Redis that the metrics and the status know by name.
-var otherMissingCommands = strings.Fields("bgrewriteaof bgsave copy delex dump failover hgetdel lcs lmpop migrate monitor move msetex object psync " +
-	"randomkey renamenx replconf replicaof restore save script shutdown slaveof sort sort_ro substr swapdb sync")
+var otherMissingCommands = strings.Fields("bgrewriteaof bgsave copy delex dump failover hgetdel lmpop migrate monitor move msetex object psync " +
+	"randomkey replconf replicaof restore save script shutdown slaveof sort sort_ro swapdb sync")
 
 // missingFeatures has the commands of Redis that Holdfast rejects with a reason.
 var missingFeatures = map[string]string{

@@ -1,0 +1,123 @@
+package redis
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// maxSubsequenceCells limits the product of the two lengths in LCS, which its time and memory follow.
+const maxSubsequenceCells = 1 << 20
+
+// subsequenceOptions are the options of LCS.
+type subsequenceOptions struct {
+	wantsLength, wantsRanges, wantsRangeLengths bool
+
+	minRangeLength int64
+}
+
+func parseSubsequenceOptions(args [][]byte) (o subsequenceOptions, err error) {
+	for i := 0; i < len(args) && err == nil; i++ {
+		switch {
+		case is(args[i], "len"):
+			o.wantsLength = true
+		case is(args[i], "idx"):
+			o.wantsRanges = true
+		case is(args[i], "withmatchlen"):
+			o.wantsRangeLengths = true
+		case is(args[i], "minmatchlen") && i+1 < len(args):
+			i++
+			o.minRangeLength, err = parseInt(args[i])
+		default:
+			err = errSyntax
+		}
+	}
+	if err == nil && o.wantsLength && o.wantsRanges {
+		err = replyError("ERR If you want both the length and indexes, please just use IDX.")
+	}
+	return o, err
+}
+
+func planLCS(r invocation) (plan, error) {
+	o, err := parseSubsequenceOptions(r.args[3:])
+	p := reading(func(v []*value) resp.Reply {
+		a, b := v[0].data, v[1].data
+		switch {
+		case v[0].format.IsCollection() || v[1].format.IsCollection():
+			return resp.Error("ERR The specified keys must contain string values")
+		case err != nil: // Redis checks the types first
+			return replyFor(err)
+		case int64(len(a))*int64(len(b)) > maxSubsequenceCells:
+			return overLimit(fmt.Sprintf("the product of the two lengths may be %d; compare longer values in the client", maxSubsequenceCells)).reply()
+		}
+		return o.reply(a, commonRanges(a, b))
+	})
+	p.growth = 2 * maxSubsequenceCells
+	return p, nil
+}
+
+// commonRange is a part of two strings that has the same bytes.
+type commonRange struct{ inA, inB, length int }
+
+// commonRanges returns a longest common subsequence, from its end. Of several, it returns the one that Redis does.
+// See Wagner and Fischer, "The String-to-String Correction Problem", 1974.
+func commonRanges(a, b []byte) (ranges []commonRange) {
+	lengths := make([]uint16, len(a)*len(b))
+	lengthUpTo := func(i, j int) uint16 {
+		if i < 0 || j < 0 {
+			return 0
+		}
+		return lengths[i*len(b)+j]
+	}
+	for i := range a {
+		for j := range b {
+			length := max(lengthUpTo(i-1, j), lengthUpTo(i, j-1))
+			if a[i] == b[j] {
+				length = lengthUpTo(i-1, j-1) + 1
+			}
+			lengths[i*len(b)+j] = length
+		}
+	}
+	for i, j := len(a)-1, len(b)-1; i >= 0 && j >= 0; {
+		length := 0
+		for i >= 0 && j >= 0 && a[i] == b[j] {
+			length++
+			i--
+			j--
+		}
+		switch {
+		case length > 0:
+			ranges = append(ranges, commonRange{inA: i + 1, inB: j + 1, length: length})
+		case lengthUpTo(i-1, j) > lengthUpTo(i, j-1):
+			i--
+		default:
+			j--
+		}
+	}
+	return ranges
+}
+
+func (o subsequenceOptions) reply(a []byte, ranges []commonRange) resp.Reply {
+	var common []byte
+	for _, r := range slices.Backward(ranges) {
+		common = append(common, a[r.inA:r.inA+r.length]...)
+	}
+	if o.wantsLength {
+		return resp.Int(len(common))
+	}
+	if !o.wantsRanges {
+		return resp.Bytes(common)
+	}
+	var matches []resp.Reply
+	for _, r := range ranges {
+		match := []resp.Reply{resp.Array(resp.Int(r.inA), resp.Int(r.inA+r.length-1)), resp.Array(resp.Int(r.inB), resp.Int(r.inB+r.length-1))}
+		if o.wantsRangeLengths {
+			match = append(match, resp.Int(r.length))
+		}
+		if int64(r.length) >= o.minRangeLength {
+			matches = append(matches, resp.Array(match...))
+		}
+	}
+	return resp.Map(resp.Text("matches"), resp.Array(matches...), resp.Text("len"), resp.Int(len(common)))
+}
