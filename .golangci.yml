@@ -156,6 +156,7 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/coordinator/access
             - github.com/holdfast-io/holdfast/coordinator/ops
+            - github.com/holdfast-io/holdfast/dataplane/collection$
             - github.com/holdfast-io/holdfast/dataplane/internal/api
             - github.com/holdfast-io/holdfast/dataplane/internal/kv
             - github.com/holdfast-io/holdfast/dataplane/internal/metrics

@@ -359,10 +359,12 @@ func ParseETag(s string) (ETag, error) {
 // the formats of collections.
 type Format string
 
-// These are the formats of the hashes and lists of Redis clients.
+// These are the formats of the collections of Redis clients. Sets and sorted sets need cluster version 3.
 const (
-	HashFormat Format = "application/vnd.holdfast.hash+json"
-	ListFormat Format = "application/vnd.holdfast.list+json"
+	HashFormat      Format = "application/vnd.holdfast.hash+json"
+	ListFormat      Format = "application/vnd.holdfast.list+json"
+	SetFormat       Format = "application/vnd.holdfast.set+json"
+	SortedSetFormat Format = "application/vnd.holdfast.zset+json"
 )
 
 // IsCollection reports whether the value is a hash or a list.

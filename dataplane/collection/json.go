@@ -1,0 +1,176 @@
+package collection
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"unicode/utf8"
+)
+
+// TooLargeError means that the JSON of a collection exceeds a limit.
+type TooLargeError struct {
+	Type  Type
+	Limit int // in bytes
+}
+
+// Error implements error.
+func (e *TooLargeError) Error() string {
+	return fmt.Sprintf("a %s may have %d bytes as JSON; split it over several keys", e.Type.Noun(), e.Limit)
+}
+
+// MalformedError means that a value has the content type of a collection, but not its JSON.
+type MalformedError struct{ Type Type }
+
+// Error implements error.
+func (e *MalformedError) Error() string {
+	return fmt.Sprintf("the value has the content type of a %s, but is no JSON %s; replace or delete it", e.Type.Noun(), types[e.Type].shape)
+}
+
+// Decode returns the collection in a value, which may have any bytes. The collection keeps data, and never changes it.
+// The error is a *TooLargeError or a *MalformedError.
+func Decode(t Type, data []byte) (*Collection, error) {
+	if len(data) > MaxBytes {
+		return nil, &TooLargeError{t, MaxBytes}
+	}
+	const room = 4 // most commands add fewer elements
+	c := &Collection{typ: t, decoded: data, elements: make([]element, 0, mostElements(t, data)+room)}
+	if !utf8.Valid(data) || !c.parse() {
+		return nil, &MalformedError{t}
+	}
+	if t == SortedSet && !slices.IsSortedFunc(c.elements, c.compare) { // JSON libraries reorder an object
+		slices.SortFunc(c.elements, c.compare)
+	}
+	if t != List && !c.buildIndex() {
+		return nil, &MalformedError{t}
+	}
+	return c, nil
+}
+
+// DecodedSize returns how many bytes Decode allocates for the elements of a value, without copies of their strings.
+// That can be eight times the size of the JSON.
+func DecodedSize(t Type, data []byte) int {
+	const elementBytes, slotBytes = 24, 4
+	if len(data) > MaxBytes {
+		return 0
+	}
+	n := mostElements(t, data)
+	if t == List {
+		return n * elementBytes
+	}
+	return n*elementBytes + indexSlots(n)*slotBytes
+}
+
+// mostElements returns an upper bound for the number of elements. Strings may have quotes and commas too.
+func mostElements(t Type, data []byte) int {
+	n := bytes.Count(data, []byte{'"'}) / 2
+	if t.isObject() {
+		n /= 2
+	}
+	return min(n, bytes.Count(data, []byte{','})+1)
+}
+
+// parse validates and splits the JSON in one pass. It reports whether the JSON is valid.
+func (c *Collection) parse() bool {
+	data := c.decoded
+	i, ok := skip(data, 0, types[c.typ].open)
+	if !ok {
+		return false
+	}
+	for hasMore := i < len(data) && data[i] == '"'; hasMore; {
+		if i, ok = c.parseElement(i); !ok {
+			return false
+		}
+		i, hasMore = skip(data, i, ',')
+	}
+	i, ok = skip(data, i, types[c.typ].close)
+	return ok && i == len(data)
+}
+
+// parseElement appends the element that begins at an offset, and returns its end.
+func (c *Collection) parseElement(start int) (end int, ok bool) {
+	data := c.decoded
+	end, hasEscapes := scanString(data, start)
+	if end == 0 {
+		return 0, false
+	}
+	e := element{name: span{uint32(start + 1), uint32(end - 1)}}
+	if c.typ != List && (hasEscapes || hasBinaryPrefix(data[start+1:end])) {
+		e.name = c.extend(appendUnquoted(c.added, data[start:end]))
+	}
+	if c.typ.isObject() {
+		second, ok := skip(data, end, ':')
+		if end, hasEscapes = scanString(data, second); !ok || end == 0 {
+			return 0, false
+		}
+		if c.typ == SortedSet {
+			text := data[second+1 : end-1]
+			if hasEscapes {
+				text = appendUnescaped(nil, data[second:end])
+			}
+			if e.score, ok = ParseScore(text); !ok {
+				return 0, false
+			}
+		}
+	}
+	e.json = span{uint32(start), uint32(end)}
+	c.elements = append(c.elements, e)
+	return end, true
+}
+
+// skip returns the offset after a delimiter and the whitespace around it, and whether the delimiter is there.
+func skip(data []byte, i int, delimiter byte) (next int, ok bool) {
+	for ; i < len(data); i++ {
+		switch c := data[i]; {
+		case c == delimiter && !ok:
+			ok = true
+		case c > ' ' || (c != ' ' && c != '\n' && c != '\r' && c != '\t'):
+			return i, ok
+		}
+	}
+	return i, ok
+}
+
+// Encode returns the JSON, or a *TooLargeError if that has more than limit bytes. It copies the JSON of unchanged
+// elements.
+func (c *Collection) Encode(limit int) ([]byte, error) {
+	limit = min(limit, MaxBytes)
+	least := 1
+	unknown := 0 // this many elements have no JSON yet
+	for _, e := range c.elements {
+		least += max(e.json.size(), e.name.size()) + 1
+		if e.json.size() == 0 {
+			unknown++
+		}
+	}
+	if least > limit {
+		return nil, &TooLargeError{c.typ, limit}
+	}
+	c.Sort()
+	const quotesAndScore = 32
+	out := append(make([]byte, 0, min(least+unknown*quotesAndScore, limit)), types[c.typ].open)
+	for i, e := range c.elements {
+		if i > 0 {
+			out = append(out, ',')
+		}
+		out = c.appendElement(out, e)
+	}
+	out = append(out, types[c.typ].close)
+	if len(out) > limit {
+		return nil, &TooLargeError{c.typ, limit}
+	}
+	return out, nil
+}
+
+func (c *Collection) appendElement(out []byte, e element) []byte {
+	if e.json.size() > 0 {
+		return append(out, c.bytes(e.json)...)
+	}
+	out = appendQuoted(out, c.bytes(e.name))
+	switch {
+	case c.typ == Set:
+		return out
+	case e.score == 0: // Redis stores -0 as 0
+		return append(out, `:"0"`...)
+	}
+	return append(AppendScore(append(out, `:"`...), e.score), '"')
+}

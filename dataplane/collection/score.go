@@ -1,0 +1,73 @@
+package collection
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"strconv"
+)
+
+// ParseScore parses a score as Valkey does: a decimal number, or an infinity. It rejects NaN, and a number that is too
+// large or too small for a float64.
+func ParseScore(text []byte) (score float64, ok bool) {
+	if n, ok := parseDigits(text); ok {
+		return float64(n), true
+	}
+	score, ok = ParseBound(text)
+	switch {
+	case math.IsInf(score, 0):
+		return score, ok && bytes.ContainsAny(text, "iI")
+	case score == 0:
+		rest := bytes.TrimLeft(text, "+-.0")
+		return score, ok && (len(rest) == 0 || rest[0] == 'e' || rest[0] == 'E')
+	}
+	return score, ok
+}
+
+// ParseBound is ParseScore for the bound of a range. It rounds a number that is too large or too small.
+func ParseBound(text []byte) (bound float64, ok bool) {
+	for _, c := range text {
+		if c == '_' || c == 'x' || c == 'X' { // these are valid in Go
+			return 0, false
+		}
+	}
+	bound, err := strconv.ParseFloat(string(text), 64)
+	return bound, (err == nil || errors.Is(err, strconv.ErrRange)) && !math.IsNaN(bound)
+}
+
+// parseDigits parses the most common scores, such as timestamps, faster than strconv.
+func parseDigits(text []byte) (n int64, ok bool) {
+	if len(text) == 0 || len(text) > 18 {
+		return 0, false
+	}
+	for _, c := range text {
+		if c-'0' > 9 {
+			return 0, false
+		}
+		n = 10*n + int64(c-'0')
+	}
+	return n, true
+}
+
+// AppendScore appends the fewest digits that give the same score again. It uses an exponent where Valkey does.
+func AppendScore(out []byte, score float64) []byte {
+	switch {
+	case math.IsNaN(score):
+		return append(out, "nan"...)
+	case math.IsInf(score, 1):
+		return append(out, "inf"...)
+	case math.IsInf(score, -1):
+		return append(out, "-inf"...)
+	case score != 0 && score == math.Trunc(score) && math.Abs(score) <= 1<<62:
+		return strconv.AppendInt(out, int64(score), 10)
+	}
+	mantissa, text, _ := bytes.Cut(strconv.AppendFloat(make([]byte, 0, 32), score, 'e', -1, 64), []byte{'e'})
+	exponent, _ := strconv.Atoi(string(text))
+	_, fraction, _ := bytes.Cut(mantissa, []byte{'.'})
+	zeros := exponent - len(fraction) // without an exponent, this many zeros follow the digits; negative for decimals
+	if (-7 < zeros && zeros < 8) || (zeros < 0 && -4 < exponent && exponent < 4) {
+		return strconv.AppendFloat(out, score, 'f', -1, 64)
+	}
+	out = append(append(out, mantissa...), 'e', text[0])
+	return append(out, bytes.TrimLeft(text[1:], "0")...)
+}

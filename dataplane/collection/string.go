@@ -1,0 +1,124 @@
+package collection
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"math/bits"
+	"strings"
+	"unicode/utf8"
+)
+
+// binaryPrefix begins the JSON string for bytes that are not text.
+const binaryPrefix = "base64:"
+
+// In JSON, a backslash and one of escapeLetters stand for the byte at the same index of escapedBytes.
+const escapeLetters, escapedBytes = `"\nrt/bf`, "\"\\\n\r\t/\b\f"
+
+func hasBinaryPrefix(text []byte) bool {
+	return len(text) >= len(binaryPrefix) && string(text[:len(binaryPrefix)]) == binaryPrefix
+}
+
+func isText(data []byte) bool {
+	return utf8.Valid(data) && !bytes.ContainsFunc(data, func(r rune) bool { return r < ' ' && r != '\n' && r != '\r' && r != '\t' })
+}
+
+// appendQuoted appends the JSON string for any bytes.
+func appendQuoted(out, data []byte) []byte {
+	out = append(out, '"')
+	if !isText(data) || hasBinaryPrefix(data) {
+		return append(base64.StdEncoding.AppendEncode(append(out, binaryPrefix...), data), '"')
+	}
+	for {
+		i := nextSpecial(data, 0)
+		out = append(out, data[:i]...)
+		if i == len(data) {
+			return append(out, '"')
+		}
+		out = append(out, '\\', escapeLetters[strings.IndexByte(escapedBytes, data[i])])
+		data = data[i+1:]
+	}
+}
+
+// appendUnquoted appends the bytes for which a valid JSON string stands. Invalid Base64 stands for itself.
+func appendUnquoted(out, quoted []byte) []byte {
+	start := len(out)
+	out = appendUnescaped(out, quoted)
+	if !hasBinaryPrefix(out[start:]) {
+		return out
+	}
+	both, err := base64.StdEncoding.AppendDecode(out, out[start+len(binaryPrefix):])
+	if err != nil {
+		return out
+	}
+	return append(out[:start], both[len(out):]...)
+}
+
+// appendUnescaped appends the text of a valid JSON string.
+func appendUnescaped(out, quoted []byte) []byte {
+	start := len(out)
+	rest := quoted[1 : len(quoted)-1]
+	for {
+		before, after, found := bytes.Cut(rest, []byte{'\\'})
+		out = append(out, before...)
+		if !found {
+			return out
+		}
+		if after[0] == 'u' { // only other writers use this escape
+			var text string
+			_ = json.Unmarshal(quoted, &text) // the string is valid
+			return append(out[:start], text...)
+		}
+		out = append(out, escapedBytes[strings.IndexByte(escapeLetters, after[0])])
+		rest = after[1:]
+	}
+}
+
+// scanString returns the end of the JSON string that begins at an offset, or 0 if there is no valid one. It does not
+// check the UTF-8.
+func scanString(data []byte, i int) (end int, hasEscapes bool) {
+	if i >= len(data) || data[i] != '"' {
+		return 0, false
+	}
+	for i = nextSpecial(data, i+1); i < len(data); i = nextSpecial(data, i+2) {
+		if data[i] == '"' {
+			return i + 1, hasEscapes
+		}
+		if !isEscape(data[i:]) {
+			break
+		}
+		hasEscapes = true
+	}
+	return 0, false
+}
+
+// isEscape reports whether data begins with a valid escape.
+func isEscape(data []byte) bool {
+	if len(data) < 2 || data[0] != '\\' {
+		return false
+	}
+	if data[1] == 'u' {
+		return len(data) >= 6 && len(bytes.TrimLeft(data[2:6], "0123456789abcdefABCDEF")) == 0
+	}
+	return strings.IndexByte(escapeLetters, data[1]) >= 0
+}
+
+// nextSpecial returns the offset of the next quote, backslash or control character, or len(data).
+//
+// It tests eight bytes at a time. A subtraction sets the high bit of each byte that is below the subtrahend. Its borrow
+// may also set those of later bytes, which does not change the first.
+func nextSpecial(data []byte, i int) int {
+	const ones, highBits = 0x0101010101010101, 0x8080808080808080
+	for ; i+8 <= len(data); i += 8 {
+		w := binary.LittleEndian.Uint64(data[i:])
+		below := (w - ones*' ') | ((w ^ ones*'"') - ones) | ((w ^ ones*'\\') - ones)
+		if found := below &^ w & highBits; found != 0 {
+			return i + bits.TrailingZeros64(found)/8
+		}
+	}
+	for i < len(data) && data[i] >= ' ' && data[i] != '"' && data[i] != '\\' {
+		i++
+	}
+	return i
+}
