@@ -139,7 +139,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// The values of a release stay readable, and other programs parse them.
+// The values of a release stay readable, and applications parse them.
 func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
 	hash, list, set, sorted := New(Hash), New(List), New(Set), New(SortedSet)
