@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +17,7 @@ import (
 )
 
 type certCommand struct {
-	CreateCA          certCreateCACommand          `cmd:"" name:"create-ca" help:"Create a certificate authority (CA)."`
+	CreateCA          certCreateCACommand          `cmd:"" name:"create-ca" help:"Create a certificate authority (CA), to replace that of a cluster. holdfast bundle create makes the first one."`
 	CreateNode        certCreateNodeCommand        `cmd:"" help:"Create the certificate of a data node, or of a server that uses the cluster library."`
 	CreateCoordinator certCreateCoordinatorCommand `cmd:"" help:"Create the certificate of a coordinator."`
 	CreateClient      certCreateClientCommand      `cmd:"" help:"Create the certificate of a client."`
@@ -46,8 +48,8 @@ func (c *certCreateCACommand) Run(t *terminal) error {
 // certFlags are the flags of the commands that sign a certificate.
 type certFlags struct {
 	CertsDir    directory     `required:"" env:"-" placeholder:"DIR" help:"Directory for the certificate, its key and ca.crt. It is created if it does not exist."`
-	CAKey       directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir" help:"Key of the CA. Its certificate must be in ca.crt beside it, or in --certs-dir."`
-	ClusterName string        `placeholder:"NAME" computed:"the name given to create-ca" help:"Name of the cluster."`
+	CAKey       directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir, or that of the user's cluster" help:"Key of the CA. Its certificate must be in ca.crt beside it, or in --certs-dir."`
+	ClusterName string        `placeholder:"NAME" computed:"the name in the CA's certificate" help:"Name of the cluster."`
 	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificate expires."`
 	Overwrite   bool          `env:"-" help:"Replace the certificate that is in --certs-dir. A running server takes the new one within 10 seconds."`
 }
@@ -55,7 +57,11 @@ type certFlags struct {
 // create signs a certificate and writes it.
 func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []string) error {
 	dir := string(f.CertsDir)
-	a, err := ca.Open(cmp.Or(string(f.CAKey), filepath.Join(dir, certs.CAKeyFile)), dir)
+	key, err := f.caKey(t)
+	if err != nil {
+		return usageError(err)
+	}
+	a, err := ca.Open(key, dir)
 	if err != nil {
 		return usageError(err)
 	}
@@ -66,6 +72,23 @@ func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []str
 	}
 	_, err = fmt.Fprintf(t.out, "Created %s for %s.\n", path, identity)
 	return err
+}
+
+// caKey returns the path of the key that signs.
+func (f certFlags) caKey(t *terminal) (string, error) {
+	beside := filepath.Join(string(f.CertsDir), certs.CAKeyFile)
+	_, notBeside := os.Stat(beside)
+	names := t.clusterNames()
+	if f.ClusterName != "" {
+		names = slices.DeleteFunc(names, func(name string) bool { return name != f.ClusterName })
+	}
+	switch {
+	case f.CAKey != "" || notBeside == nil || len(names) == 0:
+		return cmp.Or(string(f.CAKey), beside), nil
+	case len(names) > 1:
+		return "", fmt.Errorf("this user has the clusters %s: choose one with --cluster-name", strings.Join(names, ", "))
+	}
+	return filepath.Join(t.configDir, names[0], certs.CAKeyFile), nil
 }
 
 // certHosts are the hosts of a server's certificate.

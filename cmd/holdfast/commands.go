@@ -21,6 +21,7 @@ type commandLine struct {
 	Txn    txnCommand    `cmd:"" help:"Check and change several keys atomically."`
 	Locate locateCommand `cmd:"" help:"Show the partition of a key, and its nodes."`
 
+	Bundle      bundleCommand      `cmd:"" help:"Set up a secure cluster, add machines, or renew their certificates."`
 	Coordinator coordinatorCommand `cmd:"" help:"Run a coordinator. A cluster has three."`
 	Node        nodeCommand        `cmd:"" help:"Run a data node."`
 	WaitReady   waitReadyCommand   `cmd:"" help:"Wait until servers are in sync, ready or started."`

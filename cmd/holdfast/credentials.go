@@ -18,9 +18,12 @@ const tokenVariable = "HOLDFAST_TOKEN"
 
 // credentialFlags say who the user of a client command is.
 type credentialFlags struct {
+	Cluster   string    `placeholder:"NAME" computed:"the user's only cluster, or this machine's" help:"Cluster of holdfast bundle. It supplies --server and --certs-dir."`
 	CertsDir  directory `placeholder:"DIR" help:"Directory with ca.crt, for servers with certificates. The command presents client.crt, if the directory has it."`
 	TokenFile directory `placeholder:"FILE" computed:"HOLDFAST_TOKEN" help:"File with the token to send, for servers with certificates. Without it, the token in HOLDFAST_TOKEN is sent."`
 }
+
+func (f credentialFlags) credentialOptions() credentialFlags { return f }
 
 // credentials let a command verify servers and authenticate to them.
 type credentials struct {
@@ -65,16 +68,16 @@ func (c *credentials) keepAlive() (_ *credentials, release func()) {
 	return kept, func() {}
 }
 
-// openCredentials reads the token and the certificates. The caller closes the credentials.
-func (f credentialFlags) openCredentials(transport http.RoundTripper) (*credentials, error) {
+// openCredentials reads the token, and the certificates of identity. The caller closes the credentials.
+func (f credentialFlags) openCredentials(transport http.RoundTripper, identity certs.Config) (*credentials, error) {
 	token, err := newToken(string(f.TokenFile))
 	if err != nil {
 		return nil, err
 	}
-	if f.CertsDir == "" {
+	if identity.Dir == "" {
 		return credentialsWith(nil, token, transport), nil
 	}
-	certificates, err := certs.Open(certs.Config{Dir: string(f.CertsDir), Role: certs.Client})
+	certificates, err := certs.Open(identity)
 	if err != nil {
 		return nil, fmt.Errorf("--certs-dir: %w", err)
 	}

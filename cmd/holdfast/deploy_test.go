@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
+	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
 	"github.com/holdfast-io/holdfast/transport"
 )
 
@@ -171,7 +173,7 @@ func TestComposeFile(t *testing.T) {
 	}
 }
 
-// The units' command lines are valid with the packaged configuration file, and the node's unit fits
+// The units' command lines are valid with a bundle's configuration file, and the node's unit fits
 // its exit codes and its shutdown.
 func TestSystemdUnits(t *testing.T) {
 	t.Parallel()
@@ -183,9 +185,10 @@ func TestSystemdUnits(t *testing.T) {
 		}
 		return m[1]
 	}
+	machine := newComputer(t, "shop 10.0.0.1").asMachine(t, "shop-n1.tar")
 	parse := func(server string) *commandLine {
 		t.Helper()
-		line, err := parseArgs(t, strings.Fields(strings.Replace(setting(server, "ExecStart"), "/etc/holdfast/", deployDir+"systemd/", 1))[1:]...)
+		line, err := parseArgs(t, strings.Fields(strings.Replace(setting(server, "ExecStart"), bundle.MachineDir, filepath.Join(machine.root, "etc"), 1))[1:]...)
 		if err != nil {
 			t.Fatal(err)
 		}

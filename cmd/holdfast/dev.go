@@ -74,7 +74,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 	}
 	config := devcluster.Config{OpenRepository: openRepository, Dir: dir, Layout: layout, Logger: logs.Logger, NewRegistry: newRegistry, Secure: c.Secure, Redis: true, RedisPort: c.RedisPort}
 	config.AllowedOrigins = c.AllowedOrigins
-	guide := devGuide{Layout: layout, dir: dir, isTemporary: isTemporary, origins: c.AllowedOrigins}
+	guide := devGuide{Layout: layout, dir: dir, isTemporary: isTemporary, origins: c.AllowedOrigins, clusters: t.clusterNames()}
 	if c.Secure {
 		if guide.clientDir, err = devcluster.CreateCertificates(dir, layout); err != nil {
 			return err
@@ -169,6 +169,7 @@ type devGuide struct {
 	clientDir   string   // certificates for clients; "" without TLS
 	redis       []string // an address for each node
 	origins     []string // the value of --allowed-origins
+	clusters    []string // the user's clusters of holdfast bundle
 }
 
 // print prints the servers' addresses, and commands to try.
@@ -213,6 +214,9 @@ func (g devGuide) print(w io.Writer) {
 	fmt.Fprintf(w, "  %s -p %s get greeting\n", redisCLI, port)
 	if g.clientDir != "" {
 		fmt.Fprintf(w, "\nFor holdfast commands in another terminal:\n\n  export HOLDFAST_CERTS_DIR=%s\n\nholdfast token create --role admin creates a token for other clients.\n", g.clientDir)
+	}
+	if len(g.clusters) > 0 {
+		fmt.Fprintf(w, "\nThis user also has %s. So that holdfast commands in another terminal mean this cluster:\n\n  export HOLDFAST_SERVER=%s\n", strings.Join(g.clusters, ", "), g.Nodes[0].HTTP)
 	}
 	fmt.Fprintln(w, "\nPress Ctrl-C to stop.")
 }

@@ -15,7 +15,7 @@ import (
 
 // nodeSetFlags select the nodes that a command asks.
 type nodeSetFlags struct {
-	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" default:"127.0.0.1:7070" help:"Nodes to ask. compact and quarantine empty work only on the node's own machine."`
+	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" each:"" default:"127.0.0.1:7070" help:"Nodes to ask. compact and quarantine empty work only on the node's own machine."`
 	All     bool          `env:"-" help:"Ask every node of the cluster."`
 	Timeout time.Duration `placeholder:"DURATION" default:"30m" help:"Longest wait for all nodes together."`
 	outputFlags

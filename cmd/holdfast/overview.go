@@ -16,6 +16,7 @@ var overview = []struct {
 }{
 	{"Servers", []overviewRow{
 		{"dev", "Run a whole cluster in this process. Start here."},
+		{"bundle", "Set up a secure cluster, or add a machine."},
 		{"coordinator, node", "Run a coordinator or a data node."},
 		{"wait-ready", "Wait until servers are in sync, ready or started."},
 	}},

@@ -18,6 +18,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -32,7 +33,10 @@ func run(args []string, in io.Reader, out, errOut io.Writer) (code int) {
 		<-ctx.Done()
 		stop()
 	}()
-	return runCommand(ctx, &terminal{in: in, out: out, err: errOut, args: args}, nil)
+	return runCommand(ctx, &terminal{
+		in: in, out: out, err: errOut, args: args,
+		configDir: userConfigDir(), machineDir: bundle.MachineDir, acceptsConnections: acceptsConnections,
+	}, nil)
 }
 
 // runCommand runs a command until it finishes or ctx is done, and returns the exit code. transport replaces the
@@ -87,8 +91,13 @@ func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
 // context, the terminal, and for a command with serverFlags a client.
 func runParsed(ctx context.Context, t *terminal, parsed *kong.Context, transport http.RoundTripper) error {
 	command := parsed.Selected().Target.Addr().Interface()
+	var chosen target
 	if flags, ok := command.(withCredentialFlags); ok {
-		own, err := flags.openCredentials(transport)
+		var err error
+		if chosen, err = applyTarget(ctx, t, parsed, flags.credentialOptions()); err != nil {
+			return err
+		}
+		own, err := flags.credentialOptions().openCredentials(transport, chosen.identity)
 		if err != nil {
 			return usageError(err)
 		}
@@ -104,12 +113,12 @@ func runParsed(ctx context.Context, t *terminal, parsed *kong.Context, transport
 		parsed.Bind(server)
 	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
-	return parsed.Run(t)
+	return chosen.explain(parsed.Run(t))
 }
 
 // withCredentialFlags is a command that embeds credentialFlags.
 type withCredentialFlags interface {
-	openCredentials(transport http.RoundTripper) (*credentials, error)
+	credentialOptions() credentialFlags
 }
 
 // withServerFlags is a command that embeds serverFlags.

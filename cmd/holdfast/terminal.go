@@ -22,6 +22,11 @@ type terminal struct {
 	args     []string // the command line
 
 	ignoredFlags []error // a server logs them as warnings
+
+	// Only run sets these fields, so a test in the process finds nothing of its real user and machine.
+	configDir          string // the directory with the user's clusters
+	machineDir         string // the directory with the configuration of this machine's servers
+	acceptsConnections func(ctx context.Context, address string) bool
 }
 
 // errInterrupted says that a signal came while the command waited for input.

@@ -1,5 +1,5 @@
 // Package ca creates certificates for package certs: those of a certificate authority, and those
-// that the CA signs. The command holdfast cert, holdfast dev and tests use the package. Servers
+// that the CA signs. The commands holdfast bundle, cert and dev, and tests use the package. Servers
 // never do, because whoever has the CA's key can add nodes to the cluster.
 //
 // This package is not a supported API: it may change in any release.
@@ -71,6 +71,17 @@ func (a *CA) Cluster() string {
 		return a.certificate.Subject.CommonName
 	}
 	return ""
+}
+
+// CertificatePEM returns the CA's certificate, as in ca.crt.
+func (a *CA) CertificatePEM() []byte { return encodeCertificate(a.certificate) }
+
+// KeyPEM returns the CA's key, as in ca.key.
+func (a *CA) KeyPEM() ([]byte, error) { return encodeKey(a.key) }
+
+// IsIn reports whether the content of a ca.crt has this CA.
+func (a *CA) IsIn(text []byte) bool {
+	return findKey(text, a.certificate.RawSubjectPublicKeyInfo) != nil
 }
 
 // Issue returns a new certificate and its key, both in PEM format. hosts are the host names and IP

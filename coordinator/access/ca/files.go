@@ -32,14 +32,14 @@ func Create(keyFile, cluster string, lifetime time.Duration) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, err := encodeKey(a.key)
+	key, err := a.KeyPEM()
 	if err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(filepath.Dir(keyFile), 0o700); err != nil {
 		return nil, err
 	}
-	return a, errors.Join(writeFile(keyFile, key), writeFile(certificateFile, encodeCertificate(a.certificate)))
+	return a, errors.Join(writeFile(keyFile, key), writeFile(certificateFile, a.CertificatePEM()))
 }
 
 // certificateBeside returns the path of the certificate that belongs to a CA's key.
@@ -107,8 +107,8 @@ func (a *CA) Write(dir string, identity certs.Identity, hosts []string, lifetime
 	text, err := os.ReadFile(caFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		err = writeFile(caFile, encodeCertificate(a.certificate))
-	case err == nil && findKey(text, a.certificate.RawSubjectPublicKeyInfo) == nil:
+		err = writeFile(caFile, a.CertificatePEM())
+	case err == nil && !a.IsIn(text):
 		err = fmt.Errorf("%s does not have the CA that signs the new certificate: add its certificate to the file first", caFile)
 	}
 	if err != nil {

@@ -1,0 +1,273 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// defaultServer is the default of --server. holdfast dev listens there.
+const defaultServer = "127.0.0.1:7070"
+
+// showLog is the command that says why a machine's server does not run.
+const showLog = "journalctl -u 'holdfast-*' -n 20"
+
+// target has what a client command uses in place of --server and --certs-dir. The zero value leaves both flags alone.
+type target struct {
+	servers  []string
+	nodes    int          // the first servers are nodes
+	hosts    []string     // all known hosts of the cluster
+	identity certs.Config // Dir is "" without certificates
+	hint     string       // what to do if no server accepts a connection
+
+	hasDefault bool // one of the servers listens at defaultServer
+}
+
+// userConfigDir returns the directory with the user's clusters, or "". It is the same on all systems, so that
+// documents can name it.
+func userConfigDir() string {
+	base := cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(os.Getenv("HOME"), ".config"))
+	if !filepath.IsAbs(base) {
+		return ""
+	}
+	return filepath.Join(base, "holdfast")
+}
+
+// source says where the value of a flag comes from. A higher source overrides a lower one.
+type source int
+
+const (
+	fromDefault source = iota
+	fromFile
+	fromEnvironment
+	fromCommandLine
+)
+
+func sourceOf(parsed *kong.Context, flag *kong.Flag) source {
+	i := slices.IndexFunc(parsed.Path, func(p *kong.Path) bool { return p.Flag == flag })
+	switch {
+	case i >= 0 && !parsed.Path[i].Resolved:
+		return fromCommandLine
+	case slices.ContainsFunc(flag.Envs, func(name string) bool { return os.Getenv(name) != "" }):
+		return fromEnvironment
+	case i >= 0:
+		return fromFile
+	}
+	return fromDefault
+}
+
+// applyTarget chooses the cluster of a client command, and sets the command's --server. docs/operate/install.md
+// has the rules. A cluster that the user has not named gets a request only if the command can mean no other.
+func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f credentialFlags) (chosen target, err error) {
+	flags := map[string]*kong.Flag{}
+	for _, flag := range parsed.Flags() {
+		flags[flag.Name] = flag
+	}
+	server := flags["server"]
+	clusterSource := fromDefault
+	if f.Cluster != "" {
+		clusterSource = sourceOf(parsed, flags["cluster"])
+	}
+	overridesCluster := func(flag *kong.Flag) bool { return sourceOf(parsed, flag) >= max(clusterSource, fromFile) }
+	hasServer := overridesCluster(server)
+	hasCerts := overridesCluster(flags["certs-dir"])
+	switch {
+	case f.Cluster != "":
+		chosen, err = t.namedTarget(f.Cluster)
+	case hasServer && !hasCerts:
+		chosen = t.targetWithServer(server.Target.Interface().([]string))
+	case !hasServer && !hasCerts:
+		chosen, err = t.onlyTarget(ctx)
+	}
+	if err != nil {
+		return target{}, usageError(err)
+	}
+	if hasCerts {
+		chosen.identity = certs.Config{Dir: string(f.CertsDir), Role: certs.Client}
+	}
+	switch {
+	case hasServer:
+		chosen.hint = ""
+	case len(chosen.servers) == 0:
+		chosen.hint = "No server runs at " + defaultServer + ", the default. Name one with --server, choose a cluster of holdfast bundle with --cluster, or start holdfast dev."
+	case server.Tag.Has("each") && chosen.nodes > 0: // the command asks each server, not the first that responds
+		server.Target.Set(reflect.ValueOf(chosen.servers[:chosen.nodes]))
+	default:
+		server.Target.Set(reflect.ValueOf(chosen.servers))
+	}
+	return chosen, nil
+}
+
+func (t *terminal) clusterNames() []string {
+	if t.configDir == "" {
+		return nil
+	}
+	return bundle.Names(t.configDir)
+}
+
+// namedTarget returns one of the user's clusters.
+func (t *terminal) namedTarget(name string) (target, error) {
+	if names := t.clusterNames(); !slices.Contains(names, name) {
+		return target{}, fmt.Errorf("--cluster %s: this user has %s; holdfast bundle install %[1]s-admin.tar adds one", name, cmp.Or(strings.Join(names, ", "), "no clusters"))
+	}
+	dir := filepath.Join(t.configDir, name)
+	c, err := bundle.Load(dir)
+	if err != nil {
+		return target{}, err
+	}
+	chosen := target{identity: certs.Config{Dir: dir, Role: certs.Client}}
+	if k := c.Kubernetes; k != nil {
+		chosen.servers = []string{defaultServer}
+		chosen.hasDefault = true
+		chosen.hint = fmt.Sprintf("Cluster %s runs in Kubernetes. Forward its port: kubectl port-forward -n %s service/holdfast 7070", name, k.Namespace)
+		return chosen, nil
+	}
+	chosen.servers = append(bundle.Addresses(c.Nodes, bundle.NodePort), bundle.Addresses(c.Coordinators, bundle.CoordinatorPort)...)
+	chosen.nodes = len(c.Nodes)
+	chosen.hasDefault = slices.Contains(chosen.servers, defaultServer)
+	chosen.hosts = hostsOf(chosen.servers)
+	chosen.hint = fmt.Sprintf("The servers of cluster %s are in %s. Check that their bundles are installed, and that firewalls allow these ports.", name, filepath.Join(dir, bundle.ClusterFile))
+	return chosen, nil
+}
+
+// targetWithServer returns the only cluster that has the hosts of all servers. The hosts of holdfast dev belong to none.
+func (t *terminal) targetWithServer(servers []string) target {
+	hosts := hostsOf(servers)
+	isPlain := slices.ContainsFunc(servers, func(server string) bool { return strings.HasPrefix(server, "http://") })
+	if len(hosts) == 0 || isPlain || slices.Contains(hosts, "127.0.0.1") || slices.Contains(hosts, "localhost") {
+		return target{}
+	}
+	hasHosts := func(c target) bool {
+		return !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(c.hosts, host) })
+	}
+	var found []target
+	for _, name := range t.clusterNames() {
+		if c, err := t.namedTarget(name); err == nil && hasHosts(c) {
+			found = append(found, c)
+		}
+	}
+	if own, err := t.machineTarget(); len(found) == 0 && err == nil && hasHosts(own) {
+		return own
+	}
+	if len(found) != 1 {
+		return target{}
+	}
+	return found[0]
+}
+
+// hostsOf returns the hosts of the valid addresses.
+func hostsOf(servers []string) (hosts []string) {
+	for _, server := range servers {
+		address, _ := client.ParseServer(server, "https") // the command reports a wrong address
+		if u, err := url.Parse(address); err == nil && u.Host != "" {
+			hosts = append(hosts, strings.ToLower(u.Hostname()))
+		}
+	}
+	return hosts
+}
+
+// onlyTarget returns the user's only cluster, or else the servers of this machine.
+func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
+	own, err := t.machineTarget()
+	chosen := own
+	choice := "a command without flags may mean this machine's servers, or another one at " + defaultServer + ": name one with --server or HOLDFAST_SERVER"
+	switch names := t.clusterNames(); len(names) {
+	case 0:
+	case 1:
+		chosen, err = t.namedTarget(names[0])
+		choice = fmt.Sprintf("this user has the cluster %s, and another server runs at %s: set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%[2]s, or use their flags", names[0], defaultServer)
+	default:
+		return target{}, fmt.Errorf("this user has the clusters %s: choose one with --cluster or HOLDFAST_CLUSTER", strings.Join(names, ", "))
+	}
+	// A command that is meant for holdfast dev must not change a production cluster.
+	if len(chosen.servers) > 0 && !chosen.hasDefault && !own.hasDefault && t.acceptsConnections(ctx, defaultServer) {
+		return target{}, errors.New(choice)
+	}
+	return chosen, err
+}
+
+// acceptsConnections reports whether a process listens at a loopback address.
+func acceptsConnections(ctx context.Context, address string) bool {
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", address)
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil
+}
+
+// machineTarget returns the servers that systemd runs on this machine, if there are any.
+func (t *terminal) machineTarget() (target, error) {
+	if t.machineDir == "" {
+		return target{}, nil
+	}
+	path := filepath.Join(t.machineDir, bundle.ConfigFile)
+	text, err := os.ReadFile(path) //nolint:gosec // the path is a constant
+	if errors.Is(err, fs.ErrNotExist) {
+		return target{}, nil
+	}
+	var config bundle.Config
+	if err == nil {
+		config, err = bundle.DecodeConfig(text)
+	}
+	if err != nil {
+		return target{}, fmt.Errorf("find this machine's servers in %s: %w; or name one with --server", path, err)
+	}
+	own := targetOfConfig(config)
+	if own.identity.Dir == "" {
+		return own, nil
+	}
+	switch _, err := os.Stat(filepath.Join(own.identity.Dir, certs.CAFile)); {
+	case errors.Is(err, fs.ErrNotExist): // the package of release 0.2.0 has left its example
+		return target{}, nil
+	case errors.Is(err, fs.ErrPermission):
+		return own, fmt.Errorf("the certificates of this machine's servers are private: run the command as root, or install the administrator's bundle with holdfast bundle install %s-admin.tar", own.identity.Cluster)
+	}
+	return own, nil
+}
+
+// targetOfConfig returns a machine's servers. Commands present the certificate of the first one, which has the role viewer.
+func targetOfConfig(config bundle.Config) target {
+	own := target{hint: "This machine's servers do not run. For the reason, run: " + showLog}
+	add := func(s *bundle.ServerConfig, role certs.Role, port string) {
+		if len(own.servers) == 0 && s.CertsDir != "" {
+			own.identity = certs.Config{Dir: s.CertsDir, Cluster: s.ClusterName, Role: role, Name: s.ID}
+		}
+		own.servers = append(own.servers, cmp.Or(s.AdvertiseHTTPAddr, s.HTTPAddr, "127.0.0.1:"+port))
+	}
+	if config.Node != nil {
+		add(config.Node, certs.Node, bundle.NodePort)
+		own.nodes = 1
+		host, port, _ := net.SplitHostPort(cmp.Or(config.Node.HTTPAddr, defaultServer)) // the node reports a wrong address
+		own.hasDefault = port == bundle.NodePort && (isUnspecified(host) || host == "127.0.0.1" || host == "localhost")
+	}
+	if config.Coordinator != nil {
+		add(config.Coordinator, certs.Coordinator, bundle.CoordinatorPort)
+	}
+	own.hosts = hostsOf(own.servers)
+	return own
+}
+
+// explain adds the hint to an error of a connection attempt.
+func (c target) explain(err error) error {
+	var dial *net.OpError
+	if c.hint != "" && errors.As(err, &dial) && dial.Op == "dial" {
+		return fmt.Errorf("%w\n%s", err, c.hint)
+	}
+	return err
+}

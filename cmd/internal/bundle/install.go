@@ -1,0 +1,167 @@
+package bundle
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// Bundle is a checked bundle. It is for a machine if Config has a node, and otherwise for an administrator.
+type Bundle struct {
+	Cluster string // the cluster's name
+	Config  Config
+
+	files    archive
+	settings string // ConfigFile or ClusterFile
+	holders  []holder
+}
+
+// holder is the owner of a bundle's certificate.
+type holder struct {
+	dir      string // the directory of its certificates in the bundle
+	identity certs.Identity
+}
+
+// Read reads a bundle, and checks that its certificates are valid now.
+func Read(r io.Reader) (*Bundle, error) {
+	const want = "want a .tar file of holdfast bundle create"
+	files, err := decodeArchive(r)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s", err, want)
+	}
+	b := &Bundle{files: files}
+	switch {
+	case files[ConfigFile] != nil:
+		err = b.readMachine()
+	case files[ClusterFile] != nil:
+		err = b.readAdmin()
+	default:
+		err = fmt.Errorf("it has neither %s nor %s: %s", ConfigFile, ClusterFile, want)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, h := range b.holders {
+		if err := b.verify(h, files[path.Join(h.dir, certs.CAFile)]); err != nil {
+			return nil, fmt.Errorf("certificate of %s: %w", h.identity, err)
+		}
+	}
+	return b, nil
+}
+
+func (b *Bundle) readMachine() (err error) {
+	if b.Config, err = DecodeConfig(b.files[ConfigFile]); err != nil {
+		return fmt.Errorf("%s: %w", ConfigFile, err)
+	}
+	if b.Config.Node == nil {
+		return fmt.Errorf("%s has no node", ConfigFile)
+	}
+	b.Cluster = b.Config.Node.ClusterName
+	b.settings = ConfigFile
+	b.holders = []holder{{"node", certs.Identity{Cluster: b.Cluster, Role: certs.Node, Name: b.Config.Node.ID}}}
+	if c := b.Config.Coordinator; c != nil {
+		b.holders = append(b.holders, holder{"coordinator", certs.Identity{Cluster: b.Cluster, Role: certs.Coordinator, Name: c.ID}})
+	}
+	return nil
+}
+
+func (b *Bundle) readAdmin() error {
+	c, err := decodeCluster(b.files[ClusterFile])
+	if err != nil {
+		return fmt.Errorf("%s: %w", ClusterFile, err)
+	}
+	b.Cluster = c.Name
+	b.settings = ClusterFile
+	b.holders = []holder{{"", certs.Identity{Cluster: b.Cluster, Role: certs.Client, Name: adminName}}}
+	return nil
+}
+
+// verify checks that a holder's certificate has its key and its identity, and comes from one of the trusted CAs.
+func (b *Bundle) verify(h holder, trusted []byte) error {
+	certificate, key := certs.Files(h.identity.Role)
+	pair, err := tls.X509KeyPair(b.files[path.Join(h.dir, certificate)], b.files[path.Join(h.dir, key)])
+	if err != nil {
+		return err
+	}
+	if identity, err := certs.IdentityOf(pair.Leaf); err != nil || identity != h.identity {
+		return fmt.Errorf("it belongs to %s", pair.Leaf.Subject)
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(trusted)
+	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	return err
+}
+
+// certificates returns the files of all holders, for an installation in dir.
+func (b *Bundle) certificates(dir string, owner *Owner) (files []file) {
+	for _, h := range b.holders {
+		certificate, key := certs.Files(h.identity.Role)
+		for _, name := range []string{certs.CAFile, key, certificate} {
+			files = append(files, file{path: filepath.Join(dir, h.dir, name), content: b.files[path.Join(h.dir, name)], owner: owner})
+		}
+	}
+	return files
+}
+
+// Install writes the bundle's files to a directory, and gives the certificates to owner, which may be nil. It
+// replaces no file. It skips a file that has the bundle's content already, so an installation can be retried.
+func (b *Bundle) Install(dir string, owner *Owner) error {
+	// The settings are first: their directory must not get the owner and the mode of a server's certificates.
+	settings := file{path: filepath.Join(dir, b.settings), content: b.files[b.settings], isPublic: b.settings == ConfigFile}
+	var missing []file
+	for _, f := range append([]file{settings}, b.certificates(dir, owner)...) {
+		switch content, err := os.ReadFile(f.path); {
+		case errors.Is(err, fs.ErrNotExist):
+			missing = append(missing, f)
+		case err != nil:
+			return err
+		case !bytes.Equal(content, f.content):
+			return fmt.Errorf("%s exists already, and differs from the bundle's, so nothing was written. To replace only the certificates, use --renew", f.path)
+		}
+	}
+	return writeAll(missing)
+}
+
+// Renew replaces the certificates of an earlier bundle for the same servers, and keeps the settings.
+func (b *Bundle) Renew(dir string, owner *Owner) error {
+	for _, h := range b.holders {
+		if err := b.checkInstalled(h, filepath.Join(dir, h.dir)); err != nil {
+			return fmt.Errorf("%w; nothing was changed", err)
+		}
+	}
+	files := b.certificates(dir, owner)
+	for i := range files {
+		files[i].replace = true
+	}
+	return writeAll(files)
+}
+
+// checkInstalled checks that a directory has an earlier certificate of a holder. The directory must also trust the new
+// certificate: the other servers have the same CAs, and would otherwise reject this one.
+func (b *Bundle) checkInstalled(h holder, dir string) error {
+	installed, err := certs.List(dir)
+	if err != nil {
+		return fmt.Errorf("--renew needs an installed bundle: %w", err)
+	}
+	if owner := installed[len(installed)-1].Owner; owner != h.identity.String() {
+		return fmt.Errorf("%s has the certificate of %s, but the bundle is for %s", dir, owner, h.identity)
+	}
+	trustedFile := filepath.Join(dir, certs.CAFile)
+	trusted, err := os.ReadFile(trustedFile)
+	if err != nil {
+		return err
+	}
+	if err := b.verify(h, trusted); err != nil {
+		return fmt.Errorf("the bundle comes from a CA that is not valid in %s: %w", trustedFile, err)
+	}
+	return nil
+}
