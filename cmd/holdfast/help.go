@@ -1,6 +1,7 @@
 package main
 
 import (
+	"embed"
 	"fmt"
 	"os"
 	"runtime"
@@ -80,12 +81,10 @@ func versionText() string {
 }
 
 // completionScripts make a shell run `holdfast complete` with the current line in COMP_LINE. bash
-// sets that variable itself, and so does zsh with bashcompinit.
-var completionScripts = map[string]string{
-	"bash": "complete -o default -C 'holdfast complete --' holdfast\n",
-	"zsh":  "autoload -U +X bashcompinit && bashcompinit\ncomplete -o default -C 'holdfast complete --' holdfast\n",
-	"fish": "complete -c holdfast -a '(COMP_LINE=(commandline -cp | string collect) holdfast complete)'\n",
-}
+// sets that variable itself. The packages install the same files.
+//
+//go:embed completion
+var completionScripts embed.FS
 
 type completionCommand struct {
 	Shell string `arg:"" enum:"bash,zsh,fish" help:"The shell. To use the script now: source <(holdfast completion bash)."`
@@ -93,7 +92,10 @@ type completionCommand struct {
 
 // Run prints the script.
 func (c *completionCommand) Run(t *terminal) error {
-	_, err := fmt.Fprint(t.out, completionScripts[c.Shell])
+	script, err := completionScripts.ReadFile("completion/holdfast." + c.Shell)
+	if err == nil {
+		_, err = t.out.Write(script)
+	}
 	return err
 }
 

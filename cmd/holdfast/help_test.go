@@ -27,7 +27,7 @@ func TestCompletionOfCommandsAndFlags(t *testing.T) {
 	if all := completions(app, "holdfast "); !slices.Contains(all, "put") {
 		t.Errorf("got %v, want all commands", all)
 	}
-	for shell := range completionScripts {
+	for _, shell := range []string{"bash", "zsh", "fish"} {
 		if code, out, _ := execute(t, "", "completion", shell); code != 0 || out == "" {
 			t.Errorf("%s: got exit code %d and script %q", shell, code, out)
 		}

@@ -25,7 +25,7 @@ func startHoldfast(t *testing.T, args ...string) (process *exec.Cmd, out, errOut
 	signal.Notify(hangups, syscall.SIGHUP) // under nohup, the child would otherwise inherit an ignored SIGHUP
 	t.Cleanup(func() { signal.Stop(hangups) })
 	process = exec.CommandContext(t.Context(), os.Args[0], args...)
-	process.Env = append(os.Environ(), runAsHoldfast+"=1", "TMPDIR="+t.TempDir(), "XDG_CONFIG_HOME="+t.TempDir())
+	process.Env = append(os.Environ(), runAsHoldfast+"=1", "XDG_CONFIG_HOME="+t.TempDir(), "TMPDIR="+t.TempDir())
 	out, err := process.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

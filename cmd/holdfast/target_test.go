@@ -175,11 +175,21 @@ func TestServersAcceptTheConfigurationOfBundles(t *testing.T) {
 	c := newComputer(t, "007 2001:db8::1=1 no=true 10.0.0.3=1.10 --partitions 16")
 	for i, zone := range []string{"1", "true", "1.10"} {
 		path := filepath.Join(c.asMachine(t, fmt.Sprintf("007-n%d.tar", i+1)).root, "etc", bundle.ConfigFile)
-		node := mustParse(t, []string{"node", "--config", path}).Node
+		parse := func(server string) *commandLine {
+			line, err := parseArgs(t, server, "--config", path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return line
+		}
+		node := parse("node").Node
+		if err := node.validate(node.HTTPAddr, node.PeerAddr); err != nil {
+			t.Error(err)
+		}
 		if node.Zone != zone || node.ClusterName != "007" || node.RedisAddr == "" || node.Coordinators[0] != "[2001:db8::1]:7081" {
 			t.Errorf("got %+v", node)
 		}
-		coordinator := mustParse(t, []string{"coordinator", "--config", path}).Coordinator
+		coordinator := parse("coordinator").Coordinator
 		if coordinator.Partitions != 16 || coordinator.InitialCluster["c2"] != "no:7081" {
 			t.Errorf("got %+v", coordinator)
 		}

@@ -27,10 +27,16 @@ func (b build) writeArchive() error {
 		{"LICENSE", ".", 0o644},
 		{"scripts/deploy/proxy/haproxy.cfg", "proxy", 0o644},
 		{"scripts/deploy/proxy/nginx.conf", "proxy", 0o644},
+		{"scripts/deploy/monitoring/alerts.yml", "monitoring", 0o644},
+		{"scripts/deploy/monitoring/dashboard.json", "monitoring", 0o644},
+		{"scripts/deploy/monitoring/prometheus.yml", "monitoring", 0o644},
+		{"cmd/holdfast/completion/holdfast.bash", "completion", 0o644},
+		{"cmd/holdfast/completion/holdfast.fish", "completion", 0o644},
+		{"cmd/holdfast/completion/holdfast.zsh", "completion", 0o644},
 		{filepath.Join(b.dir, "THIRD-PARTY-LICENSES"), ".", 0o644},
 	}
 	if b.os == "linux" {
-		for _, name := range []string{"holdfast-coordinator.service", "holdfast-node.service", "holdfast.yaml"} {
+		for _, name := range []string{"holdfast-coordinator.service", "holdfast-node.service"} {
 			files = append(files, archived{filepath.Join("scripts/deploy/systemd", name), "systemd", 0o644})
 		}
 	}

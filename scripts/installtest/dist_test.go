@@ -92,23 +92,26 @@ func platformOf(t *testing.T, binary string) string {
 	return "linux_" + map[elf.Machine]string{elf.EM_X86_64: "amd64", elf.EM_AARCH64: "arm64"}[file.Machine]
 }
 
-// The packages of both architectures have the archive's binary, and the rpm marks the configuration file.
+// The packages of both architectures have the archive's binary. All have the alerts, the dashboard and the completions.
 func TestPackageContents(t *testing.T) {
 	t.Parallel()
+	const countExtras = ` | grep -cE '/(alerts.yml|dashboard.json|completions/holdfast|_holdfast|holdfast.(bash|fish|zsh))$'`
 	for arch, rpmArch := range map[string]string{"amd64": "x86_64", "arm64": "aarch64"} {
 		deb := distFile(t, "*_"+arch+".deb")
 		rpm := distFile(t, "*."+rpmArch+".rpm")
-		sum := run(t, shell(`tar -xzOf "$1" --wildcards '*/holdfast' | sha256sum | cut -c -64`, distFile(t, "*_linux_"+arch+".tar.gz")))
+		archive := distFile(t, "*_linux_"+arch+".tar.gz")
+		sum := run(t, shell(`tar -xzOf "$1" --wildcards '*/holdfast' | sha256sum | cut -c -64`, archive))
 		for _, c := range []struct{ script, want string }{
 			{`dpkg-deb --field "$1" Architecture`, arch},
 			{`dpkg-deb --fsys-tarfile "$1" | tar -xO ./usr/bin/holdfast | sha256sum`, sum},
-			{`dpkg-deb --info "$1" conffiles`, "/etc/holdfast/holdfast.yaml"},
 			{`rpm --checksig "$2"`, "digests OK"},
 			{`rpm -qp --qf '%{NAME} %{ARCH} %{LICENSE}' "$2"`, fmt.Sprintf("holdfast %s Apache-2.0", rpmArch)},
 			{`rpm -qp --qf '[%{FILENAMES} %{FILEMODES:perms} %{FILEUSERNAME} %{FILEDIGESTS}\n]' "$2"`, "/usr/bin/holdfast -rwxr-xr-x root " + sum},
-			{`rpm -qp --qf '[%{FILENAMES} %{FILEFLAGS:fflags}\n]' "$2"`, "/etc/holdfast/holdfast.yaml cn"},
+			{`dpkg-deb --contents "$1"` + countExtras, "5"},
+			{`rpm -qlp "$2"` + countExtras, "5"},
+			{`tar -tzf "$3"` + countExtras, "5"},
 		} {
-			if got := run(t, shell(c.script, deb, rpm)); !strings.Contains(got, c.want) {
+			if got := run(t, shell(c.script, deb, rpm, archive)); !strings.Contains(got, c.want) {
 				t.Errorf("%s: %s: got %q, want %q", arch, c.script, got, c.want)
 			}
 		}

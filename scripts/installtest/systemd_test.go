@@ -3,7 +3,7 @@ package installtest
 import (
 	"fmt"
 	"os/exec"
-	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -13,68 +13,175 @@ const (
 	units = "holdfast-coordinator holdfast-node"
 	// restarts prints how often systemd has restarted each server.
 	restarts = "for unit in " + units + "; do systemctl show --value -p NRestarts $unit; done | xargs"
-	// client has the flags for a command at machine 1.
-	client = " --certs-dir client --server 10.0.0.1:7070"
 )
 
-// Three machines follow docs/operate/install.md: with the deb, the rpm and the archive. Their systemd runs
-// the units with all restrictions.
+// forThisMachine adapts the documented commands.
+var forThisMachine = strings.NewReplacer("amd64", runtime.GOARCH, "apt install", "apt install -y")
+
+// A computer and four machines follow docs/operate/install.md. Three have the deb, and the one that is added later has the rpm.
+// The reinstalled one has the archive. Their systemd runs the units with all restrictions.
 func TestInstallationWithSystemd(t *testing.T) {
 	t.Parallel()
-	debian := newDebian(t)
-	n := newNetwork(t)
-	rpmArch := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]
-	forThisMachine := strings.NewReplacer("amd64", runtime.GOARCH, "x86_64", rpmArch, "apt install", "apt install -y",
-		"dnf install", "rpm --install --nodeps") // Debian's files are not in rpm's database
-	var machines []machine
-	for i, way := range []struct{ file, commands string }{
-		{"*_" + runtime.GOARCH + ".deb", "apt install"}, {"*." + rpmArch + ".rpm", "dnf install"}, {"*_linux_" + runtime.GOARCH + ".tar.gz", "tar -xzf"},
-	} {
-		m := startMachine(t, debian, n, i+1)
-		run(t, exec.Command("cp", distFile(t, way.file), filepath.Join(m.root, "root")))
-		run(t, m.shell(forThisMachine.Replace(documented(t, "install.md", way.commands))))
-		check(t, m.prints("systemd-analyze verify holdfast-coordinator.service holdfast-node.service 2>&1", ""))
-		machines = append(machines, m)
-	}
-	deb := machines[0]
-	rpm := machines[1]
-	archive := machines[2]
-	startServers(t, machines)
-	succeeds(t, func() *exec.Cmd { return deb.shell(documented(t, "install.md", "holdfast status")) })
-	run(t, deb.shell("holdfast put greeting hello"+client))
-	check(t, deb.prints("holdfast get greeting --certs-dir client --server 10.0.0.3:7070", "hello"))
-
+	site := newSite(t)
+	admin := site.admin
+	machines := site.takeTenSteps(t)
+	run(t, admin.shell("holdfast status; holdfast put greeting hello"))
+	check(t, admin.prints("holdfast get greeting --server 10.0.0.3:7070", "hello"))
 	for _, m := range machines {
+		check(t, m.prints("systemd-analyze verify holdfast-coordinator.service holdfast-node.service 2>&1", ""))
 		checkRestrictions(t, m)
 	}
-	checkRestartRules(t, archive)
+	deb := machines[0]
+	checkCommandsOnServer(t, deb)
+	site.checkRenewal(t, deb)
+	rpm := site.addWithRPM(t)
+	checkRestartRules(t, machines[2])
 	checkUpgrade(t, deb, "apt install -y --reinstall ./*.deb")
 	checkUpgrade(t, rpm, "rpm --reinstall --nodeps ./*.rpm")
-	checkRemoval(t, rpm, "rpm --erase holdfast")
-	checkRemoval(t, deb, "cp /etc/holdfast/holdfast.yaml .; apt purge -y holdfast")
+	site.reinstallWithArchive(t, machines[2])
 
-	run(t, deb.shell("apt install -y ./*.deb; cp holdfast.yaml /etc/holdfast; systemctl start "+units))
-	deb.await(t, "holdfast get greeting"+client, "hello")
+	checkRemoval(t, rpm, "rpm --erase holdfast", "node")
+	checkRemoval(t, deb, "apt purge -y holdfast", "node", "coordinator")
+	run(t, deb.shell("apt install -y ./*.deb; systemctl start "+units))
+	admin.await(t, "holdfast get greeting --server 10.0.0.1:7070", "hello")
 }
 
-// startServers creates the certificates on the first machine, and follows the steps on each.
-func startServers(t *testing.T, machines []machine) {
+// site is a network with the administrator's computer, which has the files of make dist.
+type site struct {
+	debian  string
+	network network
+	admin   machine
+}
+
+func newSite(t *testing.T) site {
 	t.Helper()
-	run(t, machines[0].shell(documented(t, "security.md", "holdfast cert create-ca")+documented(t, "security.md", "for i in 1 2 3")))
-	for i, m := range machines {
-		number := fmt.Sprint(i + 1)
-		if i > 0 {
-			run(t, shell(`mv "$1"/root/[cn]$3 "$2/root"`, machines[0].root, m.root, number))
-		}
-		run(t, m.shell(strings.NewReplacer("c1", "c"+number, "n1", "n"+number).Replace(documented(t, "install.md", "mv c1"))))
-		run(t, m.shell(`sed -i -E 's/(id: [cn]|-addr: 10.0.0.)1/\1`+number+`/; s/# audit-log/audit-log/' /etc/holdfast/holdfast.yaml`))
-		// A system call that the filter denies now kills the server, so the count of restarts shows it.
-		run(t, m.shell(`
-			mkdir /etc/systemd/system/holdfast-.service.d
-			printf '[Service]\nSystemCallErrorNumber=\n' >/etc/systemd/system/holdfast-.service.d/strict.conf
-			systemctl daemon-reload`))
-		run(t, m.shell(documented(t, "install.md", "systemctl enable")))
+	s := site{debian: newDebian(t), network: newNetwork(t)}
+	s.admin = startMachine(t, s.debian, s.network, 100)
+	run(t, shell(`cp "$1"/bin/dist/*.{deb,rpm,tar.gz} "$2/root"`, repository, s.admin.root))
+	run(t, s.admin.shell(forThisMachine.Replace(documented(t, "install.md", "apt install"))))
+	return s
+}
+
+// startServer starts a machine without Holdfast. A system call that the units' filter denies kills a server
+// there, so the count of restarts shows it.
+func (s site) startServer(t *testing.T, host int) machine {
+	t.Helper()
+	m := startMachine(t, s.debian, s.network, host)
+	run(t, m.shell(`
+		mkdir /etc/systemd/system/holdfast-.service.d
+		printf '[Service]\nSystemCallErrorNumber=\n' >/etc/systemd/system/holdfast-.service.d/strict.conf`))
+	return m
+}
+
+// copy stands in for scp, because the machines run no SSH server. files are words for a shell.
+func (s site) copy(t *testing.T, files string, to machine) {
+	t.Helper()
+	run(t, shell(`cd "$1/root"; cp --parents `+files+` "$2/root"`, s.admin.root, to.root))
+}
+
+// takeTenSteps runs every command of the page's numbered steps, and counts them.
+func (s site) takeTenSteps(t *testing.T) (machines []machine) {
+	t.Helper()
+	_, page, _ := strings.Cut(readFile(t, repository, "docs/operate/install.md"), "\n## ")
+	page, _, _ = strings.Cut(page, "\n## ")
+	var commands []string
+	for _, m := range regexp.MustCompile(`(?m)^ {4,}(.+)$`).FindAllStringSubmatch(page, -1) {
+		commands = append(commands, regexp.MustCompile(`&&|;`).Split(forThisMachine.Replace(m[1]), -1)...)
 	}
+	if numbered := regexp.MustCompile(`(?m)^\d+\. `).FindAllString(page, -1); len(numbered) != len(commands) {
+		t.Fatalf("got %d steps with the commands %q, want one command in each", len(numbered), commands)
+	}
+	t.Log(run(t, s.admin.shell(commands[0])))
+	steps := 1
+	output := ""
+	for host := 1; host <= 3; host++ {
+		m := s.startServer(t, host)
+		for _, command := range commands[1:] {
+			steps++
+			command = strings.NewReplacer("n1", fmt.Sprint("n", host), address(1), address(host)).Replace(command)
+			if files, isCopy := strings.CutPrefix(command, "scp "); isCopy {
+				s.copy(t, strings.TrimSuffix(files, "root@"+address(host)+":"), m)
+			} else {
+				output = run(t, m.shell(command))
+			}
+		}
+		t.Log(output)
+		machines = append(machines, m)
+	}
+	if steps > 10 || !strings.Contains(output, "\nHealthy") {
+		t.Fatalf("got %d steps, want at most 10, and a healthy cluster after the last", steps)
+	}
+	return machines
+}
+
+// wantError checks that a script fails, and says why.
+func (m machine) wantError(t *testing.T, script, want string) {
+	t.Helper()
+	if _, err := try(m.shell(script)); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("%s: got %v, want an error with %q", script, err, want)
+	}
+}
+
+func checkCommandsOnServer(t *testing.T, m machine) {
+	t.Helper()
+	run(t, m.shell("holdfast status; holdfast bundle install shop-n1.tar"))
+	m.wantError(t, "setpriv --reuid 65534 --regid 65534 --clear-groups holdfast status", "run the command as root")
+	m.wantError(t, "holdfast get greeting", "needs a token")
+	check(t, m.prints("find /etc/holdfast -type f -printf '%u %m\\n' | sort | uniq -c | xargs", "6 holdfast 600 1 root 644"))
+	check(t, m.prints("systemctl is-enabled "+units+" | xargs", "enabled enabled"))
+}
+
+// checkRenewal checks that running servers take new certificates.
+func (s site) checkRenewal(t *testing.T, m machine) {
+	t.Helper()
+	create, install, _ := strings.Cut(strings.TrimSpace(documented(t, "install.md", "holdfast bundle create shop --renew")), "\n")
+	run(t, s.admin.shell(create+"\nholdfast bundle install --renew renewed/shop-admin.tar"))
+	s.copy(t, "renewed/shop-n1.tar shop-n2.tar", m)
+	m.wantError(t, "holdfast bundle install shop-n2.tar", "does not have that address")
+	m.wantError(t, "holdfast bundle install renewed/shop-n1.tar", "use --renew")
+	run(t, m.shell(install))
+	m.await(t, "journalctl -u 'holdfast-*' | grep -c 'certificates reloaded'", "2")
+	s.admin.await(t, "holdfast get greeting --server 10.0.0.1:7070", "hello")
+}
+
+// formerRPM installs a package that owns the configuration file, as that of release 0.2.0 does.
+const formerRPM = `
+	printf '%s\n' 'Name: holdfast' 'Version: 0' 'Release: 1' 'Summary: -' 'License: -' 'BuildArch: noarch' '%description' '%install' \
+		'install -D -m 644 /dev/null %{buildroot}/etc/holdfast/holdfast.yaml' '%files' '%config(noreplace) /etc/holdfast/holdfast.yaml' >former.spec
+	rpmbuild -bb --nodeps --define '__os_install_post %{nil}' former.spec
+	rpm --install --nodeps rpmbuild/RPMS/noarch/*.rpm`
+
+// addWithRPM adds a fourth machine. Its package first upgrades one with an edited configuration file.
+func (s site) addWithRPM(t *testing.T) machine {
+	t.Helper()
+	m := s.startServer(t, 4)
+	run(t, s.admin.shell("holdfast bundle create shop "+address(4)))
+	s.copy(t, "*."+map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]+".rpm shop-n4.tar", m)
+	run(t, m.shell(formerRPM+`
+		echo edited >/etc/holdfast/holdfast.yaml
+		rpm --upgrade --nodeps ./*.rpm`)) // Debian's files are not in rpm's database
+	check(t, m.prints("cat /etc/holdfast/holdfast.yaml; rm /etc/holdfast/holdfast.yaml", "edited"))
+	run(t, m.shell("holdfast bundle install shop-n4.tar"))
+	s.admin.await(t, "holdfast status | grep -c 'is live'", "4")
+	check(t, m.prints("systemctl is-enabled "+units+" | xargs", "disabled enabled"))
+	return m
+}
+
+// reinstallWithArchive gives the third machine an empty disk and its old bundle. The cluster must stay the same one.
+func (s site) reinstallWithArchive(t *testing.T, m machine) {
+	t.Helper()
+	const clusterID = "holdfast status | sed -n 's/,.*//; 1p'"
+	before := run(t, s.admin.shell(clusterID+" || true"))
+	run(t, m.shell("systemctl stop "+units))
+	m.wantError(t, "holdfast status", "This machine's servers do not run")
+	run(t, m.shell("apt purge -y holdfast; rm -r /etc/holdfast /var/lib/holdfast /var/log/holdfast; userdel holdfast"))
+	s.copy(t, "*_linux_"+runtime.GOARCH+".tar.gz", m)
+	run(t, m.shell(forThisMachine.Replace(documented(t, "install.md", "tar -xzf"))))
+	succeeds(t, func() *exec.Cmd { return s.admin.shell("holdfast coordinators remove c3") })
+	t.Log(run(t, m.shell("holdfast bundle install shop-n3.tar --timeout 5s")))
+	succeeds(t, func() *exec.Cmd { return s.admin.shell("holdfast coordinators add c3 10.0.0.3:7081") })
+	m.await(t, clusterID, before)
+	run(t, s.admin.shell("holdfast wait-ready"))
 }
 
 // checkRestrictions checks that the servers are confined, and that they survive a reload.
@@ -108,9 +215,7 @@ func checkRestartRules(t *testing.T, m machine) {
 		m.await(t, "systemctl show -p ExecMainStatus -p SubState holdfast-node | sort | xargs", fmt.Sprintf("ExecMainStatus=%d SubState=%s", code, state))
 	}
 	run(t, m.shell("rm -r "+override+"; systemctl daemon-reload; systemctl restart holdfast-node"))
-	succeeds(t, func() *exec.Cmd {
-		return m.shell("holdfast wait-ready --certs-dir /etc/holdfast/node --server 10.0.0.3:7070")
-	})
+	run(t, m.shell("holdfast wait-ready"))
 }
 
 // checkUpgrade checks that a new package leaves the servers and their configuration alone.
@@ -123,12 +228,15 @@ func checkUpgrade(t *testing.T, m machine, upgrade string) {
 }
 
 // checkRemoval checks that the servers stop without a failure, and that their data and its owner stay.
-func checkRemoval(t *testing.T, m machine, remove string) {
+func checkRemoval(t *testing.T, m machine, remove string, servers ...string) {
 	t.Helper()
 	check(t, m.prints(restarts, "0 0"))
 	run(t, m.shell(remove))
-	m.await(t, `journalctl | grep -cE 'holdfast-(node|coordinator).service: Deactivated successfully'`, "2")
-	check(t, m.prints("find /usr /etc/systemd -name 'holdfast*' -not -name holdfast-.service.d", ""))
-	check(t, m.prints("cd /var/lib/holdfast; stat -c '%U %a' node node/store.json coordinator/member.json /etc/holdfast/node/node.key | xargs",
-		"holdfast 700 holdfast 600 holdfast 600 holdfast 600"))
+	check(t, m.prints("find /usr /etc/systemd -name '*holdfast*' -not -name holdfast-.service.d", ""))
+	for _, server := range servers {
+		m.await(t, "journalctl | grep -c 'holdfast-"+server+".service: Deactivated successfully'", "1")
+		file := map[string]string{"node": "store.json", "coordinator": "member.json"}[server]
+		check(t, m.prints(fmt.Sprintf("stat -c '%%U %%a' /var/lib/holdfast/%s{,/%s} /etc/holdfast/{%[1]s/node.key,holdfast.yaml} | xargs", server, file),
+			"holdfast 700 holdfast 600 holdfast 600 root 644"))
+	}
 }

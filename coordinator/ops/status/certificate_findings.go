@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
-
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -87,9 +85,9 @@ func (d *diagnosis) serverCertificatesFinding(expiring []expiringCertificate) Fi
 	f.Detail = each(expiring, func(c expiringCertificate) string {
 		return fmt.Sprintf("The certificate of %s %s is valid until %s.", c.role, c.id, c.expires.UTC().Format("2006-01-02 15:04 UTC"))
 	})
-	f.ToDo = fmt.Sprintf("Create a new one, on the computer with the CA's key: `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`. Copy it into the server's `--certs-dir`. The server reads it within 10 s, without a restart.",
-		first.role, first.id, host)
-	f.ToDo = sentences(f.ToDo, english.PluralWord(len(expiring), "", "Do the same for the others."))
+	f.ToDo = fmt.Sprintf("Create new ones, on the computer with the CA's key: `holdfast bundle create NAME --renew`, and install them as it says. "+
+		"For a server without a bundle, run `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`, and copy the files into its `--certs-dir`. "+
+		"A server reads them within 10 s, without a restart.", first.role, first.id, host)
 	f.Risk = "When a certificate expires, its server loses all connections."
 	for _, c := range expiring {
 		if c.role == certs.Node {
