@@ -119,6 +119,7 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/coordinator/access
             - github.com/holdfast-io/holdfast/coordinator/datadir$
+            - github.com/holdfast-io/holdfast/partition/database$
             - github.com/holdfast-io/holdfast/transport
         core: # the coordinators' decisions
           list-mode: lax
@@ -174,6 +175,7 @@ linters:
             - github.com/holdfast-io/holdfast/dataplane/internal/replication
             - github.com/holdfast-io/holdfast/dataplane/internal/storage
             - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/partition/database$
             - github.com/holdfast-io/holdfast/transport
         protocol: # the state machines that the simulator runs
           list-mode: lax
@@ -195,6 +197,7 @@ linters:
             - github.com/holdfast-io/holdfast/dataplane/internal/metrics
             - github.com/holdfast-io/holdfast/dataplane/internal/storage
             - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/partition/database$
         kv: # the data model
           list-mode: lax
           files: ["**/dataplane/internal/kv/**", "!$test"]
@@ -202,6 +205,7 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/dataplane/internal/kv
             - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/partition/database$
             - github.com/holdfast-io/holdfast/transport/wait$
 
         without-http:

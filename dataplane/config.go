@@ -247,7 +247,7 @@ func (c *Config) sharedSettings() map[string]string {
 	return map[string]string{
 		"zone":                   presence[c.Zone != ""],
 		"redis-addr":             presence[c.RedisAddr != ""],
-		"redis-allow-flush":      presence[c.Redis.AllowFlush],
+		"redis-disable-flush":    presence[c.Redis.DisableFlush],
 		"redis-atomic-multi-key": presence[c.Redis.AtomicMultiKey],
 		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
 		"redis-timeout":          c.Redis.Timeout.String(),

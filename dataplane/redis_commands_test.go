@@ -22,7 +22,6 @@ func withRedisCluster(t *testing.T, test func(*testing.T, *testCluster), options
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 4, func(c *Config) {
 			c.RedisAddr = "127.0.0.1:0"
-			c.Redis.AllowFlush = true
 			for _, option := range options {
 				option(c)
 			}
@@ -54,17 +53,14 @@ func (c *testCluster) runRedis(conn *redistest.Conn, script string) {
 	}
 }
 
-func TestRedisFlushIsDisabledByDefault(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
-		<-time.After(10 * time.Second) // the primaries get their leases
+func TestRedisFlushCanBeDisabled(t *testing.T) {
+	withRedisCluster(t, func(_ *testing.T, c *testCluster) {
 		c.runRedis(c.dialRedis("n1"), `
 			SET a 1        -> +OK
 			FLUSHDB        -> -UNSUPPORTED FLUSHDB and FLUSHALL are disabled...
 			FLUSHALL ASYNC -> -UNSUPPORTED FLUSHDB and FLUSHALL are disabled...
 			GET a          -> "1"`)
-	})
+	}, func(c *Config) { c.Redis.DisableFlush = true })
 }
 
 // Inside MULTI the server itself applies what the primary applies otherwise. Both must agree.

@@ -50,6 +50,8 @@ func TestIgnoredArgumentsAreUsageErrors(t *testing.T) {
 		"coordinator --initial-cluster c1=a:1,c1=b:1":                   "name it once",
 		"coordinator --initial-cluster c1=a:1 --initial-cluster c1=b:1": "name it once",
 		"role set r --config " + grants:                                 "repeat the flag",
+		"role set r --database 1":                                       "--database has no effect",
+		"role set r --database 16 --grant read:":                        "want 0 to 15",
 		"get k --server http://ada:secret@a:1":                          "without a user",
 		"get k --server http://a:1#b:1":                                 "want HOST:PORT",
 	} {

@@ -49,7 +49,12 @@ type redisFlags struct {
 	RedisScriptWorkers        int           `placeholder:"N" default:"4" limit:"1 to 256" help:"Maximum number of processes that run Lua scripts. They start on demand, and each may use 128 MiB."`
 	RedisDisableScripts       bool          `help:"Reject EVAL, EVALSHA and SCRIPT. Most libraries for locks and rate limits need them."`
 	RedisAtomicMultiKey       bool          `help:"Make MGET, MSET, DEL and EXISTS atomic across hash slots, except on the cluster port. They become slower, and take at most 128 keys."`
-	RedisAllowFlush           bool          `help:"Allow FLUSHDB and FLUSHALL. They delete the keys of all applications, also those written over HTTP."`
+	RedisDisableFlush         bool          `help:"Reject FLUSHDB and FLUSHALL. Caches clear themselves with them, but database 0 also has the keys that were written over HTTP."`
+	RedisAllowFlush           *bool         `hidden:"" help:"The opposite of --redis-disable-flush, for configurations of release 0.2.0."`
+}
+
+func (f *redisFlags) disablesFlush() bool {
+	return f.RedisDisableFlush || (f.RedisAllowFlush != nil && !*f.RedisAllowFlush)
 }
 
 type memoryFlags struct {
@@ -184,7 +189,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
 		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
 		Redis: dataplane.RedisLimits{
-			Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush,
+			Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, DisableFlush: c.disablesFlush(),
 			ScriptWorkers: c.RedisScriptWorkers, DisableScripts: c.RedisDisableScripts, AtomicMultiKey: c.RedisAtomicMultiKey,
 		},
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, AllowedOrigins: c.AllowedOrigins, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"net/url"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // changePolicy sends a change of users, tokens or roles, and prints the result.
@@ -115,14 +117,31 @@ type roleSetCommand struct {
 	adminFlags
 	Name       string      `arg:"" help:"Name of the role."`
 	Grant      []grantFlag `env:"-" sep:"none" placeholder:"VERBS:PREFIX" computed:"none" help:"Allow verbs for all keys with a prefix, as in read,list:users/. The verbs are read, write, list and watch. An empty prefix means all keys. The flag can be repeated."`
+	Database   *int        `env:"-" placeholder:"N" computed:"all for an empty prefix, otherwise 0" limit:"0 to 15" help:"Redis database that the grants are for. An empty prefix then means all keys of that database."`
 	Capability string      `env:"-" enum:"none,view,operate,admin,backup" default:"none" help:"What the role may do with the cluster. operate includes view, and admin includes all. backup allows only to make backups."`
+}
+
+// Validate is called by kong.
+func (c *roleSetCommand) Validate() error {
+	switch {
+	case c.Database == nil:
+	case *c.Database < 0 || *c.Database >= database.Count:
+		return fmt.Errorf("--database: %d, want 0 to %d", *c.Database, database.Count-1)
+	case len(c.Grant) == 0:
+		return errors.New("--database has no effect without --grant; add that flag, or leave this one out")
+	}
+	return nil
 }
 
 // Run sets the role.
 func (c *roleSetCommand) Run(ctx context.Context, t *terminal) error {
+	label := ""
+	if c.Database != nil {
+		label = database.Number(*c.Database).Label()
+	}
 	grants := make([]access.Grant, len(c.Grant))
 	for i, g := range c.Grant {
-		grants[i] = g.Grant
+		grants[i] = access.Grant{Prefix: label + g.Prefix, Verbs: g.Verbs}
 	}
 	body := map[string]any{"capability": c.Capability, "grants": grants}
 	return c.changePolicy(ctx, t, "/v1/roles/"+url.PathEscape(c.Name), body, fmt.Sprintf("Role %s is set.", c.Name))

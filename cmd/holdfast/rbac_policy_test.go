@@ -55,6 +55,7 @@ func TestRBACCommandsSendChanges(t *testing.T) {
 			"cert unrevoke 0xc1":                      `POST /v1/certificates/unrevoke {"subject":"0xc1"}`,
 			"cert unrevoke holdfast://shop/client/ci": `POST /v1/certificates/unrevoke {"subject":"client/ci"}`,
 			"role set r --grant read,list:a,b: --grant write: --capability view": `POST /v1/roles/r {"capability":"view","grants":[{"prefix":"a,b:","verbs":["read","list"]},{"prefix":"","verbs":["write"]}]}`,
+			"role set r --database 0 --grant read: --grant list:a/":              `POST /v1/roles/r {"capability":"none","grants":[{"prefix":".holdfast/db/0/","verbs":["read"]},{"prefix":".holdfast/db/0/a/","verbs":["list"]}]}`,
 			"role set r --grant read:\xff\xfe":                                   `POST /v1/roles/r {"capability":"none","grants":[{"prefix_base64":"//4=","verbs":["read"]}]}`,
 			"role set r --grant read:a\u00a0":                                    `POST /v1/roles/r {"capability":"none","grants":[{"prefix":"a` + "\u00a0" + `","verbs":["read"]}]}`,
 		} {

@@ -1,11 +1,14 @@
 package access
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 const (
@@ -168,17 +171,31 @@ func (e *DeniedError) Error() string {
 // CheckKey returns nil if the caller has all the verbs for a key, and a *DeniedError otherwise. The key
 // is the one that storage uses, after all decoding.
 func (c *Caller) CheckKey(v Verbs, key string) error {
-	if missing := c.missing(v, key); missing != 0 {
+	if missing := v &^ c.verbsFor(key); missing != 0 {
 		return c.denied(fmt.Sprintf("the verb %v for the key %.200q", missing, key))
 	}
 	return nil
 }
 
 // CheckPrefix returns nil if the caller has all the verbs for every key with a prefix, and a
-// *DeniedError otherwise. "" means all keys.
+// *DeniedError otherwise. The prefix is one of stored keys, so "" and "." include all databases.
 func (c *Caller) CheckPrefix(v Verbs, prefix string) error {
-	if missing := c.missing(v, prefix); missing != 0 {
-		return c.denied(fmt.Sprintf("the verb %v for all keys with the prefix %.200q", missing, prefix))
+	granted := c.verbsFor(prefix)
+	scope := ""
+	if strings.HasPrefix(database.Reserved, prefix) {
+		granted = c.grantingRole().verbsEverywhere()
+		scope = ", which includes all databases"
+	}
+	if missing := v &^ granted; missing != 0 {
+		return c.denied(fmt.Sprintf("the verb %v for all keys with the prefix %.200q%s", missing, prefix, scope))
+	}
+	return nil
+}
+
+// CheckDatabase is CheckPrefix for the keys of one database, and a prefix of their names.
+func (c *Caller) CheckDatabase(v Verbs, db database.Number, prefix string) error {
+	if missing := v &^ c.grantingRole().verbsIn(db, prefix); missing != 0 {
+		return c.denied(fmt.Sprintf("the verb %v for all keys of database %d with the prefix %.200q", missing, db, prefix))
 	}
 	return nil
 }
@@ -191,12 +208,17 @@ func (c *Caller) CheckAnyKey() error {
 	return c.denied("a verb for some key")
 }
 
-func (c *Caller) missing(v Verbs, prefix string) Verbs {
-	if c.role == nil {
-		return v
+// verbsFor returns the verbs that the caller has for a stored key.
+func (c *Caller) verbsFor(key string) Verbs {
+	if db, name, ok := database.Split(key); ok {
+		return c.grantingRole().verbsIn(db, name)
 	}
-	return v &^ c.role.verbsFor(prefix)
+	return c.grantingRole().verbsEverywhere()
 }
+
+var noRole Role
+
+func (c *Caller) grantingRole() *Role { return cmp.Or(c.role, &noRole) }
 
 // CheckCapability returns nil if the caller has the capability, and a *DeniedError otherwise.
 func (c *Caller) CheckCapability(needed Capability) error {

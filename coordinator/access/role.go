@@ -8,6 +8,8 @@ import (
 	"unicode/utf8"
 
 	strictjson "github.com/go-json-experiment/json"
+
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // Role is a named set of permissions. Users and tokens have one role each.
@@ -17,7 +19,8 @@ type Role struct {
 	Grants     []Grant    `json:"grants,omitempty"`
 }
 
-// Grant allows verbs for all keys with a prefix.
+// Grant allows verbs for all keys with a prefix. The empty prefix covers all databases. Any other one covers keys of one
+// database: that whose label it begins with, or else database 0. So "." does not cover ".holdfast/db/1/a".
 type Grant struct {
 	Prefix string // Prefix may have any bytes; "" means all keys
 	Verbs  Verbs
@@ -39,15 +42,32 @@ var (
 	viewerRole = &builtInRoles[3]
 )
 
-// verbsFor returns the verbs that the role has for all keys with a prefix. A key is such a prefix
-// too.
-func (r *Role) verbsFor(prefix string) (verbs Verbs) {
+// verbsIn returns the verbs that the role has for all keys of a database whose names have a prefix. A name is such a
+// prefix too.
+func (r *Role) verbsIn(db database.Number, prefix string) (verbs Verbs) {
 	for i := range r.Grants {
-		if g := &r.Grants[i]; strings.HasPrefix(prefix, g.Prefix) {
+		g := &r.Grants[i]
+		if own, granted, _ := database.CutLabel(g.Prefix); g.Prefix == "" || (own == db && strings.HasPrefix(prefix, granted)) {
 			verbs |= g.Verbs
 		}
 	}
 	return verbs
+}
+
+// verbsEverywhere returns the verbs that the role has for all keys of all databases.
+func (r *Role) verbsEverywhere() (verbs Verbs) {
+	for _, g := range r.Grants {
+		if g.Prefix == "" {
+			verbs |= g.Verbs
+		}
+	}
+	return verbs
+}
+
+// IsVoid reports whether the grant covers no key: its prefix is reserved, but names no database.
+func (g Grant) IsVoid() bool {
+	db, prefix, _ := database.CutLabel(g.Prefix)
+	return db == 0 && database.IsReserved(prefix)
 }
 
 // IsOpenEnded reports whether the prefix ends in the middle of a word: a grant for "team1" also opens

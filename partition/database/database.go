@@ -2,7 +2,9 @@
 // is stored under its name, and a key of database N under ".holdfast/db/N/" and its name. The prefix has no braces, so
 // it keeps a key's hash tag.
 //
-// The Redis ports, RBAC and the commands call the package. Stored keys and roles depend on it, so it never changes.
+// The Redis ports, RBAC and the commands call the package. Stored keys and roles depend on the mapping, so it never changes.
+//
+// This package is not a supported API: it may change in any release.
 package database
 
 import (
@@ -18,7 +20,19 @@ const (
 	Count = 16
 	// Reserved begins the stored keys of all databases but 0. No key of database 0 begins with it.
 	Reserved = ".holdfast/db/"
+	// ReservedEnd is the smallest key that follows all keys with the prefix Reserved.
+	ReservedEnd = ".holdfast/db0"
 )
+
+// Sizes has a number of keys for each database.
+type Sizes [Count]int64
+
+// Add adds the keys of other.
+func (s *Sizes) Add(other *Sizes) {
+	for n, keys := range other {
+		s[n] += keys
+	}
+}
 
 var labels = func() (all [Count]string) {
 	for n := range all {

@@ -436,3 +436,18 @@ func TestConsoleGroupsKeysByColon(t *testing.T) {
 	p.waitForText(".keys .folder", "photos/")
 	p.openKey("user:7:name")
 }
+
+func TestConsoleNamesDatabases(t *testing.T) {
+	t.Parallel()
+	d := newDataViewTest(t)
+	d.put(".holdfast/db/1/cache:a", "1")
+	d.put(".holdfast/db/12/a", "12")
+	p := d.open(d.cluster.Nodes[0].URL(), "#/data")
+	p.click(".keys a", "Redis databases 1 to 15")
+	p.click(".keys a", "db/")
+	p.waitForText(".keys", "Redis database 12")
+	p.inspect("databases")
+	p.click(".keys a", "Redis database 12")
+	p.waitForText(".crumbs", "(Redis database 12)")
+	p.inspect("database")
+}

@@ -21,7 +21,7 @@ func TestRepliesEqualThoseOfRedis(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
 	socket := startReferenceRedis(t)
-	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m", "--redis-allow-flush"}})
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m"}})
 	checkRecordedScripts(t, dialCompared(t, "tcp", c.Nodes[0].RedisAddr))
 	if comparesScripts {
 		checkRecordedScripts(t, dialCompared(t, "unix", socket))

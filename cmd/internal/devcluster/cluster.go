@@ -143,7 +143,6 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 	}
 	config.RedisAddr = loopback(port)
 	config.RedisClusterAddr = loopback(clusterPort)
-	config.Redis.AllowFlush = true // application tests start with a flush
 	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
 	config.ListenHTTP = func(addr string) (net.Listener, error) {
 		first, isRedis := wanted[addr]

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -200,7 +201,9 @@ func policyWarnings(change access.Change) (warnings []string) {
 		return nil
 	}
 	for _, g := range set.Role.Grants {
-		if g.IsOpenEnded() {
+		if g.IsVoid() {
+			warnings = append(warnings, fmt.Sprintf("the prefix %q opens no key; name one database from 0 to 15, as in %q", g.Prefix, database.Number(1).Label()))
+		} else if g.IsOpenEnded() {
 			warnings = append(warnings, fmt.Sprintf("the prefix %q also opens %q; end it with a separator, as in %q", g.Prefix, g.Prefix+"0", g.Prefix+"/"))
 		}
 	}

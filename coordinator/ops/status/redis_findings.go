@@ -35,7 +35,7 @@ const (
 
 var unsupportedTexts = map[UnsupportedReason]string{
 	UnsupportedCommand:  "Holdfast lacks the command",
-	UnsupportedDatabase: "the client has selected a database other than 0",
+	UnsupportedDatabase: "the client has named a database that is not available",
 	UnsupportedDisabled: "the node's settings disable it",
 	UnsupportedKey:      "its script has not declared the key",
 	UnsupportedLimit:    "it exceeds a limit of Holdfast",

@@ -45,6 +45,7 @@ type Partition struct {
 	hash         uint64    // rolling hash of all applied entries
 	requests     partitionfile.Requests
 	unfinished   entry.Unfinished
+	reserved     reservedCount
 	fileExpiries partitionfile.ExpiryScan
 	fileStats    partitionfile.DataStats // the file's statistics as of the last flush
 	flushCount   uint64                  // how many flushes have ended
@@ -307,7 +308,9 @@ func (p *Partition) apply(entries []*entry.Entry) {
 		p.unfinished.Apply(e)
 		grown += unflushedCost(e) + p.mutable.idempotency.Remember(e)
 		for i := range e.WriteCount() {
-			p.mutable.put(e.Write(i))
+			w := e.Write(i)
+			p.mutable.put(w)
+			p.reserved.record(w, e.Sequence)
 		}
 	}
 	p.loggedSince = time.Now()

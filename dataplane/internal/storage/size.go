@@ -49,6 +49,10 @@ func (c *sizeChange) appliedTo(below partitionfile.DataStats) partitionfile.Data
 func (p *Partition) Size() partitionfile.DataStats {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
+	return p.sizeLocked()
+}
+
+func (p *Partition) sizeLocked() partitionfile.DataStats {
 	return p.mutable.change.appliedTo(p.immutable.change.appliedTo(p.fileStats))
 }
 

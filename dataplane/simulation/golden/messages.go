@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // samples returns messages between nodes, the numbers of constants in messages, and the commit records of a
@@ -33,9 +34,11 @@ func samples() map[string][]byte {
 		"list of values": wire.AppendListRequest(nil, &listing.Query{
 			Prefix: []byte("a/"), Delimiter: []byte("/"), After: []byte("a/b"), Values: true, Stale: true, Limit: 4, MaxBytes: 5,
 		}, ids),
-		"list with offsets": wire.AppendListRequest(nil, &listing.Query{Prefix: key, Stale: true, Offsets: true, Limit: 4, MaxBytes: 5}, ids),
-		"list that counts":  wire.AppendListRequest(nil, &listing.Query{Count: true, Limit: 1, MaxBytes: 1}, ids),
-		"page with a count": wire.AppendPage(nil, &listing.Page{Count: 300}, ids),
+		"list with offsets":   wire.AppendListRequest(nil, &listing.Query{Prefix: key, Stale: true, Offsets: true, Limit: 4, MaxBytes: 5}, ids),
+		"list that counts":    wire.AppendListRequest(nil, &listing.Query{Count: true, Limit: 1, MaxBytes: 1}, ids),
+		"list by database":    wire.AppendListRequest(nil, &listing.Query{Count: true, ByDatabase: true, Limit: 1, MaxBytes: 1}, ids),
+		"page with databases": wire.AppendPage(nil, &listing.Page{Databases: &database.Sizes{1, 300, 15: 2}}, ids),
+		"page with a count":   wire.AppendPage(nil, &listing.Page{Count: 300}, ids),
 		"page": wire.AppendPage(nil, &listing.Page{More: true, Offsets: []listing.PartitionOffset{{Partition: 4, Lineage: 5, Sequence: 6}}, Items: []listing.Item{
 			{Name: []byte("a/"), IsPrefix: true},
 			{Name: key, ETag: tag, Size: 5, HasTTL: true, ExpiresIn: 7, Format: "text/plain", Value: []byte("value")},

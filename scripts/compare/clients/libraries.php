@@ -15,7 +15,7 @@ session_destroy();
 
 // phpredis returns false for ERR. It must throw for what Holdfast does not support, but not for a probe.
 $unsupported = [
-    'a database' => fn ($r) => $r->select(1),
+    'a database' => fn ($r) => $r->select(16),
     'a command' => fn ($r) => $r->pfAdd('php', ['a']),
     'a limit' => fn ($r) => $r->setex('php', 2147483647, 'v'),
     'a limit in MULTI' => fn ($r) => $r->multi()->setex('php', 2147483647, 'v')->exec(),

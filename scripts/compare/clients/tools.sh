@@ -22,10 +22,11 @@ case "$2 $3" in
     ;;
   "redis_exporter core")
     cli set exported 1
+    cli -n 1 set exported 1
     prometheus-redis-exporter -redis.addr "127.0.0.1:$port" -web.listen-address "$FREE_ADDRESS" &
     trap 'kill $!' EXIT
     page=$(curl -sS --retry 30 --retry-connrefused --retry-delay 1 "$FREE_ADDRESS/metrics")
-    for metric in up commands_processed_total memory_used_bytes connected_clients 'db_keys{db="db0"}'; do
+    for metric in up commands_processed_total memory_used_bytes connected_clients 'db_keys{db="db0"}' 'db_keys{db="db1"}'; do
       echo "looking for redis_$metric"
       grep "^redis_$metric [1-9]" <<<"$page"
     done

@@ -162,6 +162,32 @@ func TestVerbsOfOperations(t *testing.T) {
 	})
 }
 
+func TestGrantsDoNotReachOtherDatabases(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := protect(t)
+		const key = ".holdfast/db/1/a/k"
+		for i, prefix := range []string{".", ".h", "a/", ".holdfast/db/", ".holdfast/db/1", ".holdfast/db/0/", ".holdfast/db/10/", ".holdfast/db/1/"} {
+			role := "role" + strings.Repeat("x", i)
+			n.addToken(role, access.NoCapability, access.Grant{Prefix: prefix, Verbs: access.AllVerbs})
+			if strings.HasPrefix(prefix, ".holdfast/db/1/") {
+				n.as(role, "GET", "/v1/kv/"+key, "").want(t, 404, "key-not-found")
+			} else {
+				for _, method := range []string{"GET", "PUT", "DELETE"} {
+					n.as(role, method, "/v1/kv/"+key, "").want(t, 403, "permission-denied")
+				}
+				n.as(role, "GET", "/v1/watch?key="+key, "").want(t, 403, "permission-denied")
+				n.as(role, "POST", "/v1/txn", `{"then":[{"op":"get","key":"`+key+`"}]}`, "Content-Type", jsonHeader).want(t, 403, "permission-denied")
+			}
+			for _, wide := range []string{".", ".h", ".holdfast/db/", ".holdfast/db/1"} {
+				n.as(role, "GET", "/v1/kv?prefix="+wide, "").want(t, 403, "permission-denied")
+				n.as(role, "DELETE", "/v1/kv?prefix="+wide, "").want(t, 403, "permission-denied")
+				n.as(role, "GET", "/v1/watch?prefix="+wide, "").want(t, 403, "permission-denied")
+			}
+		}
+	})
+}
+
 // A caller that may only write does not learn whether a key exists. One without permissions gets the same
 // response for every key.
 func TestResponsesHideExistence(t *testing.T) {

@@ -17,7 +17,7 @@ func TestNoCommandIgnoresArguments(t *testing.T) {
 	valid := map[string]string{
 		"set": "k v", "mset": "k v", "msetnx": "k v", "getex": "k", "expire": "k 1", "pexpire": "k 1", "expireat": "k 1", "pexpireat": "k 1",
 		"hset": "h f v", "hmset": "h f v", "hscan": "h 0", "hrandfield": "h 1", "lpos": "l v", "lpop": "l 1", "rpop": "l 1",
-		"scan": "0", "hello": "2", "auth": "user password", "ping": "a", "memory|usage": "k",
+		"copy": "k k2", "scan": "0", "hello": "2", "auth": "user password", "ping": "a", "memory|usage": "k",
 		"client|list": "", "flushdb": "", "flushall": "", "command": "", "script|flush": "", "function|flush": "", "lcs": "k k",
 	}
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {

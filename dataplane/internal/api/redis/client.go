@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
-	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // maxName is the length of the longest name of a client or of its library, in bytes.
@@ -33,6 +33,7 @@ type client struct {
 	name, library, libraryVersion string
 	user                          string
 	version                       resp.Version
+	database                      database.Number
 }
 
 func (cl *client) init(c *conn) {
@@ -119,8 +120,8 @@ func (cl *client) describe() string {
 	}
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
-	return fmt.Sprintf("id=%d addr=%s laddr=%s name=%s age=%d flags=N db=0 sub=0 psub=0 cmd=%s user=%s resp=%d lib-name=%s lib-ver=%s\n", cl.id, cl.addr,
-		cl.conn.socket.LocalAddr(), cl.name, int(time.Since(cl.connectedAt).Seconds()), last, cmp.Or(cl.user, "default"), cl.version, cl.library, cl.libraryVersion)
+	return fmt.Sprintf("id=%d addr=%s laddr=%s name=%s age=%d flags=N db=%d sub=0 psub=0 cmd=%s user=%s resp=%d lib-name=%s lib-ver=%s\n", cl.id, cl.addr,
+		cl.conn.socket.LocalAddr(), cl.name, int(time.Since(cl.connectedAt).Seconds()), cl.database, last, cmp.Or(cl.user, "default"), cl.version, cl.library, cl.libraryVersion)
 }
 
 // checkName rejects a name that would break the lines of CLIENT LIST.
@@ -199,33 +200,6 @@ func (cl *client) greet(args [][]byte) (err error) {
 	return nil
 }
 
-var (
-	errOtherDatabase = unsupported(status.UnsupportedDatabase, "DB index is out of range: Holdfast has only database 0. End the URL with /0, and separate data by prefixes of keys")
-	errNoDatabase    = unsupported(status.UnsupportedDatabase, "no database is selected, because a SELECT has failed: Holdfast has only database 0. Send SELECT 0, or end the URL with /0")
-)
-
-// checkDatabase rejects a SELECT of a database other than 0, and commands for data after a failed SELECT. Many clients
-// ignore that failure, and would change database 0. The check runs before MULTI queues a command, so EXEC aborts.
-func (c *conn) checkDatabase(cmd *command, args [][]byte) error {
-	if c.hasFailedSelect && cmd.usesData() {
-		return errNoDatabase
-	}
-	if cmd.name != "select" {
-		return nil
-	}
-	index, err := parseInt(args[1])
-	if index != 0 {
-		return errOtherDatabase
-	}
-	return err
-}
-
-// selectDatabase runs SELECT 0: checkDatabase has rejected all others.
-func (c *conn) selectDatabase([][]byte) resp.Reply {
-	c.hasFailedSelect = false
-	return resp.OK
-}
-
 func (c *conn) reset([][]byte) resp.Reply {
 	c.hasFailedSelect = false
 	c.multi = multi{}
@@ -234,6 +208,7 @@ func (c *conn) reset([][]byte) resp.Reply {
 	c.client.update(func() {
 		c.client.name = ""
 		c.client.user = ""
+		c.client.database = 0
 	})
 	return resp.Status("RESET")
 }

@@ -62,7 +62,7 @@ func TestVerbsOfCommands(t *testing.T) {
 			l | w: "FLUSHDB,FLUSHALL",
 		}
 		needs[r] += ",SUBSTR k 0 1,LCS k k2"
-		needs[r|w] += ",RENAMENX k k2"
+		needs[r|w] += ",RENAMENX k k2,MOVE k 1,COPY k k2"
 		digest := n.server.scripts.add([]byte("return"))
 		needs[r] += ",EVAL_RO return 1 k,EVALSHA_RO " + digest + " 1 k"
 		needs[r|w] += ",EVAL return 1 k,EVALSHA " + digest + " 1 k"

@@ -54,7 +54,7 @@ type conn struct {
 
 	get replica.Operation // getAtOnce reuses this operation
 
-	hasFailedSelect bool // the client may believe that it uses a database other than 0
+	hasFailedSelect bool // the client may believe that it uses another database
 
 	memory       *request.Reservation // covers the pipeline, the transaction, and the command that is being read
 	commandBytes int                  // the size of that command so far

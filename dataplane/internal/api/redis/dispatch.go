@@ -9,9 +9,9 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // severalSlots is the slot of keys that have no common one.
@@ -77,8 +77,8 @@ func (c *conn) dispatch(args [][]byte) {
 // reject replies with an error. An open transaction will not run. args has what is known of the command.
 func (c *conn) reject(args [][]byte, err error) {
 	isSelect := len(args) > 0 && is(args[0], "select")
-	isForZero := len(args) == 2 && is(args[1], "0")
-	if isSelect && !isForZero {
+	isForSame := len(args) == 2 && is(args[1], strconv.Itoa(int(c.client.database)))
+	if isSelect && !isForSame {
 		c.hasFailedSelect = true
 	}
 	isWatch := len(args) > 0 && is(args[0], "watch")
@@ -98,7 +98,7 @@ func (c *conn) addForKeys(cmd *command, args [][]byte) error {
 	if err != nil {
 		return err
 	}
-	p, err := c.plan(cmd, args, keys)
+	p, err := c.plan(cmd, c.client.database, args, keys)
 	switch {
 	case err != nil:
 	case cmd.name == "get" && c.canGetAtOnce():
@@ -137,13 +137,15 @@ func (c *conn) checkAtomic(keys [][]byte, slot int) error {
 	return nil
 }
 
-// locate returns the keys of a command and their slot. It returns an error if a key is not valid, or if another node
+// locate returns the stored keys of a command and their slot. It returns an error if a key is not valid, or if another node
 // serves the slot.
 func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err error) {
-	keys = cmd.keysOf(args)
-	for _, key := range keys {
-		if len(key) == 0 || len(key) > request.MaxKeySize {
-			return nil, 0, overLimit("a key must have 1 to " + strconv.Itoa(request.MaxKeySize) + " bytes")
+	if keys, err = cmd.storedKeys(c.nextDatabase(), args); err != nil {
+		return nil, 0, err
+	}
+	if target, _, _ := database.Split(keys[len(keys)-1]); target != c.nextDatabase() { // the command is MOVE or COPY
+		if err = c.checkAvailable(target); err != nil {
+			return nil, 0, err
 		}
 	}
 	slot = slotOf(keys)
@@ -181,15 +183,13 @@ func slotOf(keys [][]byte) int {
 	return int(slot)
 }
 
-// plan parses a command for keys, and authorizes the caller.
-func (c *conn) plan(cmd *command, args, keys [][]byte) (plan, error) {
+// plan parses a command for stored keys, and authorizes the caller.
+func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan, error) {
 	s := c.client.session
-	p, err := cmd.plan(invocation{name: cmd.name, args: args, keys: keys, session: s, maxValue: int(c.server.requests.Limits.MaxValueBytes)})
+	p, err := cmd.parse(invocation{args: args, database: db, session: s, maxValue: int(c.server.requests.Limits.MaxValueBytes)}, keys)
 	if err != nil {
 		return p, err
 	}
-	p.name = cmd.name
-	p.keys = keys
 	if !p.isRead() {
 		p.order |= cmd.flags & locking
 	}
@@ -202,9 +202,15 @@ func (c *conn) plan(cmd *command, args, keys [][]byte) (plan, error) {
 // invocation is a command for keys, before it is parsed.
 type invocation struct {
 	name       string
-	args, keys [][]byte // args[0] is the name as the client has sent it
+	args, keys [][]byte // args[0] is the name as the client has sent it; keys lack the prefix of the database
+	database   database.Number
 	session    *httpaccess.Session
 	maxValue   int // the size of the largest value, in bytes
+}
+
+// mayRead reports whether the reply may show if the key with a name exists.
+func (r *invocation) mayRead(name []byte) bool {
+	return r.session == nil || r.session.MayRead(string(r.database.Key(name)))
 }
 
 // is reports whether an argument is a word, which is in lower case. Only ASCII letters have a case.

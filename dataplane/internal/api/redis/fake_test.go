@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -21,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // The tests of this package force outcomes with a fake cluster. Package dataplane tests the commands with real nodes.
@@ -240,8 +242,12 @@ func (f *fakeCluster) List(_ context.Context, _ partition.NodeID, q *listing.Que
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, key := range slices.Sorted(maps.Keys(f.values)) {
-		switch {
+		switch db, _, ok := database.Split(key); {
 		case !slices.Contains(partitions, partition.OfString(key, fakePartitions)), !strings.HasPrefix(key, string(q.Prefix)), key <= string(q.After):
+		case q.ByDatabase && (!ok || (db != 0 && !q.Count && !database.IsReserved(q.Prefix))):
+		case q.Count && q.ByDatabase:
+			page.Databases = cmp.Or(page.Databases, new(database.Sizes))
+			page.Databases[db]++
 		case q.Count:
 			page.Count++
 		case len(page.Items) == q.Limit:

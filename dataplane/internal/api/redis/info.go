@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net"
 	"runtime/metrics"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // redisVersion is the version of Redis whose replies the server gives. Clients choose their commands by it.
@@ -114,19 +116,41 @@ func (c *conn) info(args [][]byte) resp.Reply {
 	return resp.Verbatim(strings.Join(sections, "\r\n"))
 }
 
-// keyspaceSection counts the keys. It does not count expiries, but parsers need their fields.
+// keyspaceSection counts the keys of the databases that the caller may list. Holdfast does not count expiries, but
+// redis_exporter ignores a line without their fields. So they are "not a number".
 func (c *conn) keyspaceSection() (string, error) {
-	k, err := c.openKeyspace(access.List, everyKey)
+	isHidden := make([]bool, c.databaseCount())
+	k, err := c.openKeyspace(scope{hasAll: true}, func(caller *access.Caller) (denial error) {
+		for db := range isHidden {
+			err := caller.CheckDatabase(access.List, database.Number(db), "")
+			isHidden[db] = err != nil
+			denial = cmp.Or(denial, err)
+		}
+		if slices.Contains(isHidden, false) {
+			return nil
+		}
+		return denial
+	})
 	if err != nil {
 		return "", err
 	}
 	defer k.memory.Release()
 	keys, failure := k.call.Count(k.partitions)
 	section := "# Keyspace\r\n"
-	if keys > 0 {
-		section += fields("db0", fmt.Sprintf("keys=%d,expires=0,avg_ttl=0", keys))
+	for db := range isHidden {
+		if keys[db] > 0 && !isHidden[db] {
+			section += fmt.Sprintf("db%d:keys=%d,expires=nan,avg_ttl=nan\r\n", db, keys[db])
+		}
 	}
 	return section, failed(failure)
+}
+
+// databaseCount returns how many databases the connection can select.
+func (c *conn) databaseCount() int {
+	if m := c.server.backend.Map(); c.port == ClusterPort || (m != nil && m.Placed() && !hasDatabases(m)) {
+		return 1
+	}
+	return database.Count
 }
 
 func heapBytes() uint64 {
@@ -145,7 +169,7 @@ func (s *Server) acceptedCount() int64 {
 func (c *conn) configGet(args [][]byte) resp.Reply {
 	var items []resp.Reply
 	for _, parameter := range [][2]string{
-		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "yes"}, {"cluster-require-full-coverage", "no"}, {"databases", "1"},
+		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "yes"}, {"cluster-require-full-coverage", "no"}, {"databases", strconv.Itoa(c.databaseCount())},
 		{"maxclients", strconv.Itoa(c.server.requests.Limits.MaxConnections)}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
 		{"proto-max-bulk-len", strconv.FormatInt(c.server.requests.Limits.MaxValueBytes, 10)}, {"save", ""}, {"timeout", "0"},
 	} {

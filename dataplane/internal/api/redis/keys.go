@@ -18,7 +18,7 @@ func planDel(r invocation) (plan, error) {
 	isHidden := make([]bool, len(distinct))
 	for i, v := range distinct {
 		ops[i] = transaction.Op{Action: transaction.Delete, Key: v.key}
-		isHidden[i] = !r.session.MayRead(string(v.key))
+		isHidden[i] = !r.mayRead(v.key)
 	}
 	p := writing(nil, ops, func(result *transaction.Result) resp.Reply {
 		deleted := 0
@@ -69,7 +69,7 @@ func planMemoryUsage(r invocation) (plan, error) {
 		if !v[0].exists {
 			return resp.Null
 		}
-		return resp.Int(len(v[0].key) + len(v[0].data) + v[0].omittedSize)
+		return resp.Int(len(r.keys[0]) + len(v[0].data) + v[0].omittedSize)
 	}), nil
 }
 
@@ -85,9 +85,7 @@ func planRename(r invocation) (plan, error) {
 			return resp.Int(0)
 		}
 		if from != to {
-			to.setData(from.data)
-			to.setTTL(from.ttl)
-			to.format = from.format
+			to.copyFrom(from)
 			from.remove()
 		}
 		if !mayReplace {

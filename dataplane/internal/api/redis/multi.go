@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // maxTransactionWork limits the bytes that the commands of a transaction copy and return.
@@ -27,7 +28,8 @@ type multi struct {
 	isOpen    bool
 	rejection error // why a command was not queued
 	queued    []queuedCommand
-	bytes     int // the size of the keys and the commands
+	database  database.Number // the database of the next queued command
+	bytes     int             // the size of the keys and the commands
 
 	limits   *jobLimits // nil unless EXEC runs a script, or a command with a growth
 	exceeded error      // the limit that has aborted the last run
@@ -44,7 +46,8 @@ type watchedKey struct {
 
 type queuedCommand struct {
 	*command
-	args [][]byte
+	args     [][]byte
+	database database.Number
 }
 
 func (c *conn) beginMulti([][]byte) resp.Reply {
@@ -52,6 +55,7 @@ func (c *conn) beginMulti([][]byte) resp.Reply {
 		return resp.Error("ERR MULTI calls can not be nested")
 	}
 	c.multi.isOpen = true
+	c.multi.database = c.client.database
 	return resp.OK
 }
 
@@ -178,11 +182,14 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 		if err != nil {
 			return err
 		}
-		if _, err = c.plan(cmd, args, keys); abortsTransaction(err) {
+		if _, err = c.plan(cmd, c.multi.database, args, keys); abortsTransaction(err) {
 			return err
 		}
 	}
-	c.multi.queued = append(c.multi.queued, queuedCommand{cmd, args})
+	c.multi.queued = append(c.multi.queued, queuedCommand{cmd, args, c.multi.database})
+	if cmd.name == "select" {
+		c.multi.database, _ = parseDatabase(args[1]) // checkDatabase has accepted it
+	}
 	c.multi.bytes = c.multi.bytes + c.commandBytes
 	c.commandBytes = 0
 	c.pipeline.addReply(resp.Status("QUEUED"))
@@ -203,6 +210,8 @@ func (c *conn) exec() error {
 	}
 	c.multi = multi{}
 	c.commandBytes = c.commandBytes + m.bytes
+	// The client may have sent more commands for the database that the transaction selects. Its SELECT clears the mark.
+	c.hasFailedSelect = c.hasFailedSelect || (m.database != c.client.database && len(m.watched) == 0)
 	j, err := c.transactionJob(&m)
 	if err != nil {
 		return err
@@ -231,7 +240,8 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		if cmd.plan == nil {
 			continue
 		}
-		p, err := c.plan(cmd, q.args, cmd.keysOf(q.args))
+		keys, _ := cmd.storedKeys(q.database, q.args) // queue has checked them
+		p, err := c.plan(cmd, q.database, q.args, keys)
 		if abortsTransaction(err) || errors.Is(err, errNoScript) { // the cache may have evicted a script that Redis would keep
 			return job{}, withCommand(err, q.name)
 		}
@@ -280,7 +290,7 @@ func (c *conn) completeTransaction(m *multi, j *job) {
 		switch q := m.queued[i]; {
 		case q.plan != nil:
 		case len(j.keys) > 0 && c.server.commands[q.name].plan != nil: // the job has run this script
-		case room < 0:
+		case room < 0 && q.name != "select":
 			replies[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
 		default:
 			replies[i] = q.run(c, q.args)

@@ -16,7 +16,7 @@ import (
 // Every other command is a function on copies of its keys.
 type plan struct {
 	name  string       // the name of the command
-	keys  [][]byte     // in the order of the command; a key may repeat
+	keys  [][]byte     // the stored keys, in the order of the command; a key may repeat
 	verbs access.Verbs // the caller needs these permissions for each key
 	order flags        // acquires and releases, from the command or from its options
 
@@ -72,6 +72,9 @@ func (p *plan) apply(values []*value) resp.Reply {
 		return p.onCopies(values)
 	}
 	find := func(key []byte) *value {
+		if len(values) == 1 { // a write that another plan wraps has one key, and still has the client's name for it
+			return values[0]
+		}
 		return values[slices.IndexFunc(values, func(v *value) bool { return bytes.Equal(v.key, key) })]
 	}
 	result := transaction.Result{FailedCheck: slices.IndexFunc(p.write.Checks, func(c transaction.Check) bool { return !find(c.Key).meets(&c) })}
@@ -89,7 +92,7 @@ const noTTL time.Duration = 0
 
 // value is the copy of a key, with the changes of commands.
 type value struct {
-	key         []byte
+	key         []byte     // the stored key; a reply takes the client's name from invocation.keys
 	etag        entry.ETag // the ETag that was read; zero if the key had no value
 	exists      bool
 	data        []byte // may be appended to, but never changed: replies and storage share it
@@ -126,6 +129,13 @@ func (v *value) setData(data []byte) {
 func (v *value) setTTL(ttl time.Duration) {
 	v.ttl = ttl
 	v.hasNewTTL = true
+}
+
+// copyFrom takes the data, the format and the expiry of another value.
+func (v *value) copyFrom(other *value) {
+	v.setData(slices.Clip(other.data)) // both values may be appended to
+	v.setTTL(other.ttl)
+	v.format = other.format
 }
 
 // expireIn removes the value if its time has passed.

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bytes"
-	"cmp"
 	"slices"
 	"strconv"
 	"sync"
@@ -10,12 +9,11 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
-	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 const (
@@ -62,34 +60,61 @@ func (c *cursors) key(cursor uint64) []byte {
 	return c.older[cursor]
 }
 
-// keyspace is what a command for all keys covers.
+// scope is the keys that a command names without listing them.
+type scope struct {
+	database database.Number
+	hasAll   bool   // the scope is all keys of all databases
+	pattern  []byte // the names match this pattern
+}
+
+// matching returns the keys of the connection's database that match a pattern.
+func (c *conn) matching(pattern []byte) scope {
+	return scope{database: c.client.database, pattern: pattern}
+}
+
+// permission returns the check that a caller has verbs for the whole scope.
+func (s scope) permission(verbs access.Verbs) func(*access.Caller) error {
+	return func(c *access.Caller) error {
+		if s.hasAll {
+			return c.CheckPrefix(verbs, "")
+		}
+		return c.CheckDatabase(verbs, s.database, string(literalPrefix(s.pattern)))
+	}
+}
+
+// keyspace reads the keys of a scope.
 type keyspace struct {
+	scope
 	call       request.Call
 	partitions []partition.ID // sorted
 	types      typeFilter
-	pattern    []byte
-	prefix     []byte               // all keys that match the pattern have this prefix
+	query      listing.Query        // all stored keys of the scope have its prefix
 	memory     *request.Reservation // covers the current page
 }
 
-// openKeyspace authorizes the caller, and returns the keys of the port that match a pattern. Release its memory.
-func (c *conn) openKeyspace(verbs access.Verbs, pattern []byte) (*keyspace, error) {
-	k := &keyspace{call: c.newCall(), pattern: pattern, prefix: literalPrefix(pattern), memory: c.server.requests.ResponseMemory.NewReservation()}
-	if len(pattern) > request.MaxKeySize {
+// openKeyspace authorizes the caller, and returns the keys of a scope that the port serves. Release its memory.
+func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*keyspace, error) {
+	if len(s.pattern) > request.MaxKeySize {
 		return nil, overLimit("a pattern may have " + strconv.Itoa(request.MaxKeySize) + " bytes")
 	}
-	if err := denied(c.client.session.CheckPrefix(verbs, string(k.prefix))); err != nil {
+	if err := denied(c.client.session.Check(permission)); err != nil {
 		return nil, err
+	}
+	k := &keyspace{scope: s, call: c.newCall(), memory: c.server.requests.ResponseMemory.NewReservation()}
+	k.query.Prefix = s.database.Key(literalPrefix(s.pattern))
+	if s.database == 0 && database.IsReserved(k.query.Prefix) {
+		return nil, errReservedKey
 	}
 	m, failure := k.call.Map()
 	if failure != nil {
 		return nil, failure
 	}
+	k.query.ByDatabase = !s.hasAll && hasDatabases(m)
 	var slots slotTable
 	if c.port == ClusterPort {
 		slots = c.server.slotTable(m)
 	}
-	only, hasTag := partition.OfPrefix(k.prefix, len(m.Partitions))
+	only, hasTag := partition.OfPrefix(k.query.Prefix, len(m.Partitions))
 	for id := range partition.ID(len(m.Partitions)) {
 		if (!hasTag || id == only) && (c.port == PlainPort || slots.isOwn(id)) {
 			k.partitions = append(k.partitions, id)
@@ -99,8 +124,8 @@ func (c *conn) openKeyspace(verbs access.Verbs, pattern []byte) (*keyspace, erro
 }
 
 // forKeyspace runs a command for all keys.
-func (c *conn) forKeyspace(verbs access.Verbs, pattern []byte, run func(*keyspace) (resp.Reply, error)) (reply resp.Reply) {
-	k, err := c.openKeyspace(verbs, pattern)
+func (c *conn) forKeyspace(verbs access.Verbs, s scope, run func(*keyspace) (resp.Reply, error)) (reply resp.Reply) {
+	k, err := c.openKeyspace(s, s.permission(verbs))
 	if err == nil {
 		defer k.memory.Release()
 		reply, err = run(k)
@@ -113,16 +138,27 @@ func (c *conn) forKeyspace(verbs access.Verbs, pattern []byte, run func(*keyspac
 
 // list returns the next keys of some partitions.
 func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (listing.Page, error) {
-	page, failure := k.call.List(listing.Query{Prefix: k.prefix, After: after, Limit: limit}, partitions, k.memory)
+	q := k.query
+	q.After = after
+	q.Limit = limit
+	page, failure := k.call.List(q, partitions, k.memory)
 	page.More = page.More && len(page.Items) > 0
 	return page, failed(failure)
+}
+
+// match returns the name of a stored key, and whether the scope has the key. A page has keys of other databases if this
+// node's map is from before cluster version 3.
+func (s *scope) match(key []byte) (name []byte, ok bool) {
+	db, name, ok := database.Split(key)
+	return name, s.hasAll || (ok && db == s.database && matches(s.pattern, name))
 }
 
 // appendMatches appends the keys of a page that match the pattern, and have not expired.
 func (k *keyspace) appendMatches(keys []resp.Reply, page *listing.Page) []resp.Reply {
 	for i := range page.Items {
-		if item := &page.Items[i]; (!item.HasTTL || item.ExpiresIn > 0) && k.types.admits(item) && matches(k.pattern, item.Name) {
-			keys = append(keys, resp.Text(string(item.Name))) // the copy frees the page
+		item := &page.Items[i]
+		if name, ok := k.match(item.Name); ok && (!item.HasTTL || item.ExpiresIn > 0) && k.types.admits(item) {
+			keys = append(keys, resp.Text(string(name))) // the copy frees the page
 		}
 	}
 	return keys
@@ -184,7 +220,7 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 	if err != nil {
 		return c.errorReply(err, severalSlots)
 	}
-	return c.forKeyspace(access.List, o.pattern, func(k *keyspace) (resp.Reply, error) {
+	return c.forKeyspace(access.List, c.matching(o.pattern), func(k *keyspace) (resp.Reply, error) {
 		k.types = o.typeFilter
 		cursor, keys, err := c.server.scan(k, o.cursor, o.count)
 		return resp.Array(resp.Text(strconv.FormatUint(cursor, 10)), resp.Array(keys...)), err
@@ -241,7 +277,7 @@ func (s *Server) findCursor(k *keyspace, one []partition.ID, cursor uint64) ([]b
 }
 
 func (c *conn) allKeys(args [][]byte) resp.Reply {
-	return c.forKeyspace(access.List, args[1], func(k *keyspace) (resp.Reply, error) {
+	return c.forKeyspace(access.List, c.matching(args[1]), func(k *keyspace) (resp.Reply, error) {
 		var keys []resp.Reply
 		for after := []byte(nil); ; {
 			page, err := k.list(k.partitions, after, maxPage)
@@ -260,70 +296,8 @@ func (c *conn) allKeys(args [][]byte) resp.Reply {
 }
 
 func (c *conn) dbSize([][]byte) resp.Reply {
-	return c.forKeyspace(access.List, everyKey, func(k *keyspace) (resp.Reply, error) {
+	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
 		keys, failure := k.call.Count(k.partitions)
-		return resp.Int(keys), failed(failure)
+		return resp.Int(keys[k.database]), failed(failure)
 	})
-}
-
-var errFlushDisabled = unsupported(status.UnsupportedDisabled,
-	"FLUSHDB and FLUSHALL are disabled, because they delete the keys of all applications. Delete keys by prefix, or start the nodes with --redis-allow-flush")
-
-// flush deletes all keys, page by page. Each page has the timeout of a command, and is authorized against the
-// newest RBAC policy.
-func (c *conn) flush(args [][]byte) resp.Reply {
-	if !isFlushMode(args[1:]) {
-		return errSyntax.reply()
-	}
-	if !c.server.limits.AllowFlush {
-		return c.errorReply(errFlushDisabled, severalSlots)
-	}
-	if c.pipeline.hasFailed || c.pipeline.moved != nil {
-		return c.errorReply(errEarlierFailure, severalSlots)
-	}
-	return c.forKeyspace(access.List|access.Write, everyKey, func(k *keyspace) (resp.Reply, error) {
-		j := job{server: c.server, slot: severalSlots}
-		err := c.deleteAll(k, &j)
-		if err != nil && j.written != notWritten {
-			j.written = inDoubt
-			err = errPartial
-		}
-		c.pipeline.lastWrite = cmp.Or(j.written, c.pipeline.lastWrite)
-		return resp.OK, err
-	})
-}
-
-func (c *conn) deleteAll(k *keyspace, j *job) error {
-	for after := []byte(nil); ; k.call = c.newCall() {
-		page, err := k.list(k.partitions, after, maxOperations)
-		if err != nil || len(page.Items) == 0 {
-			return err
-		}
-		ops := make([]replica.Operation, len(page.Items))
-		results := make([]request.Result, len(page.Items))
-		for i := range ops {
-			ops[i] = replica.Operation{Action: replica.Delete, Key: page.Items[i].Name}
-		}
-		k.call = c.newCall()
-		k.call.Do(ops, results)
-		for i := range ops {
-			if _, failure := j.resultOf(&ops[i], &results[i]); failure != nil {
-				err = failure
-			}
-		}
-		s := c.client.session
-		if err == nil && page.More {
-			if err = denied(s.Renew()); err == nil {
-				err = denied(s.CheckPrefix(access.List|access.Write, ""))
-			}
-		}
-		after = lastKey(&page)
-		if err != nil || !page.More {
-			return err
-		}
-	}
-}
-
-func isFlushMode(args [][]byte) bool {
-	return len(args) == 0 || (len(args) == 1 && (is(args[0], "sync") || is(args[0], "async")))
 }

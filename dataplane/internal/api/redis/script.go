@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 const (
@@ -41,6 +42,7 @@ type script struct {
 	role       string
 	text       []byte
 	keys, args [][]byte
+	database   database.Number
 	verbs      access.Verbs // the caller has these permissions for each key, and no command may need more
 	maxValue   int
 	limits     *jobLimits
@@ -89,7 +91,7 @@ func planEval(r invocation) (plan, error) {
 	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
 		return plan{}, errTooManyKeys
 	}
-	s := &script{role: r.session.Role(), text: r.args[1], keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
+	s := &script{role: r.session.Role(), text: r.args[1], database: r.database, keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
 	isReadOnly, err := parseHeader(s.text)
 	if !isReadOnly && r.name == "eval" {
 		s.verbs |= access.Write
@@ -231,22 +233,33 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
 		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
 	}
-	keys := cmd.keysOf(args)
+	keys, err := cmd.storedKeys(s.database, args)
+	if err != nil {
+		return replyFor(err)
+	}
 	values := make([]*value, len(keys))
 	for i, key := range keys {
 		if values[i] = own[string(key)]; values[i] == nil {
-			return s.reject(unsupported(status.UnsupportedKey, fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", key)))
+			return s.reject(s.undeclared(key))
 		}
 	}
-	p, err := cmd.plan(invocation{name: cmd.name, args: args, keys: keys, maxValue: s.maxValue})
+	p, err := cmd.parse(invocation{args: args, database: s.database, maxValue: s.maxValue}, keys)
 	if err != nil {
 		return replyFor(err)
 	}
 	for i := 0; p.growth > 0 && i < len(values); i++ {
 		s.work += len(values[i].data)
 	}
-	p.keys = keys
 	return p.apply(values)
+}
+
+// undeclared returns the error for a stored key that the script has not declared.
+func (s *script) undeclared(key []byte) unsupportedError {
+	db, name, _ := database.Split(key)
+	if db != s.database {
+		return unsupported(status.UnsupportedKey, "Script attempted to access another database; use MULTI for that")
+	}
+	return unsupported(status.UnsupportedKey, fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", name))
 }
 
 // scriptTime returns the CPU time of a script. The rest of the timeout is for the queue, the read and the commit.
@@ -285,7 +298,7 @@ func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Rep
 
 // evalWithoutKeys runs a script that needs no job. It reserves no memory, so its reply must be small.
 func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
-	p, err := c.plan(c.server.commands[strings.ToLower(string(args[0]))], args, nil)
+	p, err := c.plan(c.server.commands[strings.ToLower(string(args[0]))], c.client.database, args, nil)
 	if err != nil {
 		return c.errorReply(err, severalSlots)
 	}

@@ -28,11 +28,12 @@ func TestFailedSelectRejectsDataCommands(t *testing.T) {
 		DEL a    -> NODB
 	`
 	for name, failure := range map[string]string{
-		"another database":      "SELECT 1 -> -UNSUPPORTED DB index ...",
+		"no such database":      "SELECT 16 -> -UNSUPPORTED DB index ...",
+		"transaction aborted":   "MULTI -> +OK\n SELECT 1 -> +QUEUED\n KEYS * -> -UNSUPPORTED ...\n EXEC -> -EXECABORT ...",
 		"no number":             "select x -> -ERR value is not an integer ...",
 		"two numbers":           "SELECT 0 1 -> -ERR wrong number ...",
 		"skipped by the reader": "SELECT 1" + strings.Repeat("0", largeSize) + " -> -UNSUPPORTED the command is too large...",
-		"in a transaction":      "MULTI -> +OK\n DEL a -> +QUEUED\n SELECT 1 -> -UNSUPPORTED DB index ...\n SELECT 0 -> +QUEUED\n EXEC -> -EXECABORT ...",
+		"in a transaction":      "MULTI -> +OK\n DEL a -> +QUEUED\n SELECT 16 -> -UNSUPPORTED DB index ...\n SELECT 0 -> +QUEUED\n EXEC -> -EXECABORT ...",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

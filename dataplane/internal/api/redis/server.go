@@ -53,7 +53,7 @@ const (
 type Limits struct {
 	Timeout          time.Duration // a command gets its reply within this time: 1.5 s
 	MaxKeys          int           // limits the keys that KEYS returns: 10,000
-	AllowFlush       bool          // FLUSHDB and FLUSHALL may delete all keys: false
+	DisableFlush     bool          // FLUSHDB and FLUSHALL get an error: false
 	AtomicMultiKey   bool          // MGET, MSET, DEL and their relatives are always atomic on the PlainPort: false
 	MaxConnectionAge time.Duration // a client of the PlainPort must reconnect within this time: no limit
 	ScriptWorkers    int           // limits the processes that run scripts: 4

@@ -153,7 +153,7 @@ func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Re
 		checks = append(checks, o.check)
 	}
 	write := writing(checks, []transaction.Op{op}, replyTo)
-	write.hidesAbsence = op.Action == transaction.Delete && !r.session.MayRead(string(op.Key))
+	write.hidesAbsence = op.Action == transaction.Delete && !r.mayRead(op.Key)
 	write.order = o.order(op.Action)
 	if o.returnsOld {
 		return withOldValue(write).ordered(write.order), nil

@@ -111,8 +111,8 @@ var featureOf = func() map[string]string {
 }()
 
 // otherMissingCommands has the further commands of Redis that the metrics and the status know by name.
-var otherMissingCommands = strings.Fields("bgrewriteaof bgsave copy delex dump failover hgetdel lmpop migrate monitor move msetex object psync " +
-	"randomkey replconf replicaof restore save script shutdown slaveof sort sort_ro swapdb sync")
+var otherMissingCommands = strings.Fields("bgrewriteaof bgsave delex dump failover hgetdel lmpop migrate monitor msetex object psync " +
+	"randomkey replconf replicaof restore save script shutdown slaveof sort sort_ro sync")
 
 // missingFeatures has the commands of Redis that Holdfast rejects with a reason.
 var missingFeatures = map[string]string{
@@ -127,6 +127,7 @@ var missingFeatures = map[string]string{
 	"bitmaps":             "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
 	"HyperLogLog":         "pfadd pfcount pfmerge",
 	"geospatial indexes":  "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
+	"swap of databases":   "swapdb",
 	"functions":           "fcall fcall_ro function",
 	"client-side caching": "client|tracking client|caching",
 }

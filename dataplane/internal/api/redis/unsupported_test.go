@@ -44,7 +44,7 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 		"EXPIRE {a}text 2147483647":                               "expire limit",
 		"GETEX {a}text EX 2147483647":                             "getex limit",
 		"SADD {a}new 1":                                           "sadd command",
-		"COPY {a}text {a}new":                                     "copy command",
+		"SWAPDB 0 1":                                              "swapdb command",
 		"CLIENT TRACKING on":                                      "client|tracking command",
 		"JSON.SET {a}new $ 1":                                     "other command",
 		"EVAL while(1)do(type)(1)end 1 {a}new":                    "eval limit",
@@ -105,7 +105,7 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 		for i := range 400 {
 			c.run(fmt.Sprint("secret", i, " -> -UNSUPPORTED unknown command ..."))
 		}
-		c.run("SELECT 1 -> -UNSUPPORTED ...\n GET a -> -UNSUPPORTED ...")
+		c.run("SELECT 16 -> -UNSUPPORTED ...\n GET a -> -UNSUPPORTED ...")
 		if got, want := n.unsupportedSeries(), []string{"get database 1", "other command 400", "select database 1"}; !slices.Equal(got, want) {
 			t.Errorf("got the series %q, want %q", got, want)
 		}

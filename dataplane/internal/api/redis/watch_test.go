@@ -21,7 +21,7 @@ func TestExecAfterFailedWatchCommitsNothing(t *testing.T) {
 		"first WATCH fails":     {PlainPort, "WATCH stuck -> -TRYAGAIN ...\n WATCH b -> +OK", "nil"},
 		"empty key":             {PlainPort, `WATCH b "" -> -...`, aborted},
 		"skipped by the reader": {PlainPort, "WATCH b" + strings.Repeat("b", largeSize) + " -> -...", aborted},
-		"no database":           {PlainPort, "SELECT 1 -> -...\n WATCH b -> -...\n SELECT 0 -> +OK", aborted},
+		"no database":           {PlainPort, "SELECT 16 -> -...\n WATCH b -> -...\n SELECT 0 -> +OK", aborted},
 		"several slots":         {ClusterPort, "WATCH b -> +OK\n WATCH c -> -CROSSSLOT ...", aborted},
 		"moved in an outage":    {ClusterPort, "WATCH {b}stuck -> -MOVED ...", aborted},
 		"moved, then repeated":  {ClusterPort, "WATCH a -> -MOVED ...\n WATCH b -> +OK", "nil"},

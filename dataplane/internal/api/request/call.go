@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // Call is a client's request with a deadline. Its methods route operations, and count them in the metrics. They do
@@ -206,8 +207,8 @@ func (c *Call) List(q listing.Query, partitions []partition.ID, memory *Reservat
 	return page, failure
 }
 
-// Count returns the number of keys in some partitions.
-func (c *Call) Count(partitions []partition.ID) (keys int64, failure *Error) {
+// Count returns the number of keys of each database in some partitions.
+func (c *Call) Count(partitions []partition.ID) (keys database.Sizes, failure *Error) {
 	failure = c.query(func(ctx context.Context) (err error) {
 		keys, err = listing.Count(ctx, c.service.Backend, partitions)
 		return err

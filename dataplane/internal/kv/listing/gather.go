@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -95,17 +96,21 @@ func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition
 	}
 }
 
-// Count returns the number of keys in some of the cluster's partitions. It asks the nodes as Gather does. The
-// number of each partition is linearizable, but the numbers are from different points in time. An expired value counts
-// until its deletion is applied.
-func Count(ctx context.Context, c Cluster, partitions []partition.ID) (int64, error) {
-	if m := c.Map(); m == nil || len(m.Partitions) == 0 {
-		return 0, ErrNotPlaced
+// Count returns the number of keys of each database in some of the cluster's partitions. It asks the nodes as Gather does.
+// The numbers of each partition are linearizable, but the partitions are from different points in time. An expired value
+// counts until its deletion is applied. Before cluster version 3, all keys count for database 0.
+func Count(ctx context.Context, c Cluster, partitions []partition.ID) (sum database.Sizes, _ error) {
+	m := c.Map()
+	if m == nil || len(m.Partitions) == 0 {
+		return sum, ErrNotPlaced
 	}
-	pages, err := ask(ctx, c, &Query{Count: true, Limit: 1, MaxBytes: 1}, partitions, func(int) bool { return true })
-	var sum int64
+	q := &Query{Count: true, ByDatabase: m.ClusterVersion >= partition.ClusterVersion3, Limit: 1, MaxBytes: 1}
+	pages, err := ask(ctx, c, q, partitions, func(int) bool { return true })
 	for i := range pages {
-		sum += int64(pages[i].Count)
+		sum[0] += int64(pages[i].Count)
+		if sizes := pages[i].Databases; sizes != nil {
+			sum.Add(sizes)
+		}
 	}
 	return sum, err
 }

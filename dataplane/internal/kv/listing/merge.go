@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"container/heap"
 	"slices"
+
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // Source has the keys of one partition in order. No other source has any of them.
@@ -95,6 +97,9 @@ func (m *merger) isWanted(s Source) bool {
 // take adds the current key of a source to the page, and moves the source. more is false if the page
 // is full.
 func (m *merger) take(s Source, b *builder) (more bool, err error) {
+	if m.query.ByDatabase && database.IsReserved(s.Key()) && !database.IsReserved(m.query.Prefix) {
+		return true, s.Seek([]byte(database.ReservedEnd))
+	}
 	if group := m.query.groupOf(s.Key()); group != nil {
 		i := Item{Name: bytes.Clone(group), IsPrefix: true}
 		if !b.isLast(i.Name) && !b.add(i) {

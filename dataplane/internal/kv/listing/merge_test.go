@@ -33,6 +33,26 @@ func (s *fakeSource) Item(withValue bool) (Item, error) {
 	return i, nil
 }
 
+// countingSource counts the steps from one key to the next.
+type countingSource struct {
+	fakeSource
+	steps int
+}
+
+func (s *countingSource) Next() error {
+	s.steps++
+	return s.fakeSource.Next()
+}
+
+func TestDatabaseZeroSeeksPastTheOthers(t *testing.T) {
+	t.Parallel()
+	s := &countingSource{fakeSource: fakeSource{keys: bytes.Fields([]byte(".a .holdfast/db/1/a .holdfast/db/2/a .holdfast/db0"))}}
+	page, err := Merge(&Query{ByDatabase: true, Limit: 9, MaxBytes: 1 << 20}, []Source{s})
+	if err != nil || len(page.Items) != 2 || string(page.Items[1].Name) != ".holdfast/db0" || s.steps != 2 {
+		t.Errorf("got %+v, %v after %d steps, want the first key and the last", page, err, s.steps)
+	}
+}
+
 // listAll returns what all pages of a query must have together.
 func listAll(q *Query, keys [][]byte) (out []string) {
 	for _, k := range keys {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // Query asks for a page of keys.
@@ -27,8 +28,11 @@ type Query struct {
 	Values    bool // the items have the values
 	Stale     bool // replicas that are out of date may respond
 	Offsets   bool // the page has the offsets of its partitions
-	// Count asks for the number of all keys of the partitions, and for no items. Only Stale applies then.
+	// Count asks for the number of all keys of the partitions, and for no items. Only Stale and ByDatabase apply then.
 	Count bool
+	// ByDatabase keeps the databases of Redis apart: a count is one for each database, and a list whose Prefix is not
+	// reserved has only keys of database 0. It needs cluster version 3.
+	ByDatabase bool
 }
 
 // Item is a key, or a common prefix of several keys.
@@ -60,6 +64,8 @@ type Page struct {
 	Offsets []PartitionOffset
 	// Count is the number of keys in the page's partitions, if the query asked for that.
 	Count uint64
+	// Databases replaces Count if the query is ByDatabase.
+	Databases *database.Sizes
 }
 
 // Bytes returns roughly how much memory the items take.

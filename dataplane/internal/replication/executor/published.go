@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // Published has what other goroutines may know about the replicas on this node, indexed by
@@ -216,8 +217,7 @@ func (p Published) List(reader storage.Reader, q *listing.Query, partitions []pa
 	// Scans that begin in another order can deadlock with flushes: see storage.Scan.
 	partitions = slices.Compact(slices.Sorted(slices.Values(partitions)))
 	if q.Count {
-		page, others = p.count(partitions, q.Stale, now)
-		return page, others, nil
+		return p.count(reader, q, partitions, now)
 	}
 	for len(partitions) > 0 {
 		sources, unserved, err := p.scanAll(reader, q, partitions)
@@ -254,32 +254,63 @@ func (p Published) List(reader storage.Reader, q *listing.Query, partitions []pa
 	return listing.Page{}, others, nil
 }
 
-// count is List for a query that asks for the number of keys. It reads no file.
-func (p Published) count(partitions []partition.ID, stale bool, now func() replica.Time) (page listing.Page, others []partition.ID) {
+// maxCountTime is how long one query scans reserved keys. The replicas keep their progress for the next query.
+const maxCountTime = 100 * time.Millisecond
+
+// count is List for a query that asks for the number of keys. It reads files only until a replica knows the sizes of
+// its databases.
+func (p Published) count(reader storage.Reader, q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID, _ error) {
 	type reading struct {
 		id            partition.ID
-		keys          int64
+		keys          database.Sizes
 		before, after *publishedReplica
 	}
 	readings := make([]reading, 0, len(partitions))
+	deadline := now().Add(maxCountTime)
 	for _, id := range partitions {
-		at := p.listable(id, stale)
-		if at == nil {
-			others = append(others, id)
-			continue
+		r := reading{id: id, before: p.listable(id, q.Stale)}
+		ok := r.before != nil
+		var err error
+		if ok && q.ByDatabase {
+			r.keys, ok, err = databaseSizes(reader, r.before.state, func() bool { return now() < deadline })
+		} else if ok {
+			r.keys[0] = r.before.state.Size().Keys
 		}
-		keys := at.state.Size().Keys
-		readings = append(readings, reading{id, keys, at, p[id].Load()})
+		switch {
+		case errors.Is(err, storage.ErrCold):
+			return listing.Page{}, nil, err
+		case ok:
+			r.after = p[id].Load()
+			readings = append(readings, r)
+		default: // storage has reported an error
+			others = append(others, id)
+		}
 	}
 	t := now()
-	for _, r := range readings {
-		if stale || r.before.validAfter(r.after, t) {
-			page.Count += uint64(r.keys)
+	var sum database.Sizes
+	for i := range readings {
+		if r := &readings[i]; q.Stale || r.before.validAfter(r.after, t) {
+			sum.Add(&r.keys)
 		} else {
 			others = append(others, r.id)
 		}
 	}
-	return page, others
+	if q.ByDatabase {
+		return listing.Page{Databases: &sum}, others, nil
+	}
+	return listing.Page{Count: uint64(sum[0])}, others, nil
+}
+
+// databaseSizes returns the sizes of a replica's databases. ok is false if the replica has not counted them in time.
+func databaseSizes(reader storage.Reader, state *storage.Partition, hasTime func() bool) (sizes database.Sizes, ok bool, err error) {
+	for {
+		if sizes, ok = state.DatabaseSizes(); ok || !hasTime() {
+			return sizes, ok, nil
+		}
+		if ok, err = state.CountDatabases(reader); !ok {
+			return sizes, false, err
+		}
+	}
 }
 
 // validAfter reports for each source whether its keys are a linearizable result. It reads the clock

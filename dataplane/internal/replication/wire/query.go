@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // listRequest is the first byte of a request for a page. The first byte of an operation is its action.
@@ -45,6 +46,15 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	codec.Size(w, &q.MaxBytes, "max bytes")
 	w.Check(q.Limit > 0 && q.MaxBytes > 0, "limits")
 	walkPartitions(w, partitions)
+	if continues(w, q.ByDatabase) {
+		w.Check(codec.Bool(w, &q.ByDatabase, "by database"), "by database")
+	}
+}
+
+// continues reports whether a message has the last field, which cluster version 3 has added. An encoder writes the
+// field only if it is set.
+func continues(w *codec.Walker, isSet bool) bool {
+	return isSet || (w.IsDecoding && w.Err() == nil && len(w.Rest()) > 0)
 }
 
 // AppendPage appends the encoding of a page, and of the partitions that the page lacks.
@@ -73,6 +83,15 @@ func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
 		codec.Uint(w, &at.Partition, "partition")
 		codec.Fixed32(w, &at.Lineage, "lineage")
 		codec.Uint(w, &at.Sequence, "sequence")
+	}
+	if !continues(w, p.Databases != nil) {
+		return
+	}
+	if w.IsDecoding {
+		p.Databases = new(database.Sizes)
+	}
+	for n := range p.Databases {
+		codec.Int(w, &p.Databases[n], "keys of a database")
 	}
 }
 

@@ -13,12 +13,14 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 func drawListRequest(t *rapid.T) (*listing.Query, []partition.ID) {
 	q := &listing.Query{Prefix: drawBytes(t, 9), Delimiter: drawBytes(t, 3), Limit: 1 + drawSize(t), MaxBytes: 1 + drawSize(t),
 		Values: rapid.Bool().Draw(t, "values"), Stale: rapid.Bool().Draw(t, "stale"),
 		IsKey: rapid.Bool().Draw(t, "is key"), Offsets: rapid.Bool().Draw(t, "positions"), Count: rapid.Bool().Draw(t, "count")}
+	q.ByDatabase = rapid.Bool().Draw(t, "by database")
 	if rapid.Bool().Draw(t, "after") {
 		q.After = append([]byte{}, drawBytes(t, 9)...)
 	}
@@ -57,6 +59,9 @@ func TestListRoundTrip(t *testing.T) {
 		page := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}
 		others := drawList(t, 5, drawPartition)
 		page.Count = rapid.Uint64().Draw(t, "keys")
+		if sent.ByDatabase {
+			page.Databases = &database.Sizes{0: 1, database.Count - 1: rapid.Int64().Draw(t, "keys of a database")}
+		}
 		page.Offsets = drawList(t, 3, func(t *rapid.T) listing.PartitionOffset {
 			at := drawETag(t)
 			return listing.PartitionOffset{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence}

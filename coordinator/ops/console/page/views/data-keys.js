@@ -3,17 +3,26 @@ import { usePollLoop } from '../api.js';
 import { AS_TYPED, Action, Prose, bytes, clock, html, list, plural, seconds, sentence, useEffect, useRef, useState } from '../ui.js';
 import { label, member, parseLabel } from './data-bytes.js';
 import { hasDraft } from './data-editor.js';
-import { TO_CHANGE, folderOf, goTo, grantsOf, linkTo, listPage, missing, watch } from './data-model.js';
+import { RESERVED, TO_CHANGE, databaseOf, folderOf, goTo, grantsOf, linkTo, listPage, missing, watch } from './data-model.js';
 
 // TYPING is how long the list waits for the next typed character, in seconds. A list asks every node.
 const TYPING = 0.2;
 
+// noteOf says what a folder is to Redis clients, or returns ''.
+function noteOf(folder) {
+  const database = databaseOf(folder);
+  if (database) return database.prefix === folder ? `Redis database ${database.number}` : '';
+  return folder.endsWith('/') && RESERVED.startsWith(folder) ? 'Redis databases 1 to 15' : '';
+}
+
 export function Crumbs({ place: { prefix, follow } }) {
   const parts = [...prefix.matchAll(/[^/:]*[/:]|[^/:]+$/g)];
+  const database = databaseOf(prefix);
   return html`<nav class="crumbs" aria-label="Prefix"><a href=${linkTo({ follow })}>All keys</a>
     ${parts.map(({ 0: part, index }) => html`<span class="muted" aria-hidden="true">${prefix[index - 1] ?? '/'}</span>
       <a href=${linkTo({ prefix: prefix.slice(0, index + part.length), follow })}>
-        ${label(part.replace(/[/:]/, '')) || html`<i>empty</i>`}</a>`)}</nav>`;
+        ${label(part.replace(/[/:]/, '')) || html`<i>empty</i>`}</a>`)}
+    ${database && html`<span class="muted">(${noteOf(database.prefix)})</span>`}</nav>`;
 }
 
 export function Keys({ caller, place, writes, isListStale }) {
@@ -90,7 +99,8 @@ function Rows({ page: { folders, keys }, place }) {
   return html`<ul class="keys" ref=${rows} onKeyDown=${move}>
     ${folders.map((prefix) => html`<li key=${prefix}>
       <a href=${linkTo({ prefix, follow: place.follow })} tabindex=${prefix === stop ? 0 : -1}>
-        <span class="name folder">${nameOf(prefix)}</span></a></li>`)}
+        <span class="name folder">${nameOf(prefix)}</span>
+        ${noteOf(prefix) && html`<span class="muted">${noteOf(prefix)}</span>`}</a></li>`)}
     ${keys.map(({ key, size, expires }) => html`<li key=${key}>
       <a href=${linkTo({ ...place, key, create: false })} tabindex=${key === stop ? 0 : -1} aria-current=${key === place.key ? 'true' : null}>
         <span class="name" title=${label(key)}>${nameOf(key) || html`<i>the prefix itself</i>`}</span>

@@ -7,12 +7,28 @@ import { asMember, fromText, member, orNull, toText } from './data-bytes.js';
 // TIMEOUT is in seconds. It leaves a slow link time for a value of 8 MiB.
 const TIMEOUT = 60;
 
-// grantsOf returns the caller's grants, with the prefixes as bytes.
-export const grantsOf = (caller) => (caller.grants ?? []).map((g) => ({ prefix: member(g, 'prefix') ?? '', verbs: g.verbs }));
+// RESERVED begins the keys of Redis's databases 1 to 15.
+export const RESERVED = '.holdfast/db/';
 
-// missing names the verbs that the caller lacks for a key or prefix, or returns ''.
+// databaseOf returns the database that a key or a prefix names, as { prefix, number }, or null.
+export function databaseOf(key) {
+  const [prefix, number] = key.match(/^\.holdfast\/db\/([1-9]|1[0-5])\//) ?? [];
+  return prefix ? { prefix, number } : null;
+}
+
+// grantsOf returns the caller's grants, with the prefixes of their stored keys as bytes.
+export const grantsOf = (caller) => (caller.grants ?? []).map((g) => {
+  const prefix = member(g, 'prefix') ?? '';
+  const isForZero = prefix.startsWith(`${RESERVED}0/`);
+  return { prefix: isForZero ? prefix.slice(RESERVED.length + 2) : prefix, verbs: g.verbs, isForAll: !prefix, database: databaseOf(prefix)?.number };
+});
+
+// missing names the verbs that the caller lacks for a key or prefix, or returns ''. Only the empty prefix grants several databases.
 export function missing(caller, verbs, key) {
-  const granted = grantsOf(caller).filter((g) => key.startsWith(g.prefix)).flatMap((g) => g.verbs);
+  const database = databaseOf(key)?.number;
+  const isInOne = database || !(key.startsWith(RESERVED) || RESERVED.startsWith(key));
+  const covers = (g) => g.isForAll || (isInOne && g.database === database && key.startsWith(g.prefix));
+  const granted = grantsOf(caller).filter(covers).flatMap((g) => g.verbs);
   return verbs.filter((verb) => !granted.includes(verb)).join(' and ');
 }
 

@@ -1,0 +1,196 @@
+package redis
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
+)
+
+var (
+	errDatabaseRange = unsupported(status.UnsupportedDatabase, "DB index is out of range: Holdfast has the databases 0 to 15")
+	errClusterPort   = unsupported(status.UnsupportedDatabase, "the cluster port has only database 0, like Redis Cluster; use a standalone client for the others")
+	errOldCluster    = unsupported(status.UnsupportedDatabase, "databases other than 0 need cluster version 3; upgrade all processes, and run holdfast upgrade finish")
+	errNoDatabase    = unsupported(status.UnsupportedDatabase, "no database is selected, because a SELECT has failed; send it again to see why")
+	errReservedKey   = overLimit("keys that begin with " + database.Reserved + " belong to the databases 1 to 15; use SELECT, or another name")
+)
+
+const errSameObject replyError = "ERR source and destination objects are the same"
+
+func parseDatabase(arg []byte) (database.Number, error) {
+	n, err := parseInt(arg)
+	if err != nil {
+		return 0, err
+	}
+	if n < 0 || n >= database.Count {
+		return 0, errDatabaseRange
+	}
+	return database.Number(n), nil
+}
+
+// hasDatabases reports whether all nodes know the databases. Release 0.2.0 would show their keys in database 0.
+func hasDatabases(m *partition.Map) bool {
+	return m != nil && m.ClusterVersion >= partition.ClusterVersion3
+}
+
+// checkAvailable returns an error unless the connection may use a database.
+func (c *conn) checkAvailable(db database.Number) error {
+	switch {
+	case db == 0:
+		return nil
+	case c.port == ClusterPort:
+		return errClusterPort
+	case hasDatabases(c.server.backend.Map()):
+		return nil
+	}
+	call := c.newCall() // a node that starts waits for its first map
+	m, failure := call.Map()
+	if failure == nil && !hasDatabases(m) {
+		return errOldCluster
+	}
+	return failed(failure)
+}
+
+// checkDatabase rejects a SELECT that cannot succeed, and commands for data after a failed SELECT. Many clients
+// ignore that failure, and would change another database. The check runs before MULTI queues a command, so EXEC aborts.
+func (c *conn) checkDatabase(cmd *command, args [][]byte) error {
+	if c.hasFailedSelect && cmd.usesData() {
+		return errNoDatabase
+	}
+	if cmd.name != "select" {
+		return nil
+	}
+	db, err := parseDatabase(args[1])
+	if err != nil {
+		return err
+	}
+	return c.checkAvailable(db)
+}
+
+// selectDatabase runs a SELECT that checkDatabase has accepted.
+func (c *conn) selectDatabase(args [][]byte) resp.Reply {
+	db, _ := parseDatabase(args[1])
+	c.client.update(func() { c.client.database = db })
+	c.hasFailedSelect = false
+	return resp.OK
+}
+
+// nextDatabase returns the database of the next command. A SELECT after MULTI changes the connection's only with EXEC.
+func (c *conn) nextDatabase() database.Number {
+	if c.multi.isOpen {
+		return c.multi.database
+	}
+	return c.client.database
+}
+
+// storedKeys returns the keys of a command in a database, as the cluster stores them. It is the only way from a
+// client's names to the keys of a job.
+func (cmd *command) storedKeys(db database.Number, args [][]byte) ([][]byte, error) {
+	names := cmd.keysOf(args)
+	target := db // the database of the last key
+	if cmd.name == "move" || cmd.name == "copy" {
+		o, _ := parseCopy(cmd.name, args, db) // planCopy reports the error
+		names = [][]byte{names[0], o.name}
+		target = o.database
+	}
+	keys := names
+	if db != 0 || target != 0 {
+		keys = slices.Clone(names) // names may be a part of args
+	}
+	for i, name := range names {
+		if i == len(names)-1 {
+			db = target
+		}
+		if longest := request.MaxKeySize - len(db.Prefix()); len(name) == 0 || len(name) > longest {
+			return nil, overLimit(fmt.Sprintf("a key must have 1 to %d bytes", longest))
+		}
+		if db == 0 && database.IsReserved(name) {
+			return nil, errReservedKey
+		}
+		keys[i] = db.Key(name)
+	}
+	return keys, nil
+}
+
+// parse returns the plan of a command for its storedKeys. The command's parser sees only the client's names.
+func (cmd *command) parse(r invocation, keys [][]byte) (plan, error) {
+	r.name = cmd.name
+	r.keys = cmd.keysOf(r.args)
+	p, err := cmd.plan(r)
+	p.name = cmd.name
+	p.keys = keys
+	if t := p.write; t != nil && r.database != 0 {
+		for i := range t.Checks {
+			t.Checks[i].Key = r.database.Key(t.Checks[i].Key)
+		}
+		for i := range t.Then {
+			t.Then[i].Key = r.database.Key(t.Then[i].Key)
+		}
+	}
+	return p, err
+}
+
+// copyOptions are the arguments of COPY or MOVE after the source.
+type copyOptions struct {
+	name       []byte
+	database   database.Number
+	mayReplace bool
+}
+
+// parseCopy parses COPY or MOVE in a database. After an error, the destination is in that database.
+func parseCopy(command string, args [][]byte, db database.Number) (copyOptions, error) {
+	o := copyOptions{name: args[2], database: db}
+	options := args[3:]
+	if command == "move" {
+		o.name = args[1]
+		options = [][]byte{[]byte("db"), args[2]}
+	}
+	for ; len(options) > 0; options = options[1:] {
+		var err error
+		switch {
+		case is(options[0], "replace"):
+			o.mayReplace = true
+		case is(options[0], "db") && len(options) > 1:
+			options = options[1:]
+			o.database, err = parseDatabase(options[0])
+		default:
+			err = errSyntax
+		}
+		if err != nil {
+			return copyOptions{name: o.name, database: db}, err
+		}
+	}
+	return o, nil
+}
+
+// planCopy parses COPY and MOVE. Their values are the source and the destination.
+func planCopy(r invocation) (plan, error) {
+	o, err := parseCopy(r.name, r.args, r.database)
+	if o.database == r.database && slices.Equal(o.name, r.keys[0]) {
+		err = cmp.Or[error](err, errSameObject)
+	}
+	var limits *jobLimits // a script counts its own copies
+	p := modifying(func(v []*value) resp.Reply {
+		from, to := v[0], v[1]
+		if !from.exists || (to.exists && !o.mayReplace) {
+			return resp.Int(0)
+		}
+		if limits != nil { // many copies of one value share its memory only until they are written
+			if limits.err = limits.hold(len(from.data)); limits.err != nil {
+				return replyFor(limits.err)
+			}
+		}
+		to.copyFrom(from)
+		if r.name == "move" {
+			from.remove()
+		}
+		return resp.Int(1)
+	})
+	p.bind = func(l *jobLimits) { limits = l }
+	return p, err
+}

@@ -1,0 +1,230 @@
+package redis
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func TestDatabases(t *testing.T) {
+	t.Parallel()
+	for name, script := range map[string]string{
+		"keys are apart": `
+			SET local 0              -> +OK
+			SELECT 1                 -> +OK
+			GET local                -> nil
+			MSET local 1 b 1         -> +OK
+			SELECT 10                -> +OK
+			SET local 10 GET         -> nil
+			SET .holdfast/db/1/b 10  -> +OK
+			KEYS *                   -> [".holdfast/db/1/b" "local"]
+			SELECT 1                 -> +OK
+			MGET local b             -> ["1" "1"]
+			SCAN 0 MATCH l*          -> ["0" ["local"]]
+			DBSIZE                   -> :2
+			INFO keyspace            -> "# Keyspace\r\ndb0:keys=1,expires=nan,avg_ttl=nan\r\ndb1:keys=2,expires=nan,avg_ttl=nan\r\ndb10:keys=2,expires=nan,avg_ttl=nan\r\n"
+			FLUSHDB                  -> +OK
+			DBSIZE                   -> :0
+			RESET                    -> +RESET
+			GET local                -> "0"
+			KEYS *                   -> ["local"]
+			DBSIZE                   -> :1
+			FLUSHDB                  -> +OK
+			SELECT 10                -> +OK
+			DBSIZE                   -> :2
+			SELECT 0                 -> +OK
+			FLUSHALL                 -> +OK
+			INFO keyspace            -> "# Keyspace\r\n"`,
+		"database 0 cannot name the others": `
+			GET .holdfast/db/1/a                                -> -UNSUPPORTED keys that begin with .holdfast/db/ ...
+			MSET a 1 .holdfast/db/x 1                           -> -UNSUPPORTED keys that begin with ...
+			KEYS .holdfast/db/1/*                               -> -UNSUPPORTED keys that begin with ...
+			EVAL return 1 .holdfast/db/1/a                      -> -UNSUPPORTED keys that begin with ...
+			EVAL redis.pcall('get','.holdfast/db/1/a') 1 a      -> -UNSUPPORTED keys that begin with ...
+			SELECT 1                                            -> +OK
+			COPY a .holdfast/db/2/a DB 0                        -> -UNSUPPORTED keys that begin with ...
+			MOVE .holdfast/db/2/a 0                             -> -UNSUPPORTED keys that begin with ...`,
+		"SELECT in a transaction": `
+			MULTI       -> +OK
+			SET {t}a 0  -> +QUEUED
+			SELECT 1    -> +QUEUED
+			SET {t}a 1  -> +QUEUED
+			SELECT 2    -> +QUEUED
+			GET {t}a    -> +QUEUED
+			EXEC        -> [+OK +OK +OK +OK nil]
+			GET {t}a    -> nil
+			MULTI       -> +OK
+			SELECT 0    -> +QUEUED
+			DISCARD     -> +OK
+			GET {t}a    -> nil
+			SELECT 1    -> +OK
+			GETDEL {t}a -> "1"
+			SELECT 0    -> +OK
+			GETDEL {t}a -> "0"`,
+		"WATCH keeps its database": `
+			WATCH a   -> +OK
+			SELECT 1  -> +OK
+			SET a 1   -> +OK
+			MULTI     -> +OK
+			EXEC      -> []
+			WATCH a   -> +OK
+			SET a 2   -> +OK
+			SELECT 0  -> +OK
+			MULTI     -> +OK
+			SELECT 1  -> +QUEUED
+			EXEC      -> nil
+			GET a     -> nil`,
+		"scripts": `
+			SELECT 1                                                -> +OK
+			EVAL redis.call('set',KEYS[1],1)return(KEYS[1]) 1 {t}a  -> "{t}a"
+			GET {t}a                                                -> "1"
+			EVAL redis.call('get','b') 1 a                          -> -UNSUPPORTED Script attempted to access the undeclared key 'b'...
+			EVAL redis.call('move','a',2) 1 a                       -> -UNSUPPORTED Script attempted to access another database...
+			EVAL redis.call('select',2) 1 a                         -> -UNSUPPORTED This Redis command is not allowed from script...
+			EVAL return(redis.call('copy',unpack(KEYS))) 2 {t}a {t} -> :1`,
+		"MOVE and COPY": `
+			HSET {t}h f v               -> :1
+			EXPIRE {t}h 100             -> :1
+			COPY {t}h {t}h              -> -ERR source and destination objects are the same
+			MOVE {t}h 0                 -> -ERR source and destination objects are the same
+			MOVE {t}h x                 -> -ERR value is not an integer...
+			MOVE {t}h 16                -> -UNSUPPORTED DB index is out of range...
+			COPY {t}h {t}g DB           -> -ERR syntax error
+			COPY {t}missing {t}g        -> :0
+			COPY {t}h {t}h DB 1         -> :1
+			MOVE {t}h 1                 -> :0
+			MOVE {t}h 2                 -> :1
+			EXISTS {t}h                 -> :0
+			SET {t}s x                  -> +OK
+			COPY {t}s {t}h DB 1         -> :0
+			COPY {t}s {t}h REPLACE DB 1 -> :1
+			SELECT 2                    -> +OK
+			HGET {t}h f                 -> "v"
+			TTL {t}h                    -> :100
+			SELECT 1                    -> +OK
+			TTL {t}h                    -> :-1
+			MULTI                       -> +OK
+			APPEND {t}h y               -> +QUEUED
+			COPY {t}h {t}g              -> +QUEUED
+			APPEND {t}h 1               -> +QUEUED
+			APPEND {t}g 2               -> +QUEUED
+			MGET {t}h {t}g              -> +QUEUED
+			EXEC                        -> [:2 :1 :3 :3 ["xy1" "xy2"]]
+			SWAPDB 0 1                  -> -UNSUPPORTED unknown command 'SWAPDB'...`,
+		"the prefix counts for the length of a key": "SELECT 1 -> +OK\n GET " + strings.Repeat("k", 1009) + " -> nil\n" +
+			"GET " + strings.Repeat("k", 1010) + " -> -UNSUPPORTED a key must have 1 to 1009 bytes",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+				n.dial(PlainPort).run(script).run("FLUSHALL -> +OK")
+				n.dial(PlainPort).pipeline(script)
+			})
+		})
+	}
+}
+
+func TestClientListShowsDatabase(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.dial(PlainPort).run("SELECT 7 -> +OK\n HELLO 3 -> %...")
+		if got := n.dial(PlainPort).do("CLIENT", "LIST").Text; !strings.Contains(got, " db=7 ") {
+			t.Errorf("got %q, want db=7", got)
+		}
+	})
+}
+
+func TestOnlyDatabaseZero(t *testing.T) {
+	t.Parallel()
+	const script = `
+		CONFIG GET databases -> ["databases" "1"]
+		MOVE b 1             -> -UNSUPPORTED REASON
+		COPY b b DB 1        -> -UNSUPPORTED REASON
+		SELECT 1             -> -UNSUPPORTED REASON
+		SELECT 0             -> +OK
+		KEYS *               -> []
+		FLUSHDB              -> +OK`
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		other := n.dial(PlainPort).run("SELECT 1 -> +OK\n SET {b} 1 -> +OK")
+		n.dial(ClusterPort).run(strings.ReplaceAll(script, "REASON", "the cluster port has only database 0..."))
+		old := fakeMap(2, "n1", "n1", "n2", "n3")
+		old.ClusterVersion = partition.FirstClusterVersion
+		n.partitionMap.Store(old)
+		n.dial(PlainPort).run(strings.ReplaceAll(script, "REASON", "databases other than 0 need cluster version 3..."))
+		other.run(`GET {b} -> "1"`)
+	})
+}
+
+func TestPermissionsOfDatabases(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(_ *testing.T, n *testNode) {
+		n.dialWith(n.newToken(access.AllVerbs, "")).run("SET .a 0 -> +OK\n SELECT 2 -> +OK\n SET .a 2 -> +OK")
+		for _, prefix := range []string{".", ".h", "app/", ".holdfast/db/", ".holdfast/db/0/", ".holdfast/db/1/", ".holdfast/db/2"} {
+			c := n.dialWith(n.newToken(access.AllVerbs, prefix)).run("COPY .a .a DB 2 -> -NOPERM ...\n SELECT 2 -> +OK")
+			for command := range strings.SplitSeq("GET .a,DEL .a,SET app/a 1,WATCH .a,MOVE .a 1,EVAL return 1 .a,KEYS .*,SCAN 0,DBSIZE,FLUSHDB,FLUSHALL", ",") {
+				c.run(command + " -> -NOPERM ...")
+			}
+		}
+		n.dialWith(n.newToken(access.AllVerbs, ".")).run(`KEYS .* -> [".a"]`)
+		for _, db := range []int{0, 2} {
+			n.dialWith(n.newToken(access.AllVerbs, fmt.Sprintf(".holdfast/db/%d/", db))).run(strings.ReplaceAll(`
+				SELECT @       -> +OK
+				GET .a         -> "@"
+				DEL missing    -> :0
+				INFO keyspace  -> "# Keyspace\r\ndb@:keys=1,expires=nan,avg_ttl=nan\r\n"
+				FLUSHDB        -> +OK
+				DBSIZE         -> :0`, "@", fmt.Sprint(db)))
+		}
+	})
+}
+
+func TestFlushOutlastsTimeout(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		for i := range 4*maxOperations + 1 {
+			n.put(fmt.Sprint(".holdfast/db/1/", i), nil)
+		}
+		n.latency.Store(int64(slowTime))
+		c := n.dial(PlainPort).run("SELECT 1 -> +OK")
+		if took := c.pipeline("FLUSHDB -> +OK\n DBSIZE -> :0"); took < n.server.limits.Timeout {
+			t.Errorf("the flush took %v, want more than the timeout", took)
+		}
+	})
+}
+
+func TestFlushRetriesWhileItProgresses(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.put("a", nil)
+		n.put("overloaded", nil)
+		n.dial(PlainPort).run("FLUSHDB -> -OUTCOMEUNKNOWN ...")
+		attempts := 0
+		n.locked(func() {
+			for _, op := range n.sent {
+				if op.Action == replica.Delete && string(op.Key) == "overloaded" {
+					attempts++
+				}
+			}
+		})
+		if attempts != 2 {
+			t.Errorf("got %d attempts, want one more after the other key was deleted", attempts)
+		}
+	})
+}
+
+func TestCopiesCountAsMemory(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.put("{t}", make([]byte, 8<<20))
+		c := n.dial(PlainPort).run("MULTI -> +OK")
+		for i := range 100 {
+			c.run(fmt.Sprintf("COPY {t} {t}%d -> +QUEUED", i))
+		}
+		c.run("EXEC -> -UNSUPPORTED the values are too large...")
+	})
+}
