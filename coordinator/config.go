@@ -47,6 +47,9 @@ type Config struct {
 	// AdvertisePeerAddr is the peer address that others use. Default: the one in InitialCluster,
 	// or else PeerAddr.
 	AdvertisePeerAddr string
+	// Machine names the computer that the coordinator runs on. The status warns if the others lack a majority
+	// without it. "" means that the coordinator shares its machine with no other.
+	Machine string
 	// AllowedHosts lists the names that HTTP clients may use for this coordinator in Host, besides
 	// IP addresses, localhost and the advertised name. "*" allows any name.
 	AllowedHosts []string
@@ -171,6 +174,9 @@ func (c Config) Validate() error {
 	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if !partition.NodeID(c.ID).IsValid() {
 		addError("id %q: want at most %d letters, digits, '.', '_' and '-'", c.ID, partition.MaxNameSize)
+	}
+	if len(c.Machine) > partition.MaxNameSize {
+		addError("machine: got %d bytes, want at most %d", len(c.Machine), partition.MaxNameSize)
 	}
 	if c.DataDir == "" {
 		addError("data-dir is missing")

@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/admin"
 	"github.com/holdfast-io/holdfast/coordinator/internal/loops"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -53,6 +54,9 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 		return countIf(now.Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < now.Settings.ReplicationFactor })
 	})
 
+	m.Gauge("machine_risk", "1 at the leader while the loss of one machine would stop writes, or leave the coordinators without a majority.", func() float64 {
+		return countIf(c.http.Findings(), func(f *status.Finding) bool { return f.Code == status.MachineRisk })
+	})
 	m.Gauge("rejected_processes", "Nodes and coordinators that were rejected because of their settings, cluster or address, in the last ten minutes.",
 		func() float64 { return float64(len(admin.RejectedProcesses(f))) })
 	m.Gauge("moves_in_progress", "Moves of replicas and primaries in progress.", func() float64 { return float64(len(f.Map().Moves)) })

@@ -104,7 +104,7 @@ func (c *Coordinator) newHTTPServer(rt *router, detector *loops.Detector, author
 		config.Gatherer = c.metrics.Gatherer()
 	}
 	return admin.NewServer(admin.ServerConfig{
-		ID: config.ID, HTTPAddr: config.HTTPAddr, AdvertiseAddr: config.AdvertiseHTTPAddr, AllowedHosts: config.AllowedHosts,
+		ID: config.ID, HTTPAddr: config.HTTPAddr, AdvertiseAddr: config.AdvertiseHTTPAddr, Machine: config.Machine, AllowedHosts: config.AllowedHosts,
 		IdleTimeout: config.Timings.HTTPIdleTimeout, Certificates: config.Certificates, Insecure: config.Insecure,
 		ReplaceAfter: config.Timings.ReplaceAfter, Gatherer: config.Gatherer, ListenHTTP: config.ListenHTTP, CoordinatorConfig: config,
 		Scope: c.scope, FSM: c.fsm, Metrics: c.metrics, Authorizer: authorizer, HTTPClient: c.httpClient, Router: rt, Commands: rt.commands,

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/loops"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/internal/registration"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -61,7 +62,6 @@ func (rt *router) RouteCommand(ctx context.Context, timeout time.Duration, m pro
 // coordinator that has just started also has an old RBAC policy until then. So check authorizes the caller before
 // each attempt. routeFor returns the error of check if nothing was applied.
 func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
-	request := protocol.Encode(m)
 	var unknown *protocol.Reply
 	for {
 		leading := rt.member.Leading()
@@ -76,6 +76,7 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 		if leading {
 			r = rt.handleAsLeader(ctx, m)
 		} else {
+			request := protocol.EncodeAt(max(partition.FirstClusterVersion, rt.fsm.Map().ClusterVersion), m)
 			r = rt.member.Forward(ctx, request, version)
 		}
 		switch r.Code {

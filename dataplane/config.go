@@ -94,6 +94,8 @@ type Config struct {
 	Application string
 	// Zone is a label for nodes that may fail together.
 	Zone string
+	// Machine names the computer that the node runs on. "" means that it shares none with another node.
+	Machine string
 	// Version is the binary's version, which the node reports.
 	Version string
 
@@ -279,6 +281,7 @@ func (c Config) Validate() error {
 	}
 	errorIf(c.NodeID == "", "id: not set")
 	errorIf(c.NodeID != "" && !c.NodeID.IsValid(), "id %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize)
+	errorIf(len(c.Machine) > partition.MaxNameSize, "machine: got %d bytes, want at most %d", len(c.Machine), partition.MaxNameSize)
 	errorIf(len(c.Zone) > partition.MaxNameSize, "zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize)
 	errorIf(c.DataDir == "", "data-dir: not set")
 	errorIf(len(c.Coordinators) == 0, "coordinators: not set; want the peer address of at least one")

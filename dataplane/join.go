@@ -34,7 +34,7 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	identity := n.storage.Identity()
 	recovered := n.recoveredReplicas()
 	config := mapclient.Config{
-		NodeID: n.cfg.NodeID, Coordinators: n.cfg.Coordinators, Application: n.cfg.Application, Zone: n.cfg.Zone,
+		NodeID: n.cfg.NodeID, Coordinators: n.cfg.Coordinators, Application: n.cfg.Application, Zone: n.cfg.Zone, Machine: n.cfg.Machine,
 		CoordinatorsFile: filepath.Join(n.cfg.DataDir, "coordinators.json"),
 		HTTPAddr:         httpAddr, PeerAddr: peerAddr, Services: n.redis.services(), ServesAddressChecks: true,
 		Store: identity.StoreID, Incarnation: identity.Incarnation,

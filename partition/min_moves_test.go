@@ -23,11 +23,11 @@ func fewestMoves(m *Map) int {
 		g.edge(source, from, p.factor, 0)
 		zones := map[int]int{}
 		for n := range p.nodes {
-			z, seen := zones[p.zone[n]]
+			z, seen := zones[p.spread[0].domain[n]]
 			if !seen {
 				z = g.node()
-				zones[p.zone[n]] = z
-				g.edge(from, z, p.zoneLimit, 0)
+				zones[p.spread[0].domain[n]] = z
+				g.edge(from, z, p.spread[0].limit, 0)
 			}
 			g.edge(z, nodes[n], 1, p.moveCost(ID(i), n))
 		}
@@ -39,7 +39,7 @@ func fewestMoves(m *Map) int {
 // zones and weights, either of two numbers is balanced.
 func (p *plan) allowedRange(node int) (low, high int) {
 	for i := range p.nodes {
-		if p.weights[i] != p.weights[0] || p.zone[i] != p.zone[0] {
+		if p.weights[i] != p.weights[0] || !p.spread.shareAll(i, 0) {
 			return p.quota[node], p.quota[node]
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // NodeID is the name that an operator gave a node, for example "n1".
 type NodeID string
 
-// MaxNameSize is the size of the longest ID or zone, in bytes.
+// MaxNameSize is the size of the longest ID, zone or machine, in bytes.
 const MaxNameSize = 255
 
 // IsValid reports whether the ID has 1 to MaxNameSize letters, digits, '.', '_' and '-'. IDs are
@@ -65,8 +65,10 @@ type Node struct {
 	MetadataRevision      uint64            `json:"metadata_revision,omitempty"`
 	Weight                Weight            `json:"weight"` // the share of the replicas relative to other nodes; default 1
 	Membership            Membership        `json:"membership"`
-	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"`   // the limit of this incarnation's binary
-	Trial                 uint64            `json:"-" cluster_version:"trial"` // registrations at TrialClusterVersion
+	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"` // the limit of this incarnation's binary
+	// Machine names the computer that the incarnation runs on; "" if it is unknown.
+	Machine string `json:"machine,omitempty" cluster_version:"3"`
+	Trial   uint64 `json:"-" cluster_version:"trial"` // registrations at TrialClusterVersion
 }
 
 // Clone returns a copy of the node, or nil if n is nil. The copy does not keep the map in
@@ -81,7 +83,7 @@ func (n *Node) Clone() *Node {
 
 // Equal reports whether two nodes are the same in every field.
 func (n *Node) Equal(o *Node) bool {
-	return n == o || (n.ID == o.ID && n.Store == o.Store && n.Incarnation() == o.Incarnation() && n.Zone == o.Zone &&
+	return n == o || (n.ID == o.ID && n.Store == o.Store && n.Incarnation() == o.Incarnation() && n.Zone == o.Zone && n.Machine == o.Machine &&
 		n.HTTPAddr == o.HTTPAddr && n.PeerAddr == o.PeerAddr && n.Weight == o.Weight && n.Membership == o.Membership && maps.Equal(n.Services, o.Services) &&
 		n.HighestClusterVersion == o.HighestClusterVersion && n.Trial == o.Trial && n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata))
 }

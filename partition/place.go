@@ -13,8 +13,9 @@ import (
 //
 // No two replicas of a partition are on the same node. They are in different zones if there
 // are enough zones; otherwise the zones share the replicas evenly. Nodes without a zone
-// form one zone. Within these limits, replicas and primaries are proportional to the nodes'
-// weights: the counts of two nodes of equal weight differ by at most one.
+// form one zone. As far as the zones allow, the same holds for machines. Within these limits,
+// replicas and primaries are proportional to the nodes' weights: the counts of two nodes of
+// equal weight differ by at most one.
 //
 // newLineage returns a random lineage for each partition; Place draws again if it returns
 // zero. The same nodes and lineages give the same placement. Place fails if the settings
@@ -69,30 +70,28 @@ func (m *Map) PlacementStatus(silent []NodeID) string {
 }
 
 // placer chooses the nodes of the partitions, one partition after the other. It numbers the
-// nodes and the zones.
+// nodes.
 //
 // Each node has a quota of replicas, fixed in advance. While k partitions are left, the
-// rest can be placed exactly if no node's quota exceeds k and no zone's quota exceeds
-// k*zoneLimit. (These limits form a laminar family. If every remaining partition took 1/k
+// rest can be placed exactly if no node's quota exceeds k and no domain's quota exceeds
+// k times its limit. (These limits form a laminar family. If every remaining partition took 1/k
 // of each quota, the limits would hold; so a solution in whole replicas exists too.) A
-// partition must therefore take the nodes and zones that are at their limit. For the rest
+// partition must therefore take the nodes and domains that are at their limit. For the rest
 // it takes the nodes that share the fewest partitions so far, which spreads the load of a
 // failed node over all others.
 type placer struct {
-	nodes     []Node
-	weights   []int
-	zone      []int // the zone of each node
-	zoneLimit int   // the maximum number of a partition's replicas in one zone
-	factor    int   // the replicas of each partition
-	total     int   // the number of partitions
+	nodes   []Node
+	weights []int
+	spread  spread
+	factor  int // the replicas of each partition
+	total   int // the number of partitions
 
 	quota            []int   // the replicas that each node still gets
-	zoneQuota        []int   // the sum of the quotas of each zone
+	domainQuota      [][]int // the sum of the quotas of each domain, by level
 	sharedPartitions [][]int // the number of partitions that two nodes share
 
 	chosen   []int  // the nodes of the current partition
 	isChosen []bool // whether each node is in chosen
-	inZone   []int  // the replicas of the current partition in each zone
 }
 
 func newPlacer(nodes []Node, s Settings) *placer {
@@ -100,48 +99,24 @@ func newPlacer(nodes []Node, s Settings) *placer {
 	slices.SortFunc(p.nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	n := len(p.nodes)
 	p.weights = make([]int, n)
-	p.zone = make([]int, n)
 	p.quota = make([]int, n)
 	p.isChosen = make([]bool, n)
 	p.sharedPartitions = make([][]int, n)
-	numbers := map[string]int{}
-	var sizes []int
-	for i, node := range p.nodes {
-		p.weights[i] = node.Weight.thousandths()
+	numbered := make([]*Node, n)
+	for i := range p.nodes {
+		numbered[i] = &p.nodes[i]
+		p.weights[i] = p.nodes[i].Weight.thousandths()
 		p.sharedPartitions[i] = make([]int, n)
-		z, seen := numbers[node.Zone]
-		if !seen {
-			z = len(numbers)
-			numbers[node.Zone] = z
-			sizes = append(sizes, 0)
-		}
-		p.zone[i] = z
-		sizes[z]++
 	}
-	p.zoneQuota = make([]int, len(sizes))
-	p.inZone = make([]int, len(sizes))
-	p.zoneLimit = smallestZoneLimit(sizes, p.factor)
+	p.spread = newSpread(numbered, p.factor)
 	return p
 }
 
-// smallestZoneLimit returns the smallest limit of a partition's replicas in one zone that
-// leaves room for all of them: 1 if there are enough zones.
-func smallestZoneLimit(sizes []int, factor int) int {
-	for limit := 1; ; limit++ {
-		room := 0
-		for _, size := range sizes {
-			room += min(limit, size)
-		}
-		if room >= factor {
-			return limit
-		}
-	}
-}
-
 func (p *placer) setQuotas() {
-	p.quota = computeQuotas(p.weights, p.zone, p.zoneLimit, p.total, p.factor, nil)
+	p.quota = computeQuotas(p.weights, p.spread, p.total, p.factor, nil)
+	p.domainQuota = p.spread.newCounts()
 	for i, q := range p.quota {
-		p.zoneQuota[p.zone[i]] += q
+		p.spread.add(p.domainQuota, i, q)
 	}
 }
 
@@ -150,23 +125,24 @@ func (p *placer) setQuotas() {
 func (p *placer) placeNext(remaining int) []int {
 	p.chosen = nil
 	clear(p.isChosen)
-	clear(p.inZone)
 	for i, q := range p.quota {
 		if q == remaining {
 			p.choose(i)
 		}
 	}
-	for z, q := range p.zoneQuota {
-		for p.inZone[z] < q-p.zoneLimit*(remaining-1) {
-			p.choose(p.leastShared(func(i int) bool { return p.zone[i] == z }))
+	for depth, l := range slices.Backward(p.spread) { // a machine's replicas count for its zone too
+		for domain, q := range p.domainQuota[depth] {
+			for l.count(p.chosen, domain) < q-l.limit*(remaining-1) {
+				p.choose(p.leastShared(func(i int) bool { return l.domain[i] == domain }))
+			}
 		}
 	}
 	for len(p.chosen) < p.factor {
-		p.choose(p.leastShared(func(i int) bool { return p.inZone[p.zone[i]] < p.zoneLimit }))
+		p.choose(p.leastShared(func(int) bool { return true }))
 	}
 	for _, i := range p.chosen {
 		p.quota[i]--
-		p.zoneQuota[p.zone[i]]--
+		p.spread.add(p.domainQuota, i, -1)
 		for _, j := range p.chosen {
 			p.sharedPartitions[i][j]++
 		}
@@ -177,16 +153,15 @@ func (p *placer) placeNext(remaining int) []int {
 func (p *placer) choose(i int) {
 	p.chosen = append(p.chosen, i)
 	p.isChosen[i] = true
-	p.inZone[p.zone[i]]++
 }
 
-// leastShared returns the allowed node that shares the fewest partitions with the nodes
-// chosen so far. Among equals it returns the node with the highest quota.
+// leastShared returns the allowed node within the limits that shares the fewest partitions with
+// the nodes chosen so far. Among equals it returns the node with the highest quota.
 func (p *placer) leastShared(allowed func(i int) bool) int {
 	best := noNode
 	bestScore := 0
 	for i, q := range p.quota {
-		if q == 0 || p.isChosen[i] || !allowed(i) {
+		if q == 0 || p.isChosen[i] || !allowed(i) || !p.spread.allows(p.chosen, i, noNode) {
 			continue
 		}
 		score := 0
@@ -203,28 +178,24 @@ func (p *placer) leastShared(allowed func(i int) bool) int {
 
 // computeQuotas distributes total*factor replicas over the nodes, one by one. Each replica
 // goes to the node that then has the fewest for its weight. A node gets at most one replica
-// of each partition, a zone at most zoneLimit. Among equals, a node that has more replicas
+// of each partition, a domain at most its limit. Among equals, a node that has more replicas
 // now than its quota comes first, so that it keeps them. If the limits leave too little
 // room, the quotas add up to less.
-func computeQuotas(weights, zone []int, zoneLimit, total, factor int, current []int) []int {
+func computeQuotas(weights []int, s spread, total, factor int, current []int) []int {
 	d := &quotaHeap{weights: weights, current: current, quota: make([]int, len(weights))}
-	zones := 0
-	for _, z := range zone {
-		zones = max(zones, z+1)
-	}
-	inZone := make([]int, zones)
+	inDomain := s.newCounts()
 	for i := range weights {
 		d.queue = append(d.queue, i)
 	}
 	heap.Init(d)
 	for assigned := 0; assigned < total*factor && len(d.queue) > 0; {
 		best := d.queue[0]
-		if d.quota[best] == total || inZone[zone[best]] == total*zoneLimit {
+		if d.quota[best] == total || s.isSaturated(inDomain, best, total) {
 			heap.Pop(d)
 			continue
 		}
 		d.quota[best]++
-		inZone[zone[best]]++
+		s.add(inDomain, best, 1)
 		assigned++
 		heap.Fix(d, 0)
 	}

@@ -38,10 +38,10 @@ type PlanOptions struct {
 // Plan returns the moves that lead from the map to a balanced placement. It counts moves in
 // progress as completed, and returns as few moves as it can. In a balanced placement:
 //
-//   - A partition's replicas are on different nodes, and in different zones if there are
-//     enough zones.
+//   - A partition's replicas are on different nodes, and in different zones and on different
+//     machines if there are enough.
 //   - Active nodes hold replicas in proportion to their weights. The counts of two nodes of
-//     equal weight differ by at most one, as far as the zones allow.
+//     equal weight differ by at most one, as far as the zones and machines allow.
 //   - The same holds for primaries.
 //   - Other nodes hold no replicas.
 //
@@ -61,8 +61,8 @@ type PlanOptions struct {
 //
 // A node that is not live gets no replicas, but those that it has count. So a plan can be
 // empty although the placement is uneven, until the node returns or is replaced. If only
-// zones at their limit have space for a missing replica, one of them gets it until another
-// zone has free space.
+// zones or machines at their limit have space for a missing replica, one of them gets it until
+// another has free space.
 func Plan(m *Map, o PlanOptions) []Move { return Explain(m, o).Moves }
 
 // Explanation is a plan, and what it leaves undone.
@@ -105,15 +105,14 @@ func Explain(m *Map, o PlanOptions) Explanation {
 // noNode is the node number that means "none".
 const noNode = -1
 
-// plan is a placement under construction. It numbers the active nodes and their zones;
+// plan is a placement under construction. It numbers the active nodes;
 // other nodes have no number.
 type plan struct {
 	m           *Map
 	nodes       []*Node
 	index       map[NodeID]int // the number of each active node
 	weights     []int
-	zone        []int  // the zone of each node
-	zoneLimit   int    // the maximum number of a partition's replicas in one zone
+	spread      spread
 	factor      int    // the replicas of each partition
 	mayLead     []bool // whether the node may get primary roles
 	accepts     []bool // whether the node may get replicas
@@ -145,24 +144,14 @@ func newPlan(m *Map, o PlanOptions) *plan {
 	if p.isCorrupt == nil {
 		p.isCorrupt = func(ID, NodeID) bool { return false }
 	}
-	zones := map[string]int{}
-	var sizes []int
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if n.Membership != Active {
 			continue
 		}
-		z, seen := zones[n.Zone]
-		if !seen {
-			z = len(zones)
-			zones[n.Zone] = z
-			sizes = append(sizes, 0)
-		}
-		sizes[z]++
 		p.index[n.ID] = len(p.nodes)
 		p.nodes = append(p.nodes, n)
 		p.weights = append(p.weights, n.Weight.thousandths())
-		p.zone = append(p.zone, z)
 		full := o.IsFull != nil && o.IsFull(n.ID)
 		mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
 		p.mayLead = append(p.mayLead, mayLead)
@@ -177,7 +166,7 @@ func newPlan(m *Map, o PlanOptions) *plan {
 		p.allMayLead = p.allMayLead && mayLead && !avoid && !unreachable
 	}
 	p.factor = min(m.Settings.ReplicationFactor, len(p.nodes))
-	p.zoneLimit = smallestZoneLimit(sizes, p.factor)
+	p.spread = newSpread(p.nodes, p.factor)
 	p.loadSpace(o)
 	p.loadPlacement(o)
 	p.setQuotas()
@@ -186,7 +175,7 @@ func newPlan(m *Map, o PlanOptions) *plan {
 
 // setQuotas computes the quotas from the planned replicas.
 func (p *plan) setQuotas() {
-	p.quota = computeQuotas(p.weights, p.zone, p.zoneLimit, len(p.m.Partitions), p.factor, p.replicaCount)
+	p.quota = computeQuotas(p.weights, p.spread, len(p.m.Partitions), p.factor, p.replicaCount)
 }
 
 // loadPlacement sets the current placement, with the moves in progress completed. It
@@ -236,28 +225,15 @@ func (p *plan) hasMoreExcess(a, b int) bool {
 	return (p.replicaCount[a]-p.quota[a])*p.weights[b] > (p.replicaCount[b]-p.quota[b])*p.weights[a]
 }
 
-// countInZone counts the planned replicas of a partition in a zone.
-func (p *plan) countInZone(id ID, zone int) (count int) {
-	for _, n := range p.planned[id] {
-		if p.zone[n] == zone {
-			count++
-		}
-	}
-	return count
-}
-
 // canPlace reports whether a node may get a replica of the partition. The replica replaces
 // the one on the node replaced, or none if replaced is noNode.
 func (p *plan) canPlace(id ID, node, replaced int) bool {
 	return p.accepts[node] && !p.pinned[id] && p.fits(id, node) && p.keepsSpread(id, node, replaced)
 }
 
-// keepsSpread reports whether such a replica is the only one on its node, and within the limit of its zone.
+// keepsSpread reports whether such a replica is the only one on its node, and within the limits of its domains.
 func (p *plan) keepsSpread(id ID, node, replaced int) bool {
-	if slices.Contains(p.planned[id], node) {
-		return false
-	}
-	return (replaced != noNode && p.zone[replaced] == p.zone[node]) || p.countInZone(id, p.zone[node]) < p.zoneLimit
+	return !slices.Contains(p.planned[id], node) && p.spread.allows(p.planned[id], node, replaced)
 }
 
 func (p *plan) addReplica(id ID, node int) {
@@ -384,19 +360,10 @@ func (p *plan) classify(c *Configuration, v Move) (u urgency, reason string) {
 		return missingReplica, fmt.Sprintf("%s lacks the disk space to catch up", v.From)
 	}
 	to := p.index[v.To]
-	if p.zone[from] != p.zone[to] && p.exceedsZoneLimit(c, p.zone[from]) {
-		return mustLeave, fmt.Sprintf("zone %q has too many of its replicas", p.nodes[from].Zone)
-	}
-	return unevenLoad, fmt.Sprintf("%s has less than its share", v.To)
-}
-
-// exceedsZoneLimit reports whether a zone has too many replicas of a partition now.
-func (p *plan) exceedsZoneLimit(c *Configuration, zone int) bool {
-	count := 0
-	for _, n := range p.current[c.ID] {
-		if p.zone[n] == zone {
-			count++
+	for _, l := range p.spread {
+		if l.domain[from] != l.domain[to] && l.isExceeded(p.current[c.ID], from) {
+			return mustLeave, fmt.Sprintf("%s %q has too many of its replicas", l.kind, l.names[l.domain[from]])
 		}
 	}
-	return count > p.zoneLimit
+	return unevenLoad, fmt.Sprintf("%s has less than its share", v.To)
 }

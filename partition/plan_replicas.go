@@ -5,23 +5,23 @@ import (
 	"slices"
 )
 
-// addMissing adds replicas to partitions that have too few. Avoided nodes, and then zones
+// addMissing adds replicas to partitions that have too few. Avoided nodes, and then domains
 // at their limit, get only replicas that no other node can take.
 func (p *plan) addMissing() {
 	p.setAccepts(p.avoided, false)
 	p.addWhere(func(ID) bool { return true }, p.addOne)
 	p.setAccepts(p.avoided, true)
 	p.addWhere(p.isUnderReplicated, p.addOne)
-	p.addWhere(p.isUnderReplicated, p.addBeyondZoneLimit)
+	p.addWhere(p.isUnderReplicated, p.addBeyondLimit)
 	p.setAccepts(p.avoided, false)
 }
 
-// addBeyondZoneLimit adds a replica although its zone is at the limit, in the zone that has
+// addBeyondLimit adds a replica although its zone or machine is at the limit, in the one that has
 // the fewest replicas of the partition. There, a replica that trimExcess has removed comes
 // back first. Otherwise each plan would only exchange it for another one.
-func (p *plan) addBeyondZoneLimit(id ID) bool {
+func (p *plan) addBeyondLimit(id ID) bool {
 	isBetter := func(a, b int) bool {
-		order := cmp.Or(p.countInZone(id, p.zone[a])-p.countInZone(id, p.zone[b]), p.moveCost(id, a)-p.moveCost(id, b))
+		order := cmp.Or(p.spread.compareCrowding(p.planned[id], a, b), p.moveCost(id, a)-p.moveCost(id, b))
 		return order < 0 || (order == 0 && p.hasMoreExcess(b, a))
 	}
 	best := noNode
@@ -123,7 +123,7 @@ func (p *plan) addByChain(id ID) bool {
 // not use it. The placement is as even as before. It returns false if there is no such node.
 func (p *plan) raiseQuota(node int) bool {
 	for n := range p.nodes {
-		isEqual := p.zone[n] == p.zone[node] && p.weights[n] == p.weights[node]
+		isEqual := p.spread.shareAll(n, node) && p.weights[n] == p.weights[node]
 		if isEqual && p.quota[n] == p.quota[node]+1 && p.replicaCount[n] < p.quota[n] {
 			p.quota[n], p.quota[node] = p.quota[node], p.quota[n]
 			return true
@@ -132,7 +132,7 @@ func (p *plan) raiseQuota(node int) bool {
 	return false
 }
 
-// trimExcess removes replicas from partitions that have too many, in total or in one zone.
+// trimExcess removes replicas from partitions that have too many, in total or in one domain.
 func (p *plan) trimExcess() {
 	for i := range p.planned {
 		id := ID(i)
@@ -142,7 +142,7 @@ func (p *plan) trimExcess() {
 		for {
 			worst := noNode
 			for _, n := range p.planned[i] {
-				excess := len(p.planned[i]) > p.factor || p.countInZone(id, p.zone[n]) > p.zoneLimit
+				excess := len(p.planned[i]) > p.factor || p.spread.countExceeded(p.planned[i], n) > 0
 				if excess && (worst == noNode || p.prefersRemoving(id, n, worst)) {
 					worst = n
 				}
@@ -156,14 +156,14 @@ func (p *plan) trimExcess() {
 }
 
 // prefersRemoving reports whether to remove the replica on a rather than the one on b.
-// Corrupt replicas go first, then those in a zone above its limit, then learners, then those on nodes
+// Corrupt replicas go first, then those in domains above their limits, then learners, then those on nodes
 // that are short of space, then the replica of the node with the most excess.
 func (p *plan) prefersRemoving(id ID, a, b int) bool {
 	if x, y := p.isCorrupt(id, p.nodes[a].ID), p.isCorrupt(id, p.nodes[b].ID); x != y {
 		return x
 	}
-	if x, y := p.countInZone(id, p.zone[a]) > p.zoneLimit, p.countInZone(id, p.zone[b]) > p.zoneLimit; x != y {
-		return x
+	if x, y := p.spread.countExceeded(p.planned[id], a), p.spread.countExceeded(p.planned[id], b); x != y {
+		return x > y
 	}
 	if x, y := p.isInSync(id, a), p.isInSync(id, b); x != y {
 		return y

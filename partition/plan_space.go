@@ -72,9 +72,9 @@ func (p *plan) keepUnreplaced() {
 
 // lacksSpace reports whether a live node could get a replica of the partition if it had the space.
 func (p *plan) lacksSpace(id ID) bool {
-	inAnyZone := p.isUnderReplicated(id)
+	inAnyDomain := p.isUnderReplicated(id)
 	for n := range p.nodes {
-		if p.mayLead[n] && !slices.Contains(p.planned[id], n) && !p.fits(id, n) && (inAnyZone || p.countInZone(id, p.zone[n]) < p.zoneLimit) {
+		if p.mayLead[n] && !slices.Contains(p.planned[id], n) && !p.fits(id, n) && (inAnyDomain || p.keepsSpread(id, n, noNode)) {
 			return true
 		}
 	}
@@ -89,7 +89,7 @@ func (p *plan) describeNeed(id ID) string {
 	case len(p.current[id]) < p.factor:
 		return "a replica must leave a node that is not active"
 	}
-	return "a zone has too many of its replicas"
+	return "a zone or machine has too many of its replicas"
 }
 
 func (p *plan) addUnplaced(n need, reason string) {

@@ -106,8 +106,8 @@ func checkBalanced(t rapid.TB, m *Map) {
 				t.Errorf("%v is on %s, which is not active", c.ID, r.Node)
 				continue
 			}
-			if got := p.countInZone(c.ID, p.zone[n]); got > p.zoneLimit {
-				t.Errorf("%v has %d replicas in zone %q, want at most %d", c.ID, got, p.nodes[n].Zone, p.zoneLimit)
+			if p.spread.countExceeded(p.planned[c.ID], n) > 0 {
+				t.Errorf("%v has too many replicas in the zone or on the machine of %s: %v", c.ID, r.Node, c.Replicas)
 			}
 		}
 	}
@@ -117,10 +117,10 @@ func checkBalanced(t rapid.TB, m *Map) {
 			t.Errorf("%s has %d replicas, want %d", p.nodes[a].ID, p.replicaCount[a], p.quota[a])
 		}
 		for b := range p.nodes {
-			if p.zone[a] == p.zone[b] && p.weights[a] == p.weights[b] && p.replicaCount[a] > p.replicaCount[b]+1 {
+			if p.spread.shareAll(a, b) && p.weights[a] == p.weights[b] && p.replicaCount[a] > p.replicaCount[b]+1 {
 				t.Errorf("%s has %d replicas, %s has %d", p.nodes[a].ID, p.replicaCount[a], p.nodes[b].ID, p.replicaCount[b])
 			}
-			if p.zoneLimit == p.factor && p.weights[a] == p.weights[b] && primaries[p.nodes[a].ID] > primaries[p.nodes[b].ID]+1 {
+			if len(p.spread) == 1 && p.spread[0].limit == p.factor && p.weights[a] == p.weights[b] && primaries[p.nodes[a].ID] > primaries[p.nodes[b].ID]+1 {
 				t.Errorf("%s has %d primaries, %s has %d", p.nodes[a].ID, primaries[p.nodes[a].ID], p.nodes[b].ID, primaries[p.nodes[b].ID])
 			}
 		}

@@ -110,6 +110,7 @@ func TestLimitsOfFlagsAreEnforced(t *testing.T) {
 	}{
 		{node, "--id", strings.Repeat("n", 256)},
 		{node, "--zone", strings.Repeat("z", 256)},
+		{node, "--machine", strings.Repeat("m", 256)}, {coordinator, "--machine", strings.Repeat("m", 256)},
 		{coordinator, "--id", strings.Repeat("c", 256)},
 		{node, "--request-memory", "8191KiB"},
 		{node, "--response-memory", "8191KiB"},

@@ -89,7 +89,7 @@ func (c *coordinatorCommand) config(log *slog.Logger) coordinator.Config {
 	registry := newRegistry()
 	return coordinator.Config{
 		ID: c.ID, DataDir: string(c.DataDir), HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr,
-		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
+		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr, Machine: c.machine(c.PeerAddr),
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, InitialCluster: c.InitialCluster, Application: c.Application, ClusterID: c.ClusterID,
 		Settings: partition.Settings{Partitions: c.Partitions, ReplicationFactor: c.ReplicationFactor,
 			MinInSync: c.MinInSync, ExpectNodes: c.ExpectNodes, Ephemeral: c.Ephemeral},

@@ -192,7 +192,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 			Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, DisableFlush: c.disablesFlush(),
 			ScriptWorkers: c.RedisScriptWorkers, DisableScripts: c.RedisDisableScripts, AtomicMultiKey: c.RedisAtomicMultiKey,
 		},
-		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, AllowedOrigins: c.AllowedOrigins, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
+		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, AllowedOrigins: c.AllowedOrigins, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone, Machine: c.machine(c.PeerAddr),
 		MemtableSize: int64(c.MemtableSize), WALRetention: int64(c.WALRetention),
 		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),
 		Limits: dataplane.Limits{

@@ -29,9 +29,9 @@ func (c *nodesCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return err
 	}
-	rows := table{{"NODE", "STATE", "MEMBERSHIP", "ZONE", "WEIGHT", "PRIMARIES", "IN SYNC", "LEARNERS", "ADDRESS", "METADATA"}}
+	rows := table{{"NODE", "STATE", "MEMBERSHIP", "ZONE", "MACHINE", "WEIGHT", "PRIMARIES", "IN SYNC", "LEARNERS", "ADDRESS", "METADATA"}}
 	for _, n := range nodes {
-		rows.add(n.ID, n.StateText(), n.Membership, n.Zone, n.Weight, n.Primaries, n.Replicas, n.Learners, nodeAddress(&n.Node), pairList(n.Metadata))
+		rows.add(n.ID, n.StateText(), n.Membership, n.Zone, n.Machine, n.Weight, n.Primaries, n.Replicas, n.Learners, nodeAddress(&n.Node), pairList(n.Metadata))
 	}
 	if !slices.ContainsFunc(nodes, func(n nodeSummary) bool { return len(n.Metadata) > 0 }) {
 		for i, row := range rows {

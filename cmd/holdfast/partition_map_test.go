@@ -18,9 +18,9 @@ func TestNodesShowsMetadata(t *testing.T) {
 		}, 200)
 		code, out, errOut := execute(t, "", "nodes", "--server", server)
 		want := []string{
-			"NODE STATE MEMBERSHIP ZONE WEIGHT PRIMARIES IN SYNC LEARNERS ADDRESS METADATA",
-			`n1 live active - 1 0 0 0 kv=h:80 a=1 b="2\x1b[2J"`,
-			"n2 live active - 1 0 0 0 h:81 -",
+			"NODE STATE MEMBERSHIP ZONE MACHINE WEIGHT PRIMARIES IN SYNC LEARNERS ADDRESS METADATA",
+			`n1 live active - - 1 0 0 0 kv=h:80 a=1 b="2\x1b[2J"`,
+			"n2 live active - - 1 0 0 0 h:81 -",
 		}
 		lines := strings.Split(strings.TrimSpace(out), "\n")
 		for i := range lines {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"os/signal"
 	"runtime"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -20,6 +22,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 )
@@ -29,9 +32,20 @@ import (
 type addressFlags struct {
 	AdvertiseHTTPAddr string   `name:"advertise-http-addr" placeholder:"HOST:PORT" computed:"the address of --http-addr" help:"HTTP address that other processes use for this server. Required if --http-addr listens on all interfaces."`
 	AdvertisePeerAddr string   `placeholder:"HOST:PORT" computed:"the address of --peer-addr" help:"Peer address that other processes use for this server. Required if --peer-addr listens on all interfaces."`
+	Machine           string   `placeholder:"NAME" computed:"the host of the advertised peer address; none for a loopback address" limit:"at most 255 bytes" help:"Computer that this server runs on. Set it in containers and virtual machines. Replicas of a partition are kept on different machines, and holdfast status warns if one machine has too many replicas or coordinators."`
 	AllowedHosts      []string `placeholder:"HOST" help:"Host names that HTTP clients may use for this server, such as the name of a load balancer. IP addresses, localhost and the advertised name are always allowed. * allows every name."`
 
 	HTTPIdleTimeout time.Duration `name:"http-idle-timeout" placeholder:"DURATION" default:"2m" limit:"above 0" help:"Time after which this server closes an idle HTTP connection. It must be longer than the idle timeout of a load balancer."`
+}
+
+// machine returns the value of --machine or its default. Servers on loopback addresses share a machine on purpose.
+func (f addressFlags) machine(peer string) string {
+	peer = cmp.Or(f.AdvertisePeerAddr, peer)
+	if f.Machine != "" || transport.IsLoopback(peer) {
+		return f.Machine
+	}
+	host, _, _ := net.SplitHostPort(peer) // validate has checked the address
+	return strings.ToLower(host)
 }
 
 // validate reports all errors in the flags.

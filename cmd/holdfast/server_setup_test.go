@@ -69,3 +69,19 @@ func TestCAKeyOnServer(t *testing.T) {
 		t.Errorf("got exit code %d, %s, want that ca.key must not be there", code, errOut)
 	}
 }
+
+func TestDefaultMachine(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ flag, listen, advertise, want string }{
+		{"", "10.0.0.1:7071", "", "10.0.0.1"},
+		{"", ":7071", "DB1.example.com:7071", "db1.example.com"},
+		{"", "127.0.0.2:7071", "", ""},
+		{"", ":7071", "localhost:7071", ""},
+		{"m1", "127.0.0.1:7071", "", "m1"},
+		{"m1", "10.0.0.1:7071", "", "m1"},
+	} {
+		if got := (addressFlags{Machine: test.flag, AdvertisePeerAddr: test.advertise}).machine(test.listen); got != test.want {
+			t.Errorf("%+v: got %q", test, got)
+		}
+	}
+}

@@ -25,6 +25,7 @@ type Config struct {
 	CoordinatorsFile string
 	Application      string
 	Zone             string
+	Machine          string // see partition.Node
 	HTTPAddr         string
 	PeerAddr         string
 	// Services are further addresses of this process, by name: see partition.Node.
@@ -91,6 +92,9 @@ func (c Config) Validate() error {
 	}
 	if len(c.Zone) > partition.MaxNameSize {
 		errs = append(errs, fmt.Errorf("zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize))
+	}
+	if len(c.Machine) > partition.MaxNameSize {
+		errs = append(errs, fmt.Errorf("machine: got %d bytes, want at most %d", len(c.Machine), partition.MaxNameSize))
 	}
 	if c.Store == 0 {
 		errs = append(errs, errors.New("no Store"))

@@ -224,7 +224,7 @@ const requestTimeout = 2 * time.Second
 // Request sends a request to a coordinator, and calls done with the reply. done must not block.
 func Request(to transport.Link, m protocol.Message, done func(protocol.Reply, error)) {
 	// The coordinator replies a little earlier, so that its reason arrives.
-	request := protocol.TimedRequest{Timeout: requestTimeout - requestTimeout/10, Request: protocol.Encode(m)}
+	request := protocol.TimedRequest{Timeout: requestTimeout - requestTimeout/10, Request: encodeRequest(to, m)}
 	to.Call(protocol.Encode(request), requestTimeout, func(raw []byte, err error) {
 		var decoded protocol.Message
 		if err == nil {
@@ -236,6 +236,16 @@ func Request(to transport.Link, m protocol.Message, done func(protocol.Reply, er
 		}
 		done(reply, err)
 	})
+}
+
+// encodeRequest encodes a registration in the newest format that both sides know, because a new node has no map
+// that names the cluster version. The leader drops the fields that the cluster version lacks.
+func encodeRequest(to transport.Link, m protocol.Message) []byte {
+	_, isRegistration := m.(protocol.Register)
+	if s, isConnected := to.Identity().(*session); isConnected && isRegistration {
+		return protocol.EncodeAt(min(s.theirs.ClusterVersions.Highest, partition.HighestClusterVersion()), m)
+	}
+	return protocol.Encode(m)
 }
 
 // Call sends a request to the best coordinator, and waits for the reply.

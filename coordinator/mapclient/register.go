@@ -32,8 +32,12 @@ func (c *Client) registerLoop() {
 		m := c.Map()
 		frozen := c.stream.freeze()
 		first = first && !c.accepted.Load() // the reply to the first registration may be lost
+		isDone := c.isRegistered(m)
+		if frozen != noFreeze {
+			isDone = c.namesSelf(m) && reported == frozen
+		}
 		// The first registration does not wait for a map.
-		if (c.namesSelf(m) && (frozen == noFreeze || reported == frozen)) || (!first && m.Version == 0) {
+		if isDone || (!first && m.Version == 0) {
 			select {
 			case <-changed:
 			case <-c.ctx.Done():
@@ -75,6 +79,16 @@ func (c *Client) registerLoop() {
 			c.waitRegistered(reply.Version)
 		}
 	}
+}
+
+// isRegistered reports whether the map names this incarnation with its machine. A registration below cluster
+// version 3 lacks the machine, so the node repeats it when the cluster version has risen.
+func (c *Client) isRegistered(m *partition.Map) bool {
+	if !c.namesSelf(m) {
+		return false
+	}
+	self, _ := m.Node(c.config.NodeID)
+	return self.Machine != "" || c.config.Machine == "" || m.ClusterVersion < partition.ClusterVersion3
 }
 
 // register sends one registration. If the coordinators went back to an old map, the registration reports
@@ -123,7 +137,7 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 	m := protocol.Register{
 		Node: partition.Node{
 			ID: o.NodeID, Store: o.Store, IncarnationNumber: o.Incarnation.Number, IncarnationID: o.Incarnation.ID,
-			Zone: o.Zone, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr, Services: o.Services, HighestClusterVersion: partition.HighestClusterVersion(),
+			Zone: o.Zone, Machine: o.Machine, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr, Services: o.Services, HighestClusterVersion: partition.HighestClusterVersion(),
 		},
 		ClusterID: c.ClusterID(), Application: o.Application, Replicas: replicas, Settings: o.Settings,
 		AcceptedIncarnation: o.AcceptedIncarnation, AcceptedMapVersion: o.AcceptedMapVersion, LaterIncarnations: o.LaterIncarnations,
@@ -142,7 +156,7 @@ func (c *Client) waitRegistered(version uint64) {
 	ctx, cancel := context.WithTimeout(c.ctx, registeredTimeout)
 	defer cancel()
 	// registerLoop looks at the map again.
-	_ = c.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) || m.Version > version })
+	_ = c.WaitFor(ctx, func(m *partition.Map) bool { return c.isRegistered(m) || m.Version > version })
 }
 
 // AddressCheckStream is the first byte of a connection with which a coordinator checks a

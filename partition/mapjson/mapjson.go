@@ -39,6 +39,7 @@ type Node struct {
 	IncarnationNumber     uint64                   `json:"incarnation"`
 	IncarnationID         partition.IncarnationID  `json:"incarnation_id"`
 	Zone                  string                   `json:"zone"`
+	Machine               string                   `json:"machine,omitempty"`
 	HTTPAddr              string                   `json:"http_addr"`
 	PeerAddr              string                   `json:"peer_addr"`
 	State                 string                   `json:"state"` // "live", "suspected", "leaving", "unknown" or "unreachable"
@@ -209,7 +210,7 @@ func NodesOf(m *partition.Map, state func(partition.NodeID) string) Nodes {
 	out := Nodes{Version: m.Version, Nodes: make([]Node, len(m.Nodes))}
 	for i, n := range m.Nodes {
 		out.Nodes[i] = Node{
-			ID: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, IncarnationID: n.IncarnationID, Zone: n.Zone,
+			ID: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, IncarnationID: n.IncarnationID, Zone: n.Zone, Machine: n.Machine,
 			HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, State: state(n.ID), Membership: n.Membership, Weight: n.Weight,
 			HighestClusterVersion: n.HighestClusterVersion, Services: n.Services, Metadata: n.Metadata,
 		}

@@ -107,7 +107,10 @@ func (w *testCluster) removeSuspected() {
 }
 
 // restart registers a suspected node again, with all its replicas.
-func (w *testCluster) restart(id partition.NodeID) {
+func (w *testCluster) restart(id partition.NodeID) { w.restartOn(id, "") }
+
+// restartOn is restart on another machine, unless that is "".
+func (w *testCluster) restartOn(id partition.NodeID, machine string) {
 	if w.health[id].State == liveness.Live {
 		return
 	}
@@ -118,6 +121,7 @@ func (w *testCluster) restart(id partition.NodeID) {
 	}
 	command := state.RegisterNode{Node: *n, AcceptedIncarnation: n.Incarnation()}
 	command.Node.IncarnationNumber++
+	command.Node.Machine = cmp.Or(machine, n.Machine)
 	for i := range m.Partitions {
 		if c := &m.Partitions[i]; c.Contains(id) {
 			command.Replicas = append(command.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})

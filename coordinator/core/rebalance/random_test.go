@@ -45,7 +45,7 @@ func TestRandomEventsEndInBalance(t *testing.T) {
 
 // randomEvent applies one event to a random node. nodes is the number of nodes that ever joined.
 func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
-	kind := rapid.IntRange(0, 13).Draw(t, "event")
+	kind := rapid.IntRange(0, 14).Draw(t, "event")
 	m := w.m.Map()
 	n := m.Nodes[rapid.IntRange(0, len(m.Nodes)-1).Draw(t, "node")]
 	otherLive := 0
@@ -88,6 +88,9 @@ func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
 		w.apply(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(rapid.IntRange(1, 3).Draw(t, "new factor"))}})
 	case 13:
 		w.apply(state.ChangeSettings{Change: partition.SettingsChange{MinInSync: new(rapid.IntRange(0, 3).Draw(t, "min-in-sync"))}})
+	case 14:
+		w.suspect(n.ID)
+		w.restartOn(n.ID, rapid.SampledFrom([]string{"m1", "m2"}).Draw(t, "machine"))
 	case 10, 11:
 		h := w.health[n.ID]
 		h.DiskFull = !h.DiskFull

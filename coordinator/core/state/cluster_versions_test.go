@@ -2,6 +2,7 @@ package state
 
 import (
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -177,5 +178,24 @@ func TestRecoverMapTakesHighestClusterVersion(t *testing.T) {
 	c.mustApply(RecoverMap{ReportsRevision: c.m.FrozenMap().ReportsRevision})
 	if got := c.m.Map().ClusterVersion; got != newClusterVersion {
 		t.Errorf("got cluster version %d, want %d", got, newClusterVersion)
+	}
+}
+
+// A node that has registered at cluster version 2 reports its machine later, without a restart.
+func TestRepeatedRegistrationAddsMachine(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	epoch := c.partition(0).Epoch
+	events := c.m.bookkeeping.Events
+	for _, machine := range []string{"m1", ""} { // a late copy of the first registration has none
+		again := RegisterNode{Node: node(1)}
+		again.Node.Machine = machine
+		c.mustApply(again)
+		if n, _ := c.m.Map().Node("n1"); n.Machine != "m1" || c.partition(0).Epoch != epoch {
+			t.Errorf("got machine %q and epoch %d, want m1 and %d", n.Machine, c.partition(0).Epoch, epoch)
+		}
+	}
+	if !reflect.DeepEqual(c.m.bookkeeping.Events, events) {
+		t.Errorf("got events %+v, want no new one", c.m.bookkeeping.Events)
 	}
 }

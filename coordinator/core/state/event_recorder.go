@@ -173,6 +173,9 @@ func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
 		n.emitFor(id, e)
 		return
 	}
+	if before.Store == c.Node.Store && before.Incarnation() == c.Node.Incarnation() && before.Machine != c.Node.Machine {
+		return // see addMachine
+	}
 	e := Event{Kind: "restart", Text: "Restarted"}
 	if down, was := n.forget(NodeDown, string(id)); was {
 		e.Took = n.since(down.Since)

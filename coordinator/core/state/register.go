@@ -48,6 +48,7 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	known, exists := t.old.Node(n.ID)
 	if exists && known.Store == n.Store && known.Incarnation() == n.Incarnation() {
 		t.bookkeeping.forgetUnsettled(n.ID, n.Store)
+		t.addMachine(known, n.Machine)
 		return Result{} // a retried registration
 	}
 	if t.old.Settings.Ephemeral {
@@ -74,6 +75,16 @@ func (t *txn) registerNode(c RegisterNode) Result {
 		return r
 	}
 	return Result{Partitions: t.acceptRegistration(n, known, &c)}
+}
+
+// addMachine records the machine of an incarnation that has registered before cluster version 3, whose entries
+// lack it.
+func (t *txn) addMachine(known *partition.Node, machine string) {
+	if known.Machine == "" && machine != "" {
+		next := *known
+		next.Machine = machine
+		t.setNode(next)
+	}
 }
 
 // acceptRegistration puts the incarnation into the map, and changes the partitions that list the

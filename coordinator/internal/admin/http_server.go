@@ -40,6 +40,7 @@ type ServerConfig struct {
 	ID            string
 	HTTPAddr      string
 	AdvertiseAddr string
+	Machine       string
 	AllowedHosts  []string
 	IdleTimeout   time.Duration
 	Certificates  *certs.Store

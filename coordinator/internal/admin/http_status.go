@@ -36,7 +36,7 @@ func (s *Server) localStatus() (status.Local, error) {
 func (s *Server) report(after uint64) *status.CoordinatorReport {
 	m := s.FSM.Map()
 	r := &status.CoordinatorReport{
-		ID: s.ID, Cluster: s.cluster(m), Nodes: s.nodes(m).Nodes, Moves: s.moves(m), ReplaceAfter: mapjson.Seconds(cmp.Or(s.ReplaceAfter, rebalance.DefaultReplaceAfter)),
+		ID: s.ID, Machine: s.Machine, Cluster: s.cluster(m), Nodes: s.nodes(m).Nodes, Moves: s.moves(m), ReplaceAfter: mapjson.Seconds(cmp.Or(s.ReplaceAfter, rebalance.DefaultReplaceAfter)),
 		Unsettled: s.FSM.Unsettled(), Certificates: status.ExpiryOf(s.Certificates),
 		Events: mapjson.Events{LastEvent: s.FSM.LastEvent()}, Conditions: status.ConditionsOf(s.FSM.EventState().Conditions),
 	}

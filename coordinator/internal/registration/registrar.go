@@ -189,8 +189,8 @@ const (
 
 // checkSize returns an error if a registration is too large for Raft's log or for the map.
 func checkSize(m *protocol.Register) error {
-	if size := len(protocol.Encode(protocol.Register{Node: m.Node})); size > maxNodeSize {
-		return fmt.Errorf("its addresses, zone, services and metadata take %d bytes, want at most %d", size, maxNodeSize)
+	if size := len(protocol.EncodeAt(partition.LatestClusterVersion, protocol.Register{Node: m.Node})); size > maxNodeSize {
+		return fmt.Errorf("its addresses, zone, machine, services and metadata take %d bytes, want at most %d", size, maxNodeSize)
 	}
 	if size := len(protocol.Encode(*m)); size > maxRegistrationSize {
 		return fmt.Errorf("the registration takes %d bytes, want at most %d", size, maxRegistrationSize)

@@ -2374,6 +2374,7 @@ components:
         incarnation: { type: integer, format: int64, description: Number of the node's last start. }
         incarnation_id: { type: string, description: Random ID of the same start. }
         zone: { type: string }
+        machine: { type: string, description: "`--machine`, or its default. It is missing if the node has none, and below cluster version 3." }
         http_addr: { type: string }
         peer_addr: { type: string }
         state:
@@ -2693,6 +2694,7 @@ components:
       required: [id, cluster, nodes, moves, replace_after, unsettled_incarnations, certificates, events]
       properties:
         id: { type: string }
+        machine: { type: string, description: "`--machine`, or its default." }
         cluster: { $ref: "#/components/schemas/Cluster" }
         nodes: { type: array, items: { $ref: "#/components/schemas/Node" } }
         moves: { $ref: "#/components/schemas/Moves" }

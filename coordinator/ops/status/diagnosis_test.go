@@ -106,6 +106,14 @@ func (s *scene) kill(nodes ...int) {
 	}
 }
 
+func (s *scene) setCoordinatorMachines(c1, c2 string) {
+	s.leader.Machine = c1
+	follower := *s.leader
+	follower.ID = "c2"
+	follower.Machine = c2
+	s.coordinators["c2"] = response[CoordinatorReport]{value: &follower}
+}
+
 func (s *scene) killCoordinators() {
 	s.local.Cluster.Leader = ""
 	s.local.LeaderAt = s.now.Add(-3 * time.Minute)
@@ -220,16 +228,20 @@ var findingCases = map[string]struct {
 	"failing requests beside a warning": {func(s *scene) { s.failRequests(); s.kill(4) }, "critical requests-fail, warning node-down", []string{"Node n4 is down.\n"}},
 	"failing requests with a cause":     {func(s *scene) { s.failRequests(); s.kill(3, 4) }, "critical node-down", nil},
 
-	"two zones":             {func(s *scene) { s.setZones("a", "a", "b", "b") }, "info zone-risk", []string{"zones a and b", "zone a, 2 of 4", "at least 3 zones"}},
-	"zone and no zone":      {func(s *scene) { s.setZones("a", "a") }, "info zone-risk", []string{"if zone a fails"}},
-	"one zone":              {func(s *scene) { s.setZones("a", "a", "a", "a") }, "", nil},
-	"two zones are enough":  {func(s *scene) { s.setZones("a", "a", "b", "b"); s.setMinInSync(1) }, "", nil},
-	"zones and a dead node": {func(s *scene) { s.setZones("a", "b", "c", "d"); s.kill(4) }, "warning node-down", nil},
-	"single replica":        {func(s *scene) { s.m.Settings.ReplicationFactor = 1; s.setMinInSync(1) }, "info single-replica", []string{"only one copy"}},
-	"most requests":         {func(s *scene) { s.setRequests(100, 900, 100, 100) }, "info uneven-load", []string{"n2 gets most", "900 of 1200"}},
-	"most of few requests":  {func(s *scene) { s.setRequests(0, 400, 0, 0) }, "", nil},
-	"requests by weight":    {func(s *scene) { s.setRequests(100, 900, 100, 100); s.m.Nodes[1].Weight *= 9 }, "", nil},
-	"most work":             {func(s *scene) { s.setRequests(200, 200, 200, 200); s.stats(3).CPUUsed = 2 }, "info uneven-load", []string{"n3 does most"}},
+	"nodes share a machine": {func(s *scene) { s.m.Nodes[0].Machine, s.m.Nodes[1].Machine = "m1", "m1" },
+		"warning machine-risk", []string{"if machine m1 fails", "n1 and n2 share machine m1. Without it, 2 of 4 partitions"}},
+	"coordinators share a machine": {func(s *scene) { s.setCoordinatorMachines("m1", "m1") }, "warning machine-risk", []string{"Coordinators c1 and c2 share machine m1"}},
+	"coordinators on two machines": {func(s *scene) { s.setCoordinatorMachines("m1", "m2") }, "", nil},
+	"two zones":                    {func(s *scene) { s.setZones("a", "a", "b", "b") }, "info zone-risk", []string{"zones a and b", "zone a, 2 of 4", "at least 3 zones"}},
+	"zone and no zone":             {func(s *scene) { s.setZones("a", "a") }, "info zone-risk", []string{"if zone a fails"}},
+	"one zone":                     {func(s *scene) { s.setZones("a", "a", "a", "a") }, "", nil},
+	"two zones are enough":         {func(s *scene) { s.setZones("a", "a", "b", "b"); s.setMinInSync(1) }, "", nil},
+	"zones and a dead node":        {func(s *scene) { s.setZones("a", "b", "c", "d"); s.kill(4) }, "warning node-down", nil},
+	"single replica":               {func(s *scene) { s.m.Settings.ReplicationFactor = 1; s.setMinInSync(1) }, "info single-replica", []string{"only one copy"}},
+	"most requests":                {func(s *scene) { s.setRequests(100, 900, 100, 100) }, "info uneven-load", []string{"n2 gets most", "900 of 1200"}},
+	"most of few requests":         {func(s *scene) { s.setRequests(0, 400, 0, 0) }, "", nil},
+	"requests by weight":           {func(s *scene) { s.setRequests(100, 900, 100, 100); s.m.Nodes[1].Weight *= 9 }, "", nil},
+	"most work":                    {func(s *scene) { s.setRequests(200, 200, 200, 200); s.stats(3).CPUUsed = 2 }, "info uneven-load", []string{"n3 does most"}},
 	"settings differ": {func(s *scene) {
 		for id, timeout := range map[string]string{"n1": "1s", "n2": "5s", "n3": "1s"} {
 			s.nodes[id].value.Settings = map[string]string{"redis-timeout": timeout, "zone": "set"}

@@ -13,34 +13,96 @@ import (
 )
 
 // The findings of this file are notes. A risk may be intended, and scripts that wait for a healthy cluster must end.
+// MachineRisk is the exception: a scheduler may cause it at any time, and no operator has chosen it.
 
 const singleFailureRunbook = "One failure can stop writes"
 
-// checkZones finds the zones that have so many replicas of a partition that the others are fewer than min-in-sync.
-// Learners count, because the finding is about the placement: a node that is down has its own.
-func (d *diagnosis) checkZones() {
+// countStopped returns how many partitions would reject writes without each failure domain that has several of their
+// replicas. domainOf returns "" for a node in no domain. Learners count, because the result is about the placement:
+// a node that is down has its own finding.
+func (d *diagnosis) countStopped(domainOf func(*Node) string) map[string]int {
 	m := d.local.Map
-	hasOtherZone := slices.ContainsFunc(m.Nodes, func(n partition.Node) bool { return n.Zone != m.Nodes[0].Zone })
-	if !hasOtherZone || m.Settings.MinInSync == m.Settings.ReplicationFactor { // checkSettings reports the latter
-		return
+	if m.Settings.MinInSync == m.Settings.ReplicationFactor { // checkSettings reports that
+		return nil
 	}
 	stopped := map[string]int{}
-	inZone := map[string]int{}
+	inDomain := map[string]int{}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		replicas := slices.Concat(c.Replicas, c.Learners)
-		clear(inZone)
+		clear(inDomain)
 		for _, r := range replicas {
-			if n := d.byID[r.Node]; n != nil && n.Zone != "" {
-				inZone[n.Zone]++
+			if n := d.byID[r.Node]; n != nil && domainOf(n) != "" {
+				inDomain[domainOf(n)]++
 			}
 		}
-		for zone, count := range inZone {
+		for domain, count := range inDomain {
 			if count > 1 && len(replicas)-count < c.MinInSync {
-				stopped[zone]++
+				stopped[domain]++
 			}
 		}
 	}
+	return stopped
+}
+
+// MachineRisk is the code of the finding of checkMachines.
+const MachineRisk = "machine-risk"
+
+// checkMachines finds the machines whose loss would stop writes, or leave the coordinators without a majority.
+func (d *diagnosis) checkMachines() {
+	stopped := d.countStopped(func(n *Node) string { return n.Machine })
+	machines := slices.Sorted(maps.Keys(stopped))
+	f := Finding{
+		Code: MachineRisk, Severity: Warning, Runbook: singleFailureRunbook, Nodes: d.nodesWhere(func(n *Node) bool { return stopped[n.Machine] > 0 }),
+		ToDo: "Run them on different machines, and check the `--machine` of each.", Wait: "Nothing changes.",
+	}
+	if len(machines) > 0 {
+		f.Title = fmt.Sprintf(english.PluralWord(len(machines), "Writes stop if machine %s fails.", "Writes stop if one of the machines %s fails."), list(machines))
+		f.Detail = each(machines, func(machine string) string {
+			return fmt.Sprintf("%s share machine %s. Without it, %d of %d partitions have too few replicas for a write.",
+				list(d.nodesWhere(func(n *Node) bool { return n.Machine == machine })), machine, stopped[machine], len(d.local.Map.Partitions))
+		})
+		f.Wait = "If there are enough machines, moves spread the replicas: see `holdfast moves plan`."
+		f.Risk = "Those partitions reject writes until the machine returns, or other nodes get copies."
+	}
+	if machine, ids := d.machineOfMostCoordinators(); machine != "" {
+		f.Title = sentences(f.Title, fmt.Sprintf("No coordinator can lead if machine %s fails.", machine))
+		f.Detail = sentences(f.Detail, fmt.Sprintf("Coordinators %s share machine %s.", list(ids), machine))
+		f.Risk = sentences(f.Risk, "Without a leader, no node takes over from one that fails.")
+	}
+	if f.Title != "" {
+		d.add(f)
+	}
+}
+
+// machineOfMostCoordinators returns a machine with several voters, without which the others are no majority, or "".
+func (d *diagnosis) machineOfMostCoordinators() (machine string, ids []string) {
+	voters := 0
+	onMachine := map[string][]string{}
+	for _, c := range d.out.Cluster.Coordinators {
+		if c.State == "joining" {
+			continue
+		}
+		voters++
+		if r := d.coordinators[c.ID].value; r != nil && r.Machine != "" {
+			onMachine[r.Machine] = append(onMachine[r.Machine], c.ID)
+		}
+	}
+	for _, machine := range slices.Sorted(maps.Keys(onMachine)) {
+		if ids := onMachine[machine]; len(ids) > 1 && voters-len(ids) < partition.Majority(voters) {
+			return machine, ids
+		}
+	}
+	return "", nil
+}
+
+// checkZones finds the zones whose loss would stop writes.
+func (d *diagnosis) checkZones() {
+	m := d.local.Map
+	if !slices.ContainsFunc(m.Nodes, func(n partition.Node) bool { return n.Zone != m.Nodes[0].Zone }) {
+		return
+	}
+	stopped := d.countStopped(func(n *Node) string { return n.Zone })
 	zones := slices.Sorted(maps.Keys(stopped))
 	if len(zones) == 0 {
 		return
@@ -55,7 +117,7 @@ func (d *diagnosis) checkZones() {
 		ToDo: fmt.Sprintf("Run nodes in at least %d zones, and check the `--zone` of each.",
 			(m.Settings.ReplicationFactor+spare-1)/spare),
 		Wait: "If there are enough zones, moves spread the replicas: see `holdfast moves plan`.",
-		Risk: "Those partitions reject writes until the zone returns, or other nodes get its replicas.",
+		Risk: "Those partitions reject writes until the zone returns, or other nodes get copies.",
 	})
 }
 

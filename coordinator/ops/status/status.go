@@ -100,6 +100,7 @@ type Move struct {
 // CoordinatorReport is the response to GET /v1/coordinator-report: what only a coordinator knows.
 type CoordinatorReport struct {
 	ID      string          `json:"id"`
+	Machine string          `json:"machine,omitempty"`
 	Cluster mapjson.Cluster `json:"cluster"`
 	Nodes   []mapjson.Node  `json:"nodes"`
 	Moves   mapjson.Moves   `json:"moves"`

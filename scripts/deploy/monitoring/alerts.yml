@@ -284,6 +284,15 @@ groups:
           description: If another coordinator fails, the partition map cannot change.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#one-coordinator-lags-or-fails
 
+      - alert: HoldfastMachineRisk
+        expr: max by (job) (holdfast_coordinator_machine_risk) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Too many replicas or coordinators of {{ $labels.job }} share a machine.
+          description: If that machine fails, writes stop, or the partition map cannot change. holdfast status names it.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#one-failure-can-stop-writes
+
       - alert: HoldfastMapFrozen
         expr: max by (job) (holdfast_coordinator_map_frozen) == 1
         for: 1m

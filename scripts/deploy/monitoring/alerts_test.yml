@@ -355,6 +355,16 @@ tests:
         exp_samples:
           - {value: 1, labels: '{alertname="HoldfastCoordinatorFails", severity="warning", job="holdfast", member="c2"}'}
 
+  - name: replicas share a machine
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_coordinator_machine_risk{job="holdfast", instance="c1"}', values: 1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastMachineRisk", severity="warning", job="holdfast"}'}
+
   - name: the coordinators were restored
     interval: 1m
     input_series:

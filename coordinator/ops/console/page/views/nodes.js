@@ -36,7 +36,7 @@ export function Nodes({ status, caller, params }) {
   // The first choice stays, so that a finding cannot put another node's buttons under the pointer.
   const [first] = useState(worstFirst[0]?.id);
   const id = params.node ?? first ?? all[0]?.id, selected = all.find((n) => n.id === id);
-  const rows = many ? worstFirst.filter((n) => `${n.id} ${n.zone} ${stateOf(n)}`.includes(filter.trim())) : all;
+  const rows = many ? worstFirst.filter((n) => `${n.id} ${n.zone} ${n.machine ?? ''} ${stateOf(n)}`.includes(filter.trim())) : all;
   const zones = new Set(all.map((n) => n.zone).filter(Boolean)).size;
   return html`<div class="with-panel">
       <section><div class="heading">
@@ -63,6 +63,7 @@ function NodeTable({ status, rows, selected, zones }) {
     ['State', (n) => html`<span class="state">${stateOf(n)}</span>
       ${n.since && stateOf(n) === n.state && html` <span class="muted wide">for ${since(status, n.since)}</span>`}`, 'gauge'],
     ...(zones ? [['Zone', (n) => n.zone, 'wide']] : []),
+    ...(status.nodes.some((n) => n.machine) ? [['Machine', (n) => n.machine, 'wide']] : []),
     ['Weight', (n) => n.weight, 'number wide'],
     ['Primaries', (n) => count(n.primaries), 'number'],
     ['Replicas', (n) => count(n.replicas), 'number'],

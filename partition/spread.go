@@ -1,0 +1,145 @@
+package partition
+
+import (
+	"cmp"
+	"slices"
+)
+
+// level divides numbered nodes into failure domains of one kind: zones, or machines.
+type level struct {
+	kind   string   // "zone" or "machine"
+	domain []int    // the domain of each node
+	names  []string // the name of each domain
+	limit  int      // the maximum number of a partition's replicas in one domain
+}
+
+// spread has the limits on a partition's replicas in failure domains. Each domain lies within one domain of the
+// level before it. Zones come first, and machines follow only if two nodes share one.
+type spread []level
+
+// newSpread returns the smallest limits that leave room for factor replicas: 1 if there are enough domains.
+// The zones get their limit first. There must be at least factor nodes.
+//
+// Nodes without a zone form one zone. A node without a machine shares none.
+func newSpread(nodes []*Node, factor int) spread {
+	type key struct {
+		zone, name string
+		node       NodeID
+	}
+	divide := func(kind string, keyOf func(*Node) key) level {
+		l := level{kind: kind, limit: 1}
+		numbers := map[key]int{}
+		for _, n := range nodes {
+			k := keyOf(n)
+			if _, seen := numbers[k]; !seen {
+				numbers[k] = len(l.names)
+				l.names = append(l.names, k.name)
+			}
+			l.domain = append(l.domain, numbers[k])
+		}
+		return l
+	}
+	s := spread{divide("zone", func(n *Node) key { return key{name: n.Zone} })}
+	machines := divide("machine", func(n *Node) key {
+		if n.Machine == "" {
+			return key{node: n.ID}
+		}
+		return key{zone: n.Zone, name: n.Machine}
+	})
+	if len(machines.names) < len(nodes) {
+		s = append(s, machines)
+	}
+	for i := range s {
+		for !s[:i+1].hasRoomFor(factor) {
+			s[i].limit++
+		}
+	}
+	return s
+}
+
+// hasRoomFor reports whether so many replicas fit within the limits. The domains nest, so every set of nodes that
+// cannot be extended has the same size.
+func (s spread) hasRoomFor(factor int) bool {
+	var set []int
+	for n := 0; n < len(s[0].domain) && len(set) < factor; n++ {
+		if s.allows(set, n, noNode) {
+			set = append(set, n)
+		}
+	}
+	return len(set) == factor
+}
+
+// count returns how many nodes of a set are in a domain.
+func (l *level) count(set []int, domain int) (count int) {
+	for _, n := range set {
+		if l.domain[n] == domain {
+			count++
+		}
+	}
+	return count
+}
+
+// allows reports whether a node may join a set, in place of the node replaced unless that is noNode.
+func (s spread) allows(set []int, node, replaced int) bool {
+	for i := range s {
+		l := &s[i]
+		staysInDomain := replaced != noNode && l.domain[replaced] == l.domain[node]
+		if !staysInDomain && l.count(set, l.domain[node]) >= l.limit {
+			return false
+		}
+	}
+	return true
+}
+
+// isExceeded reports whether a node's domain has too many nodes of a set.
+func (l *level) isExceeded(set []int, node int) bool { return l.count(set, l.domain[node]) > l.limit }
+
+// countExceeded returns how many of a node's domains have too many nodes of a set.
+func (s spread) countExceeded(set []int, node int) (count int) {
+	for i := range s {
+		if s[i].isExceeded(set, node) {
+			count++
+		}
+	}
+	return count
+}
+
+// compareCrowding is negative if the zone of a has fewer nodes of a set than the zone of b. The machines break a tie.
+func (s spread) compareCrowding(set []int, a, b int) (order int) {
+	for i := range s {
+		l := &s[i]
+		order = cmp.Or(order, l.count(set, l.domain[a])-l.count(set, l.domain[b]))
+	}
+	return order
+}
+
+// shareAll reports whether two nodes are in the same domain at every level.
+func (s spread) shareAll(a, b int) bool {
+	return !slices.ContainsFunc(s, func(l level) bool { return l.domain[a] != l.domain[b] })
+}
+
+// newCounts returns a zero for each domain of each level.
+func (s spread) newCounts() [][]int {
+	counts := make([][]int, len(s))
+	for i := range s {
+		counts[i] = make([]int, len(s[i].names))
+	}
+	return counts
+}
+
+// add adds to the counts of a node's domains.
+func (s spread) add(counts [][]int, node, amount int) {
+	for i := range s {
+		counts[i][s[i].domain[node]] += amount
+	}
+}
+
+// isSaturated reports whether one of a node's domains has as many replicas as it may have of so many partitions.
+func (s spread) isSaturated(counts [][]int, node, partitions int) bool {
+	for i := range s {
+		if counts[i][s[i].domain[node]] == partitions*s[i].limit {
+			return true
+		}
+	}
+	return false
+}
