@@ -25,6 +25,7 @@ type backupRestoreCommand struct {
 	RBACPolicy  bool    `env:"-" help:"Also restore the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
 	Prefix      *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
 	To          *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Replace --prefix with this text."`
+	Missing     bool    `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that the cluster lacks. A key that has a value keeps it."`
 	Overwrite   bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
 	Partial     bool    `env:"-" help:"Accept a partial backup. The keys of its missing partitions are not restored."`
 	AllowWeaker bool    `env:"-" help:"Continue although the cluster has a lower replication factor or min-in-sync than the backup's cluster had."`
@@ -33,12 +34,22 @@ type backupRestoreCommand struct {
 
 func (c *backupRestoreCommand) validate() error {
 	switch {
-	case c.Prefix == nil && (c.To != nil || c.Overwrite):
-		return errors.New(`--to and --overwrite need --prefix; --prefix "" means all keys`)
+	case c.Prefix == nil && (c.To != nil || c.Missing || c.Overwrite):
+		return errors.New(`--to, --missing and --overwrite need --prefix; --prefix "" means all keys`)
 	case c.Prefix != nil && (c.RBACPolicy || c.Abort), c.RBACPolicy && c.Abort:
 		return errors.New("--prefix, --rbac-policy and --abort are mutually exclusive; give one of them")
 	}
 	return nil
+}
+
+func (c *backupRestoreCommand) existing() restore.Existing {
+	switch {
+	case c.Missing:
+		return restore.KeepExisting
+	case c.Overwrite:
+		return restore.OverwriteExisting
+	}
+	return restore.RejectExisting
 }
 
 // Run restores a backup, or a prefix of it.
@@ -74,8 +85,9 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 	job.AllowsWeaker = c.AllowWeaker
 	job.Client.Servers = source.servers
 	var written backup.Totals
+	var kept int64
 	if c.Prefix != nil {
-		written, err = job.Prefix(ctx, *c.Prefix, *cmp.Or(c.To, c.Prefix), c.Overwrite)
+		written, kept, err = job.Prefix(ctx, *c.Prefix, *cmp.Or(c.To, c.Prefix), c.existing())
 	} else {
 		written, err = c.restoreAll(ctx, t, job, cluster)
 	}
@@ -88,6 +100,11 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 	} else if err != nil {
 		willReturn = true
 		return err
+	}
+	if c.Missing {
+		restored := written.Keys - kept
+		return c.printResult(t, map[string]int64{"keys": restored, "kept_keys": kept}, fmt.Sprintf("Restored %s from backup %s, and kept the values of %s (%s).",
+			plural(int(restored), "missing key", "missing keys"), m.Name, plural(int(kept), "key", "keys"), speedText(written.Bytes, began)))
 	}
 	return c.printResult(t, written, fmt.Sprintf("Restored %s from backup %s, and verified the keys (%s).", totalsText(written), m.Name, speedText(written.Bytes, began)))
 }

@@ -37,6 +37,8 @@ type batcher struct {
 	mayRetry func(context.Context) error
 	// added, if set, counts the operations.
 	added *atomic.Int64
+	// kept, if set, counts the keys that put has skipped.
+	kept *atomic.Int64
 
 	operations []client.Op
 	bytes      int
@@ -94,6 +96,7 @@ func (b *batcher) flush(ctx context.Context) error {
 		attempt, cancel := context.WithTimeout(ctx, batchTimeout)
 		results, err := b.client.Batch(attempt, operations)
 		cancel()
+		b.countKept(results)
 		switch {
 		case err == nil && b.check != nil:
 			return b.check(results)
@@ -116,6 +119,14 @@ func (b *batcher) flush(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (b *batcher) countKept(results []client.OpResult) {
+	for _, r := range results {
+		if b.kept != nil && errors.Is(r.Err, client.ErrPreconditionFailed) {
+			b.kept.Add(1)
+		}
+	}
 }
 
 func failedOf(operations []client.Op, results []client.OpResult) (failed []client.Op) {

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
@@ -52,7 +53,7 @@ func checkEmpty(ctx context.Context, c *client.Client, prefix string) error {
 	case prefix == "":
 		return fmt.Errorf("%w: the cluster is not empty: it has the key %q. Use a new cluster, or restore a --prefix", ErrRejected, key)
 	default:
-		return fmt.Errorf("%w: the cluster has the key %q already. Choose another prefix with --to, or replace values with --overwrite", ErrRejected, key)
+		return fmt.Errorf("%w: the cluster has the key %q already. Choose another prefix with --to, keep its values with --missing, or replace values with --overwrite", ErrRejected, key)
 	}
 }
 
@@ -127,27 +128,42 @@ func hashTags(partitions int) []string {
 	return tags
 }
 
+// Existing says what Prefix does if the cluster has keys with the prefix.
+type Existing uint8
+
+// These are the choices. Only OverwriteExisting replaces a value: the others write each key on the condition that it is
+// absent, which its primary checks.
+const (
+	RejectExisting Existing = iota
+	KeepExisting
+	OverwriteExisting
+)
+
 // Prefix writes the keys with a prefix into a cluster that serves clients, with the prefix to in its place.
-// Unless overwrite is set, the cluster must have no key with that prefix, and what clients write meanwhile stays.
-// Prefix deletes no key. At the end, it checks that the cluster has each key.
-func (r *Restore) Prefix(ctx context.Context, prefix, to string, overwrite bool) (written backup.Totals, err error) {
+// It deletes no key. selected counts the keys of the backup, and kept those of them that had a value and were not written.
+//
+// At the end, Prefix checks that the cluster has each key. With KeepExisting it does not: clients use these keys, so
+// some expire or are deleted meanwhile, and a retry would bring those back.
+func (r *Restore) Prefix(ctx context.Context, prefix, to string, existing Existing) (selected backup.Totals, kept int64, err error) {
 	c, err := client.New(r.Client)
 	if err != nil {
-		return written, err
+		return selected, kept, err
 	}
 	defer c.Close()
-	if !overwrite {
+	if existing == RejectExisting {
 		if err := checkEmpty(ctx, c, to); err != nil {
-			return written, err
+			return selected, kept, err
 		}
 	}
 	s := selection{prefix, to}
 	began := time.Now()
-	p := newPasses(r, batcher{client: c, keepsValues: !overwrite})
+	var keptKeys atomic.Int64
+	p := newPasses(r, batcher{client: c, keepsValues: existing != OverwriteExisting, kept: &keptKeys})
 	err = p.run(ctx, stageKeys, 0, func(ctx context.Context, b batcher, id partition.ID) error {
-		return r.writeKeys(ctx, b, id, s, &written)
+		return r.writeKeys(ctx, b, id, s, &selected)
 	})
-	if err == nil {
+	kept = keptKeys.Load()
+	if err == nil && existing != KeepExisting {
 		err = p.run(ctx, stageVerification, 0, func(ctx context.Context, b batcher, id partition.ID) error {
 			_, err := r.compareKeys(ctx, b, id, s, func(got *client.Value, want capture.Value) error {
 				if got != nil { // a client may have written any value
@@ -161,10 +177,12 @@ func (r *Restore) Prefix(ctx context.Context, prefix, to string, overwrite bool)
 	if errors.Is(err, ErrDiffers) {
 		err = fmt.Errorf("%w: the cluster has lost it, or a client has deleted it", err)
 	} else if err == nil && p.damage != nil {
-		return written, fmt.Errorf("%w. The keys of all other partitions are restored", p.damage)
+		return selected, kept, fmt.Errorf("%w. The keys of all other partitions are restored", p.damage)
 	}
-	if err != nil {
-		return written, fmt.Errorf("%w. Some keys may be restored: retry the command with --overwrite, which also replaces what clients have written to these keys", err)
+	if err != nil && existing == RejectExisting {
+		return selected, kept, fmt.Errorf("%w. Some keys may be restored: retry the command with --missing", err)
+	} else if err != nil {
+		return selected, kept, fmt.Errorf("%w. Some keys may be restored: retry the command", err)
 	}
-	return written, nil
+	return selected, kept, nil
 }
