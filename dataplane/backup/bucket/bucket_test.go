@@ -146,7 +146,9 @@ func TestHungDirectoryFailsBackupAndLetsNodeStop(t *testing.T) {
 			h := &hanging{end: make(chan struct{})}
 			defer close(h.end)
 			var failure string
-			open := func(url string) (backup.Repository, error) { return backup.Repository{Bucket: detach(h, url)}, nil }
+			open := func(url string) (backup.Repository, error) {
+				return backup.Repository{Bucket: detach(h, url, attemptTimeout)}, nil
+			}
 			s := backup.NewScheduler(open, idleNode{failure: &failure}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
 			ctx, cancel := context.WithTimeout(t.Context(), stopAfter)
 			defer cancel()

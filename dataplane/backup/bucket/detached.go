@@ -2,27 +2,29 @@ package bucket
 
 import (
 	"context"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 )
 
-// maxCalls limits the calls of a directory that run or hang. Each has a thread.
+// maxCalls limits the calls of a bucket that run or hang. Each has a thread.
 const maxCalls = 16
 
 // detached makes the calls of a bucket in goroutines of their own, and abandons those that hang.
 type detached struct {
-	bucket backup.Bucket
-	url    string
-	calls  chan struct{} // calls has an element for each call that has not returned
+	bucket  backup.Bucket
+	url     string
+	timeout time.Duration
+	calls   chan struct{} // calls has an element for each call that has not returned
 }
 
-func detach(b backup.Bucket, url string) detached {
-	return detached{bucket: b, url: url, calls: make(chan struct{}, maxCalls)}
+func detach(b backup.Bucket, url string, timeout time.Duration) detached {
+	return detached{bucket: b, url: url, timeout: timeout, calls: make(chan struct{}, maxCalls)}
 }
 
-// await returns the result of a call, unless ctx is done or attemptTimeout passes.
+// await returns the result of a call, unless ctx is done or the timeout passes.
 func await[T any](ctx context.Context, d detached, name string, call func(context.Context) (T, error)) (T, error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
 	return backup.AwaitFile(ctx, d.calls, name+" in "+d.url, call)
 }

@@ -27,7 +27,7 @@ func Open(url string) (backup.Bucket, error) {
 	case hasScheme || url == "" || strings.HasPrefix(url, "s3:"):
 		return nil, fmt.Errorf("%q: want the path of a directory, or s3://BUCKET/PREFIX", url)
 	}
-	return detach(directory(url), url), nil
+	return detach(directory(url), url, attemptTimeout), nil
 }
 
 // directory is a bucket in a file system. Only the user may read its files.

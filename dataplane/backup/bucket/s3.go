@@ -26,6 +26,8 @@ const (
 	attemptTimeout = 5 * time.Minute
 	// maxAttempts is how often a request is sent. The pauses between all attempts are about half a minute.
 	maxAttempts = 10
+	// callTimeout limits all attempts together. No attempt begins after backoff.DefaultMaxElapsedTime.
+	callTimeout = backoff.DefaultMaxElapsedTime + attemptTimeout
 	// metadataTimeout limits the request for the credentials of the machine's IAM role. Outside AWS it gets no response.
 	metadataTimeout = 3 * time.Second
 )
@@ -74,7 +76,9 @@ func openS3(text string) (backup.Bucket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", address, err)
 	}
-	return &s3{client: client, bucket: u.Host, prefix: strings.TrimLeft(strings.Trim(u.Path, "/")+"/", "/")}, nil
+	s := &s3{client: client, bucket: u.Host, prefix: strings.TrimLeft(strings.Trim(u.Path, "/")+"/", "/")}
+	// The client reads credential files, and runs a credential_process, without a context.
+	return detach(s, "s3://"+s.bucket+"/"+s.prefix, callTimeout), nil
 }
 
 // retry sends a request until it succeeds, or the service rejects it permanently.
