@@ -263,18 +263,27 @@ func (c *backupUnpinCommand) Run(ctx context.Context, t *terminal) error {
 type backupDeleteCommand struct {
 	outputFlags
 	repositoryArgument
-	Names []string `arg:"" optional:"" name:"name" help:"Backups to delete. Without a name, the command only removes what no backup needs."`
+	Names   []string `arg:"" optional:"" name:"name" help:"Backups to delete. Without a name, the command only removes the files of deleted and failed backups."`
+	Orphans bool     `env:"-" help:"Also remove the objects that no manifest names, and that no deleted or failed backup is known to have left. This destroys a backup that is being copied to the URL."`
 }
 
 // Run deletes backups.
 func (c *backupDeleteCommand) Run(ctx context.Context, t *terminal) error {
-	done, err := c.repository().Delete(ctx, c.Names...)
+	deleteBackups := c.repository().Delete
+	if c.Orphans {
+		deleteBackups = c.repository().DeleteWithOrphans
+	}
+	done, err := deleteBackups(ctx, c.Names...)
 	if err != nil {
 		return backupError(err)
 	}
 	text := fmt.Sprintf("%s deleted, %v freed.", plural(len(c.Names), "backup", "backups"), byteSize(done.FreedBytes))
 	if done.IsPostponed {
 		text += " Another backup is being made, and may need the data. The next deletion frees the space."
+	}
+	if done.Orphans > 0 {
+		text += fmt.Sprintf(" %v were kept, because %s no manifest. If no backup is being copied to this URL, free them with --orphans.",
+			byteSize(done.KeptBytes), plural(done.Orphans, "object has", "objects have"))
 	}
 	return c.printResult(t, done, text)
 }

@@ -54,7 +54,7 @@ const (
 )
 
 // Create makes a backup. The manifest is stored last, so a backup is complete or does not exist. After an error,
-// Create tries to remove what it has stored. The next Delete removes the rest.
+// Create tries to remove what it has stored. Its claim lets the next deletion remove the rest.
 func (r Repository) Create(ctx context.Context, source Source, o Options) (*Manifest, error) {
 	s := defaultSizes
 	if o.IsScheduled {
@@ -96,10 +96,8 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(cleanupGrace, cancel) })()
-	if !c.mayBeComplete {
-		for _, o := range c.writer.objects[c.firstNew:] {
-			_ = r.Bucket.Delete(cleaning, o.path()) // the next Delete removes what is left
-		}
+	if m != nil || !c.mayBeComplete {
+		c.removeUnused(cleaning, m)
 	}
 	_ = r.Bucket.Delete(cleaning, pending) // otherwise the file expires after pendingTimeout
 	return m, err
@@ -117,6 +115,26 @@ type creation struct {
 	renewedAt atomic.Int64 // when the pending file was last stored in time; by the wall clock, which counts a suspension
 }
 
+// removeUnused removes the new objects that the manifest does not name, and then the claim. m is nil after a failure.
+// If a removal fails, the claim stays for the next deletion.
+func (c *creation) removeUnused(ctx context.Context, m *Manifest) {
+	unused := map[Object]bool{}
+	for _, o := range c.writer.objects[c.firstNew:] {
+		unused[o] = true
+	}
+	if m != nil {
+		for _, o := range m.Objects {
+			delete(unused, o)
+		}
+	}
+	for o := range unused {
+		if c.Bucket.Delete(ctx, o.path()) != nil {
+			return
+		}
+	}
+	_ = c.Bucket.Delete(ctx, claimPath(c.writer.id)) // a claim without garbage is harmless
+}
+
 // hasLapsed reports whether the pending file has ever been so old that a deletion may ignore it.
 func (c *creation) hasLapsed() bool {
 	return time.Since(time.Unix(0, c.renewedAt.Load())) >= pendingTimeout
@@ -129,6 +147,9 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	}
 	files, err := c.checkNameIsFree(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if err := (&claim{ClusterID: cluster.ID, Name: c.options.Name, ID: c.writer.id}).store(ctx, c.Bucket); err != nil {
 		return nil, err
 	}
 	o := capture.Options{Rate: c.options.Rate, IsPartial: c.options.IsPartial, Logger: c.options.Logger}

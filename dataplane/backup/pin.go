@@ -62,7 +62,11 @@ func (r Repository) protect(ctx context.Context, name, file string) error {
 	if err := r.Bucket.Put(ctx, file, nil); err != nil {
 		return err
 	}
-	return r.checkExists(ctx, name)
+	err := r.checkExists(ctx, name)
+	if errors.Is(err, ErrNotFound) {
+		_ = r.Bucket.Delete(ctx, file) // no deletion removes a pin: its manifest may still be arriving
+	}
+	return err
 }
 
 // deleteManifest deletes a manifest. A bucket has no transactions, so deleteManifest then looks for a protection

@@ -47,6 +47,7 @@ const (
 	objectsDir     = "objects/"
 	manifestSuffix = ".json.gz"
 	pendingSuffix  = ".pending"
+	claimSuffix    = ".claim"
 	pinSuffix      = ".pin"
 	readerSuffix   = ".reader"
 	objectSuffix   = ".blocks"
@@ -156,116 +157,4 @@ func (r Repository) List(ctx context.Context) (all []Summary, err error) {
 	}
 	slices.SortFunc(all, func(a, b Summary) int { return a.Time.Compare(b.Time) })
 	return all, err
-}
-
-// Deletion is the result of Delete.
-type Deletion struct {
-	FreedBytes int64 `json:"freed_bytes"`
-	// IsPostponed means that objects were kept because another backup is being made, which may need them.
-	// The next Delete removes them.
-	IsPostponed bool `json:"postponed"`
-}
-
-// Delete deletes backups, also damaged ones. Then it removes all objects that no manifest names. If one of the
-// names is unknown or protected, or the keys match no backup, Delete changes nothing. If another manifest cannot be
-// read, Delete keeps the objects that it may name, does the rest, and returns an error.
-func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, error) {
-	files, err := r.Bucket.List(ctx, backupsDir)
-	if err != nil {
-		return Deletion{}, err
-	}
-	for _, name := range names {
-		if _, exists := files[manifestPath(name)]; !exists {
-			return Deletion{}, fmt.Errorf("%q: %w; nothing was deleted", name, ErrNotFound)
-		}
-		if err := checkUnprotected(files, name, pendingTimeout); err != nil {
-			return Deletion{}, fmt.Errorf("%w; nothing was deleted", err)
-		}
-	}
-	if err := r.checkKeys(ctx, files); err != nil {
-		return Deletion{}, fmt.Errorf("%w; nothing was deleted", err)
-	}
-	for _, name := range names {
-		if err := r.deleteManifest(ctx, files, name); err != nil {
-			return Deletion{}, err
-		}
-	}
-	return r.removeUnused(ctx)
-}
-
-// removeUnused removes the objects that no manifest names. DESIGN.md explains the order of the steps.
-func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
-	unused, err := r.Bucket.List(ctx, objectsDir)
-	if err != nil {
-		return d, err
-	}
-	before, err := r.Bucket.List(ctx, backupsDir)
-	if err != nil {
-		return d, err
-	}
-	if isBusy := addLeftovers(unused, before); isBusy {
-		return Deletion{IsPostponed: true}, nil
-	}
-	var errUnread error
-	for _, name := range backupNames(before) {
-		m, err := r.open(ctx, before, name)
-		if errors.Is(err, ErrNotFound) {
-			return Deletion{IsPostponed: true}, nil
-		} else if err != nil {
-			errUnread = fmt.Errorf("the deletion has kept the objects that an unreadable backup may need: %w", err)
-			maps.DeleteFunc(unused, func(path string, file File) bool { return !isLater(path, file, before[manifestPath(name)]) })
-			continue
-		}
-		for _, o := range m.Objects {
-			delete(unused, o.path())
-		}
-	}
-	after, err := r.Bucket.List(ctx, backupsDir)
-	if err != nil || !maps.EqualFunc(before, after, func(a, b File) bool { return a.Modified.Equal(b.Modified) }) {
-		return Deletion{IsPostponed: true}, err
-	}
-	for path, file := range unused {
-		if !strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix) && !strings.HasPrefix(path, backupsDir) {
-			continue
-		}
-		if err := r.Bucket.Delete(ctx, path); err != nil {
-			return d, err
-		}
-		d.FreedBytes += file.Size
-	}
-	return d, errUnread
-}
-
-// addLeftovers adds the files beside the manifests that have expired to unused. It reports whether a process
-// may need objects that no manifest names.
-func addLeftovers(unused, files map[string]File) (isBusy bool) {
-	for path, file := range files {
-		age := time.Since(file.Modified)
-		whole, isPartial := strings.CutSuffix(path, PartialSuffix)
-		protected := protectedBy(whole)
-		_, hasManifest := files[manifestPath(protected)]
-		isMarker := protected != "" || strings.HasSuffix(whole, pendingSuffix)
-		hasExpired := false
-		switch {
-		case isPartial:
-			hasExpired = age >= pendingTimeout && (isMarker || strings.HasSuffix(whole, manifestSuffix))
-		case protected != "" && hasManifest:
-			hasExpired = age >= readerGrace && strings.HasSuffix(path, readerSuffix)
-		case isMarker:
-			hasExpired = age >= pendingTimeout
-			isBusy = isBusy || !hasExpired
-		}
-		if hasExpired {
-			unused[path] = file
-		}
-	}
-	return isBusy
-}
-
-// isLater reports whether an object was made after a manifest, which then cannot name it. The object's name must
-// say so too, because the files of a copied directory have their times in any order.
-func isLater(path string, object, manifest File) bool {
-	name := strings.TrimPrefix(path, objectsDir)
-	planned, err := time.Parse(nameLayout, name[:min(len(name), len(nameLayout))])
-	return err == nil && planned.After(manifest.Modified) && object.Modified.After(manifest.Modified)
 }

@@ -345,7 +345,7 @@ func TestObjectsOfKilledBackupAreRemovedLater(t *testing.T) {
 		}
 		r.create(t.Context(), c, Options{Name: "a"}, smallSizes)
 		b.before = nil
-		b.Put(t.Context(), manifestPath("a")+PartialSuffix, nil)
+		b.Put(t.Context(), backupsDir+"123-a"+manifestSuffix+PartialSuffix, nil)
 		time.Sleep(pendingTimeout) //nolint:forbidigo // in virtual time
 		if d, err := r.Delete(t.Context()); err != nil || d.FreedBytes == 0 || len(b.files) > 0 {
 			t.Errorf("got %+v, %v, and the files %v", d, err, b.files)
@@ -374,7 +374,10 @@ func TestDamageIsNoticed(t *testing.T) {
 			if err := check(t, r, "a"); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("%s: got %v, want ErrCorrupt", name, err)
 			}
-			if _, err := r.Delete(t.Context(), "a"); err != nil || len(b.files) > 0 {
+			if d, err := r.Delete(t.Context(), "a"); err != nil || (d.Orphans > 0) != (name == "damaged manifest") {
+				t.Errorf("%s: got %+v and %v, want orphans only without a manifest", name, d, err)
+			}
+			if _, err := r.DeleteWithOrphans(t.Context()); err != nil || len(b.files) > 0 {
 				t.Errorf("%s: the deletion left %v: %v", name, b.files, err)
 			}
 		})

@@ -177,7 +177,7 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupS
 	}
 	var errRemains error
 	if m := s.node.Map(); m != nil && m.Backups.Failure != "" { // the remains of a failed or killed backup may be what fills the disk
-		_, errRemains = r.Delete(ctx)
+		_, errRemains = (&sweep{Repository: r, clusterID: cluster.ID}).run(ctx)
 	}
 	m, err := r.Create(ctx, s.node, Options{Name: name, Rate: schedule.Rate, IsScheduled: true, Logger: s.log})
 	if err == nil {
@@ -205,8 +205,13 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupS
 		return made, err
 	}
 	made = partition.LastBackup{Name: name, Time: m.Time.UnixMilli(), Bytes: m.Bytes}
-	if err := r.Prune(ctx, cluster.ID, name, Retention{Last: schedule.KeepLast, Daily: schedule.KeepDaily, Weekly: schedule.KeepWeekly}); err != nil {
+	pruned, err := r.Prune(ctx, cluster.ID, name, Retention{Last: schedule.KeepLast, Daily: schedule.KeepDaily, Weekly: schedule.KeepWeekly})
+	if err != nil {
 		return made, fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
+	}
+	if pruned.Orphans > 0 {
+		s.log.Warn("backup URL has objects without a manifest; keeping them until it arrives, or until holdfast backup delete URL --orphans",
+			slog.String("backup", name), slog.Int64("bytes", pruned.KeptBytes))
 	}
 	return made, nil
 }

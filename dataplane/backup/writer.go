@@ -2,8 +2,10 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
+	"io/fs"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -27,6 +29,8 @@ const scheduledObjectBytes = 16 << 20
 
 // maxBlockBytes limits a block, before and after its compression. Its last piece may be the largest one.
 const maxBlockBytes = 8<<20 + capture.MaxReplyBytes
+
+var errUnmounted = errors.New("the files of the running backup are gone: its file system was unmounted, or they were deleted")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -115,6 +119,12 @@ func (w *writer) nextObject() Object {
 // store begins to store the object, when the one before is stored.
 func (w *writer) store(ctx context.Context) error {
 	if err := w.wait(); err != nil || len(w.object) == 0 {
+		return err
+	}
+	// A directory would create the missing path below an empty mount point, and fill the root disk.
+	if _, err := w.bucket.Get(ctx, claimPath(w.id), 0, 0); errors.Is(err, fs.ErrNotExist) {
+		return errUnmounted
+	} else if err != nil {
 		return err
 	}
 	o := w.nextObject()

@@ -1,0 +1,104 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// A claim is the proof that files are garbage. A process stores it before it can leave files that no manifest names:
+// before the first object of a backup, and before it deletes a manifest. Without a claim, such a file may belong to a
+// backup that is being copied in, however old the file is.
+type claim struct {
+	ClusterID string `json:"cluster_id"`
+	Name      string `json:"name"` // the name of the backup
+	ID        string `json:"id"`   // the claim covers the objects that the backup of this ID has stored
+	// Objects has the names of all objects of a deleted backup, also those that it shared. It is empty for a new backup.
+	Objects []string `json:"objects,omitempty"`
+
+	storedAt time.Time // zero if this process has made the claim
+}
+
+func claimPath(id string) string { return backupsDir + id + claimSuffix }
+
+// deletionClaim returns the claim for the deletion of a backup.
+func deletionClaim(m *Manifest) *claim {
+	c := &claim{ClusterID: m.ClusterID, Name: m.Name, ID: m.ID}
+	for _, o := range m.Objects {
+		c.Objects = append(c.Objects, o.Name)
+	}
+	return c
+}
+
+func (c *claim) isDeletion() bool { return len(c.Objects) > 0 }
+
+func (c *claim) store(ctx context.Context, b Bucket) error {
+	if !validObjectName.MatchString(c.ID) { // the ID comes from a manifest, and becomes a path
+		return ErrCorrupt
+	}
+	data, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	return b.Put(ctx, claimPath(c.ID), data)
+}
+
+// readClaim returns nil if the file is not a claim.
+func readClaim(ctx context.Context, b Bucket, path string, file File) (*claim, error) {
+	data, err := b.Get(ctx, path, 0, min(file.Size, maxManifestBytes))
+	if err != nil {
+		return nil, err
+	}
+	c := &claim{storedAt: file.Modified}
+	if isClaim := json.Unmarshal(data, c) == nil && path == claimPath(c.ID); !isClaim {
+		return nil, nil
+	}
+	return c, nil
+}
+
+var (
+	// newObject matches the path of an object, and captures the ID of the backup that has stored it.
+	newObject = regexp.MustCompile(`^objects/(.+)-\d{6,}\.blocks$`)
+	// temporaryFile matches the path of a file that a directory is writing, and captures the two parts of its later path.
+	temporaryFile = regexp.MustCompile(`^(\w+/)\d+-(.+)\.partial$`)
+)
+
+// claims finds the claims of a file.
+type claims struct {
+	all    []*claim
+	byID   map[string]*claim
+	byPath map[string][]*claim // by the paths of the listed objects, and of the manifests
+}
+
+func indexClaims(all []*claim) claims {
+	index := claims{all: all, byID: map[string]*claim{}, byPath: map[string][]*claim{}}
+	for _, c := range all {
+		index.byID[c.ID] = c
+		index.byPath[manifestPath(c.Name)] = append(index.byPath[manifestPath(c.Name)], c)
+		for _, name := range c.Objects {
+			path := Object{Name: name}.path()
+			index.byPath[path] = append(index.byPath[path], c)
+		}
+	}
+	return index
+}
+
+// of returns a claim that covers an object or a temporary file, or nil. The claim of a deletion does not cover a file
+// that was stored after it: that backup is being copied back.
+func (index claims) of(path string, file File) *claim {
+	if strings.HasSuffix(path, PartialSuffix) {
+		path = temporaryFile.ReplaceAllString(path, "$1$2")
+	}
+	var candidates []*claim
+	if match := newObject.FindStringSubmatch(path); match != nil && index.byID[match[1]] != nil {
+		candidates = append(candidates, index.byID[match[1]])
+	}
+	for _, c := range append(candidates, index.byPath[path]...) {
+		if !c.isDeletion() || c.storedAt.IsZero() || !file.Modified.After(c.storedAt) {
+			return c
+		}
+	}
+	return nil
+}

@@ -1,0 +1,245 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Deletion is the result of a deletion.
+type Deletion struct {
+	FreedBytes int64 `json:"freed_bytes"`
+	// IsPostponed means that objects were kept because another backup is being made, which may need them.
+	// The next Delete removes them.
+	IsPostponed bool `json:"postponed"`
+	// Orphans counts the objects that were kept although no manifest names them, because no claim covers them.
+	Orphans int `json:"orphans"`
+	// KeptBytes is the size of the orphans, and of the garbage that their backup may share.
+	KeptBytes int64 `json:"kept_bytes"`
+}
+
+// Delete deletes backups, also damaged ones. Then it removes the garbage of all deleted and failed backups. If one of
+// the names is unknown or protected, or the keys match no backup, Delete changes nothing. If another manifest cannot be
+// read, Delete keeps the objects that it may name, does the rest, and returns an error.
+func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, error) {
+	return (&sweep{Repository: r}).deleteAll(ctx, names)
+}
+
+// DeleteWithOrphans is Delete that also removes the orphans. The caller must know that no backup is being copied in.
+func (r Repository) DeleteWithOrphans(ctx context.Context, names ...string) (Deletion, error) {
+	return (&sweep{Repository: r, removesOrphans: true}).deleteAll(ctx, names)
+}
+
+// sweep is the state of one deletion. It is the only code that removes the files of other processes.
+type sweep struct {
+	Repository
+	clusterID      string // the sweep uses only the claims of this cluster; "" means all
+	removesOrphans bool
+	claims         []*claim // the claims of this deletion; run adds the stored ones
+}
+
+func (s *sweep) deleteAll(ctx context.Context, names []string) (Deletion, error) {
+	files, err := s.Bucket.List(ctx, backupsDir)
+	if err != nil {
+		return Deletion{}, err
+	}
+	for _, name := range names {
+		if _, exists := files[manifestPath(name)]; !exists {
+			return Deletion{}, fmt.Errorf("%q: %w; nothing was deleted", name, ErrNotFound)
+		}
+		if err := checkUnprotected(files, name, pendingTimeout); err != nil {
+			return Deletion{}, fmt.Errorf("%w; nothing was deleted", err)
+		}
+	}
+	if err := s.checkKeys(ctx, files); err != nil {
+		return Deletion{}, fmt.Errorf("%w; nothing was deleted", err)
+	}
+	for _, name := range names {
+		m, err := s.open(ctx, files, name)
+		if err == nil {
+			err = s.deleteBackup(ctx, files, deletionClaim(m))
+		} else { // the objects of an unreadable manifest are unknown, and become orphans
+			err = s.deleteManifest(ctx, files, name)
+		}
+		if err != nil {
+			return Deletion{}, err
+		}
+	}
+	return s.run(ctx)
+}
+
+// deleteBackup stores a claim, and deletes its manifest. A deletion must work on a full disk, so the claim may fail:
+// this sweep still knows it, and only a later one would find orphans.
+func (s *sweep) deleteBackup(ctx context.Context, files map[string]File, c *claim) error {
+	errClaim := c.store(ctx, s.Bucket)
+	if err := s.deleteManifest(ctx, files, c.Name); err != nil {
+		return err
+	}
+	if errClaim != nil {
+		_ = c.store(ctx, s.Bucket) // the manifest has freed some space
+	}
+	s.claims = append(s.claims, c)
+	return nil
+}
+
+// run removes the garbage. DESIGN.md explains the order of the steps.
+func (s *sweep) run(ctx context.Context) (Deletion, error) {
+	unnamed, err := s.Bucket.List(ctx, objectsDir)
+	if err != nil {
+		return Deletion{}, err
+	}
+	before, err := s.Bucket.List(ctx, backupsDir)
+	if err != nil {
+		return Deletion{}, err
+	}
+	if isBusy(before) {
+		return Deletion{IsPostponed: true}, nil
+	}
+	unreadAt, errUnread := s.removeNamed(ctx, before, unnamed)
+	err = s.readClaims(ctx, before)
+	if errors.Is(errUnread, ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
+		return Deletion{IsPostponed: true}, nil
+	} else if err != nil {
+		return Deletion{}, err
+	}
+	after, err := s.Bucket.List(ctx, backupsDir)
+	if err != nil || !maps.EqualFunc(before, after, func(a, b File) bool { return a.Modified.Equal(b.Modified) }) {
+		return Deletion{IsPostponed: true}, err
+	}
+	d, garbage := s.findGarbage(unnamed, before, unreadAt)
+	for _, path := range garbage {
+		if err := s.Bucket.Delete(ctx, path); err != nil {
+			return d, err
+		}
+		d.FreedBytes += unnamed[path].Size
+	}
+	if errUnread != nil {
+		return d, fmt.Errorf("the deletion has kept the objects that an unreadable backup may need: %w", errUnread)
+	}
+	return d, nil
+}
+
+// removeNamed removes the objects that a manifest names from a list. If manifests cannot be read, it returns the time
+// of the newest one, and the errors.
+func (s *sweep) removeNamed(ctx context.Context, files, objects map[string]File) (unreadAt time.Time, errUnread error) {
+	for _, name := range backupNames(files) {
+		m, err := s.open(ctx, files, name)
+		if err != nil {
+			if errUnread == nil {
+				unreadAt = files[manifestPath(name)].Modified
+			}
+			errUnread = errors.Join(errUnread, err)
+			continue
+		}
+		for _, o := range m.Objects {
+			delete(objects, o.path())
+		}
+	}
+	return unreadAt, errUnread
+}
+
+// readClaims adds the stored claims that the sweep may use.
+func (s *sweep) readClaims(ctx context.Context, files map[string]File) error {
+	own := indexClaims(s.claims)
+	for path, file := range files {
+		id, isClaim := strings.CutSuffix(strings.TrimPrefix(path, backupsDir), claimSuffix)
+		if !isClaim || own.byID[id] != nil {
+			continue
+		}
+		c, err := readClaim(ctx, s.Bucket, path, file)
+		if err != nil {
+			return err
+		}
+		if c != nil && (s.clusterID == "" || c.ClusterID == s.clusterID) {
+			s.claims = append(s.claims, c)
+		}
+	}
+	return nil
+}
+
+// findGarbage returns the paths to remove, in order: a claim follows its objects, so that a crash leaves no orphans.
+// unnamed has the objects that no manifest names, and files the files beside the manifests.
+func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) (d Deletion, garbage []string) {
+	index := indexClaims(s.claims)
+	var orphanAt time.Time // the time of the newest orphan
+	for path, file := range unnamed {
+		if !s.removesOrphans && isObject(path) && index.of(path, file) == nil {
+			d.Orphans++
+			d.KeptBytes += file.Size
+			if file.Modified.After(orphanAt) {
+				orphanAt = file.Modified
+			}
+		}
+	}
+	isNeeded := map[*claim]bool{}
+	for path, file := range unnamed {
+		switch c := index.of(path, file); {
+		case c == nil && (!s.removesOrphans || !isObject(path)):
+		case mayBeNamed(path, file, unreadAt):
+			isNeeded[c] = true
+		case c != nil && c.isDeletion() && mayBeNamed(path, file, orphanAt): // the orphan's manifest may still arrive
+			isNeeded[c] = true
+			d.KeptBytes += file.Size
+		default:
+			garbage = append(garbage, path)
+		}
+	}
+	for path, file := range files {
+		isClaimed := strings.HasSuffix(path, PartialSuffix) && index.of(path, file) != nil
+		if hasExpired(files, path) || (isClaimed && time.Since(file.Modified) >= pendingTimeout) {
+			garbage = append(garbage, path)
+		}
+	}
+	for _, c := range index.all {
+		_, hasManifest := files[manifestPath(c.Name)]
+		isDeleting := hasManifest && c.isDeletion() && time.Since(c.storedAt) < pendingTimeout // in another process
+		if _, isStored := files[claimPath(c.ID)]; isStored && !isNeeded[c] && !isDeleting {
+			garbage = append(garbage, claimPath(c.ID))
+		}
+	}
+	return d, garbage
+}
+
+func isObject(path string) bool {
+	return strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix)
+}
+
+// mayBeNamed reports whether a backup that existed at a time may name an object. The zero time means no backup. The
+// object's name must show that it is later too, because the files of a copied directory have their times in any order.
+func mayBeNamed(path string, object File, at time.Time) bool {
+	if at.IsZero() {
+		return false
+	}
+	name := strings.TrimPrefix(path, objectsDir)
+	planned, err := time.Parse(nameLayout, name[:min(len(name), len(nameLayout))])
+	return err != nil || !planned.After(at) || !object.Modified.After(at)
+}
+
+// isBusy reports whether a process may need objects that no manifest names.
+func isBusy(files map[string]File) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(files)), func(path string) bool {
+		protected := protectedBy(path)
+		_, hasManifest := files[manifestPath(protected)]
+		isWaiting := strings.HasSuffix(path, pendingSuffix) || (protected != "" && !hasManifest)
+		return isWaiting && time.Since(files[path].Modified) < pendingTimeout
+	})
+}
+
+// transientFile matches the files that hold no data, and count only while they are young: a pending file, a reader's
+// file, and the temporary file of these or of a claim. The random part tells them from foreign files.
+var transientFile = regexp.MustCompile(`[.-][A-Z2-7]{10}\.(pending|reader|(pending|reader|claim)\.partial)$`)
+
+// hasExpired reports whether a file beside the manifests is transient, and has no effect any more.
+func hasExpired(files map[string]File, path string) bool {
+	timeout := pendingTimeout
+	if _, isRead := files[manifestPath(protectedBy(path))]; isRead {
+		timeout = readerGrace
+	}
+	return transientFile.MatchString(path) && time.Since(files[path].Modified) >= timeout
+}
