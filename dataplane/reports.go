@@ -111,6 +111,7 @@ func (n *DataNode) registerGauges() {
 		read       func() float64
 	}{
 		{"partitions_primary", "Partitions that this node serves as primary.", sum(func(s *executor.Status) int { return s.Serving })},
+		{"primary_keys", "Keys in the partitions that this node serves as primary.", func() float64 { return float64(n.published.PrimaryKeys()) }},
 		{"partitions_secondary", "Partitions that have a secondary on this node.", sum(func(s *executor.Status) int { return s.Secondaries })},
 		{"partitions_learner", "Partitions that have a learner on this node.", sum(func(s *executor.Status) int { return s.Learners })},
 		{"partitions_not_serving", "Partitions that this node should serve as primary, and does not serve yet.", sum(func(s *executor.Status) int { return s.NotServing })},

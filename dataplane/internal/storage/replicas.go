@@ -146,16 +146,6 @@ func (e *Engine) currentFiles() (files []*partitionfile.File) {
 	return files
 }
 
-// dataStats returns the sum over all partition files.
-func (e *Engine) dataStats() (all partitionfile.DataStats) {
-	for _, f := range e.currentFiles() {
-		stats := f.Meta().Stats
-		all.Keys += stats.Keys
-		all.Bytes += stats.Bytes
-	}
-	return all
-}
-
 // BeginDrop ends the partition's replica and returns at once. finish waits until the drop is durable,
 // and removes the file. If the process crashes before finish returns, the next Open may recover the
 // replica. The caller may create another replica before it calls finish.

@@ -64,3 +64,12 @@ func (e *Engine) Sizes(yield func(partition.ID, partitionfile.DataStats) bool) {
 		}
 	}
 }
+
+// dataStats returns the sum of the Sizes.
+func (e *Engine) dataStats() (all partitionfile.DataStats) {
+	for _, size := range e.Sizes {
+		all.Keys += size.Keys
+		all.Bytes += size.Bytes
+	}
+	return all
+}

@@ -254,6 +254,16 @@ func (p Published) List(reader storage.Reader, q *listing.Query, partitions []pa
 	return listing.Page{}, others, nil
 }
 
+// PrimaryKeys returns the number of keys in the partitions that this node serves as primary.
+func (p Published) PrimaryKeys() (keys int64) {
+	for id := range p {
+		if at := p.load(partition.ID(id)); at != nil && at.view != nil && at.view.Serving {
+			keys += at.state.Size().Keys
+		}
+	}
+	return keys
+}
+
 // maxCountTime is how long one query scans reserved keys. The replicas keep their progress for the next query.
 const maxCountTime = 100 * time.Millisecond
 
