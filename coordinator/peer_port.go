@@ -134,7 +134,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		})
 	case protocol.TimedRequest:
 		p.handleTimed(conn, m.Timeout, m.Request, reply, p.router.route)
-	case protocol.Register, protocol.SetMetadataRequest, protocol.RecordBackupRequest, protocol.ProposeChanges:
+	case protocol.Register, protocol.SetMetadataRequest, protocol.RecordBackupRequest, protocol.RecordDeletionsRequest, protocol.ProposeChanges:
 		setProposer(sender, m)
 		p.serveRequest(protocol.DefaultTimeout, m, reply, p.router.route)
 	}
@@ -233,6 +233,8 @@ func checkRole(sender protocol.Handshake, m protocol.Message) error {
 		allowed = sender.Role == protocol.RoleNode && m.Sender == sender.NodeIncarnation()
 	case protocol.RecordBackupRequest:
 		allowed = sender.Role == protocol.RoleNode && string(m.Report.Node) == sender.Name
+	case protocol.RecordDeletionsRequest:
+		allowed = sender.Role == protocol.RoleNode && string(m.Node) == sender.Name
 	case protocol.Register:
 		incarnation := protocol.NodeIncarnation{Node: m.Node.ID, Store: m.Node.Store, Incarnation: m.Node.Incarnation()}
 		allowed = sender.Role == protocol.RoleNode && incarnation == sender.NodeIncarnation()

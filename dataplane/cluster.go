@@ -22,6 +22,7 @@ type clusterClient interface {
 	// ProposeNotify proposes a change. It calls dropped if the change was never sent, and will not be.
 	ProposeNotify(change partition.Change, dropped func())
 	RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool)
+	RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) (isSettled bool)
 	Status() mapclient.Status
 	// Err returns why the coordinators do not accept this incarnation now, or nil.
 	Err() error
@@ -155,6 +156,13 @@ func (n *DataNode) coordinatorStatus() mapclient.Status {
 		return mapclient.Status{}
 	}
 	return n.cluster.client().Status()
+}
+
+// reportDeletions tells the coordinators who has deleted ranges of keys, until the node closes.
+func (n *DataNode) reportDeletions() {
+	n.requestService.Deletions.Run(n.ctx, func(ctx context.Context, all []partition.Deletion) bool {
+		return n.cluster.client().RecordDeletions(ctx, n.cfg.NodeID, all)
+	})
 }
 
 // isConnected reports whether the beacon link to a node has a connection.

@@ -134,6 +134,10 @@ func (c *fakeClient) ClusterID() string { return "test cluster" }
 
 func (c *fakeClient) RecordBackup(context.Context, partition.BackupReport) bool { return true }
 
+func (c *fakeClient) RecordDeletions(context.Context, partition.NodeID, []partition.Deletion) bool {
+	return true
+}
+
 func (c *fakeClient) ProposeNotify(change partition.Change, _ func()) {
 	if c.coordinators.isDown.Load() {
 		return

@@ -89,6 +89,8 @@ type DataNode struct {
 	stop       chan struct{}  // close stops the workers with this channel
 	workers    sync.WaitGroup // these goroutines use storage, so they exit before storage closes
 	background sync.WaitGroup // all other goroutines of the node
+	// deletionReporter makes a last report after ctx is cancelled, so it exits before the coordinators' client closes.
+	deletionReporter sync.WaitGroup
 
 	closing  sync.Once
 	closeErr error

@@ -183,6 +183,7 @@ func (n *DataNode) close() error {
 	}
 	n.ready.Store(false)
 	n.cancel()
+	n.deletionReporter.Wait()
 	if c := n.cluster.client(); c != nil {
 		note("coordinators", c.Close(context.Background()))
 	}

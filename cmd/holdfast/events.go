@@ -18,7 +18,7 @@ type eventsCommand struct {
 	Follow    bool   `short:"f" env:"-" help:"Continue to print new events as they happen."`
 	Node      string `env:"-" placeholder:"ID" computed:"all" help:"Show only events of this node or coordinator."`
 	Partition string `env:"-" placeholder:"PARTITION" computed:"all" help:"Show only events of this partition."`
-	Kind      string `env:"-" placeholder:"KIND" computed:"all" help:"Show only events of this kind: failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load or finding."`
+	Kind      string `env:"-" placeholder:"KIND" computed:"all" help:"Show only events of this kind: failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load, finding or deletion."`
 	Limit     uint   `env:"-" default:"50" help:"Show this many of the newest events; 0 shows all."`
 }
 
@@ -102,13 +102,20 @@ func (c *eventsCommand) print(t *terminal, events []mapjson.Event) (err error) {
 		if c.JSON {
 			err = printJSONLine(t.out, e)
 		} else {
-			_, err = fmt.Fprintf(t.out, eventRow, e.Time.Local().Format(time.DateTime), e.Severity, e.Kind, e.Subject, tookText(time.Duration(e.Took)), e.Text)
+			_, err = fmt.Fprintf(t.out, eventRow, e.Time.Local().Format(time.DateTime), e.Severity, e.Kind, e.Subject, tookText(time.Duration(e.Took)), eventText(&e))
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func eventText(e *mapjson.Event) string {
+	if prefix := e.RawPrefix(); prefix != "" {
+		return fmt.Sprintf("%s. The prefix is %q", e.Text, prefix)
+	}
+	return e.Text
 }
 
 // tookText rounds a duration for a cell of a table.

@@ -140,6 +140,19 @@ func neverSent(err error) bool {
 
 // RecordBackup tells the coordinators of an attempt at a scheduled backup. It returns false if the caller should retry.
 func (c *Client) RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool) {
-	reply, err := c.Call(ctx, protocol.RecordBackupRequest{Report: r})
+	return c.record(ctx, protocol.RecordBackupRequest{Report: r})
+}
+
+// RecordDeletions tells the coordinators who has deleted ranges of keys. It returns false if the caller should retry.
+// Below cluster version 3, which has no such events, it sends nothing.
+func (c *Client) RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) (isSettled bool) {
+	if c.Map().ClusterVersion < partition.ClusterVersion3 {
+		return true
+	}
+	return c.record(ctx, protocol.RecordDeletionsRequest{Node: node, Deletions: all})
+}
+
+func (c *Client) record(ctx context.Context, m protocol.Message) (isSettled bool) {
+	reply, err := c.Call(ctx, m)
 	return err == nil && reply.Code != protocol.Retry && reply.Code != protocol.OutcomeUnknown
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -19,7 +20,7 @@ type Event struct {
 	Time     time.Time `json:"time"`     // by the leader's clock, in whole milliseconds
 	Kind     string    `json:"kind"`     // one of EventKinds
 	Severity string    `json:"severity"` // "info", "warning" or "critical"
-	// Subject is a node, a coordinator, a partition, a role, a setting or the code of a finding.
+	// Subject is a node, a coordinator, a partition, a role, a setting, the code of a finding, or the caller of a deletion.
 	Subject string `json:"subject"`
 	// Nodes and Partitions are those that the event concerns. Long lists are truncated.
 	Nodes      []partition.NodeID `json:"nodes"`
@@ -28,7 +29,23 @@ type Event struct {
 	Took       Seconds            `json:"took,omitempty"`
 	// Code is the code of the finding that begins with the event, if one does.
 	Code string `json:"code,omitempty"`
+	// Prefix is that of a deletion, or PrefixBase64 if it is not UTF-8. See Events.HidePrefixes.
+	Prefix       string `json:"prefix,omitempty"`
+	PrefixBase64 []byte `json:"prefix_base64,omitempty"`
 }
+
+// SetPrefix sets the field that fits a prefix.
+func (e *Event) SetPrefix(prefix string) {
+	e.Prefix = prefix
+	e.PrefixBase64 = nil
+	if !utf8.ValidString(prefix) {
+		e.Prefix = ""
+		e.PrefixBase64 = []byte(prefix)
+	}
+}
+
+// RawPrefix returns the prefix of a deletion, or "".
+func (e *Event) RawPrefix() string { return e.Prefix + string(e.PrefixBase64) }
 
 // Events is the response to /v1/events.
 type Events struct {
@@ -39,7 +56,7 @@ type Events struct {
 
 // EventKinds are the values of Event.Kind.
 var EventKinds = []string{
-	"failover", "node", "restart", "move", "replica", "disk", "setting", "rbac", "coordinator", "recovery", "certificate", "load", "finding",
+	"failover", "node", "restart", "move", "replica", "disk", "setting", "rbac", "coordinator", "recovery", "certificate", "load", "finding", "deletion",
 }
 
 // EventFilter selects events. Its zero value selects all.
@@ -98,4 +115,15 @@ func (all Events) Filter(f EventFilter) Events {
 		}
 	}
 	return out
+}
+
+// HidePrefixes returns a copy of the events without the prefixes that a caller may not list.
+func (all Events) HidePrefixes(mayList func(prefix string) bool) Events {
+	all.Events = slices.Clone(all.Events)
+	for i := range all.Events {
+		if e := &all.Events[i]; !mayList(e.RawPrefix()) {
+			e.SetPrefix("")
+		}
+	}
+	return all
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 // Session is the caller of one HTTP request, or of one connection: see Open. All its methods may be called on nil:
@@ -117,6 +118,16 @@ func (s *Session) Name() string {
 		return ""
 	}
 	return s.caller.String()
+}
+
+// ClientAddress returns the address of a request's client, without the port. If authorization is off, a is nil, and
+// the result is the address of the connection: no relay or proxy is trusted then.
+func (a *Authorizer) ClientAddress(r *http.Request) string {
+	address := r.RemoteAddr
+	if a != nil {
+		address = a.callerAddr(r)
+	}
+	return transport.SourceNetwork(address)
 }
 
 // noteDenial counts an error, adds the error to the audit log, and returns it.

@@ -49,6 +49,7 @@ var messages = pack.Kinds[Message]{
 	24: ChangeRBACPolicyRequest{},
 	25: CoordinatorReport{},
 	26: RecordBackupRequest{},
+	27: RecordDeletionsRequest{},
 }
 
 func (Heartbeat) isMessage()               {}
@@ -60,6 +61,7 @@ func (Keepalive) isMessage()               {}
 func (Register) isMessage()                {}
 func (SetMetadataRequest) isMessage()      {}
 func (RecordBackupRequest) isMessage()     {}
+func (RecordDeletionsRequest) isMessage()  {}
 func (ProposeChanges) isMessage()          {}
 func (CopyHints) isMessage()               {}
 func (AdminRequest) isMessage()            {}

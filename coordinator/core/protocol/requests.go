@@ -52,6 +52,12 @@ type SetMetadataRequest struct {
 // RecordBackupRequest tells the leader of the sending node's attempt at a scheduled backup.
 type RecordBackupRequest struct{ Report partition.BackupReport }
 
+// RecordDeletionsRequest tells the leader who has deleted ranges of keys through the sending node. It needs cluster version 3.
+type RecordDeletionsRequest struct {
+	Node      partition.NodeID
+	Deletions []partition.Deletion
+}
+
 // maxReported limits the map versions and epochs that a node reports, unless those of the coordinators are
 // nearly as high. holdfast recover map continues above the highest ones, and must not overflow.
 const maxReported = 1 << 62

@@ -65,6 +65,7 @@ func sampleCommands() []Command {
 		SetRestore{Step: partition.RestoreStep{Restore: partition.Restore{Backup: "b", Partitions: 3, ID: "r", Phase: partition.RestoreWriting}, Previous: "q"}, Mask: 5},
 		RecordBackup{Report: partition.BackupReport{Node: "n1", URL: "/b", Made: partition.LastBackup{Name: "a", Time: 1, Bytes: 2}, Failure: "full"}},
 		AdminCommand{ID: "a", Fingerprint: 1 << 60, Command: SetWeight{Node: "n1", Weight: 2}, Unfinished: true, RemovedStore: 9, Node: "n1", Partition: 7, Note: "note", Operator: "token/a", Event: "event"},
+		RecordDeletions{Node: "n1", Deletions: []partition.Deletion{{Caller: "client/a", Prefix: []byte("\xff"), Keys: 1 << 40, Requests: 2}}},
 		AdminCommand{ID: "b", Rejected: "no"},
 		SetRebalance{Change: partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 5, MaxConcurrentMovesPerNode: 2, Throttle: 1 << 40}.AsChange()},
 		SetRebalance{},

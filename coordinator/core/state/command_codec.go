@@ -56,6 +56,7 @@ var commands = pack.Kinds[Command]{
 	35: LoseReplicas{},
 	36: RecordBackup{},
 	37: AcceptLogs{},
+	38: RecordDeletions{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -77,6 +78,7 @@ func (SetRebalance) isCommand()           {}
 func (NewLineage) isCommand()             {}
 func (SetRestore) isCommand()             {}
 func (RecordBackup) isCommand()           {}
+func (RecordDeletions) isCommand()        {}
 func (SetWeight) isCommand()              {}
 func (AcceptIncarnation) isCommand()      {}
 func (AdminCommand) isCommand()           {}
@@ -180,6 +182,8 @@ func validateCommand(c Command) error {
 		if r := c.Report; max(len(r.URL), len(r.Made.Name), len(r.Failure)) > partition.MaxBackupText {
 			return fmt.Errorf("%w: a text about a backup has more than %d bytes", ErrInvalid, partition.MaxBackupText)
 		}
+	case RecordDeletions:
+		return c.validate()
 	case AdjustMinInSync:
 		if len(c.Partitions) > MaxAdjustedPartitions {
 			return fmt.Errorf("%w: %d partitions: want at most %d", ErrInvalid, len(c.Partitions), MaxAdjustedPartitions)

@@ -47,6 +47,7 @@ type Event struct {
 	Text       string
 	Took       time.Duration
 	Code       string
+	Prefix     []byte `cluster_version:"3"`
 }
 
 // eventLog is the machine's events, and what it needs to make the next ones. Changes of the map use only its Now.

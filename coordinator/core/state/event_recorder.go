@@ -30,6 +30,8 @@ func (n *eventRecorder) recordCommand(c Command, r Result) {
 		n.changes(c.Changes, r, nil)
 	case FailNode:
 		n.failNode(c, r)
+	case RecordDeletions:
+		n.recordDeletions(c)
 	case BeginMoves, EndMoves:
 	default:
 		n.endBatches()

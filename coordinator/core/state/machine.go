@@ -205,6 +205,8 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.setRestore(c)}
 	case RecordBackup:
 		return Result{Err: t.recordBackup(c.Report)}
+	case RecordDeletions:
+		return Result{Err: t.checkRecordDeletions()} // the eventRecorder applies it
 	case AcceptIncarnation:
 		return Result{Err: t.acceptIncarnation(c)}
 	case SetRebalance:

@@ -29,7 +29,7 @@ func (s *Server) getEvents(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}
-	writeJSON(w, events.Filter(filter))
+	writeJSON(w, events.Filter(filter).HidePrefixes(s.Authorizer.Session(r).MayList))
 }
 
 // Events returns the events that a coordinator has applied.
@@ -48,6 +48,7 @@ func Events(f *fsm.FSM) mapjson.Events {
 			ID: e.ID, Time: time.UnixMilli(int64(e.Time)).UTC(), Kind: e.Kind, Severity: e.Severity, Subject: e.Subject,
 			Nodes: e.Nodes, Partitions: e.Partitions, Text: e.Text, Took: mapjson.Seconds(e.Took), Code: e.Code,
 		}
+		out.Events[len(list)-1-i].SetPrefix(string(e.Prefix))
 	}
 	return out
 }

@@ -293,6 +293,17 @@ func (r *Registrar) RecordBackup(ctx context.Context, m protocol.RecordBackupReq
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
+// RecordDeletions records the events of a node's deletions, as the leader.
+func (r *Registrar) RecordDeletions(ctx context.Context, m protocol.RecordDeletionsRequest) protocol.Reply {
+	if r.State.Map().ClusterVersion < partition.ClusterVersion3 { // the entry would stop a coordinator of 0.2.0
+		return protocol.Reply{Code: protocol.Rejected, Text: "record deletions: the cluster version is below 3"}
+	}
+	if _, err := r.Member.Commit(ctx, state.RecordDeletions(m)); err != nil {
+		return raftgroup.ErrorReply("record deletions", err)
+	}
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
+}
+
 // rejections remembers the last registration of each store that must wait for an operator. The node registers
 // again each second, with up to 1.2 MB. While nothing has changed, the reply comes from here, without an entry in
 // Raft's log.

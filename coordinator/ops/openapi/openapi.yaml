@@ -2543,14 +2543,16 @@ components:
         time: { type: string, format: date-time, description: By the clock of the leading coordinator. }
         kind: { $ref: "#/components/schemas/EventKind" }
         severity: { enum: [info, warning, critical] }
-        subject: { type: string, description: "A node, a coordinator, a partition, a role, a user, a token or a setting." }
+        subject: { type: string, description: "A node, a coordinator, a partition, a role, a user, a token, a setting, or the caller of a deletion." }
         nodes: { type: array, maxItems: 8, items: { type: string } }
         partitions: { type: array, maxItems: 256, items: { $ref: "#/components/schemas/PartitionID" } }
         text: { type: string, description: What happened and why. The wording may change. }
         took: { type: number, description: "How long it took, in seconds." }
         code: { type: string, description: "The code of the finding that the event reports, such as `node-down`." }
+        prefix: { type: string, description: "The prefix of a deletion, if the caller may list it." }
+        prefix_base64: { type: string, description: In place of `prefix` if that is not UTF-8. }
     EventKind:
-      enum: [failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load, finding]
+      enum: [failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load, finding, deletion]
 
     # Rebalancing
 

@@ -83,7 +83,7 @@ func (g *Gatherer) getEvents(w http.ResponseWriter, r *http.Request) {
 	}
 	current.wait(r.Context(), fullTimeout)
 	g.coordinatorReports(local)
-	writeJSON(w, r, g.events.all().Filter(filter))
+	writeJSON(w, r, g.events.all().Filter(filter).HidePrefixes(g.config.Authorizer.Session(r).MayList))
 }
 
 func (g *Gatherer) getCoordinatorReport(w http.ResponseWriter, r *http.Request) {
@@ -93,6 +93,7 @@ func (g *Gatherer) getCoordinatorReport(w http.ResponseWriter, r *http.Request) 
 		return
 	}
 	report := g.config.OwnReport(filter.After)
+	report.Events = report.Events.HidePrefixes(g.config.Authorizer.Session(r).MayList)
 	report.PlannedMoves = g.config.PlannedMoves()
 	writeJSON(w, r, report)
 }

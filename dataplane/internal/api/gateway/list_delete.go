@@ -32,13 +32,15 @@ func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveDeletion responds, or returns a problem.
-func (req *listRequest) serveDeletion() *problem {
-	if p := req.parseDeletion(); p != nil {
+func (req *listRequest) serveDeletion() (p *problem) {
+	if p = req.parseDeletion(); p != nil {
 		return p
 	}
-	if p := req.authorizeDeletion(); p != nil {
+	if p = req.authorizeDeletion(); p != nil {
 		return p
 	}
+	var counts deletionCounts
+	defer func() { req.noteDeletion(counts.deleted, p != nil) }()
 	page, p := req.next()
 	if p != nil {
 		return p
@@ -46,7 +48,7 @@ func (req *listRequest) serveDeletion() *problem {
 	if p = req.authorizeDeletion(); p != nil { // the list may have waited for partitions
 		return p
 	}
-	counts := req.gateway.deleteAll(req.r.Context(), page.Items, req.query.timeout)
+	counts = req.gateway.deleteAll(req.r.Context(), page.Items, req.query.timeout)
 	if p = counts.problem(len(page.Items)); p != nil {
 		return p
 	}
@@ -58,6 +60,14 @@ func (req *listRequest) serveDeletion() *problem {
 	req.setConnection()
 	writeJSON(req.w, out)
 	return nil
+}
+
+// noteDeletion notes the request for the cluster's events.
+func (req *listRequest) noteDeletion(keys int64, hasFailed bool) {
+	g := req.gateway
+	g.requests.Deletions.Add(request.DeletedRange{
+		Caller: req.session().Name(), Address: g.authorizer.ClientAddress(req.r), Prefix: string(req.query.Prefix), Keys: keys, HasFailed: hasFailed,
+	})
 }
 
 func (req *listRequest) parseDeletion() (p *problem) {

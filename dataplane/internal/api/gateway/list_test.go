@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -173,6 +174,18 @@ func TestDeletePrefix(t *testing.T) {
 		n.mu.Unlock()
 		if r := n.do(http.MethodDelete, "/v1/kv?confirm=all", "").want(t, 200, ""); !reflect.DeepEqual(strings.TrimSpace(string(r.body)), `{"deleted":1}`) {
 			t.Errorf("delete all: got %s, want 1 key", r.body)
+		}
+		stopped, stop := context.WithCancel(t.Context())
+		stop()
+		noted := map[string][3]int64{}
+		n.gateway.requests.Deletions.Run(stopped, func(_ context.Context, all []partition.Deletion) bool {
+			for _, d := range all {
+				noted[string(d.Prefix)] = [3]int64{d.Keys, d.Requests, d.Failed}
+			}
+			return true
+		})
+		if want := map[string][3]int64{"k": {25, 3, 0}, "o": {0, 3, 3}, "": {1, 1, 0}}; !reflect.DeepEqual(noted, want) {
+			t.Errorf("the events get the keys, requests and failures %v, want %v", noted, want)
 		}
 	})
 }

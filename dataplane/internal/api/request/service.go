@@ -50,6 +50,7 @@ type Service struct {
 	ConnLimiter  *httpguard.ConnLimiter // the connection limit of all ports together
 	Activity     *activity.Recorder     // the gateway runs the recorder, and serves its reports
 	Metrics      *Metrics
+	Deletions    *Deletions // the node reports the deletions to the coordinators
 
 	RequestMemory     *Budget // bytes that clients send
 	ResponseMemory    *Budget // bytes of large responses
@@ -79,7 +80,7 @@ func New(o Options) (*Service, error) {
 	s := &Service{
 		Backend: o.Backend, Limits: limits, Certificates: o.Certificates, created: time.Now(),
 		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), registry: metrics.NewRegistry(o.Registerer),
-		drivers: newDriverGroup(), recoveries: newRecoveries(),
+		Deletions: &Deletions{}, drivers: newDriverGroup(), recoveries: newRecoveries(),
 	}
 	s.forwarders.New = func() any { return newForwarder(s) }
 	s.Metrics = newMetrics(s.registry)

@@ -10,7 +10,7 @@ export function concerns(e, about, nodes) {
   const partition = /^(?:partition-)?(\d+)$/.exec(about);
   if (nodes.some((n) => n.id === about)) return e.subject === about || e.nodes.includes(about);
   if (partition) return e.partitions.includes(Number(partition[1]));
-  return `${e.subject} ${e.nodes.join(' ')} ${e.text}`.toLowerCase().includes(about.toLowerCase());
+  return `${e.subject} ${e.nodes.join(' ')} ${e.text} ${e.prefix ?? ''}`.toLowerCase().includes(about.toLowerCase());
 }
 
 export function Events({ status, params }) {
@@ -40,7 +40,7 @@ export function fold(events) {
   for (const e of events) {
     const last = groups.at(-1);
     const alike = last?.kind === e.kind && last.severity === e.severity, isRoutine = e.kind === 'move' && e.severity === 'info';
-    if (alike && (isRoutine || (last.text === e.text && last.subject !== e.subject))) {
+    if (alike && (isRoutine || (last.text === e.text && last.prefix === e.prefix && last.subject !== e.subject))) {
       last.subjects.add(e.subject);
       last.unsaid += Number(isRoutine);
     } else {
@@ -57,7 +57,7 @@ export function EventList({ status, of, shown, kind = '' }) {
   return html`<ul class="events ${kind}">${shown.map((e) => html`<li key=${e.id} class="event ${SEVERITIES[e.severity] ?? ''}">
     <time class="muted" datetime=${e.time}>${when(Date.parse(e.time), Date.parse(status.time))}</time><span class="kind state">${e.kind}</span>
     <span class="subject"><${Subject} e=${e} /></span>
-    <span class="what"><${Prose} text=${sentence(e.text)} />
+    <span class="what"><${Prose} text=${sentence(e.text)} />${e.prefix && html` The prefix is <code>${e.prefix}</code>.`}
       ${e.unsaid > 0 ? html` <a class="muted" href=${link('events', { kind: e.kind })}>And ${count(e.unsaid)} more.</a>`
         : e.took > 0 && html` <span class="muted">${e.kind === 'finding' ? 'Lasted' : 'Took'} ${duration(e.took * 1000)}.</span>`}</span></li>`)}</ul>`;
 }

@@ -1,0 +1,93 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Applications cause these events, at any rate. So they have a limit of their own, and a caller displaces its own
+// events first. A prefix says something about the data, so it is only in a field that servers can hide.
+
+const (
+	deletionKind = "deletion"
+	// maxDeletionEvents limits the events of deletions.
+	maxDeletionEvents = 200
+)
+
+// RecordDeletions records who has deleted ranges of keys through a node. It changes only the events. It needs cluster
+// version 3.
+type RecordDeletions struct {
+	Node      partition.NodeID
+	Deletions []partition.Deletion
+}
+
+func (c RecordDeletions) validate() error {
+	isLong := func(d partition.Deletion) bool {
+		return max(len(d.Caller), len(d.Address), len(d.Command), len(d.Prefix)) > partition.MaxDeletionText
+	}
+	if len(c.Deletions) > partition.MaxDeletions || slices.ContainsFunc(c.Deletions, isLong) {
+		return fmt.Errorf("%w: want at most %d deletions, with texts of at most %d bytes", ErrInvalid, partition.MaxDeletions, partition.MaxDeletionText)
+	}
+	return nil
+}
+
+func (t *txn) checkRecordDeletions() error {
+	if t.old.ClusterVersion < partition.ClusterVersion3 {
+		return fmt.Errorf("record deletions: %w: want cluster version %d", ErrInvalid, partition.ClusterVersion3)
+	}
+	return nil
+}
+
+// recordDeletions adds an event for each deletion. The text never has the prefix: the capability view is enough to read it.
+func (l *eventLog) recordDeletions(c RecordDeletions) {
+	for _, d := range c.Deletions {
+		l.makeRoomForDeletion()
+		e := Event{
+			Time: l.Now - access.Time(max(0, d.Ago.Milliseconds())), Kind: deletionKind, Subject: d.Caller, Nodes: []partition.NodeID{c.Node},
+			Text: describeDeletion(d), Took: d.Took, Prefix: d.Prefix,
+		}
+		if d.Failed > 0 {
+			e.Severity = severityWarning
+		}
+		l.add(e)
+	}
+}
+
+// makeRoomForDeletion drops the oldest deletion of the caller that has the most. So an application that clears its
+// cache replaces its own events, and not the one of an operator's mistake.
+func (l *eventLog) makeRoomForDeletion() {
+	counts := map[string]int{}
+	all := 0
+	most := ""
+	for i := range l.Events {
+		if e := &l.Events[i]; e.Kind == deletionKind {
+			all++
+			counts[e.Subject]++
+			if counts[e.Subject] > counts[most] {
+				most = e.Subject
+			}
+		}
+	}
+	if all >= maxDeletionEvents {
+		i := slices.IndexFunc(l.Events, func(e Event) bool { return e.Kind == deletionKind && e.Subject == most })
+		l.Events = slices.Delete(l.Events, i, i+1)
+	}
+}
+
+func describeDeletion(d partition.Deletion) string {
+	how := "by prefix"
+	switch {
+	case d.Command != "":
+		how = "with " + d.Command
+	case len(d.Prefix) == 0:
+		how = "by the empty prefix"
+	}
+	text := fmt.Sprintf("%s deleted %s, in %s from %s", count(int(d.Keys), "key", "keys"), how, count(int(d.Requests), "request", "requests"), d.Address)
+	if d.Failed > 0 {
+		text += fmt.Sprintf("; %d failed, and may have deleted more", d.Failed)
+	}
+	return text
+}

@@ -1,0 +1,35 @@
+package state
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func deletionBy(caller string) RecordDeletions {
+	return RecordDeletions{Node: "n1", Deletions: []partition.Deletion{{Caller: caller, Prefix: []byte("users/"), Keys: 5, Requests: 1}}}
+}
+
+func TestDeletionsNeedClusterVersion3(t *testing.T) {
+	t.Parallel()
+	threeReplicas(t, 3).mustReject(deletionBy("a"), ErrInvalid)
+}
+
+func TestFrequentDeletionsDisplaceOnlyTheirOwnEvents(t *testing.T) {
+	t.Parallel()
+	c := &cluster{t: t, m: New()}
+	c.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}, ClusterVersion: partition.ClusterVersion3})
+	c.mustApply(deletionBy("client/operator"))
+	for range MaxEvents {
+		c.mustApply(deletionBy("client/cache"))
+	}
+	events := c.m.Events()
+	if len(events) != 1+maxDeletionEvents || events[0].Kind != "setting" || events[1].Subject != "client/operator" {
+		t.Errorf("got %d events that begin with %+v, want the creation and the operator's deletion first", len(events), events[:2])
+	}
+	restored, err := Restore(c.m.Snapshot())
+	if err != nil || !slices.ContainsFunc(restored.Events(), func(e Event) bool { return string(e.Prefix) == "users/" }) {
+		t.Errorf("the snapshot lacks the prefix (%v)", err)
+	}
+}

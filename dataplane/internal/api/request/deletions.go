@@ -1,0 +1,166 @@
+package request
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+const (
+	// firstDeletionDelay lets the pages of one deletion become one event. Each further event of the same deletion waits
+	// deletionBackoff times as long, up to maxDeletionDelay. A deletion is forgotten after maxDeletionDelay without a request.
+	firstDeletionDelay = 2 * time.Second
+	deletionBackoff    = 4
+	maxDeletionDelay   = time.Hour
+	// maxRangesPerCaller and maxRanges limit the deletions that a node tells apart. It adds up the others.
+	maxRangesPerCaller = 16
+	maxRanges          = 1024
+	// deletionInterval is the time between two reports. It also limits the last attempt, which delays a shutdown.
+	deletionInterval = time.Second
+	// deletionTimeout limits the other attempts. A retry after an unknown outcome may repeat an event.
+	deletionTimeout = 10 * time.Second
+	// severalRanges and severalCallers name the sums beyond the limits.
+	severalRanges  = "several prefixes or commands"
+	severalCallers = "several callers"
+)
+
+// DeletedRange is one request that has deleted a range of keys, or has tried to.
+type DeletedRange struct {
+	Caller    string // the name of the session; "" if authorization is off
+	Address   string // the client's address, without the port
+	Command   string // see partition.Deletion
+	Prefix    string
+	Keys      int64 // this many keys had a value, and were deleted
+	HasFailed bool
+}
+
+// Deletions collects the requests that delete a prefix or clear a Redis database, for the cluster's events. No request
+// waits for the coordinators. The zero value is ready, and is safe for concurrent use.
+type Deletions struct {
+	mu       sync.Mutex
+	sums     map[deletionKey]*deletionSum
+	byCaller map[string]int // the number of sums of each caller
+}
+
+type deletionKey struct{ caller, command, prefix string }
+
+// deletionSum has the requests of a deletion since its last report.
+type deletionSum struct {
+	partition.Deletion
+	first, last time.Time
+	delay       time.Duration // the least time from the last report to the next
+	due         time.Time
+}
+
+func truncate(text string) string {
+	return strings.Clone(text[:min(len(text), partition.MaxDeletionText)])
+}
+
+// Add notes a request that has ended. A request that has found no key is not noted.
+func (d *Deletions) Add(r DeletedRange) {
+	if r.Keys == 0 && !r.HasFailed {
+		return
+	}
+	now := time.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	s := d.sumOf(deletionKey{truncate(cmp.Or(r.Caller, r.Address)), truncate(r.Command), truncate(r.Prefix)})
+	if s.Requests == 0 {
+		s.first = now
+		if earliest := now.Add(firstDeletionDelay); s.due.Before(earliest) {
+			s.due = earliest
+		}
+	}
+	s.last = now
+	s.Address = truncate(r.Address)
+	s.Keys += r.Keys
+	s.Requests++
+	if r.HasFailed {
+		s.Failed++
+	}
+}
+
+func (d *Deletions) sumOf(key deletionKey) *deletionSum {
+	if d.sums == nil {
+		d.sums = map[deletionKey]*deletionSum{}
+		d.byCaller = map[string]int{}
+	}
+	if d.sums[key] == nil && d.byCaller[key.caller] >= maxRangesPerCaller {
+		key = deletionKey{caller: key.caller, command: severalRanges}
+	}
+	if d.sums[key] == nil && len(d.sums) >= maxRanges {
+		key = deletionKey{caller: severalCallers, command: severalRanges}
+	}
+	if d.sums[key] == nil {
+		d.sums[key] = &deletionSum{Deletion: partition.Deletion{Caller: key.caller, Command: key.command, Prefix: []byte(key.prefix)}, delay: firstDeletionDelay}
+		d.byCaller[key.caller]++
+	}
+	return d.sums[key]
+}
+
+// take removes and returns the oldest sums that are due at a time. It also forgets idle deletions.
+func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
+	now := time.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var due []*deletionSum
+	for key, s := range d.sums {
+		switch {
+		case s.Requests > 0 && !s.due.After(at):
+			due = append(due, s)
+		case s.Requests == 0 && now.Sub(s.last) > maxDeletionDelay:
+			delete(d.sums, key)
+			d.byCaller[key.caller]--
+			if d.byCaller[key.caller] == 0 {
+				delete(d.byCaller, key.caller)
+			}
+		}
+	}
+	slices.SortFunc(due, func(a, b *deletionSum) int { return a.first.Compare(b.first) })
+	for _, s := range due[:min(len(due), limit)] {
+		taken = append(taken, *s)
+		s.Deletion = partition.Deletion{Caller: s.Caller, Command: s.Command, Prefix: s.Prefix}
+		s.delay = min(deletionBackoff*s.delay, maxDeletionDelay)
+		s.due = now.Add(s.delay)
+	}
+	return taken
+}
+
+// Run reports the deletions until ctx is done, and then makes one attempt with those that are left. send returns false
+// if Run should retry.
+func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partition.Deletion) (isSettled bool)) {
+	var unsent []deletionSum
+	report := func(ctx context.Context, due time.Time) (isSent bool) {
+		unsent = append(unsent, d.take(due, partition.MaxDeletions-len(unsent))...)
+		if len(unsent) == 0 || !send(ctx, reportOf(unsent)) {
+			return false
+		}
+		unsent = nil
+		return true
+	}
+	for wait.Sleep(ctx, deletionInterval) {
+		attempt, cancel := context.WithTimeout(ctx, deletionTimeout)
+		report(attempt, time.Now())
+		cancel()
+	}
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), deletionInterval)
+	defer cancel()
+	for isSent := true; isSent; {
+		isSent = report(last, time.Now().Add(maxDeletionDelay))
+	}
+}
+
+func reportOf(sums []deletionSum) (report []partition.Deletion) {
+	for _, s := range sums {
+		s.Ago = time.Since(s.first)
+		s.Took = s.last.Sub(s.first)
+		report = append(report, s.Deletion)
+	}
+	return report
+}
