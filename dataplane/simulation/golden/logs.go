@@ -55,7 +55,7 @@ type partitionLog struct {
 }
 
 // Record runs the simulator. It keeps the Raft logs of all schedules, and the longest log of a partition of every
-// fourth one.
+// fourth one. It adds the scripted Raft logs.
 func Record(schedules int, dir string) (*Logs, error) {
 	l := &Logs{Samples: samples(), Messages: map[string][][]byte{"handshake": {protocol.Handshake{Role: protocol.RoleNode, Name: "n1", ClusterVersions: partition.OwnClusterVersions(partition.LatestClusterVersion)}.Encode()}}}
 	for seed := uint64(1); len(l.Raft) < schedules; seed++ {
@@ -86,7 +86,12 @@ func Record(schedules int, dir string) (*Logs, error) {
 		}
 		l.Raft = append(l.Raft, raft)
 	}
-	return l, nil
+	scripted, err := scriptedLogs()
+	if err != nil {
+		return nil, fmt.Errorf("scripted logs: %w", err)
+	}
+	l.Raft = append(l.Raft, scripted...)
+	return l, checkCoverage(l.Raft)
 }
 
 // addPolicyChanges appends commands that the simulator does not have.

@@ -3,6 +3,8 @@ package golden
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"os"
 	"strings"
 	"testing"
 )
@@ -33,6 +35,36 @@ func TestDifferencesAreNoticed(t *testing.T) {
 		change(&l)
 		if err := l.Check(t.TempDir()); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestLogsWithoutEffectsAreRejected(t *testing.T) {
+	t.Parallel()
+	logs, err := scriptedLogs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The script for owners has an ExpireNode too, which is rejected.
+	if err := checkCoverage(logs[:1]); err == nil || !strings.Contains(err.Error(), "[state.ExpireNode state.PlaceEmpty]") {
+		t.Errorf("got %v, want the commands for ephemeral clusters", err)
+	}
+}
+
+// The archive of 0.2.0 has no scripted logs. The code of that release has written this file later. Never change it.
+func TestOwnersAndEphemeralClustersOfFirstRelease(t *testing.T) {
+	t.Parallel()
+	var logs []raftLog
+	text, err := os.ReadFile("testdata/0.2.0-scripted.json")
+	if err == nil {
+		err = json.Unmarshal(text, &logs)
+	}
+	if err = errors.Join(err, checkCoverage(logs)); err != nil {
+		t.Fatal(err)
+	}
+	for i := range logs {
+		if err := logs[i].check(); err != nil {
+			t.Errorf("log %d: %v", i, err)
 		}
 	}
 }

@@ -1,0 +1,133 @@
+package golden
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/simulation"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// The simulator has only data nodes, which own no partitions and are never ephemeral. So scripts write the Raft logs
+// with those commands. Each script also has commands that must be rejected or skipped.
+
+// scriptTerm is the term of all entries of a script.
+const scriptTerm = 3
+
+func scriptNode(i int) partition.Node {
+	return partition.Node{
+		ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(100 + i), IncarnationNumber: 1, IncarnationID: partition.IncarnationID(1000 * i),
+		PeerAddr: fmt.Sprint("host", i, ":7071"), Weight: 1, HighestClusterVersion: partition.LatestClusterVersion,
+	}
+}
+
+// scriptPartition returns a configuration whose primary is the first of the nodes.
+func scriptPartition(id partition.ID, epoch partition.Epoch, lineage uint32, nodes ...int) partition.Configuration {
+	c := partition.Configuration{ID: id, Epoch: epoch, Lineage: lineage, MinInSync: 1, Primary: scriptNode(nodes[0]).ID}
+	for _, i := range slices.Sorted(slices.Values(nodes)) {
+		c.Replicas = append(c.Replicas, partition.Replica{Node: scriptNode(i).ID, Store: scriptNode(i).Store})
+	}
+	return c
+}
+
+// startScript creates a cluster of three nodes. n1 is the primary of two partitions, and n2 of the other two.
+func startScript(isEphemeral bool) []state.Command {
+	settings := partition.Settings{Partitions: 4, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 3, Ephemeral: isEphemeral}
+	script := []state.Command{state.CreateCluster{ClusterID: "golden", Application: "library", Settings: settings, ClusterVersion: partition.LatestClusterVersion}}
+	for i := 1; i <= 3; i++ {
+		script = append(script, state.RegisterNode{Node: scriptNode(i), StartsEmpty: isEphemeral, Stateless: isEphemeral})
+	}
+	return append(script,
+		state.PlacePartitions{Configurations: []partition.Configuration{
+			scriptPartition(0, 1, 7, 1, 2), scriptPartition(1, 1, 7, 1, 3), scriptPartition(2, 1, 7, 2, 1), scriptPartition(3, 1, 7, 2, 3),
+		}},
+		state.ConfirmReplicas{Nodes: scriptPartition(0, 1, 7, 1, 2, 3).Replicas},
+	)
+}
+
+func acquire(node int, clock uint64, ids ...partition.ID) state.ChangeOwners {
+	n := scriptNode(node)
+	return state.ChangeOwners{Session: partition.OwnerSession{ID: uint64(node), Node: n.ID, Incarnation: n.Incarnation()}, Acquire: ids, Time: clock}
+}
+
+func token(id partition.ID, value uint64) []partition.OwnerToken {
+	return []partition.OwnerToken{{Partition: id, Token: value}}
+}
+
+func expire(node int, term uint64, live ...partition.NodeID) state.ExpireNode {
+	n := scriptNode(node)
+	return state.ExpireNode{Node: n.ID, Incarnation: n.Incarnation(), LiveNodes: live, Term: term}
+}
+
+func ownersScript() []state.Command {
+	restarted := scriptNode(2)
+	restarted.IncarnationNumber++
+	restarted.IncarnationID++
+	return append(startScript(false),
+		acquire(1, 100, 0, 1, 2), // n1 is not the primary of the last one
+		acquire(2, 50, 2, 3),     // the clock has gone back
+		acquire(1, 200, 0),       // the partition has an owner
+		state.ChangeOwners{Release: token(0, 99)},
+		state.ChangeOwners{Release: token(0, 100)},
+		state.ChangeOwners{Revoke: token(1, 101)},
+		state.EndOwners{Term: scriptTerm - 1, Tokens: token(1, 101)},
+		state.EndOwners{Term: scriptTerm, Tokens: token(1, 101)},
+		acquire(1, 300, 0, 1),
+		expire(1, scriptTerm), // the cluster is not ephemeral
+		state.RegisterNode{Node: restarted, AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 2000}, LiveNodes: []partition.NodeID{"n1", "n3"}},
+	)
+}
+
+func ephemeralScript() []state.Command {
+	successor := scriptNode(1)
+	successor.Store = 201
+	successor.IncarnationID++
+	join := state.RegisterNode{Node: successor, StartsEmpty: true, Stateless: true}
+	return append(startScript(true),
+		acquire(1, 100, 0, 1),
+		state.RegisterNode{Node: scriptNode(4)}, // the node has a store
+		join,                                    // the earlier incarnation has a lease
+		expire(1, scriptTerm-1, "n2", "n3"),
+		expire(1, scriptTerm, "n2", "n3"),
+		state.RegisterNode{Node: scriptNode(1), StartsEmpty: true, Stateless: true}, // the incarnation has expired
+		join,
+		expire(2, scriptTerm, "n3"), // partitions 0 and 2 lose their last replica
+		state.PlaceEmpty{Configurations: []partition.Configuration{
+			scriptPartition(0, 4, 8, 3),
+			scriptPartition(1, 3, 8, 3), // the partition has a replica
+			scriptPartition(2, 4, 7, 3), // the lineage is not new
+		}},
+		state.EndOwners{Term: scriptTerm, Tokens: token(0, 100)},
+		acquire(3, 200, 0),
+	)
+}
+
+// deletionsScript has the events of deletions, which no schedule of the simulator has.
+func deletionsScript() []state.Command {
+	return append(startScript(false), state.RecordDeletions{Node: "n1", Deletions: []partition.Deletion{
+		{Caller: "client/a", Address: "10.0.0.1", Prefix: []byte("a/\xff"), Keys: 5, Requests: 2, Failed: 1, Ago: 2 * time.Second, Took: time.Second},
+	}})
+}
+
+// scriptedLogs returns the logs of all scripts.
+func scriptedLogs() (logs []raftLog, _ error) {
+	for _, script := range [][]state.Command{ownersScript(), ephemeralScript(), deletionsScript()} {
+		l := raftLog{}
+		for i, c := range script {
+			encoded, err := state.EncodeAt(partition.LatestClusterVersion, c)
+			if err != nil {
+				return nil, err
+			}
+			l.Commands = append(l.Commands, simulation.RecordedCommand{Term: scriptTerm, Index: uint64(i + 1), Time: access.Time(1000 * (i + 1)), Entry: encoded})
+		}
+		var err error
+		if l.Hashes, l.Snapshot, err = l.replay(); err != nil {
+			return nil, err
+		}
+		logs = append(logs, l)
+	}
+	return logs, nil
+}
