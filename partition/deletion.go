@@ -20,6 +20,6 @@ type Deletion struct {
 	Keys     int64 // this many keys had a value, and are known to be deleted
 	Requests int64
 	Failed   int64         // this many of the requests have failed, perhaps after they had deleted some keys
-	Ago      time.Duration // the time since the end of the first request
+	Ago      time.Duration // the time since the start of the first request
 	Took     time.Duration // the time from then to the end of the last request
 }

@@ -67,6 +67,7 @@ func (req *listRequest) noteDeletion(keys int64, hasFailed bool) {
 	g := req.gateway
 	g.requests.Deletions.Add(request.DeletedRange{
 		Caller: req.session().Name(), Address: g.authorizer.ClientAddress(req.r), Prefix: string(req.query.Prefix), Keys: keys, HasFailed: hasFailed,
+		Took: time.Since(req.startedAt),
 	})
 }
 

@@ -1,7 +1,9 @@
 package redis
 
 import (
+	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 
@@ -193,6 +195,28 @@ func TestFlushOutlastsTimeout(t *testing.T) {
 		c := n.dial(PlainPort).run("SELECT 1 -> +OK")
 		if took := c.pipeline("FLUSHDB -> +OK\n DBSIZE -> :0"); took < n.server.limits.Timeout {
 			t.Errorf("the flush took %v, want more than the timeout", took)
+		}
+	})
+}
+
+func TestFlushIsNotedForEvents(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		for _, key := range []string{".holdfast/db/1/a", ".holdfast/db/1/b", "a", "overloaded"} {
+			n.put(key, nil)
+		}
+		n.dial(PlainPort).run("SELECT 1 -> +OK").run("FLUSHDB -> +OK").run("FLUSHALL -> -OUTCOMEUNKNOWN ...")
+		stopped, stop := context.WithCancel(t.Context())
+		stop()
+		noted := map[string][2]int64{}
+		n.server.requests.Deletions.Run(stopped, func(_ context.Context, all []partition.Deletion) bool {
+			for _, d := range all {
+				noted[d.Command] = [2]int64{d.Keys, d.Failed}
+			}
+			return true
+		})
+		if want := map[string][2]int64{"FLUSHDB in database 1": {2, 0}, "FLUSHALL": {1, 1}}; !maps.Equal(noted, want) {
+			t.Errorf("the events get the keys and failures %v, want %v", noted, want)
 		}
 	})
 }

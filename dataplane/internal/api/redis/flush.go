@@ -2,6 +2,8 @@ package redis
 
 import (
 	"cmp"
+	"fmt"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
@@ -9,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 // flushVerbs are what a flush needs for its scope, like a deletion by prefix over HTTP.
@@ -28,12 +31,20 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 		return c.errorReply(errEarlierFailure, severalSlots)
 	}
 	s := c.matching(everyKey)
+	noted := request.DeletedRange{
+		Caller: c.client.session.Name(), Address: transport.SourceNetwork(c.client.addr), Command: fmt.Sprint("FLUSHDB in database ", c.client.database),
+	}
 	if is(args[0], "flushall") {
 		s = scope{hasAll: true}
+		noted.Command = "FLUSHALL"
 	}
 	return c.forKeyspace(flushVerbs, s, func(k *keyspace) (resp.Reply, error) {
 		j := job{server: c.server, slot: severalSlots}
-		err := c.deleteAll(k, &j)
+		began := time.Now()
+		err := c.deleteAll(k, &j, &noted.Keys)
+		noted.Took = time.Since(began)
+		noted.HasFailed = err != nil
+		c.server.requests.Deletions.Add(noted)
 		if err != nil && j.written != notWritten {
 			j.written = inDoubt
 			err = errPartial
@@ -44,13 +55,13 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 }
 
 // deleteAll deletes the keys page by page. Each page has the timeout of a command, and is authorized against the
-// newest RBAC policy.
-func (c *conn) deleteAll(k *keyspace, j *job) error {
+// newest RBAC policy. deleted counts the keys that had a value.
+func (c *conn) deleteAll(k *keyspace, j *job, deleted *int64) error {
 	session := c.client.session
 	for after := []byte(nil); ; k.call = c.newCall() {
 		page, err := k.list(k.partitions, after, maxOperations)
 		if err == nil {
-			err = c.deleteKeys(k.deletionsOf(&page), j)
+			err = c.deleteKeys(k.deletionsOf(&page), j, deleted)
 		}
 		if err != nil || !page.More {
 			return err
@@ -73,7 +84,7 @@ func (k *keyspace) deletionsOf(page *listing.Page) (ops []replica.Operation) {
 
 // deleteKeys runs deletions. It retries those that were not applied as long as others succeed, because a long flush
 // is likely to meet an overload. It stops at an unknown outcome: that deletion could follow the reply.
-func (c *conn) deleteKeys(ops []replica.Operation, j *job) error {
+func (c *conn) deleteKeys(ops []replica.Operation, j *job, deleted *int64) error {
 	for len(ops) > 0 {
 		results := make([]request.Result, len(ops))
 		call := c.newCall()
@@ -86,6 +97,8 @@ func (c *conn) deleteKeys(ops []replica.Operation, j *job) error {
 				retryable = err
 			} else if err != nil {
 				final = err
+			} else if results[i].Response.Result.Existed {
+				*deleted++
 			}
 		}
 		if final != nil || len(again) == len(ops) {

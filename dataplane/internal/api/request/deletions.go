@@ -38,6 +38,7 @@ type DeletedRange struct {
 	Prefix    string
 	Keys      int64 // this many keys had a value, and were deleted
 	HasFailed bool
+	Took      time.Duration // an event has the time at which its first request began, so that an earlier backup has all keys
 }
 
 // Deletions collects the requests that delete a prefix or clear a Redis database, for the cluster's events. No request
@@ -72,7 +73,7 @@ func (d *Deletions) Add(r DeletedRange) {
 	defer d.mu.Unlock()
 	s := d.sumOf(deletionKey{truncate(cmp.Or(r.Caller, r.Address)), truncate(r.Command), truncate(r.Prefix)})
 	if s.Requests == 0 {
-		s.first = now
+		s.first = now.Add(-r.Took)
 		if earliest := now.Add(firstDeletionDelay); s.due.Before(earliest) {
 			s.due = earliest
 		}
