@@ -158,6 +158,18 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 	})
 }
 
+func TestRedisScansByType(t *testing.T) {
+	withRedisCluster(t, func(_ *testing.T, c *testCluster) {
+		c.runRedis(c.dialRedis("n1"), `
+			SADD s a   -> :1
+			ZADD z 1 a -> :1
+			SET text a -> +OK
+			SCAN 0 COUNT 100 TYPE set    -> ["0" ["s"]]
+			SCAN 0 COUNT 100 TYPE zset   -> ["0" ["z"]]
+			SCAN 0 COUNT 100 TYPE string -> ["0" ["text"]]`)
+	})
+}
+
 // WAIT reports on the write, whatever the map says later.
 func TestRedisWaitCountsReplicas(t *testing.T) {
 	withRedisCluster(t, func(_ *testing.T, c *testCluster) {

@@ -63,6 +63,12 @@ func TestVerbsOfCommands(t *testing.T) {
 		}
 		needs[r] += ",SUBSTR k 0 1,LCS k k2"
 		needs[r|w] += ",RENAMENX k k2,MOVE k 1,COPY k k2"
+		needs[r] += ",SCARD k,SISMEMBER k m,SMISMEMBER k m,SMEMBERS k,SSCAN k 0,SRANDMEMBER k,SUNION k,SINTER k,SDIFF k,SINTERCARD 1 k,SORT k,SORT_RO k," +
+			"ZCARD k,ZSCORE k m,ZMSCORE k m,ZRANK k m,ZREVRANK k m,ZCOUNT k 0 1,ZLEXCOUNT k - +,ZRANGE k 0 1,ZREVRANGE k 0 1,ZRANGEBYSCORE k 0 1," +
+			"ZREVRANGEBYSCORE k 0 1,ZRANGEBYLEX k - +,ZREVRANGEBYLEX k - +,ZSCAN k 0,ZRANDMEMBER k,ZUNION 1 k,ZINTER 1 k,ZDIFF 1 k,ZINTERCARD 1 k"
+		needs[r|w] += ",HGETDEL k FIELDS 1 f,HGETEX k FIELDS 1 f,HSETEX k FIELDS 1 f 1,LMPOP 1 k LEFT,SORT k STORE k,SADD k m,SREM k m,SPOP k,SMOVE k k m," +
+			"SUNIONSTORE k k,SINTERSTORE k k,SDIFFSTORE k k,ZADD k 1 m,ZINCRBY k 1 m,ZREM k m,ZREMRANGEBYRANK k 0 1,ZREMRANGEBYSCORE k 0 1," +
+			"ZREMRANGEBYLEX k - +,ZPOPMIN k,ZPOPMAX k,ZMPOP 1 k MIN,ZRANGESTORE k k 0 1,ZUNIONSTORE k 1 k,ZINTERSTORE k 1 k,ZDIFFSTORE k 1 k"
 		digest := n.server.scripts.add([]byte("return"))
 		needs[r] += ",EVAL_RO return 1 k,EVALSHA_RO " + digest + " 1 k"
 		needs[r|w] += ",EVAL return 1 k,EVALSHA " + digest + " 1 k"
@@ -79,7 +85,7 @@ func TestVerbsOfCommands(t *testing.T) {
 			}
 		}
 		for name, cmd := range n.server.commands {
-			if (cmd.keys.first > 0 || cmd.flags&(reads|writes) != 0) && !regexp.MustCompile(`(?i)\b`+name+`\b`).MatchString(fmt.Sprint(needs)) {
+			if cmd.usesData() && !regexp.MustCompile(`(?i)\b`+name+`\b`).MatchString(fmt.Sprint(needs)) {
 				t.Errorf("the permissions of %s are not tested", name)
 			}
 		}

@@ -2,200 +2,91 @@ package redis
 
 import (
 	"bytes"
-	"encoding/base64"
-	"encoding/json"
-	"fmt"
-	"strings"
-	"unicode/utf8"
+	"slices"
 
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A collection is a hash or a list. It is one value: a JSON object or array of strings. See DESIGN.md.
-
-const (
-	// maxCollectionBytes limits the JSON of a collection, because each command parses all of it.
-	maxCollectionBytes = 1 << 20
-	// maxElements limits the fields of a hash, and the elements of a list.
-	maxElements = 1 << 14
-	// binaryPrefix begins the JSON string for bytes that are not text.
-	binaryPrefix = "base64:"
-)
-
-// collectionType has what differs between the encodings of hashes and lists.
-type collectionType struct {
-	format      entry.Format
-	open, close byte
-	separators  string // these follow the strings in turn
-	shape       string // describes the JSON in an error
-}
-
-var (
-	hashType = collectionType{entry.HashFormat, '{', '}', ":,", "object of strings with distinct names"}
-	listType = collectionType{entry.ListFormat, '[', ']', ",", "array of strings"}
-)
+var errSetsNeedUpgrade = unsupported(status.UnsupportedDisabled,
+	"sets and sorted sets need cluster version 3; upgrade all nodes and coordinators, and run holdfast upgrade finish")
 
 // typeName returns what TYPE replies for a value.
 func typeName(f entry.Format) string {
-	switch f {
-	case entry.HashFormat:
-		return "hash"
-	case entry.ListFormat:
-		return "list"
-	default:
-		return "string"
+	if t, ok := collection.TypeOf(string(f)); ok {
+		return t.String()
 	}
+	return "string"
 }
 
-// element is a string of a collection. A command converts only the elements that it uses.
-type element struct {
-	quoted []byte // the JSON string; nil in a new element
-	data   []byte // nil until bytes has decoded the JSON string
-}
-
-func (e *element) bytes() []byte {
-	if e.data != nil || e.quoted == nil {
-		return e.data
+// decode returns the collection in a value, which must have one of some types. A key without a value has an empty
+// collection of the first type.
+func (v *value) decode(types ...collection.Type) (*collection.Collection, error) {
+	if !v.exists {
+		return collection.New(types[0]), nil
 	}
-	e.data = bytes.Clone(e.quoted[1 : len(e.quoted)-1]) // a short reply must not keep the whole value in memory
-	if bytes.IndexByte(e.data, '\\') >= 0 {
-		var text string
-		_ = json.Unmarshal(e.quoted, &text) // decode has validated the string
-		e.data = []byte(text)
-	}
-	if encoded, ok := bytes.CutPrefix(e.data, []byte(binaryPrefix)); ok {
-		if data, err := base64.StdEncoding.AppendDecode([]byte{}, encoded); err == nil {
-			e.data = data
-		}
-	}
-	return e.data
-}
-
-func (e *element) reply() resp.Reply { return resp.Bytes(e.bytes()) }
-
-func repliesOf(elements []element) []resp.Reply {
-	replies := make([]resp.Reply, len(elements))
-	for i := range elements {
-		replies[i] = elements[i].reply()
-	}
-	return replies
-}
-
-// jsonEscapes has all characters of a text that JSON escapes.
-var jsonEscapes = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`)
-
-func isText(data []byte) bool {
-	return utf8.Valid(data) && !bytes.ContainsFunc(data, func(r rune) bool { return r < ' ' && r != '\n' && r != '\r' && r != '\t' })
-}
-
-func (e *element) appendJSON(out []byte) []byte {
-	switch {
-	case e.quoted != nil:
-		return append(out, e.quoted...)
-	case isText(e.data) && !bytes.HasPrefix(e.data, []byte(binaryPrefix)):
-		out = append(append(out, '"'), jsonEscapes.Replace(string(e.data))...)
-	default:
-		out = base64.StdEncoding.AppendEncode(append(out, `"`+binaryPrefix...), e.data)
-	}
-	return append(out, '"')
-}
-
-// decode returns the strings of a value, in order. A key without a value has none. An HTTP client may have written
-// any bytes.
-func (t *collectionType) decode(v *value) (elements []element, err error) {
-	switch {
-	case !v.exists:
-		return nil, nil
-	case v.format != t.format:
+	t, ok := collection.TypeOf(string(v.format))
+	if !ok || !slices.Contains(types, t) {
 		return nil, errWrongType
-	case len(v.data) > maxCollectionBytes:
-		return nil, t.tooLarge(maxCollectionBytes)
 	}
-	data := bytes.TrimSpace(v.data)
-	if !json.Valid(v.data) || !utf8.Valid(data) || data[0] != t.open {
-		return nil, t.malformed()
+	c, err := collection.Decode(t, v.data)
+	if err != nil {
+		return nil, overLimit(err.Error())
 	}
-	most := maxElements * len(t.separators)
-	elements = make([]element, 0, min(bytes.Count(data, []byte{'"'})/2, most)+2)
-	for i := 1; i < len(data)-1; i++ {
-		switch c := data[i]; {
-		case c == ',' || c == ':' || c <= ' ':
-		case c != '"':
-			return nil, t.malformed()
-		case len(elements) == most:
-			return nil, t.tooLarge(maxCollectionBytes)
-		default:
-			quoted := firstString(data[i:])
-			elements = append(elements, element{quoted: quoted})
-			i += len(quoted) - 1
-		}
-	}
-	return elements, nil
+	return c, nil
 }
 
-// decodingBytes estimates the memory for the strings of the longest collection among values, beside their bytes.
-// It can be ten times the size of the JSON.
-func decodingBytes(values []*value) int {
-	count := 0
-	for _, v := range values {
-		if v.format.IsCollection() {
-			count = max(count, bytes.Count(v.data, []byte{'"'})/2)
-		}
-	}
-	return min(count, 2*maxElements) * resp.Null.Size()
-}
-
-// firstString returns the valid JSON string at the beginning of data.
-func firstString(data []byte) []byte {
-	i := 1
-	for ; data[i] != '"'; i++ {
-		if data[i] == '\\' {
-			i++
-		}
-	}
-	return data[:i+1]
-}
-
-// store replaces the strings of a value, and keeps its expiry. As in Redis, an empty collection is deleted. After an
+// store writes a collection to a value, and keeps its expiry. As in Redis, an empty collection is deleted. After an
 // error the value is unchanged.
-func (t *collectionType) store(v *value, elements []element, maxValue int) error {
-	if len(elements) == 0 {
-		v.remove()
+func (r invocation) store(v *value, c *collection.Collection) error {
+	if c.Len() == 0 {
+		if v.exists {
+			v.remove()
+		}
 		return nil
 	}
-	limit := min(maxValue, maxCollectionBytes)
-	leastSize := 1
-	for _, e := range elements {
-		leastSize += max(len(e.quoted), len(e.data)+2) + 1
+	if c.Type() == collection.Set || c.Type() == collection.SortedSet {
+		// A node of 0.2.0 takes these for strings: GET would return the JSON, and APPEND would corrupt it.
+		if m := r.backend.Map(); m == nil || m.ClusterVersion < partition.ClusterVersion3 {
+			return errSetsNeedUpgrade
+		}
 	}
-	if leastSize > limit || len(elements) > maxElements*len(t.separators) {
-		return t.tooLarge(limit)
+	data, err := c.Encode(r.maxValue)
+	if err != nil {
+		return overLimit(err.Error())
 	}
-	data := append(make([]byte, 0, leastSize), t.open)
-	for i := range elements {
-		data = append(elements[i].appendJSON(data), t.separators[i%len(t.separators)])
-	}
-	if len(data) > limit {
-		return t.tooLarge(limit)
-	}
-	data[len(data)-1] = t.close
 	v.setData(data)
-	v.format = t.format
+	v.format = entry.Format(c.Type().ContentType())
 	return nil
 }
 
-func (t *collectionType) tooLarge(limit int) error {
-	return overLimit(fmt.Sprintf("a %s may have %d elements and %d bytes; split it over several keys", typeName(t.format), maxElements, limit))
+// storeResult replaces a value of any type and its expiry, and returns the number of elements.
+func (r invocation) storeResult(v *value, c *collection.Collection) (resp.Reply, error) {
+	err := r.store(v, c)
+	if err == nil && v.exists {
+		v.setTTL(noTTL)
+	}
+	return resp.Int(c.Len()), err
 }
 
-func (t *collectionType) malformed() error {
-	return overLimit(fmt.Sprintf("the value has the content type of a %s, but is no JSON %s; replace or delete it", typeName(t.format), t.shape))
+// form is reading or modifying.
+type form func(func([]*value) resp.Reply) plan
+
+// storing is the form of a command that changes only the key at an index, and reads the others.
+func storing(target int) form {
+	return func(f func([]*value) resp.Reply) plan {
+		p := modifying(f)
+		p.isSource = func(i int) bool { return i != target }
+		return p
+	}
 }
 
-// onCollections returns the plan of a command for hashes or lists. form is reading or modifying.
-func (r invocation) onCollections(form func(func([]*value) resp.Reply) plan, run func([]*value) (resp.Reply, error)) plan {
-	p := form(func(values []*value) resp.Reply {
+// onCollections returns the plan of a command for collections.
+func (r invocation) onCollections(f form, run func([]*value) (resp.Reply, error)) plan {
+	p := f(func(values []*value) resp.Reply {
 		reply, err := run(values)
 		if err != nil {
 			return replyFor(err)
@@ -203,7 +94,102 @@ func (r invocation) onCollections(form func(func([]*value) resp.Reply) plan, run
 		return reply
 	})
 	for _, arg := range r.args { // with a growth, the whole value counts as work of a transaction
-		p.growth = min(p.growth+len(arg), maxCollectionBytes)
+		p.growth = min(p.growth+len(arg), collection.MaxBytes)
 	}
 	return p
+}
+
+// on returns the plan of a command for one collection. It stores the collection if run has changed it.
+func (r invocation) on(t collection.Type, f form, run func(*collection.Collection) resp.Reply) plan {
+	return r.onCollections(f, func(v []*value) (resp.Reply, error) {
+		c, err := v[0].decode(t)
+		if err != nil {
+			return resp.Null, err
+		}
+		reply := run(c)
+		if c.IsChanged() {
+			err = r.store(v[0], c)
+		}
+		return reply, err
+	})
+}
+
+// combining returns the plan of a command that builds a new collection from its values.
+func (p plan) combining() plan {
+	p.combines = true
+	return p
+}
+
+// decodingBytes estimates the memory that a plan needs for the elements of its collections, beside their bytes. Most
+// commands decode one at a time. A reservation is twice as large, which leaves room for the reply or a second one.
+func (p *plan) decodingBytes(values []*value) int {
+	if p.growth == 0 {
+		return 0
+	}
+	largest := 0
+	sum := 0
+	seen := map[*value]bool{}
+	for _, v := range values {
+		if t, ok := collection.TypeOf(string(v.format)); ok && !seen[v] {
+			seen[v] = true
+			size := collection.DecodedSize(t, v.data)
+			largest = max(largest, size)
+			sum += size
+		}
+	}
+	if p.combines {
+		return 2 * sum // the result may have all elements again
+	}
+	return largest
+}
+
+// copyOf returns a bulk string. A short reply must not keep a whole value in memory.
+func copyOf(data []byte) resp.Reply { return resp.Bytes(bytes.Clone(data)) }
+
+func scoreReply(score float64) resp.Reply {
+	return resp.Double(string(collection.AppendScore(make([]byte, 0, 32), score)))
+}
+
+// columns says which parts of an element a reply has.
+type columns uint8
+
+const (
+	nameColumn columns = 1 << iota
+	valueColumn
+	scoreColumn
+	scoreTextColumn // the score is a bulk string in RESP3 too
+	nested          // two columns are an array in RESP2 too
+)
+
+// pack returns parts of the elements at some positions. shape is resp.Array, resp.Set, resp.Map or resp.Pairs.
+func pack(c *collection.Collection, at positions, parts columns, shape func(...resp.Reply) resp.Reply) resp.Reply {
+	var p resp.Packer
+	var score []byte
+	for i := range at {
+		if parts&nested != 0 {
+			p.BeginPair()
+		}
+		if parts&nameColumn != 0 {
+			p.AddBytes(c.Name(i))
+		}
+		switch {
+		case parts&valueColumn != 0:
+			p.AddBytes(c.Value(i))
+		case parts&scoreColumn != 0:
+			score = collection.AppendScore(score[:0], c.Score(i))
+			p.AddDouble(score)
+		case parts&scoreTextColumn != 0:
+			score = collection.AppendScore(score[:0], c.Score(i))
+			p.AddBytes(score)
+		}
+	}
+	return p.As(shape)
+}
+
+// shape returns the usual shape of a reply with these columns.
+func (parts columns) shape() func(...resp.Reply) resp.Reply {
+	if parts == nameColumn {
+		return resp.Array
+	}
+	return resp.Pairs
 }

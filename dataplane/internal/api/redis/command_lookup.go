@@ -87,11 +87,20 @@ func wrongArity(name string) replyError {
 	return replyError("ERR wrong number of arguments for '" + name + "' command")
 }
 
-// keysOf returns the keys among the arguments of a command that has keys.
+// keysOf returns the keys among the arguments of a command that has keys. If their number is wrong, it returns none,
+// and the parser reports the error.
 func (cmd *command) keysOf(args [][]byte) [][]byte {
-	if cmd.keys == countedKeys {
-		keys, _ := scriptKeys(args) // planEval reports the error
-		return keys
+	if at := cmd.keys.countAt; at > 0 {
+		count, ok := resp.ParseInt(args[at])
+		if !ok || count < 1 || count >= int64(len(args)-at) {
+			return nil
+		}
+		return slices.Concat(args[1:1+cmd.keys.last], args[at+1:][:count])
+	}
+	if cmd.keys.hasStore {
+		if q, _ := parseSort(args, true); q.targetAt > 0 {
+			return [][]byte{args[1], args[q.targetAt]}
+		}
 	}
 	keys := args[cmd.keys.first:]
 	if cmd.keys.last > 0 {
@@ -135,7 +144,7 @@ func infoOf(commands []*command) resp.Reply {
 		if cmd == nil {
 			continue
 		}
-		var flags, categories, specs []resp.Reply
+		var flags, categories []resp.Reply
 		access := "RO"
 		switch {
 		case cmd.flags&reads != 0:
@@ -148,16 +157,12 @@ func infoOf(commands []*command) resp.Reply {
 		case cmd.flags&noAuth != 0:
 			flags = append(flags, resp.Status("no_auth"))
 		}
-		if cmd.keys.first > 0 {
-			specs = append(specs, cmd.keys.spec(access))
-		}
-		fixed := cmd.keys
-		if fixed == countedKeys {
-			fixed = keyRange{}
+		keys := cmd.keys
+		if keys.countAt > 0 || keys.hasStore {
 			flags = append(flags, resp.Status("movablekeys"))
 		}
-		items[i] = resp.Array(resp.Text(cmd.name), resp.Int(cmd.arity), resp.Set(flags...), resp.Int(fixed.first), resp.Int(fixed.last), resp.Int(fixed.step),
-			resp.Set(categories...), resp.Set(tips[cmd.name]...), resp.Set(specs...), infoOf(cmd.subcommands))
+		items[i] = resp.Array(resp.Text(cmd.name), resp.Int(cmd.arity), resp.Set(flags...), resp.Int(keys.first), resp.Int(keys.last), resp.Int(keys.step),
+			resp.Set(categories...), resp.Set(tips[cmd.name]...), resp.Set(keys.specs(access)...), infoOf(cmd.subcommands))
 	}
 	return resp.Array(items...)
 }
@@ -171,23 +176,30 @@ var tips = map[string][]resp.Reply{
 	"scan":     {resp.Text("request_policy:special"), resp.Text("response_policy:special")},
 }
 
-func (k keyRange) spec(access string) resp.Reply {
-	last := k.last
-	if last > 0 {
-		last -= k.first
+// specs returns the key specifications of Redis 7.
+func (k keyRange) specs(access string) (specs []resp.Reply) {
+	step := func(name string, fields ...resp.Reply) resp.Reply {
+		return resp.Map(resp.Text("type"), resp.Text(name), resp.Text("spec"), resp.Map(fields...))
 	}
-	find := resp.Map(resp.Text("type"), resp.Text("range"), resp.Text("spec"),
-		resp.Map(resp.Text("lastkey"), resp.Int(last), resp.Text("keystep"), resp.Int(k.step), resp.Text("limit"), resp.Int(0)))
-	if k == countedKeys {
-		k.first--
-		find = resp.Map(resp.Text("type"), resp.Text("keynum"), resp.Text("spec"),
-			resp.Map(resp.Text("keynumidx"), resp.Int(0), resp.Text("firstkey"), resp.Int(1), resp.Text("keystep"), resp.Int(1)))
+	add := func(begin, find resp.Reply) {
+		specs = append(specs, resp.Map(resp.Text("flags"), resp.Set(resp.Status(access)), resp.Text("begin_search"), begin, resp.Text("find_keys"), find))
 	}
-	return resp.Map(
-		resp.Text("flags"), resp.Set(resp.Status(access)),
-		resp.Text("begin_search"), resp.Map(resp.Text("type"), resp.Text("index"), resp.Text("spec"), resp.Map(resp.Text("index"), resp.Int(k.first))),
-		resp.Text("find_keys"), find,
-	)
+	if k.first > 0 {
+		last := k.last
+		if last > 0 {
+			last -= k.first
+		}
+		add(step("index", resp.Text("index"), resp.Int(k.first)),
+			step("range", resp.Text("lastkey"), resp.Int(last), resp.Text("keystep"), resp.Int(k.step), resp.Text("limit"), resp.Int(0)))
+	}
+	if k.countAt > 0 {
+		add(step("index", resp.Text("index"), resp.Int(k.countAt)),
+			step("keynum", resp.Text("keynumidx"), resp.Int(0), resp.Text("firstkey"), resp.Int(1), resp.Text("keystep"), resp.Int(1)))
+	}
+	if k.hasStore {
+		add(step("unknown"), step("unknown"))
+	}
+	return specs
 }
 
 func (c *conn) commandDocs(args [][]byte) resp.Reply { return docsOf(c.server.commands.named(args)) }
@@ -214,12 +226,15 @@ func (c *conn) commandGetKeys(args [][]byte) resp.Reply {
 		return resp.Error("ERR Invalid command specified")
 	case !cmd.acceptsArity(len(args[2:])):
 		return resp.Error("ERR Invalid number of arguments specified for command")
-	case cmd.keys.first == 0:
+	case cmd.keys == keyRange{}:
 		return resp.Error("ERR The command has no key arguments")
 	}
 	var keys []resp.Reply
 	for _, key := range cmd.keysOf(args[2:]) {
 		keys = append(keys, resp.Bytes(key))
+	}
+	if keys == nil && cmd.keys != countedKeys {
+		return resp.Error("ERR Invalid arguments specified for command")
 	}
 	return resp.Array(keys...)
 }

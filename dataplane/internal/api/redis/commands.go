@@ -19,12 +19,23 @@ type command struct {
 }
 
 // keyRange says which arguments are keys. A last of -1 is the last argument.
-type keyRange struct{ first, last, step int }
+type keyRange struct {
+	first, last, step int
+	countAt           int  // if set, this argument is the number of further keys, which follow it
+	hasStore          bool // the option STORE of SORT may name a further key
+}
 
-var oneKey, twoKeys, onlyKeys, keysAndValues = keyRange{1, 1, 1}, keyRange{1, 2, 1}, keyRange{1, -1, 1}, keyRange{1, -1, 2}
-
-// countedKeys stands for the keys of a script, which follow their number.
-var countedKeys = keyRange{first: 3}
+var (
+	oneKey                = keyRange{first: 1, last: 1, step: 1}
+	twoKeys               = keyRange{first: 1, last: 2, step: 1}
+	onlyKeys              = keyRange{first: 1, last: -1, step: 1}
+	keysAndValues         = keyRange{first: 1, last: -1, step: 2}
+	numberedKeys          = keyRange{countAt: 1}
+	targetAndNumberedKeys = keyRange{first: 1, last: 1, step: 1, countAt: 2}
+	sortKeys              = keyRange{first: 1, last: 1, step: 1, hasStore: true}
+	// countedKeys stands for the keys of a script. No other command has them.
+	countedKeys = keyRange{countAt: 2}
+)
 
 type flags uint16
 
@@ -43,7 +54,7 @@ const (
 )
 
 // usesData reports whether the command reads, changes or watches keys.
-func (cmd *command) usesData() bool { return cmd.flags&(reads|writes) != 0 || cmd.keys.first > 0 }
+func (cmd *command) usesData() bool { return cmd.flags&(reads|writes) != 0 || cmd.keys != keyRange{} }
 
 func forKeys(name string, arity int, f flags, keys keyRange, parse func(invocation) (plan, error), summary string) *command {
 	return &command{name: name, arity: arity, flags: f, keys: keys, plan: parse, summary: summary}
@@ -82,12 +93,14 @@ func commandGroups() map[string][]*command {
 			forKeys("decrby", 3, writes, oneKey, planIncrement(-1), "Subtracts from an integer."),
 			forKeys("incrbyfloat", 3, writes, oneKey, planIncrByFloat, "Adds to a floating-point number."),
 		},
-		"hash": hashCommands(),
-		"list": listCommands(),
+		"hash":       hashCommands(),
+		"list":       listCommands(),
+		"set":        setCommands(),
+		"sorted-set": sortedSetCommands(),
 		"generic": {
 			forKeys("exists", -2, reads|splittable, onlyKeys, planExists, "Counts the keys that have a value."),
 			forKeys("touch", -2, reads|splittable, onlyKeys, planExists, "Counts the keys that have a value."),
-			forKeys("type", 2, reads, oneKey, planType, "Returns string, hash, list or none."),
+			forKeys("type", 2, reads, oneKey, planType, "Returns string, hash, list, set, zset or none."),
 			forKeys("ttl", 2, reads, oneKey, seconds.planTTL, "Returns the seconds until a value expires."),
 			forKeys("pttl", 2, reads, oneKey, milliseconds.planTTL, "Returns the milliseconds until a value expires."),
 			forKeys("expiretime", 2, reads, oneKey, unixSeconds.planTTL, "Returns when a value expires, in seconds since 1970."),
@@ -103,6 +116,8 @@ func commandGroups() map[string][]*command {
 			forKeys("renamenx", 3, writes|locking, twoKeys, planRename, "Moves a value to a key that has none."),
 			forKeys("move", 3, writes|locking, oneKey, planCopy, "Moves a value to another database."),
 			forKeys("copy", -3, writes|locking, twoKeys, planCopy, "Copies a value to another key, in any database."),
+			forKeys("sort", -2, writes, sortKeys, planSort, "Returns or stores the sorted elements of a list, a set or a sorted set."),
+			forKeys("sort_ro", -2, reads, oneKey, planSort, "Returns the sorted elements of a list, a set or a sorted set."),
 			withoutKeys("scan", -2, reads|notInMulti, (*conn).scan, "Returns the next keys."),
 			withoutKeys("keys", 2, reads|notInMulti, (*conn).allKeys, "Returns the keys that match a pattern, up to a limit."),
 			withoutKeys("wait", 3, deferred, (*conn).wait, "Returns how many other replicas had the last write."),

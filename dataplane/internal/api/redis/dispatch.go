@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
@@ -143,6 +144,9 @@ func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err
 	if keys, err = cmd.storedKeys(c.nextDatabase(), args); err != nil {
 		return nil, 0, err
 	}
+	if len(keys) == 0 { // the number of keys is wrong, which the parser reports
+		return nil, severalSlots, nil
+	}
 	if target, _, _ := database.Split(keys[len(keys)-1]); target != c.nextDatabase() { // the command is MOVE or COPY
 		if err = c.checkAvailable(target); err != nil {
 			return nil, 0, err
@@ -186,7 +190,7 @@ func slotOf(keys [][]byte) int {
 // plan parses a command for stored keys, and authorizes the caller.
 func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan, error) {
 	s := c.client.session
-	p, err := cmd.parse(invocation{args: args, database: db, session: s, maxValue: int(c.server.requests.Limits.MaxValueBytes)}, keys)
+	p, err := cmd.parse(invocation{args: args, database: db, session: s, backend: c.server.backend, maxValue: int(c.server.requests.Limits.MaxValueBytes)}, keys)
 	if err != nil {
 		return p, err
 	}
@@ -194,7 +198,7 @@ func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan
 		p.order |= cmd.flags & locking
 	}
 	for i := 0; s != nil && err == nil && i < len(keys); i++ {
-		err = denied(s.CheckKey(p.verbs, string(keys[i])))
+		err = denied(s.CheckKey(p.verbsFor(i), string(keys[i])))
 	}
 	return p, err
 }
@@ -205,6 +209,8 @@ type invocation struct {
 	args, keys [][]byte // args[0] is the name as the client has sent it; keys lack the prefix of the database
 	database   database.Number
 	session    *httpaccess.Session
+	backend    request.Backend
+	isInScript bool
 	maxValue   int // the size of the largest value, in bytes
 }
 

@@ -22,6 +22,7 @@ const (
 	errNotAnInteger replyError = "ERR value is not an integer or out of range"
 	errOverflow     replyError = "ERR increment or decrement would overflow"
 	errNotAFloat    replyError = "ERR value is not a valid float"
+	errTooFewKeys   replyError = "ERR Number of keys can't be greater than number of args"
 	errWrongType    replyError = "WRONGTYPE Operation against a key holding the wrong kind of value"
 	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; give them one {hash tag}, or use a standalone client"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
-// addProbe adds the command PROBE key, which has the plan of a command for a hash or a list.
+// addProbe adds the command PROBE key, which has the plan of a command for a collection.
 func (n *testNode) addProbe(run func(*value)) {
 	n.server.commands["probe"] = forKeys("probe", 2, writes, oneKey, func(r invocation) (plan, error) {
 		return r.onCollections(modifying, func(v []*value) (resp.Reply, error) {

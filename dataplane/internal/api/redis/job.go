@@ -165,11 +165,7 @@ func (j *job) read() error {
 
 // evaluate runs the command on a copy of each key, and sets the reply.
 func (j *job) evaluate(values []*value, limit timeLimit) error {
-	needed := j.growth
-	if j.growth > 0 {
-		needed += decodingBytes(values)
-	}
-	if err := j.memory.hold(needed, limit); err != nil {
+	if err := j.memory.hold(j.growth+j.decodingBytes(values), limit); err != nil {
 		return err
 	}
 	var limits *jobLimits

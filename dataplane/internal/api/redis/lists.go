@@ -6,21 +6,23 @@ import (
 	"math"
 	"slices"
 
+	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
 func listCommands() []*command {
 	return []*command{
-		forKeys("llen", 2, reads, oneKey, planLLen, "Returns the length of a list."),
+		forKeys("llen", 2, reads, oneKey, planLen(collection.List), "Returns the length of a list."),
 		forKeys("lindex", 3, reads, oneKey, planLIndex, "Returns the element at an index."),
 		forKeys("lrange", 4, reads, oneKey, planLRange, "Returns a range of elements."),
 		forKeys("lpos", -3, reads, oneKey, planLPos, "Returns the indexes of equal elements."),
-		forKeys("lpush", -3, writes, oneKey, leftEnd.planPush, "Prepends elements."),
-		forKeys("rpush", -3, writes, oneKey, rightEnd.planPush, "Appends elements."),
-		forKeys("lpushx", -3, writes, oneKey, leftEnd.planPush, "Prepends elements if the list exists."),
-		forKeys("rpushx", -3, writes, oneKey, rightEnd.planPush, "Appends elements if the list exists."),
-		forKeys("lpop", -2, writes, oneKey, leftEnd.planPop, "Removes and returns the first elements."),
-		forKeys("rpop", -2, writes, oneKey, rightEnd.planPop, "Removes and returns the last elements."),
+		forKeys("lpush", -3, writes, oneKey, left.planPush, "Prepends elements."),
+		forKeys("rpush", -3, writes, oneKey, right.planPush, "Appends elements."),
+		forKeys("lpushx", -3, writes, oneKey, left.planPush, "Prepends elements if the list exists."),
+		forKeys("rpushx", -3, writes, oneKey, right.planPush, "Appends elements if the list exists."),
+		forKeys("lpop", -2, writes, oneKey, left.planPop, "Removes and returns the first elements."),
+		forKeys("rpop", -2, writes, oneKey, right.planPop, "Removes and returns the last elements."),
+		forKeys("lmpop", -4, writes, numberedKeys, planMultiPop(collection.List, "left", "right", elementsAt), "Pops elements from the first list that has any."),
 		forKeys("lset", 4, writes, oneKey, planLSet, "Replaces the element at an index."),
 		forKeys("linsert", 5, writes, oneKey, planLInsert, "Inserts an element before or after another."),
 		forKeys("lrem", 4, writes, oneKey, planLRem, "Removes equal elements."),
@@ -30,112 +32,55 @@ func listCommands() []*command {
 	}
 }
 
-// list is a decoded list.
-type list struct {
-	elements  []element
-	isChanged bool
+func elementsAt(l *collection.Collection, at positions) resp.Reply {
+	return pack(l, at, valueColumn, resp.Array)
 }
 
-// listEnd is where a command adds or removes elements.
-type listEnd bool
-
-const leftEnd, rightEnd listEnd = false, true
-
-func (l *list) replace(from, to int, with ...element) {
-	l.elements = slices.Replace(l.elements, from, to, with...)
-	l.isChanged = true
+// push adds elements one after the other.
+func (s side) push(l *collection.Collection, elements ...[]byte) {
+	if s == right {
+		l.Insert(l.Len(), elements...)
+		return
+	}
+	elements = slices.Clone(elements)
+	slices.Reverse(elements)
+	l.Insert(0, elements...)
 }
 
-// push adds elements one after the other. It may reorder its argument.
-func (l *list) push(end listEnd, elements []element) {
-	at := len(l.elements)
-	if end == leftEnd {
-		at = 0
-		slices.Reverse(elements)
-	}
-	l.replace(at, at, elements...)
+// pop removes an element from a list that has one, and returns a copy.
+func (s side) pop(l *collection.Collection) []byte {
+	element := bytes.Clone(l.Value(s.position(l, 0)))
+	outermost(l, s, 1).deleteFrom(l)
+	return element
 }
 
-// pop removes up to count elements, and returns the outermost one first.
-func (l *list) pop(end listEnd, count int64) []element {
-	n := int(min(count, int64(len(l.elements))))
-	if n == 0 {
-		return nil
-	}
-	from := 0
-	if end == rightEnd {
-		from = len(l.elements) - n
-		slices.Reverse(l.elements[from:])
-	}
-	popped := slices.Clone(l.elements[from : from+n])
-	l.replace(from, from+n)
-	return popped
-}
-
-// span returns the elements from one index up to and including another. A negative index counts from the right end.
-func (l *list) span(first, last int64) []element {
-	n := int64(len(l.elements))
-	if first < 0 {
-		first = max(0, n+first)
-	}
-	if last < 0 {
-		last += n
-	}
-	if last = min(last, n-1); first > last {
-		return nil
-	}
-	return l.elements[first : last+1]
-}
-
-// find returns the indexes of data among the elements that are at most depth away from an end, nearest first.
-func (l *list) find(data []byte, from listEnd, depth int64) (indexes []int) {
-	for i := range int(min(depth, int64(len(l.elements)))) {
-		if from == rightEnd {
-			i = len(l.elements) - 1 - i
-		}
-		if bytes.Equal(l.elements[i].bytes(), data) {
-			indexes = append(indexes, i)
+// findElement returns up to count positions of an element within an interval, the nearest first. It skips some.
+func findElement(l *collection.Collection, element []byte, within interval, skipped, count int64) (found []int) {
+	for i := range within.of(l) {
+		switch {
+		case int64(len(found)) == count:
+			return found
+		case !bytes.Equal(l.Value(i), element):
+		case skipped > 0:
+			skipped--
+		default:
+			found = append(found, i)
 		}
 	}
-	return indexes
+	return found
 }
 
-// splitSign returns the end from which a signed number counts, and its magnitude.
-func splitSign(n int64) (listEnd, int64) {
-	if n < 0 {
-		return rightEnd, -max(n, -math.MaxInt64)
-	}
-	return leftEnd, n
-}
-
-// onList returns the plan of a command for one list. form is reading or modifying.
-func (r invocation) onList(form func(func([]*value) resp.Reply) plan, run func(*list) resp.Reply) plan {
-	return r.onCollections(form, func(v []*value) (resp.Reply, error) {
-		elements, err := listType.decode(v[0])
-		if err != nil {
-			return resp.Null, err
-		}
-		l := &list{elements: elements}
-		reply := run(l)
-		if l.isChanged {
-			err = listType.store(v[0], l.elements, r.maxValue)
-		}
-		return reply, err
-	})
-}
-
-func planLLen(r invocation) (plan, error) {
-	return r.onList(reading, func(l *list) resp.Reply { return resp.Int(len(l.elements)) }), nil
-}
+// splitSign returns the side from which a signed number counts, and its magnitude.
+func splitSign(n int64) (side, int64) { return side(n < 0), max(n, -n) }
 
 func planLIndex(r invocation) (plan, error) {
 	index, ok := resp.ParseInt(r.args[2])
-	return r.onList(reading, func(l *list) resp.Reply {
-		if !ok && len(l.elements) > 0 { // Redis checks the index only if there is a list
+	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply {
+		if !ok && l.Len() > 0 { // Redis checks the index only if there is a list
 			return errNotAnInteger.reply()
 		}
-		if found := l.span(index, index); found != nil {
-			return found[0].reply()
+		if found := ranks(l, left, index, index); found.len() > 0 {
+			return copyOf(l.Value(found.start))
 		}
 		return resp.Null
 	}), nil
@@ -143,65 +88,53 @@ func planLIndex(r invocation) (plan, error) {
 
 func planLSet(r invocation) (plan, error) {
 	index, ok := resp.ParseInt(r.args[2])
-	return r.onList(modifying, func(l *list) resp.Reply {
-		found := l.span(index, index)
+	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+		found := ranks(l, left, index, index)
 		switch {
-		case len(l.elements) == 0:
+		case l.Len() == 0:
 			return resp.Error("ERR no such key")
 		case !ok:
 			return errNotAnInteger.reply()
-		case found == nil:
+		case found.len() == 0:
 			return resp.Error("ERR index out of range")
 		}
-		found[0] = element{data: r.args[3]}
-		l.isChanged = true
+		found.deleteFrom(l)
+		l.Insert(found.start, r.args[3])
 		return resp.OK
 	}), nil
 }
 
-func parseSpan(args [][]byte) (first, last int64, err error) {
-	if first, err = parseInt(args[0]); err == nil {
-		last, err = parseInt(args[1])
-	}
-	return first, last, err
-}
-
 func planLRange(r invocation) (plan, error) {
 	first, last, err := parseSpan(r.args[2:])
-	return r.onList(reading, func(l *list) resp.Reply { return resp.Array(repliesOf(l.span(first, last))...) }), err
+	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply { return elementsAt(l, ranks(l, left, first, last).of(l)) }), err
 }
 
 func planLTrim(r invocation) (plan, error) {
 	first, last, err := parseSpan(r.args[2:])
-	return r.onList(modifying, func(l *list) resp.Reply {
-		l.isChanged = len(l.elements) > 0 // as in Redis, WATCH notices an LTRIM that removes nothing
-		l.elements = l.span(first, last)
-		return resp.OK
+	return r.onCollections(modifying, func(v []*value) (resp.Reply, error) {
+		l, err := v[0].decode(collection.List)
+		if err != nil {
+			return resp.Null, err
+		}
+		ranks(l, left, first, last).keepIn(l)
+		return resp.OK, r.store(v[0], l) // as in Redis, WATCH notices an LTRIM that removes nothing
 	}), err
 }
 
-// parseCount parses a number that must not be negative.
-func parseCount(arg []byte, otherwise replyError) (int64, error) {
-	if n, ok := resp.ParseInt(arg); ok && n >= 0 {
-		return n, nil
-	}
-	return 0, otherwise
-}
-
 func planLPos(r invocation) (p plan, err error) {
-	const noCount = -1
+	var count, depth int64 // 0 means no limit
 	rank := int64(1)
-	count := int64(noCount)
-	depth := int64(0)
+	hasCount := false
 	for option := range slices.Chunk(r.args[3:], 2) {
 		switch {
 		case len(option) == 1:
 			err = errSyntax
 		case is(option[0], "rank"):
-			if rank, err = parseInt(option[1]); err == nil && rank == 0 {
+			if rank, err = parseSigned(option[1]); err == nil && rank == 0 {
 				err = replyError("ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list")
 			}
 		case is(option[0], "count"):
+			hasCount = true
 			count, err = parseCount(option[1], "ERR COUNT can't be negative")
 		case is(option[0], "maxlen"):
 			depth, err = parseCount(option[1], "ERR MAXLEN can't be negative")
@@ -212,123 +145,108 @@ func planLPos(r invocation) (p plan, err error) {
 			return p, err
 		}
 	}
+	if !hasCount {
+		count = 1
+	}
 	from, rank := splitSign(rank)
-	return r.onList(reading, func(l *list) resp.Reply {
-		var items []resp.Reply
-		for n, index := range l.find(r.args[2], from, cmp.Or(depth, maxElements)) {
-			if int64(n+1) >= rank && (count <= 0 || int64(len(items)) < count) {
-				items = append(items, resp.Int(index))
+	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply {
+		var indexes resp.Packer
+		for _, i := range findElement(l, r.args[2], outermost(l, from, cmp.Or(depth, math.MaxInt64)), rank-1, cmp.Or(count, math.MaxInt64)) {
+			if !hasCount {
+				return resp.Int(i)
 			}
+			indexes.AddInt(i)
 		}
-		if count == noCount {
-			return append(items, resp.Null)[0]
+		if !hasCount {
+			return resp.Null
 		}
-		return resp.Array(items...)
+		return indexes.As(resp.Array)
 	}), nil
 }
 
-func (end listEnd) planPush(r invocation) (plan, error) {
+func (s side) planPush(r invocation) (plan, error) {
 	mustExist := r.name == "lpushx" || r.name == "rpushx"
-	return r.onList(modifying, func(l *list) resp.Reply {
-		if mustExist && len(l.elements) == 0 {
-			return resp.Int(0)
+	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+		if !mustExist || l.Len() > 0 {
+			s.push(l, r.args[2:]...)
 		}
-		var added []element
-		for _, data := range r.args[2:] {
-			added = append(added, element{data: data})
-		}
-		l.push(end, added)
-		return resp.Int(len(l.elements))
+		return resp.Int(l.Len())
 	}), nil
 }
 
-func (end listEnd) planPop(r invocation) (plan, error) {
+func (s side) planPop(r invocation) (plan, error) {
 	if len(r.args) > 3 {
 		return plan{}, wrongArity(r.name)
 	}
 	if len(r.args) == 2 {
-		return r.onList(modifying, func(l *list) resp.Reply {
-			if len(l.elements) == 0 {
+		return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+			if l.Len() == 0 {
 				return resp.Null
 			}
-			return l.pop(end, 1)[0].reply()
+			return resp.Bytes(s.pop(l))
 		}), nil
 	}
-	count, err := parseCount(r.args[2], "ERR value is out of range, must be positive")
-	return r.onList(modifying, func(l *list) resp.Reply {
-		if len(l.elements) == 0 {
+	count, err := parseCount(r.args[2], errNegativeCount)
+	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+		if l.Len() == 0 {
 			return resp.NullArray
 		}
-		return resp.Array(repliesOf(l.pop(end, count))...)
+		popped := outermost(l, s, count)
+		reply := elementsAt(l, popped.of(l))
+		popped.deleteFrom(l)
+		return reply
 	}), err
 }
 
 func planLInsert(r invocation) (plan, error) {
-	offset := 0
-	if is(r.args[2], "after") {
-		offset = 1
-	} else if !is(r.args[2], "before") {
-		return plan{}, errSyntax
-	}
-	return r.onList(modifying, func(l *list) resp.Reply {
-		if pivots := l.find(r.args[3], leftEnd, maxElements); pivots != nil {
-			l.replace(pivots[0]+offset, pivots[0]+offset, element{data: r.args[4]})
-		} else if len(l.elements) > 0 {
+	at, err := parseSide(r.args[2], "before", "after")
+	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+		switch pivot := findElement(l, r.args[3], whole(l), 0, 1); {
+		case l.Len() == 0:
+		case pivot == nil:
 			return resp.Int(-1)
+		case at == left:
+			l.Insert(pivot[0], r.args[4])
+		default:
+			l.Insert(pivot[0]+1, r.args[4])
 		}
-		return resp.Int(len(l.elements))
-	}), nil
+		return resp.Int(l.Len())
+	}), err
 }
 
 func planLRem(r invocation) (plan, error) {
-	count, err := parseInt(r.args[2])
-	from, count := splitSign(cmp.Or(count, maxElements))
-	return r.onList(modifying, func(l *list) resp.Reply {
-		found := l.find(r.args[3], from, maxElements)
-		found = found[:min(count, int64(len(found)))]
-		for _, i := range found {
-			l.elements[i] = element{}
-		}
-		l.elements = slices.DeleteFunc(l.elements, func(e element) bool { return e.quoted == nil })
-		l.isChanged = len(found) > 0
-		return resp.Int(len(found))
+	count, err := parseSigned(r.args[2])
+	from, count := splitSign(cmp.Or(count, math.MaxInt64))
+	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+		return resp.Int(l.DeleteAt(findElement(l, r.args[3], interval{from: from, end: l.Len()}, 0, count)...))
 	}), err
 }
 
 func planLMove(r invocation) (plan, error) {
-	var ends [2]listEnd
-	for i, arg := range r.args[3:] {
-		if is(arg, "right") {
-			ends[i] = rightEnd
-		} else if !is(arg, "left") {
-			return plan{}, errSyntax
-		}
-	}
-	return r.moving(ends[0], ends[1]), nil
+	from, fromErr := parseSide(r.args[3], "left", "right")
+	to, toErr := parseSide(r.args[4], "left", "right")
+	return r.moving(from, to), cmp.Or(fromErr, toErr)
 }
 
-func planRPopLPush(r invocation) (plan, error) { return r.moving(rightEnd, leftEnd), nil }
+func planRPopLPush(r invocation) (plan, error) { return r.moving(right, left), nil }
 
 // moving returns the plan that moves an element from the first key's list to that of the second key.
-func (r invocation) moving(from, to listEnd) plan {
-	return r.onCollections(modifying, func(v []*value) (reply resp.Reply, err error) {
-		var source, target list
-		if source.elements, err = listType.decode(v[0]); len(source.elements) == 0 {
+func (r invocation) moving(from, to side) plan {
+	return r.onCollections(modifying, func(v []*value) (resp.Reply, error) {
+		source, err := v[0].decode(collection.List)
+		if err != nil || source.Len() == 0 {
 			return resp.Null, err
 		}
-		popped := source.pop(from, 1)
-		reply = popped[0].reply()
+		element := from.pop(source)
 		if v[0] == v[1] {
-			source.push(to, popped)
-			return reply, listType.store(v[0], source.elements, r.maxValue)
+			to.push(source, element)
+			return resp.Bytes(element), r.store(v[0], source)
 		}
-		if target.elements, err = listType.decode(v[1]); err != nil {
-			return reply, err
+		target, err := v[1].decode(collection.List)
+		if err != nil {
+			return resp.Null, err
 		}
-		target.push(to, popped)
-		if err = listType.store(v[1], target.elements, r.maxValue); err != nil {
-			return reply, err
-		}
-		return reply, listType.store(v[0], source.elements, maxCollectionBytes) // the source has shrunk, so it fits
+		to.push(target, element)
+		return resp.Bytes(element), cmp.Or(r.store(v[1], target), r.store(v[0], source)) // a limit aborts the whole job
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
 const largeSize = 256 << 10
@@ -192,15 +193,15 @@ func TestCollectionIsDecodedInReservedMemory(t *testing.T) {
 		var j job
 		j.begin(n.server, n.server.requests.NewCall(t.Context(), "", timeout), maxUnreserved)
 		defer j.memory.release()
+		const elements = 1 << 14
 		j.growth = 1
 		j.onCopies = func([]*value) resp.Reply {
-			if got := j.memory.reservation.Bytes(); got < 32*maxElements {
-				t.Errorf("got %d reserved bytes for %d elements", got, maxElements)
+			if got := j.memory.reservation.Bytes(); got < 48*elements {
+				t.Errorf("got %d reserved bytes for %d elements", got, elements)
 			}
 			return resp.OK
 		}
-		list := &value{}
-		noError(t, listType.store(list, make([]element, maxElements), maxCollectionBytes))
+		list := &value{exists: true, format: entry.ListFormat, data: []byte("[" + strings.Repeat(`"",`, elements) + `""]`)}
 		noError(t, j.evaluate([]*value{list}, j.ownTime()))
 	})
 }

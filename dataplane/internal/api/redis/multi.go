@@ -254,6 +254,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		j.order |= p.order
 		j.keys = append(j.keys, p.keys...)
 		j.growth = j.growth + p.growth
+		j.combines = j.combines || p.combines
 		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
 	}
 	if j.isWatched { // a conditional write can change the state of a lock
@@ -315,7 +316,7 @@ func (m *multi) bindAll(plans []plan) func(*jobLimits) {
 }
 
 // checkLimits returns the error that ends the transaction after a command. It reserves memory for a reply with
-// elements, which can be many times as large as their hash or list.
+// elements, which can be many times as large as their collection.
 func (m *multi) checkLimits(p *plan, reply *resp.Reply) error {
 	l := m.limits
 	switch {
@@ -324,7 +325,7 @@ func (m *multi) checkLimits(p *plan, reply *resp.Reply) error {
 	case l.err != nil:
 	case l.timeLeft() <= 0:
 		l.err = errSlowCommands
-	case p.growth > 0 && reply.Items != nil:
+	case p.growth > 0 && reply.IsAggregate():
 		l.err = l.hold(reply.Size())
 	}
 	return l.err

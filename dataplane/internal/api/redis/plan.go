@@ -18,7 +18,9 @@ type plan struct {
 	name  string       // the name of the command
 	keys  [][]byte     // the stored keys, in the order of the command; a key may repeat
 	verbs access.Verbs // the caller needs these permissions for each key
-	order flags        // acquires and releases, from the command or from its options
+	// isSource, if set, reports whether the command only reads the key at an index. That key needs no other permission.
+	isSource func(i int) bool
+	order    flags // acquires and releases, from the command or from its options
 
 	write   *transaction.Transaction // the transaction has each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
@@ -29,6 +31,7 @@ type plan struct {
 	onCopies    func(values []*value) resp.Reply // gets a value for each key; after an error, nothing is written
 	needsNoData bool                             // onCopies does not look at the bytes of a value
 	growth      int                              // onCopies may allocate this many bytes, and passes over its whole values
+	combines    bool                             // onCopies decodes all its collections at once, and builds another
 
 	// bind is set if onCopies may need much time or memory, as scripts do. The job calls it first.
 	bind func(*jobLimits)
@@ -62,6 +65,14 @@ func writing(checks []transaction.Check, ops []transaction.Op, replyTo func(*tra
 func (p plan) ordered(order flags) plan {
 	p.order |= order
 	return p
+}
+
+// verbsFor returns the permissions that the key at an index needs.
+func (p *plan) verbsFor(i int) access.Verbs {
+	if p.isSource != nil && p.isSource(i) {
+		return access.Read
+	}
+	return p.verbs
 }
 
 func (p *plan) isRead() bool { return p.verbs == access.Read }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
@@ -180,27 +181,38 @@ func (f typeFilter) admits(item *listing.Item) bool {
 
 // scanOptions are the arguments of SCAN.
 type scanOptions struct {
-	cursor  uint64
-	pattern []byte
-	count   int
+	cursor    uint64
+	pattern   []byte
+	count     int
+	onlyNames bool
 	typeFilter
 }
 
-func parseScan(args [][]byte) (o scanOptions, err error) {
+// parseScan parses the cursor, which is args[1], and the options of SCAN or one of its relatives.
+func parseScan(command string, args [][]byte) (o scanOptions, err error) {
 	o = scanOptions{pattern: everyKey, count: 10}
-	if o.cursor, err = strconv.ParseUint(string(args[1]), 10, 64); err != nil {
+	if o.cursor, err = strconv.ParseUint(strings.TrimPrefix(string(args[1]), "+"), 10, 64); err != nil {
 		return o, replyError("ERR invalid cursor")
 	}
-	for option := range slices.Chunk(args[2:], 2) {
-		switch {
-		case len(option) == 1:
+	for i := 2; i < len(args); i++ {
+		switch word := args[i]; {
+		case is(word, "novalues") && command != "hscan":
+			return o, replyError("ERR NOVALUES option can only be used in HSCAN")
+		case is(word, "noscores") && command != "zscan":
+			return o, replyError("ERR NOSCORES option can only be used in ZSCAN")
+		case is(word, "novalues"), is(word, "noscores"):
+			o.onlyNames = true
+		case i+1 == len(args):
 			return o, errSyntax
-		case is(option[0], "match"):
-			o.pattern = option[1]
-		case is(option[0], "type"):
-			o.typeFilter = typeFilter{hasType: true, name: option[1]}
-		case is(option[0], "count"):
-			count, err := parseInt(option[1])
+		case is(word, "match"):
+			i++
+			o.pattern = args[i]
+		case is(word, "type") && command == "scan":
+			i++
+			o.typeFilter = typeFilter{hasType: true, name: args[i]}
+		case is(word, "count"):
+			i++
+			count, err := parseInt(args[i])
 			if err != nil {
 				return o, err
 			}
@@ -216,7 +228,7 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 }
 
 func (c *conn) scan(args [][]byte) resp.Reply {
-	o, err := parseScan(args)
+	o, err := parseScan("scan", args)
 	if err != nil {
 		return c.errorReply(err, severalSlots)
 	}

@@ -47,7 +47,8 @@ type script struct {
 	maxValue   int
 	limits     *jobLimits
 	work       int // counts toward maxScriptWork
-	// rejection is the first unsupportedError of a command. It fails the run, even if the script catches it.
+	reserved   int // the run holds this many bytes for decoded collections
+	// rejection is the first unsupportedError of a command, or a lack of memory. It fails the run, even if the script catches it.
 	rejection error
 	// hasDroppedWrites means that the last run has failed after it had changed a key. Redis would keep the change.
 	hasDroppedWrites bool
@@ -74,7 +75,7 @@ func scriptKeys(args [][]byte) ([][]byte, error) {
 	case count < 0:
 		return nil, replyError("ERR Number of keys can't be negative")
 	case count > int64(len(args)-3):
-		return nil, replyError("ERR Number of keys can't be greater than number of args")
+		return nil, errTooFewKeys
 	}
 	return slices.Clip(args[3 : 3+count]), nil
 }
@@ -146,6 +147,7 @@ func (d drafts) newBytes() (size int) {
 func (s *script) run(values []*value) resp.Reply {
 	l := s.limits
 	s.work = 0
+	s.reserved = 0
 	s.rejection = nil
 	s.hasDroppedWrites = false
 	own := drafts{}
@@ -243,8 +245,15 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 			return s.reject(s.undeclared(key))
 		}
 	}
-	p, err := cmd.parse(invocation{args: args, database: s.database, maxValue: s.maxValue}, keys)
+	p, err := cmd.parse(invocation{args: args, database: s.database, backend: s.limits.server.backend, isInScript: true, maxValue: s.maxValue}, keys)
+	if e, ok := errors.AsType[unsupportedError](err); ok {
+		return s.reject(e)
+	}
 	if err != nil {
+		return replyFor(err)
+	}
+	if err := s.reserveFor(&p, values); err != nil {
+		s.rejection = err
 		return replyFor(err)
 	}
 	for i := 0; p.growth > 0 && i < len(values); i++ {
@@ -260,6 +269,17 @@ func (s *script) undeclared(key []byte) unsupportedError {
 		return unsupported(status.UnsupportedKey, "Script attempted to access another database; use MULTI for that")
 	}
 	return unsupported(status.UnsupportedKey, fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", name))
+}
+
+// reserveFor reserves memory for a command that combines collections. The others decode at most two at a time, and the
+// number of workers limits that memory.
+func (s *script) reserveFor(p *plan, values []*value) error {
+	if !p.combines {
+		return nil
+	}
+	more := max(0, p.decodingBytes(values)-s.reserved)
+	s.reserved += more
+	return s.limits.hold(more)
 }
 
 // scriptTime returns the CPU time of a script. The rest of the timeout is for the queue, the read and the commit.

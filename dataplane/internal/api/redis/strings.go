@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// forString makes a plan reject a hash or a list. The primary compares values without their types, so a write becomes
+// forString makes a plan reject a collection. The primary compares values without their types, so a write becomes
 // a function on copies.
 func (p plan) forString() plan {
 	return plan{verbs: p.verbs, order: p.order, needsNoData: p.needsNoData, onCopies: func(v []*value) resp.Reply {

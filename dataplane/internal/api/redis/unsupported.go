@@ -111,23 +111,19 @@ var featureOf = func() map[string]string {
 }()
 
 // otherMissingCommands has the further commands of Redis that the metrics and the status know by name.
-var otherMissingCommands = strings.Fields("bgrewriteaof bgsave delex dump failover hgetdel lmpop migrate monitor msetex object psync " +
-	"randomkey replconf replicaof restore save script shutdown slaveof sort sort_ro sync")
+var otherMissingCommands = strings.Fields("bgrewriteaof bgsave delex dump failover migrate monitor msetex object psync " +
+	"randomkey replconf replicaof restore save script shutdown slaveof sync")
 
 // missingFeatures has the commands of Redis that Holdfast rejects with a reason.
 var missingFeatures = map[string]string{
-	"expiry of hash fields": "hexpire hexpireat hexpiretime hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl",
-	"blocking commands":     "blmove blmpop blpop brpop brpoplpush",
-	"sets":                  "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove spop srandmember srem sscan sunion sunionstore",
-	"sorted sets": "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount zmpop zmscore zpopmax zpopmin " +
-		"zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex " +
-		"zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
-	"streams":             "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xtrim",
-	"pub/sub":             "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
-	"bitmaps":             "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
-	"HyperLogLog":         "pfadd pfcount pfmerge",
-	"geospatial indexes":  "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
-	"swap of databases":   "swapdb",
-	"functions":           "fcall fcall_ro function",
-	"client-side caching": "client|tracking client|caching",
+	"expiry of hash fields": "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
+	"blocking commands":     "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin",
+	"streams":               "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xtrim",
+	"pub/sub":               "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+	"bitmaps":               "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
+	"HyperLogLog":           "pfadd pfcount pfmerge",
+	"geospatial indexes":    "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
+	"swap of databases":     "swapdb",
+	"functions":             "fcall fcall_ro function",
+	"client-side caching":   "client|tracking client|caching",
 }

@@ -43,7 +43,9 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 		"SET {a}new 1 EX 2147483647":                              "set limit",
 		"EXPIRE {a}text 2147483647":                               "expire limit",
 		"GETEX {a}text EX 2147483647":                             "getex limit",
-		"SADD {a}new 1":                                           "sadd command",
+		"SORT {a}list BY w*":                                      "sort undeclared-key",
+		"HSETEX {a}new EX 9 FIELDS 1 f v":                         "hsetex command",
+		"PFADD {a}new 1":                                          "pfadd command",
 		"SWAPDB 0 1":                                              "swapdb command",
 		"CLIENT TRACKING on":                                      "client|tracking command",
 		"JSON.SET {a}new $ 1":                                     "other command",
@@ -61,8 +63,9 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 				if labels == "eval limit" {
 					n.server.workers = sandbox.NewPool(1, 20*time.Millisecond)
 				}
-				n.locked(func() { n.store("{a}malformed", value{exists: true, data: []byte("1"), format: entry.HashFormat}) })
-				c := n.dial(PlainPort).run("SET {a}text x -> +OK\n RPUSH {a}list" + strings.Repeat(" x", maxElements) + " -> :16384")
+				n.putJSON("{a}malformed", entry.HashFormat, "1")
+				n.putJSON("{a}list", entry.ListFormat, `["`+strings.Repeat("x", largeSize-4)+`"]`)
+				c := n.dial(PlainPort).run("SET {a}text x -> +OK")
 				forms := []string{command}
 				if !strings.HasPrefix(command, "EVAL") {
 					forms = append(forms, "EVAL redis.call('incr',KEYS[1])redis.pcall(unpack(ARGV)) 5 {a}1 {a}list {a}new {a}text {a}malformed "+command)
@@ -113,10 +116,10 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 		if got := recent(); len(got) != 3 || got[0].Count != 400 || got[0].Role == "" {
 			t.Errorf("got %+v, want three commands with a role", got)
 		}
-		for name := range strings.FieldsSeq(missingFeatures["sorted sets"]) {
+		for name := range strings.FieldsSeq(missingFeatures["pub/sub"] + " " + missingFeatures["geospatial indexes"] + " " + missingFeatures["streams"]) {
 			c.run(name + " -> -UNSUPPORTED ...")
 		}
-		if got := recent(); len(got) != status.MaxUnsupported || got[len(got)-1].Command != "zunionstore" {
+		if got := recent(); len(got) != status.MaxUnsupported || got[len(got)-1].Command != "xtrim" {
 			t.Errorf("got %+v, want the last %d commands", got, status.MaxUnsupported)
 		}
 		<-time.After(status.UnsupportedLifetime)

@@ -19,8 +19,9 @@ const (
 	MemoryTimeout = 2 * time.Second
 	// StopSlowInterval is how often a waiting request looks for slow transfers to stop.
 	StopSlowInterval = 250 * time.Millisecond
-	// responseGrowth is enough bytes to decode and change a Redis hash or list, after its read has reserved memory.
-	responseGrowth = 4 << 20
+	// responseGrowth is enough bytes to decode and change a Redis collection, after its read has reserved memory. A list
+	// of empty strings needs the most.
+	responseGrowth = 20 << 20
 )
 
 // Budget limits the memory of request bodies, or of responses. A transfer that finds no

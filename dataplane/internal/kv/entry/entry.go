@@ -367,8 +367,10 @@ const (
 	SortedSetFormat Format = "application/vnd.holdfast.zset+json"
 )
 
-// IsCollection reports whether the value is a hash or a list.
-func (f Format) IsCollection() bool { return f == HashFormat || f == ListFormat }
+// IsCollection reports whether the value is a hash, a list, a set or a sorted set.
+func (f Format) IsCollection() bool {
+	return f == HashFormat || f == ListFormat || f == SetFormat || f == SortedSetFormat
+}
 
 const (
 	// MaxFormatField is the greatest length of a Content-Type or a Content-Encoding, in bytes.

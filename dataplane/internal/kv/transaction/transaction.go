@@ -148,7 +148,7 @@ const (
 	Overflow
 	// TooLarge means that the values that the branch returns, or writes again, exceed MaxBytes.
 	TooLarge
-	// WrongType means that the value of an Increment's key is a hash or a list.
+	// WrongType means that the value of an Increment's key is a collection.
 	WrongType
 	lastRejection = WrongType
 )

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lualib"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -173,6 +174,15 @@ func (in *Interpreter) toLua(r *resp.Reply) lua.Value {
 			t.Set(in.toLua(&r.Items[i-1]), in.toLua(&r.Items[i]))
 		}
 		return tagged("map", t)
+	case '~':
+		t := &lua.Table{}
+		for i := range r.Items {
+			t.Set(in.toLua(&r.Items[i]), true)
+		}
+		return tagged("set", t)
+	case ',':
+		n, _ := collection.ParseBound([]byte(r.Content())) // only scores are doubles
+		return tagged("double", n)
 	case '*':
 		items := r.In(in.version).Items
 		t := &lua.Table{}
@@ -223,7 +233,7 @@ func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
 		return resp.Status(text)
 	}
 	if n, ok := t.Get("double").(float64); ok {
-		return resp.Double(lua.FormatNumber(n, commandDigits))
+		return resp.Double(string(collection.AppendScore(nil, n)))
 	}
 	if text, ok := t.Get("big_number").(string); ok {
 		return resp.BigNumber(strings.NewReplacer("\r", " ", "\n", " ").Replace(text))

@@ -22,7 +22,7 @@ func (r *Reply) Encode(out []byte) []byte {
 	case kindInteger, kindBoolean:
 		out = binary.AppendUvarint(out, uint64(r.integer))
 	case kindArray, kindPairs, kindSet, kindMap:
-		out = binary.AppendUvarint(out, uint64(len(r.Items)))
+		out = append(binary.AppendUvarint(out, uint64(r.itemCount())), r.bytes...)
 		for i := range r.Items {
 			out = r.Items[i].Encode(out)
 		}

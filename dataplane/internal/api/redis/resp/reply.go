@@ -14,7 +14,8 @@ type Reply struct {
 	integer int64
 	text    string
 	bytes   []byte
-	// Items are the elements of an array or a set, or the alternating names and values of a map.
+	// Items are the elements of an array or a set, or the alternating names and values of a map. A Packer leaves
+	// Items empty, and sets bytes and integer instead.
 	Items []Reply
 }
 
@@ -128,7 +129,9 @@ func (r *Reply) In(v Version) Reply {
 
 // Detach copies the bytes that the reply shares with values.
 func (r *Reply) Detach() {
-	r.bytes = bytes.Clone(r.bytes)
+	if !r.IsAggregate() {
+		r.bytes = bytes.Clone(r.bytes)
+	}
 	for i := range r.Items {
 		r.Items[i].Detach()
 	}
@@ -143,6 +146,9 @@ func (r *Reply) IsUnsupported() bool { return r.kind == kindUnsupported }
 // Size returns at least the length of the reply's encoding, in bytes.
 func (r *Reply) Size() int {
 	size := 32 + len(r.text) + len(r.bytes)
+	if r.IsAggregate() {
+		size += packedOverhead * int(r.integer)
+	}
 	for i := range r.Items {
 		size += r.Items[i].Size()
 	}
@@ -165,7 +171,7 @@ func (r *Reply) Append(out []byte, v Version) []byte {
 	case r.kind == kindBoolean && v == 3:
 		return append(out, '#', "ft"[r.integer&1], '\r', '\n')
 	case (r.kind == kindDouble || r.kind == kindBigNumber) && v == 3:
-		return appendLine(append(out, r.Type(v)), r.text)
+		return appendLine(append(append(out, r.Type(v)), r.bytes...), r.text)
 	case r.Type(v) == ':':
 		return appendNumber(out, ':', r.integer)
 	case r.kind == kindVerbatim && v == 3:
@@ -174,24 +180,10 @@ func (r *Reply) Append(out []byte, v Version) []byte {
 	case r.Type(v) == '$':
 		out = appendNumber(out, '$', int64(len(r.text)+len(r.bytes)))
 		return append(append(append(out, r.text...), r.bytes...), "\r\n"...)
-	case r.kind == kindMap && v == 3:
-		out = appendNumber(out, '%', int64(len(r.Items)/2))
-	case r.kind == kindPairs && v == 3:
-		out = appendNumber(out, '*', int64(len(r.Items)/2))
-		for i := 0; i < len(r.Items); i += 2 {
-			out = r.Items[i].Append(appendNumber(out, '*', 2), v)
-			out = r.Items[i+1].Append(out, v)
-		}
-		return out
-	case r.kind == kindSet && v == 3:
-		out = appendNumber(out, '~', int64(len(r.Items)))
-	default:
-		out = appendNumber(out, '*', int64(len(r.Items)))
+	case (r.kind == kindMap || r.kind == kindPairs) && v == 3:
+		return r.appendItems(appendNumber(out, r.Type(v), r.itemCount()/2), v)
 	}
-	for i := range r.Items {
-		out = r.Items[i].Append(out, v)
-	}
-	return out
+	return r.appendItems(appendNumber(out, r.Type(v), r.itemCount()), v)
 }
 
 func appendNumber(out []byte, prefix byte, n int64) []byte {

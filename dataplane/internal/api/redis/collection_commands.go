@@ -1,0 +1,242 @@
+package redis
+
+import (
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/collection"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// This file has the commands that several types of collections have in common.
+
+const (
+	// maxMatchSteps limits the length of a scan's pattern times the length of all names.
+	maxMatchSteps = 32 << 20
+	// maxRepeats limits a reply of random elements that may repeat. Even a collection with one element has such a reply.
+	maxRepeats = 1 << 14
+)
+
+// parser parses a command for keys.
+type parser = func(invocation) (plan, error)
+
+// planLen returns the parser of HLEN, LLEN, SCARD or ZCARD.
+func planLen(t collection.Type) parser {
+	return func(r invocation) (plan, error) {
+		return r.on(t, reading, func(c *collection.Collection) resp.Reply { return resp.Int(c.Len()) }), nil
+	}
+}
+
+// planAll returns the parser of HGETALL, HKEYS, HVALS or SMEMBERS.
+func planAll(t collection.Type, parts columns, shape func(...resp.Reply) resp.Reply) parser {
+	return func(r invocation) (plan, error) {
+		return r.on(t, reading, func(c *collection.Collection) resp.Reply { return pack(c, whole(c).of(c), parts, shape) }), nil
+	}
+}
+
+// lookup returns a reply for the element at a position, or for a name that a collection lacks.
+type lookup struct {
+	found   func(c *collection.Collection, i int) resp.Reply
+	missing resp.Reply
+}
+
+var isMember = lookup{func(*collection.Collection, int) resp.Reply { return resp.Int(1) }, resp.Int(0)}
+
+// each returns a reply for each name. A name may repeat, so its replies share their bytes.
+func (l lookup) each(c *collection.Collection, names [][]byte) []resp.Reply {
+	items := make([]resp.Reply, len(names))
+	first := map[int]*resp.Reply{}
+	for n, name := range names {
+		switch i, ok := c.Find(name); {
+		case !ok:
+			items[n] = l.missing
+		case first[i] != nil:
+			items[n] = *first[i]
+		default:
+			items[n] = l.found(c, i)
+			first[i] = &items[n]
+		}
+	}
+	return items
+}
+
+// planOne returns the parser of a command for one name, such as HGET.
+func (l lookup) planOne(t collection.Type) parser {
+	return func(r invocation) (plan, error) {
+		return r.on(t, reading, func(c *collection.Collection) resp.Reply { return l.each(c, r.args[2:])[0] }), nil
+	}
+}
+
+// planMany returns the parser of a command for several names, such as HMGET.
+func (l lookup) planMany(t collection.Type) parser {
+	return func(r invocation) (plan, error) {
+		return r.on(t, reading, func(c *collection.Collection) resp.Reply { return resp.Array(l.each(c, r.args[2:])...) }), nil
+	}
+}
+
+// planRemove returns the parser of HDEL, SREM or ZREM.
+func planRemove(t collection.Type) parser {
+	return func(r invocation) (plan, error) {
+		return r.on(t, modifying, func(c *collection.Collection) resp.Reply {
+			var found []int
+			for _, name := range r.args[2:] {
+				if i, ok := c.Find(name); ok {
+					found = append(found, i)
+				}
+			}
+			return resp.Int(c.DeleteAt(found...))
+		}), nil
+	}
+}
+
+// planScan returns the parser of HSCAN, SSCAN or ZSCAN. It returns all matches at once, as Redis does for a small
+// collection.
+func planScan(t collection.Type, parts columns) parser {
+	return func(r invocation) (plan, error) {
+		if _, err := parseScan(r.name, r.args[1:3]); err != nil {
+			return plan{}, err
+		}
+		o, err := parseScan(r.name, r.args[1:])
+		parts := parts
+		if o.onlyNames {
+			parts = nameColumn
+		}
+		return r.on(t, reading, func(c *collection.Collection) resp.Reply {
+			if err != nil && c.Len() > 0 { // Redis checks the options only if there is a collection
+				return replyFor(err)
+			}
+			var found []int
+			steps := int64(0)
+			for i := range c.Len() {
+				steps += int64(len(o.pattern)) * int64(1+len(c.Name(i)))
+				if steps > maxMatchSteps {
+					return overLimit("the pattern is too long for a " + t.Noun() + " of this size; scan without MATCH").reply()
+				}
+				if matches(o.pattern, c.Name(i)) {
+					found = append(found, i)
+				}
+			}
+			return resp.Array(resp.Text("0"), pack(c, slices.Values(found), parts, resp.Array))
+		}), nil
+	}
+}
+
+// planRandom returns the parser of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER. The option adds a second column.
+func planRandom(t collection.Type, option string, second columns) parser {
+	return func(r invocation) (plan, error) {
+		if len(r.args) == 2 {
+			return r.on(t, reading, func(c *collection.Collection) resp.Reply {
+				if c.Len() == 0 {
+					return resp.Null
+				}
+				return copyOf(c.Name(rand.IntN(c.Len())))
+			}), nil
+		}
+		count, err := parseSigned(r.args[2])
+		parts := nameColumn
+		switch {
+		case len(r.args) > 3 && second == 0:
+			return plan{}, errSyntax
+		case err != nil:
+			return plan{}, err
+		case len(r.args) == 3:
+		case len(r.args) > 4 || !is(r.args[3], option):
+			return plan{}, errSyntax
+		case max(count, -count) > math.MaxInt64/2:
+			return plan{}, replyError("ERR value is out of range")
+		default:
+			parts |= second
+		}
+		if count < -maxRepeats {
+			return plan{}, overLimit(fmt.Sprintf("value is out of range: a negative count may ask for %d elements", maxRepeats))
+		}
+		p := r.on(t, reading, func(c *collection.Collection) resp.Reply {
+			if count < 0 {
+				return repeatRandomly(c, int(-count), parts)
+			}
+			return pack(c, slices.Values(sample(c, count)), parts, parts.shape())
+		})
+		p.growth += int(max(0, -count)) * 2 * resp.Null.Size()
+		return p, nil
+	}
+}
+
+// sample returns up to count different random positions.
+func sample(c *collection.Collection, count int64) []int {
+	return rand.Perm(c.Len())[:min(count, int64(c.Len()))]
+}
+
+// repeatRandomly returns count random elements. Equal ones share their bytes, because the job can reserve memory for
+// the reply only afterwards.
+func repeatRandomly(c *collection.Collection, count int, parts columns) resp.Reply {
+	var items []resp.Reply
+	known := map[int][]resp.Reply{}
+	for n := 0; n < count && c.Len() > 0; n++ {
+		i := rand.IntN(c.Len())
+		if known[i] == nil {
+			known[i] = []resp.Reply{copyOf(c.Name(i))}
+			if parts&valueColumn != 0 {
+				known[i] = append(known[i], copyOf(c.Value(i)))
+			} else if parts&scoreColumn != 0 {
+				known[i] = append(known[i], scoreReply(c.Score(i)))
+			}
+		}
+		items = append(items, known[i]...)
+	}
+	return parts.shape()(items...)
+}
+
+const errNoKeys replyError = "ERR numkeys should be greater than 0"
+
+// planMultiPop returns the parser of LMPOP or ZMPOP, which pop from the first of their keys that has elements.
+func planMultiPop(t collection.Type, leftWord, rightWord string, reply func(*collection.Collection, positions) resp.Reply) parser {
+	return func(r invocation) (plan, error) {
+		if n, ok := resp.ParseInt(r.args[1]); !ok || n < 1 {
+			return plan{}, errNoKeys
+		}
+		options := r.args[2+len(r.keys):]
+		if len(r.keys) == 0 || len(options) == 0 {
+			return plan{}, errSyntax
+		}
+		from, count, err := parseMultiPop(options, leftWord, rightWord)
+		return r.onCollections(modifying, func(values []*value) (resp.Reply, error) {
+			isEmpty := map[*value]bool{} // a key may repeat, and an empty collection may have much whitespace
+			for i, v := range values {
+				if isEmpty[v] {
+					continue
+				}
+				c, err := v.decode(t)
+				if err != nil {
+					return resp.Null, err
+				}
+				if c.Len() > 0 {
+					popped := outermost(c, from, count)
+					elements := reply(c, popped.of(c))
+					popped.deleteFrom(c)
+					return resp.Array(copyOf(r.args[2+i]), elements), r.store(v, c)
+				}
+				isEmpty[v] = true
+			}
+			return resp.NullArray, nil
+		}), err
+	}
+}
+
+func parseMultiPop(options [][]byte, leftWord, rightWord string) (from side, count int64, err error) {
+	if from, err = parseSide(options[0], leftWord, rightWord); err != nil || len(options) == 1 {
+		return from, 1, err
+	}
+	if len(options) < 3 || !is(options[1], "count") {
+		return from, 0, errSyntax
+	}
+	count, ok := resp.ParseInt(options[2])
+	switch {
+	case !ok || count < 1:
+		return from, 0, replyError("ERR count should be greater than 0")
+	case len(options) > 3:
+		return from, 0, errSyntax
+	}
+	return from, count, nil
+}

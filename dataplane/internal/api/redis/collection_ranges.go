@@ -1,0 +1,216 @@
+package redis
+
+import (
+	"bytes"
+	"cmp"
+	"iter"
+	"math"
+
+	"github.com/holdfast-io/holdfast/dataplane/collection"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// positions are positions of elements, in the order of a reply.
+type positions = iter.Seq[int]
+
+// side is an end of a list or a sorted set. The lowest scores are at the left.
+type side bool
+
+const left, right side = false, true
+
+// position returns the position of the element that is this many steps away from a side.
+func (s side) position(c *collection.Collection, steps int) int {
+	if s == right {
+		return c.Len() - 1 - steps
+	}
+	return steps
+}
+
+// parseSide parses one of two words for the sides.
+func parseSide(arg []byte, leftWord, rightWord string) (side, error) {
+	if !is(arg, leftWord) && !is(arg, rightWord) {
+		return left, errSyntax
+	}
+	return side(is(arg, rightWord)), nil
+}
+
+// interval has the elements that are at least start, and less than end, steps away from a side.
+type interval struct {
+	from       side
+	start, end int
+}
+
+func whole(c *collection.Collection) interval { return interval{end: c.Len()} }
+
+// outermost returns up to count elements at a side.
+func outermost(c *collection.Collection, from side, count int64) interval {
+	return interval{from: from, end: int(min(count, int64(c.Len())))}
+}
+
+// ranks returns the elements from one index up to and including another. A negative index counts from the other side.
+func ranks(c *collection.Collection, from side, first, last int64) interval {
+	n := int64(c.Len())
+	if first < 0 {
+		first = max(0, n+first)
+	}
+	if last < 0 {
+		last += n
+	}
+	last = min(last, n-1)
+	if first > last {
+		return interval{}
+	}
+	return interval{from, int(first), int(last + 1)}
+}
+
+func (in interval) len() int { return in.end - in.start }
+
+// of returns the positions, the nearest first.
+func (in interval) of(c *collection.Collection) positions {
+	return func(yield func(int) bool) {
+		for steps := in.start; steps < in.end; steps++ {
+			if !yield(in.from.position(c, steps)) {
+				return
+			}
+		}
+	}
+}
+
+// limit skips offset elements, and keeps up to count. A negative offset skips all, and a negative count keeps all.
+func (in interval) limit(offset, count int64) interval {
+	if offset < 0 || offset >= int64(in.len()) {
+		return interval{}
+	}
+	in.start += int(offset)
+	if 0 <= count && count < int64(in.len()) {
+		in.end = in.start + int(count)
+	}
+	return in
+}
+
+// fromLeft returns the same elements, counted from the left.
+func (in interval) fromLeft(c *collection.Collection) interval {
+	if in.from == left {
+		return in
+	}
+	return interval{left, c.Len() - in.end, c.Len() - in.start}
+}
+
+func (in interval) deleteFrom(c *collection.Collection) {
+	in = in.fromLeft(c)
+	c.Delete(in.start, in.end)
+}
+
+// keepIn deletes all other elements.
+func (in interval) keepIn(c *collection.Collection) {
+	in = in.fromLeft(c)
+	c.Delete(in.end, c.Len())
+	c.Delete(0, in.start)
+}
+
+func parseSpan(args [][]byte) (first, last int64, err error) {
+	if first, err = parseInt(args[0]); err == nil {
+		last, err = parseInt(args[1])
+	}
+	return first, last, err
+}
+
+const errNegativeCount replyError = "ERR value is out of range, must be positive"
+
+// parseCount parses a number that must not be negative.
+func parseCount(arg []byte, otherwise replyError) (int64, error) {
+	if n, ok := resp.ParseInt(arg); ok && n >= 0 {
+		return n, nil
+	}
+	return 0, otherwise
+}
+
+// parseSigned parses a number that can be negated.
+func parseSigned(arg []byte) (int64, error) {
+	n, err := parseInt(arg)
+	if n == math.MinInt64 {
+		return 0, replyError("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")
+	}
+	return n, err
+}
+
+// rangeKind says how a command selects members of a sorted set.
+type rangeKind uint8
+
+const (
+	byRank rangeKind = iota
+	byScore
+	byName
+)
+
+// selector finds a range in a sorted set.
+type selector func(*collection.Collection) interval
+
+// parse parses the two bounds of a range. The first is that at the side from which the command counts.
+func (k rangeKind) parse(args [][]byte, from side) (selector, error) {
+	if k == byRank {
+		first, last, err := parseSpan(args)
+		return func(c *collection.Collection) interval { return ranks(c, from, first, last) }, err
+	}
+	parseBound := parseScoreBound
+	if k == byName {
+		parseBound = parseNameBound
+	}
+	near, nearErr := parseBound(args[0])
+	far, farErr := parseBound(args[1])
+	return func(c *collection.Collection) interval { return between(c, from, near, far) }, cmp.Or(nearErr, farErr)
+}
+
+// bound is an end of a range.
+type bound struct {
+	compare     func(c *collection.Collection, i int) int // the result is negative if the element is below the bound
+	isExclusive bool
+}
+
+// admits reports whether an element is within a bound that limits the range at a side.
+func (b bound) admits(c *collection.Collection, i int, at side) bool {
+	order := b.compare(c, i)
+	if order == 0 {
+		return !b.isExclusive
+	}
+	return (order < 0) == (at == right)
+}
+
+// between returns the elements between two bounds. Names are in order only if all scores are equal. Otherwise the
+// result for names is that of Redis for a small sorted set.
+func between(c *collection.Collection, from side, near, far bound) interval {
+	n := c.Len()
+	if n == 0 || !near.admits(c, from.position(c, n-1), from) || !far.admits(c, from.position(c, 0), !from) {
+		return interval{}
+	}
+	start := 0
+	for !near.admits(c, from.position(c, start), from) {
+		start++
+	}
+	end := start
+	for end < n && far.admits(c, from.position(c, end), !from) {
+		end++
+	}
+	return interval{from, start, end}
+}
+
+func parseScoreBound(arg []byte) (bound, error) {
+	text, isExclusive := bytes.CutPrefix(arg, []byte("("))
+	score, ok := collection.ParseBound(text)
+	if !ok && len(text) > 0 { // as in Redis, an empty bound is 0
+		return bound{}, replyError("ERR min or max is not a float")
+	}
+	return bound{func(c *collection.Collection, i int) int { return cmp.Compare(c.Score(i), score) }, isExclusive}, nil
+}
+
+func parseNameBound(arg []byte) (bound, error) {
+	switch {
+	case is(arg, "-"):
+		return bound{compare: func(*collection.Collection, int) int { return 1 }}, nil
+	case is(arg, "+"):
+		return bound{compare: func(*collection.Collection, int) int { return -1 }}, nil
+	case len(arg) == 0 || (arg[0] != '(' && arg[0] != '['):
+		return bound{}, replyError("ERR min or max not valid string range item")
+	}
+	return bound{func(c *collection.Collection, i int) int { return bytes.Compare(c.Name(i), arg[1:]) }, arg[0] == '('}, nil
+}

@@ -1,0 +1,79 @@
+package resp
+
+import "encoding/binary"
+
+// packedOverhead is how many bytes longer a packed item can be in either version of the protocol.
+const packedOverhead = 16
+
+// Packer builds a reply with many items in one buffer. An element of Reply.Items takes 80 bytes, even for an empty
+// string. A packed reply has no Items: only Append, Encode and Size see its items.
+type Packer struct {
+	items []byte // as Encode writes them
+	count int
+}
+
+// AddBytes adds a copy of a bulk string.
+func (p *Packer) AddBytes(b []byte) { p.add(kindBulk, len(b), b) }
+
+// AddDouble adds a copy of the text of a floating-point number.
+func (p *Packer) AddDouble(text []byte) { p.add(kindDouble, len(text), text) }
+
+// AddInt adds an integer.
+func (p *Packer) AddInt(n int) { p.add(kindInteger, n, nil) }
+
+// BeginPair makes the next two items one array.
+func (p *Packer) BeginPair() {
+	p.add(kindArray, 2, nil)
+	p.count -= 2
+}
+
+func (p *Packer) add(k kind, n int, b []byte) {
+	p.items = append(binary.AppendUvarint(append(p.items, byte(k)), uint64(n)), b...)
+	p.count++
+}
+
+// As returns the reply. shape is Array, Set, Map or Pairs.
+func (p *Packer) As(shape func(...Reply) Reply) Reply {
+	r := shape()
+	r.bytes = p.items
+	r.integer = int64(p.count)
+	return r
+}
+
+// IsAggregate reports whether the reply is an array, a set or a map.
+func (r *Reply) IsAggregate() bool { return kindArray <= r.kind && r.kind <= kindMap }
+
+// itemCount returns the number of an aggregate's items. All or none are packed.
+func (r *Reply) itemCount() int64 { return int64(len(r.Items)) + r.integer }
+
+// appendItems appends the items of an aggregate.
+func (r *Reply) appendItems(out []byte, v Version) []byte {
+	packed := r.bytes
+	for i := range r.itemCount() {
+		if r.kind == kindPairs && v == 3 && i%2 == 0 {
+			out = appendNumber(out, '*', 2)
+		}
+		if len(r.Items) > 0 {
+			out = r.Items[i].Append(out, v)
+		} else {
+			out, packed = appendPacked(out, packed, v)
+		}
+	}
+	return out
+}
+
+// appendPacked appends the first of some packed items, and returns the others.
+func appendPacked(out, packed []byte, v Version) (longer, rest []byte) {
+	n, size := binary.Uvarint(packed[1:])
+	rest = packed[1+size:]
+	switch k := kind(packed[0]); k {
+	case kindInteger:
+		return appendNumber(out, ':', int64(n)), rest
+	case kindArray:
+		out, rest = appendPacked(appendNumber(out, '*', 2), rest, v)
+		return appendPacked(out, rest, v)
+	default:
+		item := Reply{kind: k, bytes: rest[:n]}
+		return item.Append(out, v), rest[n:]
+	}
+}

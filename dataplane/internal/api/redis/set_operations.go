@@ -1,0 +1,305 @@
+package redis
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/collection"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// setOperation combines sets, or sorted sets. Its time is linear in the size of its operands.
+type setOperation uint8
+
+const (
+	union setOperation = iota
+	intersection
+	difference
+)
+
+// operand is a set or a sorted set, with a factor for its scores.
+type operand struct {
+	*collection.Collection
+	weight float64
+}
+
+// weighted returns a score times the weight. The conversion prevents a fused multiply-add, which rounds differently.
+func (o operand) weighted(i int) float64 { return float64(o.Score(i) * o.weight) }
+
+// decodeOperands decodes each key once. A key that repeats costs time again, so it counts again toward the limit.
+func decodeOperands(values []*value, types ...collection.Type) ([]operand, error) {
+	operands := make([]operand, len(values))
+	decoded := map[*value]*collection.Collection{}
+	work := 0
+	for i, v := range values {
+		if decoded[v] == nil {
+			c, err := v.decode(types...)
+			if err != nil {
+				return nil, err
+			}
+			decoded[v] = c
+		}
+		if work += len(v.data); work > maxTransactionWork {
+			return nil, errTooLarge
+		}
+		operands[i] = operand{decoded[v], 1}
+	}
+	return operands, nil
+}
+
+// aggregate joins the score that a member has so far with its next one.
+type aggregate func(total, next float64) float64
+
+// These are the aggregates of Redis. As there, infinity minus infinity is 0, and MIN and MAX ignore a NaN.
+func sumOfScores(total, next float64) float64 { return zeroIfNaN(total + next) }
+
+func leastScore(total, next float64) float64 {
+	if next < total {
+		return next
+	}
+	return total
+}
+
+func greatestScore(total, next float64) float64 { return -leastScore(-total, -next) }
+
+func zeroIfNaN(score float64) float64 {
+	if math.IsNaN(score) {
+		return 0
+	}
+	return score
+}
+
+// apply returns the result as a collection of a type. It may reorder the operands.
+func (op setOperation) apply(t collection.Type, operands []operand, join aggregate) *collection.Collection {
+	result := collection.New(t)
+	if op != difference { // Redis adds the scores in this order, which decides the rounding
+		slices.SortStableFunc(operands, func(a, b operand) int { return cmp.Compare(a.Len(), b.Len()) })
+	}
+	switch op {
+	case union:
+		unite(result, operands, join)
+	case intersection:
+		intersect(result, operands[0], operands[1:], join)
+	case difference:
+		subtract(result, operands[0], operands[1:])
+	}
+	return result
+}
+
+// addMember adds a member to a set, or sets its score in a sorted set.
+func addMember(c *collection.Collection, member []byte, score float64) {
+	if c.Type() == collection.Set {
+		c.Add(member)
+	} else {
+		c.SetScore(member, score)
+	}
+}
+
+func unite(result *collection.Collection, operands []operand, join aggregate) {
+	for _, o := range operands {
+		for i := range o.Len() {
+			score := zeroIfNaN(o.weighted(i))
+			if at, ok := result.Find(o.Name(i)); ok {
+				score = join(result.Score(at), score)
+			}
+			addMember(result, o.Name(i), score)
+		}
+	}
+}
+
+func intersect(result *collection.Collection, smallest operand, others []operand, join aggregate) {
+members:
+	for i := range smallest.Len() {
+		score := zeroIfNaN(smallest.weighted(i))
+		for _, o := range others {
+			at, ok := o.Find(smallest.Name(i))
+			if !ok {
+				continue members
+			}
+			score = join(score, o.weighted(at))
+		}
+		addMember(result, smallest.Name(i), score)
+	}
+}
+
+func subtract(result *collection.Collection, first operand, others []operand) {
+	isRemoved := make([]bool, first.Len())
+	for _, o := range others {
+		for i := range o.Len() {
+			if at, ok := first.Find(o.Name(i)); ok {
+				isRemoved[at] = true
+			}
+		}
+	}
+	for i := range first.Len() {
+		if !isRemoved[i] {
+			addMember(result, first.Name(i), first.Score(i))
+		}
+	}
+}
+
+// onSets returns the result for values that must be sets.
+func (op setOperation) onSets(values []*value) (*collection.Collection, error) {
+	operands, err := decodeOperands(values, collection.Set)
+	if err != nil {
+		return nil, err
+	}
+	return op.apply(collection.Set, operands, sumOfScores), nil
+}
+
+// planSets parses SUNION, SINTER and SDIFF.
+func (op setOperation) planSets(r invocation) (plan, error) {
+	return r.onCollections(reading, func(v []*value) (resp.Reply, error) {
+		result, err := op.onSets(v)
+		if err != nil {
+			return resp.Null, err
+		}
+		return pack(result, whole(result).of(result), nameColumn, resp.Set), nil
+	}).combining(), nil
+}
+
+// planSetsStore parses SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
+func (op setOperation) planSetsStore(r invocation) (plan, error) {
+	return r.onCollections(storing(0), func(v []*value) (resp.Reply, error) {
+		result, err := op.onSets(v[1:])
+		if err != nil {
+			return resp.Null, err
+		}
+		return r.storeResult(v[0], result)
+	}).combining(), nil
+}
+
+func planSInterCard(r invocation) (plan, error) {
+	if n, ok := resp.ParseInt(r.args[1]); !ok || n < 1 {
+		return plan{}, errNoKeys
+	}
+	if len(r.keys) == 0 {
+		return plan{}, errTooFewKeys
+	}
+	limit, err := parseCardinalityLimit(r.args[2+len(r.keys):])
+	return r.onCollections(reading, func(v []*value) (resp.Reply, error) {
+		result, err := intersection.onSets(v)
+		if err != nil {
+			return resp.Null, err
+		}
+		return resp.Int(min(int64(result.Len()), limit)), nil
+	}).combining(), err
+}
+
+// parseCardinalityLimit parses the options of SINTERCARD and ZINTERCARD.
+func parseCardinalityLimit(options [][]byte) (limit int64, err error) {
+	for option := range slices.Chunk(options, 2) {
+		if len(option) == 1 || !is(option[0], "limit") {
+			return 0, errSyntax
+		}
+		if limit, err = parseCount(option[1], "ERR LIMIT can't be negative"); err != nil {
+			return 0, err
+		}
+	}
+	return cmp.Or(limit, math.MaxInt64), nil
+}
+
+// optionsAfterKeys checks the number of keys at a position of ZUNION or a relative, and returns what follows the keys.
+func (r invocation) optionsAfterKeys(countAt int) ([][]byte, error) {
+	count, err := parseInt(r.args[countAt])
+	switch {
+	case err != nil:
+		return nil, err
+	case count < 1:
+		return nil, replyError("ERR at least 1 input key is needed for '" + r.name + "' command")
+	case len(r.keys) == 0:
+		return nil, errSyntax
+	}
+	return r.args[countAt+1+int(count):], nil
+}
+
+// scoreOptions are the options of ZUNION and its relatives.
+type scoreOptions struct {
+	weights []float64 // nil means 1 for each key
+	join    aggregate
+	parts   columns
+	err     error // Redis reports a wrong type before a wrong option
+}
+
+var aggregates = map[string]aggregate{"sum": sumOfScores, "min": leastScore, "max": greatestScore}
+
+func (op setOperation) parseOptions(options [][]byte, keys int, allowsScores bool) scoreOptions {
+	o := scoreOptions{join: sumOfScores, parts: nameColumn}
+	for len(options) > 0 {
+		switch word := options[0]; {
+		case op != difference && is(word, "weights") && len(options) > keys:
+			o.weights = make([]float64, keys)
+			for i := range o.weights {
+				weight, ok := collection.ParseScore(options[1+i])
+				if !ok {
+					return scoreOptions{err: replyError("ERR weight value is not a float")}
+				}
+				o.weights[i] = weight
+			}
+			options = options[1+keys:]
+		case op != difference && is(word, "aggregate") && len(options) > 1:
+			if o.join = aggregates[string(appendLower(nil, options[1]))]; o.join == nil {
+				return scoreOptions{err: errSyntax}
+			}
+			options = options[2:]
+		case allowsScores && is(word, "withscores"):
+			o.parts |= scoreColumn
+			options = options[1:]
+		default:
+			return scoreOptions{err: errSyntax}
+		}
+	}
+	return o
+}
+
+// onSortedSets returns the result for values that must be sorted sets or sets. The result is not sorted yet.
+func (op setOperation) onSortedSets(values []*value, o scoreOptions) (*collection.Collection, error) {
+	operands, err := decodeOperands(values, collection.SortedSet, collection.Set)
+	if err = cmp.Or(err, o.err); err != nil {
+		return nil, err
+	}
+	for i, weight := range o.weights {
+		operands[i].weight = weight
+	}
+	return op.apply(collection.SortedSet, operands, o.join), nil
+}
+
+// planSortedSets parses ZUNION, ZINTER and ZDIFF.
+func (op setOperation) planSortedSets(r invocation) (plan, error) {
+	options, err := r.optionsAfterKeys(1)
+	o := op.parseOptions(options, len(r.keys), true)
+	return r.onCollections(reading, func(v []*value) (resp.Reply, error) {
+		result, err := op.onSortedSets(v, o)
+		if err != nil {
+			return resp.Null, err
+		}
+		result.Sort()
+		return pack(result, whole(result).of(result), o.parts, o.parts.shape()), nil
+	}).combining(), err
+}
+
+// planSortedSetsStore parses ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
+func (op setOperation) planSortedSetsStore(r invocation) (plan, error) {
+	options, err := r.optionsAfterKeys(2)
+	o := op.parseOptions(options, len(r.keys)-1, false)
+	return r.onCollections(storing(0), func(v []*value) (resp.Reply, error) {
+		result, err := op.onSortedSets(v[1:], o)
+		if err != nil {
+			return resp.Null, err
+		}
+		return r.storeResult(v[0], result)
+	}).combining(), err
+}
+
+func planZInterCard(r invocation) (plan, error) {
+	options, err := r.optionsAfterKeys(1)
+	limit, limitErr := parseCardinalityLimit(options)
+	return r.onCollections(reading, func(v []*value) (resp.Reply, error) {
+		result, err := intersection.onSortedSets(v, scoreOptions{join: sumOfScores, err: limitErr})
+		if err != nil {
+			return resp.Null, err
+		}
+		return resp.Int(min(int64(result.Len()), limit)), nil
+	}).combining(), err
+}

@@ -1,0 +1,87 @@
+package redis
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/collection"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+func setCommands() []*command {
+	const t = collection.Set
+	return []*command{
+		forKeys("scard", 2, reads, oneKey, planLen(t), "Returns the number of members."),
+		forKeys("sismember", 3, reads, oneKey, isMember.planOne(t), "Returns whether a set has a member."),
+		forKeys("smismember", -3, reads, oneKey, isMember.planMany(t), "Returns whether a set has each of some members."),
+		forKeys("smembers", 2, reads, oneKey, planAll(t, nameColumn, resp.Set), "Returns all members."),
+		forKeys("sscan", -3, reads, oneKey, planScan(t, nameColumn), "Returns the members that match a pattern, in one page."),
+		forKeys("srandmember", -2, reads, oneKey, planRandom(t, "", 0), "Returns random members."),
+		forKeys("sadd", -3, writes|acquires, oneKey, planSAdd, "Adds members."),
+		forKeys("srem", -3, writes|releases, oneKey, planRemove(t), "Removes members."),
+		forKeys("spop", -2, writes|locking, oneKey, planSPop, "Removes and returns random members."),
+		forKeys("smove", 4, writes|locking, twoKeys, planSMove, "Moves a member from one set to another."),
+		forKeys("sunion", -2, reads, onlyKeys, union.planSets, "Returns the members of any of some sets."),
+		forKeys("sinter", -2, reads, onlyKeys, intersection.planSets, "Returns the members that all sets have."),
+		forKeys("sdiff", -2, reads, onlyKeys, difference.planSets, "Returns the members that only the first set has."),
+		forKeys("sintercard", -3, reads, numberedKeys, planSInterCard, "Counts the members that all sets have."),
+		forKeys("sunionstore", -3, writes|releases, onlyKeys, union.planSetsStore, "Stores the members of any of some sets."),
+		forKeys("sinterstore", -3, writes|releases, onlyKeys, intersection.planSetsStore, "Stores the members that all sets have."),
+		forKeys("sdiffstore", -3, writes|releases, onlyKeys, difference.planSetsStore, "Stores the members that only the first set has."),
+	}
+}
+
+func planSAdd(r invocation) (plan, error) {
+	return r.on(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
+		before := s.Len()
+		for _, member := range r.args[2:] {
+			s.Add(member)
+		}
+		return resp.Int(s.Len() - before)
+	}), nil
+}
+
+func planSPop(r invocation) (plan, error) {
+	if len(r.args) > 3 {
+		return plan{}, errSyntax
+	}
+	if len(r.args) == 2 {
+		return r.on(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
+			if s.Len() == 0 {
+				return resp.Null
+			}
+			i := rand.IntN(s.Len())
+			reply := copyOf(s.Name(i))
+			s.DeleteAt(i)
+			return reply
+		}), nil
+	}
+	count, err := parseCount(r.args[2], errNegativeCount)
+	return r.on(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
+		popped := sample(s, count)
+		reply := pack(s, slices.Values(popped), nameColumn, resp.Set)
+		s.DeleteAt(popped...)
+		return reply
+	}), err
+}
+
+func planSMove(r invocation) (plan, error) {
+	return r.onCollections(modifying, func(v []*value) (resp.Reply, error) {
+		source, err := v[0].decode(collection.Set)
+		if err != nil || source.Len() == 0 {
+			return resp.Int(0), err
+		}
+		target, err := v[1].decode(collection.Set)
+		i, isFound := source.Find(r.args[3])
+		if err != nil || !isFound || v[0] == v[1] {
+			return resp.Bool(isFound), err
+		}
+		source.DeleteAt(i)
+		target.Add(r.args[3])
+		if target.IsChanged() {
+			err = r.store(v[1], target)
+		}
+		return resp.Int(1), cmp.Or(err, r.store(v[0], source)) // a limit aborts the whole job
+	}), nil
+}
