@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
@@ -55,7 +56,10 @@ func (c *bundleCreateCommand) Run(t *terminal) error {
 		return usageError(err)
 	}
 	if notKnown != nil {
-		fmt.Fprintf(t.out, "Created the new cluster %s in %s. Commands on this computer now use it.\n", c.Name, dir)
+		fmt.Fprintf(t.out, "Created the new cluster %s in %s.\n", c.Name, dir)
+		if len(t.clusterNames()) > 1 {
+			fmt.Fprintln(t.out, "This user has several clusters, so commands now need --cluster or HOLDFAST_CLUSTER.")
+		}
 		if c.CAKey == "" {
 			fmt.Fprintf(t.out, "Back that directory up, and keep it off the servers: whoever has its %s can add nodes.\n", certs.CAKeyFile)
 		}
@@ -207,32 +211,48 @@ func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bu
 	return c.showCluster(ctx, t, config.CoordinatorURLs(), own.servers)
 }
 
-// showCluster prints the coordinators that the cluster waits for, or else its status. So the last machine's
-// command shows whether the cluster works.
+// showCluster prints what the cluster waits for, or else its status. So the last machine's command shows
+// whether the cluster works.
 func (c *bundleInstallCommand) showCluster(ctx context.Context, t *terminal, coordinators, servers []string) error {
-	var missing []string
-	for _, coordinator := range coordinators {
-		attempt, cancel := context.WithTimeout(ctx, readyRequestTimeout)
-		if getJSON(attempt, coordinator+serverStates["startup"].path, nil) != nil {
-			missing = append(missing, coordinator)
-		}
-		cancel()
-	}
-	if len(missing) > 0 {
-		_, err := fmt.Fprintf(t.out, "No coordinator responds yet at %s. A new cluster starts when all its coordinators run.\n", strings.Join(missing, ", "))
-		return err
-	}
 	waiting, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	for {
+		if obstacle := findObstacle(ctx, coordinators); obstacle != "" {
+			_, err := fmt.Fprintln(t.out, obstacle)
+			return err
+		}
 		s, err := serverFlags{Server: servers, Timeout: readyRequestTimeout}.getStatus(ctx)
-		isSettled := err == nil && (!s.IsDegraded() || s.Cluster.BootstrapBlocked != "")
-		if !isSettled && wait.Sleep(waiting, pollInterval) {
+		if (err != nil || s.IsDegraded()) && wait.Sleep(waiting, pollInterval) {
 			continue
 		}
-		if err == nil {
-			printStatus(t.out, s)
+		if err != nil {
+			return fmt.Errorf("%w\nThe servers have started, but have not joined a cluster. Check that firewalls allow the ports 7071 and 7081, and run: %s", err, showLog)
 		}
-		return err
+		printStatus(t.out, s)
+		return nil
 	}
+}
+
+// findObstacle returns what an operator must do before the coordinators can bootstrap a cluster, or "".
+func findObstacle(ctx context.Context, coordinators []string) string {
+	var missing []string
+	obstacle := ""
+	for _, coordinator := range coordinators {
+		var seen mapjson.Cluster
+		attempt, cancel := context.WithTimeout(ctx, readyRequestTimeout)
+		err := getJSON(attempt, coordinator+"/v1/cluster", &seen)
+		cancel()
+		switch {
+		case seen.ID != "":
+			return ""
+		case seen.BootstrapBlocked != "":
+			obstacle = "No cluster was created: " + seen.BootstrapBlocked
+		case err != nil && !errors.As(err, new(*problem)):
+			missing = append(missing, "  "+err.Error())
+		}
+	}
+	if obstacle == "" && len(missing) > 0 {
+		return "A new cluster starts when all its coordinators run. Install the bundles of their machines:\n" + strings.Join(missing, "\n")
+	}
+	return obstacle
 }

@@ -21,7 +21,7 @@ All flags of Holdfast's servers. The code generates this page: ` + "`go test ./c
 ## Where a value comes from
 
 1. The flag on the command line.
-2. The environment variable, unless it is empty. Blanks and one pair of quotes around its value are ignored.
+2. The environment variable.
 3. The YAML file that ` + "`--config` or `HOLDFAST_CONFIG`" + ` names. ` + "`holdfast dev`" + ` reads a file only with ` + "`--config`" + `.
 4. The default.
 
@@ -34,6 +34,31 @@ node:
 coordinator:
   initial-cluster: {c1: 10.0.0.1:7081, c2: 10.0.0.2:7081, c3: 10.0.0.3:7081}
 ` + "```" + `
+
+Docker's ` + "`--env-file`" + ` and systemd's ` + "`EnvironmentFile`" + ` are not read by a shell. Holdfast treats the variables of its flags like this:
+
+| value | meaning |
+|---|---|
+| with blanks or a carriage return around it, or in one pair of quotes | the value without them; also for ` + "`HOLDFAST_TOKEN`" + ` and ` + "`AWS_*`" + ` |
+| empty | not set: the configuration file or the default applies |
+| with ` + "`# comment`" + ` after it, a misplaced quote, or an unexpanded ` + "`$NAME`" + `, ` + "`${NAME}`" + ` or ` + "`$(NAME)`" + ` | an error that names the variable. If you mean the text, pass it as a flag |
+
+No flag reads the variables that Kubernetes sets for services, such as ` + "`HOLDFAST_PORT`" + `.
+
+## Which cluster a command uses
+
+The first row that applies decides. ` + "`XDG_CONFIG_HOME`" + ` replaces ` + "`~/.config`" + `.
+
+| a command has | servers and certificates |
+|---|---|
+| ` + "`--cluster NAME`" + ` or ` + "`HOLDFAST_CLUSTER`" + ` | those of ` + "`~/.config/holdfast/NAME`" + `. ` + "`--server`" + ` and ` + "`--certs-dir`" + ` override them; their variables override only the variable |
+| ` + "`--certs-dir`" + ` or its variable | that directory, and ` + "`--server`" + ` or 127.0.0.1:7070 |
+| ` + "`--server`" + ` or its variable | those servers, with the certificates of the cluster that has their hosts |
+| a user with clusters | the only one. With several, the command asks for ` + "`--cluster`" + ` |
+| a machine with servers | those in ` + "`/etc/holdfast/holdfast.yaml`" + `, and the node's certificate. It needs root, and can only view: other commands need a token |
+| none of these | 127.0.0.1:7070, where ` + "`holdfast dev`" + ` listens |
+
+While ` + "`holdfast dev`" + ` runs beside a cluster, a command without flags asks which one you mean.
 
 ## How to write values
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -72,7 +73,7 @@ func sourceOf(parsed *kong.Context, flag *kong.Flag) source {
 	return fromDefault
 }
 
-// applyTarget chooses the cluster of a client command, and sets the command's --server. docs/operate/install.md
+// applyTarget chooses the cluster of a client command, and sets the command's --server. docs/reference/configuration.md
 // has the rules. A cluster that the user has not named gets a request only if the command can mean no other.
 func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f credentialFlags) (chosen target, err error) {
 	flags := map[string]*kong.Flag{}
@@ -247,8 +248,15 @@ func targetOfConfig(config bundle.Config) target {
 	add := func(s *bundle.ServerConfig, role certs.Role, port string) {
 		if len(own.servers) == 0 && s.CertsDir != "" {
 			own.identity = certs.Config{Dir: s.CertsDir, Cluster: s.ClusterName, Role: role, Name: s.ID}
+			if s.ClusterName == "" { // the server gets this flag elsewhere, so commands use only its ca.crt
+				own.identity = certs.Config{Dir: s.CertsDir, Role: certs.Client}
+			}
 		}
-		own.servers = append(own.servers, cmp.Or(s.AdvertiseHTTPAddr, s.HTTPAddr, "127.0.0.1:"+port))
+		address := cmp.Or(s.AdvertiseHTTPAddr, s.HTTPAddr, ":"+port)
+		if host, port, err := net.SplitHostPort(address); err == nil && isUnspecified(host) {
+			address = net.JoinHostPort("127.0.0.1", port)
+		}
+		own.servers = append(own.servers, address)
 	}
 	if config.Node != nil {
 		add(config.Node, certs.Node, bundle.NodePort)
@@ -263,11 +271,16 @@ func targetOfConfig(config bundle.Config) target {
 	return own
 }
 
-// explain adds the hint to an error of a connection attempt.
+// explain adds what the user needs to an error that comes from the choice of the target.
 func (c target) explain(err error) error {
 	var dial *net.OpError
-	if c.hint != "" && errors.As(err, &dial) && dial.Op == "dial" {
+	var response *problem
+	isDenied := errors.Is(err, client.ErrPermissionDenied) || (errors.As(err, &response) && response.Status == http.StatusForbidden)
+	switch {
+	case c.hint != "" && errors.As(err, &dial) && dial.Op == "dial":
 		return fmt.Errorf("%w\n%s", err, c.hint)
+	case isDenied && c.identity.Cluster != "": // only the identity of a server names its cluster
+		return fmt.Errorf("%w\n%s", err, "On a server, this command needs a token that allows it, in --token-file. Or run it on the administrator's computer.")
 	}
 	return err
 }

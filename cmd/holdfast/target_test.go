@@ -100,6 +100,10 @@ func TestTargetOfClientCommands(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(example.root, "etc", "node")); err != nil {
 		t.Fatal(err)
 	}
+	handmade := one.asMachine(t, "shop-n1.tar")
+	if err := os.WriteFile(filepath.Join(handmade.root, "etc", bundle.ConfigFile), []byte("node: {http-addr: '0.0.0.0:80', coordinators: 'a:1'}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	withDev := func(c computer) computer { return computer{c.root, true} }
 	for i, c := range []struct {
 		computer   computer
@@ -129,6 +133,7 @@ func TestTargetOfClientCommands(t *testing.T) {
 		{numbered, "status --server 10.0.0.1:7080", "[10.0.0.1:7080] certs=etc/node."},
 		{withDev(numbered), "status", "name one with --server"},
 		{withDev(named), "status", "[a:7070 a:7080] certs=etc/node."}, // the node listens on all interfaces
+		{handmade, "status", "[127.0.0.1:80] certs=."},
 		{example, "status", "[127.0.0.1:7070] certs=."},
 	} {
 		if got := c.computer.targetOf(t, c.args); !strings.Contains(got, c.want) {

@@ -134,7 +134,7 @@ func checkCommandsOnServer(t *testing.T, m machine) {
 // checkRenewal checks that running servers take new certificates.
 func (s site) checkRenewal(t *testing.T, m machine) {
 	t.Helper()
-	create, install, _ := strings.Cut(strings.TrimSpace(documented(t, "install.md", "holdfast bundle create shop --renew")), "\n")
+	create, install, _ := strings.Cut(strings.TrimSpace(documented(t, "security.md", "holdfast bundle create shop --renew")), "\n")
 	run(t, s.admin.shell(create+"\nholdfast bundle install --renew renewed/shop-admin.tar"))
 	s.copy(t, "renewed/shop-n1.tar shop-n2.tar", m)
 	m.wantError(t, "holdfast bundle install shop-n2.tar", "does not have that address")

@@ -205,7 +205,7 @@ func (c *creation) addMachine(node Server) error {
 // addAdmin adds the administrator's bundle to a request for the whole cluster. The computer that creates a
 // cluster gets the bundle's files at once.
 func (c *creation) addAdmin() error {
-	renewsAll := c.Renew && len(c.Hosts) == 0
+	renewsAll := c.Renew && (len(c.Hosts) == 0 || c.cluster.Kubernetes != nil)
 	if !c.isNew && !renewsAll {
 		return nil
 	}
