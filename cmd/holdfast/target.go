@@ -274,13 +274,20 @@ func targetOfConfig(config bundle.Config) target {
 // explain adds what the user needs to an error that comes from the choice of the target.
 func (c target) explain(err error) error {
 	var dial *net.OpError
-	var response *problem
-	isDenied := errors.Is(err, client.ErrPermissionDenied) || (errors.As(err, &response) && response.Status == http.StatusForbidden)
+	response := &problem{}
+	errors.As(err, &response)
+	isServer := c.identity.Cluster != "" // only the identity of a server names its cluster
+	hint := ""
 	switch {
-	case c.hint != "" && errors.As(err, &dial) && dial.Op == "dial":
-		return fmt.Errorf("%w\n%s", err, c.hint)
-	case isDenied && c.identity.Cluster != "": // only the identity of a server names its cluster
-		return fmt.Errorf("%w\n%s", err, "On a server, this command needs a token that allows it, in --token-file. Or run it on the administrator's computer.")
+	case errors.As(err, &dial) && dial.Op == "dial":
+		hint = c.hint
+	case isServer && (response.Status == http.StatusForbidden || errors.Is(err, client.ErrPermissionDenied)):
+		hint = "On a server, this command needs a token that allows it, in --token-file. Or run it on the administrator's computer."
+	case isServer && response.Status == http.StatusServiceUnavailable:
+		hint = "The log says what this machine's servers wait for: " + showLog
 	}
-	return err
+	if hint == "" {
+		return err
+	}
+	return fmt.Errorf("%w\n%s", err, hint)
 }

@@ -39,6 +39,7 @@ func TestInstallationWithSystemd(t *testing.T) {
 	checkUpgrade(t, deb, "apt install -y --reinstall ./*.deb")
 	checkUpgrade(t, rpm, "rpm --reinstall --nodeps ./*.rpm")
 	site.reinstallWithArchive(t, machines[2])
+	site.checkSingleMachine(t)
 
 	checkRemoval(t, rpm, "rpm --erase holdfast", "node")
 	checkRemoval(t, deb, "apt purge -y holdfast", "node", "coordinator")
@@ -182,6 +183,20 @@ func (s site) reinstallWithArchive(t *testing.T, m machine) {
 	succeeds(t, func() *exec.Cmd { return s.admin.shell("holdfast coordinators add c3 10.0.0.3:7081") })
 	m.await(t, clusterID, before)
 	run(t, s.admin.shell("holdfast wait-ready"))
+}
+
+// checkSingleMachine checks that a bundle does not permit a single coordinator to bootstrap. The machine has a host name.
+func (s site) checkSingleMachine(t *testing.T) {
+	t.Helper()
+	m := s.admin // it has the package
+	const otherUser = "export XDG_CONFIG_HOME=/root/other\n"
+	output := run(t, m.shell(otherUser+"echo 127.0.1.1 solo.example >>/etc/hosts; holdfast bundle create solo solo.example; holdfast bundle install solo-n1.tar"))
+	m.wantError(t, otherUser+"holdfast wait-ready --timeout 5s", "is not in sync")
+	_, bootstrap, found := strings.Cut(output, "run once on its machine: ")
+	if !found {
+		t.Fatalf("got %s, want the command that permits the bootstrap", output)
+	}
+	run(t, m.shell(otherUser+bootstrap+"; holdfast wait-ready"))
 }
 
 // checkRestrictions checks that the servers are confined, and that they survive a reload.

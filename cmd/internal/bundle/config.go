@@ -13,7 +13,7 @@ import (
 const (
 	MachineDir = "/etc/holdfast"
 	ConfigFile = "holdfast.yaml" // the file is in MachineDir
-	dataDir    = "/var/lib/holdfast"
+	DataDir    = "/var/lib/holdfast"
 )
 
 // Config has the flags in a machine's ConfigFile that say who its servers are. The file may have other flags too.
@@ -84,7 +84,7 @@ func (c *Cluster) configOf(node Server) Config {
 func (c *Cluster) serverConfig(role string, s Server, httpPort, peerPort string) *ServerConfig {
 	host := listenHost(s)
 	config := &ServerConfig{
-		ID: s.ID, ClusterName: c.Name, CertsDir: path.Join(MachineDir, role), DataDir: path.Join(dataDir, role),
+		ID: s.ID, ClusterName: c.Name, CertsDir: path.Join(MachineDir, role), DataDir: path.Join(DataDir, role),
 		HTTPAddr: net.JoinHostPort(host, httpPort), PeerAddr: net.JoinHostPort(host, peerPort), Other: map[string]any{},
 	}
 	if host != s.Host {
