@@ -77,7 +77,7 @@ func (s *Server) clusterMyID(m *partition.Map) resp.Reply {
 func (c *conn) clusterInfo([][]byte) resp.Reply {
 	var t slotTable
 	state := "fail"
-	slots := 0
+	var slots, unreachable, withoutPrimary int
 	epoch := uint64(0)
 	call := c.newCall()
 	if m, failure := call.Map(); failure == nil {
@@ -85,13 +85,21 @@ func (c *conn) clusterInfo([][]byte) resp.Reply {
 		state = "ok"
 		slots = partition.Slots
 		epoch = m.Version
+		for i := range m.Partitions {
+			if primary := m.Partitions[i].Primary; primary == "" {
+				withoutPrimary += slots / len(m.Partitions)
+			} else if c.server.backend.NodeState(primary) != "live" {
+				unreachable += slots / len(m.Partitions)
+			}
+		}
 	}
 	if c.server.backend.Isolated() != nil {
 		state = "fail"
 	}
 	known := len(t.endpoints)
 	size := len(slices.DeleteFunc(t.endpoints, func(e *endpoint) bool { return len(e.ranges) == 0 }))
-	return resp.Verbatim(fields("cluster_state", state, "cluster_slots_assigned", slots, "cluster_slots_ok", slots, "cluster_slots_pfail", 0, "cluster_slots_fail", 0,
+	return resp.Verbatim(fields("cluster_state", state, "cluster_slots_assigned", slots, "cluster_slots_ok", slots-unreachable-withoutPrimary,
+		"cluster_slots_pfail", unreachable, "cluster_slots_fail", withoutPrimary,
 		"cluster_known_nodes", known, "cluster_size", size, "cluster_current_epoch", epoch, "cluster_my_epoch", epoch))
 }
 

@@ -184,3 +184,12 @@ func TestManyKeys(t *testing.T) {
 		n.dial(PlainPort).run("FLUSHALL -> -OUTCOMEUNKNOWN ...\n FLUSHALL -> -OOM ...")
 	})
 }
+
+func TestClusterInfoCountsFailedSlots(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.partitionMap.Store(fakeMap(2, "n1", "", "n2", "n2"))
+		n.down.Store("n2", true)
+		n.dial(PlainPort).run(`CLUSTER INFO -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:4096\r\ncluster_slots_pfail:8192\r\ncluster_slots_fail:4096\r\n...`)
+	})
+}
