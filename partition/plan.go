@@ -11,6 +11,9 @@ import (
 type PlanOptions struct {
 	// IsLive reports whether a node is live. Other nodes get no replicas.
 	IsLive func(NodeID) bool
+	// IsLost reports whether an active node has been down for too long. Only a partition that rejects writes gets
+	// a copy in place of its replica there.
+	IsLost func(NodeID) bool
 	// IsFull reports whether a node's disk is full. Such a node gets no replicas, and its
 	// primary roles go to other nodes.
 	IsFull func(NodeID) bool
@@ -50,7 +53,7 @@ type PlanOptions struct {
 // The moves are in the order in which they should start:
 //
 //  1. transfers of the primary role away from full and unreachable nodes
-//  2. missing replicas
+//  2. missing replicas, first those that end the rejection of writes
 //  3. replicas of nodes that are short of disk space, or that need the space for another replica
 //  4. replicas that must leave their node
 //  5. replicas that balance the load
@@ -83,6 +86,7 @@ func Explain(m *Map, o PlanOptions) Explanation {
 	}
 	p := newPlan(m, o)
 	relief := p.relieveNodes()
+	p.repairWrites(o)
 	p.trimExcess()
 	p.setQuotas() // the quotas are set again: among equals, a node that keeps a replica gets the higher one
 	p.addMissing()
@@ -135,6 +139,8 @@ type plan struct {
 	shedding []Move  // the moves that free disk space; their partitions are pinned
 	unplaced []Unplaced
 	needs    []need
+
+	writeRepairs []Move // the moves of partitions that reject writes; their partitions are pinned
 
 	failedSearches int // see maxFailedSearchWork
 }
@@ -265,7 +271,7 @@ const (
 
 // moves returns the planned moves, the most urgent first.
 func (p *plan) moves() []Move {
-	byUrgency := [urgencyCount][]Move{shortOfSpace: p.shedding}
+	byUrgency := [urgencyCount][]Move{missingReplica: slices.Clip(p.writeRepairs), shortOfSpace: p.shedding}
 	for i := range p.planned {
 		if p.pinned[i] {
 			continue
@@ -302,8 +308,12 @@ func (p *plan) partitionMoves(c *Configuration) (out []Move) {
 }
 
 // isSpare reports whether a partition has all its replicas without the one on a node. Learners without disk
-// space do not count: the leader would cancel the removal, and the next plan would begin it again.
+// space do not count: the leader would cancel the removal, and the next plan would begin it again. An eligible
+// replica is never spare (rule C5).
 func (p *plan) isSpare(c *Configuration, node NodeID) bool {
+	if c.IsEligible(node) {
+		return false
+	}
 	others := len(p.current[c.ID])
 	if n, isActive := p.index[node]; isActive && slices.Contains(p.current[c.ID], n) {
 		others--

@@ -20,22 +20,31 @@ func (p *plan) addMissing() {
 // the fewest replicas of the partition. There, a replica that trimExcess has removed comes
 // back first. Otherwise each plan would only exchange it for another one.
 func (p *plan) addBeyondLimit(id ID) bool {
-	isBetter := func(a, b int) bool {
-		order := cmp.Or(p.spread.compareCrowding(p.planned[id], a, b), p.moveCost(id, a)-p.moveCost(id, b))
-		return order < 0 || (order == 0 && p.hasMoreExcess(b, a))
-	}
-	best := noNode
-	for n := range p.nodes {
+	best := p.leastCrowded(id, p.planned[id], func(n int) bool {
 		canHold := (p.accepts[n] && p.fits(id, n)) || slices.Contains(p.current[id], n)
-		if canHold && !slices.Contains(p.planned[id], n) && (best == noNode || isBetter(n, best)) {
-			best = n
-		}
-	}
+		return canHold && !slices.Contains(p.planned[id], n)
+	})
 	if best == noNode {
 		return false
 	}
 	p.addReplica(id, best)
 	return true
+}
+
+// leastCrowded returns the allowed node whose domains have the fewest nodes of a set, or noNode. Among equals it
+// prefers a node that has the partition, and then the one that is furthest below its quota.
+func (p *plan) leastCrowded(id ID, set []int, allowed func(n int) bool) int {
+	isBetter := func(a, b int) bool {
+		order := cmp.Or(p.spread.compareCrowding(set, a, b), p.moveCost(id, a)-p.moveCost(id, b))
+		return order < 0 || (order == 0 && p.hasMoreExcess(b, a))
+	}
+	best := noNode
+	for n := range p.nodes {
+		if allowed(n) && (best == noNode || isBetter(n, best)) {
+			best = n
+		}
+	}
+	return best
 }
 
 func (p *plan) setAccepts(nodes []int, accepts bool) {

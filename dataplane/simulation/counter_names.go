@@ -141,6 +141,7 @@ var counterNames = [counters]string{
 	copiesReplaced:           "corrupt copies replaced",
 	copiesDropped:            "copies deleted",
 	machinesLostForever:      "machines that stayed down",
+	severalNodesLostForever:  "times that several nodes stayed down",
 	solePrimariesLostForever: "partitions that needed holdfast recover partition then",
 	linksLostForever:         "links that stayed cut",
 	logsAccepted:             "unverified logs accepted",

@@ -155,6 +155,7 @@ const (
 	copiesDropped
 	gracefulShutdowns
 	machinesLostForever
+	severalNodesLostForever
 	solePrimariesLostForever
 	linksLostForever
 	logsAccepted

@@ -31,9 +31,12 @@ func (w *world) runLastingFault() {
 	w.idempotentCalls = nil
 	nodes := slices.Clone(w.regularNodes())
 	w.random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	if w.chance(0.5) {
+	switch s := w.raft.machine.Map().Settings; {
+	case len(nodes) > s.ReplicationFactor && w.chance(0.3):
+		w.checkServing(w.loseSeveralNodes(nodes), "several nodes stay down")
+	case w.chance(0.5):
 		w.checkServing(w.loseMachine(nodes), "one machine stays down")
-	} else {
+	default:
 		w.checkServing(w.loseLink(nodes), "one link stays cut")
 	}
 }
@@ -102,6 +105,27 @@ func (w *world) loseMachine(nodes []*node) []*node {
 		w.fail("NOT SERVING: a partition has waited for %s after a clean stop", absent.id)
 	}
 	return nodes
+}
+
+// loseSeveralNodes stops so many nodes that partitions may reject writes, and too many for the leader to replace them.
+// Each partition keeps a replica, and enough nodes are left for a write. It returns these nodes.
+func (w *world) loseSeveralNodes(nodes []*node) []*node {
+	w.coverage[severalNodesLostForever]++
+	w.profile.rebalancing = true
+	w.runCallsFor(time.Second)
+	count := len(nodes)
+	for _, c := range w.raft.machine.Map().Partitions {
+		count = min(count, len(c.Replicas)-1, len(nodes)-c.MinInSync)
+	}
+	for _, n := range nodes[:count] {
+		w.logf("%s stays down", n.id)
+		n.staysDown = true
+		n.crash(true)
+		w.runCallsFor(w.drawDuration(500 * time.Millisecond))
+	}
+	w.runCallsFor(w.profile.replaceAfter)
+	w.runFor(lastingRecoveryTime)
+	return nodes[count:]
 }
 
 // recoverFrom runs holdfast recover partition where the node is the only in-sync replica. The coordinators have not seen it

@@ -286,6 +286,22 @@ type Moves struct {
 	Unplaced []partition.Unplaced `json:"unplaced,omitempty"`
 	// NotReplaced lists the nodes that are down in such numbers that only an operator replaces them.
 	NotReplaced []partition.NodeID `json:"not_replaced,omitempty"`
+	// Forecast is nil while the coordinator suspects no node.
+	Forecast *Forecast `json:"forecast,omitempty"`
+}
+
+// Forecast says what the rebalancer does if the suspected nodes stay down.
+type Forecast struct {
+	Nodes []NodeForecast `json:"nodes"`
+	// WriteRepairs counts the partitions that reject writes because of nodes that are not replaced.
+	WriteRepairs partition.WriteRepairs `json:"write_repairs"`
+}
+
+// NodeForecast is the forecast for one node.
+type NodeForecast struct {
+	Node    partition.NodeID  `json:"node"`
+	Outcome partition.Outcome `json:"outcome"`
+	In      Seconds           `json:"in"` // what is left of --replace-after
 }
 
 // The steps of a move.

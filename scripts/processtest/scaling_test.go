@@ -3,6 +3,7 @@ package processtest
 import (
 	"testing"
 
+	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
@@ -33,4 +34,26 @@ func TestReplicasFollowMachines(t *testing.T) {
 	c.Remove(c.Member("n4"))
 	waitForExitCode(t, c.Nodes, 6, []string{"Nodes n3 and n4 are down. All requests are served."}, "status")
 	writeAndRead(t, c, "after the loss of m2")
+}
+
+// Two of five nodes stop without a removal. Later one returns with its directory, and the other with an empty one.
+func TestScaleDownAndUp(t *testing.T) {
+	c := start(t, cluster.Options{Nodes: 5, Partitions: 16, CoordinatorFlags: []string{"--replace-after", "2s"}})
+	writeAndRead(t, c, "five nodes")
+	mustRun(t, c.Nodes, "moves", "pause")
+	all := c.Nodes
+	killAll(t, all[3:]...)
+	c.Nodes = all[:3]
+	waitForExitCode(t, c.Nodes, 6, []string{"partitions reject writes", "No other node gets copies while moves are paused"}, "status")
+	mustRun(t, c.Nodes, "moves", "resume")
+	waitForExitCode(t, c.Nodes, 6, []string{"Nodes n4 and n5 are down. All requests are served.", "`holdfast remove NODE`"}, "status")
+	writeAndRead(t, c, "three nodes")
+
+	c.Nodes = all
+	must(t, all[3].Start(), all[4].Wipe(), all[4].Start())
+	waitForExitCode(t, c.Nodes, 0, []string{"Healthy"}, "status")
+	waitForBalance(t, c, 5)
+	if v, err := newClient(t, client.Config{}, all[4]).Get(t.Context(), "usual-0"); err != nil || string(v.Data) != "three nodes" {
+		t.Errorf("got %v, %v, want the last value", v, err)
+	}
 }

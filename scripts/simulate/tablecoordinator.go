@@ -6,6 +6,8 @@ import "regexp"
 var coordinatorRules = []rule{
 	{"X9 primaries stay at the ends of a cut link", []edit{{"coordinator/core/rebalance/rebalancer.go",
 		"now-since >= relieveAfter", "now < since"}}},
+	{"4 a partition that rejects writes gets no copy in a large loss", []edit{{"partition/plan.go",
+		"	p.repairWrites(o)\n", ""}}},
 
 	// The state machine and its map.
 	{"4 a change is applied to another epoch than it was proposed for", []edit{{stateDir + "changes.go",

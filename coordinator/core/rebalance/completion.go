@@ -117,6 +117,10 @@ func cancelReason(m *partition.Map, c *partition.Configuration, v *partition.Mov
 		}
 		return ineligibleReason(m, v.Primary)
 	}
+	// An eligible replica stays until the partition accepts writes. That may need another copy, which this move would block.
+	if !isCopying(c, v) && c.IsEligible(v.From) && health[v.From].State == liveness.Suspected {
+		return "the partition needs more replicas in sync first"
+	}
 	if v.From != "" && v.To == "" && !c.InSync(v.From) && !c.IsLearner(v.From) {
 		return fmt.Sprintf("%s has no replica any more", v.From)
 	}

@@ -142,7 +142,7 @@ func TestLargeLossWaitsForOperator(t *testing.T) {
 		}
 		w.run(90 * time.Second)
 		id := nodeID(test.lost[0])
-		waits := slices.Contains(w.r.PlanState(w.now, w.m.Map(), w.health).NotReplaced, id)
+		waits := slices.Contains(w.r.PlanState(w.now, w.m.Map(), w.health).Down, DownNode{Node: id, Outcome: partition.OutcomeLargeLoss})
 		if got := w.membership(id) == partition.Replaced; got != test.isReplaced || waits == got {
 			t.Errorf("%s: replaced: %t, waits for an operator: %t", name, got, waits)
 		}

@@ -1,6 +1,9 @@
 package rebalance
 
 import (
+	"cmp"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
@@ -8,46 +11,90 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// DownNode is a suspected node, and what happens to its replicas if it stays down.
+type DownNode struct {
+	Node    partition.NodeID
+	Outcome partition.Outcome
+	In      time.Duration // what is left of replaceAfter
+}
+
 // updateReplaced returns commands that make nodes replaced when they have been down for too long,
 // and active when they are live again. A node that was only cut off does not register again, so
 // the leader must notice its return.
 //
-// A node stays active if the other active nodes could not hold all replicas. now does not advance
-// while the coordinator is stopped, because it could not notice a return meanwhile.
+// now does not advance while the coordinator is stopped, because it could not notice a return meanwhile.
 func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command) {
-	suspected := make(map[nodeIncarnation]bool, len(m.Nodes))
-	active := m.ActiveNodes()
-	r.notReplaced = nil
+	suspectedSince := map[nodeIncarnation]time.Duration{}
+	var down []DownNode
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
-		key := nodeIncarnation{n.ID, n.Store, n.IncarnationNumber}
 		if n.Membership == partition.Replaced && health[n.ID].State == liveness.Live {
 			commands = append(commands, setMembership(n, partition.Active))
 		}
 		if health[n.ID].State != liveness.Suspected {
 			continue
 		}
-		suspected[key] = true
+		key := nodeIncarnation{n.ID, n.Store, n.IncarnationNumber}
 		since, seen := r.suspectedSince[key]
 		if !seen {
-			r.suspectedSince[key] = now
-			continue
+			since = now
 		}
-		switch {
-		case n.Membership != partition.Active || now-since < r.replaceAfter || active <= m.Settings.ReplicationFactor:
-		case isLargeLoss(m, health, n.Zone):
-			r.notReplaced = append(r.notReplaced, n.ID)
-		default:
-			active--
+		suspectedSince[key] = since
+		down = append(down, DownNode{Node: n.ID, In: max(0, since+r.replaceAfter-now)})
+	}
+	r.suspectedSince = suspectedSince
+	r.down = decideOutcomes(m, health, down)
+	for _, f := range r.down {
+		if n, _ := m.Node(f.Node); f.In == 0 && f.Outcome == partition.OutcomeReplaced && n.Membership == partition.Active {
 			commands = append(commands, setMembership(n, partition.Replaced))
 		}
 	}
-	for key := range r.suspectedSince {
-		if !suspected[key] {
-			delete(r.suspectedSince, key)
+	return commands
+}
+
+// decideOutcomes sets the outcome of each suspected node, and sorts the nodes by the time that they have left.
+// The rebalancer acts on the result, and the status shows it.
+func decideOutcomes(m *partition.Map, health NodeHealth, down []DownNode) []DownNode {
+	slices.SortStableFunc(down, func(a, b DownNode) int { return cmp.Compare(a.In, b.In) })
+	spare := m.ActiveNodes() - m.Settings.ReplicationFactor
+	for i := range down {
+		f := &down[i]
+		switch n, _ := m.Node(f.Node); {
+		case n.Membership != partition.Active: // its replicas move already
+			f.Outcome = partition.OutcomeReplaced
+			f.In = 0
+		case spare <= 0:
+			f.Outcome = partition.OutcomeNoSpareNode
+		case isLargeLoss(m, health, n.Zone):
+			f.Outcome = partition.OutcomeLargeLoss
+		default:
+			f.Outcome = partition.OutcomeReplaced
+			spare--
 		}
 	}
-	return commands
+	return down
+}
+
+// lostWithin returns PlanOptions.IsLost as it is after some time, if the nodes stay down. It returns nil if no node
+// is lost then.
+func lostWithin(down []DownNode, d time.Duration) func(partition.NodeID) bool {
+	lost := map[partition.NodeID]bool{}
+	for _, f := range down {
+		if f.Outcome != partition.OutcomeReplaced && f.In <= d {
+			lost[f.Node] = true
+		}
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+	return func(id partition.NodeID) bool { return lost[id] }
+}
+
+// WriteRepairs returns what plans will do for the partitions that reject writes, if the suspected nodes stay down.
+func (s PlanState) WriteRepairs(m *partition.Map) partition.WriteRepairs {
+	later := s.Options
+	later.IsLost = lostWithin(s.Down, math.MaxInt64)
+	return partition.PlanWriteRepairs(m, later)
 }
 
 // isLargeLoss reports whether several active nodes are down, and are the whole zone or more than a fifth of

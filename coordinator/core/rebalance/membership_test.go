@@ -80,3 +80,75 @@ func TestPausedProcessReplacesNoNode(t *testing.T) {
 		t.Errorf("after 70 s and a pause the node is %v, want replaced", got)
 	}
 }
+
+// unwritable returns the partitions that reject writes.
+func (w *testCluster) unwritable() (ids []partition.ID) {
+	for _, c := range w.m.Map().Partitions {
+		if len(c.Replicas) < c.MinInSync {
+			ids = append(ids, c.ID)
+		}
+	}
+	return ids
+}
+
+// In a large loss, the partitions that reject writes get the copies that they need, and no other partition gets one.
+func TestLargeLossRepairsOnlyWrites(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct{ nodes, factor, minInSync, lost int }{
+		"two of five":                 {5, 3, 2, 2},
+		"two of four":                 {4, 3, 2, 2},
+		"two copies are needed":       {7, 5, 3, 4},
+		"a write needs every replica": {6, 3, 3, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newDiskCluster(t, test.nodes, partition.Settings{Partitions: 32, ReplicationFactor: test.factor, MinInSync: test.minInSync, ExpectNodes: test.nodes})
+			for i := range test.lost {
+				w.suspect(nodeID(i + 1))
+			}
+			needed := 0
+			for _, c := range w.m.Map().Partitions {
+				needed += max(0, c.MinInSync-len(c.Replicas))
+			}
+			for range 59 {
+				w.runSecond()
+			}
+			forecast := w.planState().WriteRepairs(w.m.Map())
+			if want := len(w.unwritable()); want == 0 || w.copies > 0 || forecast != (partition.WriteRepairs{Planned: want}) {
+				t.Fatalf("after 59 s: got %d copies and the forecast %+v, want none, and %d planned", w.copies, forecast, want)
+			}
+			w.settle()
+			if left := w.unwritable(); len(left) > 0 || w.copies != needed {
+				t.Errorf("got %d copies, and %v reject writes; want %d, and none", w.copies, left, needed)
+			}
+			for i := range test.lost {
+				w.wantMembership("after the repair", nodeID(i+1), partition.Active, w.replicaCount(nodeID(i+1)) > 0)
+				w.restart(nodeID(i + 1))
+			}
+			w.runUntilIdle()
+		})
+	}
+}
+
+// Each copy fits, but not all together. runSecond checks that none takes the headroom.
+func TestLargeLossRepairsWhatFits(t *testing.T) {
+	t.Parallel()
+	w := newDiskCluster(t, 4, threeReplicas(32))
+	w.suspect(nodeID(2))
+	w.suspect(nodeID(3))
+	for _, id := range []partition.NodeID{nodeID(1), nodeID(4)} {
+		w.disks[id] = testReserve + (w.disk(id).stored+350)*100/85 // three copies fit
+	}
+	w.runSecond()
+	want := partition.WriteRepairs{Planned: 6, NoTarget: len(w.unwritable()) - 6}
+	if got := w.planState().WriteRepairs(w.m.Map()); got != want {
+		t.Errorf("got the forecast %+v, want %+v", got, want)
+	}
+	for range 60 {
+		w.runSecond()
+	}
+	w.settle()
+	if left, unplaced := w.unwritable(), w.planState().Unplaced; len(left) != want.NoTarget || len(unplaced) != want.NoTarget {
+		t.Errorf("%v reject writes, and %v are unplaced; want %d of each", left, unplaced, want.NoTarget)
+	}
+}

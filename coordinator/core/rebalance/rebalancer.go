@@ -56,7 +56,7 @@ type Rebalancer struct {
 	adjustedMap    *partition.Map                    // no partition of this map can get another min-in-sync
 	countedMap     *partition.Map                    // the map that replicaCounts is about
 	replicaCounts  map[partition.NodeID]int64        // the number of in-sync replicas on each node
-	notReplaced    []partition.NodeID                // see PlanState
+	down           []DownNode                        // the suspected nodes at the last tick; the list is immutable
 
 	throttle  *moveThrottle
 	idleness  idleness
@@ -89,7 +89,7 @@ func New(replaceAfter time.Duration) *Rebalancer {
 		replaceAfter = DefaultReplaceAfter
 	}
 	return &Rebalancer{
-		replaceAfter: replaceAfter, suspectedSince: map[nodeIncarnation]time.Duration{}, removableSince: map[moveID]time.Duration{},
+		replaceAfter: replaceAfter, removableSince: map[moveID]time.Duration{},
 		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(), recent: recentMoves{}, shortages: shortages{},
 		cleared: map[partition.NodeID]bool{}, cutLinks: cutLinks{}, idleness: idleness{operations: map[partition.NodeID]uint64{}},
 	}
@@ -216,6 +216,7 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 	sizes := r.sizesOf(m, health)
 	return partition.PlanOptions{
 		IsLive:          func(id partition.NodeID) bool { return live[id] },
+		IsLost:          lostWithin(r.down, 0),
 		IsFull:          func(id partition.NodeID) bool { return health[id].DiskFull },
 		IsUnreachable:   func(id partition.NodeID) bool { return unreachable[id] },
 		Size:            sizes.of,
@@ -229,17 +230,17 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 
 // PlanState is what a rebalancer plans with, and what it waits for. It is immutable.
 type PlanState struct {
-	Options     partition.PlanOptions
-	StuckMoves  map[partition.ID]string // the reason for each
-	NoSpace     []partition.NodeID      // the live nodes on whose disks no copy of average size fits
-	Unplaced    []partition.Unplaced    // the partitions that fit nowhere, as of the leader's last plan
-	NotReplaced []partition.NodeID      // these nodes have been down for too long, but only an operator replaces so many
+	Options    partition.PlanOptions
+	StuckMoves map[partition.ID]string // the reason for each
+	NoSpace    []partition.NodeID      // the live nodes on whose disks no copy of average size fits
+	Unplaced   []partition.Unplaced    // the partitions that fit nowhere, as of the leader's last plan
+	Down       []DownNode              // the suspected nodes
 }
 
 // PlanState returns the plan state after the last Tick or Watch. The caller must not change health afterwards.
 func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeHealth) PlanState {
 	mean := r.sizesOf(m, health).mean
-	o := PlanState{Options: r.planOptions(now, m, health), Unplaced: r.unplaced, StuckMoves: r.StuckMoves(m, health), NotReplaced: r.notReplaced}
+	o := PlanState{Options: r.planOptions(now, m, health), Unplaced: r.unplaced, StuckMoves: r.StuckMoves(m, health), Down: r.down}
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
 		if space, isLimited := o.Options.Space[id]; isLimited && space.Available < mean && health[id].State == liveness.Live {

@@ -213,7 +213,15 @@ func (s *Server) moves(m *partition.Map) mapjson.Moves {
 	planState := s.Rebalancer.PlanState()
 	moves.NoSpace = planState.NoSpace
 	moves.Unplaced = planState.Unplaced
-	moves.NotReplaced = planState.NotReplaced
+	if len(planState.Down) > 0 {
+		moves.Forecast = &mapjson.Forecast{WriteRepairs: planState.WriteRepairs(m)}
+	}
+	for _, n := range planState.Down {
+		moves.Forecast.Nodes = append(moves.Forecast.Nodes, mapjson.NodeForecast{Node: n.Node, Outcome: n.Outcome, In: mapjson.Seconds(n.In)})
+		if n.Outcome == partition.OutcomeLargeLoss && n.In == 0 {
+			moves.NotReplaced = append(moves.NotReplaced, n.Node)
+		}
+	}
 	for i := range moves.Moves {
 		moves.Moves[i].StuckReason = planState.StuckMoves[moves.Moves[i].Partition]
 	}

@@ -2612,6 +2612,28 @@ components:
         no_space: { $ref: "#/components/schemas/NodeIDs", description: Live nodes on whose disks no copy of average size fits. }
         unplaced: { type: array, items: { $ref: "#/components/schemas/Unplaced" }, description: Partitions that need a new replica and fit nowhere. Only the leader knows them. }
         not_replaced: { $ref: "#/components/schemas/NodeIDs", description: Nodes that are down in such numbers that only an operator replaces them. }
+        forecast: { $ref: "#/components/schemas/Forecast" }
+    Forecast:
+      type: object
+      description: What the coordinators do if the suspected nodes stay down. It is missing if there are none.
+      required: [nodes, write_repairs]
+      properties:
+        nodes:
+          type: array
+          items:
+            type: object
+            required: [node, outcome, in]
+            properties:
+              node: { type: string }
+              outcome: { enum: [replaced, large-loss, no-spare-node], description: "Unless it is `replaced`, only partitions that reject writes get copies." }
+              in: { type: number, description: "The seconds that are left of `--replace-after`." }
+        write_repairs:
+          type: object
+          description: Partitions that reject writes because of nodes that are not replaced.
+          required: [planned, no_target]
+          properties:
+            planned: { type: integer, description: They get a copy. }
+            no_target: { type: integer, description: No live node can take their copy. }
     RebalanceChange:
       type: object
       properties:

@@ -114,6 +114,15 @@ func (s *scene) setCoordinatorMachines(c1, c2 string) {
 	s.coordinators["c2"] = response[CoordinatorReport]{value: &follower}
 }
 
+// forecast sets the leader's forecast for nodes that have 4 minutes left.
+func (s *scene) forecast(outcome partition.Outcome, repairs partition.WriteRepairs, nodes ...partition.NodeID) {
+	f := &mapjson.Forecast{WriteRepairs: repairs}
+	for _, id := range nodes {
+		f.Nodes = append(f.Nodes, mapjson.NodeForecast{Node: id, Outcome: outcome, In: mapjson.Seconds(4 * time.Minute)})
+	}
+	s.leader.Moves.Forecast = f
+}
+
 func (s *scene) killCoordinators() {
 	s.local.Cluster.Leader = ""
 	s.local.LeaderAt = s.now.Add(-3 * time.Minute)
@@ -182,6 +191,7 @@ var findingCases = map[string]struct {
 	}, "warning node-down", []string{"The heartbeats of n2 stopped"}},
 	"node gone": {func(s *scene) {
 		s.kill(4)
+		s.forecast(partition.OutcomeReplaced, partition.WriteRepairs{}, "n4")
 		s.happened(time.Minute, mapjson.Event{Kind: "node", Subject: "n4", Code: "node-down"})
 		s.happened(time.Minute, mapjson.Event{Kind: "failover", Subject: "n4", Took: mapjson.Seconds(1400 * time.Millisecond)})
 	}, "warning node-down", []string{
@@ -190,8 +200,22 @@ var findingCases = map[string]struct {
 		"`holdfast remove n4 --lost`", "In 4 min, other nodes get copies", "partition-2. If another node fails, up to 2 of them will reject writes",
 	}},
 	"node gone, before the coordinators notice": {func(s *scene) { s.unreachable = []partition.NodeID{"n4"} }, "warning node-down", []string{"n1 cannot connect to n4", "3 partitions"}},
-	"two nodes gone": {func(s *scene) { s.kill(3, 4); s.leader.Moves.NotReplaced = []partition.NodeID{"n3", "n4"} },
-		"critical node-down", []string{"Nodes n3 and n4 are down. 2 partitions reject writes.", "cannot be written: partition-0 and partition-1", "down together"}},
+	"two nodes gone": {func(s *scene) {
+		s.kill(3, 4)
+		s.forecast(partition.OutcomeLargeLoss, partition.WriteRepairs{Planned: 1, NoTarget: 1}, "n3", "n4")
+	}, "critical node-down", []string{
+		"Nodes n3 and n4 are down. 2 partitions reject writes.", "cannot be written: partition-0 and partition-1", "down together",
+		"In 4 min, other nodes get copies of 1 partition that rejects writes.", "No live node can take a copy of 1 partition",
+	}},
+	"node gone, and none is spare": {func(s *scene) {
+		s.kill(4)
+		s.forecast(partition.OutcomeNoSpareNode, partition.WriteRepairs{}, "n4")
+	}, "warning node-down", []string{"No node is free to take over all replicas of n4."}},
+	"node gone, and moves are paused": {func(s *scene) {
+		s.kill(4)
+		s.forecast(partition.OutcomeReplaced, partition.WriteRepairs{}, "n4")
+		s.m.Rebalance.Paused = true
+	}, "warning node-down, info moves-paused", []string{"No other node gets copies while moves are paused."}},
 	"all replicas gone": {func(s *scene) { s.kill(2, 3, 4) }, "critical node-down", []string{"1 partition serves nothing", "cannot be read or written: partition-0"}},
 	"node replaced": {func(s *scene) {
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced})

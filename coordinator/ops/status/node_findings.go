@@ -146,31 +146,72 @@ func (d *diagnosis) downSince(n *Node) (since time.Time, isKnown bool) {
 	return since, false
 }
 
-// describeReplacement says whether other nodes get the replicas of nodes that stay down, and when.
+// describeReplacement puts the rebalancer's forecast for nodes that stay down into words. It returns "" for nodes
+// that the coordinators do not suspect yet.
 func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
-	first := d.byID[down[0]]
-	m := d.local.Map
-	others := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active && n.State == live })
-	copies := "copies of " + english.PluralWord(len(down), "its", "their") + " replicas"
-	after := time.Duration(d.report.ReplaceAfter)
-	switch since, isKnown := d.downSince(first); {
+	forecast := d.report.Moves.Forecast
+	switch {
 	case !d.canChangeMap():
 		return "No other node takes over while the partition map cannot change."
-	case !m.Placed():
+	case !d.local.Map.Placed() || forecast == nil:
 		return ""
-	case len(d.report.Moves.NotReplaced) > 0:
-		return fmt.Sprintf("%s down together, so they are not replaced automatically. If they are lost and the others have free space, remove each: `holdfast remove NODE`.",
-			nodesAre(d.report.Moves.NotReplaced))
-	case len(others) < m.Settings.ReplicationFactor:
-		return "No other node is free to take " + copies + "."
-	case first.Membership != partition.Active:
-		return "Other nodes are getting " + copies + "."
-	case after == 0:
-		return "After the coordinators' `--replace-after`, other nodes get " + copies + "."
-	case isKnown:
-		after -= d.now.Sub(since)
+	case d.out.Rebalance.Paused:
+		return "No other node gets copies while moves are paused."
 	}
-	return fmt.Sprintf("In %s, other nodes get %s.", duration(after), copies)
+	nodes := map[partition.Outcome][]partition.NodeID{}
+	var untilReplaced, untilRepaired time.Duration
+	for _, f := range forecast.Nodes {
+		if !slices.Contains(down, f.Node) {
+			continue
+		}
+		if n := d.byID[f.Node]; n.Membership != partition.Active && n.Replicas+n.Learners == 0 {
+			continue // the node is drained, so nothing is left to copy
+		}
+		nodes[f.Outcome] = append(nodes[f.Outcome], f.Node)
+		if f.Outcome == partition.OutcomeReplaced {
+			untilReplaced = max(untilReplaced, time.Duration(f.In))
+		} else {
+			untilRepaired = max(untilRepaired, time.Duration(f.In))
+		}
+	}
+	copiesOf := func(ids []partition.NodeID) string {
+		if len(ids) < len(down) {
+			return "copies of the replicas of " + list(ids)
+		}
+		return "copies of " + english.PluralWord(len(ids), "its", "their") + " replicas"
+	}
+	text := describeWriteRepairs(forecast.WriteRepairs, untilRepaired)
+	if ids := nodes[partition.OutcomeReplaced]; len(ids) > 0 {
+		text = sentences(text, otherNodesGet(copiesOf(ids), untilReplaced))
+	}
+	if ids := nodes[partition.OutcomeNoSpareNode]; len(ids) > 0 {
+		text = sentences(text, "No node is free to take over all replicas of "+list(ids)+".")
+	}
+	if ids := nodes[partition.OutcomeLargeLoss]; len(ids) > 0 {
+		slices.SortFunc(ids, compareNodes)
+		text = sentences(text, fmt.Sprintf("So many nodes are down together that partitions which accept writes get no copies automatically. If %s will not return, and the others have free space: `holdfast remove NODE` for each.", list(ids)))
+	}
+	return text
+}
+
+// otherNodesGet says when copies begin.
+func otherNodesGet(copies string, in time.Duration) string {
+	if in == 0 {
+		return "Other nodes are getting " + copies + "."
+	}
+	return fmt.Sprintf("In %s, other nodes get %s.", duration(in), copies)
+}
+
+// describeWriteRepairs says what happens to the partitions that reject writes.
+func describeWriteRepairs(r partition.WriteRepairs, in time.Duration) (text string) {
+	partitions := func(n int) string { return plural(n, "partition that rejects", "partitions that reject") + " writes" }
+	if r.Planned > 0 {
+		text = otherNodesGet("copies of "+partitions(r.Planned), in)
+	}
+	if r.NoTarget > 0 {
+		text = sentences(text, "No live node can take a copy of "+partitions(r.NoTarget)+": add a node, or free disk space.")
+	}
+	return text
 }
 
 // checkSlowNodes finds the nodes that delay writes, and those whose disks have stalled.
