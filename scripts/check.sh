@@ -133,7 +133,7 @@ install_packages() {
   [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
-  for need in "$cc:gcc libc6-dev" ip:iproute2 mkfs.ext4:e2fsprogs chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless redis-server:redis-server "$@"; do
+  for need in "$cc:gcc libc6-dev" ip:iproute2 mkfs.ext4:e2fsprogs chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless redis-server:redis-server jq:jq openssl:openssl "$@"; do
     [[ $need != :* || "$(dpkg-query -Wf '${db:Status-Status}' "${need#:}" 2>/dev/null)" != installed ]] || continue
     # shellcheck disable=SC2206 # a tool may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})

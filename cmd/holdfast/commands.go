@@ -17,7 +17,7 @@ type commandLine struct {
 	List   listCommand   `cmd:"" help:"List keys in order."`
 	Watch  watchCommand  `cmd:"" help:"Print the changes of keys as they happen."`
 	Export exportCommand `cmd:"" help:"Print keys with their values, for holdfast import."`
-	Import importCommand `cmd:"" help:"Set the keys that holdfast export has printed."`
+	Import importCommand `cmd:"" help:"Set the keys that holdfast export has printed, or copy those of Redis."`
 	Txn    txnCommand    `cmd:"" help:"Check and change several keys atomically."`
 	Locate locateCommand `cmd:"" help:"Show the partition of a key, and its nodes."`
 
@@ -73,5 +73,6 @@ var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "shutdown", Title: "Shutdown:"},
 	{Key: "security", Title: "TLS, authentication and RBAC:"},
 	{Key: "authorization", Title: "Authorization:", Description: "Authentication and RBAC need --certs-dir, and so do these flags. Without it, every client may do everything."},
+	{Key: "source", Title: "Import from Redis:", Description: "The exit code is 6 if a key does not fit, or --dry-run finds a problem. See docs/use/migrate.md."},
 	{Key: "logs", Title: "Logs:"},
 })

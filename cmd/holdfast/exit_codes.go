@@ -34,7 +34,7 @@ var exitCodes = []struct {
 	{exitPrecondition, "the condition does not hold, or the coordinators reject the command"},
 	{exitNotApplied, "no response, or not applied: retry it"},
 	{exitOutcomeUnknown, "the outcome is unknown: retry it with the same ID"},
-	{exitDegraded, "the cluster is degraded, or saved data is partial or uncertain"},
+	{exitDegraded, "the cluster is degraded, or data is partial, uncertain or does not fit"},
 	{exitIncarnationRejected, "the coordinators reject this node: do not restart it automatically"},
 	{exitNodeRemoved, "the server was removed from the cluster: do not restart it"},
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -135,10 +136,6 @@ func (w *exportWriter) finish() error {
 	return errors.Join(err, w.out.Flush())
 }
 
-// errExpired says that the value of a line has expired since the export. That is not a failure. The line deletes
-// nothing: an import does not remember its keys, so the value could be that of another client.
-var errExpired = errors.New("the value has expired")
-
 // parseExportLine decodes a key, or the last line of an export. The decoder rejects texts that are not
 // Unicode, and duplicate or unknown fields: the wrong key could be written.
 func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
@@ -174,25 +171,10 @@ func isExportEnd(line string) bool {
 	return err == nil && marker.End
 }
 
-// operation returns the operation that sets the key now, or errExpired.
-func (item *exportLine) operation() (client.Op, error) {
-	value := item.ValueBase64
+func (item *exportLine) record() importer.Record {
+	r := importer.Record{Key: string(item.Bytes()), Value: item.ValueBase64, ContentType: item.ContentType, ContentEncoding: item.Encoding, ExpiresAt: item.ExpiresAt}
 	if item.Value != nil {
-		value = []byte(*item.Value)
+		r.Value = []byte(*item.Value)
 	}
-	var options []client.Option
-	if item.ContentType != "" {
-		options = append(options, client.ContentType(item.ContentType))
-	}
-	if item.Encoding != "" {
-		options = append(options, client.ContentEncoding(item.Encoding))
-	}
-	if item.ExpiresAt != nil {
-		ttl := time.Until(*item.ExpiresAt).Truncate(time.Millisecond)
-		if ttl <= 0 {
-			return client.Op{}, errExpired
-		}
-		options = append(options, client.TTL(ttl))
-	}
-	return client.PutOp(string(item.Bytes()), value, options...), nil
+	return r
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // groupNeeds names the flag without which the others of a group have no effect.
-var groupNeeds = map[string]string{"redis": "redis-addr", "authorization": "certs-dir"}
+var groupNeeds = map[string]string{"redis": "redis-addr", "authorization": "certs-dir", "source": "from"}
 
 // ignoredFlags returns an error for each flag that kong has accepted, but that the command would ignore.
 // It reads two struct tags. "excludes" names flags that have no effect beside this one on the command line; kong's

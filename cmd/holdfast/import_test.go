@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
@@ -101,7 +102,7 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 			t.Errorf("got exit code %d, the lines %q and %s; want code %d and the lines %q", code, printed, errOut, exitNotApplied, want)
 		}
 		for key, times := range node.written {
-			if want := map[string]int{"lost once": 2, "always lost": importAttempts}[key]; times != max(want, 1) {
+			if want := map[string]int{"lost once": 2, "always lost": importer.Attempts}[key]; times != max(want, 1) {
 				t.Errorf("%s was written %d times, want %d", key, times, max(want, 1))
 			}
 		}
@@ -216,7 +217,7 @@ func TestImportKeepsOrderOfOneKey(t *testing.T) {
 		}))
 		defer server.Close()
 		lines := []string{`{"key":"k","value":"","content_type":"text/old"}`}
-		for i := range batchLines {
+		for i := range importer.BatchRecords {
 			lines = append(lines, fmt.Sprintf(`{"key":"%d","value":""}`, i))
 		}
 		lines = append(lines, `{"key":"k","value":"","content_type":"text/new"}`, exportEnd)
@@ -225,4 +226,57 @@ func TestImportKeepsOrderOfOneKey(t *testing.T) {
 			t.Errorf("got exit code %d and %q, want the old value written before the new one", code, errOut)
 		}
 	})
+}
+
+// A TTL counts from the write. So after a batch has waited for a failover, the import shortens the TTL.
+func TestSlowBatchDoesNotExtendTTLs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		batches := make(chan string, 2)
+		target := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			batch, _ := io.ReadAll(r.Body)
+			if len(batches) == 0 {
+				<-time.After(3 * time.Second)
+			}
+			batches <- string(batch)
+			w.Header().Set("Holdfast-Node", "n1")
+			io.WriteString(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)
+		}))
+		defer target.Close()
+		line := fmt.Sprintf(`{"key":"k","value":"v","expires_at":%q}`, time.Now().Add(10*time.Second).Format(time.RFC3339))
+		if code, _, errOut := execute(t, line+"\n"+exportEnd, "import", "--server", target.URL); code != exitOK || len(batches) != 2 {
+			t.Fatalf("got exit code %d, %q and %d batches, want two", code, errOut, len(batches))
+		}
+		<-batches
+		const want = `{"operations":[{"if_match":"\"0000002a-7\"","key_base64":"aw==","op":"touch","ttl":"7s"}]}`
+		if got := <-batches; got != want {
+			t.Errorf("got the second batch %s, want %s", got, want)
+		}
+	})
+}
+
+// No error quotes the URL of a source, because any part of a malformed one can be the password.
+func TestImportRejectsWrongSourceWithoutQuotingIt(t *testing.T) {
+	t.Parallel()
+	for args, want := range map[string]string{
+		"redis://:secret@host":                           "needs its flag",
+		"--from redis://:secret@host file":               "leave one out",
+		"--from redis://:secret/x@host":                  "percent-encoding",
+		"--from redis://user:1/secret@host":              "percent-encoding",
+		"--from redis://secret:1#x@host":                 "percent-encoding",
+		"--from redis://:secret%zz@host":                 "percent-encoding",
+		"--from redis://host?password=secret":            "without parameters",
+		"--from redis://:secret@host/-1":                 "not valid",
+		"--from http://:secret@host":                     "not valid",
+		"--from redis://secret@host":                     "no password",
+		"--from redis://:secret@host --from-ca ca.crt":   "rediss://",
+		"--from rediss://:secret@host --from-ca /no/ca":  "read the CA",
+		"--from rediss://:secret@host --from-cert a.crt": "--from-key",
+		"--dry-run": "no effect without --from",
+	} {
+		code, _, errOut := execute(t, "", append([]string{"import"}, strings.Fields(args)...)...)
+		if code != exitUsage || !strings.Contains(errOut, want) || strings.Contains(errOut, "secret") {
+			t.Errorf("%s: got exit code %d and %q, want code %d and %q", args, code, errOut, exitUsage, want)
+		}
+	}
 }

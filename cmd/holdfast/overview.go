@@ -25,7 +25,7 @@ var overview = []struct {
 		{"touch", "Change when a key expires."},
 		{"list, watch", "List keys, or print their changes as they happen."},
 		{"txn", "Check and change several keys atomically."},
-		{"export, import", "Copy keys with their values as text."},
+		{"export, import", "Copy keys as text, or import them from Redis."},
 	}},
 	{"State of the cluster", []overviewRow{
 		{"status, events", "Show what needs attention, or what has happened."},

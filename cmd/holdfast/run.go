@@ -92,7 +92,7 @@ func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
 func runParsed(ctx context.Context, t *terminal, parsed *kong.Context, transport http.RoundTripper) error {
 	command := parsed.Selected().Target.Addr().Interface()
 	var chosen target
-	if flags, ok := command.(withCredentialFlags); ok {
+	if flags, ok := command.(withCredentialFlags); ok && !isOffline(command) {
 		var err error
 		if chosen, err = applyTarget(ctx, t, parsed, flags.credentialOptions()); err != nil {
 			return err
@@ -119,6 +119,14 @@ func runParsed(ctx context.Context, t *terminal, parsed *kong.Context, transport
 // withCredentialFlags is a command that embeds credentialFlags.
 type withCredentialFlags interface {
 	credentialOptions() credentialFlags
+}
+
+// offlineCommand is a command with a flag that keeps it from asking any server. It then needs no choice of a cluster.
+type offlineCommand interface{ isOffline() bool }
+
+func isOffline(command any) bool {
+	c, ok := command.(offlineCommand)
+	return ok && c.isOffline()
 }
 
 // withServerFlags is a command that embeds serverFlags.

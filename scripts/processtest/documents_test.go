@@ -41,7 +41,12 @@ func shownCommands(t *testing.T, path string) (commands []shownCommand) {
 	}
 	inBlock := false
 	block := shownCommand{}
+	indent := "" // a block in a numbered list is indented
 	for i, line := range strings.Split(string(text), "\n") {
+		if before, _, isFence := strings.Cut(line, "```"); isFence && strings.TrimSpace(before) == "" {
+			indent = before
+		}
+		line = strings.TrimPrefix(line, indent)
 		last := len(commands) - 1
 		switch {
 		case strings.HasPrefix(line, "```"):

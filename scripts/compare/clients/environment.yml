@@ -1,4 +1,5 @@
 # The Python libraries and the Valkey server of make compare WHAT=libraries and WHAT=locks.
+# The nightly tests of docs/use/migrate.md use Valkey, etcd and Consul.
 channels: [conda-forge]
 dependencies:
   - python=3.12
@@ -7,3 +8,5 @@ dependencies:
   - django=6.0.3
   - django-redis=6.0.0
   - valkey-server=9.1.0
+  - etcd=3.4.16
+  - consul=1.7.3

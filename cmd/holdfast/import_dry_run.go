@@ -1,0 +1,255 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// checkResult is the outcome of one check of a dry run.
+type checkResult string
+
+const (
+	checkOK      checkResult = "ok"
+	checkNote    checkResult = "note"
+	checkUnknown checkResult = "unknown"
+	checkProblem checkResult = "PROBLEM"
+)
+
+// sourceCheck is a paragraph of the report of a dry run.
+type sourceCheck struct {
+	Name    string      `json:"check"`
+	Result  checkResult `json:"result"`
+	Summary string      `json:"summary"`
+	Details []string    `json:"details,omitempty"`
+}
+
+// keyCensus counts the keys that fit.
+type keyCensus struct {
+	byType     map[string]int
+	bytes      int
+	withoutTTL int
+}
+
+func (c *keyCensus) add(k *redissource.Key) {
+	c.byType[k.Type]++
+	c.bytes += len(k.Record.Key) + len(k.Record.Value)
+	if k.Record.ExpiresAt == nil {
+		c.withoutTTL++
+	}
+}
+
+// checkRedis reads all keys as an import does, and prints those that do not fit. Then it prints the report.
+func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *redissource.Source) error {
+	usage, err := source.Usage(ctx)
+	if err != nil {
+		return sourceError(err)
+	}
+	fmt.Fprintf(t.err, "Checking %s of %v.\n", plural(source.Keys(), "key", "keys"), source)
+	census := keyCensus{byType: map[string]int{}}
+	p := newImportProgress(t, "check", int64(source.Keys()))
+	err = source.Read(ctx, partition.LatestClusterVersion, func(k redissource.Key) {
+		if k.Unfit != "" {
+			c.noteKey(p, &k, k.Unfit)
+			return
+		}
+		census.add(&k)
+		c.noteKey(p, &k, nil)
+	})
+	p.close()
+	if err != nil {
+		return sourceError(err)
+	}
+	checks := slices.Concat(
+		[]sourceCheck{checkKeys(&census, p.done, p.unfit), checkCommands(usage)}, checkScripts(usage),
+		[]sourceCheck{checkEviction(usage, census.withoutTTL), checkNotifications(usage)}, checkServers(usage),
+	)
+	if c.JSON {
+		err = printJSONLine(t.out, map[string]any{"checks": checks, "verdict": verdictOf(checks)})
+	} else {
+		err = printChecks(t.out, checks)
+	}
+	if err == nil && countResults(checks, checkProblem) > 0 {
+		return exitCode(exitDegraded)
+	}
+	return err
+}
+
+func checkKeys(census *keyCensus, fit, unfit int) sourceCheck {
+	check := sourceCheck{Name: "Keys", Result: checkOK, Summary: plural(fit, "key fits", "keys fit") + "."}
+	if unfit > 0 {
+		check.Result = checkProblem
+		check.Summary = fmt.Sprintf("%s, listed above. %s", plural(unfit, "key does not fit", "keys do not fit"), check.Summary)
+	}
+	if fit > 0 {
+		types := countList(slices.Sorted(maps.Keys(census.byType)), census.byType)
+		check.Details = []string{fmt.Sprintf("%v in all: %s.", byteSize(census.bytes), types)}
+	}
+	return check
+}
+
+// countList returns "a (1), b (2)".
+func countList(names []string, counts map[string]int) string {
+	items := make([]string, len(names))
+	for i, name := range names {
+		items[i] = fmt.Sprintf("%s (%d)", keyText(name), counts[name])
+	}
+	return strings.Join(items, ", ")
+}
+
+func checkCommands(u *redissource.Usage) sourceCheck {
+	check := sourceCheck{Name: "Commands", Result: checkOK}
+	needed, ignored := u.Missing()
+	period := "in the last " + ageText(u.Uptime)
+	switch {
+	case len(needed) > 0:
+		check.Result = checkProblem
+		check.Summary = "Holdfast lacks commands that were called " + period + "."
+	case u.Unknown.Commands:
+		check.Result = checkUnknown
+		check.Summary = "INFO commandstats is not available. Compare the application with docs/use/redis.md#commands."
+	default:
+		check.Summary = "Holdfast has the commands that were called " + period + "."
+	}
+	features := slices.Sorted(maps.Keys(needed))
+	if _, hasOthers := needed[""]; hasOthers {
+		features = append(features[1:], "")
+	}
+	for _, feature := range features {
+		check.Details = append(check.Details, fmt.Sprintf("- %s: %s", cmp.Or(feature, "other"), countList(needed[feature], u.Calls)))
+	}
+	if len(ignored) > 0 {
+		check.Details = append(check.Details, "Ignored as administrative: "+countList(ignored, u.Calls)+".")
+	}
+	return check
+}
+
+// ageText rounds a duration down to its largest unit.
+func ageText(d time.Duration) string {
+	switch day := 24 * time.Hour; {
+	case d >= day:
+		return plural(int(d/day), "day", "days")
+	case d >= time.Hour:
+		return plural(int(d/time.Hour), "hour", "hours")
+	case d >= time.Minute:
+		return plural(int(d/time.Minute), "minute", "minutes")
+	}
+	return plural(int(d/time.Second), "second", "seconds")
+}
+
+func checkScripts(u *redissource.Usage) []sourceCheck {
+	if u.ScriptCalls() == 0 {
+		return nil
+	}
+	return []sourceCheck{{
+		Name: "Scripts", Result: checkUnknown, Summary: fmt.Sprintf("Lua scripts have run %s.", plural(u.ScriptCalls(), "time", "times")),
+		Details: []string{"A script must declare each key in KEYS. Statistics cannot show whether yours do."},
+	}}
+}
+
+func checkEviction(u *redissource.Usage, withoutTTL int) sourceCheck {
+	check := sourceCheck{Name: "Eviction", Result: checkProblem}
+	switch {
+	case u.EvictedKeys > 0:
+		check.Summary = fmt.Sprintf("Redis has evicted %s.", plural(u.EvictedKeys, "key", "keys"))
+	case strings.HasPrefix(u.Policy, "allkeys") && withoutTTL > 0:
+		check.Summary = fmt.Sprintf("The policy %s may evict any key.", u.Policy)
+	case u.Policy != "":
+		check.Result = checkNote
+		check.Summary = fmt.Sprintf("The policy is %s, but Redis has evicted nothing.", u.Policy)
+	case u.Unknown.Eviction:
+		check.Result = checkUnknown
+		check.Summary = "INFO does not have the eviction policy."
+	default:
+		return sourceCheck{Name: check.Name, Result: checkOK, Summary: "Redis evicts no keys."}
+	}
+	check.Details = []string{fmt.Sprintf("Holdfast never evicts: a cache needs TTLs, and disk space for all its keys. %s no TTL.", plural(withoutTTL, "key has", "keys have"))}
+	return check
+}
+
+func checkNotifications(u *redissource.Usage) sourceCheck {
+	check := sourceCheck{Name: "Notifications", Result: checkOK, Summary: "Keyspace notifications are off."}
+	switch {
+	case u.Notifications != "":
+		check.Result = checkProblem
+		check.Summary = fmt.Sprintf("Keyspace notifications are on: %s.", pairWord(u.Notifications))
+		check.Details = []string{"Holdfast sends none. Use the watches of the HTTP API."}
+	case u.Unknown.Notifications:
+		check.Result = checkUnknown
+		check.Summary = "CONFIG GET is not available. Check that notify-keyspace-events is empty."
+	}
+	return check
+}
+
+func checkServers(u *redissource.Usage) []sourceCheck {
+	if len(u.Unasked) == 0 {
+		return nil
+	}
+	return []sourceCheck{{Name: "Statistics", Result: checkUnknown, Summary: "The statistics are incomplete.", Details: u.Unasked}}
+}
+
+func countResults(checks []sourceCheck, result checkResult) (n int) {
+	for _, check := range checks {
+		if check.Result == result {
+			n++
+		}
+	}
+	return n
+}
+
+func verdictOf(checks []sourceCheck) string {
+	if n := countResults(checks, checkProblem); n > 0 {
+		return fmt.Sprintf("The application may not work unchanged: %s.", plural(n, "problem", "problems"))
+	}
+	if n := countResults(checks, checkUnknown); n > 0 {
+		return fmt.Sprintf("No problem found, but %s unknown.", plural(n, "result is", "results are"))
+	}
+	return "No problem found."
+}
+
+// printChecks prints three columns: the check, its result, and its text, which wraps at 80 columns.
+func printChecks(w io.Writer, checks []sourceCheck) error {
+	const textColumn, width = 24, 80
+	var b strings.Builder
+	b.WriteString("\n")
+	for _, check := range checks {
+		margin := fmt.Sprintf("%-15s%s", check.Name, check.Result)
+		for _, paragraph := range append([]string{check.Summary}, check.Details...) {
+			for _, line := range wrap(paragraph, width-textColumn) {
+				fmt.Fprintf(&b, "%-*s%s\n", textColumn, margin, line)
+				margin = ""
+			}
+		}
+	}
+	fmt.Fprintf(&b, "\n%s\nStatistics show no options of commands, and no sizes of transactions.\nSo test the application too: see docs/use/migrate.md.\n", verdictOf(checks))
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// wrap splits a paragraph into lines. It keeps a count with its name, and indents the further lines of a list's item.
+func wrap(paragraph string, width int) (lines []string) {
+	indent := ""
+	if strings.HasPrefix(paragraph, "- ") {
+		indent = "  "
+	}
+	for _, word := range regexp.MustCompile(`\S+( \(\d+\)\S?)?`).FindAllString(paragraph, -1) {
+		switch last := len(lines) - 1; {
+		case last < 0:
+			lines = []string{word}
+		case len(lines[last])+1+len(word) > width:
+			lines = append(lines, indent+word)
+		default:
+			lines[last] += " " + word
+		}
+	}
+	return lines
+}

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vbauerster/mpb/v8"
+	"github.com/vbauerster/mpb/v8/decor"
+
+	"github.com/holdfast-io/holdfast/dataplane/importer"
+	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
+)
+
+// The times between two updates of the progress: of the bar on a terminal, and of the lines that replace it in a log.
+const (
+	barInterval  = 50 * time.Millisecond
+	lineInterval = 10 * time.Second
+)
+
+// importProgress counts the results of an import, prints the keys that were not imported, and shows the progress.
+// note may be called from any goroutine. After close, the caller reads the counts.
+type importProgress struct {
+	name  string
+	total int64 // in the unit of the source: bytes of a file, or keys; 0: unknown
+	log   io.Writer
+	bars  *mpb.Progress // nil if there is no terminal
+	bar   *mpb.Bar
+	keys  atomic.Int64 // the bar's own goroutine reads the number
+
+	mu       sync.Mutex // mu guards the fields below
+	out      io.Writer
+	position int64
+	shownAt  time.Time
+	done     int
+	expired  int
+	unfit    int
+	failed   int
+	firstErr error // the error of the first key that failed
+}
+
+func newImportProgress(t *terminal, name string, total int64) *importProgress {
+	p := &importProgress{name: name, total: total, log: t.err, out: t.out, bars: newBars(t.err), shownAt: time.Now()}
+	if p.bars == nil {
+		return p
+	}
+	if isTerminal(t.out) {
+		p.out = p.bars // the bars print other lines above themselves
+	}
+	left := decor.AverageETA(decor.ET_STYLE_GO, decor.WCSyncSpace)
+	if total == 0 {
+		left = decor.Name("")
+	}
+	p.bar = p.bars.AddBar(0, // a bar with a total would end there, but a source can grow
+		mpb.PrependDecorators(decor.Name(name, decor.WCSyncSpaceR)),
+		mpb.AppendDecorators(decor.Any(func(s decor.Statistics) string { return p.describe(s.Current) }, decor.WCSyncSpaceR), left),
+	)
+	p.bar.SetTotal(total, false)
+	return p
+}
+
+func (p *importProgress) describe(position int64) string {
+	text := plural(int(p.keys.Load()), "key", "keys")
+	if p.total > 0 {
+		text += fmt.Sprintf(", %d %%", min(100, 100*position/p.total))
+	}
+	return text
+}
+
+// note counts the result of a key, which has that size in the unit of the total. It prints the line of a key that failed.
+func (p *importProgress) note(size int, err error, line func() string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch _, isUnfit := errors.AsType[redissource.UnfitError](err); {
+	case err == nil:
+		p.done++
+	case errors.Is(err, importer.ErrExpired):
+		p.expired++
+	case isUnfit:
+		p.unfit++
+		fmt.Fprintln(p.out, line())
+	default:
+		p.failed++
+		if p.firstErr == nil {
+			p.firstErr = err
+		}
+		fmt.Fprintln(p.out, line())
+	}
+	p.position += int64(size)
+	p.keys.Add(1)
+	p.show()
+}
+
+func (p *importProgress) show() {
+	switch elapsed := time.Since(p.shownAt); {
+	case p.bar != nil && elapsed >= barInterval:
+		p.bar.SetCurrent(p.position)
+	case p.bar == nil && elapsed >= lineInterval:
+		fmt.Fprintf(p.log, "%s: %s\n", p.name, p.describe(p.position))
+	default:
+		return
+	}
+	p.shownAt = time.Now()
+}
+
+// close removes the bar.
+func (p *importProgress) close() {
+	if p.bars != nil {
+		p.bar.Abort(true)
+		p.bars.Wait()
+	}
+}

@@ -1,0 +1,184 @@
+// Package importer writes a stream of keys to a cluster, in concurrent batches. holdfast import feeds it with the
+// lines of an export, or with the keys of a Redis server. It never deletes a key.
+//
+// This package is not a supported API: it may change in any release.
+package importer
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/client"
+)
+
+// An import sends a few batches at the same time. They are small, so that each node has room for them, and
+// so that a lost response affects few keys.
+const (
+	parallelBatches = 4
+	// BatchRecords limits the records of a batch.
+	BatchRecords = 250
+	batchBytes   = 1 << 20 // a batch has at most this many bytes; a larger record is sent alone
+)
+
+// Attempts limits the attempts at a write whose outcome is unknown. The client itself retries what was not applied.
+const Attempts = 3
+
+// maxTTLError is how much later than at its source a value may expire. See correctTTLs.
+const maxTTLError = time.Second
+
+// ErrExpired says that a record has expired before it was written. That is not a failure. The record deletes
+// nothing: an import does not remember its keys, so the value could be that of another client.
+var ErrExpired = errors.New("the value has expired")
+
+// Record is a key with its value.
+type Record struct {
+	Key             string
+	Value           []byte
+	ContentType     string
+	ContentEncoding string
+	ExpiresAt       *time.Time // nil if the value never expires
+}
+
+// timeLeft returns the TTL that a write of the record needs now. The record must have an ExpiresAt.
+func (r *Record) timeLeft() time.Duration { return time.Until(*r.ExpiresAt).Truncate(time.Millisecond) }
+
+// operation returns the operation that sets the key now, or ErrExpired.
+func (r *Record) operation() (client.Op, error) {
+	var options []client.Option
+	if r.ContentType != "" {
+		options = append(options, client.ContentType(r.ContentType))
+	}
+	if r.ContentEncoding != "" {
+		options = append(options, client.ContentEncoding(r.ContentEncoding))
+	}
+	if r.ExpiresAt != nil {
+		ttl := r.timeLeft()
+		if ttl <= 0 {
+			return client.Op{}, ErrExpired
+		}
+		options = append(options, client.TTL(ttl))
+	}
+	return client.PutOp(r.Key, r.Value, options...), nil
+}
+
+// write is a record with the function that gets its result.
+type write struct {
+	Record
+	done func(error)
+}
+
+// Importer collects records, and writes each batch in a goroutine of its own. One goroutine calls its methods.
+type Importer struct {
+	server  *client.Client
+	slots   chan struct{} // an element for each running batch
+	running sync.WaitGroup
+	pending sync.Map // the keys that were added, and whose batch has not ended
+	next    []write
+	bytes   int // the size of next
+}
+
+// New returns an Importer. The caller must call Wait at the end.
+func New(server *client.Client) *Importer {
+	return &Importer{server: server, slots: make(chan struct{}, parallelBatches)}
+}
+
+// Add adds a record to the next batch. The last record of a key wins. Another goroutine calls done once: with nil,
+// ErrExpired or an error of the client.
+func (i *Importer) Add(ctx context.Context, r Record, done func(error)) {
+	if _, isPending := i.pending.Load(r.Key); isPending { // batches have no order
+		i.Wait(ctx)
+	}
+	i.pending.Store(r.Key, nil)
+	size := len(r.Key) + len(r.Value)
+	if len(i.next) == BatchRecords || i.bytes+size > batchBytes {
+		i.Flush(ctx)
+	}
+	i.next = append(i.next, write{r, done})
+	i.bytes += size
+}
+
+// Flush starts to write the collected records.
+func (i *Importer) Flush(ctx context.Context) {
+	batch := i.next
+	i.next = nil
+	i.bytes = 0
+	i.slots <- struct{}{}
+	i.running.Go(func() {
+		i.send(ctx, batch, 1)
+		for _, w := range batch {
+			i.pending.Delete(w.Key)
+		}
+		<-i.slots
+	})
+}
+
+// Wait returns when all records have a result.
+func (i *Importer) Wait(ctx context.Context) {
+	i.Flush(ctx)
+	i.running.Wait()
+}
+
+// send writes one batch, and reports the result of each record. It retries only those whose outcome is unknown.
+func (i *Importer) send(ctx context.Context, batch []write, attempt int) {
+	began := time.Now()
+	batch, operations := prepare(batch)
+	if len(batch) == 0 {
+		return
+	}
+	results, err := i.server.Batch(ctx, operations)
+	isRejected := errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrPermissionDenied)
+	if results == nil && isRejected && len(batch) > 1 {
+		// Nothing was applied. One of the records is not valid.
+		i.send(ctx, batch[:len(batch)/2], attempt)
+		i.send(ctx, batch[len(batch)/2:], attempt)
+		return
+	}
+	if time.Since(began) > maxTTLError {
+		i.correctTTLs(ctx, batch, results)
+	}
+	var again []write
+	for n, w := range batch {
+		failure := err
+		if results != nil {
+			failure = results[n].Err
+		}
+		if errors.Is(failure, client.ErrOutcomeUnknown) && attempt < Attempts && ctx.Err() == nil {
+			again = append(again, w)
+			continue
+		}
+		w.done(failure)
+	}
+	i.send(ctx, again, attempt+1)
+}
+
+// prepare returns the records that have not expired, with their operations. It reports the others.
+func prepare(batch []write) (live []write, operations []client.Op) {
+	live = make([]write, 0, len(batch))
+	operations = make([]client.Op, 0, len(batch))
+	for _, w := range batch {
+		operation, err := w.operation()
+		if err != nil {
+			w.done(err)
+			continue
+		}
+		live = append(live, w)
+		operations = append(operations, operation)
+	}
+	return live, operations
+}
+
+// correctTTLs shortens the TTLs that a slow batch has written. A TTL counts from the write, so the wait for a failover
+// has extended it.
+func (i *Importer) correctTTLs(ctx context.Context, batch []write, results []client.OpResult) {
+	var touches []client.Op
+	for n, result := range results {
+		if w := batch[n]; result.Err == nil && w.ExpiresAt != nil {
+			touches = append(touches, client.TouchOp(w.Key, max(w.timeLeft(), time.Millisecond), client.IfMatch(result.ETag)))
+		}
+	}
+	if len(touches) > 0 {
+		_, _ = i.server.Batch(ctx, touches) // after a failure, the values still expire within the client's timeout of their time
+	}
+}

@@ -1,0 +1,125 @@
+package redissource
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	holdfast "github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
+)
+
+// Usage is what the statistics and settings of a source say about its applications. It covers all databases.
+type Usage struct {
+	// Uptime is the shortest of all servers. The statistics cover at most that time.
+	Uptime time.Duration
+	// Calls has the number of calls of each command, such as "get" or "client|tracking". It is nil if no server tells.
+	Calls map[string]int
+	// Policy is a maxmemory-policy that evicts keys. It is "" if no server has both such a policy and a memory limit.
+	Policy      string
+	EvictedKeys int
+	// Notifications is the setting notify-keyspace-events.
+	Notifications string
+	// Unknown names what at least one server does not tell.
+	Unknown struct{ Commands, Eviction, Notifications bool }
+	// Unasked explains each server whose statistics are missing.
+	Unasked []string
+}
+
+// Usage asks all servers for their statistics and settings.
+func (s *Source) Usage(ctx context.Context) (*Usage, error) {
+	u := &Usage{}
+	add := func(c conn) error { return u.add(ctx, c) }
+	for _, sh := range s.shards {
+		if err := s.withConn(ctx, sh.addr, add); err != nil {
+			return nil, err
+		}
+	}
+	for _, addr := range s.replicas {
+		if err := s.withConn(ctx, addr, add); err != nil {
+			u.Unasked = append(u.Unasked, "A replica does not reply: "+err.Error()+".")
+		}
+	}
+	if s.isReplica {
+		u.Unasked = append(u.Unasked, "A replica does not count the reads, scripts and evictions of its primary. Check the primary too.")
+	}
+	return u, ctx.Err()
+}
+
+func (u *Usage) add(ctx context.Context, c conn) error {
+	info := fields{}
+	for _, section := range []string{"default", "commandstats"} {
+		part, err := c.info(ctx, section)
+		if err != nil {
+			return err
+		}
+		maps.Copy(info, part)
+	}
+	if uptime := time.Duration(info.number("uptime_in_seconds")) * time.Second; u.Uptime == 0 || uptime < u.Uptime {
+		u.Uptime = uptime
+	}
+	u.addCalls(info.withPrefix("cmdstat_"))
+	u.addEviction(info)
+
+	const setting = "notify-keyspace-events"
+	settings, err := c.ConfigGet(ctx, setting).Result()
+	if err != nil && !isUnavailable(err) {
+		return err
+	}
+	events, isKnown := settings[setting]
+	u.Unknown.Notifications = u.Unknown.Notifications || !isKnown
+	u.Notifications = cmp.Or(u.Notifications, events)
+	return nil
+}
+
+func (u *Usage) addCalls(statistics map[string]fields) {
+	if len(statistics) == 0 { // a server with statistics has counted the first INFO
+		u.Unknown.Commands = true
+		return
+	}
+	if u.Calls == nil {
+		u.Calls = map[string]int{}
+	}
+	for name, counts := range statistics {
+		if calls := counts.number("calls"); calls > 0 {
+			u.Calls[strings.ToLower(name)] += calls
+		}
+	}
+}
+
+func (u *Usage) addEviction(info fields) {
+	u.EvictedKeys += info.number("evicted_keys")
+	switch policy := info["maxmemory_policy"]; {
+	case policy == "":
+		u.Unknown.Eviction = true
+	case policy != "noeviction" && info["maxmemory"] != "0":
+		u.Policy = policy
+	}
+}
+
+// administrative has the commands of operators, monitoring and replication. They say nothing about an application.
+var administrative = strings.Fields("bgrewriteaof bgsave commandlog failover lolwut migrate monitor pfdebug pfselftest psync replconf replicaof " +
+	"restore-asking save shutdown slaveof sync function|dump function|list function|stats script|debug script|kill")
+
+// Missing returns the called commands that Holdfast lacks. needed has those of applications, by their feature; the
+// feature of a single command is "". ignored has the others, sorted.
+func (u *Usage) Missing() (needed map[string][]string, ignored []string) {
+	needed = map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(u.Calls)) {
+		switch support := holdfast.SupportOf(name); {
+		case support.IsSupported, name == fieldTTLCommand: // an application that reads such TTLs also sets them
+		case support.IsProbe, slices.Contains(administrative, name):
+			ignored = append(ignored, name)
+		default:
+			needed[support.Feature] = append(needed[support.Feature], name)
+		}
+	}
+	return needed, ignored
+}
+
+// ScriptCalls returns how often scripts have run.
+func (u *Usage) ScriptCalls() int {
+	return u.Calls["eval"] + u.Calls["evalsha"] + u.Calls["eval_ro"] + u.Calls["evalsha_ro"]
+}

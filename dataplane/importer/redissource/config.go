@@ -1,0 +1,106 @@
+package redissource
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+)
+
+// allDatabases stands for the database of a URL that names none.
+const allDatabases = -1
+
+// Config says how to reach a Redis server or cluster. Only URL is required.
+type Config struct {
+	URL string // redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS
+	// User and Password apply if the URL has none.
+	User, Password string
+	CAFile         string // replaces the CAs of the system
+	// CertFile and KeyFile have a client certificate.
+	CertFile, KeyFile string
+}
+
+// endpoint is a parsed Config.
+type endpoint struct {
+	addr           string
+	user, password string
+	database       int
+	tls            *tls.Config // nil without TLS
+}
+
+// errBadURL quotes no part of the URL: with an unescaped character, any part can belong to the password.
+var errBadURL = errors.New("the URL is not valid: want redis://USER:PASSWORD@HOST:PORT/DATABASE or rediss://..., without parameters; " +
+	"only HOST is required, and characters such as / ? # % in a password need percent-encoding")
+
+func (c Config) parse() (e endpoint, err error) {
+	u, err := url.Parse(c.URL)
+	if err != nil || (u.Scheme != "redis" && u.Scheme != "rediss") || u.Hostname() == "" || strings.ContainsAny(c.URL, "?#") {
+		return e, errBadURL
+	}
+	e.addr = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "6379"))
+	e.database = allDatabases
+	if path := strings.TrimPrefix(u.Path, "/"); path != "" {
+		if e.database, err = strconv.Atoi(path); err != nil || e.database < 0 {
+			return e, errBadURL
+		}
+	}
+	password, _ := u.User.Password()
+	e.user = cmp.Or(u.User.Username(), c.User)
+	e.password = cmp.Or(password, c.Password)
+	switch {
+	case e.user != "" && e.password == "":
+		return e, errors.New("a user is given, but no password; for a password without a user, write redis://:PASSWORD@HOST")
+	case u.Scheme == "rediss":
+		e.tls, err = c.loadTLS()
+	case c.CAFile != "" || c.CertFile != "" || c.KeyFile != "":
+		err = errors.New("certificates need TLS: begin the URL with rediss://")
+	}
+	return e, err
+}
+
+func (c Config) loadTLS() (*tls.Config, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if c.CAFile != "" {
+		text, err := os.ReadFile(c.CAFile)
+		if err != nil {
+			return nil, fmt.Errorf("read the CA: %w", err)
+		}
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(text) {
+			return nil, fmt.Errorf("read the CA: %s has no certificate in PEM format", c.CAFile)
+		}
+	}
+	if c.CertFile != "" || c.KeyFile != "" {
+		certificate, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
+		if err != nil {
+			return nil, fmt.Errorf("read the client certificate: %w", err)
+		}
+		config.Certificates = []tls.Certificate{certificate}
+	}
+	return config, nil
+}
+
+// tlsFor returns the TLS settings for a server, or nil. Most clusters announce IP addresses that their certificates
+// lack. The certificate of such a node must have the host name of the URL.
+func (e *endpoint) tlsFor(addr string) *tls.Config {
+	if e.tls == nil {
+		return nil
+	}
+	config := e.tls.Clone()
+	config.ServerName = hostOf(addr)
+	if first := hostOf(e.addr); net.ParseIP(config.ServerName) != nil && net.ParseIP(first) == nil {
+		config.ServerName = first
+	}
+	return config
+}
+
+func hostOf(addr string) string {
+	host, _, _ := net.SplitHostPort(addr)
+	return host
+}

@@ -1,0 +1,161 @@
+package redissource
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/collection"
+	"github.com/holdfast-io/holdfast/dataplane/importer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
+)
+
+// Key is a key of the source. It has a Record, or is Unfit.
+type Key struct {
+	Database int
+	Name     string
+	Type     string // what TYPE replies
+	Record   importer.Record
+	Unfit    UnfitError // "" if the key fits
+}
+
+// UnfitError says why Holdfast cannot take a key.
+type UnfitError string
+
+// Error implements error.
+func (e UnfitError) Error() string { return string(e) }
+
+func unfit(format string, args ...any) UnfitError { return UnfitError(fmt.Sprintf(format, args...)) }
+
+// kind says how to read the values of one type.
+type kind struct {
+	length     string // the command that returns the number of bytes or elements
+	maxLength  int    // a longer value cannot fit
+	readAll    string // the command that returns the value
+	hasRange   bool   // readAll takes a range, which bounds the reply if the value has grown since its length was read
+	options    []any
+	collection *collection.Type // nil for a string
+	overhead   int              // Redis needs at most this much memory for an element, beside its bytes
+}
+
+// kinds has the types that Holdfast has. Each divisor is less than the average JSON of that many distinct elements.
+var kinds = map[string]*kind{
+	"string": {length: "strlen", maxLength: int(request.Limits{}.WithDefaults().MaxValueBytes), readAll: "getrange", hasRange: true},
+	"list":   {length: "llen", maxLength: collection.MaxBytes / 3, readAll: "lrange", hasRange: true, collection: new(collection.List), overhead: 16},
+	"set":    {length: "scard", maxLength: collection.MaxBytes / 5, readAll: "smembers", collection: new(collection.Set), overhead: 96},
+	"hash":   {length: "hlen", maxLength: collection.MaxBytes / 8, readAll: "hgetall", collection: new(collection.Hash), overhead: 112},
+	"zset": {
+		length: "zcard", maxLength: collection.MaxBytes / 9, readAll: "zrange", hasRange: true, options: []any{"withscores"},
+		collection: new(collection.SortedSet), overhead: 176,
+	},
+}
+
+func (k *kind) isCollection() bool { return k.collection != nil }
+
+// read returns the command that reads a value. A range has one element too many, so a cut value never fits.
+func (k *kind) read(name string) []any {
+	if !k.hasRange {
+		return []any{k.readAll, name}
+	}
+	return append([]any{k.readAll, name, 0, k.maxLength}, k.options...)
+}
+
+func (k *kind) checkLength(length int) UnfitError {
+	switch {
+	case length <= k.maxLength:
+		return ""
+	case k.isCollection():
+		return k.tooLarge(length)
+	}
+	return unfit("the string has %d bytes; the limit is %d MiB", length, k.maxLength>>20)
+}
+
+// checkMemory rejects a collection that cannot fit, without reading it. The factor allows for Redis's allocator.
+func (k *kind) checkMemory(length, bytes int) UnfitError {
+	if bytes > 4*collection.MaxBytes+length*k.overhead {
+		return k.tooLarge(length)
+	}
+	return ""
+}
+
+func (k *kind) tooLarge(length int) UnfitError {
+	return unfit("the %s of length %d exceeds %d MiB as JSON", k.collection.Noun(), length, collection.MaxBytes>>20)
+}
+
+func checkTTL(milliseconds int64) UnfitError {
+	if milliseconds > request.MaxTTL.Milliseconds() {
+		return "the TTL is above ten years"
+	}
+	return ""
+}
+
+// checkName checks what the database, the name and the type tell.
+func (c *candidate) checkName(version partition.ClusterVersion) UnfitError {
+	if c.Database >= database.Count {
+		return unfit("Holdfast has only the databases 0 to %d", database.Count-1)
+	}
+	maxName := request.MaxKeySize - len(database.Number(c.Database).Prefix())
+	switch {
+	case c.kind == nil:
+		return unfit("Holdfast lacks the type %q", c.Type)
+	case c.Name == "":
+		return "the name is empty"
+	case len(c.Name) > maxName:
+		return unfit("the name has %d bytes; the limit is %d", len(c.Name), maxName)
+	case c.Database == 0 && database.IsReserved(c.Name):
+		return unfit("the prefix %s is reserved for the other databases", database.Reserved)
+	case version < partition.ClusterVersion3 && (c.Database > 0 || c.Type == "set" || c.Type == "zset"):
+		return unfit("sets, sorted sets and databases above 0 need cluster version %d, and the cluster has %d; run holdfast upgrade finish", partition.ClusterVersion3, version)
+	}
+	return ""
+}
+
+// finish returns the key after the last step.
+func (c *candidate) finish() Key {
+	switch {
+	case c.isStale:
+		c.Unfit = unfit("the key has changed during each of %d reads; stop its writers", readAttempts)
+	case c.Unfit != "":
+	case c.kind.isCollection():
+		c.Record.ContentType = c.kind.collection.ContentType()
+		c.Record.Value, c.Unfit = c.kind.encode(c.elements)
+	default:
+		c.Unfit = c.kind.checkLength(len(c.Record.Value))
+	}
+	if c.Unfit != "" {
+		return Key{Database: c.Database, Name: c.Name, Type: c.Type, Unfit: c.Unfit}
+	}
+	c.Record.Key = string(database.Number(c.Database).Key([]byte(c.Name)))
+	return c.Key
+}
+
+// encode returns the value that Holdfast stores for the reply of readAll.
+func (k *kind) encode(elements [][]byte) ([]byte, UnfitError) {
+	c := collection.New(*k.collection)
+	switch c.Type() {
+	case collection.List:
+		c.Insert(0, elements...)
+	case collection.Set:
+		for _, member := range elements {
+			c.Add(member)
+		}
+	case collection.Hash:
+		for pair := range slices.Chunk(elements, 2) {
+			c.SetField(pair[0], pair[1])
+		}
+	case collection.SortedSet:
+		for pair := range slices.Chunk(elements, 2) {
+			score, ok := collection.ParseScore(pair[1])
+			if !ok {
+				return nil, unfit("the score %q is not a number", pair[1])
+			}
+			c.SetScore(pair[0], score)
+		}
+	}
+	value, err := c.Encode(collection.MaxBytes)
+	if err != nil {
+		return nil, k.tooLarge(c.Len())
+	}
+	return value, ""
+}

@@ -1,0 +1,338 @@
+package processtest
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/ca"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// importTarget is a cluster of one node, with a connection to its Redis port.
+type importTarget struct {
+	*redisServer
+	nodes []*cluster.Member
+}
+
+func startImportTarget(t *testing.T) importTarget {
+	t.Helper()
+	plainOnly(t)
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m"}})
+	return importTarget{&redisServer{comparedConn: dialCompared(t, "tcp", c.Nodes[0].RedisAddr)}, c.Nodes}
+}
+
+// wantImport runs holdfast import, and checks its exit code and output. It ignores how lines are wrapped and aligned.
+func wantImport(t *testing.T, nodes []*cluster.Member, args string, code int, texts ...string) (output string) {
+	t.Helper()
+	got, output := holdfast(t, nodes, strings.Fields("import "+args)...)
+	if got != code {
+		t.Fatalf("import %s: got exit code %d, want %d:\n%s", args, got, code, output)
+	}
+	for _, text := range texts {
+		if !strings.Contains(strings.Join(strings.Fields(output), " "), text) {
+			t.Errorf("import %s: the output lacks %q:\n%s", args, text, output)
+		}
+	}
+	return output
+}
+
+func (r *redisServer) addSessions() {
+	var commands [][]string
+	for i := range 1000 {
+		hash := fmt.Sprint("h", i)
+		commands = append(commands, []string{"set", fmt.Sprint("s", i), strings.Repeat("\xffx", 100), "ex", "9999"},
+			[]string{"hset", hash, "user", fmt.Sprint(i), "data", "\x00\x01"}, []string{"expire", hash, "9999"})
+	}
+	r.do(commands...)
+}
+
+// addAllTypes adds 18 keys with awkward names and values to the databases 0, 1 and 15.
+func (r *redisServer) addAllTypes() {
+	for _, database := range []string{"15", "1", "0"} {
+		r.run("select "+database, "set \xff\x00{k}\n \x00\xfe"+database, "set empty ", "rpush list b a b \xff base64:YQ== \"\\\n ",
+			"hset hash \xff \xfe  empty é \u2028", "sadd set 1 a \xff ", "zadd zset 1.1 a -inf \xff inf c 1e300 d 1.1 b 0 ",
+			"expire list 1000", "expire set 2000", "expire zset 3000", "expire hash 315359000")
+	}
+}
+
+// addLarge adds a collection with that many elements. arguments are those of one element, in Lua.
+func (r *redisServer) addLarge(command, key string, elements int, arguments string) {
+	r.do([]string{"eval", fmt.Sprintf("for i = 1, %d do redis.call('%s', KEYS[1], %s) end", elements, command, arguments), "1", key})
+}
+
+func TestImportCopiesRedis(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t, "--databases", "20")
+	target := startImportTarget(t)
+	source.addSessions()
+	source.addAllTypes()
+	source.addLarge("hset", "large", 20000, "i, i")
+	source.run("set "+strings.Repeat("n", 1024)+" "+strings.Repeat("v", 8<<20), "pfadd visitors a", "geoadd places 13 52 berlin")
+	want := source.contents()
+
+	source.addLarge("hset", "many", 140000, "i, i")
+	source.addLarge("sadd", "wide", 2, "string.rep(i, 3e6)")
+	source.addLarge("rpush", "binary", 1, `string.rep('\255', 9e5)`)
+	source.run("setrange string 8388608 x", "xadd stream * a b", "set  x", "set "+strings.Repeat("n", 1025)+" x", "set .holdfast/db/1/empty x",
+		"set ancient x ex 400000000", "select 1", "set "+strings.Repeat("m", 1020)+" x", "select 16", "set far x", "select 0", "config resetstat")
+	wantImport(t, target.nodes, "--from "+source.url(), 6, "2022 keys imported", "11 keys do not fit",
+		`db 0, key "many": the hash of length 140000 exceeds 1 MiB`, `"wide": the set`, `"binary": the list`, `"string": the string has 8388609 bytes`,
+		`lacks the type "stream"`, `"": the name is empty`, "1025 bytes; the limit is 1024", "1020 bytes; the limit is 1009", "is reserved",
+		`"ancient": the TTL`, `db 16, key "far"`)
+	for _, reads := range []string{"cmdstat_hgetall:calls=1004,", "cmdstat_smembers:calls=3,"} {
+		if statistics := source.text("info", "commandstats"); !strings.Contains(statistics, reads) {
+			t.Errorf("a huge key was read: want %s in %s", reads, statistics)
+		}
+	}
+	wantContents(t, target.contents(), want)
+
+	// Another import brings the changes of one database, and deletes nothing.
+	source.run("flushall", "set list other", "select 1", "set list now-a-string", "sadd set new", "set added x ex 100")
+	changed := source.contents()
+	delete(changed, "0/list")
+	maps.Copy(want, changed)
+	wantImport(t, target.nodes, "--from "+source.url()+"/1", 0, "3 keys imported")
+	wantContents(t, target.contents(), want)
+}
+
+// The checks of length and memory reject no collection that fits. These have nearly 1 MiB of short elements.
+func TestImportTakesLargestCollections(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t)
+	source.addLarge("rpush", "list", (1<<20-1)/3, "''")
+	source.addLarge("sadd", "set", 128000, "i")
+	source.addLarge("hset", "hash", 96000, "i, ''")
+	source.addLarge("zadd", "zset", 88000, "0, i")
+	wantImport(t, nil, "--dry-run --from "+source.url(), 0, "4 keys fit", "4 MiB in all")
+}
+
+// startInterceptor starts a proxy for a Redis server. It calls intercept before it forwards the first MULTI.
+// If that returns false, it closes the connection.
+func startInterceptor(t *testing.T, source *redisServer, intercept func() bool) (url string) {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	var running sync.WaitGroup
+	t.Cleanup(func() { listener.Close(); running.Wait() })
+	var once sync.Once
+	relay := func(client, server net.Conn) {
+		defer server.Close()
+		buffer := make([]byte, 1<<16)
+		for proceeds := true; ; {
+			n, err := client.Read(buffer)
+			if bytes.Contains(buffer[:n], []byte("multi")) {
+				once.Do(func() { proceeds = intercept() })
+			}
+			if err != nil || !proceeds {
+				return
+			}
+			server.Write(buffer[:n])
+		}
+	}
+	running.Go(func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			server := dial(t, source.addr)
+			running.Go(func() { relay(client, server) })
+			running.Go(func() { io.Copy(client, server); client.Close() })
+		}
+	})
+	return "redis://" + listener.Addr().String()
+}
+
+// Keys change after the import has read their types and sizes.
+func TestImportReadsChangingKeysConsistently(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t)
+	target := startImportTarget(t)
+	source.run("set retyped x", "set deleted x", "set expired x", "set volatile x", "set grown x", "rpush long x")
+	url := startInterceptor(t, source, func() bool {
+		source.run("del retyped deleted", "hset retyped a b", "expire retyped 1000", "pexpireat expired 1", "set volatile y ex 1000", "setrange grown 9000000 x")
+		source.addLarge("rpush", "long", 400000, "''")
+		return true
+	})
+	wantImport(t, target.nodes, "--from "+url, 6, "2 keys imported", `"grown"`, `"long"`)
+	source.run("del grown long")
+	wantContents(t, target.contents(), source.contents())
+
+	wantImport(t, target.nodes, "--from "+startInterceptor(t, source, func() bool { return false }), 4, "the import is incomplete")
+}
+
+// startProxy starts a proxy that edits the response to /v1/cluster. An import asks for that before it reads any key.
+func (target importTarget) startProxy(t *testing.T, edit func(response string) string) []*cluster.Member {
+	t.Helper()
+	proxy := httptest.NewServer(&httputil.ReverseProxy{
+		Transport: &http.Transport{DisableKeepAlives: true},
+		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: target.nodes[0].HTTP}) },
+		ModifyResponse: func(r *http.Response) error {
+			if r.Request.URL.Path != "/v1/cluster" {
+				return nil
+			}
+			defer r.Body.Close()
+			body, err := io.ReadAll(r.Body)
+			r.Body = io.NopCloser(strings.NewReader(edit(string(body))))
+			return err
+		},
+	})
+	t.Cleanup(proxy.Close)
+	return []*cluster.Member{{HTTP: proxy.Listener.Addr().String()}}
+}
+
+func TestImportOfNewTypesNeedsClusterVersion3(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t)
+	source.addAllTypes()
+	old := startImportTarget(t).startProxy(t, func(response string) string {
+		return regexp.MustCompile(`("cluster_version": ?)\d`).ReplaceAllString(response, "${1}2")
+	})
+	wantImport(t, old, "--from "+source.url(), 6, "4 keys imported", "14 keys do not fit", "need cluster version 3, and the cluster has 2")
+}
+
+func TestImportFromRedisCluster(t *testing.T) {
+	t.Parallel()
+	nodes := startRedisCluster(t)
+	target := startImportTarget(t)
+	nodes[0].run("set b x ex 1000", "hset c a b")
+	nodes[1].run("rpush a x", "sadd d x", "pfcount e")
+	want := nodes[0].contents()
+	maps.Copy(want, nodes[1].contents())
+	wantImport(t, target.nodes, "--from "+nodes[2].url(), 0, "a cluster of 2 shards", "4 keys imported")
+	wantContents(t, target.contents(), want)
+
+	nodes[2].run("readonly", "getbit b 0")
+	wantImport(t, nil, "--dry-run --from "+nodes[1].url(), 6, "pfcount (1)", "getbit (1)")
+
+	nodes[0].run("acl setuser blind on >pw ~* +@read +multi +exec +select +info")
+	wantImport(t, target.nodes, "--from redis://blind:pw@"+nodes[0].addr, 2, "cluster|slots")
+
+	moveSlot := target.startProxy(t, func(response string) string {
+		for _, n := range []*redisServer{nodes[1], nodes[0]} {
+			n.run("cluster setslot 6 node " + nodes[1].text("cluster", "myid"))
+		}
+		return response
+	})
+	wantImport(t, moveSlot, "--from "+nodes[1].url(), 4, "the import is incomplete", "moves slots")
+
+	nodes[0].run("cluster setslot 7 migrating " + nodes[1].text("cluster", "myid"))
+	wantImport(t, target.nodes, "--from "+nodes[1].url(), 4, "moves slots")
+}
+
+func TestImportFromReplica(t *testing.T) {
+	t.Parallel()
+	primary := startRedis(t)
+	replica := startRedis(t, "--replicaof", "127.0.0.1", freePort(t))
+	target := startImportTarget(t)
+	primary.addAllTypes()
+	wantImport(t, target.nodes, "--from "+replica.url(), 4, "no link to its primary")
+
+	replica.run("replicaof 127.0.0.1 " + primary.port)
+	replica.waitFor("master_link_status:up", "info")
+	wantImport(t, target.nodes, "--from "+replica.url(), 0, "a replica", "18 keys imported")
+	wantContents(t, target.contents(), primary.contents())
+	wantImport(t, nil, "--dry-run --from "+replica.url(), 0, "Check the primary too")
+	wantImport(t, nil, "--dry-run --from "+primary.url(), 0, "Ignored as administrative: psync (1), replconf", "No problem found.")
+}
+
+func TestImportWithTLSAndPasswords(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	authority, err := ca.New(cluster.ClusterName, ca.DefaultLeafLifetime)
+	must(t, err)
+	must(t, cluster.WriteCertificate(authority, dir, certs.Node, "redis"), cluster.WriteCertificate(authority, dir, certs.Client, "import"))
+	file := func(name string) string { return filepath.Join(dir, name) }
+	port := freePort(t)
+	source := startRedis(t, "--tls-port", port, "--tls-cert-file", file(certs.NodeFile), "--tls-key-file", file(certs.NodeKeyFile), "--tls-ca-cert-file", file(certs.CAFile))
+	target := startImportTarget(t)
+	source.run("set k v", "acl setuser reader on >secret/1 ~* +@read +multi +exec +select", "acl setuser weak on >secret ~* +@read +multi +exec +select -pttl", "config set requirepass secret")
+	both := " --from-ca " + file(certs.CAFile) + " --from-cert " + file(certs.ClientFile) + " --from-key " + file(certs.ClientKeyFile)
+	withoutAuth := startRedis(t, "--rename-command", "auth", "", "--rename-command", "hello", "")
+	for _, test := range []struct {
+		args string
+		code int
+		text string
+	}{
+		{"rediss://:secret@localhost:" + port + both, 0, "1 key imported"},
+		{"rediss://reader:secret%2F1@127.0.0.1:" + port + both, 0, "1 key imported"},
+		{"redis://reader@" + source.addr + " --from-password-file " + writeTestFile(t, file("password"), "secret/1\n"), 0, "1 key imported"},
+		{"rediss://:secret@localhost:" + port, 2, "unknown authority"},
+		{"redis://:secret@localhost:" + port, 4, "if the server needs TLS"},
+		{"redis://:secret@" + source.addr + "/16", 2, "out of range"},
+		{source.url(), 2, "NOAUTH"},
+		{"redis://:wrong-secret@" + source.addr, 2, "WRONGPASS"},
+		{"redis://weak:secret@" + source.addr, 2, "'pttl'"},
+		{"redis://:secret@" + withoutAuth.addr, 2, "unknown command 'auth'"},
+	} {
+		if output := wantImport(t, target.nodes, "--from "+test.args, test.code, test.text); strings.Contains(output, "secret") {
+			t.Errorf("import --from %s prints the password: %s", test.args, output)
+		}
+	}
+	startClientShell(t, target.nodes[0].HTTP).want("HOLDFAST_FROM_USER=reader HOLDFAST_FROM_PASSWORD=secret/1 holdfast import --from "+source.url(), "...", "1 key imported.")
+}
+
+func TestImportFromMissingServer(t *testing.T) {
+	t.Parallel()
+	if output := wantImport(t, nil, "--from redis://127.0.0.1:"+freePort(t), 4, "read Redis at"); strings.Contains(output, "--server") {
+		t.Errorf("the advice is for Holdfast's servers: %s", output)
+	}
+}
+
+// A managed service may disable commands. The import still finds all databases.
+func TestImportWithoutAdministrativeCommands(t *testing.T) {
+	t.Parallel()
+	var flags []string
+	for _, command := range []string{"info", "config", "memory", "hello", "cluster"} {
+		flags = append(flags, "--rename-command", command, "")
+	}
+	source := startRedis(t, flags...)
+	source.addAllTypes()
+	wantImport(t, nil, "--dry-run --from "+source.url(), 0, "18 keys fit", "Commands unknown", "Eviction unknown", "Notifications unknown", "3 results are unknown")
+}
+
+func TestDryRunFindsWhatApplicationsRelyOn(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t)
+	dryRun := "--cluster missing --dry-run --from " + source.url()
+	source.addAllTypes()
+	source.run("slowlog get", "latency latest")
+	for range 2 { // the second run sees the commands of the first
+		wantImport(t, nil, dryRun, 0, "18 keys fit", "Ignored as administrative: latency|latest (1), slowlog|get (1).", "No problem found.")
+	}
+	source.run("config set maxmemory 1gb maxmemory-policy volatile-lru", "eval return(1) 0")
+	wantImport(t, nil, dryRun, 0, "Eviction note", "Scripts unknown", "1 result is unknown")
+	source.run("config set maxmemory-policy allkeys-lru notify-keyspace-events Ex", "blpop list 1", "publish a b", "client tracking off", "dump hash")
+	wantImport(t, nil, dryRun, 6, "allkeys-lru may evict", "6 keys have no TTL", "notifications are on", "blocking commands: blpop (1)", "pub/sub: publish (1)",
+		"client-side caching: client|tracking (1)", "other: dump (1)", "3 problems")
+	source.run("config set maxmemory-policy volatile-lru maxmemory 1", "ping", "config set maxmemory 0", "xadd \xff * a b")
+	wantImport(t, nil, dryRun+" --json", 6, `{"database":0,"key_base64":"/w==","type":"stream",`, `"result":"PROBLEM","summary":"Redis has evicted`)
+}
+
+func TestImportRejectsHashesWithExpiringFields(t *testing.T) {
+	t.Parallel()
+	source := startRedisBinary(t, nightlyTool(t, "valkey-server"), "--enable-debug-command", "yes")
+	target := startImportTarget(t)
+	source.addAllTypes()
+	want := source.contents()
+	source.run("hset volatile a 1 b 2", "hexpire volatile 1000 fields 1 b", "debug set-active-expire 0", "hset lapsed a 1", "hpexpire lapsed 1 fields 1 a")
+	source.waitFor("nil", "hget", "lapsed", "a")
+	wantImport(t, target.nodes, "--from "+source.url(), 6, "from valkey", `"volatile": fields of the hash expire`, "18 keys imported")
+	wantContents(t, target.contents(), want)
+	if output := wantImport(t, nil, "--dry-run --from "+source.url(), 6, "hexpire (1)"); strings.Contains(output, "hpttl") {
+		t.Errorf("the report has the import's own command:\n%s", output)
+	}
+}
