@@ -202,6 +202,11 @@ func TestSystemdUnits(t *testing.T) {
 	if got, want := setting("node", "RestartPreventExitStatus"), fmt.Sprint(exitIncarnationRejected, exitNodeRemoved); got != want {
 		t.Errorf("got no restart after the exit codes %s, want %s", got, want)
 	}
+	for _, name := range []string{"EnvironmentFile", "ReadWritePaths"} {
+		if got := setting("node", name); !strings.HasPrefix(got, "-") {
+			t.Errorf("got %s=%s, want a dash first: the node must start without its backup URL", name, got)
+		}
+	}
 	needs := node.shutdownDelay() + node.ShutdownTimeout + 10*time.Second
 	if got, err := time.ParseDuration(setting("node", "TimeoutStopSec")); err != nil || got < needs {
 		t.Errorf("got TimeoutStopSec %v, %v; want at least %v", got, err, needs)

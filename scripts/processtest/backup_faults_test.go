@@ -1,6 +1,8 @@
 package processtest
 
 import (
+	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -10,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
@@ -96,4 +99,40 @@ func TestBackupOnFullDiskFailsCleanly(t *testing.T) {
 	disk.Resize(powerfs.Unlimited)
 	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "large", "--rate", "1GiB")
 	runBackup(t, nil, 0, "Backup large is intact", "verify", dir)
+}
+
+// The node starts, serves and stops while its backups fail or hang.
+func TestBrokenBackupURLStopsNoNode(t *testing.T) {
+	t.Parallel()
+	var hanging atomic.Int32
+	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		hanging.Add(1)
+		<-r.Context().Done()
+	}))
+	t.Cleanup(silent.Close)
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	n := c.Nodes[0]
+	restart := func(value string) {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		must(t, n.Terminate(ctx), n.Start())
+		waitUntilReady(t, n)
+		writeAndRead(t, c, value)
+	}
+	runBackup(t, c.Nodes, 0, "", "schedule", "set", "s3://shop?region=here&endpoint="+silent.URL)
+	waitUntil(t, time.Minute, "a request hangs", func() error {
+		if hanging.Load() == 0 {
+			return errors.New("the service has no request")
+		}
+		return nil
+	})
+	restart("hanging")
+	missing := filepath.Join(t.TempDir(), "missing")
+	runBackup(t, c.Nodes, 0, "", "schedule", "set", missing)
+	waitForExitCode(t, c.Nodes, 6, []string{"no initialized repository"}, "status")
+	restart("missing")
+	if _, err := os.Stat(missing); err == nil {
+		t.Error("the node has created the missing directory")
+	}
 }

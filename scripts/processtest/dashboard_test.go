@@ -49,7 +49,7 @@ func (p *prometheusServer) values(t *testing.T, query string) (values []string, 
 
 func TestDashboardCountsKeys(t *testing.T) {
 	t.Parallel()
-	c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 8})
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 4, Partitions: 8})
 	p := startPrometheus(t, c, nil)
 	queries := dashboardQueries(t)
 	expect := func(when, query, want string) {
@@ -69,8 +69,12 @@ func TestDashboardCountsKeys(t *testing.T) {
 	_, err := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).Batch(t.Context(), puts)
 	must(t, err)
 	keys := queries["Keys"][0]
+	stored := queries["Stored keys"][0]
 	expect("before a flush", keys, "1000")
-	expect("before a flush", queries["Stored keys"][0], "1000 1000 1000")
+	expect("before a flush", "sum("+stored+")", "3000")
+	mustRun(t, c.Coordinators, "drain", c.Nodes[3].Name)
+	expect("after a drain", "sort_desc("+stored+")", "1000 1000 1000 0")
+	expect("after a drain", keys, "1000")
 
 	dir := t.TempDir()
 	runBackup(t, nil, 0, "", "init", dir)
@@ -85,11 +89,11 @@ func TestDashboardCountsKeys(t *testing.T) {
 	}
 
 	killAll(t, c.Nodes[0])
-	expect("with a dead node", queries["Stored keys"][0], "1000 1000")
+	expect("with a dead node", stored+" > 0", "1000 1000")
 	expect("with a dead node", keys, "1000")
 	mustRun(t, c.Nodes[1:], "delete", "--prefix", "k99", "--yes")
 	must(t, c.Nodes[0].Start())
-	expect("after a restart", queries["Stored keys"][0], "989 989 989")
+	expect("after a restart", stored+" > 0", "989 989 989")
 	expect("after a restart", keys, "989")
 	killAll(t, c.Nodes...)
 	expect("without nodes", keys, "")
