@@ -24,7 +24,7 @@ func TestNoCommandIgnoresArguments(t *testing.T) {
 		"zrangebyscore": "z 0 1", "zrevrangebyscore": "z 0 1", "zrangebylex": "z - +", "zrevrangebylex": "z - +", "zrangestore": "{z}d z 0 1",
 		"zunion": "1 z", "zinter": "1 z", "zdiff": "1 z", "zintercard": "1 z", "zunionstore": "{z}d 1 z", "zinterstore": "{z}d 1 z", "zdiffstore": "{z}d 1 z",
 		"copy": "k k2", "scan": "0", "hello": "2", "auth": "user password", "ping": "a", "memory|usage": "k",
-		"client|list": "", "flushdb": "", "flushall": "", "command": "", "script|flush": "", "function|flush": "", "lcs": "k k",
+		"client|list": "", "flushdb": "", "flushall": "", "command": "", "script|flush": "", "function|flush": "", "lcs": "k k", "msetex": "1 k v",
 	}
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		c := n.dial(PlainPort)

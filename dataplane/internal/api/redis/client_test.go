@@ -69,6 +69,9 @@ func TestVerbsOfCommands(t *testing.T) {
 		needs[r|w] += ",HGETDEL k FIELDS 1 f,HGETEX k FIELDS 1 f,HSETEX k FIELDS 1 f 1,LMPOP 1 k LEFT,SORT k STORE k,SADD k m,SREM k m,SPOP k,SMOVE k k m," +
 			"SUNIONSTORE k k,SINTERSTORE k k,SDIFFSTORE k k,ZADD k 1 m,ZINCRBY k 1 m,ZREM k m,ZREMRANGEBYRANK k 0 1,ZREMRANGEBYSCORE k 0 1," +
 			"ZREMRANGEBYLEX k - +,ZPOPMIN k,ZPOPMAX k,ZMPOP 1 k MIN,ZRANGESTORE k k 0 1,ZUNIONSTORE k 1 k,ZINTERSTORE k 1 k,ZDIFFSTORE k 1 k"
+		needs[r|w] += ",MSETEX 1 k 1 NX"
+		needs[w] += ",MSETEX 2 k 1 k2 2 EX 9"
+		needs[l] += ",RANDOMKEY"
 		digest := n.server.scripts.add([]byte("return"))
 		needs[r] += ",EVAL_RO return 1 k,EVALSHA_RO " + digest + " 1 k"
 		needs[r|w] += ",EVAL return 1 k,EVALSHA " + digest + " 1 k"

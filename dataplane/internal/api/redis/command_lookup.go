@@ -90,12 +90,14 @@ func wrongArity(name string) replyError {
 // keysOf returns the keys among the arguments of a command that has keys. If their number is wrong, it returns none,
 // and the parser reports the error.
 func (cmd *command) keysOf(args [][]byte) [][]byte {
+	step := max(1, cmd.keys.step)
 	if at := cmd.keys.countAt; at > 0 {
+		rest := args[at+1:]
 		count, ok := resp.ParseInt(args[at])
-		if !ok || count < 1 || count >= int64(len(args)-at) {
+		if !ok || count < 1 || count > int64(len(rest)/step) {
 			return nil
 		}
-		return slices.Concat(args[1:1+cmd.keys.last], args[at+1:][:count])
+		return slices.Concat(args[1:1+cmd.keys.last], everyNth(rest[:int(count)*step], step))
 	}
 	if cmd.keys.hasStore {
 		if q, _ := parseSort(args, true); q.targetAt > 0 {
@@ -106,12 +108,16 @@ func (cmd *command) keysOf(args [][]byte) [][]byte {
 	if cmd.keys.last > 0 {
 		keys = args[cmd.keys.first : cmd.keys.last+1]
 	}
-	if cmd.keys.step == 1 {
-		return slices.Clip(keys)
+	return everyNth(keys, step)
+}
+
+func everyNth(args [][]byte, step int) [][]byte {
+	if step == 1 {
+		return slices.Clip(args)
 	}
 	var stepped [][]byte
-	for i := 0; i < len(keys); i += cmd.keys.step {
-		stepped = append(stepped, keys[i])
+	for i := 0; i < len(args); i += step {
+		stepped = append(stepped, args[i])
 	}
 	return stepped
 }
@@ -194,7 +200,7 @@ func (k keyRange) specs(access string) (specs []resp.Reply) {
 	}
 	if k.countAt > 0 {
 		add(step("index", resp.Text("index"), resp.Int(k.countAt)),
-			step("keynum", resp.Text("keynumidx"), resp.Int(0), resp.Text("firstkey"), resp.Int(1), resp.Text("keystep"), resp.Int(1)))
+			step("keynum", resp.Text("keynumidx"), resp.Int(0), resp.Text("firstkey"), resp.Int(1), resp.Text("keystep"), resp.Int(max(1, k.step))))
 	}
 	if k.hasStore {
 		add(step("unknown"), step("unknown"))

@@ -31,6 +31,7 @@ var (
 	onlyKeys              = keyRange{first: 1, last: -1, step: 1}
 	keysAndValues         = keyRange{first: 1, last: -1, step: 2}
 	numberedKeys          = keyRange{countAt: 1}
+	numberedKeysAndValues = keyRange{countAt: 1, step: 2}
 	targetAndNumberedKeys = keyRange{first: 1, last: 1, step: 1, countAt: 2}
 	sortKeys              = keyRange{first: 1, last: 1, step: 1, hasStore: true}
 	// countedKeys stands for the keys of a script. No other command has them.
@@ -81,6 +82,7 @@ func commandGroups() map[string][]*command {
 			forKeys("psetex", 4, writes, oneKey, planSetEx("px"), "Sets a value that expires after milliseconds."),
 			forKeys("mset", -3, writes|splittable, keysAndValues, planMSet, "Sets the values of keys."),
 			forKeys("msetnx", -3, writes|acquires, keysAndValues, planMSet, "Sets the values of keys if none has a value."),
+			forKeys("msetex", -4, writes, numberedKeysAndValues, planMSetEx, "Sets the values of keys, with a condition and an expiry."),
 			forKeys("getset", 3, writes, oneKey, planGetSet, "Sets a value, and returns the old one."),
 			forKeys("getdel", 2, writes|releases, oneKey, planGetDel, "Deletes a key, and returns its value."),
 			forKeys("getex", -2, writes, oneKey, planGetEx, "Returns a value, and changes its expiry."),
@@ -120,6 +122,7 @@ func commandGroups() map[string][]*command {
 			forKeys("sort_ro", -2, reads, oneKey, planSort, "Returns the sorted elements of a list, a set or a sorted set."),
 			withoutKeys("scan", -2, reads|notInMulti, (*conn).scan, "Returns the next keys."),
 			withoutKeys("keys", 2, reads|notInMulti, (*conn).allKeys, "Returns the keys that match a pattern, up to a limit."),
+			withoutKeys("randomkey", 1, reads|notInMulti, (*conn).randomKey, "Returns some key."),
 			withoutKeys("wait", 3, deferred, (*conn).wait, "Returns how many other replicas had the last write."),
 			withoutKeys("waitaof", 4, deferred, (*conn).waitAOF, "Returns how many replicas had synced the last write."),
 		},

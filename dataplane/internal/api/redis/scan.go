@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -305,6 +306,40 @@ func (c *conn) allKeys(args [][]byte) resp.Reply {
 			after = lastKey(&page)
 		}
 	})
+}
+
+// randomKeyChoices is the number of keys among which RANDOMKEY chooses.
+const randomKeyChoices = 100
+
+// randomKey returns one of the first keys of a random partition. If that has none, all partitions count.
+func (c *conn) randomKey([][]byte) resp.Reply {
+	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
+		if len(k.partitions) == 0 {
+			return resp.Null, nil
+		}
+		one := k.partitions[rand.IntN(len(k.partitions)):][:1]
+		for _, partitions := range [][]partition.ID{one, k.partitions} {
+			keys, err := k.firstKeys(partitions)
+			if err != nil {
+				return resp.Null, err
+			}
+			if len(keys) > 0 {
+				return keys[rand.IntN(len(keys))], nil
+			}
+		}
+		return resp.Null, nil
+	})
+}
+
+// firstKeys returns the keys of the first page that has any. A page may have only expired ones.
+func (k *keyspace) firstKeys(partitions []partition.ID) ([]resp.Reply, error) {
+	for after := []byte(nil); ; {
+		page, err := k.list(partitions, after, randomKeyChoices)
+		if keys := k.appendMatches(nil, &page); len(keys) > 0 || !page.More {
+			return keys, err
+		}
+		after = lastKey(&page)
+	}
 }
 
 func (c *conn) dbSize([][]byte) resp.Reply {

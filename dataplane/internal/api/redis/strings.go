@@ -137,15 +137,14 @@ func planSetEx(expiry string) func(invocation) (plan, error) {
 }
 
 // plan returns the plan that sets a value with the options.
-func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Result) resp.Reply) (p plan, err error) {
-	op := transaction.Op{Action: transaction.Put, Key: r.keys[0], Value: data, KeepTTL: o.expiry == "keepttl"}
-	if unit, ok := timeUnits[o.expiry]; ok {
-		if op.TTL, err = unit.parsePositive(o.time, r.name); err != nil {
-			return p, err
-		}
-		if op.TTL <= 0 { // the value has expired already
-			op = transaction.Op{Action: transaction.Delete, Key: op.Key}
-		}
+func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Result) resp.Reply) (plan, error) {
+	op, err := o.operation(r.name)
+	if err != nil {
+		return plan{}, err
+	}
+	op.Key = r.keys[0]
+	if op.Action == transaction.Put {
+		op.Value = data
 	}
 	var checks []transaction.Check
 	o.check.Key = op.Key
@@ -162,6 +161,19 @@ func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Re
 		return write.forString(), nil
 	}
 	return write, nil
+}
+
+// operation returns the operation of the options, without a key and a value.
+func (o setOptions) operation(command string) (transaction.Op, error) {
+	unit, ok := timeUnits[o.expiry]
+	if !ok {
+		return transaction.Op{Action: transaction.Put, KeepTTL: o.expiry == "keepttl"}, nil
+	}
+	ttl, err := unit.parsePositive(o.time, command)
+	if ttl <= 0 { // the value has expired already
+		return transaction.Op{Action: transaction.Delete}, err
+	}
+	return transaction.Op{Action: transaction.Put, TTL: ttl}, nil
 }
 
 // order returns what a SET can do to a lock. One that looks at the old value can swap "free" and "taken".
@@ -186,25 +198,57 @@ func withOldValue(write plan) plan {
 	}).forString()
 }
 
-// planMSet parses MSET and MSETNX. The last value of a duplicate key counts.
+// planMSet parses MSET and MSETNX.
 func planMSet(r invocation) (plan, error) {
 	if len(r.args)%2 == 0 {
 		return plan{}, wrongArity(r.name)
 	}
+	put := transaction.Op{Action: transaction.Put}
+	if r.name == "mset" {
+		return setOptions{}.planAll(r, r.args[1:], put, okOrNull), nil
+	}
+	return setOptions{check: transaction.Check{Condition: transaction.Absent}}.planAll(r, r.args[1:], put, oneIfApplied), nil
+}
+
+// planAll returns the plan that applies an operation to pairs of keys and values. The last value of a duplicate key
+// counts.
+func (o setOptions) planAll(r invocation, pairs [][]byte, op transaction.Op, replyTo func(*transaction.Result) resp.Reply) plan {
 	var checks []transaction.Check
-	var ops []transaction.Op
+	ops := make([]transaction.Op, 0, len(r.keys))
 	isSet := make(map[string]bool, len(r.keys))
 	for i, key := range slices.Backward(r.keys) {
-		if !isSet[string(key)] {
-			isSet[string(key)] = true
-			ops = append(ops, transaction.Op{Action: transaction.Put, Key: key, Value: r.args[2*i+2]})
-			checks = append(checks, transaction.Check{Key: key, Condition: transaction.Absent})
+		if isSet[string(key)] {
+			continue
+		}
+		isSet[string(key)] = true
+		op.Key = key
+		if op.Action == transaction.Put {
+			op.Value = pairs[2*i+1]
+		}
+		ops = append(ops, op)
+		if o.check.Condition != 0 {
+			checks = append(checks, transaction.Check{Key: key, Condition: o.check.Condition})
 		}
 	}
-	if r.name == "msetnx" {
-		return writing(checks, ops, oneIfApplied), nil
+	p := writing(checks, ops, replyTo).ordered(o.order(op.Action))
+	p.hidesAbsence = op.Action == transaction.Delete && slices.ContainsFunc(r.keys, func(key []byte) bool { return !r.session.MayRead(string(key)) })
+	return p
+}
+
+func planMSetEx(r invocation) (plan, error) {
+	if count, ok := resp.ParseInt(r.args[1]); !ok || count < 1 || count > math.MaxInt32 {
+		return plan{}, replyError("ERR invalid numkeys value or out of range")
 	}
-	return writing(nil, ops, okOrNull), nil
+	if len(r.keys) == 0 {
+		return plan{}, errSyntax
+	}
+	pairs := r.args[2:][:2*len(r.keys)]
+	o, err := parseSetOptions(r.args[2+len(pairs):], "nx", "xx", "keepttl", "ex", "px", "exat", "pxat")
+	if err != nil {
+		return plan{}, err
+	}
+	op, err := o.operation(r.name)
+	return o.planAll(r, pairs, op, oneIfApplied), err
 }
 
 func planDelIfEq(r invocation) (plan, error) {

@@ -111,14 +111,14 @@ var featureOf = func() map[string]string {
 }()
 
 // otherMissingCommands has the further commands of Redis that the metrics and the status know by name.
-var otherMissingCommands = strings.Fields("bgrewriteaof bgsave delex dump failover migrate monitor msetex object psync " +
-	"randomkey replconf replicaof restore save script shutdown slaveof sync")
+var otherMissingCommands = strings.Fields("bgrewriteaof bgsave delex dump failover migrate monitor object psync " +
+	"replconf replicaof restore save script shutdown slaveof sync")
 
 // missingFeatures has the commands of Redis that Holdfast rejects with a reason.
 var missingFeatures = map[string]string{
 	"expiry of hash fields": "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
 	"blocking commands":     "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin",
-	"streams":               "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xtrim",
+	"streams":               "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
 	"pub/sub":               "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
 	"bitmaps":               "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
 	"HyperLogLog":           "pfadd pfcount pfmerge",
