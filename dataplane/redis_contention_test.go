@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -125,24 +126,26 @@ func TestRedisAtomicMultiKey(t *testing.T) {
 			}
 			return checkBalances(conn.Do("MGET", "a", "b", "c", "d"))
 		})
-		c.runRedis(c.dialRedis("n1"), "MSET"+redisPairs(129)+" -> -UNSUPPORTED an atomic command or a transaction may have 128 keys...")
+		keys := numberedKeys(20_000, 0)
+		conn := c.dialRedis("n1")
+		for some := range slices.Chunk(keys[1:], transaction.MaxKeys) {
+			c.wantReply(conn, "+OK", mset(some, "v")...)
+		}
+		c.wantReply(conn, ":19999", append([]string{"EXISTS"}, keys...)...)
+		c.wantReply(conn, ":19999", append([]string{"DEL"}, keys...)...) // a cache's clear()
+		c.wantReply(conn, ":0", "DBSIZE")
 	}, func(c *Config) { c.Redis.AtomicMultiKey = true })
 }
 
-func redisPairs(n int) (pairs string) {
-	for i := range n {
-		pairs += fmt.Sprint(" k", i, " v")
-	}
-	return pairs
-}
+func redisPairs(n int) string { return " " + strings.Join(mset(numberedKeys(n, 0), "v")[1:], " ") }
 
 func TestRedisTransactionsAcrossSlots(t *testing.T) {
 	withRedisCluster(t, func(_ *testing.T, c *testCluster) {
 		conn := c.dialRedis("n1")
 		c.runRedis(conn, `
 			MULTI                    -> +OK
-			MSET`+redisPairs(129)+`  -> +QUEUED
-			EXEC                     -> -UNSUPPORTED an atomic command or a transaction may have 128 keys...
+			MSET`+redisPairs(4097)+` -> +QUEUED
+			EXEC                     -> -UNSUPPORTED an atomic command or a transaction may have 4096 keys...
 			MULTI                    -> +OK
 			SETRANGE a 5000000 x     -> +QUEUED
 			SETRANGE b 5000000 x     -> +QUEUED

@@ -183,20 +183,17 @@ func (c *testCluster) wantZeroSum(at partition.NodeID, accounts []string) {
 
 func TestTransactionWithMostAndLongestKeys(t *testing.T) {
 	t.Parallel()
-	for _, partitions := range []int{2, transaction.MaxKeys} {
+	for _, partitions := range []int{1, 128} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCluster(t, 2, partitions)
-			keys := keysIn(transaction.MaxKeys, partitions)
-			for i, tag := range keys {
-				keys[i] = "{" + tag + "}" + strings.Repeat("x", request.MaxKeySize-len(tag)-2)
-			}
+			c := newConfiguredCluster(t, 2, partitions, func(c *Config) { c.InboxBytes = 16 << 20 })
+			keys := numberedKeys(transaction.MaxKeys, request.MaxKeySize)
 			const largest = "9223372036854775807"
 			body := fmt.Sprintf(`{"checks":%s,"then":%s,"else":%s}`,
 				forEach(keys, `"absent":true`), forEach(keys, `"op":"increment","delta":`+largest), forEach(keys, `"op":"delete"`))
 			if route := c.mustTxn("n1", body, "Idempotency-Key", "a", "Holdfast-Explain", "1").header.Get("Holdfast-Route"); len(route) > 256 {
 				t.Errorf("got route %q, want a short one", route)
 			}
-			c.postTxn(t.Context(), "n1", "", `{"checks":[{"key":"one more","absent":true}],`+thenEach(keys, `"op":"delete"`)[1:]).want(t, 400, "129 keys")
+			c.postTxn(t.Context(), "n1", "", `{"checks":[{"key":"one more","absent":true}],`+thenEach(keys, `"op":"delete"`)[1:]).want(t, 400, "4097 keys")
 			c.wantValues("n2", keys, largest)
 			c.mustTxn("n2", body)
 			c.wantValues("n1", keys, "")

@@ -225,7 +225,7 @@ func (c *touchCommand) Run(ctx context.Context, t *terminal, server *client.Clie
 }
 
 // maxTransactionBytes is more than a node accepts. The node then says what its limit is.
-const maxTransactionBytes = 16<<20 + 1
+const maxTransactionBytes = 24<<20 + 1
 
 type txnCommand struct {
 	dataFlags
@@ -235,7 +235,7 @@ type txnCommand struct {
 
 // Help returns the details for --help.
 func (*txnCommand) Help() string {
-	return `A transaction takes up to 128 keys of any partitions. If a check fails, the exit code is 3. Example:
+	return `A transaction takes up to 4,096 keys of any partitions. If a check fails, the exit code is 3. Example:
 
   {"checks":[{"key":"ada","value":"100"}],
    "then":[{"op":"increment","key":"ada","delta":-70},

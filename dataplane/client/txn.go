@@ -37,7 +37,7 @@ func Equals(key string, value []byte) Check {
 	return Check{key: key, member: "value_base64", value: append([]byte{}, value...)}
 }
 
-// Txn is a transaction on up to 128 keys of any partitions. It is applied atomically, or not at all. Its writes
+// Txn is a transaction on up to 4,096 keys of any partitions. It is applied atomically, or not at all. Its writes
 // return ETags only if all its keys are in one hash slot. A Txn is used by one goroutine, and runs once.
 // To compute writes from current values, use Client.Update.
 type Txn struct {

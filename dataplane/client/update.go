@@ -12,7 +12,7 @@ import (
 // returns. All this is atomic: if one of the keys has changed meanwhile, Update pauses and starts again.
 // So compute may run several times, and must have no side effects.
 //
-// The map lacks the keys that have no value. compute may also write keys that it has not read; the limit is 128 keys
+// The map lacks the keys that have no value. compute may also write keys that it has not read; the limit is 4,096 keys
 // in all, and one write for each. If compute returns an error or no operation, Update writes nothing and returns that
 // error or nil.
 //

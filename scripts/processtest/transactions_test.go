@@ -122,15 +122,7 @@ func (c *counters) finish(t *testing.T, nodes ...*cluster.Member) {
 	for _, err := range c.violations[:min(len(c.violations), 10)] {
 		t.Error(err)
 	}
-	for _, n := range nodes {
-		waitUntil(t, time.Minute, "all transactions end at "+n.Name, func() error {
-			m, err := n.Metrics(t.Context())
-			if left := m.Sum("holdfast_transaction_locks") + m.Sum("holdfast_transaction_commit_records"); left > 0 {
-				return fmt.Errorf("%v locks and commit records", left)
-			}
-			return err
-		})
-	}
+	waitForNoLocks(t, nodes...)
 	for pair, sums := range c.sums {
 		a, b := pairKeys(pair)
 		for _, key := range []string{a, b} {
@@ -142,6 +134,19 @@ func (c *counters) finish(t *testing.T, nodes ...*cluster.Member) {
 		}
 	}
 	t.Logf("%d transactions were applied, and %v are of unknown outcome", c.total(), c.unknown)
+}
+
+func waitForNoLocks(t *testing.T, nodes ...*cluster.Member) {
+	t.Helper()
+	for _, n := range nodes {
+		waitUntil(t, time.Minute, "all transactions end at "+n.Name, func() error {
+			m, err := n.Metrics(t.Context())
+			if left := m.Sum("holdfast_transaction_locks") + m.Sum("holdfast_transaction_commit_records"); left > 0 {
+				return fmt.Errorf("%v locks and commit records", left)
+			}
+			return err
+		})
+	}
 }
 
 // While nodes are killed, a transaction that the client retries is applied once, and both of its keys change

@@ -97,6 +97,8 @@ var lockOrderRules = []rule{
 		"\ta.cancelTurn(a.wanted[at+1:])\n", ""}}},
 	{"X14 TryTurn waits", []edit{{replicaDir + "turn.go",
 		"case op.Turn.Step == TakeTurn && !isNext:", "case !isNext:"}}},
+	{"X14 a later try of a wide transaction takes no turn", []edit{{twoPhaseDir + "commit.go",
+		"\tcase d.request.Turn.ID == 0:\n\t\td.takeOwnTurn()\n\tdefault:\n\t\td.takeTurnForTry()\n", "\tdefault:\n\t\td.beginTry()\n"}}},
 	{"X12 no lock is preempted", []edit{{replicaDir + "two_phase.go",
 		"isOld(u) || p.mustPreempt(u)", "isOld(u)"}}},
 }

@@ -321,7 +321,7 @@ paths:
         - $ref: "#/components/parameters/Explain"
       requestBody:
         required: true
-        description: Up to 8 MiB, apart from what JSON and base64 add.
+        description: Up to 24 MiB. The transaction may have 4,096 keys, and 8 MiB of keys and values. Each key counts once.
         content:
           application/json:
             schema: { $ref: "#/components/schemas/TxnRequest" }
@@ -2224,9 +2224,9 @@ components:
     TxnRequest:
       type: object
       properties:
-        checks: { type: array, maxItems: 128, items: { $ref: "#/components/schemas/Check" } }
-        then: { type: array, maxItems: 128, items: { $ref: "#/components/schemas/Operation" }, description: Runs if all checks hold. }
-        else: { type: array, maxItems: 128, items: { $ref: "#/components/schemas/Operation" }, description: Runs otherwise. }
+        checks: { type: array, maxItems: 4096, items: { $ref: "#/components/schemas/Check" } }
+        then: { type: array, maxItems: 4096, items: { $ref: "#/components/schemas/Operation" }, description: Runs if all checks hold. }
+        else: { type: array, maxItems: 4096, items: { $ref: "#/components/schemas/Operation" }, description: Runs otherwise. }
         return_current: { type: boolean, description: "Return what the failed check's key has. `else` must not write then." }
       additionalProperties: false
     TxnResponse:

@@ -60,12 +60,11 @@ await ({
   },
   async 'keyv more'() {
     const k = await keyv();
-    await k.set('c', 3);
-    await k.set('d', 4);
-    const set = await k.setMany([{key: 'a', value: 1}, {key: 'b', value: 2}]);
-    const deleted = await k.deleteMany(['c', 'd']);
-    const got = await k.get(['a', 'b', 'c', 'd']);
-    assert.deepEqual(got, [1, 2, undefined, undefined], `no exception; setMany: ${set}, deleteMany: ${deleted}, values: ${JSON.stringify(got)}`);
+    const keys = Array.from({length: 2000}, (_, i) => `k${i}`);
+    await k.setMany(keys.map((key, value) => ({key, value})));
+    await k.deleteMany(keys.slice(1000));
+    const wrong = (await k.get(keys)).filter((value, i) => value !== (i < 1000 ? i : undefined));
+    assert.equal(wrong.length, 0, `no exception, but ${wrong.length} wrong values after setMany and deleteMany`);
   },
 })[`${name} ${step}`]();
 process.exit(0);

@@ -55,9 +55,13 @@ def cache_core(c):
     assert c.get("n") == 400, f"400 calls of incr() without an error counted {c.get('n')}"
 
 
+MANY = 2000
+
+
 def cache_more(c):
-    c.set_many({"a": 1, "b": 2})
-    assert c.get("b") == 2
+    values = {f"k{i}": i for i in range(MANY)}
+    c.set_many(values)
+    assert c.get_many(values) == values
 
 
 def django_core():
@@ -75,7 +79,7 @@ def django_redis_core():
 def django_redis_more():
     c = cache("django_redis.cache.RedisCache")
     cache_more(c)
-    assert c.delete_pattern("*") == 2
+    assert c.delete_pattern("*") == MANY
     with c.lock("l", timeout=30):
         pass
 

@@ -131,7 +131,7 @@ func (s *HoldfastStore) PutAll(_ context.Context, keys []string, value []byte) e
 	return nil
 }
 
-// PutTogether sets up to 128 keys with a transaction.
+// PutTogether sets keys with a transaction.
 func (s *HoldfastStore) PutTogether(keys []string, value []byte) error {
 	return Post(&s.Conn, "/v1/txn", append(appendPuts([]byte(`{"then":[`), value, keys...), "]}"...), nil)
 }

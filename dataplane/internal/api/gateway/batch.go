@@ -64,7 +64,7 @@ func (req *batchRequest) read() *problem {
 	if _, p := req.parseJSONHeader(); p != nil {
 		return p
 	}
-	return req.readBody(request.MaxJSONBytes)
+	return req.readBody(request.MaxBatchBytes)
 }
 
 // execute waits until the node may run more operations. Then it decodes the batch, and gets its results.

@@ -145,7 +145,7 @@ func TestInvalidJSONIsRejected(t *testing.T) {
 			{"/v1/batch?ttl=1s", operations(`{"op":"get","key":"a"}`), 400, "bad-ttl"},
 			{"/v1/txn", `{}`, 400, "bad-operation"},
 			{"/v1/txn", `{"checks":null,"then":[{"op":"delete","key":"k"}]}`, 400, "bad-body"},
-			{"/v1/txn", `{"checks":[` + strings.Repeat(`{"key":"k","exists":true},`, 128) + `{"key":"k","exists":true}]}`, 400, "too-many-operations"},
+			{"/v1/txn", `{"checks":[` + strings.Repeat(`{"key":"k","exists":true},`, 4096) + `{"key":"k","exists":true}]}`, 400, "too-many-operations"},
 			{"/v1/txn", `{"checks":[{"key":"k","absnet":true}],"then":[{"op":"delete","key":"k"}]}`, 400, "bad-body"},
 			{"/v1/txn", `{"checks":[{"key":"k"}]}`, 400, "bad-operation"},
 			{"/v1/txn", `{"checks":[{"key":"k","absent":true,"value":""}]}`, 400, "bad-operation"},
@@ -189,9 +189,9 @@ func TestBodyOfBatchIsLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
-		for _, path := range []string{"/v1/batch", "/v1/txn"} {
-			n.post(path, strings.Repeat(" ", request.MaxJSONBytes)).want(t, 400, "bad-body")
-			n.post(path, strings.Repeat(" ", request.MaxJSONBytes+1)).want(t, 413, "value-too-large")
+		for path, limit := range map[string]int{"/v1/batch": request.MaxBatchBytes, "/v1/txn": request.MaxTransactionBytes} {
+			n.post(path, strings.Repeat(" ", limit)).want(t, 400, "bad-body")
+			n.post(path, strings.Repeat(" ", limit+1)).want(t, 413, "value-too-large")
 		}
 	})
 }

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // transactionBody is the body of a request for a transaction.
@@ -40,7 +42,7 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
 	if p := decodeJSON(body, &j); p != nil {
 		return nil, p
 	}
-	if max(len(j.Checks), len(j.Then), len(j.Else)) > transaction.MaxOperations {
+	if max(len(j.Checks), len(j.Then), len(j.Else)) > transaction.MaxKeys {
 		return nil, tooManyOperations
 	}
 	t = &transaction.Transaction{ReturnCurrent: j.ReturnCurrent, Checks: make([]transaction.Check, len(j.Checks))}
@@ -76,20 +78,24 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
 	if t.ReturnCurrent && transaction.Writes(t.Else) {
 		return nil, getInWritingBranch.with("return_current returns a value, and else writes; remembered results must be small. Nothing was applied")
 	}
-	return t, checkKeys(t)
+	if t.ItemCount() == 0 {
+		return nil, badOperation.with("the transaction has no keys; add checks or operations")
+	}
+	return t, nil
 }
 
-// checkKeys checks that the transaction has keys, and not too many.
-func checkKeys(t *transaction.Transaction) *problem {
+// checkKeys checks that the transaction has not too many keys for a cluster version.
+func checkKeys(t *transaction.Transaction, v partition.ClusterVersion) *problem {
+	limit := transaction.MaxKeysAt(v)
+	if t.ItemCount() <= limit {
+		return nil
+	}
 	distinct := map[string]struct{}{}
 	for key := range t.Keys {
 		distinct[string(key)] = struct{}{}
 	}
-	switch {
-	case len(distinct) == 0:
-		return badOperation.with("the transaction has no keys; add checks or operations")
-	case len(distinct) > transaction.MaxKeys:
-		return tooManyOperations.with(fmt.Sprintf("the transaction has %d keys; it may have %d. Nothing was applied", len(distinct), transaction.MaxKeys))
+	if count := max(len(distinct), len(t.Checks), len(t.Then), len(t.Else)); count > limit {
+		return tooManyOperations.with(fmt.Sprintf("the transaction has %d keys; it may have %s. Nothing was applied", count, request.DescribeMaxKeys(limit)))
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ var (
 	badLimit           = &problem{400, "bad-limit", "the limit is not valid; use 1 to 10000", false}
 	badCursor          = &problem{400, "bad-cursor", "this is not the cursor of a watch; leave it out to begin again", false}
 	badOperation       = &problem{400, "bad-operation", "an operation is not valid. Nothing was applied", false}
-	tooManyOperations  = &problem{400, "too-many-operations", "the request has too many operations; a batch may have 1000, and each list of a transaction 128. Nothing was applied", false}
+	tooManyOperations  = &problem{400, "too-many-operations", "the request has too many operations; a batch may have 1000, and each list of a transaction 4096. Nothing was applied", false}
 	duplicateKey       = &problem{400, "duplicate-key", "two operations have the same key. Nothing was applied", false}
 	getInWritingBranch = &problem{400, "get-in-writing-branch", "a branch of a transaction either reads or writes, because results of writes are remembered and must be small. Nothing was applied", false}
 	confirmationNeeded = &problem{400, "confirmation-needed", "without a prefix, this deletes all keys; add confirm=all if you mean that. Nothing was applied", false}

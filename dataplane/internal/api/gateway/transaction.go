@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -26,6 +27,17 @@ type transactionRequest struct {
 	keyRequest
 	transaction    *transaction.Transaction
 	idempotencyKey string // noIdempotencyKey if the client has sent none
+	itemBytes      int    // this much response memory covers the checks and operations
+}
+
+// itemBytesOf returns the memory to reserve before the body of a transaction is decoded. A short body can have
+// thousands of checks and operations. Each has at least one opening brace.
+func itemBytesOf(body []byte) int {
+	items := min(bytes.Count(body, []byte("{")), 3*transaction.MaxKeys)
+	if items <= request.SmallTransaction {
+		return 0
+	}
+	return items * request.ItemBytes
 }
 
 func (g *Gateway) transact(w http.ResponseWriter, r *http.Request) {
@@ -39,8 +51,12 @@ func (req *transactionRequest) serve() (p *problem) {
 	if req.idempotencyKey, p = req.parseJSONHeader(); p != nil {
 		return p
 	}
-	if p = req.readBody(request.MaxJSONBytes); p != nil {
+	if p = req.readBody(request.MaxTransactionBytes); p != nil {
 		return p
+	}
+	req.itemBytes = itemBytesOf(req.body.bytes)
+	if req.itemBytes > 0 && !req.reserveResponse(req.itemBytes) {
+		return overloaded
 	}
 	if req.transaction, p = parseTransaction(req.body.bytes); p != nil {
 		return p
@@ -52,6 +68,13 @@ func (req *transactionRequest) serve() (p *problem) {
 		return p
 	}
 	if p = req.awaitPartition(string(req.transaction.HomeKey())); p != nil {
+		return p
+	}
+	m, p := req.awaitMap()
+	if p != nil {
+		return p
+	}
+	if p = checkKeys(req.transaction, m.ClusterVersion); p != nil {
 		return p
 	}
 	return req.run()
@@ -92,7 +115,7 @@ func (req *transactionRequest) run() *problem {
 			return p
 		case resp.OmittedSize == 0:
 			return req.respond(&f.Operations[0])
-		case !req.reserveResponse(2 * resp.OmittedSize): // the response has each value a second time, as JSON
+		case !req.reserveResponse(req.itemBytes + 2*resp.OmittedSize): // the response has each value a second time, as JSON
 			return overloaded
 		}
 		op.MaxValueSize = resp.OmittedSize
@@ -104,10 +127,10 @@ func (req *transactionRequest) fill(op *replica.Operation) *problem {
 	if limit := req.gateway.limits.MaxValueBytes; int64(req.transaction.LargestValue()) > limit {
 		return valueTooLarge.with("a value of the transaction is too large; the limit is " + strconv.FormatInt(limit, 10) + " bytes. Nothing was applied")
 	}
-	*op = replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: req.transaction.Encode(), MaxValueSize: req.unreservedSize()}
-	if len(op.Value) > transaction.MaxBytes {
+	if req.transaction.IsTooLarge() {
 		return valueTooLarge.with("the transaction is too large; the limit is " + strconv.Itoa(transaction.MaxBytes) + " bytes. Nothing was applied")
 	}
+	*op = replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: req.transaction.Encode(), MaxValueSize: req.unreservedSize()}
 	var err error
 	if op.Transaction, err = transaction.Decode(op.Value); err != nil { // parseTransaction has checked the transaction
 		panic(err)

@@ -80,7 +80,7 @@ func commandGroups() map[string][]*command {
 			forKeys("setnx", 3, writes, oneKey, planSetNX, "Sets a value if the key has none."),
 			forKeys("setex", 4, writes, oneKey, planSetEx("ex"), "Sets a value that expires after seconds."),
 			forKeys("psetex", 4, writes, oneKey, planSetEx("px"), "Sets a value that expires after milliseconds."),
-			forKeys("mset", -3, writes|splittable, keysAndValues, planMSet, "Sets the values of keys."),
+			forKeys("mset", -3, writes, keysAndValues, planMSet, "Sets the values of keys."),
 			forKeys("msetnx", -3, writes|acquires, keysAndValues, planMSet, "Sets the values of keys if none has a value."),
 			forKeys("msetex", -4, writes, numberedKeysAndValues, planMSetEx, "Sets the values of keys, with a condition and an expiry."),
 			forKeys("getset", 3, writes, oneKey, planGetSet, "Sets a value, and returns the old one."),

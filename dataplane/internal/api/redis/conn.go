@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// maxCommandBytes limits a command, unless the largest value needs more.
-	maxCommandBytes = 16 << 20
+	// minCommandLimit and maxCommandLimit bound the result of commandLimit, in bytes.
+	minCommandLimit, maxCommandLimit = 16 << 20, 64 << 20
 	// memoryStep is the unit in which a connection reserves memory for commands, in bytes.
 	memoryStep = 4 << 10
 	// lingerTime is how long a closing connection waits for the client to close its side.
@@ -87,7 +87,7 @@ func (c *conn) serve() {
 	}
 	for !c.isClosing && !c.output.hasFailed.Load() {
 		limits := resp.Limits{ArgumentBytes: int(c.server.requests.Limits.MaxValueBytes), IsUntrusted: !c.client.isTrusted()}
-		limits.CommandBytes = max(maxCommandBytes, limits.ArgumentBytes+request.MaxKeySize+8*resp.ArgumentOverhead)
+		limits.CommandBytes = max(c.commandLimit(), limits.ArgumentBytes+request.MaxKeySize+8*resp.ArgumentOverhead)
 		args, err := c.readCommand(limits)
 		if err == nil {
 			c.dispatch(args)
@@ -98,6 +98,11 @@ func (c *conn) serve() {
 	}
 	c.pipeline.run()
 	c.output.flush()
+}
+
+// commandLimit returns the limit of a command, and of all commands of a transaction, in bytes.
+func (c *conn) commandLimit() int {
+	return int(min(max(c.server.requests.Limits.RequestMemory/4, minCommandLimit), maxCommandLimit))
 }
 
 func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {

@@ -20,7 +20,8 @@ func TestDatabases(t *testing.T) {
 			SET local 0              -> +OK
 			SELECT 1                 -> +OK
 			GET local                -> nil
-			MSET local 1 b 1         -> +OK
+			SET local 1              -> +OK
+			SET b 1                  -> +OK
 			SELECT 10                -> +OK
 			SET local 10 GET         -> nil
 			SET .holdfast/db/1/b 10  -> +OK

@@ -10,7 +10,6 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
 )
@@ -105,37 +104,13 @@ func (c *conn) addForKeys(cmd *command, args [][]byte) error {
 	case cmd.name == "get" && c.canGetAtOnce():
 		c.getAtOnce(&p, slot)
 	default:
-		isSplit := cmd.flags&splittable != 0 && c.splits(keys, slot)
-		if !isSplit {
-			err = c.checkAtomic(keys, slot)
-		}
-		if err == nil {
-			c.multi.observe(&p)
-			c.pipeline.add(job{plan: p, slot: slot, isSplit: isSplit})
+		var j job
+		if j, err = c.newJob(cmd, p, slot); err == nil {
+			c.multi.observe(&j.plan)
+			c.pipeline.add(j)
 		}
 	}
 	return err
-}
-
-// splits reports whether a splittable command reads or writes each key separately.
-func (c *conn) splits(keys [][]byte, slot int) bool {
-	if c.port == PlainPort && c.server.limits.AtomicMultiKey {
-		return false
-	}
-	return slot == severalSlots || c.checkAtomic(keys, slot) != nil
-}
-
-// checkAtomic returns an error unless the keys fit into one transaction.
-func (c *conn) checkAtomic(keys [][]byte, slot int) error {
-	if slot == severalSlots && c.port == ClusterPort {
-		return errCrossSlot
-	}
-	if len(keys) > transaction.MaxKeys {
-		if _, distinct := newCopies(keys); len(distinct) > transaction.MaxKeys {
-			return errTooManyKeys
-		}
-	}
-	return nil
 }
 
 // locate returns the stored keys of a command and their slot. It returns an error if a key is not valid, or if another node

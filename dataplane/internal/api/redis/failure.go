@@ -28,9 +28,8 @@ const (
 )
 
 var (
-	errEncoded     = overLimit("the value has a Content-Encoding, so it can only be replaced as a whole")
-	errTooManyKeys = overLimit("an atomic command or a transaction may have 128 keys; nothing was applied")
-	errTooLarge    = overLimit("the values are too large for one command or transaction; use fewer keys. Nothing was applied")
+	errEncoded  = overLimit("the value has a Content-Encoding, so it can only be replaced as a whole")
+	errTooLarge = overLimit("the values are too large for one command or transaction; use fewer keys. Nothing was applied")
 
 	errEarlierFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
 	errConflict       = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")

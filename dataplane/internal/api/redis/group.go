@@ -20,6 +20,9 @@ const (
 	maxGroupBytes = 1 << 20
 )
 
+// maxGroupKeys limits a group of jobs with different keys. Each key beyond the leader's costs a message for its turn.
+const maxGroupKeys = 128
+
 // uncommitted is the ETag of a copy that an earlier job of the group has changed. No WATCH has read it.
 var uncommitted = entry.ETag{Sequence: math.MaxUint64}
 
@@ -49,12 +52,16 @@ type member struct {
 // into another queue, run returns at once.
 func (g *group) run() {
 	j := g.leader
+	if j.overlaps {
+		g.runMerged()
+		return
+	}
 	own := g.chains[0]
 	if j.blind != nil && len(own.jobs) == 1 && !j.server.queues.hasWaiting(own.queue) { // jobs for the same keys are faster as a group
 		j.blind.run(j)
 	}
 	if own.sharedKey != nil {
-		g.room = transaction.MaxKeys - len(j.keys)
+		g.room = maxGroupKeys - len(j.keys)
 	}
 	for conflicts := 0; !j.isDone; {
 		err := g.attempt(g.room > 0 || j.needsTurn(conflicts))
@@ -114,16 +121,15 @@ func (g *group) addCopies(values []*value) {
 }
 
 // gather takes waiting chains, and adds their keys to the turn. It must come before the read: if nothing is written, the
-// jobs take effect at the read. No job may run after its deadline. Nor does a job join a leader that is about to time
-// out, which would leave its outcome unknown.
+// jobs take effect at the read.
 func (g *group) gather() {
 	j := g.leader
 	own := g.chains[0]
-	latest := own.deadline.Add(time.Until(own.deadline))
+	mayJoin := own.admission()
 	wanted := map[string]*value{}
 	isKnown := func(key []byte) bool { return g.byKey[string(key)] != nil || wanted[string(key)] != nil }
 	taken := j.server.queues.take(own.queue, func(c *chain) bool {
-		if c.deadline.Before(own.deadline) || c.deadline.After(latest) {
+		if !mayJoin(c) {
 			return false
 		}
 		if c.keys == own.keys {

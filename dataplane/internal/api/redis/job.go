@@ -1,17 +1,23 @@
 package redis
 
 import (
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
-// maxOperations is how many operations of one command run at a time.
-const maxOperations = 1000
+const (
+	// maxOperations is how many operations of one command run at a time.
+	maxOperations = 1000
+	// maxBundle is how many keys of a split command may share an operation. Each cluster version allows that many.
+	maxBundle = transaction.MaxKeysBeforeVersion3
+	// maxBundledKeys is how many keys the bundles have that run at a time. They fit into the smallest inbox.
+	maxBundledKeys = 8 << 10
+)
 
 // job is a command in a pipeline. While its wave runs, one goroutine at a time owns it.
 type job struct {
@@ -19,6 +25,7 @@ type job struct {
 	slot      int
 	isWatched bool        // the job is an EXEC after WATCH
 	isSplit   bool        // each key is read or written separately
+	overlaps  bool        // the job is an MSET that has a key of another one: see mergeQueue
 	blind     *blindWrite // set if the job is an EXEC that needs no copies
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
 	complete func(*job)
@@ -58,7 +65,7 @@ func (j *job) onlyOperation() (op replica.Operation, ok bool) {
 	switch {
 	case j.isRead() && len(j.keys) == 1 && j.bind == nil:
 		return j.get(j.keys[0]), true
-	case j.write != nil && !j.isSplit:
+	case j.write != nil && !j.isSplit && !j.isMSetAcrossSlots():
 		op, err := operationFor(j.write, j.hidesAbsence)
 		return op, err == nil // run reports the error
 	}
@@ -93,6 +100,8 @@ func (j *job) run(followers []*job) {
 		reply, err := j.writeEach()
 		j.reply = reply
 		j.end(err)
+	case j.isMSetAcrossSlots():
+		j.runMSetAcrossSlots()
 	default: // onlyOperation has rejected it
 		j.end(errTooLarge)
 	}
@@ -128,18 +137,27 @@ func (j *job) reset() {
 
 // writeEach writes each key separately.
 func (j *job) writeEach() (resp.Reply, error) {
-	all := transaction.Result{FailedCheck: transaction.NoFailedCheck}
-	for writes := range slices.Chunk(j.write.Then, maxOperations) {
-		ops := make([]replica.Operation, len(writes))
-		results := make([]request.Result, len(writes))
-		for i := range writes {
-			ops[i], _ = operationFor(&transaction.Transaction{Then: writes[i : i+1]}, j.hidesAbsence) // one write is never too large
+	writes := j.write.Then
+	size := 1
+	if len(writes) > maxOperations && writes[0].Action == transaction.Delete { // an entry for each key would miss the timeout
+		size = maxBundle
+	}
+	all := transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: make([]transaction.OperationResult, len(writes))}
+	for rest := j.bundle(writes, size); len(rest) > 0; {
+		bundles := firstRound(rest)
+		rest = rest[len(bundles):]
+		ops := make([]replica.Operation, len(bundles))
+		results := make([]request.Result, len(bundles))
+		for i, b := range bundles {
+			ops[i], _ = operationFor(b.of(writes), j.hidesAbsence) // one write, or a bundle of deletes, is never too large
 		}
 		j.call.Do(ops, results)
 		var failure error
 		for i := range ops {
 			result, err := j.resultOf(&ops[i], &results[i])
-			all.Operations = append(all.Operations, result.Operations...)
+			for n, r := range result.Operations {
+				all.Operations[bundles[i][n]] = r
+			}
 			if err != nil {
 				failure = err
 			}
@@ -152,6 +170,49 @@ func (j *job) writeEach() (resp.Reply, error) {
 		}
 	}
 	return j.replyTo(&all), nil
+}
+
+// bundle has the indexes of some operations whose keys are in one partition.
+type bundle []int
+
+func (b bundle) of(ops []transaction.Op) *transaction.Transaction {
+	t := &transaction.Transaction{Then: make([]transaction.Op, len(b))}
+	for n, i := range b {
+		t.Then[n] = ops[i]
+	}
+	return t
+}
+
+// firstRound returns the bundles from the front that run at the same time.
+func firstRound(bundles []bundle) []bundle {
+	keys := 0
+	for i, b := range bundles {
+		keys += len(b)
+		if i == maxOperations || keys > maxBundledKeys {
+			return bundles[:i]
+		}
+	}
+	return bundles
+}
+
+// bundle divides operations into bundles of at most a size. Without a map, it bundles only keys of one slot.
+func (j *job) bundle(ops []transaction.Op, size int) (bundles []bundle) {
+	partitions := partition.Slots
+	if m := j.server.backend.Map(); m != nil && m.Placed() {
+		partitions = len(m.Partitions)
+	}
+	newest := map[partition.ID]int{} // the index in bundles
+	for i := range ops {
+		id := partition.Of(ops[i].Key, partitions)
+		at, ok := newest[id]
+		if !ok || len(bundles[at]) == size {
+			at = len(bundles)
+			newest[id] = at
+			bundles = append(bundles, nil)
+		}
+		bundles[at] = append(bundles[at], i)
+	}
+	return bundles
 }
 
 // read runs a command that changes nothing.
@@ -215,11 +276,14 @@ func operationFor(t *transaction.Transaction, logsDelete bool) (replica.Operatio
 	if isPlain {
 		return op, nil
 	}
-	op = replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}
-	if len(op.Value) > transaction.MaxBytes {
+	if t.IsTooLarge() {
 		return op, errTooLarge
 	}
-	return op, nil
+	return transactOperation(t), nil
+}
+
+func transactOperation(t *transaction.Transaction) replica.Operation {
+	return replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}
 }
 
 // plainActions has the actions that need no transaction.

@@ -119,11 +119,15 @@ func readAgain(call *request.Call, ops []replica.Operation, results []request.Re
 
 // readOf returns the transaction that reads the keys of copies.
 func readOf(values []*value) replica.Operation {
-	t := &transaction.Transaction{Then: make([]transaction.Op, len(values))}
+	return transactOperation(&transaction.Transaction{Then: getsOf(values)})
+}
+
+func getsOf(values []*value) []transaction.Op {
+	gets := make([]transaction.Op, len(values))
 	for i, v := range values {
-		t.Then[i] = transaction.Op{Action: transaction.Get, Key: v.key}
+		gets[i] = transaction.Op{Action: transaction.Get, Key: v.key}
 	}
-	return replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}
+	return gets
 }
 
 func (j *job) loadTogether(values []*value) error {

@@ -219,9 +219,9 @@ func TestFailedTransactionKeepsNoReplies(t *testing.T) {
 
 func TestTransactionsHaveLimits(t *testing.T) {
 	t.Parallel()
-	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, request.Options{Limits: request.Limits{RequestMemory: 4 * minCommandLimit}}, func(t *testing.T, n *testNode) {
 		c := n.dial(PlainPort)
-		large := strings.Repeat("v", maxCommandBytes/3)
+		large := strings.Repeat("v", minCommandLimit/3)
 		c.run("MULTI -> +OK")
 		for _, want := range []string{"", "", "UNSUPPORTED"} {
 			if got := c.do("SET", "a", large); got.Code() != want {

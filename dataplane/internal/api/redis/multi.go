@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -24,7 +23,8 @@ const maxTransactionWork = 4 * transaction.MaxBytes
 // multi is the transaction of a connection: the keys of WATCH, and the commands after MULTI.
 type multi struct {
 	watched   []watchedKey
-	watchErr  error // why a WATCH has failed; the transaction lacks a condition, so it must not run
+	watchedAt map[string]int // the index in watched of each key
+	watchErr  error          // why a WATCH has failed; the transaction lacks a condition, so it must not run
 	isOpen    bool
 	rejection error // why a command was not queued
 	queued    []queuedCommand
@@ -90,25 +90,31 @@ func (c *conn) addWatched(args [][]byte) (slot int, err error) {
 	if err != nil {
 		return severalSlots, err
 	}
-	all := append(c.multi.watchedKeys(), keys...)
-	_, distinct := newCopies(all)
-	j := job{plan: inspecting(nil), slot: slotOf(all), isSplit: true}
+	_, distinct := newCopies(keys)
+	added := slices.DeleteFunc(distinct, func(v *value) bool { return c.multi.findWatched(v.key) != nil })
+	j := job{plan: inspecting(nil), slot: slotOf(keys), isSplit: true}
+	if len(c.multi.watched) > 0 && slotOf([][]byte{c.multi.watched[0].key}) != j.slot {
+		j.slot = severalSlots
+	}
 	j.begin(c.server, c.newCall(), maxUnreserved)
 	defer j.memory.release()
-	err = c.checkAtomic(all, j.slot)
+	err = cmp.Or(c.checkSlot(j.slot), c.checkKeyCount(len(c.multi.watched)+len(added)))
 	for i := 0; err == nil && i < len(keys); i++ {
 		err = denied(c.client.session.CheckKey(access.Read, string(keys[i])))
 	}
-	added := distinct[len(c.multi.watched):]
 	if err == nil {
 		err = j.load(added)
 	}
 	if err != nil {
 		return j.slot, err
 	}
+	if c.multi.watchedAt == nil {
+		c.multi.watchedAt = map[string]int{}
+	}
 	for _, v := range added {
+		c.multi.watchedAt[string(v.key)] = len(c.multi.watched)
 		c.multi.watched = append(c.multi.watched, watchedKey{key: v.key, etag: v.etag})
-		c.multi.bytes = c.multi.bytes + len(v.key)
+		c.multi.bytes = c.multi.bytes + resp.ArgumentOverhead + len(v.key)
 	}
 	return j.slot, nil
 }
@@ -141,6 +147,14 @@ func (m *multi) checkComplete() error {
 	return replyError("EXECABORT Transaction discarded because a WATCH of this connection has failed; begin again with WATCH")
 }
 
+// findWatched returns nil if the key is not watched.
+func (m *multi) findWatched(key []byte) *watchedKey {
+	if at, ok := m.watchedAt[string(key)]; ok {
+		return &m.watched[at]
+	}
+	return nil
+}
+
 func (m *multi) watchedKeys() (keys [][]byte) {
 	for _, w := range m.watched {
 		keys = append(keys, w.key)
@@ -151,17 +165,15 @@ func (m *multi) watchedKeys() (keys [][]byte) {
 // observe makes a plan note changes of watched keys. A missing key has no ETag: if it is set and deleted again, EXEC
 // sees no change. But the client may have read the value in between, and acted on it.
 func (m *multi) observe(p *plan) {
-	watched := m.watched
 	run := p.onCopies
-	if len(watched) == 0 || run == nil {
+	if len(m.watched) == 0 || run == nil {
 		return
 	}
+	current := multi{watched: m.watched, watchedAt: m.watchedAt} // the connection may begin its next transaction meanwhile
 	p.onCopies = func(values []*value) resp.Reply {
 		for _, v := range values {
-			for i := range watched { // a copy of an element would read the hasChanged of another command
-				if w := &watched[i]; bytes.Equal(w.key, v.key) && v.etag != w.etag {
-					w.hasChanged = true
-				}
+			if w := current.findWatched(v.key); w != nil && v.etag != w.etag {
+				w.hasChanged = true
 			}
 		}
 		return run(values)
@@ -173,7 +185,7 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 	switch {
 	case cmd.flags&notInMulti != 0:
 		return unsupported(status.UnsupportedNested, "Command not allowed inside a transaction")
-	case c.multi.bytes+c.commandBytes > maxCommandBytes:
+	case c.multi.bytes+c.commandBytes > c.commandLimit():
 		return errTooLarge
 	case !c.reserveHeld():
 		return request.ErrOverloaded
@@ -266,7 +278,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
 	}
-	if err := c.checkAtomic(j.keys, j.slot); err != nil {
+	if err := c.admitAtomic(j.keys, j.slot); err != nil {
 		return job{}, err
 	}
 	j.complete = func(done *job) { c.completeTransaction(m, done) }

@@ -82,11 +82,12 @@ func (p *plan) apply(values []*value) resp.Reply {
 	if p.write == nil {
 		return p.onCopies(values)
 	}
+	byKey := copiesByKey(values)
 	find := func(key []byte) *value {
 		if len(values) == 1 { // a write that another plan wraps has one key, and still has the client's name for it
 			return values[0]
 		}
-		return values[slices.IndexFunc(values, func(v *value) bool { return bytes.Equal(v.key, key) })]
+		return byKey[string(key)]
 	}
 	result := transaction.Result{FailedCheck: slices.IndexFunc(p.write.Checks, func(c transaction.Check) bool { return !find(c.Key).meets(&c) })}
 	for i := 0; result.FailedCheck == transaction.NoFailedCheck && i < len(p.write.Then); i++ {
@@ -96,6 +97,14 @@ func (p *plan) apply(values []*value) resp.Reply {
 		result.Operations = append(result.Operations, r)
 	}
 	return p.replyTo(&result)
+}
+
+func copiesByKey(values []*value) map[string]*value {
+	byKey := make(map[string]*value, len(values))
+	for _, v := range values {
+		byKey[string(v.key)] = v
+	}
+	return byKey
 }
 
 // noTTL is the ttl of a value that does not expire.

@@ -28,7 +28,7 @@ const maxSharingKeys = 16
 // It returns nil if the job waits only with jobs for exactly its keys. A blind write is faster without a turn, and an
 // EXEC after WATCH would only get older in that queue. A job with an unavailable key would block it.
 func (j *job) sharedKey() []byte {
-	if j.blind != nil || j.isWatched || len(j.keys) > maxSharingKeys {
+	if j.blind != nil || j.overlaps || j.isWatched || len(j.keys) > maxSharingKeys {
 		return nil
 	}
 	key := j.server.conflicts.firstOf(j.keys, j.server.backend.Now())
@@ -46,7 +46,7 @@ type chain struct {
 	wake     chan struct{} // the channel gets a token when the first job is done, or when the chain is the leader
 
 	sharedKey []byte // see job.sharedKey
-	queue     keySet // the name of the chain's queue: its shared key, or else all its keys
+	queue     keySet // the name of the chain's queue: its shared key, mergeQueue, or else all its keys
 }
 
 // chooseQueue sets the chain's queue, and reports whether it has changed.
@@ -56,8 +56,17 @@ func (c *chain) chooseQueue() bool {
 	c.sharedKey = c.jobs[0].sharedKey()
 	if c.sharedKey != nil {
 		c.queue = keySetOf([][]byte{c.sharedKey})
+	} else if c.jobs[0].mayMerge() {
+		c.queue = mergeQueue
 	}
 	return c.queue != before
+}
+
+// admission returns a function that reports whether another chain may join the group of this one now. No job may run
+// after its deadline. Nor does a job join a leader that is about to time out, which would leave its outcome unknown.
+func (c *chain) admission() func(*chain) bool {
+	latest := c.deadline.Add(time.Until(c.deadline))
+	return func(other *chain) bool { return !other.deadline.Before(c.deadline) && !other.deadline.After(latest) }
 }
 
 // queue has the chains that wait for a leader: a chain whose goroutine runs a group.

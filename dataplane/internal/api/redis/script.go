@@ -47,6 +47,7 @@ type script struct {
 	maxValue   int
 	limits     *jobLimits
 	work       int // counts toward maxScriptWork
+	newBytes   int // the size of the changed values, of all drafts
 	reserved   int // the run holds this many bytes for decoded collections
 	// rejection is the first unsupportedError of a command, or a lack of memory. It fails the run, even if the script catches it.
 	rejection error
@@ -90,7 +91,7 @@ func planEval(r invocation) (plan, error) {
 		return plan{}, errNoScript
 	}
 	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
-		return plan{}, errTooManyKeys
+		return plan{}, tooManyKeys(transaction.MaxKeys)
 	}
 	s := &script{role: r.session.Role(), text: r.args[1], database: r.database, keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
 	isReadOnly, err := parseHeader(s.text)
@@ -155,16 +156,17 @@ func (s *script) run(values []*value) resp.Reply {
 		own[string(v.key)] = new(*v)
 	}
 	before := own.newBytes()
+	s.newBytes = before
 	reply, err := l.server.runScript(l.timeLeft(), &sandbox.Script{
 		Role: s.role, Text: s.text, Keys: s.keys, Args: s.args,
 		Call: func(args [][]byte) (resp.Reply, error) {
 			reply := s.call(args, own)
-			if s.work > maxScriptWork || own.newBytes()+reply.Size() > maxTransactionWork {
+			if s.work > maxScriptWork || s.newBytes+reply.Size() > maxTransactionWork {
 				return resp.Null, errTooLarge
 			}
 			return reply, nil
 		},
-		Reserve: func(reply *resp.Reply) error { return l.hold(max(own.newBytes()-before, reply.Size()-minShare, 0)) },
+		Reserve: func(reply *resp.Reply) error { return l.hold(max(s.newBytes-before, reply.Size()-minShare, 0)) },
 	})
 	err = withCommand(cmp.Or(s.rejection, err, limitIn(&reply)), "eval")
 	if isRetryable(err) || isUnsupported(err) {
@@ -259,7 +261,11 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	for i := 0; p.growth > 0 && i < len(values); i++ {
 		s.work += len(values[i].data)
 	}
-	return p.apply(values)
+	used := drafts(copiesByKey(values))
+	before := used.newBytes()
+	reply := p.apply(values)
+	s.newBytes += used.newBytes() - before
+	return reply
 }
 
 // undeclared returns the error for a stored key that the script has not declared.

@@ -54,7 +54,7 @@ type Limits struct {
 	Timeout          time.Duration // a command gets its reply within this time: 1.5 s
 	MaxKeys          int           // limits the keys that KEYS returns: 10,000
 	DisableFlush     bool          // FLUSHDB and FLUSHALL get an error: false
-	AtomicMultiKey   bool          // MGET, MSET, DEL and their relatives are always atomic on the PlainPort: false
+	AtomicMultiKey   bool          // MGET, DEL and their relatives are atomic across slots on the PlainPort: false
 	MaxConnectionAge time.Duration // a client of the PlainPort must reconnect within this time: no limit
 	ScriptWorkers    int           // limits the processes that run scripts: 4
 	DisableScripts   bool          // EVAL, SCRIPT and their relatives get an error: false
@@ -106,6 +106,7 @@ type Server struct {
 	cursors   cursors
 	queues    queues
 	conflicts conflicts
+	msets     keysInUse
 	newestMap mapAge
 	attacks   rate.Sometimes // limits the warnings about HTTP requests
 	received  atomic.Int64   // counts the commands, for INFO

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 func TestPorts(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		plain := n.dial(PlainPort).run("MSET a 1 b 2 c 3 d 4 -> +OK\n DBSIZE -> :4\n GET a -> \"1\"")
+		plain := n.dial(PlainPort).run("SET a 1 -> +OK\n SET b 2 -> +OK\n SET c 3 -> +OK\n SET d 4 -> +OK\n DBSIZE -> :4\n GET a -> \"1\"")
 		c := n.dial(ClusterPort).run(`
 			GET b      -> "2"
 			GET a      -> -MOVED 15495 n3:16379
@@ -163,23 +164,24 @@ func TestManyKeys(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		var pairs, keys []string
-		for i := range 2*maxOperations + 1 {
+		for i := range transaction.MaxKeys + 1 {
 			keys = append(keys, fmt.Sprint("{b}", i))
 			pairs = append(pairs, keys[i]+" x")
 		}
 		n.dial(PlainPort).run(`
-			MSETNX ` + strings.Join(pairs[:129], " ") + ` -> -UNSUPPORTED an atomic command or a transaction may have 128 keys...
-			WATCH ` + strings.Join(keys[:129], " ") + `   -> -UNSUPPORTED an atomic command or a transaction may have 128 keys...
-			MSETNX ` + strings.Join(pairs[:128], " ") + ` -> :1
-			MSET ` + strings.Join(pairs, " ") + `         -> +OK
-			EXISTS ` + strings.Join(keys, " ") + `        -> :2001
+			MSETNX ` + strings.Join(pairs, " ") + `       -> -UNSUPPORTED an atomic command or a transaction may have 4096 keys; nothing...
+			MSET ` + strings.Join(pairs, " ") + `         -> -UNSUPPORTED an atomic command or a transaction may have 4096 keys; nothing...
+			WATCH ` + strings.Join(keys, " ") + `         -> -UNSUPPORTED an atomic command or a transaction may have 4096 keys; nothing...
+			MSETNX ` + strings.Join(pairs[1:], " ") + `   -> :1
+			MSET ` + strings.Join(pairs[:4096], " ") + `  -> +OK
+			EXISTS ` + strings.Join(keys, " ") + `        -> :4097
 			KEYS {b}19??                                  -> ["{b}1900" ...
 			KEYS {b}19?*                                  -> -UNSUPPORTED more than 100 keys match; use SCAN...
 			KEYS ` + strings.Repeat("?", 1025) + `        -> -UNSUPPORTED a pattern may have 1024 bytes
 			DEL ` + strings.Join(keys[:200], " ") + `     -> :200
 			FLUSHALL                                      -> +OK
 			DBSIZE                                        -> :0
-			MSET a 1 b 2                                  -> +OK`)
+			SET a 1                                       -> +OK`)
 		n.put("full", nil)
 		n.dial(PlainPort).run("FLUSHALL -> -OUTCOMEUNKNOWN ...\n FLUSHALL -> -OOM ...")
 	})

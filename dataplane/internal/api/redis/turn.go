@@ -63,7 +63,7 @@ func (j *job) takeTurn(values []*value) error {
 // extendTurn adds those keys to the turn that are free now, and returns them. It waits for none: the job holds other
 // keys already, so it could deadlock. If a reply is too late, that key's turn expires unused.
 func (j *job) extendTurn(values []*value) (added []*value) {
-	for i, r := range j.stepTurn(replica.TryTurn, values) {
+	for i, r := range j.stepTurn(replica.TryTurn, values, 1) {
 		if r.Response.Outcome == replica.Decided {
 			added = append(added, values[i])
 		}
@@ -75,16 +75,19 @@ func (j *job) extendTurn(values []*value) (added []*value) {
 // cancelTurn ends a turn that no write has ended. If that fails, the turn expires.
 func (j *job) cancelTurn() {
 	if j.turn != nil {
-		j.stepTurn(replica.CancelTurn, j.turn.keys)
+		j.stepTurn(replica.CancelTurn, j.turn.keys, maxBundle)
 		j.turn = nil
 	}
 }
 
-// stepTurn sends a step for each key. It has little time, so that one silent primary does not fail a whole group.
-func (j *job) stepTurn(step replica.TurnStep, values []*value) []request.Result {
-	ops := make([]replica.Operation, len(values))
-	for i := range ops {
-		ops[i] = readOf(values[i : i+1])
+// stepTurn sends a step for each bundle of at most size keys. It has little time, so that one silent primary does not
+// fail a whole group.
+func (j *job) stepTurn(step replica.TurnStep, values []*value, size int) []request.Result {
+	gets := getsOf(values)
+	bundles := j.bundle(gets, size)
+	ops := make([]replica.Operation, len(bundles))
+	for i, b := range bundles {
+		ops[i] = transactOperation(b.of(gets))
 		ops[i].Turn = replica.Turn{ID: j.turn.id, Step: step}
 	}
 	results := make([]request.Result, len(ops))

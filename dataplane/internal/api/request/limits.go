@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
 const (
@@ -12,16 +14,23 @@ const (
 	MaxKeySize = 1024
 	// MaxTTL is the longest TTL: ten years.
 	MaxTTL = 10 * 365 * 24 * time.Hour
-	// MaxJSONBytes is the largest body of a batch or a transaction, in bytes.
-	MaxJSONBytes = 16 << 20
+	// MaxBatchBytes is the largest body of a batch.
+	MaxBatchBytes = 16 << 20
+	// MaxTransactionBytes is the largest body of a transaction. The longest keys fit three times, in Base64.
+	MaxTransactionBytes = 24 << 20
+	// SmallTransaction is how many checks and operations a transaction may have without a share of the budgets for them.
+	SmallTransaction = 384
+	// ItemBytes is roughly the memory that a node needs to drive one check or operation of a transaction: its decoded
+	// form, and its copies in the turn, the part, the vote and the result.
+	ItemBytes = 1 << 10
 	// MaxNodePage is roughly the largest part of a page that one node adds, in bytes.
 	MaxNodePage = 1 << 20
-	// MaxRunningOperations limits the operations of all batches that a node decodes and runs at a time. A small
+	// MaxRunningOperations limits the operations of all batches and large transactions that a node runs at a time. A small
 	// body can cause a lot of work. Without the limit, five times the load that three nodes can take delayed their
 	// heartbeats until two were suspected, and writes resumed only 19 s after the load had ended.
 	MaxRunningOperations = 8 << 10
 	// MaxTransactionParts limits the transactions across partitions that a node drives at a time. Each counts with
-	// the number of its partitions.
+	// the number of its partitions, but with at most half of the limit. Otherwise it could run only on an idle node.
 	MaxTransactionParts = 4 << 10
 )
 
@@ -82,4 +91,12 @@ func (l Limits) Validate() error {
 	check(l.DefaultTimeout > 0 && l.MaxTimeout >= l.DefaultTimeout, "longest request timeout: %v, want at least the default, %v", l.MaxTimeout, l.DefaultTimeout)
 	errs = append(errs, CheckMaxAge("max-connection-age", l.MaxConnectionAge))
 	return errors.Join(errs...)
+}
+
+// DescribeMaxKeys returns a result of transaction.MaxKeysAt for an error, with the way to a higher limit if there is one.
+func DescribeMaxKeys(limit int) string {
+	if limit < transaction.MaxKeys {
+		return fmt.Sprintf("%d keys, and %d once the upgrade has raised the cluster version to 3", limit, transaction.MaxKeys)
+	}
+	return fmt.Sprintf("%d keys", limit)
 }

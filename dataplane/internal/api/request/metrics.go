@@ -115,8 +115,8 @@ func newMetrics(r *metrics.Registry) *Metrics {
 		bodiesRejected:      r.Counter("gateway_requests_rejected_total", "Requests rejected because there was no memory for their bodies."),
 		responseMemory:      r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),
 		responsesRejected:   r.Counter("gateway_responses_rejected_total", "Reads rejected because there was no memory for their large values."),
-		runningOperations:   r.Gauge("gateway_batch_operations_running", "Operations of the batches that this node runs."),
-		batchesRejected:     r.Counter("gateway_batches_rejected_total", "Batches rejected because too many operations of other batches were running."),
+		runningOperations:   r.Gauge("gateway_batch_operations_running", "Operations of the batches and large transactions that this node runs."),
+		batchesRejected:     r.Counter("gateway_batches_rejected_total", "Batches and large transactions rejected because too many operations were running."),
 	}
 	requests := r.CounterVec("gateway_requests_total", "Client requests for keys, by method and outcome.", "method", "outcome")
 	duration := r.HistogramVec("gateway_request_duration_seconds", "Time from a request's header to its response, body included.",

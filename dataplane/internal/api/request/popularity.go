@@ -2,7 +2,6 @@ package request
 
 import (
 	"iter"
-	"slices"
 	"sync"
 	"time"
 
@@ -31,13 +30,16 @@ func (p *popularity) hotKey(now replica.Time, keys iter.Seq[[]byte]) (hot []byte
 	defer p.mu.Unlock()
 	p.decay(int64(time.Duration(now) / popularityHalfLife))
 	var highest, second uint32
-	counted := make([]int, 0, 16)
+	var isCounted [partition.Slots / 64]uint64 // a bit for each slot
+	slots := 0
 	for key := range keys {
 		slot := int(partition.SlotOf(key))
-		if slices.Contains(counted, slot) {
+		bit := uint64(1) << (slot % 64)
+		if isCounted[slot/64]&bit != 0 {
 			continue
 		}
-		counted = append(counted, slot)
+		isCounted[slot/64] |= bit
+		slots++
 		p.counts[slot]++
 		count := p.counts[slot]
 		second = max(second, min(count, highest))
@@ -46,7 +48,7 @@ func (p *popularity) hotKey(now replica.Time, keys iter.Seq[[]byte]) (hot []byte
 			hot = key
 		}
 	}
-	if len(counted) < 2 || highest < hotFactor*second {
+	if slots < 2 || highest < hotFactor*second {
 		return nil
 	}
 	return hot

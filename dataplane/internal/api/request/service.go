@@ -54,7 +54,7 @@ type Service struct {
 
 	RequestMemory     *Budget // bytes that clients send
 	ResponseMemory    *Budget // bytes of large responses
-	RunningOperations *Budget // operations of batches and pipelines
+	RunningOperations *Budget // operations of batches, pipelines and large transactions
 	TransactionParts  *Budget // partitions of the transactions that have a driver
 
 	drivers    *driverGroup
@@ -111,7 +111,7 @@ func (s *Service) createBudgets() {
 	m := s.Metrics
 	s.RequestMemory = NewBudget(s.Limits.RequestMemory, m.requestMemory, m.bodiesRejected)
 	s.RequestMemory.largeLimit = s.Limits.RequestMemory - s.Limits.RequestMemory/8
-	s.RequestMemory.oldestExtra = max(s.Limits.MaxValueBytes, MaxJSONBytes)
+	s.RequestMemory.oldestExtra = max(s.Limits.MaxValueBytes, MaxTransactionBytes)
 	s.ResponseMemory = NewBudget(s.Limits.ResponseMemory, m.responseMemory, m.responsesRejected)
 	s.ResponseMemory.largeLimit = s.Limits.ResponseMemory
 	s.ResponseMemory.oldestExtra = responseGrowth

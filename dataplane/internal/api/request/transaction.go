@@ -16,6 +16,9 @@ import (
 // resultOverhead is roughly what the encoding of a result adds to each value, in bytes.
 const resultOverhead = 128
 
+// operationsPerPart is how many operations a partition of a large transaction counts: its turn, Prepare and Finish.
+const operationsPerPart = 3
+
 // notSent is the verdict of an operation that this node has given up before its first attempt.
 var notSent = routing.Decision{Step: routing.Finish, Verdict: routing.Unavailable, Reason: routing.Abandoned}
 
@@ -99,9 +102,15 @@ func (t *drivenTransaction) run(ctx context.Context) {
 		return
 	}
 	defer leaveGate()
+	running := Reservation{budget: s.RunningOperations}
+	defer running.Release()
 	parts := Reservation{budget: s.TransactionParts}
 	defer parts.Release()
-	if !parts.Grow(ctx, countParts(t.op.Transaction, t.partitions), t.timeLeft()) {
+	partCount := countParts(t.op.Transaction, t.partitions)
+	// A transaction that begins just before its deadline would do most of its work in vain.
+	isAdmitted := running.Grow(ctx, t.runningOperations(partCount), t.timeLeft()/2) &&
+		parts.Grow(ctx, min(partCount, MaxTransactionParts/2), t.timeLeft())
+	if !isAdmitted {
 		t.reject(routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: replica.Response{Outcome: replica.Overloaded}})
 		return
 	}
@@ -113,6 +122,17 @@ func (t *drivenTransaction) run(ctx context.Context) {
 	for len(d.Round()) > 0 {
 		d.Advance(s.routeRound(s.drivers.ctx, d.Round(), never, nil))
 	}
+}
+
+// runningOperations returns the transaction's share of MaxRunningOperations. Many large transactions at once would
+// share the CPUs until all time out. The largest one leaves room for pipelines. An operation in a turn does not wait,
+// because the admitted transactions may wait for that turn.
+func (t *drivenTransaction) runningOperations(parts int) int {
+	items := t.op.Transaction.ItemCount()
+	if items <= SmallTransaction || t.op.Turn.ID != 0 {
+		return 0
+	}
+	return min(items+operationsPerPart*parts, MaxRunningOperations*3/4)
 }
 
 // passGate waits at the node's gate if the first round asks for a wide turn. The result is that of keyGate.enter.

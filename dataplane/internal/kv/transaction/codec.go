@@ -18,10 +18,15 @@ func (t *Transaction) Encode() []byte {
 
 // size returns a number of bytes that is enough for the encoding.
 func (t *Transaction) size() int {
-	size := 64
+	size := 64 + t.valueBytes()
 	for key := range t.Keys {
 		size += 32 + len(key)
 	}
+	return size
+}
+
+// valueBytes returns the size of the values and formats.
+func (t *Transaction) valueBytes() (size int) {
 	for i := range t.Checks {
 		size += len(t.Checks[i].Value)
 	}

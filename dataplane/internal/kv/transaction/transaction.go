@@ -11,18 +11,30 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 const (
-	// MaxKeys is the largest number of keys in a transaction.
-	MaxKeys = 128
-	// MaxOperations is the largest number of checks, and of operations in a branch. They run on the
-	// goroutine that also sends the beacons of many partitions.
-	MaxOperations = 128
-	// MaxBytes limits the encoding of a transaction, the values that a branch returns, and those that
+	// MaxKeys is the largest number of keys in a transaction, of its checks, and of the operations in a branch. They
+	// run on the goroutine that also sends the beacons of many partitions.
+	MaxKeys = 4096
+	// MaxKeysBeforeVersion3 replaces MaxKeys while nodes of 0.2.0 may run. Their messages may have only 12 MiB.
+	MaxKeysBeforeVersion3 = 128
+	// MaxBytes limits a transaction (see IsTooLarge), the values that a branch returns, and those that
 	// it writes, in bytes each.
 	MaxBytes = 8 << 20
+	// MaxEncodedBytes is enough for each encoding and each log entry of a transaction. The largest is a Prepare that
+	// touches the longest keys in both branches: it has each key three times, two formats for each, and the values.
+	MaxEncodedBytes = MaxBytes + MaxKeys*(3*1024+2*512+256)
 )
+
+// MaxKeysAt returns the limit of keys in a cluster version.
+func MaxKeysAt(v partition.ClusterVersion) int {
+	if v < partition.ClusterVersion3 {
+		return MaxKeysBeforeVersion3
+	}
+	return MaxKeys
+}
 
 // Transaction has checks, and a branch for each outcome. It is immutable.
 type Transaction struct {
@@ -95,6 +107,28 @@ func Writes(branch []Op) bool { return len(branch) > 0 && branch[0].Writes() }
 
 // IsReadOnly reports whether neither branch writes.
 func (t *Transaction) IsReadOnly() bool { return !Writes(t.Then) && !Writes(t.Else) }
+
+// ReturnsValues reports whether the result may have values.
+func (t *Transaction) ReturnsValues() bool {
+	reads := func(branch []Op) bool { return len(branch) > 0 && !Writes(branch) }
+	return t.ReturnCurrent || reads(t.Then) || reads(t.Else)
+}
+
+// ItemCount returns the number of checks and operations.
+func (t *Transaction) ItemCount() int { return len(t.Checks) + len(t.Then) + len(t.Else) }
+
+// IsTooLarge reports whether the keys, values and formats exceed MaxBytes together. Each key counts once, so the limit
+// does not depend on the checks that a client or the node adds.
+func (t *Transaction) IsTooLarge() bool {
+	if t.size() <= MaxBytes {
+		return false
+	}
+	size := t.valueBytes()
+	for _, key := range slices.CompactFunc(slices.SortedFunc(t.Keys, bytes.Compare), bytes.Equal) {
+		size += len(key)
+	}
+	return size > MaxBytes
+}
 
 // LargestValue returns the length of the largest value that a branch puts.
 func (t *Transaction) LargestValue() (size int) {

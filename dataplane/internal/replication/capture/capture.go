@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -19,8 +20,8 @@ import (
 // caller needs the capability backup.
 const Path = "/v1/capture"
 
-// MaxReplyBytes limits the reply to a Call, and the data of a Piece.
-const MaxReplyBytes = 12 << 20
+// MaxReplyBytes limits the reply to a Call, and the data of a Piece. Both may have the largest log entry.
+const MaxReplyBytes = transaction.MaxEncodedBytes + 4<<20
 
 // Call sends a request to any node of the cluster, and returns the reply. That node asks the others. Each call
 // may go to another node, and should do so after an error. Run makes several calls at a time, gives each a

@@ -44,7 +44,7 @@ type reservation struct {
 
 // admit reports whether the replica may have the operation now. If not, next returns the operation later.
 func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
-	if op.ValueSize() < replica.LargeValue {
+	if op.Weight() < replica.LargeValue {
 		if op.IsClientWrite() {
 			l.pausesUntil = now.Add(smallWriteWindow)
 		}
@@ -61,7 +61,7 @@ func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 // fits drops the reservations that have ended, and reports whether the others leave room for the operation.
 func (l *largeWrites) fits(now replica.Time, op *replica.Operation) bool {
 	l.reservations = slices.DeleteFunc(l.reservations, func(r *reservation) bool { return now >= r.until })
-	bytes := op.ValueSize()
+	bytes := op.Weight()
 	for _, r := range l.reservations {
 		bytes += r.bytes
 	}
@@ -69,7 +69,7 @@ func (l *largeWrites) fits(now replica.Time, op *replica.Operation) bool {
 }
 
 func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
-	r := &reservation{bytes: op.ValueSize(), since: now, until: now.Add(maxReservation)}
+	r := &reservation{bytes: op.Weight(), since: now, until: now.Add(maxReservation)}
 	op.Tag.(*request).reservation = r
 	l.reservations = append(l.reservations, r)
 }

@@ -38,8 +38,8 @@ func (e *Executor) SubmitForwarded(op replica.Operation, reply func(body []byte)
 func (e *Executor) submit(op replica.Operation, r *request) {
 	r.size = operationSize(&op)
 	op.Tag = r
-	switch {
-	case e.held.Add(r.size) > e.limitFor(&op):
+	switch held := e.held.Add(r.size); {
+	case held > e.limitFor(&op) && held > r.size: // the largest transaction exceeds the smallest inbox
 		e.held.Add(-r.size)
 		e.Metrics.OperationsRejected[metrics.RejectedByInbox].Inc()
 		r.rejectOverloaded(&op)
@@ -63,7 +63,7 @@ func (e *Executor) limitFor(op *replica.Operation) int64 {
 	if op.Action.EndsTransaction() {
 		return 2 * e.InboxBytes
 	}
-	if op.ValueSize() >= replica.LargeValue {
+	if op.Weight() >= replica.LargeValue {
 		return e.InboxBytes - e.InboxBytes/8
 	}
 	return e.InboxBytes
@@ -73,7 +73,7 @@ func (e *Executor) limitFor(op *replica.Operation) int64 {
 const operationOverhead = 512
 
 func operationSize(op *replica.Operation) int64 {
-	return int64(operationOverhead + len(op.Key) + op.ValueSize())
+	return int64(operationOverhead + len(op.Key) + op.Weight())
 }
 
 // respond ends the request with its replica's response.

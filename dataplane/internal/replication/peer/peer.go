@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -41,8 +42,9 @@ const (
 const (
 	// MaxValue is the size of the largest value that nodes can send each other, in bytes.
 	MaxValue = 8 << 20
-	// maxFrame limits a message, in bytes: the largest value, and room for the rest.
-	maxFrame = MaxValue + 4<<20
+	// maxFrame limits a message, in bytes: the largest log entry, and room for the rest. Before cluster version 3,
+	// no message has more than 12 MiB.
+	maxFrame = transaction.MaxEncodedBytes + 4<<20
 	// sendBuffer limits the bytes that wait to be sent on one connection, for each priority.
 	sendBuffer = 32 << 20
 )

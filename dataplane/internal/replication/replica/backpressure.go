@@ -128,7 +128,7 @@ func (b Backpressure) rejectionOf(writes []entry.Entry) Outcome {
 	size := 0
 	deletesOnly := true
 	for i := range writes {
-		size += len(writes[i].Value)
+		size += len(writes[i].Key) + len(writes[i].Value)
 		deletesOnly = deletesOnly && writes[i].Kind == entry.Delete
 	}
 	switch {

@@ -68,10 +68,10 @@ type ExecutorGroup struct {
 	throttle         throttle
 	ackTimes         AckTimes // the times that were measured since the last tick
 	speeds           Speeds
-	learnerLogLimit  int    // the most bytes of log that stay in memory for one learner alone
-	preparedBytes    int    // the size of the locks of all replicas
-	lastSnapshotID   uint64 // the highest ID of this incarnation's snapshot requests
-	nextSweep        int    // index among the visited replicas where the next sweep of expired values starts
+	learnerLogLimit  int       // the most bytes of log that stay in memory for one learner alone
+	preparedBytes    lockBytes // the size of the locks of all replicas
+	lastSnapshotID   uint64    // the highest ID of this incarnation's snapshot requests
+	nextSweep        int       // index among the visited replicas where the next sweep of expired values starts
 
 	lastRecord uint64     // the number of the last record handed out
 	unsynced   []unsynced // the list is sorted by record number

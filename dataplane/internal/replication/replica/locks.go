@@ -150,13 +150,33 @@ func (t *transactionTable) status(now entry.LoggedTime) TransactionStatus {
 	return s
 }
 
+// lockBytes has the size of the locks of several replicas.
+type lockBytes struct {
+	total int
+	byID  map[entry.TransactionID]int
+}
+
+func (b *lockBytes) add(id entry.TransactionID, bytes int) {
+	if b.byID == nil {
+		b.byID = map[entry.TransactionID]int{}
+	}
+	b.total += bytes
+	b.byID[id] += bytes
+	if b.byID[id] == 0 {
+		delete(b.byID, id)
+	}
+}
+
+// without returns the size of the locks of all other transactions.
+func (b *lockBytes) without(id entry.TransactionID) int { return b.total - b.byID[id] }
+
 // lockTable finds the locked keys of a replica.
 type lockTable struct {
 	// keys has the number of locks of each key. A follower may get a key's next Prepare before it applies a Finish.
 	keys       map[string]int
 	written    map[string]int // the same for the locks that may change their key
 	published  DirtyKeys      // readers outside the executor see the written keys
-	groupBytes *int           // the size of all locks of the executor group
+	groupBytes *lockBytes     // the size of all locks of the executor group
 	hasFreed   bool           // a lock or a turn has ended since the waiting operations were last retried
 	// expired has the keys that a sweep has found locked, sorted. Storage reports them again only after a flush.
 	expired []string
@@ -171,7 +191,7 @@ func (l *lockTable) count(e *entry.Entry, n int) {
 		l.keys = map[string]int{}
 		l.written = map[string]int{}
 	}
-	*l.groupBytes += n * e.Size()
+	l.groupBytes.add(e.Step().ID, n*e.Size())
 	for _, key := range e.Lock().Keys {
 		l.countKey(l.keys, key, n)
 	}

@@ -126,6 +126,18 @@ func (op *Operation) ValueSize() int {
 	return len(op.Value)
 }
 
+// itemBytes is roughly the memory of a decoded check or operation, with its part of the vote or the result.
+const itemBytes = 256
+
+// Weight returns ValueSize, and itemBytes for each check and operation of a transaction. Many short keys cost more
+// memory and time than their encoding suggests.
+func (op *Operation) Weight() int {
+	if op.Transaction == nil {
+		return op.ValueSize()
+	}
+	return op.ValueSize() + itemBytes*op.Transaction.ItemCount()
+}
+
 // IsClientWrite reports whether the operation may log an entry that a client waits for. A turn is not such a
 // write, but the operation that ends it may be.
 func (op *Operation) IsClientWrite() bool {

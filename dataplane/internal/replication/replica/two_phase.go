@@ -24,6 +24,7 @@ import (
 type twoPhase struct{ *replica }
 
 // maxPreparedBytes limits the locks of an executor group, because no backpressure stops their Finish entries (X7).
+// A transaction's own locks do not count against it, or the largest ones could never commit.
 const maxPreparedBytes = 2 * transaction.MaxBytes
 
 func (p twoPhase) handle(op *Operation) {
@@ -76,7 +77,7 @@ func (p twoPhase) prepare(op *Operation) {
 		}
 		return
 	}
-	if p.group.preparedBytes > maxPreparedBytes {
+	if p.group.preparedBytes.without(op.Part.Step.ID) > maxPreparedBytes {
 		p.respond(Response{Tag: op.Tag, Outcome: Overloaded})
 		return
 	}

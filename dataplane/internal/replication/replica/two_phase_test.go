@@ -185,6 +185,16 @@ func TestLimitsRejectPrepareButNotFinish(t *testing.T) {
 	c.ask(c.step("full disk", Prepare, 4, "c"), DiskFull)
 }
 
+// The largest transaction may have many partitions in one executor group.
+func TestOwnLocksDoNotRejectPrepare(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	op := c.step("own", Prepare, 1, "a")
+	c.nodes["n1"].group.preparedBytes.add(op.Part.Step.ID, maxPreparedBytes+1)
+	c.ask(c.step("other", Prepare, 2, "b"), Overloaded)
+	c.ask(op, Voted)
+}
+
 func TestInspectNoticesValueThatCameAndWent(t *testing.T) {
 	t.Parallel()
 	c := newServingCluster(t)

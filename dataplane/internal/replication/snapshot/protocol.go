@@ -183,8 +183,8 @@ const (
 	chunkZstd  = 1
 )
 
-// maxChunk limits the size of a decompressed chunk, in bytes. The largest chunk has one value of 8
-// MiB.
+// maxChunk limits the size of a decompressed chunk, in bytes. The largest chunk has the lock of the largest
+// transaction.
 const maxChunk = 64 << 20
 
 // Compressor compresses and decompresses the chunks of snapshots. It is safe for concurrent use.

@@ -46,12 +46,28 @@ func AcceptsWrites(node Node, c *partition.Configuration) bool {
 
 // beginFirstTry takes a turn first if the transaction is wide, because a conflict would cost it too much (X14).
 func (d *Driver) beginFirstTry() {
-	if d.request.Turn.ID == 0 && d.hasClusterVersion3() && d.node.IsWide(len(d.members)) {
+	if d.request.Turn.ID == 0 && d.isWide() {
 		d.takeOwnTurn()
 	} else {
 		d.beginTry()
 	}
 }
+
+// beginLaterTry takes a turn again if the transaction is wide. In the order of partitions, it would need a commit for
+// each of them, one after the other (X14).
+func (d *Driver) beginLaterTry() {
+	switch {
+	case !d.isWide():
+		d.isOrdered = true
+		d.beginTry()
+	case d.request.Turn.ID == 0:
+		d.takeOwnTurn()
+	default:
+		d.takeTurnForTry()
+	}
+}
+
+func (d *Driver) isWide() bool { return d.hasClusterVersion3() && d.node.IsWide(len(d.members)) }
 
 func (d *Driver) beginTry() {
 	d.tries++
@@ -140,6 +156,7 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 	case outcome == replica.Aborted && verdict.Response.Epoch == d.step.HomeEpoch:
 		d.step.Timeout *= 2
 		d.nextHome = d.lastPartition() // a try with a hot home could be preempted again and again (X12)
+		d.hasHotHome = false
 	case outcome == replica.Aborted:
 		d.step.HomeEpoch = verdict.Response.Epoch // this node's map may be old
 	case outcome == replica.Duplicate:
@@ -167,8 +184,7 @@ func (d *Driver) abort() {
 			return
 		}
 		d.setHome(d.nextHome)
-		d.isOrdered = true
-		d.awaitPartitions(d.beginTry)
+		d.awaitPartitions(d.beginLaterTry)
 	})
 }
 

@@ -28,6 +28,10 @@ const (
 	// LockTimeout is the age at which a lock is recovered. It doubles after each try that recovery has aborted, so
 	// that a slow transaction can commit (X9).
 	LockTimeout = time.Second
+	// partitionsPerTimeout is how many partitions a driver can lock within LockTimeout. More get a multiple of it.
+	partitionsPerTimeout = 512
+	// maxUnmeasured is how many partitions may each return MaxValueSize. More must share it.
+	maxUnmeasured = 128
 	// cleanupTimeout is the time for a round that no client waits for. Recovery repeats a round that has failed.
 	cleanupTimeout = 2 * replica.RecoveryInterval
 	// noValues is the MaxValueSize of a vote whose values are not needed.
@@ -48,7 +52,7 @@ type Node interface {
 	NewTransactionID() entry.TransactionID
 	// HotKey returns a key of the transaction that many other transactions have too, or nil. Any key is safe.
 	HotKey(*transaction.Transaction) []byte
-	// IsWide reports whether a transaction with this many partitions begins with a turn. Any answer is safe.
+	// IsWide reports whether a transaction with this many partitions takes a turn for its next try. Any answer is safe.
 	IsWide(partitions int) bool
 }
 
@@ -69,7 +73,7 @@ type Driver struct {
 	step       entry.Step // the current try
 	tries      int
 	isOrdered  bool         // the try prepares one participant after the other, so it may wait for locks (X10)
-	hasHotHome bool         // the first try has the partition of a hot key as its home (X12)
+	hasHotHome bool         // the try has the partition of a hot key as its home (X12)
 	nextHome   partition.ID // the home of the next try
 
 	round  []replica.Operation
@@ -109,7 +113,7 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 		parts[id].MaxValueSize = request.MaxValueSize
 		d.members = append(d.members, member{id: id, part: parts[id]})
 	}
-	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout}
+	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout * time.Duration(1+len(d.members)/partitionsPerTimeout)}
 	d.isOrdered = len(d.participants()) == 1
 	d.preferHotHome(partitions)
 	d.nextHome = d.step.Home
@@ -126,7 +130,8 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 }
 
 func (d *Driver) askPrimaries() {
-	if d.request.MaxValueSize > replica.LargeValue {
+	hasManyValues := len(d.members) > maxUnmeasured && d.request.MaxValueSize > 0 && d.request.Transaction.ReturnsValues()
+	if d.request.MaxValueSize > replica.LargeValue || hasManyValues {
 		d.measure()
 	} else {
 		d.start()

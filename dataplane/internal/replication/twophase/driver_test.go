@@ -283,7 +283,7 @@ func TestRoundsOfWideTransaction(t *testing.T) {
 		"free":     "try 0 1 2: decided decided decided; " + prepared + "decide 2: done; commit 0 1",
 		"conflict": "try 0 1 2: aborted decided decided; take 0 cancel 1 2: decided decided decided; try 1 2: decided aborted; take 2: decided; prepare 0 1",
 		"timeout":  "try 0 1 2: decided 503 503; take 1 cancel 2: 503 503; = 503; cancel 0 1 2: decided decided decided; end",
-		"lost":     "try 0 1 2: decided decided decided; prepare 0 1: voted aborted; abort 0 cancel 1 2: done decided decided; wait 0",
+		"lost":     "try 0 1 2: decided decided decided; prepare 0 1: voted aborted; abort 0 cancel 1 2: done decided decided; try 0 1 2: decided decided decided; prepare 0 1",
 	} {
 		t.Run(name, func(t *testing.T) { play(t, begin(n, transaction.Put), script) })
 	}
@@ -295,6 +295,24 @@ func TestRoundsOfWideTransaction(t *testing.T) {
 
 	n.hot = keyIn(1)
 	play(t, begin(n, transaction.Put), "try 0 2: decided decided; prepare 0 2")
+}
+
+func TestTransactionWithManyPartitions(t *testing.T) {
+	t.Parallel()
+	firstRound := func(action transaction.Action) []replica.Operation {
+		all := new(transaction.Transaction)
+		for i := range transaction.MaxKeys {
+			all.Then = append(all.Then, transaction.Op{Action: action, Key: fmt.Append(nil, i)})
+		}
+		d := Begin(newTestNode(), partition.Slots, replica.Operation{Action: replica.Transact, Transaction: all, MaxValueSize: replica.LargeValue})
+		return d.Round()
+	}
+	if part := firstRound(transaction.Get)[0].Part; part.MaxValueSize != noValues {
+		t.Errorf("got a first read of %d bytes in each partition, want one of the sizes", part.MaxValueSize)
+	}
+	if part := firstRound(transaction.Put)[0].Part; part.Step.Timeout < 4*LockTimeout {
+		t.Errorf("got recovery after %v, want time to lock all partitions", part.Step.Timeout)
+	}
 }
 
 func TestRoundsOfClientsTurn(t *testing.T) {

@@ -21,7 +21,7 @@ func (d *Driver) measure() {
 		all := mergeVotes(d.members)
 		fits := all.ResultSize(all.FailedCheck) <= d.request.MaxValueSize
 		for _, m := range d.members {
-			m.part.MaxValueSize = d.request.MaxValueSize / len(d.members)
+			m.part.MaxValueSize = max(noValues, d.request.MaxValueSize/len(d.members))
 			if fits {
 				m.part.MaxValueSize += m.vote.ResultSize(all.FailedCheck)
 			}

@@ -31,12 +31,18 @@ func (d *Driver) takeClientsTurn() {
 	})
 }
 
-// takeOwnTurn takes a turn that the first try ends. Transactions that share a hot home must not take turns there.
+// takeOwnTurn takes a turn that the next try ends.
 func (d *Driver) takeOwnTurn() {
 	id := d.node.NewTransactionID()
 	unique := uint64(id.Origin) ^ (uint64(id.IncarnationID) + id.Counter)
 	d.request.Turn = replica.Turn{ID: unique<<1 | 1, Step: replica.EndTurn}
-	if d.hasHotHome {
+	d.takeTurnForTry()
+}
+
+// takeTurnForTry takes the request's turn, and begins a try. Transactions that share a hot home must not take turns
+// there. A home that is not the last partition would also break the order of turns.
+func (d *Driver) takeTurnForTry() {
+	if d.hasHotHome || d.step.Home != d.lastPartition() {
 		d.takeTurn(d.participants(), d.beginTry)
 	} else {
 		d.takeTurn(d.members, d.beginTry)

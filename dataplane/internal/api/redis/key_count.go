@@ -1,0 +1,118 @@
+package redis
+
+import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// unreservedKeys is how many keys an atomic command may have without more memory than that of its arguments.
+const unreservedKeys = 128
+
+// newJob returns the job of a command for keys, outside a transaction.
+func (c *conn) newJob(cmd *command, p plan, slot int) (j job, err error) {
+	j = job{plan: p, slot: slot}
+	switch {
+	case cmd.name == "mset":
+		err = c.admitMSet(&j)
+	case cmd.flags&splittable == 0:
+		err = c.admitAtomic(p.keys, slot)
+	case slot == severalSlots && !c.hasAtomicMultiKey():
+		j.isSplit = true
+	default:
+		err = c.admitKeys(p.keys)
+		if isUnsupported(err) { // a cache's clear() sends one DEL with all its keys
+			j.isSplit = true
+			err = nil
+		}
+	}
+	return j, err
+}
+
+func (c *conn) hasAtomicMultiKey() bool { return c.port == PlainPort && c.server.limits.AtomicMultiKey }
+
+// admitMSet returns an error unless an MSET fits into one transaction. It may have several slots on either port.
+// Until the cluster version is 3, the limits are lower, so an MSET beyond them is split as in 0.2.0.
+func (c *conn) admitMSet(j *job) error {
+	count := len(j.write.Then)
+	isTooLarge := count > 1 && j.write.IsTooLarge()
+	if count <= transaction.MaxKeysBeforeVersion3 && !isTooLarge {
+		return c.admitKeys(j.keys)
+	}
+	limit, err := c.maxKeys()
+	wasSplit := !c.hasAtomicMultiKey() && (j.slot == severalSlots || count > limit)
+	switch {
+	case err != nil:
+		return err
+	case limit < transaction.MaxKeys && wasSplit:
+		j.isSplit = true
+		return nil
+	case isTooLarge:
+		return errTooLarge
+	}
+	return c.admitKeys(j.keys)
+}
+
+// admitAtomic is admitKeys for a command that the cluster port takes only for one slot.
+func (c *conn) admitAtomic(keys [][]byte, slot int) error {
+	if err := c.checkSlot(slot); err != nil {
+		return err
+	}
+	return c.admitKeys(keys)
+}
+
+func (c *conn) checkSlot(slot int) error {
+	if slot == severalSlots && c.port == ClusterPort {
+		return errCrossSlot
+	}
+	return nil
+}
+
+// admitKeys returns an error unless the keys fit into one transaction. It adds their memory to that of the command.
+func (c *conn) admitKeys(keys [][]byte) error {
+	if len(keys) <= unreservedKeys {
+		return nil
+	}
+	count := countDistinct(keys, transaction.MaxKeys+1)
+	if err := c.checkKeyCount(count); err != nil {
+		return err
+	}
+	if !c.reserve(c.commandBytes + count*request.ItemBytes) {
+		return request.ErrOverloaded
+	}
+	return nil
+}
+
+// countDistinct returns the number of different keys, up to a limit.
+func countDistinct(keys [][]byte, limit int) int {
+	seen := make(map[string]bool, min(len(keys), limit))
+	for i := 0; i < len(keys) && len(seen) < limit; i++ {
+		seen[string(keys[i])] = true
+	}
+	return len(seen)
+}
+
+// checkKeyCount returns an error if a transaction may not have this many different keys.
+func (c *conn) checkKeyCount(count int) error {
+	if count <= transaction.MaxKeysBeforeVersion3 {
+		return nil
+	}
+	limit, err := c.maxKeys()
+	if err == nil && count > limit {
+		return tooManyKeys(limit)
+	}
+	return err
+}
+
+// maxKeys returns the limit of the cluster version. A node without a map does not guess: it might split an MSET.
+func (c *conn) maxKeys() (int, error) {
+	call := c.server.requests.NewCall(c.server.ctx, c.client.addr, max(0, c.timeLeft()))
+	m, err := call.Map()
+	if err != nil {
+		return 0, err
+	}
+	return transaction.MaxKeysAt(m.ClusterVersion), nil
+}
+
+func tooManyKeys(limit int) error {
+	return overLimit("an atomic command or a transaction may have " + request.DescribeMaxKeys(limit) + "; nothing was applied")
+}

@@ -1,0 +1,167 @@
+package redis
+
+import (
+	"sync"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// MSETs across partitions that have a key in common would lock it one after the other, and many clients would time out.
+// So an MSET that overlaps with another one of its node waits in one queue, and the leader merges all that wait into one
+// transaction. They are concurrent and read nothing, so they may take effect at one moment, in the order of the queue.
+
+// mergeQueue is the name of that queue. No keySet equals it, because no key is empty.
+const mergeQueue keySet = "\x00"
+
+// keysInUse counts the MSETs that run or wait, for each key. It is safe for concurrent use.
+type keysInUse struct {
+	mu     sync.Mutex
+	counts map[string]int
+}
+
+// add counts the keys of writes, and reports whether one was in use.
+func (k *keysInUse) add(writes []transaction.Op) (overlaps bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.counts == nil {
+		k.counts = map[string]int{}
+	}
+	for i := range writes {
+		count := k.counts[string(writes[i].Key)]
+		overlaps = overlaps || count > 0
+		k.counts[string(writes[i].Key)] = count + 1
+	}
+	return overlaps
+}
+
+func (k *keysInUse) remove(writes []transaction.Op) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for i := range writes {
+		if key := string(writes[i].Key); k.counts[key] > 1 {
+			k.counts[key]--
+		} else {
+			delete(k.counts, key)
+		}
+	}
+	if len(k.counts) == 0 { // a map keeps the memory of its largest size
+		k.counts = nil
+	}
+}
+
+// isMSetAcrossSlots reports whether the job is an MSET that may need locks.
+func (j *job) isMSetAcrossSlots() bool {
+	return j.name == "mset" && j.slot == severalSlots && !j.isSplit
+}
+
+func (j *job) runMSetAcrossSlots() {
+	j.overlaps = j.server.msets.add(j.write.Then)
+	defer j.server.msets.remove(j.write.Then)
+	if j.mayMerge() {
+		j.server.queues.run([]*job{j})
+	} else {
+		j.writeAlone()
+	}
+}
+
+// mayMerge reports whether the job belongs into the mergeQueue. One with an unavailable key would fail the others.
+func (j *job) mayMerge() bool { return j.overlaps && j.server.requests.MayTryTurn(j.keys) }
+
+// writeAlone ends a write with an operation of its own.
+func (j *job) writeAlone() {
+	op, err := operationFor(j.write, j.hidesAbsence)
+	if err != nil {
+		j.end(err)
+		return
+	}
+	j.finish(&op, j.do(op))
+}
+
+// runMerged ends the leader, which is an MSET, and those that share its commit. If nothing is written, the leader retries
+// alone, because another job may be the cause.
+func (g *group) runMerged() {
+	j := g.leader
+	op, err := operationFor(g.gatherWrites(), false)
+	if err == nil {
+		g.isWriting = true
+		_, err = j.resultOf(&op, j.do(op))
+	}
+	if err == nil || request.KindOf(err) == request.KindOutcomeUnknown {
+		for _, m := range g.members {
+			m.reply = m.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck})
+		}
+		g.endMembers(err)
+		return
+	}
+	g.isWriting = false
+	mayRetry := len(g.members) > 1 && j.call.TimeLeft() > 0
+	g.abandon()
+	if mayRetry {
+		j.writeAlone()
+	} else {
+		j.end(err)
+	}
+}
+
+// gatherWrites makes the leader and waiting MSETs the members, and returns the last write of each key.
+func (g *group) gatherWrites() *transaction.Transaction {
+	j := g.leader
+	own := g.chains[0]
+	merged := mergedWrites{indexes: map[string]int{}}
+	merged.add(j.write.Then)
+	if own.queue == mergeQueue {
+		mayJoin := own.admission()
+		g.chains = append(g.chains, j.server.queues.take(mergeQueue, func(c *chain) bool {
+			writes := c.jobs[0].write.Then
+			if !mayJoin(c) || !merged.hasRoomFor(writes) {
+				return false
+			}
+			merged.add(writes)
+			return true
+		})...)
+	}
+	for _, c := range g.chains {
+		g.members = append(g.members, member{job: c.jobs[0], hasChanges: true})
+	}
+	return &transaction.Transaction{Then: merged.writes}
+}
+
+// mergedWrites has the last write of each key.
+type mergedWrites struct {
+	writes  []transaction.Op
+	indexes map[string]int // the index in writes of each key
+	bytes   int            // the size of their keys and values
+}
+
+// hasRoomFor reports whether one transaction can have more writes too. Each key is in them once.
+func (m *mergedWrites) hasRoomFor(writes []transaction.Op) bool {
+	count := len(m.writes)
+	bytes := m.bytes
+	for i := 0; i < len(writes) && count <= transaction.MaxKeys; i++ {
+		bytes += m.growthBy(&writes[i])
+		if _, isKnown := m.indexes[string(writes[i].Key)]; !isKnown {
+			count++
+		}
+	}
+	return count <= transaction.MaxKeys && bytes <= max(m.bytes, maxGroupBytes)
+}
+
+func (m *mergedWrites) growthBy(w *transaction.Op) int {
+	if at, isKnown := m.indexes[string(w.Key)]; isKnown {
+		return len(w.Value) - len(m.writes[at].Value)
+	}
+	return len(w.Key) + len(w.Value)
+}
+
+func (m *mergedWrites) add(writes []transaction.Op) {
+	for _, w := range writes {
+		m.bytes += m.growthBy(&w)
+		if at, isKnown := m.indexes[string(w.Key)]; isKnown {
+			m.writes[at] = w
+			continue
+		}
+		m.indexes[string(w.Key)] = len(m.writes)
+		m.writes = append(m.writes, w)
+	}
+}
