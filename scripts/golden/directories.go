@@ -22,6 +22,7 @@ type responses struct {
 	Exchanges      []exchange // each gets the same response when it is replayed
 	Cursor         string     // the cursor of a watch after the last write
 	BackupRequests [][]byte   // the requests that the node got for the backup
+	RedisReads     string     // a script that follows redisReads; empty in the archive of 0.2.0
 }
 
 // exchange is a request to the node, with its response.
@@ -80,7 +81,7 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 // writeDirectories leaves the directories and a backup of a cluster in o.Data. They have an RBAC policy, and values,
 // expiries and remembered results both in the WAL and in the files of partitions.
 func writeDirectories(ctx context.Context, o cluster.Options) (*responses, error) {
-	var a responses
+	a := responses{RedisReads: laterRedisReads}
 	err := withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) error {
 		token, err := createPolicy(ctx, c)
 		if err != nil {
@@ -190,7 +191,7 @@ func checkDirectories(ctx context.Context, o cluster.Options, a *responses) erro
 			return errors.Join(fmt.Errorf("the coordinator lacks the token: %+v", r), err)
 		}
 		_, err := (&exchange{Method: http.MethodPut, Path: "/v1/kv/new", Body: "v"}).send(ctx, node)
-		return errors.Join(err, runRedis(ctx, c, redisReads), checkBackup(ctx, c, a.BackupRequests, policy))
+		return errors.Join(err, runRedis(ctx, c, redisReads+a.RedisReads), checkBackup(ctx, c, a.BackupRequests, policy))
 	})
 }
 

@@ -7,14 +7,20 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// A release runs redisWrites. All later builds run redisReads on that data, so neither script changes.
+// A release runs redisWrites, and all later builds read that data. redisReads fits the archive of 0.2.0, so it never
+// changes. Each later archive has its own copy of laterRedisReads, which may grow.
 const (
 	redisWrites = `
 		HSET hash name Ada base64:field <"ü"> -> :2
-		RPUSH list a "" ` + "\xff" + ` -> :3`
+		RPUSH list a "" ` + "\xff" + ` -> :3
+		SADD set b a ` + "\xff" + ` -> :3
+		ZADD zset inf a 1e-7 ` + "\xff" + ` -2 c -> :3`
 	redisReads = `
 		HGETALL hash -> ["name" "Ada" "base64:field" "<\"ü\">"]
 		LRANGE list 0 -1 -> ["a" "" "\xff"]`
+	laterRedisReads = `
+		SMEMBERS set -> ["b" "a" "\xff"]
+		ZRANGE zset 0 -1 WITHSCORES -> ["c" "-2" "\xff" "1e-7" "a" "inf"]`
 )
 
 // runRedis sends the commands of a script to the node, and checks the replies.

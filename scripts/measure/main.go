@@ -22,6 +22,7 @@ func main() {
 		Builds       buildsCommand       `cmd:"" help:"Compare the CPU time of an operation in several builds, with an identical control."`
 		Stages       stagesCommand       `cmd:"" help:"Estimate from CPU profiles how much of a large node's CPU time each serial stage takes."`
 		Batches      batchesCommand      `cmd:"" help:"Compare PUTs in batches with single ones."`
+		Collections  collectionsCommand  `cmd:"" help:"CPU time of a ZADD by the size of its sorted set."`
 		Transactions transactionsCommand `cmd:"" help:"Latency of a transaction over two partitions, and fairness when many clients compete for few keys."`
 		Listing      listingCommand      `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
 		Watches      watchesCommand      `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`

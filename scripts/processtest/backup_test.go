@@ -108,8 +108,9 @@ func firstEvent(t *testing.T, c *cluster.Cluster, cursor string) client.Event {
 func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	old := start(t, cluster.Options{Nodes: 3, Partitions: 16})
+	old := start(t, withRedis(cluster.Options{Nodes: 3, Partitions: 16}))
 	fillForBackup(t, old)
+	runRedisScript(t, old, old.Nodes[0], collectionWrites)
 	const increment = `{"then":[{"op":"increment","key":"counter","delta":1}]}`
 	once := []string{"Idempotency-Key", "once", "Content-Type", "application/json"}
 	large := strings.Repeat("0123456789abcdef", 8<<20/16)
@@ -134,11 +135,12 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	runBackup(t, nil, 0, "1 backup deleted", "delete", dir, "first")
 	runBackup(t, nil, 0, "second", "list", dir)
 	runBackup(t, nil, 0, "had every key", "verify", dir, "--restore")
-	c := start(t, cluster.Options{Nodes: 5, Partitions: 64})
-	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys+5), "restore", dir, "second")
+	c := start(t, withRedis(cluster.Options{Nodes: 5, Partitions: 64}))
+	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys+collectionKeys+5), "restore", dir, "second")
 	checkFilled(t, c, "data/")
 	n = c.Nodes[4]
 	waitUntil(t, time.Minute, "the node serves", func() error { return n.Get(t.Context(), "/v1/kv/page", nil) })
+	runRedisScript(t, c, n, collectionReads)
 	h := mustDo(t, n, 200, "GET", "/v1/kv/page", "").Header
 	if left, _ := strconv.ParseFloat(h.Get("Holdfast-Expires-In"), 64); left <= 0 || left >= 3600 || h.Get("Content-Type") != "text/html" || h.Get("Content-Encoding") != "br" {
 		t.Errorf("the restored page has %v", h)
