@@ -1,6 +1,7 @@
 package processtest
 
 import (
+	"net"
 	"testing"
 	"time"
 
@@ -34,7 +35,11 @@ func withRedis(o cluster.Options) cluster.Options {
 // runRedisScript sends the commands of a script to a node, and checks the replies.
 func runRedisScript(t *testing.T, c *cluster.Cluster, node *cluster.Member, script string) {
 	t.Helper()
-	conn, err := c.Client.DialHTTP(t.Context(), "tcp", node.RedisAddr) // both ports have the same certificate
+	dial := new(net.Dialer).DialContext
+	if c.Client != nil {
+		dial = c.Client.DialHTTP // both ports have the same certificate
+	}
+	conn, err := dial(t.Context(), "tcp", node.RedisAddr)
 	must(t, err)
 	defer conn.Close()
 	must(t, redistest.NewConn(conn).Run(script))

@@ -54,7 +54,8 @@ func (s side) pop(l *collection.Collection) []byte {
 	return element
 }
 
-// findElement returns up to count positions of an element within an interval, the nearest first. It skips some.
+// findElement returns up to count positions of an element within an interval, the nearest first. It leaves out
+// the first skipped ones.
 func findElement(l *collection.Collection, element []byte, within interval, skipped, count int64) (found []int) {
 	for i := range within.of(l) {
 		switch {
@@ -201,7 +202,8 @@ func (s side) planPop(r invocation) (plan, error) {
 func planLInsert(r invocation) (plan, error) {
 	at, err := parseSide(r.args[2], "before", "after")
 	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
-		switch pivot := findElement(l, r.args[3], whole(l), 0, 1); {
+		pivot := findElement(l, r.args[3], whole(l), 0, 1)
+		switch {
 		case l.Len() == 0:
 		case pivot == nil:
 			return resp.Int(-1)

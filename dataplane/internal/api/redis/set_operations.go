@@ -40,7 +40,8 @@ func decodeOperands(values []*value, types ...collection.Type) ([]operand, error
 			}
 			decoded[v] = c
 		}
-		if work += len(v.data); work > maxTransactionWork {
+		work += len(v.data)
+		if work > maxTransactionWork {
 			return nil, errTooLarge
 		}
 		operands[i] = operand{decoded[v], 1}

@@ -62,7 +62,7 @@ func planSort(r invocation) (plan, error) {
 	if q.targetAt > 0 {
 		f = storing(1)
 	}
-	isStable := q.targetAt > 0 || r.isInScript
+	isRepeatable := q.targetAt > 0 || r.isInScript
 	return r.onCollections(f, func(v []*value) (resp.Reply, error) {
 		c, err := v[0].decode(collection.List, collection.Set, collection.SortedSet)
 		if err != nil {
@@ -71,7 +71,7 @@ func planSort(r invocation) (plan, error) {
 		if (q.repeats-1)*len(v[0].data) > collection.MaxBytes {
 			return resp.Null, overLimit("SORT would repeat too many bytes; give GET # once")
 		}
-		items, err := q.sort(c, isStable)
+		items, err := q.sort(c, isRepeatable)
 		if err != nil {
 			return resp.Null, err
 		}
@@ -94,10 +94,10 @@ func planSort(r invocation) (plan, error) {
 	}).combining(), err
 }
 
-// sort returns all elements in order. With isStable, Redis sorts a set as text even if the query keeps the order.
-func (q sortQuery) sort(c *collection.Collection, isStable bool) ([]sortItem, error) {
+// sort returns all elements in order. With isRepeatable, Redis sorts a set as text even if the query keeps the order.
+func (q sortQuery) sort(c *collection.Collection, isRepeatable bool) ([]sortItem, error) {
 	isSet := c.Type() == collection.Set
-	sorts := !q.keepsOrder || (isSet && isStable)
+	sorts := !q.keepsOrder || (isSet && isRepeatable)
 	items := make([]sortItem, c.Len())
 	for i := range items {
 		if c.Type() == collection.List {
