@@ -1,7 +1,6 @@
 package coordinator_test
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -69,14 +68,8 @@ func TestExistingGroupVoidsPermit(t *testing.T) {
 			configure(c)
 			c.Timings.BootstrapDelay = 0 // the default
 		}
-		c, err := g.TryStart("c1")
-		if err == nil {
-			coordinatortest.Eventually(t, "c1 to stop", func() bool { return c.Err() != nil })
-			err = c.Err()
-		}
-		if !errors.Is(err, coordinator.ErrDataDirEmptied) {
-			t.Fatalf("got error %v, want ErrDataDirEmptied", err)
-		}
+		g.Start("c1")
+		waitEmptied(t, g.Group, "c1")
 		g.Stop(g.IDs...)
 		g.Start("c1")
 		wantAwaitsPermit(t, g.Group, "c1")

@@ -36,7 +36,7 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 			reportNodeFaults(detector.Health(f.Map()), report)
 		}
 	})
-	m.Faults("member_fault", "1 for each coordinator that the leader finds unreachable, lagging or joining, and for the leader of an even number of voters.", "member", func(report func(member, fault string)) {
+	m.Faults("member_fault", "1 for each coordinator that the leader finds unreachable, lagging, joining or empty, and for the leader of an even number of voters.", "member", func(report func(member, fault string)) {
 		if c.member.Leading() {
 			reportMemberFaults(c.member.Coordinators(), report)
 		}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -131,30 +132,56 @@ func TestCrashWhileGroupIsBootstrapped(t *testing.T) {
 	}
 }
 
-func TestEmptiedMemberIsRejected(t *testing.T) {
+// waitEmptied waits until a coordinator says that it has lost its directory, and names the way out.
+func waitEmptied(t *testing.T, g *coordinatortest.Group, id string) {
+	t.Helper()
+	coordinatortest.Eventually(t, id+" to wait for its replacement", func() bool {
+		err := g.Coordinator(id).Ready()
+		return errors.Is(err, coordinator.ErrDataDirEmptied) && strings.Contains(err.Error(), "holdfast coordinators replace "+id+" "+coordinatortest.PeerAddr(id))
+	})
+}
+
+func TestEmptiedMemberDoesNotVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Start()
 		waitSameCluster(t, g)
-		g.Stop("c3")
+		g.Stop(g.IDs...)
 		g.RemoveDataDir("c3")
-		_, err := g.TryStart("c3")
-		if !errors.Is(err, coordinator.ErrDataDirEmptied) || !strings.Contains(err.Error(), "the directory of c3") {
-			t.Fatalf("got error %v, want ErrDataDirEmptied with a way out", err)
-		}
-
-		// While no other member runs, it waits. The first one that starts stops it.
-		g.Stop("c1", "c2")
-		c, err := g.TryStart("c3")
-		if err != nil {
-			t.Fatal(err)
-		}
+		g.Start("c3")
 		g.Start("c1")
-		<-c.Done()
-		if !errors.Is(c.Err(), coordinator.ErrDataDirEmptied) {
-			t.Errorf("got error %v, want ErrDataDirEmptied", c.Err())
+		waitEmptied(t, g, "c3")
+		time.Sleep(time.Minute) //nolint:forbidigo // virtual time
+		if g.Coordinator("c1").Leading() {
+			t.Error("c1 leads with the vote of an empty directory")
 		}
+		if o := sendCommand(t, g.Coordinator("c1"), "", "/v1/coordinators/c3/replace", bodyOf("replace", "c3")); o.status != http.StatusServiceUnavailable {
+			t.Errorf("replace c3 without a majority: got %+v, want 503", o)
+		}
+	})
+}
+
+// c2 has told c3 that it has no group, and may have one again. That old request must not help to bootstrap another.
+func TestEmptiedMemberRemembersGroup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		waitSameCluster(t, g)
+		g.Stop("c2", "c3")
+		g.RemoveDataDir("c3")
+		g.Start("c3")
+		g.RemoveDataDir("c2")
+		g.Start("c2")
+		waitEmptied(t, g, "c2")
+		waitEmptied(t, g, "c3")
+		time.Sleep(time.Second) //nolint:forbidigo // virtual time
+		g.Stop("c1", "c2")
+		g.RemoveDataDir("c1")
+		g.Start("c1")
+		time.Sleep(time.Minute) //nolint:forbidigo // virtual time
+		waitEmptied(t, g, "c3")
 	})
 }
 

@@ -209,17 +209,13 @@ func TestEmptiedInitialMemberBootstrapsNoSecondGroup(t *testing.T) {
 		g.add("c2", "c3")
 		g.Stop("c1")
 		g.RemoveDataDir("c1")
-		config := g.Config("c1")
-		config.Timings.BootstrapDelay = 0 // the default
-		c, err := coordinator.Start(t.Context(), config)
-		if err == nil {
-			defer c.Close(context.Background())
-			coordinatortest.Eventually(t, "c1 to stop", func() bool { return c.Err() != nil })
-			err = c.Err()
+		configure := g.Configure
+		g.Configure = func(c *coordinator.Config) {
+			configure(c)
+			c.Timings.BootstrapDelay = 0 // the default
 		}
-		if !errors.Is(err, coordinator.ErrDataDirEmptied) {
-			t.Errorf("got error %v, want ErrDataDirEmptied", err)
-		}
+		g.Start("c1")
+		waitEmptied(t, g.Group, "c1")
 	})
 }
 

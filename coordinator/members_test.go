@@ -1,12 +1,13 @@
 package coordinator_test
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -44,7 +45,7 @@ func mustChangeVoter(t *testing.T, g *coordinatortest.Group, id, action string) 
 	})
 }
 
-// A coordinator loses its disk, is removed, and is added again with a new directory. From then on its
+// A coordinator loses its disk, and is replaced with a new directory. From then on its
 // vote counts, and belongs to that directory.
 func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 	t.Parallel()
@@ -59,17 +60,14 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		}
 		g.Stop(lost)
 		g.RemoveDataDir(lost)
-		if _, err := g.TryStart(lost); !errors.Is(err, coordinator.ErrDataDirEmptied) {
-			t.Fatalf("start with an empty directory: got error %v, want ErrDataDirEmptied", err)
+		if status, body := changeVoter(t, g, lost, "replace"); status != http.StatusConflict || !strings.Contains(body, "start it there") {
+			t.Errorf("replace a coordinator that does not run: got %d %s, want 409", status, body)
 		}
-		mustChangeVoter(t, g, lost, "remove")
-		if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "start it there") {
-			t.Errorf("add a coordinator that does not run: got %d %s, want 409", status, body)
-		}
-		if _, err := g.TryStart(lost); err != nil {
-			t.Fatal(err)
-		}
-		mustChangeVoter(t, g, lost, "add")
+		g.Start(lost)
+		waitEmptied(t, g, lost)
+		coordinatortest.Eventually(t, lost+" to count as empty", func() bool { return stateOf(t, g.Leader(), lost) == "empty" })
+		mustChangeVoter(t, g, lost, "replace")
+		mustChangeVoter(t, g, lost, "replace") // nothing is left to do
 		coordinatortest.Eventually(t, lost+" to have the map", func() bool {
 			return g.Coordinator(lost).Map().Version > 0 && g.Coordinator(lost).Map().Version == g.Leader().Map().Version
 		})
@@ -80,13 +78,52 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		g.Leader(lost)
 		g.Stop(lost)
 		g.RemoveDataDir(lost)
-		coordinatortest.Eventually(t, lost+" to be rejected with another empty directory", func() bool {
-			c, err := g.TryStart(lost)
-			if err == nil {
-				g.Stop(c.ID())
-			}
-			return errors.Is(err, coordinator.ErrDataDirEmptied)
-		})
+		g.Start(lost)
+		waitEmptied(t, g, lost)
+	})
+}
+
+// A replacement is interrupted after its first step, and after its second. The same command completes it.
+func TestInterruptedReplacementIsCompleted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 3)
+		lost := others(g.Group, g.Leader().ID())[0]
+		other := others(g.Group, g.Leader().ID())[1]
+		for _, interrupt := range []func(){
+			func() { g.change("remove", lost, "", http.StatusOK, "") },
+			func() {
+				g.Network.CutBoth(lost, other)
+				time.Sleep(time.Minute) //nolint:forbidigo // virtual time
+				g.change("replace", lost, lost, http.StatusConflict, "without a vote")
+				g.Network.HealAll()
+			},
+		} {
+			g.Stop(lost)
+			g.RemoveDataDir(lost)
+			g.Start(lost)
+			interrupt()
+			g.change("replace", lost, lost, http.StatusOK, "")
+			coordinatortest.Eventually(t, lost+" to follow", func() bool { return stateOf(t, g.Leader(), lost) == "follower" })
+		}
+	})
+}
+
+// A second process with a member's ID takes no vote from the member that runs.
+func TestRunningCoordinatorIsNotReplaced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 3)
+		id := others(g.Group, g.Leader().ID())[0]
+		g.hosts[id] = "elsewhere"
+		config := g.Config(id)
+		config.DataDir = t.TempDir()
+		second, err := coordinator.Start(t.Context(), config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer second.Close(context.Background())
+		g.change("replace", id, "elsewhere", http.StatusConflict, "still runs")
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -21,6 +22,7 @@ type coordinatorsCommand struct {
 	Bootstrap coordinatorsBootstrapCommand `cmd:"" help:"Permit an empty data directory to create a cluster. Run it once, never in a start script."`
 	Add       coordinatorsAddCommand       `cmd:"" help:"Add a coordinator that runs with an empty data directory."`
 	Remove    coordinatorsRemoveCommand    `cmd:"" help:"Remove a coordinator. If it runs, it exits."`
+	Replace   coordinatorsReplaceCommand   `cmd:"" help:"Replace the lost data directory of a coordinator that runs with an empty one."`
 	Move      coordinatorsMoveCommand      `cmd:"" help:"Change the address of a coordinator that runs there with its data directory."`
 }
 
@@ -75,6 +77,20 @@ type coordinatorsAddCommand struct {
 // Run adds a coordinator.
 func (c *coordinatorsAddCommand) Run(ctx context.Context, t *terminal) error {
 	return c.runCommand(ctx, t, "add", map[string]string{"peer_addr": c.Address}, "was added, and votes")
+}
+
+type coordinatorsReplaceCommand struct {
+	coordinatorFlags
+	Address string `arg:"" help:"Its peer address, such as 10.0.0.3:7081."`
+}
+
+// Run replaces a coordinator's data directory.
+func (c *coordinatorsReplaceCommand) Run(ctx context.Context, t *terminal) error {
+	err := c.runCommand(ctx, t, "replace", map[string]string{"peer_addr": c.Address}, "votes with its present data directory")
+	if e, ok := errors.AsType[exitError](err); ok && e.code == exitNotApplied {
+		return fmt.Errorf("%w. The command needs a majority of the coordinators with their data directories. If these are lost, see the runbook \"Most coordinators are lost\"", err)
+	}
+	return err
 }
 
 type coordinatorsMoveCommand struct {

@@ -104,7 +104,7 @@ type Coordinator struct {
 	ID       string `json:"id"`
 	PeerAddr string `json:"peer_addr"`
 	HTTPAddr string `json:"http_addr"` // "" if unknown
-	State    string `json:"state"`     // "leader", "follower", "lagging", "joining" or "unreachable"
+	State    string `json:"state"`     // "leader", "follower", "lagging", "joining", "empty" or "unreachable"
 }
 
 // Cluster is the response to /v1/cluster.

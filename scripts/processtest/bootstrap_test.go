@@ -33,7 +33,6 @@ func TestFirstMachineBootstrapsNoSecondCluster(t *testing.T) {
 	written := writeKeys(t, c, "before")
 
 	killAll(t, c1, n1)
-	waitForExitCode(t, others, 0, nil, "coordinators", "remove", "c1")
 	for _, m := range others {
 		must(t, m.Pause())
 	}
@@ -54,7 +53,7 @@ func TestFirstMachineBootstrapsNoSecondCluster(t *testing.T) {
 	for _, m := range others {
 		must(t, m.Resume())
 	}
-	waitForExitCode(t, others, 0, nil, "coordinators", "add", "c1", c1.Peer)
+	waitForExitCode(t, others, 0, nil, "coordinators", "replace", "c1", c1.Peer)
 	waitUntilReady(t, n1)
 	waitForReplicas(t, c)
 	checkKeys(t, c, written)

@@ -1,6 +1,8 @@
 package processtest
 
 import (
+	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,4 +35,38 @@ func exchangeCoordinators(t *testing.T, c *cluster.Cluster) {
 		waitForExit(t, c.Member(name), 8, "removed from its group")
 		c.Remove(c.Member(name))
 	}
+}
+
+// A coordinator restarts with its flags and an empty directory, as a pod without its volume does. The command that
+// the status and its log name gives it a vote again. With two empty directories, the command changes nothing.
+func TestEmptyCoordinatorIsReplacedByOneCommand(t *testing.T) {
+	c := start(t, cluster.Options{Partitions: 4})
+	c1, c2, c3 := c.Member("c1"), c.Member("c2"), c.Member("c3")
+	must(t, c2.Kill(), c2.Wipe(), c2.Start())
+	command := "holdfast coordinators replace c2 " + c2.Peer
+	waitForExitCode(t, c.Nodes, 6, []string{"c2 (empty)", "`" + command + "`"}, "status")
+	if _, out := holdfast(t, c.Nodes, "status"); strings.Contains(out, "Critical") || strings.Count(out, "Warning") != 1 {
+		t.Errorf("want one warning, got:\n%s", out)
+	}
+	waitUntil(t, time.Minute, "c2 logs the command", func() error {
+		if log := c2.LogTail(20); !strings.Contains(log, command) {
+			return errors.New(log)
+		}
+		return nil
+	})
+	must(t, c.Nodes[0].Kill(), c.Nodes[0].Start()) // the waiting coordinator does not hinder a registration
+	waitUntilReady(t, c.Nodes[0])
+	for range 2 {
+		changeCoordinators(t, c, strings.Fields(command)[2:]...)
+	}
+	waitForExitCode(t, c.Nodes, 0, []string{"Healthy"}, "status")
+
+	killAll(t, c1)
+	waitForExitCode(t, c.Nodes, 0, nil, "moves", "pause") // the commit needs the vote of c2
+	must(t, c3.Kill(), c1.Wipe(), c3.Wipe(), c1.Start(), c3.Start())
+	waitForExitCode(t, c.Nodes, 6, []string{"No coordinator leads", "Runbook: Most coordinators are lost"}, "status")
+	if code, out := holdfast(t, c.Nodes, "coordinators", "replace", "c1", c1.Peer, "--timeout", "3s"); code == 0 || !strings.Contains(out, "Most coordinators are lost") {
+		t.Errorf("replace without a majority: got exit code %d: %s", code, out)
+	}
+	writeAndRead(t, c, "without a leader")
 }

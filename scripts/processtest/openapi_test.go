@@ -37,6 +37,7 @@ type exchange struct {
 // neverSuccessful are operations that succeed only after failures, or while replicas move.
 var neverSuccessful = []string{
 	"POST /v1/nodes/{id}/accept-start", "POST /v1/moves/cancel", "POST /v1/coordinators/{id}/add", "POST /v1/coordinators/{id}/move",
+	"POST /v1/coordinators/{id}/replace",
 	"POST /v1/recover", "POST /v1/unsafe-recover", "POST /v1/recover-map",
 }
 
@@ -251,6 +252,7 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "POST /v1/unsafe-recover", "", "", `{"partition":5,"node":"n1"}`, 409, nil},
 		{leader, "POST /v1/recover-map", "", "", `{"lost":["n1"]}`, 409, nil},
 		{leader, "POST /v1/coordinators/{id}/add", other, "", `{"peer_addr":"127.0.0.1:1"}`, 409, nil},
+		{leader, "POST /v1/coordinators/{id}/replace", other, "", `{"peer_addr":"` + leader.Peer + `"}`, 409, nil},
 		{leader, "POST /v1/coordinators/{id}/move", "c9", "", `{"peer_addr":"127.0.0.1:1"}`, 409, nil},
 		{leader, "POST /v1/coordinators/{id}/remove", other, "", "", 200, nil},
 	}

@@ -197,7 +197,7 @@ type AdminRequest struct {
 	Action AdminAction
 	Node   partition.NodeID // the ID of the node or of the coordinator
 	// DiskLost, for ActionRemove: the node's process is permanently stopped, and the replicas on
-	// its disk are given up.
+	// its disk are given up. For ActionAddCoordinator: the coordinator replaces the member with its ID.
 	DiskLost bool
 	// Confirmed, for ActionRemove with DiskLost: remove the node. Without it, the reply only
 	// says what may be lost.

@@ -171,7 +171,7 @@ type addressBody struct {
 }
 
 // addressCommand is a command about a coordinator and its peer address.
-func addressCommand(action protocol.AdminAction) parseCommand[addressBody] {
+func addressCommand(request protocol.AdminRequest) parseCommand[addressBody] {
 	return func(operation, id string, body addressBody) (protocol.Message, error) {
 		if !partition.NodeID(id).IsValid() {
 			return nil, fmt.Errorf("coordinator %q: want at most %d letters, digits, '.', '_' and '-'", id, partition.MaxNameSize)
@@ -179,7 +179,11 @@ func addressCommand(action protocol.AdminAction) parseCommand[addressBody] {
 		if err := raftgroup.CheckAddr(body.PeerAddr); err != nil {
 			return nil, fmt.Errorf("peer_addr %q: %w, as in 10.0.0.4:7081", body.PeerAddr, err)
 		}
-		return protocol.AdminRequest{Operation: operation, Action: action, Node: partition.NodeID(id), PeerAddr: body.PeerAddr}, nil
+		m := request
+		m.Operation = operation
+		m.Node = partition.NodeID(id)
+		m.PeerAddr = body.PeerAddr
+		return m, nil
 	}
 }
 

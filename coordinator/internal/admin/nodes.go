@@ -76,6 +76,9 @@ func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest)
 // preview it again.
 func adminOperation(o *protocol.AdminRequest) operation {
 	op := operation{name: o.Action.String(), id: o.Operation, node: o.Node}
+	if isReplacement(o) {
+		op.name = "replace coordinator"
+	}
 	if o.Node != "" {
 		op.name += " " + string(o.Node)
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
@@ -23,7 +25,13 @@ type rejection struct{ error }
 
 func rejectf(format string, args ...any) error { return rejection{fmt.Errorf(format, args...)} }
 
-// changeVoters adds, moves or removes a coordinator, as the leader.
+// isReplacement reports whether a request replaces a coordinator. That is a kind of addition, so it needs no
+// cluster version: a leader of 0.2.0 rejects it, and names its own steps.
+func isReplacement(o *protocol.AdminRequest) bool {
+	return o.Action == protocol.ActionAddCoordinator && o.DiskLost
+}
+
+// changeVoters adds, replaces, moves or removes a coordinator, as the leader.
 //
 // This takes several steps. The operation is recorded as unfinished before the first, so a retried
 // command continues where the last attempt stopped. It never removes a later data directory.
@@ -38,10 +46,12 @@ func (c *Commands) changeVoters(ctx context.Context, op *operation, o *protocol.
 	if err != nil || (known.ID != "" && !known.Unfinished) {
 		return known, err
 	}
-	switch o.Action {
-	case protocol.ActionAddCoordinator:
+	switch {
+	case isReplacement(o):
+		known, err = c.replaceCoordinator(ctx, op, known, o.PeerAddr)
+	case o.Action == protocol.ActionAddCoordinator:
 		known, err = c.addCoordinator(ctx, op, known, o.PeerAddr)
-	case protocol.ActionMoveCoordinator:
+	case o.Action == protocol.ActionMoveCoordinator:
 		known, err = c.moveCoordinator(ctx, op, known, o.PeerAddr)
 	default:
 		known, err = c.removeCoordinator(ctx, op, known)
@@ -108,7 +118,7 @@ func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress s
 	case !isMember:
 		m, err = c.checkAddition(ctx, members, string(op.node), addr)
 	case m.Addr != addr || (!m.Joining && !progress.Unfinished):
-		err = rejectf("it is a member already, at %s. If its data directory is lost, first run holdfast coordinators remove %s", m.DialAddr(), m.ID)
+		err = rejectf("it is a member already, at %s. If its data directory is lost, run holdfast coordinators replace %s %s", m.DialAddr(), m.ID, addr)
 	}
 	if err != nil {
 		return progress, err
@@ -127,6 +137,48 @@ func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress s
 		}
 	}
 	return c.finishOperation(ctx, op, "Added to the group at "+addr)
+}
+
+// replaceCoordinator removes a member whose data directory is lost, and adds the coordinator that runs with an empty
+// one. The state of the group says which steps are left, so any later attempt continues, also with another
+// operation ID.
+func (c *Commands) replaceCoordinator(ctx context.Context, op *operation, progress state.OperationRecord, addr string) (state.OperationRecord, error) {
+	members := c.Member.Members()
+	m, isMember := members.Find(string(op.node))
+	if !isMember {
+		return c.addCoordinator(ctx, op, progress, addr)
+	}
+	switch h, err := c.probe(ctx, members, m.ID, addr); {
+	case err != nil:
+		return progress, err
+	case h.Store != m.Store:
+		if err := c.removeLostDirectory(ctx, op, m, addr); err != nil {
+			return progress, err
+		}
+		progress, err = c.addCoordinator(ctx, op, progress, addr)
+		return progress, markPartlyApplied(err)
+	case m.Addr != addr:
+		return progress, rejectf("it runs there with its data directory: run holdfast coordinators move %s %s", m.ID, addr)
+	case !m.Joining && !progress.Unfinished:
+		return c.applyOperation(ctx, op, state.AdminCommand{}) // nothing is left to do
+	}
+	return c.addCoordinator(ctx, op, progress, addr)
+}
+
+// removeLostDirectory removes a member, if the coordinator at addr can be added in its place. The removal is an
+// operation of its own, because its record must outlast an addition that fails: the directory may come back.
+func (c *Commands) removeLostDirectory(ctx context.Context, op *operation, m raftgroup.GroupMember, addr string) error {
+	if c.voters.IsRunning(m) {
+		return rejectf("it still runs with its data directory at %s: stop one of the two processes", m.DialAddr())
+	}
+	others := slices.DeleteFunc(slices.Clone(c.Member.Members()), func(o raftgroup.GroupMember) bool { return o.ID == m.ID })
+	if _, err := c.checkAddition(ctx, others, m.ID, addr); err != nil {
+		return err
+	}
+	removal := *op
+	removal.id = fmt.Sprintf("replace-%v-%016x", m.Store, xxhash.Sum64String(op.id))
+	_, err := c.removeCoordinator(ctx, &removal, state.OperationRecord{})
+	return err
 }
 
 // checkAddition returns the coordinator that waits at an address, as a joining member.
@@ -201,7 +253,7 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 	case err != nil:
 		return progress, err
 	case h.Store != m.Store:
-		return progress, rejectf("it runs there with another data directory: bring its own along, or remove it and add it")
+		return progress, rejectf("it runs there with another data directory: bring its own along, or run holdfast coordinators replace %s %s", m.ID, addr)
 	case c.voters.RunsElsewhere(h):
 		return progress, rejectf("another process runs with a copy of its data directory at %s: stop one of them", m.DialAddr())
 	}

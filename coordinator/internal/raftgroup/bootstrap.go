@@ -95,7 +95,7 @@ func (d *directory) errNoPermit() error {
 		purpose = "if all coordinators of the cluster are lost"
 	}
 	return fmt.Errorf("coordinator %[1]s has an empty data directory, and waits for an operator. "+
-		"If its cluster has other coordinators, put the directory back, or run holdfast coordinators remove %[1]s and then %[2]s, with --server at one of them. "+
+		"If its cluster has other coordinators, put the directory back, or run %[2]s, with --server at one of them. "+
 		"Only %[3]s, run once on the machine of %[1]s: holdfast coordinators bootstrap --data-dir %[4]s",
-		id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr), purpose, d.config.DataDir)
+		id, replaceCommand(id, d.config.AdvertisePeerAddr), purpose, d.config.DataDir)
 }

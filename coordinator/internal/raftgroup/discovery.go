@@ -16,7 +16,6 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
-	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // errGroupIncomplete means that the coordinators have not bootstrapped their group yet.
@@ -24,10 +23,6 @@ var errGroupIncomplete = errors.New("the coordinators have not bootstrapped thei
 
 // discoveryInterval is the time between two rounds of discovery requests.
 const discoveryInterval = 100 * time.Millisecond
-
-// removalDelay is how long a coordinator with an empty data directory retries before it believes
-// that it was not removed. The member that replied may apply the removal a moment later.
-const removalDelay = time.Second
 
 // noTimeout makes discover wait until its context is done.
 const noTimeout time.Duration = 0
@@ -62,6 +57,8 @@ func (d *Discovery) waitReason(id string) error {
 	switch waiting := d.waiting.Load(); {
 	case waiting == nil:
 		return errGroupIncomplete
+	case waiting.isEmptied:
+		return errEmptied(id, d.config.AdvertisePeerAddr)
 	case waiting.awaitsOperator:
 		return fmt.Errorf("coordinator %s is not a member of the group: to add it, run %s", id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr))
 	case waiting.awaitsPermit:
@@ -86,8 +83,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		defer cancel()
 	}
 	own := d.dir.record()
-	began := time.Now()
-	nextWarning := began.Add(2 * time.Second) // a normal first start has finished by then
+	nextWarning := time.Now().Add(2 * time.Second) // a normal first start has finished by then
 	for {
 		d.updatePeers()
 		if _, err := d.peersRejecting(transport.RejectBinaryTooOld); err != nil {
@@ -101,12 +97,11 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 			}
 		}
 		decision, err := decideGroup(own.identity(), d.config.InitialCluster, d.candidates(), replies)
-		if errors.Is(err, ErrDataDirEmptied) && time.Since(began) < removalDelay && ctx.Err() == nil {
-			wait.Sleep(ctx, discoveryInterval)
-			continue
-		}
 		if err != nil {
 			return err
+		}
+		if last := d.waiting.Load(); last != nil && last.awaitsOperator && !anyInGroup(replies) {
+			decision = *last // a group that has fallen silent still exists, so this coordinator must not bootstrap another
 		}
 		if decision.initialMembers != nil && !anyInGroup(replies) {
 			decision = d.checkNewGroup(decision, replies)

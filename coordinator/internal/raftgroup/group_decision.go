@@ -15,14 +15,20 @@ import (
 var ErrDataDirEmptied = errors.New("the cluster knows this coordinator with another data directory; " +
 	"with an empty one it could elect a leader that lacks committed changes")
 
-// errReplaceMember returns ErrDataDirEmptied with the commands that fix it.
-func errReplaceMember(id string) error {
-	return fmt.Errorf("%w. Put the directory of %s back; the other members continue without it. If it is lost: %s", ErrDataDirEmptied, id, replaceSteps(id))
+// errEmptied returns ErrDataDirEmptied with the ways out.
+func errEmptied(id, addr string) error {
+	return fmt.Errorf("the data directory of %[1]s is empty, but %[2]w. So it waits, without a vote. Restart it with the directory of %[1]s. If that is lost, run %[3]s. "+
+		"That needs a majority of the coordinators with their directories; otherwise see the runbook \"Most coordinators are lost\"", id, ErrDataDirEmptied, replaceCommand(id, addr))
 }
 
-// replaceSteps says how an operator replaces a lost data directory.
-func replaceSteps(id string) string {
-	return fmt.Sprintf("run holdfast coordinators remove %s, start the coordinator again with an empty directory, and run %s", id, AddCoordinatorCommand(id, "HOST:PORT"))
+// replaceCommand returns the command that lets a coordinator with an empty data directory replace its lost one.
+func replaceCommand(id, addr string) string {
+	return "holdfast coordinators replace " + id + " " + addr
+}
+
+// replaceSteps says how an operator replaces a data directory that is of no use.
+func (c *Config) replaceSteps() string {
+	return "start it with an empty directory, and run " + replaceCommand(c.ID, c.AdvertisePeerAddr)
 }
 
 // AddCoordinatorCommand returns the command that adds a coordinator to the group.
@@ -36,6 +42,7 @@ type groupDecision struct {
 	members        Group    // the members of that group, this coordinator among them
 	missing        []string // the coordinators to wait for, sorted
 	awaitsOperator bool     // the coordinator waits for an operator to add it
+	isEmptied      bool     // the coordinator awaits an operator, because the group has an earlier data directory of it
 	awaitsPermit   bool     // the coordinator would bootstrap the group, but lacks permitFile
 }
 
@@ -110,5 +117,5 @@ func existingGroup(self protocol.CoordinatorIdentity, initial map[string]string,
 	case isFree:
 		return groupDecision{awaitsOperator: true}, nil
 	}
-	return groupDecision{}, fmt.Errorf("the data directory of %s is empty, but %w", self.ID, errReplaceMember(self.ID))
+	return groupDecision{awaitsOperator: true, isEmptied: true}, nil
 }

@@ -1,7 +1,6 @@
 package raftgroup
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -33,7 +32,7 @@ func TestDecideGroup(t *testing.T) {
 		missing []string
 		waits   bool                // for an operator
 		want    []partition.StoreID // of the group, in the order of IDs
-		emptied bool                // want ErrDataDirEmptied
+		emptied bool                // it waits, because the group has an earlier directory
 		err     string
 	}{
 		"no replies":              {store: 3, missing: []string{"c1", "c2"}},
@@ -55,8 +54,8 @@ func TestDecideGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			got, err := decideGroup(identity("c3", test.store), initial, initial, test.replies)
-			if wantErr := test.emptied || test.err != ""; errors.Is(err, ErrDataDirEmptied) != test.emptied || (err != nil) != wantErr || (err != nil && !strings.Contains(err.Error(), test.err)) {
-				t.Fatalf("got error %v, want ErrDataDirEmptied: %v, or %q", err, test.emptied, test.err)
+			if (err != nil) != (test.err != "") || (err != nil && !strings.Contains(err.Error(), test.err)) {
+				t.Fatalf("got error %v, want %q", err, test.err)
 			}
 			var stores []partition.StoreID
 			for _, g := range got.members {
@@ -65,7 +64,7 @@ func TestDecideGroup(t *testing.T) {
 					t.Errorf("%s: got address %s, want %s", g.ID, g.Addr, initial[g.ID])
 				}
 			}
-			if !slices.Equal(stores, test.want) || !slices.Equal(got.missing, test.missing) || got.awaitsOperator != test.waits {
+			if !slices.Equal(stores, test.want) || !slices.Equal(got.missing, test.missing) || got.awaitsOperator != (test.waits || test.emptied) || got.isEmptied != test.emptied {
 				t.Errorf("got %+v, want stores %v, missing %v, waiting %v", got, test.want, test.missing, test.waits)
 			}
 		})

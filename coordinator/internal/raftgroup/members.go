@@ -216,7 +216,7 @@ func (mb *Member) checkGeneration() error {
 		return nil
 	}
 	return fmt.Errorf("data directory %s is older than the last change or restore of the coordinators, and would lead a second group. Start %s with its present directory. If that is lost, and most other coordinators run: %s. "+
-		"Only if most coordinators are lost: %s", mb.config.DataDir, mb.config.ID, replaceSteps(mb.config.ID), recreateSteps(d.ClusterID()))
+		"Only if most coordinators are lost: %s", mb.config.DataDir, mb.config.ID, mb.config.replaceSteps(), recreateSteps(d.ClusterID()))
 }
 
 // checkMembership returns an error if a member says that this data directory is not a member. Unless this
@@ -234,7 +234,7 @@ func (mb *Member) checkMembership(sawLeader bool) error {
 			continue
 		}
 		if _, isReplaced := decodeGroup(a.Members).Find(id); isReplaced {
-			return fmt.Errorf("data directory %s was replaced: the group says that %s votes with another one. Start it with that one. If that is lost: %s", dir, id, replaceSteps(id))
+			return fmt.Errorf("data directory %s was replaced: the group says that %s votes with another one. Start it with that one. If that is lost: %s", dir, id, mb.config.replaceSteps())
 		}
 		return fmt.Errorf("%w. To add it again, start it with an empty directory instead of %s, and run %s", ErrRemoved, dir, AddCoordinatorCommand(id, mb.config.AdvertisePeerAddr))
 	}

@@ -264,15 +264,19 @@ func (mb *Member) Coordinators() []mapjson.Coordinator {
 	var out []mapjson.Coordinator
 	for _, id := range slices.Sorted(maps.Keys(addrs)) {
 		v := mapjson.Coordinator{ID: id, PeerAddr: addrs[id], State: "follower"}
+		member, isMember := members.Find(id)
+		isEmpty := false
 		if id == mb.config.ID {
 			v.HTTPAddr = mb.discovery.httpAddr
 		} else if h, connected := mb.handshakeOf(id); connected {
 			v.HTTPAddr = h.HTTPAddr
+			isEmpty = isMember && h.Store != member.Store && h.ClusterID == ""
 		} else {
 			v.State = "unreachable"
 		}
-		member, _ := members.Find(id)
 		switch {
+		case isEmpty:
+			v.State = "empty"
 		case id == leader:
 			v.State = "leader"
 		case member.Joining:

@@ -98,6 +98,12 @@ func (v *Voters) RunsElsewhere(h protocol.Handshake) bool {
 	return connected && known.Store == h.Store && known.Incarnation != h.Incarnation
 }
 
+// IsRunning reports whether a member runs with its data directory, as far as this coordinator knows.
+func (v *Voters) IsRunning(m GroupMember) bool {
+	h, connected := v.mb.handshakeOf(m.ID)
+	return m.ID == v.mb.config.ID || (connected && h.Store == m.Store)
+}
+
 // Replies are the latest replies of the members in a survey, by ID.
 type Replies map[string]protocol.DiscoveryResponse
 

@@ -1088,6 +1088,16 @@ paths:
                 peer_addr: { type: string, description: "The coordinator's peer address, HOST:PORT." }
       responses: *commandResponses
 
+  /v1/coordinators/{id}/replace:
+    parameters: *commandParametersOfCoordinator
+    post:
+      operationId: replaceCoordinator
+      x-permission: admin
+      summary: Replace the lost data directory of a coordinator that runs with an empty one
+      tags: [coordinators]
+      requestBody: *coordinatorAddress
+      responses: *commandResponses
+
   /v1/coordinators/{id}/move:
     parameters: *commandParametersOfCoordinator
     post:
@@ -2414,7 +2424,7 @@ components:
         id: { type: string }
         peer_addr: { type: string }
         http_addr: { type: string, description: Empty if it is unknown. }
-        state: { enum: [leader, follower, unreachable, lagging, joining], description: Only coordinators report the last two. }
+        state: { enum: [leader, follower, unreachable, lagging, joining, empty], description: Only coordinators report the last three. }
     Settings:
       description: The settings of the cluster.
       type: object

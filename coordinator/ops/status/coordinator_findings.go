@@ -25,6 +25,18 @@ func (d *diagnosis) coordinatorsIn(state string) (names []string) {
 	return names
 }
 
+// emptyCoordinators returns the members that another coordinator has found with an empty data directory.
+func (d *diagnosis) emptyCoordinators() (ids []string) {
+	for _, r := range d.reports() {
+		for _, c := range r.Cluster.Coordinators {
+			if c.State == "empty" && !slices.Contains(ids, c.ID) {
+				ids = append(ids, c.ID)
+			}
+		}
+	}
+	return ids
+}
+
 // checkLeader reports a group without a leader in one finding, with the coordinators that are missing.
 func (d *diagnosis) checkLeader() {
 	c := &d.out.Cluster
@@ -72,6 +84,14 @@ func (d *diagnosis) checkLeader() {
 	if lacking := majority - (len(c.Coordinators) - len(missing)); lacking > 0 {
 		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. Do not restart nodes until one leads.",
 			list(missing), english.PluralWord(len(missing), "directory", "directories"), majority, len(c.Coordinators))
+	}
+	if empty := d.emptyCoordinators(); len(empty) > 0 {
+		f.Detail += fmt.Sprintf(english.PluralWord(len(empty), " %s has an empty data directory, and no vote.", " %s have empty data directories, and no votes."), list(empty))
+		f.ToDo = "Start the other coordinators, with the same data directories. Do not restart nodes until one leads."
+		if len(c.Coordinators)-len(empty) < majority {
+			f.ToDo = fmt.Sprintf("Restart %s with the old data. If that is lost, rebuild the map from the nodes, as the runbook says. Do not restart nodes before that.", list(empty))
+			f.Runbook = "Most coordinators are lost"
+		}
 	}
 	switch {
 	case d.report.ID != "" && d.report.isFromLeader():
@@ -130,13 +150,17 @@ func (d *diagnosis) checkCoordinators() {
 		}
 	}
 	add("coordinator-down", "unreachable", "unreachable.", func(name string) string {
-		return fmt.Sprintf("Start %s again, with the same data directory. If it exits or runs already, check its log and its network.", name)
+		return fmt.Sprintf("Start %s again, with the same data directory. If it exits or runs already, check its log and its network. If the directory is lost, start it with an empty one.", name)
+	})
+	add("coordinator-empty", "empty", "running with an empty data directory, and without a vote.", func(name string) string {
+		i := slices.IndexFunc(d.out.Cluster.Coordinators, func(c mapjson.Coordinator) bool { return c.ID == name })
+		return fmt.Sprintf("If the directory of %s is lost: `holdfast coordinators replace %[1]s %s`. Otherwise restart it with that directory.", name, d.out.Cluster.Coordinators[i].PeerAddr)
 	})
 	add("coordinator-lags", "lagging", "seconds behind the leader.", func(name string) string {
 		return fmt.Sprintf("Check the disk and the network of %s.", name)
 	})
 	add("coordinator-joins", "joining", "being added, without a vote so far.", func(name string) string {
-		return fmt.Sprintf("If it lasts, rerun `holdfast coordinators add` to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
+		return fmt.Sprintf("If it lasts, rerun `holdfast coordinators add` or `replace` to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
 	})
 	if n := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn("joining")); n > 0 && n%2 == 0 {
 		d.add(Finding{

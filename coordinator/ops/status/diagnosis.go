@@ -119,6 +119,9 @@ func (d *diagnosis) describeCluster() {
 	}
 	for _, r := range d.reports() {
 		c.BootstrapBlocked = cmp.Or(c.BootstrapBlocked, r.Cluster.BootstrapBlocked)
+		if r.Cluster.ID == "" && r.Cluster.BootstrapBlocked == "" {
+			continue // the coordinator waits to be added or replaced, and all nodes are foreign to it
+		}
 		for _, n := range r.Cluster.ForeignNodes {
 			if !slices.Contains(c.ForeignNodes, n) {
 				c.ForeignNodes = append(c.ForeignNodes, n)

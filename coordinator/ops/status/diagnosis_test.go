@@ -292,7 +292,10 @@ var findingCases = map[string]struct {
 		s.local.Cluster.Leader = ""
 		*s.leader = CoordinatorReport{ID: "c1", Cluster: mapjson.Cluster{BootstrapBlocked: "Put the directories back", ForeignNodes: []mapjson.ForeignNode{{Node: "n1"}}}}
 	}, "critical no-leader", []string{"Put the directories back."}},
-	"coordinator gone":    {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "unreachable" }, "warning coordinator-down", []string{"Coordinator c2 is unreachable"}},
+	"coordinator gone": {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "unreachable" }, "warning coordinator-down", []string{"Coordinator c2 is unreachable"}},
+	"coordinator without its directory": {func(s *scene) {
+		s.leader.Cluster.Coordinators[1] = mapjson.Coordinator{ID: "c2", PeerAddr: "10.0.1.2:7081", State: "empty"}
+	}, "warning coordinator-empty", []string{"`holdfast coordinators replace c2 10.0.1.2:7081`"}},
 	"coordinator lags":    {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "lagging" }, "warning coordinator-lags", []string{"network of c2"}},
 	"coordinator removed": {func(s *scene) { s.leader.Cluster.Coordinators = s.leader.Cluster.Coordinators[:2] }, "warning coordinators-even", []string{"`holdfast coordinators add`"}},
 	"coordinator joins": {func(s *scene) {

@@ -280,7 +280,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Coordinator {{ $labels.member }} of {{ $labels.job }} is unreachable, lags, or a change of the group is unfinished.
+          summary: Coordinator {{ $labels.member }} of {{ $labels.job }} is unreachable, lags, has lost its directory, or a change of the group is unfinished.
           description: If another coordinator fails, the partition map cannot change.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#one-coordinator-lags-or-fails
 

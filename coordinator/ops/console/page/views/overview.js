@@ -84,7 +84,7 @@ function Served({ status }) {
     row('Writes', served.writable, served.partitions, 'partitions', link('partitions'), 'bad'),
     row('Replicas', served.replicas_in_sync, served.replicas, 'in sync', link('partitions')),
     row('Nodes', nodes.filter(isLive).length, nodes.length, 'live', link('nodes')),
-    row('Coordinators', coordinators.filter((c) => c.state !== 'unreachable').length, coordinators.length,
+    row('Coordinators', coordinators.filter((c) => !['unreachable', 'empty'].includes(c.state)).length, coordinators.length,
       cluster.leader ? `live, ${cluster.leader} leads` : 'live', link('nodes')),
     hasKeys(status) && ['Data', sizeOf(load), 'apart'],
     hasKeys(status) && backupRow(status),
