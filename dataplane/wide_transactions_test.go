@@ -220,3 +220,20 @@ func TestLargeTransactionsReserveMemory(t *testing.T) {
 		}
 	})
 }
+
+// Each round needs a round trip, and all rounds need more than the timeout.
+func TestLongDeleteOutlastsTimeout(t *testing.T) {
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		conn := c.dialRedis("n1")
+		for _, from := range redisNodes {
+			for _, to := range redisNodes {
+				c.network.Delay(string(from), string(to), 10*time.Millisecond)
+			}
+		}
+		began := time.Now()
+		c.wantReply(conn, ":0", append([]string{"DEL"}, numberedKeys(100_000, 0)...)...)
+		if took := time.Since(began); took < 200*time.Millisecond {
+			t.Errorf("got %v of virtual time, want more than the timeout", took)
+		}
+	}, func(c *Config) { c.Redis.Timeout = 200 * time.Millisecond })
+}

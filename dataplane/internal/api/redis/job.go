@@ -168,6 +168,9 @@ func (j *job) writeEach() (resp.Reply, error) {
 		} else if failure != nil {
 			return resp.Null, failure
 		}
+		if size > 1 { // a cache's clear() must not fail because of its size
+			j.call = j.call.Renewed()
+		}
 	}
 	return j.replyTo(&all), nil
 }

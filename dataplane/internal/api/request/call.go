@@ -85,6 +85,16 @@ func (c *Call) Within(timeout time.Duration) Call {
 	return shorter
 }
 
+// Renewed returns the same call with its whole timeout, counted from now. A call that has timed out stays so: the
+// process may have been paused, and the client may have retried elsewhere.
+func (c *Call) Renewed() Call {
+	renewed := *c
+	if c.TimeLeft() > 0 {
+		renewed.deadline = c.service.Backend.Now().Add(c.timeout)
+	}
+	return renewed
+}
+
 // TimeLeft returns the time until the call's deadline. A little later, the call abandons operations without a response.
 func (c *Call) TimeLeft() time.Duration {
 	return c.deadline.Sub(c.service.Backend.Now()) - c.responseTime()

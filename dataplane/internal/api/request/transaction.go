@@ -108,7 +108,7 @@ func (t *drivenTransaction) run(ctx context.Context) {
 	defer parts.Release()
 	partCount := countParts(t.op.Transaction, t.partitions)
 	// A transaction that begins just before its deadline would do most of its work in vain.
-	isAdmitted := running.Grow(ctx, t.runningOperations(partCount), t.timeLeft()/2) &&
+	isAdmitted := running.Grow(ctx, t.runningOperations(partCount), t.timeLeft()/4) &&
 		parts.Grow(ctx, min(partCount, MaxTransactionParts/2), t.timeLeft())
 	if !isAdmitted {
 		t.reject(routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: replica.Response{Outcome: replica.Overloaded}})
