@@ -17,7 +17,7 @@ import (
 )
 
 type certCommand struct {
-	CreateCA          certCreateCACommand          `cmd:"" name:"create-ca" help:"Create a certificate authority (CA), to replace that of a cluster. holdfast bundle create makes the first one."`
+	CreateCA          certCreateCACommand          `cmd:"" name:"create-ca" help:"Create a certificate authority (CA), for a rotation or for a cluster without bundles."`
 	CreateNode        certCreateNodeCommand        `cmd:"" help:"Create the certificate of a data node, or of a server that uses the cluster library."`
 	CreateCoordinator certCreateCoordinatorCommand `cmd:"" help:"Create the certificate of a coordinator."`
 	CreateClient      certCreateClientCommand      `cmd:"" help:"Create the certificate of a client."`
