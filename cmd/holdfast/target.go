@@ -218,7 +218,7 @@ func (t *terminal) machineTarget() (target, error) {
 		return target{}, nil
 	}
 	path := filepath.Join(t.machineDir, bundle.ConfigFile)
-	text, err := os.ReadFile(path) //nolint:gosec // the path is a constant
+	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return target{}, nil
 	}
