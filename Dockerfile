@@ -1,4 +1,5 @@
-# The image has the binary, its licences and an empty /data. docs/operate/containers.md describes how to run it.
+# The image has the binary, its licences, root certificates, /data and /tmp.
+# docs/operate/containers.md describes how to run it.
 
 FROM golang:1.26 AS build
 WORKDIR /src
@@ -8,13 +9,18 @@ COPY . .
 ARG VERSION=unknown
 ENV CGO_ENABLED=0
 RUN go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o bin/holdfast ./cmd/holdfast
-RUN mkdir bin/data bin/licenses && cp LICENSE bin/licenses && scripts/licenses.sh >bin/licenses/THIRD-PARTY-LICENSES
+RUN mkdir bin/empty bin/licenses && cp LICENSE bin/licenses && scripts/licenses.sh >bin/licenses/THIRD-PARTY-LICENSES
 
 FROM scratch
+# Backups to S3 need the root certificates.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /src/bin/holdfast /bin/holdfast
 COPY --from=build /src/bin/licenses /usr/share/doc/holdfast
-# A new volume takes its owner from this directory.
-COPY --from=build --chown=65532:65532 /src/bin/data /data
+# A new volume takes its owner from these directories.
+COPY --from=build --chown=65532:65532 /src/bin/empty /data
+COPY --from=build --chown=65532:65532 /src/bin/empty /tmp
+# dev, export --snapshot and backup verify --restore write there, also if the root is read-only.
+VOLUME /tmp
 ENV PATH=/bin
 USER 65532:65532
 WORKDIR /data

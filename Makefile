@@ -17,14 +17,15 @@ GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
 ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p' .ci/etcd/go.mod)
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
+KUBERNETES   := bin/tools/kubernetes/installed
 COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage bench scale instructions measure compare dist install-test vulncheck release
+.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
 
 ##@ Build and run
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-14s%s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-17s%s\n", $$1, $$2 }' Makefile
 	@printf '\nMore: docs/internals/development.md\n'
 
 build: ## build bin/holdfast
@@ -118,11 +119,6 @@ measure: ## measure Holdfast alone: WHAT=growth FLAGS="-axes keys"
 	@$(MAKE) --no-print-directory build
 	@go run ./scripts/measure $(WHAT) $(FLAGS)
 
-bin/tools/libraries/installed: scripts/compare/clients/environment.yml
-	rm -rf $(@D)
-	micromamba create --quiet --yes --prefix $(abspath $(@D)) --file $<
-	touch $@
-
 compare: ## compare more operations with etcd or Redis Cluster: WHAT=etcd
 	$(call require_what,$(COMPARISONS))
 	@$(MAKE) --no-print-directory build
@@ -141,13 +137,21 @@ endif
 
 ##@ Release
 
-dist: ## build reproducible archives, deb, rpm, SBOMs and checksums in bin/dist
+dist: ## build reproducible archives, deb, rpm, chart, SBOMs and checksums in bin/dist
 	@go run -C scripts/dist . -version '$(VERSION)'
 
+manifest: $(KUBERNETES) ## generate scripts/deploy/kubernetes.yaml from the Helm chart
+	PATH=$(abspath $(<D))/bin:$$PATH scripts/deploy/manifest.sh >scripts/deploy/kubernetes.yaml
+
 # In namespaces of their own, the tests leave no process and no mount, however they exit.
-install-test: dist ## install and run the packages, image, Compose file and manifests (root)
+ISOLATED_TEST := go test -C scripts/installtest -count=1 -exec 'unshare --pid --mount-proc --kill-child'
+
+install-test: dist ## install and run the packages, image and Compose file (root)
 	@go test -C scripts/dist .
-	@go test -C scripts/installtest -count=1 -parallel 4 -exec 'unshare --pid --mount-proc --kill-child' $(INSTALL_TEST) .
+	@$(ISOLATED_TEST) -parallel 4 -skip TestKubernetes $(INSTALL_TEST) .
+
+kubernetes-test: $(KUBERNETES) bin/tools/cert-manager ## run the Helm chart on Kubernetes: CASE=scale (root)
+	@$(ISOLATED_TEST) -timeout 2h -v -run 'TestKubernetes/$(CASE)'
 
 # govulncheck exits with code 3 if it finds something. Its database is on another server, so CI does not depend on it.
 vulncheck: $(GOVULNCHECK) ## look for known vulnerabilities; VULNCHECK="-db URL" selects the database
@@ -164,6 +168,17 @@ release: ## check, write golden files, date the changelog, commit, tag and build
 $(ETCD_SERVER):
 	@echo "building etcd $(ETCD_VERSION); this takes a few minutes, once"
 	go build -C .ci/etcd -o ../../$(ETCD_SERVER) go.etcd.io/etcd/server/v3
+
+bin/tools/libraries/installed: scripts/compare/clients/environment.yml
+$(KUBERNETES): scripts/installtest/environment.yml
+bin/tools/libraries/installed $(KUBERNETES):
+	rm -rf $(@D)
+	micromamba create --quiet --yes --prefix $(abspath $(@D)) --file $<
+	touch $@
+
+bin/tools/cert-manager: $(wildcard .ci/certmanager/*)
+	@echo "building cert-manager; this takes a few minutes, once"
+	go build -C .ci/certmanager -o ../../$@ .
 
 $(GOVULNCHECK):
 	@mkdir -p bin/tools

@@ -252,7 +252,7 @@ nightly() {
     exit 2
   fi
   if [[ -z "$(command -v micromamba)" ]]; then
-    echo "make nightly needs micromamba, which installs Python libraries and Valkey from conda-forge" >&2
+    echo "make nightly needs micromamba, which installs Python libraries, Valkey and Kubernetes from conda-forge" >&2
     exit 2
   fi
   export CI=true HOLDFAST_NIGHTLY=1
@@ -271,6 +271,7 @@ nightly() {
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
   stage "tests with pauses" with_pauses
   stage "installation" make install-test
+  stage "Kubernetes" make kubernetes-test
   stage "Redis clients" make compare WHAT=clients
   stage "Redis libraries" make compare WHAT=libraries
   stage "locks during faults" make compare WHAT=locks

@@ -59,6 +59,8 @@ type commandLine struct {
 	Version    versionCommand    `cmd:"" help:"Print the version."`
 	Completion completionCommand `cmd:"" help:"Print a script that completes commands and flags in a shell."`
 	Complete   completeCommand   `cmd:"" hidden:"" help:"Print completions of the command line in COMP_LINE."`
+
+	KubernetesZone kubernetesZoneCommand `cmd:"" hidden:"" help:"Write the zone of a machine in Kubernetes to a configuration file."`
 }
 
 // groups are the titles of the groups of flags of the servers.

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"os"
@@ -22,7 +23,7 @@ import (
 
 type debugCommand struct {
 	serverFlags
-	File       string        `arg:"" optional:"" help:"ZIP archive to create. By default its name has the time."`
+	File       string        `arg:"" optional:"" help:"ZIP archive to create, or - for standard output. By default its name has the time."`
 	CPUProfile time.Duration `name:"cpu-profile" placeholder:"DURATION" default:"1s" limit:"0 to 30s, in whole seconds" help:"Duration of each CPU profile. 0: take none."`
 }
 
@@ -66,19 +67,18 @@ func (c *debugCommand) Run(ctx context.Context, t *terminal) error {
 	}
 	now := time.Now().UTC()
 	name := cmp.Or(c.File, now.Format("holdfast-debug-20060102-150405.zip"))
+	d := &debugArchive{
+		command: c, downloads: make(chan struct{}, maxDebugDownloads), visited: map[string]bool{},
+		result: debugResult{File: name, Time: now, Version: version, Missing: map[string]string{}},
+	}
+	if name == "-" { // kubectl cp cannot fetch a file from an image without tar
+		return d.writeTo(ctx, t.out, servers)
+	}
 	file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return usageError(err)
 	}
-	d := &debugArchive{
-		command: c, downloads: make(chan struct{}, maxDebugDownloads), zip: zip.NewWriter(file), visited: map[string]bool{},
-		result: debugResult{File: name, Time: now, Version: version, Missing: map[string]string{}},
-	}
-	for _, server := range servers {
-		d.visit(ctx, server, server)
-	}
-	d.visits.Wait()
-	if err := errors.Join(d.finish(), file.Close()); err != nil {
+	if err := errors.Join(d.writeTo(ctx, file, servers), file.Close()); err != nil {
 		return errors.Join(err, os.Remove(name))
 	}
 	text := fmt.Sprintf("Wrote %s, with files of %s.", name, plural(len(d.result.Processes), "process", "processes"))
@@ -102,6 +102,16 @@ type debugArchive struct {
 	lastErr   error // the error of the last request that failed
 	writeErr  error
 	result    debugResult
+}
+
+// writeTo writes the archive of the servers, and of all processes that they know.
+func (d *debugArchive) writeTo(ctx context.Context, w io.Writer, servers []string) error {
+	d.zip = zip.NewWriter(w)
+	for _, server := range servers {
+		d.visit(ctx, server, server)
+	}
+	d.visits.Wait()
+	return d.finish()
 }
 
 // visit collects the files of the process at a URL, once. name is the process that should be there, or the URL.

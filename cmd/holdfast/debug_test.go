@@ -56,6 +56,10 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 		if code, _, _ := execute(t, "", "debug", file, "--server", addrs[99]); code != exitUsage {
 			t.Errorf("the file exists: got exit code %d, want %d", code, exitUsage)
 		}
+		_, out, errOut = execute(t, "", "debug", "-", "--server", addrs[99])
+		if _, err := zip.NewReader(strings.NewReader(out), int64(len(out))); err != nil {
+			t.Errorf("the archive on standard output: %v %s", err, errOut)
+		}
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,11 +16,12 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
+	"github.com/holdfast-io/holdfast/cmd/internal/memlimit"
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// These tests give the files in scripts/deploy to the binary's own parser. make install-test checks
-// their schemas, and runs them.
+// These tests give the files in scripts/deploy to the binary's own parser. make install-test and
+// make kubernetes-test run them.
 const deployDir = "../../scripts/deploy/"
 
 // kubernetesManifest has the fields that must fit the servers' flags.
@@ -41,6 +43,7 @@ type kubernetesManifest struct {
 
 type container struct {
 	Args      []string
+	Resources struct{ Requests, Limits map[string]string }
 	Startup   httpProbe `yaml:"startupProbe"`
 	Readiness httpProbe `yaml:"readinessProbe"`
 	Liveness  httpProbe `yaml:"livenessProbe"`
@@ -111,10 +114,12 @@ func TestKubernetesManifests(t *testing.T) {
 		sets++
 		pod := m.Spec.Template.Spec
 		c := pod.Containers[0]
-		line := mustParse(t, strings.Split(strings.ReplaceAll(strings.Join(c.Args, "\n"), "$(POD)", m.Metadata.Name+"-0"), "\n"))
+		variables := strings.NewReplacer("$(POD)", m.Metadata.Name+"-0", "$(NAMESPACE)", "shop")
+		line := mustParse(t, strings.Split(variables.Replace(strings.Join(c.Args, "\n")), "\n"))
 		http := line.Coordinator.HTTPAddr
 		named := line.Coordinator.InitialCluster
 		if m.Metadata.Name == "node" {
+			checkMemoryLimit(t, &line.Node, c)
 			http = line.Node.HTTPAddr
 			named = map[string]string{}
 			for _, c := range line.Node.Coordinators {
@@ -144,6 +149,21 @@ func TestKubernetesManifests(t *testing.T) {
 	}
 	if sets != 2 {
 		t.Errorf("got %d StatefulSets, want 2: coordinators and nodes", sets)
+	}
+}
+
+// checkMemoryLimit checks that a node on a large machine fits its container, with all script workers.
+func checkMemoryLimit(t *testing.T, node *nodeCommand, c container) {
+	t.Helper()
+	limit := c.Resources.Limits["memory"]
+	var gibibytes int64
+	if _, err := fmt.Sscanf(limit, "%dGi", &gibibytes); err != nil || c.Resources.Requests["memory"] != limit {
+		t.Fatalf("got the resources %+v, want a memory limit in Gi, and the same request", c.Resources)
+	}
+	config := node.config(slog.New(slog.DiscardHandler), nil)
+	config.Executors = 8
+	if err := memlimit.FitBudgets(&config, gibibytes<<30, node.ClusterSize); err != nil || config.Redis.ScriptWorkers != node.RedisScriptWorkers {
+		t.Errorf("with a limit of %s: got %d script workers, %v; want %d", limit, config.Redis.ScriptWorkers, err, node.RedisScriptWorkers)
 	}
 }
 

@@ -9,6 +9,7 @@ x-server: &server
   image: holdfast:latest
   pull_policy: never # c1 builds the image
   read_only: true
+  tmpfs: ["/tmp:mode=1777"] # unlike the image's volume, it is deleted with the container
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 30s # longer than --shutdown-delay and --shutdown-timeout together

@@ -48,16 +48,20 @@ func (b build) writeArchive() error {
 			if err != nil {
 				return err
 			}
-			name := path.Join(b.name(), f.dir, filepath.Base(f.source))
-			if err := archive.WriteHeader(&tar.Header{Name: name, Mode: f.mode, Size: int64(len(content)), ModTime: b.time}); err != nil {
-				return err
-			}
-			if _, err := archive.Write(content); err != nil {
+			if err := b.addFile(archive, path.Join(b.name(), f.dir, filepath.Base(f.source)), f.mode, content); err != nil {
 				return err
 			}
 		}
 		return errors.Join(archive.Close(), compressed.Close())
 	})
+}
+
+func (r release) addFile(archive *tar.Writer, name string, mode int64, content []byte) error {
+	if err := archive.WriteHeader(&tar.Header{Name: name, Mode: mode, Size: int64(len(content)), ModTime: r.time}); err != nil {
+		return err
+	}
+	_, err := archive.Write(content)
+	return err
 }
 
 // writePackages writes the build's deb and rpm.

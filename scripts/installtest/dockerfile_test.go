@@ -23,8 +23,12 @@ import (
 	"github.com/moby/patternmatcher/ignorefile"
 )
 
+// debianRoots is the file with the root certificates in Debian, and so in the image golang.
+const debianRoots = "/etc/ssl/certs/ca-certificates.crt"
+
 // buildImage builds the Dockerfile's image. An instruction that it does not know fails the test.
-func buildImage(t *testing.T) v1.Image {
+// The file roots stands in for the root certificates of the base image.
+func buildImage(t *testing.T, roots string) v1.Image {
 	t.Helper()
 	parsed, err := parser.Parse(strings.NewReader(readFile(t, repository, "Dockerfile")))
 	check(t, err)
@@ -38,9 +42,10 @@ func buildImage(t *testing.T) v1.Image {
 		t.Fatalf("got the image %s, want golang with the version in go.mod", stages[0].BaseName)
 	}
 	built := runBuildStage(t, stages[0])
+	run(t, exec.Command("install", "-D", "-m", "644", roots, filepath.Join(built, debianRoots)))
 
 	image := empty.Image
-	config := v1.Config{ExposedPorts: map[string]struct{}{}}
+	config := v1.Config{ExposedPorts: map[string]struct{}{}, Volumes: map[string]struct{}{}}
 	for _, command := range stages[1].Commands {
 		switch c := command.(type) {
 		case *instructions.CopyCommand:
@@ -58,6 +63,10 @@ func buildImage(t *testing.T) v1.Image {
 		case *instructions.ExposeCommand:
 			for _, port := range c.Ports {
 				config.ExposedPorts[port+"/tcp"] = struct{}{}
+			}
+		case *instructions.VolumeCommand:
+			for _, path := range c.Volumes {
+				config.Volumes[path] = struct{}{}
 			}
 		case *instructions.HealthCheckCommand:
 			config.Healthcheck = &v1.HealthConfig{Test: c.Health.Test, Interval: c.Health.Interval, Timeout: c.Health.Timeout, StartPeriod: c.Health.StartPeriod}

@@ -20,8 +20,8 @@ const imageName = "holdfast:latest"
 
 func TestImage(t *testing.T) {
 	t.Parallel()
-	image := unpack(t, buildImage(t))
-	for name, test := range map[string]func(*testing.T, unpackedImage){"health check": testHealthCheck, "compose": testCompose, "kubernetes": testKubernetes} {
+	image := unpack(t, buildImage(t, debianRoots))
+	for name, test := range map[string]func(*testing.T, unpackedImage){"health check": testHealthCheck, "compose": testCompose, "dev": testDev} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, image)
@@ -51,6 +51,13 @@ func testHealthCheck(t *testing.T, image unpackedImage) {
 	}
 }
 
+// holdfast dev keeps its data in /tmp, which needs no flag of the engine.
+func testDev(t *testing.T, image unpackedImage) {
+	c := image.start(t, newNetwork(t), containerSpec{host: 1, volume: image.newVolume(t, "/data"), mountPath: "/data", args: []string{"dev"}})
+	succeeds(t, func() *exec.Cmd { return c.command("holdfast", "put", "greeting", "hello") })
+	run(t, c.command("holdfast", "export", "--snapshot"))
+}
+
 // unpackedImage is an image whose layers are extracted into a directory.
 type unpackedImage struct {
 	v1.Config
@@ -67,7 +74,7 @@ func unpack(t *testing.T, image v1.Image) unpackedImage {
 	layers := mutate.Extract(image)
 	defer layers.Close()
 	// An engine adds /proc and /etc/hosts.
-	extract := shell(`umask 022; mkdir "$1"; cd "$1"; tar -x --numeric-owner; mkdir proc etc; touch etc/hosts`, u.root)
+	extract := shell(`umask 022; mkdir "$1"; cd "$1"; tar -x --numeric-owner; mkdir -p proc etc; touch etc/hosts`, u.root)
 	extract.Stdin = layers
 	run(t, extract)
 	return u
@@ -94,7 +101,7 @@ type container struct {
 	env   []string
 }
 
-// start runs the image in a chroot, as its user and without privileges. Only the volume is writable.
+// start runs the image in a chroot, as its user and without privileges. Only the volumes are writable.
 func (u unpackedImage) start(t *testing.T, n network, spec containerSpec) *container {
 	t.Helper()
 	hosts := filepath.Join(t.TempDir(), "hosts")
@@ -106,8 +113,13 @@ func (u unpackedImage) start(t *testing.T, n network, spec containerSpec) *conta
 	c := &container{image: u, env: slices.Concat(u.Env, spec.env)}
 	unshare, err := exec.LookPath("unshare")
 	check(t, err)
+	anonymous := ""
+	for path := range u.Volumes {
+		anonymous += fmt.Sprintf("mount --bind %q \"$1\"%q\n", u.newVolume(t, path), path)
+	}
 	c.process = n.start(t, spec.host, `
 		mount --bind -o ro "$1" "$1"
+		`+anonymous+`
 		mount -t proc proc "$1/proc"
 		mount --bind -o ro "$2" "$1/etc/hosts"
 		mount --bind "$3" "$1$4"

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// newDebian installs a minimal Debian with systemd into a directory. Release, mirror and proxies are this machine's.
-func newDebian(t *testing.T) (root string) {
+// newDebian installs a minimal Debian with systemd and further packages into a directory. Release, mirror and proxies are this machine's.
+func newDebian(t *testing.T, packages ...string) (root string) {
 	t.Helper()
 	sources := run(t, shell(`. /etc/os-release; apt-get indextargets --format '$(RELEASE) $(REPO_URI)' 'Label: Debian' "Codename: $VERSION_CODENAME"`))
 	source := strings.Fields(sources)
@@ -20,7 +20,7 @@ func newDebian(t *testing.T) (root string) {
 	root = filepath.Join(t.TempDir(), "debian")
 	run(t, shell(`
 		apt-config dump Acquire::http Acquire::https Acquire::Check-Date Acquire::Check-Valid-Until >"$1.conf"
-		mmdebstrap --variant=apt --include=systemd,rpm --aptopt="$1.conf" "$2" "$1" "deb $3 $2 main"`, root, source[0], source[1]))
+		mmdebstrap --variant=apt --include="systemd,rpm,$4" --aptopt="$1.conf" "$2" "$1" "deb $3 $2 main"`, root, source[0], source[1], strings.Join(packages, ",")))
 	return root
 }
 

@@ -1,6 +1,6 @@
 // Package installtest tests what users install: the files of make dist, the image, the Compose file, the
-// manifests and the units. It needs root and Debian, but no container engine: containers and
-// machines are processes in namespaces. make install-test runs it.
+// Helm chart and the units. It needs root and Debian, but no container engine: containers and
+// machines are processes in namespaces. make install-test and make kubernetes-test run it.
 package installtest
 
 import (
@@ -66,11 +66,11 @@ func shell(script string, args ...string) *exec.Cmd {
 	return exec.Command("bash", append([]string{"-euo", "pipefail", "-c", script, "bash"}, args...)...)
 }
 
-// eventually waits for up to two minutes until condition returns nil.
+// eventually waits for up to five minutes until condition returns nil.
 // It is not transport/waittest, because the main module would raise the versions of compose-go's libraries.
 func eventually(t *testing.T, condition func() error) {
 	t.Helper()
-	deadline := time.Now().Add(2 * time.Minute)
+	deadline := time.Now().Add(5 * time.Minute)
 	for err := condition(); err != nil; err = condition() {
 		if time.Now().After(deadline) {
 			t.Fatal(err)

@@ -115,6 +115,11 @@ func (n network) request(to, method, url, body string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	return send(&client, request)
+}
+
+// send returns the response's body, or an error unless the status is 2xx.
+func send(client *http.Client, request *http.Request) (string, error) {
 	response, err := client.Do(request)
 	if err != nil {
 		return "", err
@@ -122,7 +127,7 @@ func (n network) request(to, method, url, body string) (string, error) {
 	defer response.Body.Close()
 	content, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode/100 != 2 {
-		err = fmt.Errorf("%s %s at %s: %s: %s", method, url, to, response.Status, content)
+		err = fmt.Errorf("%s %s: %s: %s", request.Method, request.URL, response.Status, content)
 	}
 	return string(content), err
 }
