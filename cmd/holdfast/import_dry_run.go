@@ -58,8 +58,8 @@ func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *red
 	census := keyCensus{byType: map[string]int{}}
 	p := newImportProgress(t, "check", int64(source.Keys()))
 	err = source.Read(ctx, partition.LatestClusterVersion, func(k redissource.Key) {
-		if k.Unfit != "" {
-			c.noteKey(p, &k, k.Unfit)
+		if k.Err != nil {
+			c.noteKey(p, &k, k.Err)
 			return
 		}
 		census.add(&k)
@@ -70,7 +70,7 @@ func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *red
 		return sourceError(err)
 	}
 	checks := slices.Concat(
-		[]sourceCheck{checkKeys(&census, p.done, p.unfit), checkCommands(usage)}, checkScripts(usage),
+		[]sourceCheck{checkKeys(&census, p.done, p.unfit, p.failed), checkCommands(usage)}, checkScripts(usage),
 		[]sourceCheck{checkEviction(usage, census.withoutTTL), checkNotifications(usage)}, checkServers(usage),
 	)
 	if c.JSON {
@@ -84,11 +84,15 @@ func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *red
 	return err
 }
 
-func checkKeys(census *keyCensus, fit, unfit int) sourceCheck {
+func checkKeys(census *keyCensus, fit, unfit, denied int) sourceCheck {
 	check := sourceCheck{Name: "Keys", Result: checkOK, Summary: plural(fit, "key fits", "keys fit") + "."}
 	if unfit > 0 {
 		check.Result = checkProblem
 		check.Summary = fmt.Sprintf("%s, listed above. %s", plural(unfit, "key does not fit", "keys do not fit"), check.Summary)
+	}
+	if denied > 0 {
+		check.Result = checkProblem
+		check.Summary = fmt.Sprintf("Redis denies %s, listed above. %s", plural(denied, "key", "keys"), check.Summary)
 	}
 	if fit > 0 {
 		types := countList(slices.Sorted(maps.Keys(census.byType)), census.byType)

@@ -85,8 +85,8 @@ func (c *importCommand) runFromRedis(ctx context.Context, t *terminal, server *c
 				c.noteKey(p, &k, err)
 			}
 		}
-		if k.Unfit != "" {
-			done(k.Unfit)
+		if k.Err != nil {
+			done(k.Err)
 			return
 		}
 		to.Add(ctx, k.Record, done)
@@ -102,7 +102,7 @@ func (c *importCommand) runFromRedis(ctx context.Context, t *terminal, server *c
 		return exitError{fmt.Errorf("the import is incomplete: %w", errInterrupted), exitNotApplied}
 	case err != nil:
 		return sourceError(fmt.Errorf("the import is incomplete: %w", err))
-	case errors.Is(p.firstErr, client.ErrPermissionDenied):
+	case errors.Is(p.firstErr, client.ErrPermissionDenied), errors.As(p.firstErr, new(redissource.ConfigError)):
 		return usageError(fmt.Errorf("%s not imported; the first error: %w", plural(p.failed+p.unfit, "key was", "keys were"), p.firstErr))
 	case p.failed > 0:
 		return exitError{fmt.Errorf("%s not imported; repeat the import; the first error: %w", plural(p.failed+p.unfit, "key was", "keys were"), p.firstErr), exitNotApplied}

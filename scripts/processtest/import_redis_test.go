@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/ca"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -63,7 +64,7 @@ func (r *redisServer) addSessions() {
 func (r *redisServer) addAllTypes() {
 	for _, database := range []string{"15", "1", "0"} {
 		r.run("select "+database, "set \xff\x00{k}\n \x00\xfe"+database, "set empty ", "rpush list b a b \xff base64:YQ== \"\\\n ",
-			"hset hash \xff \xfe  empty é \u2028", "sadd set 1 a \xff ", "zadd zset 1.1 a -inf \xff inf c 1e300 d 1.1 b 0 ",
+			"hset hash \xff \xfe  empty é \u2028", "sadd set 1 a \xff ", "zadd zset 1.1 a -inf \xff inf c 1e300 d 1.1 b -0 e 1e-320 f 0.30000000000000004 g 9007199254740993 h 0 ",
 			"expire list 1000", "expire set 2000", "expire zset 3000", "expire hash 315359000")
 	}
 }
@@ -221,6 +222,11 @@ func TestImportFromRedisCluster(t *testing.T) {
 	nodes[0].run("acl setuser blind on >pw ~* +@read +multi +exec +select +info")
 	wantImport(t, target.nodes, "--from redis://blind:pw@"+nodes[0].addr, 2, "cluster|slots")
 
+	for _, n := range nodes {
+		n.run("config set cluster-preferred-endpoint-type unknown-endpoint")
+	}
+	wantImport(t, target.nodes, "--from "+nodes[0].url(), 0, "4 keys imported")
+
 	moveSlot := target.startProxy(t, func(response string) string {
 		for _, n := range []*redisServer{nodes[1], nodes[0]} {
 			n.run("cluster setslot 6 node " + nodes[1].text("cluster", "myid"))
@@ -231,6 +237,123 @@ func TestImportFromRedisCluster(t *testing.T) {
 
 	nodes[0].run("cluster setslot 7 migrating " + nodes[1].text("cluster", "myid"))
 	wantImport(t, target.nodes, "--from "+nodes[1].url(), 4, "moves slots")
+}
+
+// Behind NAT, the nodes of a cluster may announce an address that leads nowhere, or to another node.
+func TestImportFromClusterWithWrongAddresses(t *testing.T) {
+	t.Parallel()
+	nodes := startRedisCluster(t)
+	for _, test := range []struct {
+		port, text string
+		code       int
+	}{
+		{freePort(t), "the cluster announces this address", 4},
+		{nodes[0].port, "each primary must announce its own address", 2},
+	} {
+		nodes[1].run("config set cluster-announce-port " + test.port)
+		wantImport(t, nil, "--dry-run --from "+nodes[1].url(), test.code, test.text)
+	}
+}
+
+func TestImportFromClusterWithTLS(t *testing.T) {
+	t.Parallel()
+	serverFlags, clientFlags := writeRedisCertificates(t)
+	port := freePort(t)
+	source := startRedis(t, append(serverFlags, "--tls-port", port, "--tls-cluster", "yes", "--cluster-enabled", "yes", "--cluster-port", freePort(t), "--cluster-announce-ip", "127.0.0.1")...)
+	source.run("cluster addslotsrange 0 16383")
+	source.waitFor("cluster_state:ok", "cluster", "info")
+	source.run("set k v")
+	wantImport(t, nil, "--dry-run --from rediss://localhost:"+port+clientFlags, 0, "a cluster of", "1 key fits")
+}
+
+// While a server loads, INFO lists only some of its databases.
+func TestImportFromLoadingServer(t *testing.T) {
+	t.Parallel()
+	first := startRedis(t)
+	first.addSessions()
+	first.run("save")
+	source := startRedis(t, "--dir", first.dir, "--key-load-delay", "30000", "--loading-process-events-interval-bytes", "1024")
+	source.waitFor("db0:", "info", "keyspace")
+	wantImport(t, nil, "--dry-run --from "+source.url(), 4, "the server is loading its keys")
+}
+
+// The source begins to reject commands after the import has read the types and sizes.
+func TestImportStopsWhenSourceFails(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		command, text string
+		code          int
+	}{
+		{"config set maxmemory 1", "raise its maxmemory", 2},
+		{"acl setuser default resetkeys", `key "k": NOPERM`, 2},
+		{"replicaof 127.0.0.1 " + freePort(t), "MASTERDOWN", 4},
+	} {
+		source := startRedis(t, "--replica-serve-stale-data", "no")
+		source.run("set k v")
+		url := startInterceptor(t, source, func() bool {
+			source.run(test.command)
+			return true
+		})
+		wantImport(t, nil, "--dry-run --from "+url, test.code, test.text)
+	}
+}
+
+func TestImportNamesKeysThatSourceDenies(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t)
+	target := startImportTarget(t)
+	source.run("set app/a x", "set app/b x", "acl setuser app on >pw ~app/* +@all")
+	want := source.contents()
+	source.run("set other x", "sadd another x")
+	from := "--from redis://app:pw@" + source.addr
+	wantImport(t, target.nodes, from, 2, "2 keys imported", `"other": the source denies`, `"another": the source denies`)
+	wantContents(t, target.contents(), want)
+	wantImport(t, nil, "--dry-run "+from, 6, "Redis denies 2 keys")
+}
+
+func TestImportNamesKeysThatTargetDenies(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t)
+	source.run("select 1", "set app/a x", "sadd b x", "select 0", "set app/a x", "set c x")
+	c := accessCluster{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Secure: true}), t}
+	c.run("role", "set", "app", "--grant", "write:app/")
+	c.run("role", "set", "cache", "--database", "1", "--grant", "write:")
+	importAs := func(role, database string, code int, texts ...string) {
+		t.Helper()
+		token := tokenText.FindString(c.run("token", "create", "--role", role))
+		waitUntil(t, time.Minute, "the node knows the token", func() error {
+			if status := statusOf(t, c.Nodes[0], token, "c"); status != http.StatusForbidden {
+				return fmt.Errorf("got status %d", status)
+			}
+			return nil
+		})
+		file := writeTestFile(t, filepath.Join(t.TempDir(), "token"), token)
+		wantImport(t, c.Nodes, "--certs-dir "+c.ClientCerts+" --token-file "+file+" --from "+source.url()+database, code, texts...)
+	}
+	importAs("app", "", 2, "1 key imported", `db 0, key "c"`, `db 1, key "app/a"`, `db 1, key "b"`)
+	importAs("cache", "", 2, "2 keys imported", `db 0, key "c"`, `db 0, key "app/a"`)
+	importAs("cache", "/1", 0, "2 keys imported")
+}
+
+func TestAllTypesAndDatabasesSurviveBackupAndExport(t *testing.T) {
+	t.Parallel()
+	old := startImportTarget(t)
+	old.addAllTypes()
+	want := old.contents()
+	if len(want) != 18 {
+		t.Fatalf("got %d keys, want 18", len(want))
+	}
+	dir := t.TempDir()
+	runBackup(t, old.nodes, 0, "", "create", dir, "--name", "a")
+	export := writeTestFile(t, filepath.Join(t.TempDir(), "export"), mustRun(t, old.nodes, "export"))
+
+	restored := startImportTarget(t)
+	runBackup(t, restored.nodes, 0, "", "restore", dir, "a")
+	wantContents(t, restored.contents(), want)
+
+	imported := startImportTarget(t)
+	wantImport(t, imported.nodes, export, 0, "18 keys imported")
+	wantContents(t, imported.contents(), want)
 }
 
 func TestImportFromReplica(t *testing.T) {
@@ -249,18 +372,25 @@ func TestImportFromReplica(t *testing.T) {
 	wantImport(t, nil, "--dry-run --from "+primary.url(), 0, "Ignored as administrative: psync (1), replconf", "No problem found.")
 }
 
-func TestImportWithTLSAndPasswords(t *testing.T) {
-	t.Parallel()
+// writeRedisCertificates returns the flags of a Redis server with TLS, and those of an import from it.
+func writeRedisCertificates(t *testing.T) (serverFlags []string, clientFlags string) {
+	t.Helper()
 	dir := t.TempDir()
 	authority, err := ca.New(cluster.ClusterName, ca.DefaultLeafLifetime)
 	must(t, err)
 	must(t, cluster.WriteCertificate(authority, dir, certs.Node, "redis"), cluster.WriteCertificate(authority, dir, certs.Client, "import"))
 	file := func(name string) string { return filepath.Join(dir, name) }
+	return []string{"--tls-cert-file", file(certs.NodeFile), "--tls-key-file", file(certs.NodeKeyFile), "--tls-ca-cert-file", file(certs.CAFile)},
+		" --from-ca " + file(certs.CAFile) + " --from-cert " + file(certs.ClientFile) + " --from-key " + file(certs.ClientKeyFile)
+}
+
+func TestImportWithTLSAndPasswords(t *testing.T) {
+	t.Parallel()
+	serverFlags, both := writeRedisCertificates(t)
 	port := freePort(t)
-	source := startRedis(t, "--tls-port", port, "--tls-cert-file", file(certs.NodeFile), "--tls-key-file", file(certs.NodeKeyFile), "--tls-ca-cert-file", file(certs.CAFile))
+	source := startRedis(t, append(serverFlags, "--tls-port", port)...)
 	target := startImportTarget(t)
 	source.run("set k v", "acl setuser reader on >secret/1 ~* +@read +multi +exec +select", "acl setuser weak on >secret ~* +@read +multi +exec +select -pttl", "config set requirepass secret")
-	both := " --from-ca " + file(certs.CAFile) + " --from-cert " + file(certs.ClientFile) + " --from-key " + file(certs.ClientKeyFile)
 	withoutAuth := startRedis(t, "--rename-command", "auth", "", "--rename-command", "hello", "")
 	for _, test := range []struct {
 		args string
@@ -269,14 +399,14 @@ func TestImportWithTLSAndPasswords(t *testing.T) {
 	}{
 		{"rediss://:secret@localhost:" + port + both, 0, "1 key imported"},
 		{"rediss://reader:secret%2F1@127.0.0.1:" + port + both, 0, "1 key imported"},
-		{"redis://reader@" + source.addr + " --from-password-file " + writeTestFile(t, file("password"), "secret/1\n"), 0, "1 key imported"},
+		{"redis://reader@" + source.addr + " --from-password-file " + writeTestFile(t, filepath.Join(t.TempDir(), "password"), "secret/1\n"), 0, "1 key imported"},
 		{"rediss://:secret@localhost:" + port, 2, "unknown authority"},
 		{"redis://:secret@localhost:" + port, 4, "if the server needs TLS"},
 		{"redis://:secret@" + source.addr + "/16", 2, "out of range"},
 		{source.url(), 2, "NOAUTH"},
 		{"redis://:wrong-secret@" + source.addr, 2, "WRONGPASS"},
 		{"redis://weak:secret@" + source.addr, 2, "'pttl'"},
-		{"redis://:secret@" + withoutAuth.addr, 2, "unknown command 'auth'"},
+		{"redis://:secret@" + withoutAuth.addr, 2, "unknown command 'AUTH'"},
 	} {
 		if output := wantImport(t, target.nodes, "--from "+test.args, test.code, test.text); strings.Contains(output, "secret") {
 			t.Errorf("import --from %s prints the password: %s", test.args, output)
@@ -315,9 +445,9 @@ func TestDryRunFindsWhatApplicationsRelyOn(t *testing.T) {
 	}
 	source.run("config set maxmemory 1gb maxmemory-policy volatile-lru", "eval return(1) 0")
 	wantImport(t, nil, dryRun, 0, "Eviction note", "Scripts unknown", "1 result is unknown")
-	source.run("config set maxmemory-policy allkeys-lru notify-keyspace-events Ex", "blpop list 1", "publish a b", "client tracking off", "dump hash")
+	source.run("config set maxmemory-policy allkeys-lru notify-keyspace-events Ex", "blpop list 1", "publish a b", "pfadd visitors a", "setbit bits 1 1", "del visitors bits", "client tracking off", "dump hash")
 	wantImport(t, nil, dryRun, 6, "allkeys-lru may evict", "6 keys have no TTL", "notifications are on", "blocking commands: blpop (1)", "pub/sub: publish (1)",
-		"client-side caching: client|tracking (1)", "other: dump (1)", "3 problems")
+		"client-side caching: client|tracking (1)", "other: dump (1)", "HyperLogLog: pfadd (1)", "bitmaps: setbit (1)", "3 problems")
 	source.run("config set maxmemory-policy volatile-lru maxmemory 1", "ping", "config set maxmemory 0", "xadd \xff * a b")
 	wantImport(t, nil, dryRun+" --json", 6, `{"database":0,"key_base64":"/w==","type":"stream",`, `"result":"PROBLEM","summary":"Redis has evicted`)
 }

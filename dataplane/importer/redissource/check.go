@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gomodule/redigo/redis"
+
 	holdfast "github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
 )
 
@@ -31,7 +33,7 @@ type Usage struct {
 // Usage asks all servers for their statistics and settings.
 func (s *Source) Usage(ctx context.Context) (*Usage, error) {
 	u := &Usage{}
-	add := func(c conn) error { return u.add(ctx, c) }
+	add := func(c conn) error { return u.add(c) }
 	for _, sh := range s.shards {
 		if err := s.withConn(ctx, sh.addr, add); err != nil {
 			return nil, err
@@ -48,10 +50,10 @@ func (s *Source) Usage(ctx context.Context) (*Usage, error) {
 	return u, ctx.Err()
 }
 
-func (u *Usage) add(ctx context.Context, c conn) error {
+func (u *Usage) add(c conn) error {
 	info := fields{}
 	for _, section := range []string{"default", "commandstats"} {
-		part, err := c.info(ctx, section)
+		part, err := c.info(section)
 		if err != nil {
 			return err
 		}
@@ -64,7 +66,7 @@ func (u *Usage) add(ctx context.Context, c conn) error {
 	u.addEviction(info)
 
 	const setting = "notify-keyspace-events"
-	settings, err := c.ConfigGet(ctx, setting).Result()
+	settings, err := redis.StringMap(c.Do("config", "get", setting))
 	if err != nil && !isUnavailable(err) {
 		return err
 	}

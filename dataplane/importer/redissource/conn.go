@@ -6,16 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/logging"
+	"github.com/gomodule/redigo/redis"
 )
 
-// replyTimeout limits the wait for all replies of a pipeline.
-const replyTimeout = time.Minute
+const (
+	connectTimeout = 10 * time.Second
+	// pipelineTimeout limits each write, and the wait for all replies of a pipeline.
+	pipelineTimeout = time.Minute
+)
 
 // ConfigError is an error that a retry cannot fix, such as a wrong password or a missing permission.
 type ConfigError struct{ error }
@@ -24,20 +27,21 @@ type ConfigError struct{ error }
 func (e ConfigError) Unwrap() error { return e.error }
 
 // conn is one connection to a server. It never reconnects: after a restart or a failover, a cursor of SCAN would skip keys.
-type conn struct{ *redis.Conn }
+type conn struct{ redis.Conn }
 
 // withConn connects to a server, and calls use. All errors of the source pass through it.
 func (e *endpoint) withConn(ctx context.Context, addr string, use func(conn) error) error {
-	logging.Disable() // the library would print errors that it also returns
-	client := redis.NewClient(&redis.Options{
-		Addr: addr, Username: e.user, Password: e.password, TLSConfig: e.tlsFor(addr),
-		Protocol:   2, // HGETALL then returns an array, which keeps the order of the fields
-		MaxRetries: -1, DialerRetries: 1, ReadTimeout: replyTimeout, DisableIdentity: true,
-	})
-	defer client.Close() //nolint:errcheck // the connection has written nothing
-	stop := context.AfterFunc(ctx, func() { _ = client.Close() })
-	defer stop()
-	err := use(conn{client.Conn()})
+	c, err := redis.DialContext(ctx, "tcp", addr,
+		redis.DialUsername(e.user), redis.DialPassword(e.password), redis.DialUseTLS(e.tls != nil), redis.DialTLSConfig(e.tlsFor(addr)),
+		redis.DialConnectTimeout(connectTimeout), redis.DialReadTimeout(pipelineTimeout), redis.DialWriteTimeout(pipelineTimeout))
+	if err == nil {
+		defer c.Close() //nolint:errcheck // the connection has changed nothing
+		stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+		defer stop()
+		err = use(conn{c})
+	} else if addr != e.addr && !isReply(err) {
+		err = fmt.Errorf("%w; the cluster announces this address, so the import must run where it is reachable", err)
+	}
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -46,14 +50,13 @@ func (e *endpoint) withConn(ctx context.Context, addr string, use func(conn) err
 
 // explain adds advice to an error, and removes the password. Redis quotes the arguments of an unknown command, also of AUTH.
 func explain(err error) error {
-	_, isMoved := redis.IsMovedError(err)
-	_, isMoving := redis.IsAskError(err)
-	isDenied := redis.IsAuthError(err) || redis.IsPermissionError(err) || isCertificateError(err)
 	switch {
-	case isMoved, isMoving:
+	case hasCode(err, "MOVED", "ASK"):
 		return errResharding
-	case isDenied:
+	case hasCode(err, "NOAUTH", "WRONGPASS", "NOPERM", "DENIED"), isCertificateError(err):
 		return ConfigError{fmt.Errorf("%w; see docs/use/migrate.md#passwords-permissions-and-tls", err)}
+	case hasCode(err, "OOM"):
+		return ConfigError{errors.New("the server is full, and then rejects even a transaction that only reads; raise its maxmemory, or import from a replica or an RDB file")}
 	case isMissing(err):
 		text, _, _ := strings.Cut(err.Error(), ", with args beginning with")
 		return ConfigError{errors.New(text)}
@@ -74,17 +77,20 @@ func isReply(err error) bool {
 	return ok
 }
 
-// hasCode reports whether an error is a reply that begins with a code, such as WRONGTYPE.
-func hasCode(err error, code string) bool {
+// hasCode reports whether an error is a reply that begins with one of the codes, such as WRONGTYPE.
+func hasCode(err error, codes ...string) bool {
 	reply, ok := errors.AsType[redis.Error](err)
-	return ok && strings.HasPrefix(reply.Error(), code+" ")
+	return ok && slices.ContainsFunc(codes, func(code string) bool { return strings.HasPrefix(string(reply), code+" ") })
 }
 
 // isMissing reports whether the server lacks a command or a database. Managed services remove commands.
-func isMissing(err error) bool { return hasCode(err, "ERR") && !redis.IsMaxClientsError(err) }
+// A server with too many clients has no code of its own for that.
+func isMissing(err error) bool {
+	return hasCode(err, "ERR") && !hasCode(err, "ERR max number of clients")
+}
 
 // isUnavailable reports whether the server lacks a command, or denies it to this user.
-func isUnavailable(err error) bool { return isMissing(err) || redis.IsPermissionError(err) }
+func isUnavailable(err error) bool { return isMissing(err) || hasCode(err, "NOPERM") }
 
 // fields are the lines "name:value" of INFO, or the pairs "name=value" within one of its values.
 type fields map[string]string
@@ -117,32 +123,56 @@ func (f fields) withPrefix(prefix string) map[string]fields {
 }
 
 // info returns a section of INFO. It has no fields if the command is unavailable.
-func (c conn) info(ctx context.Context, section string) (fields, error) {
-	text, err := c.Info(ctx, section).Result()
+func (c conn) info(section string) (fields, error) {
+	text, err := redis.String(c.Do("info", section))
 	if isUnavailable(err) {
 		return nil, nil
 	}
 	return parseFields(text, "\n", ":"), err
 }
 
-// hello returns what a server says about itself. HELLO needs no permission. Before Redis 6 there are no fields.
-func (c conn) hello(ctx context.Context) (fields, error) {
-	reply, err := c.Do(ctx, "hello", "2").Slice()
+// hello returns what a server says about itself. HELLO needs no permission. Before Redis 6, INFO replaces it.
+func (c conn) hello() (fields, error) {
+	reply, err := redis.Values(c.Do("hello", 2))
 	if isMissing(err) {
-		return nil, c.Ping(ctx).Err() // the error may be that of AUTH
+		info, err := c.info("default")
+		return fields{"version": info["redis_version"], "mode": info["redis_mode"], "role": info["role"]}, err
 	}
 	f := fields{}
 	for i := 0; i+1 < len(reply); i += 2 {
-		f[fmt.Sprint(reply[i])] = fmt.Sprint(reply[i+1])
+		f[fmt.Sprintf("%s", reply[i])] = fmt.Sprintf("%s", reply[i+1])
 	}
 	return f, err
 }
 
 // use selects a database. Proxies and clusters may lack SELECT, so a connection sends it only for a database other
 // than 0, and visits the databases in ascending order.
-func (c conn) use(ctx context.Context, database int) error {
+func (c conn) use(database int) error {
 	if database == 0 {
 		return nil
 	}
-	return c.Select(ctx, database).Err()
+	_, err := c.Do("select", database)
+	return err
+}
+
+// scan returns a page of names, and the next cursor.
+func (c conn) scan(cursor string) (names []string, next string, err error) {
+	reply, err := redis.Values(c.Do("scan", cursor, "count", pageKeys))
+	if err == nil {
+		_, err = redis.Scan(reply, &next, &names)
+	}
+	return names, next, err
+}
+
+// command is the name of a command, and its arguments.
+type command []any
+
+// pipeline sends all commands, and then reads their replies. A reply may be a redis.Error.
+func (c conn) pipeline(commands []command) ([]any, error) {
+	for _, words := range commands {
+		if err := c.Send(words[0].(string), words[1:]...); err != nil {
+			return nil, err
+		}
+	}
+	return redis.Values(c.Do(""))
 }

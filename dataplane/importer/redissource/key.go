@@ -11,13 +11,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// Key is a key of the source. It has a Record, or is Unfit.
+// Key is a key of the source. It has a Record, or an Err.
 type Key struct {
 	Database int
 	Name     string
 	Type     string // what TYPE replies
 	Record   importer.Record
-	Unfit    UnfitError // "" if the key fits
+	Err      error // an UnfitError, or a ConfigError if the user may not read the key
 }
 
 // UnfitError says why Holdfast cannot take a key.
@@ -54,11 +54,11 @@ var kinds = map[string]*kind{
 func (k *kind) isCollection() bool { return k.collection != nil }
 
 // read returns the command that reads a value. A range has one element too many, so a cut value never fits.
-func (k *kind) read(name string) []any {
+func (k *kind) read(name string) command {
 	if !k.hasRange {
-		return []any{k.readAll, name}
+		return command{k.readAll, name}
 	}
-	return append([]any{k.readAll, name, 0, k.maxLength}, k.options...)
+	return append(command{k.readAll, name, 0, k.maxLength}, k.options...)
 }
 
 func (k *kind) checkLength(length int) UnfitError {
@@ -114,17 +114,19 @@ func (c *candidate) checkName(version partition.ClusterVersion) UnfitError {
 // finish returns the key after the last step.
 func (c *candidate) finish() Key {
 	switch {
+	case c.Err != nil:
+		return c.Key
 	case c.isStale:
-		c.Unfit = unfit("the key has changed during each of %d reads; stop its writers", readAttempts)
-	case c.Unfit != "":
+		c.unfit = unfit("the key has changed during each of %d reads; stop its writers", readAttempts)
+	case c.unfit != "":
 	case c.kind.isCollection():
 		c.Record.ContentType = c.kind.collection.ContentType()
-		c.Record.Value, c.Unfit = c.kind.encode(c.elements)
+		c.Record.Value, c.unfit = c.kind.encode(c.elements)
 	default:
-		c.Unfit = c.kind.checkLength(len(c.Record.Value))
+		c.unfit = c.kind.checkLength(len(c.Record.Value))
 	}
-	if c.Unfit != "" {
-		return Key{Database: c.Database, Name: c.Name, Type: c.Type, Unfit: c.Unfit}
+	if c.unfit != "" {
+		return Key{Database: c.Database, Name: c.Name, Type: c.Type, Err: c.unfit}
 	}
 	c.Record.Key = string(database.Number(c.Database).Key([]byte(c.Name)))
 	return c.Key

@@ -1,14 +1,12 @@
 package redissource
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/gomodule/redigo/redis"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -40,15 +38,16 @@ type reader struct {
 type candidate struct {
 	Key
 	kind     *kind
-	length   int      // the bytes of a string, or the elements of a collection
-	bytes    int      // the size of the value, or an estimate
-	elements [][]byte // the strings of a collection
-	isGone   bool     // the key was deleted, or has expired
-	isStale  bool     // the key has changed between two steps, and must be read again
+	length   int        // the bytes of a string, or the elements of a collection
+	bytes    int        // the size of the value, or an estimate
+	elements [][]byte   // the strings of a collection
+	unfit    UnfitError // "" if the key may fit
+	isGone   bool       // the key was deleted, or has expired
+	isStale  bool       // the key has changed between two steps, and must be read again
 }
 
 // isOpen reports whether the next step applies to the key.
-func (c *candidate) isOpen() bool { return c.Unfit == "" && !c.isGone && !c.isStale }
+func (c *candidate) isOpen() bool { return c.Err == nil && c.unfit == "" && !c.isGone && !c.isStale }
 
 func (c *candidate) isOpenCollection() bool { return c.isOpen() && c.kind.isCollection() }
 
@@ -63,21 +62,21 @@ func (c *candidate) noteChange(err error) error {
 	return err
 }
 
-func (r *reader) readDatabase(ctx context.Context, database int) error {
-	if err := r.use(ctx, database); err != nil {
+func (r *reader) readDatabase(database int) error {
+	if err := r.use(database); err != nil {
 		return err
 	}
-	for cursor := uint64(0); ; {
-		names, next, err := r.Scan(ctx, cursor, "", pageKeys).Result()
+	for cursor := "0"; ; {
+		names, next, err := r.scan(cursor)
 		if err != nil {
 			return err
 		}
 		for attempt := 1; len(names) > 0; attempt++ {
-			if names, err = r.readKeys(ctx, database, names, attempt == readAttempts); err != nil {
+			if names, err = r.readKeys(database, names, attempt == readAttempts); err != nil {
 				return err
 			}
 		}
-		if next == 0 {
+		if next == "0" {
 			return nil
 		}
 		cursor = next
@@ -85,16 +84,16 @@ func (r *reader) readDatabase(ctx context.Context, database int) error {
 }
 
 // readKeys visits keys, and returns those that must be read again.
-func (r *reader) readKeys(ctx context.Context, database int, names []string, isLastAttempt bool) (again []string, err error) {
+func (r *reader) readKeys(database int, names []string, isLastAttempt bool) (again []string, err error) {
 	keys := make([]*candidate, len(names))
 	for i, name := range names {
 		keys[i] = &candidate{Key: Key{Database: database, Name: name}}
 	}
-	if err := runSteps(ctx, keys, r.readTypes, r.readLengths, r.readMemory); err != nil {
+	if err := runSteps(keys, r.readTypes, r.readLengths, r.readMemory); err != nil {
 		return nil, err
 	}
 	for _, group := range groups(keys) {
-		if err := runSteps(ctx, group, r.readValues, r.readFieldTTLs); err != nil {
+		if err := runSteps(group, r.readValues, r.readFieldTTLs); err != nil {
 			return nil, err
 		}
 		for _, c := range group {
@@ -109,9 +108,9 @@ func (r *reader) readKeys(ctx context.Context, database int, names []string, isL
 	return again, nil
 }
 
-func runSteps(ctx context.Context, keys []*candidate, steps ...func(context.Context, []*candidate) error) error {
+func runSteps(keys []*candidate, steps ...func([]*candidate) error) error {
 	for _, step := range steps {
-		if err := step(ctx, keys); err != nil {
+		if err := step(keys); err != nil {
 			return err
 		}
 	}
@@ -136,58 +135,64 @@ func groups(keys []*candidate) (all [][]*candidate) {
 	return append(all, keys[start:])
 }
 
-// ask runs one pipeline. For each key that is selected, send queues commands, and receive gets the one that send has returned.
-func (r *reader) ask(ctx context.Context, keys []*candidate, isSelected func(*candidate) bool,
-	send func(redis.Pipeliner, *candidate) *redis.Cmd, receive func(*candidate, *redis.Cmd) error,
+// ask runs one pipeline with the commands of each key that is selected. receive gets the first error among the replies
+// for a key, or else the last reply: EXEC does not say why a command was rejected.
+func (r *reader) ask(keys []*candidate, isSelected func(*candidate) bool,
+	commandsFor func(*candidate) []command, receive func(c *candidate, reply any) error,
 ) error {
 	keys = slices.DeleteFunc(slices.Clone(keys), func(c *candidate) bool { return !isSelected(c) })
-	pipe := r.Pipeline()
-	replies := make([]*redis.Cmd, len(keys))
-	for i, c := range keys {
-		replies[i] = send(pipe, c)
+	if len(keys) == 0 {
+		return nil
 	}
-	all, err := pipe.Exec(ctx)
-	if err != nil && !isReply(err) {
+	var commands []command
+	for _, c := range keys {
+		commands = append(commands, commandsFor(c)...)
+	}
+	replies, err := r.pipeline(commands)
+	if err != nil {
 		return err
 	}
+	perKey := len(commands) / len(keys) // a step has as many commands for each key
 	for i, c := range keys {
-		if err := receive(c, replies[i]); err != nil {
-			if redis.IsExecAbortError(err) || isMissing(err) {
-				return cmp.Or(firstError(all), err) // EXEC does not say which command was rejected
+		if err := receive(c, outcomeOf(replies[i*perKey:][:perKey])); err != nil {
+			return fmt.Errorf("db %d, key %q: %w", c.Database, c.Name, err)
+		}
+	}
+	return nil
+}
+
+func outcomeOf(replies []any) any {
+	for _, reply := range replies {
+		if _, isError := reply.(redis.Error); isError {
+			return reply
+		}
+	}
+	return replies[len(replies)-1]
+}
+
+// readTypes also finds the keys that the user may not read. SCAN lists them too.
+func (r *reader) readTypes(keys []*candidate) error {
+	return r.ask(keys, (*candidate).isOpen,
+		func(c *candidate) []command { return []command{{"type", c.Name}} },
+		func(c *candidate, reply any) (err error) {
+			c.Type, err = redis.String(reply, nil)
+			if hasCode(err, "NOPERM") {
+				c.Err = ConfigError{fmt.Errorf("the source denies the key: %w", err)}
+				return nil
 			}
-			return err
-		}
-	}
-	return nil
-}
-
-func firstError(commands []redis.Cmder) error {
-	for _, command := range commands {
-		if err := command.Err(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *reader) readTypes(ctx context.Context, keys []*candidate) error {
-	return r.ask(ctx, keys, (*candidate).isOpen,
-		func(pipe redis.Pipeliner, c *candidate) *redis.Cmd { return pipe.Do(ctx, "type", c.Name) },
-		func(c *candidate, reply *redis.Cmd) (err error) {
-			c.Type, err = reply.Text()
 			c.isGone = c.Type == "none"
 			c.kind = kinds[c.Type]
-			c.Unfit = c.checkName(r.version)
+			c.unfit = c.checkName(r.version)
 			return err
 		})
 }
 
-func (r *reader) readLengths(ctx context.Context, keys []*candidate) error {
-	return r.ask(ctx, keys, (*candidate).isOpen,
-		func(pipe redis.Pipeliner, c *candidate) *redis.Cmd { return pipe.Do(ctx, c.kind.length, c.Name) },
-		func(c *candidate, reply *redis.Cmd) (err error) {
-			c.length, err = reply.Int()
-			c.Unfit = c.kind.checkLength(c.length)
+func (r *reader) readLengths(keys []*candidate) error {
+	return r.ask(keys, (*candidate).isOpen,
+		func(c *candidate) []command { return []command{{c.kind.length, c.Name}} },
+		func(c *candidate, reply any) (err error) {
+			c.length, err = redis.Int(reply, nil)
+			c.unfit = c.kind.checkLength(c.length)
 			c.bytes = c.length
 			if c.kind.isCollection() {
 				c.bytes = c.length * elementBytes
@@ -197,19 +202,17 @@ func (r *reader) readLengths(ctx context.Context, keys []*candidate) error {
 }
 
 // readMemory finds collections with few but huge elements. MEMORY USAGE visits each element, so it runs in groups.
-func (r *reader) readMemory(ctx context.Context, keys []*candidate) error {
+func (r *reader) readMemory(keys []*candidate) error {
 	for _, group := range groups(keys) {
 		if r.lacksMemoryUsage {
 			return nil
 		}
-		err := r.ask(ctx, group, (*candidate).isOpenCollection,
-			func(pipe redis.Pipeliner, c *candidate) *redis.Cmd {
-				return pipe.Do(ctx, "memory", "usage", c.Name, "samples", "0")
-			},
-			func(c *candidate, reply *redis.Cmd) error {
-				bytes, err := reply.Int()
+		err := r.ask(group, (*candidate).isOpenCollection,
+			func(c *candidate) []command { return []command{{"memory", "usage", c.Name, "samples", 0}} },
+			func(c *candidate, reply any) error {
+				bytes, err := redis.Int(reply, nil)
 				switch {
-				case errors.Is(err, redis.Nil):
+				case errors.Is(err, redis.ErrNil):
 					c.isGone = true
 				case isUnavailable(err):
 					r.lacksMemoryUsage = true
@@ -217,7 +220,7 @@ func (r *reader) readMemory(ctx context.Context, keys []*candidate) error {
 					return err
 				default:
 					c.bytes = bytes
-					c.Unfit = c.kind.checkMemory(c.length, bytes)
+					c.unfit = c.kind.checkMemory(c.length, bytes)
 				}
 				return nil
 			})
@@ -229,18 +232,14 @@ func (r *reader) readMemory(ctx context.Context, keys []*candidate) error {
 }
 
 // readValues reads each value with its TTL in a transaction of its own, because a cluster rejects one for several slots.
-// The TxPipeline of the library would take a round trip for each key.
-func (r *reader) readValues(ctx context.Context, keys []*candidate) error {
+func (r *reader) readValues(keys []*candidate) error {
 	sent := time.Now() // the server reads a TTL later, so a value never expires later than at the source
-	return r.ask(ctx, keys, (*candidate).isOpen,
-		func(pipe redis.Pipeliner, c *candidate) *redis.Cmd {
-			pipe.Do(ctx, "multi")
-			pipe.Do(ctx, c.kind.read(c.Name)...)
-			pipe.Do(ctx, "pttl", c.Name)
-			return pipe.Do(ctx, "exec")
+	return r.ask(keys, (*candidate).isOpen,
+		func(c *candidate) []command {
+			return []command{{"multi"}, c.kind.read(c.Name), {"pttl", c.Name}, {"exec"}}
 		},
-		func(c *candidate, reply *redis.Cmd) error {
-			results, err := reply.Slice()
+		func(c *candidate, reply any) error {
+			results, err := redis.Values(reply, nil)
 			if err != nil {
 				return err
 			}
@@ -249,61 +248,58 @@ func (r *reader) readValues(ctx context.Context, keys []*candidate) error {
 }
 
 // setValue takes the results of the transaction of readValues.
-func (c *candidate) setValue(results []any, sent time.Time) error {
+func (c *candidate) setValue(results []any, sent time.Time) (err error) {
 	const noKey, noTTL = -2, -1
 	if len(results) != 2 {
 		return fmt.Errorf("EXEC has returned %d results, want 2", len(results))
 	}
 	switch ttl, ok := results[1].(int64); {
 	case !ok:
-		return fmt.Errorf("PTTL of %q has returned %v", c.Name, results[1])
+		return fmt.Errorf("PTTL has returned %v", results[1])
 	case ttl == noKey:
 		c.isGone = true
 		return nil
 	case ttl != noTTL:
-		c.Unfit = checkTTL(ttl)
+		c.unfit = checkTTL(ttl)
 		c.Record.ExpiresAt = new(sent.Add(time.Duration(ttl) * time.Millisecond))
 	}
 	switch value := results[0].(type) {
 	case error:
 		return value
-	case string:
-		c.Record.Value = []byte(value)
+	case []byte:
+		c.Record.Value = value
 	case []any:
 		c.isGone = len(value) == 0 // all fields of a hash have expired, and the server has not deleted it yet
-		c.elements = make([][]byte, len(value))
-		for i, element := range value {
-			c.elements[i] = fmt.Append(nil, element)
-		}
+		c.elements, err = redis.ByteSlices(value, nil)
 	default:
-		return fmt.Errorf("the read of %q has returned no value", c.Name)
+		return errors.New("the read has returned no value")
 	}
-	return nil
+	return err
 }
 
 // readFieldTTLs finds hashes whose fields expire. A field that is gone may have had a TTL, so its hash is read again.
-func (r *reader) readFieldTTLs(ctx context.Context, keys []*candidate) error {
+func (r *reader) readFieldTTLs(keys []*candidate) error {
 	if r.lacksFieldTTLs {
 		return nil
 	}
 	const noField = -2
-	return r.ask(ctx, keys, (*candidate).isOpenHash,
-		func(pipe redis.Pipeliner, c *candidate) *redis.Cmd {
-			args := []any{fieldTTLCommand, c.Name, "fields", len(c.elements) / 2}
+	return r.ask(keys, (*candidate).isOpenHash,
+		func(c *candidate) []command {
+			args := command{fieldTTLCommand, c.Name, "fields", len(c.elements) / 2}
 			for pair := range slices.Chunk(c.elements, 2) {
 				args = append(args, pair[0])
 			}
-			return pipe.Do(ctx, args...)
+			return []command{args}
 		},
-		func(c *candidate, reply *redis.Cmd) error {
-			ttls, err := reply.Int64Slice()
+		func(c *candidate, reply any) error {
+			ttls, err := redis.Int64s(reply, nil)
 			switch {
 			case isMissing(err):
 				r.lacksFieldTTLs = true
 			case err != nil:
 				return c.noteChange(err)
 			case slices.ContainsFunc(ttls, func(ttl int64) bool { return ttl >= 0 }):
-				c.Unfit = "fields of the hash expire; Holdfast has TTLs only for whole keys"
+				c.unfit = "fields of the hash expire; Holdfast has TTLs only for whole keys"
 			case slices.Contains(ttls, noField):
 				c.isStale = true
 			}

@@ -12,21 +12,18 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/gomodule/redigo/redis"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // maxProbedDatabases limits the search for databases without INFO, because a proxy may accept any number.
 const maxProbedDatabases = 1024
-
-var errResharding = errors.New("the cluster moves slots or has had a failover, so keys may be missing; repeat the import when the cluster is stable")
 
 // Source is a Redis server or cluster. It holds no connection between calls.
 type Source struct {
@@ -41,7 +38,8 @@ type Source struct {
 // shard is a standalone server, or a primary of a cluster.
 type shard struct {
 	addr      string
-	slots     string      // the slots of a primary, as CLUSTER NODES lists them
+	id        string      // the ID of a primary
+	slots     []int       // the slots of a primary
 	databases map[int]int // the number of keys in each database that is read
 }
 
@@ -56,15 +54,19 @@ func New(config Config) (*Source, error) {
 
 // Discover finds the servers of the source, and their databases.
 func (s *Source) Discover(ctx context.Context) error {
-	if err := s.withConn(ctx, s.addr, func(c conn) error { return s.findServers(ctx, c) }); err != nil {
+	err := s.withConn(ctx, s.addr, s.findServers)
+	if s.tls == nil && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) {
+		return fmt.Errorf("%w; if the server needs TLS, begin the URL with rediss://", err)
+	}
+	if err != nil {
 		return err
 	}
 	for _, sh := range s.shards {
 		err := s.withConn(ctx, sh.addr, func(c conn) (err error) {
-			if sh.slots, err = s.ownSlots(ctx, c); err != nil {
+			if err := s.checkSlots(c, sh); err != nil {
 				return err
 			}
-			sh.databases, err = s.findDatabases(ctx, c)
+			sh.databases, err = s.findDatabases(c)
 			return err
 		})
 		if err != nil {
@@ -99,11 +101,8 @@ func (s *Source) Keys() (keys int) {
 	return keys
 }
 
-func (s *Source) findServers(ctx context.Context, c conn) error {
-	hello, err := c.hello(ctx)
-	if s.tls == nil && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) {
-		return fmt.Errorf("%w; if the server needs TLS, begin the URL with rediss://", err)
-	}
+func (s *Source) findServers(c conn) error {
+	hello, err := c.hello()
 	if err != nil {
 		return err
 	}
@@ -112,7 +111,7 @@ func (s *Source) findServers(ctx context.Context, c conn) error {
 	case "sentinel":
 		return ConfigError{errors.New("the server is a Sentinel: name the primary or a replica")}
 	case "cluster", "":
-		slots, err := c.ClusterSlots(ctx).Result()
+		slots, err := redis.Values(c.Do("cluster", "slots"))
 		if err == nil {
 			return s.addCluster(slots)
 		}
@@ -121,76 +120,34 @@ func (s *Source) findServers(ctx context.Context, c conn) error {
 		}
 	}
 	s.shards = []*shard{{addr: s.addr}}
-	s.isReplica = hello["role"] == "replica"
-	return checkReplication(ctx, c)
-}
-
-func (s *Source) addCluster(slots []redis.ClusterSlot) error {
-	s.isCluster = true
-	isKnown := map[string]bool{}
-	for _, slot := range slots {
-		for i, node := range slot.Nodes {
-			addr := node.Addr
-			if host, port, _ := net.SplitHostPort(addr); host == "" { // the node does not know its own address
-				addr = net.JoinHostPort(hostOf(s.addr), port)
-			}
-			switch {
-			case isKnown[addr]:
-			case i == 0:
-				s.shards = append(s.shards, &shard{addr: addr})
-			default:
-				s.replicas = append(s.replicas, addr)
-			}
-			isKnown[addr] = true
-		}
-	}
-	if len(s.shards) == 0 {
-		return errors.New("the node belongs to no cluster with slots")
-	}
-	return nil
+	s.isReplica = hello["role"] == "replica" || hello["role"] == "slave"
+	return checkReplication(c)
 }
 
 // checkReplication rejects a replica without a link to its primary. Such a replica serves old keys, or none.
-func checkReplication(ctx context.Context, c conn) error {
-	info, err := c.info(ctx, "replication")
+func checkReplication(c conn) error {
+	info, err := c.info("replication")
 	if info["master_link_status"] == "down" {
 		return errors.New("the replica has no link to its primary, so its keys may be old or missing; wait for the link, or name the primary")
 	}
 	return err
 }
 
-// ownSlots returns the slots of a primary, or "" for a standalone server. It fails while a slot moves.
-func (s *Source) ownSlots(ctx context.Context, c conn) (string, error) {
-	if !s.isCluster {
-		return "", nil
-	}
-	nodes, err := c.ClusterNodes(ctx).Result()
-	if err != nil {
-		return "", err
-	}
-	const flagsColumn, slotsColumn = 2, 8
-	for line := range strings.Lines(nodes) {
-		if columns := strings.Fields(line); len(columns) > slotsColumn && strings.Contains(columns[flagsColumn], "myself") {
-			if slots := strings.Join(columns[slotsColumn:], " "); !strings.Contains(slots, "[") {
-				return slots, nil
-			}
-		}
-	}
-	return "", errResharding
-}
-
 // findDatabases counts the keys of the databases that the URL asks for.
-func (s *Source) findDatabases(ctx context.Context, c conn) (map[int]int, error) {
+func (s *Source) findDatabases(c conn) (map[int]int, error) {
 	if s.database != allDatabases {
-		if err := c.use(ctx, s.database); err != nil {
+		if err := c.use(s.database); err != nil {
 			return nil, err
 		}
-		keys, err := c.DBSize(ctx).Result()
-		return map[int]int{s.database: int(keys)}, err
+		keys, err := redis.Int(c.Do("dbsize"))
+		return map[int]int{s.database: keys}, err
 	}
-	info, err := c.info(ctx, "keyspace")
+	info, err := c.info("default")
 	if err != nil {
 		return nil, err
+	}
+	if info["loading"] == "1" { // INFO lists only the databases that are loaded already
+		return nil, errors.New("the server is loading its keys; repeat the import when it has finished")
 	}
 	databases := map[int]int{}
 	for name, counts := range info.withPrefix("db") {
@@ -199,27 +156,27 @@ func (s *Source) findDatabases(ctx context.Context, c conn) (map[int]int, error)
 		}
 	}
 	if len(databases) == 0 {
-		return probeDatabases(ctx, c)
+		return probeDatabases(c)
 	}
 	return databases, nil
 }
 
 // probeDatabases counts keys without INFO.
-func probeDatabases(ctx context.Context, c conn) (map[int]int, error) {
+func probeDatabases(c conn) (map[int]int, error) {
 	databases := map[int]int{}
 	for n := range maxProbedDatabases {
-		err := c.use(ctx, n)
+		err := c.use(n)
 		if isMissing(err) {
 			break
 		}
 		if err != nil {
 			return nil, err
 		}
-		keys, err := c.DBSize(ctx).Result()
+		keys, err := redis.Int(c.Do("dbsize"))
 		if err != nil {
 			return nil, err
 		}
-		databases[n] = int(keys)
+		databases[n] = keys
 	}
 	return databases, nil
 }
@@ -231,7 +188,7 @@ func (s *Source) Read(ctx context.Context, version partition.ClusterVersion, vis
 		err := s.withConn(ctx, sh.addr, func(c conn) error {
 			r := reader{conn: c, version: version, visit: visit}
 			for _, n := range slices.Sorted(maps.Keys(sh.databases)) {
-				if err := r.readDatabase(ctx, n); err != nil {
+				if err := r.readDatabase(n); err != nil {
 					return err
 				}
 			}
@@ -248,14 +205,10 @@ func (s *Source) Read(ctx context.Context, version partition.ClusterVersion, vis
 func (s *Source) checkUnchanged(ctx context.Context) error {
 	for _, sh := range s.shards {
 		err := s.withConn(ctx, sh.addr, func(c conn) error {
-			slots, err := s.ownSlots(ctx, c)
-			if err != nil {
+			if err := s.checkSlots(c, sh); err != nil {
 				return err
 			}
-			if slots != sh.slots {
-				return errResharding
-			}
-			return checkReplication(ctx, c)
+			return checkReplication(c)
 		})
 		if err != nil {
 			return err

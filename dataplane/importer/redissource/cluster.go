@@ -1,0 +1,125 @@
+package redissource
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gomodule/redigo/redis"
+)
+
+// slotCount is the number of slots of a Redis Cluster.
+const slotCount = 16384
+
+var errResharding = errors.New("the cluster moves slots or has had a failover, so keys may be missing; repeat the import when the cluster is stable")
+
+// addCluster takes the reply of CLUSTER SLOTS. It tells nodes apart by their IDs, because several may announce one address.
+func (s *Source) addCluster(ranges []any) error {
+	s.isCluster = true
+	for _, reply := range ranges {
+		var first, last int
+		nodes, err := scanArray(reply, &first, &last)
+		if err != nil {
+			return err
+		}
+		for i, node := range nodes {
+			addr, id, err := s.parseNode(node)
+			switch {
+			case err != nil:
+				return err
+			case i == 0:
+				sh := s.shardOf(addr, id)
+				sh.slots = appendSlots(sh.slots, first, last)
+			case !slices.Contains(s.replicas, addr):
+				s.replicas = append(s.replicas, addr)
+			}
+		}
+	}
+	if len(s.shards) == 0 {
+		return errors.New("the node belongs to no cluster with slots")
+	}
+	return nil
+}
+
+// parseNode parses a node in the reply of CLUSTER SLOTS.
+func (s *Source) parseNode(reply any) (addr, id string, err error) {
+	var host string
+	var port int
+	_, err = scanArray(reply, &host, &port, &id)
+	if host == "" || host == "?" { // the node does not know its address, or its host name
+		host = hostOf(s.addr)
+	}
+	return net.JoinHostPort(host, strconv.Itoa(port)), id, err
+}
+
+// scanArray stores the first elements of an array from CLUSTER SLOTS, and returns the others.
+func scanArray(reply any, into ...any) ([]any, error) {
+	elements, err := redis.Values(reply, nil)
+	if err == nil {
+		elements, err = redis.Scan(elements, into...)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("parse CLUSTER SLOTS: %w", err)
+	}
+	return elements, nil
+}
+
+// shardOf returns the shard of a primary, and adds it if it is new.
+func (s *Source) shardOf(addr, id string) *shard {
+	if i := slices.IndexFunc(s.shards, func(sh *shard) bool { return sh.id == id }); i >= 0 {
+		return s.shards[i]
+	}
+	sh := &shard{addr: addr, id: id}
+	s.shards = append(s.shards, sh)
+	return sh
+}
+
+func appendSlots(slots []int, first, last int) []int {
+	for slot := max(first, 0); slot <= min(last, slotCount-1); slot++ {
+		slots = append(slots, slot)
+	}
+	return slots
+}
+
+// checkSlots fails unless the connection has reached the primary of a shard, which has exactly its slots, and moves none.
+func (s *Source) checkSlots(c conn, sh *shard) error {
+	if !s.isCluster {
+		return nil
+	}
+	nodes, err := redis.String(c.Do("cluster", "nodes"))
+	if err != nil {
+		return err
+	}
+	const idColumn, flagsColumn, slotsColumn = 0, 2, 8
+	for line := range strings.Lines(nodes) {
+		switch columns := strings.Fields(line); {
+		case len(columns) < slotsColumn || !strings.Contains(columns[flagsColumn], "myself"):
+		case columns[idColumn] != sh.id:
+			return ConfigError{fmt.Errorf("the address leads to node %s, and not to %s; each primary must announce its own address", columns[idColumn], sh.id)}
+		case isSameSlots(columns[slotsColumn:], sh.slots):
+			return nil
+		}
+	}
+	return errResharding
+}
+
+// isSameSlots reports whether ranges of CLUSTER NODES, such as "5" and "7-9", have exactly these slots.
+// The entry for a slot in migration is no range.
+func isSameSlots(ranges []string, want []int) bool {
+	var slots []int
+	for _, text := range ranges {
+		from, to, _ := strings.Cut(text, "-")
+		first, firstErr := strconv.Atoi(from)
+		last, lastErr := strconv.Atoi(cmp.Or(to, from))
+		if firstErr != nil || lastErr != nil {
+			return false
+		}
+		slots = appendSlots(slots, first, last)
+	}
+	slices.Sort(slots)
+	return slices.Equal(slots, slices.Sorted(slices.Values(want)))
+}
