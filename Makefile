@@ -125,7 +125,7 @@ compare: ## compare more operations with etcd or Redis Cluster: WHAT=etcd
 ifneq ($(filter libraries locks,$(WHAT)),)
 	@$(MAKE) --silent bin/tools/libraries/installed
 endif
-ifneq ($(filter clients libraries,$(WHAT)),)
+ifneq ($(filter clients libraries locks,$(WHAT)),)
 	@cd scripts/compare/clients && npm ci --silent --ignore-scripts
 endif
 ifeq ($(WHAT),etcd)

@@ -257,7 +257,8 @@ nightly() {
   fi
   export CI=true HOLDFAST_NIGHTLY=1
   run_stage "packages" install_packages haproxy:haproxy nginx:nginx mmdebstrap:mmdebstrap rpm:rpm npm:npm curl:curl ruby:ruby php:php-cli \
-    :php-redis :ruby-redis :ruby-activesupport :ruby-rack-attack :prometheus-redis-exporter || finish 1
+    :php-redis :ruby-redis :ruby-activesupport :ruby-rack-attack :ruby-redis-rack :php-illuminate-cache :php-illuminate-redis \
+    :php-symfony-cache :php-symfony-lock :php-symfony-http-foundation :prometheus-redis-exporter || finish 1
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race

@@ -20,6 +20,8 @@ const (
 	trustedTime = lockTime * 99 / 100
 	// rateLimit is how many requests for a key the limiter may admit in a day.
 	rateLimit = 3
+	// semaphoreLimit is how many holders a semaphore may have. It is below the number of contenders, so that it fills.
+	semaphoreLimit = 2
 	// keyInterval is the time between two new keys. So each fault hits keys that were just granted.
 	keyInterval = 100 * time.Millisecond
 )
@@ -30,10 +32,10 @@ type grant struct {
 	from, until time.Time
 }
 
-// contender competes for locks, or for admission by a rate limiter. Its application replies true or false to these
-// requests. A rate limiter has only the first.
+// contender competes for locks, for places in a semaphore, or for admission by a rate limiter.
+// Its application replies true or false to these requests. A rate limiter has only the first.
 //
-//	acquire HANDLE KEY SECONDS
+//	acquire HANDLE KEY SECONDS LIMIT
 //	extend HANDLE
 //	release HANDLE
 type contender struct {
@@ -44,6 +46,18 @@ type contender struct {
 }
 
 func (c *contender) isLimiter() bool { return c.library == "redis_rate" }
+
+// limit returns how many grants a key may have at once.
+func (c *contender) limit() int {
+	switch c.library {
+	case "redis_rate":
+		return rateLimit
+	case "redis-semaphore":
+		return semaphoreLimit
+	default:
+		return 1
+	}
+}
 
 func (c *contender) ask(ctx context.Context, request ...string) bool {
 	reply, err := c.app(ctx, request...)
@@ -61,7 +75,7 @@ func (c *contender) step(ctx context.Context) {
 	sent := time.Now()
 	age := rand.N(time.Duration(2)) * rand.N(lockTime*3/2)
 	g := grant{handle: strconv.Itoa(len(c.grants)), key: fmt.Sprint(c.library, ":", sent.Add(-age).Truncate(keyInterval).UnixMilli())}
-	if !c.ask(ctx, "acquire", g.handle, g.key, fmt.Sprint(lockTime.Seconds())) {
+	if !c.ask(ctx, "acquire", g.handle, g.key, fmt.Sprint(lockTime.Seconds()), strconv.Itoa(c.limit())) {
 		return
 	}
 	g.from = time.Now()

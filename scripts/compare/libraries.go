@@ -28,7 +28,7 @@ type librariesCommand struct {
 	Only *regexp.Regexp `default:"." help:"Try only the libraries whose names match."`
 }
 
-// library is a row of the table that opens docs/use/redis.md. It has a script or a function.
+// library is a row of the table of libraries in docs/use/redis.md. It has a script or a function.
 type library struct {
 	name string
 	// script gets the arguments PORT LIBRARY STEP, and exits with 0 if the step works. The step "core" is the
@@ -43,19 +43,30 @@ var libraries = []library{
 	{name: "redislock", use: withGoRedis(useRedislock)},
 	{name: "redlock", script: "libraries.mjs"},
 	{name: "redis-py-lock", script: "libraries.py"},
+	{name: "redis-semaphore", script: "libraries.mjs"},
+	{name: "symfony-lock", script: "frameworks.php"},
 	{name: "redis_rate", use: withGoRedis(useRedisRate)},
 	{name: "rate-limiter-flexible", script: "libraries.mjs"},
 	{name: "rate-limit-redis", script: "libraries.mjs"},
+	{name: "rolling-rate-limiter", script: "libraries.mjs"},
 	{name: "limits", script: "libraries.py", hasMore: true},
 	{name: "rack-attack", script: "libraries.rb"},
+	{name: "laravel-limiter", script: "frameworks.php", hasMore: true},
 	{name: "connect-redis", script: "libraries.mjs"},
-	{name: "phpredis", script: "libraries.php", hasMore: true},
+	{name: "phpredis", script: "phpredis.php", hasMore: true},
 	{name: "scs", use: useSCS},
+	{name: "symfony-session", script: "frameworks.php"},
+	{name: "flask-session", script: "libraries.py"},
+	{name: "redis-rack", script: "libraries.rb"},
 	{name: "django", script: "libraries.py", hasMore: true},
 	{name: "django-redis", script: "libraries.py", hasMore: true},
 	{name: "rails-cache", script: "libraries.rb"},
 	{name: "keyv", script: "libraries.mjs", hasMore: true},
 	{name: "go-redis-cache", use: withGoRedis(useCache)},
+	{name: "flask-caching", script: "libraries.py"},
+	{name: "laravel-cache", script: "frameworks.php"},
+	{name: "symfony-cache", script: "frameworks.php", hasMore: true},
+	{name: "redis-rank", script: "libraries.mjs"},
 	{name: "redis-cli", script: "tools.sh", hasMore: true},
 	{name: "redis-benchmark", script: "tools.sh"},
 	{name: "redis_exporter", script: "tools.sh"},

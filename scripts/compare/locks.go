@@ -18,8 +18,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// locksCommand lets applications compete for locks and for a rate limit, in Holdfast and in Valkey at the same time,
-// while the servers of both fail. docs/reference/benchmarks.md has the method.
+// locksCommand lets applications compete for locks, semaphores and a rate limit, in Holdfast and in Valkey at the same
+// time, while the servers of both fail. docs/reference/benchmarks.md has the method.
 type locksCommand struct {
 	libraryFlags
 	Faults     []string      `default:"restart,kill,pause" enum:"restart,kill,pause" help:"Faults that each server gets."`
@@ -28,7 +28,7 @@ type locksCommand struct {
 	Down       time.Duration `default:"5s" help:"Time for which a server stays killed or paused."`
 }
 
-var lockLibraries = []string{"redsync", "redis-py", "redis_rate"}
+var lockLibraries = []string{"redsync", "redis-py", "redis-semaphore", "redis_rate"}
 
 // leastReplies is how often each kind of reply must occur. A store that grants nothing would violate nothing.
 const leastReplies = 20
@@ -53,8 +53,12 @@ func (c *locksCommand) Run(ctx context.Context) error {
 }
 
 func (c *locksCommand) start(ctx context.Context, library string, s *store) (app, error) {
-	if library == "redis-py" {
-		return startScript(ctx, settings{library, true, true}, strings.Join(s.addresses, ","), filepath.Join(c.Tools, "python"), filepath.Join(c.Scripts, "lock.py"))
+	addresses := strings.Join(s.addresses, ",")
+	switch library {
+	case "redis-py":
+		return startScript(ctx, settings{library, true, true}, addresses, filepath.Join(c.Tools, "python"), filepath.Join(c.Scripts, "lock.py"))
+	case "redis-semaphore":
+		return startScript(ctx, settings{library, true, true}, addresses, "node", filepath.Join(c.Scripts, "semaphore.js"))
 	}
 	// By default, go-redis keeps the slot map with a dead primary for longer than a fault lasts.
 	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: slices.Clone(s.addresses), ClusterStateReloadInterval: time.Second})
@@ -126,10 +130,9 @@ func reportGrants(library, storeName string, contenders []*contender) (err error
 			}
 		}
 	}
-	limit := rateLimit
+	limit := all.limit()
 	needed := []string{"acquire true", "acquire false"}
 	if !all.isLimiter() {
-		limit = 1
 		needed = append(needed, "extend true", "release true")
 	}
 	excess := excessGrants(all.grants, limit)

@@ -7,6 +7,8 @@ dependencies:
   - limits=5.8.0
   - django=6.0.3
   - django-redis=6.0.0
+  - flask-caching=2.3.1
+  - flask-session=0.8.0
   - valkey-server=9.1.0
   - etcd=3.4.16
   - consul=1.7.3

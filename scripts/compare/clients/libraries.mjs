@@ -21,6 +21,39 @@ await ({
     await r.release(await lock.extend(20000));
     await r.acquire([id], 20000);
   },
+  async 'redis-semaphore core'() {
+    const {Mutex, Semaphore, MultiSemaphore} = await import('redis-semaphore');
+    const client = await io();
+    const options = {acquireAttemptsLimit: 1, lockTimeout: 60000};
+    const kinds = [
+      [1, () => new Mutex(client, id, options)],
+      [3, () => new Semaphore(client, id, 3, options)],
+      [2, () => new MultiSemaphore(client, id + 'multi', 5, 2, options)],
+    ];
+    for (const [places, create] of kinds) {
+      const holders = Array.from({length: places}, create);
+      for (const holder of holders) await holder.acquire();
+      assert.equal(await create().tryAcquire(), false);
+      await holders[0].release();
+      await create().acquire();
+    }
+  },
+  async 'rolling-rate-limiter core'() {
+    const l = new (await import('rolling-rate-limiter')).RedisRateLimiter({client: await io(), namespace: id, interval: 60000, maxInInterval: 2});
+    for (const isBlocked of [false, false, true]) assert.equal(await l.limit('ada'), isBlocked);
+    await l.clear('ada');
+    assert.equal(await l.wouldLimit('ada'), false);
+  },
+  async 'redis-rank core'() {
+    const board = new (await import('redis-rank')).Leaderboard(await io(), id, {sortPolicy: 'high-to-low', updatePolicy: 'best', limitTopN: 3});
+    const ids = entries => entries.map(entry => entry.id);
+    await board.update(['ada', 'bob', 'cy', 'dee'].map((id, i) => ({id, value: i + 0.5})));
+    await board.updateOne('bob', 9);
+    await board.updateOne('dee', 1);
+    assert.deepEqual(ids(await board.top(10)), ['bob', 'dee', 'cy']);
+    assert.deepEqual(await board.find('dee'), {id: 'dee', score: 3.5, rank: 2});
+    assert.deepEqual(ids(await board.around('cy', 1)), ['dee', 'cy']);
+  },
   async 'rate-limiter-flexible core'() {
     const l = new (await load('rate-limiter-flexible')).RateLimiterRedis({storeClient: await io(), points: 2, duration: 60});
     await l.consume(id);

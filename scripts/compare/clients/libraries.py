@@ -1,4 +1,5 @@
 """Uses a library. ../libraries.go describes the arguments."""
+import itertools
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -62,6 +63,9 @@ def cache_more(c):
     values = {f"k{i}": i for i in range(MANY)}
     c.set_many(values)
     assert c.get_many(values) == values
+    c.clear()
+    assert c.get_many(values) == {}
+    c.set_many(values)
 
 
 def django_core():
@@ -82,6 +86,40 @@ def django_redis_more():
     assert c.delete_pattern("*") == MANY
     with c.lock("l", timeout=30):
         pass
+
+
+def flask_caching_core():
+    import flask
+    import flask_caching
+    c = flask_caching.Cache(flask.Flask(key), config={"CACHE_TYPE": "RedisCache", "CACHE_REDIS_URL": url, "CACHE_KEY_PREFIX": key})
+    calls = itertools.count()
+
+    @c.memoize()
+    def count():
+        return next(calls)
+
+    assert [count(), count()] == [0, 0]
+    c.delete_memoized(count)
+    assert count() == 1
+    c.set_many({f"item{i}": i for i in range(MANY)})
+    assert c.get("item999") == 999
+    assert c.clear() and c.get("item999") is None
+
+
+def flask_session_core():
+    import flask
+    import flask_session
+    app = flask.Flask(key)
+    app.config.update(SESSION_TYPE="redis", SESSION_REDIS=redis.from_url(url))
+    flask_session.Session(app)
+
+    @app.get("/")
+    def count():
+        flask.session["n"] = flask.session.get("n", 0) + 1
+        return str(flask.session["n"])
+
+    browser = app.test_client()
+    assert [browser.get("/").text for _ in range(3)] == ["1", "2", "3"]
 
 
 globals()[f"{name}_{step}".replace("-", "_")]()

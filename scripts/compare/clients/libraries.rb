@@ -26,6 +26,13 @@ when 'rack-attack'
   Rack::Attack.throttle(id, limit: 2, period: 86_400) { 'all' }
   app = Rack::MockRequest.new(Rack::Attack.new(->(_) { [200, {}, []] }))
   want Array.new(3) { app.get('/').status }, [200, 200, 429]
+when 'redis-rack'
+  require 'rack'
+  require 'rack/session/redis'
+  count = ->(env) { [200, {}, [(env['rack.session']['n'] = env['rack.session']['n'].to_i + 1).to_s]] }
+  app = Rack::MockRequest.new(Rack::Session::Redis.new(count, redis_server: url, expire_after: 60))
+  cookie = app.get('/')['Set-Cookie'].split(';').first
+  want Array.new(2) { app.get('/', 'HTTP_COOKIE' => cookie).body }, %w[2 3]
 else
   abort "there is no library #{name}"
 end

@@ -10,7 +10,7 @@ client = RedisCluster(startup_nodes=[ClusterNode(host, int(port)) for host, port
 locks = {}
 
 
-def acquire(handle, key, seconds):
+def acquire(handle, key, seconds, _limit):
     lock = client.lock(key, timeout=float(seconds))
     if not lock.acquire(blocking=False):
         return False

@@ -13,12 +13,14 @@ case "$2 $3" in
   "redis-cli more")
     cli hset sizes:hash field value
     cli rpush sizes:list element
+    cli sadd sizes:set member
+    cli zadd sizes:zset 1 member
     for option in --bigkeys --memkeys; do
-      [[ "$(cli $option | grep -cE '^Biggest +(string|hash|list) found')" == 3 ]]
+      [[ "$(cli $option | grep -cE '^Biggest +(string|hash|list|set|zset) found')" == 5 ]]
     done
     ;;
   "redis-benchmark core")
-    redis-benchmark -p "$port" -q -n 100 -t ping,set,get,incr,mset,hset,lpush,rpush,lpop,rpop,lrange_100
+    redis-benchmark -p "$port" -q -n 100
     ;;
   "redis_exporter core")
     cli set exported 1

@@ -118,7 +118,7 @@ var otherMissingCommands = strings.Fields("bgrewriteaof bgsave delex dump failov
 var missingFeatures = map[string]string{
 	"expiry of hash fields": "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
 	"blocking commands":     "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin",
-	"streams":               "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
+	"streams":               "xack xackdel xadd xautoclaim xclaim xdel xdelex xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
 	"pub/sub":               "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
 	"bitmaps":               "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
 	"HyperLogLog":           "pfadd pfcount pfmerge",
