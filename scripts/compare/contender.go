@@ -20,10 +20,12 @@ const (
 	trustedTime = lockTime * 99 / 100
 	// rateLimit is how many requests for a key the limiter may admit in a day.
 	rateLimit = 3
-	// semaphoreLimit is how many holders a semaphore may have. It is below the number of contenders, so that it fills.
+	// semaphoreLimit is how many holders a semaphore may have.
 	semaphoreLimit = 2
 	// keyInterval is the time between two new keys. So each fault hits keys that were just granted.
 	keyInterval = 100 * time.Millisecond
+	// semaphoreInterval is the same for semaphores. It is longer, because only a full semaphore shows a lost holder.
+	semaphoreInterval = 5 * keyInterval
 )
 
 // grant is a time in which an application may rely on a lock, or in which an admitted request counts.
@@ -74,7 +76,11 @@ func (c *contender) ask(ctx context.Context, request ...string) bool {
 func (c *contender) step(ctx context.Context) {
 	sent := time.Now()
 	age := rand.N(time.Duration(2)) * rand.N(lockTime*3/2)
-	g := grant{handle: strconv.Itoa(len(c.grants)), key: fmt.Sprint(c.library, ":", sent.Add(-age).Truncate(keyInterval).UnixMilli())}
+	interval := keyInterval
+	if c.library == "redis-semaphore" {
+		interval = semaphoreInterval
+	}
+	g := grant{handle: strconv.Itoa(len(c.grants)), key: fmt.Sprint(c.library, ":", sent.Add(-age).Truncate(interval).UnixMilli())}
 	if !c.ask(ctx, "acquire", g.handle, g.key, fmt.Sprint(lockTime.Seconds()), strconv.Itoa(c.limit())) {
 		return
 	}
