@@ -10,6 +10,9 @@ import "github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 // MaxBytes limits the JSON of a collection, because each command parses all of it.
 const MaxBytes = 1 << 20
 
+// MaxLenBeforeVersion3 is the length of the longest hash or list that a node of 0.2.0 decodes.
+const MaxLenBeforeVersion3 = 1 << 14
+
 // Type is the type of a collection.
 type Type uint8
 

@@ -112,7 +112,7 @@ func (c *candidate) checkName(version partition.ClusterVersion) UnfitError {
 }
 
 // finish returns the key after the last step.
-func (c *candidate) finish() Key {
+func (c *candidate) finish(version partition.ClusterVersion) Key {
 	switch {
 	case c.Err != nil:
 		return c.Key
@@ -121,7 +121,7 @@ func (c *candidate) finish() Key {
 	case c.unfit != "":
 	case c.kind.isCollection():
 		c.Record.ContentType = c.kind.collection.ContentType()
-		c.Record.Value, c.unfit = c.kind.encode(c.elements)
+		c.Record.Value, c.unfit = c.kind.encode(c.elements, version)
 	default:
 		c.unfit = c.kind.checkLength(len(c.Record.Value))
 	}
@@ -133,7 +133,7 @@ func (c *candidate) finish() Key {
 }
 
 // encode returns the value that Holdfast stores for the reply of readAll.
-func (k *kind) encode(elements [][]byte) ([]byte, UnfitError) {
+func (k *kind) encode(elements [][]byte, version partition.ClusterVersion) ([]byte, UnfitError) {
 	c := collection.New(*k.collection)
 	switch c.Type() {
 	case collection.List:
@@ -158,6 +158,10 @@ func (k *kind) encode(elements [][]byte) ([]byte, UnfitError) {
 	value, err := c.Encode(collection.MaxBytes)
 	if err != nil {
 		return nil, k.tooLarge(c.Len())
+	}
+	if version < partition.ClusterVersion3 && c.Len() > collection.MaxLenBeforeVersion3 {
+		return nil, unfit("a %s of length %d needs cluster version %d, and the cluster has %d; run holdfast upgrade finish",
+			c.Type().Noun(), c.Len(), partition.ClusterVersion3, version)
 	}
 	return value, ""
 }

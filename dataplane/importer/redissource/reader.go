@@ -100,7 +100,7 @@ func (r *reader) readKeys(database int, names []string, isLastAttempt bool) (aga
 			if c.isStale && !isLastAttempt {
 				again = append(again, c.Name)
 			} else if !c.isGone {
-				r.visit(c.finish())
+				r.visit(c.finish(r.version))
 			}
 			*c = candidate{} // the page must not keep the values of all its groups
 		}

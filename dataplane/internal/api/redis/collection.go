@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
@@ -11,8 +12,24 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-var errSetsNeedUpgrade = unsupported(status.UnsupportedDisabled,
-	"sets and sorted sets need cluster version 3; upgrade all nodes and coordinators, and run holdfast upgrade finish")
+const needsUpgrade = " need cluster version 3; upgrade all nodes and coordinators, and run holdfast upgrade finish"
+
+var (
+	errSetsNeedUpgrade    = unsupported(status.UnsupportedDisabled, "sets and sorted sets"+needsUpgrade)
+	errLengthNeedsUpgrade = overLimit(fmt.Sprint("hashes and lists with more than ", collection.MaxLenBeforeVersion3, " elements", needsUpgrade))
+)
+
+// errorBeforeVersion3 returns an error if a node of 0.2.0 cannot use a collection. It takes sets for strings, which APPEND
+// would corrupt. It rejects all commands for a longer hash or list, even those that would shorten it.
+func errorBeforeVersion3(c *collection.Collection) error {
+	switch {
+	case c.Type() == collection.Set, c.Type() == collection.SortedSet:
+		return errSetsNeedUpgrade
+	case c.Len() > collection.MaxLenBeforeVersion3:
+		return errLengthNeedsUpgrade
+	}
+	return nil
+}
 
 // typeName returns what TYPE replies for a value.
 func typeName(f entry.Format) string {
@@ -48,10 +65,9 @@ func (r invocation) store(v *value, c *collection.Collection) error {
 		}
 		return nil
 	}
-	if c.Type() == collection.Set || c.Type() == collection.SortedSet {
-		// A node of 0.2.0 takes these for strings: GET would return the JSON, and APPEND would corrupt it.
+	if err := errorBeforeVersion3(c); err != nil {
 		if m := r.backend.Map(); m == nil || m.ClusterVersion < partition.ClusterVersion3 {
-			return errSetsNeedUpgrade
+			return err
 		}
 	}
 	data, err := c.Encode(r.maxValue)

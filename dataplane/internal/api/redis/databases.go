@@ -192,5 +192,8 @@ func planCopy(r invocation) (plan, error) {
 		return resp.Int(1)
 	})
 	p.bind = func(l *jobLimits) { limits = l }
+	if r.name == "copy" {
+		p.isSource = func(i int) bool { return i == 0 }
+	}
 	return p, err
 }

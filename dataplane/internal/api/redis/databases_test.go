@@ -186,6 +186,33 @@ func TestPermissionsOfDatabases(t *testing.T) {
 	})
 }
 
+func TestPermissionsAreThoseOfStoredKeys(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		token := n.newToken(access.Read, "{t}")
+		grants := []access.Grant{{Prefix: "{t}", Verbs: access.Read}, {Prefix: ".holdfast/db/1/", Verbs: access.Write}, {Prefix: ".holdfast/db/2/", Verbs: access.AllVerbs}}
+		n.changePolicy(access.SetRole{Role: access.Role{Name: "role0", Grants: grants}})
+		c := n.dialWith(token).run("COPY {t} {t} DB 2 -> :0\n MOVE {t} 2 -> -NOPERM ...\n SELECT 1 -> +OK")
+		for _, command := range []string{"DEL {t} -> :1", "SET {t} v PXAT 1 -> +OK", "MSETEX 1 {t} v PXAT 1 -> :1"} {
+			c.run(command)
+			n.locked(func() {
+				if n.sent[len(n.sent)-1].Action != replica.Transact {
+					t.Errorf("%s: the deletion of a missing key is not logged, so WAIT shows that it was missing", command)
+				}
+			})
+		}
+	})
+}
+
+func TestUnauthenticatedExecIsFailedSelect(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(_ *testing.T, n *testNode) {
+		c := n.dialWith(n.newToken(access.AllVerbs, "")).run("MULTI -> +OK\n SELECT 1 -> +QUEUED")
+		n.changePolicy(access.RevokeToken{ID: n.server.requests.RBACPolicy().Tokens[0].ID})
+		c.run("EXEC -> -NOAUTH ...\n AUTH " + n.newToken(access.AllVerbs, "") + " -> +OK\n FLUSHDB -> " + noDatabase)
+	})
+}
+
 func TestFlushOutlastsTimeout(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {

@@ -31,6 +31,10 @@ func (c *conn) dispatch(args [][]byte) {
 	}
 	isExec := cmd != nil && cmd.name == "exec" && c.multi.isOpen
 	isWatchedExec := isExec && c.multi.isConditional()
+	if isExec && c.multi.database != c.client.database && len(c.multi.watched) == 0 {
+		// The client may have sent more commands for the database that the transaction selects. Its SELECT clears the mark.
+		c.hasFailedSelect = true
+	}
 	if err == nil {
 		err = c.client.begin(cmd)
 	}

@@ -222,8 +222,6 @@ func (c *conn) exec() error {
 	}
 	c.multi = multi{}
 	c.commandBytes = c.commandBytes + m.bytes
-	// The client may have sent more commands for the database that the transaction selects. Its SELECT clears the mark.
-	c.hasFailedSelect = c.hasFailedSelect || (m.database != c.client.database && len(m.watched) == 0)
 	j, err := c.transactionJob(&m)
 	if err != nil {
 		return err

@@ -231,7 +231,7 @@ func (o setOptions) planAll(r invocation, pairs [][]byte, op transaction.Op, rep
 		}
 	}
 	p := writing(checks, ops, replyTo).ordered(o.order(op.Action))
-	p.hidesAbsence = op.Action == transaction.Delete && slices.ContainsFunc(r.keys, func(key []byte) bool { return !r.session.MayRead(string(key)) })
+	p.hidesAbsence = op.Action == transaction.Delete && slices.ContainsFunc(r.keys, func(key []byte) bool { return !r.mayRead(key) })
 	return p
 }
 
