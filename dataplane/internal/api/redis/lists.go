@@ -112,13 +112,9 @@ func planLRange(r invocation) (plan, error) {
 
 func planLTrim(r invocation) (plan, error) {
 	first, last, err := parseSpan(r.args[2:])
-	return r.onCollections(modifying, func(v []*value) (resp.Reply, error) {
-		l, err := v[0].decode(collection.List)
-		if err != nil {
-			return resp.Null, err
-		}
+	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 		ranks(l, left, first, last).keepIn(l)
-		return resp.OK, r.store(v[0], l) // as in Redis, WATCH notices an LTRIM that removes nothing
+		return resp.OK
 	}), err
 }
 

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -180,6 +181,9 @@ func (f typeFilter) admits(item *listing.Item) bool {
 	return !f.hasType || is(f.name, typeName(item.Format))
 }
 
+// redisTypes has the names that SCAN accepts after TYPE. No key is a stream.
+var redisTypes = strings.Fields("string hash list set zset stream")
+
 // scanOptions are the arguments of SCAN.
 type scanOptions struct {
 	cursor    uint64
@@ -211,6 +215,9 @@ func parseScan(command string, args [][]byte) (o scanOptions, err error) {
 		case is(word, "type") && command == "scan":
 			i++
 			o.typeFilter = typeFilter{hasType: true, name: args[i]}
+			if !slices.Contains(redisTypes, string(appendLower(nil, args[i]))) {
+				return o, replyError(fmt.Sprintf("ERR unknown type name '%.64s'", args[i]))
+			}
 		case is(word, "count"):
 			i++
 			count, err := parseInt(args[i])

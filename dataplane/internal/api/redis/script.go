@@ -84,11 +84,11 @@ func scriptKeys(args [][]byte) ([][]byte, error) {
 // planEval plans all forms of EVAL. withScript has replaced each EVALSHA whose script is known.
 func planEval(r invocation) (plan, error) {
 	keys, err := scriptKeys(r.args)
+	if strings.HasPrefix(r.name, "evalsha") && (err == nil || len(r.args[1]) != digestLength) { // Redis checks the length first
+		return plan{}, errNoScript
+	}
 	if err != nil {
 		return plan{}, err
-	}
-	if strings.HasPrefix(r.name, "evalsha") {
-		return plan{}, errNoScript
 	}
 	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
 		return plan{}, tooManyKeys(transaction.MaxKeys)
@@ -232,6 +232,8 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 		return resp.Bytes(args[1])
 	case cmd.name == "ping" && len(args) == 1:
 		return resp.Status("PONG")
+	case cmd.name == "ping":
+		return wrongArity(cmd.name).reply()
 	case cmd.plan == nil || cmd.keys == countedKeys:
 		return s.notAllowed(cmd)
 	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:

@@ -6,6 +6,7 @@ import (
 	"math/big"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -275,22 +276,21 @@ func planGetEx(r invocation) (plan, error) {
 		return planGet(r)
 	}
 	var order flags
-	if o.expiry != "persist" { // a shorter TTL may end before the earlier writes commit
-		order = releases
+	var ttl time.Duration
+	unit, expires := timeUnits[o.expiry]
+	if expires {
+		order = releases // a shorter TTL may end before the earlier writes commit
+		ttl, err = unit.parsePositive(o.time, r.name)
 	}
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()
-		if unit, ok := timeUnits[o.expiry]; ok && v[0].exists {
-			ttl, err := unit.parsePositive(o.time, r.name) // Redis checks the time only if there is a value
-			if err != nil {
-				return replyFor(err)
-			}
+		if expires && v[0].exists {
 			v[0].expireIn(ttl)
 		} else if v[0].ttl != noTTL {
 			v[0].setTTL(noTTL)
 		}
 		return old
-	}).forString().ordered(order), nil
+	}).forString().ordered(order), err
 }
 
 // planIncrement returns the parser of INCR and INCRBY, or of DECR and DECRBY.
