@@ -25,13 +25,16 @@ proc send_data_packet {fd status data args} {
     suite_send_data_packet $fd $status $data {*}$args
 }
 
-# A test that fails may leave its connection inside MULTI. The next test gets a new one.
+# A test that fails may leave its connection inside MULTI. The next test gets a new one, with the same protocol.
 rename test suite_test
 proc test {name args} {
     set outer $::current
     lassign [list $name "" 0] ::current ::rejected ::failed
+    set hasServer [expr {[llength $::servers] > 0}]
+    set isResp3 [expr {$hasServer && [info exists ::resp3([srv client])]}]
     uplevel 1 [list suite_test $name {*}$args]
-    if {$::failed && [llength $::servers] > 0} reconnect
+    if {$::failed && $hasServer} reconnect
+    if {$::failed && $isResp3} {r hello 3}
     set ::current $outer
 }
 
@@ -43,22 +46,35 @@ rename ${client}::__dispatch__ ${client}::suite_dispatch
 proc ${client}::__dispatch__ {id method args} {
     set words [string toupper "$method [lindex $args 0]"]
     if {$words in {"DEBUG SET-ACTIVE-EXPIRE" "DEBUG SET-DISABLE-DENY-SCRIPTS"}} {return OK}
-    # These settings only choose among Redis's encodings of hashes and lists.
-    if {[regexp -nocase {^(CONFIG SET (hash|list)-|DEBUG QUICKLIST-PACKED)} "$words [lindex $args 1]"]} {return OK}
+    # These settings only choose among Redis's encodings of collections.
+    if {[regexp -nocase {^(CONFIG SET (hash|list|set|zset)-|DEBUG QUICKLIST-PACKED)} "$words [lindex $args 1]"]} {return OK}
     # A test does not read the error of a blocking command, but waits in vain until its client blocks.
-    if {[regexp {^B([LR]POP|RPOPLPUSH|LMOVE|LMPOP)(?= )} $words command]} {
+    if {[regexp {^B([LR]POP|RPOPLPUSH|LMOVE|[LZ]MPOP|ZPOPMIN|ZPOPMAX)(?= )} $words command]} {
         if {$::rejected eq ""} {set ::rejected "needs $command"}
         error "ERR unknown command '$command'"
     }
     set code [catch {suite_dispatch $id $method {*}$args} reply]
-    # The suite continues in database 0 after a failed SELECT. A node demands that the client says so.
-    if {$code && [string match "SELECT *" $words]} {catch {suite_dispatch $id select 0}}
+    if {$words eq "HELLO 3"} {set ::resp3(::redis::redisHandle$id) 1}
+    if {$words in {"HELLO 2" "RESET "}} {unset -nocomplain ::resp3(::redis::redisHandle$id)}
+    # The suite continues in database 9 after a failed SELECT. A node demands that the client says so.
+    if {$code && [string match "SELECT *" $words]} {catch {suite_dispatch $id select 9}}
     if {$code && $::rejected eq "" && $words ne "DEBUG LOG"} {
         if {[regexp {^(?:ERR|UNSUPPORTED) (?:Unknown Redis command called from script: )?unknown command '([^']*)'} $reply -> command]} {
             set ::rejected "needs [string toupper $command]"
+            if {$method eq "debug"} {set ::rejected "needs $words"}
+            if {$words eq "CONFIG SET"} {append ::rejected " [lindex $args 1]"}
         }
     }
     return -code $code $reply
+}
+
+# Like an encoding, which the suite can ignore by itself, a count of references is internal to Redis.
+proc assert_refcount {count key} {}
+
+# Some tests read the stream of commands that a Redis server sends to its replicas.
+proc attach_to_replication_stream {} {
+    set ::rejected "needs SYNC"
+    error "ERR unknown command 'SYNC'"
 }
 
 # The suite leaves out some groups of tests without naming the tests. One of them, AUTH
