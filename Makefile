@@ -119,6 +119,12 @@ measure: ## measure Holdfast alone: WHAT=growth FLAGS="-axes keys"
 	@$(MAKE) --no-print-directory build
 	@go run ./scripts/measure $(WHAT) $(FLAGS)
 
+# The process tests compare replies with the same Valkey, and need none of the libraries.
+bin/tools/valkey/installed: scripts/compare/clients/environment.yml
+	rm -rf $(@D)
+	micromamba create --quiet --yes --prefix $(abspath $(@D)) --channel conda-forge $$(grep -o 'valkey-server=.*' $<)
+	touch $@
+
 compare: ## compare more operations with etcd or Redis Cluster: WHAT=etcd
 	$(call require_what,$(COMPARISONS))
 	@$(MAKE) --no-print-directory build

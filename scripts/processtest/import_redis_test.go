@@ -32,7 +32,7 @@ func startImportTarget(t *testing.T) importTarget {
 	t.Helper()
 	plainOnly(t)
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m"}})
-	return importTarget{&redisServer{comparedConn: dialCompared(t, "tcp", c.Nodes[0].RedisAddr)}, c.Nodes}
+	return importTarget{&redisServer{comparedConn: dialCompared(t, c.Nodes[0].RedisAddr)}, c.Nodes}
 }
 
 // wantImport runs holdfast import, and checks its exit code and output. It ignores how lines are wrapped and aligned.

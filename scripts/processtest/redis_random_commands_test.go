@@ -2,157 +2,269 @@ package processtest
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/holdfast-io/holdfast/dataplane/redistest"
 )
 
-// expiryStep is the distance in seconds between any two valid expiry times of a run. Replies are rounded to
-// it, so that no reply depends on how long the test takes.
-const expiryStep = 10_000
+// step is a command of a pipeline.
+type step struct {
+	args    []string
+	command []string // what a wrapper runs, or args
+	role    role
+}
 
-var (
-	keysOfOneSlot   = []string{"{a}1", "{a}2", "x{a}\x00\r\n"}
-	keysOfAnySlot   = append([]string{"b", "[c]*", "\xff"}, keysOfOneSlot...)
-	badIntegers     = []string{"", "abc", "1.5", " 1", "1 ", "+1", "01", "-0", "9223372036854775808"}
-	integers        = []string{"0", "1", "-1", "2", "-3", "7", "-100", "100", "9223372036854775807", "-9223372036854775808"}
-	floats          = []string{"0", "1", "-1", "0.1", "-2.5", "1e2", "5.0E1", ".5", "3.", "+1", "0x10", "inf", "-inf", "nan", "", " 1", "1 ", "1_0", "1e", "abc"}
-	awkwardValues   = slices.Concat(integers, badIntegers, []string{"a\r\nb", "\x00\xff", "1e2", strings.Repeat("long", 300)})
-	awkwardPatterns = []string{"*", "?", "{a}*", "*[12]", "*[^1]", "[a-c]", "[c-a]", `\[c\]\*`, "[[]*", "*[", "[b", `*\`, "[]", "[^]", "**b**", "{a}?", "b", `[\b]`, "x*\n", ""}
+// role says what the reply of a step means for a neighbor with a random reply.
+type role int
+
+const (
+	ordinary role = iota
+	before        // the reply has what the next command chooses from
+	after         // the reply has what SPOP has left
 )
 
-// Forms of commands. A word in lower case stands for a random argument.
-var (
-	formsWithKeys = []string{
-		"GET key", "GET key", "SET key value", "SET key integer", "SET key value option", "SET key value option option", "SET key value option option option",
-		"SETNX key value", "SETEX key seconds value", "PSETEX key millis value", "GETSET key value", "GETDEL key",
-		"GETEX key", "GETEX key option", "GETEX key option option", "GETRANGE key integer integer", "SETRANGE key offset value",
-		"MGET key key key", "MSET key value key value", "MSETNX near value near value", "STRLEN key", "APPEND key value",
-		"INCR key", "DECR key", "INCRBY key integer", "DECRBY key integer", "INCRBYFLOAT key float",
-		"DEL key", "DEL key key", "UNLINK key key", "EXISTS key key key", "TOUCH key key", "TYPE key", "RENAME near near",
-		"TTL key", "PTTL key", "EXPIRETIME key", "PERSIST key", "EXPIRE key seconds", "EXPIRE key seconds condition",
-		"PEXPIRE key millis condition condition", "EXPIREAT key at condition", "PEXPIREAT key millisAt",
+func plain(args ...string) step { return step{args: args, command: args} }
+
+func (s step) isInScript() bool { return len(s.args) > len(s.command) }
+
+func (s step) as(r role) step {
+	s.role = r
+	return s
+}
+
+// nameOf returns the name that COMMAND has for a command.
+func nameOf(command []string) string {
+	name := strings.ToLower(command[0])
+	if len(command) > 1 && slices.Contains([]string{"client", "command", "script", "function"}, name) {
+		return name + "|" + strings.ToLower(command[1])
 	}
-	formsForHashes = []string{
-		"HSET key field value", "HSET key field integer field value", "HMSET key field float field value", "HSETNX key field value", "HDEL key field field",
-		"HGET key field", "HMGET key field field", "HGETALL key", "HKEYS key", "HVALS key", "HLEN key", "HEXISTS key field", "HSTRLEN key field",
-		"HINCRBY key field integer", "HINCRBYFLOAT key field float", "HSCAN key 0 MATCH pattern", "HSCAN key 0 COUNT integer", "HRANDFIELD key index WITHVALUES",
-	}
-	formsForLists = []string{
-		"LPUSH key field value field", "RPUSH key field field field field", "LPUSHX key field", "RPUSHX key field value", "LPOP key", "RPOP key", "LPOP key index", "RPOP key integer",
-		"LLEN key", "LINDEX key integer", "LRANGE key integer integer", "LTRIM key index integer", "LSET key integer value", "LINSERT key side field value", "LREM key index field",
-		"LPOS key field", "LPOS key field search index", "LPOS key field search index search index", "LMOVE near near end end", "RPOPLPUSH near near",
-	}
-	formsInMulti      = slices.Concat(formsWithKeys, []string{"PING", "PING value", "ECHO value", "UNWATCH", "MULTI", "WATCH near"})
-	formsOutsideMulti = slices.Concat(formsWithKeys, []string{
-		"PING", "PING value", "ECHO value", "UNWATCH", "EXEC", "DISCARD", "SELECT 0", "KEYS pattern", "CLIENT SETNAME pattern", "CLIENT GETNAME",
-		"SCAN x", "SCAN 0 COUNT 0", "SCAN 0 COUNT x", "SCAN 0 MATCH", "FLUSHDB X", "WAIT 0 0", "WAIT X 0", "WAIT 0 -1", "HELLO 4",
-		"COMMAND GETKEYS MSET key value key value",
-	})
-	setOptions = []string{"NX", "XX", "GET", "Get", "KEEPTTL", "PERSIST", "EX seconds", "PX millis", "EXAT at", "PXAT millisAt", "FOO"}
-)
+	return name
+}
+
+// isAMD64 is false where the servers have another long double, and convert large numbers of Lua to other integers.
+const isAMD64 = runtime.GOARCH == "amd64"
 
 // randomCommands makes pipelines from a seed.
 type randomCommands struct {
 	*rand.Rand
-	start   int64    // Unix time in seconds
-	favored []string // half of the commands have these forms, so that most find a value of their type
-	steps   []int    // the multiples of expiryStep that no command has used
+	start    int64    // Unix time in seconds
+	forms    []string // those of one type occur several times, so that their commands meet each other's results
+	isLarge  bool     // some collections exceed Valkey's compact encodings
+	expiries int64    // counts the valid expiry times
 }
 
 func newRandomCommands(seed uint64) *randomCommands {
-	r := rand.New(rand.NewPCG(seed, 0))
-	favored := [][]string{formsWithKeys, formsForHashes, formsForLists, formsWithKeys, slices.Concat(formsForHashes, formsForLists)}
-	return &randomCommands{r, time.Now().Unix(), favored[seed%5], r.Perm(5000)}
+	g := &randomCommands{Rand: rand.New(rand.NewPCG(seed, 0)), start: time.Now().Unix(), isLarge: seed%5 == 0}
+	types := slices.Sorted(maps.Keys(formsByType))
+	for _, name := range append(types, slices.Repeat([]string{g.pick(types...)}, 3)...) {
+		g.forms = append(g.forms, formsByType[name]...)
+	}
+	return g
 }
 
 func (g *randomCommands) pick(from ...string) string { return from[g.IntN(len(from))] }
 
-// pipeline returns commands that leave no transaction open, and then read all keys.
-func (g *randomCommands) pipeline() (commands [][]string) {
-	for range 1 + g.IntN(12) {
-		if g.IntN(5) > 0 {
-			commands = append(commands, g.command(formsOutsideMulti, keysOfAnySlot))
-			continue
-		}
-		// WATCH does not notice that a missing key was set and deleted again, also by a SET with a past time.
-		between := g.command(formsWithKeys, keysOfOneSlot)
-		if g.IntN(3) == 0 && !slices.Contains(between, "EXAT") && !slices.Contains(between, "PXAT") {
-			commands = append(commands, g.expand("WATCH near near", nil), between)
-		}
-		commands = append(commands, []string{"MULTI"})
-		for range g.IntN(6) {
-			commands = append(commands, g.command(formsInMulti, keysOfOneSlot))
-		}
-		commands = append(commands, []string{g.pick("EXEC", "EXEC", "EXEC", "EXEC", "DISCARD")})
-	}
-	// MGET makes Redis remove expired keys, which its DBSIZE would count.
-	commands = append(commands, append([]string{"MGET"}, keysOfAnySlot...), []string{"DBSIZE"})
-	for _, key := range keysOfAnySlot {
-		commands = append(commands, []string{"TTL", key}, []string{"HGETALL", key}, []string{"LRANGE", key, "0", "-1"})
-	}
-	return commands
-}
+func (g *randomCommands) oneIn(n int) bool { return g.IntN(n) == 0 }
 
-// command returns a command of one of the forms. Some have an argument too few or too many.
-func (g *randomCommands) command(forms, keys []string) []string {
-	args := g.expand(g.pick(g.pick(forms...), g.pick(g.favored...)), keys)
-	switch n := g.IntN(40); {
-	case strings.HasSuffix(args[0], "INCRBYFLOAT") && runtime.GOARCH != "amd64": // Redis's precision depends on the CPU
-		return g.command(forms, keys)
-	case args[0] == "SELECT": // after a failed SELECT, only Holdfast rejects commands
-		return args
-	case n >= 32 && comparesScripts:
-		return g.script()
-	case n == 0 && len(args) > 1:
-		return args[:len(args)-1]
-	case n == 1:
-		return append(args, keysOfOneSlot[0])
+// pipeline returns commands that leave no transaction open.
+func (g *randomCommands) pipeline() []step {
+	steps := []step{plain("HELLO", g.pick("2", "3"))}
+	if g.oneIn(4) {
+		steps = append(steps, plain(g.expand("SELECT database")...))
 	}
-	return args
-}
-
-func (g *randomCommands) expand(form string, keys []string) (args []string) {
-	choices := map[string][]string{
-		"key": keys, "near": keysOfOneSlot, "value": awkwardValues, "float": floats, "pattern": awkwardPatterns,
-		"integer":   slices.Concat(integers, integers, integers, badIntegers),
-		"field":     {"b", "1", "\xff", "base64:Yg==", `"\`},
-		"index":     {"0", "1", "2", "5", "-1", "-2", "-9", "x"},
-		"side":      {"BEFORE", "AFTER", "after", "FOO"},
-		"end":       {"LEFT", "RIGHT", "left", "right", "FOO"},
-		"search":    {"RANK", "COUNT", "MAXLEN"},
-		"offset":    {"0", "1", "5", "40", "-1", "x", "536870913"},
-		"condition": {"NX", "XX", "GT", "LT", "gt", "FOO"},
+	for _, form := range fillingForms {
+		steps = append(steps, plain(g.expand(form)...))
 	}
-	for word := range strings.FieldsSeq(form) {
-		switch word {
-		case "option":
-			args = append(args, g.expand(g.pick(setOptions...), keys)...)
-		case "seconds":
-			args = append(args, g.expiry(0, 1))
-		case "millis":
-			args = append(args, g.expiry(0, 1000))
-		case "at":
-			args = append(args, g.expiry(g.start, 1))
-		case "millisAt":
-			args = append(args, g.expiry(g.start, 1000))
+	if g.isLarge {
+		steps = append(steps, g.largeCollection())
+	}
+	for range 1 + g.IntN(40) {
+		switch n := g.IntN(200); {
+		case n == 0:
+			steps = append(steps, g.rareCommand()...)
+		case n < 10:
+			steps = append(steps, g.command(formsOutsideMulti, false)...)
+		case n < 50:
+			steps = append(steps, g.transaction()...)
 		default:
-			if from, ok := choices[word]; ok {
-				word = g.pick(from...)
+			steps = append(steps, g.nestableCommand()...)
+		}
+	}
+	return steps
+}
+
+// largeCollection returns a command that adds more elements than a listpack or an intset of Valkey holds.
+func (g *randomCommands) largeCollection() step {
+	form := g.pick("HSET hash", "RPUSH list", "SADD set", "ZADD zset")
+	args := g.expand(form)
+	prefix := g.pick("m", "")
+	for i := range 520 + g.IntN(100) {
+		member := fmt.Sprint(prefix, i)
+		switch form {
+		case "HSET hash":
+			args = append(args, member, fmt.Sprint(g.IntN(9)))
+		case "ZADD zset":
+			args = append(args, fmt.Sprint(float64(g.IntN(400)-200)/7), member)
+		default:
+			args = append(args, member)
+		}
+	}
+	return plain(args...)
+}
+
+func (g *randomCommands) rareCommand() []step {
+	steps := []step{plain(g.expand(g.pick(rareForms...))...)}
+	if steps[0].args[0] == "SCRIPT" {
+		steps = append(steps, plain("EVALSHA", digestOf(constantScript), "0"))
+		steps = append(steps, loadScripts()...)
+	}
+	return steps
+}
+
+func (g *randomCommands) transaction() (steps []step) {
+	if g.oneIn(2) {
+		between := g.nestableCommand() // two commands could set a missing key and delete it again
+		watch := g.expand("WATCH key")
+		for _, s := range between {
+			watch = append(watch, keysOf(s.command)...)
+			if s.command[0] == "MSETEX" { // with a past time, so does this one
+				watch = []string{"WATCH", "untouched"}
 			}
-			args = append(args, word)
+		}
+		steps = append([]step{plain(watch...)}, between...)
+	}
+	steps = append(steps, plain("MULTI"))
+	var selects []step
+	for range g.IntN(10) {
+		if g.oneIn(100) {
+			selects = []step{plain(g.expand("SELECT database")...)}
+			steps = append(steps, selects...)
+		}
+		steps = append(steps, g.nestableCommand()...)
+	}
+	end := plain("EXEC")
+	if g.oneIn(15) {
+		end = plain("DISCARD")
+	}
+	return slices.Concat(steps, []step{end}, selects) // a SELECT in an aborted transaction counts as failed
+}
+
+// nestableCommand returns a command that MULTI can queue, with its neighbors.
+func (g *randomCommands) nestableCommand() []step {
+	if g.oneIn(20) {
+		return g.command(formsOutsideScripts, false)
+	}
+	return g.command(g.forms, isAMD64 && g.oneIn(6))
+}
+
+// command returns a command of one of the forms, with the neighbors that make its reply and its effect comparable.
+func (g *randomCommands) command(forms []string, isInScript bool) []step {
+	args := g.expand(g.pick(forms...))
+	if strings.HasSuffix(args[0], "INCRBYFLOAT") && !isAMD64 {
+		return nil
+	}
+	if g.oneIn(25) {
+		args = g.damage(args)
+	}
+	s := plain(args...)
+	if isInScript {
+		s = g.wrap(args)
+	}
+	if args[0] == "RANDOMKEY" {
+		return []step{plain("KEYS", "*").as(before), s}
+	}
+	if len(args) == 1 {
+		return []step{s}
+	}
+	switch key := args[1]; {
+	case args[0] == "SPOP": // the servers pop different members, so the set cannot stay
+		return []step{plain("SMEMBERS", key).as(before), s, plain("SMEMBERS", key).as(after), plain("TTL", key), plain("DEL", key)}
+	case args[0] == "DELIFEQ" && len(args) == 3 && g.oneIn(3): // the value rarely matches by chance
+		return []step{plain("SET", key, args[2], "XX"), s}
+	case args[0] == "MSETEX": // Valkey stores values with a past time, and DBSIZE counts them until they are read
+		return []step{s, plain(append([]string{"MGET", "spare"}, keysOf(args)...)...)}
+	case args[0] == "SRANDMEMBER":
+		return []step{plain("SMEMBERS", key).as(before), s}
+	case args[0] == "HRANDFIELD":
+		return []step{plain("HGETALL", key).as(before), s}
+	case args[0] == "ZRANDMEMBER":
+		return []step{plain("ZRANGE", key, "0", "-1", "WITHSCORES").as(before), s}
+	case slices.Contains(args, "BY"):
+		return []step{plain("TYPE", key).as(before), s}
+	case strings.Contains(args[0], "LEX") || slices.Contains(args, "BYLEX"): // such a range is defined only for equal scores
+		if args[0] == "ZRANGESTORE" {
+			key = args[2]
+		}
+		return []step{plain("ZUNIONSTORE", key, "1", key, "WEIGHTS", "0"), s}
+	}
+	return []step{s}
+}
+
+// damage removes an argument, adds one, or replaces one.
+func (g *randomCommands) damage(args []string) []string {
+	fixed := 1 + strings.Count(nameOf(args), "|")
+	switch n := g.IntN(3); {
+	case args[0] == "EVAL" || args[0] == "COMMAND":
+	case n == 0 || len(args) == fixed:
+		return append(args, "spare")
+	case n == 1:
+		return args[:len(args)-1]
+	case !slices.Contains(args, "#"): // another word would be a pattern of SORT
+		args[fixed+g.IntN(len(args)-fixed)] = g.pick(wrongWords...)
+	}
+	return args
+}
+
+var wrongWords = []string{"FOO", "0", "1.5"}
+
+var countsBySuffix = map[byte][]int{'?': {0, 1}, '*': {0, 0, 0, 1, 1, 1, 2, 3}, '+': {1, 1, 1, 2, 2, 3}}
+
+// expand returns random arguments of a form.
+func (g *randomCommands) expand(form string) (args []string) {
+	for word := range strings.FieldsSeq(form) {
+		count := 1
+		if counts := countsBySuffix[word[len(word)-1]]; counts != nil && len(word) > 1 {
+			count = counts[g.IntN(len(counts))]
+			word = word[:len(word)-1]
+		}
+		for range count {
+			args = append(args, g.expandWord(word)...)
 		}
 	}
 	return args
 }
 
-// expiry returns a time that is invalid, past, or hours away.
+func (g *randomCommands) expandWord(word string) []string {
+	switch {
+	case phrases[word] != nil:
+		return g.expand(g.pick(phrases[word]...))
+	case words[word] != nil:
+		word = g.pick(words[word]...)
+	case keysByType[word] != nil && g.oneIn(25): // the key probably has a wrong type
+		word = g.pick(keysByType["key"]...)
+	case keysByType[word] != nil:
+		word = g.pick(keysByType[word]...)
+	case word == "seconds":
+		word = g.expiry(0, 1)
+	case word == "millis":
+		word = g.expiry(0, 1000)
+	case word == "at":
+		word = g.expiry(g.start, 1)
+	case word == "millisAt":
+		word = g.expiry(g.start, 1000)
+	case word[0] >= 'a':
+		panic("a form has the unknown word " + word)
+	}
+	return []string{word}
+}
+
+// expiry returns a time that is invalid, past, or hours away from now and from all other times of the seed. So no
+// outcome depends on how long the test takes.
 func (g *randomCommands) expiry(origin, perSecond int64) string {
-	switch n := g.IntN(16); {
+	switch n := g.IntN(24); {
 	case n == 0:
 		return g.pick(badIntegers...)
 	case n == 1:
@@ -162,41 +274,7 @@ func (g *randomCommands) expiry(origin, perSecond int64) string {
 	case n == 3 && perSecond == 1:
 		return g.pick("9223372036854775807", "-9223372036854775808")
 	}
-	step := int64(g.steps[0] + 1)
-	g.steps = g.steps[1:]
-	return fmt.Sprint((origin + step*expiryStep) * perSecond)
-}
-
-// normalize returns a reply without what may differ: what HELLO says of the server, the pages of SCAN, the order of keys,
-// random fields, and the last digits of times. queued are the commands whose replies EXEC returns.
-func (g *randomCommands) normalize(command []string, queued [][]string, r redistest.Reply) string {
-	var elements []string
-	n := int64(r.Int())
-	switch name := unwrap(command)[0]; {
-	case strings.HasPrefix(r.Text, "ERR string exceeds maximum allowed size"): // each names its own limit
-		return "too large"
-	case r.IsNull:
-		return fmt.Sprintf("%cnil", r.Type)
-	case (name == "HELLO" || name == "SCAN") && r.Code() == "":
-		return string(r.Type)
-	case name == "EXEC" && r.Type == '*' && len(r.Items) == len(queued):
-		for i, element := range r.Items {
-			elements = append(elements, g.normalize(queued[i], nil, element))
-		}
-	case name == "HRANDFIELD" && r.Code() == "":
-		for _, element := range r.Items {
-			elements = append(elements, fmt.Sprint(element.Type, len(element.Items)))
-		}
-	case name == "KEYS" && r.Type == '*':
-		for _, element := range r.Items {
-			elements = append(elements, element.String())
-		}
-		slices.Sort(elements)
-	case r.Type == ':' && n > 0 && (name == "TTL" || name == "PTTL" || name == "EXPIRETIME"):
-		seconds := map[string]int64{"TTL": n, "PTTL": n / 1000, "EXPIRETIME": n - g.start}[name]
-		return fmt.Sprint((seconds+expiryStep/2)/expiryStep, " steps")
-	default:
-		return r.String()
-	}
-	return fmt.Sprintf("%c%v", r.Type, elements)
+	const stepSeconds, steps, stride = 10_000, 30_011, 18_553 // steps is a prime, and all of them take less than ten years
+	g.expiries++
+	return fmt.Sprint((origin + g.expiries*stride%steps*stepSeconds) * perSecond)
 }

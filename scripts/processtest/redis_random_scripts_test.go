@@ -1,10 +1,10 @@
 package processtest
 
 import (
+	"crypto/sha1" //nolint:gosec // Redis names scripts by this digest
 	"fmt"
 	"os"
 	"regexp"
-	"runtime"
 	"slices"
 	"testing"
 )
@@ -16,44 +16,63 @@ var wrappers = []string{
 	`return redis.pcall(unpack(ARGV))`,
 	`redis.setresp(3) return redis.pcall(unpack(ARGV))`,
 	`return redis.pcall(unpack(cjson.decode(cjson.encode(ARGV))))`,
+	`return server.pcall(cmsgpack.unpack(cmsgpack.pack(unpack(ARGV))))`,
 	`local ok, r = pcall(redis.call, unpack(ARGV)) if ok then return r end return redis.error_reply(r)`,
 }
 
-// calculations are scripts for two arguments that may be numbers. Adding 0 avoids -0, which only Redis can compute.
-var calculations = []string{
-	`return {tostring(tonumber(ARGV[1])), (pcall(function() return ARGV[1] + ARGV[2] end))}`,
-	`local n = (tonumber(ARGV[2]) or 1) / 7 + 0 return {n, n .. "", cjson.encode({n}), string.format("%g %.3f", n, n), redis.call("echo", n)}`,
-	`local n = (tonumber(ARGV[2]) or 1) % 1024 % 7 - 3 return {ARGV[1]:sub(n), ARGV[1]:sub(1, n), ARGV[1]:rep(n), ARGV[1]:find("%d+", n)}`,
-}
+const constantScript = `return {1, "two", 3.5, true, false}`
 
-// script returns an EVAL that declares all keys of one slot.
-func (g *randomCommands) script() []string {
-	if g.IntN(4) == 0 {
-		return append([]string{"EVAL", g.pick(calculations...), "0"}, g.expand("float integer", nil)...)
+func digestOf(script string) string { return fmt.Sprintf("%x", sha1.Sum([]byte(script))) } //nolint:gosec // as above
+
+func loadScripts() (steps []step) {
+	for _, script := range append([]string{constantScript}, wrappers...) {
+		steps = append(steps, plain("SCRIPT", "LOAD", script))
 	}
-	declared := []string{g.pick("EVAL", "EVAL", "EVAL", "EVAL_RO"), g.pick(wrappers...), fmt.Sprint(len(keysOfOneSlot))}
-	return slices.Concat(declared, keysOfOneSlot, g.expand(g.pick(formsWithKeys...), keysOfOneSlot))
+	return steps
 }
 
-// unwrap returns the command that a wrapper runs, and other commands as they are.
-func unwrap(command []string) []string {
-	if len(command) > 1 && slices.Contains(wrappers, command[1]) {
-		return command[3+len(keysOfOneSlot):]
+// wrap returns a script that runs a command.
+func (g *randomCommands) wrap(command []string) step {
+	keys := keysOf(command)
+	name := g.pick("EVAL", "EVAL", "EVAL", "EVALSHA", "EVALSHA", "EVALSHA", "EVAL_RO", "EVALSHA_RO")
+	script := g.pick(wrappers...)
+	if name == "EVALSHA" || name == "EVALSHA_RO" {
+		script = digestOf(script)
 	}
-	return command
+	return step{args: slices.Concat([]string{name, script, fmt.Sprint(len(keys))}, keys, command), command: command}
 }
 
-// comparesScripts is false where Redis converts large numbers to other integers.
-const comparesScripts = runtime.GOARCH == "amd64"
+// keysOf returns the arguments of a command that can be keys.
+func keysOf(command []string) []string {
+	return slices.DeleteFunc(slices.Clone(command[1:]), func(arg string) bool { return !canBeKey[arg] })
+}
 
-// checkRecordedScripts checks the replies that the interpreter's tests expect.
-func checkRecordedScripts(t *testing.T, conn comparedConn) {
-	t.Helper()
+var canBeKey = func() map[string]bool {
+	all := map[string]bool{}
+	for _, keys := range keysByType {
+		for _, key := range slices.Concat(keys, wrongWords) {
+			all[key] = true
+		}
+	}
+	return all
+}()
+
+// The interpreter's tests expect recorded replies. A node gives the same, and so does Redis 7.0, whose Lua Holdfast has.
+func TestRecordedScriptsEqualThoseOfRedis(t *testing.T) {
+	t.Parallel()
+	plainOnly(t)
+	redis := startRedis(t)
+	conns := []comparedConn{dialCompared(t, startComparedNode(t))}
+	if isAMD64 {
+		conns = append(conns, redis.comparedConn)
+	}
 	file, err := os.ReadFile("../../dataplane/internal/api/redis/interpreter/testdata/scripts.txt")
 	must(t, err)
 	for _, test := range regexp.MustCompile(`(.*)\n  -> (.*)`).FindAllStringSubmatch(string(file), -1) {
-		if got := conn.pipeline([]string{"EVAL", test[1], "0"})[0]; got.String() != test[2] {
-			t.Errorf("%s at %s: got %s, want %s", test[1], conn.RemoteAddr(), got, test[2])
+		for _, conn := range conns {
+			if got := conn.ask("EVAL", test[1], "0"); got.String() != test[2] {
+				t.Errorf("%s at %s: got %s, want %s", test[1], conn.RemoteAddr(), got, test[2])
+			}
 		}
 	}
 }

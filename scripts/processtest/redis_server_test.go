@@ -86,7 +86,7 @@ func startRedisBinary(t *testing.T, binary string, flags ...string) *redisServer
 	r := &redisServer{port: freePort(t), dir: t.TempDir()}
 	r.addr = "127.0.0.1:" + r.port
 	startServer(t, r.dir, r.addr, append([]string{binary, "--bind", "127.0.0.1", "--port", r.port, "--save", "", "--repl-diskless-sync-delay", "0"}, flags...)...)
-	r.comparedConn = dialCompared(t, "tcp", r.addr)
+	r.comparedConn = dialCompared(t, r.addr)
 	return r
 }
 
