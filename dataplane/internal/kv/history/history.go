@@ -2,8 +2,8 @@
 // can follow them and resume after a disconnect. Package storage adds the entries that it applies.
 //
 // The entries are kept in their encoding, in blocks without pointers. A node has up to a million of
-// them, and the garbage collector would follow the pointers of each in every cycle. Only large entries
-// are kept as they are.
+// them, and the garbage collector would follow the pointers of each in every cycle. Only entries with
+// large values are kept as they are.
 package history
 
 import (
@@ -123,8 +123,9 @@ func (h *History) Add(entries []*entry.Entry) {
 	h.mu.Lock()
 	for _, e := range entries {
 		if len(e.Value) >= largeValue {
-			h.blocks = append(h.blocks, block{first: e.Sequence, ends: []uint32{0}, large: e})
-			size += e.Size()
+			large := *e // e may be a part of an array with all entries of a message
+			h.blocks = append(h.blocks, block{first: e.Sequence, ends: []uint32{0}, large: &large})
+			size += e.Size() + cap(e.Value) - len(e.Value)
 			continue
 		}
 		if n := len(h.blocks); n == 0 || len(h.blocks[n-1].data) >= fullBlock || h.blocks[n-1].large != nil {
@@ -239,9 +240,9 @@ func (k keptEntry) size() int {
 	return len(k.encoded)
 }
 
-// largeValue is the size of a value, in bytes, from which the history shares the entry with the memtable. Copies of
-// values of 8 MiB took 16 % of a node's CPU time, and blocked the executor.
-const largeValue = 1 << 20
+// largeValue is the size of a value, in bytes, from which the history shares the value with the memtable. Copies of
+// values of 32 KiB were 40 % of a node's allocations. Those of 8 MiB took 16 % of its CPU time, and blocked the executor.
+const largeValue = 16 << 10
 
 // fullBlock is the size, in bytes, from which a block gets no more entries. A node with many quiet
 // partitions has a block for each, and the entries that Log has dropped take memory until their whole

@@ -36,8 +36,8 @@ func TestLargeEntryIsShared(t *testing.T) {
 	list[3].Value = make([]byte, largeValue)
 	h := l.Begin(0)
 	h.Add(list[:3])
-	if got, ok := h.After(0, 2*largeValue); !ok || len(got) != 3 || got[0].Sequence != 1 || got[1] != list[1] || got[2].Sequence != 3 {
-		t.Errorf("got %d entries, %v, want 3, with the large entry itself", len(got), ok)
+	if got, ok := h.After(0, 2*largeValue); !ok || len(got) != 3 || got[0].Sequence != 1 || &got[1].Value[0] != &list[1].Value[0] || got[2].Sequence != 3 {
+		t.Errorf("got %d entries, %v, want 3, with the large value itself", len(got), ok)
 	}
 	if got, _ := h.After(0, largeValue); len(got) != 1 {
 		t.Errorf("got %d entries within %d bytes, want 1", len(got), largeValue)
@@ -45,6 +45,18 @@ func TestLargeEntryIsShared(t *testing.T) {
 	h.Add(list[3:])
 	if _, ok := h.After(1, largeValue); ok || l.Bytes() > 2*largeValue {
 		t.Errorf("the history keeps %d bytes, want only the last entry", l.Bytes())
+	}
+}
+
+// TestSharedValueCountsWithItsBuffer adds a value like an HTTP body of unknown length, whose buffer has unused room.
+func TestSharedValueCountsWithItsBuffer(t *testing.T) {
+	t.Parallel()
+	l := NewLog(minUnwatched)
+	list := entries(1, 1)
+	list[0].Value = make([]byte, largeValue, 4*largeValue)
+	l.Begin(0).Add(list)
+	if got := l.Bytes(); got < 4*largeValue {
+		t.Errorf("the history counts %d bytes, want at least %d", got, 4*largeValue)
 	}
 }
 
@@ -124,7 +136,7 @@ func TestHistoryShrinksAfterBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLog(2 * minUnwatched)
 		h := l.Begin(0)
-		value := make([]byte, largeValue)
+		value := make([]byte, 1<<20)
 		for _, isWatched := range []bool{false, false, true} {
 			l.KeepAllFor(time.Minute)
 			for range 12 {

@@ -5,6 +5,7 @@
 package wire
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 
@@ -171,7 +172,7 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 		return nil
 	}
 	if ownedSize == notOwned || len(b) < ownedSize/2 {
-		b = append(make([]byte, 0, len(b)), b...)
+		b = bytes.Clone(b) // make would clear the memory first
 	}
 	values := make([]entry.Entry, n)
 	list := make([]*entry.Entry, n)

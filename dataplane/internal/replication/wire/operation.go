@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 	"time"
@@ -169,14 +170,13 @@ func copyKeyValue(key, value []byte) (k, v []byte) {
 	if len(key)+len(value) == 0 {
 		return nil, nil
 	}
-	b := make([]byte, len(key)+len(value))
-	at := copy(b, key)
-	copy(b[at:], value)
+	b := bytes.Join([][]byte{key, value}, nil) // make would clear the memory first
+	at := len(key)
 	if at > 0 {
 		k = b[:at:at]
 	}
 	if at < len(b) {
-		v = b[at:]
+		v = b[at:len(b):len(b)]
 	}
 	return k, v
 }
