@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -167,8 +168,12 @@ func (b *lockBytes) add(id entry.TransactionID, bytes int) {
 	}
 }
 
-// without returns the size of the locks of all other transactions.
-func (b *lockBytes) without(id entry.TransactionID) int { return b.total - b.byID[id] }
+// countedAgainst returns the size of the locks that may reject a transaction's next Prepare. Its own ones are exempt, or
+// the largest transactions could never commit. But the exemption is limited: a Prepare logs the values that it touches,
+// and only the home notices that those of all partitions are too large together.
+func (b *lockBytes) countedAgainst(id entry.TransactionID) int {
+	return b.total - min(b.byID[id], transaction.MaxEncodedBytes)
+}
 
 // lockTable finds the locked keys of a replica.
 type lockTable struct {

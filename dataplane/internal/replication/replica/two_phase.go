@@ -24,7 +24,6 @@ import (
 type twoPhase struct{ *replica }
 
 // maxPreparedBytes limits the locks of an executor group, because no backpressure stops their Finish entries (X7).
-// A transaction's own locks do not count against it, or the largest ones could never commit.
 const maxPreparedBytes = 2 * transaction.MaxBytes
 
 func (p twoPhase) handle(op *Operation) {
@@ -77,7 +76,7 @@ func (p twoPhase) prepare(op *Operation) {
 		}
 		return
 	}
-	if p.group.preparedBytes.without(op.Part.Step.ID) > maxPreparedBytes {
+	if p.group.preparedBytes.countedAgainst(op.Part.Step.ID) > maxPreparedBytes {
 		p.respond(Response{Tag: op.Tag, Outcome: Overloaded})
 		return
 	}

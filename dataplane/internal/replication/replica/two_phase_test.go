@@ -195,6 +195,15 @@ func TestOwnLocksDoNotRejectPrepare(t *testing.T) {
 	c.ask(op, Voted)
 }
 
+// A short request can touch a value of 8 MiB in each partition.
+func TestOwnLocksAreLimited(t *testing.T) {
+	t.Parallel()
+	c := newServingCluster(t)
+	op := c.step("own", Prepare, 1, "a")
+	c.nodes["n1"].group.preparedBytes.add(op.Part.Step.ID, maxPreparedBytes+transaction.MaxEncodedBytes+1)
+	c.ask(op, Overloaded)
+}
+
 func TestInspectNoticesValueThatCameAndWent(t *testing.T) {
 	t.Parallel()
 	c := newServingCluster(t)
