@@ -18,15 +18,20 @@ import (
 // sendStep sends n1 one operation of a transaction that puts a value. The home is partition 1, and recovery waits for an hour.
 func (c *testCluster) sendStep(action replica.Action, key, value string, want replica.Outcome) {
 	c.t.Helper()
-	s := c.node("n1").requestService
-	m := s.Backend.Map()
+	m := c.coordinators.currentMap()
 	t := transaction.Transaction{Then: []transaction.Op{{Action: transaction.Put, Key: []byte(key), Value: []byte(value)}}}
-	f := s.AcquireForwarder(0)
-	defer f.Finish()
 	for id, part := range t.Split(len(m.Partitions)) {
-		part.Step = entry.Step{ID: entry.TransactionID{Counter: 1}, Home: 1, HomeEpoch: m.Partitions[1].Epoch, Timeout: time.Hour}
-		f.Add(replica.Operation{Action: action, Partition: id, Part: part, Transaction: &part.Transaction, Value: part.Encode(), Deadline: c.now().Add(time.Minute)})
+		c.sendPart(action, id, part, entry.Step{ID: entry.TransactionID{Counter: 1}, Home: 1, HomeEpoch: m.Partitions[1].Epoch, Timeout: time.Hour}, want)
 	}
+}
+
+// sendPart lets n1 forward one operation of a transaction across partitions.
+func (c *testCluster) sendPart(action replica.Action, to partition.ID, part *transaction.Part, step entry.Step, want replica.Outcome) {
+	c.t.Helper()
+	f := c.node("n1").requestService.AcquireForwarder(0)
+	defer f.Finish()
+	part.Step = step
+	f.Add(replica.Operation{Action: action, Partition: to, Part: part, Transaction: &part.Transaction, Value: part.Encode(), Deadline: c.now().Add(time.Minute)})
 	f.Run(c.t.Context(), c.now())
 	if got := f.Operations[0].Decision; got.Response.Outcome != want {
 		c.t.Fatalf("got %+v, want %v", got, want)

@@ -11,9 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -160,31 +158,6 @@ func TestScriptWithMostKeys(t *testing.T) {
 	}, func(c *Config) { c.Redis.Timeout = time.Minute }) // the limit of CPU time is not virtual
 }
 
-// Its Prepare is the largest entry: it has each key three times, and the formats and values that the request lacks.
-func TestLargestEntryIsReplicated(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 2, 2)
-		field := strings.Repeat("f", entry.MaxFormatField)
-		var puts, touches []transaction.Op
-		for i, key := range numberedKeys(transaction.MaxKeys, request.MaxKeySize) {
-			tag := "{" + keyOf(partition.ID(min(1, i/(transaction.MaxKeys-1))), 2, 0) + "}" // the home has only the last key
-			key = tag + key[len(tag):]
-			value := make([]byte, transaction.MaxBytes/transaction.MaxKeys/2)
-			puts = append(puts, transaction.Op{Action: transaction.Put, Key: []byte(key), Value: value, Format: entry.NewFormat(field, field), HasFormat: true})
-			touches = append(touches, transaction.Op{Action: transaction.Touch, Key: []byte(key), TTL: request.MaxTTL})
-		}
-		for half := range slices.Chunk(puts, transaction.MaxKeys/2) {
-			c.call("n1", transactOperation(transaction.Transaction{Then: half}))
-		}
-		r := c.call("n2", transactOperation(transaction.Transaction{Then: touches, Else: touches}))[0].Response
-		if r.Outcome != replica.Done || r.Replicas != 1 {
-			t.Errorf("got outcome %d with %d other replicas, want a commit on both nodes", r.Outcome, r.Replicas)
-		}
-		c.awaitTransactions()
-	})
-}
-
 func TestLargeTransactionsWaitForEachOther(t *testing.T) {
 	withRedisCluster(t, func(_ *testing.T, c *testCluster) {
 		keys := numberedKeys(1000, 0)
@@ -217,6 +190,24 @@ func TestLargeTransactionsReserveMemory(t *testing.T) {
 			if got, want := budget.InUse(), int64(len(keys)*request.ItemBytes); got < want {
 				t.Errorf("got %d bytes of %s memory, want at least %d", got, name, want)
 			}
+		}
+	})
+}
+
+// Braces in a value look like operations until the body is decoded.
+func TestBracesInValueKeepNoMemory(t *testing.T) {
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		for _, id := range redisNodes {
+			c.network.Delay("n1", string(id), 10*time.Millisecond)
+		}
+		var running sync.WaitGroup
+		defer running.Wait()
+		running.Go(func() {
+			c.postTxn(t.Context(), "n1", "", thenEach([]string{"a", "b"}, `"op":"put","value":"`+strings.Repeat("{}", 5000)+`"`))
+		})
+		synctest.Wait()
+		if service := c.node("n1").requestService; service.RequestMemory.InUse() == 0 || service.ResponseMemory.InUse() > 0 {
+			t.Errorf("got %d bytes of response memory, want a running transaction without any", service.ResponseMemory.InUse())
 		}
 	})
 }

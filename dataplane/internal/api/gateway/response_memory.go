@@ -25,6 +25,15 @@ func (e *exchange) reserveResponse(size int) bool {
 	return more <= 0 || budget.Reserve(e.r.Context(), e.memory, more)
 }
 
+// shrinkResponse releases the memory of reserveResponse beyond size bytes.
+func (e *exchange) shrinkResponse(size int) {
+	if size == 0 {
+		e.releaseResponse()
+	} else if e.memory != nil && e.memory.Reserved() > int64(size) {
+		e.gateway.requests.ResponseMemory.Shrink(e.memory, int64(size))
+	}
+}
+
 // releaseResponse releases the memory of reserveResponse, if there is any.
 func (e *exchange) releaseResponse() {
 	if e.memory != nil {

@@ -30,10 +30,8 @@ type transactionRequest struct {
 	itemBytes      int    // this much response memory covers the checks and operations
 }
 
-// itemBytesOf returns the memory to reserve before the body of a transaction is decoded. A short body can have
-// thousands of checks and operations. Each has at least one opening brace.
-func itemBytesOf(body []byte) int {
-	items := min(bytes.Count(body, []byte("{")), 3*transaction.MaxKeys)
+// itemBytesOf returns the memory to reserve for a number of checks and operations.
+func itemBytesOf(items int) int {
 	if items <= request.SmallTransaction {
 		return 0
 	}
@@ -54,11 +52,7 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p = req.readBody(request.MaxTransactionBytes); p != nil {
 		return p
 	}
-	req.itemBytes = itemBytesOf(req.body.bytes)
-	if req.itemBytes > 0 && !req.reserveResponse(req.itemBytes) {
-		return overloaded
-	}
-	if req.transaction, p = parseTransaction(req.body.bytes); p != nil {
+	if p = req.parse(); p != nil {
 		return p
 	}
 	if req.transaction.IsReadOnly() {
@@ -78,6 +72,21 @@ func (req *transactionRequest) serve() (p *problem) {
 		return p
 	}
 	return req.run()
+}
+
+// parse decodes the body. A short one can have thousands of checks and operations, so parse first reserves memory for
+// each opening brace. Most braces may belong to values, so it keeps only what the transaction needs.
+func (req *transactionRequest) parse() (p *problem) {
+	braces := min(bytes.Count(req.body.bytes, []byte("{")), 3*transaction.MaxKeys)
+	if size := itemBytesOf(braces); size > 0 && !req.reserveResponse(size) {
+		return overloaded
+	}
+	if req.transaction, p = parseTransaction(req.body.bytes); p != nil {
+		return p
+	}
+	req.itemBytes = itemBytesOf(req.transaction.ItemCount())
+	req.shrinkResponse(req.itemBytes)
+	return nil
 }
 
 // authorize checks the caller's permissions.
