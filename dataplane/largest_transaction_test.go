@@ -27,15 +27,18 @@ import (
 type largestScene struct {
 	*testCluster
 	keys        []string
+	value       string
 	transaction transaction.Transaction
 }
-
-var largestValue = strings.Repeat("v", transaction.MaxBytes/transaction.MaxKeys)
 
 // newLargestScene writes the values. All keys but one are in one partition.
 func newLargestScene(t *testing.T, crowded partition.ID) *largestScene {
 	s := &largestScene{testCluster: newCluster(t, 2, 2)}
 	s.makePrimary("n1")
+	s.value = strings.Repeat("v", transaction.MaxBytes/transaction.MaxKeys)
+	if crowded == 0 { // a lock has the values of both branches
+		s.value = s.value[:len(s.value)/2]
+	}
 	field := strings.Repeat("f", entry.MaxFormatField)
 	prefixes := [2]string{"key-{" + keyOf(1-crowded, 2, 0) + "}", "key-{" + keyOf(crowded, 2, 0) + "}"}
 	var puts []transaction.Op
@@ -43,7 +46,7 @@ func newLargestScene(t *testing.T, crowded partition.ID) *largestScene {
 		prefix := prefixes[min(i, 1)]
 		key := []byte(prefix + number[len(prefix):])
 		s.keys = append(s.keys, string(key))
-		puts = append(puts, transaction.Op{Action: transaction.Put, Key: key, Value: []byte(largestValue), Format: entry.NewFormat(field, field), HasFormat: true})
+		puts = append(puts, transaction.Op{Action: transaction.Put, Key: key, Value: []byte(s.value), Format: entry.NewFormat(field, field), HasFormat: true})
 		s.transaction.Checks = append(s.transaction.Checks, transaction.Check{Key: key, Condition: transaction.Exists})
 		s.transaction.Then = append(s.transaction.Then, transaction.Op{Action: transaction.Touch, Key: key, TTL: request.MaxTTL})
 	}
@@ -74,7 +77,7 @@ func (s *largestScene) wantTouched(at partition.NodeID, keys []string) {
 		s.t.Fatalf("got %v, want %d values", err, len(keys))
 	}
 	for i, o := range result.Operations {
-		if o.Value == nil || string(o.Value.Data) != largestValue || o.Value.ExpiresIn == 0 {
+		if o.Value == nil || string(o.Value.Data) != s.value || o.Value.ExpiresIn == 0 {
 			s.t.Fatalf("key %d lacks its value or its TTL", i)
 		}
 	}
