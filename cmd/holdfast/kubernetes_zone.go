@@ -32,5 +32,5 @@ func (c *kubernetesZoneCommand) Run(ctx context.Context) error {
 	if zone != "" {
 		config = fmt.Appendf(nil, "zone: %q\n", zone)
 	}
-	return os.WriteFile(c.File, config, 0o600)
+	return os.WriteFile(c.File, config, 0o600) //nolint:gosec // the operator names the file
 }

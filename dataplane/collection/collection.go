@@ -17,7 +17,7 @@ import (
 type Collection struct {
 	typ       Type
 	decoded   []byte // the JSON that Decode got; it never changes
-	added     []byte // has new strings, and the names that differ from their JSON
+	added     []byte // this buffer has new strings, and the names that differ from their JSON
 	elements  []element
 	index     []uint32 // see index.go; nil after elements have moved
 	isChanged bool

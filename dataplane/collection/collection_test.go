@@ -142,7 +142,10 @@ func FuzzDecode(f *testing.F) {
 // The values of a release stay readable, and applications parse them.
 func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
-	hash, list, set, sorted := New(Hash), New(List), New(Set), New(SortedSet)
+	hash := New(Hash)
+	list := New(List)
+	set := New(Set)
+	sorted := New(SortedSet)
 	for i, text := range []string{"<ü/\"\\\n>", "\xff", "base64:"} {
 		hash.SetField([]byte(text), []byte{'a' + byte(i)})
 		list.Insert(0, []byte(text))

@@ -11,7 +11,7 @@ func TestSplit(t *testing.T) {
 	for _, c := range []struct {
 		key  string
 		n    Number
-		name string // is empty for a key of no database
+		name string // a key of no database has no name
 	}{
 		{"a", 0, "a"},
 		{"redis-db/1/a", 0, "redis-db/1/a"},

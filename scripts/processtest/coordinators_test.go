@@ -41,7 +41,9 @@ func exchangeCoordinators(t *testing.T, c *cluster.Cluster) {
 // the status and its log name gives it a vote again. With two empty directories, the command changes nothing.
 func TestEmptyCoordinatorIsReplacedByOneCommand(t *testing.T) {
 	c := start(t, cluster.Options{Partitions: 4})
-	c1, c2, c3 := c.Member("c1"), c.Member("c2"), c.Member("c3")
+	c1 := c.Member("c1")
+	c2 := c.Member("c2")
+	c3 := c.Member("c3")
 	must(t, c2.Kill(), c2.Wipe(), c2.Start())
 	command := "holdfast coordinators replace c2 " + c2.Peer
 	waitForExitCode(t, c.Nodes, 6, []string{"c2 (empty)", "`" + command + "`"}, "status")

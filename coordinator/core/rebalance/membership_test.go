@@ -148,7 +148,8 @@ func TestLargeLossRepairsWhatFits(t *testing.T) {
 		w.runSecond()
 	}
 	w.settle()
-	if left, unplaced := w.unwritable(), w.planState().Unplaced; len(left) != want.NoTarget || len(unplaced) != want.NoTarget {
+	left := w.unwritable()
+	if unplaced := w.planState().Unplaced; len(left) != want.NoTarget || len(unplaced) != want.NoTarget {
 		t.Errorf("%v reject writes, and %v are unplaced; want %d of each", left, unplaced, want.NoTarget)
 	}
 }

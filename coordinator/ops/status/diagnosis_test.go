@@ -252,7 +252,10 @@ var findingCases = map[string]struct {
 	"failing requests beside a warning": {func(s *scene) { s.failRequests(); s.kill(4) }, "critical requests-fail, warning node-down", []string{"Node n4 is down.\n"}},
 	"failing requests with a cause":     {func(s *scene) { s.failRequests(); s.kill(3, 4) }, "critical node-down", nil},
 
-	"nodes share a machine": {func(s *scene) { s.m.Nodes[0].Machine, s.m.Nodes[1].Machine = "m1", "m1" },
+	"nodes share a machine": {func(s *scene) {
+		s.m.Nodes[0].Machine = "m1"
+		s.m.Nodes[1].Machine = "m1"
+	},
 		"warning machine-risk", []string{"if machine m1 fails", "n1 and n2 share machine m1. Without it, 2 of 4 partitions"}},
 	"coordinators share a machine": {func(s *scene) { s.setCoordinatorMachines("m1", "m1") }, "warning machine-risk", []string{"Coordinators c1 and c2 share machine m1"}},
 	"coordinators on two machines": {func(s *scene) { s.setCoordinatorMachines("m1", "m2") }, "", nil},

@@ -28,7 +28,8 @@ type sortItem struct {
 func parseSort(args [][]byte, mayStore bool) (q sortQuery, err error) {
 	q.count = -1
 	for i := 2; i < len(args) && err == nil; i++ {
-		switch word, rest := args[i], args[i+1:]; {
+		rest := args[i+1:]
+		switch word := args[i]; {
 		case is(word, "asc"), is(word, "desc"):
 			q.isDescending = is(word, "desc")
 		case is(word, "alpha"):
