@@ -304,6 +304,35 @@ func TestRotationOfTheCA(t *testing.T) {
 	}
 }
 
+func TestKeyInTheCertificateFileOfTheCAIsRejected(t *testing.T) {
+	t.Parallel()
+	c := newComputer(t)
+	c.create(Request{Hosts: threeHosts})
+	own := c.path("config/holdfast/shop")
+	must(t, os.WriteFile(own+"/ca.crt", append(readFile(t, own+"/ca.key"), readFile(t, own+"/ca.crt")...), 0o600))
+	for _, r := range []Request{{Hosts: []string{"10.0.0.4"}}, {Name: "blog", Hosts: threeHosts, CAKey: own + "/ca.key"}} {
+		wantRejected(t, c.root, "has a private key", func() error {
+			_, err := c.try(r)
+			return err
+		})
+	}
+}
+
+// The servers' user links a key to a file of root, and makes a later step fail. The rollback must not copy that file.
+func TestRenewalFollowsNoLink(t *testing.T) {
+	t.Parallel()
+	c := newComputer(t)
+	c.create(Request{Hosts: threeHosts})
+	b := c.read("shop-n1.tar")
+	machine := t.TempDir()
+	_, key := certs.Files(certs.Node)
+	_, laterKey := certs.Files(certs.Coordinator)
+	link := filepath.Join(machine, "node", key)
+	must(t, b.Install(machine, nil), os.WriteFile(c.path("shadow"), []byte("secret"), 0o600),
+		os.Remove(link), os.Symlink(c.path("shadow"), link), os.Remove(filepath.Join(machine, "coordinator", laterKey)))
+	wantRejected(t, machine, "want a regular file", func() error { return b.Renew(machine, nil) })
+}
+
 func TestDamagedBundlesAreRejected(t *testing.T) {
 	t.Parallel()
 	c := newComputer(t)

@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -122,7 +123,7 @@ func (c *creation) openCA() (err error) {
 		if c.ca, err = ca.Open(key); err != nil {
 			return err
 		}
-		c.trusted, err = os.ReadFile(filepath.Join(filepath.Dir(key), certs.CAFile))
+		c.trusted, err = readTrusted(filepath.Join(filepath.Dir(key), certs.CAFile))
 		c.files = append(c.files, file{path: trustedFile, content: c.trusted})
 		return err
 	case !exists(key):
@@ -131,10 +132,19 @@ func (c *creation) openCA() (err error) {
 	if c.ca, err = ca.Open(key, c.dir); err != nil {
 		return err
 	}
-	if c.trusted, err = os.ReadFile(trustedFile); err == nil && !c.ca.IsIn(c.trusted) {
+	if c.trusted, err = readTrusted(trustedFile); err == nil && !c.ca.IsIn(c.trusted) {
 		return fmt.Errorf("%s is the key of another CA than those in %s", key, trustedFile)
 	}
 	return err
+}
+
+// readTrusted reads a ca.crt, which every bundle gets. Some tools put the key of a CA into the file of its certificate.
+func readTrusted(path string) ([]byte, error) {
+	text, err := os.ReadFile(path)
+	if bytes.Contains(text, []byte("PRIVATE KEY-----")) {
+		return nil, fmt.Errorf("%s has a private key, which every machine would get: want only certificates", path)
+	}
+	return text, err
 }
 
 func (c *creation) addServers() error {

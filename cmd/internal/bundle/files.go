@@ -1,9 +1,11 @@
 package bundle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -63,7 +65,7 @@ func (f file) write(undo *undoLog) error {
 	old := f
 	var err error
 	if f.replace {
-		if old.content, err = os.ReadFile(f.path); err != nil {
+		if old.content, err = readRegular(f.path); err != nil {
 			return err
 		}
 		*undo = append(*undo, old.rename)
@@ -76,6 +78,28 @@ func (f file) write(undo *undoLog) error {
 	}
 	undo.created(f.path)
 	return errors.Join(empty.Close(), f.rename())
+}
+
+// readRegular reads a file that is not a symbolic link. The servers' user owns their directories. With a link, that user
+// could make root read any file, and a rollback would leave a copy of it.
+func readRegular(path string) ([]byte, error) {
+	want, err := os.Lstat(path)
+	if err != nil {
+		return nil, err
+	}
+	errIrregular := fmt.Errorf("%s is a link or a special file: want a regular file", path)
+	if !want.Mode().IsRegular() {
+		return nil, errIrregular
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if got, err := f.Stat(); err != nil || !os.SameFile(got, want) { // the file was replaced after Lstat
+		return nil, cmp.Or(err, errIrregular)
+	}
+	return io.ReadAll(f)
 }
 
 // rename writes a temporary file, and gives it the file's name. So a server never reads half a file.
