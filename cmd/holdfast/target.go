@@ -191,6 +191,9 @@ func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
 	switch names := t.clusterNames(); len(names) {
 	case 0:
 	case 1:
+		if len(own.servers) > 0 && own.identity.Cluster != names[0] {
+			return target{}, fmt.Errorf("this user has the cluster %s, and this machine's servers may belong to another one: set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%s, or use their flags", names[0], own.servers[0])
+		}
 		chosen, err = t.namedTarget(names[0])
 		choice = fmt.Sprintf("this user has the cluster %s, and another server runs at %s: set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%[2]s, or use their flags", names[0], defaultServer)
 	default:

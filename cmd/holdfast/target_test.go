@@ -104,6 +104,10 @@ func TestTargetOfClientCommands(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(handmade.root, "etc", bundle.ConfigFile), []byte("node: {http-addr: '0.0.0.0:80', coordinators: 'a:1'}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	withUserOf := func(machine computer, cluster string) computer {
+		machine.mustRun(t, "bundle", "create", cluster, "z", "--out", machine.root)
+		return machine
+	}
 	withDev := func(c computer) computer { return computer{c.root, true} }
 	for i, c := range []struct {
 		computer   computer
@@ -135,6 +139,8 @@ func TestTargetOfClientCommands(t *testing.T) {
 		{withDev(named), "status", "[a:7070 a:7080] certs=etc/node."}, // the node listens on all interfaces
 		{handmade, "status", "[127.0.0.1:80] certs=."},
 		{example, "status", "[127.0.0.1:7070] certs=."},
+		{withUserOf(one.asMachine(t, "shop-n1.tar"), "shop"), "status", "[z:7070 z:7080] certs=user/shop."},
+		{withUserOf(one.asMachine(t, "shop-n1.tar"), "blog"), "status", "set HOLDFAST_CLUSTER=blog or HOLDFAST_SERVER=a:7070"},
 	} {
 		if got := c.computer.targetOf(t, c.args); !strings.Contains(got, c.want) {
 			t.Errorf("case %d, %s: got %q, want %q", i, c.args, got, c.want)
