@@ -13,8 +13,8 @@ import (
 
 const (
 	deletionKind = "deletion"
-	// maxDeletionEvents limits the events of deletions.
-	maxDeletionEvents = 200
+	// MaxDeletionEvents limits the events of deletions.
+	MaxDeletionEvents = 200
 )
 
 // RecordDeletions records who has deleted ranges of keys through a node. It changes only the events. It needs cluster
@@ -56,25 +56,35 @@ func (l *eventLog) recordDeletions(c RecordDeletions) {
 	}
 }
 
-// makeRoomForDeletion drops the oldest deletion of the caller that has the most. So an application that clears its
-// cache replaces its own events, and not the one of an operator's mistake.
 func (l *eventLog) makeRoomForDeletion() {
-	counts := map[string]int{}
-	all := 0
-	most := ""
-	for i := range l.Events {
-		if e := &l.Events[i]; e.Kind == deletionKind {
-			all++
-			counts[e.Subject]++
-			if counts[e.Subject] > counts[most] {
-				most = e.Subject
-			}
-		}
-	}
-	if all >= maxDeletionEvents {
-		i := slices.IndexFunc(l.Events, func(e Event) bool { return e.Kind == deletionKind && e.Subject == most })
+	count, i := FindDeletionToDrop(len(l.Events), func(i int) (kind, subject string) { return l.Events[i].Kind, l.Events[i].Subject })
+	if count >= MaxDeletionEvents {
 		l.Events = slices.Delete(l.Events, i, i+1)
 	}
+}
+
+// FindDeletionToDrop counts the deletions among n events, of which 0 is the oldest. It also returns the oldest deletion
+// of the caller that has the most. So an application that clears its cache replaces its own events, and not the one of
+// an operator's mistake.
+func FindDeletionToDrop(n int, event func(i int) (kind, subject string)) (count, index int) {
+	counts := map[string]int{}
+	oldest := map[string]int{}
+	most := ""
+	for i := range n {
+		kind, caller := event(i)
+		if kind != deletionKind {
+			continue
+		}
+		if counts[caller] == 0 {
+			oldest[caller] = i
+		}
+		count++
+		counts[caller]++
+		if counts[caller] > counts[most] {
+			most = caller
+		}
+	}
+	return count, oldest[most]
 }
 
 func describeDeletion(d partition.Deletion) string {

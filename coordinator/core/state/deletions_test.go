@@ -25,7 +25,7 @@ func TestFrequentDeletionsDisplaceOnlyTheirOwnEvents(t *testing.T) {
 		c.mustApply(deletionBy("client/cache"))
 	}
 	events := c.m.Events()
-	if len(events) != 1+maxDeletionEvents || events[0].Kind != "setting" || events[1].Subject != "client/operator" {
+	if len(events) != 1+MaxDeletionEvents || events[0].Kind != "setting" || events[1].Subject != "client/operator" {
 		t.Errorf("got %d events that begin with %+v, want the creation and the operator's deletion first", len(events), events[:2])
 	}
 	restored, err := Restore(c.m.Snapshot())

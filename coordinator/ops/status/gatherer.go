@@ -291,7 +291,20 @@ func (c *eventCopy) add(r *CoordinatorReport) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if added := r.Events.Filter(mapjson.EventFilter{After: c.events.LastEvent}).Events; len(added) > 0 {
-		all := slices.Concat(added, c.events.Events)
+		all := dropSurplusDeletions(slices.Concat(added, c.events.Events))
 		c.events = mapjson.Events{Events: all[:min(len(all), state.MaxEvents)], LastEvent: all[0].ID}
+	}
+}
+
+// dropSurplusDeletions applies the coordinators' limit on deletions to a list that has the newest event first. A report
+// does not say which events were dropped, so deletions would otherwise displace all others from the copy.
+func dropSurplusDeletions(all []mapjson.Event) []mapjson.Event {
+	for {
+		last := len(all) - 1
+		count, i := state.FindDeletionToDrop(len(all), func(i int) (kind, subject string) { return all[last-i].Kind, all[last-i].Subject })
+		if count <= state.MaxDeletionEvents {
+			return all
+		}
+		all = slices.Delete(all, last-i, last-i+1)
 	}
 }
