@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // bodyOf returns the body of the command "add", "move" or "remove" for a coordinator that runs on a host.
@@ -66,6 +68,10 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		g.Start(lost)
 		waitEmptied(t, g, lost)
 		coordinatortest.Eventually(t, lost+" to count as empty", func() bool { return stateOf(t, g.Leader(), lost) == "empty" })
+		time.Sleep(time.Minute) //nolint:forbidigo // virtual time
+		if last := lastEventOf(t, g, lost); last.Code != "coordinator-down" {
+			t.Errorf("the last event of %s is %+v, want that it is down", lost, last)
+		}
 		mustChangeVoter(t, g, lost, "replace")
 		mustChangeVoter(t, g, lost, "replace") // nothing is left to do
 		coordinatortest.Eventually(t, lost+" to have the map", func() bool {
@@ -81,6 +87,33 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		g.Start(lost)
 		waitEmptied(t, g, lost)
 	})
+}
+
+// lastEventOf returns the newest event about a coordinator, or the zero event.
+func lastEventOf(t *testing.T, g *coordinatortest.Group, id string) mapjson.Event {
+	t.Helper()
+	var all mapjson.Events
+	if err := json.Unmarshal(send(t, g, http.MethodGet, "/v1/events?kind=coordinator&node="+id, "").Body.Bytes(), &all); err != nil {
+		t.Fatal(err)
+	}
+	return append(all.Events, mapjson.Event{})[0]
+}
+
+// Nodes call a coordinator with an empty directory too. It must keep none from joining, wherever it is in their lists.
+func TestNodesJoinBesideEmptiedCoordinator(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []string{"c1", "c3"} {
+		synctest.Test(t, func(t *testing.T) {
+			g := coordinatortest.New(t, 3)
+			g.Start()
+			g.Leader()
+			g.Stop(lost)
+			g.RemoveDataDir(lost)
+			g.Start(lost)
+			waitEmptied(t, g, lost)
+			join(t, g, 1, 1)
+		})
+	}
 }
 
 // A replacement is interrupted after its first step, and after its second. The same command completes it.

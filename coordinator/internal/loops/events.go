@@ -133,6 +133,9 @@ func (l *Loops) survey(withCoordinators bool) *survey {
 		case c.State == "unreachable":
 			v.unknown[c.ID] = true
 			v.add(state.CoordinatorDown, c.ID, "The leader does not reach it")
+		case c.State == "empty":
+			v.unknown[c.ID] = true
+			v.add(state.CoordinatorDown, c.ID, "It runs with an empty data directory, and has no vote")
 		}
 	}
 	return v
