@@ -102,23 +102,30 @@ func (n *nemesis) isRemoved(m *cluster.Member) bool {
 	return false
 }
 
-// replaceCoordinator removes a coordinator from the group, and adds it again with an empty disk.
+// replaceCoordinator wipes the disk of a coordinator, and replaces it.
 func (n *nemesis) replaceCoordinator(_ context.Context, kind string) error {
 	m := n.anyOf(n.cluster.Coordinators)
 	defer n.record(kind, "kill -9 "+m.Name+", wipe its disk and replace it")()
-	if err := m.Kill(); err != nil {
+	if err := errors.Join(m.Kill(), m.Wipe()); err != nil {
 		return err
 	}
-	if n.sendUntilApplied("/v1/coordinators/"+m.Name+"/remove", "") != nil {
-		return m.Start() // too few others run; a coordinator that was not removed needs its disk
+	if n.newBinary == "" {
+		return n.startReplacement(m)
 	}
-	if err := errors.Join(m.Wipe(), m.Start()); err != nil {
+	// Members may run 0.2.0, which lacks the command, and exits with an empty directory unless it was removed first.
+	if err := n.sendUntilApplied("/v1/coordinators/"+m.Name+"/remove", ""); err != nil {
 		return err
 	}
-	return n.addCoordinator(m)
+	return n.startAndSend(m, "add")
 }
 
-// addCoordinator adds a coordinator that runs with an empty disk.
-func (n *nemesis) addCoordinator(m *cluster.Member) error {
-	return n.sendUntilApplied("/v1/coordinators/"+m.Name+"/add", fmt.Sprintf(`{"peer_addr":%q}`, n.cluster.AdvertisedPeer(m)))
+// startReplacement starts a coordinator that has lost its data directory, and gives it its vote back.
+func (n *nemesis) startReplacement(m *cluster.Member) error { return n.startAndSend(m, "replace") }
+
+// startAndSend starts a coordinator, and sends a command with its peer address.
+func (n *nemesis) startAndSend(m *cluster.Member, verb string) error {
+	if err := m.Start(); err != nil {
+		return err
+	}
+	return n.sendUntilApplied("/v1/coordinators/"+m.Name+"/"+verb, fmt.Sprintf(`{"peer_addr":%q}`, n.cluster.AdvertisedPeer(m)))
 }

@@ -52,10 +52,7 @@ func (t *damageTest) followRunbook(m *cluster.Member) error {
 	if m.Node {
 		return errors.Join(m.Wipe(), m.Start())
 	}
-	if err := t.sendUntilApplied("/v1/coordinators/"+m.Name+"/remove", ""); err != nil {
-		return err
-	}
-	return errors.Join(m.Wipe(), m.Start(), t.addCoordinator(m))
+	return errors.Join(m.Wipe(), t.startReplacement(m))
 }
 
 // poll follows the runbooks until all checks return nil in one round. All coordinators must have started.

@@ -76,10 +76,10 @@ func (n *nemesis) returnDirectory(ctx context.Context, kind string, round int) e
 
 // replaceKeepingDirectory gives a coordinator an empty directory, and moves its present one to old.
 func (n *nemesis) replaceKeepingDirectory(ctx context.Context, m *cluster.Member, old string) error {
-	if err := errors.Join(m.Kill(), os.Rename(m.Data, old), n.sendUntilApplied("/v1/coordinators/"+m.Name+"/remove", "")); err != nil {
+	if err := errors.Join(m.Kill(), os.Rename(m.Data, old)); err != nil {
 		return err
 	}
-	if err := errors.Join(m.Start(), n.addCoordinator(m)); err != nil {
+	if err := n.startReplacement(m); err != nil {
 		return err
 	}
 	return n.awaitFollowers(ctx)

@@ -178,9 +178,8 @@ func (s site) reinstallWithArchive(t *testing.T, m machine) {
 	run(t, m.shell("apt purge -y holdfast; rm -r /etc/holdfast /var/lib/holdfast /var/log/holdfast; userdel holdfast"))
 	s.copy(t, "*_linux_"+runtime.GOARCH+".tar.gz", m)
 	run(t, m.shell(forThisMachine.Replace(documented(t, "install.md", "tar -xzf"))))
-	succeeds(t, func() *exec.Cmd { return s.admin.shell("holdfast coordinators remove c3") })
 	t.Log(run(t, m.shell("holdfast bundle install shop-n3.tar --timeout 5s")))
-	succeeds(t, func() *exec.Cmd { return s.admin.shell("holdfast coordinators add c3 10.0.0.3:7081") })
+	succeeds(t, func() *exec.Cmd { return s.admin.shell("holdfast coordinators replace c3 10.0.0.3:7081") })
 	m.await(t, clusterID, before)
 	run(t, s.admin.shell("holdfast wait-ready"))
 }
