@@ -156,6 +156,8 @@ const (
 	gracefulShutdowns
 	machinesLostForever
 	severalNodesLostForever
+	sharedMachinesLostForever
+	neighborsCrashed
 	solePrimariesLostForever
 	linksLostForever
 	logsAccepted

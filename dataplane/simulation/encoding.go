@@ -83,7 +83,7 @@ func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 	m := protocol.Register{
 		Node: r.Node, Replicas: r.Replicas, AcceptedIncarnation: r.AcceptedIncarnation, AcceptedMapVersion: r.AcceptedMapVersion, LaterIncarnations: r.LaterIncarnations, Stateless: r.Stateless, MapStamp: r.MapStamp, Settings: r.Settings, StartsEmpty: r.StartsEmpty, ClusterVersion: r.ClusterVersion,
 	}
-	m = recode(w, m)
+	m = recodeAt(w, oldBinary, m) // a node encodes a registration in the newest format that both sides know
 	return state.RegisterNode{
 		Node: m.Node, Replicas: m.Replicas, AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty, ClusterVersion: m.ClusterVersion, Trial: true, LiveNodes: r.LiveNodes, SilentIncarnation: r.SilentIncarnation,
 	}

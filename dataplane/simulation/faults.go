@@ -80,6 +80,7 @@ func (w *world) injectCrash(n *node, powerLoss bool) {
 		}
 		if powerLoss {
 			w.coverage[faultPowerLoss]++
+			w.cutPowerOfNeighbors(n)
 		} else {
 			w.coverage[faultCrash]++
 		}

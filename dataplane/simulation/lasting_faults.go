@@ -32,6 +32,8 @@ func (w *world) runLastingFault() {
 	nodes := slices.Clone(w.regularNodes())
 	w.random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	switch s := w.raft.machine.Map().Settings; {
+	case w.profile.machines > 0 && w.chance(0.7):
+		w.checkServing(w.loseSharedMachine(nodes), "a shared machine stays down")
 	case len(nodes) > s.ReplicationFactor && w.chance(0.3):
 		w.checkServing(w.loseSeveralNodes(nodes), "several nodes stay down")
 	case w.chance(0.5):

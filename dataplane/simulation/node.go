@@ -18,6 +18,7 @@ type node struct {
 	nodeDirectories
 	binary partition.ClusterVersion // the highest cluster version of the installed binary, which the next start runs
 
+	machine   string   // the machine that the node shares with others, or ""
 	address   int      // the number of the address that the node runs at
 	process   *process // the latest process
 	up        bool     // the process has not exited, but may be paused
@@ -71,6 +72,7 @@ func (n *node) start() {
 	n.pid++
 	n.startedAt = w.now
 	w.replaceIfTooOld(n.binary, &n.binary, n.disk.clusterVersion)
+	n.chooseMachine()
 	n.maybeBackUp()
 	n.disk.incarnations.startNext(w.random.Uint64())
 	p := n.newProcess()

@@ -12,6 +12,7 @@ const noLimit = 0
 // fault hides another.
 type profile struct {
 	nodes     int
+	machines  int // the nodes share so many machines; 0: no node names its machine
 	keys      int
 	clockSkew bool // the nodes' clocks run at different rates
 	upgrades  bool // machines have old and new binaries

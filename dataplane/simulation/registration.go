@@ -40,7 +40,7 @@ func (p *process) register() {
 	if p.mapCoordinator == noCoordinator {
 		p.openMapStream()
 	}
-	if p.isRegistered() {
+	if p.isRegistered() && !p.lacksMachine() {
 		return
 	}
 	if p.isRemoved() {
@@ -74,7 +74,7 @@ func (p *process) register() {
 func (p *process) registration() state.RegisterNode {
 	r := state.RegisterNode{Node: partition.Node{
 		ID: p.n.id, Store: p.self.Store, IncarnationNumber: p.self.Incarnation.Number, IncarnationID: p.self.Incarnation.ID,
-		HTTPAddr: fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address), PeerAddr: p.n.peerAddr(), Weight: 1, HighestClusterVersion: p.highestClusterVersion,
+		HTTPAddr: fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address), PeerAddr: p.n.peerAddr(), Machine: p.n.machine, Weight: 1, HighestClusterVersion: p.highestClusterVersion,
 	}, ClusterVersion: p.n.disk.clusterVersion, AcceptedIncarnation: p.accepted, AcceptedMapVersion: p.acceptedVersion, LaterIncarnations: p.unaccepted}
 	if p.currentMap != nil {
 		r.MapStamp = p.currentMap.Stamp()
@@ -160,6 +160,9 @@ func (p *process) adoptMap(m *partition.Map) {
 	switch {
 	case p.isRegistered():
 		p.wasRegistered = true
+		if p.lacksMachine() { // recreated coordinators take the reports at a cluster version without machines
+			p.later(0, p.register)
+		}
 	case p.wasRegistered:
 		p.restartUnregistered()
 	}

@@ -110,6 +110,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 		w.recording = &Recording{Messages: map[string][][]byte{}}
 	}
 	w.drawProfile()
+	w.drawMachines()
 	w.startFaults = func() {
 		w.scheduleFaults()
 		w.runBackups()

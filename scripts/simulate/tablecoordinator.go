@@ -8,6 +8,8 @@ var coordinatorRules = []rule{
 		"now-since >= relieveAfter", "now < since"}}},
 	{"4 a partition that rejects writes gets no copy in a large loss", []edit{{"partition/plan.go",
 		"	p.repairWrites(o)\n", ""}}},
+	{"4 replicas are not spread over machines", []edit{{"partition/spread.go",
+		"if len(machines.names) < len(nodes) {", "if len(machines.names) < 0 {"}}},
 
 	// The state machine and its map.
 	{"4 a change is applied to another epoch than it was proposed for", []edit{{stateDir + "changes.go",

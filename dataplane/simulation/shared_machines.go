@@ -1,0 +1,127 @@
+package simulation
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// sharedMachinesShare is the share of schedules whose nodes name their machines, and share them.
+	sharedMachinesShare = 0.25
+	// machineChanges is the share of starts at which a node has moved to another machine.
+	machineChanges = 0.2
+	// spreadTime is how long a healthy cluster may need to spread its replicas over the machines.
+	spreadTime = time.Minute
+)
+
+// drawMachines draws how many machines the nodes share. It has a random source of its own, so it changes no
+// schedule without them.
+func (w *world) drawMachines() {
+	w.withRandom(rand.New(rand.NewPCG(w.seed, 0xd6e8feb86659fd93)), func() {
+		if w.chance(sharedMachinesShare) {
+			w.profile.machines = 2 + w.pick(w.profile.nodes-1)
+		}
+	})
+}
+
+// chooseMachine sets the machine of a node's next process.
+func (n *node) chooseMachine() {
+	w := n.w
+	if w.profile.machines > 0 && (n.machine == "" || (!w.healed && w.chance(machineChanges))) {
+		n.machine = fmt.Sprintf("m%d", 1+w.pick(w.profile.machines))
+		w.logf("%s runs on %s", n.id, n.machine)
+	}
+}
+
+// lacksMachine reports whether the map names this incarnation without its machine, although the cluster version has machines.
+func (p *process) lacksMachine() bool {
+	self, _ := p.currentMap.Node(p.n.id)
+	return self.Machine == "" && p.n.machine != "" && p.currentMap.ClusterVersion >= partition.ClusterVersion3
+}
+
+// neighbors returns the other nodes on a node's machine.
+func (n *node) neighbors() []*node {
+	return slices.DeleteFunc(slices.Clone(n.w.regularNodes()), func(o *node) bool { return o == n || o.machine == "" || o.machine != n.machine })
+}
+
+// cutPowerOfNeighbors crashes the other nodes on the machine of a node that loses power.
+func (w *world) cutPowerOfNeighbors(n *node) {
+	for _, o := range n.neighbors() {
+		if o.up {
+			w.coverage[neighborsCrashed]++
+			o.crash(true)
+			w.restart(o, w.drawDuration(5*time.Second))
+		}
+	}
+}
+
+// machineLimit returns how many replicas of a partition one machine must be able to have.
+func (w *world) machineLimit() int {
+	nodesOn := map[string]int{}
+	for _, n := range w.regularNodes() {
+		nodesOn[n.machine]++
+	}
+	for limit := 1; ; limit++ {
+		room := 0
+		for _, count := range nodesOn {
+			room += min(limit, count)
+		}
+		if room >= min(w.raft.machine.Map().Settings.ReplicationFactor, len(w.regularNodes())) {
+			return limit
+		}
+	}
+}
+
+// countReplicasOn counts the in-sync replicas of a partition on a machine.
+func (w *world) countReplicasOn(c *partition.Configuration, machine string) (count int) {
+	for _, n := range w.regularNodes() {
+		if n.machine == machine && c.InSync(n.id) {
+			count++
+		}
+	}
+	return count
+}
+
+// findCrowded describes a partition with too many replicas on one machine, or returns "".
+func (w *world) findCrowded() string {
+	limit := w.machineLimit()
+	for _, c := range w.raft.machine.Map().Partitions {
+		for _, n := range w.regularNodes() {
+			if count := w.countReplicasOn(&c, n.machine); count > limit {
+				return fmt.Sprintf("%s has %d replicas, want at most %d: %s", n.machine, count, limit, w.describePartition(c.ID))
+			}
+		}
+	}
+	return ""
+}
+
+// loseSharedMachine waits until the replicas are spread. Then it stops all nodes on the machine of the first node at
+// once, if each partition can take writes without them. It returns the nodes that must serve.
+func (w *world) loseSharedMachine(nodes []*node) []*node {
+	w.profile.rebalancing = true
+	for end := w.now.add(spreadTime); w.findCrowded() != "" && w.now < end && !w.hasFailed(); {
+		w.runFor(time.Second)
+	}
+	if crowded := w.findCrowded(); crowded != "" {
+		w.fail("NOT SPREAD: %s", crowded)
+	}
+	lost := nodes[0]
+	for _, c := range w.raft.machine.Map().Partitions {
+		if len(c.Replicas)-w.countReplicasOn(&c, lost.machine) < c.MinInSync {
+			return nodes
+		}
+	}
+	w.coverage[sharedMachinesLostForever]++
+	w.logf("%s stays down", lost.machine)
+	for _, n := range append(lost.neighbors(), lost) {
+		n.staysDown = true
+		n.crash(true)
+	}
+	w.runCallsFor(2 * time.Second)
+	w.runFor(lastingRecoveryTime)
+	return slices.DeleteFunc(nodes, func(n *node) bool { return n.staysDown })
+}
