@@ -63,7 +63,7 @@ func (l *eventLog) makeRoomForDeletion() {
 	}
 }
 
-// FindDeletionToDrop counts the deletions among n events, of which 0 is the oldest. It also returns the oldest deletion
+// FindDeletionToDrop counts the deletions among n events. Event 0 is the oldest. It also returns the oldest deletion
 // of the caller that has the most. So an application that clears its cache replaces its own events, and not the one of
 // an operator's mistake.
 func FindDeletionToDrop(n int, event func(i int) (kind, subject string)) (count, index int) {
