@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -20,7 +21,7 @@ type bundleCreateCommand struct {
 	Name  string   `arg:"" help:"Name of the cluster, such as shop."`
 	Hosts []string `arg:"" optional:"" name:"host" help:"Host name or IP address of each machine, or HOST=ZONE. Each gets a node. Three machines of a new cluster also get a coordinator."`
 
-	Out        directory     `env:"-" placeholder:"DIR" default:"." help:"Directory for the bundles. It is created if it does not exist."`
+	Out        directory     `env:"-" placeholder:"DIR" computed:"the current directory" help:"Directory for the bundles. It is created if it does not exist."`
 	Renew      bool          `env:"-" help:"Write bundles with new certificates for the named machines. Without hosts: for all, and for the administrator."`
 	Partitions int           `env:"-" placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions of a new cluster."`
 	Kubernetes string        `env:"-" placeholder:"NAMESPACE" help:"Write the secrets for the Helm chart. The hosts are then further names of all pods, such as that of a load balancer."`
@@ -39,8 +40,9 @@ func (c *bundleCreateCommand) Run(t *terminal) error {
 	}
 	dir := filepath.Join(t.configDir, c.Name)
 	_, notKnown := os.Stat(filepath.Join(dir, bundle.ClusterFile))
+	out := cmp.Or(string(c.Out), ".")
 	written, err := bundle.Create(bundle.Request{
-		Name: c.Name, Hosts: c.Hosts, ConfigDir: t.configDir, Out: string(c.Out), CAKey: string(c.CAKey), Lifetime: c.Lifetime,
+		Name: c.Name, Hosts: c.Hosts, ConfigDir: t.configDir, Out: out, CAKey: string(c.CAKey), Lifetime: c.Lifetime,
 		Renew: c.Renew, Partitions: c.Partitions, Namespace: c.Kubernetes, Pods: c.Nodes,
 	})
 	if err != nil {

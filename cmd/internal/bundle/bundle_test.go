@@ -194,6 +194,7 @@ func TestRejectedRequestsChangeNothing(t *testing.T) {
 		"put a name":                       {Name: "10.0.0.1", Hosts: hosts("10.0.0.2 10.0.0.3")},
 		"name the machines":                {Name: "new"},
 		"\"a:7070\": want a host name":     {Name: "new", Hosts: hosts("a:7070")},
+		"with spaces, not commas":          {Name: "new", Hosts: hosts("a=z1,b=z2")},
 		"\"root@a\": want a host name":     {Name: "new", Hosts: hosts("root@a")},
 		"\"10.0.0.300\": want a host name": {Name: "new", Hosts: hosts("10.0.0.300")},
 		"\"0.0.0.0\": want an address":     {Name: "new", Hosts: hosts("0.0.0.0")},

@@ -120,6 +120,9 @@ func (c *Cluster) encode() []byte {
 
 // parseMachine parses HOST or HOST=ZONE. Each host gets one spelling, so that two spellings cannot pass for two machines.
 func parseMachine(text string) (Server, error) {
+	if strings.Contains(text, ",") {
+		return Server{}, fmt.Errorf("%q: separate the hosts with spaces, not commas", text)
+	}
 	host, zone, hasZone := strings.Cut(text, "=")
 	if hasZone && (zone == "" || len(zone) > partition.MaxNameSize) {
 		return Server{}, fmt.Errorf("%q: want a zone of 1 to %d bytes after =", text, partition.MaxNameSize)

@@ -21,7 +21,8 @@ import (
 // storePolicyTimeout is how long a change of the RBAC policy waits for the nodes.
 const storePolicyTimeout = 5 * time.Second
 
-var errAuthorizationOff = errors.New("authorization is off, so users, tokens and roles cannot be changed: otherwise any caller could prepare permissions for later")
+// errAuthorizationOff keeps an unauthenticated caller from preparing permissions for later.
+var errAuthorizationOff = errors.New("authorization is off, so users, tokens and roles cannot be changed: the servers need certificates, as with --certs-dir or holdfast dev --secure")
 
 // RBACPolicyResult is the result of a change of users, tokens, roles or revoked certificates.
 type RBACPolicyResult struct {
