@@ -48,6 +48,8 @@ func parseSort(args [][]byte, mayStore bool) (q sortQuery, err error) {
 		case is(word, "get") && is(rest[0], "#"):
 			q.repeats++
 			i++
+		case is(word, "get") && !bytes.Contains(rest[0], []byte("*")):
+			err = unsupported(status.UnsupportedKey, fmt.Sprintf("SORT takes only # after GET, not the constant '%.64s'; Redis returns nil for it, so omit that GET", rest[0]))
 		case is(word, "by"), is(word, "get"):
 			err = unsupported(status.UnsupportedKey, fmt.Sprintf("the pattern '%.64s' of SORT names undeclared keys; read them with MGET, and sort in the client", rest[0]))
 		default:
