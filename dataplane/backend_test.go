@@ -155,7 +155,7 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 			all = slices.DeleteFunc(all, func(key string) bool { return !slices.Contains(ids, partition.OfString(key, partitions)) })
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
-			if got, err := listing.Count(ctx, backend{c.node(at)}, ids); err != nil || got[0] != int64(len(all)) {
+			if got, _, err := listing.Count(ctx, backend{c.node(at)}, ids, false); err != nil || got[0] != int64(len(all)) {
 				t.Errorf("count of %v at %s: got %d, %v, want %d", ids, at, got, err, len(all))
 			}
 			q := &listing.Query{Prefix: []byte(prefix), Limit: 100, MaxBytes: 1 << 20}
@@ -185,7 +185,7 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 		c.stop(failed)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if got, err := listing.Count(ctx, backend{c.node(at)}, []partition.ID{0, 1}); err == nil || got[0] != 0 {
+		if got, _, err := listing.Count(ctx, backend{c.node(at)}, []partition.ID{0, 1}, false); err == nil || got[0] != 0 {
 			t.Errorf("count without a primary: got %d, %v, want an error", got, err)
 		}
 		c.removeFromInSync(failed)

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Commands reply alike in each database, and leave the others alone.
@@ -45,12 +47,43 @@ func TestDatabasesOverHTTPAndAfterRestart(t *testing.T) {
 		c.start("n2")
 		<-time.After(10 * time.Second) // c expires
 		c.runRedis(c.dialRedis("n2"), `
-			INFO keyspace  -> "# Keyspace\r\ndb0:keys=2,expires=nan,avg_ttl=nan\r\ndb1:keys=1,expires=nan,avg_ttl=nan\r\ndb2:keys=1,expires=nan,avg_ttl=nan\r\n"
+			INFO keyspace  -> "# Keyspace\r\ndb0:keys=2,expires=0\r\ndb1:keys=1,expires=0\r\ndb2:keys=1,expires=0\r\n"
 			FLUSHDB        -> +OK
-			INFO keyspace  -> "# Keyspace\r\ndb1:keys=1,expires=nan,avg_ttl=nan\r\ndb2:keys=1,expires=nan,avg_ttl=nan\r\n"
+			INFO keyspace  -> "# Keyspace\r\ndb1:keys=1,expires=0\r\ndb2:keys=1,expires=0\r\n"
 			FLUSHALL       -> +OK`)
 		if _, got := c.request(c.node("n3"), http.MethodGet, "/v1/kv", nil); strings.Contains(got, "holdfast") {
 			t.Errorf("got %s after FLUSHALL, want no key", got)
 		}
+	})
+}
+
+func TestInfoCountsKeysWithTTL(t *testing.T) {
+	withRedisCluster(t, func(t *testing.T, c *testCluster) {
+		c.runRedis(c.dialRedis("n1"), `
+			SET a 1 EX 900  -> +OK
+			SET b 1 EX 900  -> +OK
+			SET c 1         -> +OK
+			INFO keyspace   -> "# Keyspace\r\ndb0:keys=3,expires=2\r\n"
+			SET a 2         -> +OK
+			SET b 2 KEEPTTL -> +OK
+			INFO keyspace   -> "# Keyspace\r\ndb0:keys=3,expires=1\r\n"
+			PERSIST b       -> :1
+			INFO keyspace   -> "# Keyspace\r\ndb0:keys=3,expires=0\r\n"
+			EXPIRE c 900    -> :1
+			MULTI           -> +OK
+			EXPIRE a 5      -> +QUEUED
+			EXPIRE b 900    -> +QUEUED
+			MOVE c 1        -> +QUEUED
+			EXEC            -> [:1 :1 :1]
+			INFO keyspace   -> "# Keyspace\r\ndb0:keys=2,expires=2\r\ndb1:keys=1,expires=1\r\n"`)
+		<-time.After(10 * time.Second) // a expires
+		const info = `INFO keyspace -> "# Keyspace\r\ndb0:keys=1,expires=1\r\ndb1:keys=1,expires=1\r\n"`
+		c.runRedis(c.dialRedis("n1"), info)
+		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
+			c.stop(id)
+			c.start(id)
+			<-time.After(10 * time.Second)
+		}
+		c.runRedis(c.dialRedis("n2"), info)
 	})
 }

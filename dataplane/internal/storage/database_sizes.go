@@ -59,6 +59,10 @@ func (c *reservedCount) apply(change keyChange) bool {
 func (p *Partition) DatabaseSizes() (sizes database.Sizes, ok bool) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
+	return p.databaseSizesLocked()
+}
+
+func (p *Partition) databaseSizesLocked() (sizes database.Sizes, ok bool) {
 	sizes = p.reserved.keys
 	sizes[0] = p.sizeLocked().Keys
 	for _, keys := range p.reserved.keys {

@@ -69,6 +69,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	b.Meta.WALEnd = e.wal.LastIndex()
 	b.IsUrgent = e.SlowsWrites()
 	b.BeforeSplit = func() error { return e.awaitLogged(p.id, b.Meta.Applied) }
+	p.settleExpiringCount()
 	before := f.FlushedBytes()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
 	e.metrics.flushedBytes.Add(float64(f.FlushedBytes() - before))

@@ -46,6 +46,7 @@ type Partition struct {
 	requests     partitionfile.Requests
 	unfinished   entry.Unfinished
 	reserved     reservedCount
+	expiring     expiringCount
 	fileExpiries partitionfile.ExpiryScan
 	fileStats    partitionfile.DataStats // the file's statistics as of the last flush
 	flushCount   uint64                  // how many flushes have ended
@@ -309,6 +310,7 @@ func (p *Partition) apply(entries []*entry.Entry) {
 		grown += unflushedCost(e) + p.mutable.idempotency.Remember(e)
 		for i := range e.WriteCount() {
 			w := e.Write(i)
+			p.recordExpiring(w)
 			p.mutable.put(w)
 			p.reserved.record(w, e.Sequence)
 		}

@@ -38,6 +38,8 @@ func samples() map[string][]byte {
 		"list that counts":    wire.AppendListRequest(nil, &listing.Query{Count: true, Limit: 1, MaxBytes: 1}, ids),
 		"list by database":    wire.AppendListRequest(nil, &listing.Query{Count: true, ByDatabase: true, Limit: 1, MaxBytes: 1}, ids),
 		"page with databases": wire.AppendPage(nil, &listing.Page{Databases: &database.Sizes{1, 300, 15: 2}}, ids),
+		"list of expiring":    wire.AppendListRequest(nil, &listing.Query{Count: true, ByDatabase: true, Expiring: true, Limit: 1, MaxBytes: 1}, ids),
+		"page with expiring":  wire.AppendPage(nil, &listing.Page{Databases: &database.Sizes{1, 300}, Expiring: &database.Sizes{1: 200}}, ids),
 		"page with a count":   wire.AppendPage(nil, &listing.Page{Count: 300}, ids),
 		"page": wire.AppendPage(nil, &listing.Page{More: true, Offsets: []listing.PartitionOffset{{Partition: 4, Lineage: 5, Sequence: 6}}, Items: []listing.Item{
 			{Name: []byte("a/"), IsPrefix: true},

@@ -30,7 +30,7 @@ func TestDatabases(t *testing.T) {
 			MGET local b             -> ["1" "1"]
 			SCAN 0 MATCH l*          -> ["0" ["local"]]
 			DBSIZE                   -> :2
-			INFO keyspace            -> "# Keyspace\r\ndb0:keys=1,expires=nan,avg_ttl=nan\r\ndb1:keys=2,expires=nan,avg_ttl=nan\r\ndb10:keys=2,expires=nan,avg_ttl=nan\r\n"
+			INFO keyspace            -> "# Keyspace\r\ndb0:keys=1,expires=0\r\ndb1:keys=2,expires=0\r\ndb10:keys=2,expires=0\r\n"
 			FLUSHDB                  -> +OK
 			DBSIZE                   -> :0
 			RESET                    -> +RESET
@@ -159,6 +159,7 @@ func TestOnlyDatabaseZero(t *testing.T) {
 		old.ClusterVersion = partition.FirstClusterVersion
 		n.partitionMap.Store(old)
 		n.dial(PlainPort).run(strings.ReplaceAll(script, "REASON", "databases other than 0 need cluster version 3..."))
+		n.dial(PlainPort).run(`INFO keyspace -> "# Keyspace\r\ndb0:keys=1\r\n"`)
 		other.run(`GET {b} -> "1"`)
 	})
 }
@@ -179,7 +180,7 @@ func TestPermissionsOfDatabases(t *testing.T) {
 				SELECT @       -> +OK
 				GET .a         -> "@"
 				DEL missing    -> :0
-				INFO keyspace  -> "# Keyspace\r\ndb@:keys=1,expires=nan,avg_ttl=nan\r\n"
+				INFO keyspace  -> "# Keyspace\r\ndb@:keys=1,expires=0\r\n"
 				FLUSHDB        -> +OK
 				DBSIZE         -> :0`, "@", fmt.Sprint(db)))
 		}

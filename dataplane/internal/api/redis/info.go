@@ -116,8 +116,8 @@ func (c *conn) info(args [][]byte) resp.Reply {
 	return resp.Verbatim(strings.Join(sections, "\r\n"))
 }
 
-// keyspaceSection counts the keys of the databases that the caller may list. Holdfast does not count expiries, but
-// redis_exporter ignores a line without their fields. So they are "not a number".
+// keyspaceSection counts the keys of the databases that the caller may list. It omits avg_ttl, which Holdfast
+// does not know: redis_exporter, Telegraf and the Datadog Agent do not need it.
 func (c *conn) keyspaceSection() (string, error) {
 	isHidden := make([]bool, c.databaseCount())
 	k, err := c.openKeyspace(scope{hasAll: true}, func(caller *access.Caller) (denial error) {
@@ -135,11 +135,15 @@ func (c *conn) keyspaceSection() (string, error) {
 		return "", err
 	}
 	defer k.memory.Release()
-	keys, failure := k.call.Count(k.partitions)
+	keys, expiring, failure := k.call.Count(k.partitions, true)
 	section := "# Keyspace\r\n"
 	for db := range isHidden {
-		if keys[db] > 0 && !isHidden[db] {
-			section += fmt.Sprintf("db%d:keys=%d,expires=nan,avg_ttl=nan\r\n", db, keys[db])
+		switch {
+		case keys[db] == 0 || isHidden[db]:
+		case expiring == nil:
+			section += fmt.Sprintf("db%d:keys=%d\r\n", db, keys[db])
+		default:
+			section += fmt.Sprintf("db%d:keys=%d,expires=%d\r\n", db, keys[db], expiring[db])
 		}
 	}
 	return section, failed(failure)

@@ -351,7 +351,7 @@ func (k *keyspace) firstKeys(partitions []partition.ID) ([]resp.Reply, error) {
 
 func (c *conn) dbSize([][]byte) resp.Reply {
 	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
-		keys, failure := k.call.Count(k.partitions)
+		keys, _, failure := k.call.Count(k.partitions, false)
 		return resp.Int(keys[k.database]), failed(failure)
 	})
 }

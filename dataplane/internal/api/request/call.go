@@ -217,13 +217,13 @@ func (c *Call) List(q listing.Query, partitions []partition.ID, memory *Reservat
 	return page, failure
 }
 
-// Count returns the number of keys of each database in some partitions.
-func (c *Call) Count(partitions []partition.ID) (keys database.Sizes, failure *Error) {
+// Count returns the number of keys of each database in some partitions, as listing.Count does.
+func (c *Call) Count(partitions []partition.ID, withExpiring bool) (keys database.Sizes, expiring *database.Sizes, failure *Error) {
 	failure = c.query(func(ctx context.Context) (err error) {
-		keys, err = listing.Count(ctx, c.service.Backend, partitions)
+		keys, expiring, err = listing.Count(ctx, c.service.Backend, partitions, withExpiring)
 		return err
 	})
-	return keys, failure
+	return keys, expiring, failure
 }
 
 // query runs a read of many partitions.

@@ -99,20 +99,28 @@ func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition
 // Count returns the number of keys of each database in some of the cluster's partitions. It asks the nodes as Gather does.
 // The numbers of each partition are linearizable, but the partitions are from different points in time. An expired value
 // counts until its deletion is applied. Before cluster version 3, all keys count for database 0.
-func Count(ctx context.Context, c Cluster, partitions []partition.ID) (sum database.Sizes, _ error) {
+// expiring has the keys with a TTL. It is nil without withExpiring, and before cluster version 3.
+func Count(ctx context.Context, c Cluster, partitions []partition.ID, withExpiring bool) (sum database.Sizes, expiring *database.Sizes, _ error) {
 	m := c.Map()
 	if m == nil || len(m.Partitions) == 0 {
-		return sum, ErrNotPlaced
+		return sum, nil, ErrNotPlaced
 	}
 	q := &Query{Count: true, ByDatabase: m.ClusterVersion >= partition.ClusterVersion3, Limit: 1, MaxBytes: 1}
+	if withExpiring && q.ByDatabase {
+		q.Expiring = true
+		expiring = new(database.Sizes)
+	}
 	pages, err := ask(ctx, c, q, partitions, func(int) bool { return true })
 	for i := range pages {
 		sum[0] += int64(pages[i].Count)
 		if sizes := pages[i].Databases; sizes != nil {
 			sum.Add(sizes)
 		}
+		if sizes := pages[i].Expiring; sizes != nil && q.Expiring {
+			expiring.Add(sizes)
+		}
 	}
-	return sum, err
+	return sum, expiring, err
 }
 
 // replaceOffsets returns offsets with newer ones for some partitions.

@@ -28,11 +28,13 @@ type Query struct {
 	Values    bool // the items have the values
 	Stale     bool // replicas that are out of date may respond
 	Offsets   bool // the page has the offsets of its partitions
-	// Count asks for the number of all keys of the partitions, and for no items. Only Stale and ByDatabase apply then.
+	// Count asks for the number of all keys of the partitions, and for no items. Only Stale, ByDatabase and Expiring apply then.
 	Count bool
 	// ByDatabase keeps the databases of Redis apart: a count is one for each database, and a list whose Prefix is not
 	// reserved has only keys of database 0. It needs cluster version 3.
 	ByDatabase bool
+	// Expiring makes a count that is ByDatabase also count the keys with a TTL.
+	Expiring bool
 }
 
 // Item is a key, or a common prefix of several keys.
@@ -66,6 +68,8 @@ type Page struct {
 	Count uint64
 	// Databases replaces Count if the query is ByDatabase.
 	Databases *database.Sizes
+	// Expiring has those keys of Databases that have a TTL, if the query asked for that.
+	Expiring *database.Sizes
 }
 
 // Bytes returns roughly how much memory the items take.

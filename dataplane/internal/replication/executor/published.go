@@ -268,11 +268,12 @@ func (p Published) PrimaryKeys() (keys int64) {
 const maxCountTime = 100 * time.Millisecond
 
 // count is List for a query that asks for the number of keys. It reads files only until a replica knows the sizes of
-// its databases.
+// its databases, and for the keys with a TTL.
 func (p Published) count(reader storage.Reader, q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID, _ error) {
 	type reading struct {
 		id            partition.ID
 		keys          database.Sizes
+		expiring      database.Sizes
 		before, after *publishedReplica
 	}
 	readings := make([]reading, 0, len(partitions))
@@ -286,6 +287,12 @@ func (p Published) count(reader storage.Reader, q *listing.Query, partitions []p
 		} else if ok {
 			r.keys[0] = r.before.state.Size().Keys
 		}
+		if ok && q.Expiring {
+			ok = false
+			if now() < deadline {
+				r.keys, r.expiring, ok, err = r.before.state.ExpiringSizes(reader)
+			}
+		}
 		switch {
 		case errors.Is(err, storage.ErrCold):
 			return listing.Page{}, nil, err
@@ -297,13 +304,17 @@ func (p Published) count(reader storage.Reader, q *listing.Query, partitions []p
 		}
 	}
 	t := now()
-	var sum database.Sizes
+	var sum, expiring database.Sizes
 	for i := range readings {
 		if r := &readings[i]; q.Stale || r.before.validAfter(r.after, t) {
 			sum.Add(&r.keys)
+			expiring.Add(&r.expiring)
 		} else {
 			others = append(others, r.id)
 		}
+	}
+	if q.Expiring {
+		return listing.Page{Databases: &sum, Expiring: &expiring}, others, nil
 	}
 	if q.ByDatabase {
 		return listing.Page{Databases: &sum}, others, nil

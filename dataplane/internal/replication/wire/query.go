@@ -48,10 +48,13 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	walkPartitions(w, partitions)
 	if continues(w, q.ByDatabase) {
 		w.Check(codec.Bool(w, &q.ByDatabase, "by database"), "by database")
+		if continues(w, q.Expiring) {
+			w.Check(codec.Bool(w, &q.Expiring, "expiring"), "expiring")
+		}
 	}
 }
 
-// continues reports whether a message has the last field, which cluster version 3 has added. An encoder writes the
+// continues reports whether a message has another of the last fields, which cluster version 3 has added. An encoder writes the
 // field only if it is set.
 func continues(w *codec.Walker, isSet bool) bool {
 	return isSet || (w.IsDecoding && w.Err() == nil && len(w.Rest()) > 0)
@@ -84,14 +87,20 @@ func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
 		codec.Fixed32(w, &at.Lineage, "lineage")
 		codec.Uint(w, &at.Sequence, "sequence")
 	}
-	if !continues(w, p.Databases != nil) {
-		return
+	if continues(w, p.Databases != nil) {
+		walkSizes(w, &p.Databases)
+		if continues(w, p.Expiring != nil) {
+			walkSizes(w, &p.Expiring)
+		}
 	}
+}
+
+func walkSizes(w *codec.Walker, sizes **database.Sizes) {
 	if w.IsDecoding {
-		p.Databases = new(database.Sizes)
+		*sizes = new(database.Sizes)
 	}
-	for n := range p.Databases {
-		codec.Int(w, &p.Databases[n], "keys of a database")
+	for n := range *sizes {
+		codec.Int(w, &(*sizes)[n], "keys of a database")
 	}
 }
 

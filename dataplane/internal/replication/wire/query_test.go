@@ -21,6 +21,7 @@ func drawListRequest(t *rapid.T) (*listing.Query, []partition.ID) {
 		Values: rapid.Bool().Draw(t, "values"), Stale: rapid.Bool().Draw(t, "stale"),
 		IsKey: rapid.Bool().Draw(t, "is key"), Offsets: rapid.Bool().Draw(t, "positions"), Count: rapid.Bool().Draw(t, "count")}
 	q.ByDatabase = rapid.Bool().Draw(t, "by database")
+	q.Expiring = q.ByDatabase && rapid.Bool().Draw(t, "expiring")
 	if rapid.Bool().Draw(t, "after") {
 		q.After = append([]byte{}, drawBytes(t, 9)...)
 	}
@@ -61,6 +62,9 @@ func TestListRoundTrip(t *testing.T) {
 		page.Count = rapid.Uint64().Draw(t, "keys")
 		if sent.ByDatabase {
 			page.Databases = &database.Sizes{0: 1, database.Count - 1: rapid.Int64().Draw(t, "keys of a database")}
+		}
+		if sent.Expiring {
+			page.Expiring = &database.Sizes{1: rapid.Int64().Draw(t, "keys with a TTL")}
 		}
 		page.Offsets = drawList(t, 3, func(t *rapid.T) listing.PartitionOffset {
 			at := drawETag(t)

@@ -106,6 +106,47 @@ func (f *File) NextExpiry(reader Reader) (at entry.LoggedTime, err error) {
 	return at, err
 }
 
+// ExpiringKeys passes the key of each value with a TTL to visit. The key is valid only during the call.
+func (f *File) ExpiringKeys(reader Reader, visit func(key []byte)) error {
+	return f.view(reader, func(tx *mappedTx) error {
+		c := tx.cursor(expiryBucket)
+		if c == nil {
+			return nil
+		}
+		return c.ForEach(func(k, stored []byte) error {
+			if _, err := decodeIndexItem(k, stored); err != nil {
+				return err
+			}
+			visit(k[8:])
+			return nil
+		})
+	})
+}
+
+// FilterExpiring returns those keys whose values have a TTL.
+func (f *File) FilterExpiring(reader Reader, keys [][]byte) (expiring [][]byte, err error) {
+	err = f.view(reader, func(tx *mappedTx) error {
+		values := tx.values()
+		var ahead lookahead
+		for i, key := range keys {
+			ahead.advance(tx, len(keys)-i, func(j int) { values.Get(keys[i+j]) })
+			stored := values.Get(key)
+			if stored == nil {
+				continue
+			}
+			version, err := decodeVersion(key, stored)
+			if err != nil {
+				return err
+			}
+			if version.Expires != Never {
+				expiring = append(expiring, key)
+			}
+		}
+		return nil
+	})
+	return expiring, err
+}
+
 // indexChange adds an item to the index, or removes one.
 type indexChange struct {
 	key       []byte

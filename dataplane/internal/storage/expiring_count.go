@@ -1,0 +1,186 @@
+package storage
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition/database"
+)
+
+// expiringCount counts the keys with a TTL by database, from the first request on. An entry does not say whether the
+// value that it replaces had a TTL, and Apply must not read the file. So Apply notes such a key, and the next request or
+// flush looks it up. Partition.mu guards the fields but step.
+type expiringCount struct {
+	// step is held while the count reads the file. A flush passes it before it writes, so the file keeps the values that the
+	// count has yet to read. It is locked before Partition.mu.
+	step sync.Mutex
+
+	isActive   bool           // Apply records the writes
+	isComplete bool           // keys includes the file's index
+	keys       database.Sizes // keys still includes the file's values of replaced
+	replaced   [][]byte       // the keys whose values in the file a memtable has replaced
+}
+
+func hasTTL(e *entry.Entry) bool { return e.Kind == entry.Put && e.Expires != partitionfile.Never }
+
+// countKey adds delta to the size of a key's database, if it has one.
+func countKey(sizes *database.Sizes, key []byte, delta int64) {
+	if n, _, ok := database.Split(key); ok {
+		sizes[n] += delta
+	}
+}
+
+// recordExpiring notes a write that the memtable does not have yet. The caller holds mu.
+func (p *Partition) recordExpiring(w *entry.Entry) {
+	c := &p.expiring
+	if !c.isActive {
+		return
+	}
+	n, _, ok := database.Split(w.Key)
+	if !ok {
+		return
+	}
+	if mayHaveTTL := !c.isComplete || c.keys[n] > 0; w.Existed && mayHaveTTL {
+		old := p.mutable.entries[string(w.Key)]
+		if old == nil {
+			old = p.immutable.entries[string(w.Key)]
+		}
+		if old == nil {
+			c.replaced = append(c.replaced, w.Key)
+		} else if hasTTL(old) {
+			c.keys[n]--
+		}
+	}
+	if hasTTL(w) {
+		c.keys[n]++
+	}
+}
+
+// ExpiringSizes returns the number of keys in each database, and of those with a TTL, at one point in time. It needs
+// the result of CountDatabases. ok is false without that result, or if another call or a flush is counting.
+func (p *Partition) ExpiringSizes(reader Reader) (keys, expiring database.Sizes, ok bool, _ error) {
+	c := &p.expiring
+	if !c.step.TryLock() {
+		return keys, expiring, false, nil
+	}
+	defer c.step.Unlock()
+	if !c.isComplete { // only the holder of step changes isComplete
+		if err := p.beginExpiringCount(reader); err != nil {
+			p.resetExpiringCount()
+			return keys, expiring, false, err
+		}
+	}
+	p.mu.RLock()
+	keys, ok = p.databaseSizesLocked()
+	expiring = c.keys
+	replaced := c.replaced
+	p.mu.RUnlock()
+	change, err := p.subtractReplaced(reader, replaced)
+	expiring.Add(&change)
+	return keys, expiring, ok && err == nil, err
+}
+
+// beginExpiringCount counts the memtables, and the keys of the file's index that the memtables do not hide. A running
+// flush changes only hidden keys. The caller holds step.
+func (p *Partition) beginExpiringCount(reader Reader) error {
+	c := &p.expiring
+	p.mu.Lock()
+	c.isActive = true
+	mutable := maps.Clone(p.mutable.entries)
+	immutable := p.immutable.entries
+	p.mu.Unlock()
+	var found database.Sizes
+	err := p.readFile("count the keys with a TTL", func(f *partitionfile.File) error {
+		found = database.Sizes{}
+		return f.ExpiringKeys(reader, func(key []byte) {
+			if mutable[string(key)] == nil && immutable[string(key)] == nil {
+				countKey(&found, key, 1)
+			}
+		})
+	})
+	if err != nil {
+		return err
+	}
+	for key, e := range immutable {
+		if hasTTL(e) && mutable[key] == nil {
+			countKey(&found, e.Key, 1)
+		}
+	}
+	for _, e := range mutable {
+		if hasTTL(e) {
+			countKey(&found, e.Key, 1)
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.keys.Add(&found)
+	c.isComplete = true
+	return nil
+}
+
+// subtractReplaced looks up the first keys of expiringCount.replaced, and returns how it has changed the count. The caller
+// holds step.
+func (p *Partition) subtractReplaced(reader Reader, keys [][]byte) (change database.Sizes, _ error) {
+	for some := range slices.Chunk(keys, countStep) {
+		var expiring [][]byte
+		err := p.readFile("look up replaced values", func(f *partitionfile.File) (err error) {
+			expiring, err = f.FilterExpiring(reader, some)
+			return err
+		})
+		if err != nil {
+			return database.Sizes{}, err
+		}
+		for _, key := range expiring {
+			countKey(&change, key, -1)
+		}
+	}
+	c := &p.expiring
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.keys.Add(&change)
+	clear(c.replaced[:len(keys)]) // the keys alias entries, which a flush frees
+	c.replaced = c.replaced[len(keys):]
+	return change, nil
+}
+
+// settleExpiringCount looks up the replaced values before a flush overwrites them. The flush reads the same pages next.
+func (p *Partition) settleExpiringCount() {
+	c := &p.expiring
+	c.step.Lock()
+	defer c.step.Unlock()
+	p.mu.RLock()
+	replaced := c.replaced
+	p.mu.RUnlock()
+	if _, err := p.subtractReplaced(partitionfile.ForFlush, replaced); err != nil {
+		p.resetExpiringCount() // a count must not fail a flush
+	}
+}
+
+// resetExpiringCount makes the next request count again. The caller holds step.
+func (p *Partition) resetExpiringCount() {
+	c := &p.expiring
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.isActive = false
+	c.isComplete = false
+	c.keys = database.Sizes{}
+	c.replaced = nil
+}
+
+// readFile calls read with the partition's file, if it has one, and again if a compaction has replaced the file.
+func (p *Partition) readFile(operation string, read func(*partitionfile.File) error) error {
+	for {
+		p.mu.RLock()
+		f := p.file
+		p.mu.RUnlock()
+		if f == nil {
+			return nil
+		}
+		if err := read(f); !p.wasCompacted(f, err) {
+			return p.reportError(operation, err)
+		}
+	}
+}
