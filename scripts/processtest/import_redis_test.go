@@ -403,6 +403,7 @@ func TestImportWithTLSAndPasswords(t *testing.T) {
 		{"rediss://:secret@localhost:" + port, 2, "unknown authority"},
 		{"redis://:secret@localhost:" + port, 4, "if the server needs TLS"},
 		{"redis://:secret@" + source.addr + "/16", 2, "out of range"},
+		{"redis://" + target.nodes[0].RedisAddr, 2, "holdfast export"},
 		{source.url(), 2, "NOAUTH"},
 		{"redis://:wrong-secret@" + source.addr, 2, "WRONGPASS"},
 		{"redis://weak:secret@" + source.addr, 2, "'pttl'"},

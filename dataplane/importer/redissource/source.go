@@ -146,6 +146,9 @@ func (s *Source) findDatabases(c conn) (map[int]int, error) {
 	if err != nil {
 		return nil, err
 	}
+	if info["server_name"] == "holdfast" {
+		return nil, ConfigError{errors.New("the server is a node of Holdfast: copy its keys with holdfast export | holdfast import")}
+	}
 	if info["loading"] == "1" { // INFO lists only the databases that are loaded already
 		return nil, errors.New("the server is loading its keys; repeat the import when it has finished")
 	}
