@@ -120,8 +120,14 @@ func (p *binary) readClusterVersion(ctx context.Context) error {
 // run upgrades and rolls back for each round. Then it upgrades permanently, and checks that a rollback is rejected.
 func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 	u.nemesis = n
+	if err := u.runRedis(ctx, redisWritesOfVersion2); err != nil {
+		return err
+	}
 	for _, p := range append(slices.Repeat([]*binary{&u.new, &u.old}, u.flags.Rounds), &u.new) {
 		if err := u.roll(ctx, p, u.old.clusterVersion); err != nil {
+			return err
+		}
+		if err := u.checkRedisBeforeFinish(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -129,6 +135,9 @@ func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 		return err
 	}
 	u.log("upgrade finished: cluster version %d", u.new.clusterVersion)
+	if err := u.runRedis(ctx, redisWritesOfVersion3); err != nil {
+		return err
+	}
 	if u.old.clusterVersion < u.new.clusterVersion {
 		if err := u.roll(ctx, &u.new, u.new.clusterVersion); err != nil { // each process reads what it has written in the new formats
 			return err
@@ -139,6 +148,9 @@ func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 	}
 	if u.flags.Faults {
 		return nil
+	}
+	if err := u.runRedis(ctx, redisReadsOfVersion2+redisReadsOfVersion3); err != nil {
+		return err
 	}
 	return checkNoRequestFailed(u.history.Operations(), u.flags.Clients)
 }
