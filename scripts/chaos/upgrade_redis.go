@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 
-	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -40,12 +39,7 @@ func (u *upgrade) runRedis(ctx context.Context, script string) error {
 		return nil
 	}
 	return await(ctx, u.cluster, "the Redis commands get the right replies", func(ctx context.Context) error {
-		conn, err := u.cluster.Client.DialHTTP(ctx, "tcp", u.anyNode().RedisAddr) // both ports have the same certificate
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		return redistest.NewConn(conn).Run(script)
+		return u.cluster.RunRedis(ctx, u.anyNode(), script)
 	})
 }
 

@@ -87,7 +87,7 @@ func writeDirectories(ctx context.Context, o cluster.Options) (*responses, error
 		if err != nil {
 			return err
 		}
-		if err := runRedis(ctx, c, redisWrites); err != nil {
+		if err := c.RunRedis(ctx, c.Nodes[0], redisWrites); err != nil {
 			return err
 		}
 		for _, e := range requests(token) {
@@ -191,7 +191,7 @@ func checkDirectories(ctx context.Context, o cluster.Options, a *responses) erro
 			return errors.Join(fmt.Errorf("the coordinator lacks the token: %+v", r), err)
 		}
 		_, err := (&exchange{Method: http.MethodPut, Path: "/v1/kv/new", Body: "v"}).send(ctx, node)
-		return errors.Join(err, runRedis(ctx, c, redisReads+a.RedisReads), checkBackup(ctx, c, a.BackupRequests, policy))
+		return errors.Join(err, c.RunRedis(ctx, c.Nodes[0], redisReads+a.RedisReads), checkBackup(ctx, c, a.BackupRequests, policy))
 	})
 }
 

@@ -1,12 +1,5 @@
 package main
 
-import (
-	"context"
-
-	"github.com/holdfast-io/holdfast/dataplane/redistest"
-	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-)
-
 // A release runs redisWrites, and all later builds read that data. redisReads fits the archive of 0.2.0, so it never
 // changes. Each later archive has its own copy of laterRedisReads, which may grow.
 const (
@@ -22,13 +15,3 @@ const (
 		SMEMBERS set -> ["b" "a" "\xff"]
 		ZRANGE zset 0 -1 WITHSCORES -> ["c" "-2" "\xff" "1e-7" "a" "inf"]`
 )
-
-// runRedis sends the commands of a script to the node, and checks the replies.
-func runRedis(ctx context.Context, c *cluster.Cluster, script string) error {
-	conn, err := c.Client.DialHTTP(ctx, "tcp", c.Nodes[0].RedisAddr) // both ports have the same certificate
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	return redistest.NewConn(conn).Run(script)
-}

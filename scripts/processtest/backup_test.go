@@ -110,7 +110,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	dir := t.TempDir()
 	old := start(t, withRedis(cluster.Options{Nodes: 3, Partitions: 16}))
 	fillForBackup(t, old)
-	runRedisScript(t, old, old.Nodes[0], collectionWrites)
+	must(t, old.RunRedis(t.Context(), old.Nodes[0], collectionWrites))
 	const increment = `{"then":[{"op":"increment","key":"counter","delta":1}]}`
 	once := []string{"Idempotency-Key", "once", "Content-Type", "application/json"}
 	large := strings.Repeat("0123456789abcdef", 8<<20/16)
@@ -140,7 +140,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	checkFilled(t, c, "data/")
 	n = c.Nodes[4]
 	waitUntil(t, time.Minute, "the node serves", func() error { return n.Get(t.Context(), "/v1/kv/page", nil) })
-	runRedisScript(t, c, n, collectionReads)
+	must(t, c.RunRedis(t.Context(), n, collectionReads))
 	h := mustDo(t, n, 200, "GET", "/v1/kv/page", "").Header
 	if left, _ := strconv.ParseFloat(h.Get("Holdfast-Expires-In"), 64); left <= 0 || left >= 3600 || h.Get("Content-Type") != "text/html" || h.Get("Content-Encoding") != "br" {
 		t.Errorf("the restored page has %v", h)

@@ -78,7 +78,7 @@ func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 func TestExportAndImport(t *testing.T) {
 	t.Parallel()
 	c := start(t, withRedis(cluster.Options{Nodes: 4, Partitions: 16}))
-	runRedisScript(t, c, c.Nodes[0], collectionWrites)
+	must(t, c.RunRedis(t.Context(), c.Nodes[0], collectionWrites))
 	user := newClient(t, client.Config{RoundRobin: true}, c.Nodes...)
 	want := map[string]string{}
 	for i := range 300 {
@@ -99,7 +99,7 @@ func TestExportAndImport(t *testing.T) {
 		t.Errorf("after delete --prefix: got the keys %q, want none", left)
 	}
 	mustRun(t, c.Nodes[3:4], "import", file)
-	runRedisScript(t, c, c.Nodes[1], collectionReads+"\n"+collectionDeletes)
+	must(t, c.RunRedis(t.Context(), c.Nodes[1], collectionReads+"\n"+collectionDeletes))
 	must(t, c.Nodes[0].Kill())
 	got := map[string]string{}
 	for i, err := range newClient(t, client.Config{}, c.Nodes[1:]...).List(t.Context(), "", client.WithValues(), client.PageSize(70)) {

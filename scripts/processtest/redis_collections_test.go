@@ -1,11 +1,8 @@
 package processtest
 
 import (
-	"net"
-	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
@@ -30,17 +27,4 @@ func withRedis(o cluster.Options) cluster.Options {
 	o.Redis = true
 	o.NodeFlags = append(o.NodeFlags, "--redis-timeout", time.Minute.String())
 	return o
-}
-
-// runRedisScript sends the commands of a script to a node, and checks the replies.
-func runRedisScript(t *testing.T, c *cluster.Cluster, node *cluster.Member, script string) {
-	t.Helper()
-	dial := new(net.Dialer).DialContext
-	if c.Client != nil {
-		dial = c.Client.DialHTTP // both ports have the same certificate
-	}
-	conn, err := dial(t.Context(), "tcp", node.RedisAddr)
-	must(t, err)
-	defer conn.Close()
-	must(t, redistest.NewConn(conn).Run(script))
 }

@@ -260,7 +260,9 @@ func (*comparison) differInPage(p replyPair) bool {
 		width = 2
 	}
 	got, want := p.elementsOf(p.got.Items[1], width), p.elementsOf(p.want.Items[1], width)
-	switch isGotWhole, isWantWhole := p.got.Items[0].Text == "0", p.want.Items[0].Text == "0"; {
+	isGotWhole := p.got.Items[0].Text == "0"
+	isWantWhole := p.want.Items[0].Text == "0"
+	switch {
 	case isGotWhole && isWantWhole:
 		return hasSameShape(p.got, p.want) && slices.Equal(got, want)
 	case isGotWhole:

@@ -100,7 +100,8 @@ func (c *tally) checkCoverage(t *testing.T, table redistest.Reply) {
 		}
 	}
 	for _, name := range names {
-		switch sent, useful := c.sent[name], c.useful[name]; {
+		sent := c.sent[name]
+		switch useful := c.useful[name]; {
 		case slices.Contains(excused, name):
 		case sent == 0 && !isAMD64: // floats and scripts are left out
 		case sent == 0:
@@ -213,7 +214,8 @@ func (c *comparison) compare(steps []step, isCounted bool) {
 		c.t.Fatalf("%.300s:\n got %.500s\nwant %.500s\nValkey's replies to the pipeline:\n%s", fmt.Sprintf("%q", s.args), got, want, &log)
 	}
 	for i, got := range c.node.pipeline(commands...) {
-		s, want := steps[i], wanted[i]
+		s := steps[i]
+		want := wanted[i]
 		switch {
 		case want.String() == "+QUEUED" && got.String() == "+QUEUED":
 			queued = append(queued, s)
