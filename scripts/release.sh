@@ -44,6 +44,7 @@ if [[ -n "$last" ]]; then
   git archive "$last_commit" | tar -x -C "$work"
   go build -C "$work" -o holdfast ./cmd/holdfast
   make upgrade OLD="$work/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
+  make upgrade OLD="$work/holdfast" UPGRADE="-small -types"
 fi
 go run ./scripts/golden check
 go run ./scripts/golden write "$version"

@@ -31,12 +31,21 @@ type upgradeCommand struct {
 	Old    string `type:"existingfile" help:"The binary that the cluster begins with; -binary is then the new one. Default: from -binary to a build with the tag nextclusterversion."`
 	Rounds int    `default:"1" help:"Rolling upgrades and rollbacks, before the upgrade that is finished."`
 	Faults bool   `help:"Inject random faults between the restarts, and stop some processes with kill -9. Without this flag, no request may fail."`
+	Types  bool   `help:"Check Redis collections and databases, in place of lists, watches and backups: their checks reject keys that the history lacks."`
 }
 
 // Run runs one trial, or one for each bug.
 func (c *upgradeCommand) Run(ctx context.Context) error {
 	if len(c.Only) > 0 || (c.Sabotage != "" && c.Old != "") {
 		return errors.New("upgrade does not accept -only, or -sabotage together with -old")
+	}
+	if c.Types && (c.Faults || c.Redis == 0) {
+		return errors.New("-types needs Redis clients, and does not accept -faults")
+	}
+	if c.Types {
+		c.Lists = 0
+		c.Watches = 0
+		c.Backups = 0
 	}
 	if !c.Faults {
 		c.Network = "none"

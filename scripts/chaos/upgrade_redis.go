@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// An upgrade runs these Redis commands beside its load. They show that collections survive it, and that no node stores
+// With -types, an upgrade runs these Redis commands beside its load. They show that collections survive it, and that no node stores
 // what 0.2.0 cannot read before cluster version 3.
 const (
 	redisWritesOfVersion2 = `
@@ -33,9 +33,9 @@ const (
 		ZRANGE upgrade:hash 0 -1 WITHSCORES -> ["a" "1.5" "b" "2"]`
 )
 
-// runRedis sends a script to a node until all replies are right. Faults would make a reply prove nothing.
+// runRedis sends a script to a node until all replies are right.
 func (u *upgrade) runRedis(ctx context.Context, script string) error {
-	if u.flags.Faults || u.flags.Redis == 0 {
+	if !u.flags.Types {
 		return nil
 	}
 	return await(ctx, u.cluster, "the Redis commands get the right replies", func(ctx context.Context) error {
