@@ -58,7 +58,7 @@ The first row that applies decides. ` + "`XDG_CONFIG_HOME`" + ` replaces ` + "`~
 | a machine with servers | those in ` + "`/etc/holdfast/holdfast.yaml`" + `, and the node's certificate. It needs root, and can only view: other commands need a token |
 | none of these | 127.0.0.1:7070, where ` + "`holdfast dev`" + ` listens |
 
-While ` + "`holdfast dev`" + ` runs beside a cluster, a command without flags asks which one you mean.
+A command without flags asks which one you mean while ` + "`holdfast dev`" + ` runs beside a cluster. It also asks if the machine has servers of another cluster than the user's.
 
 ## How to write values
 
