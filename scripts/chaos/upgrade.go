@@ -161,6 +161,9 @@ func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 	if err := u.runRedis(ctx, redisReadsOfVersion2+redisReadsOfVersion3); err != nil {
 		return err
 	}
+	if err := u.runRedis(ctx, redisDeletions); err != nil {
+		return err
+	}
 	return checkNoRequestFailed(u.history.Operations(), u.flags.Clients)
 }
 

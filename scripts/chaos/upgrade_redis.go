@@ -31,6 +31,11 @@ const (
 		SELECT 1 -> +OK
 		GET upgrade -> nil
 		ZRANGE upgrade:hash 0 -1 WITHSCORES -> ["a" "1.5" "b" "2"]`
+	// redisDeletions leaves only keys that the history has, because the last check lists all.
+	redisDeletions = `
+		DEL upgrade:hash upgrade:list upgrade:set redis-db/1/upgrade -> :...
+		SELECT 1 -> +OK
+		FLUSHDB -> +OK`
 )
 
 // runRedis sends a script to a node until all replies are right.
