@@ -107,7 +107,7 @@ scale: build $(ETCD_SERVER) ## compare 3, 6 and 12 nodes, and latency across zon
 instructions: ## count the instructions of a write at three nodes; needs valgrind: CASES=put
 	@scripts/instructions.sh $(CASES)
 
-MEASUREMENTS := batches builds coldreads consoles elastic failover growth idle largevalues listing maintenance memory recovery routing stages transactions watches ycsb zones
+MEASUREMENTS := batches builds coldreads collections consoles elastic failover growth idle largevalues listing maintenance memory recovery routing stages transactions watches ycsb zones
 COMPARISONS  := clients etcd libraries locks
 
 # $(call require_what,CHOICES) stops make unless WHAT is exactly one of the choices.
