@@ -107,8 +107,8 @@ scale: build $(ETCD_SERVER) ## compare 3, 6 and 12 nodes, and latency across zon
 instructions: ## count the instructions of a write at three nodes; needs valgrind: CASES=put
 	@scripts/instructions.sh $(CASES)
 
-MEASUREMENTS := batches builds coldreads collections consoles elastic failover growth idle largevalues listing maintenance memory recovery routing stages transactions watches ycsb zones
-COMPARISONS  := clients etcd libraries locks
+MEASUREMENTS = $(sort $(shell awk '/cmd:"" help/ { print tolower($$1) }' scripts/measure/main.go))
+COMPARISONS := clients etcd libraries locks
 
 # $(call require_what,CHOICES) stops make unless WHAT is exactly one of the choices.
 require_what = $(if $(and $(filter 1,$(words $(WHAT))),$(filter $1,$(WHAT))),,$(error make $@ needs WHAT= with one of: $1))
