@@ -127,5 +127,9 @@ func (n *nemesis) startAndSend(m *cluster.Member, verb string) error {
 	if err := m.Start(); err != nil {
 		return err
 	}
+	return n.sendWithPeerAddr(m, verb)
+}
+
+func (n *nemesis) sendWithPeerAddr(m *cluster.Member, verb string) error {
 	return n.sendUntilApplied("/v1/coordinators/"+m.Name+"/"+verb, fmt.Sprintf(`{"peer_addr":%q}`, n.cluster.AdvertisedPeer(m)))
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
@@ -55,10 +56,30 @@ func (t *damageTest) followRunbook(m *cluster.Member) error {
 	return errors.Join(m.Wipe(), t.startReplacement(m))
 }
 
+// replaceEmptyCoordinator does what the status advises for a coordinator without its data. Such a process does not exit.
+func (t *damageTest) replaceEmptyCoordinator(ctx context.Context) error {
+	m := t.coordinator
+	if t.outcomes[m] == replaced || !t.hasEmptyCoordinator(ctx) {
+		return nil
+	}
+	t.log("replace %s", m.Name)
+	t.outcomes[m] = replaced
+	return t.sendWithPeerAddr(m, "replace")
+}
+
+func (t *damageTest) hasEmptyCoordinator(ctx context.Context) bool {
+	if t.coordinator.Get(ctx, "/readyz", nil) == nil { // the status costs more CPU time
+		return false
+	}
+	var s status.Status
+	err := without(t.cluster.Coordinators, t.coordinator)[0].Get(ctx, "/v1/status?fresh=true", &s)
+	return err == nil && slices.ContainsFunc(s.Findings, func(f status.Finding) bool { return f.Code == "coordinator-empty" })
+}
+
 // poll follows the runbooks until all checks return nil in one round. All coordinators must have started.
 func (t *damageTest) poll(ctx context.Context, what string, checks ...func(context.Context) error) error {
 	for end := time.Now().Add(healthyTimeout); wait.Sleep(ctx, pollInterval); {
-		err := errors.Join(forEach(t.machine(), t.followRunbook), t.cluster.UnexpectedExit())
+		err := errors.Join(forEach(t.machine(), t.followRunbook), t.replaceEmptyCoordinator(ctx), t.cluster.UnexpectedExit())
 		if err != nil {
 			return err
 		}
