@@ -33,14 +33,13 @@ type Usage struct {
 // Usage asks all servers for their statistics and settings.
 func (s *Source) Usage(ctx context.Context) (*Usage, error) {
 	u := &Usage{}
-	add := func(c conn) error { return u.add(c) }
 	for _, sh := range s.shards {
-		if err := s.withConn(ctx, sh.addr, add); err != nil {
+		if err := s.withConn(ctx, sh.addr, u.add); err != nil {
 			return nil, err
 		}
 	}
 	for _, addr := range s.replicas {
-		if err := s.withConn(ctx, addr, add); err != nil {
+		if err := s.withConn(ctx, addr, u.add); err != nil {
 			u.Unasked = append(u.Unasked, "A replica does not reply: "+err.Error()+".")
 		}
 	}
