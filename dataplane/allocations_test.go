@@ -50,7 +50,7 @@ func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutin
 			{"PUT of a new key", "n1", overHTTP("PUT /v1/kv/k#", "", value), ok, 78, 6600},
 			{"DELETE", "n1", overHTTP("DELETE /v1/kv/k#", "", ""), ok, 66, 5500},
 			{"transaction", "n1", overHTTP("POST /v1/txn", isJSON, `{"then":`+puts+"}"), ok, 134, 13300},
-			{"batch", "n1", overHTTP("POST /v1/batch", isJSON, `{"operations":`+puts+"}"), ok, 131, 12300},
+			{"batch", "n1", overHTTP("POST /v1/batch", isJSON, `{"operations":`+puts+"}"), ok, 132, 12300}, // Go 1.26 needs one object less
 			{"SET", "n1", "*3\r\n" + set, "+OK", 48, 2950},
 			{"SET with a TTL", "n1", "*5\r\n" + set + "$2\r\nEX\r\n$4\r\n3600\r\n", "+OK", 50, 3050},
 			{"INCR", "n1", "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n", ":", 67, 3900},
