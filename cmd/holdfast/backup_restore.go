@@ -28,7 +28,7 @@ type backupRestoreCommand struct {
 	Missing     bool    `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that the cluster lacks. A key that has a value keeps it."`
 	Overwrite   bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
 	Partial     bool    `env:"-" help:"Accept a partial backup. The keys of its missing partitions are not restored."`
-	AllowWeaker bool    `env:"-" help:"Continue although the cluster has a lower replication factor or min-in-sync than the backup's cluster had."`
+	AllowWeaker bool    `env:"-" help:"Continue although the cluster has a lower replication factor, min-in-sync or cluster version than the backup's cluster had."`
 	Abort       bool    `env:"-" excludes:"partial,allow-weaker" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
 

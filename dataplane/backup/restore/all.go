@@ -49,7 +49,7 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 		return backup.Totals{}, err
 	}
 	if !cluster.Restore.IsRunning() {
-		if err := r.checkSettings(cluster.Settings); err != nil {
+		if err := cmp.Or(r.checkClusterVersion(cluster.ClusterVersion), r.checkSettings(cluster.Settings)); err != nil {
 			return backup.Totals{}, err
 		}
 	}

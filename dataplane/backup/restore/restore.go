@@ -34,8 +34,19 @@ type Restore struct {
 	BeforeEnd func(context.Context) error
 	// Progress, if set, is called periodically, and by one goroutine at a time.
 	Progress func(Progress)
-	// AllowsWeaker lets All fill a cluster with a lower replication factor or min-in-sync than the backup's.
+	// AllowsWeaker accepts a cluster with a lower cluster version than the backup's. It also lets All fill one with a
+	// lower replication factor or min-in-sync.
 	AllowsWeaker bool
+}
+
+// checkClusterVersion rejects a cluster whose nodes may misread the backup's keys. For example, those of cluster
+// version 2 take a set for a string.
+func (r *Restore) checkClusterVersion(has partition.ClusterVersion) error {
+	if r.AllowsWeaker || has >= r.Manifest.ClusterVersion {
+		return nil
+	}
+	return fmt.Errorf("%w: the backup has cluster version %d, and this cluster has %d, so its nodes may misread values. "+
+		"Upgrade it and run holdfast upgrade finish, or add --allow-weaker", ErrRejected, r.Manifest.ClusterVersion, has)
 }
 
 // firstKey returns the first key with a prefix, or "".
@@ -150,6 +161,13 @@ func (r *Restore) Prefix(ctx context.Context, prefix, to string, existing Existi
 		return selected, kept, err
 	}
 	defer c.Close()
+	cluster, err := c.Cluster(ctx)
+	if err != nil {
+		return selected, kept, err
+	}
+	if err := r.checkClusterVersion(cluster.ClusterVersion); err != nil {
+		return selected, kept, err
+	}
 	if existing == RejectExisting {
 		if err := checkEmpty(ctx, c, to); err != nil {
 			return selected, kept, err

@@ -140,7 +140,7 @@ func fakeNode(t *testing.T, list func() string, write func(key string) string) c
 		w.Header().Set("Holdfast-Node", "n1")
 		switch r.URL.Path {
 		case "/v1/cluster":
-			io.WriteString(w, `{"settings":{"partitions":4}}`)
+			io.WriteString(w, `{"settings":{"partitions":4,"replication_factor":1},"cluster_version":2}`)
 		case "/v1/kv":
 			io.WriteString(w, `{"items":[`+list()+`]}`)
 		default:
@@ -159,6 +159,25 @@ func fakeNode(t *testing.T, list func() string, write func(key string) string) c
 	}))
 	t.Cleanup(server.Close)
 	return client.Config{Servers: []string{server.URL}}
+}
+
+func TestLowerClusterVersionIsRejected(t *testing.T) {
+	t.Parallel()
+	r := Restore{Manifest: &backup.Manifest{Settings: backup.Settings{ReplicationFactor: 1}}}
+	r.Manifest.ClusterVersion = partition.ClusterVersion3
+	r.Client = fakeNode(t, func() string { return "" }, nil)
+	r.Step = func(context.Context, partition.RestoreStep) error { return errors.New("the restore has begun") }
+	_, errAll := r.All(t.Context())
+	_, _, errPrefix := r.Prefix(t.Context(), "a", "a", KeepExisting)
+	for _, err := range []error{errAll, errPrefix} {
+		if !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "holdfast upgrade finish") {
+			t.Errorf("got %v, want a rejection that names the command", err)
+		}
+	}
+	r.AllowsWeaker = true
+	if _, _, err := r.Prefix(t.Context(), "a", "a", KeepExisting); err != nil {
+		t.Errorf("with AllowsWeaker: %v", err)
+	}
 }
 
 // A client's write is logged when the restore begins, and commits only with the next entry of its partition.
