@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -193,6 +194,19 @@ func TestScheduleLeavesWhatOthersHaveLeft(t *testing.T) {
 		b.Delete(t.Context(), markerPath)
 		if _, err := r.DeleteWithOrphans(t.Context(), name); err != nil || !slices.Equal(b.paths(), foreign) {
 			t.Errorf("got %v and %v, want %v", err, b.paths(), foreign)
+		}
+	})
+}
+
+// Release 0.3.0 writes this claim. Never change it.
+func TestClaimFormatIsFixed(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, _ Repository, b *memoryBucket, _ *fakeCluster) {
+		const path, text = "backups/a-1.claim", `{"cluster_id":"c","name":"a","id":"a-1","objects":["b-2-000000"]}`
+		b.Put(t.Context(), path, []byte(text))
+		want := &claim{ClusterID: "c", Name: "a", ID: "a-1", Objects: []string{"b-2-000000"}}
+		if got, err := readClaim(t.Context(), b, path, File{Size: int64(len(text))}); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v and %v, want %+v", got, err, want)
 		}
 	})
 }

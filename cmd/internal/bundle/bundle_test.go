@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -399,5 +400,27 @@ func TestSecretsOfKubernetes(t *testing.T) {
 		if got := strings.Join(names, " "); got != step.want {
 			t.Errorf("got the secrets %s, want %s", got, step.want)
 		}
+	}
+}
+
+// Administrators keep the files of release 0.3.0, which have these keys. Never change them.
+func TestClusterFormatIsFixed(t *testing.T) {
+	t.Parallel()
+	got, err := decodeCluster([]byte(`
+name: shop
+partitions: 64
+coordinators: [{id: c1, host: a}]
+nodes: [{id: n2, host: b, zone: z}]
+last-node: 2
+kubernetes: {namespace: prod, nodes: 3, hosts: [c]}
+`))
+	want := &Cluster{
+		Name: "shop", Partitions: 64, LastNode: 2,
+		Coordinators: []Server{{ID: "c1", Host: "a"}},
+		Nodes:        []Server{{ID: "n2", Host: "b", Zone: "z"}},
+		Kubernetes:   &Kubernetes{Namespace: "prod", Nodes: 3, Hosts: []string{"c"}},
+	}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v and %v, want %+v", got, err, want)
 	}
 }

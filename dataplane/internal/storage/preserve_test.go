@@ -19,6 +19,7 @@ func TestPreservedReplicaOutlastsDropAndLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.close()
+	readFile(t, filepath.Join(o.Dir, QuarantineDir, "00001.preserved")) // later releases must know this name
 
 	f = open(t, o)
 	files, err := f.QuarantinedFiles()

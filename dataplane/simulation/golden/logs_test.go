@@ -7,6 +7,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 func TestDifferencesAreNoticed(t *testing.T) {
@@ -48,6 +51,31 @@ func TestLogsWithoutEffectsAreRejected(t *testing.T) {
 	// The script for owners has an ExpireNode too, which is rejected.
 	if err := checkCoverage(logs[:1]); err == nil || !strings.Contains(err.Error(), "[state.ExpireNode state.PlaceEmpty]") {
 		t.Errorf("got %v, want the commands for ephemeral clusters", err)
+	}
+}
+
+// The hashes of a script whose commands are rejected would pin nothing.
+func TestScriptsOfClusterVersion3TakeEffect(t *testing.T) {
+	t.Parallel()
+	run := func(script []state.Command) *partition.Map {
+		l, err := scriptedLog(script)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m, err := state.Restore(l.Snapshot)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return m.Map()
+	}
+	if got := run(acceptedLogsScript()).Switchpoints; len(got) != 2 {
+		t.Errorf("got the switchpoints %+v, want two", got)
+	}
+	if got, _ := run(resignationScript()).Partition(0); len(got.Replicas) > 0 || len(got.Unavailable) != 1 || !got.IsEligible("n1") {
+		t.Errorf("got %+v, want no replica in sync, and n1 eligible again", got)
+	}
+	if got, _ := run(machineScript()).Node("n1"); got.Machine != "m1" {
+		t.Errorf("got the machine %q, want m1", got.Machine)
 	}
 }
 

@@ -75,11 +75,12 @@ func samples() map[string][]byte {
 		"numbers of outcomes": numbers(replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.NotPrimary, replica.TimedOut, replica.Unknown,
 			replica.Forgotten, replica.StorageFailed, replica.LeaseExpired, replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused, replica.Decided,
 			replica.Voted, replica.Aborted, replica.Duplicate),
-		"numbers of holds":      numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
-		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge, transaction.WrongType),
-		"numbers of turns":      numbers(replica.KeepTurn, replica.TakeTurn, replica.EndTurn, replica.CancelTurn),
-		"numbers of pressures":  numbers(replica.MemoryPressure, replica.DiskPressure, replica.LargeValuePressure, replica.LowDiskSpace),
-		"numbers of requests":   {wire.CaptureRequest, wire.ScriptRequest},
+		"numbers of holds":       numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
+		"numbers of rejections":  numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge, transaction.WrongType),
+		"numbers of turns":       numbers(replica.KeepTurn, replica.TakeTurn, replica.EndTurn, replica.CancelTurn),
+		"numbers of later turns": numbers(replica.TryTurn),
+		"numbers of pressures":   numbers(replica.MemoryPressure, replica.DiskPressure, replica.LargeValuePressure, replica.LowDiskSpace),
+		"numbers of requests":    {wire.CaptureRequest, wire.ScriptRequest},
 
 		"manifest with a commit record": commitRecords(&backup.Manifest{Decisions: entry.Decisions{
 			5: {{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Branch: entry.Else}},

@@ -34,6 +34,10 @@ func replicationSamples() map[string][]byte {
 		"message with a beacon's reply": message(replica.Message{Kind: replica.BeaconReplyMessage, Reply: &replica.BeaconReply{
 			ID: 3, Backpressure: 2, Starting: true, Rejected: []replica.RejectedClaim{{Partition: 4, Configuration: configuration}},
 		}}),
+		"message with a slowdown": wire.AppendMessage(nil, &replica.Message{
+			Kind: replica.BeaconReplyMessage, ClusterVersion: partition.ClusterVersion3,
+			Reply: &replica.BeaconReply{ID: 3, Backpressure: replica.DiskPressure.WithSlowdown(replica.MaxSlowdown - 1)},
+		}),
 		"operation": wire.AppendOperation(nil, &replica.Operation{
 			Action: replica.Put, Partition: 3, Epoch: 4, LowestOpen: 5, Attempt: 6, TTL: 7, MaxValueSize: 8,
 			Request:     entry.RequestID{Origin: 9, Incarnation: 10, IncarnationID: 11, Counter: 12},

@@ -12,7 +12,8 @@ import (
 )
 
 // The simulator has only data nodes, which own no partitions and are never ephemeral. So scripts write the Raft logs
-// with those commands. Each script also has commands that must be rejected or skipped.
+// with those commands, and with effects that a schedule has only by chance. Scripts also have commands that must be
+// rejected or skipped.
 
 // scriptTerm is the term of all entries of a script.
 const scriptTerm = 3
@@ -107,27 +108,88 @@ func ephemeralScript() []state.Command {
 
 // deletionsScript has the events of deletions, which no schedule of the simulator has.
 func deletionsScript() []state.Command {
-	return append(startScript(false), state.RecordDeletions{Node: "n1", Deletions: []partition.Deletion{
+	script := append(startScript(false), state.RecordDeletions{Node: "n1", Deletions: []partition.Deletion{
 		{Caller: "client/a", Address: "10.0.0.1", Prefix: []byte("a/\xff"), Keys: 5, Requests: 2, Failed: 1, Ago: 2 * time.Second, Took: time.Second},
 	}})
+	for i := range state.MaxDeletionEvents/2 + 2 { // two callers with equally many events exceed the limit
+		script = append(script, state.RecordDeletions{Node: "n2", Deletions: []partition.Deletion{
+			{Caller: "client/b", Command: "FLUSHDB", Requests: 1},
+			{Caller: "client/c", Keys: int64(i), Requests: 1},
+		}})
+	}
+	return script
+}
+
+// acceptedLogsScript gives two partitions a new lineage and a switchpoint.
+func acceptedLogsScript() []state.Command {
+	return append(startScript(false), state.AcceptLogs{Logs: []state.AcceptedLog{
+		{Partition: 2, Epoch: 1, Node: "n2", End: partition.LogEnd{Epoch: 1, Sequence: 5}},
+		{Partition: 0, Epoch: 1, Node: "n1", End: partition.LogEnd{Epoch: 1, Sequence: 6}},
+		{Partition: 1, Epoch: 9, Node: "n1"}, // the epoch is stale
+		{Partition: 3, Epoch: 1, Node: "n1"}, // the node has no replica
+	}})
+}
+
+// resignationScript lets the only in-sync replica of a partition resign. Its node starts once without its disk, and
+// then with it.
+func resignationScript() []state.Command {
+	resigned := scriptPartition(0, 4, 7, 1, 2)
+	resigned.Eligible = resigned.Replicas
+	resigned.Learners = resigned.Replicas
+	resigned.Unavailable = resigned.Replicas[:1]
+	resigned.Replicas = nil
+	resigned.Primary = ""
+	resigned.MinInSync = 2
+	withoutDisk := scriptNode(1)
+	withoutDisk.Store = 201
+	withoutDisk.IncarnationID++
+	withDisk := scriptNode(1)
+	withDisk.IncarnationNumber++
+	withDisk.IncarnationID += 2
+	return append(startScript(false),
+		state.ChangeSettings{Change: partition.SettingsChange{MinInSync: new(2)}},
+		state.AdjustMinInSync{Partitions: []partition.ID{0}},
+		state.ChangePartitions{Changes: []partition.Change{{Partition: 0, Epoch: 2, Proposer: "n1", Primary: "n1", Replicas: resigned.Eligible[:1]}}},
+		state.ChangePartitions{Changes: []partition.Change{{Partition: 0, Epoch: 3}}},
+		state.RegisterNode{Node: withoutDisk},
+		state.RegisterNode{
+			Node: withDisk, AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 1000},
+			Replicas: []partition.StoredReplica{{Partition: 0, Epoch: 4, Lineage: 7, Configuration: &resigned}},
+		},
+	)
+}
+
+// machineScript repeats a registration with a machine, as a node does after an upgrade to cluster version 3.
+func machineScript() []state.Command {
+	script := startScript(false)
+	for _, machine := range []string{"m1", "m2"} { // only the first one counts
+		n := scriptNode(1)
+		n.Machine = machine
+		script = append(script, state.RegisterNode{Node: n})
+	}
+	return script
 }
 
 // scriptedLogs returns the logs of all scripts.
 func scriptedLogs() (logs []raftLog, _ error) {
-	for _, script := range [][]state.Command{ownersScript(), ephemeralScript(), deletionsScript()} {
-		l := raftLog{}
-		for i, c := range script {
-			encoded, err := state.EncodeAt(partition.LatestClusterVersion, c)
-			if err != nil {
-				return nil, err
-			}
-			l.Commands = append(l.Commands, simulation.RecordedCommand{Term: scriptTerm, Index: uint64(i + 1), Time: access.Time(1000 * (i + 1)), Entry: encoded})
-		}
-		var err error
-		if l.Hashes, l.Snapshot, err = l.replay(); err != nil {
+	for _, script := range [][]state.Command{ownersScript(), ephemeralScript(), deletionsScript(), acceptedLogsScript(), resignationScript(), machineScript()} {
+		l, err := scriptedLog(script)
+		if err != nil {
 			return nil, err
 		}
 		logs = append(logs, l)
 	}
 	return logs, nil
+}
+
+func scriptedLog(script []state.Command) (l raftLog, err error) {
+	for i, c := range script {
+		encoded, err := state.EncodeAt(partition.LatestClusterVersion, c)
+		if err != nil {
+			return l, err
+		}
+		l.Commands = append(l.Commands, simulation.RecordedCommand{Term: scriptTerm, Index: uint64(i + 1), Time: access.Time(1000 * (i + 1)), Entry: encoded})
+	}
+	l.Hashes, l.Snapshot, err = l.replay()
+	return l, err
 }

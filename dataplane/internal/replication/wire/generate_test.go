@@ -178,7 +178,7 @@ func drawOperation(t *rapid.T) replica.Operation {
 	op.MaxValueSize = drawSize(t)
 	op.Format = drawFormat(t)
 	op.Attempt = drawSize(t)
-	op.Turn = replica.Turn{ID: rapid.Uint64().Draw(t, "turn"), Step: replica.TurnStep(rapid.IntRange(0, int(replica.CancelTurn)).Draw(t, "step"))}
+	op.Turn = replica.Turn{ID: rapid.Uint64().Draw(t, "turn"), Step: replica.TurnStep(rapid.IntRange(0, int(replica.TryTurn)).Draw(t, "step"))}
 	if rapid.IntRange(0, 3).Draw(t, "transaction") == 0 {
 		key := append(drawBytes(t, 5), 'k')
 		encoded := (&transaction.Transaction{
