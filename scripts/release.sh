@@ -17,18 +17,21 @@ shift || true
 unset MAKEFLAGS VERSION # other targets take the version from git
 # The golden files say what was released, because a clone may lack tags.
 archives=scripts/golden/testdata
-last= # stays empty for the first release
+releases= # stays empty for the first release
 if compgen -G "$archives/*.zip" >/dev/null; then
-  last=v$(basename -a -s .zip "$archives"/*.zip | sort -V | tail -1)
+  releases=$(basename -a -s .zip "$archives"/*.zip | sort -V)
 fi
+last=$(tail -1 <<<"$releases")
 
-[[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.2.0"
+[[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.4.0"
 [[ -z "$(git tag --list "v$version")" ]] || fail "the tag v$version exists"
-[[ "$(printf '%s\n' "$last" "v$version" | sort -V | tail -1)" != "$last" ]] || fail "$last is released: want a higher version"
-if [[ -n "$last" ]]; then
-  last_commit=$(git log -1 --format=%H --grep="^release: ${last#v}\$" -- "$archives/${last#v}.zip")
-  [[ -n "$last_commit" ]] || fail "$last is released, but this branch lacks the commit \"release: ${last#v}\": run git fetch --unshallow"
-fi
+[[ "$(printf '%s\n' "$last" "$version" | sort -V | tail -1)" != "$last" ]] || fail "v$last is released: want a higher version"
+commits=
+for release in $releases; do
+  commit=$(git log -1 --format=%H --grep="^release: $release\$" -- "$archives/$release.zip")
+  [[ -n "$commit" ]] || fail "v$release is released, but this branch lacks the commit \"release: $release\": run git fetch --unshallow"
+  commits+=" $commit"
+done
 [[ -z "$(git status --porcelain)" ]] || fail "there are changes that are not committed"
 awk '/^## /{ inside = $2 == "[Unreleased]" } inside && /^- /{ found = 1 } END { exit !found }' CHANGELOG.md ||
   fail "CHANGELOG.md lists nothing under [Unreleased]"
@@ -40,12 +43,14 @@ trap 'rm -rf "$work" "$golden"' EXIT
 
 make vulncheck "$@" # the Go that runs here is a part of the release
 make build
-if [[ -n "$last" ]]; then
-  git archive "$last_commit" | tar -x -C "$work"
-  go build -C "$work" -o holdfast ./cmd/holdfast
-  make upgrade OLD="$work/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
-  make upgrade OLD="$work/holdfast" UPGRADE="-small -types"
-fi
+for commit in $commits; do # users may skip releases
+  old=$work/$commit
+  mkdir "$old"
+  git archive "$commit" | tar -x -C "$old"
+  go build -C "$old" -o holdfast ./cmd/holdfast
+  make upgrade OLD="$old/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
+  make upgrade OLD="$old/holdfast" UPGRADE="-small -types"
+done
 go run ./scripts/golden check
 go run ./scripts/golden write "$version"
 [[ "$(git status --porcelain --untracked-files=all)" == "?? $golden" ]] || fail "files have changed during the checks"
