@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"os"
+	"path/filepath"
 	"strconv"
 	"sync"
 	"syscall"
@@ -21,8 +23,20 @@ var ports = struct {
 	taken map[int]bool
 }{taken: map[int]bool{}}
 
+// portsFile returns an empty file that all tests and tools of this user share. It stays open, because closing it
+// would release the locks of reserve.
+var portsFile = sync.OnceValues(func() (*os.File, error) {
+	return os.OpenFile(filepath.Join(os.TempDir(), fmt.Sprint("holdfast-ports-", os.Getuid())), os.O_CREATE|os.O_WRONLY, 0o600)
+})
+
+// reserve locks the byte of a port until this process exits. It returns false if another process has the lock: the
+// port may be that of a server that is down, and will start again.
+func reserve(f *os.File, port int) bool {
+	return syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK, Start: int64(port), Len: 1}) == nil
+}
+
 // FreeAddresses returns n loopback addresses at which nothing listens. It returns no
-// address twice.
+// address twice, and none that it has returned in another running process.
 func FreeAddresses(n int) ([]string, error) {
 	out := make([]string, n)
 	for i := range out {
@@ -36,11 +50,15 @@ func FreeAddresses(n int) ([]string, error) {
 }
 
 func freePort() (int, error) {
+	f, err := portsFile()
+	if err != nil {
+		return 0, fmt.Errorf("reserve a port: %w", err)
+	}
 	ports.Lock()
 	defer ports.Unlock()
 	for range 2000 {
 		port := lowestPort + rand.IntN(highestPort-lowestPort+1)
-		if !ports.taken[port] && isFree(port) {
+		if !ports.taken[port] && reserve(f, port) && isFree(port) {
 			ports.taken[port] = true
 			return port, nil
 		}
