@@ -21,12 +21,12 @@ func TestMemtableBytesAreReleased(t *testing.T) {
 	finish := func(p *flushedPartition) { p.finishFlush(nil, &p.b) }
 	retire := func(p *flushedPartition) { p.retire() }
 	for name, steps := range map[string][]func(*flushedPartition){
-		"dropped":                                 {apply, retire},
-		"flushed, then dropped":                   {apply, begin, finish, retire},
-		"dropped during a flush":                  {apply, begin, retire, finish},
-		"dropped during a flush and more entries": {apply, begin, apply, retire, finish},
-		"applied to after the drop":               {apply, retire, apply},
-		"dropped twice":                           {apply, retire, retire},
+		"dropped":                    {apply, retire},
+		"flushed, then dropped":      {apply, begin, finish, retire},
+		"dropped during a flush":     {apply, begin, retire, finish},
+		"dropped with later entries": {apply, begin, apply, retire, finish},
+		"applied to after the drop":  {apply, retire, apply},
+		"dropped twice":              {apply, retire, retire},
 	} {
 		var total atomic.Int64
 		p := &flushedPartition{Partition: newPartition(1, 1, &total, &Options{})}
