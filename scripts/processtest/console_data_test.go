@@ -33,6 +33,7 @@ type dataViewTest struct {
 
 func newDataViewTest(t *testing.T) *dataViewTest {
 	t.Helper()
+	plainOnly(t) // the browser has no token
 	d := &dataViewTest{browser: newBrowser(t), cluster: start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})}
 	d.client = newClient(t, client.Config{}, d.cluster.Nodes...)
 	return d
@@ -91,7 +92,6 @@ func (p *tab) download(name string) (data []byte) {
 // A value is created, edited by two tabs, and deleted. No tab overwrites what it has not shown.
 func TestConsoleWritesConditionally(t *testing.T) {
 	t.Parallel()
-	plainOnly(t)
 	d := newDataViewTest(t)
 	first := d.open(d.cluster.Nodes[0].URL(), "#/data")
 	first.waitForText(".pages", "There are no keys yet")
@@ -169,7 +169,6 @@ func gzipped(t *testing.T, text string) string {
 // An edit changes only what the user has changed, whatever the bytes of the value and of the key are.
 func TestConsoleKeepsBytes(t *testing.T) {
 	t.Parallel()
-	plainOnly(t)
 	d := newDataViewTest(t)
 	const order = `{"id":9007199254740993,  "price":1.10,"id":"\u00e9 é","tags":[ ]}`
 	d.put("order", order, client.ContentType("application/json"), client.TTL(time.Hour))
@@ -325,7 +324,6 @@ func (f *faultyProxy) start(t *testing.T, m *cluster.Member) (address string) {
 // Pages, Follow and a save with an unknown outcome, at a coordinator's address.
 func TestConsoleFollowsKeys(t *testing.T) {
 	t.Parallel()
-	plainOnly(t)
 	d := newDataViewTest(t)
 	var puts []client.Op
 	for i := range 101 {
@@ -417,7 +415,6 @@ func TestConsoleBeginsAtGrants(t *testing.T) {
 // Folders with either delimiter appear on one page, although each has more keys than a page.
 func TestConsoleGroupsKeysByColon(t *testing.T) {
 	t.Parallel()
-	plainOnly(t)
 	d := newDataViewTest(t)
 	for i := range 110 {
 		d.put(fmt.Sprint("cart:", i), "v")

@@ -13,7 +13,6 @@ func (p *tab) interceptWrites(function string) {
 // The Data view loses nothing, and reports nothing wrong, if a proxy, a response or the user is slow.
 func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 	t.Parallel()
-	plainOnly(t)
 	d := newDataViewTest(t)
 	d.put("a", "old")
 	p := d.open(d.cluster.Nodes[0].URL(), "#/data?key=a")
