@@ -55,10 +55,10 @@ func TestDiskWithoutInodesIsFull(t *testing.T) {
 func TestRemovedDataDirectoryStopsEngine(t *testing.T) {
 	t.Parallel()
 	for what, inject := range map[string]func(dir string) error{
-		"removed": os.RemoveAll,
+		"removed": removeWhileInUse,
 		"moved":   func(dir string) error { return os.Rename(dir, dir+".away") },
 		"its WAL removed": func(dir string) error {
-			return os.RemoveAll(filepath.Join(dir, "wal"))
+			return removeWhileInUse(filepath.Join(dir, "wal"))
 		},
 		"replaced by a copy": func(dir string) error {
 			return errors.Join(os.Rename(dir, dir+".away"), os.CopyFS(dir, os.DirFS(dir+".away")))
@@ -90,5 +90,14 @@ func TestRemovedDataDirectoryStopsEngine(t *testing.T) {
 			}
 			_ = e.Close() // Close may fail on the missing files
 		})
+	}
+}
+
+// removeWhileInUse removes a directory in which a running engine may create a file at any time.
+func removeWhileInUse(dir string) error {
+	for {
+		if err := os.RemoveAll(dir); !errors.Is(err, unix.ENOTEMPTY) {
+			return err
+		}
 	}
 }
