@@ -49,6 +49,10 @@ func (d *directory) open() (err error) {
 	if err := datadir.MakeDir(d.config.DataDir); err != nil {
 		return err
 	}
+	// MakeDir waits for the disk. If Start has given up meanwhile, the lock could fail the application's next Start.
+	if err := d.scope.Context().Err(); err != nil {
+		return err
+	}
 	if d.lock, err = lockDir(d.config.DataDir); err != nil {
 		return err
 	}

@@ -57,6 +57,16 @@ func withStore(path string, use func(testStore) error) error {
 	return use(testStore{files, d})
 }
 
+func TestAbandonedStartTakesNoLock(t *testing.T) {
+	t.Parallel()
+	log := slog.New(slog.DiscardHandler)
+	d := &directory{config: &Config{ID: "c1", DataDir: t.TempDir()}, log: log, scope: lifecycle.New(log, nil)}
+	d.scope.Cancel()
+	if err := d.open(); !errors.Is(err, context.Canceled) || d.lock != nil {
+		t.Errorf("got %v and the lock %v, want a cancellation and no lock", err, d.lock)
+	}
+}
+
 func (s testStore) appendEntries(term, from, to uint64) error {
 	var logs []*raft.Log
 	for index := from; index <= to; index++ {
