@@ -85,9 +85,9 @@ func TestOwnFailsWhenFenced(t *testing.T) {
 	})
 }
 
-// A new map may come together with another event.
+// A new map may come together with another event. The test is not parallel: on one CPU, each Gosched would give a busy
+// test a whole time slice, and the lease would expire.
 func TestEveryMapEndsMovedOwnerships(t *testing.T) {
-	t.Parallel()
 	for range 10 {
 		c := newPrimary(t)
 		call, r := askForZero(t, c)
