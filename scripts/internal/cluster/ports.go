@@ -29,8 +29,8 @@ var portsFile = sync.OnceValues(func() (*os.File, error) {
 	return os.OpenFile(filepath.Join(os.TempDir(), fmt.Sprint("holdfast-ports-", os.Getuid())), os.O_CREATE|os.O_WRONLY, 0o600)
 })
 
-// reserve locks the byte of a port until this process exits. It returns false if another process has the lock: the
-// port may be that of a server that is down, and will start again.
+// reserve locks the byte at the offset port until this process exits. It returns false if another process has the lock:
+// the port may be that of a server that is down, and will start again.
 func reserve(f *os.File, port int) bool {
 	return syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK, Start: int64(port), Len: 1}) == nil
 }
