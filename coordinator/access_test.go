@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/go-chi/chi/v5"
 
@@ -162,12 +163,16 @@ func TestRBACPolicyChangeWaitsForNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
+		for _, id := range g.IDs {
+			coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
+		}
+		// Coordinators report their policies each second. Until its first report, a coordinator counts as missing.
+		time.Sleep(2 * time.Second) //nolint:forbidigo // virtual time
 		var n1, n2 policyStore
 		leaving := joinWithPolicy(t, g, 1, 1, &n1)
 		joinWithPolicy(t, g, 2, 1, &n2)
 		join(t, g, 3, 1) // a server that authorizes no clients
 		for _, id := range g.IDs {
-			coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
 			result := changePolicy(t, g.Coordinator(id), "/v1/users/ci-"+id, `{"role":"viewer"}`)
 			for _, s := range []*policyStore{&n1, &n2} {
 				if got := s.newest(); len(result.MissingNodes) > 0 || got == nil || got.Version != result.Version {
