@@ -19,6 +19,11 @@ import (
 // maxName is the length of the longest name of a client or of its library, in bytes.
 const maxName = 256
 
+// maxClientLine is more than the length of a line of CLIENT LIST, in bytes.
+const maxClientLine = 3*maxName + 512
+
+const errNoAuth replyError = "NOAUTH Authentication required."
+
 // client describes the user of a connection. Other connections call only describe.
 type client struct {
 	conn        *conn
@@ -40,7 +45,7 @@ func (cl *client) init(c *conn) {
 	cl.conn = c
 	cl.addr = c.socket.RemoteAddr().String()
 	cl.connectedAt = time.Now()
-	cl.version = c.output.version
+	cl.version = c.output.Version
 }
 
 // isTrusted reports whether the client may send large commands, and stay idle.
@@ -71,7 +76,7 @@ func (cl *client) identify(command string) error {
 	}
 	err := cl.open(httpaccess.Client{})
 	if errors.Is(err, httpaccess.ErrNoCredential) {
-		return replyError("NOAUTH Authentication required.")
+		return errNoAuth
 	}
 	cl.session.SetCommand(command)
 	return denied(err)
@@ -108,7 +113,7 @@ func (cl *client) update(change func()) {
 }
 
 func (cl *client) setVersion(v resp.Version) {
-	cl.conn.output.version = v
+	cl.conn.output.Version = v
 	cl.update(func() { cl.version = v })
 }
 
@@ -154,13 +159,13 @@ func (c *conn) hello(args [][]byte) resp.Reply {
 	if err := c.client.greet(args[1:]); err != nil {
 		return c.errorReply(err, severalSlots)
 	}
-	return resp.Map(resp.Text("server"), resp.Text("redis"), resp.Text("version"), resp.Text(redisVersion), resp.Text("proto"), resp.Int(int(c.output.version)),
+	return resp.Map(resp.Text("server"), resp.Text("redis"), resp.Text("version"), resp.Text(redisVersion), resp.Text("proto"), resp.Int(int(c.output.Version)),
 		resp.Text("id"), resp.Int(c.client.id), resp.Text("mode"), resp.Text(c.mode()), resp.Text("role"), resp.Text("master"), resp.Text("modules"), resp.Array())
 }
 
 // greet applies the arguments of HELLO. After an error nothing has changed.
 func (cl *client) greet(args [][]byte) (err error) {
-	version := int64(cl.conn.output.version)
+	version := int64(cl.conn.output.Version)
 	ok := true
 	if len(args) > 0 {
 		version, ok = resp.ParseInt(args[0])
@@ -255,6 +260,9 @@ func (c *conn) clientInfo([][]byte) resp.Reply { return resp.Verbatim(c.client.d
 func (c *conn) clientList(args [][]byte) resp.Reply {
 	conns := []*conn{c}
 	if c.client.session.MayView() {
+		if err := c.replyMemory.hold(c.server.connCount() * maxClientLine); err != nil {
+			return c.errorReply(err, severalSlots)
+		}
 		conns = c.server.openConns()
 	}
 	switch options := args[2:]; {

@@ -175,6 +175,15 @@ func TestWrongTokensAreDelayedAndAudited(t *testing.T) {
 	}
 }
 
+func TestAnonymousClientGetsNoBudget(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(_ *testing.T, n *testNode) {
+		c := n.dial(PlainPort).write("*3\r\n$3\r\nSET\r\n$16000\r\n" + strings.Repeat("k", 16000) + "\r\n")
+		n.wantNoMemory()
+		c.write("$1\r\nv\r\n").want("-NOAUTH ...")
+	})
+}
+
 func TestLimitsBeforeAuth(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(t *testing.T, n *testNode) {

@@ -9,6 +9,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// These sizes bound the memory of a description of the cluster, in bytes.
+const (
+	bytesPerPartition = 10 * resp.ItemBytes
+	bytesPerNode      = 32 * resp.ItemBytes
+)
+
 // withMap returns a command that describes the cluster.
 func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]byte) resp.Reply {
 	return func(c *conn, _ [][]byte) resp.Reply {
@@ -16,6 +22,9 @@ func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]
 		m, failure := call.Map()
 		if failure != nil {
 			return c.errorReply(failure, severalSlots)
+		}
+		if err := c.replyMemory.hold(len(m.Partitions)*bytesPerPartition + len(m.Nodes)*bytesPerNode); err != nil {
+			return c.errorReply(err, severalSlots)
 		}
 		return describe(c.server, m)
 	}

@@ -158,7 +158,7 @@ func planRandom(t collection.Type, option string, second columns) parser {
 			}
 			return pack(c, slices.Values(sample(c, count)), parts, parts.shape())
 		})
-		p.growth += int(max(0, -count)) * 2 * resp.Null.Size()
+		p.growth += int(max(0, -count)) * 2 * resp.ItemBytes
 		return p, nil
 	}
 }

@@ -122,34 +122,53 @@ func everyNth(args [][]byte, step int) [][]byte {
 	return stepped
 }
 
-// named returns the commands that the arguments of COMMAND INFO or DOCS name, with nil for unknown ones. Without
-// names it returns all commands.
-func (t commandTable) named(args [][]byte) (commands []*command) {
-	if len(args) <= 2 {
-		for _, name := range slices.Sorted(maps.Keys(t)) {
-			if !strings.Contains(name, "|") {
-				commands = append(commands, t[name])
-			}
-		}
-		return commands
-	}
-	for _, name := range args[2:min(len(args), 2+4*len(t))] { // the limit bounds the reply
-		commands = append(commands, t[strings.ToLower(string(name))])
-	}
-	return commands
+// descriptions contains the replies of COMMAND and its subcommands. They are built once and shared, so a reply needs
+// less memory than the arguments that ask for it.
+type descriptions struct {
+	allInfo, allDocs resp.Reply
+	info, docs       map[string]resp.Reply // the reply for each single name
 }
 
-func (c *conn) commandCount([][]byte) resp.Reply { return resp.Int(len(c.server.commands.named(nil))) }
+func (t commandTable) describe() *descriptions {
+	d := &descriptions{info: map[string]resp.Reply{}, docs: map[string]resp.Reply{}}
+	d.allInfo = resp.Array()
+	d.allDocs = resp.Map()
+	for _, name := range slices.Sorted(maps.Keys(t)) {
+		d.info[name] = infoOf([]*command{t[name]}).Items[0]
+		d.docs[name] = docsOf([]*command{t[name]})
+		if !strings.Contains(name, "|") {
+			d.allInfo.Items = append(d.allInfo.Items, d.info[name])
+			d.allDocs.Items = append(d.allDocs.Items, d.docs[name].Items...)
+		}
+	}
+	return d
+}
 
-func (c *conn) commandInfo(args [][]byte) resp.Reply { return infoOf(c.server.commands.named(args)) }
+// describedName returns the key in descriptions for an argument.
+func describedName(arg []byte) string {
+	return strings.ToLower(string(arg[:min(len(arg), maxCommandName)]))
+}
+
+func (c *conn) commandCount([][]byte) resp.Reply {
+	return resp.Int(len(c.server.descriptions().allInfo.Items))
+}
+
+func (c *conn) commandInfo(args [][]byte) resp.Reply {
+	d := c.server.descriptions()
+	if len(args) <= 2 {
+		return d.allInfo
+	}
+	items := make([]resp.Reply, len(args[2:]))
+	for i, name := range args[2:] {
+		items[i] = d.info[describedName(name)] // an unknown name gets null
+	}
+	return resp.Array(items...)
+}
 
 // infoOf describes commands as Redis 7 does. Clients of a cluster learn from it where the keys are.
 func infoOf(commands []*command) resp.Reply {
 	items := make([]resp.Reply, len(commands))
 	for i, cmd := range commands {
-		if cmd == nil {
-			continue
-		}
 		var flags, categories []resp.Reply
 		access := "RO"
 		switch {
@@ -208,14 +227,21 @@ func (k keyRange) specs(access string) (specs []resp.Reply) {
 	return specs
 }
 
-func (c *conn) commandDocs(args [][]byte) resp.Reply { return docsOf(c.server.commands.named(args)) }
+func (c *conn) commandDocs(args [][]byte) resp.Reply {
+	d := c.server.descriptions()
+	if len(args) <= 2 {
+		return d.allDocs
+	}
+	items := make([]resp.Reply, 0, 2*len(args[2:]))
+	for _, name := range args[2:] {
+		items = append(items, d.docs[describedName(name)].Items...)
+	}
+	return resp.Map(items...)
+}
 
 func docsOf(commands []*command) resp.Reply {
 	var items []resp.Reply
 	for _, cmd := range commands {
-		if cmd == nil {
-			continue
-		}
 		docs := []resp.Reply{resp.Text("summary"), resp.Text(cmd.summary), resp.Text("since"), resp.Text("0.2.0"), resp.Text("group"), resp.Text(cmd.group)}
 		if cmd.subcommands != nil {
 			docs = append(docs, resp.Text("subcommands"), docsOf(cmd.subcommands))

@@ -19,15 +19,10 @@ import (
 const (
 	// minCommandLimit and maxCommandLimit bound the result of commandLimit, in bytes.
 	minCommandLimit, maxCommandLimit = 16 << 20, 64 << 20
-	// memoryStep is the unit in which a connection reserves memory for commands, in bytes.
-	memoryStep = 4 << 10
 	// lingerTime is how long a closing connection waits for the client to close its side.
 	lingerTime = 500 * time.Millisecond
 	// maxReplyDelay is how long replies are collected before the connection waits for the cluster again.
 	maxReplyDelay = 10 * time.Millisecond
-	// maxBareCommand is the size of a command that is read without reserved memory. If MULTI or EXEC were skipped, the
-	// client would be wrong about which of its later commands are queued.
-	maxBareCommand = resp.ArgumentOverhead + len("discard")
 )
 
 // The deadline aLongTimeAgo ends a read or a write at once.
@@ -56,24 +51,27 @@ type conn struct {
 
 	hasFailedSelect bool // the client may believe that it uses another database
 
-	memory       *request.Reservation // covers the pipeline, the transaction, and the command that is being read
-	commandBytes int                  // the size of that command so far
-	memoryWait   time.Duration        // time spent waiting for that memory, or for a script's text; the next call has less time
-	execDeadline time.Time            // zero unless the commands without keys of a committed transaction run
-	isStopped    atomic.Bool          // nothing more is read from the socket
+	memory       commandMemory
+	replyMemory  replyMemory
+	stop         func()        // the method stopReading; a method value for each read would be an allocation
+	memoryWait   time.Duration // time spent waiting for request memory, or for a script's text; the next call has less time
+	execDeadline time.Time     // zero unless the commands without keys of a committed transaction run
+	isStopped    atomic.Bool   // nothing more is read from the socket
 }
 
 func newConn(s *Server, socket net.Conn, port Port) *conn {
-	c := &conn{server: s, socket: socket, guard: httpguard.ConnOf(socket), port: port, memory: s.requests.RequestMemory.NewReservation(), closed: make(chan struct{})}
-	c.reader = resp.NewReader(c, c.reserve)
+	c := &conn{server: s, socket: socket, guard: httpguard.ConnOf(socket), port: port, closed: make(chan struct{})}
+	c.memory = commandMemory{conn: c, reservation: s.requests.RequestMemory.NewReservation()}
+	c.replyMemory = replyMemory{conn: c, reservation: s.requests.ResponseMemory.NewReservation()}
+	c.reader = resp.NewReader(c, &c.memory)
 	if port == PlainPort { // cluster clients follow the primaries
 		c.lifetime = request.NewLifetime(s.limits.MaxConnectionAge)
 	}
-	c.get = replica.Operation{Action: replica.Get, MaxValueSize: maxUnreserved}
-	c.output.init(s, socket)
+	c.get = replica.Operation{Action: replica.Get}
+	c.output.init(c)
 	c.client.init(c)
 	c.pipeline.conn = c
-	c.memory.StopIfSlow(c.stopReading)
+	c.stop = c.stopReading
 	c.guard.OnOutdated(c.stopReading)
 	return c
 }
@@ -94,10 +92,9 @@ func (c *conn) serve() {
 		} else {
 			c.handleReadError(args, err, limits)
 		}
-		c.commandBytes = 0
+		c.memory.command = 0
 	}
 	c.pipeline.run()
-	c.output.flush()
 }
 
 // commandLimit returns the limit of a command, and of all commands of a transaction, in bytes.
@@ -110,6 +107,8 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	switch {
 	case errors.Is(err, resp.ErrTooLarge):
 		c.reject(args, overLimit(fmt.Sprintf("the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
+	case errors.Is(err, resp.ErrNoMemory) && limits.IsUntrusted:
+		c.reject(args, errNoAuth)
 	case errors.Is(err, resp.ErrNoMemory):
 		c.reject(args, request.ErrOverloaded)
 	case errors.As(err, &malformed):
@@ -122,7 +121,7 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 
 // Read implements io.Reader for the parser, which has no whole command left. So the commands that have arrived
 // together run together, before the connection waits for more.
-func (c *conn) Read(b []byte) (int, error) {
+func (c *conn) Read(b []byte) (n int, err error) {
 	c.pipeline.run()
 	c.output.flush()
 	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline continues
@@ -133,10 +132,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, io.EOF
 		}
 	}
-	c.memory.Shrink(c.heldBytes())
-	if !c.client.isTrusted() {
-		c.output.wait() // unread replies must not pile up before AUTH
-	}
+	c.memory.shrink()
 	var deadline time.Time // pools keep idle connections
 	switch limits := &c.server.requests.Limits; {
 	case c.reader.IsInsideCommand():
@@ -147,8 +143,10 @@ func (c *conn) Read(b []byte) (int, error) {
 	if err := c.socket.SetReadDeadline(deadline); err != nil || c.isStopped.Load() || c.isClosing || c.output.hasFailed.Load() {
 		return 0, io.EOF
 	}
-	n, err := c.socket.Read(b)
-	c.memory.AddProgress(n)
+	c.awaitClient(c.stop, func() int {
+		n, err = c.socket.Read(b)
+		return n
+	})
 	c.flushedAt = time.Now()
 	return n, err
 }
@@ -159,29 +157,26 @@ func (c *conn) stopReading() {
 	_ = c.socket.SetReadDeadline(aLongTimeAgo) // if this fails, the connection is closed already
 }
 
-func (c *conn) heldBytes() int { return c.pipeline.bytes + c.multi.bytes + c.commandBytes }
-
-// reserve reserves memory for the command that is being read.
-func (c *conn) reserve(commandBytes int) bool {
-	c.commandBytes = commandBytes
-	return commandBytes <= maxBareCommand || c.reserveHeld()
+// awaitClient calls wait, which blocks on the client and returns the bytes transferred. Only during such a wait may the
+// budgets call stop to take back the connection's memory.
+func (c *conn) awaitClient(stop func(), wait func() int) {
+	c.forReservations(func(r *request.Reservation) { r.BeginClientWait(stop) })
+	bytes := wait()
+	c.forReservations(func(r *request.Reservation) { r.EndClientWait(bytes) })
 }
 
-// reserveHeld reserves memory for all commands that the connection holds.
-func (c *conn) reserveHeld() bool {
-	needed := (c.heldBytes() + memoryStep - 1) / memoryStep * memoryStep
-	if needed <= c.memory.Bytes() {
-		return true
+// forReservations calls f for each reservation of the connection's goroutine. No job may be running.
+func (c *conn) forReservations(f func(*request.Reservation)) {
+	f(c.memory.reservation)
+	f(c.replyMemory.reservation)
+	if c.pipeline.round == nil {
+		return
 	}
-	began := time.Now()
-	timeout := c.timeLeft()
-	if c.pipeline.hasFailed {
-		timeout = 0
+	for i := range c.pipeline.jobs {
+		if r := c.pipeline.jobs[i].memory.reservation; r != nil {
+			f(r)
+		}
 	}
-	ok := c.memory.Grow(c.server.ctx, needed, timeout)
-	c.memoryWait += time.Since(began)
-	c.pipeline.hasFailed = c.pipeline.hasFailed || !ok
-	return ok
 }
 
 // timeLeft returns how long the current command may still wait. The commands of a transaction share one timeout.
@@ -201,6 +196,7 @@ func (c *conn) newCall() request.Call {
 		c.flushedAt = time.Now()
 		c.output.flush()
 	}
+	c.output.flushLarge()
 	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, c.timeLeft()))
 	c.memoryWait = 0
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
@@ -214,8 +210,13 @@ func (c *conn) newCall() request.Call {
 // bytes resets the connection, and the client's system then discards replies.
 func (c *conn) close() {
 	c.logPanic(recover())
-	c.memory.Release()
+	c.multi = multi{}
+	c.pipeline.moved = nil
 	c.pipeline.release()
+	c.reader.Discard()
+	c.forReservations((*request.Reservation).Release)
+
+	c.output.flush()
 	c.output.wait()
 	if half, ok := c.socket.(interface{ CloseWrite() error }); ok && !c.output.hasFailed.Load() && half.CloseWrite() == nil {
 		for end := time.Now().Add(lingerTime); time.Now().Before(end) && c.socket.SetReadDeadline(end) == nil; { // stopReading may interrupt

@@ -61,8 +61,7 @@ func (c *conn) dispatch(args [][]byte) {
 	case cmd.flags&deferred != 0:
 		c.pipeline.add(job{complete: func(j *job) { j.reply = cmd.run(c, args) }})
 	default:
-		c.pipeline.run()
-		c.pipeline.addReply(cmd.run(c, args))
+		c.runWithoutKeys(cmd, args)
 	}
 	if err == nil {
 		c.cacheScript(sent, args)
@@ -76,6 +75,16 @@ func (c *conn) dispatch(args [][]byte) {
 		c.reject(args, err)
 	}
 	c.isAsking = (err == nil && cmd.name == "asking") || (c.isAsking && c.multi.isOpen)
+}
+
+// runWithoutKeys runs a command after all earlier ones.
+func (c *conn) runWithoutKeys(cmd *command, args [][]byte) {
+	c.pipeline.run()
+	reply := cmd.run(c, args)
+	c.pipeline.addReply(reply)
+	if c.replyMemory.shrinkTo(&reply) { // later commands might wait for this memory
+		c.pipeline.run()
+	}
 }
 
 // reject replies with an error. An open transaction will not run. args has what is known of the command.

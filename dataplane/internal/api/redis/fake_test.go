@@ -180,6 +180,9 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 		}
 	}
 	a.OmitLongValue(op.MaxValueSize)
+	if len(a.Value) > 1<<10 { // these values stand for those in a file or on another node, which a read copies
+		a.Value = bytes.Clone(a.Value)
+	}
 	return a
 }
 

@@ -35,14 +35,16 @@ func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
 func (c *conn) getAtOnce(p *plan, slot int) {
 	var result request.Result
 	c.get.Key = p.keys[0]
+	c.get.MaxValueSize = c.memory.share(1)
 	c.server.requests.ReadLocal(c.client.addr, c.reader.IsInsideCommand(), &c.get, &result)
 	c.get.Key = nil
 	switch response := &result.Response; {
 	case response.Outcome == replica.NotFound:
-		c.output.add(&resp.Null, nil)
+		c.output.WriteReply(&resp.Null)
 	case response.Outcome == replica.Found && response.OmittedSize == 0 && !response.Format.IsCollection():
 		reply := resp.Bytes(response.Value)
-		c.output.add(&reply, nil)
+		c.memory.noteValues(len(response.Value))
+		c.output.WriteReply(&reply)
 	default:
 		p.keys = [][]byte{bytes.Clone(p.keys[0])}
 		c.pipeline.add(job{plan: *p, slot: slot})

@@ -51,7 +51,7 @@ func TestGetAtOnceRepeatsNoRead(t *testing.T) {
 			key   string
 			size  int
 			reads int64
-		}{{"local", maxUnreserved, 1}, {"local", maxUnreserved + 1, 2}, {"remote", 1, 1}} {
+		}{{"local", minShare, 1}, {"local", minShare + 1, 2}, {"local", maxShare, 1}, {"local", maxShare + 1, 2}, {"remote", 1, 1}} {
 			data := strings.Repeat("v", test.size)
 			n.put(test.key, []byte(data))
 			wantBytes(t, c, encodeGet(test.key), bulk(data))

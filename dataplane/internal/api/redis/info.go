@@ -134,7 +134,6 @@ func (c *conn) keyspaceSection() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer k.memory.Release()
 	keys, expiring, failure := k.call.Count(k.partitions, true)
 	section := "# Keyspace\r\n"
 	for db := range isHidden {

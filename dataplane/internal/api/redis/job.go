@@ -30,14 +30,15 @@ type job struct {
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
 	complete func(*job)
 
-	wave   int // 0 for a command without keys
-	chain  int // the index in the pipeline of the first job of the chain
-	next   int // the index in the pipeline of the next job of the chain, or 0
-	behind int // the previous job of the chain is this many jobs earlier, or 0
-	server *Server
-	call   request.Call
-	memory jobMemory
-	turn   *turn // nil unless the job leads a group in a turn
+	wave     int  // 0 for a command without keys
+	chain    int  // the index in the pipeline of the first job of the chain
+	next     int  // the index in the pipeline of the next job of the chain, or 0
+	behind   int  // the previous job of the chain is this many jobs earlier, or 0
+	hasStack bool // the pipeline has reserved memory for a goroutine
+	server   *Server
+	call     request.Call
+	memory   jobMemory
+	turn     *turn // nil unless the job leads a group in a turn
 
 	isDone  bool
 	reply   resp.Reply
@@ -80,13 +81,16 @@ func (j *job) finish(op *replica.Operation, r *request.Result) {
 		if err == nil {
 			j.reply = j.replyTo(&result)
 		}
-	} else {
-		v := &value{key: op.Key}
-		if j.err = j.fill(v, op, r); j.err == nil {
-			j.err = j.evaluate([]*value{v}, j.ownTime())
-		}
+		j.isDone = true
+		return
 	}
-	j.isDone = true
+
+	v := &value{key: op.Key}
+	err := j.fill(v, op, r)
+	if err == nil {
+		err = j.evaluate([]*value{v}, j.ownTime())
+	}
+	j.end(err)
 }
 
 // run runs a command that needs several operations. It may also run some of the jobs that follow in its chain.
@@ -123,10 +127,7 @@ func (j *job) end(err error) {
 	if err != nil {
 		j.reply = resp.Null
 	}
-	// Other commands of the wave may wait for this memory. A reply of EXEC can be a part of a large value.
-	if j.reply.Size() <= minShare && j.reply.Items == nil {
-		j.memory.release()
-	}
+	j.memory.shrinkTo(&j.reply) // other commands of the wave may wait for this memory
 }
 
 // reset discards the result of a job that will run again.
@@ -235,21 +236,23 @@ func (j *job) evaluate(values []*value, limit timeLimit) error {
 	var limits *jobLimits
 	if j.bind != nil {
 		limits = &jobLimits{server: j.server, timeLeft: limit.left, hold: func(bytes int) error { return j.memory.hold(bytes, limit) }}
+		limits.holdReply = func(size int) error { return j.memory.holdReply(size, limit) }
 		j.bind(limits)
 	}
 	j.reply = j.apply(values)
 	if limits != nil && limits.err != nil {
 		return limits.err
 	}
-	return j.memory.holdReply(j.reply.Size(), limit)
+	return j.memory.holdReply(replyBytes(&j.reply), limit)
 }
 
 // jobLimits is what a job lends to its scripts, and to its transaction.
 type jobLimits struct {
-	server   *Server
-	timeLeft func() time.Duration
-	hold     func(bytes int) error // reserves memory until the job ends
-	err      error                 // fails the whole job
+	server    *Server
+	timeLeft  func() time.Duration
+	hold      func(bytes int) error // reserves memory until the job ends
+	holdReply func(size int) error  // see jobMemory.holdReply
+	err       error                 // fails the whole job
 }
 
 func (j *job) do(op replica.Operation) *request.Result {

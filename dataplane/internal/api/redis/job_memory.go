@@ -3,6 +3,7 @@ package redis
 import (
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
@@ -11,10 +12,11 @@ type jobMemory struct {
 	server      *Server
 	share       int                  // the job may hold this many bytes without a reservation
 	held        int                  // counts the bytes of its values
+	peak        int                  // the largest value of held
 	reservation *request.Reservation // nil within the share
 }
 
-// reserve makes room for more bytes of values, and for their encoding. It does not count them: hold does, once the job
+// reserve makes room for more bytes of values, and for one copy of them. It does not count them: hold does, once the job
 // has them.
 func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
 	limits := &m.server.requests.Limits
@@ -27,10 +29,22 @@ func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
 	case m.reservation == nil:
 		m.reservation = m.server.requests.ResponseMemory.NewReservation()
 	}
-	if !m.reservation.Grow(m.server.ctx, 2*needed, limit.memoryWait()) {
-		return request.ErrOverloaded
+	if m.reservation.TryGrow(2*needed) || (limit.mayWait && m.reservation.Grow(m.server.ctx, 2*needed, limit.left())) {
+		return nil
 	}
-	return nil
+	return request.ErrOverloaded
+}
+
+// reserveEach returns the size up to which each of many values may be read before their sizes are known. It takes only
+// free memory, because the values may all be small. At worst, the first read returns little more than their sizes.
+func (m *jobMemory) reserveEach(count int) (size int) {
+	free := max(request.SizeOnly+1, (m.share-m.held)/count)
+	for size = minShare; size > free; size /= 4 {
+		if m.reserve(count*size, noWait) == nil {
+			return size
+		}
+	}
+	return free
 }
 
 // hold counts more bytes of values, and reserves what is missing.
@@ -39,6 +53,7 @@ func (m *jobMemory) hold(bytes int, limit timeLimit) error {
 		return err
 	}
 	m.held += bytes
+	m.peak = max(m.peak, m.held)
 	return nil
 }
 
@@ -48,15 +63,27 @@ func (m *jobMemory) holdReply(size int, limit timeLimit) error {
 	return m.hold(max(0, size-m.held-minShare), limit)
 }
 
-// take returns the reservation, which may be nil. The caller must release it. The job then holds nothing.
-func (m *jobMemory) take() *request.Reservation {
-	reservation := m.reservation
-	m.reservation = nil
-	m.held = 0
-	return reservation
+// replyBytes returns the size with which a reply counts. Because reserve doubles it, half of the footprint is enough.
+func replyBytes(reply *resp.Reply) int { return max(reply.Size(), reply.Footprint()/2) }
+
+// shrinkTo releases what a finished job does not need for its reply.
+func (m *jobMemory) shrinkTo(reply *resp.Reply) {
+	if m.reservation == nil {
+		return
+	}
+	if size := reply.Footprint(); size > minShare {
+		m.reservation.Shrink(max(size, m.held)) // values that were read together may share one buffer
+		return
+	}
+	reply.Detach()
+	m.release()
 }
 
-func (m *jobMemory) release() { m.take().Release() }
+func (m *jobMemory) release() {
+	m.reservation.Release()
+	m.reservation = nil
+	m.held = 0
+}
 
 // timeLimit is the time for one step of a job. The job's own call never changes, also when a leader runs the job.
 type timeLimit struct {
@@ -78,10 +105,3 @@ func (j *job) followerTime() timeLimit {
 }
 
 func (l timeLimit) left() time.Duration { return l.call.TimeLeft() - l.kept }
-
-func (l timeLimit) memoryWait() time.Duration {
-	if !l.mayWait {
-		return 0
-	}
-	return l.left()
-}

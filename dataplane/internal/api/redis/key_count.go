@@ -5,9 +5,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// unreservedKeys is how many keys an atomic command may have without more memory than that of its arguments.
-const unreservedKeys = 128
-
 // newJob returns the job of a command for keys, outside a transaction.
 func (c *conn) newJob(cmd *command, p plan, slot int) (j job, err error) {
 	j = job{plan: p, slot: slot}
@@ -24,6 +21,9 @@ func (c *conn) newJob(cmd *command, p plan, slot int) (j job, err error) {
 			j.isSplit = true
 			err = nil
 		}
+	}
+	if err == nil && j.isSplit {
+		err = c.reserveKeys(p.keys, min(len(p.keys), maxOperations))
 	}
 	return j, err
 }
@@ -69,17 +69,27 @@ func (c *conn) checkSlot(slot int) error {
 
 // admitKeys returns an error unless the keys fit into one transaction. It adds their memory to that of the command.
 func (c *conn) admitKeys(keys [][]byte) error {
-	if len(keys) <= unreservedKeys {
-		return nil
+	count := len(keys)
+	if count > transaction.MaxKeysBeforeVersion3 {
+		count = countDistinct(keys, transaction.MaxKeys+1)
 	}
-	count := countDistinct(keys, transaction.MaxKeys+1)
 	if err := c.checkKeyCount(count); err != nil {
 		return err
 	}
-	if !c.reserve(c.commandBytes + count*request.ItemBytes) {
-		return request.ErrOverloaded
+	return c.reserveKeys(keys, count)
+}
+
+// reserveKeys reserves memory for the copies of a command's keys, and for the operations that run at a time. The place
+// of the job covers a single key.
+func (c *conn) reserveKeys(keys [][]byte, operations int) error {
+	if len(keys) <= 1 {
+		return nil
 	}
-	return nil
+	bytes := (operations - 1) * request.ItemBytes
+	for _, key := range keys {
+		bytes += len(key)
+	}
+	return c.memory.addToCommand(bytes)
 }
 
 // countDistinct returns the number of different keys, up to a limit.

@@ -37,11 +37,13 @@ func (j *job) load(values []*value) error {
 	for chunk := range slices.Chunk(values, maxOperations) {
 		ops := make([]replica.Operation, len(chunk))
 		results := make([]request.Result, len(chunk))
+		each := j.memory.share
+		if len(values) > 1 && !j.needsNoData {
+			each = j.memory.reserveEach(len(chunk))
+		}
 		for i, v := range chunk {
 			ops[i] = j.get(v.key)
-			if len(values) > 1 {
-				ops[i].MaxValueSize = min(ops[i].MaxValueSize, minShare)
-			}
+			ops[i].MaxValueSize = min(ops[i].MaxValueSize, each)
 		}
 		j.call.Do(ops, results)
 		if err := j.readOmitted(ops, results); err != nil {

@@ -128,27 +128,34 @@ func TestSlowSendersLoseTheirMemory(t *testing.T) {
 	})
 }
 
+// largeCommand is a command that requires request memory.
+var largeCommand = "SET a " + strings.Repeat("v", freeCommandBytes)
+
 func TestNoMemoryForCommands(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		c := n.dial(PlainPort)
 		defer n.takeRequestMemory()()
-		if took := c.pipeline("SET a 1 -> -NOTAPPLIED ...\n SET a 2 -> -...\n SET a 3 -> -..."); took > timeout {
+		if took := c.pipeline(largeCommand + " -> -NOTAPPLIED ...\n" + largeCommand + " -> -...\n SET a 3 -> -..."); took > timeout {
 			t.Errorf("got the replies after %v", took)
 		}
-		c.run("MULTI -> +OK\n SET a 1 -> -TRYAGAIN ...\n PING -> -TRYAGAIN ...\n EXEC -> -EXECABORT ...\n PING -> +PONG")
+		c.run("MULTI -> +OK\n" + largeCommand + " -> -TRYAGAIN ...\n EXEC -> -EXECABORT ...\n PING -> +PONG")
 		if len(n.sent) > 0 {
 			t.Errorf("got %d operations, want none", len(n.sent))
 		}
 	})
 }
 
-// takeRequestMemory takes all memory for commands, in parts that no budget stops, and returns a function that frees it.
 func (n *testNode) takeRequestMemory() (release func()) {
+	return n.takeAll(n.server.requests.RequestMemory)
+}
+
+// takeAll takes all memory of a budget, in parts that the budget cannot stop, and returns a function that frees it.
+func (n *testNode) takeAll(budget *request.Budget) (release func()) {
 	var parts []*request.Reservation
 	for size := memoryStep; size > 0; size /= 2 {
 		for ok := true; ok; {
-			r := n.server.requests.RequestMemory.NewReservation()
+			r := budget.NewReservation()
 			parts = append(parts, r)
 			ok = r.Grow(n.t.Context(), size, 0)
 		}
@@ -166,7 +173,7 @@ func TestWatchedTransactionWithoutMemoryReturnsNull(t *testing.T) {
 	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
 		c := n.dial(PlainPort).run("WATCH a -> +OK")
 		defer n.takeRequestMemory()()
-		c.run("MULTI -> +OK\n SET a 1 -> -TRYAGAIN ...\n EXEC -> nil")
+		c.run("MULTI -> +OK\n" + largeCommand + " -> -TRYAGAIN ...\n EXEC -> nil")
 	})
 }
 
@@ -174,7 +181,7 @@ func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		time.AfterFunc(timeout/2, n.takeRequestMemory())
-		if took := n.dial(PlainPort).pipeline("SET stuck 1 -> -OUTCOMEUNKNOWN ..."); took > timeout {
+		if took := n.dial(PlainPort).pipeline("SET stuck " + strings.Repeat("v", freeCommandBytes) + " -> -OUTCOMEUNKNOWN ..."); took > timeout {
 			t.Errorf("got the reply after %v, with a wait for memory", took)
 		}
 		n.put("a", make([]byte, largeSize))
@@ -191,7 +198,7 @@ func TestCollectionIsDecodedInReservedMemory(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		var j job
-		j.begin(n.server, n.server.requests.NewCall(t.Context(), "", timeout), maxUnreserved)
+		j.begin(n.server, n.server.requests.NewCall(t.Context(), "", timeout), minShare)
 		defer j.memory.release()
 		const elements = 1 << 14
 		j.growth = 1
@@ -214,6 +221,51 @@ func TestFailedTransactionKeepsNoReplies(t *testing.T) {
 	kept := make([]resp.Reply, 1)
 	if got := new(multi).run([]plan{large}, kept, values); !got.IsError() || kept[0].Size() > minShare {
 		t.Errorf("got a reply of %d bytes, and %d kept bytes; want an error, and none", got.Size(), kept[0].Size())
+	}
+}
+
+func TestTransactionEndsAtItsDeadline(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		runs := 0
+		n.server.commands["slow"] = forKeys("slow", 2, writes, oneKey, func(invocation) (plan, error) {
+			return modifying(func([]*value) resp.Reply {
+				runs++
+				n.paused.Add(int64(timeout / 2))
+				return resp.OK
+			}), nil
+		}, "")
+		n.dial(PlainPort).run("MULTI -> +OK\n" + strings.Repeat("SLOW a -> +QUEUED\n", 3) + "EXEC -> -TRYAGAIN ...")
+		if runs != 2 {
+			t.Errorf("got %d commands, want 2", runs)
+		}
+	})
+}
+
+// Each round leaves a new copy of a value behind, in a reply or in a key. The last command measures what is still alive.
+func TestTransactionReservesItsCopies(t *testing.T) {
+	for _, round := range []string{
+		"RENAME a {a}2; RENAME {a}2 a; APPEND a x; GETRANGE a 0 0;",
+		"RENAME a {a}2; RENAME {a}2 a; APPEND a x; GET a;",
+		"SUNIONSTORE {a}# {a}set;",
+	} {
+		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+			unreserved := 0
+			n.server.commands["measure"] = forKeys("measure", 2, reads, oneKey, func(invocation) (plan, error) {
+				return reading(func([]*value) resp.Reply {
+					unreserved += liveBytes() - int(n.server.requests.ResponseMemory.InUse())
+					return resp.OK
+				}), nil
+			}, "")
+			n.put("a", make([]byte, largeSize))
+			c := n.dial(PlainPort).run("SADD {a}set " + strings.Repeat("v", largeSize) + " -> :1")
+
+			c.run("MULTI -> +OK\n" + strings.ReplaceAll(numbered(round, 30)+"MEASURE a;", ";", " -> +QUEUED\n"))
+			unreserved = -liveBytes()
+			if got := c.do("EXEC"); got.Code() != "" || unreserved > 4*largeSize {
+				t.Errorf("%s got %.50v, with %d KiB beyond the reservation", round, got, unreserved>>10)
+			}
+		})
 	}
 }
 

@@ -31,7 +31,7 @@ type multi struct {
 	database  database.Number // the database of the next queued command
 	bytes     int             // the size of the keys and the commands
 
-	limits   *jobLimits // nil unless EXEC runs a script, or a command with a growth
+	limits   *jobLimits // nil if EXEC runs only one cheap command
 	exceeded error      // the limit that has aborted the last run
 }
 
@@ -96,13 +96,16 @@ func (c *conn) addWatched(args [][]byte) (slot int, err error) {
 	if len(c.multi.watched) > 0 && slotOf([][]byte{c.multi.watched[0].key}) != j.slot {
 		j.slot = severalSlots
 	}
-	j.begin(c.server, c.newCall(), maxUnreserved)
-	defer j.memory.release()
 	err = cmp.Or(c.checkSlot(j.slot), c.checkKeyCount(len(c.multi.watched)+len(added)))
 	for i := 0; err == nil && i < len(keys); i++ {
 		err = denied(c.client.session.CheckKey(access.Read, string(keys[i])))
 	}
 	if err == nil {
+		err = c.reserveKeys(keys, min(len(keys), maxOperations))
+	}
+	if err == nil {
+		j.begin(c.server, c.newCall(), minShare)
+		defer j.memory.release()
 		err = j.load(added)
 	}
 	if err != nil {
@@ -114,7 +117,7 @@ func (c *conn) addWatched(args [][]byte) (slot int, err error) {
 	for _, v := range added {
 		c.multi.watchedAt[string(v.key)] = len(c.multi.watched)
 		c.multi.watched = append(c.multi.watched, watchedKey{key: v.key, etag: v.etag})
-		c.multi.bytes = c.multi.bytes + resp.ArgumentOverhead + len(v.key)
+		c.multi.bytes += resp.ArgumentOverhead + cap(v.key) + len(v.key) // the index has a copy
 	}
 	return j.slot, nil
 }
@@ -185,9 +188,9 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 	switch {
 	case cmd.flags&notInMulti != 0:
 		return unsupported(status.UnsupportedNested, "Command not allowed inside a transaction")
-	case c.multi.bytes+c.commandBytes > c.commandLimit():
+	case c.multi.bytes+c.memory.command > c.commandLimit():
 		return errTooLarge
-	case !c.reserveHeld():
+	case !c.memory.cover():
 		return request.ErrOverloaded
 	case cmd.plan != nil:
 		keys, _, err := c.locate(cmd, args)
@@ -202,8 +205,8 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 	if cmd.name == "select" {
 		c.multi.database, _ = parseDatabase(args[1]) // checkDatabase has accepted it
 	}
-	c.multi.bytes = c.multi.bytes + c.commandBytes
-	c.commandBytes = 0
+	c.multi.bytes = c.multi.bytes + c.memory.command
+	c.memory.command = 0
 	c.pipeline.addReply(resp.Status("QUEUED"))
 	return nil
 }
@@ -221,7 +224,7 @@ func (c *conn) exec() error {
 		return replyError("ERR EXEC without MULTI")
 	}
 	c.multi = multi{}
-	c.commandBytes = c.commandBytes + m.bytes
+	c.memory.command = c.memory.command + m.bytes
 	j, err := c.transactionJob(&m)
 	if err != nil {
 		return err
@@ -243,7 +246,6 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	j.name = "exec"
 	j.verbs = access.Read
 	j.keys = m.watchedKeys()
-	j.reply = resp.Array(replies...)
 	for i, q := range m.queued {
 		// A script without keys runs before the commit too, because it may use an undeclared key.
 		cmd := c.server.commands[q.name]
@@ -275,6 +277,8 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	j.bind = m.bindAll(plans)
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
+	} else {
+		j.reply = resp.Array(slices.Clone(replies)...) // the plan must not keep what completeTransaction adds
 	}
 	if err := c.admitAtomic(j.keys, j.slot); err != nil {
 		return job{}, err
@@ -295,8 +299,9 @@ func (c *conn) completeTransaction(m *multi, j *job) {
 	}
 	c.execDeadline = time.Now().Add(timeLeft)
 	defer func() { c.execDeadline = time.Time{} }()
-	room := m.bytes + maxUnreserved // a short command such as CLUSTER SLOTS may have a very long reply
-	replies := j.reply.Items        // there are none if the transaction has not run
+	covered := m.bytes                // the memory of the commands is enough for most replies
+	room := m.bytes + maxKeylessReply // a short command such as CLUSTER SLOTS may have a very long reply
+	replies := j.reply.Items          // there are none if the transaction has not run
 	for i := range replies {
 		switch q := m.queued[i]; {
 		case q.plan != nil:
@@ -306,13 +311,18 @@ func (c *conn) completeTransaction(m *multi, j *job) {
 		default:
 			replies[i] = q.run(c, q.args)
 			room -= replies[i].Size()
+			covered -= replies[i].Footprint()
+			c.replyMemory.held = max(0, -covered)
+			if c.replyMemory.reserve(0) != nil {
+				room = -1
+			}
 		}
 	}
 }
 
-// bindAll returns the bind of a transaction, or nil if all its commands are cheap.
+// bindAll returns the bind of a transaction, or nil if it consists of one cheap command.
 func (m *multi) bindAll(plans []plan) func(*jobLimits) {
-	if !slices.ContainsFunc(plans, func(p plan) bool { return p.bind != nil || p.growth > 0 }) {
+	if len(plans) == 1 && plans[0].bind == nil && plans[0].growth == 0 {
 		return nil
 	}
 	return func(l *jobLimits) {
@@ -325,9 +335,10 @@ func (m *multi) bindAll(plans []plan) func(*jobLimits) {
 	}
 }
 
-// checkLimits returns the error that ends the transaction after a command. It reserves memory for a reply with
-// elements, which can be many times as large as their collection.
-func (m *multi) checkLimits(p *plan, reply *resp.Reply) error {
+// checkLimits returns the error that ends the transaction after a command. It reserves memory for what the command
+// leaves behind, so that long transactions cannot accumulate any: built is the size of its new collections and packed
+// replies, and replied is the size of all replies so far, which may keep values that have since been replaced.
+func (m *multi) checkLimits(built, replied int) error {
 	l := m.limits
 	switch {
 	case l == nil:
@@ -335,10 +346,19 @@ func (m *multi) checkLimits(p *plan, reply *resp.Reply) error {
 	case l.err != nil:
 	case l.timeLeft() <= 0:
 		l.err = errSlowCommands
-	case p.growth > 0 && reply.IsAggregate():
-		l.err = l.hold(reply.Size())
+	default:
+		if l.err = l.hold(built); l.err == nil {
+			l.err = l.holdReply(replied)
+		}
 	}
 	return l.err
+}
+
+func dataBytes(values []*value) (size int) {
+	for _, v := range values {
+		size += len(v.data)
+	}
+	return size
 }
 
 // run runs the commands that have plans, and returns all replies. values has the watched keys, and then the keys of
@@ -352,18 +372,30 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 	}
 	replies = slices.Clone(replies) // after a failure, the job has no memory to keep them
 	work := 0
+	replied := 0
 	rest := values[len(m.watched):]
 	for i := range plans {
 		p := &plans[i]
 		if p.write == nil && p.onCopies == nil {
 			continue
 		}
-		replies[i] = p.apply(rest[:len(p.keys)])
-		work += replies[i].Size()
-		for k := 0; p.growth > 0 && k < len(p.keys); k++ {
-			work += len(rest[k].data)
-		}
+		own := rest[:len(p.keys)]
 		rest = rest[len(p.keys):]
+		before := dataBytes(own)
+		replies[i] = p.apply(own)
+
+		size := replies[i].Size()
+		work += size
+		replied += size
+		built := 0
+		if p.growth > 0 {
+			work += dataBytes(own)
+			built = max(0, dataBytes(own)-before-p.growth)
+			if replies[i].IsAggregate() {
+				built += size
+			}
+		}
+
 		m.exceeded = withCommand(limitIn(&replies[i]), p.name)
 		if p.script != nil && p.script.hasDroppedWrites {
 			m.exceeded = withCommand(overLimit("a script has failed after a write: "+strings.TrimSuffix(replies[i].Content(), ".")), p.name)
@@ -371,7 +403,7 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 		if work > maxTransactionWork {
 			m.exceeded = withCommand(errTooLarge, "exec")
 		}
-		if err := cmp.Or(m.exceeded, m.checkLimits(p, &replies[i])); err != nil {
+		if err := cmp.Or(m.exceeded, m.checkLimits(built, replied)); err != nil {
 			return replyFor(err)
 		}
 	}

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -9,97 +10,145 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
-	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 const (
-	// maxUnreserved is how many bytes of values a pipeline may hold without reserved memory. A socket's send buffer
-	// takes as many.
-	maxUnreserved = 64 << 10
-	// maxSpareBuffer is the largest buffer, in bytes, that a connection keeps for its next replies.
-	maxSpareBuffer = 8 << 10
+	// Replies are encoded into buffers of two sizes, in bytes. A connection may always use one small buffer, whereas
+	// each large one takes response memory.
+	smallBuffer = 8 << 10
+	largeBuffer = 64 << 10
+)
+
+var (
+	smallBuffers = sync.Pool{New: func() any { return new([smallBuffer]byte) }}
+	largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
 )
 
 // output sends the replies of a connection. Many clients send a whole pipeline before they read, so the connection
-// must keep reading while a write blocks. Therefore another goroutine writes what the socket does not take at once. It
+// should keep reading while a write blocks. Therefore another goroutine writes what the socket does not take at once. It
 // exists only while replies wait.
+//
+// A lack of memory never loses a reply, whose command may have committed. The reply then passes through the small
+// buffer piece by piece, at the client's pace.
 type output struct {
-	server    *Server
+	resp.Writer // its Buffer is nil, or contains the replies since the last flush
+
+	conn      *conn
 	socket    net.Conn
-	version   resp.Version
-	next      batch // the replies since the last flush
 	writer    sync.WaitGroup
-	hasFailed atomic.Bool // nothing more is written
+	freed     chan struct{} // the writer has released a buffer
+	sent      atomic.Int64  // counts the bytes that the writer has written
+	hasFailed atomic.Bool   // nothing more is written
 
 	plain     syscall.RawConn  // nil with TLS, whose writes cannot be tried without blocking
 	writeNext func(fd uintptr) // the method tryWrite; a method value for each write would be an allocation
+	stop      func()           // the method abort, for the same reason
 
 	mu        sync.Mutex
-	waiting   batch // the writer takes this batch next
-	spare     []byte
+	queue     [][]byte             // these buffers wait for the writer
+	memory    *request.Reservation // covers the large buffers
+	usesSmall bool
 	isWriting bool
 }
 
-// batch is encoded replies.
-type batch struct {
-	data   []byte
-	memory *request.Reservation // nil if there are few bytes
-}
-
-func (o *output) init(s *Server, socket net.Conn) {
-	o.server = s
-	o.socket = socket
-	o.version = 2
-	o.plain = httpguard.ConnOf(socket).PlainSocket()
+func (o *output) init(c *conn) {
+	o.Writer = resp.Writer{Version: 2, MakeRoom: o.makeRoom}
+	o.conn = c
+	o.socket = c.socket
+	o.freed = make(chan struct{}, 1)
+	o.plain = c.guard.PlainSocket()
 	o.writeNext = o.tryWrite
+	o.stop = o.abort
+	o.memory = c.server.requests.ResponseMemory.NewReservation()
 }
 
-// add adds a reply, and takes over the memory that is reserved for it. memory may be nil.
-func (o *output) add(reply *resp.Reply, memory *request.Reservation) {
-	o.next.data = reply.Append(o.next.data, o.version)
-	if memory != nil {
-		memory.StopIfSlow(o.abort)
-		o.next.memory = memory
-	}
-	if memory != nil || len(o.next.data) >= maxUnreserved {
-		o.flush()
-	}
-}
-
-// flush hands the replies to the writer. It waits for the client only if the client has left very many replies unread, or
-// if there is no memory for them.
-func (o *output) flush() {
-	o.writeInline()
-	b := o.next
-	o.next = (batch{})
-	if len(b.data) == 0 {
-		o.next = b
-		return
-	}
-	if !o.reserve(&b, len(b.data)) {
-		o.abort()
-	}
-	o.mu.Lock()
-	before := o.waiting
-	o.waiting = batch{}
-	o.mu.Unlock()
-	size := len(before.data) + len(b.data)
-	if len(before.data) > 0 {
-		if int64(size) <= o.server.requests.Limits.ResponseMemory/4 && o.reserve(&before, size) {
-			b.memory.Release()
-			b = batch{append(before.data, b.data...), before.memory}
-		} else {
-			o.send(before)
-			o.wait()
+// makeRoom replaces a full or missing buffer. If no other is available, it waits for the client.
+func (o *output) makeRoom() {
+	if small := o.Buffer; cap(small) == smallBuffer { // a large buffer saves system calls
+		if large := o.takeBuffer(false); large != nil {
+			o.Buffer = append(large, small...)
+			o.release(small)
+			return
 		}
 	}
-	o.send(b)
+
+	o.flush()
+	o.Buffer = o.takeBuffer(false)
+	for o.Buffer == nil {
+		o.Buffer = o.takeBuffer(!o.awaitFreed())
+	}
+}
+
+// takeBuffer returns an empty buffer, or nil. If the need is urgent, the budget stops slow clients to make room.
+func (o *output) takeBuffer(isUrgent bool) []byte {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.usesSmall {
+		o.usesSmall = true
+		return smallBuffers.Get().(*[smallBuffer]byte)[:0]
+	}
+
+	s := o.conn.server
+	needed := o.memory.Bytes() + largeBuffer
+	if int64(needed) > s.requests.Limits.ResponseMemory/4 || !o.conn.client.isTrusted() {
+		return nil
+	}
+	if o.memory.TryGrow(needed) || (isUrgent && o.memory.Grow(s.ctx, needed, 0)) {
+		return largeBuffers.Get().(*[largeBuffer]byte)[:0]
+	}
+	return nil
+}
+
+func (o *output) release(buffer []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if cap(buffer) == smallBuffer {
+		smallBuffers.Put((*[smallBuffer]byte)(buffer[:smallBuffer]))
+		o.usesSmall = false
+		return
+	}
+	largeBuffers.Put((*[largeBuffer]byte)(buffer[:largeBuffer]))
+	o.memory.Shrink(o.memory.Bytes() - largeBuffer)
+}
+
+// awaitFreed reports whether the writer has released a buffer in time. If not, the client may be blocked in sending the
+// rest of its pipeline, and only more memory would let it continue.
+func (o *output) awaitFreed() (isFreed bool) {
+	o.conn.awaitClient(o.stop, func() int {
+		before := o.sent.Load()
+		select {
+		case <-o.freed:
+			isFreed = true
+		case <-time.After(request.SlowTransferGrace):
+		}
+		return int(o.sent.Load() - before)
+	})
+	return isFreed
+}
+
+// flush sends the encoded replies, or hands them to the writer. It does not block.
+func (o *output) flush() {
+	if o.Buffer == nil {
+		return
+	}
+	o.writeInline()
+	if len(o.Buffer) == 0 || o.hasFailed.Load() || !o.enqueue(o.Buffer) {
+		o.release(o.Buffer)
+	}
+	o.Buffer = nil
+}
+
+// flushLarge must precede a wait for response memory, or the connection could wait for its own buffer.
+func (o *output) flushLarge() {
+	if cap(o.Buffer) == largeBuffer {
+		o.flush()
+	}
 }
 
 // writeInline writes what the socket takes at once, unless earlier replies wait. Most replies then need no goroutine and
 // no deadline, which saves 12 % of the CPU time of a single GET.
 func (o *output) writeInline() {
-	if o.plain == nil || len(o.next.data) == 0 || o.next.memory != nil {
+	if o.plain == nil {
 		return
 	}
 	o.mu.Lock()
@@ -112,83 +161,76 @@ func (o *output) writeInline() {
 
 // tryWrite does not block, because Go's sockets are non-blocking.
 func (o *output) tryWrite(fd uintptr) {
-	data := o.next.data
-	switch n, err := syscall.Write(int(fd), data); {
-	case err != nil:
-	case n == len(data) && cap(data) > maxSpareBuffer:
-		o.next.data = nil
-	default:
-		o.next.data = append(data[:0], data[n:]...)
+	if n, err := syscall.Write(int(fd), o.Buffer); err == nil {
+		o.Buffer = append(o.Buffer[:0], o.Buffer[n:]...)
 	}
 }
 
-// reserve reserves memory for a batch of a size.
-func (o *output) reserve(b *batch, size int) bool {
-	if size <= 2*maxUnreserved { // add flushes after the reply that exceeds maxUnreserved
-		return true
-	}
-	if b.memory == nil {
-		b.memory = o.server.requests.ResponseMemory.NewReservation()
-		b.memory.StopIfSlow(o.abort)
-	}
-	return b.memory.Grow(o.server.ctx, size, o.server.limits.Timeout)
-}
-
-func (o *output) send(b batch) {
+// enqueue passes the bytes of a buffer to the writer, and reports whether the writer keeps the buffer itself.
+func (o *output) enqueue(buffer []byte) (isKept bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.waiting = b
-	if o.spare != nil {
-		o.next.data = o.spare
-		o.spare = nil
+	if last := len(o.queue) - 1; last >= 0 && len(o.queue[last])+len(buffer) <= cap(o.queue[last]) {
+		o.queue[last] = append(o.queue[last], buffer...)
+		return false
 	}
+
+	o.queue = append(o.queue, buffer)
 	if !o.isWriting {
 		o.isWriting = true
 		o.writer.Go(o.writeAll)
 	}
+	return true
 }
 
-// writeAll writes batches until none waits.
+// writeAll writes buffers until none waits.
 func (o *output) writeAll() {
-	for b := o.take(nil); len(b.data) > 0; b = o.take(b.data) {
-		if !o.write(b) {
+	for buffer := o.dequeue(); buffer != nil; buffer = o.dequeue() {
+		if !o.write(buffer) {
 			o.abort()
 			_ = o.socket.Close() // this also stops the reading goroutine
 		}
-		b.memory.Release()
+		o.release(buffer)
+		select {
+		case o.freed <- struct{}{}:
+		default:
+		}
 	}
 }
 
-// take returns the waiting batch, and keeps the buffer of the batch before.
-func (o *output) take(written []byte) (b batch) {
+// dequeue returns the next buffer, or nil if the writer must exit.
+func (o *output) dequeue() []byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if written != nil && cap(written) <= maxSpareBuffer {
-		o.spare = written[:0]
+	if len(o.queue) == 0 {
+		o.isWriting = false
+		if cap(o.queue) > 4 { // the array of a long queue would outlast its reservation
+			o.queue = nil
+		}
+		return nil
 	}
-	b = o.waiting
-	o.waiting = batch{}
-	o.isWriting = len(b.data) > 0
-	return b
+	buffer := o.queue[0]
+	o.queue = slices.Delete(o.queue, 0, 1)
+	return buffer
 }
 
-// write writes a batch. It may take any time while the client makes progress.
-func (o *output) write(b batch) bool {
-	for rest := b.data; len(rest) > 0; {
-		if o.socket.SetWriteDeadline(time.Now().Add(o.server.requests.Limits.WriteStallTimeout)) != nil || o.hasFailed.Load() {
-			return false
-		}
-		n, err := o.socket.Write(rest[:min(len(rest), maxUnreserved)])
-		rest = rest[n:]
-		if err != nil {
-			return false
-		}
-		b.memory.AddProgress(n)
-		o.mu.Lock()
-		o.waiting.memory.AddProgress(n) // a batch is not slow because it waits behind another one
-		o.mu.Unlock()
+func (o *output) write(buffer []byte) bool {
+	deadline := time.Now().Add(o.conn.server.requests.Limits.WriteStallTimeout)
+	if o.socket.SetWriteDeadline(deadline) != nil || o.hasFailed.Load() {
+		return false
 	}
-	return true
+
+	o.mu.Lock()
+	o.memory.BeginClientWait(o.stop)
+	o.mu.Unlock()
+
+	n, err := o.socket.Write(buffer)
+	o.sent.Add(int64(n))
+
+	o.mu.Lock()
+	o.memory.EndClientWait(n)
+	o.mu.Unlock()
+	return err == nil
 }
 
 // wait waits until the flushed replies are written, or the connection has failed.

@@ -14,8 +14,6 @@ import (
 const (
 	// maxPipeline is how many commands of a connection run together at most.
 	maxPipeline = 128
-	// minShare is the size of the values that each command may read without reserved memory, in bytes.
-	minShare = 4 << 10
 	// maxReadAhead limits the large values that several commands read together, in bytes.
 	maxReadAhead = 256 << 10
 )
@@ -27,10 +25,11 @@ const (
 // A lock protects other keys. So a command also follows all earlier ones that can acquire a lock, and a command that can
 // release one follows all earlier commands.
 type pipeline struct {
-	conn      *conn
-	*round               // nil while there are no commands
-	bytes     int        // the size of the commands
-	lastWrite durability // the durability of the last command that wrote
+	conn       *conn
+	*round                // nil while there are no commands
+	bytes      int        // the request memory of the commands
+	lastLength int        // the number of commands in the previous round
+	lastWrite  durability // the durability of the last command that wrote
 	// These fields keep commands from overtaking one that the client will retry. They last until the
 	// connection has replied to all that has arrived, and no command is partly received.
 	hasFailed bool          // a command has failed, so later waves are rejected; they would also miss the timeout
@@ -39,36 +38,40 @@ type pipeline struct {
 
 // round has the lists of a pipeline. They are reused, and an idle connection has none.
 type round struct {
-	jobs     []job
-	replied  int            // this many jobs have their replies in the output
-	waves    int            // this many waves have jobs
-	acquired int            // the last wave with a job that can acquire a lock
-	lastJob  map[uint64]int // the index of the last job for the hash of a key; keys with equal hashes only wait for each other
-	singles  []*job         // these jobs of the current wave begin with one operation
-	ops      []replica.Operation
-	results  []request.Result
+	jobs       []job
+	places     int            // memory is reserved for this many jobs; a power of two
+	unreserved int            // the workingBytes of the only job for keys
+	replied    int            // this many jobs have their replies in the output
+	waves      int            // this many waves have jobs
+	acquired   int            // the last wave with a job that can acquire a lock
+	lastJob    map[uint64]int // the index of the last job for the hash of a key; keys with equal hashes only wait for each other
+	singles    []*job         // these jobs of the current wave begin with one operation
+	ops        []replica.Operation
+	results    []request.Result
 }
 
-var (
-	rounds  = sync.Pool{New: func() any { return &round{lastJob: map[uint64]int{}} }}
-	keySeed = maphash.MakeSeed()
-)
+var keySeed = maphash.MakeSeed()
 
 // addReply adds a command that has its reply already.
 func (p *pipeline) addReply(reply resp.Reply) { p.add(job{reply: reply}) }
 
-// add adds the command that the connection has just read.
+// add adds the command that the connection has just read. If memory is short, the earlier commands run first.
 func (p *pipeline) add(j job) {
 	if p.round == nil {
-		p.round = rounds.Get().(*round)
+		p.begin()
 	}
+	for !p.tryAdmit(&j) { // an empty round admits any job
+		p.run()
+		p.begin()
+	}
+
 	j.isDone = len(j.keys) == 0
 	if !j.isDone {
 		p.schedule(&j)
 	}
 	p.jobs = append(p.jobs, j)
-	p.bytes = p.bytes + p.conn.commandBytes
-	p.conn.commandBytes = 0
+	p.bytes = p.bytes + p.conn.memory.command
+	p.conn.memory.command = 0
 	if len(p.jobs) == maxPipeline {
 		p.run()
 	}
@@ -171,7 +174,7 @@ func (p *pipeline) run() {
 
 // sortOut finds the jobs of a wave that can begin. It adds those with one operation to singles, and returns the others.
 func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
-	share := max(minShare, maxUnreserved/len(p.jobs))
+	share := p.conn.memory.share(len(p.jobs))
 	for i := p.replied; i < len(p.jobs); i++ {
 		j := &p.jobs[i]
 		if j.wave != wave || j.isDone {
@@ -219,6 +222,7 @@ func (p *pipeline) runWave(wave int) {
 			p.readAhead(i)
 		}
 		j.finish(&p.ops[i], &p.results[i])
+		p.results[i] = request.Result{} // the value must not outlive the job's reservation
 		p.noteFailure(j)
 	}
 	for _, j := range others {
@@ -226,7 +230,6 @@ func (p *pipeline) runWave(wave int) {
 	}
 	p.addReplies()
 	clear(p.ops)
-	clear(p.results)
 	p.singles = p.singles[:0]
 	p.ops = p.ops[:0]
 	p.results = p.results[:0]
@@ -249,20 +252,27 @@ func (p *pipeline) readAhead(from int) {
 	readAgain(&jobs[0].call, ops[:n], results[:n])
 }
 
-// start runs jobs in the background, and returns a function that waits for them.
+// start runs jobs in the background, and returns a function that waits for them. The only job of a wave runs at
+// once, which saves the stack of a goroutine.
 func (p *pipeline) start(jobs []*job) (wait func()) {
+	if len(jobs) == 1 && len(p.singles) == 0 {
+		p.runJob(jobs[0], p.followers(jobs[0]))
+		return func() {}
+	}
 	if len(jobs) == 0 {
 		return func() {}
 	}
 	var running sync.WaitGroup
 	for _, j := range jobs {
 		followers := p.followers(j)
-		running.Go(func() {
-			defer func() { p.conn.logPanic(recover()) }()
-			j.run(followers)
-		})
+		running.Go(func() { p.runJob(j, followers) })
 	}
 	return running.Wait
+}
+
+func (p *pipeline) runJob(j *job, followers []*job) {
+	defer func() { p.conn.logPanic(recover()) }()
+	j.run(followers)
 }
 
 func (p *pipeline) noteFailure(j *job) {
@@ -284,8 +294,12 @@ func (p *pipeline) addReplies() {
 		case j.reply.IsError() && len(j.keys) > 0:
 			p.conn.countUnsupported(withCommand(limitIn(&j.reply), j.name))
 		}
-		p.conn.output.add(&j.reply, j.memory.take())
+
+		p.conn.output.WriteReply(&j.reply)
 		j.reply = resp.Null
+		p.conn.memory.noteValues(j.memory.peak)
+		j.memory.release()
+		p.conn.replyMemory.release()
 	}
 }
 
@@ -295,26 +309,4 @@ func (p *pipeline) isFirstOfWrites() bool {
 		return p.conn.reader.IsInsideCommand()
 	}
 	return p.replied == 0 && (p.conn.reader.IsInsideCommand() || slices.ContainsFunc(p.jobs[1:], func(j job) bool { return len(j.keys) > 0 && !j.isRead() }))
-}
-
-// release forgets the commands.
-func (p *pipeline) release() {
-	r := p.round
-	if r == nil {
-		return
-	}
-	for i := range r.jobs {
-		r.jobs[i].memory.release()
-	}
-	p.round = nil
-	p.bytes = 0
-	if len(r.lastJob) <= 2*maxPipeline && r.replied == len(r.jobs) {
-		clear(r.jobs)
-		clear(r.lastJob)
-		r.jobs = r.jobs[:0]
-		r.replied = 0
-		r.waves = 0
-		r.acquired = 0
-		rounds.Put(r)
-	}
 }

@@ -25,6 +25,10 @@ const (
 	hashBits = 39
 	// maxPage is the most keys that one page has.
 	maxPage = 10_000
+	// listedKeyBytes is the memory for a key of a reply beside its name, with room for the array to grow.
+	listedKeyBytes = 2 * resp.ItemBytes
+	// partitionListBytes is the memory for a partition in the lists of a query.
+	partitionListBytes = 16
 	// rememberedCursors is the least number of cursors whose keys a node remembers.
 	rememberedCursors = 2048
 )
@@ -50,7 +54,7 @@ func (c *cursors) remember(cursor uint64, key []byte) {
 		c.older = c.newer
 		c.newer = map[uint64][]byte{}
 	}
-	c.newer[cursor] = bytes.Clone(key)
+	c.newer[cursor] = key
 }
 
 // key returns the key of a cursor, or nil.
@@ -91,11 +95,11 @@ type keyspace struct {
 	call       request.Call
 	partitions []partition.ID // sorted
 	types      typeFilter
-	query      listing.Query        // all stored keys of the scope have its prefix
-	memory     *request.Reservation // covers the current page
+	query      listing.Query // all stored keys of the scope have its prefix
+	memory     *replyMemory  // covers the current page, and the keys of the reply
 }
 
-// openKeyspace authorizes the caller, and returns the keys of a scope that the port serves. Release its memory.
+// openKeyspace authorizes the caller, and returns the keys of a scope that the port serves.
 func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*keyspace, error) {
 	if len(s.pattern) > request.MaxKeySize {
 		return nil, overLimit("a pattern may have " + strconv.Itoa(request.MaxKeySize) + " bytes")
@@ -103,7 +107,7 @@ func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*ke
 	if err := denied(c.client.session.Check(permission)); err != nil {
 		return nil, err
 	}
-	k := &keyspace{scope: s, call: c.newCall(), memory: c.server.requests.ResponseMemory.NewReservation()}
+	k := &keyspace{scope: s, call: c.newCall(), memory: &c.replyMemory}
 	k.query.Prefix = s.database.Key(literalPrefix(s.pattern))
 	if s.database == 0 && database.IsReserved(k.query.Prefix) {
 		return nil, errReservedKey
@@ -111,6 +115,9 @@ func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*ke
 	m, failure := k.call.Map()
 	if failure != nil {
 		return nil, failure
+	}
+	if err := k.memory.hold(len(m.Partitions) * partitionListBytes); err != nil {
+		return nil, err
 	}
 	k.query.ByDatabase = !s.hasAll && hasDatabases(m)
 	var slots slotTable
@@ -130,7 +137,6 @@ func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*ke
 func (c *conn) forKeyspace(verbs access.Verbs, s scope, run func(*keyspace) (resp.Reply, error)) (reply resp.Reply) {
 	k, err := c.openKeyspace(s, s.permission(verbs))
 	if err == nil {
-		defer k.memory.Release()
 		reply, err = run(k)
 	}
 	if err != nil {
@@ -139,14 +145,20 @@ func (c *conn) forKeyspace(verbs access.Verbs, s scope, run func(*keyspace) (res
 	return reply
 }
 
-// list returns the next keys of some partitions.
+// list returns the next keys of some partitions. It also reserves the memory that appendMatches needs for them.
 func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (listing.Page, error) {
 	q := k.query
 	q.After = after
 	q.Limit = limit
-	page, failure := k.call.List(q, partitions, k.memory)
+	page, failure := k.call.List(q, partitions, k.memory.reservation, k.memory.held)
+	if failure != nil {
+		return listing.Page{}, failure
+	}
+	if err := k.memory.reserve(2*page.Bytes() + len(page.Items)*listedKeyBytes); err != nil {
+		return listing.Page{}, err
+	}
 	page.More = page.More && len(page.Items) > 0
-	return page, failed(failure)
+	return page, nil
 }
 
 // match returns the name of a stored key, and whether the scope has the key. A page has keys of other databases if this
@@ -162,12 +174,14 @@ func (k *keyspace) appendMatches(keys []resp.Reply, page *listing.Page) []resp.R
 		item := &page.Items[i]
 		if name, ok := k.match(item.Name); ok && (!item.HasTTL || item.ExpiresIn > 0) && k.types.admits(item) {
 			keys = append(keys, resp.Text(string(name))) // the copy frees the page
+			k.memory.held += len(name) + listedKeyBytes
 		}
 	}
 	return keys
 }
 
-func lastKey(page *listing.Page) []byte { return page.Items[len(page.Items)-1].Name }
+// lastKey returns a copy, which does not keep the page in memory.
+func lastKey(page *listing.Page) []byte { return bytes.Clone(page.Items[len(page.Items)-1].Name) }
 
 var everyKey = []byte("*")
 
@@ -286,7 +300,7 @@ func (s *Server) findCursor(k *keyspace, one []partition.ID, cursor uint64) ([]b
 	for after := []byte(nil); k.call.TimeLeft() > s.limits.Timeout/2; {
 		page, err := k.list(one, after, maxPage)
 		if at := slices.IndexFunc(page.Items, func(i listing.Item) bool { return cursorAt(one[0], i.Name) == cursor }); at >= 0 {
-			return page.Items[at].Name, nil
+			return bytes.Clone(page.Items[at].Name), nil
 		}
 		if !page.More {
 			return nil, err

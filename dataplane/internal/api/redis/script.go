@@ -23,6 +23,8 @@ import (
 const (
 	// maxScriptBytes limits the text of a script.
 	maxScriptBytes = 256 << 10
+	// maxKeylessReply limits the reply of a script without keys, and those of a transaction's commands without keys.
+	maxKeylessReply = 64 << 10
 	// maxScriptWork limits the bytes that its commands parse or copy in the node, where its CPU time does not count.
 	maxScriptWork = 256 << 20
 )
@@ -157,6 +159,13 @@ func (s *script) run(values []*value) resp.Reply {
 	}
 	before := own.newBytes()
 	s.newBytes = before
+
+	held := 0
+	holdUpTo := func(bytes int) error {
+		more := max(0, bytes-held)
+		held += more
+		return l.hold(more)
+	}
 	reply, err := l.server.runScript(l.timeLeft(), &sandbox.Script{
 		Role: s.role, Text: s.text, Keys: s.keys, Args: s.args,
 		Call: func(args [][]byte) (resp.Reply, error) {
@@ -164,9 +173,12 @@ func (s *script) run(values []*value) resp.Reply {
 			if s.work > maxScriptWork || s.newBytes+reply.Size() > maxTransactionWork {
 				return resp.Null, errTooLarge
 			}
+			if s.rejection == nil {
+				s.rejection = holdUpTo(s.newBytes - before)
+			}
 			return reply, nil
 		},
-		Reserve: func(reply *resp.Reply) error { return l.hold(max(s.newBytes-before, reply.Size()-minShare, 0)) },
+		Reserve: func(reply *resp.Reply) error { return holdUpTo(replyBytes(reply) - minShare) },
 	})
 	err = withCommand(cmp.Or(s.rejection, err, limitIn(&reply)), "eval")
 	if isRetryable(err) || isUnsupported(err) {
@@ -324,7 +336,7 @@ func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Rep
 	return reply, err
 }
 
-// evalWithoutKeys runs a script that needs no job. It reserves no memory, so its reply must be small.
+// evalWithoutKeys runs a script that needs no job.
 func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 	p, err := c.plan(c.server.commands[strings.ToLower(string(args[0]))], c.client.database, args, nil)
 	if err != nil {
@@ -332,10 +344,10 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 	}
 	call := c.newCall()
 	limits := jobLimits{server: c.server, timeLeft: call.TimeLeft, hold: func(bytes int) error {
-		if bytes > maxUnreserved-minShare {
+		if bytes > maxKeylessReply-minShare {
 			return overLimit("a script without keys may return 64 KiB; declare a key")
 		}
-		return nil
+		return c.replyMemory.hold(2 * bytes) // twice, as in jobMemory.reserve
 	}}
 	p.bind(&limits)
 	reply := p.onCopies(nil)

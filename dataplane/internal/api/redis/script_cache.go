@@ -10,7 +10,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
 const (
@@ -81,8 +80,8 @@ func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, erro
 		if text, ok := c.findScript(args[1]); ok {
 			cmd = c.server.commands["eval"+suffix]
 			args = slices.Concat([][]byte{[]byte(cmd.name), text}, args[2:])
-			if !c.reserve(c.commandBytes + len(text)) {
-				return cmd, args, request.ErrOverloaded
+			if err := c.memory.addToCommand(len(text)); err != nil {
+				return cmd, args, err
 			}
 		}
 	}

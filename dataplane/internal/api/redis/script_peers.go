@@ -50,6 +50,16 @@ func (c *conn) askOtherNodes(request string) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
+	defer func() { c.memoryWait += time.Since(began) }()
+
+	// Every node may reply with a script. Without memory for them, the client gets NOSCRIPT and sends the text itself.
+	memory := s.requests.ResponseMemory.NewReservation()
+	defer memory.Release()
+	c.output.flushLarge()
+	if request != flushRequest && !memory.Grow(ctx, (len(m.Nodes)-1)*maxScriptBytes, timeout) {
+		return
+	}
+
 	var calls sync.WaitGroup
 	for i := range m.Nodes {
 		if id := m.Nodes[i].ID; id != s.backend.Self() && s.backend.NodeState(id) == "live" {
@@ -62,5 +72,4 @@ func (c *conn) askOtherNodes(request string) {
 		}
 	}
 	calls.Wait()
-	c.memoryWait += time.Since(began)
 }

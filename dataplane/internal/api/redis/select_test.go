@@ -3,8 +3,7 @@ package redis
 import (
 	"strings"
 	"testing"
-
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"testing/synctest"
 )
 
 const noDatabase = "-UNSUPPORTED no database is selected..."
@@ -51,15 +50,12 @@ func TestSelectWithoutMemoryHasFailed(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{"SELECT 1\r\n", "*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n"} {
 		withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
-			var held []*request.Reservation
-			for r := n.server.requests.RequestMemory.NewReservation(); r.Grow(t.Context(), memoryStep, 0); r = n.server.requests.RequestMemory.NewReservation() {
-				held = append(held, r)
-			}
-			c := n.dial(PlainPort).write(command)
-			c.want("-TRYAGAIN a node is short of memory...")
-			for _, r := range held {
-				r.Release()
-			}
+			// The watched keys use up what a connection may hold without the budget.
+			c := n.dial(PlainPort).run("WATCH" + numbered(" #"+strings.Repeat("k", 383), 8) + " -> +OK")
+			synctest.Wait()
+			release := n.takeRequestMemory()
+			c.write(command).want("-TRYAGAIN a node is short of memory...")
+			release()
 			c.run("FLUSHDB -> " + noDatabase)
 		})
 	}

@@ -111,6 +111,8 @@ type Server struct {
 	attacks   rate.Sometimes // limits the warnings about HTTP requests
 	received  atomic.Int64   // counts the commands, for INFO
 
+	descriptions func() *descriptions
+
 	scripts        scriptCache
 	workers        *sandbox.Pool
 	callNode       ScriptCall
@@ -135,6 +137,7 @@ func NewServer(o Options) *Server {
 		attacks: rate.Sometimes{Interval: time.Minute}, conns: map[int64]*conn{},
 	}
 	s.workers = sandbox.NewPool(s.limits.ScriptWorkers, s.limits.scriptTime())
+	s.descriptions = sync.OnceValue(s.commands.describe)
 	s.callNode = o.CallNode
 	s.workerFailures.Interval = time.Minute
 	s.ctx, s.cancel = context.WithCancel(context.Background())

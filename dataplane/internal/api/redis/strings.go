@@ -57,7 +57,7 @@ func planGetRange(r invocation) (plan, error) {
 		if first > last || (start < 0 && end < 0 && start > end) {
 			return resp.Bytes(nil)
 		}
-		return resp.Bytes(v[0].data[first : last+1])
+		return copyOf(v[0].data[first : last+1])
 	}).forString(), err
 }
 

@@ -95,6 +95,25 @@ func (b *Budget) TryReserve(n int64) bool {
 	return ok
 }
 
+// tryGrow raises a reservation from one size to another if the memory is free. It takes no large memory while others
+// wait. t may be nil.
+func (b *Budget) tryGrow(t *Transfer, from, to int64) bool {
+	large := largeBytes(to) - largeBytes(from)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if (large > 0 && b.waiting > 0) || !b.fits(to-from, large, false) {
+		return false
+	}
+
+	b.used += to - from
+	b.usedLarge += large
+	if t != nil {
+		t.reserved = to
+	}
+	b.usedGauge.Add(float64(to - from))
+	return true
+}
+
 // Release releases all n bytes of a body or a response.
 func (b *Budget) Release(n int64) {
 	if n == 0 {

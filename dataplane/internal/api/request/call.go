@@ -204,13 +204,14 @@ func (c *Call) result(o *Forwarded) Result {
 	}
 }
 
-// List returns a page of the keys of some partitions. The given reservation covers the page.
-func (c *Call) List(q listing.Query, partitions []partition.ID, memory *Reservation) (page listing.Page, failure *Error) {
+// List returns a page of the keys of some partitions. The given reservation covers the page, in addition to the
+// bytes that the caller keeps.
+func (c *Call) List(q listing.Query, partitions []partition.ID, memory *Reservation, kept int) (page listing.Page, failure *Error) {
 	q.MaxBytes = MaxNodePage
 	failure = c.query(func(ctx context.Context) (err error) {
 		page, err = listing.GatherFrom(ctx, c.service.Backend, &q, partitions, func(bytes int) bool {
-			memory.Shrink(bytes)
-			return memory.Grow(ctx, bytes, MemoryTimeout)
+			memory.Shrink(kept + bytes)
+			return memory.Grow(ctx, kept+bytes, MemoryTimeout)
 		})
 		return err
 	})

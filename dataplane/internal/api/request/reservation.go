@@ -6,7 +6,7 @@ import (
 )
 
 // Reservation is a part of a Budget that grows and shrinks. It manages its own Transfer. One goroutine at a
-// time may use it. Release, AddProgress and Bytes may be called on nil.
+// time may use it. Release and Bytes may be called on nil.
 type Reservation struct {
 	budget   *Budget
 	bytes    int64
@@ -45,6 +45,23 @@ func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration
 	return true
 }
 
+// TryGrow is Grow for memory that the caller can do without. It takes only memory that is free at once, never exceeds
+// the budget, and stops no slow transfer.
+func (r *Reservation) TryGrow(bytes int) bool {
+	size := int64(bytes)
+	if size <= r.bytes {
+		return true
+	}
+	if !r.budget.tryGrow(r.transfer, r.bytes, size) {
+		return false
+	}
+	if r.transfer == nil && size > SmallBodySize {
+		r.transfer = r.budget.addHolding(size, r.stop)
+	}
+	r.bytes = size
+	return true
+}
+
 // Shrink releases what is reserved beyond this many bytes.
 func (r *Reservation) Shrink(bytes int) {
 	size := min(int64(bytes), r.bytes)
@@ -53,7 +70,8 @@ func (r *Reservation) Shrink(bytes int) {
 	} else {
 		r.budget.Shrink(r.transfer, size)
 	}
-	if r.transfer != nil && size <= SmallBodySize {
+	// A small reservation needs its transfer only to remember how slow the client has been.
+	if r.transfer != nil && (size == 0 || (size <= SmallBodySize && r.transfer.clientTime == 0)) {
 		r.budget.Remove(r.transfer)
 		r.transfer = nil
 	}
@@ -67,18 +85,24 @@ func (r *Reservation) Release() {
 	}
 }
 
-// StopIfSlow lets the budget call stop if the client is slow from now on, while others wait for memory. stop must
-// not block, and must lead to Release.
-func (r *Reservation) StopIfSlow(stop func()) {
+// BeginClientWait notes that the owner now waits for its client. Until EndClientWait, the budget may call stop if the
+// client is slow while others wait for memory. Only these waits count, so a client is not blamed for a busy server.
+// stop must not block, and must lead to Release.
+func (r *Reservation) BeginClientWait(stop func()) {
 	r.stop = stop
+	if r.transfer == nil && r.bytes > 0 {
+		r.transfer = r.budget.addHolding(r.bytes, nil)
+	}
 	if r.transfer != nil {
-		r.budget.RestartClock(r.transfer, stop)
+		r.budget.resumeClock(r.transfer, stop)
 	}
 }
 
-// AddProgress notes that the client has sent or received this many bytes.
-func (r *Reservation) AddProgress(bytes int) {
-	if r != nil && r.transfer != nil {
+// EndClientWait ends a wait during which the client has sent or received this many bytes.
+func (r *Reservation) EndClientWait(bytes int) {
+	r.stop = nil
+	if r.transfer != nil {
 		r.transfer.AddProgress(bytes)
+		r.budget.pauseClock(r.transfer)
 	}
 }

@@ -33,6 +33,7 @@ type Transfer struct {
 	requested   int64 // how many more bytes the transfer waits for, or notWaiting
 	requestedAt time.Time
 	waitTime    time.Duration // the transfer has waited this long for memory
+	clientTime  time.Duration // the reading of the clock at the last pauseClock
 	granted     chan struct{} // receives when the request is granted
 
 	mu      sync.Mutex
@@ -58,6 +59,22 @@ func (b *Budget) RestartClock(t *Transfer, stop func()) {
 	defer b.mu.Unlock()
 	t.stop = stop
 	t.startedAt = time.Now()
+	t.waitTime = 0
+}
+
+// pauseClock protects a transfer from being stopped, and does not count the time until resumeClock.
+func (b *Budget) pauseClock(t *Transfer) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t.stop = nil
+	t.clientTime = time.Since(t.ActiveSince())
+}
+
+func (b *Budget) resumeClock(t *Transfer, stop func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t.stop = stop
+	t.startedAt = time.Now().Add(-t.clientTime)
 	t.waitTime = 0
 }
 

@@ -23,10 +23,9 @@ func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 			return nil, ProtocolError("unauthenticated inline request")
 		case len(word) > l.ArgumentBytes || total > l.CommandBytes:
 			return onlyName(args), ErrTooLarge
+		case !r.memory.ReserveCommand(total):
+			return onlyName(args), ErrNoMemory
 		}
-	}
-	if !r.reserve(total) {
-		return onlyName(args), ErrNoMemory
 	}
 	return args, nil
 }

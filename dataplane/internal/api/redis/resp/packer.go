@@ -6,7 +6,7 @@ import "encoding/binary"
 const packedOverhead = 16
 
 // Packer builds a reply with many items in one buffer. An element of Reply.Items takes 80 bytes, even for an empty
-// string. A packed reply has no Items: only Append, Encode and Size see its items.
+// string. A packed reply has no Items: only a Writer, Encode and Size see its items.
 type Packer struct {
 	items []byte // as Encode writes them
 	count int
@@ -45,35 +45,3 @@ func (r *Reply) IsAggregate() bool { return kindArray <= r.kind && r.kind <= kin
 
 // itemCount returns the number of an aggregate's items. All or none are packed.
 func (r *Reply) itemCount() int64 { return int64(len(r.Items)) + r.integer }
-
-// appendItems appends the items of an aggregate.
-func (r *Reply) appendItems(out []byte, v Version) []byte {
-	packed := r.bytes
-	for i := range r.itemCount() {
-		if r.kind == kindPairs && v == 3 && i%2 == 0 {
-			out = appendNumber(out, '*', 2)
-		}
-		if len(r.Items) > 0 {
-			out = r.Items[i].Append(out, v)
-		} else {
-			out, packed = appendPacked(out, packed, v)
-		}
-	}
-	return out
-}
-
-// appendPacked appends the first of some packed items, and returns the others.
-func appendPacked(out, packed []byte, v Version) (longer, rest []byte) {
-	n, size := binary.Uvarint(packed[1:])
-	rest = packed[1+size:]
-	switch k := kind(packed[0]); k {
-	case kindInteger:
-		return appendNumber(out, ':', int64(n)), rest
-	case kindArray:
-		out, rest = appendPacked(appendNumber(out, '*', 2), rest, v)
-		return appendPacked(out, rest, v)
-	default:
-		item := Reply{kind: k, bytes: rest[:n]}
-		return item.Append(out, v), rest[n:]
-	}
-}

@@ -9,10 +9,11 @@ import (
 	"io"
 	"math"
 	"strconv"
+	"sync"
 )
 
 const (
-	// The buffer of a Reader grows and shrinks between these sizes, in bytes. A line must fit into it.
+	// A Reader owns a small buffer, and borrows a large one while more arrives. A line must fit into the large one.
 	minBuffer = 4 << 10
 	maxBuffer = 32 << 10
 	// maxAnnounced is the longest argument that a client may announce, in bytes, as in Redis.
@@ -46,21 +47,34 @@ type Limits struct {
 	IsUntrusted   bool // more than 10 arguments, or one above 16 KiB, are a ProtocolError
 }
 
+// Memory accounts for what a Reader allocates beyond its small buffer. The Reader asks before it allocates.
+type Memory interface {
+	// ReserveCommand sets the size of the command that is being read. The size grows while the bytes arrive, so a
+	// client cannot hold memory by announcing an argument.
+	ReserveCommand(bytes int) bool
+	// ReserveBuffer sets the size of the large buffer, which is 0 once the Reader has returned it. Unless the buffer
+	// is required, it only lets more commands arrive together.
+	ReserveBuffer(bytes int, isRequired bool) bool
+}
+
+var largeBuffers = sync.Pool{New: func() any { return new([maxBuffer]byte) }}
+
 // Reader reads commands. It is not safe for concurrent use.
 type Reader struct {
 	source     io.Reader
-	reserve    func(bytes int) bool
-	buffer     []byte
+	memory     Memory
+	small      []byte
+	buffer     []byte    // either small or one of largeBuffers
 	start, end int       // these bytes of the buffer are not parsed yet
-	lastRead   int       // the last read of the source returned this many bytes
+	isBusy     bool      // the small buffer was not enough for the latest commands
 	isInside   bool      // a part of a command has been read
 	borrowed   [2][]byte // the result of BorrowPair
 }
 
-// NewReader returns a Reader. Before a command takes more memory, the Reader calls reserve with the command's new
-// size. The size grows while the bytes arrive, so a client cannot hold memory by announcing an argument.
-func NewReader(source io.Reader, reserve func(bytes int) bool) *Reader {
-	return &Reader{source: source, reserve: reserve, buffer: make([]byte, minBuffer)}
+// NewReader returns a Reader.
+func NewReader(source io.Reader, memory Memory) *Reader {
+	small := make([]byte, minBuffer)
+	return &Reader{source: source, memory: memory, small: small, buffer: small}
 }
 
 // IsInsideCommand reports whether a part of a command has arrived. The source may call it.
@@ -120,7 +134,7 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 		rest := size - len(arg)
 		if skipped != nil {
 			args = onlyName(args)
-			r.reserve(0)
+			r.memory.ReserveCommand(0)
 		}
 		if err = r.endArgument(rest); err != nil {
 			return nil, err
@@ -161,7 +175,7 @@ func (r *Reader) argument(size, held int) (arg []byte, err error) {
 	for arg == nil || len(arg) < size {
 		if len(arg) == cap(arg) {
 			room := min(size, max(4*len(arg), 16<<10))
-			if !r.reserve(held + room) {
+			if !r.memory.ReserveCommand(held + room) {
 				return arg, nil
 			}
 			arg = append(make([]byte, 0, room), arg...)
@@ -172,7 +186,7 @@ func (r *Reader) argument(size, held int) (arg []byte, err error) {
 		case r.start < r.end || len(free) == 0:
 			n = copy(free, r.buffer[r.start:r.end])
 			r.start += n
-		case len(free) >= maxBuffer:
+		case len(free) >= len(r.buffer):
 			n, err = r.source.Read(free)
 		default:
 			err = r.fill()
@@ -223,21 +237,52 @@ func (r *Reader) line() ([]byte, error) {
 	}
 }
 
-// fill reads from the source once. The buffer follows the size of the client's pipelines.
+// fill reads more bytes from the source.
 func (r *Reader) fill() error {
-	unread := r.buffer[r.start:r.end]
-	switch size := len(r.buffer); {
-	case r.end == size && size < maxBuffer:
-		r.buffer = make([]byte, 2*size)
-	case size > minBuffer && max(r.lastRead, len(unread)) < size/8:
-		r.buffer = make([]byte, size/2)
-	}
 	r.borrowed = [2][]byte{} // it must not keep an earlier buffer alive
+	wasBusy := r.isBusy
+	if !r.IsInsideCommand() {
+		r.isBusy = false
+		r.Discard()
+		// An idle client must hold no large buffer, but its next long pipeline should still be read in one piece.
+		// So the Reader waits for the first byte alone.
+		if wasBusy {
+			if err := r.readUpTo(1); err != nil || r.buffer[0] == '\n' {
+				return err
+			}
+		}
+	}
+
+	unread := r.buffer[r.start:r.end]
+	if wasBusy && len(r.buffer) == minBuffer {
+		isRequired := len(unread) == minBuffer
+		if r.memory.ReserveBuffer(maxBuffer, isRequired) {
+			r.buffer = largeBuffers.Get().(*[maxBuffer]byte)[:]
+		} else if isRequired {
+			return ProtocolError("no memory for a big inline request")
+		}
+	}
 	r.start = 0
 	r.end = copy(r.buffer, unread)
-	n, err := r.source.Read(r.buffer[r.end:])
-	r.end = r.end + n
-	r.lastRead = n
+	return r.readUpTo(len(r.buffer))
+}
+
+// Discard drops the unread bytes, and returns the large buffer.
+func (r *Reader) Discard() {
+	r.start = 0
+	r.end = 0
+	if len(r.buffer) == maxBuffer {
+		largeBuffers.Put((*[maxBuffer]byte)(r.buffer))
+		r.buffer = r.small
+		r.memory.ReserveBuffer(0, false)
+	}
+}
+
+// readUpTo reads from the source once, into the buffer before an index.
+func (r *Reader) readUpTo(limit int) error {
+	n, err := r.source.Read(r.buffer[r.end:limit])
+	r.end += n
+	r.isBusy = r.isBusy || r.end >= minBuffer
 	if n > 0 {
 		return nil // the next read returns the error again
 	}

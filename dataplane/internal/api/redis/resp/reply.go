@@ -1,9 +1,6 @@
 package resp
 
-import (
-	"bytes"
-	"strconv"
-)
+import "bytes"
 
 // Version is a version of the protocol: 2 or 3.
 type Version int
@@ -155,45 +152,14 @@ func (r *Reply) Size() int {
 	return size
 }
 
-// Append appends the encoding of the reply.
-func (r *Reply) Append(out []byte, v Version) []byte {
-	switch {
-	case r.kind <= kindNullArray && v == 3:
-		return append(out, "_\r\n"...)
-	case r.kind == kindNull:
-		return append(out, "$-1\r\n"...)
-	case r.kind == kindNullArray:
-		return append(out, "*-1\r\n"...)
-	case r.kind == kindStatus:
-		return appendLine(append(out, '+'), r.text)
-	case r.IsError():
-		return appendLine(append(out, '-'), r.text)
-	case r.kind == kindBoolean && v == 3:
-		return append(out, '#', "ft"[r.integer&1], '\r', '\n')
-	case (r.kind == kindDouble || r.kind == kindBigNumber) && v == 3:
-		return appendLine(append(append(out, r.Type(v)), r.bytes...), r.text)
-	case r.Type(v) == ':':
-		return appendNumber(out, ':', r.integer)
-	case r.kind == kindVerbatim && v == 3:
-		out = append(appendNumber(out, '=', int64(4+len(r.text))), "txt:"...)
-		return append(append(out, r.text...), "\r\n"...)
-	case r.Type(v) == '$':
-		out = appendNumber(out, '$', int64(len(r.text)+len(r.bytes)))
-		return append(append(append(out, r.text...), r.bytes...), "\r\n"...)
-	case (r.kind == kindMap || r.kind == kindPairs) && v == 3:
-		return r.appendItems(appendNumber(out, r.Type(v), r.itemCount()/2), v)
-	}
-	return r.appendItems(appendNumber(out, r.Type(v), r.itemCount()), v)
-}
+// ItemBytes is the size of a Reply itself, and so of each element of Items.
+const ItemBytes = 80
 
-func appendNumber(out []byte, prefix byte, n int64) []byte {
-	return append(strconv.AppendInt(append(out, prefix), n, 10), "\r\n"...)
-}
-
-// appendLine replaces control characters. An error may quote a client's input, which must not forge another reply.
-func appendLine(out []byte, text string) []byte {
-	for i := range len(text) {
-		out = append(out, max(text[i], ' '))
+// Footprint returns the memory that the reply refers to, in bytes. Shared bytes count each time.
+func (r *Reply) Footprint() int {
+	size := ItemBytes*cap(r.Items) + len(r.text) + len(r.bytes)
+	for i := range r.Items {
+		size += r.Items[i].Footprint()
 	}
-	return append(out, "\r\n"...)
+	return size
 }

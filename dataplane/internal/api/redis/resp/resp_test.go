@@ -22,16 +22,31 @@ func encode(args ...string) string {
 	return string(command.Append(nil, 2))
 }
 
+// fakeMemory grants a command, and the buffer, up to limit bytes each.
+type fakeMemory struct{ limit, command, buffer int }
+
+func (m *fakeMemory) ReserveCommand(bytes int) bool {
+	m.command = bytes
+	return bytes <= m.limit
+}
+
+func (m *fakeMemory) ReserveBuffer(bytes int, _ bool) bool {
+	if bytes <= m.limit {
+		m.buffer = bytes
+	}
+	return bytes <= m.limit
+}
+
 // readAll returns a line for each command and each error. memory limits what a command may reserve.
 func readAll(t *testing.T, source io.Reader, l Limits, memory int) (lines []string) {
 	t.Helper()
-	reserved := 0
-	r := NewReader(source, func(n int) bool { reserved = n; return n <= memory })
+	m := &fakeMemory{limit: memory}
+	r := NewReader(source, m)
 	for {
 		args, err := r.Read(l)
 		switch size := len(bytes.Join(args, nil)) + ArgumentOverhead*len(args); {
-		case err == nil && (len(args) == 0 || size != reserved || size > l.CommandBytes || len(r.buffer) > maxBuffer):
-			t.Fatalf("%d arguments take %d bytes, with %d reserved, and a buffer of %d", len(args), size, reserved, len(r.buffer))
+		case err == nil && (len(args) == 0 || size != m.command || size > l.CommandBytes || len(r.buffer) > max(minBuffer, m.buffer)):
+			t.Fatalf("%d arguments take %d bytes, with %d reserved, and a buffer of %d", len(args), size, m.command, len(r.buffer))
 		case err == nil:
 			lines = append(lines, fmt.Sprintf("%q", args))
 		case errors.Is(err, io.EOF):
@@ -65,6 +80,8 @@ func TestRead(t *testing.T) {
 		{"announced only", "*1\r\n$90000\r\nx", roomy, 17 << 10, nil},
 		{"quotes", "set \"a\"b\n", roomy, 1 << 20, []string{"Protocol error: unbalanced quotes in request"}},
 		{"long line", large, roomy, 1 << 20, []string{"Protocol error: too big inline request"}},
+		{"no memory for a long line", large, roomy, 300, []string{"Protocol error: no memory for a big inline request"}},
+		{"no memory for the large buffer", strings.Repeat("PING\n", 9000), roomy, 300, slices.Repeat([]string{ping}, 9000)},
 		{"count", "*3000000000\r\n", roomy, 1 << 20, []string{"Protocol error: invalid multibulk length"}},
 		{"length", "*1\r\n$-1\r\n", roomy, 1 << 20, []string{"Protocol error: invalid bulk length"}},
 		{"type", "*1\r\nfoo\r\n", roomy, 1 << 20, []string{"Protocol error: expected '$', got 'f'"}},
@@ -118,8 +135,8 @@ func FuzzBorrowPair(f *testing.F) {
 	f.Add(get + encode("get", "") + encode("del", "a") + encode("get", strings.Repeat("x", 65)))
 	f.Fuzz(func(t *testing.T, input string) {
 		l := Limits{ArgumentBytes: 64, CommandBytes: 2000}
-		borrowing := NewReader(strings.NewReader(input), func(int) bool { return true })
-		copying := NewReader(strings.NewReader(input), borrowing.reserve)
+		borrowing := NewReader(strings.NewReader(input), &fakeMemory{limit: 1 << 20})
+		copying := NewReader(strings.NewReader(input), borrowing.memory)
 		for err := borrowing.Await(); err == nil; {
 			got := borrowing.BorrowPair("get", l)
 			if got == nil {

@@ -1,0 +1,138 @@
+package redis
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+)
+
+// All sizes are in bytes.
+const (
+	// freeCommandBytes is the size of the commands that a connection may hold without a reservation. A small command
+	// therefore runs even when other clients have exhausted the budget.
+	freeCommandBytes = 8 << 10
+	// maxBareCommand is the size of a command that is read even beyond that. If MULTI or EXEC were skipped, the client
+	// would be wrong about which of its later commands are queued.
+	maxBareCommand = resp.ArgumentOverhead + len("discard")
+	// memoryStep is the unit in which a connection reserves memory for commands.
+	memoryStep = 4 << 10
+	// movedBytes is the size of an entry of pipeline.moved.
+	movedBytes = 160
+
+	// minShare is the size of the values that each command may read without response memory.
+	minShare = 4 << 10
+	// maxShare is divided among the commands of a pipeline if the connection has recently read larger values.
+	maxShare = 64 << 10
+	// widePipelines is how many pipelines count as recent.
+	widePipelines = 64
+)
+
+// commandMemory accounts for the request memory of a connection: the command that is being read, the pipeline and the
+// transaction. Memory that only makes the connection faster is taken if it is free, and never waited for.
+type commandMemory struct {
+	conn        *conn
+	reservation *request.Reservation
+	command     int // the size of the command that is being read
+	buffer      int // the size of the reader's large buffer, or 0
+	values      int // the memory behind maxShare, or 0
+	wideLeft    int // this many more pipelines ask for maxShare
+}
+
+// needed returns the size that the reservation must have.
+func (m *commandMemory) needed() int {
+	c := m.conn
+	commands := m.command + c.pipeline.bytes + len(c.pipeline.moved)*movedBytes + c.multi.bytes
+	bytes := max(0, commands-freeCommandBytes) + m.buffer + m.values
+	return (bytes + memoryStep - 1) / memoryStep * memoryStep
+}
+
+// tryAdd raises one of the counts that needed sums up, if the memory is free.
+func (m *commandMemory) tryAdd(count *int, bytes int) bool {
+	*count += bytes
+	if m.tryCover() {
+		return true
+	}
+	*count -= bytes
+	return false
+}
+
+// tryCover reserves what is needed, if the memory is free. Before AUTH, a client gets no part of the budget.
+func (m *commandMemory) tryCover() bool {
+	needed := m.needed()
+	return needed <= m.reservation.Bytes() || (m.conn.client.isTrusted() && m.reservation.TryGrow(needed))
+}
+
+// cover reserves what is needed. Before it waits for other clients, it runs the pipeline, which may free enough.
+func (m *commandMemory) cover() bool {
+	if m.tryCover() {
+		return true
+	}
+	c := m.conn
+	c.pipeline.run()
+	c.output.flush()
+	if !c.client.isTrusted() {
+		return m.tryCover()
+	}
+
+	began := time.Now()
+	timeout := c.timeLeft()
+	if c.pipeline.hasFailed {
+		timeout = 0
+	}
+	ok := m.reservation.Grow(c.server.ctx, m.needed(), timeout)
+	c.memoryWait += time.Since(began)
+	c.pipeline.hasFailed = c.pipeline.hasFailed || !ok
+	return ok
+}
+
+// ReserveCommand implements resp.Memory. After a failure, the caller must drop the command.
+func (m *commandMemory) ReserveCommand(bytes int) bool {
+	m.command = bytes
+	if bytes <= maxBareCommand || m.cover() {
+		return true
+	}
+	m.command = 0
+	return false
+}
+
+// ReserveBuffer implements resp.Memory.
+func (m *commandMemory) ReserveBuffer(bytes int, isRequired bool) bool {
+	m.buffer = bytes
+	if bytes == 0 || m.tryCover() || (isRequired && m.cover()) {
+		return true
+	}
+	m.buffer = 0
+	return false
+}
+
+// addToCommand reserves more memory for the command that has just been read, until its reply.
+func (m *commandMemory) addToCommand(bytes int) error {
+	if !m.ReserveCommand(m.command + bytes) {
+		return request.ErrOverloaded
+	}
+	return nil
+}
+
+// share returns the size of the values that each of some concurrent commands may read without response memory. A value
+// above the share costs a second read, so a connection that has met such values reserves more in advance.
+func (m *commandMemory) share(commands int) int {
+	if m.values == 0 && m.wideLeft > 0 {
+		m.wideLeft--
+		m.tryAdd(&m.values, 2*maxShare) // twice, as in jobMemory.reserve
+	}
+	return max(minShare, m.values/2/commands)
+}
+
+// noteValues notes the size of the values that a command has held.
+func (m *commandMemory) noteValues(bytes int) {
+	if minShare < bytes && bytes <= maxShare {
+		m.wideLeft = widePipelines
+	}
+}
+
+// shrink releases what is no longer needed. The pipeline must be empty.
+func (m *commandMemory) shrink() {
+	m.values = 0
+	m.reservation.Shrink(m.needed())
+}

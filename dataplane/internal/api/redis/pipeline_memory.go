@@ -1,0 +1,113 @@
+package redis
+
+import (
+	"bytes"
+	"hash/maphash"
+	"math/bits"
+	"sync"
+)
+
+const (
+	// minPlaces is the number of jobs for which a connection has room without reserved memory.
+	minPlaces = 4
+	// placeBytes is the memory for each further job: its plan, its operation, and their places in the lists.
+	placeBytes = 2 << 10
+	// stackBytes is the memory of a goroutine that runs a job.
+	stackBytes = 16 << 10
+)
+
+// rounds has a pool for each number of places, so that a short pipeline never holds the lists of a long one.
+var rounds [8]sync.Pool
+
+func poolFor(places int) *sync.Pool { return &rounds[bits.Len(uint(places-1))] }
+
+// begin takes a round with the places that the connection's last pipeline has needed, if the memory is free.
+func (p *pipeline) begin() {
+	places := minPlaces
+	for places < p.lastLength {
+		places *= 2
+	}
+	if !p.conn.memory.tryAdd(&p.bytes, (places-minPlaces)*placeBytes) {
+		places = minPlaces
+	}
+
+	p.round, _ = poolFor(places).Get().(*round)
+	if p.round == nil {
+		p.round = &round{places: places, jobs: make([]job, 0, places), lastJob: map[uint64]int{}}
+	}
+}
+
+// tryAdmit reserves the memory that a job needs to run together with the earlier ones, if the memory is free. One job
+// for keys is a part of the connection's fixed cost. It is charged when a second one joins.
+func (p *pipeline) tryAdmit(j *job) bool {
+	places := p.places
+	if len(p.jobs) == places {
+		places *= 2
+	}
+	more := (places - p.places) * placeBytes
+
+	unreserved := p.unreserved
+	if len(j.keys) > 0 {
+		unreserved += p.workingBytes(j)
+		if p.waves > 0 {
+			more += unreserved
+			unreserved = 0
+		}
+	}
+
+	if more > 0 && !p.conn.memory.tryAdd(&p.bytes, more) {
+		return false
+	}
+	p.places = places
+	p.unreserved = unreserved
+	return true
+}
+
+// workingBytes returns the memory that the next job may use without response memory, and sets its hasStack.
+func (r *round) workingBytes(j *job) (size int) {
+	at, follows := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
+	mayLead := j.write != nil && (follows || r.lockWave(j) > 0)
+	j.hasStack = mayLead || j.isModifying() || len(j.keys) > 1 || j.bind != nil
+
+	// Jobs with the same first key never run at the same time.
+	reusesStack := follows && r.jobs[at].hasStack && bytes.Equal(r.jobs[at].keys[0], j.keys[0])
+	if j.hasStack && !reusesStack {
+		size += stackBytes + minShare
+	}
+	if j.write == nil && !j.needsNoData {
+		size += minShare
+	}
+	if j.growth > 0 || j.bind != nil { // the reply may be larger than the values
+		size += minShare
+	}
+	return size
+}
+
+// release forgets the commands.
+func (p *pipeline) release() {
+	r := p.round
+	if r == nil {
+		return
+	}
+	for i := range r.jobs {
+		r.jobs[i].memory.release()
+	}
+	p.round = nil
+	p.bytes = 0
+	p.lastLength = len(r.jobs)
+
+	if r.replied < len(r.jobs) {
+		return
+	}
+	if len(r.lastJob) > 16*r.places { // a map keeps the memory of its largest size
+		r.lastJob = map[uint64]int{}
+	}
+	clear(r.jobs)
+	clear(r.lastJob)
+	r.jobs = r.jobs[:0]
+	r.replied = 0
+	r.waves = 0
+	r.acquired = 0
+	r.unreserved = 0
+	poolFor(r.places).Put(r)
+}
