@@ -50,6 +50,8 @@ type conn struct {
 	queues        [priorityCount]queue
 	writing       bool   // a write is in progress
 	takenBytes    uint64 // normal-priority bytes that the writer has taken so far
+	chargedBytes  int    // the part of SharedSendBuffer that the queues hold
+	writeWaiters  []writeWaiter
 	calls         callTable
 	nextCheck     int64 // when the timer goroutine wakes next
 	writerWaiting bool  // the writer waits for data
@@ -109,6 +111,7 @@ func (c *conn) serve(ctx context.Context) {
 
 	c.options.Handler.Up(c)
 	c.fail(c.readFrames())
+	c.reader.releaseLarge()
 	wg.Wait()
 
 	c.mu.Lock()
@@ -118,6 +121,7 @@ func (c *conn) serve(ctx context.Context) {
 		err = ErrClosed
 	}
 	c.queues = [priorityCount]queue{}
+	c.releaseWritten()
 	c.mu.Unlock()
 	err = fmt.Errorf("connection with %s: %w", c.remote, err)
 	if c.onClose != nil {
@@ -174,8 +178,8 @@ func (c *conn) readFrames() error {
 		switch k {
 		case messageFrame:
 			c.options.Handler.Message(c, body)
-		case requestFrame:
-			if err := c.handleRequest(id, body); err != nil {
+		case requestFrame, discardedRequest:
+			if err := c.handleRequest(id, body, k == discardedRequest); err != nil {
 				return err
 			}
 		case replyFrame:

@@ -64,6 +64,7 @@ type frameReader struct {
 	underused  int // consecutive reads that needed little of a large buffer
 
 	largeMessages [priorityCount]assembly // each priority may have an incomplete large message
+	shared        *SharedBuffer           // it limits the large messages; nil: nothing does
 	openLarge     int                     // number of incomplete large messages
 }
 
@@ -165,11 +166,39 @@ func unexpectedEOF(err error) error {
 // assembly is a large message that is being received. Each priority has at most one at a
 // time.
 type assembly struct {
-	kind     kind
-	id       uint64
-	size     int // 0 while no message is being assembled
-	body     []byte
-	deadline int64 // when the next piece is due; noDeadline until set
+	kind        kind
+	id          uint64
+	size        int // 0 while no message is being assembled
+	body        []byte
+	received    int   // this many bytes have arrived
+	reserved    int   // the body holds this much of the shared buffer
+	isDiscarded bool  // the shared buffer had no room, so body has only the latest pieces
+	deadline    int64 // when the next piece is due; noDeadline until set
+}
+
+// discardedRequest is what the reader returns in place of a request for which it had no memory. No frame has this kind.
+const discardedRequest = lastKind + 1
+
+// makeRoomForPiece lets a body grow to its full size, or begins to discard the message. A reply is never discarded,
+// because this side has asked for it.
+func (f *frameReader) makeRoomForPiece(a *assembly) {
+	if a.kind != replyFrame {
+		if a.isDiscarded || !f.shared.tryReserve(a.size) {
+			a.isDiscarded = true
+			a.body = a.body[:0]
+			return
+		}
+		a.reserved = a.size
+	}
+	a.body = append(make([]byte, 0, a.size), a.body...)
+}
+
+// releaseLarge frees the incomplete messages of a connection that has closed.
+func (f *frameReader) releaseLarge() {
+	for i := range f.largeMessages {
+		f.shared.release(f.largeMessages[i].reserved)
+		f.largeMessages[i] = assembly{}
+	}
 }
 
 // startLarge handles the announcement of a large message.
@@ -198,12 +227,12 @@ func (f *frameReader) startLarge(id uint64, body []byte) error {
 // otherwise.
 func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id uint64, body []byte, err error) {
 	stream := binary.LittleEndian.Uint64(header[8:]) & idMask
-	if stream >= uint64(priorityCount) || length == 0 || length > f.largeMessages[stream].size-len(f.largeMessages[stream].body) {
+	if stream >= uint64(priorityCount) || length == 0 || length > f.largeMessages[stream].size-f.largeMessages[stream].received {
 		return 0, 0, nil, fmt.Errorf("%w: a piece of %d bytes does not belong to a message", ErrProtocol, length)
 	}
 	a := &f.largeMessages[stream]
 	if had := len(a.body); had+length > cap(a.body) {
-		a.body = append(make([]byte, 0, a.size), a.body...)
+		f.makeRoomForPiece(a)
 	}
 	room := a.body[len(a.body) : len(a.body)+length]
 	n := copy(room, f.buf[f.start:f.end])
@@ -220,15 +249,23 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 		return 0, 0, nil, fmt.Errorf("%w: wrong checksum of a piece of %d bytes", ErrProtocol, length)
 	}
 	a.deadline = noDeadline
-	if a.body = a.body[:len(a.body)+length]; len(a.body) < a.size {
+	a.body = a.body[:len(a.body)+length]
+	a.received += length
+	if a.received < a.size {
 		return pieceFrame, 0, nil, nil
 	}
-	k = a.kind
-	id = a.id
-	body = a.body
+
+	whole := *a
 	*a = assembly{}
 	f.openLarge--
-	return k, id, body, nil
+	f.shared.release(whole.reserved)
+	switch {
+	case !whole.isDiscarded:
+		return whole.kind, whole.id, whole.body, nil
+	case whole.kind == requestFrame:
+		return discardedRequest, whole.id, nil, nil
+	}
+	return pieceFrame, 0, nil, nil
 }
 
 // deadline returns the earliest time by which a large message must continue, or 0 if there

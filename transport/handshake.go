@@ -119,6 +119,7 @@ func newVerifiedConn(o *Options, nc, raw net.Conn, secured *certs.Conn, in *fram
 	}
 	c.outputQueued.L = &c.mu
 	in.r = c
+	in.shared = o.SharedReceiveBuffer
 	in.maxBody = o.MaxMessage
 	return c, nil
 }

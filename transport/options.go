@@ -30,6 +30,12 @@ type Options struct {
 	// Send and Call fail with ErrBacklog, and so does the peer's Call. An
 	// empty buffer always accepts one message. Default: 32 MiB.
 	SendBuffer int
+	// SharedSendBuffer is like SendBuffer for the sum of all connections that use it. The first 512 KiB of each
+	// queue do not count. Default: no limit.
+	SharedSendBuffer *SharedBuffer
+	// SharedReceiveBuffer limits the incomplete messages and requests above 1 MiB of all connections that use it. One
+	// that does not fit is discarded: a message is lost, and the peer's Call fails with ErrBacklog. Default: no limit.
+	SharedReceiveBuffer *SharedBuffer
 	// RequestBuffer limits the bytes of a connection's pending requests. At the limit,
 	// the peer's Call fails with ErrBacklog. Default: 64 MiB.
 	RequestBuffer int

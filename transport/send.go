@@ -66,7 +66,8 @@ func (c *conn) checkQueue(priority Priority, size int) error {
 	if c.err != nil || c.closing {
 		return ErrDown
 	}
-	if held := c.queues[priority].backlog(); held > 0 && held+headerSize+size > c.options.SendBuffer {
+	held := c.queues[priority].backlog()
+	if (held > 0 && held+headerSize+size > c.options.SendBuffer) || c.exceedsShared(held, 1) {
 		return ErrBacklog
 	}
 	return nil
@@ -88,6 +89,7 @@ func (c *conn) queuedBytes() (n int) {
 // enqueue queues a message for the writer. The caller holds mu.
 func (c *conn) enqueue(priority Priority, k kind, id uint64, body []byte, shared ...Shared) {
 	c.queues[priority].add(k, id, body, shared...)
+	c.chargeBacklog()
 	if c.writerWaiting {
 		c.writerWaiting = false
 		c.outputQueued.Signal()
@@ -96,12 +98,13 @@ func (c *conn) enqueue(priority Priority, k kind, id uint64, body []byte, shared
 
 // handleRequest passes a request to the handler. It rejects the request if the request buffer is full, or if
 // too many replies wait to be written. It never waits, because one-way messages follow on the same connection.
-func (c *conn) handleRequest(id uint64, body []byte) error {
+func (c *conn) handleRequest(id uint64, body []byte, isDiscarded bool) error {
 	cost := int64(requestOverhead + len(body))
 	c.mu.Lock()
 	backlog := c.backlog()
 	held := c.requestBytes.Load()
-	isRejected := backlog > c.options.SendBuffer || (held > 0 && held+cost > int64(c.options.RequestBuffer))
+	hasBacklog := backlog > c.options.SendBuffer || c.exceedsShared(backlog, 1)
+	isRejected := isDiscarded || hasBacklog || (held > 0 && held+cost > int64(c.options.RequestBuffer))
 	if isRejected {
 		c.enqueue(PriorityNormal, rejectRequestFrame, id, nil)
 	}
@@ -132,7 +135,7 @@ func (c *conn) queueReply(id uint64, body []byte, cost int64) {
 	defer c.mu.Unlock()
 	switch {
 	case c.err != nil || c.closing:
-	case len(body) > c.options.MaxMessage, c.backlog() > 2*c.options.SendBuffer:
+	case len(body) > c.options.MaxMessage, c.backlog() > 2*c.options.SendBuffer, c.exceedsShared(c.backlog(), 2):
 		c.enqueue(PriorityNormal, replyLostFrame, id, nil)
 	default:
 		c.enqueue(PriorityNormal, replyFrame, id, body)
@@ -179,6 +182,7 @@ func (c *conn) writeQueued() {
 		for i := range c.queues {
 			c.queues[i].finishBatch()
 		}
+		c.releaseWritten()
 	}
 }
 

@@ -27,7 +27,7 @@ type Conn interface {
 	// priority has its own send buffer.
 	SendPriority(priority Priority, body []byte, shared ...Shared) error
 	// Call queues a request and calls done exactly once, with the reply or with an error.
-	// It copies the body. The reply is valid only until done returns.
+	// It copies the body. The reply is valid only until done returns, unless it is longer than OwnedBodySize.
 	//
 	// If the error is ErrDown, ErrBacklog or ErrTooLarge, no handler of the peer has seen
 	// the request. After ErrTimeout or ErrBroken, a handler may have seen the request.
