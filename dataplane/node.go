@@ -206,7 +206,7 @@ func (n *DataNode) peerConfig() peer.Config {
 	return peer.Config{
 		Self: n.self, Cluster: n.cluster, Network: n.cfg.Network, Certificates: n.cfg.Certificates,
 		Now: n.cfg.Clock, Lease: n.cfg.Timings.Lease, Metrics: n.metrics, Logger: n.cfg.Logger,
-		HTTPResponse: gateway.ResponseAtPeerPort(n.cfg.NodeID),
+		HTTPResponse: gateway.ResponseAtPeerPort(n.cfg.NodeID), BufferBytes: n.cfg.InboxBytes,
 	}
 }
 

@@ -108,7 +108,8 @@ const retainedShare = 64
 
 func (n *DataNode) executorGroupConfig(group int, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
-		Self: n.self, Timings: n.cfg.Timings, StartedAt: startedAt, EarlierPromise: earlierPromise,
+		Reserve: n.executors[n.executors.Index(group)].Reserve,
+		Self:    n.self, Timings: n.cfg.Timings, StartedAt: startedAt, EarlierPromise: earlierPromise,
 		LogRetention: int(n.cfg.WALRetention / retainedShare / replica.ExecutorGroups), DegradedLogRetention: int(n.cfg.WALRetention / replica.ExecutorGroups),
 		ExpiryBatch: expiryBatch(n.cfg.ExpiryRate),
 		Owns:        func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },

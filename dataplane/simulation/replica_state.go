@@ -111,6 +111,12 @@ func (s *replicaState) Get(key []byte) ([]byte, entry.Version, bool, error) {
 	return nil, entry.Version{}, false, nil
 }
 
+// ValueSize implements replica.State.
+func (s *replicaState) ValueSize(key []byte) (int, error) {
+	value, _, _, err := s.Get(key)
+	return len(value), err
+}
+
 // NextExpiry implements replica.State.
 func (s *replicaState) NextExpiry() (next entry.LoggedTime) {
 	for i := range s.values {

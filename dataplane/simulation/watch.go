@@ -277,7 +277,7 @@ func (s *stateSource) Key() []byte {
 	return []byte(s.values[s.at].key)
 }
 
-func (s *stateSource) Item(bool) (listing.Item, error) {
+func (s *stateSource) Item(int) (listing.Item, error) {
 	v := &s.values[s.at]
 	return listing.Item{Name: s.Key(), ETag: entry.ETag{Lineage: s.lineage, Sequence: v.version.Sequence}, Value: v.value}, nil
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"slices"
 	"syscall"
 	"testing"
@@ -190,7 +191,7 @@ func wantSameState(t *testing.T, what string, got, want *Partition, entries []*e
 		}
 		defer s.Close()
 		for err = s.Seek(nil); err == nil && s.Key() != nil; err = s.Next() {
-			i, err := s.Item(true)
+			i, err := s.Item(math.MaxInt)
 			items = append(items, fmt.Sprint(i, err))
 		}
 		return append(items, fmt.Sprint(err))

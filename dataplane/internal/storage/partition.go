@@ -155,6 +155,12 @@ func (p *Partition) Get(key []byte) ([]byte, entry.Version, bool, error) {
 	return value, version, found, err
 }
 
+// ValueSize implements replica.State.
+func (p *Partition) ValueSize(key []byte) (int, error) {
+	_, size, _, _, err := p.GetUpTo(partitionfile.ForExecutor, key, partitionfile.OnlySize)
+	return size, err
+}
+
 // GetUpTo is Get for a caller with memory for a value of maxSize bytes, or partitionfile.AnySize. For a
 // larger value GetUpTo returns the size instead, and allocates nothing.
 func (p *Partition) GetUpTo(reader Reader, key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {

@@ -142,17 +142,17 @@ func (s *Scan) pass() error {
 	return s.partition.reportError("scan", s.file.Next())
 }
 
-// Item returns the current key with its version, and with its value if asked for. The caller must
+// Item returns the current key with its version, and with its value if that has at most maxSize bytes. The caller must
 // not change the key or the value.
-func (s *Scan) Item(withValue bool) (partitionfile.ScanItem, error) {
+func (s *Scan) Item(maxSize int) (partitionfile.ScanItem, error) {
 	if e := s.entry; e != nil {
 		i := partitionfile.ScanItem{Key: e.Key, Version: e.Version(), Size: len(e.Value)}
-		if withValue {
+		if i.Size <= maxSize {
 			i.Value = e.Value
 		}
 		return i, nil
 	}
-	i, err := s.file.Item(withValue)
+	i, err := s.file.Item(maxSize)
 	return i, s.partition.reportError("scan", err)
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"testing"
 
@@ -55,7 +56,7 @@ func TestScanIsPointInTime(t *testing.T) {
 				if s.Key() == nil {
 					break
 				}
-				i, err := s.Item(true)
+				i, err := s.Item(math.MaxInt)
 				if err != nil || !bytes.Equal(i.Key, s.Key()) || string(i.Value) != want[string(i.Key)] || i.Size != len(i.Value) {
 					rt.Fatalf("got %q with %q (%d bytes), %v, want %q", i.Key, i.Value, i.Size, err, want[string(i.Key)])
 				}

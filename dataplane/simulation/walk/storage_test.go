@@ -100,6 +100,12 @@ func (s *appliedState) Get(key []byte) ([]byte, entry.Version, bool, error) {
 	return nil, entry.Version{}, false, nil
 }
 
+// ValueSize implements replica.State.
+func (s *appliedState) ValueSize(key []byte) (int, error) {
+	value, _, _, err := s.Get(key)
+	return len(value), err
+}
+
 func (s *appliedState) ForgetDamage() {}
 
 func (s *appliedState) Unfinished() []*entry.Entry {

@@ -228,10 +228,10 @@ func (s *fakeSource) Key() []byte {
 	return []byte(s.keys[s.at])
 }
 
-func (s *fakeSource) Item(withValue bool) (listing.Item, error) {
+func (s *fakeSource) Item(maxSize int) (listing.Item, error) {
 	v := s.values[s.keys[s.at]]
 	i := listing.Item{Name: s.Key(), ETag: entry.ETag{Lineage: lineage, Sequence: v.sequence}, Format: v.format, Size: len(v.value), HasTTL: v.ttl > 0, ExpiresIn: v.ttl}
-	if withValue {
+	if i.Size <= maxSize {
 		i.Value = append([]byte{}, v.value...)
 	}
 	return i, nil

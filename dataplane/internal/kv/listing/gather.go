@@ -138,8 +138,8 @@ func onlyPartition(q *Query, count int) (partition.ID, bool) {
 	return partition.OfPrefix(q.Prefix, count)
 }
 
-// maxPageBytes returns how much memory the page of one node may take.
-func maxPageBytes(q *Query) int {
+// MaxPageBytes returns how much memory the page of one node may take.
+func (q *Query) MaxPageBytes() int {
 	if q.Values {
 		return q.MaxBytes
 	}
@@ -158,7 +158,7 @@ func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold 
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	holdFor := func(nodes int) bool { return hold(bytesOf(pages) + nodes*maxPageBytes(q)) }
+	holdFor := func(nodes int) bool { return hold(bytesOf(pages) + nodes*q.MaxPageBytes()) }
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		if !holdFor(1) {
 			return nil, ErrNoMemory

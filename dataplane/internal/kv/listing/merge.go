@@ -16,9 +16,12 @@ type Source interface {
 	Next() error
 	// Key returns the current key, or nil at the end. It is valid until the next Seek or Next.
 	Key() []byte
-	// Item returns the current key, with its value if asked for.
-	Item(withValue bool) (Item, error)
+	// Item returns the current key, with its value if that has at most maxSize bytes.
+	Item(maxSize int) (Item, error)
 }
+
+// noValue is the maxSize that no value fits.
+const noValue = -1
 
 // SourceError is an error of a source. The others may still be of use.
 type SourceError struct {
@@ -114,11 +117,17 @@ func (m *merger) take(s Source, b *builder) (more bool, err error) {
 	if b.isFull() {
 		return false, nil
 	}
-	i, err := s.Item(m.query.Values)
+
+	room := noValue
+	if m.query.Values {
+		room = b.maxBytes - b.bytes
+	}
+	i, err := s.Item(room)
 	if err != nil {
 		return false, err
 	}
-	if !b.add(i) {
+	i.IsOmitted = m.query.Values && i.Size > room
+	if (i.IsOmitted && len(b.items) > 0) || !b.add(i) {
 		return false, nil
 	}
 	return true, s.Next()

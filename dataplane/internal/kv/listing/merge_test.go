@@ -25,9 +25,9 @@ func (s *fakeSource) Key() []byte {
 	}
 	return s.keys[s.at]
 }
-func (s *fakeSource) Item(withValue bool) (Item, error) {
+func (s *fakeSource) Item(maxSize int) (Item, error) {
 	i := Item{Name: s.Key(), Size: len(s.Key())}
-	if withValue {
+	if i.Size <= maxSize {
 		i.Value = s.Key()
 	}
 	return i, nil

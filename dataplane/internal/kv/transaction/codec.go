@@ -104,13 +104,18 @@ func walkKey(w *codec.Walker, key *[]byte) {
 	w.Check(len(*key) > 0, "key")
 }
 
-// Encode returns the encoding of a result.
-func (t *Result) Encode() []byte {
+// Size returns a number of bytes that is enough for the encoding of a result.
+func (t *Result) Size() int {
 	size := 32 + t.Current.size()
 	for i := range t.Operations {
 		size += 16 + t.Operations[i].Value.size()
 	}
-	w := codec.Walker{Out: make([]byte, 0, size)}
+	return size
+}
+
+// Encode returns the encoding of a result.
+func (t *Result) Encode() []byte {
+	w := codec.Walker{Out: make([]byte, 0, t.Size())}
 	t.walk(&w)
 	return w.Out
 }

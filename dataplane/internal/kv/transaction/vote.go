@@ -73,6 +73,19 @@ func (e *Effect) omit() {
 	}
 }
 
+// ValueBytes returns about how many bytes the values take in the vote's encoding, even before their data is filled in.
+func (v *Vote) ValueBytes() (size int) {
+	const overhead = 64
+	for _, effects := range [...][]Effect{{v.Current}, v.Then, v.Else} {
+		for i := range effects {
+			if e := &effects[i]; e.Value != nil {
+				size += overhead + len(e.Value.Format) + e.Size
+			}
+		}
+	}
+	return size
+}
+
 func sizeOf(branch []Effect) (size int) {
 	for i := range branch {
 		size += branch[i].Size
@@ -137,7 +150,7 @@ func (t *Result) Branch() entry.Branch {
 
 // Encode returns the encoding of a vote.
 func (v *Vote) Encode() []byte {
-	w := codec.Walker{Out: make([]byte, 0, 64)}
+	w := codec.Walker{Out: make([]byte, 0, 64+v.ValueBytes())}
 	v.walk(&w)
 	return w.Out
 }

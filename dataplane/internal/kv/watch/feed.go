@@ -35,6 +35,16 @@ type PollResult struct {
 	Others  []partition.ID // the reply says nothing about these partitions
 }
 
+// EntryBytes returns the size of all entries.
+func (r *PollResult) EntryBytes() (size int) {
+	for i := range r.Batches {
+		for _, e := range r.Batches[i].Entries {
+			size += e.Size()
+		}
+	}
+	return size
+}
+
 // IsAheadOf reports whether a replica knows more than its followers.
 func (b *Batch) IsAheadOf(f *Followed) bool {
 	return !f.IsKnown || f.At.Lineage != b.Lineage || b.Last > f.At.Sequence

@@ -141,7 +141,7 @@ func (s *source) Seek(key []byte) error {
 }
 func (s *source) Next() error { return s.Seek(append(s.key, 0)) }
 func (s *source) Key() []byte { return s.key }
-func (s *source) Item(bool) (listing.Item, error) {
+func (s *source) Item(int) (listing.Item, error) {
 	return listing.Item{Name: s.key, Value: s.values[string(s.key)].Value}, nil
 }
 

@@ -130,7 +130,7 @@ func (r *run) takeResult(s *source, list []followed, result *watch.PollResult, e
 		for i := range result.Batches {
 			batches[result.Batches[i].Partition] = &result.Batches[i]
 		}
-		size = sizeOfEntries(result)
+		size = result.EntryBytes()
 		for _, id := range result.Others {
 			others[id] = true
 		}

@@ -197,7 +197,7 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 	for _, f := range p.Partitions {
 		offsets[f.Partition] = f.At
 	}
-	size := sizeOfEntries(result)
+	size := result.EntryBytes()
 	for i := range result.Batches {
 		b := &result.Batches[i]
 		if c, ok := m.Partition(b.Partition); !ok || b.IsServing || c.Primary != s.node.Self() {
@@ -218,15 +218,6 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 			}
 		}
 	}
-}
-
-func sizeOfEntries(result *watch.PollResult) (size int) {
-	for i := range result.Batches {
-		for _, e := range result.Batches[i].Entries {
-			size += e.Size()
-		}
-	}
-	return size
 }
 
 // findPointInTime makes one attempt, and returns the points of all partitions. It asks all nodes at the same time.

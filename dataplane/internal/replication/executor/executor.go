@@ -106,6 +106,7 @@ type Executor struct {
 	requests requestList
 	large    largeWrites
 	touched  []*ownedGroup // these executor groups had an input in this batch
+	copied   int64         // the replicas have copied this many bytes of stored values in this batch
 	ticks    int
 	ticker   *time.Timer // the timer for tickAt
 	tickAt   replica.Time
@@ -185,6 +186,7 @@ func (e *Executor) step(b *batch, tick bool) {
 	e.stepAt.Store(int64(t))
 	defer e.stepAt.Store(int64(replica.NoTime))
 	e.Metrics.ExecutorSteps.Inc()
+	e.copied = 0
 	for _, f := range b.events {
 		f(t)
 	}

@@ -32,6 +32,12 @@ func (s memoryState) Get(key []byte) ([]byte, entry.Version, bool, error) {
 	return e.Value, entry.Version{Sequence: e.Sequence}, true, nil
 }
 
+// ValueSize implements replica.State.
+func (s memoryState) ValueSize(key []byte) (int, error) {
+	value, _, _, err := s.Get(key)
+	return len(value), err
+}
+
 func (s memoryState) Request(entry.RequestID) (entry.Result, bool, bool) {
 	return entry.Result{}, false, false
 }
@@ -136,7 +142,7 @@ func startExecutorWithClock(t testing.TB, limit int64, d *testDisk, now func() r
 		e.AddGroup(i, replica.NewExecutorGroup(replica.Config{
 			Self: self, Timings: replica.DefaultTimings(), StartedAt: now(),
 			Owns:   func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == i },
-			Driver: memoryDriver{},
+			Driver: memoryDriver{}, Reserve: e.Reserve,
 		}))
 	}
 	Set{e}.SetMap(m)

@@ -50,6 +50,22 @@ func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 		}
 		return true
 	}
+	return l.reserveOrQueue(now, op)
+}
+
+// admitRewrite is admit for an operation whose touches have turned out to log large values.
+func (l *largeWrites) admitRewrite(now replica.Time, op *replica.Operation) bool {
+	if r := op.Tag.(*request).reservation; r != nil {
+		r.bytes = writeSize(op)
+		return true
+	}
+	return l.reserveOrQueue(now, op)
+}
+
+// writeSize returns an operation's share of maxLargeBytes.
+func writeSize(op *replica.Operation) int { return op.Weight() + op.Tag.(*request).rewritten }
+
+func (l *largeWrites) reserveOrQueue(now replica.Time, op *replica.Operation) bool {
 	if len(l.waiting) > 0 || !l.fits(now, op) {
 		l.waiting = append(l.waiting, *op)
 		return false
@@ -61,7 +77,7 @@ func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 // fits drops the reservations that have ended, and reports whether the others leave room for the operation.
 func (l *largeWrites) fits(now replica.Time, op *replica.Operation) bool {
 	l.reservations = slices.DeleteFunc(l.reservations, func(r *reservation) bool { return now >= r.until })
-	bytes := op.Weight()
+	bytes := writeSize(op)
 	for _, r := range l.reservations {
 		bytes += r.bytes
 	}
@@ -69,7 +85,7 @@ func (l *largeWrites) fits(now replica.Time, op *replica.Operation) bool {
 }
 
 func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
-	r := &reservation{bytes: op.Weight(), since: now, until: now.Add(maxReservation)}
+	r := &reservation{bytes: writeSize(op), since: now, until: now.Add(maxReservation)}
 	op.Tag.(*request).reservation = r
 	l.reservations = append(l.reservations, r)
 }

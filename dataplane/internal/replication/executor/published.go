@@ -404,8 +404,8 @@ type replicaScan struct {
 }
 
 // Item implements listing.Source.
-func (s *replicaScan) Item(withValue bool) (listing.Item, error) {
-	i, err := s.Scan.Item(withValue)
+func (s *replicaScan) Item(maxSize int) (listing.Item, error) {
+	i, err := s.Scan.Item(maxSize)
 	out := listing.Item{Name: i.Key, ETag: entry.ETag{Lineage: s.lineage, Sequence: i.Version.Sequence}, Format: i.Version.Format, Size: i.Size, Value: i.Value}
 	if expires := i.Version.Expires; expires != entry.Never {
 		out.HasTTL = true

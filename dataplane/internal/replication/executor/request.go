@@ -15,6 +15,7 @@ type request struct {
 	size    int64                                    // bytes in memory
 	maxSize int                                      // MaxValueSize of the operation
 
+	rewritten   int          // the operation's touches log this many bytes; zero until a replica has evaluated them
 	reservation *reservation // a large write has one in largeWrites while its replica has the write
 
 	// previous and next are the neighbours in requestList.
@@ -63,7 +64,11 @@ func (e *Executor) limitFor(op *replica.Operation) int64 {
 	if op.Action.EndsTransaction() {
 		return 2 * e.InboxBytes
 	}
-	if op.Weight() >= replica.LargeValue {
+	return e.limitForSize(op.Weight())
+}
+
+func (e *Executor) limitForSize(bytes int) int64 {
+	if bytes >= replica.LargeValue {
 		return e.InboxBytes - e.InboxBytes/8
 	}
 	return e.InboxBytes

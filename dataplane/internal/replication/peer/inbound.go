@@ -10,9 +10,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 	"github.com/holdfast-io/holdfast/partition"
@@ -29,9 +32,11 @@ type Listener struct {
 // Listen accepts connections of other nodes at an address, and replies to the address checks of
 // coordinators. Handshakes are rejected until the node has joined its cluster.
 func Listen(addr string, c Config, node Handler) (*Listener, error) {
-	h := &inboundHandler{Config: c, node: node, open: map[transport.Conn]struct{}{}}
+	h := &inboundHandler{Config: c, node: node, open: map[transport.Conn]struct{}{}, replies: newReplyMemory(c.bufferBytes())}
 	l, err := c.Network.Listen(addr, transport.Options{
 		Certificates: c.Certificates, Logger: c.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
+		SharedSendBuffer:    transport.NewSharedBuffer(c.bufferBytes()),
+		SharedReceiveBuffer: transport.NewSharedBuffer(2 * c.bufferBytes()),
 		Handshake: func() []byte {
 			h := c.newHandshake()
 			return h.append(nil)
@@ -52,6 +57,12 @@ func Listen(addr string, c Config, node Handler) (*Listener, error) {
 	return &Listener{Listener: l, handler: h}, nil
 }
 
+// Close closes all connections, and waits for the requests that have not reached the node.
+func (l *Listener) Close() error {
+	defer l.handler.replies.close()
+	return l.Listener.Close()
+}
+
 // SetMap closes the connections of nodes that are no longer in the map, or that have restarted.
 func (l *Listener) SetMap(m *partition.Map) { l.handler.closeOthers(m) }
 
@@ -59,6 +70,7 @@ func (l *Listener) SetMap(m *partition.Map) { l.handler.closeOthers(m) }
 type inboundHandler struct {
 	Config
 	node     Handler
+	replies  *replyMemory
 	sessions atomic.Uint64 // the number of accepted sessions
 
 	mu   sync.Mutex // mu guards open
@@ -87,6 +99,7 @@ func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	}
 	s := &Session{Peer: hs.Self, class: hs.Class, Number: h.sessions.Add(1)}
 	s.partitions = h.Cluster.Map().Settings.Partitions
+	s.replies = semaphore.NewWeighted(h.bufferBytes() / 2)
 	return s, nil
 }
 
@@ -96,6 +109,7 @@ func (h *inboundHandler) Up(c transport.Conn) {
 	h.open[c] = struct{}{}
 	h.mu.Unlock()
 	if s, ok := c.Identity().(*Session); ok { // SetMap may have run since the handshake
+		s.conn = c
 		h.closeUnlessInMap(c, s, h.Cluster.Map())
 	}
 }
@@ -242,7 +256,14 @@ func (h *inboundHandler) list(s *Session, body []byte, reply func(body []byte)) 
 		reply(nil)
 		return
 	}
-	h.node.List(q, partitions, func(p listing.Page, others []partition.ID) { reply(wire.AppendPage(nil, &p, others)) })
+	h.replies.waiting.Go(func() {
+		reply, ok := h.replies.reserve(s, q.MaxPageBytes(), reply)
+		if !ok {
+			reply(nil)
+			return
+		}
+		h.node.List(q, partitions, func(p listing.Page, others []partition.ID) { reply(wire.AppendPage(nil, &p, others)) })
+	})
 }
 
 func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []byte)) {
@@ -256,7 +277,24 @@ func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []by
 		return
 	}
 	h.Metrics.OperationsForwarded.Inc()
+	if waitsForReplyMemory(&op) {
+		h.largeRead(s, op, reply)
+		return
+	}
 	h.node.Operation(op, reply)
+}
+
+// largeRead passes an operation to the node once its reply has memory.
+func (h *inboundHandler) largeRead(s *Session, op replica.Operation, reply func(body []byte)) {
+	h.replies.waiting.Go(func() {
+		reply, ok := h.replies.reserve(s, replySize(&op), reply)
+		if !ok {
+			h.Metrics.OperationsRejected[metrics.RejectedByLink].Inc()
+			Reply(reply, &replica.Response{Outcome: replica.Overloaded, Partition: op.Partition})
+			return
+		}
+		h.node.Operation(op, reply)
+	})
 }
 
 // poll replies to a request for changes.
@@ -266,10 +304,18 @@ func (h *inboundHandler) poll(s *Session, body []byte, reply func(body []byte)) 
 		reply(nil)
 		return
 	}
-	h.node.Poll(p, func(r *watch.PollResult) { reply(wire.AppendPollResult(nil, r)) })
+	h.node.Poll(p, func(r *watch.PollResult) {
+		// The result shares its values with the history, so only its encoding needs memory.
+		reply, ok := h.replies.reserve(s, r.EntryBytes(), reply)
+		if !ok {
+			reply(nil)
+			return
+		}
+		reply(wire.AppendPollResult(nil, r))
+	})
 }
 
-// Session is one connection that another node opened. Only the connection's goroutine uses the
+// Session is one connection that another node opened. Only the connection's goroutine changes the
 // unexported fields.
 type Session struct {
 	// Peer is the incarnation of the other node, as the handshake has proved.
@@ -277,6 +323,8 @@ type Session struct {
 	// Number is higher than that of every earlier session of this process.
 	Number uint64
 
+	conn         transport.Conn
+	replies      *semaphore.Weighted // the part of replyMemory that the session may use
 	class        Class
 	partitions   int       // the number of partitions in the cluster
 	mapVersion   uint64    // the other node was last found in the map with this version

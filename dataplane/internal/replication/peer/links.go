@@ -28,6 +28,8 @@ import (
 type Links struct {
 	Config
 	onChange func(node partition.NodeID, up bool)
+	// dataBuffer limits the queues of all data links. Those of large links share their values with logs and requests.
+	dataBuffer *transport.SharedBuffer
 
 	nodes atomic.Pointer[remotes] // the map is immutable
 
@@ -52,7 +54,7 @@ type remote struct {
 // NewLinks returns links to no node: SetMap dials. Links calls onChange when the data link to a
 // node goes up or down. onChange must not block, and must not call Links.
 func NewLinks(c Config, onChange func(node partition.NodeID, up bool)) *Links {
-	l := &Links{Config: c, onChange: onChange}
+	l := &Links{Config: c, onChange: onChange, dataBuffer: transport.NewSharedBuffer(c.bufferBytes() / 2)}
 	l.nodes.Store(&remotes{})
 	return l
 }
@@ -88,7 +90,7 @@ func classOf(op *replica.Operation) Class {
 	switch {
 	case op.Action.EndsTransaction(): // operations that wait for a lock may have filled the other connections (X7)
 		return Beacon
-	case op.ValueSize() >= replica.LargeValue, op.MaxValueSize > replica.LargeValue, op.Part != nil && op.Part.MaxValueSize > replica.LargeValue:
+	case op.ValueSize() >= replica.LargeValue, replySize(op) > replica.LargeValue:
 		return Large
 	}
 	return Data
@@ -129,7 +131,11 @@ func decodeResponse(reply []byte, err error) (replica.Response, routing.Delivery
 	case len(reply) == 0: // the other node rejected the request, and did not log the operation
 		return replica.Response{}, routing.NeverSent
 	}
-	a, err := wire.DecodeResponse(reply)
+	decode := wire.DecodeResponse
+	if len(reply) > transport.OwnedBodySize {
+		decode = wire.DecodeResponseInPlace
+	}
+	a, err := decode(reply)
 	if err != nil {
 		return replica.Response{}, routing.MaybeSent
 	}
@@ -218,7 +224,10 @@ func (l *Links) Call(ctx context.Context, to partition.NodeID, c Class, request 
 	var reply []byte
 	done := make(chan error, 1)
 	link.Call(request, timeout, func(body []byte, err error) {
-		reply = bytes.Clone(body)
+		reply = body
+		if len(body) <= transport.OwnedBodySize {
+			reply = bytes.Clone(body)
+		}
 		if err == nil && len(body) == 0 {
 			err = errRejected
 		}
@@ -302,6 +311,7 @@ func (l *Links) dial(n partition.Node) *remote {
 		}
 		if c == Data {
 			options.Handler = linkHandler{links: l, remote: r}
+			options.SharedSendBuffer = l.dataBuffer
 		}
 		r.links[c] = l.Network.Dial(n.PeerAddr, options)
 	}

@@ -66,10 +66,15 @@ type Config struct {
 	Certificates *certs.Store
 	Now          func() replica.Time
 	Lease        time.Duration // the longest lease for which this node gives promises (L2)
+	// BufferBytes is the size of each buffer that the connections to all nodes share: see DESIGN.md.
+	BufferBytes  int64
 	Metrics      *metrics.Counters
 	Logger       *slog.Logger
 	HTTPResponse []byte // what HTTP clients get at the peer address
 }
+
+// bufferBytes returns BufferBytes, but at least enough for two values of the largest size.
+func (c *Config) bufferBytes() int64 { return max(c.BufferBytes, 2*MaxValue) }
 
 // Handler is the data node that receives what other nodes send. Its methods must not block.
 type Handler interface {

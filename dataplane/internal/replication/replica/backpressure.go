@@ -108,19 +108,19 @@ func (r *replica) rejection(op *Operation) Outcome {
 	switch b := r.backpressure(); {
 	case b&DiskPressure != 0 && op.Action != Delete:
 		return DiskFull
-	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && r.logsLargeValue(op):
+	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && r.loggedSize(op) >= LargeValue:
 		return Overloaded
 	}
 	return notRejected
 }
 
-// logsLargeValue reports whether the entry of a write has a large value. A Touch logs the key's value again.
-func (r *replica) logsLargeValue(op *Operation) bool {
-	value := op.Value
-	if op.Action == Touch {
-		value, _, _ = r.newestValue(op.Key) // logWrite reports a failed read
+// loggedSize returns the size of the value in the entry of a write. A Touch logs the key's value again.
+func (r *replica) loggedSize(op *Operation) int {
+	if op.Action != Touch {
+		return len(op.Value)
 	}
-	return len(value) >= LargeValue
+	size, _ := r.newestSize(op.Key) // logWrite reports a failed read
+	return size
 }
 
 // rejectionOf is rejection for the writes of a transaction.

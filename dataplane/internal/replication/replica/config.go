@@ -59,6 +59,10 @@ type Config struct {
 	// DetectSlow calls Update of the SlowDetector that all executor groups of the node share; nil: the group has
 	// a detector of its own.
 	DetectSlow func(Time, AckTimes) (Speeds, []Observation)
+	// Reserve is called before a primary copies stored values for an operation. If it returns false, the driver has
+	// taken the operation back, and the group neither logs it nor responds. Reserve must not call the group.
+	// Without it, there is no limit.
+	Reserve func(Operation, Copies) bool
 	// Driver keeps the states of the replicas, and gets their views.
 	Driver Driver
 }
@@ -124,6 +128,8 @@ type State interface {
 	Lookup(key []byte) (entry.Version, bool, error)
 	// Get returns the value too. The caller must not change the value.
 	Get(key []byte) ([]byte, entry.Version, bool, error)
+	// ValueSize returns the length of a key's value without reading the value, or zero if there is none.
+	ValueSize(key []byte) (int, error)
 	// Request returns the result of an applied request. forgotten means that the ID is below the
 	// lowest open counter of its origin, so its result is no longer kept.
 	Request(id entry.RequestID) (result entry.Result, applied, forgotten bool)

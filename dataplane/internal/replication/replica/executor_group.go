@@ -160,7 +160,7 @@ func (g *ExecutorGroup) Step(now Time, from Peer, m *Message) {
 }
 
 // Propose handles a client's operation. The executor group responds to each operation exactly once, in the output of
-// this input or of a later input.
+// this input or of a later input, unless Config.Reserve takes the operation back.
 func (g *ExecutorGroup) Propose(now Time, op Operation) {
 	g.advanceClock(now)
 	if g.fenced {

@@ -10,6 +10,7 @@ import (
 
 // testState implements State in memory.
 type testState struct {
+	copied      int // Get has returned this many bytes
 	values      map[string]*entry.Entry
 	requests    map[entry.RequestID]entry.Result
 	idempotency map[entry.IdempotencyID]entry.IdempotencyResult
@@ -64,7 +65,16 @@ func (s *testState) Get(key []byte) ([]byte, entry.Version, bool, error) {
 	if !ok {
 		return nil, v, ok, err
 	}
+	s.copied += len(s.values[string(key)].Value)
 	return s.values[string(key)].Value, v, true, nil
+}
+
+// ValueSize implements replica.State.
+func (s *testState) ValueSize(key []byte) (int, error) {
+	if _, ok, err := s.Lookup(key); !ok {
+		return 0, err
+	}
+	return len(s.values[string(key)].Value), nil
 }
 
 func (s *testState) Request(id entry.RequestID) (entry.Result, bool, bool) {

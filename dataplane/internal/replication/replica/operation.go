@@ -102,8 +102,8 @@ type Operation struct {
 	TTL     time.Duration // Put, Touch: in whole milliseconds; zero: no expiry
 	KeepTTL bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
 	Format  entry.Format  // Put: the format of the value
-	// MaxValueSize is the size of the largest value, in bytes, that the sender of a Get has memory
-	// for; zero: any size. The driver omits larger values from the response. The replica ignores the field.
+	// MaxValueSize is the size of the largest value or result, in bytes, that the sender of a Get or a Transact has
+	// memory for; zero: any size. The response omits a larger one.
 	MaxValueSize int
 	Request      entry.RequestID    // only writes have a request ID (Q3)
 	Idempotency  *entry.Idempotency // a write may have a client's Idempotency-Key; nil: it has none (Q2)

@@ -142,6 +142,9 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 		e.Existed = op.Value[0] == 1
 		e.Value = op.Value[1:]
 	case Touch:
+		if !r.reserve(op, Copies{Logged: r.loggedSize(op)}) {
+			return
+		}
 		value, version, err := r.newestValue(op.Key)
 		if err != nil {
 			r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})

@@ -142,14 +142,14 @@ func (r *replica) read(op Operation) {
 	if r.transactions.locks.mayChange(op.Key) && r.waitsForLock(&op) {
 		return
 	}
-	value, version, ok, err := r.state.Get(op.Key)
+	version, ok, err := r.state.Lookup(op.Key)
 	if err == nil && ok && r.isExpired(version) {
 		if !r.waitsForLock(&op) { // an expiry is a write
 			r.readExpired(op)
 		}
 		return
 	}
-	a := Response{Tag: op.Tag, Outcome: Found, Value: value, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
+	a := Response{Tag: op.Tag, Outcome: Found, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
 	a.Format = version.Format
 	a.ExpiresIn = version.TimeLeft(r.loggedNow())
 	switch {
@@ -158,8 +158,29 @@ func (r *replica) read(op Operation) {
 		return
 	case !ok:
 		a.Outcome = NotFound
+	case !r.copyFound(&op, &a):
+		return
 	}
 	r.respondLeased(a)
+}
+
+// copyFound adds the value, or only its size, to the response to a Get. It returns false if it has responded that
+// storage failed, or if the driver has taken the operation back.
+func (r *replica) copyFound(op *Operation, a *Response) bool {
+	size, err := r.state.ValueSize(op.Key)
+	switch {
+	case err != nil:
+	case !op.hasRoomFor(size):
+		a.OmittedSize = size
+	case !r.reserve(op, Copies{Returned: size}):
+		return false
+	default:
+		a.Value, _, _, err = r.state.Get(op.Key)
+	}
+	if err != nil {
+		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+	}
+	return err == nil
 }
 
 // lease returns when this primary's lease expires: the earliest expiry of the leases that commits need

@@ -37,12 +37,38 @@ func (r *replica) transact(op Operation) {
 		return
 	}
 	if len(writes) == 0 {
-		r.respondUnlogged(&op, ev.newest, Response{Tag: op.Tag, Outcome: Decided, Value: ev.result.Encode()})
+		ev.respondWithResult(&op, branch)
+		return
+	}
+
+	if !r.reserve(&op, Copies{Logged: ev.touched}) {
+		return
+	}
+	if r.copyTouched(writes) != nil {
+		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
 	}
 	if r.mayLog(&op, writes) {
 		r.logTransaction(&op, entry.NewTransaction(string(ev.result.Encode()), writes))
 	}
+}
+
+// respondWithResult gives the verdict of a transaction that writes nothing.
+func (ev *evaluation) respondWithResult(op *Operation, branch []transaction.Op) {
+	a := Response{Tag: op.Tag, Outcome: Decided}
+	size := ev.result.Size() + ev.bytes
+	switch {
+	case !op.hasRoomFor(ev.bytes):
+		a.OmittedSize = size
+	case !ev.reserve(op, Copies{Returned: size}):
+		return
+	case ev.copyResult(op.Transaction, branch) != nil:
+		ev.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+		return
+	default:
+		a.Value = ev.result.Encode()
+	}
+	ev.respondUnlogged(op, ev.newest, a)
 }
 
 // mayLog reports whether the writes of a transaction may be logged now. If not, the operation is rejected or queued.
@@ -94,9 +120,10 @@ func (r *replica) mayEvaluate(op *Operation) bool {
 // evaluation is the state of one transaction while the primary evaluates it.
 type evaluation struct {
 	*replica
-	result transaction.Result
-	newest uint64 // the newest entry that the result relies on
-	bytes  int    // the size of the values that the branch returns or writes
+	result  transaction.Result
+	newest  uint64 // the newest entry that the result relies on
+	bytes   int    // the size of the values that the branch returns or writes
+	touched int    // the size of the values that touches write again
 
 	hasAbsentKey bool // the result relies on the absence of a value
 }
@@ -126,7 +153,7 @@ func (ev *evaluation) choose(t *transaction.Transaction) ([]transaction.Op, erro
 		}
 		ev.result.FailedCheck = i
 		if t.ReturnCurrent {
-			ev.result.Current, err = ev.value(c.Key)
+			ev.result.Current, err = ev.current(c.Key)
 		}
 		return t.Else, err
 	}
@@ -149,20 +176,28 @@ func (ev *evaluation) holds(c *transaction.Check) (bool, error) {
 		if !ok {
 			return false, nil
 		}
+		if size, err := ev.newestSize(c.Key); err != nil || size != len(c.Value) {
+			return false, err
+		}
 		value, _, err := ev.newestValue(c.Key)
 		return string(value) == string(c.Value), err
 	}
 }
 
-// value returns the value of a key for the client; nil if the key has no value.
-func (ev *evaluation) value(key []byte) (*transaction.Value, error) {
+// current describes the value of a failed check's key. It returns nil if the key has no value.
+func (ev *evaluation) current(key []byte) (*transaction.Value, error) {
 	version, ok, err := ev.version(key)
 	if err != nil || !ok {
 		return nil, err
 	}
-	data, _, err := ev.newestValue(key)
-	ev.bytes += len(data)
-	return &transaction.Value{Lineage: ev.lineage, Sequence: version.Sequence, Format: version.Format, ExpiresIn: version.TimeLeft(ev.loggedNow()), Data: data}, err
+	return ev.describe(key, version)
+}
+
+// describe returns a value for the client without its data, and counts the size of the data.
+func (ev *evaluation) describe(key []byte, version entry.Version) (*transaction.Value, error) {
+	size, err := ev.newestSize(key)
+	ev.bytes += size
+	return &transaction.Value{Lineage: ev.lineage, Sequence: version.Sequence, Format: version.Format, ExpiresIn: version.TimeLeft(ev.loggedNow())}, err
 }
 
 // run runs a branch, and returns its writes. A rejected branch has no writes.
@@ -193,13 +228,13 @@ func (ev *evaluation) runOne(writes []entry.Entry, o *transaction.Op, result *tr
 		return nil, rejection, err
 	}
 	result.Existed = ok
-	if o.Action == transaction.Get {
-		result.Value, err = ev.value(o.Key)
-	} else {
+	if o.Writes() {
 		w := entry.Entry{Kind: entry.Put, Key: o.Key, Existed: ok, Format: o.Format}
 		rejection, err = ev.fill(&w, o, version, result)
 		ev.bytes += len(w.Value)
 		writes = append(writes, w)
+	} else if ok {
+		result.Value, err = ev.describe(o.Key, version)
 	}
 	if rejection == transaction.NotRejected && ev.bytes > transaction.MaxBytes {
 		rejection = transaction.TooLarge
@@ -212,6 +247,7 @@ func (ev *evaluation) reject(why transaction.Rejection, operation int) {
 	ev.result.Rejected = operation
 	ev.result.Operations = nil
 	ev.result.Current = nil
+	ev.bytes = 0
 }
 
 // fill sets the effect of a writing operation. version describes the key's value, if the key has a value.
@@ -227,9 +263,10 @@ func (ev *evaluation) fill(w *entry.Entry, o *transaction.Op, version entry.Vers
 		return transaction.NotRejected, nil
 	case transaction.Touch:
 		if w.Existed {
-			value, _, err := ev.newestValue(o.Key)
+			size, err := ev.newestSize(o.Key)
+			ev.bytes += size
+			ev.touched += size
 			w.Refreshed = true
-			w.Value = value
 			w.Format = version.Format
 			return transaction.NotRejected, err
 		}
@@ -243,11 +280,16 @@ func (ev *evaluation) fill(w *entry.Entry, o *transaction.Op, version entry.Vers
 	return transaction.NotRejected, nil
 }
 
+const maxIntegerLength = len("-9223372036854775808")
+
 func (ev *evaluation) increment(w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult) (transaction.Rejection, error) {
 	old := int64(0)
 	if w.Existed {
 		if version.Format.IsCollection() {
 			return transaction.WrongType, nil
+		}
+		if size, err := ev.newestSize(o.Key); err != nil || size > maxIntegerLength {
+			return transaction.NotAnInteger, err
 		}
 		value, _, err := ev.newestValue(o.Key)
 		if err != nil {

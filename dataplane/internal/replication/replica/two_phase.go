@@ -229,14 +229,27 @@ func (p twoPhase) mustPreempt(u *unfinished) bool {
 // respondVote gives a vote as a verdict. It waits until the log is committed up to sequence, because a failover could
 // lose what the vote relies on (W5).
 func (p twoPhase) respondVote(op *Operation, vote *transaction.Vote, sequence uint64) {
-	vote.OmitValues(op.Part.MaxValueSize)
 	p.respondUnlogged(op, sequence, Response{Tag: op.Tag, Outcome: Voted, Value: vote.Encode(), Result: entry.Result{Sequence: sequence}})
 }
 
-// evaluate evaluates the operation's part. If storage fails, evaluate responds and returns nil.
+// evaluate evaluates the operation's part. It returns nil if it has responded that storage failed, or if the driver
+// has taken the operation back.
 func (p twoPhase) evaluate(op *Operation) *ballot {
 	b := &ballot{evaluation: newEvaluation(p.replica), vote: transaction.NewVote()}
 	if err := b.cast(op.Part); err != nil {
+		p.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+		return nil
+	}
+
+	b.vote.OmitValues(op.Part.MaxValueSize)
+	if op.Action == Inspect { // an Inspect logs nothing
+		b.lock = entry.Lock{}
+		b.touched = 0
+	}
+	if !p.reserve(op, Copies{Returned: b.vote.ValueBytes(), Logged: b.touched}) {
+		return nil
+	}
+	if b.copyValues(&op.Part.Transaction) != nil {
 		p.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return nil
 	}
@@ -272,6 +285,7 @@ func (b *ballot) cast(part *transaction.Part) (err error) {
 
 // effects evaluates a branch up to its first rejected operation. A rejected branch has no writes.
 func (b *ballot) effects(branch []transaction.Op, indexes []int) (effects []transaction.Effect, writes []entry.Entry, err error) {
+	touched := b.touched
 	for i := range branch {
 		e := transaction.Effect{Index: indexes[i], Writes: branch[i].Writes()}
 		before := b.bytes
@@ -281,6 +295,7 @@ func (b *ballot) effects(branch []transaction.Op, indexes []int) (effects []tran
 		}
 		if e.Rejection != transaction.NotRejected {
 			b.bytes = before
+			b.touched = touched
 			e.Value = nil
 			return append(effects, e), nil, nil
 		}

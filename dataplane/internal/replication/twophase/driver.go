@@ -30,8 +30,10 @@ const (
 	LockTimeout = time.Second
 	// partitionsPerTimeout is how many partitions a driver can lock within LockTimeout. More get a multiple of it.
 	partitionsPerTimeout = 512
-	// maxUnmeasured is how many partitions may each return MaxValueSize. More must share it.
+	// maxUnmeasured is how many partitions may return values before the driver knows their sizes.
 	maxUnmeasured = 128
+	// minUnmeasuredShare is how many bytes of values each of them may return, however many they are.
+	minUnmeasuredShare = 4 << 10
 	// cleanupTimeout is the time for a round that no client waits for. Recovery repeats a round that has failed.
 	cleanupTimeout = 2 * replica.RecoveryInterval
 	// noValues is the MaxValueSize of a vote whose values are not needed.
@@ -110,7 +112,7 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	d := &Driver{node: node, request: request}
 	parts := request.Transaction.Split(partitions)
 	for _, id := range slices.Sorted(maps.Keys(parts)) {
-		parts[id].MaxValueSize = request.MaxValueSize
+		parts[id].MaxValueSize = d.unmeasuredShare(len(parts))
 		d.members = append(d.members, member{id: id, part: parts[id]})
 	}
 	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout * time.Duration(1+len(d.members)/partitionsPerTimeout)}
@@ -127,6 +129,13 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 		d.askPrimaries()
 	}
 	return d
+}
+
+// unmeasuredShare returns the MaxValueSize of each part while the sizes of the values are unknown. The node has memory
+// for the request's MaxValueSize only once, and not once for each partition.
+func (d *Driver) unmeasuredShare(parts int) int {
+	whole := d.request.MaxValueSize
+	return min(whole, max(minUnmeasuredShare, 2*whole/parts))
 }
 
 func (d *Driver) askPrimaries() {
@@ -228,6 +237,9 @@ func (d *Driver) concludeWithVotes(home routing.Decision) {
 	}
 	if a.OmittedSize == 0 {
 		a.Value = result.Encode()
+	} else if a.OmittedSize > minUnmeasuredShare && len(d.members) > 2 {
+		// The retry must measure the parts, because one of them may need more than its unmeasuredShare.
+		a.OmittedSize = max(a.OmittedSize, replica.LargeValue+1)
 	}
 	d.conclude(d.step.Home, home)
 }

@@ -235,6 +235,34 @@ func TestPartitionsShareReservedMemory(t *testing.T) {
 	}
 }
 
+// A small MaxValueSize is divided without a round to measure. The retry succeeds if one partition needs more.
+func TestPartitionsShareUnreservedMemory(t *testing.T) {
+	t.Parallel()
+	sizes := []int{replica.LargeValue - 1000, 0, 0}
+	run := func(room int) (omitted int) {
+		request := begin(newTestNode(), transaction.Get).request
+		request.MaxValueSize = room
+		d := Begin(newTestNode(), 3, request)
+		for d.Result() == nil {
+			var verdicts []routing.Decision
+			for i, op := range d.Round() {
+				vote := transaction.NewVote()
+				vote.Then = []transaction.Effect{{Index: i, Size: sizes[i], IsOmitted: sizes[i] > op.Part.MaxValueSize}}
+				verdicts = append(verdicts, responded(replica.Response{Outcome: replica.Voted, Value: vote.Encode()}))
+			}
+			d.Advance(verdicts)
+		}
+		return d.Result().Decision.Response.OmittedSize
+	}
+	omitted := run(replica.LargeValue)
+	if omitted == 0 {
+		t.Fatal("one of three partitions may use all the memory")
+	}
+	if again := run(omitted); again != 0 {
+		t.Errorf("the retry with %d bytes asks for %d", omitted, again)
+	}
+}
+
 // The node has reserved memory for one copy of the request.
 func TestRoundCopiesNoValue(t *testing.T) {
 	t.Parallel()

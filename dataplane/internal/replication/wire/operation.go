@@ -134,14 +134,20 @@ func AppendResponse(dst []byte, a *replica.Response) []byte {
 
 // DecodeResponse decodes a response that takes all of b. The response shares no memory with b. An
 // empty value is nil.
-func DecodeResponse(b []byte) (a replica.Response, err error) {
+func DecodeResponse(b []byte) (replica.Response, error) {
+	a, err := DecodeResponseInPlace(b)
+	_, a.Value = copyKeyValue(nil, a.Value)
+	return a, err
+}
+
+// DecodeResponseInPlace is DecodeResponse for bytes whose ownership the caller transfers. The value keeps the memory of b.
+func DecodeResponseInPlace(b []byte) (a replica.Response, err error) {
 	var w codec.Walker
 	w.Decode("response", ErrMalformed, b)
 	walkResponse(&w, &a)
 	if err := w.End(); err != nil {
 		return replica.Response{}, err
 	}
-	_, a.Value = copyKeyValue(nil, a.Value)
 	return a, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"testing"
@@ -92,7 +93,7 @@ func scanAll(f *File, reader Reader) error {
 	defer scan.Close()
 	err := scan.Seek(nil)
 	for err == nil && scan.Key() != nil {
-		if _, err = scan.Item(true); err == nil {
+		if _, err = scan.Item(math.MaxInt); err == nil {
 			err = scan.Next()
 		}
 	}

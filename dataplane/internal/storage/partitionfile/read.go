@@ -20,14 +20,19 @@ func (f *File) Lookup(reader Reader, key []byte) (version entry.Version, found b
 // AnySize is the maxSize of a read without a limit.
 const AnySize = 0
 
+// OnlySize is the maxSize of a read that needs no value.
+const OnlySize = -1
+
 // Get returns a copy of a key's value, and its version. For a value of more than maxSize bytes, Get
-// returns only the size.
+// returns only the size, and verifies only the header.
 func (f *File) Get(reader Reader, key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
 	found, err = f.find(reader, key, func(tx *mappedTx, stored []byte) (err error) {
-		if value, version, err = decodeValue(key, tx.load(stored)); maxSize != AnySize && len(value) > maxSize {
-			size = len(value)
-			value = nil
+		if length := valueLength(stored); maxSize != AnySize && length > maxSize {
+			size = length
+			version, err = decodeVersion(key, stored)
+			return err
 		}
+		value, version, err = decodeValue(key, tx.load(stored))
 		value = bytes.Clone(value)
 		return err
 	})
@@ -182,11 +187,11 @@ func (c *Iterator) move(to func() (key, stored []byte)) error {
 	})
 }
 
-// Item returns a copy of the current key with its version, and with its value if asked for.
-func (c *Iterator) Item(withValue bool) (i ScanItem, err error) {
+// Item returns a copy of the current key with its version, and with its value if that has at most maxSize bytes.
+func (c *Iterator) Item(maxSize int) (i ScanItem, err error) {
 	err = recoverFault(c.file.path, func() (err error) {
 		i.Key = bytes.Clone(c.key)
-		if !withValue {
+		if maxSize < 0 || valueLength(c.stored) > maxSize {
 			i.Version, err = decodeVersion(c.key, c.stored)
 			i.Size = valueLength(c.stored)
 			return err

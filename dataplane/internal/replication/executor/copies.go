@@ -1,0 +1,59 @@
+package executor
+
+import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// maxCopiedPerBatch is the number of bytes after which a batch copies no more stored values, so that beacons and small
+// operations do not wait for a burst of large reads.
+const maxCopiedPerBatch = 4 << 20
+
+// Reserve is replica.Config.Reserve for the executor's groups. It charges the values that a replica is about to copy to
+// InboxBytes, until the operation's response. An operation that it takes back waits for a later batch, waits among the
+// large writes, or is rejected. To the protocol, such an operation is only a late or a rejected one.
+func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
+	bytes := int64(c.Returned + c.Logged)
+	if bytes <= operationOverhead/2 { // the overhead covers a small value
+		return true
+	}
+
+	r := op.Tag.(*request)
+	r.rewritten = c.Logged
+	more := max(0, operationSize(&op)+bytes-r.size) // an operation that has waited is evaluated again
+	hasRoom := e.hasRoomForCopies(r, more)
+	switch {
+	case e.copied >= maxCopiedPerBatch, e.copied > 0 && !hasRoom: // the responses of this batch free memory
+		e.takeBack(r)
+		e.enqueue(&op, r)
+	case c.Logged >= replica.LargeValue && !e.large.admitRewrite(e.Now(), &op):
+		e.takeBack(r)
+	case !hasRoom:
+		e.takeBack(r)
+		e.held.Add(-r.size)
+		e.Metrics.OperationsRejected[metrics.RejectedByInbox].Inc()
+		r.rejectOverloaded(&op)
+	default:
+		r.size += more
+		e.held.Add(more)
+		e.copied += bytes
+		return true
+	}
+	return false
+}
+
+// hasRoomForCopies reports whether a request may grow by some bytes. As in submit, a request that is alone always fits.
+func (e *Executor) hasRoomForCopies(r *request, bytes int64) bool {
+	held := e.held.Load()
+	return bytes == 0 || held == r.size || held+bytes <= e.limitForSize(int(bytes))
+}
+
+// takeBack undoes propose.
+func (e *Executor) takeBack(r *request) {
+	e.requests.remove(r)
+	if r.reservation != nil {
+		r.reservation.until = replica.NoTime // nothing was written, so no pause follows
+		r.reservation = nil
+		e.inbox.signal() // the next large write may begin
+	}
+}

@@ -1,0 +1,112 @@
+package executor
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const storedSize = 3 << 20
+
+// withLargeValues runs a test with an executor of 16 MiB, whose partitions each have a large value for the key k.
+func withLargeValues(t *testing.T, test func(t *testing.T, e *Executor, d *testDisk)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		var d testDisk
+		e, stop := startExecutorWithClock(t, 16<<20, &d, func() replica.Time { return replica.Time(time.Now().UnixNano()) })
+		defer stop()
+		value := make([]byte, storedSize)
+		for id := range partition.ID(16) {
+			d.syncUntil(submitPut(e, id, 1, value))
+		}
+
+		test(t, e, &d)
+		if held := e.held.Load(); held != 0 {
+			t.Errorf("got %d held bytes after all responses, want 0", held)
+		}
+	})
+}
+
+// syncUntil syncs the disk until an operation ends, and returns its outcome.
+func (d *testDisk) syncUntil(end <-chan result) replica.Outcome {
+	for {
+		select {
+		case r := <-end:
+			return r.response.Outcome
+		case <-time.After(time.Millisecond):
+			d.sync()
+		}
+	}
+}
+
+// submitBurst submits an operation 16 times in one batch, and spreads the copies over some partitions.
+func submitBurst(e *Executor, op replica.Operation, partitions partition.ID, done func(replica.Response)) {
+	e.ask(func(now replica.Time) bool {
+		for id := range partition.ID(16) {
+			op.Partition = id % partitions
+			op.Epoch = 1
+			op.Deadline = now.Add(time.Minute)
+			e.Submit(op, func(a replica.Response, _ routing.Delivery) { done(a) })
+		}
+		return true
+	})
+	synctest.Wait()
+}
+
+func readTransaction() replica.Operation {
+	get := transaction.Op{Action: transaction.Get, Key: []byte("k")}
+	return replica.Operation{Action: replica.Transact, Transaction: &transaction.Transaction{Then: []transaction.Op{get}}}
+}
+
+func TestLargeReadsAreSpreadOverBatches(t *testing.T) {
+	t.Parallel()
+	withLargeValues(t, func(t *testing.T, e *Executor, _ *testDisk) {
+		batches := map[uint64]bool{}
+		submitBurst(e, readTransaction(), 1, func(a replica.Response) {
+			batches[e.completed.Load()] = true
+			if len(a.Value) < storedSize {
+				t.Errorf("got outcome %d with %d bytes, want the value", a.Outcome, len(a.Value))
+			}
+		})
+		if len(batches) != 8 {
+			t.Errorf("got %d batches, want 8 with two values each", len(batches))
+		}
+	})
+}
+
+func TestWaitingVerdictsCountTowardsInbox(t *testing.T) {
+	t.Parallel()
+	withLargeValues(t, func(t *testing.T, e *Executor, d *testDisk) {
+		uncommitted := submitPut(e, 0, 2, make([]byte, storedSize))
+		outcomes := map[replica.Outcome]int{}
+		submitBurst(e, readTransaction(), 1, func(a replica.Response) { outcomes[a.Outcome]++ })
+		d.syncUntil(uncommitted)
+		synctest.Wait()
+		if outcomes[replica.Decided] != 3 || outcomes[replica.Overloaded] != 13 {
+			t.Errorf("got outcomes %v, want 3 results and 13 rejections", outcomes)
+		}
+	})
+}
+
+func TestTouchesOfLargeValuesAreLargeWrites(t *testing.T) {
+	t.Parallel()
+	withLargeValues(t, func(t *testing.T, e *Executor, d *testDisk) {
+		before := d.written()
+		ends := make(chan result, 16)
+		touch := replica.Operation{Action: replica.Touch, Key: []byte("k"), TTL: time.Hour}
+		submitBurst(e, touch, 16, func(a replica.Response) { ends <- result{response: a} })
+		if got := d.written() - before; got != maxLargeBytes/storedSize {
+			t.Errorf("got %d touches in the WAL, want %d", got, maxLargeBytes/storedSize)
+		}
+		for range 16 {
+			if got := d.syncUntil(ends); got != replica.Done {
+				t.Errorf("got outcome %d, want Done", got)
+			}
+		}
+	})
+}
