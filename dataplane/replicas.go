@@ -262,6 +262,7 @@ func (n *DataNode) createSnapshots() (err error) {
 		Compressor: s.compressor, Throttle: s.throttle, Logger: n.cfg.Logger,
 	})
 	s.receiver = snapshot.NewReceiver(snapshot.ReceiverConfig{
+		Memory:     n.cfg.MemtableSize,
 		Partitions: len(n.published), Learners: n.executors, Destination: n.storage, Counter: n.metrics, Compressor: s.compressor,
 	})
 	return nil

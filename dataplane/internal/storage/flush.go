@@ -67,6 +67,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	b.Meta.Store = e.identity.get().StoreID
 	b.Meta.Lineage = meta.lineage
 	b.Meta.WALEnd = e.wal.LastIndex()
+	b.Memory = e.pacer.Memory
 	b.IsUrgent = e.SlowsWrites()
 	b.BeforeSplit = func() error { return e.awaitLogged(p.id, b.Meta.Applied) }
 	p.settleExpiringCount()
@@ -277,13 +278,6 @@ func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
 		return p.immutable.bytes, true
 	}
 	return p.mutable.bytes, p.applied != p.flushed && p.immutable.entries == nil
-}
-
-// smallestStep returns about how many bytes of memory a step of the next flush takes, however low its limit is.
-func (p *Partition) smallestStep() int64 {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	return partitionfile.SmallestStep(p.fileStats, max(p.mutable.largest, p.immutable.largest))
 }
 
 // load initializes the partition from a file and the file's meta record.

@@ -34,7 +34,7 @@ func TestFlushRetryAfterFullDisk(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
-	scrub, err := p.file.BeginScrub(1, p.generation)
+	scrub, err := p.file.BeginScrub(1, p.generation, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,14 +17,12 @@ type flushWorkers struct {
 	goroutines   sync.WaitGroup
 
 	running map[partition.ID]struct{} // the jobs that were begun and not released
-	memory  int64                     // the sum of their memory
 }
 
 // flushJob is a flush for a worker.
 type flushJob struct {
 	id      partition.ID
 	urgency float64 // the pressure at the start: 0 at minFlushPressure and below, 1 from pressure 1 on
-	memory  int64   // about how many bytes one step takes
 
 	// The worker sets these fields.
 	took time.Duration
@@ -64,29 +62,18 @@ func (w *flushWorkers) hasRoom(urgency float64) bool {
 	return len(w.running) < min(1+int(urgency*float64(count)), count)
 }
 
-// begin passes a flush to a free worker. It returns false if the running flushes leave too little memory: a
-// flush of large values takes the shares of several workers.
+// begin passes a flush to a free worker. It returns false if the replica is gone.
 func (w *flushWorkers) begin(id partition.ID, urgency float64) (hasBegun bool) {
-	o := &w.engine.options
-	_, p, err := w.engine.lookup(id)
-	if err != nil {
-		return false
-	}
-	job := flushJob{id: id, urgency: urgency, memory: max(o.flushStepBytes, p.smallestStep())}
-	if !w.isIdle() && w.memory+job.memory > int64(o.flushWorkers)*o.flushStepBytes {
+	if _, _, err := w.engine.lookup(id); err != nil {
 		return false
 	}
 	w.running[id] = struct{}{}
-	w.memory += job.memory
-	w.begun <- job
+	w.begun <- flushJob{id: id, urgency: urgency}
 	return true
 }
 
-// release frees the worker and the memory of a job that has ended.
-func (w *flushWorkers) release(job flushJob) {
-	delete(w.running, job.id)
-	w.memory -= job.memory
-}
+// release frees the worker of a job that has ended.
+func (w *flushWorkers) release(job flushJob) { delete(w.running, job.id) }
 
 func (w *flushWorkers) isIdle() bool { return len(w.running) == 0 }
 

@@ -136,18 +136,15 @@ func TestPowerLossDuringConcurrentFlushes(t *testing.T) {
 	})
 }
 
-func TestConcurrentFlushesFollowPressureAndMemory(t *testing.T) {
+func TestConcurrentFlushesFollowPressure(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		pressure  float64
-		valueSize int
-		want      int
+		pressure float64
+		want     int
 	}{
-		"low pressure":    {0.55, 100, 1},
-		"medium pressure": {0.8, 100, 3},
-		"high pressure":   {1.2, 100, 4},
-		"large values":    {1.2, 5_000, 2},
-		"larger values":   {1.2, 12_000, 1},
+		"low pressure":    {0.55, 1},
+		"medium pressure": {0.8, 3},
+		"high pressure":   {1.2, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -155,8 +152,8 @@ func TestConcurrentFlushesFollowPressureAndMemory(t *testing.T) {
 				o := smallOptions(t.TempDir())
 				o.MemtableSize = 256 << 10
 				o.flushStepBytes = 16 << 10
-				g := openGated(t, o, 6, test.valueSize)
-				entries := test.pressure * float64(o.MemtableSize) / float64(unflushedCost(puts(1, 1, test.valueSize)[0]))
+				g := openGated(t, o, 6, 100)
+				entries := test.pressure * float64(o.MemtableSize) / float64(unflushedCost(puts(1, 1, 100)[0]))
 				for _, p := range g.partitions {
 					g.add(p, uint64(entries)/6+1)
 				}

@@ -243,7 +243,7 @@ func fullOrShort[T any](full, short T) T {
 
 // scrubOnce verifies a whole file, as the scrub does.
 func scrubOnce(f *partitionfile.File, id partition.ID, generation uint64) error {
-	s, err := f.BeginScrub(id, generation)
+	s, err := f.BeginScrub(id, generation, nil)
 	if err != nil {
 		return err
 	}

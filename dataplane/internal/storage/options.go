@@ -180,6 +180,12 @@ func defaultFlushWorkers(cpus int, stepMemory int64) int {
 	return max(1, min(cpus/2, int(stepMemory/minWorkerMemory)))
 }
 
+// pageMemory returns the size of the engine's PageMemory. It has room for a step of each worker, and as much again for
+// other flushes, snapshots and compactions.
+func (o *Options) pageMemory() int64 {
+	return 2 * max(int64(o.flushWorkers)*o.flushStepBytes, minWorkerMemory)
+}
+
 func (o Options) withDefaultHooks() Options {
 	if o.FreeSpace == nil {
 		o.FreeSpace = FreeSpace

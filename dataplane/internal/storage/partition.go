@@ -67,7 +67,6 @@ type memtable struct {
 	change      sizeChange
 	since       time.Time // when the first entry was applied
 	deletes     int64     // how many of entries are deletes
-	largest     int64     // bytes of the largest value that was put
 }
 
 // put sets the latest entry of a key.
@@ -80,7 +79,6 @@ func (t *memtable) put(e *entry.Entry) {
 	if e.Kind == entry.Delete {
 		t.deletes++
 	}
-	t.largest = max(t.largest, int64(len(e.Value)))
 	t.entries[e.KeyString()] = e
 	if t.sorted != nil {
 		t.sorted.Set(e)

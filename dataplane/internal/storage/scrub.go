@@ -107,7 +107,7 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 		h.fileMu.Unlock()
 		return false, true
 	}
-	w, err := f.BeginScrub(id, p.generation)
+	w, err := f.BeginScrub(id, p.generation, s.engine.pacer.Memory)
 	h.fileMu.Unlock()
 	if err != nil {
 		s.reportCorruption(p, err)

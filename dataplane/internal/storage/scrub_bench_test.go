@@ -62,7 +62,7 @@ func BenchmarkScrub(b *testing.B) {
 	read := int64(0)
 	before := cpuTime()
 	for b.Loop() {
-		s, err := p.currentFile().BeginScrub(0, p.generation)
+		s, err := p.currentFile().BeginScrub(0, p.generation, nil)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -102,7 +102,8 @@ type Handler interface {
 
 // SnapshotReceiver handles the requests on bulk connections. Its methods must not block.
 type SnapshotReceiver interface {
-	// Request handles one part of a snapshot. body is valid only during the call.
+	// Request handles one part of a snapshot. body is valid only during the call, unless it is longer than
+	// transport.OwnedBodySize.
 	Request(from *Session, body []byte, reply func(body []byte))
 	// SessionClosed reports that no more requests will come from a session.
 	SessionClosed(s *Session)

@@ -10,6 +10,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -196,8 +197,9 @@ type Compressor struct {
 // NewCompressor returns a compressor. Close stops its goroutines.
 func NewCompressor() (*Compressor, error) {
 	// The encoder uses the fastest level, because the network or a disk should be the limit, not the
-	// CPU.
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(maxSenders), zstd.WithEncoderCRC(false))
+	// CPU. With the default window, each sender would keep 8 MiB.
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(maxSenders), zstd.WithEncoderCRC(false),
+		zstd.WithWindowSize(largeChunk), zstd.WithLowerEncoderMem(true))
 	if err != nil {
 		return nil, fmt.Errorf("snapshot compression: %w", err)
 	}
@@ -211,11 +213,22 @@ func NewCompressor() (*Compressor, error) {
 // compress appends a chunk to b. It compresses the chunk if compression saves at least a tenth.
 func (c *Compressor) compress(b, chunk []byte) []byte {
 	start := len(b)
+	b = slices.Grow(b, 1+c.encoder.MaxEncodedSize(len(chunk)))
 	b = c.encoder.EncodeAll(chunk, append(b, chunkZstd))
 	if len(b)-start > len(chunk)-len(chunk)/10 {
 		b = append(append(b[:start], chunkPlain), chunk...)
 	}
 	return b
+}
+
+// largeChunk is the size above which a chunk is not copied needlessly, and its buffers are not kept.
+const largeChunk = 512 << 10
+
+// isLarge reports whether the result of compress may be that of a large chunk.
+func isLarge(b []byte) bool {
+	var h zstd.Header
+	isCompressed := len(b) > 0 && b[0] == chunkZstd && h.Decode(b[1:]) == nil
+	return len(b) > largeChunk || (isCompressed && h.FrameContentSize > largeChunk)
 }
 
 // decompress returns the chunk. The chunk may share memory with b.

@@ -12,9 +12,10 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
-// maxReceived is how many snapshots a node receives at the same time.
+// maxReceived is the most snapshots that a node receives at the same time.
 const maxReceived = 32
 
 // maxWaitingParts is how many parts of one transfer may wait: one from a connection that broke, and
@@ -23,11 +24,21 @@ const maxWaitingParts = 4
 
 // ReceiverConfig has the parts of a node that a Receiver uses.
 type ReceiverConfig struct {
-	Partitions  int // the number of partitions in the cluster
+	Partitions int // the number of partitions in the cluster
+	// Memory limits the open transfers, each of which may hold a value of the largest size. Zero means maxReceived.
+	Memory      int64
 	Learners    Learners
 	Destination Destination
 	Counter     Counter
 	Compressor  *Compressor
+}
+
+// maxOpen returns how many snapshots the node receives at the same time. Those of two senders always fit.
+func (c *ReceiverConfig) maxOpen() int {
+	if c.Memory == 0 {
+		return maxReceived
+	}
+	return int(min(max(c.Memory/peer.MaxValue, 2*maxSenders), maxReceived))
 }
 
 // Learners are the replicas on this node that snapshots replace. The methods may block.
@@ -57,6 +68,7 @@ type Receiver struct {
 	ReceiverConfig
 	idleTimeout time.Duration
 	goroutines  sync.WaitGroup
+	largeTurn   chan struct{} // it admits one large chunk at a time, because writing one makes two more copies
 
 	mu     sync.Mutex
 	closed bool
@@ -80,7 +92,7 @@ type incomingKey struct {
 // NewReceiver returns a receiver without transfers.
 func NewReceiver(c ReceiverConfig) *Receiver {
 	return &Receiver{
-		ReceiverConfig: c, idleTimeout: idleTimeout,
+		ReceiverConfig: c, idleTimeout: idleTimeout, largeTurn: make(chan struct{}, 1),
 		open: map[incomingKey]*incoming{}, latest: map[partition.ID]chan struct{}{}, tooLarge: map[partition.ID]replica.SnapshotMeta{},
 	}
 }
@@ -107,7 +119,10 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 		reply(encodeReply(errUnknown))
 		return
 	}
-	p.body = bytes.Clone(body) // body is valid only during this call
+	p.body = body
+	if len(request) <= transport.OwnedBodySize { // a shorter request is valid only during this call
+		p.body = bytes.Clone(body)
+	}
 	select {
 	case in.parts <- p:
 	default:
@@ -151,7 +166,7 @@ func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, first
 	if err := r.endEarlier(key, &meta); err != nil {
 		return err
 	}
-	if len(r.open) >= maxReceived {
+	if len(r.open) >= r.maxOpen() {
 		return errTooMany
 	}
 	r.start(key, newIncoming(meta, from, first))
@@ -347,6 +362,10 @@ func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
 }
 
 func (r *Receiver) write(in *incoming, body []byte) error {
+	if isLarge(body) {
+		r.largeTurn <- struct{}{}
+		defer func() { <-r.largeTurn }()
+	}
 	chunk, err := r.Compressor.decompress(body)
 	if err != nil {
 		return err

@@ -55,21 +55,23 @@ func (r *Receiver) send(from *peer.Session, kind partKind, id partition.ID) erro
 func TestReceivedSnapshotsAreLimited(t *testing.T) {
 	t.Parallel()
 	r := newTestReceiver(t)
-	r.Partitions = maxReceived + 8
+	const limit = 6
+	r.Memory = limit * peer.MaxValue
+	r.Partitions = limit + 8
 	defer r.Close()
 	from := &peer.Session{}
-	for id := range partition.ID(maxReceived) {
+	for id := range partition.ID(limit) {
 		if err := r.send(from, partBegin, id); err != nil {
-			t.Fatalf("snapshot %d of %d: %v", id+1, maxReceived, err)
+			t.Fatalf("snapshot %d of %d: %v", id+1, limit, err)
 		}
 	}
-	if err := r.send(from, partBegin, maxReceived); !errors.Is(err, errFailed) {
+	if err := r.send(from, partBegin, limit); !errors.Is(err, errFailed) {
 		t.Errorf("snapshot above the limit: got %v, want %v", err, errFailed)
 	}
 	if err := r.send(from, partAbort, 3); !errors.Is(err, errFailed) {
 		t.Errorf("abort: got %v, want %v", err, errFailed)
 	}
-	for r.send(from, partBegin, maxReceived) != nil { // until the aborted transfer has ended
+	for r.send(from, partBegin, limit) != nil { // until the aborted transfer has ended
 		runtime.Gosched()
 	}
 }

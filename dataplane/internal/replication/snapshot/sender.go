@@ -227,9 +227,14 @@ func (s *Sender) call(link transport.Link, body []byte) ([]byte, error) {
 		err   error
 	}
 	replied := make(chan result, 1)
-	link.Call(body, partTimeout, func(reply []byte, err error) {
+	done := func(reply []byte, err error) {
 		replied <- result{bytes.Clone(reply), err} // reply is valid only during this call
-	})
+	}
+	if len(body) > largeChunk {
+		link.CallShared(nil, []transport.Shared{{Bytes: body}}, partTimeout, done)
+	} else {
+		link.Call(body, partTimeout, done)
+	}
 	select {
 	case a := <-replied:
 		return a.reply, a.err
@@ -308,6 +313,9 @@ func (t *transfer) metaPart(kind partKind) []byte {
 // next encodes the next part: a chunk, or the end. The throttle counts a chunk before its compression,
 // because the throttle also protects the receiver's disk.
 func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) error {
+	if cap(t.part) > largeChunk {
+		t.part = nil // a connection may still share the buffer
+	}
 	chunk, err := t.snapshot.Next()
 	switch {
 	case errors.Is(err, io.EOF):

@@ -103,7 +103,9 @@ type bucketWriter struct {
 	tx            *mappedTx
 	buckets       [numBuckets]*bbolt.Bucket // a bucket is nil until its first use
 	cursors       [numBuckets]*cursor
+	hasEnd        [numBuckets]bool // loadEnd has loaded the last leaf of the bucket
 	merges        merges
+	footprint     footprint
 	sums          bucketSums
 	stats         DataStats
 	recordChanges bool // the writer fills changes
@@ -140,6 +142,24 @@ func (w *bucketWriter) get(kind bucketKind, key []byte) []byte {
 
 // load loads the pages that a put of a key reads. It returns the value that the key had before the transaction, or nil.
 func (w *bucketWriter) load(kind bucketKind, key []byte) []byte {
+	old := w.loadLeaf(kind, key)
+	if c := w.cursors[kind]; c != nil && w.tx.reader != forPrefetch {
+		w.footprint.addPath(c)
+		w.footprint.leaf.hasOverwrite = w.footprint.leaf.hasOverwrite || old != nil
+		w.footprint.addMerge(c, false)
+	}
+	return old
+}
+
+// loadEnd is load for a key that follows all others of its bucket. All such keys belong to the same leaf.
+func (w *bucketWriter) loadEnd(kind bucketKind, key []byte) {
+	if !w.hasEnd[kind] {
+		w.hasEnd[kind] = true
+		w.load(kind, key)
+	}
+}
+
+func (w *bucketWriter) loadLeaf(kind bucketKind, key []byte) []byte {
 	if w.bucket(kind) == nil || w.cursors[kind] == nil {
 		return nil
 	}
@@ -150,9 +170,17 @@ func (w *bucketWriter) load(kind bucketKind, key []byte) []byte {
 
 // loadForDelete is load for a key that is deleted next. It also loads the pages that the commit reads for that.
 func (w *bucketWriter) loadForDelete(kind bucketKind, key []byte) []byte {
-	old := w.load(kind, key)
-	if old != nil {
-		w.merges.noteDelete(w.cursors[kind], len(key)+len(old), w.buckets[kind].FillPercent)
+	old := w.loadLeaf(kind, key)
+	if old == nil {
+		return nil
+	}
+
+	c := w.cursors[kind]
+	isMerged := w.merges.noteDelete(c, len(key)+len(old), w.buckets[kind].FillPercent)
+	if w.tx.reader != forPrefetch {
+		w.footprint.addPath(c)
+		w.footprint.leaf.hasDelete = true
+		w.footprint.addMerge(c, isMerged)
 	}
 	return old
 }
@@ -175,6 +203,7 @@ func (w *bucketWriter) put(kind bucketKind, key, old, stored []byte) error {
 		}
 	}
 	w.addChange(kind, key, delta)
+	w.footprint.bytes += itemMemory(len(key) + len(stored))
 	return b.Put(key, stored)
 }
 
@@ -188,6 +217,7 @@ func (w *bucketWriter) delete(kind bucketKind, key, old []byte) error {
 		w.stats.addItem(key, old, -1)
 	}
 	w.addChange(kind, key, -itemSum(kind, key, old))
+	w.footprint.bytes += itemOverhead
 	return w.bucket(kind).Delete(key)
 }
 

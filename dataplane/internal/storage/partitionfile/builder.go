@@ -9,6 +9,8 @@ const (
 	// buildBatchBytes is the size of one transaction of a fileBuilder. The size is small, because a
 	// commit keeps a CPU busy that requests need.
 	buildBatchBytes = 256 << 10
+	// buildBatchMemory ends a transaction early, if its few bytes change many or large pages.
+	buildBatchMemory = 2 << 20
 	// buildSyncBytes is how many bytes are written between two syncs. The number is small, because the
 	// WAL's fsyncs and cold reads wait for the same disk.
 	buildSyncBytes = 1 << 20
@@ -22,6 +24,7 @@ const (
 type fileBuilder struct {
 	path           string
 	pacer          *Pacer
+	reserved       reservation   // the memory of the running commit
 	file           *File         // nil after Abort
 	tx             *mappedTx     // the open transaction; nil between transactions
 	writer         *bucketWriter // the writer of tx
@@ -46,7 +49,7 @@ func newFileBuilder(path string, mapSize int64, pacer *Pacer) (*fileBuilder, err
 	// write and finish sync the file.
 	f.db.NoSync = true
 	f.db.NoGrowSync = true
-	return &fileBuilder{path: path, file: f, pacer: pacer}, nil
+	return &fileBuilder{path: path, file: f, pacer: pacer, reserved: reservation{memory: pacer.Memory}}, nil
 }
 
 // begin begins a transaction if none is open. The first transaction creates the buckets, and
@@ -71,6 +74,16 @@ func (b *fileBuilder) begin() (err error) {
 	return nil
 }
 
+// makeRoom provides a transaction for the next item. It first commits one that takes too much memory.
+func (b *fileBuilder) makeRoom() error {
+	if b.tx != nil && b.writer.footprint.bytes > buildBatchMemory {
+		if err := b.write(false); err != nil {
+			return err
+		}
+	}
+	return b.begin()
+}
+
 // write commits the transaction. It syncs the file every buildSyncBytes, and after the last
 // transaction, so that finish has little left to sync.
 func (b *fileBuilder) write(last bool) error {
@@ -89,6 +102,9 @@ func (b *fileBuilder) commit() error {
 	if b.tx == nil {
 		return nil
 	}
+	b.reserved.grow(b.writer.footprint.bytes)
+	defer b.reserved.release()
+
 	tx := b.tx.bolt
 	b.sums = b.writer.sums
 	b.stats = b.writer.stats

@@ -73,7 +73,7 @@ func (b *busyFile) flushSome() {
 // pass scrubs the whole file, one leaf in each step, and calls between before each step.
 func (b *busyFile) pass(between func(step int)) (steps int, err error) {
 	b.writeLock.Lock()
-	s, err := b.BeginScrub(1, 1)
+	s, err := b.BeginScrub(1, 1, nil)
 	b.writeLock.Unlock()
 	if err != nil {
 		return 0, err

@@ -146,26 +146,22 @@ func (c *Compaction) copyBatch() error {
 		return err
 	}
 	c.position = next
-	return c.writeItems(items, insertItems)
+	return c.writeItems(items, insertItem)
 }
 
-// insertItems adds items whose keys are higher than all others in their buckets.
-func insertItems(w *bucketWriter, items []copiedItem) error {
-	for i := range items {
-		item := &items[i]
-		b, err := w.ensureBucket(item.kind)
-		if err != nil {
-			return err
-		}
-		b.FillPercent = sortedFillPercent
-		if item.kind == idempotencyKind {
-			b.FillPercent = 1 // a run never changes
-		}
-		if err := w.put(item.kind, []byte(item.key), nil, item.stored); err != nil {
-			return err
-		}
+// insertItem adds an item whose key is higher than all others in its bucket.
+func insertItem(w *bucketWriter, item *copiedItem) error {
+	b, err := w.ensureBucket(item.kind)
+	if err != nil {
+		return err
 	}
-	return nil
+	b.FillPercent = sortedFillPercent
+	if item.kind == idempotencyKind {
+		b.FillPercent = 1 // a run never changes
+	}
+	key := []byte(item.key)
+	w.loadEnd(item.kind, key)
+	return w.put(item.kind, key, nil, item.stored)
 }
 
 // catchUp copies again what flushes have changed before the position. copyBatch will read the
@@ -193,42 +189,33 @@ func (c *Compaction) catchUp() error {
 		if err != nil {
 			return err
 		}
-		if err := c.writeItems(items, replaceItems); err != nil {
+		if err := c.writeItems(items, replaceItem); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// replaceItems overwrites or deletes items.
-func replaceItems(w *bucketWriter, items []copiedItem) (err error) {
-	for i := range items {
-		item := &items[i]
-		key := []byte(items[i].key)
-		old := w.get(item.kind, key)
-		if item.stored == nil {
-			err = w.delete(item.kind, key, old)
-		} else {
-			err = w.put(item.kind, key, old, item.stored)
-		}
-		if err != nil {
-			return err
-		}
+// replaceItem overwrites or deletes an item. No other item of the transaction has the same key.
+func replaceItem(w *bucketWriter, item *copiedItem) error {
+	key := []byte(item.key)
+	if item.stored == nil {
+		return w.delete(item.kind, key, w.loadForDelete(item.kind, key))
 	}
-	return nil
+	return w.put(item.kind, key, w.load(item.kind, key), item.stored)
 }
 
-// writeItems writes items to the new file with insertItems or replaceItems.
-func (c *Compaction) writeItems(items []copiedItem, put func(w *bucketWriter, items []copiedItem) error) error {
+// writeItems writes items to the new file with insertItem or replaceItem.
+func (c *Compaction) writeItems(items []copiedItem, put func(*bucketWriter, *copiedItem) error) error {
 	return withoutCorruption(recoverFault(c.target.path, func() error {
-		if err := c.target.begin(); err != nil {
-			return err
-		}
 		for i := range items {
+			if err := c.target.makeRoom(); err != nil {
+				return err
+			}
 			c.target.pending += items[i].size()
-		}
-		if err := put(c.target.writer, items); err != nil {
-			return err
+			if err := put(c.target.writer, &items[i]); err != nil {
+				return err
+			}
 		}
 		return c.target.write(false)
 	}))

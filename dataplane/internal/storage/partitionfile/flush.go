@@ -30,6 +30,7 @@ type Flush struct {
 	Entries  []*entry.Entry               // all entries since the last flush, without gaps
 	Sessions map[partition.StoreID][]byte // the result of Requests.TakeChanged after the last entry
 	IsUrgent bool                         // the flush saves time instead of disk space
+	Memory   *PageMemory                  // each step reserves its pages here
 	// BeforeSplit, if set, is called before the first of several steps commits. It must make Entries durable,
 	// or fail: the file is then useless without them.
 	BeforeSplit func() error
@@ -41,8 +42,6 @@ const (
 	minStepPages = 96
 	// maxLargeItemsPerPage is how many items bbolt keeps in one page, however large they are.
 	maxLargeItemsPerPage = 4
-	// itemOverhead is about how much memory bbolt takes for a changed item beside its key and value, in bytes.
-	itemOverhead = 176
 )
 
 // flushPlan has what a flush has yet to write. The index comes first: only the old values say which of its items
@@ -56,10 +55,11 @@ type flushPlan struct {
 	stepBytes  int64
 	stepPages  int64
 
-	current Meta // the meta record of the latest step
+	reserved reservation // the memory of the running step
+	current  Meta        // the meta record of the latest step
 }
 
-// Write writes a flush, in synced transactions that each take at most about stepBytes of memory. It returns the
+// Write writes a flush, in synced transactions that take stepBytes of memory beyond their first change. It returns the
 // earliest expiry in the file, or Never. After an error that wraps disk.ErrTransient, the caller may write the same flush
 // again. After any other error, the file may have the failed step or not, and the caller must not write to the file again.
 func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, err error) {
@@ -88,10 +88,6 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 
 // largePageBytes returns about the size of a page in a file of large values.
 func largePageBytes(s DataStats) int64 { return maxLargeItemsPerPage * s.Bytes / max(1, s.Keys) }
-
-// SmallestStep returns about how many bytes of memory a step takes that writes only one value to a file. The value is
-// in memory twice: encoded, and in its page.
-func SmallestStep(file DataStats, valueBytes int64) int64 { return largePageBytes(file) + 2*valueBytes }
 
 // latestWrites returns the last write of each key, in key order.
 func latestWrites(entries []*entry.Entry) []*entry.Entry {
@@ -169,35 +165,53 @@ func (p *flushPlan) put(w *bucketWriter) error {
 	if err := w.merges.check(); err != nil {
 		return err
 	}
+	p.reserved.grow(w.footprint.bytes) // the last step has added results and locks
 	p.current.sums = w.sums
 	p.current.Stats = w.stats
 	return putMeta(w.tx, &p.current)
 }
 
-// putChanges writes changes until the step is full.
+// putChanges writes changes until the step is full. The first change may need any amount of memory, and the others
+// share stepBytes. So the small changes of one large leaf need only one step.
 func (p *flushPlan) putChanges(w *bucketWriter) (err error) {
 	var ahead lookahead
-	for size := 0; len(p.writes) > 0 && err == nil; size += itemOverhead {
+	var limit int64
+	for isFirst := true; len(p.writes) > 0 && err == nil; isFirst = false {
 		stats := w.tx.bolt.Stats()
-		pages := stats.GetNodeCount()
-		isFull := int64(size)+pages*p.pageBytes >= p.stepBytes || (pages >= p.stepPages && !p.IsUrgent)
-		if isFull && size > 0 {
+		if !isFirst && stats.GetNodeCount() >= p.stepPages && !p.IsUrgent {
 			return nil
 		}
+
 		ahead.advance(w.tx, len(p.index)+len(p.writes), func(i int) { p.oldValue(w, i) })
+		before := w.footprint.bytes
 		old := p.oldValue(w, 0)
+		needed := w.footprint.bytes + itemMemory(p.nextSize())
+		if isFirst {
+			limit = needed + p.stepBytes
+			p.reserved.grow(limit)
+		} else if needed > limit {
+			w.footprint.bytes = before
+			return nil
+		}
+
 		if len(p.index) > 0 {
-			size += len(p.index[0].key)
 			err = p.index[0].put(w, old)
 			p.index = p.index[1:]
 			continue
 		}
-		e := p.writes[0]
-		size += len(e.Format) + len(e.Key) + len(e.Value)
-		err = putEntry(w, e, old)
+		err = putEntry(w, p.writes[0], old)
 		p.writes = p.writes[1:]
 	}
 	return err
+}
+
+// nextSize returns the size of the item that the next change puts.
+func (p *flushPlan) nextSize() int {
+	if len(p.index) > 0 {
+		return len(p.index[0].key)
+	}
+	e := p.writes[0]
+	return len(e.Key) + storedSize(e.Version(), e.Value)
 }
 
 // oldValue returns the item that one of the remaining changes replaces, or nil. No two changes have the same key.
@@ -248,6 +262,8 @@ func (p *flushPlan) finish(w *bucketWriter) error {
 // writeStep writes a step in one synced transaction. After an error that wraps disk.ErrTransient, the
 // file is unchanged. After any other error, the file may have the step or not.
 func (f *File) writeStep(p *flushPlan) error {
+	p.reserved.memory = p.Memory
+	defer p.reserved.release()
 	f.limitGrowth()
 	var a *announcedFlush
 	var txID int

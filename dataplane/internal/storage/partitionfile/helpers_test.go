@@ -168,7 +168,7 @@ func writeByte(t *testing.T, path string, at int, b byte) {
 
 // scrubOnce verifies a whole file, as the scrub does.
 func scrubOnce(f *File, id partition.ID, generation uint64) error {
-	s, err := f.BeginScrub(id, generation)
+	s, err := f.BeginScrub(id, generation, nil)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,8 @@ type merges struct {
 }
 
 // noteDelete is called with the cursor at an item that is deleted next. size is the bytes of its key and value.
-func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) {
+// The result says whether the deletes so far make the commit merge the leaf.
+func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) (isMerged bool) {
 	leaf := c.top()
 	items := 1
 	if m.leaf == leaf.id {
@@ -29,7 +30,7 @@ func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) {
 		m.roots = map[uint64]bool{}
 	}
 	m.roots[c.path[0].id] = true
-	isMerged := leaf.isMergedWithout(items, size, int(fillPercent*float64(c.tx.file.pageSize)))
+	isMerged = leaf.isMergedWithout(items, size, int(fillPercent*float64(c.tx.file.pageSize)))
 	for level := range len(c.path) - 1 {
 		parent := &c.path[level]
 		m.branches[parent.id] = parent.page
@@ -43,6 +44,7 @@ func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) {
 			m.loadChild(c.tx, &parent.page, parent.index+1)
 		}
 	}
+	return isMerged
 }
 
 func (m *merges) loadChild(tx *mappedTx, parent *page, i int) {

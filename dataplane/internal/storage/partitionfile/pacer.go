@@ -9,6 +9,9 @@ import (
 
 // Pacer limits the disk traffic and the page cache of all snapshots and compactions of a node. It is safe for concurrent use.
 type Pacer struct {
+	// Memory limits the commits of the files that they write. It must be set before the first use.
+	Memory *PageMemory
+
 	limiter *rate.Limiter
 	cache   *semaphore.Weighted // the bytes of whole files that may be preloaded
 	// turn admits one sweep at a time. So one file is sent while the next is read. Otherwise all would be read first,

@@ -63,6 +63,18 @@ type pageReader struct {
 	bytesRead int64
 	freelist  *freelist            // if the freelist is set, it must have no page that is read
 	buffers   [maxTreeDepth][]byte // there is one buffer for each level of the tree
+	reserved  reservation          // it covers a buffer above maxKeptBuffer
+}
+
+// maxKeptBuffer is the size of the largest buffer that a scrub keeps between two steps, without a reservation.
+const maxKeptBuffer = 1 << 20
+
+// largePageError says that a pageReader must reserve this many bytes before it can read a page.
+type largePageError int64
+
+// Error implements error.
+func (e largePageError) Error() string {
+	return fmt.Sprintf("a page of %d bytes needs a reservation", int64(e))
 }
 
 // page is a page with its overflow pages.
@@ -163,6 +175,9 @@ func (r *pageReader) finishPage(b []byte, id uint64, level int) (page, error) {
 		return p, nil
 	}
 	size := int(overflow+1) * r.pageSize
+	if p.flags == leafPage && size > maxKeptBuffer && !r.reserved.covers(int64(size)) {
+		return p, largePageError(size)
+	}
 	if len(r.buffers[level]) < size {
 		r.buffers[level] = alignedBuffer(size, r.pageSize)
 		copy(r.buffers[level], b)

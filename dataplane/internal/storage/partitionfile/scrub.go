@@ -28,9 +28,9 @@ type Scrub struct {
 
 // BeginScrub begins to verify the file, which must be that of a partition's generation. The caller holds
 // the write lock: a running flush would not announce its changes.
-func (f *File) BeginScrub(id partition.ID, generation uint64) (*Scrub, error) {
+func (f *File) BeginScrub(id partition.ID, generation uint64, memory *PageMemory) (*Scrub, error) {
 	s := &Scrub{file: f, expected: Meta{Partition: id, Generation: generation}, direct: disk.OpenDirect(f.handle)}
-	s.pages = pageReader{file: cmp.Or(s.direct, f.handle), pageSize: f.pageSize}
+	s.pages = pageReader{file: cmp.Or(s.direct, f.handle), pageSize: f.pageSize, reserved: reservation{memory: memory}}
 	err := s.checkMetaPages()
 	if disk.IsCorrupt(err) && s.direct != nil {
 		_ = s.direct.Sync() // Step says why
@@ -76,6 +76,7 @@ func (s *Scrub) checkMetaPages() error {
 // Step verifies about batch bytes in one read transaction, or sweeps twice as many without one. It returns how many
 // bytes it read, and whether it reached the file's end.
 func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
+	defer s.releaseLargeBuffers()
 	s.batch = batch
 	before := s.pages.bytesRead
 	if !s.scan.sweep.isDone {
@@ -94,8 +95,32 @@ func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 	return s.pages.bytesRead - before, done, err
 }
 
-// scrubBatch reads one transaction. After an error the scan is where it was.
+func (s *Scrub) releaseLargeBuffers() {
+	for i, b := range s.pages.buffers {
+		if len(b) > maxKeptBuffer {
+			s.pages.buffers[i] = nil
+		}
+	}
+	if cap(s.scan.sweep.buffer) > maxKeptBuffer {
+		s.scan.sweep.buffer = nil
+	}
+	s.pages.reserved.release()
+}
+
+// scrubBatch reads one transaction. If it meets a large leaf, it waits for memory outside the transaction, and retries.
 func (s *Scrub) scrubBatch() (done bool, err error) {
+	for {
+		done, err = s.tryBatch()
+		size, needsMemory := errors.AsType[largePageError](err)
+		if !needsMemory {
+			return done, err
+		}
+		s.pages.reserved.grow(int64(size))
+	}
+}
+
+// tryBatch is one attempt of scrubBatch. After an error the scan is where it was.
+func (s *Scrub) tryBatch() (done bool, err error) {
 	err = recoverFault(s.file.path, func() error {
 		var tx *mappedTx
 		at, sums, err := s.scan.begin(func() (txID int, err error) {

@@ -15,6 +15,14 @@ import (
 // reads further leaves one by one.
 const maxSummaryBytes = 32 << 20
 
+// summaryLimit returns maxSummaryBytes, or less for a node with little memory.
+func (m *PageMemory) summaryLimit() int {
+	if m == nil {
+		return maxSummaryBytes
+	}
+	return int(min(maxSummaryBytes, m.size/2))
+}
+
 // scrubSweep is the first phase of a scrub. It verifies leaves in the order of the file, and keeps a summary of each.
 // The walk of the tree then takes the summary instead of reading the leaf. The sweep reports no damage: a damaged leaf
 // gets no summary, so the walk reads it.
@@ -73,7 +81,7 @@ func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 	s.mu.Lock()
 	first, count := s.unchanged.next(maxBytes)
 	s.mu.Unlock()
-	isFull := len(s.summaries)*int(unsafe.Sizeof(leafSummary{}))+len(s.lastKeys) >= maxSummaryBytes
+	isFull := len(s.summaries)*int(unsafe.Sizeof(leafSummary{}))+len(s.lastKeys) >= r.reserved.memory.summaryLimit()
 	s.buffer = s.buffer[:0]
 	if count == 0 || isFull || first+uint64(count) > math.MaxUint32 || s.fill(r, first, count) != nil {
 		s.isDone = true
@@ -98,6 +106,9 @@ func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 // fill reads until the buffer, which begins with page first, has count pages.
 func (s *scrubSweep) fill(r *pageReader, first uint64, count int) error {
 	size := count * r.pageSize
+	if size > maxKeptBuffer {
+		r.reserved.grow(int64(size))
+	}
 	if cap(s.buffer) < size {
 		s.buffer = append(alignedBuffer(size, r.pageSize)[:0], s.buffer...)
 	}

@@ -71,7 +71,7 @@ func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 			return err
 		}
 	}
-	if err := r.begin(); err != nil {
+	if err := r.makeRoom(); err != nil {
 		return err
 	}
 	r.pending += len(i.key) + len(i.stored)
@@ -115,5 +115,6 @@ func (r *SnapshotWriter) addValue(i *chunkItem) error {
 	if err := indexExpiry(r.writer, i.key, version.Expires); err != nil {
 		return err
 	}
+	r.writer.loadEnd(dataKind, i.key)
 	return r.writer.put(dataKind, bytes.Clone(i.key), nil, bytes.Clone(i.stored))
 }

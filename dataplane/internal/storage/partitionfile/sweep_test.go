@@ -72,7 +72,7 @@ func (r *countingReader) ReadAt(b []byte, at int64) (int, error) {
 func TestScrubReadsAgedFileInLargeRequests(t *testing.T) {
 	t.Parallel()
 	f, pages := newAgedFile(t, t.TempDir())
-	s, err := f.BeginScrub(1, 1)
+	s, err := f.BeginScrub(1, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestScrubForgetsReusedPages(t *testing.T) {
 	f := newTestFile(t, puts(1, 20, 800)...)
 	sequence := uint64(20)
 	for flushes := range 6 {
-		s, err := f.BeginScrub(1, 1)
+		s, err := f.BeginScrub(1, 1, nil)
 		for err == nil && !s.scan.sweep.isDone {
 			_, _, err = s.Step(scrubBatchBytes)
 		}

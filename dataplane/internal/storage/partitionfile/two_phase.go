@@ -45,6 +45,9 @@ func putTwoPhase(w *bucketWriter, entries []*entry.Entry) error {
 	if err != nil {
 		return err
 	}
+	for _, e := range stored { // each item has been cloned, and the commit may copy its leaf
+		w.footprint.bytes += itemMemory(e.Size())
+	}
 	after := maps.Clone(stored)
 	for _, e := range entries {
 		after.Apply(e)

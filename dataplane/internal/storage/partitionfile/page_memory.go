@@ -1,0 +1,116 @@
+package partitionfile
+
+import (
+	"context"
+	"slices"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// A commit of bbolt copies each leaf that its transaction has changed or merged. A leaf has up to four items, however
+// large they are, so a change of two bytes may copy 32 MiB. Writers therefore count the leaves that they touch, commit
+// early, and reserve the memory before the commit.
+
+// PageMemory limits the pages that all flushes, compactions, received snapshots and scrubs of a node hold on the heap.
+// Work that needs more than all of it runs alone. It is safe for concurrent use, and nil sets no limit.
+type PageMemory struct {
+	size int64
+	free *semaphore.Weighted
+}
+
+// NewPageMemory returns a limit of that many bytes.
+func NewPageMemory(size int64) *PageMemory {
+	return &PageMemory{size: size, free: semaphore.NewWeighted(size)}
+}
+
+// reservation is a part of a PageMemory.
+type reservation struct {
+	memory *PageMemory
+	bytes  int64
+}
+
+func (r *reservation) covers(bytes int64) bool {
+	return r.memory == nil || min(bytes, r.memory.size) <= r.bytes
+}
+
+// grow waits until the reservation covers some bytes. It holds nothing meanwhile, or two callers could wait for each
+// other. The caller must have no read transaction open, because a commit that has the memory may wait for readers.
+func (r *reservation) grow(bytes int64) {
+	if r.covers(bytes) {
+		return
+	}
+	r.release()
+	r.bytes = min(bytes, r.memory.size)
+	_ = r.memory.free.Acquire(context.Background(), r.bytes) // only the context can make Acquire fail
+}
+
+func (r *reservation) release() {
+	if r.bytes > 0 {
+		r.memory.free.Release(r.bytes)
+		r.bytes = 0
+	}
+}
+
+const (
+	// itemOverhead is about how much memory bbolt takes for a changed item beside its key and value, in bytes.
+	itemOverhead = 176
+	// inodeBytes is how much it takes for each other item of a changed page.
+	inodeBytes = 64
+)
+
+// itemMemory returns the memory of an item that a transaction puts. The item exists twice: encoded, and in its page.
+func itemMemory(size int) int64 { return int64(itemOverhead + 2*size) }
+
+func (p *page) memory() int64 { return int64(len(p.b) + inodeBytes*p.count) }
+
+// footprint estimates the memory that a write transaction takes when it commits.
+type footprint struct {
+	bytes int64
+	pages map[uint64]struct{} // bytes includes these pages
+	leaf  changedLeaf
+}
+
+// changedLeaf is the leaf of the latest change. Deletes come in key order, so no earlier leaf gets another one.
+type changedLeaf struct {
+	id                      uint64
+	hasDelete, hasOverwrite bool
+	hasNeighbours           bool // the footprint includes the leaves on both sides
+}
+
+// addPath counts the pages on the way to a key that changes.
+func (f *footprint) addPath(c *cursor) {
+	if c.top().id == f.leaf.id {
+		return
+	}
+	f.leaf = changedLeaf{id: c.top().id}
+	if f.pages == nil {
+		f.pages = map[uint64]struct{}{}
+	}
+	for i := range c.path {
+		if _, isCounted := f.pages[c.path[i].id]; !isCounted {
+			f.pages[c.path[i].id] = struct{}{}
+			f.bytes += c.path[i].memory()
+		}
+	}
+}
+
+// addMerge counts the neighbours of the cursor's leaf if the commit may merge the leaf with one of them. isMerged says
+// that the deletes alone make the leaf small enough; a shorter value may do the rest. bbolt's choice of the neighbour
+// depends on the order of its merges, so both count, even if they have another parent.
+func (f *footprint) addMerge(c *cursor, isMerged bool) {
+	mayMerge := isMerged || (f.leaf.hasDelete && f.leaf.hasOverwrite)
+	if mayMerge && !f.leaf.hasNeighbours {
+		f.leaf.hasNeighbours = true
+		f.bytes += neighbourMemory(c, backward) + neighbourMemory(c, forward)
+	}
+}
+
+// neighbourMemory returns the memory of the leaf before or after the cursor's, or zero if there is none.
+func neighbourMemory(c *cursor, direction int) int64 {
+	other := cursor{tx: c.tx, path: slices.Clone(c.path), loadsOnlyHeaders: true}
+	other.top().index = -1 // the cursor is beyond its leaf, so it moves to another one
+	if key, _ := other.settle(direction); key == nil {
+		return 0
+	}
+	return other.top().memory()
+}
