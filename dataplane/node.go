@@ -167,6 +167,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 func (n *DataNode) openStorage(context.Context) error {
 	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
 	n.backups = backup.NewScheduler(n.cfg.OpenRepository, backupSource{backend{n}}, n.cfg.Logger, n.registry)
+	n.backups.BufferBytes = int(n.cfg.MemtableSize / 8)
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}

@@ -43,6 +43,7 @@ type Options struct {
 	IsFull      bool  // unchanged partitions are copied too
 	IsPartial   bool  // unavailable partitions are skipped
 	IsScheduled bool
+	BufferBytes int // see capture.Options; it also scales the buffers for blocks and objects
 	Logger      *slog.Logger
 }
 
@@ -60,6 +61,9 @@ func (r Repository) Create(ctx context.Context, source Source, o Options) (*Mani
 	if o.IsScheduled {
 		s.object = scheduledObjectBytes
 	}
+	scale := (&capture.Options{BufferBytes: o.BufferBytes}).Scale
+	s.object = scale(s.object)
+	s.buffered = scale(s.buffered)
 	return r.create(ctx, source, o, s)
 }
 
@@ -67,7 +71,8 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	if err := CheckName(o.Name); err != nil {
 		return nil, err
 	}
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(compressionWindow), zstd.WithLowerEncoderMem(true))
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +157,7 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	if err := (&claim{ClusterID: cluster.ID, Name: c.options.Name, ID: c.writer.id}).store(ctx, c.Bucket); err != nil {
 		return nil, err
 	}
-	o := capture.Options{Rate: c.options.Rate, IsPartial: c.options.IsPartial, Logger: c.options.Logger}
+	o := capture.Options{Rate: c.options.Rate, IsPartial: c.options.IsPartial, Logger: c.options.Logger, BufferBytes: c.options.BufferBytes}
 	base, err := c.findBase(ctx, files, cluster.ID)
 	if err != nil {
 		return nil, err

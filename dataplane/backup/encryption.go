@@ -21,6 +21,8 @@ import (
 const (
 	keyBytes        = 32
 	maxKeyFileBytes = 64 << 10
+	// sealOverhead is the size of the nonce and the tag that seal adds.
+	sealOverhead = 12 + 16
 	// encryptedMagic begins an encrypted manifest.
 	encryptedMagic = "holdfast encrypted manifest 1\n"
 )
@@ -97,6 +99,7 @@ func (k key) cipherOf(path string) (cipher.AEAD, error) {
 }
 
 // seal encrypts data, and appends it to the contents of a file. The result is valid only at that offset.
+// data may directly follow the contents in the same array.
 func (k key) seal(file []byte, path string, data []byte) ([]byte, error) {
 	if k == nil {
 		return append(file, data...), nil
@@ -105,8 +108,7 @@ func (k key) seal(file []byte, path string, data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	sealed := c.Seal(nil, nil, data, binary.BigEndian.AppendUint64(nil, uint64(len(file)))) //nolint:gosec // the cipher draws the nonce
-	return append(file, sealed...), nil
+	return c.Seal(file, nil, data, binary.BigEndian.AppendUint64(nil, uint64(len(file)))), nil //nolint:gosec // the cipher draws the nonce
 }
 
 // open authenticates and decrypts what seal has put at an offset of a file.

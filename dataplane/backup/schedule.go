@@ -37,6 +37,9 @@ type Node interface {
 
 // Scheduler makes the backups of the map's schedule, while it is its node's turn. Run owns the mutable fields.
 type Scheduler struct {
+	// BufferBytes is Options.BufferBytes for all backups. It must be set before Run.
+	BufferBytes int
+
 	open     func(url string) (Repository, error)
 	node     Node
 	log      *slog.Logger
@@ -179,7 +182,7 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupS
 	if m := s.node.Map(); m != nil && m.Backups.Failure != "" { // the remains of a failed or killed backup may be what fills the disk
 		_, errRemains = (&sweep{Repository: r, clusterID: cluster.ID}).run(ctx)
 	}
-	m, err := r.Create(ctx, s.node, Options{Name: name, Rate: schedule.Rate, IsScheduled: true, Logger: s.log})
+	m, err := r.Create(ctx, s.node, Options{Name: name, Rate: schedule.Rate, IsScheduled: true, BufferBytes: s.BufferBytes, Logger: s.log})
 	if err == nil {
 		s.log.Info("scheduled backup made", slog.String("backup", name), slog.Int64("bytes", m.Bytes), slog.Int64("new_bytes", m.NewBytes))
 	} else if errors.Is(err, ErrExists) {

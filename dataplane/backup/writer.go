@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
+	"slices"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -26,6 +27,9 @@ var defaultSizes = sizes{object: 64 << 20, block: 4 << 20, buffered: 32 << 20, m
 
 // scheduledObjectBytes is the size of the objects that a node makes. The node has two of them in memory.
 const scheduledObjectBytes = 16 << 20
+
+// compressionWindow replaces the default of zstd, with which the encoder keeps 8 MiB.
+const compressionWindow = 1 << 20
 
 // maxBlockBytes limits a block, before and after its compression. Its last piece may be the largest one.
 const maxBlockBytes = 8<<20 + capture.MaxReplyBytes
@@ -53,7 +57,6 @@ type writer struct {
 	blocks   map[list][]Block
 	buffers  map[list][]byte // the pieces that are in no block yet, each with its length
 	buffered int             // the size of all buffers
-	frame    []byte          // pack compresses each block into this buffer
 	object   []byte          // the blocks of the next object
 	storing  chan error      // storing gets the result of the running Put; nil if none runs
 }
@@ -94,13 +97,15 @@ func (w *writer) packAll(ctx context.Context, size int) error {
 
 // pack makes a block of a buffer.
 func (w *writer) pack(ctx context.Context, l list) error {
+	if len(w.buffers[l]) > 2*w.sizes.block { // the copies of a large value must not add to an object that is being stored
+		if err := w.wait(); err != nil {
+			return err
+		}
+	}
 	offset := len(w.object)
-	w.frame = w.encoder.EncodeAll(w.buffers[l], w.frame[:0])
-	object, err := w.key.seal(w.object, w.nextObject().path(), w.frame)
-	if err != nil {
+	if err := w.appendBlock(w.buffers[l]); err != nil {
 		return err
 	}
-	w.object = object
 	block := w.object[offset:]
 	w.blocks[l] = append(w.blocks[l], Block{Object: len(w.objects), Offset: int64(offset), Size: int64(len(block)), Checksum: crc32.Checksum(block, castagnoli)})
 	w.buffered -= len(w.buffers[l])
@@ -109,6 +114,15 @@ func (w *writer) pack(ctx context.Context, l list) error {
 		return nil
 	}
 	return w.store(ctx)
+}
+
+// appendBlock compresses and encrypts pieces at the end of the object, without another copy.
+func (w *writer) appendBlock(pieces []byte) (err error) {
+	offset := len(w.object)
+	w.object = slices.Grow(w.object, w.encoder.MaxEncodedSize(len(pieces))+sealOverhead)
+	w.object = w.encoder.EncodeAll(pieces, w.object)
+	w.object, err = w.key.seal(w.object[:offset], w.nextObject().path(), w.object[offset:])
+	return err
 }
 
 // nextObject describes the object that is being filled.

@@ -60,6 +60,9 @@ func (s *Snapshot) Next() ([]byte, error) {
 	return chunk, s.partition.reportError("snapshot", err)
 }
 
+// IsComplete reports whether Next has returned the last chunk.
+func (s *Snapshot) IsComplete() bool { return s.reader.IsComplete() }
+
 // Close ends the snapshot. The caller may call Close more than once.
 func (s *Snapshot) Close() error { return s.reader.Close() }
 

@@ -57,6 +57,23 @@ type Options struct {
 	Logger *slog.Logger // Logger may be nil
 	// IsPartial makes Run skip the partitions that are unavailable, unless all are.
 	IsPartial bool
+	// BufferBytes limits the entries that Run collects, and determines how many requests it has in flight. Zero means
+	// MaxBufferBytes.
+	BufferBytes int
+}
+
+// The range of Options.BufferBytes. Without collecting entries, each partition would have thousands of tiny pieces.
+const (
+	MinBufferBytes = 4 << 20
+	MaxBufferBytes = 32 << 20
+)
+
+// Scale lowers a limit that suits MaxBufferBytes in proportion to BufferBytes.
+func (o *Options) Scale(limit int) int {
+	if o.BufferBytes == 0 {
+		return limit
+	}
+	return limit * min(max(o.BufferBytes, MinBufferBytes), MaxBufferBytes) / MaxBufferBytes
 }
 
 // Result describes a complete capture.

@@ -24,6 +24,7 @@ import (
 type fakeNode struct {
 	Node
 	clusterVersion partition.ClusterVersion
+	padding        int // each chunk has this many more bytes
 	open           atomic.Int32
 	stall          chan struct{} // if this is set, a snapshot begins when the channel is closed
 }
@@ -54,8 +55,10 @@ func (s *fakeSnapshot) Next() ([]byte, error) {
 	if s.read > 3 {
 		return nil, io.EOF
 	}
-	return []byte{s.read}, nil
+	return append(make([]byte, s.node.padding), s.read), nil
 }
+
+func (s *fakeSnapshot) IsComplete() bool { return s.read >= 3 }
 
 func (s *fakeSnapshot) Close() error {
 	s.node.open.Add(-1)

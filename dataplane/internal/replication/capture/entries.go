@@ -22,9 +22,6 @@ const (
 	announceInterval = 5 * time.Second
 	// maxFollows is how many nodes Run asks for entries at a time.
 	maxFollows = 16
-	// maxUnwritten limits the entries that Run collects, in bytes. Without collecting them, each partition would have
-	// thousands of tiny pieces.
-	maxUnwritten = 32 << 20
 )
 
 var (
@@ -65,7 +62,7 @@ func (r *run) requestEntries() {
 			due[s] = nil
 		}
 	}
-	if len(due) == 0 || r.follows >= maxFollows {
+	if len(due) == 0 || r.follows >= r.Scale(maxFollows) {
 		return
 	}
 	for i := range r.copies {
@@ -79,7 +76,7 @@ func (r *run) requestEntries() {
 		case len(list) == 0 && now.Sub(s.announcedAt) < announceInterval:
 			s.askedAt = now
 			s.hasMore = false
-		case r.follows < maxFollows:
+		case r.follows < r.Scale(maxFollows):
 			r.follow(s, list)
 		}
 	}
@@ -151,7 +148,7 @@ func (r *run) takeResult(s *source, list []followed, result *watch.PollResult, e
 			r.failFollow(c, s, errNoReplica, true)
 		}
 	}
-	if r.unwritten > maxUnwritten {
+	if r.unwritten > r.Scale(MaxBufferBytes) {
 		r.writeAllEntries()
 	}
 }

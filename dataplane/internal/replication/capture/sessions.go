@@ -3,8 +3,9 @@ package capture
 import (
 	"errors"
 	"fmt"
-	"io"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
@@ -12,8 +13,10 @@ import (
 
 // Snapshot is a snapshot of a replica, as package storage has it. Its methods are safe for concurrent use.
 type Snapshot interface {
-	// Next returns the next chunk, or io.EOF.
+	// Next returns the next chunk.
 	Next() ([]byte, error)
+	// IsComplete reports whether Next has returned the last chunk.
+	IsComplete() bool
 	Close() error
 }
 
@@ -25,6 +28,8 @@ const (
 	maxPieceTime = 2 * time.Second
 	// maxSessions limits the snapshots that a node has open for backups.
 	maxSessions = 4 * maxTransfers
+	// maxLargePieces is how many pieces of more than twice maxPieceBytes a node keeps for retries.
+	maxLargePieces = 2
 	// sessionTimeout is how long a node keeps a snapshot without a request that names it. The caller may be
 	// waiting for the upload of an object.
 	sessionTimeout = 2 * time.Minute
@@ -34,8 +39,9 @@ var errNoSession = errors.New("the snapshot has ended, or the node has restarted
 
 // sessions has the open snapshots of a node. It is safe for concurrent use.
 type sessions struct {
-	mu   sync.Mutex
-	open map[uint64]*session
+	mu    sync.Mutex
+	open  map[uint64]*session
+	large []*session // the last pieces of these sessions are large; the oldest is first
 }
 
 // session is a snapshot that a caller reads piece by piece.
@@ -45,9 +51,9 @@ type session struct {
 
 	mu    sync.Mutex // mu is held while a piece is read, because a caller may retry its request meanwhile
 	count uint64     // the pieces so far
-	last  []byte     // the last piece, whose reply may get lost
-	ahead []byte     // the next chunk; it shows that the last piece was not the end
-	err   error      // io.EOF after the last chunk
+	err   error      // why the snapshot cannot be read
+
+	last atomic.Pointer[[]byte] // the last piece, whose reply may get lost; nil if it was dropped
 }
 
 // piece returns a piece of a snapshot: the next one, or the last one again. The first request begins the snapshot.
@@ -69,34 +75,54 @@ func (s *sessions) piece(n Node, q *request) ([]byte, error) {
 	piece, isLast, err := one.read(q.index, min(q.maxBytes, maxPieceBytes))
 	if isLast || err != nil {
 		s.end(q.session)
+	} else {
+		s.limitLargePieces(one, len(piece))
 	}
 	return piece, err
+}
+
+// limitLargePieces notes the size of a session's last piece, and drops the oldest large piece if there are too many.
+// If the reply with that piece was lost, the caller copies the partition again.
+func (s *sessions) limitLargePieces(one *session, size int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.large = slices.DeleteFunc(s.large, func(other *session) bool { return other == one })
+	if size > 2*maxPieceBytes {
+		s.large = append(s.large, one)
+	}
+	if len(s.large) > maxLargePieces {
+		s.large[0].last.Store(nil)
+		s.large = slices.Delete(s.large, 0, 1)
+	}
 }
 
 func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if index == s.count {
-		if s.count == 0 {
-			s.ahead, s.err = s.snapshot.Next()
-		}
-		s.last = nil
-		began := time.Now()
-		for isFull := false; s.err == nil && !isFull; {
-			s.last = codec.AppendString(s.last, s.ahead)
-			s.ahead, s.err = s.snapshot.Next()
-			isFull = len(s.last) >= maxBytes || time.Since(began) >= maxPieceTime
-		}
-		s.count++
-	}
-	isLast = errors.Is(s.err, io.EOF)
-	switch {
-	case s.err != nil && !isLast:
+	if s.err != nil {
 		return nil, false, s.err
-	case index+1 != s.count:
+	}
+	if last := s.last.Load(); last != nil && index+1 == s.count {
+		return *last, s.snapshot.IsComplete(), nil
+	}
+	if index != s.count {
 		return nil, false, fmt.Errorf("the request is for piece %d of the snapshot, and the next one is %d", index, s.count)
 	}
-	return s.last, isLast, nil
+
+	s.last.Store(nil)
+	began := time.Now()
+	for isFull := false; !isFull && !isLast; {
+		var chunk []byte
+		if chunk, s.err = s.snapshot.Next(); s.err != nil {
+			return nil, false, s.err
+		}
+		piece = codec.AppendString(piece, chunk)
+		isFull = len(piece) >= maxBytes || time.Since(began) >= maxPieceTime
+		isLast = s.snapshot.IsComplete()
+	}
+	s.count++
+	s.last.Store(new(piece))
+	return piece, isLast, nil
 }
 
 // get returns a session and restarts its timeout; nil if there is none.
@@ -152,5 +178,6 @@ func (s *sessions) close() {
 
 func (s *session) close() {
 	s.idle.Stop()
+	s.last.Store(nil)
 	_ = s.snapshot.Close() // a reader has nothing to lose
 }

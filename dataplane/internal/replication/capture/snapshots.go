@@ -1,12 +1,14 @@
 package capture
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 )
 
@@ -15,6 +17,10 @@ const (
 	maxTransfers = 8
 	// maxTransfersPerNode is how many of them one node sends. A cold file is read faster if the page cache has room.
 	maxTransfersPerNode = 4
+	// maxBytesInFlight limits the pieces that Run has asked for, by their expected size. A piece ends with a whole value,
+	// and the nodes on its way copy it several times.
+	maxBytesInFlight = maxLargePieces * largestPiece
+	largestPiece     = maxPieceBytes + transaction.MaxBytes
 	// minTransferRate is the share of the rate, in bytes per second, that each snapshot gets if Run reads several.
 	// While a snapshot is open, its file cannot reuse free space.
 	minTransferRate = 4 << 20
@@ -29,6 +35,7 @@ type snapshots struct {
 	waiting        []*partitionCopy // these partitions need a snapshot
 	transfers      []*transfer      // the one that has waited longest is the first
 	throttledUntil time.Time        // the pieces so far take until then, at the rate
+	pieceBytes     int              // about the largest of the recent pieces; zero before the first
 }
 
 // transfer is a snapshot that is being read.
@@ -48,10 +55,10 @@ type transfer struct {
 // requestPieces begins snapshots, and asks for their next pieces as far as the rate allows.
 func (r *run) requestPieces() {
 	now := time.Now()
-	transfers := maxTransfers
+	transfers := r.Scale(maxTransfers)
 	maxBytes := maxPieceBytes
 	if r.Rate > 0 {
-		transfers = int(min(maxTransfers, max(1, r.Rate/minTransferRate)))
+		transfers = min(transfers, int(max(1, r.Rate/minTransferRate)))
 		maxBytes = int(min(maxPieceBytes, float64(r.Rate)*burst.Seconds()))
 	}
 	for len(r.transfers) < transfers && len(r.waiting) > 0 && !now.Before(r.waiting[0].retryAt) {
@@ -64,13 +71,24 @@ func (r *run) requestPieces() {
 		r.transfers = append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
 	}
 	for _, t := range r.transfers {
-		if t.inFlight || now.Before(t.retryAt) || now.Before(r.throttledUntil) {
+		if t.inFlight || now.Before(t.retryAt) || now.Before(r.throttledUntil) || !r.hasRoomForPiece() {
 			continue
 		}
 		t.inFlight = true
 		q := &request{kind: kindPiece, to: t.source.node, session: t.session, partition: t.copy.id, index: t.pieces, maxBytes: maxBytes}
 		r.start(q, func(a *reply, err error) { r.takePiece(t, a, err) })
 	}
+}
+
+// hasRoomForPiece reports whether one more piece may be in flight.
+func (s *snapshots) hasRoomForPiece() bool {
+	pieces := 1
+	for _, t := range s.transfers {
+		if t.inFlight {
+			pieces++
+		}
+	}
+	return pieces == 1 || pieces*cmp.Or(s.pieceBytes, largestPiece) <= maxBytesInFlight
 }
 
 func (s *snapshots) countTransfers(from *source) (count int) {
@@ -103,6 +121,7 @@ func (r *run) takePiece(t *transfer, a *reply, err error) {
 		return
 	}
 	r.charge(len(a.data))
+	r.pieceBytes = max(len(a.data), r.pieceBytes-r.pieceBytes/16)
 	r.emit(Piece{Partition: c.id, IsFirst: t.pieces == 0, Data: a.data})
 	t.pieces++
 	if t.pieces == 1 {

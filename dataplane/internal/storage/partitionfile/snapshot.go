@@ -253,6 +253,13 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 	return disk.AppendChecksum(b, 0), nil
 }
 
+// IsComplete reports whether Next has returned the last chunk.
+func (s *SnapshotReader) IsComplete() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.items.hasEnded
+}
+
 // Close ends the snapshot. It may be called more than once.
 func (s *SnapshotReader) Close() error {
 	s.file.mu.Lock()
