@@ -89,6 +89,10 @@ type Config struct {
 	Gatherer   prometheus.Gatherer   // Gatherer serves /metrics; the default has the coordinator's own metrics
 	Logger     *slog.Logger          // the default logs nothing
 
+	// MemoryLimit is the memory of the coordinator's container in bytes, of which HTTP connections take at most a
+	// quarter. Default: no limit.
+	MemoryLimit int64
+
 	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use an in-memory network.
 	ListenHTTP func(addr string) (net.Listener, error)
 	// DialHTTP connects to the HTTP addresses of other servers. Default: over TCP.

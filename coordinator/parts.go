@@ -107,7 +107,8 @@ func (c *Coordinator) newHTTPServer(rt *router, detector *loops.Detector, author
 		ID: config.ID, HTTPAddr: config.HTTPAddr, AdvertiseAddr: config.AdvertiseHTTPAddr, Machine: config.Machine, AllowedHosts: config.AllowedHosts,
 		IdleTimeout: config.Timings.HTTPIdleTimeout, Certificates: config.Certificates, Insecure: config.Insecure,
 		ReplaceAfter: config.Timings.ReplaceAfter, Gatherer: config.Gatherer, ListenHTTP: config.ListenHTTP, CoordinatorConfig: config,
-		Scope: c.scope, FSM: c.fsm, Metrics: c.metrics, Authorizer: authorizer, HTTPClient: c.httpClient, Router: rt, Commands: rt.commands,
+		MemoryLimit: config.MemoryLimit,
+		Scope:       c.scope, FSM: c.fsm, Metrics: c.metrics, Authorizer: authorizer, HTTPClient: c.httpClient, Router: rt, Commands: rt.commands,
 		Member: c.member, Detector: detector, Rebalancer: c.loops,
 	})
 }

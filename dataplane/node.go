@@ -24,6 +24,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 // ErrClosed means that the node was closed.
@@ -234,10 +235,20 @@ func (n *DataNode) startRequestService(context.Context) (err error) {
 	return nil
 }
 
+// listenForClients opens a port whose socket buffers fit the node's memory limit.
+func (n *DataNode) listenForClients(addr string) (net.Listener, error) {
+	l, err := n.cfg.ListenHTTP(addr)
+	if err != nil {
+		return nil, err
+	}
+	transport.LimitSocketBuffers(l, n.cfg.Limits.ConnLimits().SocketBuffer)
+	return l, nil
+}
+
 // serveHTTP starts the gateway. The gateway returns 503 until the node is ready.
 func (n *DataNode) serveHTTP(context.Context) error {
 	var err error
-	if n.http, err = n.cfg.ListenHTTP(n.cfg.HTTPAddr); err != nil {
+	if n.http, err = n.listenForClients(n.cfg.HTTPAddr); err != nil {
 		return fmt.Errorf("listen on HTTP address %s: %w", n.cfg.HTTPAddr, err)
 	}
 	n.gateway, err = gateway.New(gateway.Options{

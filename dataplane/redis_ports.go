@@ -96,7 +96,7 @@ func (n *DataNode) serveRedis(context.Context) (err error) {
 }
 
 func (n *DataNode) serveRedisPort(addr string, port redis.Port) (bound string, err error) {
-	l, err := n.cfg.ListenHTTP(addr)
+	l, err := n.listenForClients(addr)
 	if err != nil {
 		return "", fmt.Errorf("listen on Redis address %s: %w", addr, err)
 	}

@@ -65,7 +65,7 @@ func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
 	if err := datadir.Prepare(config.DataDir, datadir.Coordinator); err != nil {
 		return usageError(err)
 	}
-	memlimit.ApplyToProcess(log)
+	config.MemoryLimit = memlimit.ApplyToProcess(log)
 	running, err := coordinator.Start(ctx, config)
 	if err != nil && ctx.Err() == nil {
 		return err

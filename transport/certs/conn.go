@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -59,6 +60,8 @@ type Conn struct {
 	usage  x509.ExtKeyUsage
 	remote string
 
+	undelivered atomic.Int64 // bytes received since the last application data
+
 	chain []*x509.Certificate // the peer's chain; empty for an HTTP client without a certificate
 	peer  *Peer               // nil if the certificate has no identity of this cluster
 
@@ -76,7 +79,7 @@ type Conn struct {
 // side must have a certificate of this cluster. The caller checks its role and name.
 func (s *Store) Server(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
-	return c.handshake(ctx, tls.Server(raw, &tls.Config{
+	return c.handshake(ctx, tls.Server(meteredConn{raw, c}, &tls.Config{
 		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
 		ClientAuth: tls.RequestClientCert, VerifyConnection: c.verifyProcess, // verifyProcess requires a certificate
 	}))
@@ -101,6 +104,7 @@ func (c *Conn) handshake(ctx context.Context, secured *tls.Conn) (*Conn, error) 
 	if err := secured.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
+	c.undelivered.Store(0)
 	return c, nil
 }
 

@@ -23,7 +23,7 @@ func (s *Store) ServerHTTP(ctx context.Context, raw net.Conn) (*Conn, error) {
 // session tickets, because a resumed session skips these checks.
 func (s *Store) ServerForClient(ctx context.Context, raw net.Conn, protocols ...string) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
-	return c.handshake(ctx, tls.Server(raw, &tls.Config{
+	return c.handshake(ctx, tls.Server(meteredConn{raw, c}, &tls.Config{
 		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
 		NextProtos: protocols,
 		ClientAuth: tls.RequestClientCert, ClientCAs: c.set.pool, VerifyConnection: c.verifyHTTPClient, // checks the chain

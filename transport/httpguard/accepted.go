@@ -1,7 +1,6 @@
 package httpguard
 
 import (
-	"crypto/tls"
 	"net"
 	"syscall"
 
@@ -17,10 +16,9 @@ type Conn struct {
 
 // ConnOf describes a connection that a Listener or Secure has returned.
 func ConnOf(c net.Conn) (out Conn) {
-	if secured, ok := c.(*tls.Conn); ok {
-		if out.client, ok = secured.NetConn().(*clientConn); ok {
-			c = out.client.raw
-		}
+	if secured, ok := c.(securedConn); ok {
+		out.client = secured.client
+		c = out.client.raw
 	}
 	out.limited, _ = c.(*limitedConn)
 	return out
@@ -28,6 +26,17 @@ func ConnOf(c net.Conn) (out Conn) {
 
 // IsOverLimit reports whether the connection is beyond the limit. The server should say so, and close the connection.
 func (c Conn) IsOverLimit() bool { return c.limited != nil && c.limited.isOverLimit }
+
+// MarkAuthenticated notes that the client has presented a valid credential, so its connection is never evicted.
+func (c Conn) MarkAuthenticated() {
+	if c.limited == nil || c.limited.anonymous.Load() == nil {
+		return
+	}
+	l := c.limited.l
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.removeAnonymous(c.limited)
+}
 
 // WasPaused reports whether the process has been paused since the connection was accepted. The connection is closed
 // then, and its commands must not run. Ask after a command's deadline is set, as with AbortIfPaused.

@@ -52,7 +52,7 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 		network := memnet.New()
 		monotonic := monotonicClock()
 		rejected := 0
-		first := NewListener(listenAt(t, network, "server:80"), 2, func() time.Duration { return monotonic() + time.Duration(paused.Load()) }, slog.New(slog.DiscardHandler))
+		first := NewListener(listenAt(t, network, "server:80"), ConnLimits{MaxConns: 2}, func() time.Duration { return monotonic() + time.Duration(paused.Load()) }, slog.New(slog.DiscardHandler))
 		defer first.Close()
 		first.OnRejected = func() { rejected++ }
 		second := first.Share(listenAt(t, network, "server:6379"), "Redis", time.Second/2)
@@ -104,7 +104,7 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		own, err := tls.LoadX509KeyPair(clientDir+"/"+certs.ClientFile, clientDir+"/"+certs.ClientKeyFile)
 		noError(t, err)
 		network := memnet.New()
-		l := Secure(NewConnLimiter(10, monotonicClock(), log).Share(listenAt(t, network, "server:6379"), "Redis", time.Second),
+		l := Secure(NewConnLimiter(ConnLimits{MaxConns: 10}, monotonicClock(), log).Share(listenAt(t, network, "server:6379"), "Redis", time.Second),
 			SecureOptions{Certificates: store, Timeout: time.Minute, PlainReply: []byte("-ERR TLS\r\n"), Logger: log})
 		defer l.Close()
 

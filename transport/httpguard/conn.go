@@ -1,6 +1,7 @@
 package httpguard
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"log/slog"
@@ -22,14 +23,22 @@ type limitedConn struct {
 	hasData     bool         // the client has sent something; only the reading goroutine uses this field
 	isStale     atomic.Bool  // the process was paused while the connection was open
 	requests    atomic.Int32 // Admit counts the requests here
+	acceptedAt  time.Duration
+
+	// The ConnLimiter's lock guards these fields. anonymous may be read without it.
+	slots     int
+	anonymous atomic.Pointer[list.Element] // the place in ConnLimiter.anonymous; nil after authentication
 }
+
+// errNoResponse is an error of Read after which net/http closes the connection without a response.
+var errNoResponse = &net.OpError{Op: "read", Err: net.ErrClosed}
 
 // Read implements net.Conn. Read warns if the client uses TLS and the server does not: the client sees
 // only that the response makes no sense.
 func (c *limitedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 && c.wasPaused() {
-		return 0, &net.OpError{Op: "read", Err: net.ErrClosed} // net/http sends no response for such an error
+		return 0, errNoResponse
 	}
 	if n > 0 && !c.hasData {
 		c.hasData = true
@@ -48,10 +57,11 @@ func (c *limitedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite closes the sending side. net/http calls CloseWrite to finish a response before the
-// whole request is read.
-func (c *limitedConn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+// CloseWrite closes the sending side.
+func (c *limitedConn) CloseWrite() error { return closeWrite(c.Conn) }
+
+func closeWrite(c net.Conn) error {
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}
 	return errors.ErrUnsupported
@@ -73,33 +83,9 @@ func (c *limitedConn) wasPaused() bool {
 // was accepted. Such a request may have been read just before the pause. Call AbortIfPaused after the request's
 // deadline is set: a later pause then ends the request by its deadline. ctx is the request's context.
 func AbortIfPaused(ctx context.Context) {
-	if c := connOf(ctx); c != nil && c.wasPaused() {
+	if RequestConn(ctx).WasPaused() {
 		panic(http.ErrAbortHandler)
 	}
-}
-
-type (
-	connKey    struct{} // the value is a *clientConn
-	limitedKey struct{} // the value is a *limitedConn
-)
-
-// ConnContext adds a connection of Secure to the context of its requests. All functions of this package that
-// check a request by its connection need that context. Use ConnContext as http.Server.ConnContext.
-func ConnContext(ctx context.Context, c net.Conn) context.Context {
-	conn := ConnOf(c)
-	if conn.client != nil {
-		ctx = context.WithValue(ctx, connKey{}, conn.client)
-	}
-	if conn.limited != nil {
-		ctx = context.WithValue(ctx, limitedKey{}, conn.limited)
-	}
-	return ctx
-}
-
-// connOf returns the connection of a request's context, or nil if no Listener has accepted the connection.
-func connOf(ctx context.Context) *limitedConn {
-	c, _ := ctx.Value(limitedKey{}).(*limitedConn)
-	return c
 }
 
 // probes are the paths that a client reaches at the limit of connections. Otherwise an orchestrator would
@@ -114,7 +100,7 @@ var tooManyConnections = ErrorResponse{http.StatusTooManyRequests, "too-many-con
 // Over HTTP/2, a connection's slot covers one request. Each further request in progress takes a slot
 // of its own, because a request takes as much memory as a connection.
 func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
-	c := connOf(r.Context())
+	c := RequestConn(r.Context()).limited
 	isHTTP2 := r.ProtoMajor >= 2
 	switch {
 	case c == nil, !c.isOverLimit && !isHTTP2:
@@ -130,7 +116,7 @@ func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 		defer c.requests.Store(0)
 		serve()
 		return
-	case c.l.acquire(c.from):
+	case c.l.acquireForStream(c):
 		defer c.l.slots.Release(c.from)
 		serve()
 		return

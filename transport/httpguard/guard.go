@@ -96,15 +96,15 @@ func CheckCertificate(w http.ResponseWriter, r *http.Request) *ErrorResponse {
 	if r.TLS == nil {
 		return nil
 	}
-	c, ok := r.Context().Value(connKey{}).(*clientConn)
-	if ok && c.outdated.Load() {
+	c := RequestConn(r.Context()).client
+	if c != nil && c.outdated.Load() {
 		w.Header().Set("Connection", "close")
 	}
 	if len(r.TLS.PeerCertificates) == 0 {
 		return nil
 	}
 	err := errors.New("the certificate cannot be checked")
-	if ok {
+	if c != nil {
 		err = c.secured.Err()
 	}
 	if err == nil {

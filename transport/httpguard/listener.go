@@ -1,6 +1,7 @@
 package httpguard
 
 import (
+	"container/list"
 	"log/slog"
 	"net"
 	"slices"
@@ -15,22 +16,30 @@ import (
 // maxExcess limits the connections beyond the limit. At maxExcess, the oldest one is closed.
 const maxExcess = 128
 
+// authenticationGrace is how long a connection without credentials is sure to keep its slot.
+const authenticationGrace = 2 * time.Second
+
 // ConnLimiter is the limit of connections that the ports of a process share. It is safe for concurrent use.
 //
 // ConnLimiter limits connections as transport.Limiter does. A connection beyond the limit may send one
 // request, and Admit lets only a probe pass.
 type ConnLimiter struct {
-	limit, maxExcess int
-	slots            *transport.Limiter
-	clock            func() time.Duration
-	log              *slog.Logger
+	limits    ConnLimits
+	maxExcess int
+	slots     *transport.Limiter
+	clock     func() time.Duration
+	log       *slog.Logger
 
 	// OnRejected, if set, is called for each connection beyond the limit. Set it before the first Accept.
 	OnRejected func()
+	// EvictsAnonymous makes connections that have not authenticated give up their slots when others need them, so that
+	// strangers cannot keep clients out. See Conn.MarkAuthenticated. Set it before the first Accept.
+	EvictsAnonymous bool
 
-	mu     sync.Mutex     // also guards the fields of the Listeners
-	open   int            // the connections that have a slot
-	excess []*limitedConn // connections beyond the limit, oldest first
+	mu        sync.Mutex     // also guards the fields of the Listeners
+	open      int            // the slots that connections hold
+	excess    []*limitedConn // connections beyond the limit, oldest first
+	anonymous list.List      // the *limitedConn values with a slot that have not authenticated, oldest first
 }
 
 // Listener guards the connections of a net.Listener, below TLS. A Listener counts them in its ConnLimiter, and closes
@@ -52,17 +61,18 @@ type Listener struct {
 func onceAMinute() rate.Sometimes { return rate.Sometimes{Interval: time.Minute} }
 
 // NewConnLimiter returns a limit of connections. At least half of the files that the process may open are
-// left for other uses, even if limit is higher. clock is monotonic, and should run while the machine sleeps.
-func NewConnLimiter(limit int, clock func() time.Duration, log *slog.Logger) *ConnLimiter {
+// left for other uses, even if the limit is higher. clock is monotonic, and should run while the machine sleeps.
+func NewConnLimiter(limits ConnLimits, clock func() time.Duration, log *slog.Logger) *ConnLimiter {
 	files := transport.OpenFileLimit()
 	excess := min(maxExcess, files/16)
-	limit = min(limit, files/2-excess)
-	return &ConnLimiter{limit: limit, maxExcess: excess, slots: transport.NewLimiter(limit, limit), clock: clock, log: log}
+	limits.MaxConns = min(limits.MaxConns, files/2-excess)
+	slots := transport.NewLimiter(limits.MaxConns, limits.MaxConns)
+	return &ConnLimiter{limits: limits, maxExcess: excess, slots: slots, clock: clock, log: log}
 }
 
 // NewListener guards an HTTP port with a ConnLimiter of its own.
-func NewListener(l net.Listener, limit int, clock func() time.Duration, log *slog.Logger) *Listener {
-	return NewConnLimiter(limit, clock, log).HTTP(l)
+func NewListener(l net.Listener, limits ConnLimits, clock func() time.Duration, log *slog.Logger) *Listener {
+	return NewConnLimiter(limits, clock, log).HTTP(l)
 }
 
 // HTTP guards an HTTP port, whose connections count towards this limit.
@@ -77,9 +87,10 @@ func (s *ConnLimiter) Share(other net.Listener, protocol string, maxPause time.D
 }
 
 // Limit returns how many connections there may be.
-func (s *ConnLimiter) Limit() int { return s.limit }
+func (s *ConnLimiter) Limit() int { return s.limits.MaxConns }
 
-// Open returns how many connections are open at all ports, without those beyond the limit.
+// Open returns how many connections are open at all ports, without those beyond the limit. Under a memory limit,
+// an HTTP/2 connection counts twice.
 func (s *ConnLimiter) Open() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,21 +120,56 @@ func (l *Listener) add(c *limitedConn) bool {
 	if l.pauses.drainTicks > 0 || l.closed {
 		return false
 	}
+
 	l.conns[c] = struct{}{}
-	if c.isOverLimit = !l.acquire(c.from); c.isOverLimit {
-		if l.excess = append(l.excess, c); len(l.excess) > l.maxExcess {
-			_ = l.excess[0].Conn.Close() // the connection's goroutine then calls Close
-			l.excess = l.excess[1:]
-		}
-	} else {
-		l.open++
+	c.acceptedAt = l.clock()
+	l.admit(c)
+	if l.EvictsAnonymous && !c.isOverLimit {
+		c.anonymous.Store(l.anonymous.PushBack(c))
 	}
 	return true
 }
 
-// acquire takes a slot for an address, or returns false.
-func (l *Listener) acquire(from string) bool {
-	err := l.slots.Acquire(from)
+// admit gives a connection one more slot, or puts it beyond the limit. The caller holds mu.
+func (l *Listener) admit(c *limitedConn) {
+	if l.acquire(c) {
+		c.slots++
+		l.open++
+		return
+	}
+
+	l.releaseSlots(c)
+	c.isOverLimit = true
+	l.excess = append(l.excess, c)
+	if len(l.excess) > l.maxExcess {
+		_ = l.excess[0].Conn.Close() // the connection's goroutine then calls Close
+		l.excess = l.excess[1:]
+	}
+}
+
+// addSlot makes a connection count twice. Call it before the connection's first request.
+func (l *Listener) addSlot(c *limitedConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.slots > 0 {
+		l.admit(c)
+	}
+}
+
+// acquireForStream takes a slot for a further request on an HTTP/2 connection, or returns false.
+func (l *Listener) acquireForStream(c *limitedConn) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.acquire(c)
+}
+
+// acquire takes a slot for a connection's address, or returns false. The caller holds mu.
+func (l *Listener) acquire(c *limitedConn) bool {
+	err := l.slots.Acquire(c.from)
+	for err != nil && l.evictAnonymous(c) {
+		err = l.slots.Acquire(c.from)
+	}
+
 	if err != nil {
 		if l.OnRejected != nil {
 			l.OnRejected()
@@ -145,9 +191,40 @@ func (l *Listener) remove(c *limitedConn) {
 	delete(l.conns, c)
 	if c.isOverLimit {
 		l.excess = slices.DeleteFunc(l.excess, func(other *limitedConn) bool { return other == c })
-	} else {
-		l.open--
-		l.slots.Release(c.from)
+	}
+	l.releaseSlots(c)
+}
+
+// evictAnonymous closes the oldest connection that has not authenticated in time, and reports whether there was one.
+// The caller holds mu.
+func (s *ConnLimiter) evictAnonymous(except *limitedConn) bool {
+	oldest := s.anonymous.Front()
+	if oldest == nil {
+		return false
+	}
+	c := oldest.Value.(*limitedConn)
+	if c == except || s.clock()-c.acceptedAt < authenticationGrace {
+		return false
+	}
+
+	s.releaseSlots(c)
+	_ = c.Conn.Close() // the connection's goroutine then calls Close
+	return true
+}
+
+// releaseSlots returns the slots of a connection, if it has any. The caller holds mu.
+func (s *ConnLimiter) releaseSlots(c *limitedConn) {
+	s.removeAnonymous(c)
+	for ; c.slots > 0; c.slots-- {
+		s.open--
+		s.slots.Release(c.from)
+	}
+}
+
+// removeAnonymous exempts a connection from eviction. The caller holds mu.
+func (s *ConnLimiter) removeAnonymous(c *limitedConn) {
+	if element := c.anonymous.Swap(nil); element != nil {
+		s.anonymous.Remove(element)
 	}
 }
 

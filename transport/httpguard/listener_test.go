@@ -41,15 +41,15 @@ func newTestServer(t *testing.T, limit int) *testServer {
 		t.Fatal(err)
 	}
 	monotonic := monotonicClock()
-	l := NewListener(raw, limit, func() time.Duration { return monotonic() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
-	server := &http.Server{ConnContext: ConnContext, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	l := NewListener(raw, ConnLimits{MaxConns: limit}, func() time.Duration { return monotonic() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		Admit(w, r, func() {
 			s.onHandle()
 			AbortIfPaused(r.Context())
 			s.served.Add(1)
 		})
 	})}
-	go server.Serve(l)
+	go Serve(server, l, SecureOptions{})
 	t.Cleanup(func() { server.Close() })
 	return s
 }
@@ -113,10 +113,10 @@ func TestHalfOfFilesIsLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		files := transport.OpenFileLimit()
-		if l := NewListener(nil, files, monotonicClock(), nil); l.Limit()+l.maxExcess != files/2 {
+		if l := NewListener(nil, ConnLimits{MaxConns: files}, monotonicClock(), nil); l.Limit()+l.maxExcess != files/2 {
 			t.Errorf("got %d and %d excess connections with %d files, want half as many together", l.Limit(), l.maxExcess, files)
 		}
-		if got := NewListener(nil, 3, monotonicClock(), nil).Limit(); got != 3 {
+		if got := NewListener(nil, ConnLimits{MaxConns: 3}, monotonicClock(), nil).Limit(); got != 3 {
 			t.Errorf("got a limit of %d, want the 3 that were asked for", got)
 		}
 	})

@@ -28,7 +28,7 @@ type SecureOptions struct {
 	Logger     *slog.Logger
 }
 
-// Secure returns l with TLS. Accept then returns a *tls.Conn whose handshake has finished. The
+// Secure returns l with TLS. Accept then returns a connection whose handshake has finished. The
 // listener of an HTTP port supports HTTP/2. A client may have a certificate. Without certificates, Secure returns l.
 func Secure(l *Listener, o SecureOptions) net.Listener {
 	if o.Certificates == nil {
@@ -90,7 +90,12 @@ func (s *secureListener) serve(raw net.Conn) {
 		_ = c.Close()
 		return
 	}
-	if !s.deliver(acceptResult{conn: c.secured.Conn}) {
+
+	secured := securedConn{c.secured, c}
+	if c.secured.Peer() != nil {
+		ConnOf(secured).MarkAuthenticated()
+	}
+	if !s.deliver(acceptResult{conn: secured}) {
 		_ = c.Close()
 	}
 }
@@ -157,6 +162,12 @@ func (s *secureListener) Close() error {
 	return err
 }
 
+// securedConn is a client's connection above TLS.
+type securedConn struct {
+	*certs.Conn
+	client *clientConn
+}
+
 // clientConn is a client's connection below TLS.
 type clientConn struct {
 	net.Conn
@@ -186,8 +197,5 @@ func (c *clientConn) Close() error {
 // Client returns who a request comes from, as the certificate of the connection proves. The result is
 // nil without a certificate of this cluster.
 func Client(r *http.Request) *certs.Peer {
-	if c, ok := r.Context().Value(connKey{}).(*clientConn); ok && r.TLS != nil {
-		return c.secured.Peer()
-	}
-	return nil
+	return RequestConn(r.Context()).Certificate()
 }

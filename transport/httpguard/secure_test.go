@@ -42,16 +42,17 @@ func TestConnectionsWithOldCertificateClose(t *testing.T) {
 		must(err)
 		defer store.Close()
 		registry.MustRegister(certmetrics.Collector(store))
-		server := http.Server{ConnContext: ConnContext, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if rejection := CheckCertificate(w, r); rejection != nil {
 				t.Errorf("got %v, want no rejection", rejection)
 			}
 		})}
 		raw, err := memnet.ListenHTTP("")
 		must(err)
-		l := Secure(NewListener(raw, 10, monotonicClock(), slog.New(slog.DiscardHandler)), SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
+		l := NewListener(raw, ConnLimits{MaxConns: 10}, monotonicClock(), slog.New(slog.DiscardHandler))
+		o := SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)}
 		ended := make(chan error, 1)
-		go func() { ended <- server.Serve(l) }()
+		go func() { ended <- Serve(&server, l, o) }()
 		defer func() { server.Close(); <-ended }()
 		client := http.Client{Transport: &http.Transport{DialContext: memnet.DialHTTP, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 		defer client.CloseIdleConnections()

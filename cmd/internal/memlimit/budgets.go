@@ -4,24 +4,24 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/dataplane"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 const (
-	// baseMemory is what a node needs besides its budgets: code, stacks, connections and their
-	// buffers, the caches of bbolt.
+	// baseMemory is what a node needs besides its budgets: code, flushes, a backup, the messages of watches,
+	// and the connections to other nodes.
 	baseMemory = 256 << 20
+	// smallestLimit is about the lowest limit with which a node starts.
+	smallestLimit = 256 << 20
 	// minLearnerMemory is what the log needs in memory with the smallest budgets and without a
 	// learner. It has room for a burst of large values.
 	minLearnerMemory = 96 << 20
 	// minBudget is the smallest budget of most parts: two values of the largest size. Watches without a
 	// history start over after each disconnect, so theirs may be smaller.
 	minBudget = 16 << 20
-	// watchMemory is what an idle watch needs: see BenchmarkIdleWatchers in package gateway. It belongs to
-	// the base.
-	watchMemory = 32 << 10
 	// peerMemory is what the eight idle connections to and from another node need, with TLS: goroutines and buffers.
 	peerMemory = 800 << 10
-	// nodesInBase is the size of a cluster whose connections belong to the base. They take a quarter of the smallest one.
+	// nodesInBase is the size of a cluster whose connections belong to the base.
 	nodesInBase = 20
 	// executorsWithLowBudgets is the most executors of a node that must lower its budgets. The inboxes of more would
 	// shrink the memtables further, and smaller flushes cost more CPU time.
@@ -54,17 +54,22 @@ var budgets = []struct {
 //  3. Keep less of the log in memory for learners.
 //  4. Run even fewer executors.
 //
-// It also lowers the numbers of watches and script workers. If nothing fits, the smallest budgets stay in c, and the error says
-// how much memory the node needs.
+// It also lowers the numbers of connections and script workers. If nothing fits, the smallest budgets stay in c,
+// and the error says how much memory the node needs.
 func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 	if limit == 0 {
 		return nil
 	}
 	c.MemoryLimit = limit
 	defaults := dataplane.Config{}.WithDefaults()
-	if c.Limits.MaxWatches == defaults.Limits.MaxWatches {
-		c.Limits.MaxWatches = min(c.Limits.MaxWatches, int(limit/8/watchMemory)) // watches get half of the smallest base
+
+	// A user who asks for more watches gets their connections, at the expense of the budgets.
+	c.Limits.ConnMemory = limit / httpguard.ConnShare
+	if c.Limits.MaxWatches != defaults.Limits.MaxWatches {
+		conns := (int64(c.Limits.MaxWatches)*5 + 3) / 4
+		c.Limits.ConnMemory = max(c.Limits.ConnMemory, conns*httpguard.MinConnMemory)
 	}
+
 	if c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers {
 		c.Redis.ScriptWorkers = min(c.Redis.ScriptWorkers, max(1, int(limit/limitPerWorker)))
 	}
@@ -98,7 +103,7 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 		}
 	}
 	return fmt.Errorf("the cgroup has a memory limit of %s, but a node with these settings needs %s: "+
-		"raise the limit, or lower --cluster-size, --memtable-size, --wal-retention, --request-memory, --response-memory, --inbox-memory or --watch-history",
+		"raise the limit, or lower --cluster-size, --max-watches, --memtable-size, --wal-retention, --request-memory, --response-memory, --inbox-memory or --watch-history",
 		mib(limit), mib(memoryNeeded(c, limit, nodes)*10/9))
 }
 
@@ -111,16 +116,34 @@ func lacksScriptMemory(c *dataplane.Config, limit int64) bool {
 	return runsScripts(c) && limit != 0 && limit < limitPerWorker && c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers
 }
 
-// memoryNeeded is the most memory that a node uses with its budgets in a cluster of that many nodes, in bytes.
-// With a low limit the base is smaller, because the runtime collects garbage more often.
+// memoryNeeded is the memory that a node needs for its budgets in a cluster of that many nodes, in bytes. A low limit
+// gets a smaller base, because the parts of the base shrink with the budgets.
 func memoryNeeded(c *dataplane.Config, limit int64, nodes int) int64 {
 	base := int64(baseMemory)
 	if limit != 0 {
-		base = min(base, limit/4)
+		base = min(base, max(0, limit-smallestLimit)/8)
 	}
-	if runsScripts(c) && limit >= limitPerWorker {
-		base += int64(c.Redis.ScriptWorkers) * dataplane.RedisScriptMemory
+	peers := int64(max(0, nodes-nodesInBase)) * peerMemory
+
+	clients := c.Limits.ConnMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory
+	replicas := c.WatchHistory + c.LearnerMemory + 2*int64(c.Executors)*c.InboxBytes
+	return base + peers + workerMemory(c, limit) + clients + replicas
+}
+
+// workerMemory returns how many bytes of a limit belong to the processes that run scripts.
+func workerMemory(c *dataplane.Config, limit int64) int64 {
+	if !runsScripts(c) || limit < limitPerWorker {
+		return 0
 	}
-	base += int64(max(0, nodes-nodesInBase)) * peerMemory
-	return base + c.WatchHistory + c.LearnerMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory + 2*int64(c.Executors)*c.InboxBytes
+	return int64(c.Redis.ScriptWorkers) * dataplane.RedisScriptMemory
+}
+
+// softLimit returns the soft limit of a node's Go runtime, in bytes. The runtime sees neither the script workers nor
+// the socket buffers, although the cgroup counts them, so garbage must not take their room.
+func softLimit(c *dataplane.Config, limit int64, nodes int) int64 {
+	needed := memoryNeeded(c, limit, nodes)
+	if limit == 0 {
+		return needed
+	}
+	return min(needed, limit/10*8) - workerMemory(c, limit) - c.Limits.ConnLimits().SocketMemory()
 }

@@ -37,8 +37,9 @@ func ApplyToNode(c *dataplane.Config, nodes int) error {
 	for _, b := range budgets {
 		attrs = append(attrs, strings.ReplaceAll(b.flag, "-", "_"), mib(*b.field(c)))
 	}
+	attrs = append(attrs, "connections", c.Limits.ConnLimits().MaxConns)
 	c.Logger.Info("memory budgets", attrs...)
-	setSoftLimit(memoryNeeded(c, limit, nodes))
+	setSoftLimit(softLimit(c, limit, nodes))
 	c.OnMap = followClusterSize(*c, limit, nodes, setSoftLimit)
 	return nil
 }
@@ -52,23 +53,21 @@ func followClusterSize(c dataplane.Config, limit int64, nodes int, setSoftLimit 
 			return
 		}
 		nodes = len(m.Nodes)
-		needed := memoryNeeded(&c, limit, nodes)
-		if limit != 0 && needed > usable(limit) {
+		if limit != 0 && memoryNeeded(&c, limit, nodes) > usable(limit) {
 			c.Logger.Warn("memory budgets leave no room for the connections to all nodes; restart this node with a higher --cluster-size",
 				"nodes", nodes, "cgroup_limit", mib(limit))
-			needed = usable(limit)
 		}
-		setSoftLimit(needed)
+		setSoftLimit(softLimit(&c, limit, nodes))
 	}
 }
 
-// ApplyToProcess sets the soft limit of the Go runtime to nine tenths of the cgroup's memory
-// limit. It is for processes without memory budgets, such as coordinators. It returns the cgroup's
+// ApplyToProcess sets the soft limit of the Go runtime to two thirds of the cgroup's memory limit, which leaves room
+// for socket buffers. It is for processes without memory budgets, such as coordinators. It returns the cgroup's
 // limit in bytes; 0 means none.
 func ApplyToProcess(log *slog.Logger) (limit int64) {
 	if limit = readLimit(log); limit != 0 {
 		log.Info("memory limit", "cgroup_limit", mib(limit))
-		setSoftLimit(usable(limit))
+		setSoftLimit(limit / 3 * 2)
 	}
 	return limit
 }

@@ -229,6 +229,10 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 	return func(w http.ResponseWriter, r *http.Request) {
 		s := &Session{authorizer: a, request: r, permission: permission}
 		err := s.identifyRequest()
+		if err == nil {
+			httpguard.RequestConn(r.Context()).MarkAuthenticated()
+		}
+
 		switch {
 		case permission.isPublic:
 			err = nil

@@ -24,6 +24,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -47,6 +48,7 @@ type ServerConfig struct {
 	Insecure      bool
 	ReplaceAfter  time.Duration
 	Gatherer      prometheus.Gatherer
+	MemoryLimit   int64
 	ListenHTTP    func(addr string) (net.Listener, error)
 
 	CoordinatorConfig any // the struct that /v1/debug/settings shows
@@ -75,7 +77,7 @@ type Server struct {
 
 	// Listen sets the fields below, if an address is configured.
 	addr     string
-	listener net.Listener
+	listener *httpguard.Listener
 	server   *http.Server
 }
 
@@ -98,18 +100,20 @@ func (s *Server) Listen() error {
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w", err)
 	}
-	limited := httpguard.NewListener(l, maxHTTPConns, s.Scope.Now, s.log)
+
+	limits := httpguard.FitConns(s.MemoryLimit/httpguard.ConnShare, maxHTTPConns)
+	transport.LimitSocketBuffers(l, limits.SocketBuffer)
+	limited := httpguard.NewListener(l, limits, s.Scope.Now, s.log)
+	limited.EvictsAnonymous = s.Authorizer != nil
 	limited.OnRejected = func() {
 		s.Metrics.ConnectionsRejected.Inc()
 		s.rejection.Store(&rejectedConnection{s.Scope.Now(), limited.Limit()})
 	}
-	clients := httpguard.Secure(limited, httpguard.SecureOptions{
-		Certificates: s.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.ID, Logger: s.log,
-	})
+
 	s.addr = l.Addr().String()
-	s.listener = clients
+	s.listener = limited
 	s.server = &http.Server{
-		Handler: s.checkClient(s.Handler(true)), ConnContext: httpguard.ConnContext, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
+		Handler: s.checkClient(s.Handler(true)), ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		WriteTimeout: protocol.MaxRequestTimeout + 5*time.Second, IdleTimeout: s.IdleTimeout, MaxHeaderBytes: 16 << 10,
 		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
@@ -135,7 +139,10 @@ func (s *Server) ReachedConnectionLimit() int {
 func (s *Server) Start() {
 	s.Scope.Go(func() { s.status.Monitor(s.Scope.Context(), s.Member.Leading) })
 	if s.server != nil {
-		s.Scope.Go(func() { _ = s.server.Serve(s.listener) })
+		o := httpguard.SecureOptions{
+			Certificates: s.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.ID, Logger: s.log,
+		}
+		s.Scope.Go(func() { _ = httpguard.Serve(s.server, s.listener, o) })
 	}
 }
 

@@ -90,7 +90,7 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 	s.authorizer, err = httpaccess.New(httpaccess.Settings{Enabled: true, AuditLog: s.auditLog}, httpaccess.Server{Certificates: store})
 	must(t, err)
 	s.authorizer.SetPolicy(c.policy)
-	s.http = &http.Server{ConnContext: httpguard.ConnContext, ReadTimeout: 10 * time.Second, WriteTimeout: 65 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.http = &http.Server{ReadTimeout: 10 * time.Second, WriteTimeout: 65 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(s.idHeader(), id)
 		w.Header().Set("Content-Security-Policy", "sandbox")
 		if rejection := httpguard.CheckOrigin(r); rejection != nil {
@@ -100,9 +100,10 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 		s.mux.ServeHTTP(w, r)
 	})}
 	began := time.Now()
-	l := httpguard.Secure(httpguard.NewListener(raw, 1000, func() time.Duration { return time.Since(began) }, log), httpguard.SecureOptions{Certificates: store, Timeout: time.Minute, Logger: log})
+	l := httpguard.NewListener(raw, httpguard.ConnLimits{MaxConns: 1000}, func() time.Duration { return time.Since(began) }, log)
+	o := httpguard.SecureOptions{Certificates: store, Timeout: time.Minute, Logger: log}
 	ended := make(chan error)
-	go func() { ended <- s.http.Serve(l) }()
+	go func() { ended <- httpguard.Serve(s.http, l, o) }()
 	t.Cleanup(func() { s.http.Close(); <-ended; s.client.Close(); s.authorizer.Close() })
 	c.servers = append(c.servers, s)
 	return s

@@ -1,5 +1,7 @@
 package gateway
 
+import "github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+
 // smallValueSize is the largest value, in bytes, that needs no reserved memory. Such a value fits into the
 // socket's send buffer, so a slow client does not hold the value in the gateway's memory.
 const smallValueSize = 64 << 10
@@ -7,8 +9,11 @@ const smallValueSize = 64 << 10
 // unreservedSize returns the largest value that the response may have without reserved memory. Over HTTP/2, a
 // response waits in memory until the client asks for it, so the size is that of net/http's own buffer.
 func (e *exchange) unreservedSize() int {
-	if e.w.isHTTP2 {
+	switch {
+	case e.w.isHTTP2:
 		return 4 << 10
+	case e.gateway.limits.ConnMemory > 0: // the socket's buffer is small
+		return request.SmallBodySize
 	}
 	return smallValueSize
 }

@@ -18,13 +18,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-const (
-	// shutdownGrace is how long Close waits for requests in progress before it cancels them.
-	shutdownGrace = 2 * time.Second
-	// maxConcurrentStreams is the number of requests that a client may have in progress on one
-	// connection over HTTP/2.
-	maxConcurrentStreams = 250
-)
+// shutdownGrace is how long Close waits for requests in progress before it cancels them.
+const shutdownGrace = 2 * time.Second
 
 // server is the gateway's HTTP server. The server counts its connections, so that Close can wait for them.
 type server struct {
@@ -47,13 +42,8 @@ func newServer(g *Gateway) *server {
 		ReadTimeout: g.limits.ReadHeaderTimeout + g.limits.BodyStallTimeout,
 		// WriteTimeout applies to short requests, and to net/http's responses to malformed ones. responseWriter
 		// sets the other deadlines.
-		WriteTimeout: g.limits.WriteStallTimeout,
-		IdleTimeout:  g.limits.IdleTimeout,
-		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: maxConcurrentStreams, WriteByteTimeout: g.limits.WriteStallTimeout,
-			// No budget counts what a connection has received and no handler has read.
-			MaxReadFrameSize: 64 << 10, MaxReceiveBufferPerConnection: 256 << 10, MaxReceiveBufferPerStream: 256 << 10,
-		},
+		WriteTimeout:   g.limits.WriteStallTimeout,
+		IdleTimeout:    g.limits.IdleTimeout,
 		MaxHeaderBytes: g.limits.MaxHeaderBytes,
 		ErrorLog:       slog.NewLogLogger(g.log.Handler(), slog.LevelDebug),
 		BaseContext:    func(net.Listener) context.Context { return ctx },
@@ -82,8 +72,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // lifetimeKey is the context key of a connection's request.Lifetime.
 type lifetimeKey struct{}
 
-func (s *server) connContext(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(httpguard.ConnContext(ctx, c), lifetimeKey{}, request.NewLifetime(s.gateway.limits.MaxConnectionAge))
+func (s *server) connContext(ctx context.Context, _ net.Conn) context.Context {
+	return context.WithValue(ctx, lifetimeKey{}, request.NewLifetime(s.gateway.limits.MaxConnectionAge))
 }
 
 func (s *server) connState(c net.Conn, state http.ConnState) {
@@ -125,10 +115,9 @@ func (g *Gateway) Serve(l net.Listener) error {
 	defer recorder.Wait()
 	defer stopRecording()
 	g.watches.setLimit(min(g.limits.MaxWatches, limited.Limit()*4/5)) // other requests need connections too
-	clients := httpguard.Secure(limited, httpguard.SecureOptions{
+	err := httpguard.Serve(&g.server.http, limited, httpguard.SecureOptions{
 		Certificates: g.certificates, Timeout: g.limits.ReadHeaderTimeout, Header: headerNode + ": " + g.nodeHeader[0], Logger: g.log,
 	})
-	err := g.server.http.Serve(clients)
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}

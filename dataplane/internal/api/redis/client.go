@@ -90,6 +90,7 @@ func (cl *client) open(who httpaccess.Client) error {
 	who.Certificate = cl.conn.guard.Certificate()
 	session, err := s.requests.Authorizer.Open(s.ctx, who)
 	if err == nil {
+		cl.conn.guard.MarkAuthenticated()
 		cl.session = session
 		cl.isRevoked = false
 		cl.update(func() { cl.user = session.Name() })

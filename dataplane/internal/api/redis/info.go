@@ -95,7 +95,7 @@ func (c *conn) info(args [][]byte) resp.Reply {
 	for _, section := range [][2]string{
 		{"Server", fields("redis_version", redisVersion, "server_name", "holdfast", "holdfast_version", s.version, "holdfast_node", s.backend.Self(), "redis_mode", c.mode(),
 			"arch_bits", strconv.IntSize, "tcp_port", port, "uptime_in_seconds", int(time.Since(s.startedAt).Seconds()), "holdfast_ready", ready)},
-		{"Clients", fields("connected_clients", s.connCount(), "maxclients", s.requests.Limits.MaxConnections, "blocked_clients", 0)},
+		{"Clients", fields("connected_clients", s.connCount(), "maxclients", s.requests.ConnLimiter.Limit(), "blocked_clients", 0)},
 		{"Memory", fields("used_memory", heapBytes(), "maxmemory", 0, "maxmemory_policy", "noeviction")},
 		{"Persistence", fields("loading", loading, "aof_enabled", 1)},
 		{"Stats", fields("total_connections_received", s.acceptedCount(), "total_commands_processed", s.received.Load(), "evicted_keys", 0)},
@@ -173,7 +173,7 @@ func (c *conn) configGet(args [][]byte) resp.Reply {
 	var items []resp.Reply
 	for _, parameter := range [][2]string{
 		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "yes"}, {"cluster-require-full-coverage", "no"}, {"databases", strconv.Itoa(c.databaseCount())},
-		{"maxclients", strconv.Itoa(c.server.requests.Limits.MaxConnections)}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
+		{"maxclients", strconv.Itoa(c.server.requests.ConnLimiter.Limit())}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
 		{"proto-max-bulk-len", strconv.FormatInt(c.server.requests.Limits.MaxValueBytes, 10)}, {"save", ""}, {"timeout", "0"},
 	} {
 		if slices.ContainsFunc(args[2:], func(pattern []byte) bool { return matches(bytes.ToLower(pattern), []byte(parameter[0])) }) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 const (
@@ -46,6 +47,7 @@ type Limits struct {
 	BodyStallTimeout  time.Duration // the next bytes of a body must arrive within this time: 10 s
 	MinBodyRate       int64         // a body must arrive at this average rate, per second: 1 KiB
 	MaxConnections    int           // limits open connections, which also get at most half of the open-file limit: 10,000, or 5/4 of MaxWatches if that is more
+	ConnMemory        int64         // limits all connections with their socket buffers, and so lowers MaxConnections: no limit
 	MaxWatches        int           // limits watches and waiting GETs, which also get at most 4/5 of the connections: 8,000
 	MaxInitialReads   int           // limits the watches that read initial contents, or many missed changes, at a time: 16
 	WriteStallTimeout time.Duration // a client must take the next 64 KiB of a response within this time: 60 s
@@ -70,6 +72,11 @@ func (l Limits) WithDefaults() Limits {
 	l.DefaultTimeout = cmp.Or(l.DefaultTimeout, 10*time.Second)
 	l.MaxTimeout = cmp.Or(l.MaxTimeout, time.Minute)
 	return l
+}
+
+// ConnLimits returns the number of connections and the size of their socket buffers that fit into ConnMemory.
+func (l Limits) ConnLimits() httpguard.ConnLimits {
+	return httpguard.FitConns(l.ConnMemory, l.MaxConnections)
 }
 
 // Validate reports everything that is wrong with the limits. Call WithDefaults first.

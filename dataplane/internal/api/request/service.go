@@ -87,7 +87,7 @@ func New(o Options) (*Service, error) {
 	now := func() time.Duration { return time.Duration(s.Backend.Now()) }
 	s.Activity = activity.NewRecorder(activity.Config{Now: now, Totals: s.Metrics.totals, Saved: o.SavedHour})
 	s.Metrics.activity = s.Activity
-	s.ConnLimiter = httpguard.NewConnLimiter(limits.MaxConnections, now, s.log)
+	s.ConnLimiter = httpguard.NewConnLimiter(limits.ConnLimits(), now, s.log)
 	s.ConnLimiter.OnRejected = s.Metrics.connectionsRejected.Inc
 	s.createBudgets()
 	s.registerGauges()
@@ -104,6 +104,7 @@ func New(o Options) (*Service, error) {
 		s.registry.Close()
 		return nil, fmt.Errorf("authorization: %w", err)
 	}
+	s.ConnLimiter.EvictsAnonymous = s.Authorizer != nil
 	return s, nil
 }
 

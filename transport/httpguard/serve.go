@@ -1,0 +1,120 @@
+package httpguard
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// Serve serves HTTP on a listener, with TLS and HTTP/2 if o has certificates. It returns the error of server.Serve.
+//
+// Serve bounds what net/http holds for a connection before and after a handler runs. To do so, it wraps the server's
+// Handler, ConnContext and ConnState, and sets its Protocols and HTTP2. The functions of this package that check a
+// request by its connection require such a server.
+func Serve(server *http.Server, l *Listener, o SecureOptions) error {
+	// HTTP/2 counts as unencrypted, because TLS ends below net/http. That lets this package limit the plaintext.
+	server.Protocols = new(http.Protocols)
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(o.Certificates != nil)
+	server.HTTP2 = http2Config(l.limits, server.WriteTimeout)
+	server.Handler = &guardedHandler{next: server.Handler, unsent: newUnsentResponses(l.Limit())}
+
+	connContext := server.ConnContext
+	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		if connContext != nil {
+			ctx = connContext(ctx, c)
+		}
+		return context.WithValue(ctx, connKey{}, c.(httpConn).state())
+	}
+
+	connState := server.ConnState
+	server.ConnState = func(c net.Conn, state http.ConnState) {
+		if state == http.StateIdle {
+			c.(httpConn).state().headerLines.Store(0)
+		}
+		if connState != nil {
+			connState(c, state)
+		}
+	}
+
+	return server.Serve(httpListener{Secure(l, o)})
+}
+
+// httpConn is a connection as net/http sees it.
+type httpConn interface {
+	net.Conn
+	state() *httpState
+}
+
+// httpState is what the requests of a connection share.
+type httpState struct {
+	guard Conn
+	tls   *tls.ConnectionState // nil without TLS
+	// headerLines counts the lines of the HTTP/1 header that is arriving. It is notInHeader during a request.
+	headerLines atomic.Int32
+}
+
+func (s *httpState) state() *httpState { return s }
+
+func (s *httpState) isHTTP2() bool { return s.tls != nil && s.tls.NegotiatedProtocol == "h2" }
+
+// connKey is the context key of a request's *httpState.
+type connKey struct{}
+
+// RequestConn returns the connection of a request's context, or the zero Conn if Serve has not accepted it.
+func RequestConn(ctx context.Context) Conn {
+	if state, ok := ctx.Value(connKey{}).(*httpState); ok {
+		return state.guard
+	}
+	return Conn{}
+}
+
+// httpListener returns an httpConn for each connection.
+type httpListener struct{ net.Listener }
+
+// Accept implements net.Listener.
+func (l httpListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+
+	state := &httpState{guard: ConnOf(c)}
+	if state.guard.client == nil {
+		return &http1Conn{Conn: c, httpState: state}, nil
+	}
+	state.tls = new(state.guard.client.secured.ConnectionState())
+	if state.isHTTP2() {
+		return newHTTP2Conn(c, state), nil
+	}
+	return secureHTTP1Conn{&http1Conn{Conn: c, httpState: state}}, nil
+}
+
+// guardedHandler is the outermost handler of Serve.
+type guardedHandler struct {
+	next   http.Handler
+	unsent *unsentResponses
+}
+
+// ServeHTTP implements http.Handler.
+func (h *guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	state := r.Context().Value(connKey{}).(*httpState)
+	state.headerLines.Store(notInHeader)
+	r.TLS = state.tls
+
+	if state.isHTTP2() {
+		defer h.unsent.add(w, r, state.guard.limited)
+	}
+	if len(r.Header)+len(r.Trailer) > maxHeaderFields {
+		// A single Trailer field can name thousands of fields, which must not stay while net/http waits for the body.
+		r.Trailer = nil
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now())
+		w.Header().Set("Connection", "close")
+		http.Error(w, tooManyFields, http.StatusRequestHeaderFieldsTooLarge)
+		return
+	}
+	h.next.ServeHTTP(w, r)
+}
