@@ -54,7 +54,7 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 		q.Limit = 1
 		q.Values = false
 	}
-	return listing.Gather(ctx, r, q, func(int) bool { return true })
+	return listing.Gather(ctx, r, q, r.request.Memory.HoldPage)
 }
 
 // Changes implements watch.Reader. It asks this node's replica first, and then the others.

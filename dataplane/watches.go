@@ -49,15 +49,18 @@ const (
 	announceInterval = 5 * time.Second
 	// probeInterval is the shortest time between two rounds of probes. It is less than a tick of run.
 	probeInterval = 200 * time.Millisecond
-	// maxWatchBacklog limits the messages that wait for slow watches, in bytes.
-	maxWatchBacklog = 32 << 20
+	// minWatchBacklog and maxWatchBacklog bound the memory of the messages that wait for slow watches, in bytes.
+	// Between them, it is half of the response memory.
+	minWatchBacklog = 12 << 20
+	maxWatchBacklog = 64 << 20
 )
 
 func newWatches(n *DataNode, partitions int) *watches {
 	sources := watch.NewSources()
 	sources.Connected = n.isConnected
+	backlog := min(max(n.cfg.Limits.ResponseMemory/2, minWatchBacklog), maxWatchBacklog)
 	w := &watches{
-		node: n, hub: watch.NewHub(partitions, maxWatchBacklog), sources: sources,
+		node: n, hub: watch.NewHub(partitions, backlog), sources: sources,
 		asked: make([]bool, partitions), replies: make(chan pollReply, partitions), confirmed: make([]atomic.Int64, partitions),
 	}
 	w.hub.Behind = w.behind

@@ -55,7 +55,12 @@ func (req *batchRequest) serve() *problem {
 		return p
 	}
 	defer req.stopWhenDenied(req.valuesPermission)()
-	req.respondJSON(batchResponse{Results: req.results})
+
+	size := resultBytes * (1 + len(req.results))
+	for i := range req.results {
+		size += len(req.results[i].Value)
+	}
+	req.respondJSON(size, func(w *jsonWriter) { writeResults(w, req.results) })
 	return nil
 }
 
@@ -86,9 +91,15 @@ func (req *batchRequest) execute() (p *problem) {
 		}
 		running.Release(count)
 	}()
+
+	if !req.reserveForDecoding(int(count)) {
+		return overloaded
+	}
 	if req.operations, p = parseBatch(req.body.bytes); p != nil {
 		return p
 	}
+	req.body.bytes = nil // the operations take over the reservation of the body
+
 	if !slices.ContainsFunc(req.operations, func(op replica.Operation) bool { return op.Action != replica.Get }) {
 		req.method = request.MethodReadBatch
 	}
@@ -144,11 +155,14 @@ func (req *batchRequest) prepare() *problem {
 	if !req.reserveResponse(req.responseBytes()) {
 		return overloaded
 	}
+	req.shrinkResponse(req.responseBytes())
 	return nil
 }
 
-// responseBytes returns how much memory the response needs. The response has each value a second time, as JSON.
-func (req *batchRequest) responseBytes() int { return 2 * (req.reads*firstReadSize + req.largeBytes) }
+// responseBytes returns how much memory the operations and their results need.
+func (req *batchRequest) responseBytes() int {
+	return itemBytesOf(len(req.operations)) + req.reads*firstReadSize + req.largeBytes
+}
 
 // run runs the operations. A later round reads the values that were too large for the first round.
 func (req *batchRequest) run() {
@@ -156,7 +170,14 @@ func (req *batchRequest) run() {
 		running := req.pending
 		req.pending = nil
 		req.runRound(running)
+
+		// The first round has released the memory of the body, so a slow client must not keep its contents.
+		for i := range req.operations {
+			req.operations[i].Value = nil
+			req.operations[i].Condition = replica.Condition{}
+		}
 	}
+	req.conditions = nil
 }
 
 // runRound runs the operations with the given indices once.

@@ -43,7 +43,7 @@ func TestBatch(t *testing.T) {
 		{"op":"get","key":"none3"},
 		{"op":"get","key":"old2","if_match":"*"},
 		{"op":"put","key":"too large","value":"`+strings.Repeat("x", 1<<20+1)+`"}]}`).want(t, 200, "")
-		var got batchResponse
+		var got batchResponseJSON
 		if err := json.Unmarshal(r.body, &got); err != nil {
 			t.Fatal(err)
 		}
@@ -205,7 +205,7 @@ func TestBatchResponseIsLimited(t *testing.T) {
 		for _, key := range []string{"a", "b", "c"} {
 			n.do("PUT", "/v1/kv/"+key, value).want(t, 201, "")
 		}
-		var got batchResponse
+		var got batchResponseJSON
 		if err := json.Unmarshal(n.post("/v1/batch", `{"operations":[{"op":"get","key":"a"},{"op":"get","key":"b"},{"op":"get","key":"c"}]}`).want(t, 200, "").body, &got); err != nil {
 			t.Fatal(err)
 		}

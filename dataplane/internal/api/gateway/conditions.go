@@ -39,7 +39,11 @@ func parseETags(lines []string, weak bool) (tags []entry.ETag, star, ok bool) {
 			if err != nil || (isWeak && !weak) {
 				t = foreignETag
 			}
-			tags = append(tags, t)
+
+			// Foreign tags can be far shorter than an ETag in memory, and they never match, so a long list drops them.
+			if t != foreignETag || len(tags) < maxForeignTags {
+				tags = append(tags, t)
+			}
 			rest = after
 		}
 	}
@@ -107,3 +111,6 @@ func readStatus(c *replica.Condition, tag entry.ETag) int {
 	}
 	return http.StatusOK
 }
+
+// maxForeignTags limits the tags in a condition that no value can have.
+const maxForeignTags = 16

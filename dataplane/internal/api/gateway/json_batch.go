@@ -3,6 +3,7 @@ package gateway
 import (
 	"fmt"
 	"net/http"
+	"strconv"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
@@ -15,17 +16,31 @@ type batchBody struct {
 	Operations []jsonOperation `json:"operations"`
 }
 
-// batchResponse has the results of a batch in the order of its operations.
-type batchResponse struct {
-	Results []batchResult `json:"results"`
-}
-
 // batchResult is the result of an operation of a batch.
 type batchResult struct {
-	Status int `json:"status"` // the status that a request for one key would get
+	Status int // the status that a request for one key would get
 	operationResult
-	Code   string `json:"code,omitempty"` // the code of a problem
-	Detail string `json:"detail,omitempty"`
+	Code   string // the code of a problem
+	Detail string
+}
+
+// writeResults writes the response to a batch, which lists the results in the order of the operations.
+func writeResults(w *jsonWriter, results []batchResult) {
+	w.text(`{"results":[`)
+	for i := range results {
+		r := &results[i]
+		w.separate(i)
+		w.buffer = strconv.AppendInt(append(w.buffer, `{"status":`...), int64(r.Status), 10)
+		w.buffer = r.appendMembers(w.buffer)
+		if r.Value != nil {
+			w.text(",")
+			w.value(r.Value)
+		}
+		w.buffer = appendOptional(w.buffer, "code", r.Code)
+		w.buffer = appendOptional(w.buffer, "detail", r.Detail)
+		w.text("}")
+	}
+	w.text("]}\n")
 }
 
 // batchMembers has the members that the operations of a batch may have.

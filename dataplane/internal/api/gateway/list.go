@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"net/http"
@@ -51,13 +52,7 @@ func (req *listRequest) serve() (p *problem) {
 	if p != nil {
 		return p
 	}
-	body := encodePage(&page, req.query.After)
-	req.setConnection()
-	setBodyHeaders(req.w.Header(), jsonType, len(body))
-	req.outcome = request.OutcomeOK
-	if req.write(body) != nil {
-		req.outcome = request.OutcomeTruncated
-	}
+	req.respondJSON(page.Bytes(), func(w *jsonWriter) { writePage(w, &page, req.query.After) })
 	return nil
 }
 
@@ -78,7 +73,7 @@ func (req *listRequest) stream() *problem {
 	h[headerContentType] = linesType
 	req.outcome = request.OutcomeTruncated
 	for ; p == nil; page, p = req.next() {
-		if req.write(encodeLines(&page)) != nil {
+		if req.write(&page) != nil {
 			return nil
 		}
 		if !page.More {
@@ -99,7 +94,7 @@ func (req *listRequest) next() (page listing.Page, p *problem) {
 	}
 	page, p = req.readPage()
 	if p = cmp.Or(lostPermission(req.r.Context()), p); p == nil && len(page.Items) > 0 {
-		req.query.After = page.Items[len(page.Items)-1].Name
+		req.query.After = bytes.Clone(page.Items[len(page.Items)-1].Name) // the name would keep its page in memory
 	}
 	return page, p
 }
@@ -125,10 +120,15 @@ func (req *listRequest) hold(bytes int) bool {
 
 // write sends the current page. If the budget stops the response, the client gets a truncated list and a closed
 // connection.
-func (req *listRequest) write(page []byte) error {
+func (req *listRequest) write(page *listing.Page) error {
 	defer req.gateway.requests.ResponseMemory.RestartClock(req.memory, nil) // the read of the next page does not count
-	if err := req.sendReserved(page); err != nil {
-		return err
+	req.beginSending()
+
+	w := newJSONWriter(page.Bytes(), req.send)
+	writeLines(w, page)
+	w.flush()
+	if w.err != nil {
+		return w.err
 	}
 	return req.w.FlushError()
 }

@@ -48,6 +48,9 @@ func (req *listRequest) serveDeletion() (p *problem) {
 	if p = req.authorizeDeletion(); p != nil { // the list may have waited for partitions
 		return p
 	}
+	if !req.reserveResponse(page.Bytes() + itemBytesOf(len(page.Items))) {
+		return overloaded
+	}
 	counts = req.gateway.deleteAll(req.r.Context(), page.Items, req.query.timeout)
 	if p = counts.problem(len(page.Items)); p != nil {
 		return p

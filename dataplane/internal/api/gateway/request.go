@@ -78,23 +78,37 @@ func (e *exchange) setConnection() {
 	}
 }
 
-// respondJSON responds with a value as JSON.
-func (e *exchange) respondJSON(value any) {
-	body := httpguard.MarshalJSON(value)
+// respondJSON responds with the JSON that write produces from about size bytes of data. Only a short response has a
+// Content-Length, because a long one is sent while it is encoded.
+func (e *exchange) respondJSON(size int, write func(*jsonWriter)) {
 	e.setConnection()
-	setBodyHeaders(e.w.Header(), jsonType, len(body))
-	e.writeBody(body)
+	h := e.w.Header()
+	h[headerCacheControl] = noStore
+	h[headerContentType] = jsonType
+	e.beginSending()
+
+	hasSent := false
+	w := newJSONWriter(size, func(part []byte) error {
+		hasSent = true
+		return e.send(part)
+	})
+	write(w)
+	if !hasSent {
+		h[headerContentLength] = []string{formatLength(len(w.buffer))}
+	}
+	w.flush()
+	e.setOutcome(w.err)
 }
 
-// writeBody writes the body of a successful response, and sets the outcome. If the response is stopped, the
-// client gets a truncated body and a closed connection.
+// writeBody writes the body of a successful response.
 func (e *exchange) writeBody(body []byte) {
-	var err error
-	if e.memory == nil {
-		_, err = e.w.Write(body)
-	} else {
-		err = e.sendReserved(body)
-	}
+	e.beginSending()
+	e.setOutcome(e.send(body))
+}
+
+// setOutcome notes the result of writing a successful response. After an error, the client gets a truncated body and a
+// closed connection.
+func (e *exchange) setOutcome(err error) {
 	e.outcome = request.OutcomeOK
 	if err != nil {
 		e.outcome = request.OutcomeTruncated

@@ -48,10 +48,39 @@ func (e *exchange) releaseResponse() {
 	}
 }
 
-// sendReserved writes bytes for which reserveResponse has reserved memory. If the client is slow while other
-// transfers wait for memory, the budget stops the response.
-func (e *exchange) sendReserved(data []byte) (err error) {
-	e.gateway.requests.ResponseMemory.RestartClock(e.memory, e.w.stop)
+// reserveForDecoding reserves memory for the decoded form of a JSON body with up to this many operations.
+func (e *exchange) reserveForDecoding(items int) bool {
+	size := itemBytesOf(items)
+	if len(e.body.bytes) > request.SmallBodySize {
+		size += len(e.body.bytes)
+	}
+	return size == 0 || e.reserveResponse(size)
+}
+
+// freeItems is how many checks and operations belong to the fixed cost of a connection.
+const freeItems = 16
+
+// itemBytesOf returns the memory to reserve for a number of checks and operations.
+func itemBytesOf(items int) int {
+	if items <= freeItems {
+		return 0
+	}
+	return items * request.ItemBytes
+}
+
+// beginSending lets the budget stop the response if the client is slow from now on, while others wait for memory.
+func (e *exchange) beginSending() {
+	if e.memory != nil {
+		e.gateway.requests.ResponseMemory.RestartClock(e.memory, e.w.stop)
+	}
+}
+
+// send writes a part of the response, and tells the budget of the progress.
+func (e *exchange) send(data []byte) (err error) {
+	if e.memory == nil {
+		_, err = e.w.Write(data)
+		return err
+	}
 	for n := 0; err == nil && len(data) > 0; data = data[n:] {
 		n, err = e.w.Write(data[:min(len(data), writeChunkSize)])
 		e.memory.AddProgress(n)

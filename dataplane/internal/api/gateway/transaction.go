@@ -16,10 +16,28 @@ import (
 
 // transactionResponse is the result of a transaction.
 type transactionResponse struct {
-	Succeeded   bool              `json:"succeeded"`              // all checks held, so the "then" branch has run
-	FailedCheck *int              `json:"failed_check,omitempty"` // the index of the first check that did not hold
-	Current     *operationResult  `json:"current,omitempty"`      // what that check's key has, with return_current
-	Results     []operationResult `json:"results"`                // one for each operation that has run
+	Succeeded   bool              // all checks held, so the "then" branch has run
+	FailedCheck *int              // the index of the first check that did not hold
+	Current     *operationResult  // what that check's key has, with return_current
+	Results     []operationResult // one for each operation that has run
+}
+
+func (r *transactionResponse) write(w *jsonWriter) {
+	w.text(`{"succeeded":` + strconv.FormatBool(r.Succeeded))
+	if r.FailedCheck != nil {
+		w.text(`,"failed_check":` + strconv.Itoa(*r.FailedCheck))
+	}
+	if r.Current != nil {
+		w.text(`,"current":`)
+		r.Current.write(w)
+	}
+
+	w.text(`,"results":[`)
+	for i := range r.Results {
+		w.separate(i)
+		r.Results[i].write(w)
+	}
+	w.text("]}\n")
 }
 
 // transactionRequest is a request for a transaction.
@@ -28,14 +46,6 @@ type transactionRequest struct {
 	transaction    *transaction.Transaction
 	idempotencyKey string // noIdempotencyKey if the client has sent none
 	itemBytes      int    // this much response memory covers the checks and operations
-}
-
-// itemBytesOf returns the memory to reserve for a number of checks and operations.
-func itemBytesOf(items int) int {
-	if items <= request.SmallTransaction {
-		return 0
-	}
-	return items * request.ItemBytes
 }
 
 func (g *Gateway) transact(w http.ResponseWriter, r *http.Request) {
@@ -78,12 +88,13 @@ func (req *transactionRequest) serve() (p *problem) {
 // each opening brace. Most braces may belong to values, so it keeps only what the transaction needs.
 func (req *transactionRequest) parse() (p *problem) {
 	braces := min(bytes.Count(req.body.bytes, []byte("{")), 3*transaction.MaxKeys)
-	if size := itemBytesOf(braces); size > 0 && !req.reserveResponse(size) {
+	if !req.reserveForDecoding(braces) {
 		return overloaded
 	}
 	if req.transaction, p = parseTransaction(req.body.bytes); p != nil {
 		return p
 	}
+	req.body.bytes = nil // the transaction takes over the reservation of the body
 	req.itemBytes = itemBytesOf(req.transaction.ItemCount())
 	req.shrinkResponse(req.itemBytes)
 	return nil
@@ -124,7 +135,7 @@ func (req *transactionRequest) run() *problem {
 			return p
 		case resp.OmittedSize == 0:
 			return req.respond(&f.Operations[0])
-		case !req.reserveResponse(req.itemBytes + 2*resp.OmittedSize): // the response has each value a second time, as JSON
+		case !req.reserveResponse(req.itemBytes + resp.OmittedSize):
 			return overloaded
 		}
 		op.MaxValueSize = resp.OmittedSize
@@ -189,7 +200,8 @@ func (req *transactionRequest) respond(o *request.Forwarded) *problem {
 	}
 	req.setHeaders(resp)
 	defer req.stopWhenDenied(transactionPermission(req.transaction))()
-	req.respondJSON(req.response(resp, result, branch))
+	response := req.response(resp, result, branch)
+	req.respondJSON(len(encoded)+resultBytes*(1+len(branch)), response.write)
 	return nil
 }
 
@@ -273,7 +285,7 @@ func transactionResult(etag string, o *transaction.Op, r *transaction.OperationR
 	case transaction.Delete:
 	}
 	if o.Action == transaction.Increment {
-		out.Value = new(strconv.FormatInt(r.Sum, 10))
+		out.Value = strconv.AppendInt(nil, r.Sum, 10)
 	}
 	out.Existed = &r.Existed
 	return out

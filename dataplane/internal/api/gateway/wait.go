@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
@@ -63,7 +64,14 @@ func (req *waitRequest) awaitChange() {
 	waiting, cancel := context.WithDeadline(ctx, req.startedAt.Add(req.wait))
 	defer cancel()
 	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
-	err := g.backend.Watch(waiting, watch.Request{Target: target}, func(c *watch.Content) error {
+	backlog := g.requests.ResponseMemory.NewReservation()
+	defer backlog.Release()
+	memory := watch.NewMemory(func(bytes int) bool {
+		backlog.Shrink(bytes)
+		return backlog.Grow(waiting, bytes, request.MemoryTimeout)
+	})
+
+	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, func(c *watch.Content) error {
 		if kind := c.Events[0].Kind; kind != watch.Synced && kind != watch.Changed {
 			return nil
 		}
@@ -80,6 +88,8 @@ func (req *waitRequest) awaitChange() {
 		req.endEarly(why)
 	case waiting.Err() != nil:
 		req.problem = req.fetch(&req.response)
+	case errors.Is(err, listing.ErrNoMemory):
+		req.problem = overloaded
 	default:
 		req.problem = unavailable.with("this node cannot wait for a change: " + err.Error())
 	}

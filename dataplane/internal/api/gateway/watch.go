@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 )
 
@@ -76,10 +77,14 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	}
 	defer remove()
 	s.ctx = ctx
+	s.backlog = s.gateway.requests.ResponseMemory.NewReservation()
 	s.lifetime = request.NewLifetime(s.gateway.limits.MaxConnectionAge)
 	defer context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })()
 	s.begin()
 	defer s.endRead()
+	defer s.reserveBacklog(0)
+	q.Memory = watch.NewMemory(s.reserveBacklog)
+
 	var err error
 	if q.Initial && q.Cursor == nil {
 		err = s.beginRead()
@@ -96,6 +101,14 @@ func (s *stream) run(q watch.Request) request.Outcome {
 		return request.OutcomeOK // the client has disconnected
 	}
 	return s.gateway.outcomeOf(why)
+}
+
+// reserveBacklog sets how much response memory the watch holds. It waits with the lock, which delays only a bookmark.
+func (s *stream) reserveBacklog(bytes int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.backlog.Shrink(bytes)
+	return s.backlog.Grow(s.ctx, bytes, request.MemoryTimeout)
 }
 
 // freeBacklog is how many bytes of its own backlog a watch may read without waiting for others. Most
@@ -170,6 +183,8 @@ func (s *stream) whyEnded(err error) *watchEnd {
 		return nil
 	case errors.As(err, &why):
 		return why
+	case errors.Is(err, listing.ErrNoMemory):
+		return endTooBusy
 	case errors.Is(err, watch.ErrSlow):
 		return endSlow
 	}

@@ -6,7 +6,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // watchMessage is a message of a watch.
@@ -18,22 +17,6 @@ type watchMessage struct {
 // markEvent is an event that has only a type: resync or synced.
 type markEvent struct {
 	Type string `json:"type"`
-}
-
-// itemEvent is a key of the initial contents.
-type itemEvent struct {
-	Type string `json:"type"`
-	listItem
-}
-
-// putEvent is a new value of a key.
-type putEvent struct {
-	Type string `json:"type"`
-	listItem
-	Created   bool         `json:"created,omitempty"`   // the key had no value before
-	Refreshed bool         `json:"refreshed,omitempty"` // only the expiry time changes; the value is left out
-	Partition partition.ID `json:"partition"`
-	Sequence  uint64       `json:"sequence"`
 }
 
 // deleteEvent is the deletion or expiry of a value.
@@ -59,55 +42,74 @@ type endEvent struct {
 	RetryAfter mapjson.Seconds `json:"retry_after"`
 }
 
-// encodeMessage returns the JSON of a message, with a newline at its end.
-func encodeMessage(c *watch.Content, withValues bool) []byte {
-	m := watchMessage{Events: make([]any, len(c.Events))}
+// writeMessage writes the JSON of a message, with a newline at its end.
+func writeMessage(w *jsonWriter, c *watch.Content, withValues bool) {
+	w.text(`{"events":[`)
 	for i := range c.Events {
-		m.Events[i] = encodeEvent(&c.Events[i], withValues)
+		w.separate(i)
+		writeEvent(w, &c.Events[i], withValues)
 	}
+	w.text("]")
+
 	if c.Offsets != nil {
-		m.Cursor = c.Offsets.Cursor()
+		w.buffer = appendOptional(w.buffer, "cursor", c.Offsets.Cursor())
 	}
-	return httpguard.MarshalJSON(m)
+	w.text("}\n")
 }
 
-func encodeEvent(e *watch.Event, withValues bool) any {
-	switch e.Kind {
-	case watch.Resync:
-		return markEvent{"resync"}
-	case watch.Synced:
-		return markEvent{"synced"}
-	case watch.Item:
+func writeEvent(w *jsonWriter, e *watch.Event, withValues bool) {
+	switch {
+	case e.Kind == watch.Resync:
+		w.marshal(markEvent{"resync"})
+	case e.Kind == watch.Synced:
+		w.marshal(markEvent{"synced"})
+	case e.Kind == watch.Item:
 		item := *e.Item
 		if !withValues {
 			item.Value = nil
 		}
-		return itemEvent{"item", newListItem(&item)}
-	case watch.Changed:
-		return encodeChange(e, withValues)
+		w.text(`{"type":"item",`)
+		writeItem(w, &item)
+		w.text("}")
+	case e.Kind == watch.Changed && e.Write.Kind == entry.Delete:
+		w.marshal(newDeleteEvent(e))
+	case e.Kind == watch.Changed:
+		writePut(w, e, withValues)
 	default: // the gateway itself ends watches
-		return bookmarkEvent{"bookmark", e.Behind}
+		w.marshal(bookmarkEvent{"bookmark", e.Behind})
 	}
 }
 
-func encodeChange(e *watch.Event, withValues bool) any {
-	w := e.Write
-	if w.Kind == entry.Delete {
-		reason := "deleted"
-		if w.Request.IsZero() { // the primary itself has deleted the value
-			reason = "expired"
-		}
-		return deleteEvent{"delete", mapjson.KeyOf(w.Key), reason, e.Partition, w.Sequence}
+func newDeleteEvent(e *watch.Event) deleteEvent {
+	reason := "deleted"
+	if e.Write.Request.IsZero() { // the primary itself has deleted the value
+		reason = "expired"
 	}
+	return deleteEvent{"delete", mapjson.KeyOf(e.Write.Key), reason, e.Partition, e.Write.Sequence}
+}
+
+// putMembers follow the key and the value in the event of a put.
+type putMembers struct {
+	Created   bool         `json:"created,omitempty"`   // the key had no value before
+	Refreshed bool         `json:"refreshed,omitempty"` // only the expiry time changes; the value is left out
+	Partition partition.ID `json:"partition"`
+	Sequence  uint64       `json:"sequence"`
+}
+
+func writePut(w *jsonWriter, e *watch.Event, withValues bool) {
+	put := e.Write
 	item := listing.Item{
-		Name: w.Key, ETag: entry.ETag{Lineage: e.Lineage, Sequence: w.Sequence}, Format: w.Format, Size: len(w.Value),
-		HasTTL: w.Expires != 0, ExpiresIn: w.Version().TimeLeft(w.LoggedAt),
+		Name: put.Key, ETag: entry.ETag{Lineage: e.Lineage, Sequence: put.Sequence}, Format: put.Format,
+		Size: len(put.Value), Value: put.Value, HasTTL: put.Expires != 0, ExpiresIn: put.Version().TimeLeft(put.LoggedAt),
 	}
-	item.Value = w.Value
-	if !withValues || w.Refreshed {
+	if !withValues || put.Refreshed {
 		item.Value = nil
-	} else if w.Value == nil {
+	} else if put.Value == nil {
 		item.Value = []byte{} // the value is empty
 	}
-	return putEvent{"put", newListItem(&item), !w.Existed, w.Refreshed, e.Partition, w.Sequence}
+
+	w.text(`{"type":"put",`)
+	writeItem(w, &item)
+	w.members(putMembers{!put.Existed, put.Refreshed, e.Partition, put.Sequence})
+	w.text("}")
 }

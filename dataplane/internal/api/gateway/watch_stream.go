@@ -2,10 +2,9 @@ package gateway
 
 import (
 	"context"
-	"io"
+	"errors"
 	"math/rand/v2"
 	"net/http"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -41,12 +40,13 @@ type stream struct {
 	isLines  bool
 	values   bool // the client wants values
 
-	mu       sync.Mutex        // held while the response is written
-	position string            // where the client can resume: a cursor, noCursor, or noPosition
-	sentID   string            // the last ID that the client got in this response
-	quiet    *time.Timer       // sends bookmarks until there is a cursor, and is nil afterwards
-	read     *request.Transfer // set while the watch reads initial contents, or many missed changes
-	err      error             // a write has failed, so the client has gone
+	mu       sync.Mutex           // held while the response is written
+	position string               // where the client can resume: a cursor, noCursor, or noPosition
+	sentID   string               // the last ID that the client got in this response
+	quiet    *time.Timer          // sends bookmarks until there is a cursor, and is nil afterwards
+	read     *request.Transfer    // set while the watch reads initial contents, or many missed changes
+	backlog  *request.Reservation // the memory of what the watch has read for itself
+	err      error                // a write has failed, so the client has gone
 }
 
 func (s *stream) setHeaders() {
@@ -73,10 +73,10 @@ func (s *stream) begin() {
 	defer s.mu.Unlock()
 	s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
 	if s.isLines {
-		s.write(nil, "")
+		s.newOutput().finish(nil)
 		return
 	}
-	s.write(nil, "\n", append([]string{"retry: ", strconv.Itoa(1000 + rand.IntN(2000)), "\n"}, s.newID()...)...)
+	s.newOutput(append([]string{"retry: ", strconv.Itoa(1000 + rand.IntN(2000)), "\n"}, s.newID()...)...).finish(nil)
 }
 
 // sendBookmark sends a bookmark, because there was nothing else to send.
@@ -89,13 +89,10 @@ func (s *stream) sendBookmark() {
 	}
 }
 
-// send sends a message of the watch. All streams with the same messages share their JSON.
+// send sends a message of the watch.
 func (s *stream) send(c *watch.Content) error {
-	variant := 0
-	if s.values {
-		variant = 1
-	}
-	data := c.Encoded(variant, func() []byte { return encodeMessage(c, s.values) })
+	shared := s.sharedJSON(c)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	isResync := c.Events[0].Kind == watch.Resync
@@ -115,8 +112,40 @@ func (s *stream) send(c *watch.Content) error {
 		s.w.stop()
 	}
 	defer c.AfterDrop(s.w.stop)()
-	s.sendMessage(data)
+
+	m := s.beginMessage()
+	if shared != nil {
+		m.finish(shared)
+		return s.err
+	}
+	w := newJSONWriter(min(c.Size(), minJSONBuffer), m.write)
+	writeMessage(w, c, s.values)
+	m.finish(w.buffer)
 	return s.err
+}
+
+// errTooLargeToShare ends the encoding of a message whose JSON exceeds the room that the hub has left for it.
+var errTooLargeToShare = errors.New("the JSON is too large to be shared")
+
+// sharedJSON returns the JSON that all streams of a message share, or nil if each has to encode it piece by piece.
+func (s *stream) sharedJSON(c *watch.Content) []byte {
+	variant := 0
+	if s.values {
+		variant = 1
+	}
+	return c.Encoded(variant, func(room int) (data []byte) {
+		w := newJSONWriter(c.Size(), func(part []byte) error {
+			if len(data)+len(part) > room {
+				data = nil
+				return errTooLargeToShare
+			}
+			data = append(data, part...)
+			return nil
+		})
+		writeMessage(w, c, s.values)
+		w.flush()
+		return data
+	})
 }
 
 // isResumable reports whether the client has got its cursor in the form that it sends back.
@@ -151,18 +180,16 @@ func (s *stream) sendEvent(event any, fields ...string) {
 	if s.position != noCursor {
 		m.Cursor = s.position
 	}
-	s.sendMessage(httpguard.MarshalJSON(m), fields...)
+	s.beginMessage(fields...).finish(httpguard.MarshalJSON(m))
 }
 
-// sendMessage sends the JSON of a message. fields precede the data of a server-sent event.
-// The caller holds mu.
-func (s *stream) sendMessage(data []byte, fields ...string) {
+// beginMessage returns the output for a message. fields precede the data of a server-sent event. The caller holds mu.
+func (s *stream) beginMessage(fields ...string) *messageOutput {
 	s.gateway.metrics.watchMessages.Inc()
 	if s.isLines {
-		s.write(data, "")
-		return
+		return s.newOutput()
 	}
-	s.write(data, "\n", append(append(fields, s.newID()...), "data: ")...) // the data has a newline of its own
+	return s.newOutput(append(append(fields, s.newID()...), "data: ")...)
 }
 
 // newID returns the field with the client's position, unless the client has that position. The caller holds mu.
@@ -176,48 +203,4 @@ func (s *stream) newID() (field []string) {
 	}
 	s.sentID = id
 	return []string{"id: ", id, "\n"}
-}
-
-// write writes fields, the data and the end. After an error, write does nothing. The caller holds mu.
-func (s *stream) write(data []byte, end string, fields ...string) {
-	if s.err != nil {
-		return
-	}
-	if s.read != nil { // the budget stops a read for a slow client, but not for a slow cluster
-		s.gateway.initialReads.RestartClock(s.read, s.w.stop)
-		defer s.gateway.initialReads.RestartClock(s.read, nil)
-	}
-	s.gateway.metrics.watchBytes.Add(float64(len(data)))
-	for s.err == nil && len(data) > timedPart {
-		s.err = s.w.within(messageTimeout, func() error { return s.writePart(fields, data[:timedPart]) })
-		fields = nil
-		data = data[timedPart:]
-	}
-	s.err = s.w.within(messageTimeout, func() error {
-		if err := s.writePart(fields, data); err != nil {
-			return err
-		}
-		if _, err := io.WriteString(s.w.Unwrap(), end); err != nil {
-			return err
-		}
-		return s.w.flush()
-	})
-}
-
-// writePart writes fields and data under the deadline that the caller has set. The caller holds mu.
-func (s *stream) writePart(fields []string, data []byte) error {
-	for _, field := range fields {
-		if _, err := io.WriteString(s.w.Unwrap(), field); err != nil {
-			return err
-		}
-	}
-	for part := range slices.Chunk(data, messagePart) {
-		if _, err := s.w.Unwrap().Write(part); err != nil {
-			return err
-		}
-		if s.read != nil {
-			s.read.AddProgress(len(part))
-		}
-	}
-	return nil
 }

@@ -311,7 +311,7 @@ func TestWatchesShareEncoding(t *testing.T) {
 		if a, b := <-shared, <-shared; a != b {
 			t.Fatal("two watches of the same keys got different messages")
 		} else {
-			a.Encoded(0, func() []byte { t.Error("the message was not encoded, or not for both"); return nil })
+			a.Encoded(0, func(int) []byte { t.Error("the message was not encoded, or not for both"); return nil })
 		}
 	})
 }

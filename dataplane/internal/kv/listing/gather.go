@@ -79,8 +79,7 @@ func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition
 		}
 		page := Combine(q, pages)
 		if len(page.Items) == 0 || !page.Items[0].IsOmitted {
-			hold(min(page.Bytes(), bytesOf(pages))) // the page is not larger than what was held before
-			return page, nil
+			return page, nil // the items share the memory of all pages, which ask has left reserved
 		}
 		large := &page.Items[0]
 		// The next key of its partition may be another one now.

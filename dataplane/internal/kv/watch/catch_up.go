@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -34,6 +35,7 @@ func (w *watch) catchUp(isNew bool) (*message, error) {
 		if err := w.sendMissed(now, isNew); err != nil {
 			return nil, err
 		}
+		w.request.Memory.releaseData()
 		w.at = now
 		if w.reader.Now().Sub(startedAt) < closeBehind {
 			return last, nil
@@ -80,6 +82,8 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset,
 		if err != nil {
 			return err
 		}
+
+		start := from
 		var changes []Event
 		for _, e := range entries {
 			if e.Sequence != from.Sequence+1 {
@@ -92,6 +96,19 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset,
 				}
 			}
 		}
+
+		// A watch must not hold changes while it waits for their memory, so it reads them again afterwards.
+		if size := w.queuedSize + sizeOf(changes); !w.request.Memory.coversChanges(size) {
+			if !w.request.Memory.holdChanges(size) {
+				return listing.ErrNoMemory
+			}
+			from = start
+			continue
+		}
+		for i := range changes {
+			changes[i].Write = changes[i].Write.Clone() // a copy does not keep the neighbouring entries in memory
+		}
+
 		if err := f(from, changes); err != nil {
 			return err
 		}
@@ -101,9 +118,7 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset,
 
 // queue adds events to the next message. queue sends a full message, without a cursor.
 func (w *watch) queue(events []Event) error {
-	for i := range events {
-		w.queuedSize += events[i].size()
-	}
+	w.queuedSize += sizeOf(events)
 	w.queued = append(w.queued, events...)
 	if w.queuedSize < maxMessageBytes {
 		return nil
@@ -125,9 +140,7 @@ func (w *watch) flush(at *Offsets, more bool) error {
 	}
 	parts := split(events)
 	for i, part := range parts {
-		for j := range part {
-			w.backlog += part[j].size()
-		}
+		w.backlog += sizeOf(part)
 		c := &Content{Events: part, Backlog: w.backlog, More: true}
 		if i == len(parts)-1 {
 			c.Offsets = at

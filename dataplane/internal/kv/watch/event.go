@@ -45,15 +45,25 @@ type Event struct {
 	Reason    string         // End
 }
 
+// eventSize is roughly the size of an Event without its data, in bytes.
+const eventSize = 100
+
 // size returns roughly the memory of an event, in bytes.
 func (e *Event) size() int {
 	switch {
 	case e.Write != nil:
-		return e.Write.Size()
+		return eventSize + e.Write.Size()
 	case e.Item != nil:
 		return 200 + len(e.Item.Name) + len(e.Item.Value)
 	}
-	return 100
+	return eventSize
+}
+
+func sizeOf(events []Event) (size int) {
+	for i := range events {
+		size += events[i].size()
+	}
+	return size
 }
 
 // Content is what a message tells all watches of a group. It is immutable.
@@ -71,18 +81,37 @@ type Content struct {
 	// dropped is cancelled when the hub drops the message; nil: the message is small, or not the hub's.
 	dropped context.Context
 	drop    context.CancelFunc
-	encoded [2]struct {
-		once sync.Once
-		data []byte
+
+	encodings struct {
+		sync.Mutex
+		room   int // the hub has counted this many further bytes for encodings
+		isDone [2]bool
+		data   [2][]byte
 	}
 }
 
-// Encoded returns what encode returned at the first call for this variant, 0 or 1. So all
-// watches of a group share one encoding.
-func (c *Content) Encoded(variant int, encode func() []byte) []byte {
-	e := &c.encoded[variant]
-	e.once.Do(func() { e.data = encode() })
-	return e.data
+// Size returns roughly the memory of the message without its encodings, in bytes.
+func (c *Content) Size() int {
+	size := sizeOf(c.Events)
+	if c.Offsets != nil {
+		size += offsetSize * len(c.Offsets.List)
+	}
+	return size
+}
+
+// Encoded returns what encode returned at the first call for this variant, 0 or 1, so that all watches of a group share
+// one encoding. encode must return nil instead of more than room bytes. Encoded also returns nil if the hub has no
+// room for an encoding.
+func (c *Content) Encoded(variant int, encode func(room int) []byte) []byte {
+	c.encodings.Lock()
+	defer c.encodings.Unlock()
+	e := &c.encodings
+	if !e.isDone[variant] && e.room > 0 {
+		e.isDone[variant] = true
+		e.data[variant] = encode(e.room)
+		e.room -= len(e.data[variant])
+	}
+	return e.data[variant]
 }
 
 // IsDropped reports whether the hub has dropped the message.

@@ -20,6 +20,15 @@ type group struct {
 	cursorAt    time.Time // when the last message with a cursor was made
 	needsCursor bool      // the last messages have no cursor
 	probes      probeSchedule
+	// isAbandoned means that the list has a dropped message that no watch has passed, so the group needs no events.
+	isAbandoned bool
+}
+
+// link appends a message to the group's list, and wakes its watches. The caller holds the hub's lock.
+func (g *group) link(m *message) {
+	g.tail.next = m
+	close(g.tail.ready)
+	g.tail = m
 }
 
 // join adds a watch to the group of its target. The watch must call leave at the end.
@@ -75,6 +84,7 @@ func (g *group) end(now time.Time) (*message, *Offsets) {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	g.isAbandoned = false
 	if len(g.pending) > 0 {
 		h.flush(g, now)
 	}

@@ -20,6 +20,9 @@ const cursorInterval = time.Second
 // that are still reading it. Each client may keep a smaller message.
 const largeMessage = 16 << 10
 
+// encodingFactor is how many times its own size a message may take for its shared encodings.
+const encodingFactor = 2
+
 // Hub passes committed entries to the watches of a node. Its driver calls Followed, gets the entries of
 // these partitions, and calls Begin, Advance and Flush. All methods are safe for concurrent use.
 type Hub struct {
@@ -42,6 +45,9 @@ type Hub struct {
 	bytes   int64
 	queue   []*message // the messages that count for bytes, the oldest first
 	unread  int        // messages at the end of queue that no watch can have sent yet
+
+	unreadRoom int64 // the bytes that those messages may use for encodings
+	dispatched int64 // the events that groups have received since the last flush
 }
 
 // feed is the state of one partition.
@@ -168,6 +174,12 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 			if !g.target.matches(w) {
 				return
 			}
+			if h.isOverrun(g) {
+				h.dropPending(g)
+				return
+			}
+
+			h.dispatched++
 			if !isCopy { // a copy does not keep the memory of the neighbouring entries alive
 				w = w.Clone()
 				isCopy = true
@@ -181,12 +193,30 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 	}
 }
 
+// isOverrun reports whether the events since the last flush exceed the limit, and this group has more than its share
+// of them. Groups share the data of a change, but hundreds of nested prefixes each need an event for it.
+func (h *Hub) isOverrun(g *group) bool {
+	maxEvents := h.limit / eventSize
+	return g.isAbandoned || (h.dispatched >= maxEvents && int64(len(g.pending)*len(h.groups)) >= maxEvents)
+}
+
+// dropPending ends the watches of a group as too slow. They can resume at their cursors. The caller holds mu.
+func (h *Hub) dropPending(g *group) {
+	if !g.isAbandoned {
+		g.isAbandoned = true
+		g.pending = nil
+		g.link(newMessage(nil))
+	}
+}
+
 // Flush makes messages of all changes since the last call, and sends a cursor to each group that waits
 // for a cursor. It reports whether there were changes.
 func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.unread = 0
+	h.unreadRoom = 0
+	h.dispatched = 0
 	dirty := h.dirty
 	h.dirty = nil
 	for _, g := range dirty {
@@ -238,18 +268,19 @@ func (h *Hub) flush(g *group, now time.Time) {
 // messages. Watches that have not sent these messages yet are too slow. The caller holds mu.
 func (h *Hub) append(g *group, c *Content) {
 	m := newMessage(c)
-	for i := range c.Events {
-		m.size += int64(c.Events[i].size())
-	}
-	if c.Offsets != nil {
-		m.size += int64(offsetSize * len(c.Offsets.List))
+	m.size = int64(c.Size())
+
+	// An encoding is worth its memory only if watches share it. The hub cannot drop the messages of the current flush,
+	// so their encodings get a fraction of the limit, however many groups there are.
+	if room := encodingFactor * m.size; g.watches > 1 && h.unreadRoom+room <= h.limit/4 {
+		c.encodings.room = int(room)
+		h.unreadRoom += room
+		m.size += room
 	}
 	if m.size >= largeMessage {
 		c.dropped, c.drop = context.WithCancel(context.Background())
 	}
-	g.tail.next = m
-	close(g.tail.ready)
-	g.tail = m
+	g.link(m)
 	h.bytes += m.size
 	h.queue = append(h.queue, m)
 	h.unread++

@@ -44,6 +44,7 @@ type Request struct {
 	Values  bool    // the initial contents have values
 	Cursor  *Cursor // the watch continues there; nil: it begins now
 	Resync  bool    // the client has lost its cursor, and must begin again
+	Memory  *Memory // limits what the watch reads for itself; nil: no limit
 }
 
 // Run runs a watch until send or the reader returns an error, and returns that error, or ErrSlow.
@@ -103,6 +104,10 @@ func (w *watch) resume() (resync bool, err error) {
 // run sends what the client lacks, and then follows the group. It returns ErrNoHistory if the watch must
 // begin again.
 func (w *watch) run(resync bool) error {
+	if !w.request.Memory.holdOnlyOffsets(w.group.count) {
+		return listing.ErrNoMemory
+	}
+
 	isNew := w.at == nil
 	if resync {
 		if err := w.send(&Content{Events: []Event{{Kind: Resync}}}); err != nil {
@@ -123,6 +128,9 @@ func (w *watch) run(resync bool) error {
 			return err
 		}
 	}
+
+	w.at = nil
+	w.request.Memory.holdOnlyOffsets(0)
 	return w.follow(last)
 }
 
@@ -166,11 +174,13 @@ func (w *watch) readInitial() error {
 		if err := w.flush(nil, true); err != nil {
 			return err
 		}
+		w.request.Memory.releaseData()
+
 		if !w.request.Initial || !page.More {
 			w.at = at
 			return nil
 		}
-		last = page.Items[len(page.Items)-1].Name
+		last = bytes.Clone(page.Items[len(page.Items)-1].Name) // the name would keep its page in memory
 	}
 }
 

@@ -1,0 +1,167 @@
+package gateway
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+const (
+	// minJSONBuffer is how many bytes of JSON a response may collect without reserved memory.
+	minJSONBuffer = 8 << 10
+	// valuePiece is how many bytes of a value are encoded at a time. It is a multiple of 3, so that pieces in base64
+	// have no padding.
+	valuePiece = 3 << 10
+)
+
+// jsonWriter encodes a response piece by piece. JSON takes up to six times the size of keys, and more than twice that
+// of values, so a whole response would need far more memory than was reserved for its data.
+type jsonWriter struct {
+	buffer  []byte // the text that has not been sent
+	flushAt int    // the buffer is sent when it has this many bytes
+	send    func([]byte) error
+	err     error // the first error of send
+}
+
+// newJSONWriter returns a writer for about size bytes of data. Its buffer is a small fraction of a large size.
+func newJSONWriter(size int, send func([]byte) error) *jsonWriter {
+	flushAt := min(max(size/8, minJSONBuffer), writeChunkSize-2*valuePiece)
+	return &jsonWriter{buffer: make([]byte, 0, min(size, flushAt+2*valuePiece)), flushAt: flushAt, send: send}
+}
+
+// text writes JSON syntax as it is.
+func (w *jsonWriter) text(s string) {
+	w.buffer = append(w.buffer, s...)
+	w.flushIfFull()
+}
+
+// separate writes a comma, unless index is that of the first element of a list.
+func (w *jsonWriter) separate(index int) {
+	if index > 0 {
+		w.text(",")
+	}
+}
+
+// marshal writes a small value with encoding/json.
+func (w *jsonWriter) marshal(value any) {
+	w.buffer = append(w.buffer, bytes.TrimSpace(httpguard.MarshalJSON(value))...)
+	w.flushIfFull()
+}
+
+// members writes the members of a small struct, each after a comma.
+func (w *jsonWriter) members(value any) {
+	object := bytes.TrimSpace(httpguard.MarshalJSON(value))
+	if members := object[1 : len(object)-1]; len(members) > 0 {
+		w.buffer = append(append(w.buffer, ','), members...)
+	}
+}
+
+// value writes the member "value" if the bytes are text, and "value_base64" otherwise.
+func (w *jsonWriter) value(value []byte) {
+	asText := isPlain(value) || isText(value)
+	if asText {
+		w.text(`"value":"`)
+	} else {
+		w.text(`"value_base64":"`)
+	}
+
+	for len(value) > 0 && w.err == nil {
+		size := min(len(value), valuePiece)
+		for asText && size < len(value) && !utf8.RuneStart(value[size]) {
+			size--
+		}
+		w.buffer = appendEncoded(w.buffer, value[:size], asText)
+		w.flushIfFull()
+		value = value[size:]
+	}
+	w.text(`"`)
+}
+
+func (w *jsonWriter) flushIfFull() {
+	if len(w.buffer) >= w.flushAt {
+		w.flush()
+	}
+}
+
+// flush sends the buffer. After an error, it discards the buffer instead.
+func (w *jsonWriter) flush() {
+	if w.err == nil {
+		w.err = w.send(w.buffer)
+	}
+	w.buffer = w.buffer[:0]
+}
+
+// appendString appends a short member of an object: as text, which must be UTF-8, or in base64.
+func appendString(to []byte, name string, s []byte, asText bool) []byte {
+	to = append(append(to, '"'), name...)
+	if !asText {
+		to = append(to, "_base64"...)
+	}
+	to = appendEncoded(append(to, `":"`...), s, asText)
+	return append(to, '"')
+}
+
+// appendOptional appends a comma and a member with a short text, unless the text is empty.
+func appendOptional(to []byte, name, text string) []byte {
+	if text == "" {
+		return to
+	}
+	return appendString(append(to, ','), name, []byte(text), true)
+}
+
+// appendEncoded appends what stands between the quotes of a JSON string.
+func appendEncoded(to, s []byte, asText bool) []byte {
+	start := len(to)
+	switch {
+	case !asText:
+		return base64.StdEncoding.AppendEncode(to, s)
+	case isPlain(s):
+		return append(to, s...)
+	case bytes.Contains(s, []byte("\u2028")[:2]): // some clients take U+2028 and U+2029 for the end of a line
+		to = append(to, bytes.TrimSpace(httpguard.MarshalJSON(string(s)))...)
+	default:
+		to, _ = jsontext.AppendQuote(to, s) // AppendQuote fails only if s is not UTF-8
+	}
+	return append(to[:start], to[start+1:len(to)-1]...)
+}
+
+// isText reports whether a value is text in JSON. Base64 is for values that are not UTF-8, and for those
+// with so many control characters that base64 is shorter: JSON needs six bytes for most of them.
+func isText(value []byte) bool {
+	controls := 0
+	for _, c := range value {
+		if c < ' ' && c != '\n' && c != '\t' && c != '\r' {
+			controls++
+		}
+	}
+	return 5*controls <= len(value)/3 && utf8.Valid(value)
+}
+
+// isPlain reports whether a text is ASCII, and the same in JSON. It looks at 8 bytes at a time.
+func isPlain(s []byte) bool {
+	const (
+		ones = 0x0101010101010101
+		high = 0x80 * ones // the highest bit of each byte
+	)
+	for ; len(s) >= 8; s = s[8:] {
+		// A subtraction sets the highest bit of the first byte that is smaller than the subtrahend.
+		eight := binary.LittleEndian.Uint64(s)
+		isControl := eight - ' '*ones
+		isQuote := (eight ^ '"'*ones) - ones
+		isBackslash := (eight ^ '\\'*ones) - ones
+		if (eight|isControl|isQuote|isBackslash)&high != 0 {
+			return false
+		}
+	}
+	for _, c := range s {
+		if c < ' ' || c == '"' || c == '\\' || c >= utf8.RuneSelf {
+			return false
+		}
+	}
+	return true
+}

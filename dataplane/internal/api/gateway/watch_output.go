@@ -1,0 +1,91 @@
+package gateway
+
+import (
+	"io"
+	"time"
+)
+
+// messageOutput writes one message of a stream within the time limits. Its user holds stream.mu, and calls finish.
+type messageOutput struct {
+	stream   *stream
+	fields   []string  // these precede the data, and have not been written yet
+	deadline time.Time // the client must have read the current timedPart by then
+	written  int       // bytes of the current timedPart
+}
+
+func (s *stream) newOutput(fields ...string) *messageOutput {
+	s.stopIfSlow(true)
+	return &messageOutput{stream: s, fields: fields, deadline: time.Now().Add(messageTimeout)}
+}
+
+// stopIfSlow says whether the budgets may stop the stream. They stop it for a slow client, but not for a slow cluster.
+func (s *stream) stopIfSlow(isWriting bool) {
+	if s.read == nil && s.backlog.Bytes() == 0 {
+		return
+	}
+	var stop func()
+	if isWriting {
+		stop = s.w.stop
+	}
+	if s.read != nil {
+		s.gateway.initialReads.RestartClock(s.read, stop)
+	}
+	if s.backlog != nil {
+		s.backlog.StopIfSlow(stop)
+	}
+}
+
+// write writes a part of the data. After an error of the stream, it only returns that error.
+func (m *messageOutput) write(data []byte) error {
+	s := m.stream
+	s.err = s.w.within(time.Until(m.deadline), func() error { return m.writePart(data) })
+	return s.err
+}
+
+// finish writes the rest of the data, and sends everything.
+func (m *messageOutput) finish(data []byte) {
+	s := m.stream
+	defer s.stopIfSlow(false)
+	for len(data) > messagePart && m.write(data[:messagePart]) == nil {
+		data = data[messagePart:]
+	}
+
+	s.err = s.w.within(time.Until(m.deadline), func() error {
+		if err := m.writePart(data); err != nil {
+			return err
+		}
+		if !s.isLines { // an empty line ends a server-sent event
+			if _, err := io.WriteString(s.w.Unwrap(), "\n"); err != nil {
+				return err
+			}
+		}
+		return s.w.flush()
+	})
+}
+
+// writePart writes data under the deadline that the caller has set.
+func (m *messageOutput) writePart(data []byte) error {
+	s := m.stream
+	for _, field := range m.fields {
+		if _, err := io.WriteString(s.w.Unwrap(), field); err != nil {
+			return err
+		}
+	}
+	m.fields = nil
+	if _, err := s.w.Unwrap().Write(data); err != nil {
+		return err
+	}
+
+	s.gateway.metrics.watchBytes.Add(float64(len(data)))
+	s.backlog.AddProgress(len(data))
+	if s.read != nil {
+		s.read.AddProgress(len(data))
+	}
+
+	m.written += len(data)
+	if m.written >= timedPart {
+		m.written = 0
+		m.deadline = time.Now().Add(messageTimeout)
+	}
+	return nil
+}

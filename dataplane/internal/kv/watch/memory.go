@@ -1,0 +1,60 @@
+package watch
+
+// freeMemory is how many bytes a watch may hold without a reservation. They belong to the cost of its connection.
+const freeMemory = 32 << 10
+
+// Memory reserves what a watch reads for itself, before it follows the messages of its group. The goroutine of Run owns
+// it. A nil *Memory has no limit.
+type Memory struct {
+	reserve func(bytes int) bool
+
+	offsets, page, changes int // in bytes
+}
+
+// NewMemory returns a Memory that calls reserve with each new total, in bytes. reserve may wait. If it returns false,
+// the watch ends with listing.ErrNoMemory. The caller releases what is reserved when Run returns.
+func NewMemory(reserve func(bytes int) bool) *Memory { return &Memory{reserve: reserve} }
+
+// HoldPage sets the memory for a page. A Reader passes it to listing.Gather.
+func (m *Memory) HoldPage(bytes int) bool {
+	if m == nil {
+		return true
+	}
+	m.page = bytes
+	return m.update()
+}
+
+// coversChanges reports whether the watch may keep this many bytes of changes without a wait.
+func (m *Memory) coversChanges(bytes int) bool {
+	return m == nil || bytes <= m.changes || m.offsets+m.page+bytes <= freeMemory
+}
+
+// holdChanges reserves memory for this many bytes of changes, and for some more.
+func (m *Memory) holdChanges(bytes int) bool {
+	m.changes = bytes + min(bytes, maxMessageBytes)
+	return m.update()
+}
+
+// holdOnlyOffsets sets the memory to that of the offsets of this many partitions.
+func (m *Memory) holdOnlyOffsets(partitions int) bool {
+	if m == nil {
+		return true
+	}
+	*m = Memory{reserve: m.reserve, offsets: offsetSize * partitions}
+	return m.update()
+}
+
+// releaseData releases the page and the changes, after they have been sent.
+func (m *Memory) releaseData() {
+	if m != nil {
+		m.holdOnlyOffsets(m.offsets / offsetSize)
+	}
+}
+
+func (m *Memory) update() bool {
+	total := m.offsets + m.page + m.changes
+	if total <= freeMemory {
+		total = 0
+	}
+	return m.reserve(total)
+}
