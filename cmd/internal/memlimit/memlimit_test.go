@@ -26,7 +26,7 @@ func TestBudgetsFitMemoryLimit(t *testing.T) {
 	}{
 		"no limit":                       {0, 0, 256, false},
 		"more than needed":               {8192, 0, 256, false},
-		"512 MiB":                        {512, 0, 51, false},
+		"512 MiB":                        {512, 0, 46, false},
 		"256 MiB":                        {256, 0, 16, false},
 		"too low":                        {128, 0, 16, true},
 		"memtable set by the user":       {1024, 150, 150, false},
@@ -53,7 +53,7 @@ func TestBudgetsFitMemoryLimit(t *testing.T) {
 // A small container on a large machine gets fewer executors.
 func TestExecutorsFitMemoryLimit(t *testing.T) {
 	t.Parallel()
-	for limit, want := range map[int64]int{256: 1, 2048: 4, 4096: 8} {
+	for limit, want := range map[int64]int{256: 1, 2048: 4, 8192: 8} {
 		c := dataplane.Config{Executors: 8}.WithDefaults()
 		if err := FitBudgets(&c, limit*testMiB, 3); err != nil || c.Executors != want {
 			t.Errorf("%d MiB: got %d executors and error %v, want %d", limit, c.Executors, err, want)
@@ -65,14 +65,32 @@ func TestExecutorsFitMemoryLimit(t *testing.T) {
 	}
 }
 
-func TestWatchesFitMemoryLimit(t *testing.T) {
+func TestConnectionsFitMemoryLimit(t *testing.T) {
 	t.Parallel()
-	for _, test := range []struct{ limit, set, want int }{{0, 0, 8000}, {4096, 0, 8000}, {512, 0, 2048}, {512, 5000, 5000}} {
+	for _, test := range []struct{ limit, watches, want int }{
+		{0, 0, 10_000}, {16384, 0, 10_000}, {2048, 0, 2048}, {512, 0, 512}, {2048, 100, 2048}, {2048, 3200, 4000},
+	} {
 		c := dataplane.Config{Executors: 1}
-		c.Limits.MaxWatches = test.set
+		c.Limits.MaxWatches = test.watches
 		c = c.WithDefaults()
-		if err := FitBudgets(&c, int64(test.limit)*testMiB, 3); err != nil || c.Limits.MaxWatches != test.want {
-			t.Errorf("%d MiB: got %d watches and error %v, want %d", test.limit, c.Limits.MaxWatches, err, test.want)
+		err := FitBudgets(&c, int64(test.limit)*testMiB, 3)
+		if got := c.Limits.ConnLimits().MaxConns; err != nil || got != test.want {
+			t.Errorf("%+v: got %d connections and error %v", test, got, err)
+		}
+	}
+}
+
+// The cgroup also counts script workers and socket buffers, so garbage must leave room for them.
+func TestSoftLimitLeavesRoomOutsideRuntime(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int64{512 * testMiB, 1024 * testMiB, 2048 * testMiB} {
+		c := dataplane.Config{RedisAddr: "127.0.0.1:0", Executors: 1}.WithDefaults()
+		if err := FitBudgets(&c, limit, 3); err != nil {
+			t.Fatal(err)
+		}
+		outside := int64(c.Redis.ScriptWorkers)*dataplane.RedisScriptMemory + c.Limits.ConnLimits().SocketMemory()
+		if soft := softLimit(&c, limit, 3); soft+outside > limit*8/10 || soft < limit/3 {
+			t.Errorf("%s: got a soft limit of %s beside %s", mib(limit), mib(soft), mib(outside))
 		}
 	}
 }

@@ -17,9 +17,9 @@ func TestBudgetsLeaveRoomForPeers(t *testing.T) {
 		want    int64 // MiB of the memtable
 		wantErr bool
 	}{
-		{512, 3, 51, false},
-		{512, 20, 51, false},
-		{512, 100, 40, false},
+		{512, 3, 46, false},
+		{512, 20, 46, false},
+		{512, 100, 35, false},
 		{512, 1000, 16, true},
 		{4096, 1000, 256, false},
 	} {
@@ -46,17 +46,17 @@ func TestGrowingClusterRaisesSoftLimit(t *testing.T) {
 		if err := FitBudgets(&c, test.limit, 20); err != nil {
 			t.Fatal(err)
 		}
-		softLimit := memoryNeeded(&c, test.limit, 20)
-		want := softLimit + 100*peerMemory
+		got := softLimit(&c, test.limit, 20)
+		want := got + 100*peerMemory
 		if test.wantWarnings > 0 {
-			want = usable(test.limit)
+			want = got // the limit has no room left
 		}
-		onMap := followClusterSize(c, test.limit, 20, func(bytes int64) { softLimit = bytes })
+		onMap := followClusterSize(c, test.limit, 20, func(bytes int64) { got = bytes })
 		for _, nodes := range []int{3, 20, 120, 120, 30} {
 			onMap(&partition.Map{Nodes: make([]partition.Node, nodes)})
 		}
-		if warnings := strings.Count(log.String(), "--cluster-size"); softLimit != want || warnings != test.wantWarnings {
-			t.Errorf("%s: got a soft limit of %s and %d warnings, want %s and %d", name, mib(softLimit), warnings, mib(want), test.wantWarnings)
+		if warnings := strings.Count(log.String(), "--cluster-size"); got != want || warnings != test.wantWarnings {
+			t.Errorf("%s: got a soft limit of %s and %d warnings, want %s and %d", name, mib(got), warnings, mib(want), test.wantWarnings)
 		}
 	}
 }

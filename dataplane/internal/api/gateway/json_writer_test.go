@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -79,5 +81,29 @@ func BenchmarkItem(b *testing.B) {
 				_ = httpguard.MarshalJSON(newListItem(i))
 			}
 		})
+	}
+}
+
+// No part of a response grows with its data, however much of it JSON has to escape.
+func TestJSONIsSentInPieces(t *testing.T) {
+	t.Parallel()
+	longKey := listing.Item{Name: bytes.Repeat([]byte{1}, 1024)}
+	longPrefix := listing.Item{Name: longKey.Name, IsPrefix: true}
+	for _, fill := range []string{"v", `"`, "\xff", "\u2028"} {
+		value := bytes.Repeat([]byte(fill), 200<<10)
+		page := &listing.Page{Items: slices.Repeat([]listing.Item{longKey, longPrefix}, 50)}
+		page.Items[0].Value = value
+
+		w := newJSONWriter(0, func(part []byte) error {
+			if len(part) > 3*minJSONBuffer {
+				t.Errorf("%q: got a part of %d bytes", fill, len(part))
+			}
+			return nil
+		})
+		writePage(w, page, nil)
+		writeLines(w, page)
+		writeResults(w, []batchResult{{operationResult: operationResult{Value: value}}})
+		writeMessage(w, &watch.Content{Events: []watch.Event{{Kind: watch.Changed, Write: &entry.Entry{Kind: entry.Put, Value: value}}}}, true)
+		w.flush()
 	}
 }
