@@ -20,7 +20,7 @@ ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 KUBERNETES   := bin/tools/kubernetes/installed
 COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
+.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage overload bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
 
 ##@ Build and run
 
@@ -95,6 +95,9 @@ powerloss: build ## cut the power of a cluster: LOSSES=200 (root)
 
 damage: build ## damage the files of one machine: TRIALS=300
 	@go run ./scripts/chaos damage $(if $(TRIALS),-trials $(TRIALS)) $(DAMAGE)
+
+overload: build ## send bursts of all requests to nodes with memory limits: OVERLOAD="-limits 512" (root)
+	@go run ./scripts/overload $(OVERLOAD)
 
 ##@ Measure (without WHAT, a target lists its choices; FLAGS=--help lists the flags)
 

@@ -280,6 +280,7 @@ nightly() {
   stage "chaos with the race detector" full_chaos -duration 6m
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m
   stage "chaos on rented machines" go run ./scripts/chaos -rented -network none -no-wipes -nodes 4 -keys 200 -large 0 -duration 150s # snapshots through modelled links would starve two CPUs
+  stage "overload" make overload
   stage "backups" chaos -backups 200 -partitions 64 -large 0 -duration 2m
   stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
   stage "golden files" go run ./scripts/golden check

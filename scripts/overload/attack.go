@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// burstTime is how long the clients of a burst wait for their responses. It exceeds the time that a request may wait
+// for memory.
+const burstTime = 3 * time.Second
+
+// attack is a request that many clients send at once.
+type attack struct {
+	name string
+	// connect opens the connection of the client with this number.
+	connect func(ctx context.Context, number int) (client, error)
+	// repair writes the data again that a burst has changed. It may be nil.
+	repair func(context.Context) error
+
+	isFlood       bool // there are thousands of clients, and all of them stall
+	isDestructive bool // the request deletes the keys of other requests
+}
+
+// client sends a request on its own connection.
+type client interface {
+	// send returns the response's status or error code. If stalls is set, it stops in the middle of the exchange.
+	send(ctx context.Context, stalls bool) (outcome string, err error)
+	Close() error
+}
+
+// These are the outcomes that are not responses.
+const (
+	outcomeRefused      = "refused"      // the server was at its connection limit
+	outcomeStalled      = "stalled"      // the client has stopped on purpose
+	outcomeUnfinished   = "unfinished"   // the burst has ended first, which is normal for a watch
+	outcomeDisconnected = "disconnected" // the server has closed the connection of a client that reads
+)
+
+// burst connects clients, lets them all send at once, and then disconnects them.
+func (a *attack) burst(ctx context.Context, t *target, count int, stalls bool, tally *tally) {
+	clients := make([]client, count)
+	var connecting errgroup.Group
+	connecting.SetLimit(8)
+	for i := range clients {
+		connecting.Go(func() error {
+			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+			defer cancel()
+			if c, err := a.connect(ctx, i); err == nil {
+				clients[i] = c
+			} else {
+				tally.add(outcomeRefused)
+			}
+			return nil
+		})
+	}
+	_ = connecting.Wait()
+
+	ctx, cancel := context.WithTimeout(ctx, burstTime)
+	defer cancel()
+	var sending sync.WaitGroup
+	for _, c := range clients {
+		if c == nil {
+			continue
+		}
+		context.AfterFunc(ctx, func() { _ = c.Close() })
+		sending.Go(func() { tally.add(outcomeOf(ctx, c, stalls)) })
+	}
+	sending.Wait()
+	t.sampleMemory() // a short burst may fall between two regular samples
+}
+
+func outcomeOf(ctx context.Context, c client, stalls bool) string {
+	outcome, err := c.send(ctx, stalls)
+	switch {
+	case err == nil:
+		return outcome
+	case stalls:
+		return outcomeStalled
+	case ctx.Err() != nil:
+		return outcomeUnfinished
+	}
+	return outcomeDisconnected
+}
+
+func (a *attack) repairData(ctx context.Context) error {
+	if a.repair == nil {
+		return nil
+	}
+	return a.repair(ctx)
+}
+
+// tally counts outcomes. It is safe for concurrent use.
+type tally struct {
+	mu     sync.Mutex
+	counts map[string]int
+}
+
+func (t *tally) add(outcome string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.counts[outcome]++
+}
+
+// String implements fmt.Stringer.
+func (t *tally) String() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var parts []string
+	for _, outcome := range slices.Sorted(maps.Keys(t.counts)) {
+		parts = append(parts, fmt.Sprintf("%s: %d", outcome, t.counts[outcome]))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// check returns an error if clients got neither a result nor a proper rejection.
+func (t *tally) check() (errs error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, outcome := range []string{outcomeDisconnected, "500", "401", "403", "NOAUTH", "NOPERM"} {
+		if count := t.counts[outcome]; count > 0 {
+			errs = errors.Join(errs, fmt.Errorf("%d requests ended with %q", count, outcome))
+		}
+	}
+	if len(t.counts) == 1 && t.counts[outcomeRefused] > 0 {
+		return errors.New("no client could connect")
+	}
+	return errs
+}

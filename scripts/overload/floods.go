@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// floods returns the attacks that open thousands of connections to one port. All but the last need no credentials.
+func floods(t *target) (attacks []*attack) {
+	node := t.node(0)
+	coordinator := t.Coordinators[0]
+	add := func(name string, connect func(ctx context.Context, number int) (client, error)) {
+		attacks = append(attacks, &attack{name: name, connect: connect, isFlood: true})
+	}
+
+	handshake := unfinishedHandshake()
+	for _, port := range []struct{ name, addr string }{
+		{"HTTP", node.HTTP}, {"Redis", node.RedisAddr}, {"peer", node.Peer},
+		{"coordinator's HTTP", coordinator.HTTP}, {"coordinator's peer", coordinator.Peer},
+	} {
+		add("flood of handshakes at the "+port.name+" port", func(ctx context.Context, number int) (client, error) {
+			c, err := dial(ctx, port.addr, number)
+			return rawClient{c, handshake}, err
+		})
+	}
+
+	start := "GET /livez HTTP/1.1\r\nHost: localhost\r\n"
+	fields := []byte(start)
+	for i := range int64(6000) {
+		fields = append(strconv.AppendInt(fields, i, 36), ":\n"...)
+	}
+	for _, flood := range []struct{ name, addr, text string }{
+		{"short header fields", node.HTTP, string(fields)},
+		{"short header fields at a coordinator", coordinator.HTTP, string(fields[:15<<10])},
+		{"long header fields", node.HTTP, start + "A: " + strings.Repeat("x", 32_000)},
+		{"unread documents", node.HTTP, strings.Repeat("GET /v1/openapi.yaml HTTP/1.1\r\nHost: localhost\r\n\r\n", 4000)},
+		{"unread Redis replies", node.RedisAddr, "AUTH " + t.token + "\r\n" + strings.Repeat("GET medium\r\n", 20_000)},
+	} {
+		data := []byte(flood.text)
+		add("flood of "+flood.name, func(ctx context.Context, number int) (client, error) {
+			c, err := t.dialTLS(ctx, flood.addr, number)
+			return rawClient{c, data}, err
+		})
+	}
+	return attacks
+}
+
+// unfinishedHandshake returns a ClientHello of TLS 1.2, and all but the last byte of a certificate of 256 KiB.
+func unfinishedHandshake() []byte {
+	near, far := net.Pipe()
+	defer far.Close()
+	config := &tls.Config{ServerName: "localhost", MinVersion: tls.VersionTLS12, MaxVersion: tls.VersionTLS12}
+	go tls.Client(near, config).HandshakeContext(context.Background()) //nolint:errcheck // only its first message counts
+	hello := make([]byte, 4<<10)
+	size, _ := far.Read(hello)
+
+	// RFC 5246, sections 6.2.1 and 7.4, describes the headers.
+	records := hello[:size]
+	certificate := append([]byte{11, 4, 0, 0}, make([]byte, 256<<10-1)...)
+	for part := range slices.Chunk(certificate, 16<<10) {
+		records = binary.BigEndian.AppendUint16(append(records, 22, 3, 3), uint16(len(part)))
+		records = append(records, part...)
+	}
+	return records
+}
+
+// rawClient sends bytes, and then keeps its connection open without reading.
+type rawClient struct {
+	net.Conn
+	data []byte
+}
+
+func (c rawClient) send(ctx context.Context, _ bool) (string, error) {
+	_, err := c.Write(c.data)
+	<-ctx.Done()
+	return outcomeStalled, err
+}

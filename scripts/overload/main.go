@@ -1,0 +1,154 @@
+// Command overload checks that no client can kill a server. It runs three nodes and a coordinator under enforced memory
+// limits, and sends every HTTP route and every Redis command in bursts against the largest legal values. It needs root.
+// docs/internals/development.md describes what it checks.
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+const mib = 1 << 20
+
+func main() {
+	cli.Main("Send bursts of all requests to servers with enforced memory limits. Needs root.", &command{})
+}
+
+type command struct {
+	Limits []int64       `default:"512,2048" help:"Memory limits of the nodes, in MiB. Each gets a cluster of its own."`
+	Only   string        `placeholder:"REGEXP" help:"Send only the bursts whose names match. The mix always uses all."`
+	Mix    time.Duration `default:"90s" help:"Minimum duration of the mix of all requests. 0 skips the mix."`
+	Binary string        `help:"The holdfast binary. Default: bin/holdfast."`
+	Dir    string        `help:"Directory for data, logs and heap profiles. Default: a temporary directory."`
+}
+
+// Run checks each limit, also after a failure.
+func (c *command) Run(ctx context.Context) error {
+	only, err := regexp.Compile(c.Only)
+	if err != nil {
+		return fmt.Errorf("--only: %w", err)
+	}
+	if c.Binary == "" {
+		if c.Binary, err = cluster.Binary(); err != nil {
+			return err
+		}
+	}
+
+	return cli.InDirectory(c.Dir, false, func(dir string) (errs error) {
+		for _, limit := range c.Limits {
+			fmt.Printf("\n-- nodes of %d MiB\n", limit)
+			err := withTarget(ctx, c.Binary, dir, limit*mib, func(t *target) error { return c.check(ctx, t, only) })
+			if err != nil {
+				errs = errors.Join(errs, fmt.Errorf("%d MiB: %w", limit, err))
+			}
+		}
+		return errs
+	})
+}
+
+// check sends all bursts and then the mix. It continues after a failure as long as all servers run.
+func (c *command) check(ctx context.Context, t *target, only *regexp.Regexp) (errs error) {
+	attacks, err := allAttacks(ctx, t)
+	if err != nil {
+		return err
+	}
+	if err := t.fill(ctx); err != nil {
+		return err
+	}
+
+	for _, a := range attacks {
+		for _, stalls := range []bool{false, true} {
+			name := a.name
+			if stalls {
+				name += ", stalled"
+			}
+			if !only.MatchString(name) || (a.isFlood && !stalls) {
+				continue
+			}
+
+			errs = errors.Join(errs, t.observe(ctx, name, a.isDestructive, func(tally *tally) error {
+				a.burst(ctx, t, t.burstSize(a), stalls, tally)
+				return nil
+			}))
+			if err := cmp.Or(ctx.Err(), t.UnexpectedExit()); err != nil {
+				return errors.Join(errs, err)
+			}
+			if err := a.repairData(ctx); err != nil {
+				return errors.Join(errs, err)
+			}
+		}
+	}
+
+	if only.MatchString(documentsName) {
+		errs = errors.Join(errs, t.observe(ctx, documentsName, false, func(*tally) error { return t.writeBesideDocuments(ctx) }))
+	}
+	if c.Mix == 0 {
+		return errs
+	}
+	err = t.observe(ctx, mixName, false, func(tally *tally) error { return mix(ctx, t, attacks, c.Mix, tally) })
+	return errors.Join(errs, err, t.UnexpectedExit())
+}
+
+func allAttacks(ctx context.Context, t *target) ([]*attack, error) {
+	routes, err := httpAttacks(t)
+	if err != nil {
+		return nil, err
+	}
+	commands, err := redisAttacks(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(routes, commands, floods(t)), nil
+}
+
+const (
+	documentsName = "small writes beside large values"
+	mixName       = "all mixed, during a move and a backup"
+	// mixedBursts is how many bursts run at a time in the mix. They share the clients of one full burst.
+	mixedBursts = 12
+	// mixTimeout is the time in which the move and the backup must complete.
+	mixTimeout = 6 * time.Minute
+)
+
+// mix sends all attacks in a random order, again and again, until a fourth node has replicas and a backup is complete.
+func mix(ctx context.Context, t *target, attacks []*attack, atLeast time.Duration, tally *tally) error {
+	ctx, stop := context.WithTimeout(ctx, atLeast+mixTimeout)
+	defer stop()
+	if err := t.beginMaintenance(ctx); err != nil {
+		return err
+	}
+
+	var bursts errgroup.Group
+	bursts.SetLimit(mixedBursts)
+	defer bursts.Wait() //nolint:errcheck // bursts report to the tally
+
+	for began := time.Now(); ; {
+		for _, i := range rand.Perm(len(attacks)) {
+			if a := attacks[i]; !a.isDestructive {
+				bursts.Go(func() error {
+					a.burst(ctx, t, t.burstSize(a)/mixedBursts, a.isFlood || rand.N(2) == 0, tally)
+					return nil
+				})
+			}
+		}
+
+		pending := t.checkMaintenance(ctx)
+		switch {
+		case ctx.Err() != nil, t.UnexpectedExit() != nil:
+			return errors.Join(pending, ctx.Err())
+		case pending == nil && time.Since(began) >= atLeast:
+			return nil
+		}
+	}
+}

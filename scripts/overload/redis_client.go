@@ -1,0 +1,101 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
+)
+
+// connectRedis returns an authenticated connection.
+func (t *target) connectRedis(ctx context.Context, number int) (*redistest.Conn, error) {
+	secured, err := t.dialTLS(ctx, t.node(number).RedisAddr, number)
+	if err != nil {
+		return nil, err
+	}
+	c := redistest.NewConn(secured)
+	reply, err := c.Do("AUTH", t.token)
+	if err = cmp.Or(err, replyError(reply)); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+func replyError(reply redistest.Reply) error {
+	if reply.Code() != "" {
+		return errors.New(reply.Text)
+	}
+	return nil
+}
+
+// lastReply runs commands on a new connection. All but the last must succeed.
+func (t *target) lastReply(ctx context.Context, number int, commands [][]string) (reply redistest.Reply, err error) {
+	c, err := t.connectRedis(ctx, number)
+	if err != nil {
+		return reply, err
+	}
+	defer c.Close()
+	for _, command := range commands {
+		if err = cmp.Or(err, replyError(reply)); err != nil {
+			break
+		}
+		reply, err = c.Do(command...)
+	}
+	return reply, err
+}
+
+// do runs commands on a new connection. All must succeed.
+func (t *target) do(ctx context.Context, number int, commands ...[]string) error {
+	reply, err := t.lastReply(ctx, number, commands)
+	return cmp.Or(err, replyError(reply))
+}
+
+// redisAttack returns an attack whose clients send a pipeline.
+func (t *target) redisAttack(name string, commands ...[]string) *attack {
+	var pipeline []byte
+	for _, command := range commands {
+		pipeline = fmt.Appendf(pipeline, "*%d\r\n", len(command))
+		for _, arg := range command {
+			pipeline = fmt.Appendf(pipeline, "$%d\r\n%s\r\n", len(arg), arg)
+		}
+	}
+	return &attack{name: name, connect: func(ctx context.Context, number int) (client, error) {
+		c, err := t.connectRedis(ctx, number)
+		return &redisClient{c, pipeline, len(commands)}, err
+	}}
+}
+
+type redisClient struct {
+	*redistest.Conn
+	pipeline []byte
+	replies  int
+}
+
+func (c *redisClient) send(_ context.Context, stalls bool) (outcome string, _ error) {
+	if stalls {
+		return outcomeStalled, c.stall()
+	}
+
+	go c.Write(c.pipeline) //nolint:errcheck // a read reports a broken connection
+	for range c.replies {
+		reply, err := c.Receive()
+		if err != nil {
+			return "", err
+		}
+		outcome = cmp.Or(outcome, reply.Code())
+	}
+	return cmp.Or(outcome, "ok"), nil
+}
+
+// stall sends the pipeline twice, and a third time without its last byte. It reads only the first byte of the replies.
+func (c *redisClient) stall() error {
+	parts := net.Buffers{c.pipeline, c.pipeline, c.pipeline[:len(c.pipeline)-1]}
+	if _, err := parts.WriteTo(c.Conn); err != nil {
+		return err
+	}
+	_, err := c.Read(make([]byte, 1))
+	return err
+}

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+// witness is an ordinary application that has connected before a burst. It must keep its connections, its acknowledged
+// writes must exist afterwards, and its rejected writes must not.
+type witness struct {
+	target *target
+	redis  *redistest.Conn
+	http   *http.ClientConn
+	exists map[string]bool // the keys whose writes have a known outcome
+}
+
+// witnessValue is large enough to compete with the bursts for memory.
+var witnessValue = strings.Repeat("w", 40<<10)
+
+func newWitness(ctx context.Context, t *target) (*witness, error) {
+	w := &witness{target: t, exists: map[string]bool{}}
+	return w, retry(ctx, func() (err error) {
+		if w.redis, err = t.connectRedis(ctx, 0); err != nil {
+			return err
+		}
+		if w.http, err = t.connectHTTP(ctx, t.node(0).HTTP, 0, false); err != nil {
+			return errors.Join(err, w.redis.Close())
+		}
+		return nil
+	})
+}
+
+func (w *witness) close() { _ = errors.Join(w.redis.Close(), w.http.Close()) }
+
+// write writes new keys over both protocols until ctx is done.
+func (w *witness) write(ctx context.Context) error {
+	for wait.Sleep(ctx, 100*time.Millisecond) {
+		err := errors.Join(w.set("witness/"+rand.Text()), w.put(context.WithoutCancel(ctx), "witness/"+rand.Text()))
+		if err != nil {
+			return fmt.Errorf("an established client has lost its connection: %w", err)
+		}
+	}
+	return nil
+}
+
+func (w *witness) set(key string) error {
+	reply, err := w.redis.Do("SET", key, witnessValue)
+	if err == nil && reply.Code() != "OUTCOMEUNKNOWN" {
+		w.exists[key] = reply.Code() == ""
+	}
+	return err
+}
+
+func (w *witness) put(ctx context.Context, key string) error {
+	put := httpClient{w.http, w.target.token, httpRequest{method: http.MethodPut, path: "/v1/kv/" + key, body: witnessValue}, false}
+	status, err := put.send(ctx, false)
+	if err == nil && status != "504" {
+		w.exists[key] = status == "201"
+	}
+	return err
+}
+
+// check compares the keys with the outcomes of their writes, and deletes them.
+func (w *witness) check(ctx context.Context, mayBeDeleted bool) error {
+	for key, want := range w.exists {
+		var reply redistest.Reply
+		err := retry(ctx, func() (err error) {
+			reply, err = w.redis.Do("EXISTS", key)
+			return cmp.Or(err, replyError(reply))
+		})
+		switch exists := reply.Int() == 1; {
+		case err != nil:
+			return err
+		case exists && !want:
+			return errors.New("a rejected write was applied: " + key)
+		case !exists && want && !mayBeDeleted:
+			return errors.New("an acknowledged write is lost: " + key)
+		}
+		if _, err := w.redis.Do("DEL", key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
