@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // numberedKeys returns keys of at least a length, in any partitions.
@@ -186,7 +187,7 @@ func TestLargeTransactionsReserveMemory(t *testing.T) {
 		running.Go(func() { c.postTxn(t.Context(), "n1", "", thenEach(keys, opIncrement)) })
 		running.Go(func() { _, _ = conn.Do(mset(keys, "1")...) })
 		synctest.Wait()
-		for name, budget := range map[string]*request.Budget{"request": service.RequestMemory, "response": service.ResponseMemory} {
+		for name, budget := range map[string]*budget.Budget{"request": service.RequestMemory, "response": service.ResponseMemory} {
 			if got, want := budget.InUse(), int64(len(keys)*request.ItemBytes); got < want {
 				t.Errorf("got %d bytes of %s memory, want at least %d", got, name, want)
 			}

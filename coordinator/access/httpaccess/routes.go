@@ -7,6 +7,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -14,6 +15,7 @@ import (
 type Permission struct {
 	isPublic   bool
 	needsToken bool
+	isForKeys  bool
 	isBulk     bool // one command makes thousands of requests, so the audit log has a caller once a minute
 	capability access.Capability
 }
@@ -22,7 +24,7 @@ type Permission struct {
 var (
 	Public     = Permission{isPublic: true}   // Public needs no credential
 	Identified = Permission{}                 // Identified needs any valid credential
-	PerKey     = Identified                   // the handler checks the keys with the Session
+	PerKey     = Permission{isForKeys: true}  // the handler checks the keys with the Session
 	HasToken   = Permission{needsToken: true} // HasToken needs a valid token, because the request is relayed
 	CanView    = Permission{capability: access.View}
 	CanOperate = Permission{capability: access.Operate}
@@ -35,6 +37,7 @@ type Routes struct {
 	router     *chi.Mux
 	authorizer *Authorizer
 	input      httpguard.Input
+	documents  *budget.Documents // nil without WithMemory
 }
 
 // Routes prepares a router that has no routes yet. notFound responds to requests for unknown paths.
@@ -63,6 +66,13 @@ func allowedMethods(router *chi.Mux, path string) string {
 	return strings.Join(methods, ", ")
 }
 
+// WithMemory returns Routes whose responses to GET share this many bytes. The exceptions are the routes for keys, which
+// reserve memory themselves, and the public ones, whose responses are short or constant.
+func (r Routes) WithMemory(bytes int64) Routes {
+	r.documents = budget.NewDocuments(bytes)
+	return r
+}
+
 // WithInput returns Routes whose handlers read this input. By default a route takes only its path.
 func (r Routes) WithInput(input httpguard.Input) Routes {
 	r.input = input
@@ -78,6 +88,10 @@ func (r Routes) WithParameters(names ...string) Routes {
 // the checks of the permission and the input.
 func (r Routes) Add(route string, permission Permission, handler http.HandlerFunc) http.HandlerFunc {
 	method, pattern, _ := strings.Cut(route, " ")
+	isDocument := method == http.MethodGet && !permission.isForKeys && !permission.isPublic
+	if isDocument && r.documents != nil {
+		handler = r.documents.Limit(handler)
+	}
 	handler = r.authorizer.Require(permission, r.input.Restrict(handler))
 	r.router.Method(method, pattern, handler)
 	if method == http.MethodGet {

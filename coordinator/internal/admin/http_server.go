@@ -91,6 +91,9 @@ func NewServer(c ServerConfig) *Server {
 // maxHTTPConns limits the open HTTP connections.
 const maxHTTPConns = 1000
 
+// defaultResponseMemory limits the responses that clients are reading, in bytes, if the process has no memory limit.
+const defaultResponseMemory = 64 << 20
+
 // Listen opens the HTTP address, if one is configured.
 func (s *Server) Listen() error {
 	if err := s.Scope.CloseOnStop(func() error { s.status.Close(); return nil }); err != nil || s.HTTPAddr == "" {
@@ -207,7 +210,8 @@ func (s *Server) Handler(hasConsole bool) http.Handler {
 			next.ServeHTTP(w, q)
 		})
 	})
-	s.addRoutes(s.Authorizer.Routes(r, s.otherPaths(hasConsole)))
+	responseMemory := cmp.Or(s.MemoryLimit/16, defaultResponseMemory)
+	s.addRoutes(s.Authorizer.Routes(r, s.otherPaths(hasConsole)).WithMemory(responseMemory))
 	return r
 }
 

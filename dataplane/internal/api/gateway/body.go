@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 const (
@@ -65,11 +65,11 @@ func (b bodyReader) read() error {
 		return errBodyTooLarge
 	case size == 0:
 		return nil
-	case size < 0 || size > request.SmallBodySize:
+	case size < 0 || size > budget.SmallBodySize:
 		b.w.expectLongWait()
 		return b.readLarge()
 	}
-	b.w.expectWait(request.MemoryTimeout + b.gateway.bodyTime(size))
+	b.w.expectWait(budget.MemoryTimeout + b.gateway.bodyTime(size))
 	if !b.reserveSmall(size) {
 		return overloaded
 	}
@@ -79,11 +79,11 @@ func (b bodyReader) read() error {
 
 // reserveSmall reserves memory for a small body. The request waits if necessary.
 func (b bodyReader) reserveSmall(size int64) bool {
-	budget := b.gateway.requests.RequestMemory
-	if !budget.TryReserve(size) {
-		t := budget.Add(func() {})
-		defer budget.Remove(t)
-		if !budget.Reserve(b.r.Context(), t, size) {
+	memory := b.gateway.requests.RequestMemory
+	if !memory.TryReserve(size) {
+		t := memory.Add(func() {})
+		defer memory.Remove(t)
+		if !memory.Reserve(b.r.Context(), t, size) {
 			return false
 		}
 	}
@@ -138,7 +138,7 @@ func (b bodyReader) readLarge() error {
 }
 
 // readGrowing reads the body into a buffer that grows as the body arrives.
-func (b bodyReader) readGrowing(t *request.Transfer, conn *http.ResponseController) error {
+func (b bodyReader) readGrowing(t *budget.Transfer, conn *http.ResponseController) error {
 	limit := b.limit
 	if b.r.ContentLength > 0 {
 		limit = b.r.ContentLength
@@ -172,8 +172,8 @@ func (b bodyReader) readGrowing(t *request.Transfer, conn *http.ResponseControll
 
 // grow makes the buffer four times as large. After preallocateAfter bytes it makes the
 // buffer as large as the declared length.
-func (b bodyReader) grow(t *request.Transfer, limit int64) bool {
-	size := max(4*int64(cap(b.body.bytes)), request.SmallBodySize)
+func (b bodyReader) grow(t *budget.Transfer, limit int64) bool {
+	size := max(4*int64(cap(b.body.bytes)), budget.SmallBodySize)
 	if size > limit || (b.r.ContentLength > 0 && len(b.body.bytes) >= preallocateAfter) {
 		size = limit
 	}

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -18,7 +18,7 @@ func (n *testNode) isMemoryFree() bool {
 }
 
 // hasWaiting returns the condition that a transfer waits for memory.
-func hasWaiting(b *request.Budget) func() bool {
+func hasWaiting(b *budget.Budget) func() bool {
 	return func() bool { return b.WaitingTransfers() > 0 }
 }
 
@@ -56,7 +56,7 @@ func TestBodyReservesItsSize(t *testing.T) {
 			held <- n.gateway.requests.RequestMemory.InUse()
 			done(f.apply(&op), routing.Replied)
 		}
-		for _, size := range []int64{100, request.SmallBodySize + 1, preallocateAfter, 1 << 20} {
+		for _, size := range []int64{100, budget.SmallBodySize + 1, preallocateAfter, 1 << 20} {
 			n.do("PUT", "/v1/kv/a", strings.Repeat("x", int(size)))
 			if got := <-held; got != size {
 				t.Errorf("body of %d bytes: %d bytes are reserved, want the same", size, got)

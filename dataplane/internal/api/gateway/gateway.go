@@ -29,6 +29,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -76,7 +77,7 @@ type Gateway struct {
 	status       *status.Gatherer
 	keyRoutes    map[string]http.HandlerFunc // a handler for each method; the router has these routes too
 	server       *server
-	initialReads *request.Budget // counts reads, not bytes
+	initialReads *budget.Budget // counts reads, not bytes
 	watches      watches
 
 	nodeHeader         []string // the value of Holdfast-Node
@@ -109,7 +110,7 @@ func New(o Options) (*Gateway, error) {
 	if g.metrics, err = newMetrics(o.Registerer); err != nil {
 		return nil, fmt.Errorf("gateway metrics: %w", err)
 	}
-	g.initialReads = request.NewBudget(int64(limits.MaxInitialReads), g.metrics.initialReads, g.metrics.readsRejected)
+	g.initialReads = budget.New(int64(limits.MaxInitialReads), g.metrics.initialReads, g.metrics.readsRejected)
 	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
 	g.watches.setLimit(limits.MaxWatches)
 	g.sharedSettings = o.SharedSettings

@@ -12,10 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // pipeListener accepts connections without buffers: each write waits for a read. They work in a
@@ -183,7 +183,7 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 		g, c := servePipes(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value})
 		fmt.Fprint(c, "GET /v1/kv/large HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		response := <-fetched
-		advance(2 * request.SlowTransferGrace)
+		advance(2 * budget.SlowTransferGrace)
 		granted := make(chan bool)
 		go func() {
 			other := g.requests.ResponseMemory.Add(nil)
@@ -192,9 +192,9 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 			g.requests.ResponseMemory.Release(other.Reserved())
 			granted <- ok
 		}()
-		advance(2 * request.StopSlowInterval)
+		advance(2 * budget.StopSlowInterval)
 		response()
-		advance(2 * request.StopSlowInterval)
+		advance(2 * budget.StopSlowInterval)
 		r, err := http.ReadResponse(bufio.NewReader(c), nil)
 		if err != nil {
 			t.Fatal(err)

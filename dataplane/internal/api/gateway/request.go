@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -27,8 +28,8 @@ type exchange struct {
 	timeout time.Duration // the request may wait this long for the cluster
 	mapWait time.Duration // the request has waited this long for the node's first map
 
-	body   body              // the exchange holds the body's memory until a forwarder takes it
-	memory *request.Transfer // reserved for a large response; nil if the response is small
+	body   body             // the exchange holds the body's memory until a forwarder takes it
+	memory *budget.Transfer // reserved for a large response; nil if the response is small
 }
 
 // newExchange begins a request. Defer finish. w comes from serveHTTP.

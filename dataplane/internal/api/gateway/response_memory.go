@@ -1,6 +1,9 @@
 package gateway
 
-import "github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/transport/budget"
+)
 
 // smallValueSize is the largest value, in bytes, that needs no reserved memory. Such a value fits into the
 // socket's send buffer, so a slow client does not hold the value in the gateway's memory.
@@ -13,7 +16,7 @@ func (e *exchange) unreservedSize() int {
 	case e.w.isHTTP2:
 		return 4 << 10
 	case e.gateway.limits.ConnMemory > 0: // the socket's buffer is small
-		return request.SmallBodySize
+		return budget.SmallBodySize
 	}
 	return smallValueSize
 }
@@ -22,12 +25,12 @@ func (e *exchange) unreservedSize() int {
 // shrinks.
 func (e *exchange) reserveResponse(size int) bool {
 	e.w.expectLongWait()
-	budget := e.gateway.requests.ResponseMemory
+	memory := e.gateway.requests.ResponseMemory
 	if e.memory == nil {
-		e.memory = budget.Add(nil)
+		e.memory = memory.Add(nil)
 	}
 	more := min(int64(size), e.gateway.limits.ResponseMemory) - e.memory.Reserved()
-	return more <= 0 || budget.Reserve(e.r.Context(), e.memory, more)
+	return more <= 0 || memory.Reserve(e.r.Context(), e.memory, more)
 }
 
 // shrinkResponse releases the memory of reserveResponse beyond size bytes.
@@ -51,7 +54,7 @@ func (e *exchange) releaseResponse() {
 // reserveForDecoding reserves memory for the decoded form of a JSON body with up to this many operations.
 func (e *exchange) reserveForDecoding(items int) bool {
 	size := itemBytesOf(items)
-	if len(e.body.bytes) > request.SmallBodySize {
+	if len(e.body.bytes) > budget.SmallBodySize {
 		size += len(e.body.bytes)
 	}
 	return size == 0 || e.reserveResponse(size)

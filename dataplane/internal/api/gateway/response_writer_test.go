@@ -128,10 +128,10 @@ func TestReadDeadlineDoesNotPassWhileNodeWaits(t *testing.T) {
 			return func() { n.setMap(newFakeMap(1, 1, "n2")) }
 		},
 		"memory": func(n *secureNode) func() {
-			budget := n.gateway.requests.RequestMemory
-			other := budget.Add(nil)
-			budget.Reserve(t.Context(), other, n.gateway.limits.RequestMemory/8*7) // all that large bodies may have
-			return func() { budget.Remove(other); budget.Release(other.Reserved()) }
+			memory := n.gateway.requests.RequestMemory
+			other := memory.Add(nil)
+			memory.Reserve(t.Context(), other, n.gateway.limits.RequestMemory/8*7) // all that large bodies may have
+			return func() { memory.Remove(other); memory.Release(other.Reserved()) }
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 // addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
 func (g *Gateway) addRoutes(o Options) {
 	g.router = chi.NewRouter()
-	routes := g.authorizer.Routes(g.router, g.otherPaths(o.HTTPClient))
+	routes := g.authorizer.Routes(g.router, g.otherPaths(o.HTTPClient)).WithMemory(g.limits.ResponseMemory / 2)
 
 	g.addKeyRoutes(routes)
 	routes.Add("GET /v1/partitions", httpaccess.Identified, g.getPartitions) // clients find nodes with these routes

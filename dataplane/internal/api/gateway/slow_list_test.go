@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // A client that reads a list slowly must not keep the memory that others wait for.
@@ -38,7 +38,7 @@ func TestSlowListIsStopped(t *testing.T) {
 					_, err = io.CopyN(io.Discard, r.Body, 8<<10)
 				}
 			})
-			advance(2 * request.SlowTransferGrace)
+			advance(2 * budget.SlowTransferGrace)
 			other := g.requests.ResponseMemory.Add(nil)
 			if !g.requests.ResponseMemory.Reserve(t.Context(), other, value) {
 				t.Errorf("%s: a reader got no memory, because the client of a list is slow", accept)

@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -174,11 +174,11 @@ func TestHalfClosedClientGetsNoResponse(t *testing.T) {
 // another request, because net/http would cancel it.
 func TestStopAfterLastReadClosesConnection(t *testing.T) {
 	t.Parallel()
-	const value = 3 * request.SmallBodySize
+	const value = 3 * budget.SmallBodySize
 	g, c := servePipes(t, newFakeBackend("n4"), Limits{})
 	fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", value)
 	c.Write(make([]byte, value-1)) // the write returns when the buffer has its final size
-	g.requests.RequestMemory.StopOldestForTest(func(upload *request.Transfer) {
+	g.requests.RequestMemory.StopOldestForTest(func(upload *budget.Transfer) {
 		c.Write([]byte{0})
 		waittest.Within(t, soon, "the whole body is read", func() bool { return upload.Transferred() == value })
 	})
@@ -198,7 +198,7 @@ func TestStopAfterLastWriteIsHarmless(t *testing.T) {
 	g, c := servePipes(t, f, Limits{})
 	in := bufio.NewReader(c)
 	r := sendGet(t, c, in, "large")
-	g.requests.ResponseMemory.StopOldestForTest(func(reader *request.Transfer) {
+	g.requests.ResponseMemory.StopOldestForTest(func(reader *budget.Transfer) {
 		if _, err := io.CopyN(io.Discard, r.Body, writeChunkSize); err != nil {
 			t.Fatal(err)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // errHasResponse ends the watch of a GET that has found what its client waits for.
@@ -68,7 +69,7 @@ func (req *waitRequest) awaitChange() {
 	defer backlog.Release()
 	memory := watch.NewMemory(func(bytes int) bool {
 		backlog.Shrink(bytes)
-		return backlog.Grow(waiting, bytes, request.MemoryTimeout)
+		return backlog.Grow(waiting, bytes, budget.MemoryTimeout)
 	})
 
 	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, func(c *watch.Content) error {

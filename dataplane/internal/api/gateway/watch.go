@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // watch serves a stream of changes. If the request is valid, its status is always 200, and the last
@@ -108,7 +109,7 @@ func (s *stream) reserveBacklog(bytes int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.backlog.Shrink(bytes)
-	return s.backlog.Grow(s.ctx, bytes, request.MemoryTimeout)
+	return s.backlog.Grow(s.ctx, bytes, budget.MemoryTimeout)
 }
 
 // freeBacklog is how many bytes of its own backlog a watch may read without waiting for others. Most

@@ -18,28 +18,22 @@ func (s *stream) newOutput(fields ...string) *messageOutput {
 	return &messageOutput{stream: s, fields: fields, deadline: time.Now().Add(messageTimeout)}
 }
 
-// stopIfSlow says whether the budgets may stop the stream. They stop it for a slow client, but not for a slow cluster.
+// stopIfSlow says whether the budget of reads may stop the stream. It does so for a slow client, but not for a slow cluster.
 func (s *stream) stopIfSlow(isWriting bool) {
-	if s.read == nil && s.backlog.Bytes() == 0 {
+	if s.read == nil {
 		return
 	}
 	var stop func()
 	if isWriting {
 		stop = s.w.stop
 	}
-	if s.read != nil {
-		s.gateway.initialReads.RestartClock(s.read, stop)
-	}
-	if s.backlog != nil {
-		s.backlog.StopIfSlow(stop)
-	}
+	s.gateway.initialReads.RestartClock(s.read, stop)
 }
 
 // write writes a part of the data. After an error of the stream, it only returns that error.
 func (m *messageOutput) write(data []byte) error {
-	s := m.stream
-	s.err = s.w.within(time.Until(m.deadline), func() error { return m.writePart(data) })
-	return s.err
+	m.send(len(data), func() error { return m.writePart(data) })
+	return m.stream.err
 }
 
 // finish writes the rest of the data, and sends everything.
@@ -50,7 +44,7 @@ func (m *messageOutput) finish(data []byte) {
 		data = data[messagePart:]
 	}
 
-	s.err = s.w.within(time.Until(m.deadline), func() error {
+	m.send(len(data), func() error {
 		if err := m.writePart(data); err != nil {
 			return err
 		}
@@ -61,6 +55,16 @@ func (m *messageOutput) finish(data []byte) {
 		}
 		return s.w.flush()
 	})
+}
+
+// send calls write, which writes size bytes, with the deadline of the message.
+func (m *messageOutput) send(size int, write func() error) {
+	s := m.stream
+	if s.backlog.Bytes() > 0 {
+		s.backlog.BeginClientWait(s.w.stop)
+		defer s.backlog.EndClientWait(size)
+	}
+	s.err = s.w.within(time.Until(m.deadline), write)
 }
 
 // writePart writes data under the deadline that the caller has set.
@@ -77,7 +81,6 @@ func (m *messageOutput) writePart(data []byte) error {
 	}
 
 	s.gateway.metrics.watchBytes.Add(float64(len(data)))
-	s.backlog.AddProgress(len(data))
 	if s.read != nil {
 		s.read.AddProgress(len(data))
 	}

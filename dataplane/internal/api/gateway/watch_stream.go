@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -40,13 +41,13 @@ type stream struct {
 	isLines  bool
 	values   bool // the client wants values
 
-	mu       sync.Mutex           // held while the response is written
-	position string               // where the client can resume: a cursor, noCursor, or noPosition
-	sentID   string               // the last ID that the client got in this response
-	quiet    *time.Timer          // sends bookmarks until there is a cursor, and is nil afterwards
-	read     *request.Transfer    // set while the watch reads initial contents, or many missed changes
-	backlog  *request.Reservation // the memory of what the watch has read for itself
-	err      error                // a write has failed, so the client has gone
+	mu       sync.Mutex          // held while the response is written
+	position string              // where the client can resume: a cursor, noCursor, or noPosition
+	sentID   string              // the last ID that the client got in this response
+	quiet    *time.Timer         // sends bookmarks until there is a cursor, and is nil afterwards
+	read     *budget.Transfer    // set while the watch reads initial contents, or many missed changes
+	backlog  *budget.Reservation // the memory of what the watch has read for itself
+	err      error               // a write has failed, so the client has gone
 }
 
 func (s *stream) setHeaders() {

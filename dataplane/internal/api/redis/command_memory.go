@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // All sizes are in bytes.
@@ -32,7 +33,7 @@ const (
 // transaction. Memory that only makes the connection faster is taken if it is free, and never waited for.
 type commandMemory struct {
 	conn        *conn
-	reservation *request.Reservation
+	reservation *budget.Reservation
 	command     int // the size of the command that is being read
 	buffer      int // the size of the reader's large buffer, or 0
 	values      int // the memory behind maxShare, or 0

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -160,13 +161,13 @@ func (c *conn) stopReading() {
 // awaitClient calls wait, which blocks on the client and returns the bytes transferred. Only during such a wait may the
 // budgets call stop to take back the connection's memory.
 func (c *conn) awaitClient(stop func(), wait func() int) {
-	c.forReservations(func(r *request.Reservation) { r.BeginClientWait(stop) })
+	c.forReservations(func(r *budget.Reservation) { r.BeginClientWait(stop) })
 	bytes := wait()
-	c.forReservations(func(r *request.Reservation) { r.EndClientWait(bytes) })
+	c.forReservations(func(r *budget.Reservation) { r.EndClientWait(bytes) })
 }
 
 // forReservations calls f for each reservation of the connection's goroutine. No job may be running.
-func (c *conn) forReservations(f func(*request.Reservation)) {
+func (c *conn) forReservations(f func(*budget.Reservation)) {
 	f(c.memory.reservation)
 	f(c.replyMemory.reservation)
 	if c.pipeline.round == nil {
@@ -214,7 +215,7 @@ func (c *conn) close() {
 	c.pipeline.moved = nil
 	c.pipeline.release()
 	c.reader.Discard()
-	c.forReservations((*request.Reservation).Release)
+	c.forReservations((*budget.Reservation).Release)
 
 	c.output.flush()
 	c.output.wait()

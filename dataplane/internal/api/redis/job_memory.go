@@ -5,15 +5,16 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // jobMemory accounts for the values and the reply of one job. Only its methods change the counts.
 type jobMemory struct {
 	server      *Server
-	share       int                  // the job may hold this many bytes without a reservation
-	held        int                  // counts the bytes of its values
-	peak        int                  // the largest value of held
-	reservation *request.Reservation // nil within the share
+	share       int                 // the job may hold this many bytes without a reservation
+	held        int                 // counts the bytes of its values
+	peak        int                 // the largest value of held
+	reservation *budget.Reservation // nil within the share
 }
 
 // reserve makes room for more bytes of values, and for one copy of them. It does not count them: hold does, once the job

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 const largeSize = 256 << 10
@@ -151,8 +152,8 @@ func (n *testNode) takeRequestMemory() (release func()) {
 }
 
 // takeAll takes all memory of a budget, in parts that the budget cannot stop, and returns a function that frees it.
-func (n *testNode) takeAll(budget *request.Budget) (release func()) {
-	var parts []*request.Reservation
+func (n *testNode) takeAll(budget *budget.Budget) (release func()) {
+	var parts []*budget.Reservation
 	for size := memoryStep; size > 0; size /= 2 {
 		for ok := true; ok; {
 			r := budget.NewReservation()

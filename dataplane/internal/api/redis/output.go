@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 const (
@@ -45,8 +45,8 @@ type output struct {
 	stop      func()           // the method abort, for the same reason
 
 	mu        sync.Mutex
-	queue     [][]byte             // these buffers wait for the writer
-	memory    *request.Reservation // covers the large buffers
+	queue     [][]byte            // these buffers wait for the writer
+	memory    *budget.Reservation // covers the large buffers
 	usesSmall bool
 	isWriting bool
 }
@@ -119,7 +119,7 @@ func (o *output) awaitFreed() (isFreed bool) {
 		select {
 		case <-o.freed:
 			isFreed = true
-		case <-time.After(request.SlowTransferGrace):
+		case <-time.After(budget.SlowTransferGrace):
 		}
 		return int(o.sent.Load() - before)
 	})

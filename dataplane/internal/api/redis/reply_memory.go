@@ -3,13 +3,14 @@ package redis
 import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // replyMemory accounts for the reply of a command without keys, until the reply is encoded. A command calls hold before
 // it builds a reply that can exceed both minShare and its own arguments.
 type replyMemory struct {
 	conn        *conn
-	reservation *request.Reservation
+	reservation *budget.Reservation
 	held        int
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // Call is a client's request with a deadline. Its methods route operations, and count them in the metrics. They do
@@ -162,7 +163,7 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *E
 	if len(sent) == 0 {
 		return nil
 	}
-	running := Reservation{budget: s.RunningOperations}
+	running := s.RunningOperations.NewReservation()
 	defer running.Release()
 	if len(sent) > 1 && !running.Grow(c.ctx, len(sent), c.TimeLeft()) {
 		return ErrOverloaded
@@ -206,12 +207,12 @@ func (c *Call) result(o *Forwarded) Result {
 
 // List returns a page of the keys of some partitions. The given reservation covers the page, in addition to the
 // bytes that the caller keeps.
-func (c *Call) List(q listing.Query, partitions []partition.ID, memory *Reservation, kept int) (page listing.Page, failure *Error) {
+func (c *Call) List(q listing.Query, partitions []partition.ID, memory *budget.Reservation, kept int) (page listing.Page, failure *Error) {
 	q.MaxBytes = MaxNodePage
 	failure = c.query(func(ctx context.Context) (err error) {
 		page, err = listing.GatherFrom(ctx, c.service.Backend, &q, partitions, func(bytes int) bool {
 			memory.Shrink(kept + bytes)
-			return memory.Grow(ctx, kept+bytes, MemoryTimeout)
+			return memory.Grow(ctx, kept+bytes, budget.MemoryTimeout)
 		})
 		return err
 	})

@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -52,10 +53,10 @@ type Service struct {
 	Metrics      *Metrics
 	Deletions    *Deletions // the node reports the deletions to the coordinators
 
-	RequestMemory     *Budget // bytes that clients send
-	ResponseMemory    *Budget // bytes of large responses
-	RunningOperations *Budget // operations of batches, pipelines and large transactions
-	TransactionParts  *Budget // partitions of the transactions that have a driver
+	RequestMemory     *budget.Budget // bytes that clients send
+	ResponseMemory    *budget.Budget // bytes of large responses
+	RunningOperations *budget.Budget // operations of batches, pipelines and large transactions
+	TransactionParts  *budget.Budget // partitions of the transactions that have a driver
 
 	drivers    *driverGroup
 	recoveries *recoveries
@@ -108,16 +109,18 @@ func New(o Options) (*Service, error) {
 	return s, nil
 }
 
+// responseGrowth is enough bytes to decode and change a Redis collection, after its read has reserved memory. A list of
+// empty strings needs the most.
+const responseGrowth = 20 << 20
+
 func (s *Service) createBudgets() {
 	m := s.Metrics
-	s.RequestMemory = NewBudget(s.Limits.RequestMemory, m.requestMemory, m.bodiesRejected)
-	s.RequestMemory.largeLimit = s.Limits.RequestMemory - s.Limits.RequestMemory/8
-	s.RequestMemory.oldestExtra = max(s.Limits.MaxValueBytes, MaxTransactionBytes)
-	s.ResponseMemory = NewBudget(s.Limits.ResponseMemory, m.responseMemory, m.responsesRejected)
-	s.ResponseMemory.largeLimit = s.Limits.ResponseMemory
-	s.ResponseMemory.oldestExtra = responseGrowth
-	s.RunningOperations = NewBudget(MaxRunningOperations, m.runningOperations, m.batchesRejected)
-	s.TransactionParts = NewBudget(MaxTransactionParts, m.transactionParts, m.transactionsRejected)
+	l := &s.Limits
+	largestBody := max(l.MaxValueBytes, MaxTransactionBytes)
+	s.RequestMemory = budget.NewMemory(l.RequestMemory, l.RequestMemory/8, largestBody, m.requestMemory, m.bodiesRejected)
+	s.ResponseMemory = budget.NewMemory(l.ResponseMemory, 0, responseGrowth, m.responseMemory, m.responsesRejected)
+	s.RunningOperations = budget.New(MaxRunningOperations, m.runningOperations, m.batchesRejected)
+	s.TransactionParts = budget.New(MaxTransactionParts, m.transactionParts, m.transactionsRejected)
 }
 
 func (s *Service) registerGauges() {

@@ -102,9 +102,9 @@ func (t *drivenTransaction) run(ctx context.Context) {
 		return
 	}
 	defer leaveGate()
-	running := Reservation{budget: s.RunningOperations}
+	running := s.RunningOperations.NewReservation()
 	defer running.Release()
-	parts := Reservation{budget: s.TransactionParts}
+	parts := s.TransactionParts.NewReservation()
 	defer parts.Release()
 	partCount := countParts(t.op.Transaction, t.partitions)
 	// A transaction that begins just before its deadline would do most of its work in vain.

@@ -1,4 +1,9 @@
-package request
+// Package budget bounds the memory that clients make a server hold. A request reserves memory before it allocates any,
+// waits briefly if none is free, and is rejected otherwise. While requests wait, a budget stops the transfers of slow
+// clients. Data nodes and coordinators use the package, which allocates nothing on behalf of its callers.
+//
+// This package is not a supported API: it may change in any release.
+package budget
 
 import (
 	"container/list"
@@ -19,9 +24,6 @@ const (
 	MemoryTimeout = 2 * time.Second
 	// StopSlowInterval is how often a waiting request looks for slow transfers to stop.
 	StopSlowInterval = 250 * time.Millisecond
-	// responseGrowth is enough bytes to decode and change a Redis collection, after its read has reserved memory. A list
-	// of empty strings needs the most.
-	responseGrowth = 20 << 20
 )
 
 // Budget limits the memory of request bodies, or of responses. A transfer that finds no
@@ -47,9 +49,18 @@ type Budget struct {
 	waiting   int       // this many transfers wait for memory
 }
 
-// NewBudget returns a budget of size units, such as operations. It has no room for large transfers.
-func NewBudget(size int64, used prometheus.Gauge, rejected prometheus.Counter) *Budget {
+// New returns a budget of size units, such as operations. It has no room for large transfers.
+func New(size int64, used prometheus.Gauge, rejected prometheus.Counter) *Budget {
 	return &Budget{size: size, usedGauge: used, rejected: rejected}
+}
+
+// NewMemory returns a budget of size bytes, of which forSmall are only for the first SmallBodySize bytes of transfers.
+// The oldest transfer may exceed the budget by oldestExtra bytes.
+func NewMemory(size, forSmall, oldestExtra int64, used prometheus.Gauge, rejected prometheus.Counter) *Budget {
+	b := New(size, used, rejected)
+	b.largeLimit = size - forSmall
+	b.oldestExtra = oldestExtra
+	return b
 }
 
 // InUse returns how much is reserved.
