@@ -152,11 +152,11 @@ func (n *testNode) takeRequestMemory() (release func()) {
 }
 
 // takeAll takes all memory of a budget, in parts that the budget cannot stop, and returns a function that frees it.
-func (n *testNode) takeAll(budget *budget.Budget) (release func()) {
+func (n *testNode) takeAll(responses *budget.Budget) (release func()) {
 	var parts []*budget.Reservation
 	for size := memoryStep; size > 0; size /= 2 {
 		for ok := true; ok; {
-			r := budget.NewReservation()
+			r := responses.NewReservation()
 			parts = append(parts, r)
 			ok = r.Grow(n.t.Context(), size, 0)
 		}
