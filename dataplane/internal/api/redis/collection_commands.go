@@ -3,6 +3,7 @@ package redis
 import (
 	"fmt"
 	"math"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 
@@ -171,7 +172,7 @@ func sample(c *collection.Collection, count int64) []int {
 // repeatRandomly returns count random elements. Equal ones share their bytes, because the job can reserve memory for
 // the reply only afterwards.
 func repeatRandomly(c *collection.Collection, count int, parts columns) resp.Reply {
-	var items []resp.Reply
+	items := make([]resp.Reply, 0, count*bits.OnesCount8(uint8(parts)))
 	known := map[int][]resp.Reply{}
 	for n := 0; n < count && c.Len() > 0; n++ {
 		i := rand.IntN(c.Len())
