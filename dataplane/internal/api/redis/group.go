@@ -101,7 +101,7 @@ func (g *group) attempt(needsTurn bool) error {
 	if !g.isAlone {
 		g.gather()
 	}
-	if err := j.load(g.copies); err != nil {
+	if err := j.load(j.readable(g.copies)); err != nil {
 		return err
 	}
 	if err := g.evaluateAll(); err != nil {

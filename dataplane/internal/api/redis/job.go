@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -23,10 +24,11 @@ const (
 type job struct {
 	plan
 	slot      int
-	isWatched bool        // the job is an EXEC after WATCH
-	isSplit   bool        // each key is read or written separately
-	overlaps  bool        // the job is an MSET that has a key of another one: see mergeQueue
-	blind     *blindWrite // set if the job is an EXEC that needs no copies
+	isWatched bool            // the job is an EXEC after WATCH
+	isSplit   bool            // each key is read or written separately
+	overlaps  bool            // the job is an MSET that has a key of another one: see mergeQueue
+	blind     *blindWrite     // set if the job is an EXEC that needs no copies
+	writeOnly map[string]bool // the job must not read these keys: see write_only.go
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
 	complete func(*job)
 
@@ -117,6 +119,9 @@ func (j *job) isModifying() bool { return j.write == nil && !j.isRead() }
 // canLead reports whether later jobs for the same keys should share this job's commit. That costs a write an extra
 // read, so the first write of a key in a pipeline runs alone. The old values of several keys might be too large.
 func (j *job) canLead() bool {
+	if j.writeOnly != nil {
+		return false
+	}
 	return j.isModifying() || (j.write != nil && len(j.keys) == 1 && (j.wave > 1 || j.behind > 0))
 }
 
@@ -267,8 +272,10 @@ func operationFor(t *transaction.Transaction, logsDelete bool) (replica.Operatio
 	w := &t.Then[0]
 	op := replica.Operation{Action: plainActions[w.Action], Key: w.Key, Value: w.Value, Format: w.Format, TTL: w.TTL, KeepTTL: w.KeepTTL}
 	isPlain := op.Action != 0 && len(t.Then) == 1 && len(t.Checks) <= 1 && (!logsDelete || op.Action != replica.Delete)
-	if isPlain && len(t.Checks) == 1 { // each written key has a check, so this is the same key
-		switch c := &t.Checks[0]; c.Condition {
+	if isPlain && len(t.Checks) == 1 {
+		c := &t.Checks[0]
+		isPlain = bytes.Equal(c.Key, w.Key) // a write-only key has no check
+		switch c.Condition {
 		case transaction.Absent:
 			op.Condition.IfNoneMatchAny = true
 		case transaction.Exists:

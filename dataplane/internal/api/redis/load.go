@@ -31,6 +31,9 @@ func newCopies(keys [][]byte) (values, distinct []*value) {
 // load reads keys into their copies: atomically, unless the job is split. In a turn, only a transaction will do: it
 // also sees the writes that the primary has logged, and not yet committed.
 func (j *job) load(values []*value) error {
+	if len(values) == 0 {
+		return nil
+	}
 	if j.turn != nil || (len(values) > 1 && !j.isSplit) {
 		return j.loadTogether(values)
 	}

@@ -275,6 +275,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		j.blind = newBlindWrite(plans, replies, j.keys)
 	}
 	j.bind = m.bindAll(plans)
+	j.writeOnly = c.writeOnlyKeys(m, plans)
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
 	} else {

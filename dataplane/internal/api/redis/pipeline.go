@@ -69,6 +69,9 @@ func (p *pipeline) add(j job) {
 	if !j.isDone {
 		p.schedule(&j)
 	}
+	if j.write != nil && j.canLead() && !p.conn.mayRead(j.keys[0]) { // a leader would read the key
+		j.writeOnly = map[string]bool{string(j.keys[0]): true}
+	}
 	p.jobs = append(p.jobs, j)
 	p.bytes = p.bytes + p.conn.memory.command
 	p.conn.memory.command = 0

@@ -115,6 +115,7 @@ type value struct {
 	key         []byte     // the stored key; a reply takes the client's name from invocation.keys
 	etag        entry.ETag // the ETag that was read; zero if the key had no value
 	exists      bool
+	isUnread    bool   // the copy began empty, whatever the key had, so the write-back has no check for it
 	data        []byte // may be appended to, but never changed: replies and storage share it
 	omittedSize int    // the size of data that was not read
 	format      entry.Format
@@ -166,7 +167,9 @@ func (v *value) expireIn(ttl time.Duration) {
 	}
 }
 
-func (v *value) remove() { *v = value{key: v.key, etag: v.etag, hasNewData: true, hasNewTTL: true} }
+func (v *value) remove() {
+	*v = value{key: v.key, etag: v.etag, isUnread: v.isUnread, hasNewData: true, hasNewTTL: true}
+}
 
 func (v *value) meets(c *transaction.Check) bool {
 	if c.Condition == transaction.Absent {
@@ -217,7 +220,9 @@ func writeBack(values []*value) *transaction.Transaction {
 		if v.etag == (entry.ETag{}) {
 			check.Condition = transaction.Absent
 		}
-		t.Checks = append(t.Checks, check)
+		if !v.isUnread {
+			t.Checks = append(t.Checks, check)
+		}
 		op := transaction.Op{Key: v.key}
 		switch {
 		case !v.isChanged():

@@ -28,7 +28,7 @@ const maxSharingKeys = 16
 // It returns nil if the job waits only with jobs for exactly its keys. A blind write is faster without a turn, and an
 // EXEC after WATCH would only get older in that queue. A job with an unavailable key would block it.
 func (j *job) sharedKey() []byte {
-	if j.blind != nil || j.overlaps || j.isWatched || len(j.keys) > maxSharingKeys {
+	if j.blind != nil || j.overlaps || j.isWatched || j.writeOnly != nil || len(j.keys) > maxSharingKeys {
 		return nil
 	}
 	key := j.server.conflicts.firstOf(j.keys, j.server.backend.Now())
@@ -108,6 +108,7 @@ func (q *queues) lead(c *chain) {
 		defer timer.Stop()
 	}
 	g := group{leader: c.jobs[0], chains: []*chain{c}}
+	g.isAlone = g.leader.writeOnly != nil // other jobs would need the values that the leader does not read
 	defer g.abandon()
 	g.run()
 }
