@@ -148,10 +148,11 @@ func (tr *trial) run() (reply resp.Reply, hasChanged bool) {
 func TestEachCommandHasWorkingExample(t *testing.T) {
 	t.Parallel()
 	for cmd, examples := range examples(t) {
+		mustChange := cmd.flags&writes != 0 && cmd.name != "hgetex" // fields have no TTL that HGETEX could change
 		works := false
 		for tr := range trials(t, examples) {
 			reply, hasChanged := tr.run()
-			works = !reply.IsError() && (hasChanged || tr.isRead())
+			works = !reply.IsError() && (hasChanged || !mustChange)
 			if works {
 				break
 			}

@@ -39,6 +39,8 @@ func (n *testNode) stall(clients int, input []byte) {
 
 func TestConnectionHoldsLittleOutsideBudgets(t *testing.T) {
 	const clients = 32
+	noResponse := smallBudgets.Limits
+	noResponse.RequestMemory = 256 << 20
 	for name, input := range map[string]string{
 		"idle":              "",
 		"single GETs":       strings.Repeat("GET local\n", 20),
@@ -61,7 +63,7 @@ func TestConnectionHoldsLittleOutsideBudgets(t *testing.T) {
 		"many inline words": "DEL stuck" + strings.Repeat(" k", 4000) + "\n",
 		"partial command":   "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200000\r\n" + strings.Repeat("v", 100_000),
 	} {
-		for budgets, options := range map[string]request.Options{"ample": {}, "exhausted": smallBudgets} {
+		for budgets, options := range map[string]request.Options{"ample": {}, "no response": {Limits: noResponse}, "exhausted": smallBudgets} {
 			withNode(t, options, func(t *testing.T, n *testNode) {
 				n.put("local", make([]byte, 60_000))
 				for i := range 256 {
@@ -71,6 +73,8 @@ func TestConnectionHoldsLittleOutsideBudgets(t *testing.T) {
 				}
 				if budgets == "exhausted" {
 					defer n.takeRequestMemory()()
+				}
+				if budgets != "ample" {
 					defer n.takeAll(n.server.requests.ResponseMemory)()
 				}
 				n.dial(PlainPort).do("COMMAND", "COUNT") // the descriptions belong to the server
