@@ -109,7 +109,7 @@ func TestSmallCommandsNeedNoBudget(t *testing.T) {
 			t.Errorf("the commands have waited for %v", took)
 		}
 
-		if got := c.do("COMMAND"); len(got.Items) != int(c.do("COMMAND", "COUNT").Int()) {
+		if got := c.do("COMMAND"); len(got.Items) != c.do("COMMAND", "COUNT").Int() {
 			t.Errorf("got %.100v, want a reply that is longer than the small buffer", got)
 		}
 		n.put("large", make([]byte, 2*minShare))

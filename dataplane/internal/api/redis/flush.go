@@ -61,7 +61,7 @@ func (c *conn) deleteAll(k *keyspace, j *job, deleted *int64) error {
 	for after := []byte(nil); ; k.call = c.newCall() {
 		page, err := k.list(k.partitions, after, maxOperations)
 		if err == nil {
-			err = k.memory.reserve(page.Bytes() + len(page.Items)*request.ItemBytes)
+			err = k.memory.reserve(page.Bytes() + len(page.Items)*placeBytes)
 		}
 		if err == nil {
 			err = c.deleteKeys(k.deletionsOf(&page), j, deleted)

@@ -23,7 +23,7 @@ func (c *conn) newJob(cmd *command, p plan, slot int) (j job, err error) {
 		}
 	}
 	if err == nil && j.isSplit {
-		err = c.reserveKeys(p.keys, min(len(p.keys), maxOperations))
+		err = c.reserveSplit(p.keys)
 	}
 	return j, err
 }
@@ -76,16 +76,20 @@ func (c *conn) admitKeys(keys [][]byte) error {
 	if err := c.checkKeyCount(count); err != nil {
 		return err
 	}
-	return c.reserveKeys(keys, count)
+	return c.reserveKeys(keys, (count-1)*request.ItemBytes)
 }
 
-// reserveKeys reserves memory for the copies of a command's keys, and for the operations that run at a time. The place
-// of the job covers a single key.
-func (c *conn) reserveKeys(keys [][]byte, operations int) error {
+// reserveSplit reserves memory for a command that runs an operation for each key.
+func (c *conn) reserveSplit(keys [][]byte) error {
+	return c.reserveKeys(keys, (min(len(keys), maxOperations)-1)*placeBytes)
+}
+
+// reserveKeys reserves some bytes for a command's operations, and more for the copies of its keys. The place of the job
+// covers a single key.
+func (c *conn) reserveKeys(keys [][]byte, bytes int) error {
 	if len(keys) <= 1 {
 		return nil
 	}
-	bytes := (operations - 1) * request.ItemBytes
 	for _, key := range keys {
 		bytes += len(key)
 	}

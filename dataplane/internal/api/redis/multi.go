@@ -101,7 +101,7 @@ func (c *conn) addWatched(args [][]byte) (slot int, err error) {
 		err = denied(c.client.session.CheckKey(access.Read, string(keys[i])))
 	}
 	if err == nil {
-		err = c.reserveKeys(keys, min(len(keys), maxOperations))
+		err = c.reserveSplit(keys)
 	}
 	if err == nil {
 		j.begin(c.server, c.newCall(), minShare)
