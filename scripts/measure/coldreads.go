@@ -19,8 +19,8 @@ import (
 
 // coldReadsCommand checks that clients which saturate the disk of one node do not disturb the cluster.
 type coldReadsCommand struct {
-	Connections int           `default:"200" help:"Redis connections, all to the first of three nodes."`
-	Pipeline    int           `default:"16" help:"GETs that a connection sends at once."`
+	Connections int           `default:"100" help:"Redis connections, all to the first of three nodes. Its memory limit allows one address 128."`
+	Pipeline    int           `default:"32" help:"GETs that a connection sends at once."`
 	Duration    time.Duration `default:"20s" help:"How long the clients read."`
 	ycsb.Dataset
 }

@@ -87,6 +87,7 @@ func outcomeOf(ctx context.Context, c client, stalls bool) string {
 	case ctx.Err() != nil:
 		return outcomeUnfinished
 	}
+	fmt.Printf("  %v\n", err)
 	return outcomeDisconnected
 }
 

@@ -141,7 +141,7 @@ func (t *target) connectHTTP(ctx context.Context, addr string, number int, isHTT
 	}
 
 	first := httpClient{ClientConn: c, token: t.token, request: httpRequest{method: http.MethodGet, path: "/v1/caller"}}
-	if status, err := first.send(ctx, false); status != "200" {
+	if status, err := first.send(ctx, false); status != "200" || c.Err() != nil {
 		return nil, errors.Join(fmt.Errorf("connect to %s: status %q", addr, status), err, c.Close())
 	}
 	return c, nil

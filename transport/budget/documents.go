@@ -2,7 +2,6 @@ package budget
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"sync"
 	"time"
@@ -14,19 +13,18 @@ import (
 )
 
 const (
-	// maxBuilders is how many requests of one route build their response at a time.
-	maxBuilders = 4
+	// minBuilders is how many requests of one route may always build their response at a time. A larger limit has a
+	// builder for each bytesPerBuilder.
+	minBuilders     = 4
+	bytesPerBuilder = 2 << 20
 	// builderTimeout is how long a request waits for its turn. A builder may itself wait 1.5 s for other servers.
 	builderTimeout = 5 * time.Second
 	// documentChunk is how many bytes are written at a time, so that the budget sees the client's progress.
 	documentChunk = 32 << 10
 )
 
-var (
-	overloaded = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "overloaded",
-		Detail: "this server is sending too many large responses; retry after Retry-After. Nothing was applied"}
-	errNoMemory = errors.New("no memory for the response")
-)
+var overloaded = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "overloaded",
+	Detail: "this server is sending too many large responses; retry after Retry-After. Nothing was applied"}
 
 // Documents bounds the memory of HTTP responses whose size is known only after they are built, such as the events or
 // the RBAC policy. A few requests of each route build their response at a time, and each keeps its turn until the
@@ -39,15 +37,15 @@ func NewDocuments(size int64) *Documents {
 	return &Documents{NewMemory(size, 0, 0, unregistered, unregistered)}
 }
 
-// Limit returns a handler that responds with 429 if there is no memory. next must change nothing, because its response
-// may be discarded.
+// Limit returns a handler that responds with 429 instead of calling next if a request gets no turn in time.
 func (d *Documents) Limit(next http.HandlerFunc) http.HandlerFunc {
-	turns := semaphore.NewWeighted(maxBuilders)
+	turns := semaphore.NewWeighted(max(minBuilders, d.budget.size/bytesPerBuilder))
 	return func(w http.ResponseWriter, r *http.Request) {
 		waiting, cancel := context.WithTimeout(r.Context(), builderTimeout)
 		defer cancel()
 		if turns.Acquire(waiting, 1) != nil {
-			reject(w)
+			w.Header().Set("Retry-After", "1")
+			overloaded.Write(w)
 			return
 		}
 
@@ -57,56 +55,33 @@ func (d *Documents) Limit(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-func reject(w http.ResponseWriter) {
-	w.Header().Del("ETag")
-	w.Header().Del("Content-Encoding")
-	w.Header().Set("Retry-After", "1")
-	overloaded.Write(w)
-}
-
 // documentWriter reserves memory for each large write until the client has read it.
 type documentWriter struct {
 	http.ResponseWriter
-	ctx      context.Context
-	budget   *Budget
-	endTurn  func()
-	hasBegun bool  // the status cannot change any more
-	err      error // a write has failed, so all later ones fail
+	ctx     context.Context
+	budget  *Budget
+	endTurn func()
 }
 
 // Unwrap makes the other methods of the response available to http.ResponseController.
 func (w *documentWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// WriteHeader implements http.ResponseWriter.
-func (w *documentWriter) WriteHeader(status int) {
-	w.hasBegun = true
-	w.ResponseWriter.WriteHeader(status)
-}
-
-// Write implements http.ResponseWriter.
-func (w *documentWriter) Write(b []byte) (written int, _ error) {
-	if w.err != nil {
-		return 0, w.err
-	}
+// Write implements http.ResponseWriter. The wait for memory ends, because other clients either read or are stopped.
+func (w *documentWriter) Write(b []byte) (written int, err error) {
 	memory := w.budget.NewReservation()
 	defer memory.Release()
-	hasMemory := len(b) <= SmallBodySize || memory.Grow(w.ctx, len(b), MemoryTimeout)
+	for len(b) > SmallBodySize && !memory.Grow(w.ctx, len(b), MemoryTimeout) {
+		if w.ctx.Err() != nil {
+			panic(http.ErrAbortHandler) // the client must not take a part for the whole response
+		}
+	}
 	w.endTurn()
 
-	switch {
-	case !hasMemory && w.hasBegun:
-		panic(http.ErrAbortHandler) // the client must not take a part for the whole response
-	case !hasMemory:
-		reject(w.ResponseWriter)
-		w.err = errNoMemory
-	}
-
-	w.hasBegun = true
 	stop := func() { _ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Unix(1, 0)) }
-	for n := 0; w.err == nil && written < len(b); written += n {
+	for n := 0; err == nil && written < len(b); written += n {
 		memory.BeginClientWait(stop)
-		n, w.err = w.ResponseWriter.Write(b[written:min(len(b), written+documentChunk)])
+		n, err = w.ResponseWriter.Write(b[written:min(len(b), written+documentChunk)])
 		memory.EndClientWait(n)
 	}
-	return written, w.err
+	return written, err
 }

@@ -54,8 +54,8 @@ func TestUnreadDocumentsAreLimited(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		if got := inMemory.Load(); got != 2+maxBuilders {
-			t.Errorf("got %d documents in memory, want %d", got, 2+maxBuilders)
+		if got := inMemory.Load(); got != 2+minBuilders {
+			t.Errorf("got %d documents in memory, want %d", got, 2+minBuilders)
 		}
 
 		<-time.After(builderTimeout + MemoryTimeout)

@@ -66,8 +66,8 @@ func allowedMethods(router *chi.Mux, path string) string {
 	return strings.Join(methods, ", ")
 }
 
-// WithMemory returns Routes whose responses to GET share this many bytes. The exceptions are the routes for keys, which
-// reserve memory themselves, and the public ones, whose responses are short or constant.
+// WithMemory returns Routes whose responses to GETs and backups share this many bytes. The exceptions are the routes
+// for keys, which reserve memory themselves, and the public ones, whose responses are short or constant.
 func (r Routes) WithMemory(bytes int64) Routes {
 	r.documents = budget.NewDocuments(bytes)
 	return r
@@ -88,7 +88,7 @@ func (r Routes) WithParameters(names ...string) Routes {
 // the checks of the permission and the input.
 func (r Routes) Add(route string, permission Permission, handler http.HandlerFunc) http.HandlerFunc {
 	method, pattern, _ := strings.Cut(route, " ")
-	isDocument := method == http.MethodGet && !permission.isForKeys && !permission.isPublic
+	isDocument := (method == http.MethodGet || permission.isBulk) && !permission.isForKeys && !permission.isPublic
 	if isDocument && r.documents != nil {
 		handler = r.documents.Limit(handler)
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
@@ -17,6 +18,10 @@ const (
 	// preallocateAfter is how many bytes must arrive before the whole declared length is
 	// allocated.
 	preallocateAfter = 256 << 10
+	// maxSkippedBody is the longest body that net/http itself reads to its end if the handler does not.
+	maxSkippedBody = 256 << 10
+	// discardTime is how long the rest of a rejected body may take to arrive.
+	discardTime = 5 * time.Second
 )
 
 // slowBodyTime is how long a body may take before its caller is authorized again.
@@ -50,6 +55,15 @@ func (e *exchange) handOverBody() (reserved int64) {
 }
 
 func (e *exchange) releaseBody() { e.gateway.requests.RequestMemory.Release(e.handOverBody()) }
+
+// discardBody sends the response, and reads the rest of a body that got no memory. Many clients read the response only
+// after their last byte, so closing the connection earlier would turn a 429 into an unknown outcome.
+func (e *exchange) discardBody() {
+	if e.hasUnreadBody && e.w.FlushError() == nil {
+		_ = http.NewResponseController(e.w).SetReadDeadline(time.Now().Add(discardTime))
+		_, _ = io.CopyN(io.Discard, e.r.Body, request.MaxTransactionBytes)
+	}
+}
 
 // bodyReader reads the body of an exchange.
 type bodyReader struct {
@@ -133,6 +147,12 @@ func (b bodyReader) readLarge() error {
 			b.w.Header()[headerConnection] = closeConnection
 		}
 		return overloaded
+	}
+
+	isLong := b.r.ContentLength < 0 || b.r.ContentLength > maxSkippedBody
+	if errors.Is(err, overloaded) && isLong && !b.w.isHTTP2 {
+		b.w.Header()[headerConnection] = closeConnection
+		b.hasUnreadBody = true
 	}
 	return err // after an error the deadline stays: net/http reads the rest of the body
 }

@@ -11,11 +11,7 @@ import (
 // captureHandler returns the handler of the requests of backups. They do not count as requests for keys.
 func (g *Gateway) captureHandler(call capture.Call) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		own, ok := w.(*responseWriter)
-		if !ok { // the audit log records the status, so the response goes to w
-			own = w.(interface{ Unwrap() http.ResponseWriter }).Unwrap().(*responseWriter)
-		}
-		e := exchange{gateway: g, w: own, r: r, startedAt: time.Now()}
+		e := exchange{gateway: g, w: ownWriter(w), r: r, startedAt: time.Now()}
 		defer e.releaseBody()
 		e.setConnection()
 		if p := e.readBody(capture.MaxRequestBytes); p != nil {
@@ -30,5 +26,16 @@ func (g *Gateway) captureHandler(call capture.Call) http.HandlerFunc {
 		default:
 			writeBody(w, []string{"application/octet-stream"}, reply)
 		}
+	}
+}
+
+// ownWriter returns the gateway's writer below those of the audit log and the memory limit. The response itself must
+// pass through them.
+func ownWriter(w http.ResponseWriter) *responseWriter {
+	for {
+		if own, ok := w.(*responseWriter); ok {
+			return own
+		}
+		w = w.(interface{ Unwrap() http.ResponseWriter }).Unwrap()
 	}
 }

@@ -167,3 +167,23 @@ func TestStalledHeaderTimesOut(t *testing.T) {
 		}
 	})
 }
+
+// A client that reads only after it has sent its whole body still gets the 429.
+func TestRejectedBodyIsDiscarded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const value = 8 << 20
+		n := serve(t, newFakeBackend("n4"), Limits{RequestMemory: value})
+		memory := n.gateway.requests.RequestMemory.NewReservation()
+		defer memory.Release()
+		memory.Grow(t.Context(), value/8*7, 0)
+
+		c := n.dial(t)
+		if _, err := fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", value, make([]byte, value)); err != nil {
+			t.Fatal(err)
+		}
+		if line, err := bufio.NewReader(c).ReadString('\n'); !strings.Contains(line, "429") {
+			t.Errorf("got %q, %v, want 429", line, err)
+		}
+	})
+}

@@ -30,6 +30,8 @@ type exchange struct {
 
 	body   body             // the exchange holds the body's memory until a forwarder takes it
 	memory *budget.Transfer // reserved for a large response; nil if the response is small
+
+	hasUnreadBody bool // a long body was rejected for lack of memory
 }
 
 // newExchange begins a request. Defer finish. w comes from serveHTTP.
@@ -40,6 +42,7 @@ func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, method req
 // finish counts the request and releases its memory. If the handler has panicked, the outcome is
 // still request.OutcomeFailed.
 func (e *exchange) finish() {
+	defer e.discardBody()
 	e.releaseBody()
 	e.releaseResponse()
 	if e.outcome.IsFailure() && e.isCancelled() {
