@@ -89,8 +89,8 @@ type Config struct {
 	Gatherer   prometheus.Gatherer   // Gatherer serves /metrics; the default has the coordinator's own metrics
 	Logger     *slog.Logger          // the default logs nothing
 
-	// MemoryLimit is the memory of the coordinator's container in bytes, of which HTTP connections take at most a
-	// quarter. Default: no limit.
+	// MemoryLimit is the memory of the coordinator's container in bytes. HTTP connections take at most a
+	// quarter of it. Default: no limit.
 	MemoryLimit int64
 
 	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use an in-memory network.

@@ -54,7 +54,7 @@ func New(size int64, used prometheus.Gauge, rejected prometheus.Counter) *Budget
 	return &Budget{size: size, usedGauge: used, rejected: rejected}
 }
 
-// NewMemory returns a budget of size bytes, of which forSmall are only for the first SmallBodySize bytes of transfers.
+// NewMemory returns a budget of size bytes. It keeps forSmall of them for the first SmallBodySize bytes of transfers.
 // The oldest transfer may exceed the budget by oldestExtra bytes.
 func NewMemory(size, forSmall, oldestExtra int64, used prometheus.Gauge, rejected prometheus.Counter) *Budget {
 	b := New(size, used, rejected)

@@ -63,7 +63,7 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 	c.MemoryLimit = limit
 	defaults := dataplane.Config{}.WithDefaults()
 
-	// A user who asks for more watches gets their connections, at the expense of the budgets.
+	// An explicit number of watches gets its connections, at the expense of the budgets.
 	c.Limits.ConnMemory = limit / httpguard.ConnShare
 	if c.Limits.MaxWatches != defaults.Limits.MaxWatches {
 		conns := (int64(c.Limits.MaxWatches)*5 + 3) / 4
