@@ -1,6 +1,21 @@
 # Three coordinators and three nodes, without TLS and without access control: for a network that you trust.
+# Every client can delete all keys and backups, so the NetworkPolicy admits only the pods of this namespace.
 # Replace holdfast:latest by the image in your registry. docs/operate/containers.md explains the settings.
 # make manifest generates this file from the Helm chart.
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: holdfast}
+spec:
+  podSelector: {matchLabels: {app: holdfast}}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7071}, {port: 7081}] # replication and Raft
+      from:
+        - podSelector: {matchLabels: {app: holdfast}}
+    - ports: [{port: 7070}, {port: 7080}, {port: 6379}, {port: 16379}] # clients, operators and Prometheus
+      from:
+        - podSelector: {}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget # a machine may have a coordinator and a node, so one budget for both would block its drain

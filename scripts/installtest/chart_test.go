@@ -42,6 +42,7 @@ func TestKubernetesChartRendersValues(t *testing.T) {
 		"backups.serviceAccountAnnotations.role=writer":          `annotations: {"role":"writer"}`,
 		"monitoring.enabled=true,monitoring.labels.release=main": `labels: {"release":"main"}`,
 	} {
+		values = "tls.source=none," + values
 		run(t, helm("lint", "--strict", chartDir, "--set", values))
 		if got := run(t, helm("template", chartDir, "--set", values)); !strings.Contains(got, want) {
 			t.Errorf("%s: the manifests lack %q", values, want)
@@ -51,19 +52,58 @@ func TestKubernetesChartRendersValues(t *testing.T) {
 
 func TestKubernetesChartRejectsValues(t *testing.T) {
 	for values, want := range map[string]string{
-		"replicas=5":                 "'replicas' not allowed",
-		"tls.enabled=true":           "'enabled' not allowed",
-		"nodes=2":                    "/nodes",
-		"storage.node=20GB":          "/storage/node",
-		"tls.source=secret":          "'secrets'",
-		"tls.issuerRef.name=vault":   "needs tls.source=cert-manager",
-		"backups.url=/mnt/backups":   "s3://",
-		"backups.encrypted=true":     "needs backups.secret",
-		"flags.node.--log-level=off": "--log-level",
+		"replicas=5":                             "'replicas' not allowed",
+		"tls.enabled=true":                       "'enabled' not allowed",
+		"nodes=2":                                "/nodes",
+		"storage.node=20GB":                      "/storage/node",
+		"tls.source=":                            "choose tls.source",
+		"networkPolicy=null":                     "--reset-then-reuse-values",
+		"networkPolicy.clients[0].namespace=web": "'namespace' not allowed",
+		"tls.source=secret":                      "'secrets'",
+		"tls.issuerRef.name=vault":               "needs tls.source=cert-manager",
+		"backups.url=/mnt/backups":               "s3://",
+		"backups.encrypted=true":                 "needs backups.secret",
+		"flags.node.--log-level=off":             "--log-level",
 	} {
+		values = "tls.source=none," + values
 		if _, err := try(helm("template", chartDir, "--set", values)); err == nil || !strings.Contains(strings.SplitN(err.Error(), "\n", 2)[1], want) {
 			t.Errorf("%s: got %v, want an error with %q", values, err, want)
 		}
+	}
+}
+
+func TestKubernetesChartIsNotInsecureByDefault(t *testing.T) {
+	if _, err := try(helm("template", chartDir)); err == nil {
+		t.Error("the chart was rendered without a choice for TLS")
+	}
+	run(t, helm("template", chartDir, "--set", "trial=true"))
+}
+
+// The rule for clients ends the policy. Without "from", it admits everyone.
+func TestKubernetesNetworkPolicyAdmitsClients(t *testing.T) {
+	const (
+		ownNamespace = "from: - podSelector: {}"
+		office       = "networkPolicy.clients[0].ipBlock.cidr=10.1.0.0/16"
+		withOffice   = ownNamespace + ` - {"ipBlock":{"cidr":"10.1.0.0/16"}}`
+	)
+	for values, want := range map[string]string{
+		"trial=true":                   ownNamespace,
+		"tls.source=none":              ownNamespace,
+		"tls.source=none," + office:    withOffice,
+		"tls.source=cert-manager":      "",
+		"tls.source=secrets":           "",
+		"tls.source=secrets," + office: withOffice,
+	} {
+		policy := run(t, helm("template", chartDir, "--set", values, "--show-only", "templates/network-policy.yaml"))
+		_, sources, found := strings.Cut(policy, "# clients, operators and Prometheus")
+		if !found || strings.Join(strings.Fields(sources), " ") != want {
+			t.Errorf("%s: got\n%s\nwant the sources %q for clients", values, policy, want)
+		}
+	}
+
+	disabled := run(t, helm("template", chartDir, "--set", "trial=true,networkPolicy.enabled=false"))
+	if strings.Contains(disabled, "NetworkPolicy") {
+		t.Error("a disabled policy was rendered")
 	}
 }
 

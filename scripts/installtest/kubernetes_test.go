@@ -140,6 +140,7 @@ const startClient = `
 	END
 	kubectl wait -n default --for condition=Ready --timeout 5m pod/client`
 
+// testOtherNamespace checks the names of the servers. The client can connect because nothing enforces the network policy.
 func testOtherNamespace(t *testing.T, k kubernetes) {
 	run(t, k.shell(startClient))
 	defer func() { run(t, k.shell("kubectl delete -n default pod/client")) }()
@@ -208,7 +209,9 @@ func testUpgradeFromManifest(t *testing.T, k kubernetes) {
 
 // A running cluster gets TLS from secrets, and then a node, backups and monitoring.
 func testSecrets(t *testing.T, k kubernetes) {
-	k.follow(t, "helm install holdfast scripts/deploy/chart --set image.name")
+	k.follow(t, "helm install holdfast scripts/deploy/chart --set image.name", "=cert-manager", "=none")
+	k.follow(t, upgrade+"--set-json")
+	check(t, k.prints("kubectl get networkpolicy holdfast -o 'jsonpath={..namespaceSelector.matchLabels.*}'", "web"))
 	k.awaitHealthy(t)
 	k.follow(t, "holdfast bundle create")
 	if notes := k.follow(t, upgrade+"--set tls.source=secrets"); !strings.Contains(notes, "delete pods -l app=holdfast") {

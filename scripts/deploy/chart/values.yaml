@@ -33,11 +33,18 @@ zones:
   lookup: true # each node reads its machine's label; this needs a ClusterRole
   required: false # true: a pod waits for a machine that keeps the zones balanced
 
-# Certificates also enable tokens and roles.
+# Certificates also enable tokens and roles. Without them, every client can delete all keys and all backups.
 tls:
-  source: none # none, secrets or cert-manager
+  source: "" # cert-manager, secrets or none. Only a trial may leave it empty, which means none
   clusterName: holdfast # the name in the certificates
   issuerRef: {} # for cert-manager: {kind, name}. Empty: the chart creates a CA
+
+# The policy reserves the peer ports for the servers. It requires a network plugin that enforces policies.
+networkPolicy:
+  enabled: true
+  # Who may connect to the HTTP and Redis ports besides the pods of this namespace, as "from" entries of a NetworkPolicy.
+  # Empty: everyone if the cluster has TLS, and otherwise no further client.
+  clients: []
 
 backups:
   url: "" # s3://BUCKET/PREFIX. Empty: the chart leaves the schedule alone

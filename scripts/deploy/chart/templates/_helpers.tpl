@@ -1,6 +1,11 @@
-{{/* holdfast.secure is empty without TLS. */}}
+{{/* holdfast.secure is empty without TLS. Outside a trial, it fails unless the user has made that choice. */}}
 {{- define "holdfast.secure" -}}
-{{ if ne .Values.tls.source "none" }}true{{ end }}
+{{- if not (or .Values.tls.source .Values.trial) }}
+{{- fail (print
+  "choose tls.source: cert-manager, secrets or none. With none, every client can delete all keys and backups, "
+  "so clients in other namespaces must be listed in networkPolicy.clients") }}
+{{- end -}}
+{{ if has .Values.tls.source (list "secrets" "cert-manager") }}true{{ end }}
 {{- end }}
 
 {{/*
