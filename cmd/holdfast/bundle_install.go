@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -42,46 +44,64 @@ func (c *bundleInstallCommand) Run(ctx context.Context, t *terminal) error {
 		}
 		return c.write(t, b, filepath.Join(t.configDir, b.Cluster), nil)
 	}
-	owner, err := serviceUser()
+	owners, err := serviceUsers(t.machineDir, b.Config)
 	if err == nil && !c.Renew {
 		err = errors.Join(checkAddress(ctx, b.Config.Node.HTTPAddr), checkUnits(ctx))
 	}
 	if err != nil {
 		return usageError(err)
 	}
-	if err := c.write(t, b, t.machineDir, owner); err != nil || c.Renew {
+	if err := c.write(t, b, t.machineDir, owners); err != nil || c.Renew {
 		return err
 	}
 	return c.start(ctx, t, b.Config)
 }
 
-func (c *bundleInstallCommand) write(t *terminal, b *bundle.Bundle, dir string, owner *bundle.Owner) error {
+func (c *bundleInstallCommand) write(t *terminal, b *bundle.Bundle, dir string, owners bundle.Owners) error {
 	write := b.Install
 	result := "Installed the bundle of cluster %s in %s.\n"
 	if c.Renew {
 		write = b.Renew
 		result = "Replaced the certificates of cluster %s in %s.\n"
 	}
-	if err := write(dir, owner); err != nil {
+	if err := write(dir, owners); err != nil {
 		return usageError(err)
 	}
 	_, err := fmt.Fprintf(t.out, result, b.Cluster, dir)
 	return err
 }
 
-// The package has these units, and creates their user.
+// The package has these units, and creates their users.
 const (
 	coordinatorUnit = "holdfast-coordinator"
 	nodeUnit        = "holdfast-node"
-	unitUser        = "holdfast"
+	coordinatorUser = "holdfast-coordinator"
+	nodeUser        = "holdfast"
 )
 
-// serviceUser returns the owner of the servers' certificates.
-func serviceUser() (*bundle.Owner, error) {
+// serviceUsers returns the owners of the servers' certificates in a machine's directory.
+func serviceUsers(dir string, config bundle.Config) (bundle.Owners, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("this is the bundle of a machine: install it there, as root")
 	}
-	u, err := user.Lookup(unitUser)
+	node, err := lookUpOwner(nodeUser)
+	if err != nil || config.Coordinator == nil {
+		return bundle.Owners{certs.Node: node}, err
+	}
+
+	// A coordinator that the unit of 0.3.0 has started still runs as the node's user, and must be able to read
+	// renewed certificates. The current unit takes them over at the next start.
+	installed, err := os.Stat(filepath.Join(dir, string(certs.Coordinator)))
+	if err == nil && datadir.UserOf(installed) == node.UID {
+		return bundle.Owners{certs.Node: node, certs.Coordinator: node}, nil
+	}
+
+	coordinator, err := lookUpOwner(coordinatorUser)
+	return bundle.Owners{certs.Node: node, certs.Coordinator: coordinator}, err
+}
+
+func lookUpOwner(name string) (*bundle.Owner, error) {
+	u, err := user.Lookup(name)
 	if err != nil {
 		return nil, fmt.Errorf("%w: install the package first, as in docs/operate/install.md", err)
 	}

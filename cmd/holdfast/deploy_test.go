@@ -217,6 +217,11 @@ func TestSystemdUnits(t *testing.T) {
 		}
 		return line
 	}
+	for server, want := range map[string]string{"node": nodeUser, "coordinator": coordinatorUser} {
+		if got := setting(server, "User"); got != want {
+			t.Errorf("%s: got the user %s, want %s, who owns its certificates", server, got, want)
+		}
+	}
 	parse("coordinator")
 	node := parse("node").Node
 	if got, want := setting("node", "RestartPreventExitStatus"), fmt.Sprint(exitIncarnationRejected, exitNodeRemoved); got != want {

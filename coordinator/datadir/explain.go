@@ -18,7 +18,7 @@ func Explain(err error) error {
 		return fmt.Errorf("%w; use a path on a writable volume, or with systemd add its directory to ReadWritePaths", err)
 	case ok && errors.Is(failed, syscall.EACCES):
 		if path, info := lastVisible(failed.Path); info != nil {
-			return fmt.Errorf("%w; this process runs as user %d, and %s belongs to user %d and has mode %04o", err, os.Geteuid(), path, userOf(info), info.Mode().Perm())
+			return fmt.Errorf("%w; this process runs as user %d, and %s belongs to user %d and has mode %04o", err, os.Geteuid(), path, UserOf(info), info.Mode().Perm())
 		}
 	}
 	return err

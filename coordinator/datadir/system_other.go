@@ -7,5 +7,5 @@ import "os"
 // setPrivateUmask does nothing: other systems have no umask.
 func setPrivateUmask() {}
 
-// userOf returns the process's user: other systems have no user IDs.
-func userOf(os.FileInfo) int { return os.Geteuid() }
+// UserOf returns the process's user: other systems have no user IDs.
+func UserOf(os.FileInfo) int { return os.Geteuid() }

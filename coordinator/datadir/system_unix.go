@@ -11,8 +11,8 @@ import (
 // that write logs and snapshots would create them world-readable.
 func setPrivateUmask() { syscall.Umask(0o077) }
 
-// userOf returns the ID of the user who owns a file.
-func userOf(info os.FileInfo) int {
+// UserOf returns the ID of the user who owns a file.
+func UserOf(info os.FileInfo) int {
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
 		return int(stat.Uid)
 	}

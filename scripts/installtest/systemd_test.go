@@ -15,6 +15,9 @@ const (
 	restarts = "for unit in " + units + "; do systemctl show --value -p NRestarts $unit; done | xargs"
 )
 
+// users contains the user of each server.
+var users = map[string]string{"node": "holdfast", "coordinator": "holdfast-coordinator"}
+
 // forThisMachine adapts the documented commands.
 var forThisMachine = strings.NewReplacer("amd64", runtime.GOARCH, "apt install", "apt install -y")
 
@@ -34,6 +37,7 @@ func TestInstallationWithSystemd(t *testing.T) {
 	deb := machines[0]
 	checkCommandsOnServer(t, deb)
 	site.checkRenewal(t, deb)
+	site.checkUpgradeFromSharedUser(t, machines[1])
 	rpm := site.addWithRPM(t)
 	checkRestartRules(t, machines[2])
 	checkUpgrade(t, deb, "apt install -y --reinstall ./*.deb")
@@ -128,7 +132,8 @@ func checkCommandsOnServer(t *testing.T, m machine) {
 	run(t, m.shell("holdfast status; holdfast bundle install shop-n1.tar"))
 	m.wantError(t, "setpriv --reuid 65534 --regid 65534 --clear-groups holdfast status", "run the command as root")
 	m.wantError(t, "holdfast get greeting", "needs a token")
-	check(t, m.prints("find /etc/holdfast -type f -printf '%u %m\\n' | sort | uniq -c | xargs", "6 holdfast 600 1 root 644"))
+	check(t, m.prints("find /etc/holdfast -type f -printf '%u %m\\n' | sort | uniq -c | xargs",
+		"3 holdfast 600 3 holdfast-coordinator 600 1 root 644"))
 	check(t, m.prints("systemctl is-enabled "+units+" | xargs", "enabled enabled"))
 }
 
@@ -142,6 +147,7 @@ func (s site) checkRenewal(t *testing.T, m machine) {
 	m.wantError(t, "holdfast bundle install renewed/shop-n1.tar", "use --renew")
 	run(t, m.shell(install))
 	m.await(t, "journalctl -u 'holdfast-*' | grep -c 'certificates reloaded'", "2")
+	checkSeparation(t, m)
 	s.admin.await(t, "holdfast get greeting --server 10.0.0.1:7070", "hello")
 }
 
@@ -175,7 +181,8 @@ func (s site) reinstallWithArchive(t *testing.T, m machine) {
 	before := run(t, s.admin.shell(clusterID+" || true"))
 	run(t, m.shell("systemctl stop "+units))
 	m.wantError(t, "holdfast status", "This machine's servers do not run")
-	run(t, m.shell("apt purge -y holdfast; rm -r /etc/holdfast /var/lib/holdfast /var/log/holdfast; userdel holdfast"))
+	run(t, m.shell("apt purge -y holdfast; rm -r /etc/holdfast /var/lib/holdfast /var/log/holdfast"))
+	run(t, m.shell("userdel holdfast; userdel holdfast-coordinator"))
 	s.copy(t, "*_linux_"+runtime.GOARCH+".tar.gz", m)
 	run(t, m.shell(forThisMachine.Replace(documented(t, "install.md", "tar -xzf"))))
 	t.Log(run(t, m.shell("holdfast bundle install shop-n3.tar --timeout 5s")))
@@ -201,9 +208,11 @@ func (s site) checkSingleMachine(t *testing.T) {
 // checkRestrictions checks that the servers are confined, and that they survive a reload.
 func checkRestrictions(t *testing.T, m machine) {
 	t.Helper()
-	for unit := range strings.FieldsSeq(units) {
+	checkSeparation(t, m)
+	for server, user := range users {
+		unit := "holdfast-" + server
 		proc := "/proc/$(systemctl show --value -p MainPID " + unit + ")"
-		check(t, m.prints("stat -c %U "+proc, "holdfast"))
+		check(t, m.prints("stat -c %U "+proc, user))
 		check(t, m.prints(`grep -E '^(CapBnd|NoNewPrivs|Seccomp):' `+proc+`/status | cut -f2 | xargs`, "0000000000000000 1 2"))
 		check(t, m.prints("test -w "+proc+"/root/etc/holdfast/node || echo read-only", "read-only"))
 		check(t, m.prints("systemctl show --value -p SystemCallErrorNumber "+unit, "2147483646")) // the number that means kill
@@ -211,6 +220,43 @@ func checkRestrictions(t *testing.T, m machine) {
 		m.await(t, "journalctl -u "+unit+" | grep -c 'log level reloaded'", "1")
 	}
 	check(t, m.prints(restarts, "0 0"))
+}
+
+// checkSeparation checks that each server's process can read its own key, data and memory, but not those of the other.
+func checkSeparation(t *testing.T, m machine) {
+	t.Helper()
+	const countReadable = `
+		reader=$(systemctl show --value -p MainPID holdfast-$1)
+		owner=$(systemctl show --value -p MainPID holdfast-$2)
+		for path in /etc/holdfast/$2/node.key /var/{lib,log}/holdfast/$2 /proc/$owner/mem; do
+			setpriv $(stat -c '--reuid %u --regid %g' /proc/$reader) --init-groups test ! -r $path || echo $path
+		done | wc -l`
+	for readerAndOwner, want := range map[string]string{
+		"node node": "4", "node coordinator": "0", "coordinator coordinator": "4", "coordinator node": "0",
+	} {
+		check(t, m.prints("set "+readerAndOwner+countReadable, want))
+	}
+}
+
+// checkUpgradeFromSharedUser rolls the second machine back to the unit of 0.3.0, whose coordinator runs as the node's
+// user. It then upgrades the package, and renews the certificates before the coordinator restarts.
+func (s site) checkUpgradeFromSharedUser(t *testing.T, m machine) {
+	t.Helper()
+	const restart = `
+		systemctl restart holdfast-coordinator
+		holdfast wait-ready --for ready --server 10.0.0.2:7080`
+	run(t, shell(`git -C "$1" show 664dc7837e6d:scripts/deploy/systemd/$3 >"$2/usr/lib/systemd/system/$3"`,
+		repository, m.root, "holdfast-coordinator.service"))
+	run(t, m.shell("systemctl daemon-reload; chown -R holdfast: /etc/holdfast/coordinator"+restart))
+	run(t, m.shell("userdel holdfast-coordinator"))
+
+	checkUpgrade(t, m, "apt install -y --reinstall ./*.deb")
+	s.copy(t, "renewed/shop-n2.tar", m)
+	run(t, m.shell("holdfast bundle install --renew renewed/shop-n2.tar"))
+	m.await(t, "journalctl -u 'holdfast-*' | grep -c 'certificates reloaded'", "2")
+
+	run(t, m.shell(restart))
+	checkSeparation(t, m)
 }
 
 // checkRestartRules checks that systemd restarts killed servers, but no node that exits with 7 or 8.
@@ -251,6 +297,6 @@ func checkRemoval(t *testing.T, m machine, remove string, servers ...string) {
 		m.await(t, "journalctl | grep -c 'holdfast-"+server+".service: Deactivated successfully'", "1")
 		file := map[string]string{"node": "store.json", "coordinator": "member.json"}[server]
 		check(t, m.prints(fmt.Sprintf("stat -c '%%U %%a' /var/lib/holdfast/%s{,/%s} /etc/holdfast/{%[1]s/node.key,holdfast.yaml} | xargs", server, file),
-			"holdfast 700 holdfast 600 holdfast 600 root 644"))
+			fmt.Sprintf("%s 700 %[1]s 600 %[1]s 600 root 644", users[server])))
 	}
 }

@@ -113,7 +113,7 @@ func TestServersCanUseTheirBundles(t *testing.T) {
 	for i, host := range []string{"10.0.0.1", "2001:db8::2", "db3.example", "2001:db8::4"} {
 		dir := filepath.Join(t.TempDir(), "holdfast")
 		b := c.read(fmt.Sprintf("shop-n%d.tar", i+1))
-		must(t, b.Install(dir, &Owner{os.Getuid(), os.Getgid()}))
+		must(t, b.Install(dir, Owners{certs.Node: {os.Getuid(), os.Getgid()}}))
 		mustOpen(t, filepath.Join(dir, "node"), certs.Node, fmt.Sprint("n", i+1), host)
 		if i < 3 {
 			mustOpen(t, filepath.Join(dir, "coordinator"), certs.Coordinator, fmt.Sprint("c", i+1), host)

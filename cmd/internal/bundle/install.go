@@ -31,6 +31,9 @@ type holder struct {
 	identity certs.Identity
 }
 
+// Owners contains the owner of each role's certificates. Those of other roles belong to the user of this process.
+type Owners map[certs.Role]*Owner
+
 // Read reads a bundle, and checks that its certificates are valid now.
 func Read(r io.Reader) (*Bundle, error) {
 	const want = "want a .tar file of holdfast bundle create"
@@ -102,9 +105,10 @@ func (b *Bundle) verify(h holder, trusted []byte) error {
 }
 
 // certificates returns the files of all holders, for an installation in dir.
-func (b *Bundle) certificates(dir string, owner *Owner) (files []file) {
+func (b *Bundle) certificates(dir string, owners Owners) (files []file) {
 	for _, h := range b.holders {
 		certificate, key := certs.Files(h.identity.Role)
+		owner := owners[h.identity.Role]
 		for _, name := range []string{certs.CAFile, key, certificate} {
 			files = append(files, file{path: filepath.Join(dir, h.dir, name), content: b.files[path.Join(h.dir, name)], owner: owner})
 		}
@@ -112,13 +116,13 @@ func (b *Bundle) certificates(dir string, owner *Owner) (files []file) {
 	return files
 }
 
-// Install writes the bundle's files to a directory, and gives the certificates to owner, which may be nil. It
+// Install writes the bundle's files to a directory, and gives the certificates to their owners. It
 // replaces no file. It skips a file that has the bundle's content already, so an installation can be retried.
-func (b *Bundle) Install(dir string, owner *Owner) error {
+func (b *Bundle) Install(dir string, owners Owners) error {
 	// The settings are first: their directory must not get the owner and the mode of a server's certificates.
 	settings := file{path: filepath.Join(dir, b.settings), content: b.files[b.settings], isPublic: b.settings == ConfigFile}
 	var missing []file
-	for _, f := range append([]file{settings}, b.certificates(dir, owner)...) {
+	for _, f := range append([]file{settings}, b.certificates(dir, owners)...) {
 		switch content, err := os.ReadFile(f.path); {
 		case errors.Is(err, fs.ErrNotExist):
 			missing = append(missing, f)
@@ -132,13 +136,13 @@ func (b *Bundle) Install(dir string, owner *Owner) error {
 }
 
 // Renew replaces the certificates of an earlier bundle for the same servers, and keeps the settings.
-func (b *Bundle) Renew(dir string, owner *Owner) error {
+func (b *Bundle) Renew(dir string, owners Owners) error {
 	for _, h := range b.holders {
 		if err := b.checkInstalled(h, filepath.Join(dir, h.dir)); err != nil {
 			return fmt.Errorf("%w; nothing was changed", err)
 		}
 	}
-	files := b.certificates(dir, owner)
+	files := b.certificates(dir, owners)
 	for i := range files {
 		files[i].replace = true
 	}
