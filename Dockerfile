@@ -1,7 +1,8 @@
 # The image has the binary, its licences, root certificates, /data and /tmp.
 # docs/operate/containers.md describes how to run it.
 
-FROM golang:1.26 AS build
+# This is the Go of the latest release. make release fails with any other.
+FROM golang:1.27.3 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

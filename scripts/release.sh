@@ -35,6 +35,9 @@ done
 [[ -z "$(git status --porcelain)" ]] || fail "there are changes that are not committed"
 awk '/^## /{ inside = $2 == "[Unreleased]" } inside && /^- /{ found = 1 } END { exit !found }' CHANGELOG.md ||
   fail "CHANGELOG.md lists nothing under [Unreleased]"
+go_version=$(go env GOVERSION)
+grep -qxF "FROM golang:${go_version#go} AS build" Dockerfile ||
+  fail "this is $go_version, but the Dockerfile names another Go: change the Dockerfile, or set GOTOOLCHAIN"
 (($# > 0)) || fail "want at least one check, such as CHECKS=nightly"
 
 work=$(mktemp -d)

@@ -37,10 +37,6 @@ func buildImage(t *testing.T, roots string) v1.Image {
 	if len(stages) != 2 || stages[1].BaseName != "scratch" {
 		t.Fatalf("got %d stages, want one that builds and one FROM scratch", len(stages))
 	}
-	tag, _ := strings.CutPrefix(stages[0].BaseName, "golang:")
-	if !strings.Contains(readFile(t, repository, "go.mod"), "\ngo "+tag+".") {
-		t.Fatalf("got the image %s, want golang with the version in go.mod", stages[0].BaseName)
-	}
 	built := runBuildStage(t, stages[0])
 	run(t, exec.Command("install", "-D", "-m", "644", roots, filepath.Join(built, debianRoots)))
 
