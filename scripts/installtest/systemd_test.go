@@ -60,7 +60,7 @@ type site struct {
 
 func newSite(t *testing.T) site {
 	t.Helper()
-	s := site{debian: newDebian(t), network: newNetwork(t)}
+	s := site{debian: newDebian(t, "curl"), network: newNetwork(t)}
 	s.admin = startMachine(t, s.debian, s.network, 100)
 	run(t, shell(`cp "$1"/bin/dist/*.{deb,rpm,tar.gz} "$2/root"`, repository, s.admin.root))
 	run(t, s.admin.shell(forThisMachine.Replace(documented(t, "install.md", "apt install"))))

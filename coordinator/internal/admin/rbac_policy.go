@@ -56,6 +56,7 @@ func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicy
 	ctx, cancel := context.WithTimeout(ctx, min(storePolicyTimeout, left-min(left/5, 500*time.Millisecond)))
 	defer cancel()
 	result := RBACPolicyResult{Version: c.FSM.RBACPolicy().Version, Warnings: policyWarnings(m.Change), Operation: op.id}
+	result.Warnings = append(result.Warnings, c.sharedMachineWarnings(m.Change)...)
 	result.MissingNodes = c.Nodes.WaitRBACPolicyStored(ctx, result.Version, c.enforcers)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
@@ -153,7 +154,9 @@ func (c *Commands) checkRevocation(change access.Change) error {
 	if !isCoordinator || !slices.Contains(c.Member.Members().IDs(), id) {
 		return nil
 	}
-	return fmt.Errorf("%w: coordinator %s votes: revoke the serial number of its certificate, or first run holdfast coordinators remove %s", access.ErrInvalid, id, id)
+	advice := []string{"revoke the serial number of its certificate, or first run holdfast coordinators remove " + id}
+	advice = append(advice, c.sharedMachineWarnings(change)...)
+	return fmt.Errorf("%w: coordinator %s votes: %s", access.ErrInvalid, id, strings.Join(advice, "; "))
 }
 
 // withTimes sets the times that depend on the leader's clock.

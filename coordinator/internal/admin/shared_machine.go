@@ -1,0 +1,69 @@
+package admin
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// keyHolder is a node or a coordinator, with what the leader knows about its machine.
+type keyHolder struct {
+	subject string // such as "node/n3"
+	host    string // the host of the peer address
+	machine string // only nodes register their --machine
+}
+
+func (h keyHolder) sharesMachineWith(other keyHolder) bool {
+	return (h.host != "" && strings.EqualFold(h.host, other.host)) || (h.machine != "" && h.machine == other.machine)
+}
+
+func keyHolders(nodes []partition.Node, coordinators raftgroup.Group) (holders []keyHolder) {
+	add := func(role certs.Role, id, peerAddr, machine string) {
+		host, _, _ := net.SplitHostPort(peerAddr) // a server with the library may lack a peer address
+		holders = append(holders, keyHolder{certs.Identity{Role: role, Name: id}.Subject(), host, machine})
+	}
+	for _, c := range coordinators {
+		add(certs.Coordinator, c.ID, c.DialAddr(), "")
+	}
+	for i := range nodes {
+		add(certs.Node, string(nodes[i].ID), nodes[i].PeerAddr, nodes[i].Machine)
+	}
+	return holders
+}
+
+// validOnSameMachine returns the other servers on a subject's machine whose identities are not revoked.
+func validOnSameMachine(subject string, holders []keyHolder, policy *access.Policy) (subjects []string) {
+	i := slices.IndexFunc(holders, func(h keyHolder) bool { return h.subject == subject })
+	if i < 0 {
+		return nil
+	}
+	for _, h := range holders {
+		if h.subject != subject && h.sharesMachineWith(holders[i]) && !policy.IsRevoked(h.subject, "") {
+			subjects = append(subjects, h.subject)
+		}
+	}
+	return subjects
+}
+
+// sharedMachineWarnings names the identities that a revocation leaves valid, because whoever has stolen one key of a
+// machine probably has all of them.
+func (c *Commands) sharedMachineWarnings(change access.Change) []string {
+	revocation, ok := change.(access.RevokeCertificate)
+	if !ok {
+		return nil
+	}
+
+	subject := revocation.Revocation.Subject
+	others := validOnSameMachine(subject, keyHolders(c.FSM.Map().Nodes, c.Member.Members()), c.FSM.RBACPolicy())
+	if len(others) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("the machine of %s also runs %s, which the cluster still trusts; "+
+		"if it was stolen, follow docs/operate/security.md#a-stolen-machine", subject, strings.Join(others, ", "))}
+}
