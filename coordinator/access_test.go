@@ -559,3 +559,31 @@ func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 		}
 	})
 }
+
+func TestFullRBACPolicyAcceptsRevocation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startAccessGroup(t).Leader()
+		changePolicy(t, c, "/v1/users/first", `{"role": "viewer"}`)
+
+		// Ever smaller roles fill the policy, until not even an empty one fits.
+		grant := fmt.Sprintf(`{"prefix": %q, "verbs": ["read"]}`, strings.Repeat("/", access.MaxPrefixSize))
+		roles := 0
+		var response string
+		for _, grants := range []int{50, 5, 1, 0} {
+			body := `{"grants": [` + strings.Join(slices.Repeat([]string{grant}, grants), ",") + `]}`
+			for requestAsAdmin(t, c, http.MethodPost, fmt.Sprint("/v1/roles/r", roles), body, &response) == http.StatusOK {
+				roles++
+			}
+			if !strings.Contains(response, "the policy is full") {
+				t.Fatalf("after %d roles: got %s, want a full policy", roles, response)
+			}
+		}
+
+		changePolicy(t, c, "/v1/certificates/revoke", `{"subject": "client/stolen"}`)
+		requestAsAdmin(t, c, http.MethodGet, "/v1/status?fresh=true", "", &response)
+		if !strings.Contains(response, "rbac-policy-nearly-full") {
+			t.Errorf("got the status %s, want a finding about the policy", response)
+		}
+	})
+}

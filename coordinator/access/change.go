@@ -41,13 +41,12 @@ type RevokeCertificate struct{ Revocation Revocation }
 // UnrevokeCertificate cancels a RevokeCertificate.
 type UnrevokeCertificate struct{ Subject string }
 
-// Apply returns the policy after a change. now is the time of the change by the leader's clock. A
+// Apply returns the policy after a change. now is the time that Admit has returned at the leader. A
 // rejected change returns an error that says what would be right.
 func (p *Policy) Apply(c Change, version uint64, now Time) (*Policy, error) {
-	next := *p
+	next := *p.withoutExpired(now - keepExpired)
 	next.Version = version
 	next.Signature = Hash{}
-	next.Tokens = without(p.Tokens, func(k *Token) bool { return k.ExpiresAt != Never && k.ExpiresAt+keepExpired < now })
 	if err := c.apply(&next); err != nil {
 		return nil, err
 	}
@@ -55,6 +54,13 @@ func (p *Policy) Apply(c Change, version uint64, now Time) (*Policy, error) {
 		return nil, err
 	}
 	return &next, nil
+}
+
+// withoutExpired returns a copy of the policy without the tokens that expired before a time.
+func (p *Policy) withoutExpired(before Time) *Policy {
+	next := *p
+	next.Tokens = without(p.Tokens, func(k *Token) bool { return k.ExpiresAt != Never && k.ExpiresAt < before })
+	return &next
 }
 
 // WithRevocations returns the policy with the revocations of another one too. If this policy lacks any, the

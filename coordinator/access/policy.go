@@ -36,6 +36,7 @@ var (
 	ErrNotFound    = errors.New("not found")
 	ErrRoleInUse   = errors.New("users or tokens have the role")
 
+	errPolicyFull    = errors.New("the policy is full")
 	errPrefixMissing = fmt.Errorf(`%w: a grant needs "prefix" or "prefix_base64"; an empty prefix means all keys`, ErrInvalid)
 )
 
@@ -190,7 +191,8 @@ func (p *Policy) Validate() error {
 		check(isValidSubject(r.Subject), "certificate %.80q: want an identity such as client/ci, or a serial number in hexadecimal", r.Subject)
 		check(r.RevokedAt.isValid(), "certificate %s was revoked at %d: want milliseconds up to the year 9999", r.Subject, r.RevokedAt)
 	}
-	check(p.size() <= MaxPolicySize, "%d bytes of users, tokens and roles, want at most %d: delete some", p.size(), MaxPolicySize)
+	check(p.size() <= MaxPolicySize, "%w: %d bytes of users, tokens, roles and revocations, want at most %d: delete some",
+		errPolicyFull, p.size(), MaxPolicySize)
 	return errors.Join(errs...)
 }
 

@@ -286,7 +286,7 @@ type RecoverMap struct {
 // ChangeRBACPolicy changes the RBAC policy.
 type ChangeRBACPolicy struct {
 	Change access.Change `codec:"-"` // Change follows the command in the log
-	Time   access.Time   // the time of the change, by the leader's clock
+	Time   access.Time   // Time decides which expired tokens are dropped: see access.Policy.Admit
 	// SigningKey is random. The machine keeps the first one, and signs all its policies with it.
 	SigningKey access.SigningKey
 }

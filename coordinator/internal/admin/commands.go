@@ -65,16 +65,17 @@ type CommandsConfig struct {
 // Commands applies and previews admin commands, on the leader. Its methods are safe for concurrent use.
 type Commands struct {
 	CommandsConfig
-	log             *slog.Logger
-	voters          *raftgroup.Voters
-	voterChangeSlot chan struct{} // voterChangeSlot has an element while a coordinator is added, moved or removed
+	log              *slog.Logger
+	voters           *raftgroup.Voters
+	voterChangeSlot  chan struct{} // voterChangeSlot has an element while a coordinator is added, moved or removed
+	policyChangeSlot chan struct{} // policyChangeSlot has an element while a change of the RBAC policy is committed
 }
 
 // NewCommands returns the admin commands of a coordinator.
 func NewCommands(c CommandsConfig) *Commands {
 	return &Commands{
 		CommandsConfig: c, log: c.Scope.Logger(), voters: c.Member.Voters(),
-		voterChangeSlot: make(chan struct{}, 1),
+		voterChangeSlot: make(chan struct{}, 1), policyChangeSlot: make(chan struct{}, 1),
 	}
 }
 

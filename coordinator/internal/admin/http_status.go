@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/rebalance"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
@@ -44,6 +45,9 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 		r.Events = Events(s.FSM)
 	}
 	r.Events = r.Events.Filter(mapjson.EventFilter{After: after})
+	if policy := s.FSM.RBACPolicy(); policy != nil {
+		r.RBACPolicyPercent = policy.PercentUsed(access.TimeOf(time.Now()))
+	}
 	if s.FSM.IsFrozen() {
 		p := s.Commands.previewMapRecovery(nil)
 		r.FrozenMap = &status.FrozenMap{FrozenPartitions: p.FrozenPartitions, Waiting: p.Waiting, Missing: p.Missing, UnapprovedNodes: p.UnapprovedNodes}

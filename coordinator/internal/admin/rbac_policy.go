@@ -108,6 +108,16 @@ func (c *Commands) enforcers() (names []string) {
 // applyPolicyChange applies a new command, or records why it is rejected. The error for an unknown role
 // is not recorded: the role may be created next.
 func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *protocol.ChangeRBACPolicyRequest) (state.OperationRecord, error) {
+	// Changes that were admitted against the same policy could together fill the space that is reserved for revocations.
+	if _, isRevocation := m.Change.(access.RevokeCertificate); !isRevocation {
+		select {
+		case c.policyChangeSlot <- struct{}{}:
+			defer func() { <-c.policyChangeSlot }()
+		case <-ctx.Done():
+			return state.OperationRecord{}, fmt.Errorf("%w: another change of the RBAC policy is in progress", raftgroup.ErrNotApplied)
+		}
+	}
+
 	current := c.FSM.RBACPolicy()
 	now := access.TimeOf(time.Now())
 	switch {
@@ -128,12 +138,13 @@ func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *prot
 	if err := c.checkRevocation(change); err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
-	if _, err := current.Apply(change, current.Version+1, now); errors.Is(err, access.ErrUnknownRole) {
+	appliedAt, err := current.Admit(change, now)
+	if errors.Is(err, access.ErrUnknownRole) {
 		return state.OperationRecord{}, err
 	} else if err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
-	command := state.ChangeRBACPolicy{Change: change, Time: now}
+	command := state.ChangeRBACPolicy{Change: change, Time: appliedAt}
 	_, _ = rand.Read(command.SigningKey[:]) // rand.Read never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
 }

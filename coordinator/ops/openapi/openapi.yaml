@@ -2737,6 +2737,7 @@ components:
         frozen_map: { $ref: "#/components/schemas/FrozenMap" }
         unsettled_incarnations: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" } }
         certificates: { $ref: "#/components/schemas/CertificateExpiry" }
+        rbac_policy_percent: { type: integer, description: "How full the RBAC policy is. At 100, only revocations fit." }
         conditions:
           type: array
           description: The recorded starts of findings that have not ended.

@@ -358,6 +358,10 @@ var findingCases = map[string]struct {
 		s.leader.Certificates.CA = s.now.Add(3 * day)
 		s.stats(2).CertificateExpires = s.now.Add(3 * day)
 	}, "warning certificate-expiring", []string{"The certificate authority expires in 3 days", "holdfast cert create-ca"}},
+	"RBAC policy at 74 %": {func(s *scene) { s.leader.RBACPolicyPercent = 74 }, "", nil},
+	"RBAC policy at 75 %": {func(s *scene) { s.leader.RBACPolicyPercent = 75 }, "info rbac-policy-nearly-full", []string{"75 % of its"}},
+	"RBAC policy without a reserve": {func(s *scene) { s.leader.RBACPolicyPercent = 106 },
+		"warning rbac-policy-nearly-full", []string{"reserve for revocations is in use"}},
 	"unsupported commands": {func(s *scene) {
 		sadd := UnsupportedCount{UnsupportedUse{"sadd", UnsupportedCommand, "shop"}, 200}
 		s.nodes["n1"].value.Unsupported = []UnsupportedCount{{UnsupportedUse{"select", UnsupportedDatabase, ""}, 1}, sadd}

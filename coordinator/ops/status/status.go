@@ -112,6 +112,8 @@ type CoordinatorReport struct {
 	Certificates CertificateExpiry            `json:"certificates"`
 	Events       mapjson.Events               `json:"events"` // the events that the caller lacks
 	Conditions   []Condition                  `json:"conditions,omitempty"`
+	// RBACPolicyPercent is the result of access.Policy.PercentUsed.
+	RBACPolicyPercent int `json:"rbac_policy_percent,omitempty"`
 }
 
 // isFromLeader reports whether the leader has made the report.

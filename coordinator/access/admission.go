@@ -1,0 +1,47 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+)
+
+const (
+	// revocationReserve is the part of MaxPolicySize that only revocations may fill. It suffices for about 500.
+	revocationReserve = 64 << 10
+	// ordinaryLimit is the size up to which users, tokens and roles may fill a policy.
+	ordinaryLimit = MaxPolicySize - revocationReserve
+)
+
+// Admit decides whether the leader may propose a change, and returns the time with which Apply must get it. These
+// rules are not part of Apply, whose effect must be the same in every release.
+//
+// Apply uses the time only to drop the tokens that expired keepExpired earlier. If the change does not fit otherwise,
+// Admit therefore returns a time that drops all expired tokens, but no valid one.
+func (p *Policy) Admit(c Change, now Time) (Time, error) {
+	if err := p.checkChange(c, now); !errors.Is(err, errPolicyFull) {
+		return now, err
+	}
+	return now + keepExpired, p.checkChange(c, now+keepExpired)
+}
+
+// checkChange returns an error if Apply rejects a change, or if the change would take space from revocations.
+func (p *Policy) checkChange(c Change, at Time) error {
+	next, err := p.Apply(c, p.Version+1, at)
+	if _, isRevocation := c.(RevokeCertificate); err != nil || isRevocation {
+		return err
+	}
+
+	// A policy that is above the limit already must still be able to shrink.
+	grows := next.size() > p.withoutExpired(at-keepExpired).size()
+	if grows && next.size() > ordinaryLimit {
+		return fmt.Errorf("%w: %w, except for the space that is reserved for revocations: delete some users, tokens or roles",
+			ErrInvalid, errPolicyFull)
+	}
+	return nil
+}
+
+// PercentUsed returns how full the policy is. At 100, only revocations fit. Expired tokens do not count, because
+// they make room when it is needed.
+func (p *Policy) PercentUsed(now Time) int {
+	return 100 * p.withoutExpired(now).size() / ordinaryLimit
+}
