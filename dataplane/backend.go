@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
@@ -237,6 +238,16 @@ func (a storageAdmin) ReplicaSizes() (sizes []status.ReplicaSize) {
 		sizes = append(sizes, status.ReplicaSize{Partition: id, Keys: size.Keys, Bytes: size.Bytes})
 	}
 	return sizes
+}
+
+// DatabaseBytes implements gateway.StorageAdmin.
+func (a storageAdmin) DatabaseBytes() *database.Sizes {
+	_, used, total := a.Disk()
+	isNearlyFull := total > 0 && 100*used/total >= status.DiskWarningPercent
+	if !isNearlyFull && !a.engine.DiskFull() {
+		return nil
+	}
+	return a.engine.DatabaseBytes()
 }
 
 // Compact implements gateway.StorageAdmin.

@@ -222,7 +222,7 @@ func (n replicaHost) Backpressure() replica.Backpressure {
 	if n.storage.DiskFull() {
 		s |= replica.DiskPressure
 	}
-	if n.storage.DiskSpaceLow() {
+	if n.storage.DiskSpaceLow() && !n.storage.DiskExhausted() {
 		s |= replica.LowDiskSpace
 	}
 	return s

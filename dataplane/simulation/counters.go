@@ -203,6 +203,7 @@ const (
 	localReadsWithTTL
 	readsNearExpiry
 	valuesRefreshed
+	valuesRenewedOnFullDisk
 	expiriesKept
 	listsMade
 	secondaryLists

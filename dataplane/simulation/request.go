@@ -255,6 +255,9 @@ func (p *process) deliverResponse(a replica.Response) {
 	w := p.n.w
 	t := a.Tag.(*attempt)
 	w.coverage.countResponse(&a)
+	if t.q.op.Action == replica.Touch && a.Outcome == replica.Done && p.n.backpressure&replica.DiskPressure != 0 {
+		w.coverage[valuesRenewedOnFullDisk]++
+	}
 	truth := w.truth[a.Partition]
 	if t.q.op.Action.IsTwoPhase() {
 		truth.checkStepResponse(p, t.q, a)

@@ -76,6 +76,10 @@ var scenarios = []scenario{
 	{"a primary hands over while coordinators fail", elastic(only(kindDrain, kindLeaderChange, kindCoordinatorOutage, kindCoordinatorCrash)), handoversRequested},
 	{"a driver dies between Decide and Finish", transactional(only(kindCrash, kindPowerLoss)), commitRecordsOverdue},
 	{"a paused driver commits after recovery has aborted its try", transactional(only(kindLongPause, kindMovePrimary)), responsesAborted},
+	{"values are renewed on a full disk", func(w *world) {
+		only(kindBackpressure)(w)
+		w.profile.ttls = 1
+	}, valuesRenewedOnFullDisk},
 	{"slowed writes", transactional(only(kindBackpressure)), responsesSlowed},
 	{"locks move to another node", transactional(elastic(only(kindDrain, kindWipedDisk, kindBackpressure))), snapshotsInstalled},
 }

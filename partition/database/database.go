@@ -24,7 +24,7 @@ const (
 	ReservedEnd = ".holdfast/db0"
 )
 
-// Sizes has a number of keys for each database.
+// Sizes has a number of keys or bytes for each database.
 type Sizes [Count]int64
 
 // Add adds the keys of other.
@@ -32,6 +32,14 @@ func (s *Sizes) Add(other *Sizes) {
 	for n, keys := range other {
 		s[n] += keys
 	}
+}
+
+// Sum returns the total of all databases.
+func (s *Sizes) Sum() (sum int64) {
+	for _, size := range s {
+		sum += size
+	}
+	return sum
 }
 
 var labels = func() (all [Count]string) {

@@ -2973,6 +2973,10 @@ components:
               reason: { type: string, description: The label of holdfast_redis_unsupported_commands_total. }
               role: { type: string, description: "The caller's role, if it has one." }
               count: { type: integer, description: Rejections since their last pause of 15 minutes. }
+        database_bytes:
+          type: array
+          description: The estimated bytes of keys and values in the databases 0 to 15. Present only while the disk is nearly full.
+          items: { type: integer }
         traffic: { $ref: "#/components/schemas/NodeTraffic" }
         load: { $ref: "#/components/schemas/NodeLoad" }
         hot_keys: { $ref: "#/components/schemas/HotKeys" }

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -167,6 +168,12 @@ var findingCases = map[string]struct {
 	"large partition":           {func(s *scene) { s.useDisk(3, 50, 2) }, "info large-partition", []string{"partition-2 has 2.0 GiB"}},
 	"partition that outgrows a disk": {func(s *scene) { s.useDisk(2, 50, 24); s.useDisk(3, 50, 25) },
 		"warning large-partition", []string{"A partition has", "25 % of the disk of n3"}},
+	"databases on nearly full disks": {func(s *scene) {
+		s.useDisk(2, 85, 1)
+		s.useDisk(3, 85, 1)
+		s.nodes["n2"].value.DatabaseBytes = &database.Sizes{0: 15, 7: 30}
+		s.nodes["n3"].value.DatabaseBytes = &database.Sizes{1: 5, 2: 10, 7: 40}
+	}, "info disk-nearly-full", []string{"70 % in database 7, 15 % in database 0 and 10 % in database 2."}},
 	"partition that fits nowhere": {func(s *scene) {
 		s.leader.Moves.Unplaced = []partition.Unplaced{{Partition: 2, Bytes: 120 << 20, Reason: "n3 is short of disk space"}}
 	}, "warning partition-unplaced", []string{"partition-2 needs 120 MiB, because n3 is short"}},

@@ -269,6 +269,7 @@ func (d *diagnosis) checkDisks() {
 				freeSpaceAdvice, d.byID[full[0]].HTTPAddr),
 			Wait: "Reads and deletes continue, and so do writes while enough other replicas have room. A node returns by itself when it has free space.",
 		}
+		f.Detail = sentences(f.Detail, d.describeLargestDatabases(full))
 		if d.needsFullDisk {
 			f.Severity = Critical
 			f.Title = f.Title + " Writes to " + english.PluralWord(len(full), "its", "their") + " partitions get status 507."

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
@@ -18,6 +19,8 @@ type Report struct {
 	Settings map[string]string `json:"settings,omitempty"`
 	// Unsupported has the Redis commands that the node has rejected last. Stats has no room for them: 0.2.0 limits its size.
 	Unsupported []UnsupportedCount `json:"unsupported,omitempty"`
+	// DatabaseBytes estimates the keys and values of each database at this node. It is nil unless the disk is nearly full.
+	DatabaseBytes *database.Sizes `json:"database_bytes,omitempty"`
 	// The other parts are nil unless the parameter "with" names them.
 	Traffic *NodeTraffic `json:"traffic,omitempty"`
 	Load    *NodeLoad    `json:"load,omitempty"`
@@ -30,6 +33,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	var raw struct {
 		Node, Stats, Settings, Unsupported, Traffic, Load json.RawMessage
 		HotKeys                                           json.RawMessage `json:"hot_keys"`
+		DatabaseBytes                                     json.RawMessage `json:"database_bytes"`
 	}
 	err := json.Unmarshal(text, &raw)
 	decode := func(name string, part json.RawMessage, limit int, into any) {
@@ -43,6 +47,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("stats", raw.Stats, 2<<10, &r.Stats)
 	decode("settings", raw.Settings, 2<<10, &r.Settings)
 	decode("unsupported", raw.Unsupported, 12<<10, &r.Unsupported)
+	decode("database_bytes", raw.DatabaseBytes, 1<<10, &r.DatabaseBytes)
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)

@@ -8,11 +8,12 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 const (
-	// diskWarningPercent is the usage from which a disk is a finding. The alert HoldfastDiskNearlyFull has the same number.
-	diskWarningPercent = 85
+	// DiskWarningPercent is the usage from which a disk is a finding. The alert HoldfastDiskNearlyFull has the same number.
+	DiskWarningPercent = 85
 	// scarceDiskBytes is the free space below which that finding is a warning: twice the default reserve. Above it,
 	// scripts that wait for a healthy cluster must end. A laptop, or a node with a small disk, may stay at 90 %.
 	scarceDiskBytes = 1 << 30
@@ -43,6 +44,31 @@ func describeDiskUsage(n *Node) string {
 		n.ID, s.percentOfDisk(s.DiskUsed), byteSize(s.DiskTotal), byteSize(s.DiskOwn), byteSize(s.DiskUsed-s.DiskOwn))
 }
 
+// describeLargestDatabases names the databases with the most data on some nodes. It returns "" if no node has an estimate.
+func (d *diagnosis) describeLargestDatabases(nodes []partition.NodeID) string {
+	const maxNamed = 3
+	var sizes database.Sizes
+	for _, id := range nodes {
+		if r := d.nodes[string(id)].value; r != nil && r.DatabaseBytes != nil {
+			sizes.Add(r.DatabaseBytes)
+		}
+	}
+
+	total := max(1, sizes.Sum())
+	var largest []string
+	for range maxNamed {
+		n := slices.Index(sizes[:], slices.Max(sizes[:]))
+		if percent := 100 * sizes[n] / total; percent > 0 {
+			largest = append(largest, fmt.Sprintf("%d %% in database %d", percent, n))
+		}
+		sizes[n] = 0
+	}
+	if len(largest) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("A sample of the stored bytes finds %s.", english.WordSeries(largest, "and"))
+}
+
 // checkSpace finds what may fill a disk, before it is full.
 func (d *diagnosis) checkSpace() {
 	d.checkNearlyFullDisks()
@@ -52,7 +78,7 @@ func (d *diagnosis) checkSpace() {
 
 func (d *diagnosis) checkNearlyFullDisks() {
 	nodes := d.nodesWhere(func(n *Node) bool {
-		return n.Stats != nil && !n.DiskFull && !isDown(n.State) && n.Stats.percentOfDisk(n.Stats.DiskUsed) >= diskWarningPercent
+		return n.Stats != nil && !n.DiskFull && !isDown(n.State) && n.Stats.percentOfDisk(n.Stats.DiskUsed) >= DiskWarningPercent
 	})
 	if len(nodes) == 0 {
 		return
@@ -66,7 +92,7 @@ func (d *diagnosis) checkNearlyFullDisks() {
 	d.add(Finding{
 		Code: "disk-nearly-full", Severity: severity, Nodes: nodes, Runbook: "A disk is nearly full",
 		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "The disk of node %s is nearly full.", "The disks of nodes %s are nearly full."), list(nodes)),
-		Detail: d.eachNode(nodes, describeDiskUsage),
+		Detail: sentences(d.eachNode(nodes, describeDiskUsage), d.describeLargestDatabases(nodes)),
 		ToDo:   "Remove other files, delete keys, enlarge the disk, or add a node. If other nodes have free space, lower the node's weight.",
 		Wait:   "A node that has used half of its `--disk-headroom` gives replicas to nodes with free space.",
 		Risk:   "When disks are full, writes get status 507.",

@@ -46,9 +46,21 @@ type diskMonitor struct {
 // DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller
 // should reject writes. The caller may accept deletes, which take little space, and compactions then free
 // more.
-func (e *Engine) DiskFull() bool {
+func (e *Engine) DiskFull() bool { return e.disk.full.Load() || e.hasRunOutOfSpace() }
+
+// DiskExhausted reports whether a full disk has also used up most of its reserve. The caller should leave the rest to
+// deletes and compactions.
+func (e *Engine) DiskExhausted() bool {
+	if !e.DiskFull() {
+		return false
+	}
+	return e.hasRunOutOfSpace() || e.DiskFree()+e.compactor.unfinishedBytes.Load() < e.options.DiskReserve/8
+}
+
+// hasRunOutOfSpace reports whether a write has recently failed for lack of space.
+func (e *Engine) hasRunOutOfSpace() bool {
 	lastNoSpace := e.disk.lastNoSpace.Load()
-	return e.disk.full.Load() || (lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration)
+	return lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration
 }
 
 // DiskSpaceLow reports whether the disk has less free space than Options.DiskResume.

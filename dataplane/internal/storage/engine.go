@@ -52,6 +52,7 @@ type Engine struct {
 	writer          *walWriter
 	flusher         *flusher
 	compactor       *compactor
+	estimator       *databaseEstimator
 	pacer           *partitionfile.Pacer
 	metrics         *storageMetrics
 	disk            diskMonitor

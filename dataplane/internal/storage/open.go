@@ -111,6 +111,8 @@ func (e *Engine) start() {
 	e.tasks.Go(e.flusher.run)
 	e.tasks.Go(func() { e.watchDisk(e.flusher.quit) })
 	e.tasks.Go(e.compactor.run)
+	e.estimator = &databaseEstimator{engine: e, quit: e.flusher.quit, wanted: make(chan struct{}, 1)}
+	e.tasks.Go(e.estimator.run)
 	e.tasks.Go(func() { loadExpired(e.options.expiryLoads, e.flusher.quit) })
 	if e.options.ScrubRate > 0 {
 		scrub := scrubber{engine: e, rate: e.options.ScrubRate, quit: e.flusher.quit}

@@ -18,6 +18,10 @@ import (
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	report := status.Report{Node: g.backend.Self(), Stats: g.stats(), Settings: g.sharedSettings, Unsupported: g.requests.Metrics.Unsupported()}
+	if g.storage != nil {
+		report.DatabaseBytes = g.storage.DatabaseBytes()
+	}
+
 	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), ".0"), ".")
 	from, err := strconv.ParseInt(step, 10, 64)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -16,6 +17,9 @@ type StorageAdmin interface {
 	Disk() (own, used, total int64)
 	// ReplicaSizes returns the sizes of all replicas.
 	ReplicaSizes() []status.ReplicaSize
+	// DatabaseBytes returns an estimate of the bytes in each database, or nil. Because that costs disk reads, it
+	// exists only while the disk is nearly full.
+	DatabaseBytes() *database.Sizes
 	// Compact starts a compaction of all partition files. If one is running, Compact does nothing.
 	Compact() CompactionStatus
 	// CompactionStatus returns the status of the last compaction.

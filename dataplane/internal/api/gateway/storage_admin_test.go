@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // fakeStorage counts commands.
@@ -26,6 +27,8 @@ func (d *fakeStorage) Disk() (own, used, total int64) { return 20, 30, 100 }
 func (d *fakeStorage) ReplicaSizes() []status.ReplicaSize {
 	return []status.ReplicaSize{{Partition: 3, Keys: 2, Bytes: 20}}
 }
+
+func (d *fakeStorage) DatabaseBytes() *database.Sizes { return nil }
 
 func (d *fakeStorage) Compact() CompactionStatus {
 	return CompactionStatus{Number: uint64(d.compactions.Add(1)), Running: true}

@@ -14,7 +14,8 @@ import (
 //
 // A full node would stop more writes than a dead one, so the primary removes it (C11). It does so only when a write has
 // met the full disk, and min-in-sync others have room. Disks of one size fill together, and a removal would then cost a
-// replica for almost no writes. A full disk still accepts deletes, because they free its space.
+// replica for almost no writes. A full disk still accepts deletes, because they free its space. It also accepts
+// renewals, so that an application that fills the disks does not make the others lose their locks.
 
 // Backpressure is the set of resources that a node lacks for more writes, and its Slowdown.
 type Backpressure uint8
@@ -26,7 +27,8 @@ const (
 	DiskPressure
 	// LargeValuePressure means that there is no memory for more large values.
 	LargeValuePressure
-	// LowDiskSpace means that the disk may soon be full. No write is rejected for it.
+	// LowDiskSpace means that the disk may soon be full. No write is rejected for it. Together with DiskPressure, it
+	// means that the space is low but not exhausted, so that the disk still accepts renewals.
 	LowDiskSpace
 
 	// NoBackpressure means that the node lacks nothing.
@@ -106,7 +108,7 @@ const notRejected Outcome = 0
 // rejection returns the outcome of a write that is rejected, or notRejected.
 func (r *replica) rejection(op *Operation) Outcome {
 	switch b := r.backpressure(); {
-	case b&DiskPressure != 0 && op.Action != Delete:
+	case b&DiskPressure != 0 && op.Action != Delete && !r.mayRenewWith(op):
 		return DiskFull
 	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && r.loggedSize(op) >= LargeValue:
 		return Overloaded
@@ -124,20 +126,59 @@ func (r *replica) loggedSize(op *Operation) int {
 }
 
 // rejectionOf is rejection for the writes of a transaction.
-func (b Backpressure) rejectionOf(writes []entry.Entry) Outcome {
+func (r *replica) rejectionOf(writes []entry.Entry) Outcome {
+	b := r.backpressure()
 	size := 0
-	deletesOnly := true
 	for i := range writes {
-		size += len(writes[i].Key) + len(writes[i].Value)
-		deletesOnly = deletesOnly && writes[i].Kind == entry.Delete
+		w := &writes[i]
+		size += len(w.Key) + len(w.Value)
+		meetsFullDisk := b&DiskPressure != 0 && w.Kind != entry.Delete
+		if meetsFullDisk && (w.Expires == entry.Never || !r.mayRenew(w.Key, len(w.Value)+len(w.Format))) {
+			return DiskFull
+		}
 	}
-	switch {
-	case b&DiskPressure != 0 && !deletesOnly:
-		return DiskFull
-	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && size >= LargeValue:
+
+	if b&MemoryPressure != 0 || (b&LargeValuePressure != 0 && size >= LargeValue) {
 		return Overloaded
 	}
 	return notRejected
+}
+
+// maxRenewalBytes is the size of the largest value, with its format, that a full disk lets clients renew.
+const maxRenewalBytes = 1 << 10
+
+// mayRenewWith is mayRenew for a write of one key. A Touch has no value of its own, so it never grows the key's.
+func (r *replica) mayRenewWith(op *Operation) bool {
+	hasTTL := op.TTL > 0 || op.KeepTTL
+	return op.Action != Remember && hasTTL && r.mayRenew(op.Key, len(op.Value)+len(op.Format))
+}
+
+// mayRenew reports whether full disks accept a new value of this size, with a TTL, for a key. They do if it replaces a
+// small value that has a TTL too and is no shorter, because then neither the data nor the expiry index grows. The
+// bytes may differ, because some lock libraries store the deadline in the value.
+func (r *replica) mayRenew(key []byte, size int) bool {
+	if size > maxRenewalBytes || r.needsExhaustedDisk() {
+		return false
+	}
+	version, exists, err := r.newestVersion(key)
+	if err != nil || !exists || version.Expires == entry.Never {
+		return false
+	}
+
+	valueSize, err := r.newestSize(key)
+	oldSize := valueSize + len(version.Format)
+	return err == nil && size <= oldSize && oldSize <= maxRenewalBytes
+}
+
+// needsExhaustedDisk reports whether a node that must log this primary's entries has space only for deletes.
+func (r *replica) needsExhaustedDisk() bool {
+	isExhausted := func(b Backpressure) bool { return b&(DiskPressure|LowDiskSpace) == DiskPressure }
+	for _, pr := range r.progress {
+		if r.mustWaitFor(pr) && isExhausted(r.group.backpressureOf(pr.node)) {
+			return true
+		}
+	}
+	return isExhausted(r.group.backpressure)
 }
 
 // maxFullDiskWait is how long writes wait for the removal of a full node. Without coordinators the wait would not end.

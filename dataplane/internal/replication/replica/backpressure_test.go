@@ -3,9 +3,11 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -156,5 +158,58 @@ func TestFullLearnerReturnsIfAllAreFull(t *testing.T) { // C11
 	c.advance(10 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
 		t.Fatal("n3 stays out, although that lets no write succeed")
+	}
+}
+
+func TestFullDiskAcceptsRenewals(t *testing.T) { // C11
+	t.Parallel()
+	largest := strings.Repeat("v", maxRenewalBytes)
+	for name, test := range map[string]struct {
+		old        string
+		oldTTL     time.Duration
+		key, value string // a write without a value is a Touch
+		ttl        time.Duration
+		exhausted  partition.NodeID
+		want       Outcome
+	}{
+		"touch":               {largest, time.Hour, "k", "", time.Hour, noNode, Done},
+		"same size":           {"old", time.Hour, "k", "new", time.Hour, noNode, Done},
+		"longer value":        {"old", time.Hour, "k", "newer", time.Hour, noNode, DiskFull},
+		"large value":         {largest + "v", time.Hour, "k", "", time.Hour, noNode, DiskFull},
+		"new key":             {"old", time.Hour, "other", "new", time.Hour, noNode, DiskFull},
+		"first TTL":           {"old", 0, "k", "", time.Hour, noNode, DiskFull},
+		"TTL is removed":      {"old", time.Hour, "k", "", 0, noNode, DiskFull},
+		"exhausted primary":   {"old", time.Hour, "k", "", time.Hour, "n1", DiskFull},
+		"exhausted secondary": {"old", time.Hour, "k", "", time.Hour, "n3", DiskFull},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newServingCluster(t)
+			create := c.operation("create", Put, "k", test.old)
+			create.TTL = test.oldTTL
+			c.do("n1", create)
+			c.want("create", Done)
+			for _, node := range []partition.NodeID{"n1", "n2", "n3"} {
+				c.setBackpressure(node, DiskPressure|LowDiskSpace)
+			}
+			if test.exhausted != noNode {
+				c.setBackpressure(test.exhausted, DiskPressure)
+			}
+
+			single := c.operation("single", Put, test.key, test.value)
+			single.TTL = test.ttl
+			write := transaction.Op{Action: transaction.Put, Key: single.Key, Value: single.Value, TTL: test.ttl}
+			if test.value == "" {
+				single.Action = Touch
+				write.Action = transaction.Touch
+			}
+			c.do("n1", single)
+			c.want("single", test.want)
+
+			transact := c.operation("transaction", Transact, "", "")
+			transact.Transaction = &transaction.Transaction{Then: []transaction.Op{write}}
+			c.do("n1", transact)
+			c.want("transaction", test.want)
+		})
 	}
 }

@@ -73,7 +73,7 @@ func (ev *evaluation) respondWithResult(op *Operation, branch []transaction.Op) 
 
 // mayLog reports whether the writes of a transaction may be logged now. If not, the operation is rejected or queued.
 func (r *replica) mayLog(op *Operation, writes []entry.Entry) bool {
-	if outcome := r.backpressure().rejectionOf(writes); outcome != notRejected {
+	if outcome := r.rejectionOf(writes); outcome != notRejected {
 		r.rejectOrQueue(op, outcome)
 		return false
 	}

@@ -1,0 +1,133 @@
+package storage
+
+import (
+	"bytes"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
+)
+
+// No file records the bytes of a database, and Apply cannot count them, because it does not know the size of the value
+// that a write replaces. So they are estimated on demand, in the background. The estimator lines up the data of all
+// replicas, picks evenly spaced points, and scans the replicas at those points. Because a large replica gets several
+// points, the estimate also finds a database whose keys share one hash tag.
+
+const (
+	// estimatePoints is the number of points, and so the most replicas that one estimate scans.
+	estimatePoints = 16
+	// estimateStep is how many keys one scan reads. A longer scan could delay a flush.
+	estimateStep = 1000
+	// After an estimate, the estimator pauses for estimatePauseFactor times its duration, and at least minEstimatePause.
+	estimatePauseFactor = 50
+	minEstimatePause    = 10 * time.Second
+	// estimateRetention is how long an estimate outlasts that pause if no caller asks for the next one.
+	estimateRetention = time.Minute
+)
+
+// databaseEstimator estimates the bytes of keys and values in each database.
+type databaseEstimator struct {
+	engine *Engine
+	quit   <-chan struct{}
+	wanted chan struct{}
+	latest atomic.Pointer[database.Sizes]
+}
+
+// DatabaseBytes returns the latest estimate of the bytes in each database, or nil. It starts the next estimate if that
+// is due, but does not wait for it.
+func (e *Engine) DatabaseBytes() *database.Sizes {
+	select {
+	case e.estimator.wanted <- struct{}{}:
+	default:
+	}
+	return e.estimator.latest.Load()
+}
+
+func (d *databaseEstimator) run() {
+	var due time.Time
+	var outdated <-chan time.Time
+	for {
+		select {
+		case <-d.quit:
+			return
+		case <-outdated:
+			d.latest.Store(nil)
+		case <-d.wanted:
+			began := time.Now()
+			if began.Before(due) {
+				continue
+			}
+			d.latest.Store(d.estimate())
+			pause := max(minEstimatePause, estimatePauseFactor*time.Since(began))
+			due = time.Now().Add(pause)
+			outdated = time.After(pause + estimateRetention)
+		}
+	}
+}
+
+func (d *databaseEstimator) estimate() *database.Sizes {
+	var estimate database.Sizes
+	spacing := max(1, d.engine.dataStats().Bytes/estimatePoints)
+	offset := spacing / 2
+	for id, size := range d.engine.Sizes {
+		offset += size.Bytes
+		points := offset / spacing
+		offset %= spacing
+		if points == 0 {
+			continue
+		}
+
+		found, ok := d.measure(id)
+		if !ok {
+			continue
+		}
+		found[0] += max(0, size.Bytes-found.Sum()) // database 0 has the keys that were not scanned
+		scale := float64(points*spacing) / float64(found.Sum())
+		for n := range found {
+			estimate[n] += int64(scale * float64(found[n]))
+		}
+	}
+	return &estimate
+}
+
+// measure returns the bytes of a replica's reserved keys and their values. ok is false if the engine is closing, or
+// the replica is gone or unreadable. The scan has reported any damage.
+func (d *databaseEstimator) measure(id partition.ID) (found database.Sizes, ok bool) {
+	_, p, err := d.engine.lookup(id)
+	for from := []byte(database.Reserved); err == nil && from != nil; {
+		select {
+		case <-d.quit:
+			return found, false
+		default:
+			from, err = p.addReservedBytes(&found, from)
+		}
+	}
+	return found, err == nil
+}
+
+// addReservedBytes adds the bytes of up to estimateStep reserved keys, and returns the next key, or nil at the end.
+func (p *Partition) addReservedBytes(sum *database.Sizes, from []byte) (next []byte, _ error) {
+	s, err := p.Scan(partitionfile.ForMaintenance, []byte(database.ReservedEnd))
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	if err := s.Seek(from); err != nil {
+		return nil, err
+	}
+
+	for i := 0; i < estimateStep && s.Key() != nil; i++ {
+		item, err := s.Item(0)
+		if err != nil {
+			return nil, err
+		}
+		n, _, _ := database.Split(item.Key)
+		sum[n] += int64(len(item.Key) + item.Size)
+		if err := s.Next(); err != nil {
+			return nil, err
+		}
+	}
+	return bytes.Clone(s.Key()), nil
+}
