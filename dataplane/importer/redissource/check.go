@@ -65,13 +65,13 @@ func (u *Usage) add(c conn) error {
 	u.addEviction(info)
 
 	const setting = "notify-keyspace-events"
-	settings, err := redis.StringMap(c.Do("config", "get", setting))
+	settings, err := redis.StringMap(c.do("config", "get", setting))
 	if err != nil && !isUnavailable(err) {
 		return err
 	}
 	events, isKnown := settings[setting]
 	u.Unknown.Notifications = u.Unknown.Notifications || !isKnown
-	u.Notifications = cmp.Or(u.Notifications, events)
+	u.Notifications = cmp.Or(u.Notifications, printable(events))
 	return nil
 }
 

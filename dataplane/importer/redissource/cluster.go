@@ -20,12 +20,18 @@ var errResharding = errors.New("the cluster moves slots or has had a failover, s
 // addCluster takes the reply of CLUSTER SLOTS. It tells nodes apart by their IDs, because several may announce one address.
 func (s *Source) addCluster(ranges []any) error {
 	s.isCluster = true
+	slots := 0
 	for _, reply := range ranges {
 		var first, last int
 		nodes, err := scanArray(reply, &first, &last)
 		if err != nil {
 			return err
 		}
+		slots += last - first + 1
+		if first < 0 || last < first || last >= slotCount || slots > slotCount {
+			return malformed("CLUSTER SLOTS has an invalid or repeated range, %d to %d", first, last)
+		}
+
 		for i, node := range nodes {
 			addr, id, err := s.parseNode(node)
 			switch {
@@ -53,7 +59,7 @@ func (s *Source) parseNode(reply any) (addr, id string, err error) {
 	if host == "" || host == "?" { // the node does not know its address, or its host name
 		host = hostOf(s.addr)
 	}
-	return net.JoinHostPort(host, strconv.Itoa(port)), id, err
+	return net.JoinHostPort(printable(host), strconv.Itoa(port)), printable(id), err
 }
 
 // scanArray stores the first elements of an array from CLUSTER SLOTS, and returns the others.
@@ -90,7 +96,7 @@ func (s *Source) checkSlots(c conn, sh *shard) error {
 	if !s.isCluster {
 		return nil
 	}
-	nodes, err := redis.String(c.Do("cluster", "nodes"))
+	nodes, err := redis.String(c.do("cluster", "nodes"))
 	if err != nil {
 		return err
 	}
@@ -99,7 +105,7 @@ func (s *Source) checkSlots(c conn, sh *shard) error {
 		switch columns := strings.Fields(line); {
 		case len(columns) < slotsColumn || !strings.Contains(columns[flagsColumn], "myself"):
 		case columns[idColumn] != sh.id:
-			return ConfigError{fmt.Errorf("the address leads to node %s, and not to %s; each primary must announce its own address", columns[idColumn], sh.id)}
+			return ConfigError{fmt.Errorf("the address leads to node %s, and not to %s; each primary must announce its own address", printable(columns[idColumn]), sh.id)}
 		case isSameSlots(columns[slotsColumn:], sh.slots):
 			return nil
 		}
@@ -115,7 +121,7 @@ func isSameSlots(ranges []string, want []int) bool {
 		from, to, _ := strings.Cut(text, "-")
 		first, firstErr := strconv.Atoi(from)
 		last, lastErr := strconv.Atoi(cmp.Or(to, from))
-		if firstErr != nil || lastErr != nil {
+		if firstErr != nil || lastErr != nil || len(slots) > slotCount {
 			return false
 		}
 		slots = appendSlots(slots, first, last)

@@ -1,6 +1,7 @@
 package redissource
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -27,19 +28,47 @@ type ConfigError struct{ error }
 func (e ConfigError) Unwrap() error { return e.error }
 
 // conn is one connection to a server. It never reconnects: after a restart or a failover, a cursor of SCAN would skip keys.
-type conn struct{ redis.Conn }
+type conn struct {
+	socket net.Conn
+	in     *bufio.Reader
+	out    redis.Conn // out only sends: see readReply
+}
+
+func newConn(socket net.Conn) conn {
+	return conn{socket, bufio.NewReaderSize(socket, maxLineBytes), redis.NewConn(socket, 0, pipelineTimeout)}
+}
+
+func (e *endpoint) dial(ctx context.Context, addr string) (net.Conn, error) {
+	dialer := &net.Dialer{Timeout: connectTimeout}
+	if e.tls == nil {
+		return dialer.DialContext(ctx, "tcp", addr)
+	}
+	return (&tls.Dialer{NetDialer: dialer, Config: e.tlsFor(addr)}).DialContext(ctx, "tcp", addr)
+}
+
+func (e *endpoint) authenticate(c conn) (err error) {
+	switch {
+	case e.user != "":
+		_, err = c.do("AUTH", e.user, e.password)
+	case e.password != "":
+		_, err = c.do("AUTH", e.password)
+	}
+	return err
+}
 
 // withConn connects to a server, and calls use. All errors of the source pass through it.
 func (e *endpoint) withConn(ctx context.Context, addr string, use func(conn) error) error {
-	c, err := redis.DialContext(ctx, "tcp", addr,
-		redis.DialUsername(e.user), redis.DialPassword(e.password), redis.DialUseTLS(e.tls != nil), redis.DialTLSConfig(e.tlsFor(addr)),
-		redis.DialConnectTimeout(connectTimeout), redis.DialReadTimeout(pipelineTimeout), redis.DialWriteTimeout(pipelineTimeout))
+	socket, err := e.dial(ctx, addr)
 	if err == nil {
-		defer c.Close() //nolint:errcheck // the connection has changed nothing
-		stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+		defer socket.Close()
+		stop := context.AfterFunc(ctx, func() { _ = socket.Close() })
 		defer stop()
-		err = use(conn{c})
-	} else if addr != e.addr && !isReply(err) {
+
+		c := newConn(socket)
+		if err = e.authenticate(c); err == nil {
+			err = use(c)
+		}
+	} else if addr != e.addr {
 		err = fmt.Errorf("%w; the cluster announces this address, so the import must run where it is reachable", err)
 	}
 	if err == nil || ctx.Err() != nil {
@@ -71,12 +100,6 @@ func isCertificateError(err error) bool {
 	return isUntrusted || (ok && alert.Op == "remote error")
 }
 
-// isReply reports whether an error is a reply of the server, and not a failure of the connection.
-func isReply(err error) bool {
-	_, ok := errors.AsType[redis.Error](err)
-	return ok
-}
-
 // hasCode reports whether an error is a reply that begins with one of the codes, such as WRONGTYPE.
 func hasCode(err error, codes ...string) bool {
 	reply, ok := errors.AsType[redis.Error](err)
@@ -98,7 +121,7 @@ type fields map[string]string
 func parseFields(text, between, within string) fields {
 	f := fields{}
 	for part := range strings.SplitSeq(text, between) {
-		if name, value, ok := strings.Cut(strings.TrimSpace(part), within); ok {
+		if name, value, ok := strings.Cut(printable(strings.TrimSpace(part)), within); ok {
 			f[name] = value
 		}
 	}
@@ -124,7 +147,7 @@ func (f fields) withPrefix(prefix string) map[string]fields {
 
 // info returns a section of INFO. It has no fields if the command is unavailable.
 func (c conn) info(section string) (fields, error) {
-	text, err := redis.String(c.Do("info", section))
+	text, err := redis.String(c.do("info", section))
 	if isUnavailable(err) {
 		return nil, nil
 	}
@@ -133,14 +156,14 @@ func (c conn) info(section string) (fields, error) {
 
 // hello returns what a server says about itself. HELLO needs no permission. Before Redis 6, INFO replaces it.
 func (c conn) hello() (fields, error) {
-	reply, err := redis.Values(c.Do("hello", 2))
+	reply, err := redis.Values(c.do("hello", 2))
 	if isMissing(err) {
 		info, err := c.info("default")
 		return fields{"version": info["redis_version"], "mode": info["redis_mode"], "role": info["role"]}, err
 	}
 	f := fields{}
 	for i := 0; i+1 < len(reply); i += 2 {
-		f[fmt.Sprintf("%s", reply[i])] = fmt.Sprintf("%s", reply[i+1])
+		f[fmt.Sprintf("%s", reply[i])] = printable(fmt.Sprintf("%s", reply[i+1]))
 	}
 	return f, err
 }
@@ -151,17 +174,31 @@ func (c conn) use(database int) error {
 	if database == 0 {
 		return nil
 	}
-	_, err := c.Do("select", database)
+	_, err := c.do("select", database)
 	return err
 }
 
 // scan returns a page of names, and the next cursor.
 func (c conn) scan(cursor string) (names []string, next string, err error) {
-	reply, err := redis.Values(c.Do("scan", cursor, "count", pageKeys))
-	if err == nil {
-		_, err = redis.Scan(reply, &next, &names)
+	reply, err := redis.Values(c.do("scan", cursor, "count", pageKeys))
+	if err != nil {
+		return nil, "", err
 	}
-	return names, next, err
+	if len(reply) != 2 {
+		return nil, "", malformed("SCAN has returned %d results, want 2", len(reply))
+	}
+	if next, err = redis.String(reply[0], nil); err != nil {
+		return nil, "", malformed("SCAN has returned no cursor")
+	}
+
+	page, err := stringsOf(reply[1])
+	if err != nil {
+		return nil, "", fmt.Errorf("SCAN: %w", err)
+	}
+	for _, name := range page {
+		names = append(names, string(name))
+	}
+	return names, next, nil
 }
 
 // command is the name of a command, and its arguments.
@@ -170,9 +207,28 @@ type command []any
 // pipeline sends all commands, and then reads their replies. A reply may be a redis.Error.
 func (c conn) pipeline(commands []command) ([]any, error) {
 	for _, words := range commands {
-		if err := c.Send(words[0].(string), words[1:]...); err != nil {
+		if err := c.out.Send(words[0].(string), words[1:]...); err != nil {
 			return nil, err
 		}
 	}
-	return redis.Values(c.Do(""))
+	if err := c.out.Flush(); err != nil {
+		return nil, err
+	}
+
+	if err := c.socket.SetReadDeadline(time.Now().Add(pipelineTimeout)); err != nil {
+		return nil, err
+	}
+	return readArray(c.in, len(commands), 0)
+}
+
+// do runs one command. It returns a redis.Error as its error.
+func (c conn) do(words ...any) (any, error) {
+	replies, err := c.pipeline([]command{words})
+	if err != nil {
+		return nil, err
+	}
+	if rejection, ok := replies[0].(redis.Error); ok {
+		return nil, rejection
+	}
+	return replies[0], nil
 }

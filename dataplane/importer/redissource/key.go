@@ -53,6 +53,11 @@ var kinds = map[string]*kind{
 
 func (k *kind) isCollection() bool { return k.collection != nil }
 
+// hasPairs reports whether the reply for a collection has two strings for each element.
+func (k *kind) hasPairs() bool {
+	return *k.collection == collection.Hash || *k.collection == collection.SortedSet
+}
+
 // read returns the command that reads a value. A range has one element too many, so a cut value never fits.
 func (k *kind) read(name string) command {
 	if !k.hasRange {

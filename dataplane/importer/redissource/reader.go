@@ -20,6 +20,8 @@ const (
 	elementBytes = 256
 	// readAttempts limits the reads of a key that changes its type, or loses fields, between two steps.
 	readAttempts = 10
+	// maxCursorRepeats limits how often in a row SCAN may return the cursor that it got. A proxy may do so while it is busy.
+	maxCursorRepeats = 100
 	// fieldTTLCommand tells whether fields of a hash expire. Redis has it from 7.4 on, and Valkey from 9.0 on.
 	fieldTTLCommand = "hpttl"
 )
@@ -66,6 +68,7 @@ func (r *reader) readDatabase(database int) error {
 	if err := r.use(database); err != nil {
 		return err
 	}
+	repeats := 0
 	for cursor := "0"; ; {
 		names, next, err := r.scan(cursor)
 		if err != nil {
@@ -78,6 +81,14 @@ func (r *reader) readDatabase(database int) error {
 		}
 		if next == "0" {
 			return nil
+		}
+
+		repeats++
+		if next != cursor {
+			repeats = 0
+		}
+		if repeats == maxCursorRepeats {
+			return malformed("SCAN keeps returning the cursor %.40q", cursor)
 		}
 		cursor = next
 	}
@@ -180,6 +191,7 @@ func (r *reader) readTypes(keys []*candidate) error {
 				c.Err = ConfigError{fmt.Errorf("the source denies the key: %w", err)}
 				return nil
 			}
+			c.Type = printable(c.Type)
 			c.isGone = c.Type == "none"
 			c.kind = kinds[c.Type]
 			c.unfit = c.checkName(r.version)
@@ -248,14 +260,14 @@ func (r *reader) readValues(keys []*candidate) error {
 }
 
 // setValue takes the results of the transaction of readValues.
-func (c *candidate) setValue(results []any, sent time.Time) (err error) {
+func (c *candidate) setValue(results []any, sent time.Time) error {
 	const noKey, noTTL = -2, -1
 	if len(results) != 2 {
-		return fmt.Errorf("EXEC has returned %d results, want 2", len(results))
+		return malformed("EXEC has returned %d results, want 2", len(results))
 	}
 	switch ttl, ok := results[1].(int64); {
-	case !ok:
-		return fmt.Errorf("PTTL has returned %v", results[1])
+	case !ok || ttl < noKey:
+		return malformed("PTTL has returned %.80q", fmt.Sprint(results[1]))
 	case ttl == noKey:
 		c.isGone = true
 		return nil
@@ -263,18 +275,31 @@ func (c *candidate) setValue(results []any, sent time.Time) (err error) {
 		c.unfit = checkTTL(ttl)
 		c.Record.ExpiresAt = new(sent.Add(time.Duration(ttl) * time.Millisecond))
 	}
-	switch value := results[0].(type) {
-	case error:
-		return value
-	case []byte:
-		c.Record.Value = value
-	case []any:
-		c.isGone = len(value) == 0 // all fields of a hash have expired, and the server has not deleted it yet
-		c.elements, err = redis.ByteSlices(value, nil)
-	default:
-		return errors.New("the read has returned no value")
+
+	if rejection, ok := results[0].(redis.Error); ok {
+		return rejection
 	}
-	return err
+	if c.kind.isCollection() {
+		return c.setElements(results[0])
+	}
+	value, ok := results[0].([]byte)
+	if !ok {
+		return malformed("want a string")
+	}
+	c.Record.Value = value
+	return nil
+}
+
+// setElements takes the reply with the content of a collection.
+func (c *candidate) setElements(reply any) (err error) {
+	if c.elements, err = stringsOf(reply); err != nil {
+		return err
+	}
+	if c.kind.hasPairs() && len(c.elements)%2 != 0 {
+		return malformed("a %s has an odd number of strings, want pairs", c.kind.collection.Noun())
+	}
+	c.isGone = len(c.elements) == 0 // all fields of a hash have expired, and the server has not deleted it yet
+	return nil
 }
 
 // readFieldTTLs finds hashes whose fields expire. A field that is gone may have had a TTL, so its hash is read again.

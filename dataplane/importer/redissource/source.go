@@ -111,7 +111,7 @@ func (s *Source) findServers(c conn) error {
 	case "sentinel":
 		return ConfigError{errors.New("the server is a Sentinel: name the primary or a replica")}
 	case "cluster", "":
-		slots, err := redis.Values(c.Do("cluster", "slots"))
+		slots, err := redis.Values(c.do("cluster", "slots"))
 		if err == nil {
 			return s.addCluster(slots)
 		}
@@ -139,7 +139,7 @@ func (s *Source) findDatabases(c conn) (map[int]int, error) {
 		if err := c.use(s.database); err != nil {
 			return nil, err
 		}
-		keys, err := redis.Int(c.Do("dbsize"))
+		keys, err := redis.Int(c.do("dbsize"))
 		return map[int]int{s.database: keys}, err
 	}
 	info, err := c.info("default")
@@ -154,7 +154,11 @@ func (s *Source) findDatabases(c conn) (map[int]int, error) {
 	}
 	databases := map[int]int{}
 	for name, counts := range info.withPrefix("db") {
-		if n, err := strconv.Atoi(name); err == nil {
+		switch n, err := strconv.Atoi(name); {
+		case err != nil: // another field begins with "db"
+		case n < 0:
+			return nil, malformed("INFO lists the database %d", n)
+		default:
 			databases[n] = counts.number("keys")
 		}
 	}
@@ -175,7 +179,7 @@ func probeDatabases(c conn) (map[int]int, error) {
 		if err != nil {
 			return nil, err
 		}
-		keys, err := redis.Int(c.Do("dbsize"))
+		keys, err := redis.Int(c.do("dbsize"))
 		if err != nil {
 			return nil, err
 		}
