@@ -25,7 +25,7 @@ const maxWaitingParts = 4
 // ReceiverConfig has the parts of a node that a Receiver uses.
 type ReceiverConfig struct {
 	Partitions int // the number of partitions in the cluster
-	// Memory limits the open transfers, each of which may hold a value of the largest size. Zero means maxReceived.
+	// Memory limits the open transfers, because each may hold a value of the largest size. Zero means maxReceived.
 	Memory      int64
 	Learners    Learners
 	Destination Destination
