@@ -133,6 +133,7 @@ func (w *world) injectSlowDisk(n *node) {
 // not end that.
 func (w *world) applyBackpressure(n *node) {
 	w.coverage[faultBackpressure]++
+	n.pressedSince = w.now
 	d := w.drawDuration(4 * time.Second)
 	n.backpressure = replica.Backpressure(1 + w.pick(int(replica.AllBackpressure)))
 	if w.pick(2) == 0 { // simulated clients write too little for the lower levels
@@ -144,6 +145,12 @@ func (w *world) applyBackpressure(n *node) {
 		n.backpressure = 0
 		n.reportBackpressure()
 	})
+}
+
+// isTouchOnFullDisk reports whether a request is a touch that cannot have been logged before the node's disk was full.
+func (n *node) isTouchOnFullDisk(q *request) bool {
+	isNewTouch := q.op.Action == replica.Touch && q.op.Idempotency == nil && q.call.startedAt > n.pressedSince
+	return isNewTouch && n.backpressure&replica.DiskPressure != 0
 }
 
 // reportBackpressure passes the machine's backpressure to the node's replicas.

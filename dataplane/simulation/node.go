@@ -32,6 +32,7 @@ type node struct {
 	pendingCrash func() // the crash runs soon after the next write, usually before the write is synced
 	hearsCopy    bool   // a copy of the cluster reaches the node when the node next becomes a learner
 	backpressure replica.Backpressure
+	pressedSince instant         // the backpressure began at this time
 	throttle     learnerThrottle // the throttle of the link to learners on this node
 }
 

@@ -255,7 +255,7 @@ func (p *process) deliverResponse(a replica.Response) {
 	w := p.n.w
 	t := a.Tag.(*attempt)
 	w.coverage.countResponse(&a)
-	if t.q.op.Action == replica.Touch && a.Outcome == replica.Done && p.n.backpressure&replica.DiskPressure != 0 {
+	if a.Outcome == replica.Done && p.n.isTouchOnFullDisk(t.q) {
 		w.coverage[valuesRenewedOnFullDisk]++
 	}
 	truth := w.truth[a.Partition]
