@@ -146,12 +146,14 @@ func (t *target) tlsConfig() *tls.Config {
 	}
 }
 
-func (t *target) dialTLS(ctx context.Context, addr string, number int) (*tls.Conn, error) {
+func (t *target) dialTLS(ctx context.Context, addr string, number int, protocols ...string) (*tls.Conn, error) {
 	raw, err := dial(ctx, addr, number)
 	if err != nil {
 		return nil, err
 	}
-	c := tls.Client(raw, t.tlsConfig())
+	config := t.tlsConfig()
+	config.NextProtos = protocols
+	c := tls.Client(raw, config)
 	if err := c.HandshakeContext(ctx); err != nil {
 		return nil, errors.Join(err, raw.Close())
 	}

@@ -29,7 +29,7 @@ func (c Conn) IsOverLimit() bool { return c.limited != nil && c.limited.isOverLi
 
 // MarkAuthenticated notes that the client has presented a valid credential, so its connection is never evicted.
 func (c Conn) MarkAuthenticated() {
-	if c.limited == nil || c.limited.anonymous.Load() == nil {
+	if c.limited == nil || c.limited.isAuthenticated.Swap(true) {
 		return
 	}
 	l := c.limited.l

@@ -25,9 +25,11 @@ type limitedConn struct {
 	requests    atomic.Int32 // Admit counts the requests here
 	acceptedAt  time.Duration
 
-	// The ConnLimiter's lock guards these fields. anonymous may be read without it.
+	isAuthenticated atomic.Bool
+
+	// The ConnLimiter's lock guards these fields.
 	slots     int
-	anonymous atomic.Pointer[list.Element] // the place in ConnLimiter.anonymous; nil after authentication
+	anonymous *list.Element // the place in ConnLimiter.anonymous; nil after authentication
 }
 
 // errNoResponse is an error of Read after which net/http closes the connection without a response.

@@ -1,7 +1,6 @@
 package httpguard
 
 import (
-	"container/list"
 	"net"
 	"net/http"
 	"sync"
@@ -9,12 +8,8 @@ import (
 	"time"
 )
 
-const (
-	// MaxConcurrentStreams is the number of requests that a client may have in progress on one HTTP/2 connection.
-	MaxConcurrentStreams = 250
-	// http2Preface begins every HTTP/2 connection (RFC 9113, section 3.4).
-	http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-)
+// MaxConcurrentStreams is the number of requests that a client may have in progress on one HTTP/2 connection.
+const MaxConcurrentStreams = 250
 
 // http2Config limits what a connection has received and no handler has read, because no budget counts it.
 func http2Config(limits ConnLimits, writeTimeout time.Duration) *http.HTTP2Config {
@@ -30,25 +25,26 @@ func http2Config(limits ConnLimits, writeTimeout time.Duration) *http.HTTP2Confi
 	}
 }
 
-// http2Conn stops reading from a client that has stopped reading. Otherwise net/http would queue a reply to each of
-// 10,000 frames.
+// http2Conn checks the headers of requests. It also stops reading from a client that has stopped reading, because
+// net/http would queue a reply to each of 10,000 frames.
 type http2Conn struct {
 	net.Conn
 	*httpState
-	preface string        // the part of the preface that has not arrived yet
-	writing chan struct{} // the channel holds a token during a write
-	reads   atomic.Int32  // the reads since the last write has ended
+	headers    *headerChecker
+	isRejected bool          // a header has failed its check
+	writing    chan struct{} // the channel holds a token during a write
+	reads      atomic.Int32  // the reads since the last write has ended
 }
 
 // maxReadsPerWrite is how many reads may pass one write. net/http needs two for a frame.
 const maxReadsPerWrite = 256
 
-func newHTTP2Conn(c net.Conn, state *httpState) *http2Conn {
+func newHTTP2Conn(c net.Conn, state *httpState, maxHeaderBytes int) *http2Conn {
 	// The state of HTTP/2 and its receive window take as much memory as a whole connection of HTTP/1.
 	if limited := state.guard.limited; limited.l.limits.hasMemoryLimit() {
 		limited.l.addSlot(limited)
 	}
-	return &http2Conn{Conn: c, httpState: state, preface: http2Preface, writing: make(chan struct{}, 1)}
+	return &http2Conn{Conn: c, httpState: state, headers: newHeaderChecker(maxHeaderBytes), writing: make(chan struct{}, 1)}
 }
 
 // Read implements net.Conn.
@@ -59,13 +55,12 @@ func (c *http2Conn) Read(b []byte) (int, error) {
 	}
 	n, err := c.Conn.Read(b)
 
-	// Without the preface, net/http would fall back to HTTP/1, and the client would escape the limits of http1Conn.
-	size := min(n, len(c.preface))
-	if string(b[:size]) != c.preface[:size] {
-		_ = c.Close()
+	// TLS returns what it has buffered even after Close, so the rejection must last.
+	c.isRejected = c.isRejected || !c.headers.check(b[:n])
+	if c.isRejected {
+		_ = c.guard.limited.Conn.Close() // the connection's goroutine then calls Close
 		return 0, errNoResponse
 	}
-	c.preface = c.preface[size:]
 	return n, err
 }
 
@@ -87,22 +82,17 @@ const (
 
 // unsentResponses bounds the HTTP/2 responses that net/http has not sent when their handlers return. They have no slot
 // any more, or never had one, and a client that does not read can leave 250 of them on each connection. Beyond the
-// limit, the connection with the oldest response is closed.
+// limit, the connection that holds the most is closed, but an anonymous one first.
 type unsentResponses struct {
 	limit int // in bytes
 
-	mu        sync.Mutex
-	bytes     int
-	responses list.List // *unsentResponse values, the oldest first
-}
-
-type unsentResponse struct {
-	conn  *limitedConn
-	bytes int // 0 after the response has been removed
+	mu     sync.Mutex
+	bytes  int
+	byConn map[*limitedConn]int
 }
 
 func newUnsentResponses(maxConns int) *unsentResponses {
-	return &unsentResponses{limit: max(maxConns, 2*MaxConcurrentStreams) * unsentResponseMemory}
+	return &unsentResponses{limit: max(maxConns, 2*MaxConcurrentStreams) * unsentResponseMemory, byConn: map[*limitedConn]int{}}
 }
 
 // add counts a response until its stream is closed. Call it at the end of the handler.
@@ -112,35 +102,57 @@ func (u *unsentResponses) add(w http.ResponseWriter, r *http.Request, conn *limi
 		return
 	}
 	closed := notifier.CloseNotify()
-	response := &unsentResponse{conn, unsentResponseMemory + headerMemory(r)}
+	size := unsentResponseMemory + headerMemory(r)
 
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	element := u.responses.PushBack(response)
-	u.bytes += response.bytes
+	u.byConn[conn] += size
+	u.bytes += size
 	for u.bytes > u.limit {
-		_ = u.remove(u.responses.Front()).Conn.Close() // the connection's goroutine then calls Close
+		worst := u.worstConn()
+		u.subtract(worst, u.byConn[worst])
+		_ = worst.Conn.Close() // the connection's goroutine then calls Close
 	}
 
 	go func() {
 		<-closed
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		u.remove(element)
+		u.subtract(conn, size)
 	}()
 }
 
-// remove stops counting a response, and returns its connection. It may be called twice. The caller holds mu.
-func (u *unsentResponses) remove(element *list.Element) *limitedConn {
-	response := u.responses.Remove(element).(*unsentResponse)
-	u.bytes -= response.bytes
-	response.bytes = 0
-	return response.conn
+// worstConn returns the connection to close. The caller holds mu.
+func (u *unsentResponses) worstConn() (worst *limitedConn) {
+	most := 0
+	for conn, bytes := range u.byConn {
+		if !conn.isAuthenticated.Load() {
+			bytes += u.bytes
+		}
+		if bytes > most {
+			worst = conn
+			most = bytes
+		}
+	}
+	return worst
+}
+
+// subtract stops counting some bytes of a connection, unless it was closed for them. The caller holds mu.
+func (u *unsentResponses) subtract(conn *limitedConn, size int) {
+	size = min(size, u.byConn[conn])
+	u.bytes -= size
+	u.byConn[conn] -= size
+	if u.byConn[conn] == 0 {
+		delete(u.byConn, conn)
+	}
 }
 
 // headerMemory returns roughly the memory of a request's header, in bytes.
 func headerMemory(r *http.Request) int {
-	bytes := len(r.Method) + len(r.Host) + len(r.RequestURI) + fieldMemory*len(r.Trailer)
+	bytes := len(r.Method) + len(r.Host) + len(r.RequestURI)
+	for name := range r.Trailer {
+		bytes += fieldMemory + 2*len(name)
+	}
 	for name, values := range r.Header {
 		for _, value := range values {
 			bytes += fieldMemory + len(name) + len(value)

@@ -125,7 +125,7 @@ func (l *Listener) add(c *limitedConn) bool {
 	c.acceptedAt = l.clock()
 	l.admit(c)
 	if l.EvictsAnonymous && !c.isOverLimit {
-		c.anonymous.Store(l.anonymous.PushBack(c))
+		c.anonymous = l.anonymous.PushBack(c)
 	}
 	return true
 }
@@ -223,8 +223,9 @@ func (s *ConnLimiter) releaseSlots(c *limitedConn) {
 
 // removeAnonymous exempts a connection from eviction. The caller holds mu.
 func (s *ConnLimiter) removeAnonymous(c *limitedConn) {
-	if element := c.anonymous.Swap(nil); element != nil {
-		s.anonymous.Remove(element)
+	if c.anonymous != nil {
+		s.anonymous.Remove(c.anonymous)
+		c.anonymous = nil
 	}
 }
 

@@ -1,6 +1,7 @@
 package httpguard
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"net"
@@ -20,6 +21,7 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(o.Certificates != nil)
 	server.HTTP2 = http2Config(l.limits, server.WriteTimeout)
+	server.DisableGeneralOptionsHandler = true // it would serve OPTIONS * outside all limits
 	server.Handler = &guardedHandler{next: server.Handler, unsent: newUnsentResponses(l.Limit())}
 
 	connContext := server.ConnContext
@@ -40,7 +42,7 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 		}
 	}
 
-	return server.Serve(httpListener{Secure(l, o)})
+	return server.Serve(httpListener{Secure(l, o), cmp.Or(server.MaxHeaderBytes, http.DefaultMaxHeaderBytes)})
 }
 
 // httpConn is a connection as net/http sees it.
@@ -73,7 +75,10 @@ func RequestConn(ctx context.Context) Conn {
 }
 
 // httpListener returns an httpConn for each connection.
-type httpListener struct{ net.Listener }
+type httpListener struct {
+	net.Listener
+	maxHeaderBytes int
+}
 
 // Accept implements net.Listener.
 func (l httpListener) Accept() (net.Conn, error) {
@@ -88,7 +93,7 @@ func (l httpListener) Accept() (net.Conn, error) {
 	}
 	state.tls = new(state.guard.client.secured.ConnectionState())
 	if state.isHTTP2() {
-		return newHTTP2Conn(c, state), nil
+		return newHTTP2Conn(c, state, l.maxHeaderBytes), nil
 	}
 	return secureHTTP1Conn{&http1Conn{Conn: c, httpState: state}}, nil
 }
@@ -109,9 +114,11 @@ func (h *guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer h.unsent.add(w, r, state.guard.limited)
 	}
 	if len(r.Header)+len(r.Trailer) > maxHeaderFields {
-		// A single Trailer field can name thousands of fields, which must not stay while net/http waits for the body.
-		r.Trailer = nil
-		_ = http.NewResponseController(w).SetReadDeadline(time.Now())
+		// A single Trailer field can name thousands of fields, which must not stay while net/http waits for the client.
+		if !state.isHTTP2() {
+			r.Trailer = nil
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now())
+		}
 		w.Header().Set("Connection", "close")
 		http.Error(w, tooManyFields, http.StatusRequestHeaderFieldsTooLarge)
 		return

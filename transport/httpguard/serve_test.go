@@ -15,9 +15,12 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/net/http2/hpack"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/ca"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -48,7 +51,7 @@ func withSecurePort(t *testing.T, limits ConnLimits, test func(*testing.T, *secu
 		log := slog.New(slog.DiscardHandler)
 		p.listener = NewListener(raw, limits, monotonicClock(), log)
 		p.listener.EvictsAnonymous = true
-		server := &http.Server{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug), Handler: p}
+		server := &http.Server{ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug), Handler: p, MaxHeaderBytes: 16 << 10}
 		go Serve(server, p.listener, SecureOptions{Certificates: store, Timeout: time.Hour, Logger: log})
 		defer server.Close()
 		test(t, p)
@@ -211,7 +214,7 @@ func TestOnlyAnonymousConnectionsAreEvicted(t *testing.T) {
 
 // frame returns a frame of HTTP/2 (RFC 9113, section 4.1).
 func frame(kind, flags byte, stream int, payload ...byte) []byte {
-	return append(binary.BigEndian.AppendUint32([]byte{0, 0, byte(len(payload)), kind, flags}, uint32(stream)), payload...)
+	return append(binary.BigEndian.AppendUint32([]byte{0, byte(len(payload) >> 8), byte(len(payload)), kind, flags}, uint32(stream)), payload...)
 }
 
 // dialHTTP2 returns a connection whose streams have a window of 0, so the server can send no body.
@@ -236,16 +239,31 @@ func TestUnsentResponsesAreLimited(t *testing.T) {
 			response.Body.Close()
 		}
 
+		// The strangers' responses are fewer and newer than those of this client.
+		established := p.dialHTTP2()
+		var isClosed atomic.Bool
+		go func() {
+			_, _ = io.Copy(io.Discard, established)
+			isClosed.Store(true)
+		}()
+		for i := range 220 {
+			_, _ = established.Write(frame(1, 5, 2*i+1, encodeRequest("GET", "/login")...))
+			synctest.Wait()
+		}
+
 		for range 6 {
 			c := p.dialHTTP2()
 			go io.Copy(io.Discard, c)
 			for i := range 200 {
-				_, _ = c.Write(frame(1, 5, 2*i+1, 0x82, 0x87, 0x84)) // GET https /
+				_, _ = c.Write(frame(1, 5, 2*i+1, encodeRequest("OPTIONS", "*")...))
 				synctest.Wait()
 			}
 		}
 		p.wantOpen(1 + 2)
 		p.must(reader.Err())
+		if isClosed.Load() {
+			t.Error("an authenticated connection was closed")
+		}
 	})
 }
 
@@ -289,4 +307,57 @@ func TestConnectionsFitMemory(t *testing.T) {
 			t.Errorf("%d bytes: got %+v, want %+v", memory, got, want)
 		}
 	}
+}
+
+// encodeRequest returns the header of an HTTP/2 request. fields are names and values in turn.
+func encodeRequest(method, path string, fields ...string) []byte {
+	var block bytes.Buffer
+	encoder := hpack.NewEncoder(&block)
+	for field := range slices.Chunk(append([]string{":method", method, ":scheme", "https", ":path", path}, fields...), 2) {
+		_ = encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1]})
+	}
+	return block.Bytes()
+}
+
+func TestRequestsThatBypassHandlerAreLimited(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		fields   []string
+		wantOpen int
+	}{
+		"valid":         {[]string{"te", "trailers", "trailer", "a,b"}, 1},
+		"te":            {[]string{"te", "x"}, 0},
+		"te twice":      {[]string{"te", "trailers", "te", "trailers"}, 0},
+		"upgrade":       {[]string{"upgrade", "x"}, 0},
+		"too large":     {slices.Repeat([]string{"a", strings.Repeat("x", 3000)}, 6), 0},
+		"many trailers": {[]string{"trailer", strings.Repeat("a,", 200)}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSecurePort(t, ConnLimits{MaxConns: 10}, func(_ *testing.T, p *securePort) {
+				c := p.dialHTTP2()
+				go io.Copy(io.Discard, c)
+				block := encodeRequest("GET", "/", test.fields...)
+				for _, stream := range []int{1, 3} {
+					padded := slices.Concat([]byte{2, 0, 0, 0, 0, 0}, block[:5], []byte{0, 0})
+					_, _ = c.Write(frame(frameHeaders, 1|flagPadded|flagPriority, stream, padded...))
+					_, _ = c.Write(frame(frameContinuation, flagEndHeaders, stream, block[5:]...))
+				}
+				p.wantOpen(test.wantOpen)
+			})
+		})
+	}
+}
+
+// The result does not depend on how the bytes arrive.
+func FuzzHeaderChecker(f *testing.F) {
+	f.Add(bytes.Repeat(frame(frameHeaders, flagEndHeaders, 1, encodeRequest("GET", "/", "te", "x")...), 2))
+	f.Add(slices.Concat(frame(0, 0, 1, 1, 2, 3), frame(4, 0, 0), frame(frameHeaders, flagPadded, 1, 9)))
+	f.Fuzz(func(t *testing.T, frames []byte) {
+		text := append([]byte(http2Preface), frames...)
+		checker := newHeaderChecker(4096)
+		got := !slices.ContainsFunc(text, func(b byte) bool { return !checker.check([]byte{b}) })
+		if want := newHeaderChecker(4096).check(text); got != want {
+			t.Errorf("byte by byte: got %t, want %t", got, want)
+		}
+	})
 }

@@ -49,8 +49,6 @@ func newServer(g *Gateway) *server {
 		BaseContext:    func(net.Listener) context.Context { return ctx },
 		ConnContext:    s.connContext,
 		ConnState:      s.connState,
-		// net/http's own response to OPTIONS * has no Holdfast-Node header.
-		DisableGeneralOptionsHandler: true,
 	}
 	s.http.RegisterOnShutdown(s.closeUnusedConns)
 	return s

@@ -73,7 +73,8 @@ func (req *waitRequest) awaitChange() {
 	})
 
 	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, func(c *watch.Content) error {
-		if kind := c.Events[0].Kind; kind != watch.Synced && kind != watch.Changed {
+		// Synced follows the backlog, whose memory the read could otherwise have to wait for.
+		if kind := c.Events[0].Kind; c.More || (kind != watch.Synced && kind != watch.Changed) {
 			return nil
 		}
 		req.findPartition(g.backend.Map(), req.key) // the partition may have another primary by now
