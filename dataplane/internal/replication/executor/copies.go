@@ -22,11 +22,15 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 	r.rewritten = c.Logged
 	more := max(0, operationSize(&op)+bytes-r.size) // an operation that has waited is evaluated again
 	hasRoom := e.hasRoomForCopies(r, more)
+	isBatchFull := e.copied >= maxCopiedPerBatch || (e.copied > 0 && !hasRoom) // the batch's responses free memory
+
+	// An operation that has just ended its turn at a hot key would lose the key to the next one while it waits.
+	mayWait := op.Turn.Step != replica.EndTurn
 	switch {
-	case e.copied >= maxCopiedPerBatch, e.copied > 0 && !hasRoom: // the responses of this batch free memory
+	case mayWait && isBatchFull:
 		e.takeBack(r)
 		e.enqueue(&op, r)
-	case c.Logged >= replica.LargeValue && !e.large.admitRewrite(e.Now(), &op):
+	case mayWait && c.Logged >= replica.LargeValue && !e.large.admitRewrite(e.Now(), &op):
 		e.takeBack(r)
 	case !hasRoom:
 		e.takeBack(r)
