@@ -156,7 +156,7 @@ func (b *Budget) Add(stop func()) *Transfer { return b.addHolding(0, stop) }
 
 // addHolding is Add for a transfer that has got some bytes from TryReserve.
 func (b *Budget) addHolding(reserved int64, stop func()) *Transfer {
-	t := &Transfer{reserved: reserved, stop: stop, startedAt: time.Now(), granted: make(chan struct{}, 1)}
+	t := &Transfer{reserved: reserved, stop: stop, startedAt: time.Now()}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.element = b.transfers.PushBack(t)
@@ -189,6 +189,9 @@ func (b *Budget) Reserve(ctx context.Context, t *Transfer, n int64) bool {
 func (b *Budget) tryGrant(t *Transfer, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if t.granted == nil { // a transfer that never asks saves the allocation
+		t.granted = make(chan struct{}, 1)
+	}
 	t.requested = n
 	t.requestedAt = time.Now()
 	b.waiting++

@@ -116,11 +116,11 @@ func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 		}
 	case c.requests.CompareAndSwap(0, 1):
 		defer c.requests.Store(0)
-		serve()
+		serveStream(r, serve)
 		return
 	case c.l.acquireForStream(c):
 		defer c.l.slots.Release(c.from)
-		serve()
+		serveStream(r, serve)
 		return
 	}
 	w.Header().Set("Retry-After", "1")
@@ -128,6 +128,14 @@ func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 		w = withoutBody{w}
 	}
 	tooManyConnections.Write(w)
+}
+
+// serveStream serves an HTTP/2 request whose memory a slot covers from now on.
+func serveStream(r *http.Request, serve func()) {
+	if settle, ok := r.Context().Value(admittedKey{}).(func()); ok {
+		settle()
+	}
+	serve()
 }
 
 // withoutBody sends only the header of a response. Over HTTP/2, a body waits in memory until the client asks

@@ -21,39 +21,34 @@ const (
 	headerTableSize   = 4096
 )
 
-// maxHTTP2Fields is above maxHeaderFields, because browsers send each cookie as a field of its own.
-const maxHTTP2Fields = 4 * maxHeaderFields
-
-// headerChecker follows the frames of an HTTP/2 client, and finds the requests that would take memory outside any
-// limit. net/http responds to a malformed or oversized header without calling the server's handler, and keeps the
-// request until the client reads that response. So a connection may have only one such request.
-type headerChecker struct {
-	maxBytes int // the limit of a header
-	decoder  *hpack.Decoder
+// headerReader follows the frames of an HTTP/2 client, and reports the size of each request before net/http has built
+// it. It has to decode the headers, because one compressed byte can stand for a field of 4 KiB.
+type headerReader struct {
+	onRequest func(headerBytes int) bool // false closes the connection
+	decoder   *hpack.Decoder
 
 	preface string // the part of the preface that has not arrived yet
 	frame   []byte // the header of the current frame, and the payload too if it has header fields
 	skip    int    // the bytes that remain of any other frame
 
-	request   headerCounts
-	malformed int // the number of such requests so far
+	request headerCounts
 }
 
 // headerCounts describe the header that is being decoded.
 type headerCounts struct {
-	fields, bytes, trailers int
-	hasTE, isMalformed      bool
+	bytes, trailers int
+	isRequest       bool // the header has a method, so it is no trailer
 }
 
-func newHeaderChecker(maxBytes int) *headerChecker {
-	c := &headerChecker{maxBytes: maxBytes, preface: http2Preface}
+func newHeaderReader(maxBytes int, onRequest func(headerBytes int) bool) *headerReader {
+	c := &headerReader{onRequest: onRequest, preface: http2Preface}
 	c.decoder = hpack.NewDecoder(headerTableSize, c.request.add)
 	c.decoder.SetMaxStringLength(2 * maxBytes)
 	return c
 }
 
-// check takes the next bytes of the connection, and returns false if the connection must be closed.
-func (c *headerChecker) check(b []byte) bool {
+// read takes the next bytes of the connection, and returns false if the connection must be closed.
+func (c *headerReader) read(b []byte) bool {
 	// Without the preface, net/http would fall back to HTTP/1, and the client would escape the limits of http1Conn.
 	size := min(len(b), len(c.preface))
 	if string(b[:size]) != c.preface[:size] {
@@ -71,7 +66,7 @@ func (c *headerChecker) check(b []byte) bool {
 		// net/http ends the connection at the header of a frame that is too large, so the buffer stays small.
 		size = min(len(b), c.missing())
 		c.frame = append(c.frame, b[:size]...)
-		if len(c.frame) >= frameHeaderSize && !c.checkFrame() {
+		if len(c.frame) >= frameHeaderSize && !c.readFrame() {
 			return false
 		}
 	}
@@ -79,7 +74,7 @@ func (c *headerChecker) check(b []byte) bool {
 }
 
 // missing returns how many bytes the current frame still lacks, or its header while that is incomplete.
-func (c *headerChecker) missing() int {
+func (c *headerReader) missing() int {
 	size := frameHeaderSize
 	if len(c.frame) >= frameHeaderSize {
 		size += int(binary.BigEndian.Uint32(c.frame) >> 8)
@@ -87,8 +82,8 @@ func (c *headerChecker) missing() int {
 	return size - len(c.frame)
 }
 
-// checkFrame skips the current frame, or checks its fields once it is complete.
-func (c *headerChecker) checkFrame() bool {
+// readFrame skips the current frame, or decodes its fields once it is complete.
+func (c *headerReader) readFrame() bool {
 	kind := c.frame[3]
 	flags := c.frame[4]
 	if kind != frameHeaders && kind != frameContinuation {
@@ -124,27 +119,22 @@ func fieldsOf(kind, flags byte, payload []byte) (fields []byte, ok bool) {
 	return payload[start:end], true
 }
 
-func (c *headerChecker) endHeader() bool {
+func (c *headerReader) endHeader() bool {
 	r := c.request
 	c.request = headerCounts{}
-	if r.isMalformed || r.fields > maxHTTP2Fields || r.bytes > c.maxBytes {
-		c.malformed++
-	}
 
 	// A single Trailer field can name thousands of fields, and net/http builds a map of them.
-	return c.decoder.Close() == nil && c.malformed <= 1 && r.trailers <= maxHeaderFields
+	if c.decoder.Close() != nil || r.trailers > maxHeaderFields {
+		return false
+	}
+	return !r.isRequest || c.onRequest(r.bytes+fieldMemory*r.trailers)
 }
 
-// add counts a field. RFC 9113, section 8.2.2, lists the fields that make a request malformed.
 func (r *headerCounts) add(field hpack.HeaderField) {
-	r.fields++
-	r.bytes += int(field.Size())
+	r.bytes += fieldMemory + len(field.Name) + len(field.Value)
 	switch field.Name {
-	case "connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade":
-		r.isMalformed = true
-	case "te":
-		r.isMalformed = r.isMalformed || r.hasTE || field.Value != "trailers"
-		r.hasTE = true
+	case ":method":
+		r.isRequest = true
 	case "trailer":
 		r.trailers += 1 + strings.Count(field.Value, ",")
 	}

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -22,7 +23,7 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 	server.Protocols.SetUnencryptedHTTP2(o.Certificates != nil)
 	server.HTTP2 = http2Config(l.limits, server.WriteTimeout)
 	server.DisableGeneralOptionsHandler = true // it would serve OPTIONS * outside all limits
-	server.Handler = &guardedHandler{next: server.Handler, unsent: newUnsentResponses(l.Limit())}
+	server.Handler = guardedHandler{server.Handler}
 
 	connContext := server.ConnContext
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
@@ -42,7 +43,8 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 		}
 	}
 
-	return server.Serve(httpListener{Secure(l, o), cmp.Or(server.MaxHeaderBytes, http.DefaultMaxHeaderBytes)})
+	maxHeaderBytes := cmp.Or(server.MaxHeaderBytes, http.DefaultMaxHeaderBytes)
+	return server.Serve(httpListener{Secure(l, o), maxHeaderBytes, newStreamLimit(l.Limit())})
 }
 
 // httpConn is a connection as net/http sees it.
@@ -53,8 +55,9 @@ type httpConn interface {
 
 // httpState is what the requests of a connection share.
 type httpState struct {
-	guard Conn
-	tls   *tls.ConnectionState // nil without TLS
+	guard   Conn
+	tls     *tls.ConnectionState // nil without TLS
+	streams *streamAccount       // nil for HTTP/1
 	// headerLines counts the lines of the HTTP/1 header that is arriving. It is notInHeader during a request.
 	headerLines atomic.Int32
 }
@@ -78,6 +81,7 @@ func RequestConn(ctx context.Context) Conn {
 type httpListener struct {
 	net.Listener
 	maxHeaderBytes int
+	streams        *streamLimit
 }
 
 // Accept implements net.Listener.
@@ -93,25 +97,29 @@ func (l httpListener) Accept() (net.Conn, error) {
 	}
 	state.tls = new(state.guard.client.secured.ConnectionState())
 	if state.isHTTP2() {
+		state.streams = l.streams.newAccount(state.guard.limited)
 		return newHTTP2Conn(c, state, l.maxHeaderBytes), nil
 	}
 	return secureHTTP1Conn{&http1Conn{Conn: c, httpState: state}}, nil
 }
 
 // guardedHandler is the outermost handler of Serve.
-type guardedHandler struct {
-	next   http.Handler
-	unsent *unsentResponses
-}
+type guardedHandler struct{ next http.Handler }
+
+// admittedKey is the context key of the function that Admit calls when an HTTP/2 request has a slot.
+type admittedKey struct{}
 
 // ServeHTTP implements http.Handler.
-func (h *guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	state := r.Context().Value(connKey{}).(*httpState)
 	state.headerLines.Store(notInHeader)
 	r.TLS = state.tls
 
 	if state.isHTTP2() {
-		defer h.unsent.add(w, r, state.guard.limited)
+		settle := sync.OnceFunc(state.streams.settle)
+		defer settle()
+		defer state.streams.chargeUntilSent(w, r)
+		r = r.WithContext(context.WithValue(r.Context(), admittedKey{}, settle))
 	}
 	if len(r.Header)+len(r.Trailer) > maxHeaderFields {
 		// A single Trailer field can name thousands of fields, which must not stay while net/http waits for the client.

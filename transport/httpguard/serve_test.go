@@ -326,10 +326,7 @@ func TestRequestsThatBypassHandlerAreLimited(t *testing.T) {
 		wantOpen int
 	}{
 		"valid":         {[]string{"te", "trailers", "trailer", "a,b"}, 1},
-		"te":            {[]string{"te", "x"}, 0},
-		"te twice":      {[]string{"te", "trailers", "te", "trailers"}, 0},
-		"upgrade":       {[]string{"upgrade", "x"}, 0},
-		"too large":     {slices.Repeat([]string{"a", strings.Repeat("x", 3000)}, 6), 0},
+		"malformed":     {append(slices.Repeat([]string{"a", ""}, 450), "te", "x"), 0},
 		"many trailers": {[]string{"trailer", strings.Repeat("a,", 200)}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -337,11 +334,12 @@ func TestRequestsThatBypassHandlerAreLimited(t *testing.T) {
 				c := p.dialHTTP2()
 				go io.Copy(io.Discard, c)
 				block := encodeRequest("GET", "/", test.fields...)
-				for _, stream := range []int{1, 3} {
+				for stream := 1; stream < 2*MaxConcurrentStreams; stream += 2 {
 					padded := slices.Concat([]byte{2, 0, 0, 0, 0, 0}, block[:5], []byte{0, 0})
 					_, _ = c.Write(frame(frameHeaders, 1|flagPadded|flagPriority, stream, padded...))
 					_, _ = c.Write(frame(frameContinuation, flagEndHeaders, stream, block[5:]...))
 				}
+				<-time.After(MaxConcurrentStreams * handlerWait)
 				p.wantOpen(test.wantOpen)
 			})
 		})
@@ -349,15 +347,25 @@ func TestRequestsThatBypassHandlerAreLimited(t *testing.T) {
 }
 
 // The result does not depend on how the bytes arrive.
-func FuzzHeaderChecker(f *testing.F) {
+func FuzzHeaderReader(f *testing.F) {
 	f.Add(bytes.Repeat(frame(frameHeaders, flagEndHeaders, 1, encodeRequest("GET", "/", "te", "x")...), 2))
 	f.Add(slices.Concat(frame(0, 0, 1, 1, 2, 3), frame(4, 0, 0), frame(frameHeaders, flagPadded, 1, 9)))
 	f.Fuzz(func(t *testing.T, frames []byte) {
 		text := append([]byte(http2Preface), frames...)
-		checker := newHeaderChecker(4096)
-		got := !slices.ContainsFunc(text, func(b byte) bool { return !checker.check([]byte{b}) })
-		if want := newHeaderChecker(4096).check(text); got != want {
-			t.Errorf("byte by byte: got %t, want %t", got, want)
+		sizes := func(chunk int) (sizes []int) {
+			reader := newHeaderReader(4096, func(size int) bool {
+				sizes = append(sizes, size)
+				return true
+			})
+			for part := range slices.Chunk(text, chunk) {
+				if !reader.read(part) {
+					return append(sizes, -1)
+				}
+			}
+			return sizes
+		}
+		if got, want := sizes(1), sizes(len(text)); !slices.Equal(got, want) {
+			t.Errorf("byte by byte: got %v, want %v", got, want)
 		}
 	})
 }

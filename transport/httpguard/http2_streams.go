@@ -1,0 +1,171 @@
+package httpguard
+
+import (
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+// All sizes are in bytes.
+const (
+	// newStreamMemory is what a stream holds besides its header until its handler has a slot.
+	newStreamMemory = 8 << 10
+	// unsentResponseMemory is what it holds after the handler has returned: stacks and a buffer.
+	unsentResponseMemory = 24 << 10
+	// fieldMemory is what a header field takes besides its text.
+	fieldMemory = 100
+
+	// handlerWait is how long a connection waits for its handlers to catch up, before it reads the next request.
+	handlerWait = 100 * time.Millisecond
+)
+
+// streamLimit bounds the memory of the HTTP/2 streams that have no slot. A stream has none before Admit, and none
+// between the end of its handler and the last byte of its response. A client can keep 250 streams of each connection in
+// these states. Beyond the limit, the connection that holds the most is closed, but an anonymous one first.
+type streamLimit struct {
+	limit int
+
+	mu       sync.Mutex // also guards the fields of the accounts
+	bytes    int
+	accounts map[*streamAccount]struct{} // the connections that are open
+}
+
+func newStreamLimit(maxConns int) *streamLimit {
+	limit := max(maxConns, 2*MaxConcurrentStreams) * unsentResponseMemory
+	return &streamLimit{limit: limit, accounts: map[*streamAccount]struct{}{}}
+}
+
+// streamAccount is the part of a streamLimit that one connection holds.
+type streamAccount struct {
+	shared   *streamLimit
+	conn     *limitedConn
+	progress chan struct{} // the channel receives a token when a stream leaves pending
+
+	bytes int
+	// pending has the sizes of the streams before Admit, in ascending order. net/http responds to a malformed request
+	// without a handler, so such a stream stays here until the connection closes.
+	pending []int
+}
+
+func (l *streamLimit) newAccount(conn *limitedConn) *streamAccount {
+	a := &streamAccount{shared: l, conn: conn, progress: make(chan struct{}, 1)}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.accounts[a] = struct{}{}
+	return a
+}
+
+// open charges a new stream whose header takes this many bytes. It returns false if the connection has been closed.
+func (a *streamAccount) open(headerBytes int) bool {
+	size := newStreamMemory + headerBytes
+	l := a.shared
+	l.mu.Lock()
+	isAhead := len(a.pending) > 0 && l.bytes > l.limit/2
+	at, _ := slices.BinarySearch(a.pending, size)
+	a.pending = slices.Insert(a.pending, at, size)
+	l.mu.Unlock()
+
+	// A burst of an ordinary client is slowed down before it reaches the limit.
+	if isAhead {
+		select {
+		case <-a.progress:
+		case <-time.After(handlerWait):
+		}
+	}
+	return a.charge(size)
+}
+
+// settle releases what open has charged. A handler does not know its stream, so the smallest charge goes first.
+func (a *streamAccount) settle() {
+	size := 0
+	a.shared.mu.Lock()
+	if len(a.pending) > 0 {
+		size = a.pending[0]
+		a.pending = slices.Delete(a.pending, 0, 1)
+	}
+	a.shared.mu.Unlock()
+
+	a.charge(-size)
+	select {
+	case a.progress <- struct{}{}:
+	default:
+	}
+}
+
+// chargeUntilSent charges a response until its stream is closed. Call it at the end of the handler.
+func (a *streamAccount) chargeUntilSent(w http.ResponseWriter, r *http.Request) {
+	notifier, ok := w.(http.CloseNotifier) //nolint:staticcheck // the request's context ends before its stream does
+	size := unsentResponseMemory + headerMemory(r)
+	if !ok || !a.charge(size) {
+		return
+	}
+	closed := notifier.CloseNotify()
+	go func() {
+		<-closed
+		a.charge(-size)
+	}()
+}
+
+// charge changes what the account holds, and enforces the limit. It reports whether the connection is still open.
+func (a *streamAccount) charge(bytes int) bool {
+	l := a.shared
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, isOpen := l.accounts[a]; !isOpen {
+		return false
+	}
+
+	a.bytes += bytes
+	l.bytes += bytes
+	for l.bytes > l.limit {
+		worst := l.worstAccount()
+		l.remove(worst)
+		go worst.conn.Conn.Close() // Close blocks until the connection's reader has been scheduled
+	}
+	_, isOpen := l.accounts[a]
+	return isOpen
+}
+
+func (a *streamAccount) close() {
+	a.shared.mu.Lock()
+	defer a.shared.mu.Unlock()
+	a.shared.remove(a)
+}
+
+// remove stops counting an account. The caller holds mu.
+func (l *streamLimit) remove(a *streamAccount) {
+	l.bytes -= a.bytes
+	a.bytes = 0
+	delete(l.accounts, a)
+}
+
+// worstAccount returns the account whose connection to close. The caller holds mu.
+func (l *streamLimit) worstAccount() (worst *streamAccount) {
+	most := 0
+	for a := range l.accounts {
+		bytes := a.bytes
+		if bytes > 0 && !a.conn.isAuthenticated.Load() {
+			bytes += l.bytes
+		}
+		if bytes > most {
+			worst = a
+			most = bytes
+		}
+	}
+	return worst
+}
+
+// headerMemory returns roughly the memory of a request's header, in bytes.
+func headerMemory(r *http.Request) int {
+	bytes := len(r.Method) + len(r.Host) + len(r.RequestURI)
+	for name := range r.Trailer {
+		bytes += fieldMemory + 2*len(name)
+	}
+	for name, values := range r.Header {
+		for _, value := range values {
+			bytes += fieldMemory + len(name) + len(value)
+		}
+	}
+	return bytes
+}
