@@ -36,6 +36,10 @@ const (
 // Memory beyond the first SmallBodySize bytes of a body counts as large. largeLimit keeps a
 // part of the budget for small bodies.
 type Budget struct {
+	// IsCongested, if set, reports whether the process is short of CPU time. Clients then look slower than they are, so
+	// their transfers are stopped later. Set it before the first use.
+	IsCongested func() bool
+
 	size        int64 // all limits are in bytes
 	largeLimit  int64
 	oldestExtra int64

@@ -15,6 +15,7 @@ import (
 // Pauses prove nothing: the kernel accepts a steady download in bursts.
 const (
 	SlowTransferGrace = time.Second
+	congestedGrace    = 5 * time.Second // this replaces SlowTransferGrace: see Budget.IsCongested
 	minRate           = 64 << 10
 )
 
@@ -105,10 +106,10 @@ func (t *Transfer) stopOnce() {
 
 // rate returns the transfer's average rate in bytes per second, without the time of its
 // waits for memory. slow reports whether the transfer may be stopped.
-func (t *Transfer) rate(now time.Time) (rate float64, slow bool) {
+func (t *Transfer) rate(now time.Time, grace time.Duration) (rate float64, slow bool) {
 	active := now.Sub(t.startedAt) - t.waitTime
 	rate = float64(t.transferred.Load()) / active.Seconds()
-	return rate, active > SlowTransferGrace && rate < minRate
+	return rate, active > grace && rate < minRate
 }
 
 // stopSlowTransfers stops slow transfers, the slowest first, until their memory is enough for
@@ -121,11 +122,16 @@ func (b *Budget) stopSlowTransfers() {
 	var list []slow
 	missing := int64(0)
 	now := time.Now()
+	grace := SlowTransferGrace
+	if b.IsCongested != nil && b.IsCongested() {
+		grace = congestedGrace
+	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for element := b.transfers.Front(); element != nil; element = element.Next() {
 		t := element.Value.(*Transfer)
-		switch rate, isSlow := t.rate(now); {
+		switch rate, isSlow := t.rate(now, grace); {
 		case t.requested != notWaiting:
 			missing += t.requested
 		case t.isStopped():

@@ -39,6 +39,9 @@ var errNoResponse = &net.OpError{Op: "read", Err: net.ErrClosed}
 // only that the response makes no sense.
 func (c *limitedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.l.pacer.pace(c.l.pacer.now())
+	}
 	if n > 0 && c.wasPaused() {
 		return 0, errNoResponse
 	}
@@ -52,6 +55,18 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 	}
 	return n, err
 }
+
+// Write implements net.Conn.
+func (c *limitedConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if n >= pacedWrite {
+		c.l.pacer.pace(c.l.pacer.now())
+	}
+	return n, err
+}
+
+// pacedWrite is the size in bytes from which a write takes a turn. A shorter response belongs to the turn of its read.
+const pacedWrite = 4 << 10
 
 // Close implements net.Conn.
 func (c *limitedConn) Close() error {

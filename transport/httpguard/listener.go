@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -27,6 +28,7 @@ type ConnLimiter struct {
 	limits    ConnLimits
 	maxExcess int
 	slots     *transport.Limiter
+	pacer     *pacer
 	clock     func() time.Duration
 	log       *slog.Logger
 
@@ -36,10 +38,13 @@ type ConnLimiter struct {
 	// strangers cannot keep clients out. See Conn.MarkAuthenticated. Set it before the first Accept.
 	EvictsAnonymous bool
 
+	// open counts the slots that connections hold. Heartbeats read it, so they must not wait for mu during a flood.
+	open atomic.Int64
+
 	mu        sync.Mutex     // also guards the fields of the Listeners
-	open      int            // the slots that connections hold
 	excess    []*limitedConn // connections beyond the limit, oldest first
 	anonymous list.List      // the *limitedConn values with a slot that have not authenticated, oldest first
+	evicted   []*limitedConn // unlock closes these
 }
 
 // Listener guards the connections of a net.Listener, below TLS. A Listener counts them in its ConnLimiter, and closes
@@ -67,7 +72,7 @@ func NewConnLimiter(limits ConnLimits, clock func() time.Duration, log *slog.Log
 	excess := min(maxExcess, files/16)
 	limits.MaxConns = min(limits.MaxConns, files/2-excess)
 	slots := transport.NewLimiter(limits.MaxConns, limits.MaxConns)
-	return &ConnLimiter{limits: limits, maxExcess: excess, slots: slots, clock: clock, log: log}
+	return &ConnLimiter{limits: limits, maxExcess: excess, slots: slots, pacer: newPacer(), clock: clock, log: log}
 }
 
 // NewListener guards an HTTP port with a ConnLimiter of its own.
@@ -91,10 +96,16 @@ func (s *ConnLimiter) Limit() int { return s.limits.MaxConns }
 
 // Open returns how many connections are open at all ports, without those beyond the limit. Under a memory limit,
 // an HTTP/2 connection counts twice.
-func (s *ConnLimiter) Open() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.open
+func (s *ConnLimiter) Open() int { return int(s.open.Load()) }
+
+// unlock releases mu, and then closes the evicted connections, because Close blocks until their readers have run.
+func (s *ConnLimiter) unlock() {
+	evicted := s.evicted
+	s.evicted = nil
+	s.mu.Unlock()
+	for _, c := range evicted {
+		_ = c.Conn.Close() // the connection's goroutine then calls Close
+	}
 }
 
 // Accept implements net.Listener.
@@ -115,7 +126,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 // add counts a connection. add returns false if the connection may have arrived during a pause.
 func (l *Listener) add(c *limitedConn) bool {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.unlock()
 	l.closeAllIfPaused()
 	if l.pauses.drainTicks > 0 || l.closed {
 		return false
@@ -134,7 +145,7 @@ func (l *Listener) add(c *limitedConn) bool {
 func (l *Listener) admit(c *limitedConn) {
 	if l.acquire(c) {
 		c.slots++
-		l.open++
+		l.open.Add(1)
 		return
 	}
 
@@ -142,7 +153,7 @@ func (l *Listener) admit(c *limitedConn) {
 	c.isOverLimit = true
 	l.excess = append(l.excess, c)
 	if len(l.excess) > l.maxExcess {
-		_ = l.excess[0].Conn.Close() // the connection's goroutine then calls Close
+		l.evicted = append(l.evicted, l.excess[0])
 		l.excess = l.excess[1:]
 	}
 }
@@ -150,7 +161,7 @@ func (l *Listener) admit(c *limitedConn) {
 // addSlot makes a connection count twice. Call it before the connection's first request.
 func (l *Listener) addSlot(c *limitedConn) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.unlock()
 	if c.slots > 0 {
 		l.admit(c)
 	}
@@ -159,7 +170,7 @@ func (l *Listener) addSlot(c *limitedConn) {
 // acquireForStream takes a slot for a further request on an HTTP/2 connection, or returns false.
 func (l *Listener) acquireForStream(c *limitedConn) bool {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.unlock()
 	return l.acquire(c)
 }
 
@@ -184,7 +195,7 @@ func (l *Listener) acquire(c *limitedConn) bool {
 // remove stops counting a connection. remove may be called more than once.
 func (l *Listener) remove(c *limitedConn) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	defer l.unlock()
 	if _, isOpen := l.conns[c]; !isOpen {
 		return
 	}
@@ -208,7 +219,7 @@ func (s *ConnLimiter) evictAnonymous(except *limitedConn) bool {
 	}
 
 	s.releaseSlots(c)
-	_ = c.Conn.Close() // the connection's goroutine then calls Close
+	s.evicted = append(s.evicted, c)
 	return true
 }
 
@@ -216,7 +227,7 @@ func (s *ConnLimiter) evictAnonymous(except *limitedConn) bool {
 func (s *ConnLimiter) releaseSlots(c *limitedConn) {
 	s.removeAnonymous(c)
 	for ; c.slots > 0; c.slots-- {
-		s.open--
+		s.open.Add(-1)
 		s.slots.Release(c.from)
 	}
 }

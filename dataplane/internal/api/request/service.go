@@ -119,6 +119,8 @@ func (s *Service) createBudgets() {
 	largestBody := max(l.MaxValueBytes, MaxTransactionBytes)
 	s.RequestMemory = budget.NewMemory(l.RequestMemory, l.RequestMemory/8, largestBody, m.requestMemory, m.bodiesRejected)
 	s.ResponseMemory = budget.NewMemory(l.ResponseMemory, 0, responseGrowth, m.responseMemory, m.responsesRejected)
+	s.RequestMemory.IsCongested = s.ConnLimiter.IsCongested
+	s.ResponseMemory.IsCongested = s.ConnLimiter.IsCongested
 	s.RunningOperations = budget.New(MaxRunningOperations, m.runningOperations, m.batchesRejected)
 	s.TransactionParts = budget.New(MaxTransactionParts, m.transactionParts, m.transactionsRejected)
 }

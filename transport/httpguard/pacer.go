@@ -1,0 +1,74 @@
+package httpguard
+
+import (
+	"runtime"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxSchedulingDelay is the wait for a CPU from which the process counts as congested.
+	maxSchedulingDelay = 20 * time.Millisecond
+	// probeInterval is the shortest time between two measurements of that wait.
+	probeInterval = 10 * time.Millisecond
+	// turnsPerCPU is how many client connections may be in the run queue of a congested process.
+	turnsPerCPU = 2
+	// congestionMemory is how long a process counts as congested after the last connection had to take a turn.
+	congestionMemory = time.Second
+)
+
+// pacer keeps clients from filling Go's run queue. The scheduler has no priorities, and lets each goroutine run for
+// 10 ms, so a hundred busy connections would delay heartbeats and replication until the node is failed over.
+//
+// A probe goroutine measures the wait in the run queue. While that is long, connections take turns after each read and
+// write: a few go to the end of the run queue, and the others sleep in FIFO order. No CPU is left idle.
+type pacer struct {
+	turns   chan struct{}
+	created time.Time
+
+	// The times are durations since created.
+	probedAt       atomic.Int64
+	isProbing      atomic.Bool
+	congestedUntil atomic.Int64
+}
+
+func newPacer() *pacer {
+	return &pacer{created: time.Now(), turns: make(chan struct{}, turnsPerCPU*runtime.GOMAXPROCS(0))}
+}
+
+func (p *pacer) now() time.Duration { return time.Since(p.created) }
+
+// pace returns when the caller's connection may continue.
+func (p *pacer) pace(now time.Duration) {
+	// While connections take turns, the run queue is short only because they do.
+	if !p.isProbeLate(now) && len(p.turns) < cap(p.turns) {
+		return
+	}
+
+	p.congestedUntil.Store(int64(now + congestionMemory))
+	p.turns <- struct{}{}
+	runtime.Gosched()
+	<-p.turns
+}
+
+// isProbeLate reports whether the current probe has waited too long. It starts the next probe if one is due.
+func (p *pacer) isProbeLate(now time.Duration) bool {
+	isProbing := p.isProbing.Load()
+	probedAt := p.probedAt.Load()
+	age := now - time.Duration(probedAt)
+	if isProbing {
+		return age > maxSchedulingDelay
+	}
+
+	if age > probeInterval && p.probedAt.CompareAndSwap(probedAt, int64(now)) {
+		p.isProbing.Store(true)
+		go func() {
+			runtime.Gosched() // a new goroutine skips the queue
+			p.isProbing.Store(false)
+		}()
+	}
+	return false
+}
+
+// IsCongested reports whether client connections have had to wait for the CPUs within the last second.
+func (s *ConnLimiter) IsCongested() bool { return int64(s.pacer.now()) < s.pacer.congestedUntil.Load() }
