@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -13,9 +14,12 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// burstTime is how long the clients of a burst wait for their responses. It exceeds the time that a request may wait
-// for memory.
-const burstTime = 3 * time.Second
+const (
+	// burstTime is how long clients stall or watch. It exceeds the time that a request may wait for memory.
+	burstTime = 2500 * time.Millisecond
+	// responseTime is how long clients that read wait for their responses. It exceeds the timeout of a request.
+	responseTime = 30 * time.Second
+)
 
 // attack is a request that many clients send at once.
 type attack struct {
@@ -26,6 +30,7 @@ type attack struct {
 	repair func(context.Context) error
 
 	isFlood       bool // there are thousands of clients, and all of them stall
+	isEndless     bool // the response is a stream without an end
 	isDestructive bool // the request deletes the keys of other requests
 }
 
@@ -38,22 +43,24 @@ type client interface {
 
 // These are the outcomes that are not responses.
 const (
-	outcomeRefused      = "refused"      // the server was at its connection limit
-	outcomeStalled      = "stalled"      // the client has stopped on purpose
-	outcomeUnfinished   = "unfinished"   // the burst has ended first, which is normal for a watch
+	outcomeRefused      = "refused"    // the server was at its connection limit
+	outcomeStalled      = "stalled"    // the client has stopped on purpose
+	outcomeUnfinished   = "unfinished" // no response has arrived in time
+	outcomeWatched      = "watched"
 	outcomeDisconnected = "disconnected" // the server has closed the connection of a client that reads
 )
 
-// burst connects clients, lets them all send at once, and then disconnects them.
+// burst connects clients to one node, lets them all send at once, and then disconnects them.
 func (a *attack) burst(ctx context.Context, t *target, count int, stalls bool, tally *tally) {
 	clients := make([]client, count)
+	node := rand.N(len(t.nodes))
 	var connecting errgroup.Group
 	connecting.SetLimit(8)
 	for i := range clients {
 		connecting.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
-			if c, err := a.connect(ctx, i); err == nil {
+			if c, err := a.connect(ctx, node+i*len(t.nodes)); err == nil {
 				clients[i] = c
 			} else {
 				tally.add(outcomeRefused)
@@ -63,7 +70,11 @@ func (a *attack) burst(ctx context.Context, t *target, count int, stalls bool, t
 	}
 	_ = connecting.Wait()
 
-	ctx, cancel := context.WithTimeout(ctx, burstTime)
+	timeout := responseTime
+	if stalls || a.isEndless {
+		timeout = burstTime
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var sending sync.WaitGroup
 	for _, c := range clients {
@@ -71,19 +82,21 @@ func (a *attack) burst(ctx context.Context, t *target, count int, stalls bool, t
 			continue
 		}
 		context.AfterFunc(ctx, func() { _ = c.Close() })
-		sending.Go(func() { tally.add(outcomeOf(ctx, c, stalls)) })
+		sending.Go(func() { tally.add(a.outcomeOf(ctx, c, stalls)) })
 	}
 	sending.Wait()
 	t.sampleMemory() // a short burst may fall between two regular samples
 }
 
-func outcomeOf(ctx context.Context, c client, stalls bool) string {
+func (a *attack) outcomeOf(ctx context.Context, c client, stalls bool) string {
 	outcome, err := c.send(ctx, stalls)
 	switch {
 	case err == nil:
 		return outcome
 	case stalls:
 		return outcomeStalled
+	case a.isEndless: // a watch that falls behind is disconnected
+		return outcomeWatched
 	case ctx.Err() != nil:
 		return outcomeUnfinished
 	}
@@ -125,7 +138,7 @@ func (t *tally) String() string {
 func (t *tally) check() (errs error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, outcome := range []string{outcomeDisconnected, "500", "401", "403", "NOAUTH", "NOPERM"} {
+	for _, outcome := range []string{outcomeDisconnected, outcomeUnfinished, "500", "401", "403", "NOAUTH", "NOPERM"} {
 		if count := t.counts[outcome]; count > 0 {
 			errs = errors.Join(errs, fmt.Errorf("%d requests ended with %q", count, outcome))
 		}

@@ -5,11 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/getkin/kin-openapi/openapi3"
@@ -112,78 +109,19 @@ func httpAttacks(t *target) (attacks []*attack, _ error) {
 
 // httpAttack returns an attack in which every fifth client uses HTTP/2. Nodes relay the routes of coordinators.
 func (t *target) httpAttack(r httpRequest, isForCoordinators bool) *attack {
-	servers := t.nodes
-	if isForCoordinators {
-		servers = slices.Concat(t.nodes, t.Coordinators)
-	}
-
 	a := &attack{connect: func(ctx context.Context, number int) (client, error) {
-		c, err := t.connectHTTP(ctx, servers[number%len(servers)].HTTP, number, number%5 == 0)
+		server := t.node(number)
+		if isForCoordinators && number%2 == 0 {
+			server = t.Coordinators[0]
+		}
+		c, err := t.connectHTTP(ctx, server.HTTP, number, number%5 == 0)
 		return &httpClient{c, t.token, r, number%7 < 3}, err
 	}}
+	a.isEndless = strings.HasPrefix(r.path, "/v1/watch")
 	if r.method == http.MethodDelete {
 		a.repair = func(ctx context.Context) error {
 			return errors.Join(t.store(ctx, renewCopy("string")...), t.fillLongKeys(ctx))
 		}
 	}
 	return a
-}
-
-// connectHTTP returns a connection that the server has admitted and authenticated.
-func (t *target) connectHTTP(ctx context.Context, addr string, number int, isHTTP2 bool) (*http.ClientConn, error) {
-	transport := &http.Transport{
-		TLSClientConfig: t.tlsConfig(), ForceAttemptHTTP2: isHTTP2, HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: 128 << 10},
-		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr, number) },
-	}
-	c, err := transport.NewClientConn(ctx, "https", addr)
-	if err != nil {
-		return nil, err
-	}
-
-	first := httpClient{ClientConn: c, token: t.token, request: httpRequest{method: http.MethodGet, path: "/v1/caller"}}
-	if status, err := first.send(ctx, false); status != "200" || c.Err() != nil {
-		return nil, errors.Join(fmt.Errorf("connect to %s: status %q", addr, status), err, c.Close())
-	}
-	return c, nil
-}
-
-type httpClient struct {
-	*http.ClientConn
-	token        string
-	request      httpRequest
-	stallsUpload bool // if the client stalls, it does so before the last byte of a large body
-}
-
-func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
-	body := c.request.body
-	request, err := http.NewRequestWithContext(ctx, c.request.method, "https://localhost"+c.request.path, strings.NewReader(body))
-	if err != nil {
-		return "", err
-	}
-	request.Header.Set("Authorization", "Bearer "+c.token)
-	request.Header.Set("Accept", cmp.Or(c.request.accept, "*/*"))
-	if body != "" {
-		request.Header.Set("Content-Type", "application/json")
-	}
-	if stalls && c.stallsUpload && len(body) > 64<<10 {
-		request.Body = io.NopCloser(io.MultiReader(strings.NewReader(body[:len(body)-1]), blockedReader{ctx}))
-	}
-
-	response, err := c.RoundTrip(request)
-	if err != nil {
-		return "", err
-	}
-	context.AfterFunc(ctx, func() { _ = response.Body.Close() })
-	if !stalls {
-		_, err = io.Copy(io.Discard, response.Body)
-	}
-	return strconv.Itoa(response.StatusCode), err
-}
-
-// blockedReader returns nothing until its context is done.
-type blockedReader struct{ ctx context.Context }
-
-func (r blockedReader) Read([]byte) (int, error) {
-	<-r.ctx.Done()
-	return 0, r.ctx.Err()
 }

@@ -28,7 +28,7 @@ func main() {
 type command struct {
 	Limits []int64       `default:"512,2048" help:"Memory limits of the nodes, in MiB. Each gets a cluster of its own."`
 	Only   string        `placeholder:"REGEXP" help:"Send only the bursts whose names match. The mix always uses all."`
-	Mix    time.Duration `default:"90s" help:"Minimum duration of the mix of all requests. 0 skips the mix."`
+	Mix    time.Duration `default:"60s" help:"Minimum duration of the mix of all requests. 0 skips the mix."`
 	Binary string        `help:"The holdfast binary. Default: bin/holdfast."`
 	Dir    string        `help:"Directory for data, logs and heap profiles. Default: a temporary directory."`
 }
@@ -97,7 +97,12 @@ func (c *command) check(ctx context.Context, t *target, only *regexp.Regexp) (er
 		return errs
 	}
 	err = t.observe(ctx, mixName, false, func(tally *tally) error { return mix(ctx, t, attacks, c.Mix, tally) })
-	return errors.Join(errs, err, t.UnexpectedExit())
+	errs = errors.Join(errs, err)
+	return errors.Join(errs, t.observe(ctx, "the rest of the moves and of a backup", false, func(*tally) error {
+		ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
+		defer cancel()
+		return t.Wait(ctx, "the moves and a backup are complete", t.checkMaintenance)
+	}))
 }
 
 func allAttacks(ctx context.Context, t *target) ([]*attack, error) {
@@ -117,23 +122,19 @@ const (
 	mixName       = "all mixed, during a move and a backup"
 	// mixedBursts is how many bursts run at a time in the mix. They share the clients of one full burst.
 	mixedBursts = 12
-	// mixTimeout is the time in which the move and the backup must complete.
-	mixTimeout = 6 * time.Minute
+	// maintenanceTimeout is the time after the mix in which the moves and a backup must complete.
+	maintenanceTimeout = 5 * time.Minute
 )
 
-// mix sends all attacks in a random order, again and again, until a fourth node has replicas and a backup is complete.
+// mix sends all attacks in a random order, again and again, while replicas move to a fourth node and backups run.
 func mix(ctx context.Context, t *target, attacks []*attack, atLeast time.Duration, tally *tally) error {
-	ctx, stop := context.WithTimeout(ctx, atLeast+mixTimeout)
-	defer stop()
 	if err := t.beginMaintenance(ctx); err != nil {
 		return err
 	}
 
 	var bursts errgroup.Group
 	bursts.SetLimit(mixedBursts)
-	defer bursts.Wait() //nolint:errcheck // bursts report to the tally
-
-	for began := time.Now(); ; {
+	for began := time.Now(); time.Since(began) < atLeast && ctx.Err() == nil; {
 		for _, i := range rand.Perm(len(attacks)) {
 			if a := attacks[i]; !a.isDestructive {
 				bursts.Go(func() error {
@@ -142,13 +143,6 @@ func mix(ctx context.Context, t *target, attacks []*attack, atLeast time.Duratio
 				})
 			}
 		}
-
-		pending := t.checkMaintenance(ctx)
-		switch {
-		case ctx.Err() != nil, t.UnexpectedExit() != nil:
-			return errors.Join(pending, ctx.Err())
-		case pending == nil && time.Since(began) >= atLeast:
-			return nil
-		}
 	}
+	return bursts.Wait()
 }

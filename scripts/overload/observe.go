@@ -67,7 +67,7 @@ func (t *target) observe(ctx context.Context, name string, deletesAll bool, load
 	if err == nil && after != failovers {
 		err = fmt.Errorf("%.0f nodes have failed over", after-failovers)
 	}
-	if err == nil && name != mixName {
+	if hasMoves := len(t.Nodes) > len(t.nodes); err == nil && !hasMoves {
 		err = t.checkMapVersion(ctx, before.Version)
 	}
 	if errs = errors.Join(errs, err); errs != nil {

@@ -53,6 +53,7 @@ func withTarget(ctx context.Context, binary, dir string, limit int64, use func(*
 	}()
 
 	o := cluster.Options{Binary: binary, Dir: dir, Coordinators: 1, Partitions: 16, Secure: true, Redis: true, Place: t.place}
+	o.NodeFlags = []string{"--max-connection-age=1h"} // the witness must keep its connections during the mix
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		t.Cluster = c
 		t.nodes = slices.Clone(c.Nodes)
@@ -124,7 +125,7 @@ func (t *target) burstSize(a *attack) int {
 	if a.isFlood {
 		return 4500
 	}
-	return len(t.nodes) * int(t.limit/maxValue+16)
+	return max(200, int(t.limit/maxValue+16))
 }
 
 func (t *target) node(number int) *cluster.Member { return t.nodes[number%len(t.nodes)] }
@@ -139,7 +140,7 @@ func dial(ctx context.Context, addr string, number int) (net.Conn, error) {
 	return c, c.(*net.TCPConn).SetLinger(0) // closed connections would use up the ports
 }
 
-// tlsConfig selects the cheapest key exchange, because a run makes 400,000 handshakes.
+// tlsConfig selects the cheapest key exchange, because a run makes 300,000 handshakes.
 func (t *target) tlsConfig() *tls.Config {
 	return &tls.Config{
 		RootCAs: t.roots, ServerName: "127.0.0.1", MinVersion: tls.VersionTLS12, CurvePreferences: []tls.CurveID{tls.X25519},

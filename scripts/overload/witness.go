@@ -19,7 +19,7 @@ import (
 type witness struct {
 	target *target
 	redis  *redistest.Conn
-	http   *http.ClientConn
+	http   httpConn
 	exists map[string]bool // the keys whose writes have a known outcome
 }
 

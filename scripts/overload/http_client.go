@@ -1,0 +1,108 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// httpConn is one connection of either version of HTTP.
+type httpConn interface {
+	http.RoundTripper
+	io.Closer
+}
+
+// http1Conn is an httpConn that only the server closes. net/http's own gives up a connection when the client is starved
+// for 50 ms, which would look like a fault of the server.
+type http1Conn struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+// RoundTrip implements http.RoundTripper.
+func (c http1Conn) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := c.SetDeadline(time.Now().Add(time.Minute)); err != nil {
+		return nil, err
+	}
+	go r.Write(c.Conn) //nolint:errcheck // the read reports a broken connection
+	response, err := http.ReadResponse(c.in, r)
+	if err == nil {
+		response.Body = io.NopCloser(response.Body) // Close would read the rest
+	}
+	return response, err
+}
+
+func (t *target) dialHTTP(ctx context.Context, addr string, number int, isHTTP2 bool) (httpConn, error) {
+	if !isHTTP2 {
+		c, err := t.dialTLS(ctx, addr, number)
+		return http1Conn{c, bufio.NewReader(c)}, err
+	}
+	transport := &http.Transport{
+		TLSClientConfig: t.tlsConfig(), ForceAttemptHTTP2: true, HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: 128 << 10},
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr, number) },
+	}
+	return transport.NewClientConn(ctx, "https", addr)
+}
+
+// connectHTTP returns a connection that the server has admitted and authenticated.
+func (t *target) connectHTTP(ctx context.Context, addr string, number int, isHTTP2 bool) (httpConn, error) {
+	c, err := t.dialHTTP(ctx, addr, number, isHTTP2)
+	if err != nil {
+		return nil, err
+	}
+
+	first := httpClient{httpConn: c, token: t.token, request: httpRequest{method: http.MethodGet, path: "/v1/caller"}}
+	if status, err := first.send(ctx, false); status != "200" {
+		return nil, errors.Join(fmt.Errorf("connect to %s: status %q", addr, status), err, c.Close())
+	}
+	return c, nil
+}
+
+type httpClient struct {
+	httpConn
+	token        string
+	request      httpRequest
+	stallsUpload bool // if the client stalls, it does so before the last byte of a large body
+}
+
+func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
+	body := c.request.body
+	request, err := http.NewRequestWithContext(ctx, c.request.method, "https://localhost"+c.request.path, strings.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	request.Header.Set("Authorization", "Bearer "+c.token)
+	request.Header.Set("Accept", cmp.Or(c.request.accept, "*/*"))
+	if body != "" {
+		request.Header.Set("Content-Type", "application/json")
+	}
+	if stalls && c.stallsUpload && len(body) > 64<<10 {
+		request.Body = io.NopCloser(io.MultiReader(strings.NewReader(body[:len(body)-1]), blockedReader{ctx}))
+	}
+
+	response, err := c.RoundTrip(request)
+	if err != nil {
+		return "", err
+	}
+	context.AfterFunc(ctx, func() { _ = response.Body.Close() })
+	if !stalls {
+		_, err = io.Copy(io.Discard, response.Body)
+	}
+	return strconv.Itoa(response.StatusCode), err
+}
+
+// blockedReader returns nothing until its context is done.
+type blockedReader struct{ ctx context.Context }
+
+func (r blockedReader) Read([]byte) (int, error) {
+	<-r.ctx.Done()
+	return 0, r.ctx.Err()
+}
