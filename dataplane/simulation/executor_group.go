@@ -37,9 +37,26 @@ func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *execu
 		Self:    p.self,
 		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention, DegradedLogRetention: degradedRetentionFactor * w.profile.logRetention,
 		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p, DetectSlow: p.slowDetector.Update,
-		Owns: func(id partition.ID) bool { return p.group(id) == g },
+		Owns: func(id partition.ID) bool { return p.group(id) == g }, Reserve: p.reserve,
 	})
 	return g
+}
+
+// reserve is replica.Config.Reserve. Like an executor without memory, it sometimes takes an operation back after its
+// evaluation, and then proposes it again or rejects it.
+func (p *process) reserve(op replica.Operation, _ replica.Copies) bool {
+	w := p.n.w
+	if w.healed || !w.chance(w.profile.batchedInputs/10) { // only a busy executor lacks memory
+		return true
+	}
+	p.later(w.between(0, 20*time.Millisecond), func() {
+		if w.chance(0.5) {
+			p.execute(op)
+		} else {
+			p.deliverResponse(replica.Response{Tag: op.Tag, Partition: op.Partition, Outcome: replica.Overloaded})
+		}
+	})
+	return false
 }
 
 // group returns the executor group that owns a partition.

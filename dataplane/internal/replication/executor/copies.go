@@ -21,7 +21,7 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 	r := op.Tag.(*request)
 	r.rewritten = c.Logged
 	more := max(0, operationSize(&op)+bytes-r.size) // an operation that has waited is evaluated again
-	hasRoom := e.hasRoomForCopies(r, more)
+	hasRoom := e.hasRoomForCopies(r, more) && e.hasRoomForLock(&op, c)
 	isBatchFull := e.copied >= maxCopiedPerBatch || (e.copied > 0 && !hasRoom) // the batch's responses free memory
 
 	// An operation that has just ended its turn at a hot key would lose the key to the next one while it waits.
@@ -30,16 +30,18 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 	case mayWait && isBatchFull:
 		e.takeBack(r)
 		e.enqueue(&op, r)
-	case mayWait && c.Logged >= replica.LargeValue && !e.large.admitRewrite(e.Now(), &op):
-		e.takeBack(r)
 	case !hasRoom:
 		e.takeBack(r)
 		e.held.Add(-r.size)
 		e.Metrics.OperationsRejected[metrics.RejectedByInbox].Inc()
 		r.rejectOverloaded(&op)
+	case mayWait && c.Logged >= replica.LargeValue && !e.large.admitRewrite(e.Now(), &op):
+		// A touch counts while it waits, like a PUT. Otherwise a burst would queue until it times out, and later PUTs
+		// could take its memory.
+		e.takeBack(r)
+		e.grow(r, more)
 	default:
-		r.size += more
-		e.held.Add(more)
+		e.grow(r, more)
 		e.copied += bytes
 		return true
 	}
@@ -50,6 +52,24 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 func (e *Executor) hasRoomForCopies(r *request, bytes int64) bool {
 	held := e.held.Load()
 	return bytes == 0 || held == r.size || held+bytes <= e.limitForSize(int(bytes))
+}
+
+// hasRoomForLock reports whether a Prepare may add stored values to the locks. Its lock outlives the response, and a
+// short transaction can touch a large value in every partition before its home finds that their sum is too large.
+func (e *Executor) hasRoomForLock(op *replica.Operation, c replica.Copies) bool {
+	if op.Action != replica.Prepare || c.Logged == 0 {
+		return true
+	}
+	locked := 0
+	for _, g := range e.groups {
+		locked += g.LockedBytes()
+	}
+	return int64(locked) <= e.InboxBytes
+}
+
+func (e *Executor) grow(r *request, bytes int64) {
+	r.size += bytes
+	e.held.Add(bytes)
 }
 
 // takeBack undoes propose.

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
@@ -103,10 +104,36 @@ func TestTouchesOfLargeValuesAreLargeWrites(t *testing.T) {
 		if got := d.written() - before; got != maxLargeBytes/storedSize {
 			t.Errorf("got %d touches in the WAL, want %d", got, maxLargeBytes/storedSize)
 		}
+		outcomes := map[replica.Outcome]int{}
 		for range 16 {
-			if got := d.syncUntil(ends); got != replica.Done {
-				t.Errorf("got outcome %d, want Done", got)
+			outcomes[d.syncUntil(ends)]++
+		}
+		if outcomes[replica.Done] != 4 || outcomes[replica.Overloaded] != 12 {
+			t.Errorf("got outcomes %v, want 4 touches, which fill the inbox, and 12 rejections", outcomes)
+		}
+	})
+}
+
+func TestLocksOfTouchesAreLimited(t *testing.T) {
+	t.Parallel()
+	withLargeValues(t, func(t *testing.T, e *Executor, d *testDisk) {
+		touch := transaction.Op{Action: transaction.Touch, Key: []byte("k"), TTL: time.Hour}
+		part := &transaction.Part{Transaction: transaction.Transaction{Then: []transaction.Op{touch}}, ThenIndexes: []int{0}}
+		part.Step = entry.Step{ID: entry.TransactionID{Counter: 1}, Home: 16, HomeEpoch: 1, Timeout: time.Hour}
+
+		locks := 0
+		for id := range partition.ID(16) {
+			end := make(chan result, 1)
+			e.Submit(replica.Operation{
+				Action: replica.Prepare, Partition: id, Epoch: 1, Deadline: e.Now().Add(time.Minute),
+				Request: entry.RequestID{Counter: 100}, Part: part, Transaction: &part.Transaction,
+			}, func(a replica.Response, _ routing.Delivery) { end <- result{response: a} })
+			if d.syncUntil(end) == replica.Voted {
+				locks++
 			}
+		}
+		if want := int(e.InboxBytes)/storedSize + 1; locks != want {
+			t.Errorf("got %d locks, want %d", locks, want)
 		}
 	})
 }

@@ -326,3 +326,6 @@ func (g *ExecutorGroup) send(to partition.NodeID, m Message) {
 	m.ClusterVersion = g.clusterVersion
 	g.out.Messages = append(g.out.Messages, Envelope{To: to, Message: m})
 }
+
+// LockedBytes returns the size of the locks of all replicas, with their pending writes.
+func (g *ExecutorGroup) LockedBytes() int { return g.preparedBytes.total }
