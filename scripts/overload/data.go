@@ -18,6 +18,8 @@ const (
 	// manyKeys is the number of keys in the largest batch, and mediumValue the size of their values.
 	manyKeys    = 1000
 	mediumValue = 4000
+	// wideKeys is the number of large values that are spread over the partitions.
+	wideKeys = 16
 	// documents is the number of values of 4 MiB, next to which a burst writes small keys.
 	documents = 150
 )
@@ -82,6 +84,15 @@ func renewCopy(dataType string) [][]string {
 		write = []string{"SET", key, quotes}
 	}
 	return [][]string{{"DEL", key + "/other"}, write}
+}
+
+// fillWideKeys writes the large values that one transaction touches.
+func (t *target) fillWideKeys(ctx context.Context) error {
+	var commands [][]string
+	for i := range wideKeys {
+		commands = append(commands, []string{"SET", fmt.Sprint("wide/", i), quotes})
+	}
+	return t.store(ctx, commands...)
 }
 
 // fillLongKeys writes keys that are six times as long in JSON.

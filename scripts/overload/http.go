@@ -33,6 +33,7 @@ func heavyRequests() map[string][]httpRequest {
 	putLarge := func(int) string { return fmt.Sprintf(`{"op":"put","key":"copy/string","value":%q}`, quotes) }
 	putMany := func(i int) string { return fmt.Sprintf(`{"op":"put","key":"copy/%d","value":"%01000d"}`, i, i) }
 	touch := func(int) string { return `{"op":"touch","key":"copy/string","ttl":"1h"}` }
+	touchWide := func(i int) string { return fmt.Sprintf(`{"op":"touch","key":"wide/%d","ttl":"24h"}`, i) }
 	check := func(int) string { return `{"key":"large/string","value":"x"}` }
 
 	return map[string][]httpRequest{
@@ -57,6 +58,7 @@ func heavyRequests() map[string][]httpRequest {
 			{variant: "put large", body: list("then", 1, putLarge)},
 			{variant: "put many", body: list("then", 4096, putMany)},
 			{variant: "touch", body: list("then", 1, touch)},
+			{variant: "touch many", body: list("then", wideKeys, touchWide)},
 			{variant: "check", body: list("checks", 1, check)},
 		},
 		"GET /v1/watch": {

@@ -63,7 +63,7 @@ func (c *command) check(ctx context.Context, t *target, only *regexp.Regexp) (er
 	if err != nil {
 		return err
 	}
-	if err := t.fill(ctx); err != nil {
+	if err := errors.Join(t.fill(ctx), t.fillWideKeys(ctx)); err != nil {
 		return err
 	}
 
@@ -128,7 +128,7 @@ const (
 
 // mix sends all attacks in a random order, again and again, while replicas move to a fourth node and backups run.
 func mix(ctx context.Context, t *target, attacks []*attack, atLeast time.Duration, tally *tally) error {
-	if err := t.beginMaintenance(ctx); err != nil {
+	if err := errors.Join(t.fillWideKeys(ctx), t.beginMaintenance(ctx)); err != nil {
 		return err
 	}
 

@@ -74,7 +74,7 @@ func (d *diagnosis) checkConnections() {
 	f.Detail = each(details, sentence) + " The clients at one address get at most half of the limit."
 	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. Make it reuse its connections, or spread the clients over more nodes. "+
 		"If the limit of a node is below 10,000, raise its memory limit, which allows one connection for each MiB, "+
-"or restart it with `ulimit -n 32768`.", names[0], port)
+		"or restart it with `ulimit -n 32768`.", names[0], port)
 	d.add(f)
 }
 
