@@ -41,7 +41,7 @@ type redisCommand struct {
 
 // expand returns the command with the arguments of a template.
 func (c *redisCommand) expand(template, key, value string) []string {
-	digest := fmt.Sprintf("%x", sha1.Sum([]byte(readScript))) //nolint:gosec // Redis names scripts by SHA-1
+	digest := fmt.Sprintf("%x", sha1.Sum([]byte(readScript)))
 	words := map[string]string{"KEY": key, "OTHER": key + "/other", "VALUE": value, "SCRIPT": readScript, "DIGEST": digest}
 	if c.dataType != "string" {
 		words["VALUE"] = "element" // the largest collections have no room for more

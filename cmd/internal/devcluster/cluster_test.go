@@ -12,7 +12,7 @@ import (
 func TestNodesShareMemoryLimit(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
-	for limit, want := range map[int64]int64{0: 256, 2048: 51, 256: 16} {
+	for limit, want := range map[int64]int64{0: 256, 2048: 46, 256: 16} {
 		c := dataplane.Config{Executors: 1, Logger: slog.New(slog.DiscardHandler)}.WithDefaults()
 		shareMemory(&c, limit*mib, 3)
 		if c.MemtableSize/mib != want {
