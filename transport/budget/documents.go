@@ -32,9 +32,12 @@ var overloaded = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Cod
 type Documents struct{ budget *Budget }
 
 // NewDocuments returns a limit of size bytes for the responses that clients are reading. A larger response is sent alone.
-func NewDocuments(size int64) *Documents {
+// isCongested is Budget.IsCongested, and may be nil.
+func NewDocuments(size int64, isCongested func() bool) *Documents {
 	unregistered := prometheus.NewGauge(prometheus.GaugeOpts{Name: "unregistered"})
-	return &Documents{NewMemory(size, 0, 0, unregistered, unregistered)}
+	memory := NewMemory(size, 0, 0, unregistered, unregistered)
+	memory.IsCongested = isCongested
+	return &Documents{memory}
 }
 
 // Limit returns a handler that responds with 429 instead of calling next if a request gets no turn in time.

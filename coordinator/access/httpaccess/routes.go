@@ -68,8 +68,8 @@ func allowedMethods(router *chi.Mux, path string) string {
 
 // WithMemory returns Routes whose responses to GETs and backups share this many bytes. The exceptions are the routes
 // for keys, which reserve memory themselves, and the public ones, whose responses are short or constant.
-func (r Routes) WithMemory(bytes int64) Routes {
-	r.documents = budget.NewDocuments(bytes)
+func (r Routes) WithMemory(bytes int64, isCongested func() bool) Routes {
+	r.documents = budget.NewDocuments(bytes, isCongested)
 	return r
 }
 

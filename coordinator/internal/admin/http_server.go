@@ -211,7 +211,8 @@ func (s *Server) Handler(hasConsole bool) http.Handler {
 		})
 	})
 	responseMemory := cmp.Or(s.MemoryLimit/16, defaultResponseMemory)
-	s.addRoutes(s.Authorizer.Routes(r, s.otherPaths(hasConsole)).WithMemory(responseMemory))
+	isCongested := func() bool { return s.listener != nil && s.listener.IsCongested() }
+	s.addRoutes(s.Authorizer.Routes(r, s.otherPaths(hasConsole)).WithMemory(responseMemory, isCongested))
 	return r
 }
 

@@ -19,7 +19,8 @@ import (
 // addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
 func (g *Gateway) addRoutes(o Options) {
 	g.router = chi.NewRouter()
-	routes := g.authorizer.Routes(g.router, g.otherPaths(o.HTTPClient)).WithMemory(g.limits.ResponseMemory / 2)
+	routes := g.authorizer.Routes(g.router, g.otherPaths(o.HTTPClient))
+	routes = routes.WithMemory(g.limits.ResponseMemory/2, g.requests.ConnLimiter.IsCongested)
 
 	g.addKeyRoutes(routes)
 	routes.Add("GET /v1/partitions", httpaccess.Identified, g.getPartitions) // clients find nodes with these routes
