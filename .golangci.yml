@@ -231,7 +231,7 @@ linters:
             - { pkg: github.com/holdfast-io/holdfast/coordinator/cluster, desc: a data node uses coordinator/mapclient }
         tests-only:
           list-mode: lax
-          files: ["!**/{coordinatortest,openapitest}/**", "!$test", "!**/scripts/overload/**"]
+          files: ["!**/{coordinatortest,openapitest}/**", "!$test"]
           deny:
             - { pkg: github.com/getkin/kin-openapi, desc: only for tests }
             - { pkg: github.com/johannesboyne/gofakes3, desc: only for tests }

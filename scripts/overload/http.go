@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/getkin/kin-openapi/openapi3"
+	"gopkg.in/yaml.v3"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/openapi"
 )
@@ -83,14 +83,23 @@ var pathParameters = strings.NewReplacer("{key}", "large/string", "{id}", "0", "
 
 // httpAttacks returns attacks for each route of the OpenAPI document, which tests keep equal to the servers' routes.
 func httpAttacks(t *target) (attacks []*attack, _ error) {
-	document, err := openapi3.NewLoader().LoadFromData(openapi.Document)
-	if err != nil {
+	var document struct {
+		Paths map[string]map[string]any
+	}
+	if err := yaml.Unmarshal(openapi.Document, &document); err != nil {
 		return nil, err
 	}
 
 	heavy := heavyRequests()
-	for path, item := range document.Paths.Map() {
-		for method, operation := range item.Operations() {
+	for path, item := range document.Paths {
+		for name, member := range item {
+			operation, isOperation := member.(map[string]any) // a path also has a list of parameters
+			if !isOperation {
+				continue
+			}
+			tags, _ := operation["tags"].([]any)
+			method := strings.ToUpper(name)
+
 			requests := heavy[method+" "+path]
 			if requests == nil {
 				requests = []httpRequest{defaultRequest(method)}
@@ -99,7 +108,7 @@ func httpAttacks(t *target) (attacks []*attack, _ error) {
 			for _, r := range requests {
 				r.method = method
 				r.path = cmp.Or(r.path, pathParameters.Replace(path))
-				a := t.httpAttack(r, slices.Contains(operation.Tags, "coordinators"))
+				a := t.httpAttack(r, slices.Contains(tags, "coordinators"))
 				a.name = strings.TrimSpace(method + " " + path + " " + r.variant)
 				attacks = append(attacks, a)
 			}

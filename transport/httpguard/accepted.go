@@ -27,7 +27,7 @@ func ConnOf(c net.Conn) (out Conn) {
 // IsOverLimit reports whether the connection is beyond the limit. The server should say so, and close the connection.
 func (c Conn) IsOverLimit() bool { return c.limited != nil && c.limited.isOverLimit }
 
-// MarkAuthenticated notes that the client has presented a valid credential, so its connection is never evicted.
+// MarkAuthenticated notes that the client has presented a valid credential, so its connection keeps its slot.
 func (c Conn) MarkAuthenticated() {
 	if c.limited == nil || c.limited.isAuthenticated.Swap(true) {
 		return

@@ -24,8 +24,8 @@ func http2Config(limits ConnLimits, writeTimeout time.Duration) *http.HTTP2Confi
 	}
 }
 
-// http2Conn charges each request before net/http reads it. It also stops reading from a client that has stopped reading, because
-// net/http would queue a reply to each of 10,000 frames.
+// http2Conn charges each request before net/http reads it. It also stops reading from a client that has stopped
+// reading, because net/http would queue a reply to each of 10,000 frames.
 type http2Conn struct {
 	net.Conn
 	*httpState
@@ -43,7 +43,9 @@ func newHTTP2Conn(c net.Conn, state *httpState, maxHeaderBytes int) *http2Conn {
 	if limited := state.guard.limited; limited.l.limits.hasMemoryLimit() {
 		limited.l.addSlot(limited)
 	}
-	return &http2Conn{Conn: c, httpState: state, headers: newHeaderReader(maxHeaderBytes, state.streams.open), writing: make(chan struct{}, 1)}
+
+	headers := newHeaderReader(maxHeaderBytes, state.streams.open)
+	return &http2Conn{Conn: c, httpState: state, headers: headers, writing: make(chan struct{}, 1)}
 }
 
 // Read implements net.Conn.

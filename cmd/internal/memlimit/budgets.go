@@ -103,7 +103,8 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 		}
 	}
 	return fmt.Errorf("the cgroup has a memory limit of %s, but a node with these settings needs %s: "+
-		"raise the limit, or lower --cluster-size, --max-watches, --memtable-size, --wal-retention, --request-memory, --response-memory, --inbox-memory or --watch-history",
+		"raise the limit, or lower --cluster-size, --max-watches, --memtable-size, --wal-retention, "+
+		"--request-memory, --response-memory, --inbox-memory or --watch-history",
 		mib(limit), mib(memoryNeeded(c, limit, nodes)*10/9))
 }
 

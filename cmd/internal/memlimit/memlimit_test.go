@@ -53,7 +53,7 @@ func TestBudgetsFitMemoryLimit(t *testing.T) {
 // A small container on a large machine gets fewer executors.
 func TestExecutorsFitMemoryLimit(t *testing.T) {
 	t.Parallel()
-	for limit, want := range map[int64]int{256: 1, 2048: 4, 8192: 8} {
+	for limit, want := range map[int64]int{256: 1, 2048: 4, 4096: 4, 8192: 8} {
 		c := dataplane.Config{Executors: 8}.WithDefaults()
 		if err := FitBudgets(&c, limit*testMiB, 3); err != nil || c.Executors != want {
 			t.Errorf("%d MiB: got %d executors and error %v, want %d", limit, c.Executors, err, want)
