@@ -20,8 +20,10 @@ const (
 	FirstClusterVersion ClusterVersion = 2
 	// ClusterVersion3 has the formats of release 0.3.0.
 	ClusterVersion3 ClusterVersion = 3
+	// ClusterVersion4 has the formats of release 0.4.0.
+	ClusterVersion4 ClusterVersion = 4
 	// LatestClusterVersion is the highest cluster version that users' builds know.
-	LatestClusterVersion = ClusterVersion3
+	LatestClusterVersion = ClusterVersion4
 	// TrialClusterVersion stands for the cluster version of the next release in tests. It changes a log entry, a
 	// file, a Raft command with its effect, and a message: see the callers of IsTrial.
 	TrialClusterVersion = LatestClusterVersion + 1
@@ -29,7 +31,14 @@ const (
 
 // releases has the first release that knows each cluster version. Stored data has these names, so they never change.
 // The names of the withdrawn cluster versions tell old data from damaged data.
-var releases = [...]string{0: "0.1.0", 1: "0.2.0", FirstClusterVersion: "0.2.0", ClusterVersion3: "0.3.0", TrialClusterVersion: "next"}
+var releases = [...]string{
+	0:                   "0.1.0",
+	1:                   "0.2.0",
+	FirstClusterVersion: "0.2.0",
+	ClusterVersion3:     "0.3.0",
+	ClusterVersion4:     "0.4.0",
+	TrialClusterVersion: "next",
+}
 
 var highestClusterVersion = LatestClusterVersion
 
