@@ -118,8 +118,24 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 		resp.info.unknown = r.unknown.err
 		return resp, nil
 	}
+	if e.Code == codeTokenRequired {
+		return resp, skipServer(r.lastErr, r.unknown.combine(e, startedAt), r.attempts < len(r.servers))
+	}
 	r.reached = r.reached || (!errors.Is(e, errNotSent) && (r.op.write || !e.isPermanent()))
 	return resp, r.unknown.combine(e, startedAt)
+}
+
+// codeTokenRequired means that a server would have to relay the request, which it cannot do without a token.
+const codeTokenRequired = "token-required"
+
+// skipServer handles an error with codeTokenRequired, which is final only if every server returns it. Otherwise the
+// failure of the server that should have served the request explains the outage.
+func skipServer(lastErr, e *Error, hasUntried bool) *Error {
+	if lastErr != nil && lastErr.Code != codeTokenRequired {
+		return lastErr
+	}
+	e.retryable = hasUntried
+	return e
 }
 
 // tryWithinWindow makes an attempt that ends before the servers may forget an earlier one.
@@ -254,7 +270,7 @@ func retryDelay(e *Error) time.Duration {
 // moreInformative returns the error that says more. If the deadline ended an attempt, that is the error of the
 // attempt before, unless only the last one may have been applied.
 func moreInformative(lastErr, e *Error) *Error {
-	if lastErr != nil && e.Status == 0 && (!e.isUnknown() || lastErr.isUnknown()) {
+	if lastErr != nil && lastErr.Code != codeTokenRequired && e.Status == 0 && (!e.isUnknown() || lastErr.isUnknown()) {
 		return lastErr
 	}
 	return e

@@ -68,6 +68,34 @@ func TestUnreachableServerIsSkipped(t *testing.T) {
 	})
 }
 
+func TestServerThatCannotRelayIsSkipped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		coordinator, _ := serve(t, problem(401, "token-required"))
+		other, _ := serve(t, problem(401, "token-required"))
+		node, _ := serve(t, succeed)
+		down := memnet.FreeHTTPAddr()
+
+		if _, err := newClient(t, down, coordinator, node).Put(t.Context(), "k", nil); err != nil {
+			t.Errorf("with a live node: got %v, want a success", err)
+		}
+		for _, servers := range [][]string{{down, coordinator, other}, {coordinator, down}} {
+			_, err := newClient(t, servers...).Get(t.Context(), "k")
+			if !errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrPermissionDenied) {
+				t.Errorf("%v: got %v, want the error of the node", servers, err)
+			}
+			for _, err := range newClient(t, servers...).Watch(t.Context(), "") {
+				if err == nil || errors.Is(err, client.ErrPermissionDenied) {
+					t.Errorf("watch at %v: got %v, want the error of the node", servers, err)
+				}
+			}
+		}
+		if _, err := newClient(t, coordinator, other).Get(t.Context(), "k"); !errors.Is(err, client.ErrPermissionDenied) {
+			t.Errorf("without a node: got %v, want %v", err, client.ErrPermissionDenied)
+		}
+	})
+}
+
 func TestFailFast(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -38,6 +38,7 @@ type watcher struct {
 	servers       []string
 	startDeadline time.Time // the first message must have come by this time
 	reached       bool      // a node has received a request
+	lastErr       *Error
 }
 
 func (c *Client) newWatcher(t target, options []Option) *watcher {
@@ -92,7 +93,13 @@ func (w *watcher) run(ctx context.Context, deliver func([]Event) bool) error {
 
 // prepareRetry waits until the next stream. If there is to be none, prepareRetry returns the error of the watch.
 func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, delay time.Duration) error {
-	w.reached = w.reached || (!errors.Is(e, errNotSent) && !e.isPermanent())
+	if e.Code == codeTokenRequired {
+		e = skipServer(w.lastErr, e, attempts < len(w.servers))
+	} else {
+		w.reached = w.reached || (!errors.Is(e, errNotSent) && !e.isPermanent())
+	}
+	w.lastErr = e
+
 	if ctx.Err() != nil {
 		return e.withStopReason(contextError(ctx))
 	}
