@@ -38,7 +38,7 @@ var maintenanceJobs = map[string]maintenanceJob{
 	"move":       {title: "move of 4 partitions", prepare: joinNode, run: awaitMoves},
 	"compaction": {title: "compaction of 1 partition", run: compactPartition},
 	"backup":     {title: "backup", run: createBackup},
-	"scrub":      {title: "scrub of 128 MiB at 64 MiB/s", nodeFlags: []string{"--scrub-rate=64MiB"}, run: awaitScrub},
+	"scrub":      {title: "scrub of 128 MiB at 64 MiB/s", nodeFlags: []string{"--scrub-rate=64MiB"}, prepare: awaitScrubPass, run: awaitScrub},
 }
 
 // Run prints a table.
@@ -157,6 +157,17 @@ func compactPartition(ctx context.Context, c *cluster.Cluster) error {
 
 func createBackup(ctx context.Context, c *cluster.Cluster) error {
 	return c.RunCommand(ctx, "backup", "create", filepath.Join(c.Options.Dir, "backup"))
+}
+
+// awaitScrubPass waits for the first half of a pass, so that the measurement includes no rest of the scrub.
+func awaitScrubPass(ctx context.Context, c *cluster.Cluster, _ *ycsb.Runner) error {
+	for wait.Sleep(ctx, 100*time.Millisecond) {
+		progress, err := bench.SumMetric(ctx, c, "holdfast_storage_scrub_progress")
+		if err != nil || (progress > 0 && progress < 0.5) {
+			return err
+		}
+	}
+	return ctx.Err()
 }
 
 func awaitScrub(ctx context.Context, c *cluster.Cluster) error {

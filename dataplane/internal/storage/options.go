@@ -38,6 +38,8 @@ type Options struct {
 	// ScrubRate limits how fast stored data is read and verified. Default 2 MiB/s. A negative
 	// rate disables the scrub.
 	ScrubRate int64
+	// ScrubRest is the pause between two passes of the scrub. Default: the time of 1 GiB at ScrubRate.
+	ScrubRest time.Duration
 	// CompactRate limits how fast compactions write. Default 16 MiB/s. With a negative rate only
 	// Compact starts compactions.
 	CompactRate int64

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -10,11 +11,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A scrub pass takes at least minScrubPass, and at least minScrubPerReplica for each replica. A pass over 16,384
-// empty replicas takes 20 ms of CPU time.
+// After each pass, the scrub rests for as long as reading scrubRestBytes would take, so that a small node does not
+// read the same files all the time. One setting thus decides both the load and how soon corruption is found.
 const (
-	minScrubPass       = time.Second
-	minScrubPerReplica = 2 * time.Millisecond
+	scrubRestBytes = 1 << 30
+	minScrubRest   = time.Second
+	maxScrubRest   = time.Hour
+	// minScrubRestPerReplica matters at high rates. A pass over 16,384 empty replicas takes 20 ms of CPU time.
+	minScrubRestPerReplica = 2 * time.Millisecond
 )
 
 // scrubBatchBytes is about how many bytes of a partition's file are read in one transaction. Longer
@@ -42,10 +46,16 @@ func (s *scrubber) run() {
 		}
 		took := time.Since(began)
 		s.engine.metrics.scrubPassDone(took, time.Now())
-		if !sleep(s.quit, max(minScrubPass, time.Duration(s.pass.replicas)*minScrubPerReplica)-took) {
+		if !sleep(s.quit, s.rest()) {
 			return
 		}
 	}
+}
+
+// rest returns the pause between two passes.
+func (s *scrubber) rest() time.Duration {
+	wanted := cmp.Or(s.engine.options.ScrubRest, scrubRestBytes*time.Second/time.Duration(s.rate))
+	return min(max(wanted, minScrubRest, time.Duration(s.pass.replicas)*minScrubRestPerReplica), maxScrubRest)
 }
 
 // runPass reads everything once: partition files, the WAL, store.json. It returns false if the

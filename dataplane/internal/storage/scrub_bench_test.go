@@ -17,7 +17,7 @@ func BenchmarkWriteBesideScrub(b *testing.B) {
 		b.Run(fmt.Sprintf("MiB/s=%d", max(0, rate>>20)), func(b *testing.B) {
 			registry := prometheus.NewRegistry()
 			e, err := Open(Options{
-				Dir: b.TempDir(), NodeID: "n1", DiskReserve: 1, Registerer: registry, ScrubRate: rate,
+				Dir: b.TempDir(), NodeID: "n1", DiskReserve: 1, Registerer: registry, ScrubRate: rate, ScrubRest: minScrubRest,
 				MemtableSize: 32 << 20, WALRetention: 64 << 20,
 			})
 			if err != nil {

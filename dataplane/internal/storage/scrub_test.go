@@ -107,6 +107,7 @@ func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	var reported atomic.Int64
 	o.Registerer = registry
 	o.ScrubRate = 4 << 20
+	o.ScrubRest = minScrubRest
 	o.OnCorruption = func(partition.ID, error) { reported.Add(1) }
 	b := newBusyPartition(t, o, 1)
 	b.write(1, b.state, b.stableEntries(1000)...)
@@ -132,6 +133,23 @@ func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 			t.Fatalf("corruption not reported after %v passes", more)
 		}
 	}
+}
+
+func TestScrubRestsBetweenPasses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		registry := prometheus.NewRegistry()
+		o := smallOptions(t.TempDir())
+		o.Registerer = registry
+		o.ScrubRate = defaultScrubRate
+		open(t, o)
+		for _, want := range []float64{1, 2} {
+			<-time.After(5 * time.Minute)
+			if got := counterValue(t, registry, "holdfast_storage_scrub_passes_total"); got != want {
+				t.Fatalf("got %v passes, want %v", got, want)
+			}
+		}
+	})
 }
 
 // TestScrubRate checks that throttle keeps the rate, and makes up for delays at twice the rate at

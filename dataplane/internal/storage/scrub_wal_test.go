@@ -98,7 +98,7 @@ func TestWaitingWALRepairBeginsOneSegment(t *testing.T) {
 		corruptBatch(t, segmentPaths(t, f.dir)[0], 0)
 		for range 5 {
 			f.scrubber().scrubWAL()
-			<-time.After(minScrubPass)
+			<-time.After(minScrubRest)
 		}
 		files := segmentPaths(t, f.dir)
 		if len(files) != 2 {
