@@ -262,13 +262,18 @@ func TestEventsOfCoordinatorsCertificates(t *testing.T) {
 			t.Fatal(err)
 		}
 		g := coordinatortest.New(t, 3)
-		g.Configure = func(c *coordinator.Config) {
-			dir := t.TempDir()
-			life := map[string]time.Duration{"c1": time.Hour, "c2": 2 * time.Hour, "c3": 100 * 24 * time.Hour}[c.ID]
-			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: certs.Coordinator, Name: c.ID}, nil, life, false)
-			if err == nil {
-				c.Certificates, err = certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Coordinator, Name: c.ID})
+		dirs := map[string]string{}
+		for id, life := range map[string]time.Duration{"c1": time.Hour, "c2": 61 * time.Minute, "c3": 72 * time.Hour} {
+			dirs[id] = t.TempDir()
+			if _, err := a.Write(dirs[id], certs.Identity{Cluster: "shop", Role: certs.Coordinator, Name: id}, nil, life, false); err != nil {
+				t.Fatal(err)
 			}
+		}
+		<-time.After(50 * time.Minute)
+
+		g.Configure = func(c *coordinator.Config) {
+			var err error
+			c.Certificates, err = certs.Open(certs.Config{Dir: dirs[c.ID], Cluster: "shop", Role: certs.Coordinator, Name: c.ID})
 			if err != nil {
 				t.Error(err)
 				return
@@ -278,7 +283,7 @@ func TestEventsOfCoordinatorsCertificates(t *testing.T) {
 		g.Start()
 		leader := g.Leader()
 		waitEvent(t, leader, "node=c1", "A certificate expires on 2000-01-01 at 01:00 UTC")
-		waitEvent(t, leader, "node=c2", "A certificate expires on 2000-01-01 at 02:00 UTC")
+		waitEvent(t, leader, "node=c2", "A certificate expires on 2000-01-01 at 01:01 UTC")
 		if n := countCode(eventsAt(t, leader, ""), "certificate-expiring"); n != 2 {
 			t.Errorf("got %d events of certificates, want 2", n)
 		}

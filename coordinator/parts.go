@@ -48,6 +48,7 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	}
 
 	c.addGauges(detector)
+	c.metrics.Add(authorizer.CredentialMetric("holdfast_coordinator_credential_expiry_seconds"))
 	if err := c.metrics.Register(config.ID, config.Registerer); err != nil {
 		authorizer.Close()
 		return nil, err
@@ -56,12 +57,9 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	return c, err
 }
 
-// expiringCertificate returns the earliest expiry of this coordinator's certificates if it is near, or else zero.
+// expiringCertificate returns the expiry of this coordinator's most urgent certificate if it is near, or else zero.
 func (c *Coordinator) expiringCertificate() time.Time {
-	if s := c.config.Certificates; s != nil && time.Until(s.Expires()) < status.CertificateWarning {
-		return s.Expires()
-	}
-	return time.Time{}
+	return status.ExpiryOf(c.config.Certificates).Near(time.Now())
 }
 
 func (c *Coordinator) newMember(detector *loops.Detector, leases *loops.Leases) *raftgroup.Member {

@@ -15,13 +15,14 @@ const noticeLifetime = 2 * time.Second
 
 // notices returns the findings that only this node knows, for the coordinators' events.
 func (n *DataNode) notices(now replica.Time) []mapclient.Notice {
-	list := append(noticesOf(n.gateway.HealthStats(), time.Now()), n.noticeLog.recent(now)...)
+	expiry := status.ExpiryOf(n.cfg.Certificates).Near(time.Now())
+	list := append(noticesOf(n.gateway.HealthStats(), expiry), n.noticeLog.recent(now)...)
 	return list[:min(len(list), mapclient.MaxNotices)]
 }
 
-// noticesOf returns the findings in a node's stats.
-func noticesOf(s status.Stats, now time.Time) (list []mapclient.Notice) {
-	if expiry := s.CertificateExpires; !expiry.IsZero() && expiry.Sub(now) < status.CertificateWarning {
+// noticesOf returns the findings in a node's stats. expiry is zero unless a certificate expires soon.
+func noticesOf(s status.Stats, expiry time.Time) (list []mapclient.Notice) {
+	if !expiry.IsZero() {
 		list = append(list, mapclient.Notice{Kind: mapclient.CertificateExpiring, Value: expiry.Unix()})
 	}
 	if hot := s.HotPartition; hot != nil {

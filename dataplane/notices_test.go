@@ -16,12 +16,12 @@ import (
 func TestNoticesOfStats(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e9, 0)
-	if got := noticesOf(status.Stats{CertificateExpires: now.Add(status.CertificateWarning), Connections: 5, MaxConnections: 10}, now); got != nil {
+	if got := noticesOf(status.Stats{Connections: 5, MaxConnections: 10}, time.Time{}); got != nil {
 		t.Errorf("a healthy node: got %+v, want none", got)
 	}
 	got := noticesOf(status.Stats{
-		CertificateExpires: now.Add(time.Second), HotPartition: &status.HotPartition{Partition: 7, Requests: 300}, RejectedConnections: 1, MaxConnections: 10,
-	}, now)
+		HotPartition: &status.HotPartition{Partition: 7, Requests: 300}, RejectedConnections: 1, MaxConnections: 10,
+	}, now.Add(time.Second))
 	want := []mapclient.Notice{
 		{Kind: mapclient.CertificateExpiring, Value: 1e9 + 1}, {Kind: mapclient.KeyHot, Partition: 7, Value: 300}, {Kind: mapclient.TooManyConnections, Value: 10},
 	}

@@ -33,6 +33,7 @@ var (
 type Identity struct {
 	Name      string // a subject such as "client/ci" or "node/n1"
 	Serial    string // the certificate's serial number, in lower-case hexadecimal
+	ValidFrom Time   // the certificate became valid at this time; 0 if that is unknown
 	ExpiresAt Time   // the certificate expires at this time, or Never
 }
 
@@ -75,6 +76,17 @@ func (c *Caller) IsServer() bool { return c.identity.IsServer() }
 // ExpiresAt returns when the caller's credential expires. 0 means never.
 func (c *Caller) ExpiresAt() Time { return c.expiresAt }
 
+// TokenID returns the ID of the caller's token, or "" if the caller has a certificate.
+func (c *Caller) TokenID() string {
+	if c.kind == "" {
+		return ""
+	}
+	return c.name
+}
+
+// Identity returns what the caller's certificate says. It is zero if the caller has a token.
+func (c *Caller) Identity() Identity { return c.identity }
+
 // AuthenticateToken returns the caller that has a token. p may be nil. The error wraps ErrBadToken,
 // ErrExpired or ErrNoPolicy.
 func (p *Policy) AuthenticateToken(text string, now Time) (Caller, error) {
@@ -89,11 +101,10 @@ func (p *Policy) AuthenticateToken(text string, now Time) (Caller, error) {
 }
 
 func (p *Policy) tokenCaller(id string, secret Hash, now Time) (Caller, error) {
-	i, found := find(p.Tokens, id, tokenID)
-	if !found || subtle.ConstantTimeCompare(p.Tokens[i].Secret[:], secret[:]) != 1 {
+	k, found := p.Token(id)
+	if !found || subtle.ConstantTimeCompare(k.Secret[:], secret[:]) != 1 {
 		return Caller{}, ErrBadToken
 	}
-	k := &p.Tokens[i]
 	if k.ExpiresAt != Never && now >= k.ExpiresAt {
 		return Caller{}, fmt.Errorf("the token %w", ErrExpired)
 	}

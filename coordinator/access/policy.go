@@ -82,6 +82,14 @@ const Never Time = 0
 // TimeOf returns t as a Time.
 func TimeOf(t time.Time) Time { return Time(t.UnixMilli()) }
 
+// UTC returns t as a time.Time, which is zero if t is 0.
+func (t Time) UTC() time.Time {
+	if t == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(t)).UTC()
+}
+
 // maxTime is the last moment of the year 9999. RFC 3339 has no later times.
 const maxTime = 253402300799999
 
@@ -121,6 +129,14 @@ func (p *Policy) Role(name string) (*Role, bool) {
 	}
 	if i, found := find(p.Roles, name, roleName); found {
 		return &p.Roles[i], true
+	}
+	return nil, false
+}
+
+// Token returns the token with an ID.
+func (p *Policy) Token(id string) (*Token, bool) {
+	if i, found := find(p.Tokens, id, tokenID); found {
+		return &p.Tokens[i], true
 	}
 	return nil, false
 }

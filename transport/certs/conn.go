@@ -35,6 +35,7 @@ type Peer struct {
 	Identity  Identity
 	Subject   string    // role and name, as in "client/ci"
 	Serial    string    // the certificate's serial number, in lower-case hexadecimal digits
+	ValidFrom time.Time // when the certificate became valid
 	ExpiresAt time.Time // when the certificate expires
 	issuers   []*Peer   // the intermediate certificates, with their serial numbers only
 }
@@ -137,7 +138,10 @@ func (c *Conn) identify() error {
 	if err != nil {
 		return err
 	}
-	c.peer = &Peer{Identity: identity, Subject: identity.Subject(), Serial: serialOf(c.chain[0]), ExpiresAt: c.chain[0].NotAfter}
+	c.peer = &Peer{
+		Identity: identity, Subject: identity.Subject(), Serial: serialOf(c.chain[0]),
+		ValidFrom: c.chain[0].NotBefore, ExpiresAt: c.chain[0].NotAfter,
+	}
 	for _, issuer := range c.chain[1:] {
 		c.peer.issuers = append(c.peer.issuers, &Peer{Serial: serialOf(issuer)})
 	}

@@ -15,10 +15,11 @@ type set struct {
 	files    files
 	pool     *x509.CertPool // the CAs of ca.crt
 	caCerts  []*x509.Certificate
-	own      *tls.Certificate // nil for a client without a certificate
-	identity Identity         // the identity in own
-	serial   string           // the serial number of own
-	expires  time.Time        // when own or its CA expires, whichever is first
+	own      *tls.Certificate    // nil for a client without a certificate
+	chain    []*x509.Certificate // own, followed by its intermediate certificates
+	identity Identity            // the identity in own
+	serial   string              // the serial number of own
+	expires  time.Time           // when own or its CA expires, whichever is first
 }
 
 // newSet checks the contents of the files, as at startup. It reports all errors at once.
@@ -72,6 +73,7 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 	}
 	pair.Leaf = chain[0]
 	s.own = &pair
+	s.chain = chain
 	s.serial = serialOf(chain[0])
 	errs := []error{checkDates(chain[0], now)}
 	if errs[0] == nil {

@@ -280,12 +280,8 @@ func (s *Store) Stats() Stats {
 	}
 	s.mu.Unlock()
 	delete(out.Connections, "") // a client may have no certificate
-	for _, a := range now.caCerts {
-		out.Expiries[FileSerial{CAFile, serialOf(a)}] = a.NotAfter
-	}
-	if now.own != nil {
-		name, _ := Files(s.config.Role)
-		out.Expiries[FileSerial{name, now.serial}] = now.own.Leaf.NotAfter
+	for certificate, validity := range s.Validities() {
+		out.Expiries[certificate] = validity.Until
 	}
 	return out
 }

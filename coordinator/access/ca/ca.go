@@ -126,8 +126,10 @@ func (a *CA) Issue(identity certs.Identity, hosts []string, lifetime time.Durati
 
 func newTemplate(subject pkix.Name, lifetime time.Duration) *x509.Certificate {
 	now := time.Now()
+	// With the whole backdate, a certificate of minutes would be near the end of its validity from the start.
+	validFrom := now.Add(-min(backdate, lifetime.Abs()/2))
 	return &x509.Certificate{
-		SerialNumber: newSerial(), Subject: subject, NotBefore: now.Add(-backdate), NotAfter: now.Add(lifetime),
+		SerialNumber: newSerial(), Subject: subject, NotBefore: validFrom, NotAfter: now.Add(lifetime),
 	}
 }
 

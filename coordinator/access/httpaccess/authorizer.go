@@ -75,6 +75,7 @@ type Authorizer struct {
 	policy      atomic.Pointer[access.Policy]
 	confirmedAt atomic.Int64 // when a coordinator last confirmed the policy, in milliseconds since 1970
 	denials     denials
+	uses        credentialUses
 	release     func() // release frees Server.Certificates; nil without them
 
 	mu             sync.Mutex // mu is held while long-running requests are authorized again
@@ -108,7 +109,10 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 			return nil, err
 		}
 		server.Certificates.SetRevocations(a)
-		server.Certificates.OnRejection(func(r certs.Rejection) bool { return a.denials.noteCertificate(&r) })
+		server.Certificates.OnRejection(func(r certs.Rejection) bool {
+			a.uses.noteRejection(r.Serial, a.now().UTC())
+			return a.denials.noteCertificate(&r)
+		})
 	}
 	if settings.PolicyTimeout > 0 {
 		a.mu.Lock()
@@ -117,6 +121,9 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	}
 	return a, nil
 }
+
+// now returns the time by which credentials expire.
+func (a *Authorizer) now() access.Time { return access.TimeOf(time.Now()) }
 
 // policyAgeInterval is how often the Authorizer checks whether the policy is too old for tokens.
 const policyAgeInterval = time.Second

@@ -67,6 +67,7 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 	s.token = text
 	s.policy = &access.Policy{}
 	if ttl > 0 {
+		token.CreatedAt = access.TimeOf(time.Now())
 		token.ExpiresAt = access.TimeOf(time.Now().Add(ttl))
 	}
 	s.change(t, access.SetRole{Role: access.Role{Name: "reader", Capability: access.View, Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read | access.Watch}}}})

@@ -2,8 +2,8 @@ package httpaccess
 
 import (
 	"context"
+	"errors"
 	"strings"
-	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/transport"
@@ -64,7 +64,7 @@ func (s *Session) identifyRequest() error {
 // identify finds the caller by its token, or else by its certificate.
 func (s *Session) identify(token string, hasToken bool) (err error) {
 	p := s.authorizer.policy.Load()
-	now := access.TimeOf(time.Now())
+	now := s.authorizer.now()
 	if hasToken {
 		if err := s.authorizer.checkPolicyAge(now); err != nil {
 			return err
@@ -74,12 +74,17 @@ func (s *Session) identify(token string, hasToken bool) (err error) {
 		if s.caller, err = p.AuthenticateToken(token, now); err != nil {
 			s.claim = access.TokenSubject(token)
 		}
+		s.authorizer.noteUse(&s.caller, err, now)
+		if errors.Is(err, access.ErrExpired) { // there is no caller in this case
+			s.authorizer.noteTokenUse(access.TokenID(token), true, now)
+		}
 		return err
 	}
 	if i, has := s.identity(); has {
 		if s.caller, err = p.Authenticate(i, now); err != nil {
 			s.claim = i.Name
 		}
+		s.authorizer.noteUse(&s.caller, err, now)
 		return err
 	}
 	return ErrNoCredential
@@ -97,7 +102,9 @@ func (s *Session) identity() (i access.Identity, ok bool) {
 }
 
 func identityOfPeer(p *certs.Peer) access.Identity {
-	return access.Identity{Name: p.Subject, Serial: p.Serial, ExpiresAt: access.TimeOf(p.ExpiresAt)}
+	return access.Identity{
+		Name: p.Subject, Serial: p.Serial, ValidFrom: access.TimeOf(p.ValidFrom), ExpiresAt: access.TimeOf(p.ExpiresAt),
+	}
 }
 
 // address returns the address by which the caller's denials are counted and logged.

@@ -243,8 +243,9 @@ func (l *longRequest) reauthorize() {
 
 // renew returns a caller with the permissions that it has now.
 func (a *Authorizer) renew(c *access.Caller, hasToken bool) (access.Caller, error) {
-	now := access.TimeOf(time.Now())
+	now := a.now()
 	renewed, err := a.policy.Load().Renew(c, now)
+	a.noteUse(c, err, now)
 	if err == nil && hasToken {
 		err = a.checkPolicyAge(now)
 	}

@@ -38,7 +38,7 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 	m := s.FSM.Map()
 	r := &status.CoordinatorReport{
 		ID: s.ID, Machine: s.Machine, Cluster: s.cluster(m), Nodes: s.nodes(m).Nodes, Moves: s.moves(m), ReplaceAfter: mapjson.Seconds(cmp.Or(s.ReplaceAfter, rebalance.DefaultReplaceAfter)),
-		Unsettled: s.FSM.Unsettled(), Certificates: status.ExpiryOf(s.Certificates),
+		Unsettled: s.FSM.Unsettled(), Certificates: status.ExpiryOf(s.Certificates), Credentials: s.Authorizer.Credentials(),
 		Events: mapjson.Events{LastEvent: s.FSM.LastEvent()}, Conditions: status.ConditionsOf(s.FSM.EventState().Conditions),
 	}
 	if r.Events.LastEvent > after {

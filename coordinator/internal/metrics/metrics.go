@@ -47,6 +47,9 @@ func New() *Set {
 	return m
 }
 
+// Add adds a metric of another package.
+func (m *Set) Add(metric prometheus.Collector) { m.collectors = append(m.collectors, metric) }
+
 // Register registers all metrics, also with registerer unless that is nil. It fails if the registerer has
 // others with the same names.
 func (m *Set) Register(id string, registerer prometheus.Registerer) error {

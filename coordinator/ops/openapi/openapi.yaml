@@ -2737,6 +2737,7 @@ components:
         frozen_map: { $ref: "#/components/schemas/FrozenMap" }
         unsettled_incarnations: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" } }
         certificates: { $ref: "#/components/schemas/CertificateExpiry" }
+        credentials: { type: array, items: { $ref: "#/components/schemas/Credential" } }
         rbac_policy_percent: { type: integer, description: "How full the RBAC policy is. At 100, only revocations fit." }
         conditions:
           type: array
@@ -2762,7 +2763,19 @@ components:
       type: object
       properties:
         own: { type: string, format: date-time }
-        ca: { type: string, format: date-time, description: The earliest expiry in `ca.crt`. }
+        own_from: { type: string, format: date-time }
+        ca: { type: string, format: date-time, description: The expiry of the most urgent certificate in `ca.crt`. }
+        ca_from: { type: string, format: date-time }
+    Credential:
+      description: A token or client certificate in use. A server reports the 8 most urgent ones.
+      type: object
+      required: [subject, last_used]
+      properties:
+        subject: { type: string, description: "`token/ID` or `client/NAME`." }
+        role: { type: string, description: The role of a token. }
+        valid_from: { type: string, format: date-time }
+        expires: { type: string, format: date-time }
+        last_used: { type: string, format: date-time }
 
     # Ownership and recovery
 
@@ -2973,6 +2986,8 @@ components:
               reason: { type: string, description: The label of holdfast_redis_unsupported_commands_total. }
               role: { type: string, description: "The caller's role, if it has one." }
               count: { type: integer, description: Rejections since their last pause of 15 minutes. }
+        certificates: { $ref: "#/components/schemas/CertificateExpiry" }
+        credentials: { type: array, items: { $ref: "#/components/schemas/Credential" } }
         database_bytes:
           type: array
           description: The estimated bytes of keys and values in the databases 0 to 15. Present only while the disk is nearly full.

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"slices"
@@ -10,80 +11,101 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-const (
-	// CertificateWarning is how long before its expiry a certificate is a finding, and has an event.
-	CertificateWarning = 30 * 24 * time.Hour
-	// certificateUrgency is how long before its expiry that finding makes the cluster degraded.
-	certificateUrgency = 7 * 24 * time.Hour
-)
-
-// CertificateExpiry says when the certificates of a server expire. Both times are zero without TLS.
+// CertificateExpiry contains the validity of a server's most urgent certificates. All times are zero without TLS.
+// Releases up to 0.3.0 report only the ends.
 type CertificateExpiry struct {
-	Own time.Time `json:"own,omitzero"`
-	CA  time.Time `json:"ca,omitzero"` // the earliest expiry in ca.crt
+	Own     time.Time `json:"own,omitzero"` // the end of the server's certificate, or of an intermediate one
+	OwnFrom time.Time `json:"own_from,omitzero"`
+	CA      time.Time `json:"ca,omitzero"` // the end of a certificate in ca.crt
+	CAFrom  time.Time `json:"ca_from,omitzero"`
 }
 
-// ExpiryOf returns the expiry times of the certificates in a store, which may be nil.
-func ExpiryOf(store *certs.Store) (expiry CertificateExpiry) {
-	if store == nil {
-		return expiry
+func (e CertificateExpiry) own() certs.Validity { return certs.Validity{From: e.OwnFrom, Until: e.Own} }
+func (e CertificateExpiry) ca() certs.Validity  { return certs.Validity{From: e.CAFrom, Until: e.CA} }
+
+// Near returns the end of the most urgent certificate if that certificate is a finding, or else zero.
+func (e CertificateExpiry) Near(now time.Time) time.Time {
+	if v := certs.MostUrgent(now, e.own(), e.ca()); v.StageAt(now) != certs.StageValid {
+		return v.Until
 	}
-	for certificate, expires := range store.Stats().Expiries {
-		if certificate.File != certs.CAFile {
-			expiry.Own = expires
-		} else if expiry.CA.IsZero() || expires.Before(expiry.CA) {
-			expiry.CA = expires
+	return time.Time{}
+}
+
+// ExpiryOf describes the certificates in a store, which may be nil.
+func ExpiryOf(store *certs.Store) CertificateExpiry {
+	if store == nil {
+		return CertificateExpiry{}
+	}
+
+	now := time.Now()
+	var own, ca certs.Validity
+	for certificate, validity := range store.Validities() {
+		if certificate.File == certs.CAFile {
+			ca = certs.MostUrgent(now, ca, validity)
+		} else {
+			own = certs.MostUrgent(now, own, validity)
 		}
 	}
-	return expiry
+	return CertificateExpiry{Own: own.Until, OwnFrom: own.From, CA: ca.Until, CAFrom: ca.From}
 }
 
-// expiringCertificate is the certificate of a server that expires within CertificateWarning.
-type expiringCertificate struct {
+// serverCertificate is the certificate of a node or a coordinator.
+type serverCertificate struct {
 	role     certs.Role
 	id, addr string
-	expires  time.Time
+	certs.Validity
 }
 
-func (d *diagnosis) checkCertificates() {
-	expiresSoon := func(expires time.Time) bool { return !expires.IsZero() && expires.Sub(d.now) < CertificateWarning }
-	caExpiries := []time.Time{d.certificates.CA}
-	var expiring []expiringCertificate
+// reportedCertificates returns the certificates of the servers that have responded, and those of their CAs.
+func (d *diagnosis) reportedCertificates() (servers []serverCertificate, authorities []certs.Validity) {
+	authorities = []certs.Validity{d.certificates.ca()}
 	for _, c := range d.out.Cluster.Coordinators {
 		if r := d.coordinators[c.ID].value; r != nil {
-			caExpiries = append(caExpiries, r.Certificates.CA)
-			expiring = append(expiring, expiringCertificate{certs.Coordinator, c.ID, c.HTTPAddr, r.Certificates.Own})
+			authorities = append(authorities, r.Certificates.ca())
+			servers = append(servers, serverCertificate{certs.Coordinator, c.ID, c.HTTPAddr, r.Certificates.own()})
 		}
 	}
 	for i := range d.out.Nodes {
-		if n := &d.out.Nodes[i]; n.Stats != nil {
-			expiring = append(expiring, expiringCertificate{certs.Node, string(n.ID), n.HTTPAddr, n.Stats.CertificateExpires})
+		n := &d.out.Nodes[i]
+		if r := d.nodes[string(n.ID)].value; r != nil {
+			expiry := cmp.Or(r.Certificates, CertificateExpiry{Own: r.Stats.CertificateExpires}) // 0.3.0 reports only the latter
+			authorities = append(authorities, expiry.ca())
+			servers = append(servers, serverCertificate{certs.Node, string(n.ID), n.HTTPAddr, expiry.own()})
 		}
 	}
-	// A certificate that expires with its CA needs a new CA first.
-	expiring = slices.DeleteFunc(expiring, func(c expiringCertificate) bool {
-		return !expiresSoon(c.expires) || slices.ContainsFunc(caExpiries, c.expires.Equal)
+	return servers, authorities
+}
+
+func (d *diagnosis) checkCertificates() {
+	servers, authorities := d.reportedCertificates()
+	expiring := slices.DeleteFunc(servers, func(c serverCertificate) bool {
+		// A certificate that expires with its CA needs a new CA first.
+		endsWithCA := slices.ContainsFunc(authorities, func(ca certs.Validity) bool { return ca.Until.Equal(c.Until) })
+		return endsWithCA || c.StageAt(d.now) == certs.StageValid
 	})
-	if caExpiries = slices.DeleteFunc(caExpiries, func(expires time.Time) bool { return !expiresSoon(expires) }); len(caExpiries) > 0 {
-		f := d.certificateFinding("The certificate authority", slices.MinFunc(caExpiries, time.Time.Compare))
+
+	if ca := certs.MostUrgent(d.now, authorities...); ca.StageAt(d.now) != certs.StageValid {
+		f := d.certificateFinding("The certificate authority", ca)
 		f.Detail = "It is in `ca.crt`. `holdfast cert list --certs-dir DIR` shows the certificates of a server."
 		f.ToDo = "Create the next one: `holdfast cert create-ca --certs-dir ca2 --cluster-name NAME`. Add it to every `ca.crt`, replace all certificates, and then take the old one out."
 		f.Risk = "When it expires, no server and no client with one of its certificates can connect."
 		d.add(f)
 	}
 	if len(expiring) > 0 {
-		slices.SortStableFunc(expiring, func(a, b expiringCertificate) int { return a.expires.Compare(b.expires) })
+		slices.SortStableFunc(expiring, func(a, b serverCertificate) int {
+			return certs.CompareUrgency(a.Validity, b.Validity, d.now)
+		})
 		d.add(d.serverCertificatesFinding(expiring))
 	}
 }
 
-// serverCertificatesFinding reports certificates, sorted by expiry.
-func (d *diagnosis) serverCertificatesFinding(expiring []expiringCertificate) Finding {
+// serverCertificatesFinding reports certificates, sorted by urgency.
+func (d *diagnosis) serverCertificatesFinding(expiring []serverCertificate) Finding {
 	first := expiring[0]
 	host, _, _ := net.SplitHostPort(first.addr)
-	f := d.certificateFinding(fmt.Sprintf("The certificate of %s %s", first.role, first.id), first.expires)
-	f.Detail = each(expiring, func(c expiringCertificate) string {
-		return fmt.Sprintf("The certificate of %s %s is valid until %s.", c.role, c.id, c.expires.UTC().Format("2006-01-02 15:04 UTC"))
+	f := d.certificateFinding(fmt.Sprintf("The certificate of %s %s", first.role, first.id), first.Validity)
+	f.Detail = each(expiring, func(c serverCertificate) string {
+		return fmt.Sprintf("The certificate of %s %s is valid until %s.", c.role, c.id, c.Until.UTC().Format("2006-01-02 15:04 UTC"))
 	})
 	f.ToDo = fmt.Sprintf("Create new ones, on the computer with the CA's key: `holdfast bundle create NAME --renew`, and install them as it says. "+
 		"For a server without a bundle, run `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`, and copy the files into its `--certs-dir`. "+
@@ -97,17 +119,21 @@ func (d *diagnosis) serverCertificatesFinding(expiring []expiringCertificate) Fi
 	return f
 }
 
-func (d *diagnosis) certificateFinding(subject string, expires time.Time) Finding {
-	left := expires.Sub(d.now)
+func (d *diagnosis) certificateFinding(subject string, validity certs.Validity) Finding {
 	f := Finding{
-		Code: "certificate-expiring", Severity: Info, Title: fmt.Sprintf("%s expires in %s.", subject, duration(left)),
+		Code: "certificate-expiring", Severity: Info, Title: fmt.Sprintf("%s %s.", subject, d.expiry(validity)),
 		Wait: "Holdfast does not renew certificates by itself.", Runbook: "A certificate expires soon",
 	}
-	if left < certificateUrgency {
+	if validity.StageAt(d.now) >= certs.StageImminent {
 		f.Severity = Warning
 	}
-	if left <= 0 {
-		f.Title = fmt.Sprintf("%s expired %s.", subject, d.ago(expires))
-	}
 	return f
+}
+
+// expiry returns a text such as "expires in 3 days" or "expired 12 s ago".
+func (d *diagnosis) expiry(validity certs.Validity) string {
+	if left := validity.Until.Sub(d.now); left > 0 {
+		return "expires in " + duration(left)
+	}
+	return "expired " + d.ago(validity.Until)
 }

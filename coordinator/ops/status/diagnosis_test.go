@@ -9,12 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -365,6 +367,23 @@ var findingCases = map[string]struct {
 		s.leader.Certificates.CA = s.now.Add(3 * day)
 		s.stats(2).CertificateExpires = s.now.Add(3 * day)
 	}, "warning certificate-expiring", []string{"The certificate authority expires in 3 days", "holdfast cert create-ca"}},
+	"new certificates of three days": {func(s *scene) {
+		s.leader.Certificates = CertificateExpiry{OwnFrom: s.now, Own: s.now.Add(3 * day), CAFrom: s.now, CA: s.now.Add(6 * day)}
+		s.nodes["n2"].value.Certificates = s.leader.Certificates
+		s.stats(2).CertificateExpires = s.leader.Certificates.Own
+	}, "", nil},
+	"old CA behind a short certificate": {func(s *scene) {
+		s.nodes["n2"].value.Certificates = CertificateExpiry{
+			OwnFrom: s.now, Own: s.now.Add(day), CAFrom: s.now.Add(-365 * day), CA: s.now.Add(6 * day),
+		}
+	}, "warning certificate-expiring", []string{"The certificate authority expires in 6 days"}},
+	"token on day 70": {func(s *scene) { s.nodes["n2"].value.Credentials = s.tokenOnDay(70) }, "", nil},
+	"token on day 80": {func(s *scene) { s.nodes["n2"].value.Credentials = s.tokenOnDay(80) },
+		"info credential-expiring", []string{"token/abc of role shop expires in 10 days"}},
+	"token on day 87": {func(s *scene) { s.leader.Credentials = s.tokenOnDay(87) },
+		"warning credential-expiring", []string{"Clients use token/abc, which expires in 3 days"}},
+	"token on day 90": {func(s *scene) { s.nodes["n2"].value.Credentials = s.tokenOnDay(90) },
+		"critical credential-expiring", []string{"Requests are denied, because token/abc expired"}},
 	"RBAC policy at 74 %": {func(s *scene) { s.leader.RBACPolicyPercent = 74 }, "", nil},
 	"RBAC policy at 75 %": {func(s *scene) { s.leader.RBACPolicyPercent = 75 }, "info rbac-policy-nearly-full", []string{"75 % of its"}},
 	"RBAC policy without a reserve": {func(s *scene) { s.leader.RBACPolicyPercent = 106 },
@@ -547,6 +566,12 @@ func TestStatusMatchesOpenAPIDocument(t *testing.T) {
 	} {
 		openapitest.CheckSchema(t, name, value)
 	}
+}
+
+// tokenOnDay returns a token of 90 days that a client has just used.
+func (s *scene) tokenOnDay(n time.Duration) []httpaccess.Credential {
+	validity := certs.Validity{From: s.now.Add(-n * day), Until: s.now.Add((90 - n) * day)}
+	return []httpaccess.Credential{{Subject: "token/abc", Role: "shop", Validity: validity, LastUsed: s.now}}
 }
 
 func readDocument(t *testing.T, name string) string {

@@ -1,6 +1,12 @@
 package status
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
 
 // An RBAC policy is a note from policyNotePercent of its size limit on, and a warning from policyWarningPercent.
 const (
@@ -29,4 +35,56 @@ func (d *diagnosis) checkRBACPolicy() {
 		f.Risk = sentences(f.Risk, "The reserve for revocations is in use, so they may be rejected too.")
 	}
 	d.add(f)
+}
+
+// urgentCredentials returns the credentials of clients that any server reports as expiring, the most urgent first.
+func (d *diagnosis) urgentCredentials() []httpaccess.Credential {
+	var all []httpaccess.Credential
+	for _, r := range d.reports() {
+		all = append(all, r.Credentials...)
+	}
+	for _, r := range d.nodes {
+		if r.value != nil {
+			all = append(all, r.value.Credentials...)
+		}
+	}
+
+	all = slices.DeleteFunc(all, func(c httpaccess.Credential) bool { return c.Urgency(d.now) == certs.StageValid })
+	return httpaccess.RankCredentials(all, d.now)
+}
+
+func (d *diagnosis) checkCredentials() {
+	urgent := d.urgentCredentials()
+	if len(urgent) == 0 {
+		return
+	}
+
+	first := urgent[0]
+	f := Finding{
+		Code: "credential-expiring", Runbook: "A token or client certificate expires",
+		Title:  fmt.Sprintf("Clients use %s, which %s.", first.Subject, d.expiry(first.Validity)),
+		Detail: each(urgent, d.describeCredential),
+		ToDo: "Give these clients a new token from `holdfast token create --role ROLE --ttl 90d`, or a new certificate. " +
+			"Then revoke the old credential, for example with `holdfast token revoke ID`.",
+		Wait: "Holdfast does not renew tokens or certificates by itself.",
+		Risk: "Every request with an expired credential is denied.",
+	}
+	switch first.Urgency(d.now) {
+	case certs.StageExpired:
+		f.Severity = Critical
+		f.Title = fmt.Sprintf("Requests are denied, because %s %s.", first.Subject, d.expiry(first.Validity))
+	case certs.StageImminent:
+		f.Severity = Warning
+	default:
+		f.Severity = Info
+	}
+	d.add(f)
+}
+
+func (d *diagnosis) describeCredential(c httpaccess.Credential) string {
+	name := "The certificate of " + c.Subject
+	if c.Role != "" {
+		name = fmt.Sprintf("The credential %s of role %s", c.Subject, c.Role)
+	}
+	return fmt.Sprintf("%s %s, and was last used %s.", name, d.expiry(c.Validity), d.ago(c.LastUsed))
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -20,7 +21,10 @@ type Report struct {
 	// Unsupported has the Redis commands that the node has rejected last. Stats has no room for them: 0.2.0 limits its size.
 	Unsupported []UnsupportedCount `json:"unsupported,omitempty"`
 	// DatabaseBytes estimates the keys and values of each database at this node. It is nil unless the disk is nearly full.
-	DatabaseBytes *database.Sizes `json:"database_bytes,omitempty"`
+	DatabaseBytes *database.Sizes   `json:"database_bytes,omitempty"`
+	Certificates  CertificateExpiry `json:"certificates,omitzero"`
+	// Credentials lists the most urgent tokens and certificates of the server's clients.
+	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
 	// The other parts are nil unless the parameter "with" names them.
 	Traffic *NodeTraffic `json:"traffic,omitempty"`
 	Load    *NodeLoad    `json:"load,omitempty"`
@@ -32,6 +36,7 @@ type Report struct {
 func (r *Report) UnmarshalJSON(text []byte) error {
 	var raw struct {
 		Node, Stats, Settings, Unsupported, Traffic, Load json.RawMessage
+		Certificates, Credentials                         json.RawMessage
 		HotKeys                                           json.RawMessage `json:"hot_keys"`
 		DatabaseBytes                                     json.RawMessage `json:"database_bytes"`
 	}
@@ -48,6 +53,8 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("settings", raw.Settings, 2<<10, &r.Settings)
 	decode("unsupported", raw.Unsupported, 12<<10, &r.Unsupported)
 	decode("database_bytes", raw.DatabaseBytes, 1<<10, &r.DatabaseBytes)
+	decode("certificates", raw.Certificates, 1<<10, &r.Certificates)
+	decode("credentials", raw.Credentials, 8<<10, &r.Credentials)
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -112,6 +113,8 @@ type CoordinatorReport struct {
 	Certificates CertificateExpiry            `json:"certificates"`
 	Events       mapjson.Events               `json:"events"` // the events that the caller lacks
 	Conditions   []Condition                  `json:"conditions,omitempty"`
+	// Credentials lists the most urgent tokens and certificates of the server's clients.
+	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
 	// RBACPolicyPercent is the result of access.Policy.PercentUsed.
 	RBACPolicyPercent int `json:"rbac_policy_percent,omitempty"`
 }

@@ -66,6 +66,9 @@ func (r *Registry) Gauge(name, help string) prometheus.Gauge {
 	return registerGauge(r, prometheus.NewGauge(prometheus.GaugeOpts{Namespace: namespace, Name: name, Help: help}))
 }
 
+// AddGauge registers a gauge of another package, which already has its full name.
+func (r *Registry) AddGauge(gauge prometheus.Collector) { registerGauge(r, gauge) }
+
 // GaugeVec returns new gauges with these labels.
 func (r *Registry) GaugeVec(name, help string, labels ...string) *prometheus.GaugeVec {
 	return registerGauge(r, prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: namespace, Name: name, Help: help}, labels))

@@ -349,9 +349,9 @@ groups:
 
   - name: holdfast-security
     rules:
-      # These are the limits of holdfast status. Lower both if another tool renews certificates that last only days.
+      # The servers derive the stage from the remaining share of the lifetime, as holdfast status does.
       - alert: HoldfastCertificateExpiresSoon
-        expr: min by (job, instance, file) (holdfast_certificate_expiry_seconds) < 30 * 86400
+        expr: min by (job, instance, file) (holdfast_certificate_expiry_seconds{stage=~"soon|imminent|expired"})
         for: 10m
         labels: {severity: info}
         annotations:
@@ -360,13 +360,35 @@ groups:
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-certificate-expires-soon
 
       - alert: HoldfastCertificateExpiresNow
-        expr: min by (job, instance, file) (holdfast_certificate_expiry_seconds) < 7 * 86400
+        expr: min by (job, instance, file) (holdfast_certificate_expiry_seconds{stage=~"imminent|expired"})
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
           description: The connections of the process close with it. Replace it now.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-certificate-expires-soon
+
+      - alert: HoldfastCredentialExpiresSoon
+        expr: |
+          min by (job, credential) (holdfast_gateway_credential_expiry_seconds{stage=~"soon|imminent"}
+            or holdfast_coordinator_credential_expiry_seconds{stage=~"soon|imminent"})
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: Clients use {{ $labels.credential }}, which expires in {{ $value | humanizeDuration }}.
+          description: Give them a new token or certificate, and revoke the old one.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-token-or-client-certificate-expires
+
+      - alert: HoldfastCredentialExpiresNow
+        expr: |
+          min by (job, credential) (holdfast_gateway_credential_expiry_seconds{stage=~"imminent|expired"}
+            or holdfast_coordinator_credential_expiry_seconds{stage=~"imminent|expired"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Clients use {{ $labels.credential }}, which expires in {{ $value | humanizeDuration }}.
+          description: From then on, all their requests are denied. Replace it now.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-token-or-client-certificate-expires
 
       - alert: HoldfastCertificateNotValid
         expr: holdfast_certificate_reload_failed == 1

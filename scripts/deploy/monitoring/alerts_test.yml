@@ -53,7 +53,9 @@ tests:
       - {series: 'holdfast_storage_disk_own_bytes{job="holdfast", instance="n1"}', values: 50e9x180}
       - {series: 'holdfast_storage_disk_reserve_bytes{job="holdfast", instance="n1"}', values: 5e8x180}
       - {series: 'holdfast_storage_scrub_last_pass_timestamp_seconds{job="holdfast", instance="n1"}', values: -3600x180}
-      - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="n1", file="node.crt"}', values: 7776000-60x180}
+      - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="n1", file="node.crt", stage="valid"}', values: 259200-60x180}
+      - {series: 'holdfast_gateway_credential_expiry_seconds{job="holdfast", instance="n1", credential="token/a", stage="valid"}', values: 86400-60x180}
+      - {series: 'holdfast_coordinator_credential_expiry_seconds{job="holdfast", instance="c1", credential="token/a", stage="valid"}', values: 86400-60x180}
       - {series: 'holdfast_certificate_reload_failed{job="holdfast", instance="n1"}', values: 0x60 1 0x118}
     promql_expr_test:
       - {expr: &fired 'max without (alertstate) (max_over_time(ALERTS{alertstate="firing"}[1d]))', eval_time: 3h, exp_samples: []}
@@ -420,8 +422,8 @@ tests:
   - name: certificates expire in ten days, and in one
     interval: 1m
     input_series:
-      - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="n1", file="node.crt"}', values: 864000-60x30}
-      - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="c1", file="ca.crt"}', values: 86400-60x30}
+      - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="n1", file="node.crt", stage="soon"}', values: 864000-60x30}
+      - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="c1", file="ca.crt", stage="imminent"}', values: 86400-60x30}
       - {series: 'holdfast_certificate_reload_failed{job="holdfast", instance="n1"}', values: 1x30}
     promql_expr_test:
       - expr: *fired
@@ -431,6 +433,18 @@ tests:
           - {value: 1, labels: '{alertname="HoldfastCertificateExpiresSoon", severity="info", job="holdfast", instance="c1", file="ca.crt"}'}
           - {value: 1, labels: '{alertname="HoldfastCertificateExpiresNow", severity="critical", job="holdfast", instance="c1", file="ca.crt"}'}
           - {value: 1, labels: '{alertname="HoldfastCertificateNotValid", severity="warning", job="holdfast", instance="n1"}'}
+
+  - name: one token in use expires in ten days, and another has expired
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_gateway_credential_expiry_seconds{job="holdfast", instance="n1", credential="token/a", stage="soon"}', values: 864000-60x30}
+      - {series: 'holdfast_coordinator_credential_expiry_seconds{job="holdfast", instance="c1", credential="token/b", stage="expired"}', values: 0-60x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastCredentialExpiresSoon", severity="info", job="holdfast", credential="token/a"}'}
+          - {value: 1, labels: '{alertname="HoldfastCredentialExpiresNow", severity="critical", job="holdfast", credential="token/b"}'}
 
   - name: scripts fail
     interval: 1m

@@ -18,6 +18,8 @@ import (
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	report := status.Report{Node: g.backend.Self(), Stats: g.stats(), Settings: g.sharedSettings, Unsupported: g.requests.Metrics.Unsupported()}
+	report.Certificates = status.ExpiryOf(g.certificates)
+	report.Credentials = g.authorizer.Credentials()
 	if g.storage != nil {
 		report.DatabaseBytes = g.storage.DatabaseBytes()
 	}
@@ -50,15 +52,12 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, report)
 }
 
-// HealthStats returns only the stats that lead to findings: of connections, certificates and hot keys. Each heartbeat
+// HealthStats returns only the stats that lead to findings: of connections and hot keys. Each heartbeat
 // asks for them. Reading all counters that often would take 1 % of the time of a node with 2,000 requests a second.
 func (g *Gateway) HealthStats() status.Stats {
 	f := status.Stats{RejectedConnections: g.requests.Activity.RejectedConnections(g.requests.Metrics.RejectedConnections()), HotPartition: g.requests.Activity.HotPartition()}
 	f.Connections = g.requests.ConnLimiter.Open()
 	f.MaxConnections = g.requests.ConnLimiter.Limit()
-	if g.certificates != nil {
-		f.CertificateExpires = g.certificates.Expires().UTC()
-	}
 	return f
 }
 
@@ -73,6 +72,9 @@ func (g *Gateway) stats() status.Stats {
 	f.CPUUsed = status.Round(cores)
 	f.CPULimit = runtime.GOMAXPROCS(0)
 	f.MemoryUsed, f.MemoryLimit = processMemory()
+	if g.certificates != nil {
+		f.CertificateExpires = g.certificates.Expires().UTC()
+	}
 	if g.diskSaturation != nil {
 		f.DiskSaturation = g.diskSaturation()
 	}

@@ -50,7 +50,9 @@ func TestReportHasStats(t *testing.T) {
 			Connections: 1, MaxConnections: 50, CertificateExpires: started.Add(time.Hour).UTC(), CPUUsed: r.Stats.CPUUsed, CPULimit: runtime.GOMAXPROCS(0),
 			SyncTime: mapjson.Seconds(time.Millisecond),
 		}
-		if !reflect.DeepEqual(r, status.Report{Node: "n4", Stats: want}) || want.MemoryUsed < 1<<20 {
+		from, to := started.Add(-time.Hour/2).UTC(), want.CertificateExpires
+		certificates := status.CertificateExpiry{Own: to, OwnFrom: from, CA: to, CAFrom: from}
+		if !reflect.DeepEqual(r, status.Report{Node: "n4", Stats: want, Certificates: certificates}) || want.MemoryUsed < 1<<20 {
 			t.Errorf("got %+v, want %+v", r, want)
 		}
 		for _, query := range []string{"?with=all", "?with=load,load", "?with=traffic&from=7"} {

@@ -92,11 +92,8 @@ func New(o Options) (*Service, error) {
 	s.ConnLimiter.OnRejected = s.Metrics.connectionsRejected.Inc
 	s.createBudgets()
 	s.registerGauges()
-	err := s.registry.Err()
-	if err != nil {
-		s.registry.Close()
-		return nil, fmt.Errorf("request metrics: %w", err)
-	}
+
+	var err error
 	s.Authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
 		Certificates: o.Certificates, Logger: s.log, OnAuditError: s.Metrics.auditErrors.Inc,
 		OnDenied: func(code string) { s.Metrics.denied.WithLabelValues(code).Inc() },
@@ -106,6 +103,13 @@ func New(o Options) (*Service, error) {
 		return nil, fmt.Errorf("authorization: %w", err)
 	}
 	s.ConnLimiter.EvictsAnonymous = s.Authorizer != nil
+
+	s.registry.AddGauge(s.Authorizer.CredentialMetric("holdfast_gateway_credential_expiry_seconds"))
+	if err := s.registry.Err(); err != nil {
+		s.Authorizer.Close()
+		s.registry.Close()
+		return nil, fmt.Errorf("request metrics: %w", err)
+	}
 	return s, nil
 }
 
