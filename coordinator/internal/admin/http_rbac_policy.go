@@ -14,7 +14,7 @@ import (
 )
 
 // maxTokenTTL is the longest lifetime of a token that expires.
-const maxTokenTTL = 10 * 365 * 24 * time.Hour
+const maxTokenTTL = 10 * 366 * 24 * time.Hour
 
 // addRBACRoutes adds the routes for users, tokens, roles and revoked certificates.
 func (s *Server) addRBACRoutes(r httpaccess.Routes) {

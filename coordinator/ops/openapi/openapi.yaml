@@ -2024,7 +2024,7 @@ components:
       pattern: "^([0-9]*\\.?[0-9]+(ns|us|µs|ms|s|m|h))+$"
       examples: [500ms, 5s, 1h30m]
     TTL:
-      description: A duration from 1 ms to 87600h in whole milliseconds, or `none` for a value that does not expire. It may begin with whole days.
+      description: A duration from 1 ms to 3660d in whole milliseconds, or `none` for a value that does not expire. It may begin with whole days.
       type: string
       pattern: "^(none|[0-9]+d|([0-9]+d)?([0-9]*\\.?[0-9]+(ns|us|µs|ms|s|m|h))+)$"
       examples: [30s, 7d, 1d12h, none]

@@ -144,7 +144,7 @@ func parseTTL(s string) (time.Duration, error) {
 	case err != nil:
 		return 0, errors.New("ttl " + quoteInput(s) + " is not a duration; use one such as 500ms or 24h, whole days such as 7d, or none")
 	case d < minTTL || d > request.MaxTTL:
-		return 0, errors.New("ttl " + quoteInput(s) + " is out of range; use 1ms to 87600h")
+		return 0, errors.New("ttl " + quoteInput(s) + " is out of range; use 1ms to 3660d")
 	case d%time.Millisecond != 0:
 		return 0, errors.New("ttl " + quoteInput(s) + " is not a whole number of milliseconds")
 	}

@@ -35,7 +35,7 @@ var (
 	getInWritingBranch = &problem{400, "get-in-writing-branch", "a branch of a transaction either reads or writes, because results of writes are remembered and must be small. Nothing was applied", false}
 	confirmationNeeded = &problem{400, "confirmation-needed", "without a prefix, this deletes all keys; add confirm=all if you mean that. Nothing was applied", false}
 	badETag            = &problem{400, "bad-etag", `the condition is not valid; use * or ETags in quotes, as in If-Match: "0badcafe-17"`, false}
-	badTTL             = &problem{400, "bad-ttl", "the ttl is not valid; use a duration from 1ms to 87600h in whole milliseconds, with PUT and PATCH only", false}
+	badTTL             = &problem{400, "bad-ttl", "the ttl is not valid; use a duration from 1ms to 3660d in whole milliseconds, with PUT and PATCH only", false}
 	badFormat          = &problem{400, "bad-format", "the Content-Type or Content-Encoding is not valid. Nothing was applied", false}
 	badIdempotencyKey  = &problem{400, "bad-idempotency-key", "the Idempotency-Key is not valid; send one key of 1 to 255 printable ASCII characters", false}
 	unauthenticated    = &problem{401, "unauthenticated", "this needs a token or a client certificate", false}

@@ -13,8 +13,8 @@ import (
 const (
 	// MaxKeySize is the length of the longest key, in bytes.
 	MaxKeySize = 1024
-	// MaxTTL is the longest TTL: ten years.
-	MaxTTL = 10 * 365 * 24 * time.Hour
+	// MaxTTL is the longest TTL: ten years, however a client counts their leap days.
+	MaxTTL = 10 * 366 * 24 * time.Hour
 	// MaxBatchBytes is the largest body of a batch.
 	MaxBatchBytes = 16 << 20
 	// MaxTransactionBytes is the largest body of a transaction. The longest keys fit three times, in Base64.
