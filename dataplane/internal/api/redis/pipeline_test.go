@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-const timeout = 1500 * time.Millisecond
+const timeout = 2900 * time.Millisecond
 
 // Each script is one pipeline at a new node, and gets all its replies within the timeout.
 func TestOutcomes(t *testing.T) {

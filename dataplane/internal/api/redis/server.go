@@ -39,6 +39,9 @@ const (
 const ClusterService = "redis-cluster"
 
 const (
+	// defaultTimeout outlasts the failover of a node that stops together with the leading coordinator. It stays below
+	// 3 s, after which go-redis sends a command again.
+	defaultTimeout = 2900 * time.Millisecond
 	// maxPause is how long the process may be paused without losing its connections. Jedis gives up after this time,
 	// and sends its command to another node. The copy that has waited here must not run too.
 	maxPause = 2 * time.Second
@@ -51,7 +54,7 @@ const (
 // Limits are the limits for Redis clients, besides request.Limits. A zero field gets the default at the end of
 // its comment.
 type Limits struct {
-	Timeout          time.Duration // a command gets its reply within this time: 1.5 s
+	Timeout          time.Duration // a command gets its reply within this time: 2.9 s
 	MaxKeys          int           // limits the keys that KEYS returns: 10,000
 	DisableFlush     bool          // FLUSHDB and FLUSHALL get an error: false
 	AtomicMultiKey   bool          // MGET, DEL and their relatives are atomic across slots on the PlainPort: false
@@ -64,7 +67,7 @@ type Limits struct {
 
 // WithDefaults returns the limits with defaults for the zero fields.
 func (l Limits) WithDefaults() Limits {
-	l.Timeout = cmp.Or(l.Timeout, 1500*time.Millisecond)
+	l.Timeout = cmp.Or(l.Timeout, defaultTimeout)
 	l.MaxKeys = cmp.Or(l.MaxKeys, 10_000)
 	l.ScriptWorkers = cmp.Or(l.ScriptWorkers, 4)
 	return l
