@@ -34,7 +34,7 @@ func (c *testCluster) wantIsolated(isolated ...partition.NodeID) {
 		if _, got := c.request(n, http.MethodGet, "/readyz", nil); !strings.Contains(got, want[0]) {
 			c.t.Fatalf("/readyz of %s: got %q, want %q", id, got, want[0])
 		}
-		conn := c.dialRedis(id)
+		conn := c.dialRedisAddr(n.RedisClusterAddr())
 		for i, command := range []string{"INFO server", "CLUSTER INFO", "PING"} {
 			if got, err := conn.Do(strings.Fields(command)...); err != nil || !strings.Contains(got.String(), want[i+1]) {
 				c.t.Fatalf("%s at %s: got %v, %v, want %s", command, id, got, err, want[i+1])

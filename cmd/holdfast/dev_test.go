@@ -121,8 +121,8 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	if got, err := conn.Do("FLUSHDB"); err != nil || got.String() != "+OK" {
 		t.Errorf("FLUSHDB: got %v, %v", got, err)
 	}
-	if got, err := conn.Do("CLUSTER", "SLOTS"); err != nil || len(got.Items) != 1 { // the coordinators have the cluster port
-		t.Errorf("CLUSTER SLOTS: got %v, %v, want one range", got, err)
+	if got, err := conn.Do("CLUSTER", "SLOTS"); err != nil || !strings.Contains(got.Text, "cluster port, 127.0.0.1:") { // the coordinators have the cluster port
+		t.Errorf("CLUSTER SLOTS: got %v, %v, want the address of the cluster port", got, err)
 	}
 	conn.Close()
 	if code, _, errOut := overTCP("put", "k", "kept", "--server", server); code != 0 {

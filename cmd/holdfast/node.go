@@ -41,7 +41,7 @@ type nodeCommand struct {
 
 type redisFlags struct {
 	RedisAddr                 string        `placeholder:"HOST:PORT" computed:"off" help:"Address for Redis clients, such as 127.0.0.1:6379. It serves all keys of the cluster."`
-	RedisClusterAddr          string        `placeholder:"HOST:PORT" computed:"--redis-addr, with its port + 10000" help:"Address to which clients of Redis Cluster are sent. They learn it at --redis-addr."`
+	RedisClusterAddr          string        `placeholder:"HOST:PORT" computed:"--redis-addr, with its port + 10000" help:"Address for clients of Redis Cluster."`
 	AdvertiseRedisClusterAddr string        `placeholder:"HOST:PORT" computed:"the address of --redis-cluster-addr; for all interfaces, the advertised HTTP host" help:"Address that clients of Redis Cluster use for this node. Each node needs its own."`
 	RedisTimeout              time.Duration `placeholder:"DURATION" default:"2.9s" limit:"10ms to 1m" help:"Time within which a command gets a reply. Keep it below the timeout of the clients, because many then retry the command."`
 	RedisMaxConnectionAge     time.Duration `placeholder:"DURATION" default:"0" limit:"0, or at least 1s" help:"Like --max-connection-age, for --redis-addr. The protocol cannot announce a close, so a client that does not retry may see a command fail. 0: no limit."`

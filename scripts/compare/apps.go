@@ -55,20 +55,24 @@ func (s settings) String() string { return s.library + "/" + s.mode() + "/" + s.
 
 // startApp starts an application that knows the first server of the store. It exits when ctx is done. dir has the scripts.
 func startApp(ctx context.Context, s settings, at *store, dir string) (app, error) {
+	address := at.addresses[0]
+	if s.isCluster {
+		address = at.clusterAddresses[0]
+	}
 	switch s.library {
 	case "go-redis":
-		return startGoRedis(ctx, s, at.addresses[0]), nil
+		return startGoRedis(ctx, s, address), nil
 	case "rueidis":
-		return startRueidis(ctx, s, at.addresses[0])
+		return startRueidis(ctx, s, address)
 	case "redis-cli":
 		if s.isCluster {
 			return redisCLI(s, at.clusterAddresses), nil
 		}
 		return redisCLI(s, at.addresses[:1]), nil
 	case "redis-py":
-		return startScript(ctx, s, at.addresses[0], "/usr/bin/python3", filepath.Join(dir, "client.py"))
+		return startScript(ctx, s, address, "/usr/bin/python3", filepath.Join(dir, "client.py"))
 	default:
-		return startScript(ctx, s, at.addresses[0], "node", filepath.Join(dir, "client.js"))
+		return startScript(ctx, s, address, "node", filepath.Join(dir, "client.js"))
 	}
 }
 

@@ -90,7 +90,7 @@ func scanWithGoRedis(ctx context.Context, client redis.UniversalClient, pattern 
 
 func startRueidis(ctx context.Context, s settings, address string) (app, error) {
 	client, err := rueidis.NewClient(rueidis.ClientOption{
-		InitAddress: []string{address}, DisableCache: true, ForceSingleClient: !s.isCluster,
+		InitAddress: []string{address}, DisableCache: true,
 		DisableRetry: !s.hasDefaults, AlwaysRESP2: !s.hasDefaults, Username: userName, Password: password,
 	})
 	if err != nil {

@@ -88,7 +88,7 @@ func (c *clientsCommand) try(ctx context.Context, s *store) ([]*user, error) {
 	if err := c.writeDuringFaults(ctx, s, users); err != nil {
 		return nil, fmt.Errorf("%s: %w", s.name, err)
 	}
-	reader := redis.NewClusterClient(&redis.ClusterOptions{Addrs: s.addresses})
+	reader := redis.NewClusterClient(&redis.ClusterOptions{Addrs: s.clusterAddresses})
 	defer reader.Close()
 	return users, eventually("writes after the faults", func(u *user, ctx context.Context) error {
 		if err := errors.Join(u.write(ctx), u.write(ctx), u.write(ctx)); err != nil {

@@ -53,7 +53,7 @@ func (c *locksCommand) Run(ctx context.Context) error {
 }
 
 func (c *locksCommand) start(ctx context.Context, library string, s *store) (app, error) {
-	addresses := strings.Join(s.addresses, ",")
+	addresses := strings.Join(s.clusterAddresses, ",")
 	switch library {
 	case "redis-py":
 		return startScript(ctx, settings{library, true, true}, addresses, filepath.Join(c.Tools, "python"), filepath.Join(c.Scripts, "lock.py"))
@@ -61,7 +61,7 @@ func (c *locksCommand) start(ctx context.Context, library string, s *store) (app
 		return startScript(ctx, settings{library, true, true}, addresses, "node", filepath.Join(c.Scripts, "semaphore.js"))
 	}
 	// By default, go-redis keeps the slot map with a dead primary for longer than a fault lasts.
-	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: slices.Clone(s.addresses), ClusterStateReloadInterval: time.Second})
+	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: slices.Clone(s.clusterAddresses), ClusterStateReloadInterval: time.Second})
 	context.AfterFunc(ctx, func() { _ = client.Close() })
 	if library == "redsync" {
 		return redsyncApp(client), nil

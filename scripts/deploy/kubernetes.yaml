@@ -52,6 +52,7 @@ spec:
   ports:
     - {name: http, port: 7070}
     - {name: redis, port: 6379}
+    - {name: redis-cluster, port: 16379}
 ---
 apiVersion: apps/v1
 kind: StatefulSet

@@ -149,7 +149,7 @@ func testOtherNamespace(t *testing.T, k kubernetes) {
 		run(t, k.shell(inPod+"curl -sS --fail-with-body -X PUT -d hello "+host+":7070/v1/kv/greeting"))
 	}
 	check(t, k.prints(inPod+"holdfast get greeting --server holdfast.shop:7070", "hello"))
-	advertised := strings.Fields(run(t, k.shell(inPod+`redis-cli -h holdfast.shop cluster nodes | grep -o '[^ ]*:16379' | sort -u`)))
+	advertised := strings.Fields(run(t, k.shell(inPod+`redis-cli -h holdfast.shop -p 16379 cluster nodes | grep -o '[^ ]*:16379' | sort -u`)))
 	if len(advertised) != 3 {
 		t.Fatalf("got the Redis Cluster addresses %q, want 3", advertised)
 	}

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +15,29 @@ const (
 	bytesPerPartition = 10 * resp.ItemBytes
 	bytesPerNode      = 32 * resp.ItemBytes
 )
+
+// forClusterPort returns a command that the PlainPort rejects as a standalone Redis does. Software that got a reply
+// would move to the ClusterPort, which has only one database, and some would also change the names of its keys.
+func forClusterPort(name string, arity int, run func(*conn, [][]byte) resp.Reply, summary string) *command {
+	return withoutKeys(name, arity, 0, func(c *conn, args [][]byte) resp.Reply {
+		if c.port != ClusterPort {
+			return c.server.clusterDisabled()
+		}
+		return run(c, args)
+	}, summary)
+}
+
+// clusterDisabled returns Redis's error, which clients search for, followed by the address of the ClusterPort. The text
+// must not contain "cluster mode", which JuiceFS takes for the sign of a cluster.
+func (s *Server) clusterDisabled() resp.Reply {
+	addr := "which --redis-cluster-addr sets"
+	if m := s.backend.Map(); m != nil {
+		if self, ok := m.Node(s.backend.Self()); ok {
+			addr = cmp.Or(self.Services[ClusterService], addr)
+		}
+	}
+	return resp.Error("ERR This instance has cluster support disabled on this port; connect cluster clients to the cluster port, " + addr)
+}
 
 // withMap returns a command that describes the cluster.
 func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]byte) resp.Reply {

@@ -113,7 +113,8 @@ func TestSmallCommandsNeedNoBudget(t *testing.T) {
 			t.Errorf("got %.100v, want a reply that is longer than the small buffer", got)
 		}
 		n.put("large", make([]byte, 2*minShare))
-		c.run("GETDEL large -> -TRYAGAIN ...\n EXISTS large -> :1\n CLUSTER SLOTS -> -TRYAGAIN ...\n SCAN 0 -> -TRYAGAIN ...")
+		c.run("GETDEL large -> -TRYAGAIN ...\n EXISTS large -> :1\n SCAN 0 -> -TRYAGAIN ...")
+		n.dial(ClusterPort).run("CLUSTER SLOTS -> -TRYAGAIN ...")
 	})
 }
 

@@ -91,6 +91,10 @@ func (c *conn) info(args [][]byte) resp.Reply {
 	if s.backend.Ready() == nil {
 		ready = 1
 	}
+	clusterEnabled := 0
+	if c.port == ClusterPort {
+		clusterEnabled = 1
+	}
 	var sections []string
 	for _, section := range [][2]string{
 		{"Server", fields("redis_version", redisVersion, "server_name", "holdfast", "holdfast_version", s.version, "holdfast_node", s.backend.Self(), "redis_mode", c.mode(),
@@ -100,7 +104,7 @@ func (c *conn) info(args [][]byte) resp.Reply {
 		{"Persistence", fields("loading", loading, "aof_enabled", 1)},
 		{"Stats", fields("total_connections_received", s.acceptedCount(), "total_commands_processed", s.received.Load(), "evicted_keys", 0)},
 		{"Replication", fields("role", "master")},
-		{"Cluster", fields("cluster_enabled", 1)},
+		{"Cluster", fields("cluster_enabled", clusterEnabled)},
 	} {
 		if len(args) == 1 || isNamed(section[0], "all", "default", "everything") {
 			sections = append(sections, "# "+section[0]+"\r\n"+section[1])
@@ -170,9 +174,13 @@ func (s *Server) acceptedCount() int64 {
 
 // configGet describes Holdfast with the parameters of Redis that clients ask for.
 func (c *conn) configGet(args [][]byte) resp.Reply {
+	clusterEnabled := "no"
+	if c.port == ClusterPort {
+		clusterEnabled = "yes"
+	}
 	var items []resp.Reply
 	for _, parameter := range [][2]string{
-		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "yes"}, {"cluster-require-full-coverage", "no"}, {"databases", strconv.Itoa(c.databaseCount())},
+		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", clusterEnabled}, {"cluster-require-full-coverage", "no"}, {"databases", strconv.Itoa(c.databaseCount())},
 		{"maxclients", strconv.Itoa(c.server.requests.ConnLimiter.Limit())}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
 		{"proto-max-bulk-len", strconv.FormatInt(c.server.requests.Limits.MaxValueBytes, 10)}, {"save", ""}, {"timeout", "0"},
 	} {

@@ -284,6 +284,7 @@ func TestTransactionsHaveLimits(t *testing.T) {
 		if got := c.run("DISCARD -> +OK").do("MSET", "{a}1", large, "{a}2", large); !strings.Contains(got.Text, "too large") {
 			t.Errorf("got %v for two large values", got)
 		}
+		c = n.dial(ClusterPort)
 		c.pipeline("MULTI -> +OK\n" + strings.Repeat("CLUSTER SHARDS -> +QUEUED\n", 200) + "INCR b -> +QUEUED")
 		if got := c.do("EXEC").Items; got[0].Code() != "" || got[199].Code() != "ERR" || got[200].Int() != 1 {
 			t.Errorf("got %v and %v, want an error in place of a reply that has no memory", got[0], got[199:])

@@ -49,13 +49,11 @@ func TestSlots(t *testing.T) {
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		m := n.Map()
 		ids := strings.NewReplacer("ID1", nodeName(m, "n1"), "ID2", nodeName(m, "n2"), "ID3", nodeName(m, "n3"))
-		for _, port := range []Port{PlainPort, ClusterPort} {
-			n.dial(port).run(ids.Replace(`
+		n.dial(ClusterPort).run(ids.Replace(`
 				CLUSTER SLOTS  -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n3" :16379 "ID3" []]]]
 				CLUSTER SHARDS -> [["slots" [:0 :8191] "nodes" [["id" "ID1" "port" :16379 "ip" "n1" "endpoint" "n1" "role" "master" "replication-offset" :0 "health" "online"]]] ["slots" [:8192 ...
 				CLUSTER MYID   -> "ID1"
 				CLUSTER INFO   -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\n...`))
-		}
 		n.down.Store("n3", true)
 		c := n.dial(ClusterPort).run(ids.Replace(`
 			CLUSTER SLOTS -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n1" :16379 "ID1" []]]]
@@ -192,6 +190,22 @@ func TestClusterInfoCountsFailedSlots(t *testing.T) {
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.partitionMap.Store(fakeMap(2, "n1", "", "n2", "n2"))
 		n.down.Store("n2", true)
-		n.dial(PlainPort).run(`CLUSTER INFO -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:4096\r\ncluster_slots_pfail:8192\r\ncluster_slots_fail:4096\r\n...`)
+		n.dial(ClusterPort).run(`CLUSTER INFO -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:4096\r\ncluster_slots_pfail:8192\r\ncluster_slots_fail:4096\r\n...`)
+	})
+}
+
+func TestOnlyClusterPortLooksLikeCluster(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		const disabled = "-ERR This instance has cluster support disabled on this port; connect cluster clients to the cluster port, "
+		n.dial(ClusterPort).run(`
+			INFO cluster               -> "# Cluster\r\ncluster_enabled:1\r\n"
+			CONFIG GET cluster-enabled -> ["cluster-enabled" "yes"]`)
+		c := n.dial(PlainPort).run(`
+			INFO cluster               -> "# Cluster\r\ncluster_enabled:0\r\n"
+			CONFIG GET cluster-enabled -> ["cluster-enabled" "no"]
+			CLUSTER SLOTS              -> ` + disabled + "n1:16379")
+		n.partitionMap.Store(nil)
+		c.run("CLUSTER SLOTS -> " + disabled + "which --redis-cluster-addr sets")
 	})
 }

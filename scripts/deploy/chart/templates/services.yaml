@@ -14,3 +14,4 @@ spec:
   ports:
     - {name: http, port: 7070}
     - {name: redis, port: 6379}
+    - {name: redis-cluster, port: 16379}
