@@ -178,7 +178,7 @@ func slotOf(keys [][]byte) int {
 // plan parses a command for stored keys, and authorizes the caller.
 func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan, error) {
 	s := c.client.session
-	p, err := cmd.parse(invocation{args: args, database: db, session: s, backend: c.server.backend, maxValue: int(c.server.requests.Limits.MaxValueBytes)}, keys)
+	p, err := cmd.parse(invocation{args: args, database: db, port: c.port, session: s, backend: c.server.backend, maxValue: int(c.server.requests.Limits.MaxValueBytes)}, keys)
 	if err != nil {
 		return p, err
 	}
@@ -198,6 +198,7 @@ type invocation struct {
 	database   database.Number
 	session    *httpaccess.Session
 	backend    request.Backend
+	port       Port
 	isInScript bool
 	maxValue   int // the size of the largest value, in bytes
 }

@@ -34,6 +34,7 @@ const errNoScript replyError = "NOSCRIPT No matching script. Please use EVAL."
 var (
 	errNoScriptMemory  = unsupported(status.UnsupportedDisabled, "scripts are disabled, because the node's memory limit is below 512 MiB; raise the limit, or set --redis-script-workers 1")
 	errScriptsDisabled = unsupported(status.UnsupportedDisabled, "scripts are disabled by the node's flag --redis-disable-scripts")
+	errOtherDatabase   = unsupported(status.UnsupportedKey, "Script attempted to access another database; use MULTI for that")
 	errScriptTooLarge  = overLimit("a script may have 256 KiB; pass data as arguments")
 	errScriptDeadline  = request.NewUnavailable("the script has not finished in time, or all workers were busy; nothing was applied")
 	errScriptWorker    = request.NewUnavailable("the worker process for scripts has failed; nothing was applied. The node's log has the reason")
@@ -45,6 +46,7 @@ type script struct {
 	text       []byte
 	keys, args [][]byte
 	database   database.Number
+	port       Port
 	verbs      access.Verbs // the caller has these permissions for each key, and no command may need more
 	maxValue   int
 	limits     *jobLimits
@@ -53,6 +55,8 @@ type script struct {
 	reserved   int // the run holds this many bytes for decoded collections
 	// rejection is the first unsupportedError of a command, or a lack of memory. It fails the run, even if the script catches it.
 	rejection error
+	// failedProbe is the unsupportedError of the last command, if the script may catch it.
+	failedProbe error
 	// hasDroppedWrites means that the last run has failed after it had changed a key. Redis would keep the change.
 	hasDroppedWrites bool
 }
@@ -95,7 +99,7 @@ func planEval(r invocation) (plan, error) {
 	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
 		return plan{}, tooManyKeys(transaction.MaxKeys)
 	}
-	s := &script{role: r.session.Role(), text: r.args[1], database: r.database, keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
+	s := &script{role: r.session.Role(), text: r.args[1], database: r.database, port: r.port, keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
 	isReadOnly, err := parseHeader(s.text)
 	if !isReadOnly && r.name == "eval" {
 		s.verbs |= access.Write
@@ -152,6 +156,7 @@ func (s *script) run(values []*value) resp.Reply {
 	s.work = 0
 	s.reserved = 0
 	s.rejection = nil
+	s.failedProbe = nil
 	s.hasDroppedWrites = false
 	own := drafts{}
 	for _, v := range values {
@@ -180,6 +185,9 @@ func (s *script) run(values []*value) resp.Reply {
 		},
 		Reserve: func(reply *resp.Reply) error { return holdUpTo(replyBytes(reply) - minShare) },
 	})
+	if reply.IsUnsupported() {
+		err = cmp.Or(err, s.failedProbe)
+	}
 	err = withCommand(cmp.Or(s.rejection, err, limitIn(&reply)), "eval")
 	if isRetryable(err) || isUnsupported(err) {
 		l.err = err
@@ -202,8 +210,9 @@ func (s *script) call(args [][]byte, own drafts) resp.Reply {
 	if s.rejection != nil {
 		return replyFor(s.rejection)
 	}
+	s.failedProbe = nil
 	reply := s.runCommand(args, own)
-	if err := cmp.Or(s.rejection, limitIn(&reply)); err != nil {
+	if err := cmp.Or(s.rejection, limitIn(&reply)); err != nil && s.failedProbe == nil {
 		s.rejection = withCommand(err, s.limits.server.commands.nameOf(args))
 	}
 	return reply
@@ -214,26 +223,11 @@ func (s *script) reject(e unsupportedError) resp.Reply {
 	return e.reply()
 }
 
-// onlyInRedisScripts has the commands that the scripts of Redis may call, and those of Holdfast may not.
-var onlyInRedisScripts = strings.Fields("asking cluster command dbsize flushall flushdb info keys readonly readwrite scan select wait waitaof")
-
-func (s *script) notAllowed(cmd *command) resp.Reply {
-	text := "This Redis command is not allowed from script: '" + cmd.name + "'"
-	if parent, _, _ := strings.Cut(cmd.name, "|"); slices.Contains(onlyInRedisScripts, parent) {
-		return s.reject(unsupported(status.UnsupportedNested, text))
-	}
-	return resp.Error("ERR " + text)
-}
-
 func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
-	const unknown = "Unknown Redis command called from script: "
 	cmd, err := s.limits.server.commands.lookUp(args)
-	switch missing, isMissing := errors.AsType[unsupportedError](err); {
-	case isMissing:
-		missing.text = unknown + missing.text
-		return s.reject(missing)
-	case err != nil: // a probe, whose result could decide what the script writes
-		return s.reject(unsupported(status.UnsupportedCommand, unknown+strings.TrimPrefix(err.Error(), "ERR ")))
+	switch {
+	case err != nil:
+		return s.unknown(args, err)
 	case !cmd.acceptsArity(len(args)):
 		return resp.Error("ERR Wrong number of args calling Redis command from script")
 	case slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > s.maxValue }):
@@ -246,8 +240,10 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 		return resp.Status("PONG")
 	case cmd.name == "ping":
 		return wrongArity(cmd.name).reply()
+	case cmd.name == "select":
+		return s.selectDatabase(args[1])
 	case cmd.plan == nil || cmd.keys == countedKeys:
-		return s.notAllowed(cmd)
+		return s.notAllowed(cmd, args)
 	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
 		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
 	}
@@ -286,7 +282,7 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 func (s *script) undeclared(key []byte) unsupportedError {
 	db, name, _ := database.Split(key)
 	if db != s.database {
-		return unsupported(status.UnsupportedKey, "Script attempted to access another database; use MULTI for that")
+		return errOtherDatabase
 	}
 	return unsupported(status.UnsupportedKey, fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", name))
 }

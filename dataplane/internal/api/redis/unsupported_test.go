@@ -55,7 +55,12 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 		"EVAL redis.pcall('incr','b') 0":                          "incr undeclared-key",
 		"EVAL pcall(redis.call,'incr','b') 1 {a}new":              "incr undeclared-key",
 		"EVAL redis.pcall('keys','*') 1 {a}new":                   "keys nested",
-		"EVAL redis.pcall('lastsave') 1 {a}new":                   "other command",
+		"EVAL redis.call('lastsave') 1 {a}new":                    "other command",
+		"EVAL redis.call('info') 1 {a}new":                        "info nested",
+		"EVAL redis.call('publish','c','m') 1 {a}new":             "publish command",
+		"EVAL redis.pcall('randomkey') 1 {a}new":                  "randomkey nested",
+		"EVAL redis.pcall('select',1) 1 {a}new":                   "select undeclared-key",
+		"RESTORE {a}new 0 x":                                      "restore command",
 	} {
 		t.Run(labels, func(t *testing.T) {
 			t.Parallel()

@@ -78,7 +78,7 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 	results, err := state.Run(in.compiled[text])
 	if err != nil {
 		message := fmt.Sprintf("%s script: %s, on @%s:%d.", shorten(errorText(err)), Digest([]byte(text)), chunkName, err.Line)
-		if err.IsFatal {
+		if err.IsFatal || err.IsUnsupported {
 			return resp.Unsupported(message)
 		}
 		return resp.Error(message)
@@ -92,10 +92,10 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 }
 
 func errorText(err *lua.Error) string {
-	if err.IsFatal {
+	t, isTable := err.Value.(*lua.Table)
+	if err.IsFatal || (err.IsUnsupported && !isTable) {
 		return lualib.Describe(err.Value)
 	}
-	t, isTable := err.Value.(*lua.Table)
 	if text, ok := t.Get("err").(string); ok {
 		return text
 	}

@@ -86,7 +86,7 @@ func TestSharedTablesAreReadOnly(t *testing.T) {
 func TestScriptsCannotCatchWhatIsUnsupported(t *testing.T) {
 	t.Parallel()
 	in := newEchoing()
-	for _, use := range []string{`os.clock()`, `cmsgpack.unpack(("\145"):rep(3000))`, `cjson.encode_sparse_array(true)`, `string.dump(f)`, `("x"):rep(1e8)`, `redis.set_repl(0)`, `redis.acl_check_cmd("get")`} {
+	for _, use := range []string{`cmsgpack.unpack(("\145"):rep(3000))`, `cjson.encode_sparse_array(true)`, `string.dump(f)`, `("x"):rep(1e8)`} {
 		for _, catch := range []string{`pcall(f)`, `xpcall(f, type)`, `xpcall(error, f)`, `coroutine.resume(coroutine.create(f))`, `pcall(coroutine.wrap(f))`} {
 			if got := eval(t, in, "local function f() "+use+" end "+catch); !strings.HasPrefix(got, "-UNSUPPORTED ") {
 				t.Errorf("%s in %s: got %s, want an error", use, catch, got)

@@ -31,7 +31,8 @@ func Digest(text []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// redisLibrary returns the table of https://redis.io/docs/latest/develop/programmability/lua-api/.
+// redisLibrary returns the table of https://redis.io/docs/latest/develop/programmability/lua-api/. As before
+// Redis 7, acl_check_cmd is nil, because scripts call it wherever it exists.
 func (in *Interpreter) redisLibrary() *lua.Table {
 	t := lualib.Functions{
 		"call":               in.command(true),
@@ -43,10 +44,6 @@ func (in *Interpreter) redisLibrary() *lua.Table {
 		"log":                discardLog,
 		"debug":              func(lua.Call) []lua.Value { return nil }, // as in Redis outside its debugger
 		"breakpoint":         func(lua.Call) []lua.Value { return lualib.Return(false) },
-		"acl_check_cmd": func(c lua.Call) []lua.Value {
-			c.Abort("Holdfast does not support the function 'acl_check_cmd'")
-			return nil
-		},
 		"sha1hex": func(c lua.Call) []lua.Value {
 			if len(c.Args) != 1 {
 				raise(c, "ERR wrong number of arguments")
@@ -56,7 +53,7 @@ func (in *Interpreter) redisLibrary() *lua.Table {
 		},
 		"set_repl": func(c lua.Call) []lua.Value {
 			if c.Arg(1) != replicateAll {
-				c.Abort("Invalid replication flags: Holdfast replicates every write, so use REPL_ALL")
+				c.Decline("Invalid replication flags: Holdfast replicates every write, so use REPL_ALL")
 			}
 			return nil
 		},
@@ -124,6 +121,9 @@ func (in *Interpreter) setVersion(c lua.Call) []lua.Value {
 func (in *Interpreter) command(raisesErrors bool) func(lua.Call) []lua.Value {
 	return func(c lua.Call) []lua.Value {
 		reply := in.send(c)
+		if raisesErrors && reply.IsUnsupported() { // the node decides whether the script may continue
+			c.Decline(tagged("err", reply.Content()))
+		}
 		if raisesErrors && reply.IsError() {
 			raise(c, reply.Content())
 		}

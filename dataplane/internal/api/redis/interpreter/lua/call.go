@@ -17,6 +17,12 @@ func (c Call) Abort(format string, args ...any) {
 	panic(&Error{Value: c.Position(1) + fmt.Sprintf(format, args...), Line: c.innermostLine(), IsFatal: true})
 }
 
+// Decline raises an error for a missing feature that scripts probe for. If the script does not catch the error, it ends
+// as after Abort.
+func (c Call) Decline(v Value) {
+	panic(&Error{Value: v, Line: c.innermostLine(), IsUnsupported: true})
+}
+
 // Require rejects an argument unless a condition holds.
 func (c Call) Require(ok bool, i int, reason string) {
 	if !ok {

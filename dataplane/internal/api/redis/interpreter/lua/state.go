@@ -71,6 +71,8 @@ type Error struct {
 	Value   Value
 	Line    int  // the line of the innermost Lua function
 	IsFatal bool // Redis would have no error, so the script cannot catch this one
+	// IsUnsupported means that Holdfast lacks what the script has used, but the script may catch the error.
+	IsUnsupported bool
 }
 
 // Run calls a function, and returns its results or any error.

@@ -21,7 +21,7 @@ const (
 	maxHandlerErrors = 200
 )
 
-// missingGlobals exist in some version of Redis.
+// missingGlobals exist in some version of Redis, so portable scripts probe for them.
 var missingGlobals = strings.Fields("os load getfenv setfenv collectgarbage gcinfo newproxy")
 
 // Functions are the functions of a library, by name.
@@ -80,7 +80,7 @@ func (e *Environment) NewState() *lua.State {
 func rejectGlobal(c lua.Call) []lua.Value {
 	const message = "Script attempted to access nonexistent global variable '%s'"
 	if slices.Contains(missingGlobals, c.Text(2)) {
-		c.Abort(message+", which Holdfast does not support", c.Text(2))
+		c.Decline(c.Position(1) + fmt.Sprintf(message+", which Holdfast does not support", c.Text(2)))
 	}
 	c.Fail(message, c.Text(2))
 	return nil

@@ -1,0 +1,76 @@
+package redis
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// Portable scripts try a command with pcall, and continue without it. That is safe unless Redis would have read or
+// changed data with the command: the script would then commit only a part of its work, so it fails as a whole.
+
+// onlyInRedisScripts has the commands without data that the scripts of Redis may call, and those of Holdfast may not.
+var onlyInRedisScripts = strings.Fields("asking cluster command info readonly readwrite wait waitaof")
+
+// usesDataInScripts reports whether Redis would read or change data if a script called a command that Holdfast lacks.
+func usesDataInScripts(name string) bool {
+	switch featureOf[name] {
+	case "pub/sub", "functions": // no subscriber can miss a message, and scripts cannot call functions
+		return false
+	case "":
+		isOfModule := strings.Contains(name, ".")
+		return isOfModule || slices.Contains([]string{"delex", "dump", "migrate", "restore"}, name)
+	}
+	return true
+}
+
+// unknown returns the reply for a command that Holdfast lacks. err is the error of its lookup.
+func (s *script) unknown(args [][]byte, err error) resp.Reply {
+	missing, ok := errors.AsType[unsupportedError](err)
+	if !ok {
+		missing = unsupported(status.UnsupportedCommand, strings.TrimPrefix(err.Error(), "ERR "))
+	}
+	missing.text = "Unknown Redis command called from script: " + missing.text
+
+	isCaching := featureOf[missing.command] == "client-side caching" // a client would keep stale values
+	if isCaching || usesDataInScripts(string(appendLower(nil, args[0]))) {
+		return s.reject(missing)
+	}
+	return s.failProbe(args, missing)
+}
+
+// notAllowed returns the reply for a command that Holdfast runs only outside scripts.
+func (s *script) notAllowed(cmd *command, args [][]byte) resp.Reply {
+	text := "This Redis command is not allowed from script: '" + cmd.name + "'"
+	switch parent, _, _ := strings.Cut(cmd.name, "|"); {
+	case cmd.usesData() && cmd.keys == keyRange{}:
+		return s.reject(unsupported(status.UnsupportedNested, text))
+	case slices.Contains(onlyInRedisScripts, parent):
+		return s.failProbe(args, unsupported(status.UnsupportedNested, text))
+	}
+	return resp.Error("ERR " + text)
+}
+
+// failProbe returns an error that counts as a rejection only if the script does not catch it.
+func (s *script) failProbe(args [][]byte, e unsupportedError) resp.Reply {
+	s.failedProbe = withCommand(e, s.limits.server.commands.nameOf(args))
+	return e.reply()
+}
+
+// selectDatabase accepts only the script's own database, because the node has read the declared keys from that one.
+func (s *script) selectDatabase(arg []byte) resp.Reply {
+	switch n, err := parseInt(arg); {
+	case err != nil:
+		return replyFor(err)
+	case n == int64(s.database):
+		return resp.OK
+	case s.port == ClusterPort:
+		return resp.Error("ERR SELECT is not allowed in cluster mode")
+	case n < 0:
+		return resp.Error("ERR DB index is out of range")
+	}
+	return s.reject(errOtherDatabase)
+}
