@@ -101,6 +101,7 @@ func combinedAttacks(t *target) []*attack {
 		{"RENAME", "copy/string", "renamed"}, {"SETRANGE", "renamed", "0", "x"}, {"GETRANGE", "renamed", "0", "0"},
 		{"RENAME", "renamed", "copy/string"},
 	}, 400)
+	lookups := slices.Repeat([][]string{{"SCARD", "large/set"}, {"HLEN", "large/hash"}, {"LLEN", "large/list"}}, 100)
 	const hungryScript = "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e5) .. i end"
 
 	return []*attack{
@@ -108,6 +109,7 @@ func combinedAttacks(t *target) []*attack {
 		t.redisAttack("pipeline of gets", gets...),
 		t.redisAttack("multi of gets", multi(gets)...),
 		t.redisAttack("multi that copies a value", multi(copies)...),
+		t.redisAttack("multi that keeps collections decoded", multi(lookups)...),
 		t.redisAttack("command info of many names", append([]string{"COMMAND", "INFO"}, slices.Repeat([]string{"client"}, 100)...)),
 		t.redisAttack("script that fills its worker", []string{"EVAL", hungryScript, "0"}),
 	}
@@ -171,6 +173,9 @@ func (t *target) chooseTemplate(ctx context.Context, c *redisCommand) (best stri
 	setup := append(create("probe", c.dataType, divisor), []string{"DEL", "probe/other"}, []string{"SCRIPT", "LOAD", readScript})
 	most := -1
 	next := setup
+	if strings.HasPrefix(c.name, "cluster") { // the cluster port would redirect the setup
+		next = nil
+	}
 	for _, template := range templates {
 		args := c.expand(template, "probe", value)
 		if len(args) < -c.arity || (c.arity > 0 && len(args) != c.arity) {

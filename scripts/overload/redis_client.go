@@ -10,9 +10,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 )
 
-// connectRedis returns an authenticated connection.
-func (t *target) connectRedis(ctx context.Context, number int) (*redistest.Conn, error) {
-	secured, err := t.dialTLS(ctx, t.node(number).RedisAddr, number)
+// connectRedis returns an authenticated connection to the port that serves some commands.
+func (t *target) connectRedis(ctx context.Context, number int, commands ...[]string) (*redistest.Conn, error) {
+	addr := t.node(number).RedisAddr
+	if len(commands) > 0 && commands[0][0] == "cluster" {
+		addr = t.node(number).RedisClusterAddr
+	}
+	secured, err := t.dialTLS(ctx, addr, number)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +37,7 @@ func replyError(reply redistest.Reply) error {
 
 // lastReply runs commands on a new connection. All but the last must succeed.
 func (t *target) lastReply(ctx context.Context, number int, commands [][]string) (reply redistest.Reply, err error) {
-	c, err := t.connectRedis(ctx, number)
+	c, err := t.connectRedis(ctx, number, commands...)
 	if err != nil {
 		return reply, err
 	}
@@ -63,7 +67,7 @@ func (t *target) redisAttack(name string, commands ...[]string) *attack {
 		}
 	}
 	return &attack{name: name, connect: func(ctx context.Context, number int) (client, error) {
-		c, err := t.connectRedis(ctx, number)
+		c, err := t.connectRedis(ctx, number, commands...)
 		return &redisClient{c, pipeline, len(commands)}, err
 	}}
 }

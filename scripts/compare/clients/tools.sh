@@ -8,7 +8,7 @@ case "$2 $3" in
   "redis-cli core")
     seq 1000 | sed 's/.*/SET pipe:& v\r/' | cli --pipe | grep 'errors: 0, replies: 1000'
     [[ "$(cli --scan --pattern 'pipe:*' | sort -u | wc -l)" == 1000 ]]
-    cli --cluster check "127.0.0.1:$port"
+    cli --cluster check "$(cli cluster info | grep -o '127.0.0.1:[0-9]*')" # the error names the cluster port
     ;;
   "redis-cli more")
     cli hset sizes:hash field value

@@ -27,10 +27,14 @@ func liveBytes() int {
 
 // stall connects clients that send some input and never read. Their pipes have no buffer.
 func (n *testNode) stall(clients int, input []byte) {
+	port := PlainPort
+	if strings.Contains(string(input), "CLUSTER") {
+		port = ClusterPort
+	}
 	for range clients {
 		client, server := net.Pipe()
 		n.t.Cleanup(func() { client.Close() })
-		n.server.start(server, PlainPort)
+		n.server.start(server, port)
 		noError(n.t, client.SetWriteDeadline(time.Now().Add(time.Millisecond)))
 		go func() { _, _ = client.Write(input) }() // the server may stop reading
 	}
