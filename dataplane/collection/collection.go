@@ -20,7 +20,10 @@ type Collection struct {
 	added     []byte // this buffer has new strings, and the names that differ from their JSON
 	elements  []element
 	index     []uint32 // see index.go; nil after elements have moved
-	isChanged bool
+	scans     int      // counts the searches since the index became nil
+	jsonBytes int      // the sum of maxSize over the elements
+	changes   uint32
+	needsSort bool
 }
 
 // element has no pointers, so the garbage collector skips it.
@@ -29,6 +32,9 @@ type element struct {
 	name  span
 	score float64
 }
+
+// placed is the JSON of a member with a new score after Sort has moved it. Until then it is the zero span.
+var placed = span{1, 1}
 
 // span is a part of the concatenation of Collection.decoded and Collection.added.
 type span struct{ start, end uint32 }
@@ -45,7 +51,10 @@ func (c *Collection) Type() Type { return c.typ }
 func (c *Collection) Len() int { return len(c.elements) }
 
 // IsChanged reports whether a method has added, replaced or deleted an element.
-func (c *Collection) IsChanged() bool { return c.isChanged }
+func (c *Collection) IsChanged() bool { return c.changes > 0 }
+
+// Changes returns a number that grows with each such change.
+func (c *Collection) Changes() uint32 { return c.changes }
 
 // Name returns the field of a hash, or the member of a set or a sorted set, at a position.
 func (c *Collection) Name(i int) []byte { return c.bytes(c.elements[i].name) }
@@ -93,17 +102,25 @@ func (c *Collection) Add(member []byte) { c.findOrAdd(member) }
 // SetField sets a field of a hash.
 func (c *Collection) SetField(field, value []byte) {
 	e := c.findOrAdd(field)
-	e.json = c.extend(appendQuoted(append(appendQuoted(c.added, field), ':'), value))
-	c.isChanged = true
+	c.setJSON(e, c.extend(appendQuoted(append(appendQuoted(c.added, field), ':'), value)))
+}
+
+func (c *Collection) setJSON(e *element, json span) {
+	if e.json != json {
+		c.jsonBytes -= c.maxSize(*e)
+		e.json = json
+		c.jsonBytes += c.maxSize(*e)
+	}
+	c.changes++
 }
 
 // SetScore sets the score of a member of a sorted set. The score must not be NaN. The member keeps its position, or
 // is the last one, until Sort or Encode.
 func (c *Collection) SetScore(member []byte, score float64) {
 	e := c.findOrAdd(member)
-	e.json = span{}
+	c.setJSON(e, span{})
 	e.score = score
-	c.isChanged = true
+	c.needsSort = true
 }
 
 // Insert inserts values into a list, before a position.
@@ -111,19 +128,28 @@ func (c *Collection) Insert(at int, values ...[]byte) {
 	inserted := make([]element, len(values))
 	for i, value := range values {
 		inserted[i].json = c.extend(appendQuoted(c.added, value))
+		c.jsonBytes += c.maxSize(inserted[i])
 	}
 	c.elements = slices.Insert(c.elements, at, inserted...)
-	c.isChanged = c.isChanged || len(values) > 0
+	c.changes += uint32(len(values))
 }
 
 // Delete deletes the elements from one position up to, but not including, another.
-func (c *Collection) Delete(from, to int) { c.keep(slices.Delete(c.elements, from, to)) }
+func (c *Collection) Delete(from, to int) {
+	for _, e := range c.elements[from:to] {
+		c.jsonBytes -= c.maxSize(e)
+	}
+	c.keep(slices.Delete(c.elements, from, to))
+}
 
 // DeleteAt deletes the elements at positions, which may repeat. It returns how many it has deleted.
 func (c *Collection) DeleteAt(positions ...int) int {
 	deleted := span{start: 1} // no other span ends before its start
 	for _, i := range positions {
-		c.elements[i].json = deleted
+		if e := &c.elements[i]; e.json != deleted {
+			c.jsonBytes -= c.maxSize(*e)
+			e.json = deleted
+		}
 	}
 	before := len(c.elements)
 	c.keep(slices.DeleteFunc(c.elements, func(e element) bool { return e.json == deleted }))
@@ -133,20 +159,22 @@ func (c *Collection) DeleteAt(positions ...int) int {
 func (c *Collection) keep(elements []element) {
 	if len(elements) < len(c.elements) {
 		c.elements = elements
-		c.index = nil
-		c.isChanged = true
+		c.dropIndex()
+		c.changes++
 	}
 }
 
 // Sort moves the members with new scores to their positions. The others are in order already, so it merges.
 func (c *Collection) Sort() {
-	if c.typ != SortedSet {
+	if !c.needsSort {
 		return
 	}
+	c.needsSort = false
 	var moved []element
 	kept := c.elements[:0]
 	for _, e := range c.elements {
-		if e.json.size() == 0 {
+		if e.json == (span{}) {
+			e.json = placed
 			moved = append(moved, e)
 		} else {
 			kept = append(kept, e)
@@ -158,7 +186,7 @@ func (c *Collection) Sort() {
 		copy(c.elements[at+i+1:], kept[at:])
 		c.elements[at+i] = e
 		kept = kept[:at]
-		c.index = nil
+		c.dropIndex()
 	}
 }
 

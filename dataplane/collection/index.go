@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"hash/maphash"
 	"math/bits"
+	"slices"
 )
 
 // The index finds an element by its name. It is a hash table with linear probing, and at most half full. A slot has
@@ -15,9 +16,23 @@ var seed = maphash.MakeSeed()
 // indexSlots returns the size of an index with room for more than n names.
 func indexSlots(n int) int { return 2 << bits.Len(uint(n)) }
 
+// maxScans is how many searches go without an index after elements have moved. A new index costs about as much, and the
+// next command of a transaction may move the elements again.
+const maxScans = 4
+
+func (c *Collection) dropIndex() {
+	c.index = nil
+	c.scans = 0
+}
+
 // Find returns the position of a field or a member.
 func (c *Collection) Find(name []byte) (i int, ok bool) {
-	if c.index == nil {
+	if c.index == nil && c.scans < maxScans {
+		c.scans++
+		i = slices.IndexFunc(c.elements, func(e element) bool { return bytes.Equal(c.bytes(e.name), name) })
+		return i, i >= 0
+	}
+	if len(c.index) < indexSlots(len(c.elements)) {
 		c.buildIndex()
 	}
 	slot := *c.slotOf(name)
@@ -26,16 +41,18 @@ func (c *Collection) Find(name []byte) (i int, ok bool) {
 
 // findOrAdd returns the element with a name. A new one is the last.
 func (c *Collection) findOrAdd(name []byte) *element {
-	if len(c.index) < indexSlots(len(c.elements)) {
-		c.buildIndex()
+	if i, ok := c.Find(name); ok {
+		return &c.elements[i]
 	}
-	slot := c.slotOf(name)
-	if *slot == 0 {
-		c.elements = append(c.elements, element{name: c.extend(append(c.added, name...))})
-		*slot = uint32(len(c.elements))
-		c.isChanged = true
+
+	e := element{name: c.extend(append(c.added, name...))}
+	c.elements = append(c.elements, e)
+	if c.index != nil {
+		*c.slotOf(name) = uint32(len(c.elements))
 	}
-	return &c.elements[*slot-1]
+	c.jsonBytes += c.maxSize(e)
+	c.changes++
+	return &c.elements[len(c.elements)-1]
 }
 
 // buildIndex reports whether the names are distinct.

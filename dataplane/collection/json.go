@@ -46,10 +46,21 @@ func Decode(t Type, data []byte) (*Collection, error) {
 	return c, nil
 }
 
+// elementBytes and slotBytes are the sizes of an element, and of a slot of the index.
+const elementBytes, slotBytes = 24, 4
+
+// Footprint returns the memory that the collection takes beside the JSON that Decode got, with an index.
+func (c *Collection) Footprint() int {
+	size := cap(c.elements)*elementBytes + cap(c.added)
+	if c.typ != List {
+		size += indexSlots(len(c.elements)) * slotBytes
+	}
+	return size
+}
+
 // DecodedSize returns how many bytes Decode allocates for the elements of a value, without copies of their strings.
 // That can be eight times the size of the JSON.
 func DecodedSize(t Type, data []byte) int {
-	const elementBytes, slotBytes = 24, 4
 	if len(data) > MaxBytes {
 		return 0
 	}
@@ -114,6 +125,7 @@ func (c *Collection) parseElement(start int) (end int, ok bool) {
 	}
 	e.json = span{uint32(start), uint32(end)}
 	c.elements = append(c.elements, e)
+	c.jsonBytes += e.json.size()
 	return end, true
 }
 
@@ -130,24 +142,37 @@ func skip(data []byte, i int, delimiter byte) (next int, ok bool) {
 	return i, ok
 }
 
+// MaxSize returns an upper bound for the size of the JSON, in constant time. Only new scores make it inexact.
+func (c *Collection) MaxSize() int {
+	commas := max(0, len(c.elements)-1)
+	return len("[]") + c.jsonBytes + commas
+}
+
+// maxSize returns an upper bound for what appendElement appends.
+func (c *Collection) maxSize(e element) int {
+	const longestScore = len(`:"-123456789012345670000000"`)
+	switch {
+	case e.json.size() > 0:
+		return e.json.size()
+	case c.typ == SortedSet:
+		return quotedSize(c.bytes(e.name)) + longestScore
+	}
+	return quotedSize(c.bytes(e.name))
+}
+
 // Encode returns the JSON, or a *TooLargeError if that has more than limit bytes. It copies the JSON of unchanged
 // elements.
 func (c *Collection) Encode(limit int) ([]byte, error) {
 	limit = min(limit, MaxBytes)
 	least := 1
-	unknown := 0 // this many elements have no JSON yet
 	for _, e := range c.elements {
 		least += max(e.json.size(), e.name.size()) + 1
-		if e.json.size() == 0 {
-			unknown++
-		}
 	}
 	if least > limit {
 		return nil, &TooLargeError{c.typ, limit}
 	}
 	c.Sort()
-	const quotesAndScore = 32
-	out := append(make([]byte, 0, min(least+unknown*quotesAndScore, limit)), types[c.typ].open)
+	out := append(make([]byte, 0, min(c.MaxSize(), limit)), types[c.typ].open)
 	for i, e := range c.elements {
 		if i > 0 {
 			out = append(out, ',')

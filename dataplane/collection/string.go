@@ -41,6 +41,19 @@ func appendQuoted(out, data []byte) []byte {
 	}
 }
 
+// quotedSize returns how many bytes appendQuoted appends.
+func quotedSize(data []byte) int {
+	const quotes = 2
+	if !isText(data) || hasBinaryPrefix(data) {
+		return quotes + len(binaryPrefix) + base64.StdEncoding.EncodedLen(len(data))
+	}
+	size := quotes + len(data)
+	for i := nextSpecial(data, 0); i < len(data); i = nextSpecial(data, i+1) {
+		size++
+	}
+	return size
+}
+
 // appendUnquoted appends the bytes for which a valid JSON string stands. Invalid Base64 stands for itself.
 func appendUnquoted(out, quoted []byte) []byte {
 	start := len(out)

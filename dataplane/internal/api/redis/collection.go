@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 const needsUpgrade = " need cluster version 3; upgrade all nodes and coordinators, and run holdfast upgrade finish"
@@ -40,8 +41,18 @@ func typeName(f entry.Format) string {
 }
 
 // decode returns the collection in a value, which must have one of some types. A key without a value has an empty
-// collection of the first type.
+// collection of the first type. The value keeps the collection for later commands, so a caller that changes it must
+// store it.
 func (v *value) decode(types ...collection.Type) (*collection.Collection, error) {
+	c, err := v.decodeUnsorted(types...)
+	if err == nil {
+		c.Sort()
+	}
+	return c, err
+}
+
+// decodeUnsorted is decode for a command that does not depend on the order of a sorted set.
+func (v *value) decodeUnsorted(types ...collection.Type) (c *collection.Collection, err error) {
 	if !v.exists {
 		return collection.New(types[0]), nil
 	}
@@ -49,16 +60,52 @@ func (v *value) decode(types ...collection.Type) (*collection.Collection, error)
 	if !ok || !slices.Contains(types, t) {
 		return nil, errWrongType
 	}
-	c, err := collection.Decode(t, v.data)
-	if err != nil {
-		return nil, overLimit(err.Error())
+	if v.decoded == nil {
+		if v.decoded, err = collection.Decode(t, v.data); err != nil {
+			return nil, v.collectionError(err)
+		}
 	}
-	return c, nil
+	return v.decoded, nil
 }
 
-// store writes a collection to a value, and keeps its expiry. As in Redis, an empty collection is deleted. After an
-// error the value is unchanged.
+// collectionError adds the key to an error of package collection. The client has named that key in its own command.
+func (v *value) collectionError(err error) error {
+	db, name, _ := database.Split(v.key)
+	return overLimit(fmt.Sprintf("%v (key %q in database %d)", err, name, db))
+}
+
+// encode brings data up to date, and drops the decoded collection.
+func (v *value) encode() {
+	if v.changes > 0 {
+		data, err := v.decoded.Encode(collection.MaxBytes)
+		if err != nil {
+			panic(fmt.Sprint("redis: a collection has changed without a check of its size: ", err))
+		}
+		v.data = data
+	}
+	v.decoded = nil
+	v.changes = 0
+}
+
+func encodeAll(values []*value) {
+	for _, v := range values {
+		v.encode()
+	}
+}
+
+// size returns an upper bound for the length of data after encode.
+func (v *value) size() int {
+	if v.changes > 0 {
+		return v.decoded.MaxSize()
+	}
+	return len(v.data)
+}
+
+// store writes a collection to a value, and keeps its expiry. As in Redis, an empty collection is deleted. An error
+// must abort the whole job, because the value has then lost the changes of earlier commands.
 func (r invocation) store(v *value, c *collection.Collection) error {
+	v.decoded = nil
+	v.changes = 0
 	if c.Len() == 0 {
 		if v.exists {
 			v.remove()
@@ -70,11 +117,19 @@ func (r invocation) store(v *value, c *collection.Collection) error {
 			return err
 		}
 	}
-	data, err := c.Encode(r.maxValue)
-	if err != nil {
-		return overLimit(err.Error())
+
+	// A collection that certainly fits is encoded later, because further commands may change it.
+	if c.IsChanged() && c.MaxSize() <= min(r.maxValue, collection.MaxBytes) {
+		v.setData(nil)
+		v.decoded = c
+		v.changes = c.Changes()
+	} else {
+		data, err := c.Encode(r.maxValue)
+		if err != nil {
+			return v.collectionError(err)
+		}
+		v.setData(data)
 	}
-	v.setData(data)
 	v.format = entry.Format(c.Type().ContentType())
 	return nil
 }
@@ -82,6 +137,7 @@ func (r invocation) store(v *value, c *collection.Collection) error {
 // storeResult replaces a value of any type and its expiry, and returns the number of elements.
 func (r invocation) storeResult(v *value, c *collection.Collection) (resp.Reply, error) {
 	err := r.store(v, c)
+	v.encode() // later commands must see a score of -0 as it is stored
 	if err == nil && v.exists {
 		v.setTTL(noTTL)
 	}
@@ -109,7 +165,8 @@ func (r invocation) onCollections(f form, run func([]*value) (resp.Reply, error)
 		}
 		return reply
 	})
-	for _, arg := range r.args { // with a growth, the whole value counts as work of a transaction
+	p.decodes = true
+	for _, arg := range r.args {
 		p.growth = min(p.growth+len(arg), collection.MaxBytes)
 	}
 	return p
@@ -117,13 +174,22 @@ func (r invocation) onCollections(f form, run func([]*value) (resp.Reply, error)
 
 // on returns the plan of a command for one collection. It stores the collection if run has changed it.
 func (r invocation) on(t collection.Type, f form, run func(*collection.Collection) resp.Reply) plan {
+	return r.onUnsorted(t, f, func(c *collection.Collection) resp.Reply {
+		c.Sort()
+		return run(c)
+	})
+}
+
+// onUnsorted is on for a command that does not depend on the order, so that a run of ZADDs sorts only once.
+func (r invocation) onUnsorted(t collection.Type, f form, run func(*collection.Collection) resp.Reply) plan {
 	return r.onCollections(f, func(v []*value) (resp.Reply, error) {
-		c, err := v[0].decode(t)
+		c, err := v[0].decodeUnsorted(t)
 		if err != nil {
 			return resp.Null, err
 		}
+		before := c.Changes()
 		reply := run(c)
-		if c.IsChanged() {
+		if c.Changes() != before {
 			err = r.store(v[0], c)
 		}
 		return reply, err
@@ -149,6 +215,9 @@ func (p *plan) decodingBytes(values []*value) int {
 		if t, ok := collection.TypeOf(string(v.format)); ok && !seen[v] {
 			seen[v] = true
 			size := collection.DecodedSize(t, v.data)
+			if v.decoded != nil {
+				size = v.decoded.Footprint()
+			}
 			largest = max(largest, size)
 			sum += size
 		}

@@ -203,11 +203,7 @@ func planMultiPop(t collection.Type, leftWord, rightWord string, reply func(*col
 		}
 		from, count, err := parseMultiPop(options, leftWord, rightWord)
 		return r.onCollections(modifying, func(values []*value) (resp.Reply, error) {
-			isEmpty := map[*value]bool{} // a key may repeat, and an empty collection may have much whitespace
 			for i, v := range values {
-				if isEmpty[v] {
-					continue
-				}
 				c, err := v.decode(t)
 				if err != nil {
 					return resp.Null, err
@@ -218,7 +214,6 @@ func planMultiPop(t collection.Type, leftWord, rightWord string, reply func(*col
 					popped.deleteFrom(c)
 					return resp.Array(copyOf(r.args[2+i]), elements), r.store(v, c)
 				}
-				isEmpty[v] = true
 			}
 			return resp.NullArray, nil
 		}), err

@@ -39,7 +39,7 @@ func TestCollectionsHaveLimits(t *testing.T) {
 		n.putJSON("{a}2", entry.ListFormat, longestList())
 		c := n.dial(PlainPort)
 		c.run(`LLEN {a}2         -> :349525
-			LPUSH {a}2 x         -> -UNSUPPORTED a list may have 1048576 bytes as JSON; split it over several keys
+			LPUSH {a}2 x         -> -UNSUPPORTED a list may have 1048576 bytes as JSON; split it over several keys (key "{a}2" in database 0)
 			SORT {a}2 ALPHA GET # GET # GET # -> -UNSUPPORTED SORT would repeat too many bytes...
 			RPUSH a x            -> :1
 			MULTI                -> +OK
@@ -62,7 +62,7 @@ func TestCollectionsHaveLimits(t *testing.T) {
 			ZUNIONSTORE {s}t 1 s -> -UNSUPPORTED a sorted set may have...
 			SMEMBERS {s}t        -> ["x"]
 			SINTER` + strings.Repeat(" s", 33) + ` -> -UNSUPPORTED the values are too large...`)
-		c.run("MULTI -> +OK\n" + strings.Repeat("RPOPLPUSH {h}2 h -> +QUEUED\n", 33) + "EXEC -> -UNSUPPORTED the values are too large...")
+		c.run("MULTI -> +OK\n" + strings.Repeat("SINTERCARD 1 s -> +QUEUED\n", 33) + "EXEC -> -UNSUPPORTED the values are too large...")
 	})
 }
 

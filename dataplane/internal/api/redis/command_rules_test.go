@@ -81,6 +81,7 @@ func storedValues(t *testing.T, words []string) []value {
 			p, err := parseExample(argsOf(args))
 			noError(t, err)
 			p.apply([]*value{&v})
+			v.encode()
 		}
 		values = append(values, value{exists: true, data: v.data, format: v.format})
 	}
@@ -130,6 +131,12 @@ func trials(t *testing.T, examples [][]string) iter.Seq[trial] {
 			}
 		}
 	}
+}
+
+// apply runs the command as a job does.
+func (tr *trial) apply(values []*value) resp.Reply {
+	defer encodeAll(values)
+	return tr.plan.apply(values)
 }
 
 // run returns the reply, and whether any value differs afterwards.

@@ -181,7 +181,7 @@ func planCopy(r invocation) (plan, error) {
 			return resp.Int(0)
 		}
 		if limits != nil { // many copies of one value share its memory only until they are written
-			if limits.err = limits.hold(len(from.data)); limits.err != nil {
+			if limits.err = limits.hold(from.size()); limits.err != nil {
 				return replyFor(limits.err)
 			}
 		}

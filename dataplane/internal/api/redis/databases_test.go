@@ -220,7 +220,7 @@ func TestFlushOutlastsTimeout(t *testing.T) {
 		for i := range 4*maxOperations + 1 {
 			n.put(fmt.Sprint(".holdfast/db/1/", i), nil)
 		}
-		n.latency.Store(int64(slowTime))
+		n.latency.Store(int64(timeout / 4))
 		c := n.dial(PlainPort).run("SELECT 1 -> +OK")
 		if took := c.pipeline("FLUSHDB -> +OK\n DBSIZE -> :0"); took < n.server.limits.Timeout {
 			t.Errorf("the flush took %v, want more than the timeout", took)

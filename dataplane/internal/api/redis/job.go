@@ -240,14 +240,18 @@ func (j *job) evaluate(values []*value, limit timeLimit) error {
 	}
 	var limits *jobLimits
 	if j.bind != nil {
-		limits = &jobLimits{server: j.server, timeLeft: limit.left, hold: func(bytes int) error { return j.memory.hold(bytes, limit) }}
-		limits.holdReply = func(size int) error { return j.memory.holdReply(size, limit) }
+		limits = j.newLimits(limit)
+		defer limits.cache.release()
 		j.bind(limits)
 	}
 	j.reply = j.apply(values)
 	if limits != nil && limits.err != nil {
 		return limits.err
 	}
+	if limits != nil {
+		limits.cache.flush()
+	}
+	encodeAll(values)
 	return j.memory.holdReply(replyBytes(&j.reply), limit)
 }
 
@@ -258,6 +262,21 @@ type jobLimits struct {
 	hold      func(bytes int) error // reserves memory until the job ends
 	holdReply func(size int) error  // see jobMemory.holdReply
 	err       error                 // fails the whole job
+	cache     decodedCache
+}
+
+// newLimits returns limits that give up their cache before they wait for memory, or they might wait for themselves.
+func (j *job) newLimits(limit timeLimit) *jobLimits {
+	l := &jobLimits{server: j.server, timeLeft: limit.left, cache: decodedCache{server: j.server}}
+	l.hold = func(bytes int) error {
+		if j.memory.hold(bytes, noWait) == nil {
+			return nil
+		}
+		l.cache.flush()
+		return j.memory.hold(bytes, limit)
+	}
+	l.holdReply = func(size int) error { return l.hold(j.memory.missingForReply(size)) }
+	return l
 }
 
 func (j *job) do(op replica.Operation) *request.Result {

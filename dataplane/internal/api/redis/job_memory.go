@@ -61,8 +61,10 @@ func (m *jobMemory) hold(bytes int, limit timeLimit) error {
 // holdReply counts a reply of this size, which may have one value many times. The few bytes around a value do not
 // count: readers that have filled the budget would wait for each other.
 func (m *jobMemory) holdReply(size int, limit timeLimit) error {
-	return m.hold(max(0, size-m.held-minShare), limit)
+	return m.hold(m.missingForReply(size), limit)
 }
+
+func (m *jobMemory) missingForReply(size int) int { return max(0, size-m.held-minShare) }
 
 // replyBytes returns the size with which a reply counts. Because reserve doubles it, half of the footprint is enough.
 func replyBytes(reply *resp.Reply) int { return max(reply.Size(), reply.Footprint()/2) }

@@ -69,6 +69,7 @@ func planMemoryUsage(r invocation) (plan, error) {
 		if !v[0].exists {
 			return resp.Null
 		}
+		v[0].encode()
 		return resp.Int(len(r.keys[0]) + len(v[0].data) + v[0].omittedSize)
 	}), nil
 }

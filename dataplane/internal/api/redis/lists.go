@@ -235,15 +235,11 @@ func (r invocation) moving(from, to side) plan {
 		if err != nil || source.Len() == 0 {
 			return resp.Null, err
 		}
-		element := from.pop(source)
-		if v[0] == v[1] {
-			to.push(source, element)
-			return resp.Bytes(element), r.store(v[0], source)
-		}
-		target, err := v[1].decode(collection.List)
+		target, err := v[1].decode(collection.List) // for the same key, this is source
 		if err != nil {
 			return resp.Null, err
 		}
+		element := from.pop(source)
 		to.push(target, element)
 		return resp.Bytes(element), cmp.Or(r.store(v[1], target), r.store(v[0], source)) // a limit aborts the whole job
 	})

@@ -357,7 +357,7 @@ func (m *multi) checkLimits(built, replied int) error {
 
 func dataBytes(values []*value) (size int) {
 	for _, v := range values {
-		size += len(v.data)
+		size += v.size()
 	}
 	return size
 }
@@ -384,13 +384,18 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 		rest = rest[len(p.keys):]
 		before := dataBytes(own)
 		replies[i] = p.apply(own)
+		if m.limits != nil {
+			m.limits.cache.update(own)
+		}
 
 		size := replies[i].Size()
 		work += size
 		replied += size
 		built := 0
-		if p.growth > 0 {
+		if p.combines || (p.growth > 0 && !p.decodes) { // the deadline limits the other commands for collections
 			work += dataBytes(own)
+		}
+		if p.growth > 0 {
 			built = max(0, dataBytes(own)-before-p.growth)
 			if replies[i].IsAggregate() {
 				built += size

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -31,6 +32,7 @@ type plan struct {
 	onCopies    func(values []*value) resp.Reply // gets a value for each key; after an error, nothing is written
 	needsNoData bool                             // onCopies does not look at the bytes of a value
 	growth      int                              // onCopies may allocate this many bytes, and passes over its whole values
+	decodes     bool                             // onCopies works on collections, so it need not pass over one that is decoded already
 	combines    bool                             // onCopies decodes all its collections at once, and builds another
 
 	// bind is set if onCopies may need much time or memory, as scripts do. The job calls it first.
@@ -114,13 +116,17 @@ const noTTL time.Duration = 0
 type value struct {
 	key         []byte     // the stored key; a reply takes the client's name from invocation.keys
 	etag        entry.ETag // the ETag that was read; zero if the key had no value
-	exists      bool
-	isUnread    bool   // the copy began empty, whatever the key had, so the write-back has no check for it
-	data        []byte // may be appended to, but never changed: replies and storage share it
-	omittedSize int    // the size of data that was not read
+	data        []byte     // may be appended to, but never changed: replies and storage share it
+	omittedSize int        // the size of data that was not read
 	format      entry.Format
 	ttl         time.Duration
+	// decoded is the collection in data. Once it has changed, data is invalid until encode. It is set only while a job
+	// evaluates its commands, and no two values share it.
+	decoded *collection.Collection
+	changes uint32 // the Changes of decoded when it was last stored; 0 while data is valid
 
+	exists                bool
+	isUnread              bool // the copy began empty, whatever the key had, so the write-back has no check for it
 	hasNewData, hasNewTTL bool
 }
 
@@ -135,7 +141,12 @@ func (v *value) reply() resp.Reply {
 }
 
 func (v *value) equals(other *value) bool {
-	return v.exists == other.exists && v.ttl == other.ttl && v.format == other.format && bytes.Equal(v.data, other.data)
+	return v.exists == other.exists && v.ttl == other.ttl && v.format == other.format && v.hasSameData(other)
+}
+
+// hasSameData compares two states of a value. Comparing only their data would miss the changes of a decoded collection.
+func (v *value) hasSameData(other *value) bool {
+	return v.changes == other.changes && bytes.Equal(v.data, other.data)
 }
 
 func (v *value) isChanged() bool { return v.hasNewData || v.hasNewTTL }
@@ -144,6 +155,8 @@ func (v *value) isChanged() bool { return v.hasNewData || v.hasNewTTL }
 func (v *value) setData(data []byte) {
 	v.exists = true
 	v.data = data
+	v.decoded = nil
+	v.changes = 0
 	v.hasNewData = true
 }
 
@@ -154,6 +167,7 @@ func (v *value) setTTL(ttl time.Duration) {
 
 // copyFrom takes the data, the format and the expiry of another value.
 func (v *value) copyFrom(other *value) {
+	other.encode()
 	v.setData(slices.Clip(other.data)) // both values may be appended to
 	v.setTTL(other.ttl)
 	v.format = other.format

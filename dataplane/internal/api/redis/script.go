@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -145,7 +146,7 @@ type drafts map[string]*value
 func (d drafts) newBytes() (size int) {
 	for _, v := range d {
 		if v.hasNewData {
-			size += len(v.data)
+			size += v.size()
 		}
 	}
 	return size
@@ -158,6 +159,7 @@ func (s *script) run(values []*value) resp.Reply {
 	s.rejection = nil
 	s.failedProbe = nil
 	s.hasDroppedWrites = false
+	l.cache.flush() // a draft must not share a collection that the script may change
 	own := drafts{}
 	for _, v := range values {
 		own[string(v.key)] = new(*v)
@@ -185,6 +187,7 @@ func (s *script) run(values []*value) resp.Reply {
 		},
 		Reserve: func(reply *resp.Reply) error { return holdUpTo(replyBytes(reply) - minShare) },
 	})
+	l.cache.flush()
 	if reply.IsUnsupported() {
 		err = cmp.Or(err, s.failedProbe)
 	}
@@ -226,6 +229,8 @@ func (s *script) reject(e unsupportedError) resp.Reply {
 func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	cmd, err := s.limits.server.commands.lookUp(args)
 	switch {
+	case len(args) > 1 && is(args[0], interpreter.PermissionCheck):
+		return s.checkPermission(args[1:], own)
 	case err != nil:
 		return s.unknown(args, err)
 	case !cmd.acceptsArity(len(args)):
@@ -269,13 +274,26 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 		return replyFor(err)
 	}
 	for i := 0; p.growth > 0 && i < len(values); i++ {
-		s.work += len(values[i].data)
+		s.work += p.workOn(values[i])
 	}
 	used := drafts(copiesByKey(values))
 	before := used.newBytes()
 	reply := p.apply(values)
+	s.limits.cache.update(values)
+	if p.decodes {
+		s.work += reply.Size()
+	}
 	s.newBytes += used.newBytes() - before
 	return reply
+}
+
+// workOn estimates the cost of a command with a growth for one of its values, in the unit of maxScriptWork.
+func (p *plan) workOn(v *value) int {
+	const searchSpeedup = 16 // at worst, a command searches or moves all elements, which is faster than parsing them
+	if v.decoded == nil || p.combines {
+		return v.size()
+	}
+	return max(v.decoded.Len(), v.size()/searchSpeedup)
 }
 
 // undeclared returns the error for a stored key that the script has not declared.

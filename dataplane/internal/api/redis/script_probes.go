@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
@@ -73,4 +74,22 @@ func (s *script) selectDatabase(arg []byte) resp.Reply {
 		return resp.Error("ERR DB index is out of range")
 	}
 	return s.reject(errOtherDatabase)
+}
+
+// checkPermission serves redis.acl_check_cmd. A script knows only the permissions that were checked before it began.
+func (s *script) checkPermission(args [][]byte, own drafts) resp.Reply {
+	cmd, err := s.limits.server.commands.find(args)
+	if err != nil {
+		return resp.Error("ERR Invalid command passed to redis.acl_check_cmd()")
+	}
+
+	isPermitted := !cmd.usesData()
+	if cmd.plan != nil && (cmd.flags&writes == 0 || s.verbs&access.Write != 0) {
+		keys, err := cmd.storedKeys(s.database, args)
+		isPermitted = err == nil && !slices.ContainsFunc(keys, func(key []byte) bool { return own[string(key)] == nil })
+	}
+	if !isPermitted {
+		return s.failProbe(args, unsupported(status.UnsupportedKey, "acl_check_cmd knows only what the script may do with its declared keys"))
+	}
+	return resp.OK
 }

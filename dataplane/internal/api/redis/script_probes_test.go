@@ -12,7 +12,8 @@ func TestScriptsContinueAfterProbes(t *testing.T) {
 		probes := []string{
 			"assert(not(pcall(redis.set_repl,redis.REPL_NONE)))",
 			"assert(not(pcall(function()return(os)end)))",
-			"assert(not(redis.acl_check_cmd))",
+			"assert(redis.acl_check_cmd('incr','k')==true)",
+			"assert(not(pcall(redis.acl_check_cmd,'get','other')))",
 		}
 		for _, command := range []string{
 			"'info','server'", "'cluster','info'", "'command','info','unlink'", "'wait',0,0", "'role'", "'module','list'",
@@ -25,7 +26,7 @@ func TestScriptsContinueAfterProbes(t *testing.T) {
 		for _, probe := range probes {
 			script := "EVAL " + probe + "return(redis.call('incr',KEYS[1])) 1 k"
 			c.run(script + " -> :1\n MULTI -> +OK\n" + script + " -> +QUEUED\n EXEC -> [:2]\n DEL k -> :1")
-			c.run("EVAL " + probe + "return{err='LOCKED'} 0 -> -LOCKED")
+			c.run("EVAL " + probe + "return{err='LOCKED'} 1 k -> -LOCKED")
 		}
 		if got := n.unsupportedSeries(); got != nil {
 			t.Errorf("got the series %q, want none", got)

@@ -30,21 +30,17 @@ func (o operand) weighted(i int) float64 { return float64(o.Score(i) * o.weight)
 // decodeOperands decodes each key once. A key that repeats costs time again, so it counts again toward the limit.
 func decodeOperands(values []*value, types ...collection.Type) ([]operand, error) {
 	operands := make([]operand, len(values))
-	decoded := map[*value]*collection.Collection{}
 	work := 0
 	for i, v := range values {
-		if decoded[v] == nil {
-			c, err := v.decode(types...)
-			if err != nil {
-				return nil, err
-			}
-			decoded[v] = c
+		c, err := v.decode(types...)
+		if err != nil {
+			return nil, err
 		}
-		work += len(v.data)
+		work += v.size()
 		if work > maxTransactionWork {
 			return nil, errTooLarge
 		}
-		operands[i] = operand{decoded[v], 1}
+		operands[i] = operand{c, 1}
 	}
 	return operands, nil
 }

@@ -71,7 +71,7 @@ func planSort(r invocation) (plan, error) {
 		if err != nil {
 			return resp.Null, err
 		}
-		if (q.repeats-1)*len(v[0].data) > collection.MaxBytes {
+		if (q.repeats-1)*v[0].size() > collection.MaxBytes {
 			return resp.Null, overLimit("SORT would repeat too many bytes; give GET # once")
 		}
 		items, err := q.sort(c, isRepeatable)

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -125,7 +126,7 @@ func planZAdd(r invocation) (plan, error) {
 		}
 		a.scores = append(a.scores, score)
 	}
-	p := r.on(collection.SortedSet, modifying, a.run)
+	p := r.onUnsorted(collection.SortedSet, modifying, a.run)
 	switch {
 	case a.nx:
 		p.order = acquires
@@ -158,7 +159,7 @@ func (a *zadd) run(z *collection.Collection) resp.Reply {
 			isChange = score != old
 		}
 		if isChange {
-			z.SetScore(member, score)
+			z.SetScore(member, cmp.Or(score, 0)) // -0 is stored as 0
 		}
 		if a.incr {
 			return scoreReply(score)
@@ -262,7 +263,9 @@ func (q rangeQuery) planRange(r invocation) (plan, error) {
 func planZRangeStore(r invocation) (plan, error) {
 	find, err := new(rangeQuery).parse(r.name, r.args[3:])
 	return r.onCollections(storing(0), func(v []*value) (resp.Reply, error) {
-		z, err := v[1].decode(collection.SortedSet)
+		v[1].encode()
+		source := *v[1] // the command cuts down a collection of its own
+		z, err := source.decode(collection.SortedSet)
 		if err != nil {
 			return resp.Null, err
 		}

@@ -31,8 +31,7 @@ func Digest(text []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// redisLibrary returns the table of https://redis.io/docs/latest/develop/programmability/lua-api/. As before
-// Redis 7, acl_check_cmd is nil, because scripts call it wherever it exists.
+// redisLibrary returns the table of https://redis.io/docs/latest/develop/programmability/lua-api/.
 func (in *Interpreter) redisLibrary() *lua.Table {
 	t := lualib.Functions{
 		"call":               in.command(true),
@@ -44,6 +43,7 @@ func (in *Interpreter) redisLibrary() *lua.Table {
 		"log":                discardLog,
 		"debug":              func(lua.Call) []lua.Value { return nil }, // as in Redis outside its debugger
 		"breakpoint":         func(lua.Call) []lua.Value { return lualib.Return(false) },
+		"acl_check_cmd":      in.checkPermission,
 		"sha1hex": func(c lua.Call) []lua.Value {
 			if len(c.Args) != 1 {
 				raise(c, "ERR wrong number of arguments")
@@ -129,6 +129,15 @@ func (in *Interpreter) command(raisesErrors bool) func(lua.Call) []lua.Value {
 		}
 		return lualib.Return(in.toLua(&reply))
 	}
+}
+
+// PermissionCheck precedes a command that the node must not run. It replies with an error unless the command is permitted.
+const PermissionCheck = "acl_check_cmd"
+
+func (in *Interpreter) checkPermission(c lua.Call) []lua.Value {
+	c.Args = append([]lua.Value{PermissionCheck}, c.Args...)
+	in.command(true)(c)
+	return lualib.Return(true)
 }
 
 func (in *Interpreter) send(c lua.Call) resp.Reply {
