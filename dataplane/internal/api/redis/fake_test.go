@@ -38,6 +38,7 @@ type fakeCluster struct {
 	began           time.Time
 	paused          atomic.Int64 // added to the clock
 	latency         atomic.Int64 // the time of an operation
+	lists           atomic.Int64 // counts the calls of List
 	requests        atomic.Uint64
 	localReads      atomic.Int64 // counts the calls of Read
 	partitionMap    atomic.Pointer[partition.Map]
@@ -104,7 +105,7 @@ func (f *fakeCluster) NodeState(id partition.NodeID) string {
 // slowTime is how long an operation on a slow key takes.
 const slowTime = 400 * time.Millisecond
 
-// Send looks for these words in the keys: stuck, lost, unreachable, overloaded, full, panic, delayed and slow.
+// Send looks for these words in the keys: stuck, lost, unreachable, overloaded, full, panic, busy, delayed and slow.
 func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	f.locked(func() { f.sent = append(f.sent, op) })
 	key := string(op.Key)
@@ -126,6 +127,9 @@ func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(r
 		done(a, routing.Replied)
 	case strings.Contains(key, "panic"):
 		panic("a bug")
+	case strings.Contains(key, "busy") && op.Turn.Step == replica.TryTurn:
+		a.Outcome = replica.Aborted
+		done(a, routing.Replied)
 	case strings.Contains(key, "delayed"):
 		a = f.apply(&op)
 		time.AfterFunc(operationTime, func() { done(a, routing.Replied) })
@@ -242,11 +246,12 @@ func (f *fakeCluster) put(key string, data []byte) {
 }
 
 func (f *fakeCluster) List(_ context.Context, _ partition.NodeID, q *listing.Query, partitions []partition.ID) (page listing.Page, _ []partition.ID) {
+	f.lists.Add(1)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, key := range slices.Sorted(maps.Keys(f.values)) {
 		switch db, _, ok := database.Split(key); {
-		case !slices.Contains(partitions, partition.OfString(key, fakePartitions)), !strings.HasPrefix(key, string(q.Prefix)), key <= string(q.After):
+		case !slices.Contains(partitions, partition.OfString(key, len(f.Map().Partitions))), !strings.HasPrefix(key, string(q.Prefix)), key <= string(q.After):
 		case q.ByDatabase && (!ok || (db != 0 && !q.Count && !database.IsReserved(q.Prefix))):
 		case q.Count && q.ByDatabase:
 			page.Databases = cmp.Or(page.Databases, new(database.Sizes))

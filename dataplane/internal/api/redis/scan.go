@@ -25,6 +25,10 @@ const (
 	hashBits = 39
 	// maxPage is the most keys that one page has.
 	maxPage = 10_000
+	// scanGrowth limits the partitions of a SCAN's next page, as a multiple of those that it has read.
+	scanGrowth = 16
+	// scanSlack is how many keys a page of several partitions may have beyond COUNT, which is only a hint in Redis too.
+	scanSlack = 20
 	// listedKeyBytes is the memory for a key of a reply beside its name, with room for the array to grow.
 	listedKeyBytes = 2 * resp.ItemBytes
 	// partitionListBytes is the memory for a partition in the lists of a query.
@@ -261,7 +265,8 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 	})
 }
 
-// scan examines count keys after a cursor, partition by partition. It returns those that match, and the next cursor.
+// scan examines about count keys after a cursor, in the order of the partitions. It returns those that match, and the
+// next cursor.
 func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys []resp.Reply, err error) {
 	first, isCovered := slices.BinarySearch(k.partitions, partition.ID(cursor>>hashBits))
 	rest := k.partitions[first:]
@@ -273,25 +278,61 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 			}
 		}
 	}
+
+	stride := scanStride{width: 1, maxWidth: len(rest)}
 	for len(rest) > 0 {
-		page, err := k.list(rest[:1], after, count)
-		if err != nil {
-			return 0, nil, err
+		width := min(stride.width, len(rest))
+		limit := count
+		if width > 1 {
+			limit += scanSlack
 		}
-		keys = k.appendMatches(keys, &page)
-		count = count - len(page.Items)
-		after = nil
-		if page.More {
+		page, err := k.list(rest[:width], after, min(limit, maxPage))
+		switch {
+		case err != nil:
+			return 0, nil, err
+		case page.More && width == 1:
 			next = cursorAt(rest[0], lastKey(&page))
 			s.cursors.remember(next, lastKey(&page))
-			return next, keys, nil
+			return next, k.appendMatches(keys, &page), nil
+		case page.More: // a cursor cannot point into several partitions, so the page is of no use
+			stride.narrow(width)
+		default:
+			keys = k.appendMatches(keys, &page)
+			count -= len(page.Items)
+			rest = rest[width:]
+			if after == nil { // the end of a partition says little about the others
+				stride.advance(width, len(page.Items), count)
+			}
+			after = nil
 		}
-		rest = rest[1:]
 		if len(rest) > 0 && (count <= 0 || k.call.TimeLeft() < s.limits.Timeout*3/4) {
 			return cursorAt(rest[0], nil), keys, nil
 		}
 	}
 	return 0, keys, nil
+}
+
+// scanStride chooses how many partitions a SCAN reads at once. If few keys have the pattern's prefix, most partitions
+// contain none, and each would cost a round trip.
+type scanStride struct {
+	width, maxWidth  int
+	partitions, keys int // the SCAN has read this many so far
+}
+
+// advance counts a page, and chooses the width that will probably yield the wanted number of keys.
+func (s *scanStride) advance(partitions, keys, wanted int) {
+	s.partitions += partitions
+	s.keys += keys
+	s.width = min(s.maxWidth, scanGrowth*s.partitions)
+	if s.keys > 0 {
+		s.width = max(1, min(s.width, (wanted+scanSlack/4)*s.partitions/s.keys))
+	}
+}
+
+// narrow notes that this many partitions had too many keys for one page.
+func (s *scanStride) narrow(width int) {
+	s.maxWidth = max(1, width/4)
+	s.width = s.maxWidth
 }
 
 // findCursor looks for the key of a cursor that this node does not remember. It returns nil if the key is gone, or

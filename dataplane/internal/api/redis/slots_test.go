@@ -35,7 +35,7 @@ func TestPorts(t *testing.T) {
 			KEYS {a}*  -> []
 			SCAN 0     -> ["0" ["b" "c"]]
 			FLUSHALL   -> +OK`)
-		plain.run(`SCAN 0 -> ["0" ["d" "a"]]`)
+		plain.run(`SCAN 0 -> ["0" ["a" "d"]]`)
 		n.down.Store("n3", true) // n1 now stands in for it
 		c.run("GET a -> \"1\"\n KEYS * -> [\"a\"]")
 		n.down.Store("n2", true)
