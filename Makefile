@@ -111,7 +111,7 @@ instructions: ## count the instructions of a write at three nodes; needs valgrin
 	@scripts/instructions.sh $(CASES)
 
 MEASUREMENTS = $(sort $(shell awk '/cmd:"" help/ { print tolower($$1) }' scripts/measure/main.go))
-COMPARISONS := clients etcd libraries locks
+COMPARISONS := clients etcd libraries locks shared
 
 # $(call require_what,CHOICES) stops make unless WHAT is exactly one of the choices.
 require_what = $(if $(and $(filter 1,$(words $(WHAT))),$(filter $1,$(WHAT))),,$(error make $@ needs WHAT= with one of: $1))
@@ -131,10 +131,10 @@ bin/tools/valkey/installed: scripts/compare/clients/environment.yml
 compare: ## compare more operations with etcd or Redis Cluster: WHAT=etcd
 	$(call require_what,$(COMPARISONS))
 	@$(MAKE) --no-print-directory build
-ifneq ($(filter libraries locks,$(WHAT)),)
+ifneq ($(filter libraries locks shared,$(WHAT)),)
 	@$(MAKE) --silent bin/tools/libraries/installed
 endif
-ifneq ($(filter clients libraries locks,$(WHAT)),)
+ifneq ($(filter clients libraries locks shared,$(WHAT)),)
 	@cd scripts/compare/clients && npm ci --silent --ignore-scripts
 endif
 ifeq ($(WHAT),etcd)
