@@ -48,8 +48,9 @@ const (
 	notInMulti        // the command is rejected after MULTI
 	deferred          // the command only replies, so later commands need not wait for those before it
 	splittable        // outside a transaction, the command need not be atomic
-	acquires          // the command can acquire a lock, so later commands of its pipeline wait for it
+	acquires          // the command can acquire a lock, so later reads of its pipeline wait for it
 	releases          // the command can release a lock, so it waits for all earlier commands of its pipeline
+	observes          // the command reads what a lock may protect, so it waits for earlier acquisitions
 
 	locking = acquires | releases
 )
@@ -179,8 +180,8 @@ func commandGroups() map[string][]*command {
 			withoutKeys("command|getkeys", -3, 0, (*conn).commandGetKeys, "Returns the keys of a command."),
 		},
 		"scripting": {
-			forKeys("eval", -3, writes|locking, countedKeys, planEval, "Runs a Lua script atomically on the keys that it declares."),
-			forKeys("evalsha", -3, writes|locking, countedKeys, planEval, "Runs the script with a digest."),
+			forKeys("eval", -3, writes|acquires, countedKeys, planEval, "Runs a Lua script atomically on the keys that it declares."),
+			forKeys("evalsha", -3, writes|acquires, countedKeys, planEval, "Runs the script with a digest."),
 			forKeys("eval_ro", -3, reads, countedKeys, planEval, "Runs a script that only reads."),
 			forKeys("evalsha_ro", -3, reads, countedKeys, planEval, "Runs the script with a digest, which only reads."),
 			withoutKeys("script", -2, 0, nil, "Manages the cache of scripts."),

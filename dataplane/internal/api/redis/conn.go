@@ -24,6 +24,10 @@ const (
 	lingerTime = 500 * time.Millisecond
 	// maxReplyDelay is how long replies are collected before the connection waits for the cluster again.
 	maxReplyDelay = 10 * time.Millisecond
+	// maxWindow is the request memory up to which a pipeline waits for a command that has partly arrived, in bytes.
+	maxWindow = 2 << 20
+	// maxWindowWait limits the sum of those waits.
+	maxWindowWait = 5 * time.Millisecond
 )
 
 // The deadline aLongTimeAgo ends a read or a write at once.
@@ -123,6 +127,9 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 // Read implements io.Reader for the parser, which has no whole command left. So the commands that have arrived
 // together run together, before the connection waits for more.
 func (c *conn) Read(b []byte) (n int, err error) {
+	if n = c.readMore(b); n > 0 {
+		return n, nil
+	}
 	c.pipeline.run()
 	c.output.flush()
 	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline continues
@@ -150,6 +157,32 @@ func (c *conn) Read(b []byte) (n int, err error) {
 	})
 	c.flushedAt = time.Now()
 	return n, err
+}
+
+// readMore reads the rest of a pipeline that is longer than the read buffer, so that its commands share their commits.
+// It returns 0 if the commands should run now. That includes a busy node, where other connections fill the commits.
+func (c *conn) readMore(b []byte) int {
+	p := &c.pipeline
+	if p.round == nil || p.waves == 0 || !c.reader.IsInsideCommand() || p.waited >= maxWindowWait {
+		return 0
+	}
+	requests := c.server.requests
+	isBusy := requests.RequestMemory.InUse() > min(requests.Limits.RequestMemory/4, 4*maxWindow)
+	if isBusy || c.memory.needed() >= maxWindow {
+		return 0
+	}
+
+	began := time.Now()
+	if c.socket.SetReadDeadline(began.Add(maxWindowWait-p.waited)) != nil || c.isStopped.Load() {
+		return 0
+	}
+	n := 0
+	c.awaitClient(c.stop, func() int {
+		n, _ = c.socket.Read(b) // unless it is a timeout, the next read fails too
+		return n
+	})
+	p.waited += time.Since(began)
+	return n
 }
 
 // stopReading closes the connection after the commands that have been read. It does not block.

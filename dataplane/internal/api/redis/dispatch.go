@@ -182,7 +182,9 @@ func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan
 	if err != nil {
 		return p, err
 	}
-	if !p.isRead() {
+	if p.isRead() {
+		p.order |= observes
+	} else {
 		p.order |= cmd.flags & locking
 	}
 	for i := 0; s != nil && err == nil && i < len(keys); i++ {

@@ -155,34 +155,44 @@ func (g *group) gather() {
 // only an error of the leader.
 func (g *group) evaluateAll() error {
 	began := time.Now()
-	if err := g.evaluate(g.leader, g.leader.ownTime()); err != nil || g.isAlone {
+	if err := g.evaluate(g.leader, g.leader.ownTime(), valid); err != nil || g.isAlone {
 		return err
 	}
-	lacksCopy := func(key []byte) bool { return g.byKey[string(key)] == nil }
 	held := 0
 	for _, c := range g.chains {
-		if slices.ContainsFunc(c.jobs[0].keys, lacksCopy) {
+		if g.lacksCopies(c.jobs[0]) {
 			continue
 		}
+		previous := valid
 		for _, j := range c.jobs {
 			if j == g.leader {
+				previous = j.validity
 				continue
+			}
+			if previous == discarded {
+				break
 			}
 			if held >= maxGroupBytes || time.Since(began) >= maxGroupTime {
 				return nil
 			}
-			if g.evaluate(j, g.leader.followerTime()) != nil {
+			if g.evaluate(j, g.leader.followerTime(), previous) != nil {
 				j.reset()
 				return nil
 			}
 			held += j.memory.held
+			previous = j.validity
 		}
 	}
 	return nil
 }
 
-// evaluate runs a job on copies of the copies, and keeps its changes unless it fails.
-func (g *group) evaluate(j *job, limit timeLimit) error {
+func (g *group) lacksCopies(j *job) bool {
+	return slices.ContainsFunc(j.keys, func(key []byte) bool { return g.byKey[string(key)] == nil })
+}
+
+// evaluate runs a job on copies of the copies, and keeps its changes unless it fails or breaks the lock order.
+// previous is the validity of the job before it in its chain.
+func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
 	values, private := newCopies(j.keys)
 	for _, v := range private {
 		*v = *g.byKey[string(v.key)]
@@ -196,11 +206,13 @@ func (g *group) evaluate(j *job, limit timeLimit) error {
 		return err
 	}
 	j.reply.Detach() // a short reply must not keep a large value, whose memory the job does not hold
-	m := member{job: j}
+
+	hasChanges := !j.reply.IsError() && slices.ContainsFunc(private, (*value).isChanged)
+	j.validate(hasChanges, previous)
+	m := member{job: j, hasChanges: hasChanges && j.validity == valid}
 	for _, v := range private {
-		if v.isChanged() && !j.reply.IsError() {
+		if v.isChanged() && m.hasChanges {
 			shared := g.byKey[string(v.key)]
-			m.hasChanges = true
 			v.etag = shared.etag
 			v.hasNewData = v.hasNewData || shared.hasNewData
 			v.hasNewTTL = v.hasNewTTL || shared.hasNewTTL

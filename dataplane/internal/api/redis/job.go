@@ -32,15 +32,19 @@ type job struct {
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
 	complete func(*job)
 
+	index    int  // the job's place in the pipeline
 	wave     int  // 0 for a command without keys
 	chain    int  // the index in the pipeline of the first job of the chain
 	next     int  // the index in the pipeline of the next job of the chain, or 0
 	behind   int  // the previous job of the chain is this many jobs earlier, or 0
 	hasStack bool // the pipeline has reserved memory for a goroutine
-	server   *Server
-	call     request.Call
-	memory   jobMemory
-	turn     *turn // nil unless the job leads a group in a turn
+	isLate   bool // the job had to wait for an earlier one when it was added
+	speculation
+
+	server *Server
+	call   request.Call
+	memory jobMemory
+	turn   *turn // nil unless the job leads a group in a turn
 
 	isDone  bool
 	reply   resp.Reply
@@ -122,7 +126,7 @@ func (j *job) canLead() bool {
 	if j.writeOnly != nil {
 		return false
 	}
-	return j.isModifying() || (j.write != nil && len(j.keys) == 1 && (j.wave > 1 || j.behind > 0))
+	return j.isModifying() || (j.write != nil && len(j.keys) == 1 && j.isLate)
 }
 
 // end ends a job that has its reply, or has failed.
@@ -245,10 +249,11 @@ func (j *job) evaluate(values []*value, limit timeLimit) error {
 		j.bind(limits)
 	}
 	j.reply = j.apply(values)
-	if limits != nil && limits.err != nil {
-		return limits.err
-	}
 	if limits != nil {
+		if limits.err != nil {
+			return limits.err
+		}
+		j.shown = limits.order
 		limits.cache.flush()
 	}
 	encodeAll(values)
@@ -262,6 +267,7 @@ type jobLimits struct {
 	hold      func(bytes int) error // reserves memory until the job ends
 	holdReply func(size int) error  // see jobMemory.holdReply
 	err       error                 // fails the whole job
+	order     flags                 // the scripts add releases or observes, according to what they have done
 	cache     decodedCache
 }
 

@@ -174,7 +174,13 @@ func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
 	if err != nil {
 		return err
 	}
-	if response := &r.Response; response.Outcome == replica.Found {
+	v.setFrom(&r.Response)
+	return nil
+}
+
+// setFrom fills an empty copy with the response to a Get.
+func (v *value) setFrom(response *replica.Response) {
+	if response.Outcome == replica.Found {
 		v.exists = true
 		v.data = slices.Clip(response.Value)
 		v.omittedSize = response.OmittedSize
@@ -182,7 +188,6 @@ func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
 		v.ttl = response.ExpiresIn
 		v.etag = entry.ETag{Lineage: response.Lineage, Sequence: response.Result.Sequence}
 	}
-	return nil
 }
 
 // readLarge reads again if the first read has returned only a size. It reserves the memory first.

@@ -263,7 +263,6 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		}
 		plans[i] = p
 		j.verbs |= p.verbs
-		j.order |= p.order
 		j.keys = append(j.keys, p.keys...)
 		j.growth = j.growth + p.growth
 		j.combines = j.combines || p.combines
@@ -272,6 +271,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	if j.isWatched { // a conditional write can change the state of a lock
 		j.order = locking
 	} else {
+		j.order = transactionOrder(plans)
 		j.blind = newBlindWrite(plans, replies, j.keys)
 	}
 	j.bind = m.bindAll(plans)

@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -22,17 +23,17 @@ const (
 // wave after the last earlier command with one of its keys. The commands of a wave run concurrently. But a command
 // may join the chain of the last one with exactly its keys. A chain is in one wave, and runs in order.
 //
-// A lock protects other keys. So a command also follows all earlier ones that can acquire a lock, and a command that can
-// release one follows all earlier commands.
+// Commands for different keys keep their order around locks: see lock_order.go and merged_run.go.
 type pipeline struct {
 	conn       *conn
 	*round                // nil while there are no commands
 	bytes      int        // the request memory of the commands
 	lastLength int        // the number of commands in the previous round
 	lastWrite  durability // the durability of the last command that wrote
+	backoff    mergeBackoff
 	// These fields keep commands from overtaking one that the client will retry. They last until the
 	// connection has replied to all that has arrived, and no command is partly received.
-	hasFailed bool          // a command has failed, so later waves are rejected; they would also miss the timeout
+	hasFailed bool          // a command has failed, so later ones are rejected; they would also miss the timeout
 	moved     map[int]error // these slots were redirected with MOVED
 }
 
@@ -43,6 +44,9 @@ type round struct {
 	unreserved int            // the workingBytes of the only job for keys
 	replied    int            // this many jobs have their replies in the output
 	waves      int            // this many waves have jobs
+	spared     int            // this many jobs come before the first one that has failed, so they still run
+	wavesRun   int            // this many waves have run, in all schedules
+	waited     time.Duration  // the jobs have waited this long for further commands
 	acquired   int            // the last wave with a job that can acquire a lock
 	lastJob    map[uint64]int // the index of the last job for the hash of a key; keys with equal hashes only wait for each other
 	singles    []*job         // these jobs of the current wave begin with one operation
@@ -65,9 +69,11 @@ func (p *pipeline) add(j job) {
 		p.begin()
 	}
 
+	j.index = len(p.jobs)
 	j.isDone = len(j.keys) == 0
 	if !j.isDone {
 		p.schedule(&j)
+		j.isLate = j.wave > 1 || j.behind > 0
 	}
 	if j.write != nil && j.canLead() && !p.conn.mayRead(j.keys[0]) { // a leader would read the key
 		j.writeOnly = map[string]bool{string(j.keys[0]): true}
@@ -80,9 +86,9 @@ func (p *pipeline) add(j job) {
 	}
 }
 
-// schedule chooses the wave and the chain of the next job.
+// schedule chooses the wave and the chain of a job, after those of all earlier jobs.
 func (r *round) schedule(j *job) {
-	j.chain = len(r.jobs)
+	j.chain = j.index
 	j.wave = r.lockWave(j) + 1
 	for _, key := range j.keys {
 		j.wave = max(j.wave, r.lastWave(key)+1)
@@ -91,35 +97,28 @@ func (r *round) schedule(j *job) {
 		r.joinChain(j)
 	}
 	for _, key := range j.keys {
-		r.lastJob[maphash.Bytes(keySeed, key)] = len(r.jobs)
+		r.lastJob[maphash.Bytes(keySeed, key)] = j.index
 	}
 	r.waves = max(r.waves, j.wave)
 	if j.order&acquires != 0 {
-		r.acquired = j.wave
+		r.acquired = max(r.acquired, j.wave)
 	}
 }
 
-// lockWave returns the last wave that the next job must follow because of locks, or 0.
-func (r *round) lockWave(j *job) int {
-	if j.order&releases != 0 {
-		return r.waves
-	}
-	return r.acquired
-}
-
-// wouldOvertake reports whether locks make the next job follow a job that runs concurrently with the chain of last.
-func (r *round) wouldOvertake(j, last *job) bool {
-	if r.lockWave(j) < last.wave {
-		return false
-	}
+// reschedule divides the unfinished jobs into new waves, which count from 1 again.
+func (r *round) reschedule() {
+	clear(r.lastJob)
+	r.waves = 0
+	r.acquired = 0
 	for i := range r.jobs {
-		other := &r.jobs[i]
-		mustFollow := j.order&releases != 0 || other.order&acquires != 0
-		if mustFollow && other.wave == last.wave && other.chain != last.chain {
-			return true
+		j := &r.jobs[i]
+		j.wave = 0
+		j.next = 0
+		j.behind = 0
+		if !j.isDone {
+			r.schedule(j)
 		}
 	}
-	return false
 }
 
 // lastWave returns the wave of the last job for a key, or 0.
@@ -130,21 +129,25 @@ func (r *round) lastWave(key []byte) int {
 	return 0
 }
 
-// joinChain moves the next job into the wave before, if it can share a commit there.
+// joinChain moves a job into the wave before, if it can share a commit there.
 func (r *round) joinChain(j *job) {
-	i := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
+	i, ok := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
+	if !ok {
+		return
+	}
 	last := &r.jobs[i]
-	if last.wave == j.wave-1 && (last.behind > 0 || last.canLead()) && keySetOf(last.keys) == keySetOf(j.keys) && !r.wouldOvertake(j, last) {
+	isOpen := last.wave == j.wave-1 && (last.behind > 0 || last.canLead())
+	if isOpen && keySetOf(last.keys) == keySetOf(j.keys) && !r.wouldOvertake(j, last) {
 		j.chain = last.chain
-		last.next = len(r.jobs)
-		j.behind = len(r.jobs) - i
+		last.next = j.index
+		j.behind = j.index - i
 		j.wave = last.wave
 	}
 }
 
-// followers returns the jobs that may share the commit of a job.
+// followers returns the jobs that may share the commit of a job. The end of its chain may have been rejected.
 func (r *round) followers(j *job) (jobs []*job) {
-	for i := j.next; i != 0 && j.canLead(); i = r.jobs[i].next {
+	for i := j.next; i != 0 && j.canLead() && !r.jobs[i].isDone; i = r.jobs[i].next {
 		jobs = append(jobs, &r.jobs[i])
 	}
 	return jobs
@@ -166,8 +169,18 @@ func (p *pipeline) run() {
 		return
 	}
 	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); {
-		p.runWave(wave)
-		if p.isDone(wave) {
+		call := p.conn.newCall()
+		call.IsPipelined = len(p.jobs) > 1
+		needsSchedule := p.tryMerge(wave, &call)
+		if !needsSchedule {
+			needsSchedule = p.runWave(wave, &call)
+		}
+		p.addReplies()
+
+		if needsSchedule {
+			p.reschedule()
+			wave = 1
+		} else if p.isDone(wave) {
 			wave++
 		}
 	}
@@ -185,7 +198,7 @@ func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
 		}
 		j.begin(p.conn.server, *call, share)
 		switch {
-		case p.hasFailed:
+		case p.followsFailure(j):
 			j.end(errEarlierFailure)
 		case j.behind > 0 && !p.jobs[i-j.behind].isDone:
 		case j.next != 0 && j.canLead():
@@ -203,10 +216,13 @@ func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
 }
 
 // runWave sends all single-operation commands together. Each other command, or its chain, gets a goroutine.
-func (p *pipeline) runWave(wave int) {
-	call := p.conn.newCall()
-	call.IsPipelined = len(p.jobs) > 1
-	others := p.sortOut(wave, &call)
+// runWave reports whether a job has run too early, and needs another wave.
+func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
+	p.wavesRun++
+	others := p.sortOut(wave, call)
+	if len(others) > 0 {
+		p.markEarlyJobs()
+	}
 	waitForOthers := p.start(others)
 	defer waitForOthers()             // after a panic too, they must exit before their memory is released
 	for len(p.results) < len(p.ops) { // getAtOnce may have left the first one
@@ -216,6 +232,10 @@ func (p *pipeline) runWave(wave int) {
 		call.Do(p.ops, p.results)
 	}
 	waitForOthers()
+	if len(others) > 0 {
+		wasEarly = p.repeatEarlyJobs(wave)
+	}
+
 	for i, j := range p.singles {
 		if p.results[i].Response.OmittedSize > 0 && !j.needsNoData && !p.hasFailed {
 			p.addReplies()     // large values are read a few at a time, so that the client's pace limits their memory
@@ -231,11 +251,11 @@ func (p *pipeline) runWave(wave int) {
 	for _, j := range others {
 		p.noteFailure(j)
 	}
-	p.addReplies()
 	clear(p.ops)
 	p.singles = p.singles[:0]
 	p.ops = p.ops[:0]
 	p.results = p.results[:0]
+	return wasEarly
 }
 
 // readAhead reads the missing values of the singles from an index on, as far as memory is free.
@@ -279,8 +299,15 @@ func (p *pipeline) runJob(j *job, followers []*job) {
 }
 
 func (p *pipeline) noteFailure(j *job) {
-	p.hasFailed = p.hasFailed || isRetryable(j.err) || j.written == inDoubt
+	if (isRetryable(j.err) || j.written == inDoubt) && !p.followsFailure(j) {
+		p.hasFailed = true
+		p.spared = j.index
+	}
 }
+
+// followsFailure reports whether a job must be rejected. A command may fail in an earlier wave than the releases that
+// were sent before it. Those overtake nothing, and their locks would otherwise stay held.
+func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.spared }
 
 // addReplies adds the replies up to the first command that has none.
 func (p *pipeline) addReplies() {

@@ -107,6 +107,9 @@ func (p *pipeline) release() {
 	r.jobs = r.jobs[:0]
 	r.replied = 0
 	r.waves = 0
+	r.spared = 0
+	r.wavesRun = 0
+	r.waited = 0
 	r.acquired = 0
 	r.unreserved = 0
 	poolFor(r.places).Put(r)

@@ -39,6 +39,11 @@ func TestOutcomes(t *testing.T) {
 			DEL a        -> -TRYAGAIN an earlier command ...
 			SELECT 0     -> +OK
 			SET b 1      -> -...`, `"a"`},
+		"a chain around a failure": {PlainPort, `
+			SET a 1      -> +OK
+			APPEND a 2   -> :2
+			SET stuck 1  -> -OUTCOMEUNKNOWN ...
+			APPEND a 3   -> -TRYAGAIN an earlier command ...`, `"a"`},
 		"FLUSHALL after a failure":  {PlainPort, "SET a 1 -> +OK\n SET overloaded 1 -> -TRYAGAIN ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", `"a"`},
 		"FLUSHALL after MOVED":      {ClusterPort, "SET a 1 -> -MOVED ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", ""},
 		"several slots after MOVED": {ClusterPort, "SET a 1 -> -MOVED ...\n MSET a 2 b 2 -> -TRYAGAIN an earlier command ...", ""},
@@ -162,8 +167,9 @@ func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
 func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort).write("SET overloaded 1\r\nSET a").write(" 1\r\n")
-		c.want("-NOTAPPLIED ...", "-TRYAGAIN an earlier command ...")
+		c := n.dial(PlainPort).write("SET overloaded 1\r\nSET a")
+		c.want("-NOTAPPLIED ...")
+		c.write(" 1\r\n").want("-TRYAGAIN an earlier command ...")
 		c.run("GET a -> nil")
 	})
 }
@@ -177,5 +183,16 @@ func TestCommandsForWatchedKeysRunConcurrently(t *testing.T) {
 		n.dial(PlainPort).run("MSET {a}1 x {a}2 x -> +OK")
 		c.pipeline("GETEX {a}1 PERSIST -> \"x\"\n GETEX {a}2 PERSIST -> \"x\"")
 		c.run("MULTI -> +OK\n EXEC -> nil")
+	})
+}
+
+func TestPipelineOfLargeValuesSharesCommits(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dial(PlainPort)
+		if took := c.pipeline(forUsers(0, 100, "SET slow@ "+strings.Repeat("v", 10_000)+" -> +OK")); took > 2*slowTime {
+			t.Errorf("got %d commits in sequence", took/slowTime)
+		}
+		c.write("SET a 1\r\nSET b").want("+OK") // the rest never arrives
 	})
 }

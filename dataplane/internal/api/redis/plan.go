@@ -21,7 +21,7 @@ type plan struct {
 	verbs access.Verbs // the caller needs these permissions for each key
 	// isSource, if set, reports whether the command only reads the key at an index. That key needs no other permission.
 	isSource func(i int) bool
-	order    flags // acquires and releases, from the command or from its options
+	order    flags // acquires, releases and observes, from the command or from its options
 
 	write   *transaction.Transaction // the transaction has each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
@@ -63,7 +63,7 @@ func writing(checks []transaction.Check, ops []transaction.Op, replyTo func(*tra
 	return p
 }
 
-// ordered returns the plan with more of the flags acquires and releases.
+// ordered returns the plan with more of the flags acquires, releases and observes.
 func (p plan) ordered(order flags) plan {
 	p.order |= order
 	return p

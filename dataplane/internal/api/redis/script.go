@@ -60,6 +60,8 @@ type script struct {
 	failedProbe error
 	// hasDroppedWrites means that the last run has failed after it had changed a key. Redis would keep the change.
 	hasDroppedWrites bool
+	// released contains the drafts that the current run has changed as the release of a lock would.
+	released map[*value]bool
 }
 
 // checkScripting rejects a command for scripts before it can use a worker, the cache or another node. A script without
@@ -159,7 +161,8 @@ func (s *script) run(values []*value) resp.Reply {
 	s.rejection = nil
 	s.failedProbe = nil
 	s.hasDroppedWrites = false
-	l.cache.flush() // a draft must not share a collection that the script may change
+	l.cache.flush()                     // a draft must not share a collection that the script may change
+	defer func() { s.released = nil }() // the job holds no memory for the drafts after the run
 	own := drafts{}
 	for _, v := range values {
 		own[string(v.key)] = new(*v)
@@ -198,12 +201,49 @@ func (s *script) run(values []*value) resp.Reply {
 	if err != nil {
 		return replyFor(err)
 	}
+	l.order |= s.shownOrder(values, own, &reply)
 	if reply.IsError() {
 		s.hasDroppedWrites = slices.ContainsFunc(values, func(v *value) bool { return !v.equals(own[string(v.key)]) })
 		return reply
 	}
 	for _, v := range values {
 		*v = *own[string(v.key)]
+	}
+	return reply
+}
+
+// shownOrder returns what a run has been for the lock order. A key that the run itself has created was not a held lock.
+func (s *script) shownOrder(values []*value, own drafts, reply *resp.Reply) flags {
+	isWritten := func(v *value) bool { return own[string(v.key)].isChanged() }
+	isReleased := func(v *value) bool { return v.exists && s.released[own[string(v.key)]] }
+	switch {
+	case len(values) == 0:
+		return 0
+	case reply.IsError() || !slices.ContainsFunc(values, isWritten):
+		return observes
+	case slices.ContainsFunc(values, isReleased):
+		return releases
+	}
+	return 0
+}
+
+// apply runs a command on drafts, and notes which of them it has released.
+func (s *script) apply(p *plan, values []*value, takesAway bool) resp.Reply {
+	if p.isRead() {
+		return p.apply(values)
+	}
+	before := map[*value]value{}
+	for _, v := range values {
+		before[v] = *v
+	}
+	reply := p.apply(values)
+	for v, old := range before {
+		if isRelease(&old, v, takesAway) {
+			if s.released == nil {
+				s.released = map[*value]bool{}
+			}
+			s.released[v] = true
+		}
 	}
 	return reply
 }
@@ -278,7 +318,7 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	}
 	used := drafts(copiesByKey(values))
 	before := used.newBytes()
-	reply := p.apply(values)
+	reply := s.apply(&p, values, takesAway(p.order|cmd.flags, cmd.name, args))
 	s.limits.cache.update(values)
 	if p.decodes {
 		s.work += reply.Size()

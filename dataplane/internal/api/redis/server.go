@@ -109,6 +109,7 @@ type Server struct {
 	cursors   cursors
 	queues    queues
 	conflicts conflicts
+	busyKeys  conflicts // these keys were not free for a merged run
 	msets     keysInUse
 	newestMap mapAge
 	attacks   rate.Sometimes // limits the warnings about HTTP requests

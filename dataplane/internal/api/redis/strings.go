@@ -275,7 +275,7 @@ func planGetEx(r invocation) (plan, error) {
 	if o.expiry == "" {
 		return planGet(r)
 	}
-	var order flags
+	order := observes
 	var ttl time.Duration
 	unit, expires := timeUnits[o.expiry]
 	if expires {

@@ -80,8 +80,10 @@ func (j *job) cancelTurn() {
 	}
 }
 
-// stepTurn sends a step for each bundle of at most size keys. It has little time, so that one silent primary does not
-// fail a whole group.
+// briefCall returns a call with little time, so that one silent primary does not fail a whole group.
+func (j *job) briefCall() request.Call { return j.call.Within(j.server.limits.Timeout / 8) }
+
+// stepTurn sends a step for each bundle of at most size keys.
 func (j *job) stepTurn(step replica.TurnStep, values []*value, size int) []request.Result {
 	gets := getsOf(values)
 	bundles := j.bundle(gets, size)
@@ -91,7 +93,7 @@ func (j *job) stepTurn(step replica.TurnStep, values []*value, size int) []reque
 		ops[i].Turn = replica.Turn{ID: j.turn.id, Step: step}
 	}
 	results := make([]request.Result, len(ops))
-	call := j.call.Within(j.server.limits.Timeout / 8)
+	call := j.briefCall()
 	call.Do(ops, results)
 	return results
 }

@@ -1,0 +1,208 @@
+package redis
+
+import (
+	"bytes"
+	"slices"
+	"strconv"
+)
+
+// A lock protects other keys, and the node cannot tell which key is a lock. So a pipeline keeps two rules across keys:
+// a release follows all earlier commands, and a read follows all earlier acquisitions.
+//
+// Only a run shows whether a script is a release or a read. The pipeline therefore schedules it as a write that may
+// acquire a lock, and discards the run if it has broken a rule. That is safe because a script runs on copies.
+
+// speculation is the state of a job that may run earlier than the lock order turns out to allow.
+type speculation struct {
+	tooEarlyFor flags // releases and observes, if they would make the job wait for another chain
+	shown       flags // releases and observes, if the scripts of the last run have done so
+	hasOnlyRead bool  // the last run was that of a script, and has changed nothing
+	validity    validity
+}
+
+// validity says whether the result of a job's run counts.
+type validity uint8
+
+const (
+	valid     validity = iota
+	tentative          // the run has changed nothing, and counts unless an earlier job acquires a lock
+	discarded          // the changes of the run were dropped, and the job must run again
+)
+
+// mustFollow reports whether the lock order makes the job wait for an earlier one.
+func (j *job) mustFollow(earlier *job) bool {
+	switch {
+	case j.order&releases != 0:
+		return true
+	case earlier.order&acquires == 0:
+		return false
+	case j.order&observes != 0:
+		return true
+	}
+	// Scripts that have only read will probably do so again, so they try together.
+	return j.hasOnlyRead && !earlier.hasOnlyRead
+}
+
+// lockWave returns the last wave that a job must follow because of locks, or 0.
+func (r *round) lockWave(j *job) (wave int) {
+	switch {
+	case j.order&releases != 0:
+		return r.waves
+	case j.order&observes != 0:
+		return r.acquired
+	}
+	for i := 0; j.hasOnlyRead && i < j.index; i++ {
+		if j.mustFollow(&r.jobs[i]) {
+			wave = max(wave, r.jobs[i].wave)
+		}
+	}
+	return wave
+}
+
+// wouldOvertake reports whether a job must follow one that runs concurrently with the chain of last.
+func (r *round) wouldOvertake(j *job, last *job) bool {
+	if r.lockWave(j) < last.wave {
+		return false
+	}
+	for i := range j.index {
+		if other := &r.jobs[i]; other.wave == last.wave && other.chain != last.chain && j.mustFollow(other) {
+			return true
+		}
+	}
+	return false
+}
+
+// markEarlyJobs sets tooEarlyFor before a wave. The earlier jobs of a chain do not count, because they commit before
+// the job or together with it.
+func (r *round) markEarlyJobs() {
+	var unfinished, acquiring chainSet
+	for i := r.replied; i < len(r.jobs); i++ {
+		j := &r.jobs[i]
+		if j.isDone {
+			continue
+		}
+		j.tooEarlyFor = 0
+		if unfinished.hasOtherThan(j.chain) {
+			j.tooEarlyFor |= releases
+		}
+		if acquiring.hasOtherThan(j.chain) {
+			j.tooEarlyFor |= observes
+		}
+
+		unfinished.add(j.chain)
+		if j.order&acquires != 0 {
+			acquiring.add(j.chain)
+		}
+	}
+}
+
+// chainSet keeps as much of a set of chains as hasOtherThan needs.
+type chainSet struct {
+	last               int
+	hasAny, hasSeveral bool
+}
+
+func (s *chainSet) add(chain int) {
+	*s = chainSet{last: chain, hasAny: true, hasSeveral: s.hasOtherThan(chain)}
+}
+
+func (s *chainSet) hasOtherThan(chain int) bool { return s.hasSeveral || (s.hasAny && s.last != chain) }
+
+// validate sets the validity of a run before its changes are kept. previous is the validity of the job before it in
+// its chain. A tentative job may have to read again, so the rest of its chain must not change the keys yet.
+func (j *job) validate(hasChanges bool, previous validity) {
+	j.hasOnlyRead = j.shown&observes != 0 && !hasChanges
+	switch {
+	case j.shown&j.tooEarlyFor == 0 && previous == valid:
+		j.validity = valid
+	case hasChanges:
+		j.validity = discarded
+	default:
+		j.validity = tentative
+	}
+}
+
+// repeatEarlyJobs takes back the results that came too early in a wave, and reports whether there were any.
+func (r *round) repeatEarlyJobs(wave int) (hasAny bool) {
+	mayHaveAcquired := false // an earlier job may have acquired a lock during this wave, or may still do so
+	for i := r.replied; i < len(r.jobs); i++ {
+		j := &r.jobs[i]
+		wasEarly := j.validity == discarded || (j.validity == tentative && mayHaveAcquired)
+		if wasEarly && j.isDone && j.err == nil {
+			if j.validity == discarded {
+				j.order |= j.shown
+			}
+			j.isDone = false
+			j.reset()
+			hasAny = true
+		}
+		j.validity = valid
+
+		wasRead := j.isDone && j.err == nil && j.hasOnlyRead
+		if j.wave >= wave && j.order&acquires != 0 && !wasRead {
+			mayHaveAcquired = true
+		}
+	}
+	return hasAny
+}
+
+// transactionOrder returns the flags of all commands of a transaction. A read of keys that the transaction has written
+// counts as a part of those writes, as the PTTL does after the INCR of a rate limiter.
+func transactionOrder(plans []plan) (order flags) {
+	written := map[string]bool{}
+	isUnwritten := func(key []byte) bool { return !written[string(key)] }
+	for i := range plans {
+		p := &plans[i]
+		order |= p.order & locking
+		if p.order&observes != 0 && slices.ContainsFunc(p.keys, isUnwritten) {
+			order |= observes
+		}
+		if !p.isRead() && len(p.keys) == 1 { // a command with several keys may only read some of them
+			written[string(p.keys[0])] = true
+		}
+	}
+	return order
+}
+
+// takesAway reports whether a call of a script can remove something from a collection. A client can wait for its
+// replies before it sends such a command, but a library hides its scripts. So lists and counters count here too.
+func takesAway(order flags, name string, args [][]byte) bool {
+	switch name {
+	case "lrem", "lpop", "rpop", "ltrim", "lmove", "rpoplpush", "lmpop":
+		return true
+	case "hincrby", "hincrbyfloat":
+		return bytes.HasPrefix(args[3], []byte("-"))
+	}
+	return order&releases != 0
+}
+
+// isRelease reports whether a call of a script may have released a lock by changing a value. A number that grows and a
+// TTL that gets longer release nothing, which is all that most rate limiters do.
+func isRelease(before, after *value, takesAway bool) bool {
+	expiresSooner := after.ttl != noTTL && (before.ttl == noTTL || after.ttl < before.ttl)
+	switch {
+	case !before.exists:
+		return false
+	case !after.exists, expiresSooner && after.ttl < releasingTTL:
+		return true
+	case before.hasSameData(after):
+		return false
+	case after.format.IsCollection():
+		return takesAway
+	}
+	return takesAway || !hasGrown(before.data, after.data)
+}
+
+// hasGrown reports whether both values are numbers, and the second one is larger.
+func hasGrown(before, after []byte) bool {
+	const maxDigits = 32
+	if len(before) > maxDigits || len(after) > maxDigits {
+		return false
+	}
+	from, err := strconv.ParseFloat(string(before), 64)
+	if err != nil {
+		return false
+	}
+	to, err := strconv.ParseFloat(string(after), 64)
+	return err == nil && to > from
+}
