@@ -6,29 +6,33 @@ import (
 )
 
 const (
-	// revocationReserve is the part of MaxPolicySize that only revocations may fill. It suffices for about 500.
+	// revocationReserve is the space that remains for revocations in a full policy. It suffices for about 500.
 	revocationReserve = 64 << 10
 	// ordinaryLimit is the size up to which users, tokens and roles may fill a policy.
-	ordinaryLimit = MaxPolicySize - revocationReserve
+	ordinaryLimit = LegacyMaxPolicySize - revocationReserve
 )
 
 // Admit decides whether the leader may propose a change, and returns the time with which Apply must get it. These
-// rules are not part of Apply, whose effect must be the same in every release.
+// rules are not part of Apply, whose effect must be the same in every release. limit is the size that the
+// cluster version allows.
 //
 // Apply uses the time only to drop the tokens that expired keepExpired earlier. If the change does not fit otherwise,
 // Admit therefore returns a time that drops all expired tokens, but no valid one.
-func (p *Policy) Admit(c Change, now Time) (Time, error) {
-	if err := p.checkChange(c, now); !errors.Is(err, errPolicyFull) {
+func (p *Policy) Admit(c Change, now Time, limit int) (Time, error) {
+	if err := p.checkChange(c, now, limit); !errors.Is(err, errPolicyFull) {
 		return now, err
 	}
-	return now + keepExpired, p.checkChange(c, now+keepExpired)
+	return now + keepExpired, p.checkChange(c, now+keepExpired, limit)
 }
 
 // checkChange returns an error if Apply rejects a change, or if the change would take space from revocations.
-func (p *Policy) checkChange(c Change, at Time) error {
+func (p *Policy) checkChange(c Change, at Time, limit int) error {
 	next, err := p.Apply(c, p.Version+1, at)
-	if _, isRevocation := c.(RevokeCertificate); err != nil || isRevocation {
+	if err != nil {
 		return err
+	}
+	if _, isRevocation := c.(RevokeCertificate); isRevocation {
+		return next.CheckSize(limit)
 	}
 
 	// A policy that is above the limit already must still be able to shrink.

@@ -24,9 +24,9 @@ func TestAdmissionToFullPolicy(t *testing.T) {
 		"a token does not get the reserve":          {ordinaryLimit, 0, create, errPolicyFull, 0},
 		"a revocation gets the reserve":             {ordinaryLimit, 0, revoke, nil, 0},
 		"expired tokens make room for a token":      {ordinaryLimit, 5, create, nil, -4},
-		"expired tokens make room for a revocation": {MaxPolicySize, 5, revoke, nil, -5},
-		"expired tokens refill the reserve first":   {MaxPolicySize, 5, create, errPolicyFull, 0},
-		"a policy without a reserve can shrink":     {MaxPolicySize, 5, RevokeToken{token(0).ID}, nil, -1},
+		"expired tokens make room for a revocation": {LegacyMaxPolicySize, 5, revoke, nil, -5},
+		"expired tokens refill the reserve first":   {LegacyMaxPolicySize, 5, create, errPolicyFull, 0},
+		"a policy without a reserve can shrink":     {LegacyMaxPolicySize, 5, RevokeToken{token(0).ID}, nil, -1},
 	} {
 		p := &Policy{}
 		for i := range test.size / tokenSize {
@@ -36,7 +36,7 @@ func TestAdmissionToFullPolicy(t *testing.T) {
 			p.Tokens[i].ExpiresAt = now - 1
 		}
 
-		at, err := p.Admit(test.change, now)
+		at, err := p.Admit(test.change, now, LegacyMaxPolicySize)
 		if !errors.Is(err, test.wantErr) {
 			t.Errorf("%s: got %v, want %v", name, err, test.wantErr)
 		}

@@ -64,8 +64,8 @@ func (p *Policy) withoutExpired(before Time) *Policy {
 }
 
 // WithRevocations returns the policy with the revocations of another one too. If this policy lacks any, the
-// result is the next version, without a signature. A policy that would be too large stays as it is.
-func (p *Policy) WithRevocations(more []Revocation) *Policy {
+// result is the next version, without a signature. A policy that would exceed limit bytes stays as it is.
+func (p *Policy) WithRevocations(more []Revocation, limit int) *Policy {
 	next := *p
 	next.Version = p.Version + 1
 	next.Signature = Hash{}
@@ -74,7 +74,7 @@ func (p *Policy) WithRevocations(more []Revocation) *Policy {
 			next.Revocations = with(next.Revocations, r, revokedSubject)
 		}
 	}
-	if len(next.Revocations) == len(p.Revocations) || next.Validate() != nil {
+	if len(next.Revocations) == len(p.Revocations) || next.Validate() != nil || next.CheckSize(limit) != nil {
 		return p
 	}
 	return &next

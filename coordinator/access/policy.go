@@ -24,7 +24,9 @@ const (
 	// MaxPrefixSize is the length of the longest prefix of a grant, in bytes. No key is longer.
 	MaxPrefixSize = 1024
 	// MaxPolicySize limits the memory of a policy, in bytes. It suffices for about 8,000 tokens.
-	MaxPolicySize = 1 << 20
+	MaxPolicySize = LegacyMaxPolicySize + revocationReserve
+	// LegacyMaxPolicySize is the limit below cluster version 4. Releases up to 0.3.0 let tokens fill all of it.
+	LegacyMaxPolicySize = 1 << 20
 	// entrySize is what each element of a policy takes besides its names, in bytes.
 	entrySize = 96
 )
@@ -207,9 +209,16 @@ func (p *Policy) Validate() error {
 		check(isValidSubject(r.Subject), "certificate %.80q: want an identity such as client/ci, or a serial number in hexadecimal", r.Subject)
 		check(r.RevokedAt.isValid(), "certificate %s was revoked at %d: want milliseconds up to the year 9999", r.Subject, r.RevokedAt)
 	}
-	check(p.size() <= MaxPolicySize, "%w: %d bytes of users, tokens, roles and revocations, want at most %d: delete some",
-		errPolicyFull, p.size(), MaxPolicySize)
-	return errors.Join(errs...)
+	return errors.Join(append(errs, p.CheckSize(MaxPolicySize))...)
+}
+
+// CheckSize returns an error that wraps ErrInvalid if the policy takes more than limit bytes.
+func (p *Policy) CheckSize(limit int) error {
+	if size := p.size(); size > limit {
+		return fmt.Errorf("%w: %w: %d bytes of users, tokens, roles and revocations, want at most %d: delete some",
+			ErrInvalid, errPolicyFull, size, limit)
+	}
+	return nil
 }
 
 func isSorted[E any](list []E, nameOf func(*E) string) bool {

@@ -228,7 +228,7 @@ func (t *txn) execute(c Command) Result {
 	case ChangeRBACPolicy:
 		return Result{Err: t.changePolicy(c)}
 	case AdoptRBACPolicy:
-		return Result{Err: t.bookkeeping.adoptPolicy(c.Policy)}
+		return Result{Err: t.bookkeeping.adoptPolicy(c.Policy, t.old.ClusterVersion)}
 	case RecordCoordinators:
 		t.bookkeeping.Upgrade.Coordinators = c.Coordinators
 		return Result{}

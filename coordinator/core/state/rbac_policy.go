@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // The version of the RBAC policy only rises, so every process can tell which of two policies is newer. Restored
@@ -46,6 +47,14 @@ func (m *bookkeeping) rbacPolicy() *access.Policy {
 	return m.RBACPolicy
 }
 
+// MaxPolicySize returns the size of the largest RBAC policy that all binaries of a cluster version accept, in bytes.
+func MaxPolicySize(v partition.ClusterVersion) int {
+	if v < partition.ClusterVersion4 {
+		return access.LegacyMaxPolicySize
+	}
+	return access.MaxPolicySize
+}
+
 func (t *txn) changePolicy(c ChangeRBACPolicy) error {
 	b := t.bookkeeping
 	current := b.rbacPolicy()
@@ -53,6 +62,10 @@ func (t *txn) changePolicy(c ChangeRBACPolicy) error {
 	if err != nil {
 		return err
 	}
+	if err := next.CheckSize(MaxPolicySize(t.old.ClusterVersion)); err != nil {
+		return err
+	}
+
 	if b.SigningKey == (access.SigningKey{}) && !b.Frozen.IsFrozen() { // otherwise nodes may have a policy with another key
 		b.SigningKey = c.SigningKey
 	}
@@ -70,12 +83,12 @@ func (m *bookkeeping) setPolicy(p *access.Policy) {
 
 // adoptPolicy replaces the policy by a newer one of the same cluster. An older one changes nothing. The newer one
 // may lack certificates that were revoked while the map is frozen: these certificates stay revoked.
-func (m *bookkeeping) adoptPolicy(p *access.Policy) error {
+func (m *bookkeeping) adoptPolicy(p *access.Policy, v partition.ClusterVersion) error {
 	if err := m.checkAdoptPolicy(p); err != nil {
 		return err
 	}
 	if m.Frozen.IsFrozen() {
-		p = p.WithRevocations(m.rbacPolicy().Revocations)
+		p = p.WithRevocations(m.rbacPolicy().Revocations, MaxPolicySize(v))
 	}
 	m.setPolicy(p)
 	return nil
@@ -103,9 +116,9 @@ func (m *bookkeeping) hasLostPolicy() bool {
 
 // restorePolicy adopts the RBAC policy of a RecoverMap. Certificates that were revoked while the map is
 // frozen stay revoked.
-func (m *bookkeeping) restorePolicy(p *access.Policy) {
+func (m *bookkeeping) restorePolicy(p *access.Policy, v partition.ClusterVersion) {
 	current := m.rbacPolicy()
-	merged := *p.WithRevocations(current.Revocations)
+	merged := *p.WithRevocations(current.Revocations, MaxPolicySize(v))
 	merged.Version = max(merged.Version, current.Version+1)
 	m.setPolicy(&merged)
 }

@@ -2,6 +2,7 @@ package state
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -145,7 +146,7 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 		if name == "with a key" {
 			c.mustApply(AdoptRBACPolicy{newer})
 		} else {
-			c.m.bookkeeping.restorePolicy(newer) // as RecoverMap does
+			c.m.bookkeeping.restorePolicy(newer, partition.LatestClusterVersion) // as RecoverMap does
 		}
 		got := c.m.RBACPolicy()
 		if got.Version <= newer.Version || !got.IsRevoked("node/n3", "") || len(got.Users) != len(newer.Users) {
@@ -194,5 +195,34 @@ func TestRecoverMapSupersedesRBACPolicies(t *testing.T) {
 	c.mustReject(AdoptRBACPolicy{lost}, ErrStale)
 	if err := c.m.CheckAdoptRBACPolicy(lost); !errors.Is(err, ErrStale) {
 		t.Errorf("got %v, want %v", err, ErrStale)
+	}
+}
+
+func TestRevocationFitsPolicyThatAnEarlierReleaseFilled(t *testing.T) {
+	t.Parallel()
+	full := &access.Policy{Version: 1}
+	for i := 0; full.CheckSize(access.LegacyMaxPolicySize) == nil; i++ {
+		full.Tokens = append(full.Tokens, access.Token{ID: fmt.Sprintf("%05d", i), Role: "viewer"})
+	}
+	full.Tokens = full.Tokens[1:]
+	revoke := access.RevokeCertificate{Revocation: access.Revocation{Subject: "coordinator/c3"}}
+
+	for version, want := range map[partition.ClusterVersion]error{
+		partition.ClusterVersion3: access.ErrInvalid, // a coordinator of 0.3.0 rejects the same entry
+		partition.ClusterVersion4: nil,
+	} {
+		c := &cluster{t: t, m: New()}
+		settings := partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
+		c.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: settings, ClusterVersion: version})
+		c.m.bookkeeping.setPolicy(full)
+
+		_, admitted := full.Admit(revoke, 1, MaxPolicySize(version))
+		applied := c.apply(ChangeRBACPolicy{Change: revoke, SigningKey: access.SigningKey{1}}).Err
+		if !errors.Is(admitted, want) || !errors.Is(applied, want) {
+			t.Errorf("cluster version %d: admission %v, effect %v; want %v", version, admitted, applied, want)
+		}
+		if _, err := Restore(c.m.Snapshot()); err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -94,7 +94,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	t.restartBackups(next.Settings.Backup)
 	t.bookkeeping.markAllAdopted(len(next.Partitions))
 	if c.RBACPolicy != nil {
-		t.bookkeeping.restorePolicy(c.RBACPolicy)
+		t.bookkeeping.restorePolicy(c.RBACPolicy, max(t.old.ClusterVersion, t.clusterVersion))
 	}
 	t.bookkeeping.Frozen = FrozenMap{}
 	t.bookkeeping.RecoveredVersion = p.Version

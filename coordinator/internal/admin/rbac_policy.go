@@ -138,7 +138,7 @@ func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *prot
 	if err := c.checkRevocation(change); err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
-	appliedAt, err := current.Admit(change, now)
+	appliedAt, err := current.Admit(change, now, state.MaxPolicySize(c.FSM.Map().ClusterVersion))
 	if errors.Is(err, access.ErrUnknownRole) {
 		return state.OperationRecord{}, err
 	} else if err != nil {
