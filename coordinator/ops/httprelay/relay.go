@@ -1,6 +1,7 @@
 package httprelay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,11 @@ const (
 	// maxRequests limits the requests that a server relays at a time. Each takes a connection and 32 KiB of buffer.
 	// Watches must leave a coordinator most of its 1,000 connections.
 	maxRequests = 256
+	// MaxCommands is Relay.MaxRequests for a data node. It is low because all nodes share the connections of one
+	// coordinator, and a command whose connection is refused too late has an unknown outcome.
+	MaxCommands = 16
+	// slotTimeout is how long a further request waits.
+	slotTimeout = 2 * time.Second
 	// maxProbes limits the servers that are tried for one request, and probeTimeout the wait for each.
 	maxProbes    = 5
 	probeTimeout = time.Second
@@ -43,7 +49,7 @@ var (
 
 var (
 	overloaded = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "overloaded",
-		Detail: fmt.Sprintf("this server relays %d requests already; send commands to a coordinator, and requests for keys to a data node. Nothing was applied", maxRequests)}
+		Detail: "this server relays too many requests already; send commands to a coordinator, and requests for keys to a data node. Nothing was applied"}
 	lengthRequired = httpguard.ErrorResponse{Status: http.StatusLengthRequired, Code: "length-required",
 		Detail: "the value has no length; send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. Nothing was applied"}
 )
@@ -57,18 +63,20 @@ type Relay struct {
 	// Receivers returns the servers that have these paths, the most promising one first. It must not block.
 	Receivers func() []Server
 	Logger    *slog.Logger
+	// MaxRequests limits the requests that are relayed at a time. 0 means 256.
+	MaxRequests int
 }
 
 // Handler relays the requests for the Paths, and calls next for all others. A request is relayed only once, so
 // wrong addresses cannot make a loop. The caller has checked the Host and Origin headers.
 func (y *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
-	slots := make(chan struct{}, maxRequests)
+	slots := make(chan struct{}, cmp.Or(y.MaxRequests, maxRequests))
 	relay := y.Authorizer.Require(httpaccess.HasToken, func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
 			y.serve(w, r)
-		default:
+		case <-time.After(slotTimeout):
 			w.Header().Set("Retry-After", "1")
 			overloaded.Write(w)
 		}

@@ -15,7 +15,10 @@ func (g *Gateway) otherPaths(client *httprelay.Client) http.HandlerFunc {
 	if client == nil {
 		return handler
 	}
-	relay := &httprelay.Relay{Client: client, Authorizer: g.authorizer, Paths: httprelay.CoordinatorPaths, Receivers: g.coordinators, Logger: g.log}
+	relay := &httprelay.Relay{
+		Client: client, Authorizer: g.authorizer, Paths: httprelay.CoordinatorPaths,
+		Receivers: g.coordinators, Logger: g.log, MaxRequests: httprelay.MaxCommands,
+	}
 	return relay.Handler(handler)
 }
 
