@@ -116,3 +116,21 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 		}
 	})
 }
+
+func TestCongestedServerGivesClientsMoreTime(t *testing.T) {
+	t.Parallel()
+	for age, want := range map[time.Duration]bool{2 * SlowTransferGrace: false, 2 * congestedGrace: true} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBudget(1<<20, 0)
+			b.IsCongested = func() bool { return true }
+			stalled := b.Add(func() {})
+			b.Reserve(t.Context(), stalled, 1<<20)
+			stalled.startedAt = stalled.startedAt.Add(-age)
+
+			b.Reserve(t.Context(), b.Add(nil), 1<<20)
+			if got := stalled.isStopped(); got != want {
+				t.Errorf("stalled for %v: stopped %t, want %t", age, got, want)
+			}
+		})
+	}
+}

@@ -1,6 +1,7 @@
 package budget
 
 import (
+	"bytes"
 	"context"
 	"net/http"
 	"sync"
@@ -88,3 +89,21 @@ func (w *documentWriter) Write(b []byte) (written int, err error) {
 	}
 	return written, err
 }
+
+// Buffered returns a handler that writes the response of next in one piece. Limit requires that of a handler which keeps
+// its data while it writes, as that of Prometheus does, because the turn ends with the first write.
+func Buffered(next http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		buffered := &bufferedWriter{ResponseWriter: w}
+		next.ServeHTTP(buffered, r)
+		_, _ = w.Write(buffered.body.Bytes()) // an error means that the client has left
+	}
+}
+
+type bufferedWriter struct {
+	http.ResponseWriter
+	body bytes.Buffer
+}
+
+// Write implements http.ResponseWriter.
+func (w *bufferedWriter) Write(b []byte) (int, error) { return w.body.Write(b) }

@@ -19,9 +19,6 @@ import (
 	"strings"
 )
 
-// MaxConcurrentScrapes is the number of metrics requests that a process serves concurrently.
-const MaxConcurrentScrapes = 4
-
 var (
 	badHost = ErrorResponse{http.StatusMisdirectedRequest, "host-not-allowed",
 		"the Host header must be an IP address, localhost or the server's advertised host; " +

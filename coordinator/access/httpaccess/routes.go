@@ -34,10 +34,11 @@ var (
 
 // Routes adds routes to a router. No route can be added without its permission.
 type Routes struct {
-	router     *chi.Mux
-	authorizer *Authorizer
-	input      httpguard.Input
-	documents  *budget.Documents // nil without WithMemory
+	router            *chi.Mux
+	authorizer        *Authorizer
+	input             httpguard.Input
+	documents         *budget.Documents // nil without WithMemory
+	hasLargeResponses bool
 }
 
 // Routes prepares a router that has no routes yet. notFound responds to requests for unknown paths.
@@ -73,6 +74,12 @@ func (r Routes) WithMemory(bytes int64, isCongested func() bool) Routes {
 	return r
 }
 
+// WithLargeResponses returns Routes whose responses count towards WithMemory, whatever their method.
+func (r Routes) WithLargeResponses() Routes {
+	r.hasLargeResponses = true
+	return r
+}
+
 // WithInput returns Routes whose handlers read this input. By default a route takes only its path.
 func (r Routes) WithInput(input httpguard.Input) Routes {
 	r.input = input
@@ -88,7 +95,8 @@ func (r Routes) WithParameters(names ...string) Routes {
 // the checks of the permission and the input.
 func (r Routes) Add(route string, permission Permission, handler http.HandlerFunc) http.HandlerFunc {
 	method, pattern, _ := strings.Cut(route, " ")
-	isDocument := (method == http.MethodGet || permission.isBulk) && !permission.isForKeys && !permission.isPublic
+	mayBeLarge := method == http.MethodGet || permission.isBulk || r.hasLargeResponses
+	isDocument := mayBeLarge && !permission.isForKeys && !permission.isPublic
 	if isDocument && r.documents != nil {
 		handler = r.documents.Limit(handler)
 	}

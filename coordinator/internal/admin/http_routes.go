@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httpprofile"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
@@ -36,7 +36,6 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	commands := r.WithInput(commandInput)
 	commands.Add("POST /v1/nodes/{id}/drain", httpaccess.CanOperate, post(s, plainCommand(protocol.ActionDrain)))
 	commands.Add("POST /v1/nodes/{id}/undrain", httpaccess.CanOperate, post(s, plainCommand(protocol.ActionUndrain)))
-	commands.Add("POST /v1/nodes/{id}/remove", httpaccess.CanAdmin, post(s, removeCommand))
 	commands.Add("POST /v1/nodes/{id}/weight", httpaccess.CanOperate, post(s, weightCommand))
 	commands.Add("POST /v1/nodes/{id}/accept-start", httpaccess.CanAdmin, post(s, acceptStartCommand))
 	commands.Add("POST /v1/rebalance", httpaccess.CanOperate, post(s, rebalanceCommand))
@@ -50,9 +49,13 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	commands.Add("POST /v1/upgrade/finish", httpaccess.CanAdmin, post(s, plainCommand(protocol.ActionFinishUpgrade)))
 	commands.Add("POST /v1/upgrade/hold", httpaccess.CanOperate, post(s, plainCommand(protocol.ActionHoldUpgrade)))
 	commands.Add("POST /v1/restore", httpaccess.CanAdmin, post(s, restoreCommand))
-	commands.Add("POST /v1/recover-map", httpaccess.CanAdmin, post(s, recoverMapCommand))
-	commands.Add("POST /v1/recover", httpaccess.CanAdmin, post(s, recoverCommand))
-	commands.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, unsafeRecoverCommand))
+
+	// The previews of these commands list partitions.
+	previews := commands.WithLargeResponses()
+	previews.Add("POST /v1/nodes/{id}/remove", httpaccess.CanAdmin, post(s, removeCommand))
+	previews.Add("POST /v1/recover-map", httpaccess.CanAdmin, post(s, recoverMapCommand))
+	previews.Add("POST /v1/recover", httpaccess.CanAdmin, post(s, recoverCommand))
+	previews.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, unsafeRecoverCommand))
 
 	s.addRBACRoutes(r)
 	s.status.AddRoutes(r)
@@ -62,7 +65,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	// others. The next process may then start.
 	r.Add("GET /startupz", httpaccess.Public, getStatus("started"))
 	r.Add("GET /readyz", httpaccess.Public, s.getReady) // the reason needs the view capability
-	r.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
+	r.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, budget.Buffered(promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{})))
 }
 
 // NewAuthorizer returns the authorizer for these settings, or nil if authorization is off.

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
@@ -61,6 +62,24 @@ func TestBodyReservesItsSize(t *testing.T) {
 			if got := <-held; got != size {
 				t.Errorf("body of %d bytes: %d bytes are reserved, want the same", size, got)
 			}
+		}
+	})
+}
+
+func TestDecodedBodiesNeedMemory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n2")
+		n := serve(t, f, Limits{})
+		others := n.gateway.requests.ResponseMemory.NewReservation()
+		others.Grow(t.Context(), int(n.gateway.limits.ResponseMemory)-64<<10, time.Second)
+		defer others.Release()
+
+		put := `[{"op":"put","key":"a","value":"` + strings.Repeat("x", 1<<20) + `"}]`
+		n.post("/v1/batch", `{"operations":`+put+`}`).want(t, 429, "overloaded")
+		n.post("/v1/txn", `{"then":`+put+`}`).want(t, 429, "overloaded")
+		if got := f.attempts(); got != 0 {
+			t.Errorf("got %d operations at the primary, want none", got)
 		}
 	})
 }

@@ -111,6 +111,7 @@ func New(o Options) (*Gateway, error) {
 		return nil, fmt.Errorf("gateway metrics: %w", err)
 	}
 	g.initialReads = budget.New(int64(limits.MaxInitialReads), g.metrics.initialReads, g.metrics.readsRejected)
+	g.initialReads.IsCongested = g.requests.ConnLimiter.IsCongested
 	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
 	g.watches.setLimit(limits.MaxWatches)
 	g.sharedSettings = o.SharedSettings

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -40,7 +41,7 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.WithParameters(httpprofile.Parameters...).Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
 	routes.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(o.NodeConfig))
 	if o.Gatherer != nil {
-		routes.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
+		routes.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, budget.Buffered(promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{})))
 	}
 	g.status.AddRoutes(routes)
 	if o.Capture != nil {

@@ -61,6 +61,7 @@ type quarantineResponse struct {
 }
 
 func addStorageRoutes(routes httpaccess.Routes, s StorageAdmin) {
+	routes = routes.WithLargeResponses()
 	routes.Add("GET /v1/compact", httpaccess.CanView, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.CompactionStatus()) })
 	routes.Add("POST /v1/compact", httpaccess.CanOperate, localOnly(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.Compact()) }))
 	routes.Add("GET /v1/quarantine", httpaccess.CanView, quarantineHandler(s.QuarantinedFiles))
