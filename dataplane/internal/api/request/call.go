@@ -168,6 +168,11 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *E
 	if len(sent) > 1 && !running.Grow(c.ctx, len(sent), c.TimeLeft()) {
 		return ErrOverloaded
 	}
+	sent = c.rejectLate(ops, results, sent)
+	if len(sent) == 0 {
+		return nil
+	}
+
 	f := s.AcquireForwarder(0)
 	defer f.Finish()
 	f.Operations = slices.Grow(f.Operations, len(sent))
@@ -185,6 +190,20 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *E
 		s.Metrics.CountRetries(o)
 	}
 	return nil
+}
+
+// rejectLate sets the results of the large writes that have too little time left, and returns the other indexes.
+func (c *Call) rejectLate(ops []replica.Operation, results []Result, indexes []int) []int {
+	left := c.TimeLeft()
+	timely := indexes[:0]
+	for _, i := range indexes {
+		if replica.IsTooLate(ops[i].Weight(), c.timeout-left, left) && ops[i].IsClientWrite() {
+			results[i] = Result{Failure: ErrOverloaded}
+		} else {
+			timely = append(timely, i)
+		}
+	}
+	return timely
 }
 
 func (c *Call) result(o *Forwarded) Result {

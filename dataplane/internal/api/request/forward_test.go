@@ -66,3 +66,28 @@ func TestForwarderWakesOnlyForRetriesAndLastResponse(t *testing.T) {
 		})
 	}
 }
+
+func TestLateLargeWriteIsNotSent(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		size         int
+		waited, left time.Duration
+		isSent       bool
+	}{
+		"late":                 {1 << 20, 2 * time.Second, 300 * time.Millisecond, false},
+		"late, but small":      {1 << 10, 2 * time.Second, 300 * time.Millisecond, true},
+		"with enough time":     {1 << 20, 2 * time.Second, time.Second, true},
+		"with a short timeout": {1 << 20, 0, 100 * time.Millisecond, true},
+	} {
+		s := &Service{}
+		s.Backend = idleBackend{}
+		c := Call{service: s, timeout: test.waited + test.left, deadline: replica.Time(test.left)}
+		ops := []replica.Operation{{Action: replica.Put, Value: make([]byte, test.size)}}
+		results := make([]Result, 1)
+
+		isSent := len(c.rejectLate(ops, results, []int{0})) == 1
+		if isSent != test.isSent || isSent != (results[0].Failure == nil) {
+			t.Errorf("%s: sent %t with the failure %v, want sent %t", name, isSent, results[0].Failure, test.isSent)
+		}
+	}
+}

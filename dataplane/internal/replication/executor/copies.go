@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
@@ -32,9 +31,7 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 		e.enqueue(&op, r)
 	case !hasRoom:
 		e.takeBack(r)
-		e.held.Add(-r.size)
-		e.Metrics.OperationsRejected[metrics.RejectedByInbox].Inc()
-		r.rejectOverloaded(&op)
+		e.shed(&op)
 	case mayWait && c.Logged >= replica.LargeValue && !e.large.admitRewrite(e.Now(), &op):
 		// A touch counts while it waits, like a PUT. Otherwise a burst would queue until it times out, and later PUTs
 		// could take its memory.

@@ -97,6 +97,7 @@ type Executor struct {
 
 	held      atomic.Int64 // bytes of operations that are accepted and not completed
 	heldCold  atomic.Int64 // the part of held that waits for the disk
+	unsynced  atomic.Int64 // bytes of entries that wait for the WAL
 	completed atomic.Uint64
 	stepAt    atomic.Int64 // the replica.Time at which the running step began; replica.NoTime between steps
 	status    atomic.Pointer[Status]
@@ -192,12 +193,18 @@ func (e *Executor) step(b *batch, tick bool) {
 	}
 	for _, list := range [][]peer.Message{b.beacons.list, b.messages.list} {
 		for i := range list {
-			m := &list[i]
-			e.touch(m.Group).Step(t, m.From, &m.Message)
+			if m := &list[i]; e.admitMessage(&m.Message) {
+				e.touch(m.Group).Step(t, m.From, &m.Message)
+			}
 		}
 	}
 	for _, s := range b.synced {
 		e.touch(s.group).Synced(t, s.after, s.upTo)
+	}
+	if tick {
+		for _, op := range e.large.removeLate(t) {
+			e.shed(&op)
+		}
 	}
 	for op, ok := e.large.next(t); ok; op, ok = e.large.next(t) {
 		e.propose(t, &op)
@@ -323,7 +330,11 @@ func (e *Executor) write(g *ownedGroup) {
 		g.output.Records = *spare
 	}
 	e.Metrics.Records.Add(float64(len(records)))
+
+	bytes := recordBytes(records)
+	e.unsynced.Add(bytes)
 	e.WAL.Append(records, func() {
+		e.unsynced.Add(-bytes)
 		e.inbox.addSynced(number, before, last)
 		records = emptied(records)
 		recordsPool.Put(&records)

@@ -67,6 +67,7 @@ func writeSize(op *replica.Operation) int { return op.Weight() + op.Tag.(*reques
 
 func (l *largeWrites) reserveOrQueue(now replica.Time, op *replica.Operation) bool {
 	if len(l.waiting) > 0 || !l.fits(now, op) {
+		op.Tag.(*request).queuedAt = now
 		l.waiting = append(l.waiting, *op)
 		return false
 	}
@@ -102,10 +103,9 @@ func (l *largeWrites) release(now replica.Time, r *reservation) {
 	}
 }
 
-// next returns the first write that waits, if it fits or its deadline has passed. The replica
-// responds to a write whose deadline has passed.
+// next returns the first write that waits, if it fits.
 func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
-	if len(l.waiting) == 0 || (!l.fits(now, &l.waiting[0]) && now < l.waiting[0].Deadline) {
+	if len(l.waiting) == 0 || !l.fits(now, &l.waiting[0]) {
 		return replica.Operation{}, false
 	}
 	op = l.waiting[0]
@@ -113,4 +113,17 @@ func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
 	l.waiting = l.waiting[1:]
 	l.reserve(now, &op)
 	return op, true
+}
+
+// removeLate removes and returns the waiting writes that might not commit before their deadlines any more.
+func (l *largeWrites) removeLate(now replica.Time) (late []replica.Operation) {
+	l.waiting = slices.DeleteFunc(l.waiting, func(op replica.Operation) bool {
+		r := op.Tag.(*request)
+		isLate := replica.IsTooLate(int(r.size), now.Sub(r.queuedAt), op.Deadline.Sub(now))
+		if isLate {
+			late = append(late, op)
+		}
+		return isLate
+	})
+	return late
 }

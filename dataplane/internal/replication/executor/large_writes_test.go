@@ -53,7 +53,7 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	now := replica.Time(1)
 	large := largeWrites{}
 	write := func(deadline replica.Time) *replica.Operation {
-		return &replica.Operation{Value: make([]byte, maxLargeBytes), Deadline: deadline, Tag: &request{}}
+		return &replica.Operation{Value: make([]byte, maxLargeBytes), Deadline: deadline, Tag: &request{size: maxLargeBytes}}
 	}
 	never := now.Add(time.Hour)
 	if !large.admit(now, write(never)) || large.admit(now, write(never)) || large.admit(now, write(now.Add(2*maxReservation))) {
@@ -69,9 +69,11 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	if _, ok := large.next(now); ok {
 		t.Error("third write admitted together with the second")
 	}
-	now = now.Add(maxReservation) // the deadline of the third write
-	if op, ok := large.next(now); !ok || op.Deadline > now {
-		t.Error("write with a passed deadline not returned, want it returned, so that its replica responds to it")
+	if late := large.removeLate(now); len(late) > 0 {
+		t.Error("third write removed with half of its time left")
+	}
+	if late := large.removeLate(now.Add(TickInterval)); len(late) != 1 {
+		t.Error("third write not removed, although it might time out in the log")
 	}
 	if len(large.reservations) != 1 || len(large.waiting) != 0 {
 		t.Errorf("got %d reservations and %d writes waiting, want 1 and 0", len(large.reservations), len(large.waiting))

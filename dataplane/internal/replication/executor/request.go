@@ -16,6 +16,7 @@ type request struct {
 	maxSize int                                      // MaxValueSize of the operation
 
 	rewritten   int          // the operation's touches log this many bytes; zero until a replica has evaluated them
+	queuedAt    replica.Time // a large write has waited in largeWrites since this time
 	reservation *reservation // a large write has one in largeWrites while its replica has the write
 
 	// previous and next are the neighbours in requestList.
@@ -41,14 +42,20 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 	op.Tag = r
 	switch held := e.held.Add(r.size); {
 	case held > e.limitFor(&op) && held > r.size: // the largest transaction exceeds the smallest inbox
-		e.held.Add(-r.size)
-		e.Metrics.OperationsRejected[metrics.RejectedByInbox].Inc()
-		r.rejectOverloaded(&op)
+		e.shed(&op)
 	case e.needsDisk(&op):
 		e.submitCold(op, r)
 	default:
 		e.enqueue(&op, r)
 	}
+}
+
+// shed rejects an operation that counts towards InboxBytes, but that no replica has.
+func (e *Executor) shed(op *replica.Operation) {
+	r := op.Tag.(*request)
+	e.held.Add(-r.size)
+	e.Metrics.OperationsRejected[metrics.RejectedByInbox].Inc()
+	r.rejectOverloaded(op)
 }
 
 func (e *Executor) enqueue(op *replica.Operation, r *request) {

@@ -28,8 +28,8 @@ import (
 type Links struct {
 	Config
 	onChange func(node partition.NodeID, up bool)
-	// dataBuffer limits the queues of all data links. Those of large links share their values with logs and requests.
-	dataBuffer *transport.SharedBuffer
+	// sendBuffers limit the queues of all links of a class together.
+	sendBuffers [lastClass + 1]*transport.SharedBuffer
 
 	nodes atomic.Pointer[remotes] // the map is immutable
 
@@ -54,7 +54,10 @@ type remote struct {
 // NewLinks returns links to no node: SetMap dials. Links calls onChange when the data link to a
 // node goes up or down. onChange must not block, and must not call Links.
 func NewLinks(c Config, onChange func(node partition.NodeID, up bool)) *Links {
-	l := &Links{Config: c, onChange: onChange, dataBuffer: transport.NewSharedBuffer(c.bufferBytes() / 2)}
+	l := &Links{Config: c, onChange: onChange}
+	l.sendBuffers[Data] = transport.NewSharedBuffer(c.bufferBytes() / 2)
+	// Large links share their values with logs and requests, so their queues take memory only while a peer stalls.
+	l.sendBuffers[Large] = transport.NewSharedBuffer(4 * c.bufferBytes())
 	l.nodes.Store(&remotes{})
 	return l
 }
@@ -288,6 +291,7 @@ func (l *Links) dial(n partition.Node) *remote {
 	for c := Data; c <= lastClass; c++ {
 		options := transport.Options{
 			Certificates: l.Certificates, Logger: l.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
+			SharedSendBuffer: l.sendBuffers[c],
 			Handshake: func() []byte {
 				h := l.newHandshake()
 				h.Class = c
@@ -311,7 +315,6 @@ func (l *Links) dial(n partition.Node) *remote {
 		}
 		if c == Data {
 			options.Handler = linkHandler{links: l, remote: r}
-			options.SharedSendBuffer = l.dataBuffer
 		}
 		r.links[c] = l.Network.Dial(n.PeerAddr, options)
 	}

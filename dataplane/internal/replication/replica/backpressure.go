@@ -102,6 +102,16 @@ func (r *replica) backpressure() Backpressure {
 	return b
 }
 
+// slowCommitRate is the rate at which a busy cluster still commits one large write, in bytes per second.
+const slowCommitRate = 4 << 20
+
+// IsTooLate reports whether a large write has spent most of its time in queues, and might not commit in the time that
+// is left. Its driver should reject it, because a timeout would leave the client with an unknown outcome.
+func IsTooLate(bytes int, waited, left time.Duration) bool {
+	commitTime := time.Duration(bytes) * time.Second / slowCommitRate
+	return bytes >= LargeValue && left < min(waited, commitTime)
+}
+
 // notRejected is the result of rejection for a write that may be logged.
 const notRejected Outcome = 0
 

@@ -79,7 +79,7 @@ const (
 	Abandoned
 	// KeyLocked means that a transaction had locked a key at the deadline.
 	KeyLocked
-	// Contended means that the transaction has waited at its node for others with the same keys.
+	// Contended means that the transaction has waited in vain for others with the same keys.
 	Contended
 )
 
