@@ -331,3 +331,15 @@ func TestDeadDriverBlocksKeyOnlyOnce(t *testing.T) {
 		s.wantValues("n2", s.keys, "3") // the five have one Idempotency-Key
 	})
 }
+
+func TestWaitForLockIsOverloadUnlessPartitionIsDown(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		competitor := thenEach([]string{s.keys[0], keyOf(3, 4, 0)}, opIncrement)
+		s.leaveCommittedLock()
+		s.postTxn(t.Context(), "n2", "?timeout=100ms", competitor).want(t, 429, "other transactions for the same keys")
+
+		s.setPrimary(2, "")
+		s.postTxn(t.Context(), "n2", "?timeout=100ms", competitor).want(t, 503, "partition-0 is locked")
+		s.setPrimary(2, "n2")
+	})
+}

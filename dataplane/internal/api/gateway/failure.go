@@ -81,6 +81,9 @@ func (req *keyRequest) verdictProblem(o *request.Forwarded) *problem {
 		if !request.IsRead(&o.Op) {
 			detail += "; the write was not applied, and never will be"
 		}
+		if o.Decision.Reason == routing.Contended {
+			return overloaded.with(detail)
+		}
 		return unavailable.with(detail)
 	}
 	detail := o.Blame(outcomeUnknown.detail)

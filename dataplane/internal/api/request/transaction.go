@@ -29,6 +29,7 @@ type drivenTransaction struct {
 	op         replica.Operation
 	partitions int          // the cluster has this many partitions
 	abandonAt  replica.Time // the result is due at this time
+	isLate     bool         // the transaction has spent most of its time at the gate
 
 	// The handler may read result and targets when done is closed.
 	done    chan struct{}
@@ -144,7 +145,11 @@ func (t *drivenTransaction) passGate(ctx context.Context, first []replica.Operat
 	for i := range first {
 		keys = slices.AppendSeq(keys, first[i].Transaction.Keys)
 	}
-	return t.service.gate.enter(ctx, keys, t.timeLeft())
+
+	timeout := t.timeLeft()
+	leave = t.service.gate.enter(ctx, keys, timeout)
+	t.isLate = t.timeLeft() < timeout/2
+	return leave
 }
 
 func (t *drivenTransaction) timeLeft() time.Duration {
@@ -227,6 +232,10 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 	if r.Decision.Reason == routing.Abandoned && t.service.Backend.Now() >= t.abandonAt {
 		r.Decision.Reason = routing.NoResponse
 	}
+	if t.hasLostToCompetitors(&r.Decision) {
+		r.Decision.Reason = routing.Contended
+	}
+
 	a := &r.Decision.Response
 	if a.OmittedSize > 0 { // votes count only values, but MaxValueSize limits the encoding
 		a.OmittedSize += resultOverhead * (1 + max(len(t.op.Transaction.Then), len(t.op.Transaction.Else)))
@@ -237,6 +246,21 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 	}
 	t.result = r
 	close(t.done)
+}
+
+// hasLostToCompetitors reports whether the transaction has timed out only because too many others wanted its keys.
+// During an outage of any partition, a lock may be waiting for that partition instead.
+func (t *drivenTransaction) hasLostToCompetitors(d *routing.Decision) bool {
+	hasTimedOut := d.Verdict == routing.Unavailable && d.Reason != routing.Abandoned
+	hasWaited := t.isLate || d.Reason == routing.KeyLocked
+	if !hasTimedOut || !hasWaited {
+		return false
+	}
+
+	node := t.service.driverNode()
+	m := node.Map()
+	isDown := func(c partition.Configuration) bool { return !twophase.AcceptsWrites(node, &c) }
+	return m != nil && !slices.ContainsFunc(m.Partitions, isDown)
 }
 
 // Blame returns the detail of an operation's failure. For a transaction across partitions, it adds the partition
