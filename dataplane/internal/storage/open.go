@@ -64,6 +64,7 @@ func (e *Engine) load() (err error) {
 	}
 	e.pacer = partitionfile.NewPacer(o.MaintenanceRate, o.MemoryLimit/2)
 	e.pacer.Memory = partitionfile.NewPageMemory(o.pageMemory())
+	e.options.filterMemory = partitionfile.NewFilterMemory(max(o.MemtableSize/2, minFilterMemory))
 	e.metrics = newMetrics(o.Registerer)
 	o.onDiskWait = e.metrics.observeDiskWait
 	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions)

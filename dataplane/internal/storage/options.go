@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -96,6 +97,8 @@ type Options struct {
 	// Open sets these fields for the engine's partitions.
 	onDiskWait  func(Reader, time.Duration)
 	expiryLoads chan expiryLoad
+
+	filterMemory *partitionfile.FilterMemory // Open sets it for all partitions
 }
 
 const (
@@ -181,6 +184,9 @@ func (o Options) withDefaults() (Options, error) {
 func defaultFlushWorkers(cpus int, stepMemory int64) int {
 	return max(1, min(cpus/2, int(stepMemory/minWorkerMemory)))
 }
+
+// minFilterMemory suffices for the idempotency records of 15,000 writes a second.
+const minFilterMemory = 16 << 20
 
 // pageMemory returns the size of the engine's PageMemory. It has room for a step of each worker, and as much again for
 // other flushes, snapshots and compactions.

@@ -29,6 +29,7 @@ type Partition struct {
 	id               partition.ID
 	generation       uint64
 	total            *atomic.Int64 // size of all memtables of the engine, in bytes
+	filterMemory     *partitionfile.FilterMemory
 	onCorruption     func(partition.ID, error)
 	history          *history.History
 	expiryLoads      chan<- expiryLoad
@@ -109,7 +110,8 @@ func (t *memtable) sort() {
 
 func newPartition(id partition.ID, generation uint64, total *atomic.Int64, o *Options) *Partition {
 	return &Partition{
-		id: id, generation: generation, total: total, onCorruption: o.OnCorruption, history: o.History.Begin(0), expiryLoads: o.expiryLoads,
+		filterMemory: o.filterMemory,
+		id:           id, generation: generation, total: total, onCorruption: o.OnCorruption, history: o.History.Begin(0), expiryLoads: o.expiryLoads,
 		mutable: memtable{entries: map[string]*entry.Entry{}}, requests: partitionfile.NewRequests(),
 	}
 }
@@ -347,7 +349,7 @@ func (p *Partition) idempotencyResult(reader Reader, id entry.IdempotencyID) (r 
 		f := p.file
 		p.mu.RUnlock()
 		if !found && f != nil {
-			r, found, err = f.IdempotencyResult(reader, id)
+			r, found, err = f.IdempotencyResult(reader, id, p.filterMemory)
 			if p.wasCompacted(f, err) {
 				continue
 			}

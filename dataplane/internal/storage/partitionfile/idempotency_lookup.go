@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"runtime"
 	"slices"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -31,6 +33,37 @@ type filterLine [8]uint32
 
 // resultsPerLine gives each result 2.7 bytes. A filter then passes about one of 3,000 other IDs.
 const resultsPerLine = 12
+
+// FilterMemory limits the Bloom filters of all files of a node. When it runs short, new filters get fewer lines, so
+// more lookups read the file. It is safe for concurrent use, and nil sets no limit.
+type FilterMemory struct {
+	size int64
+	used atomic.Int64
+}
+
+// NewFilterMemory returns a limit of that many bytes.
+func NewFilterMemory(size int64) *FilterMemory { return &FilterMemory{size: size} }
+
+// newLines returns the lines of a filter for this many results.
+func (m *FilterMemory) newLines(results int) []filterLine {
+	const lineBytes = 32
+	count := int64(results / resultsPerLine)
+	if m == nil {
+		return make([]filterLine, count+1)
+	}
+
+	free := max(0, m.size-m.used.Load())
+	if free < m.size/2 {
+		count /= 2 // the filter then passes about one of 100 other IDs
+	}
+	count = min(count, free/lineBytes)
+
+	// Lookups and compactions share filters without an owner, so only the garbage collector knows when one is free.
+	lines := make([]filterLine, count+1)
+	m.used.Add(count * lineBytes)
+	runtime.AddCleanup(&lines[0], func(bytes int64) { m.used.Add(-bytes) }, count*lineBytes)
+	return lines
+}
 
 func (r *runFilter) line(hash uint64) *filterLine {
 	return &r.lines[(hash>>40)*uint64(len(r.lines))>>24]
@@ -72,10 +105,10 @@ func (f *File) currentFilters() *runFilters {
 
 // IdempotencyResult returns the latest result of an ID. In a file that is known to be corrupt,
 // IdempotencyResult reports no result as absent.
-func (f *File) IdempotencyResult(reader Reader, id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+func (f *File) IdempotencyResult(reader Reader, id entry.IdempotencyID, memory *FilterMemory) (r entry.IdempotencyResult, found bool, err error) {
 	s := f.currentFilters()
 	if s == nil {
-		if s, err = f.updateFilters(reader); err != nil {
+		if s, err = f.updateFilters(reader, memory); err != nil {
 			return r, false, err
 		}
 	}
@@ -114,7 +147,7 @@ func (f *File) findInRun(reader Reader, name runName, id entry.IdempotencyID) (r
 
 // updateFilters brings the filters up to date, and verifies that they cover all results.
 // CacheOnly builds only the filters of new runs: the whole bucket takes too long, even from the page cache.
-func (f *File) updateFilters(reader Reader) (*runFilters, error) {
+func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, error) {
 	if reader == CacheOnly && len(f.filters.Load().runs) == 0 {
 		return nil, ErrCold
 	}
@@ -135,7 +168,7 @@ func (f *File) updateFilters(reader Reader) (*runFilters, error) {
 		if err != nil {
 			return err
 		}
-		if s.runs, err = readRuns(tx.cursor(idempotencyBucket), known); err != nil {
+		if s.runs, err = readRuns(tx.cursor(idempotencyBucket), known, memory); err != nil {
 			return err
 		}
 		for i := range s.runs {
@@ -150,7 +183,7 @@ func (f *File) updateFilters(reader Reader) (*runFilters, error) {
 }
 
 // readRuns returns the filters of all runs. It reads only the runs that follow the known ones.
-func readRuns(c *cursor, known []runFilter) (runs []runFilter, err error) {
+func readRuns(c *cursor, known []runFilter, memory *FilterMemory) (runs []runFilter, err error) {
 	if c == nil { // a compaction omits an empty bucket
 		return nil, nil
 	}
@@ -174,7 +207,7 @@ func readRuns(c *cursor, known []runFilter) (runs []runFilter, err error) {
 		if k, stored = c.Next(); bytes.HasPrefix(k, run.name[:]) {
 			continue
 		}
-		run.lines = make([]filterLine, len(hashes)/resultsPerLine+1)
+		run.lines = memory.newLines(len(hashes))
 		for _, hash := range hashes {
 			run.line(hash).add(hash)
 		}

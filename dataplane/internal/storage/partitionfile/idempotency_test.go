@@ -3,10 +3,12 @@ package partitionfile
 import (
 	"encoding/binary"
 	"errors"
+	"runtime"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func idOf(n uint64) (id entry.IdempotencyID) {
@@ -29,7 +31,7 @@ func keyedPuts(first, last uint64, at entry.LoggedTime) (entries []*entry.Entry)
 func wantResults(t *testing.T, f *File, first, last uint64) {
 	t.Helper()
 	for s := uint64(1); s <= last+100; s++ {
-		r, found, err := f.IdempotencyResult(ForRequest, idOf(s))
+		r, found, err := f.IdempotencyResult(ForRequest, idOf(s), nil)
 		if err != nil || found != (first <= s && s <= last) || (found && r.Result.Sequence != s) {
 			t.Fatalf("result %d: %+v, found %v, %v; want the results %d to %d", s, r, found, err, first, last)
 		}
@@ -71,7 +73,7 @@ func TestLatestResultCounts(t *testing.T) {
 	}
 	f := newTestFile(t, entries[0])
 	f.flush(entries[1:]...)
-	if r, _, err := f.IdempotencyResult(ForRequest, idOf(1)); err != nil || r.Result.Sequence != 3 {
+	if r, _, err := f.IdempotencyResult(ForRequest, idOf(1), nil); err != nil || r.Result.Sequence != 3 {
 		t.Errorf("got %+v, %v; want the result of entry 3", r, err)
 	}
 }
@@ -87,7 +89,7 @@ func TestHiddenBlockIsNotAbsent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := f.IdempotencyResult(ForRequest, idOf(101)); !errors.Is(err, disk.ErrCorrupt) {
+	if _, _, err := f.IdempotencyResult(ForRequest, idOf(101), nil); !errors.Is(err, disk.ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)
 	}
 }
@@ -126,14 +128,43 @@ func TestEarlierLayoutIsRejected(t *testing.T) {
 func TestLookupIsColdUntilFiltersExist(t *testing.T) {
 	t.Parallel()
 	f := newTestFile(t, keyedPuts(1, 100, 0)...)
-	if _, _, err := f.IdempotencyResult(CacheOnly, idOf(101)); !errors.Is(err, ErrCold) || len(f.filters.Load().runs) > 0 {
+	if _, _, err := f.IdempotencyResult(CacheOnly, idOf(101), nil); !errors.Is(err, ErrCold) || len(f.filters.Load().runs) > 0 {
 		t.Error("want a cold lookup, and no filters yet")
 	}
-	if _, _, err := f.IdempotencyResult(ForRequest, idOf(101)); err != nil {
+	if _, _, err := f.IdempotencyResult(ForRequest, idOf(101), nil); err != nil {
 		t.Fatal(err)
 	}
 	f.flush(keyedPuts(101, 200, 0)...)
-	if _, found, err := f.IdempotencyResult(CacheOnly, idOf(101)); !found {
+	if _, found, err := f.IdempotencyResult(CacheOnly, idOf(101), nil); !found {
 		t.Errorf("the result of the next flush is not found in the page cache: %v", err)
 	}
+}
+
+func TestFiltersFitTheirMemory(t *testing.T) {
+	t.Parallel()
+	const runs = 8
+	const maxLines = 20
+	f := newTestFile(t)
+	for run := range uint64(runs) {
+		f.flush(keyedPuts(100*run+1, 100*run+100, 0)...)
+	}
+
+	memory := NewFilterMemory(32 * maxLines)
+	if _, err := f.updateFilters(ForRequest, memory); err != nil {
+		t.Fatal(err)
+	}
+	wantResults(t, f.File, 1, 100*runs)
+	lines := 0
+	for _, run := range f.currentFilters().runs {
+		lines += len(run.lines)
+	}
+	if lines > maxLines+runs {
+		t.Errorf("got %d lines, want at most %d and one for each run", lines, maxLines)
+	}
+
+	f.dropForgottenFilters(10 * entry.IdempotencyRetention)
+	waittest.Eventually(t, "the memory is free", func() bool {
+		runtime.GC()
+		return memory.used.Load() == 0
+	})
 }

@@ -68,7 +68,7 @@ var coldReads = map[string]func(*File, Reader) error{
 		return err
 	},
 	"idempotency result": func(f *File, r Reader) error {
-		_, _, err := f.IdempotencyResult(r, idOf(7500))
+		_, _, err := f.IdempotencyResult(r, idOf(7500), nil)
 		return err
 	},
 	"expiry": func(f *File, r Reader) error {
