@@ -64,6 +64,7 @@ func (r Repository) Create(ctx context.Context, source Source, o Options) (*Mani
 	scale := (&capture.Options{BufferBytes: o.BufferBytes}).Scale
 	s.object = scale(s.object)
 	s.buffered = scale(s.buffered)
+	s.manifest = r.manifestLimit()
 	return r.create(ctx, source, o, s)
 }
 
@@ -94,6 +95,9 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 		}
 	})
 	m, err = c.run(running)
+	if errors.Is(err, errManifestSize) && r.manifestLimit() < maxManifestBytes {
+		err = errManifestMemory
+	}
 	stop()
 	renewing.Wait()
 	_ = c.writer.wait() // a Put runs only after an error

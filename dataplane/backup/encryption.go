@@ -133,11 +133,11 @@ func (k key) sealManifest(name string, data []byte) ([]byte, error) {
 }
 
 // openManifest decodes the file of a manifest. The manifest remembers the key of its blocks.
-func (keys Keys) openManifest(name string, file []byte) (*Manifest, error) {
+func (keys Keys) openManifest(name string, file []byte, limit int) (*Manifest, error) {
 	end := len(file) - crc32.Size
 	switch {
 	case end < 0 || !bytes.HasPrefix(file[:end], []byte(encryptedMagic)):
-		m, err := decodeManifest(file, maxManifestBytes)
+		m, err := decodeWithin(file, limit)
 		if err == nil && len(keys) > 0 {
 			return nil, fmt.Errorf("%w: the backup is not encrypted, so it may be forged; if you trust it, read it without a key", ErrKey)
 		}
@@ -149,7 +149,7 @@ func (keys Keys) openManifest(name string, file []byte) (*Manifest, error) {
 	}
 	for _, k := range keys {
 		if data, err := k.open(manifestPath(name), int64(len(encryptedMagic)), file[len(encryptedMagic):end]); err == nil {
-			m, err := decodeManifest(data, maxManifestBytes)
+			m, err := decodeWithin(data, limit)
 			if err == nil {
 				m.key = k
 			}

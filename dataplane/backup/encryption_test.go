@@ -80,7 +80,7 @@ func TestForgeryIsRejected(t *testing.T) {
 		plain, _ := m.encode(maxManifestBytes)
 		changed := bytes.Clone(b.data[manifestPath("a")])
 		changed[60] ^= 1
-		if _, err := r.Keys.openManifest("a", changed); !errors.Is(err, ErrCorrupt) {
+		if _, err := r.Keys.openManifest("a", changed, maxManifestBytes); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("a flipped bit: got %v, want ErrCorrupt", err)
 		}
 		changed = changed[:len(changed)-crc32.Size]
@@ -173,7 +173,7 @@ func FuzzEncryptedManifest(f *testing.F) {
 		parseKeys(string(body))
 		file := append([]byte(encryptedMagic), body...)
 		for _, file := range [][]byte{body, file, binary.BigEndian.AppendUint32(file, crc32.Checksum(file, castagnoli))} {
-			if _, err := (Keys{firstKey}).openManifest("a", file); err == nil {
+			if _, err := (Keys{firstKey}).openManifest("a", file, maxManifestBytes); err == nil {
 				t.Errorf("%q is accepted", file)
 			}
 		}

@@ -27,6 +27,12 @@ const (
 	elementBytes = 64
 )
 
+var (
+	errManifestSize   = errors.New("it is too large")
+	errManifestMemory = errors.New("the manifest is too large for this node; " +
+		"raise its memory limit or --memtable-size, or use holdfast backup create instead of a schedule")
+)
+
 // Summary is the part of a manifest that a list shows.
 type Summary struct {
 	partition.ClusterVersionMark           // a binary must know this cluster version to read the backup
@@ -134,9 +140,13 @@ func checkSize(text []byte, limit int) error {
 		}
 	}
 	if len(text) > limit || elements > limit/elementBytes {
-		return fmt.Errorf("it has more than %d bytes of JSON, or more than %d list elements", limit, limit/elementBytes)
+		return fmt.Errorf("%w: more than %d bytes of JSON, or more than %d list elements", errManifestSize, limit, limit/elementBytes)
 	}
 	return nil
+}
+
+func manifestSizeError(cause error) error {
+	return fmt.Errorf("write the manifest: %w; raise --rate, so that clients write less during the backup", cause)
 }
 
 // encode rejects a manifest that decodeManifest would reject with the same limit.
@@ -146,13 +156,23 @@ func (m *Manifest) encode(limit int) ([]byte, error) {
 		return nil, err
 	}
 	if err := checkSize(text, limit); err != nil {
-		return nil, fmt.Errorf("the manifest is too large: %w; raise --rate, so that clients write less during the backup", err)
+		return nil, manifestSizeError(err)
 	}
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
 	_, err = w.Write(text)
 	err = errors.Join(err, w.Close())
 	return out.Bytes(), err
+}
+
+// decodeWithin is decodeManifest for a reader that may have less memory than the format allows. A manifest that exceeds
+// only the reader's limit is not damaged.
+func decodeWithin(data []byte, limit int) (*Manifest, error) {
+	m, err := decodeManifest(data, limit)
+	if errors.Is(err, errManifestSize) && limit < maxManifestBytes {
+		return nil, errManifestMemory
+	}
+	return m, err
 }
 
 // decodeManifest reads the cluster version first. If that version is later or withdrawn, it returns only the

@@ -65,3 +65,26 @@ func FuzzManifest(f *testing.F) {
 		}
 	})
 }
+
+func TestNodeLimitsManifestsToItsMemory(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		if _, err := r.create(t.Context(), c, Options{Name: "a"}, smallSizes); err != nil {
+			t.Fatal(err)
+		}
+		files := len(b.files)
+
+		for _, limit := range []int{100, 1000} {
+			r.manifestMemory = limit
+			if _, err := r.Open(t.Context(), "a"); !errors.Is(err, errManifestMemory) || errors.Is(err, ErrCorrupt) {
+				t.Errorf("read within %d bytes: got %v, want %v", limit, err, errManifestMemory)
+			}
+			if _, err := r.Create(t.Context(), c, Options{Name: "b"}); !errors.Is(err, errManifestMemory) {
+				t.Errorf("write within %d bytes: got %v, want %v", limit, err, errManifestMemory)
+			}
+			if _, err := (&sweep{Repository: r}).run(t.Context()); !errors.Is(err, errManifestMemory) || len(b.files) != files {
+				t.Errorf("sweep: got %v and %d files, want an error and %d files", err, len(b.files), files)
+			}
+		}
+	})
+}

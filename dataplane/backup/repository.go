@@ -73,7 +73,11 @@ var (
 type Repository struct {
 	Bucket Bucket
 	Keys   Keys
+
+	manifestMemory int // a node may hold this many bytes of a manifest's JSON; 0 means maxManifestBytes
 }
+
+func (r Repository) manifestLimit() int { return cmp.Or(r.manifestMemory, maxManifestBytes) }
 
 func manifestPath(name string) string { return backupsDir + name + manifestSuffix }
 
@@ -114,13 +118,17 @@ func (r Repository) open(ctx context.Context, files map[string]File, name string
 	if !exists {
 		return nil, fmt.Errorf("%q: %w; holdfast backup list shows the names", name, ErrNotFound)
 	}
+	if limit := r.manifestLimit(); file.Size > int64(limit) && limit < maxManifestBytes {
+		return nil, fmt.Errorf("backup %s: %w", name, errManifestMemory)
+	}
+
 	data, err := r.Bucket.Get(ctx, manifestPath(name), 0, min(file.Size, maxManifestBytes))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%q: %w", name, ErrNotFound)
 	} else if err != nil {
 		return nil, err
 	}
-	m, err := r.Keys.openManifest(name, data)
+	m, err := r.Keys.openManifest(name, data, r.manifestLimit())
 	if errors.Is(err, ErrCorrupt) {
 		return nil, fmt.Errorf("backup %s: %w; put back a good copy of %s, or run holdfast backup delete URL %[1]s", name, err, manifestPath(name))
 	} else if err != nil {

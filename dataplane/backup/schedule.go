@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
@@ -148,6 +149,7 @@ func (s *Scheduler) repositoryAt(ctx context.Context, url string) (Repository, e
 		if err != nil {
 			return r, err
 		}
+		r.manifestMemory = (&capture.Options{BufferBytes: s.BufferBytes}).Scale(maxManifestBytes)
 		s.url = url
 		s.repository = r
 	}

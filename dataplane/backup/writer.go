@@ -56,6 +56,7 @@ type writer struct {
 	objects  []Object // the objects of the earlier backup, and then the new ones
 	blocks   map[list][]Block
 	buffers  map[list][]byte // the pieces that are in no block yet, each with its length
+	packed   int             // the number of new blocks
 	buffered int             // the size of all buffers
 	object   []byte          // the blocks of the next object
 	storing  chan error      // storing gets the result of the running Put; nil if none runs
@@ -97,6 +98,12 @@ func (w *writer) packAll(ctx context.Context, size int) error {
 
 // pack makes a block of a buffer.
 func (w *writer) pack(ctx context.Context, l list) error {
+	// A backup whose manifest cannot fit ends now, before the list of its blocks fills the memory.
+	w.packed++
+	if limit := w.sizes.manifest / elementBytes; w.packed > limit {
+		return manifestSizeError(fmt.Errorf("%w: more than %d blocks", errManifestSize, limit))
+	}
+
 	if len(w.buffers[l]) > 2*w.sizes.block { // the copies of a large value must not add to an object that is being stored
 		if err := w.wait(); err != nil {
 			return err
