@@ -257,7 +257,7 @@ func (j *job) evaluate(values []*value, limit timeLimit) error {
 		limits.cache.flush()
 	}
 	encodeAll(values)
-	return j.memory.holdReply(replyBytes(&j.reply), limit)
+	return j.memory.holdReply(j.reply.Weight(), limit)
 }
 
 // jobLimits is what a job lends to its scripts, and to its transaction.

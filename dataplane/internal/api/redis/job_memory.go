@@ -66,9 +66,6 @@ func (m *jobMemory) holdReply(size int, limit timeLimit) error {
 
 func (m *jobMemory) missingForReply(size int) int { return max(0, size-m.held-minShare) }
 
-// replyBytes returns the size with which a reply counts. Because reserve doubles it, half of the footprint is enough.
-func replyBytes(reply *resp.Reply) int { return max(reply.Size(), reply.Footprint()/2) }
-
 // shrinkTo releases what a finished job does not need for its reply.
 func (m *jobMemory) shrinkTo(reply *resp.Reply) {
 	if m.reservation == nil {

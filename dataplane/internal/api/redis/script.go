@@ -188,7 +188,7 @@ func (s *script) run(values []*value) resp.Reply {
 			}
 			return reply, nil
 		},
-		Reserve: func(reply *resp.Reply) error { return holdUpTo(replyBytes(reply) - minShare) },
+		Reserve: func(weight int) error { return holdUpTo(weight - minShare) },
 	})
 	l.cache.flush()
 	if reply.IsUnsupported() {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
@@ -53,7 +52,7 @@ func TestScriptsCountForTheirRole(t *testing.T) {
 		busy := n.dialWith(n.newToken(access.Read, ""))
 		role := n.server.requests.RBACPolicy().Tokens[0].Role
 		other := n.dialWith(n.newToken(access.Read, ""))
-		_, err := n.server.workers.Run(t.Context(), &sandbox.Script{Role: role, Reserve: func(*resp.Reply) error {
+		_, err := n.server.workers.Run(t.Context(), &sandbox.Script{Role: role, Reserve: func(int) error {
 			busy.run("EVAL return 0 -> -TRYAGAIN ...\n EVAL_RO return 1 k -> -TRYAGAIN ...\n SCRIPT LOAD return -> -TRYAGAIN ...")
 			other.run("EVAL return 0 -> nil\n EVAL_RO return 1 k -> nil")
 			return nil

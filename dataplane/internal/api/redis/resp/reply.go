@@ -155,6 +155,9 @@ func (r *Reply) Size() int {
 // ItemBytes is the size of a Reply itself, and so of each element of Items.
 const ItemBytes = 80
 
+// Weight returns the size of a value that takes as much memory as the reply, if the value is copied once.
+func (r *Reply) Weight() int { return max(r.Size(), r.Footprint()/2) }
+
 // Footprint returns the memory that the reply refers to, in bytes. Shared bytes count each time.
 func (r *Reply) Footprint() int {
 	size := ItemBytes*cap(r.Items) + len(r.text) + len(r.bytes)

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	protocolVersion = 1
-	// A message has a header with its kind and its length, and then an encoded resp.Reply.
-	headerBytes     = 5
+	protocolVersion = 2
+	// A message has a header with its kind, its length and its weight, and then an encoded resp.Reply.
+	headerBytes     = 9
 	maxMessageBytes = 64 << 20
 )
 
@@ -36,22 +36,42 @@ func (p pipes) send(kind byte, m resp.Reply) error {
 	b := m.Encode(make([]byte, headerBytes, headerBytes+m.Size()))
 	b[0] = kind
 	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-headerBytes))
+	binary.BigEndian.PutUint32(b[5:], uint32(m.Weight()))
 	_, err := p.out.Write(b)
 	return err
 }
 
-func (p pipes) receive() (kind byte, m resp.Reply, err error) {
-	var header [headerBytes]byte
-	if _, err = io.ReadFull(p.in, header[:]); err != nil {
-		return 0, m, err
+// header describes the next message.
+type header struct {
+	kind   byte
+	size   int
+	weight int // see resp.Reply.Weight
+}
+
+func (p pipes) readHeader() (header, error) {
+	var b [headerBytes]byte
+	if _, err := io.ReadFull(p.in, b[:]); err != nil {
+		return header{}, err
 	}
-	size := binary.BigEndian.Uint32(header[1:])
+	size := binary.BigEndian.Uint32(b[1:])
 	if size > maxMessageBytes {
-		return 0, m, resp.ErrMalformed
+		return header{}, resp.ErrMalformed
 	}
-	b := make([]byte, size)
-	if _, err = io.ReadFull(p.in, b); err == nil {
-		m, err = resp.Decode(b)
+	return header{kind: b[0], size: int(size), weight: int(binary.BigEndian.Uint32(b[5:]))}, nil
+}
+
+func (p pipes) readBody(h header) (resp.Reply, error) {
+	b := make([]byte, h.size)
+	if _, err := io.ReadFull(p.in, b); err != nil {
+		return resp.Null, err
 	}
-	return header[0], m, err
+	return resp.Decode(b)
+}
+
+func (p pipes) receive() (kind byte, m resp.Reply, err error) {
+	h, err := p.readHeader()
+	if err == nil {
+		m, err = p.readBody(h)
+	}
+	return h.kind, m, err
 }

@@ -29,9 +29,9 @@ type Script struct {
 	Keys, Args [][]byte
 	// Call runs a command, and may keep its arguments. An error ends the script. Without Call, the script is only compiled.
 	Call func(args [][]byte) (resp.Reply, error)
-	// Reserve, if set, gets the reply before the worker takes another script. So the number of workers limits the
-	// results that have no reserved memory.
-	Reserve func(*resp.Reply) error
+	// Reserve, if set, gets the resp.Reply.Weight of each command and of the reply before the node reads them. An error
+	// ends the script.
+	Reserve func(weight int) error
 }
 
 // Pool has the workers of a node. It starts them when they are needed, and has no goroutine. It is safe for
@@ -61,9 +61,6 @@ func (p *Pool) Run(ctx context.Context, s *Script) (reply resp.Reply, err error)
 func (p *Pool) runWithRetries(ctx context.Context, s *Script) (resp.Reply, error) {
 	for ctx.Err() == nil {
 		reply, err := p.runOnce(ctx, s)
-		if err == nil && s.Reserve != nil {
-			err = s.Reserve(&reply)
-		}
 		if !errors.Is(err, errExitedWhileIdle) {
 			return reply, err
 		}

@@ -126,3 +126,26 @@ func workerCPU(p *Pool) time.Duration {
 	state, _ := w.wait()
 	return state.UserTime() + state.SystemTime()
 }
+
+func TestMessagesAreReservedBeforeTheyAreRead(t *testing.T) {
+	t.Parallel()
+	p := newPool(t, 1, time.Minute)
+	errNoMemory := errors.New("no memory")
+	for _, text := range []string{
+		"redis.call('set', KEYS[1], ('x'):rep(1e6))",
+		"return ('x'):rep(1e6)",
+		"local t = {} for i = 1, 3e4 do t[i] = 1 end return t",
+	} {
+		s := newScript(text, func() { t.Errorf("%s: the command has run", text) })
+		s.Reserve = func(weight int) error {
+			if weight > 1e6 {
+				return errNoMemory
+			}
+			return nil
+		}
+		if _, err := p.Run(t.Context(), s); !errors.Is(err, errNoMemory) {
+			t.Errorf("%s: got %v, want %v", text, err, errNoMemory)
+		}
+		wantOne(t, p, "return 1")
+	}
+}

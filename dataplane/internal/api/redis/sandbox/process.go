@@ -82,13 +82,23 @@ func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
 
 func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 	for {
-		kind, m, err := w.receive()
+		h, err := w.readHeader()
+		if err != nil {
+			return resp.Null, w.failure(err)
+		}
+		if s.Reserve != nil {
+			if err := s.Reserve(h.weight); err != nil {
+				return resp.Null, err
+			}
+		}
+
+		m, err := w.readBody(h)
 		switch {
 		case err != nil:
 			return resp.Null, w.failure(err)
-		case kind == kindReply:
+		case h.kind == kindReply:
 			return m, nil
-		case kind != kindCommand || len(m.Items) == 0 || s.Call == nil:
+		case h.kind != kindCommand || len(m.Items) == 0 || s.Call == nil:
 			return resp.Null, w.failure(resp.ErrMalformed)
 		}
 		args := make([][]byte, len(m.Items))
