@@ -107,6 +107,13 @@ func (r *watchReader) changesAt(ctx context.Context, node partition.NodeID, f wa
 	if node == r.cfg.NodeID {
 		return r.published.Changes(f, r.cfg.Clock)
 	}
+
+	// The size of a batch is unknown until it has arrived, so the watch cannot reserve it.
+	if r.watches.fetches.Acquire(ctx, 1) != nil {
+		return watch.Batch{}, false
+	}
+	defer r.watches.fetches.Release(1)
+
 	replies := make(chan *watch.PollResult, 1)
 	r.links.Poll(node, &watch.Poll{Partitions: []watch.Followed{f}}, func(a *watch.PollResult) { replies <- a })
 	select {

@@ -4,8 +4,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
@@ -17,11 +20,12 @@ type watches struct {
 	node      *DataNode
 	hub       *watch.Hub
 	sources   *watch.Sources
-	asked     []bool         // by partition: another node was asked, and has not replied
-	replies   chan pollReply // the channel has room for the replies to all polls
-	confirmed []atomic.Int64 // by partition: the replica.Time of the last reply from a serving replica
-	announced replica.Time   // when the other nodes were last told that this node has watches
-	probed    time.Time      // when the hub was last asked for probes
+	fetches   *semaphore.Weighted // limits the batches that resuming watches fetch from other nodes at a time
+	asked     []bool              // by partition: another node was asked, and has not replied
+	replies   chan pollReply      // the channel has room for the replies to all polls
+	confirmed []atomic.Int64      // by partition: the replica.Time of the last reply from a serving replica
+	announced replica.Time        // when the other nodes were last told that this node has watches
+	probed    time.Time           // when the hub was last asked for probes
 }
 
 // pollReply is the reply of a node to a poll; the result is nil if there is none.
@@ -53,6 +57,8 @@ const (
 	// Between them, it is half of the response memory.
 	minWatchBacklog = 12 << 20
 	maxWatchBacklog = 64 << 20
+	// minFetches is the smallest size of watches.fetches. A batch may contain a value of the largest size.
+	minFetches = 4
 )
 
 func newWatches(n *DataNode, partitions int) *watches {
@@ -63,6 +69,7 @@ func newWatches(n *DataNode, partitions int) *watches {
 		node: n, hub: watch.NewHub(partitions, backlog), sources: sources,
 		asked: make([]bool, partitions), replies: make(chan pollReply, partitions), confirmed: make([]atomic.Int64, partitions),
 	}
+	w.fetches = semaphore.NewWeighted(max(minFetches, n.cfg.Limits.ResponseMemory/peer.MaxValue))
 	w.hub.Behind = w.behind
 	return w
 }

@@ -230,3 +230,29 @@ func TestWatchedKeyExpiresOnTime(t *testing.T) {
 		}
 	})
 }
+
+func TestFetchesOfMissedChangesAreLimited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const delay = 100 * time.Millisecond
+		const rounds = 3
+		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.Limits.ResponseMemory = 16 << 20 })
+		c.putAll(0, 8, "n1")
+		c.network.Delay("n2", "n1", delay)
+		r := &watchReader{backend: backend{c.node("n1")}}
+
+		began := time.Now()
+		var fetching sync.WaitGroup
+		for range rounds * minFetches {
+			fetching.Go(func() {
+				if _, ok := r.changesAt(t.Context(), "n2", watch.Followed{}); !ok {
+					t.Error("got no batch")
+				}
+			})
+		}
+		fetching.Wait()
+		if got := int(time.Since(began) / delay); got != rounds {
+			t.Errorf("got %d round trips, want %d", got, rounds)
+		}
+	})
+}

@@ -145,6 +145,19 @@ func (q *Query) MaxPageBytes() int {
 	return min(q.MaxBytes, q.Limit*largeItemOverhead)
 }
 
+// maxRemoteBytes limits the pages of all other nodes together, so that they fit into the smallest response memory.
+const maxRemoteBytes = 12 << 20
+
+// dividedAmong returns the query for each of this many other nodes.
+func (q *Query) dividedAmong(nodes int) *Query {
+	if nodes*q.MaxPageBytes() <= maxRemoteBytes {
+		return q
+	}
+	divided := *q
+	divided.MaxBytes = max(maxRemoteBytes/nodes, largeItemOverhead)
+	return &divided
+}
+
 func bytesOf(pages []Page) (n int) {
 	for i := range pages {
 		n += pages[i].Bytes()
@@ -167,10 +180,11 @@ func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold 
 			pages = append(pages, page)
 		}
 		groups, unasked := byPrimary(c, others)
-		if !holdFor(len(groups)) {
+		divided := q.dividedAmong(len(groups))
+		if !hold(bytesOf(pages) + len(groups)*divided.MaxPageBytes()) {
 			return nil, ErrNoMemory
 		}
-		pages, others = askPrimaries(ctx, c, q, groups, pages)
+		pages, others = askPrimaries(ctx, c, divided, groups, pages)
 		if !holdFor(0) {
 			return nil, ErrNoMemory
 		}
