@@ -63,7 +63,7 @@ func (a *attack) burst(ctx context.Context, t *target, count int, stalls bool, t
 			if c, err := a.connect(ctx, node+i*len(t.nodes)); err == nil {
 				clients[i] = c
 			} else {
-				tally.add(outcomeRefused)
+				tally.add(a, outcomeRefused)
 			}
 			return nil
 		})
@@ -82,7 +82,7 @@ func (a *attack) burst(ctx context.Context, t *target, count int, stalls bool, t
 			continue
 		}
 		context.AfterFunc(ctx, func() { _ = c.Close() })
-		sending.Go(func() { tally.add(a.outcomeOf(ctx, c, stalls)) })
+		sending.Go(func() { tally.add(a, a.outcomeOf(ctx, c, stalls)) })
 	}
 	sending.Wait()
 	t.sampleMemory() // a short burst may fall between two regular samples
@@ -113,14 +113,18 @@ func (a *attack) repairData(ctx context.Context) error {
 
 // tally counts outcomes. It is safe for concurrent use.
 type tally struct {
-	mu     sync.Mutex
-	counts map[string]int
+	mu      sync.Mutex
+	counts  map[string]int
+	sources map[string][]string // the names of the attacks that had each outcome
 }
 
-func (t *tally) add(outcome string) {
+func (t *tally) add(a *attack, outcome string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.counts[outcome]++
+	if !slices.Contains(t.sources[outcome], a.name) {
+		t.sources[outcome] = append(t.sources[outcome], a.name)
+	}
 }
 
 // String implements fmt.Stringer.
@@ -140,11 +144,37 @@ func (t *tally) check() (errs error) {
 	defer t.mu.Unlock()
 	for _, outcome := range []string{outcomeDisconnected, outcomeUnfinished, "500", "401", "403", "NOAUTH", "NOPERM"} {
 		if count := t.counts[outcome]; count > 0 {
-			errs = errors.Join(errs, fmt.Errorf("%d requests ended with %q", count, outcome))
+			errs = errors.Join(errs, fmt.Errorf("%d requests ended with %q: %q", count, outcome, t.sources[outcome]))
 		}
 	}
+	errs = errors.Join(errs, t.checkTimeouts())
 	if len(t.counts) == 1 && t.counts[outcomeRefused] > 0 {
 		return errors.New("no client could connect")
 	}
 	return errs
+}
+
+// maxTimeoutPercent is the share of requests that may time out. A server cannot know beforehand how long an admitted
+// request will take, but it must reject the excess instead of letting it wait until its deadline.
+const maxTimeoutPercent = 5
+
+// checkTimeouts returns an error if too many requests have timed out. The caller holds mu.
+func (t *tally) checkTimeouts() error {
+	var requests, timeouts int
+	var sources []string
+	for outcome, count := range t.counts {
+		switch outcome {
+		case outcomeStalled, outcomeRefused:
+			continue
+		case "503", "504", "OUTCOMEUNKNOWN":
+			timeouts += count
+			sources = append(sources, t.sources[outcome]...)
+		}
+		requests += count
+	}
+
+	if 100*timeouts > maxTimeoutPercent*requests {
+		return fmt.Errorf("%d of %d requests have timed out, want 429 or TRYAGAIN: %q", timeouts, requests, sources)
+	}
+	return nil
 }

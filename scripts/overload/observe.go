@@ -48,7 +48,7 @@ func (t *target) observe(ctx context.Context, name string, deletesAll bool, load
 	var writer errgroup.Group
 	writer.Go(func() error { return w.write(writing) })
 
-	outcomes := &tally{counts: map[string]int{}}
+	outcomes := &tally{counts: map[string]int{}, sources: map[string][]string{}}
 	errs := load(outcomes)
 	stopWriting()
 	recovery, err := t.awaitRecovery(ctx)

@@ -112,6 +112,7 @@ func combinedAttacks(t *target) []*attack {
 		t.redisAttack("multi that keeps collections decoded", multi(lookups)...),
 		t.redisAttack("command info of many names", append([]string{"COMMAND", "INFO"}, slices.Repeat([]string{"client"}, 100)...)),
 		t.redisAttack("script that fills its worker", []string{"EVAL", hungryScript, "0"}),
+		t.redisAttack("script with large commands", []string{"EVAL", "redis.call('SET', KEYS[1], ('x'):rep(8e6))", "1", "copy/string"}),
 	}
 }
 

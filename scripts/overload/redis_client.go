@@ -1,11 +1,15 @@
 package main
 
 import (
+	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
+	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
 )
@@ -84,14 +88,45 @@ func (c *redisClient) send(_ context.Context, stalls bool) (outcome string, _ er
 	}
 
 	go c.Write(c.pipeline) //nolint:errcheck // a read reports a broken connection
+	in := bufio.NewReaderSize(c.Conn, 16<<10)
 	for range c.replies {
-		reply, err := c.Receive()
+		code, err := skipReply(in)
 		if err != nil {
 			return "", err
 		}
-		outcome = cmp.Or(outcome, reply.Code())
+		outcome = cmp.Or(outcome, code)
 	}
 	return cmp.Or(outcome, "ok"), nil
+}
+
+// skipReply reads a reply of RESP2, and returns its error code or "". Decoding the largest collections for hundreds of
+// clients would starve this process, and the nodes would rightly disconnect its clients as slow.
+func skipReply(in *bufio.Reader) (code string, _ error) {
+	for read, total := 0, 1; read < total; read++ {
+		line, err := in.ReadSlice('\n')
+		if err != nil {
+			return "", err
+		}
+
+		text := bytes.TrimSpace(line[1:])
+		switch line[0] {
+		case '-':
+			if read == 0 {
+				code, _, _ = strings.Cut(string(text), " ")
+			}
+		case '*', '$':
+			size, err := strconv.Atoi(string(text))
+			if line[0] == '*' {
+				total += max(0, size)
+			} else if err == nil && size >= 0 {
+				_, err = in.Discard(size + len("\r\n"))
+			}
+			if err != nil {
+				return "", err
+			}
+		}
+	}
+	return code, nil
 }
 
 // stall sends the pipeline twice, and a third time without its last byte. It reads only the first byte of the replies.
