@@ -21,6 +21,8 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 		func() float64 { return boolValue(f.IsFrozen()) })
 	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(f.Map().Version) })
 	m.Gauge("cluster_version", "Cluster version in the newest map applied here.", func() float64 { return float64(f.Map().ClusterVersion) })
+	m.Gauge("clock_offset_seconds", "How far this server's wall clock is ahead of the cluster time; negative if it is behind.",
+		func() float64 { return c.clock.Offset().Seconds() })
 	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(c.streams.Followers()) })
 	m.Gauge("owned_partitions", "Partitions that a process owns alone.", func() float64 {
 		return countIf(f.Owners(), func(o *state.Owner) bool { return !o.IsZero() })

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // newCoordinator puts the parts together, from the bottom up. Each part gets only parts that were created
@@ -23,7 +24,8 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	log := config.Logger.With("coordinator", config.ID)
 	t := config.Timings
 	c.scope = lifecycle.New(log, c.shutDown)
-	authorizer, err := admin.NewAuthorizer(config.Authorization, config.Certificates, log, c.metrics)
+	c.clock = clusterclock.New(clusterclock.Server{ID: config.ID, IsCoordinator: true})
+	authorizer, err := admin.NewAuthorizer(config.Authorization, config.Certificates, c.clock, log, c.metrics)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +89,7 @@ func (c *Coordinator) newRouter(detector *loops.Detector, leases *loops.Leases) 
 		NoteRejection: c.member.Discovery().NoteRejection,
 	})
 	commands := admin.NewCommands(admin.CommandsConfig{
-		ID: config.ID, IsAuthorizing: config.Authorization.Enabled, Certificates: config.Certificates,
+		ID: config.ID, IsAuthorizing: config.Authorization.Enabled, Certificates: config.Certificates, Clock: c.clock,
 		Scope: c.scope, FSM: c.fsm, Member: c.member, Detector: detector, Rebalancer: c.loops, Nodes: c.streams,
 	})
 	return &router{

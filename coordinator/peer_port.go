@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // peerPort checks what nodes, followers and other coordinators send to the peer port, and passes each
@@ -31,6 +32,16 @@ type peerPort struct {
 	router    *router
 
 	requestSlots chan struct{} // requestSlots has an element for each request that is being served
+}
+
+// clockOwner implements transport.Options.ClockOwner. Only the clocks of the cluster's own servers count.
+func (p *peerPort) clockOwner(identity any) (clusterclock.Server, bool) {
+	sender, _ := identity.(protocol.Handshake)
+	m := p.fsm.Map()
+	node, isInMap := m.Node(partition.NodeID(sender.Name))
+	isNode := sender.Role == protocol.RoleNode && isInMap && node.Store == sender.Store
+	counts := m.ClusterVersion.HasClusterTime() && (isNode || p.discovery.IsMember(sender))
+	return clusterclock.Server{ID: sender.Name, IsCoordinator: !isNode}, counts
 }
 
 // Up implements transport.Handler.

@@ -44,6 +44,7 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 		Report: func() mapclient.Report { return n.heartbeat(recovered) },
 		OnMap:  n.cluster.setMap, OnFenced: n.setFenced, OnRejected: n.onRejected, OnCoordinatorStatus: n.setCoordinatorStatus,
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Network: n.cfg.Network, Logger: n.cfg.Logger,
+		ClusterClock: n.clusterClock,
 	}
 	if n.cfg.Authorization.Enabled {
 		config.RBACPolicy = n.rbacPolicy

@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // ErrClosed means that the node was closed.
@@ -59,6 +60,8 @@ type DataNode struct {
 	published executor.Published
 	executors executor.Set
 	watches   *watches
+
+	clusterClock *clusterclock.Clock
 
 	lists chan struct{} // a semaphore for the pages that are being built
 
@@ -142,6 +145,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 		started: make(chan struct{}), stop: make(chan struct{}),
 		leaving: leaving{done: make(chan struct{})}, lists: newListSlots(), httpClient: httprelay.NewClient(c.Certificates, c.DialHTTP),
 	}
+	n.clusterClock = clusterclock.New(clusterclock.Server{ID: string(c.NodeID)})
 	n.captures = capture.NewServer(captureNode{backend{n}})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.failed, n.setFailed = context.WithCancelCause(context.Background())
@@ -207,7 +211,7 @@ func (n *DataNode) openStorage(context.Context) error {
 func (n *DataNode) peerConfig() peer.Config {
 	return peer.Config{
 		Self: n.self, Cluster: n.cluster, Network: n.cfg.Network, Certificates: n.cfg.Certificates,
-		Now: n.cfg.Clock, Lease: n.cfg.Timings.Lease, Metrics: n.metrics, Logger: n.cfg.Logger,
+		Now: n.cfg.Clock, ClusterClock: n.clusterClock, Lease: n.cfg.Timings.Lease, Metrics: n.metrics, Logger: n.cfg.Logger,
 		HTTPResponse: gateway.ResponseAtPeerPort(n.cfg.NodeID), BufferBytes: n.cfg.InboxBytes,
 	}
 }
@@ -226,6 +230,7 @@ func (n *DataNode) startRequestService(context.Context) (err error) {
 	n.requestService, err = request.New(request.Options{
 		Backend: backend{n}, Limits: n.cfg.Limits, Logger: n.cfg.Logger, Registerer: n.cfg.Registerer,
 		Certificates: n.cfg.Certificates, Authorization: n.cfg.Authorization, SavedHour: n.loadHour(),
+		ClusterClock: n.clusterClock,
 	})
 	if err != nil {
 		return err

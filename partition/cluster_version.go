@@ -49,6 +49,9 @@ func HighestClusterVersion() ClusterVersion { return highestClusterVersion }
 // tag nextclusterversion, or that of a test.
 func EnableTrialClusterVersion() { highestClusterVersion = TrialClusterVersion }
 
+// HasClusterTime reports whether servers measure each other's wall clocks.
+func (v ClusterVersion) HasClusterTime() bool { return v >= ClusterVersion4 }
+
 // IsTrial reports whether the cluster version is TrialClusterVersion.
 func (v ClusterVersion) IsTrial() bool { return v == TrialClusterVersion }
 

@@ -193,7 +193,9 @@ func (c *conn) readFrames() error {
 			if c.onRenew != nil && c.now() > int64(time.Second) {
 				c.onRenew()
 			}
-		case pingFrame, largeMessageFrame, pieceFrame:
+		case pingFrame:
+			c.handlePing(body)
+		case largeMessageFrame, pieceFrame:
 		default:
 			return fmt.Errorf("%w: unexpected frame of kind %d after the handshake", ErrProtocol, k)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // Options configure a Listener or a Link. A zero field means its default.
@@ -61,6 +62,10 @@ type Options struct {
 	// Handler receives the events of the connections. Default: messages are dropped, and
 	// requests get an empty reply.
 	Handler Handler
+	// Clock receives measurements of the peer's wall clock while ClockOwner returns true for the peer's identity.
+	// ClockOwner must not block. Both are for Holdfast's own servers, and may change. Default: nothing is measured.
+	Clock      *clusterclock.Clock
+	ClockOwner func(identity any) (owner clusterclock.Server, counts bool)
 	// OnDialError, if set, is called with the error of each failed attempt of a Link.
 	OnDialError func(err error)
 	// HTTPResponse is what a Listener sends to an HTTP client, which has connected to the wrong port.

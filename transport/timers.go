@@ -13,12 +13,21 @@ const timerResolution = 2 * time.Millisecond
 func (c *conn) watchTimers() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
+	var probes <-chan time.Time
+	if c.options.measuresClock() {
+		probes = time.Tick(probeInterval)
+		c.probeClock()
+	}
+
 	for {
 		select {
 		case <-c.closed:
 			return
 		case <-timer.C:
 		case <-c.wake:
+		case <-probes:
+			c.probeClock()
 		}
 		expired, next, err := c.checkTimers(c.now())
 		for _, done := range expired {

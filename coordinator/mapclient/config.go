@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // Config is the configuration of a client. The fields that cluster.Config has too are explained there.
@@ -66,6 +67,9 @@ type Config struct {
 	OnRBACPolicy func(*access.Policy) error
 	// RBACPolicy is the policy that the application has stored, or nil.
 	RBACPolicy *access.Policy
+
+	// ClusterClock, if set, receives measurements of the coordinators' wall clocks.
+	ClusterClock *clusterclock.Clock
 
 	Certificates *certs.Store
 	Insecure     bool

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // coordinator is the connection to one coordinator.
@@ -53,8 +54,15 @@ func (c *Client) dial(addr string, configured bool) *coordinator {
 		Certificates: c.config.Certificates, Handshake: c.handshake, Verify: c.verify, Handler: streamHandler{c: c, from: l}, Logger: c.log,
 		OnDialError: func(error) { signal(c.stream.check) },
 		NoYield:     true, // a heartbeat must not wait for the goroutines of all requests
+		Clock:       c.config.ClusterClock, ClockOwner: c.clockOwner,
 	})
 	return l
+}
+
+// clockOwner implements transport.Options.ClockOwner.
+func (c *Client) clockOwner(identity any) (clusterclock.Server, bool) {
+	name := identity.(*session).theirs.Name
+	return clusterclock.Server{ID: name, IsCoordinator: true}, c.clusterVersion().HasClusterTime()
 }
 
 // coordinators returns the connections to all known coordinators. The list is immutable.

@@ -39,6 +39,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -65,7 +66,8 @@ type Server struct {
 	// Certificates, if set, reject the certificates that the RBAC policy revokes, and close their
 	// connections, also those between processes. Only one Authorizer at a time may use them.
 	Certificates *certs.Store
-	Logger       *slog.Logger // if this is nil, there is no log
+	Clock        *clusterclock.Clock // credentials expire by this clock, or by the local one if it is nil
+	Logger       *slog.Logger        // if this is nil, there is no log
 }
 
 // Authorizer authenticates and authorizes the requests of one server. It is safe for concurrent use.
@@ -123,7 +125,7 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 }
 
 // now returns the time by which credentials expire.
-func (a *Authorizer) now() access.Time { return access.TimeOf(time.Now()) }
+func (a *Authorizer) now() access.Time { return access.TimeOf(a.server.Clock.Now()) }
 
 // policyAgeInterval is how often the Authorizer checks whether the policy is too old for tokens.
 const policyAgeInterval = time.Second
@@ -135,7 +137,7 @@ func (a *Authorizer) enforcePolicyAge() {
 	if a.policyAgeTimer == nil { // Close was called
 		return
 	}
-	if a.checkPolicyAge(access.TimeOf(time.Now())) != nil {
+	if a.checkPolicyAge() != nil {
 		for l := range a.sessions {
 			l.reauthorize()
 		}
@@ -143,9 +145,9 @@ func (a *Authorizer) enforcePolicyAge() {
 	a.policyAgeTimer.Reset(policyAgeInterval)
 }
 
-// checkPolicyAge returns an error if the policy is too old for tokens.
-func (a *Authorizer) checkPolicyAge(now access.Time) error {
-	if limit := a.settings.PolicyTimeout; limit > 0 && int64(now)-a.confirmedAt.Load() > limit.Milliseconds() {
+// checkPolicyAge returns an error if the policy is too old for tokens. Like ConfirmPolicy, it uses the local clock.
+func (a *Authorizer) checkPolicyAge() error {
+	if limit := a.settings.PolicyTimeout; limit > 0 && time.Now().UnixMilli()-a.confirmedAt.Load() > limit.Milliseconds() {
 		return errPolicyTimeout
 	}
 	return nil

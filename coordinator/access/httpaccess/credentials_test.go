@@ -1,12 +1,14 @@
 package httpaccess
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 const day = 24 * time.Hour
@@ -48,6 +50,7 @@ func TestUrgencyOfTokenFollowsItsUse(t *testing.T) {
 				overHTTP := newTestServer(t, Settings{}, test.lifetime)
 				overRedis := newTestServer(t, Settings{}, test.lifetime)
 				connection, _ := overRedis.Open(t.Context(), Client{Token: overRedis.token, HasToken: true})
+				connection.Renew()
 
 				<-time.After(test.usedAt)
 				overHTTP.do("GET", "/view", "Bearer "+overHTTP.token)
@@ -106,4 +109,32 @@ func TestClientCertificatesInUse(t *testing.T) {
 		s.change(t, access.RevokeCertificate{Revocation: access.Revocation{Subject: "3"}})
 		s.wantUrgency(t, "valid")
 	})
+}
+
+func TestTokensExpireByClusterTime(t *testing.T) {
+	t.Parallel()
+	for _, skew := range []time.Duration{-3 * day, 3 * day} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newTestServer(t, Settings{}, 5*time.Second)
+			s.server.Clock = clusterclock.New(clusterclock.Server{ID: "n1"})
+			for _, other := range []string{"n2", "n3"} {
+				s.server.Clock.Observe(clusterclock.Server{ID: other}, time.Now().Add(skew), time.Now())
+			}
+			token, text := access.NewToken(access.TokenRandomness{2})
+			token.Role = "reader"
+			token.ExpiresAt = access.TimeOf(time.Now().Add(skew + 5*time.Second))
+			s.change(t, access.CreateToken{Token: token})
+
+			session, err := s.Open(t.Context(), Client{Token: text, HasToken: true})
+			if err != nil {
+				t.Fatalf("skew %v: %v", skew, err)
+			}
+			watch, end := session.Follow(t.Context(), func(*access.Caller) error { return nil })
+			defer end()
+			<-time.After(7 * time.Second) // a watch ends within 2 s
+			if !errors.Is(session.Renew(), access.ErrExpired) || watch.Err() == nil {
+				t.Errorf("skew %v: the token outlasts its TTL", skew)
+			}
+		})
+	}
 }

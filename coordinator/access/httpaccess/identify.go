@@ -66,7 +66,7 @@ func (s *Session) identify(token string, hasToken bool) (err error) {
 	p := s.authorizer.policy.Load()
 	now := s.authorizer.now()
 	if hasToken {
-		if err := s.authorizer.checkPolicyAge(now); err != nil {
+		if err := s.authorizer.checkPolicyAge(); err != nil {
 			return err
 		}
 		s.hasToken = true

@@ -16,13 +16,14 @@ import (
 // then authorization is off, and everything is allowed.
 type Session struct {
 	authorizer *Authorizer
-	caller     access.Caller // caller has no role if the caller is not known
-	hasToken   bool          // otherwise the caller has a certificate, or no credential
-	claim      string        // claim tells the audit log whose token or certificate was rejected
-	permission Permission    // the route needs this permission
-	request    *http.Request // nil for a connection
-	client     *Client       // nil for an HTTP request
-	command    string        // the name from SetCommand
+	caller     access.Caller  // caller has no role if the caller is not known
+	renewedBy  *access.Policy // Renew has taken the caller from this policy; nil after an error
+	hasToken   bool           // otherwise the caller has a certificate, or no credential
+	claim      string         // claim tells the audit log whose token or certificate was rejected
+	permission Permission     // the route needs this permission
+	request    *http.Request  // nil for a connection
+	client     *Client        // nil for an HTTP request
+	command    string         // the name from SetCommand
 }
 
 type sessionKey struct{}
@@ -83,13 +84,35 @@ func (s *Session) Renew() error {
 	if s == nil {
 		return nil
 	}
+
+	// Every Redis command comes here, and the policy rarely changes between two of them.
+	policy := s.authorizer.policy.Load()
+	if policy != nil && policy == s.renewedBy && s.useIfUnexpired() {
+		return nil
+	}
+
 	renewed, err := s.authorizer.renew(&s.caller, s.hasToken)
 	if err == nil {
 		s.caller = renewed
+		s.renewedBy = policy
 	} else {
 		s.caller.DropPermissions()
+		s.renewedBy = nil
 	}
 	return s.noteDenial(err)
+}
+
+// useIfUnexpired records a use of the credential. It returns false if the credential or the policy is too old.
+func (s *Session) useIfUnexpired() bool {
+	a := s.authorizer
+	if end := s.caller.ExpiresAt(); end != access.Never {
+		now := a.now()
+		if now >= end {
+			return false
+		}
+		a.noteUse(&s.caller, nil, now)
+	}
+	return !s.hasToken || a.checkPolicyAge() == nil
 }
 
 // Deny responds with an error of CheckAgain.
@@ -213,12 +236,12 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 	defer a.mu.Unlock()
 	a.sessions[l] = struct{}{}
 	if end := s.caller.ExpiresAt(); end != 0 {
-		l.expiry = time.AfterFunc(time.Until(time.UnixMilli(int64(end))), func() {
+		l.expiry = time.AfterFunc(end.UTC().Sub(a.server.Clock.Now()), func() {
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			l.reauthorize()
 			if ctx.Err() == nil {
-				l.expiry.Reset(time.Second) // the wall clock was set back
+				l.expiry.Reset(time.Second) // the cluster time has fallen behind the timer
 			}
 		})
 	}
@@ -247,7 +270,7 @@ func (a *Authorizer) renew(c *access.Caller, hasToken bool) (access.Caller, erro
 	renewed, err := a.policy.Load().Renew(c, now)
 	a.noteUse(c, err, now)
 	if err == nil && hasToken {
-		err = a.checkPolicyAge(now)
+		err = a.checkPolicyAge()
 	}
 	return renewed, err
 }

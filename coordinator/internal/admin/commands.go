@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // Detector knows the health of the nodes: see loops.Detector.
@@ -53,6 +54,7 @@ type CommandsConfig struct {
 	ID            string
 	IsAuthorizing bool
 	Certificates  *certs.Store
+	Clock         *clusterclock.Clock
 
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM

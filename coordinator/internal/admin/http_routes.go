@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
@@ -69,9 +70,11 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 }
 
 // NewAuthorizer returns the authorizer for these settings, or nil if authorization is off.
-func NewAuthorizer(settings httpaccess.Settings, certificates *certs.Store, log *slog.Logger, m *metrics.Set) (*httpaccess.Authorizer, error) {
+func NewAuthorizer(
+	settings httpaccess.Settings, certificates *certs.Store, clock *clusterclock.Clock, log *slog.Logger, m *metrics.Set,
+) (*httpaccess.Authorizer, error) {
 	return httpaccess.New(settings, httpaccess.Server{
 		Certificates: certificates, Logger: log, OnDenied: func(code string) { m.Denied.WithLabelValues(code).Inc() },
-		OnAuditError: m.AuditErrors.WithLabelValues().Inc,
+		OnAuditError: m.AuditErrors.WithLabelValues().Inc, Clock: clock,
 	})
 }

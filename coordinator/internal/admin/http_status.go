@@ -17,7 +17,7 @@ import (
 func (s *Server) newGatherer() *status.Gatherer {
 	return status.NewGatherer(status.Config{
 		Self: s.ID, Client: s.HTTPClient, Certificates: s.Certificates, Authorizer: s.Authorizer, Local: s.localStatus, OwnReport: s.report,
-		PlannedMoves: s.countPlannedMoves,
+		PlannedMoves: s.countPlannedMoves, Clock: s.Commands.Clock,
 	})
 }
 
@@ -41,12 +41,13 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 		Unsettled: s.FSM.Unsettled(), Certificates: status.ExpiryOf(s.Certificates), Credentials: s.Authorizer.Credentials(),
 		Events: mapjson.Events{LastEvent: s.FSM.LastEvent()}, Conditions: status.ConditionsOf(s.FSM.EventState().Conditions),
 	}
+	r.ClockOffset = s.Commands.Clock.Offset().Seconds()
 	if r.Events.LastEvent > after {
 		r.Events = Events(s.FSM)
 	}
 	r.Events = r.Events.Filter(mapjson.EventFilter{After: after})
 	if policy := s.FSM.RBACPolicy(); policy != nil {
-		r.RBACPolicyPercent = policy.PercentUsed(access.TimeOf(time.Now()))
+		r.RBACPolicyPercent = policy.PercentUsed(access.TimeOf(s.Commands.Clock.Now()))
 	}
 	if s.FSM.IsFrozen() {
 		p := s.Commands.previewMapRecovery(nil)

@@ -119,7 +119,7 @@ func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *prot
 	}
 
 	current := c.FSM.RBACPolicy()
-	now := access.TimeOf(time.Now())
+	now := access.TimeOf(c.Clock.Now())
 	switch {
 	case current == nil:
 		return state.OperationRecord{}, state.ErrNoCluster
@@ -138,7 +138,7 @@ func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *prot
 	if err := c.checkRevocation(change); err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
-	appliedAt, err := current.Admit(change, now, state.MaxPolicySize(c.FSM.Map().ClusterVersion))
+	appliedAt, err := current.Admit(change, c.timeForDroppingTokens(current, now), state.MaxPolicySize(c.FSM.Map().ClusterVersion))
 	if errors.Is(err, access.ErrUnknownRole) {
 		return state.OperationRecord{}, err
 	} else if err != nil {
@@ -147,6 +147,20 @@ func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *prot
 	command := state.ChangeRBACPolicy{Change: change, Time: appliedAt}
 	_, _ = rand.Read(command.SigningKey[:]) // rand.Read never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
+}
+
+// timeForDroppingTokens returns the time by which a change drops expired tokens. A dropped token cannot be restored, so
+// all tokens stay unless most servers confirm the time, or the policy needs their space.
+func (c *Commands) timeForDroppingTokens(policy *access.Policy, now access.Time) access.Time {
+	const beforeAllTokens access.Time = 1
+	const nearlyFullPercent = 90
+
+	servers := len(c.FSM.Map().Nodes) + len(c.Member.Members())
+	isConfirmed := 2*c.Clock.Agreeing(time.Minute) > servers
+	if isConfirmed || policy.PercentUsed(beforeAllTokens) >= nearlyFullPercent {
+		return now
+	}
+	return beforeAllTokens
 }
 
 // checkRevocation rejects the revocation of all certificates of a coordinator that votes. Without a majority, the
@@ -170,7 +184,7 @@ func (c *Commands) checkRevocation(change access.Change) error {
 	return fmt.Errorf("%w: coordinator %s votes: %s", access.ErrInvalid, id, strings.Join(advice, "; "))
 }
 
-// withTimes sets the times that depend on the leader's clock.
+// withTimes sets the times that depend on the cluster time.
 func withTimes(change access.Change, now access.Time, ttl time.Duration) access.Change {
 	switch change := change.(type) {
 	case access.CreateToken:

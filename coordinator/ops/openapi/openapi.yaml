@@ -2737,6 +2737,7 @@ components:
         frozen_map: { $ref: "#/components/schemas/FrozenMap" }
         unsettled_incarnations: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" } }
         certificates: { $ref: "#/components/schemas/CertificateExpiry" }
+        clock_offset: { type: number, description: Seconds by which the server's wall clock is ahead of the cluster time. }
         credentials: { type: array, items: { $ref: "#/components/schemas/Credential" } }
         rbac_policy_percent: { type: integer, description: "How full the RBAC policy is. At 100, only revocations fit." }
         conditions:
@@ -2987,6 +2988,7 @@ components:
               role: { type: string, description: "The caller's role, if it has one." }
               count: { type: integer, description: Rejections since their last pause of 15 minutes. }
         certificates: { $ref: "#/components/schemas/CertificateExpiry" }
+        clock_offset: { type: number, description: Seconds by which the server's wall clock is ahead of the cluster time. }
         credentials: { type: array, items: { $ref: "#/components/schemas/Credential" } }
         database_bytes:
           type: array

@@ -121,7 +121,7 @@ func (d *diagnosis) serverCertificatesFinding(expiring []serverCertificate) Find
 
 func (d *diagnosis) certificateFinding(subject string, validity certs.Validity) Finding {
 	f := Finding{
-		Code: "certificate-expiring", Severity: Info, Title: fmt.Sprintf("%s %s.", subject, d.expiry(validity)),
+		Code: "certificate-expiring", Severity: Info, Title: fmt.Sprintf("%s %s.", subject, expiryText(validity.Until, d.now)),
 		Wait: "Holdfast does not renew certificates by itself.", Runbook: "A certificate expires soon",
 	}
 	if validity.StageAt(d.now) >= certs.StageImminent {
@@ -130,10 +130,10 @@ func (d *diagnosis) certificateFinding(subject string, validity certs.Validity) 
 	return f
 }
 
-// expiry returns a text such as "expires in 3 days" or "expired 12 s ago".
-func (d *diagnosis) expiry(validity certs.Validity) string {
-	if left := validity.Until.Sub(d.now); left > 0 {
+// expiryText returns a text such as "expires in 3 days" or "expired 12 s ago".
+func expiryText(end, now time.Time) string {
+	if left := end.Sub(now); left > 0 {
 		return "expires in " + duration(left)
 	}
-	return "expired " + d.ago(validity.Until)
+	return "expired " + duration(now.Sub(end)) + " ago"
 }

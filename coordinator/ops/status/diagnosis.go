@@ -16,6 +16,7 @@ import (
 // facts are all that a status is made of.
 type facts struct {
 	now          time.Time
+	clockOffset  time.Duration // now is this far ahead of the cluster time
 	self         string
 	local        Local
 	coordinators map[string]response[CoordinatorReport] // the keys are IDs
@@ -58,7 +59,7 @@ func diagnose(f *facts) *Status {
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkSpace, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkOldLocks, d.checkDiskSaturation, d.checkSlowerDisks, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 		d.checkFailingRequests, d.checkMachines, d.checkZones, d.checkLoadBalance, d.checkEqualSettings, d.checkUnsupportedCommands,
-		d.checkRBACPolicy, d.checkCredentials,
+		d.checkRBACPolicy, d.checkCredentials, d.checkClocks,
 	} {
 		check()
 	}

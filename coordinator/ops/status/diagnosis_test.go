@@ -377,6 +377,18 @@ var findingCases = map[string]struct {
 			OwnFrom: s.now, Own: s.now.Add(day), CAFrom: s.now.Add(-365 * day), CA: s.now.Add(6 * day),
 		}
 	}, "warning certificate-expiring", []string{"The certificate authority expires in 6 days"}},
+	"clock within the precision of NTP": {func(s *scene) { s.nodes["n2"].value.ClockOffset = 0.05 }, "", nil},
+	"clock of a node": {func(s *scene) {
+		s.m.Nodes[1].Machine = "db2"
+		s.nodes["n2"].value.ClockOffset = -0.25
+	}, "info clock-skew", []string{"The clock of node n2 on machine db2 is 0.25 s behind"}},
+	"clock of a coordinator": {func(s *scene) { s.leader.ClockOffset = 3 * day.Seconds() },
+		"warning clock-skew", []string{"The clock of coordinator c1 is 3 days ahead"}},
+	"token seen by a server whose clock is ahead": {func(s *scene) {
+		s.leader.Credentials = s.tokenOnDay(87)
+		s.clockOffset = 5 * day
+		s.now = s.now.Add(s.clockOffset)
+	}, "warning credential-expiring", []string{"expires in 3 days"}},
 	"token on day 70": {func(s *scene) { s.nodes["n2"].value.Credentials = s.tokenOnDay(70) }, "", nil},
 	"token on day 80": {func(s *scene) { s.nodes["n2"].value.Credentials = s.tokenOnDay(80) },
 		"info credential-expiring", []string{"token/abc of role shop expires in 10 days"}},

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
@@ -41,6 +42,7 @@ type Config struct {
 	Client       *httprelay.Client      // if this is nil, no other server is asked
 	Certificates *certs.Store           // nil without TLS
 	Authorizer   *httpaccess.Authorizer // nil if authorization is off
+	Clock        *clusterclock.Clock    // if this is nil, the local wall clock applies
 	// Local returns what the server knows without asking, or why it cannot describe the cluster.
 	Local func() (Local, error)
 	// OwnReport returns the report of a coordinator, with the events after an ID. It is nil at a node.
@@ -224,6 +226,7 @@ func (g *Gatherer) collectFacts(local Local) *facts {
 		now: time.Now().UTC().Truncate(time.Millisecond), self: g.config.Self, local: local,
 		coordinators: g.coordinatorReports(local), nodes: g.nodes.responses(), certificates: ExpiryOf(g.config.Certificates),
 	}
+	f.clockOffset = g.config.Clock.Offset()
 	f.events = g.events.all()
 	return f
 }

@@ -49,8 +49,8 @@ func (d *diagnosis) urgentCredentials() []httpaccess.Credential {
 		}
 	}
 
-	all = slices.DeleteFunc(all, func(c httpaccess.Credential) bool { return c.Urgency(d.now) == certs.StageValid })
-	return httpaccess.RankCredentials(all, d.now)
+	all = slices.DeleteFunc(all, func(c httpaccess.Credential) bool { return c.Urgency(d.clusterTime()) == certs.StageValid })
+	return httpaccess.RankCredentials(all, d.clusterTime())
 }
 
 func (d *diagnosis) checkCredentials() {
@@ -62,17 +62,17 @@ func (d *diagnosis) checkCredentials() {
 	first := urgent[0]
 	f := Finding{
 		Code: "credential-expiring", Runbook: "A token or client certificate expires",
-		Title:  fmt.Sprintf("Clients use %s, which %s.", first.Subject, d.expiry(first.Validity)),
+		Title:  fmt.Sprintf("Clients use %s, which %s.", first.Subject, expiryText(first.Until, d.clusterTime())),
 		Detail: each(urgent, d.describeCredential),
 		ToDo: "Give these clients a new token from `holdfast token create --role ROLE --ttl 90d`, or a new certificate. " +
 			"Then revoke the old credential, for example with `holdfast token revoke ID`.",
 		Wait: "Holdfast does not renew tokens or certificates by itself.",
 		Risk: "Every request with an expired credential is denied.",
 	}
-	switch first.Urgency(d.now) {
+	switch first.Urgency(d.clusterTime()) {
 	case certs.StageExpired:
 		f.Severity = Critical
-		f.Title = fmt.Sprintf("Requests are denied, because %s %s.", first.Subject, d.expiry(first.Validity))
+		f.Title = fmt.Sprintf("Requests are denied, because %s %s.", first.Subject, expiryText(first.Until, d.clusterTime()))
 	case certs.StageImminent:
 		f.Severity = Warning
 	default:
@@ -86,5 +86,6 @@ func (d *diagnosis) describeCredential(c httpaccess.Credential) string {
 	if c.Role != "" {
 		name = fmt.Sprintf("The credential %s of role %s", c.Subject, c.Role)
 	}
-	return fmt.Sprintf("%s %s, and was last used %s.", name, d.expiry(c.Validity), d.ago(c.LastUsed))
+	idle := duration(d.clusterTime().Sub(c.LastUsed))
+	return fmt.Sprintf("%s %s, and was last used %s ago.", name, expiryText(c.Until, d.clusterTime()), idle)
 }

@@ -23,6 +23,8 @@ type Report struct {
 	// DatabaseBytes estimates the keys and values of each database at this node. It is nil unless the disk is nearly full.
 	DatabaseBytes *database.Sizes   `json:"database_bytes,omitempty"`
 	Certificates  CertificateExpiry `json:"certificates,omitzero"`
+	// ClockOffset is how many seconds the server's wall clock is ahead of the cluster time.
+	ClockOffset float64 `json:"clock_offset,omitempty"`
 	// Credentials lists the most urgent tokens and certificates of the server's clients.
 	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
 	// The other parts are nil unless the parameter "with" names them.
@@ -38,6 +40,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 		Node, Stats, Settings, Unsupported, Traffic, Load json.RawMessage
 		Certificates, Credentials                         json.RawMessage
 		HotKeys                                           json.RawMessage `json:"hot_keys"`
+		ClockOffset                                       json.RawMessage `json:"clock_offset"`
 		DatabaseBytes                                     json.RawMessage `json:"database_bytes"`
 	}
 	err := json.Unmarshal(text, &raw)
@@ -55,6 +58,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("database_bytes", raw.DatabaseBytes, 1<<10, &r.DatabaseBytes)
 	decode("certificates", raw.Certificates, 1<<10, &r.Certificates)
 	decode("credentials", raw.Credentials, 8<<10, &r.Credentials)
+	decode("clock_offset", raw.ClockOffset, 64, &r.ClockOffset)
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)

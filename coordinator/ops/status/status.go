@@ -113,6 +113,8 @@ type CoordinatorReport struct {
 	Certificates CertificateExpiry            `json:"certificates"`
 	Events       mapjson.Events               `json:"events"` // the events that the caller lacks
 	Conditions   []Condition                  `json:"conditions,omitempty"`
+	// ClockOffset is how many seconds the server's wall clock is ahead of the cluster time.
+	ClockOffset float64 `json:"clock_offset,omitempty"`
 	// Credentials lists the most urgent tokens and certificates of the server's clients.
 	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
 	// RBACPolicyPercent is the result of access.Policy.PercentUsed.

@@ -347,6 +347,15 @@ groups:
           description: Damage stays unnoticed for long. Raise --scrub-rate.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-scrub-does-not-finish
 
+      - alert: HoldfastClockSkew
+        expr: abs(holdfast_clock_offset_seconds) >= 0.1 or abs(holdfast_coordinator_clock_offset_seconds) >= 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}.
+          description: The server uses the median of all clocks instead. Repair the time synchronization of its machine.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-clock-is-wrong
+
   - name: holdfast-security
     rules:
       # The servers derive the stage from the remaining share of the lifetime, as holdfast status does.

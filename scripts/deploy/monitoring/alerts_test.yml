@@ -54,6 +54,8 @@ tests:
       - {series: 'holdfast_storage_disk_reserve_bytes{job="holdfast", instance="n1"}', values: 5e8x180}
       - {series: 'holdfast_storage_scrub_last_pass_timestamp_seconds{job="holdfast", instance="n1"}', values: -3600x180}
       - {series: 'holdfast_certificate_expiry_seconds{job="holdfast", instance="n1", file="node.crt", stage="valid"}', values: 259200-60x180}
+      - {series: 'holdfast_clock_offset_seconds{job="holdfast", instance="n1"}', values: 0.02x180}
+      - {series: 'holdfast_coordinator_clock_offset_seconds{job="holdfast", instance="c1"}', values: -0.02x180}
       - {series: 'holdfast_gateway_credential_expiry_seconds{job="holdfast", instance="n1", credential="token/a", stage="valid"}', values: 86400-60x180}
       - {series: 'holdfast_coordinator_credential_expiry_seconds{job="holdfast", instance="c1", credential="token/a", stage="valid"}', values: 86400-60x180}
       - {series: 'holdfast_certificate_reload_failed{job="holdfast", instance="n1"}', values: 0x60 1 0x118}
@@ -445,6 +447,18 @@ tests:
         exp_samples:
           - {value: 1, labels: '{alertname="HoldfastCredentialExpiresSoon", severity="info", job="holdfast", credential="token/a"}'}
           - {value: 1, labels: '{alertname="HoldfastCredentialExpiresNow", severity="critical", job="holdfast", credential="token/b"}'}
+
+  - name: one clock is behind, and one is ahead
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_clock_offset_seconds{job="holdfast", instance="n1"}', values: -0.25x30}
+      - {series: 'holdfast_coordinator_clock_offset_seconds{job="holdfast", instance="c1"}', values: 86400x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastClockSkew", severity="warning", job="holdfast", instance="n1"}'}
+          - {value: 1, labels: '{alertname="HoldfastClockSkew", severity="warning", job="holdfast", instance="c1"}'}
 
   - name: scripts fail
     interval: 1m

@@ -19,6 +19,7 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	report := status.Report{Node: g.backend.Self(), Stats: g.stats(), Settings: g.sharedSettings, Unsupported: g.requests.Metrics.Unsupported()}
 	report.Certificates = status.ExpiryOf(g.certificates)
+	report.ClockOffset = g.requests.ClusterClock.Offset().Seconds()
 	report.Credentials = g.authorizer.Credentials()
 	if g.storage != nil {
 		report.DatabaseBytes = g.storage.DatabaseBytes()

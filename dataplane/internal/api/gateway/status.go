@@ -14,7 +14,7 @@ const leaderSilence = 2 * time.Second
 func (g *Gateway) newGatherer(o Options) *status.Gatherer {
 	return status.NewGatherer(status.Config{
 		Self: string(g.backend.Self()), Client: o.HTTPClient, Certificates: g.certificates, Authorizer: g.authorizer,
-		Local: g.localStatus,
+		Local: g.localStatus, Clock: g.requests.ClusterClock,
 	})
 }
 

@@ -168,7 +168,7 @@ func commandGroups() map[string][]*command {
 			withoutKeys("flushdb", -1, writes|notInMulti, (*conn).flush, "Deletes the keys of the database, one after the other."),
 			withoutKeys("flushall", -1, writes|notInMulti, (*conn).flush, "Deletes the keys of all databases, one after the other."),
 			withoutKeys("info", -1, 0, (*conn).info, "Describes this node."),
-			withoutKeys("time", 1, 0, wallTime, "Returns the time of this node."),
+			withoutKeys("time", 1, 0, clusterTime, "Returns the cluster time."),
 			withoutKeys("memory", -2, 0, nil, "Describes sizes."),
 			forKeys("memory|usage", -3, reads, keyRange{first: 2, last: 2, step: 1}, planMemoryUsage, "Returns the size of a key and its value."),
 			withoutKeys("config", -2, 0, nil, "Describes settings."),

@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // severalSlots is the slot of keys that have no common one.
@@ -178,7 +179,10 @@ func slotOf(keys [][]byte) int {
 // plan parses a command for stored keys, and authorizes the caller.
 func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan, error) {
 	s := c.client.session
-	p, err := cmd.parse(invocation{args: args, database: db, port: c.port, session: s, backend: c.server.backend, maxValue: int(c.server.requests.Limits.MaxValueBytes)}, keys)
+	p, err := cmd.parse(invocation{
+		args: args, database: db, session: s, backend: c.server.backend, clock: c.server.requests.ClusterClock,
+		port: c.port, maxValue: int(c.server.requests.Limits.MaxValueBytes),
+	}, keys)
 	if err != nil {
 		return p, err
 	}
@@ -201,6 +205,7 @@ type invocation struct {
 	session    *httpaccess.Session
 	backend    request.Backend
 	port       Port
+	clock      *clusterclock.Clock
 	isInScript bool
 	maxValue   int // the size of the largest value, in bytes
 }

@@ -43,8 +43,11 @@ func ping(c *conn, args [][]byte) resp.Reply {
 
 func echo(_ *conn, args [][]byte) resp.Reply { return resp.Bytes(args[1]) }
 
-func wallTime(*conn, [][]byte) resp.Reply {
-	now := time.Now()
+func clusterTime(c *conn, _ [][]byte) resp.Reply {
+	return timeReply(c.server.requests.ClusterClock.Now())
+}
+
+func timeReply(now time.Time) resp.Reply {
 	return resp.Array(resp.Text(strconv.FormatInt(now.Unix(), 10)), resp.Text(strconv.Itoa(now.Nanosecond()/1000)))
 }
 

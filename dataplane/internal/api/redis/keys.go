@@ -99,7 +99,7 @@ func planRename(r invocation) (plan, error) {
 // timeUnit says how a command counts time.
 type timeUnit struct {
 	milliseconds int64
-	isAbsolute   bool // the time counts from 1970, by this node's wall clock
+	isAbsolute   bool // the time counts from 1970, by the cluster time
 }
 
 var (
@@ -111,31 +111,33 @@ var (
 )
 
 // parse returns the time until an expiry, in whole milliseconds. The result is zero if the expiry has passed.
-func (u timeUnit) parse(arg []byte, command string) (time.Duration, error) {
+func (u timeUnit) parse(arg []byte, r *invocation) (time.Duration, error) {
 	n, err := parseInt(arg)
 	if err != nil {
 		return 0, err
 	}
-	now := time.Now().UnixMilli()
-	if n > math.MaxInt64/u.milliseconds || n < math.MinInt64/u.milliseconds || (!u.isAbsolute && n*u.milliseconds > math.MaxInt64-now) {
-		return 0, invalidExpiry(command)
+	if n > math.MaxInt64/u.milliseconds || n < math.MinInt64/u.milliseconds {
+		return 0, invalidExpiry(r.name)
 	}
 	n = max(0, n*u.milliseconds)
 	if u.isAbsolute {
-		n = max(0, n-now)
+		n = max(0, n-r.clock.Now().UnixMilli())
 	}
 	if n > request.MaxTTL.Milliseconds() {
-		return 0, overLimit("invalid expire time in '" + command + "' command: a value may expire in at most ten years")
+		if !u.isAbsolute && n > math.MaxInt64-r.clock.Now().UnixMilli() {
+			return 0, invalidExpiry(r.name)
+		}
+		return 0, overLimit("invalid expire time in '" + r.name + "' command: a value may expire in at most ten years")
 	}
 	return time.Duration(n) * time.Millisecond, nil
 }
 
 // parsePositive is parse for the commands that reject a number below 1.
-func (u timeUnit) parsePositive(arg []byte, command string) (time.Duration, error) {
+func (u timeUnit) parsePositive(arg []byte, r *invocation) (time.Duration, error) {
 	if n, ok := resp.ParseInt(arg); ok && n <= 0 {
-		return 0, invalidExpiry(command)
+		return 0, invalidExpiry(r.name)
 	}
-	return u.parse(arg, command)
+	return u.parse(arg, r)
 }
 
 func invalidExpiry(command string) replyError {
@@ -143,7 +145,8 @@ func invalidExpiry(command string) replyError {
 }
 
 // planTTL parses the commands that return an expiry.
-func (u timeUnit) planTTL(invocation) (plan, error) {
+func (u timeUnit) planTTL(r invocation) (plan, error) {
+	clock := r.clock
 	return inspecting(func(v []*value) resp.Reply {
 		n := v[0].ttl.Milliseconds()
 		switch {
@@ -152,7 +155,7 @@ func (u timeUnit) planTTL(invocation) (plan, error) {
 		case v[0].ttl == noTTL:
 			return resp.Int(-1)
 		case u.isAbsolute:
-			n += time.Now().UnixMilli()
+			n += clock.Now().UnixMilli()
 		}
 		return resp.Int((n + u.milliseconds/2) / u.milliseconds)
 	}), nil
@@ -180,7 +183,7 @@ func (u timeUnit) planExpire(r invocation) (plan, error) {
 			return plan{}, replyError(fmt.Sprintf("ERR Unsupported option %.128s", option))
 		}
 	}
-	ttl, err := u.parse(r.args[2], r.name)
+	ttl, err := u.parse(r.args[2], &r)
 	var order flags
 	if !gt && ttl < releasingTTL {
 		order = releases

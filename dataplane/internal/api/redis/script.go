@@ -278,7 +278,7 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	case slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > s.maxValue }):
 		return s.reject(overLimit(fmt.Sprintf("the command is too large; a value may have %d bytes", s.maxValue)))
 	case cmd.name == "time":
-		return wallTime(nil, args)
+		return timeReply(s.limits.server.requests.ClusterClock.Now())
 	case cmd.name == "echo", cmd.name == "ping" && len(args) == 2:
 		return resp.Bytes(args[1])
 	case cmd.name == "ping" && len(args) == 1:
@@ -302,7 +302,10 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 			return s.reject(s.undeclared(key))
 		}
 	}
-	p, err := cmd.parse(invocation{args: args, database: s.database, backend: s.limits.server.backend, isInScript: true, maxValue: s.maxValue}, keys)
+	p, err := cmd.parse(invocation{
+		args: args, database: s.database, backend: s.limits.server.backend, clock: s.limits.server.requests.ClusterClock,
+		isInScript: true, maxValue: s.maxValue,
+	}, keys)
 	if e, ok := errors.AsType[unsupportedError](err); ok {
 		return s.reject(e)
 	}

@@ -139,7 +139,7 @@ func planSetEx(expiry string) func(invocation) (plan, error) {
 
 // plan returns the plan that sets a value with the options.
 func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Result) resp.Reply) (plan, error) {
-	op, err := o.operation(r.name)
+	op, err := o.operation(&r)
 	if err != nil {
 		return plan{}, err
 	}
@@ -165,12 +165,12 @@ func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Re
 }
 
 // operation returns the operation of the options, without a key and a value.
-func (o setOptions) operation(command string) (transaction.Op, error) {
+func (o setOptions) operation(r *invocation) (transaction.Op, error) {
 	unit, ok := timeUnits[o.expiry]
 	if !ok {
 		return transaction.Op{Action: transaction.Put, KeepTTL: o.expiry == "keepttl"}, nil
 	}
-	ttl, err := unit.parsePositive(o.time, command)
+	ttl, err := unit.parsePositive(o.time, r)
 	if ttl <= 0 { // the value has expired already
 		return transaction.Op{Action: transaction.Delete}, err
 	}
@@ -248,7 +248,7 @@ func planMSetEx(r invocation) (plan, error) {
 	if err != nil {
 		return plan{}, err
 	}
-	op, err := o.operation(r.name)
+	op, err := o.operation(&r)
 	return o.planAll(r, pairs, op, oneIfApplied), err
 }
 
@@ -280,7 +280,7 @@ func planGetEx(r invocation) (plan, error) {
 	unit, expires := timeUnits[o.expiry]
 	if expires {
 		order = releases // a shorter TTL may end before the earlier writes commit
-		ttl, err = unit.parsePositive(o.time, r.name)
+		ttl, err = unit.parsePositive(o.time, &r)
 	}
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()

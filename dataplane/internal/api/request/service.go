@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
 	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -35,6 +36,7 @@ type Options struct {
 	Registerer   prometheus.Registerer // if this is nil, the metrics are not exported
 	Logger       *slog.Logger          // if this is nil, the service does not log
 	Certificates *certs.Store          // if this is nil, clients connect without TLS
+	ClusterClock *clusterclock.Clock   // if this is nil, the local wall clock applies
 	// Authorization limits clients to the permissions of their role. The zero value switches authorization off.
 	Authorization httpaccess.Settings
 	// SavedHour has the requests of the node's previous process.
@@ -50,6 +52,7 @@ type Service struct {
 	Authorizer   *httpaccess.Authorizer // nil if authorization is off
 	ConnLimiter  *httpguard.ConnLimiter // the connection limit of all ports together
 	Activity     *activity.Recorder     // the gateway runs the recorder, and serves its reports
+	ClusterClock *clusterclock.Clock
 	Metrics      *Metrics
 	Deletions    *Deletions // the node reports the deletions to the coordinators
 
@@ -81,7 +84,7 @@ func New(o Options) (*Service, error) {
 	s := &Service{
 		Backend: o.Backend, Limits: limits, Certificates: o.Certificates, created: time.Now(),
 		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), registry: metrics.NewRegistry(o.Registerer),
-		Deletions: &Deletions{}, drivers: newDriverGroup(), recoveries: newRecoveries(),
+		Deletions: &Deletions{}, drivers: newDriverGroup(), recoveries: newRecoveries(), ClusterClock: o.ClusterClock,
 	}
 	s.forwarders.New = func() any { return newForwarder(s) }
 	s.Metrics = newMetrics(s.registry)
@@ -95,7 +98,7 @@ func New(o Options) (*Service, error) {
 
 	var err error
 	s.Authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
-		Certificates: o.Certificates, Logger: s.log, OnAuditError: s.Metrics.auditErrors.Inc,
+		Certificates: o.Certificates, Logger: s.log, OnAuditError: s.Metrics.auditErrors.Inc, Clock: o.ClusterClock,
 		OnDenied: func(code string) { s.Metrics.denied.WithLabelValues(code).Inc() },
 	})
 	if err != nil {
@@ -104,6 +107,9 @@ func New(o Options) (*Service, error) {
 	}
 	s.ConnLimiter.EvictsAnonymous = s.Authorizer != nil
 
+	s.registry.GaugeFunc("clock_offset_seconds",
+		"How far this server's wall clock is ahead of the cluster time; negative if it is behind.",
+		func() float64 { return s.ClusterClock.Offset().Seconds() })
 	s.registry.AddGauge(s.Authorizer.CredentialMetric("holdfast_gateway_credential_expiry_seconds"))
 	if err := s.registry.Err(); err != nil {
 		s.Authorizer.Close()

@@ -41,7 +41,7 @@ func Listen(addr string, c Config, node Handler) (*Listener, error) {
 			h := c.newHandshake()
 			return h.append(nil)
 		},
-		Verify: h.verify, Handler: h, HTTPResponse: c.HTTPResponse,
+		Verify: h.verify, Handler: h, HTTPResponse: c.HTTPResponse, Clock: c.ClusterClock,
 		Streams: map[byte]func(net.Conn, *certs.Peer){mapclient.AddressCheckStream: func(conn net.Conn, peer *certs.Peer) {
 			if err := peer.Check(certs.Coordinator, ""); err != nil {
 				c.Logger.Warn("address check rejected", slog.String("addr", conn.RemoteAddr().String()), slog.Any("err", err))

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // Links are the connections that this node dials: one of each class to every other node in the map.
@@ -315,6 +316,12 @@ func (l *Links) dial(n partition.Node) *remote {
 		}
 		if c == Data {
 			options.Handler = linkHandler{links: l, remote: r}
+		}
+		if c == Beacon {
+			options.Clock = l.ClusterClock
+			options.ClockOwner = func(any) (clusterclock.Server, bool) {
+				return clusterclock.Server{ID: string(n.ID)}, l.Cluster.Map().ClusterVersion.HasClusterTime()
+			}
 		}
 		r.links[c] = l.Network.Dial(n.PeerAddr, options)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // Class says what a connection between two nodes carries.
@@ -65,7 +66,8 @@ type Config struct {
 	// Certificates secure the connections with TLS, and belong to Self. Without them, the connections are plain TCP.
 	Certificates *certs.Store
 	Now          func() replica.Time
-	Lease        time.Duration // the longest lease for which this node gives promises (L2)
+	ClusterClock *clusterclock.Clock // the beacon links measure the clocks of the other nodes for it
+	Lease        time.Duration       // the longest lease for which this node gives promises (L2)
 	// BufferBytes is the size of each buffer that the connections to all nodes share: see DESIGN.md.
 	BufferBytes  int64
 	Metrics      *metrics.Counters

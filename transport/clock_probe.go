@@ -1,0 +1,49 @@
+package transport
+
+import (
+	"encoding/binary"
+	"time"
+)
+
+const (
+	// probeInterval is the time between two pings that ask for the peer's wall clock.
+	probeInterval = time.Second
+	// A probe contains the time at which it was sent. The reply repeats that, and adds the wall clock.
+	probeSize, probeReplySize = 8, 16
+	// maxProbeBacklog limits the replies that wait for a peer that does not read.
+	maxProbeBacklog = 64 << 10
+)
+
+// probeClock asks for the peer's wall clock, if that clock counts.
+func (c *conn) probeClock() {
+	if _, counts := c.options.ClockOwner(c.identity); counts {
+		c.sendPing(binary.LittleEndian.AppendUint64(nil, uint64(c.now())))
+	}
+}
+
+// handlePing replies to a probe, or records a reply. Like earlier releases, it ignores any other body.
+func (c *conn) handlePing(body []byte) {
+	switch {
+	case len(body) == probeSize:
+		reply := append(make([]byte, 0, probeReplySize), body...)
+		c.sendPing(binary.LittleEndian.AppendUint64(reply, uint64(c.options.Clock.Local().UnixNano())))
+
+	case len(body) == probeReplySize && c.options.measuresClock():
+		sentAt := int64(binary.LittleEndian.Uint64(body))
+		reading := time.Unix(0, int64(binary.LittleEndian.Uint64(body[probeSize:])))
+		if owner, counts := c.options.ClockOwner(c.identity); counts && sentAt >= 0 && sentAt <= c.now() {
+			c.options.Clock.Observe(owner, reading, c.started.Add(time.Duration(sentAt)))
+		}
+	}
+}
+
+func (o *Options) measuresClock() bool { return o.Clock != nil && o.ClockOwner != nil }
+
+// sendPing sends a ping ahead of other messages, because any delay makes the measurement less precise.
+func (c *conn) sendPing(body []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.closing && c.err == nil && c.queues[PriorityUrgent].bytes < maxProbeBacklog {
+		c.enqueue(PriorityUrgent, pingFrame, 0, body)
+	}
+}

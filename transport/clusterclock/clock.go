@@ -1,0 +1,203 @@
+// Package clusterclock computes the cluster time, which is the median of the wall clocks of all servers. Package
+// transport supplies the measurements. The package never sets a machine's clock, and leases never depend on it.
+//
+// This package is not a supported API: it may change in any release.
+package clusterclock
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxAge is how long the clock of a silent server still counts.
+	maxAge = 10 * time.Second
+	// driftDivisor lets a measurement lose 0.1 ms of precision per second, because clocks run at different rates.
+	driftDivisor = 10_000
+	// refreshInterval limits how often the measurements are sorted.
+	refreshInterval = 100 * time.Millisecond
+)
+
+// Server identifies the owner of a clock.
+type Server struct {
+	ID            string
+	IsCoordinator bool
+}
+
+// weight gives coordinators a smaller vote. Otherwise one machine with a node and the only coordinator would tie
+// with two other nodes.
+func (s Server) weight() int {
+	if s.IsCoordinator {
+		return 2
+	}
+	return 3
+}
+
+// bounds limit what a wall clock showed at a moment. They advance with the monotonic clock, so they remain correct
+// when the local wall clock is set.
+type bounds struct {
+	at               time.Time // only its monotonic reading is used
+	earliest, latest time.Time
+}
+
+// advancedTo returns the bounds at a later moment.
+func (b bounds) advancedTo(now time.Time) bounds {
+	age := now.Sub(b.at)
+	drift := age / driftDivisor
+	return bounds{at: now, earliest: b.earliest.Add(age - drift), latest: b.latest.Add(age + drift)}
+}
+
+// Clock is one server's view of the cluster time. It is safe for concurrent use. Local, Now and Offset treat a nil
+// Clock as the local wall clock.
+type Clock struct {
+	self Server
+	skew atomic.Int64 // the argument of SimulateSkew
+	// median is the range in which the local clock is the median. It is nil when it must be computed again.
+	median atomic.Pointer[bounds]
+
+	mu     sync.Mutex
+	others map[Server]bounds
+}
+
+// New returns a clock that follows the local one until it has measurements.
+func New(self Server) *Clock { return &Clock{self: self, others: map[Server]bounds{}} }
+
+// SimulateSkew makes the local wall clock appear to be ahead. It is for tests, whose servers share one machine.
+func (c *Clock) SimulateSkew(ahead time.Duration) { c.skew.Store(int64(ahead)) }
+
+// Local returns the uncorrected wall clock, which other servers measure.
+func (c *Clock) Local() time.Time { return c.localAt(time.Now()) }
+
+func (c *Clock) localAt(now time.Time) time.Time {
+	if c == nil {
+		return now
+	}
+	return now.Round(0).Add(time.Duration(c.skew.Load()))
+}
+
+// Now returns the cluster time. Like any wall clock, it can jump.
+func (c *Clock) Now() time.Time {
+	_, cluster := c.read()
+	return cluster
+}
+
+// Offset returns how far the local clock is certainly ahead of the cluster time. It is negative if the clock is behind.
+func (c *Clock) Offset() time.Duration {
+	local, cluster := c.read()
+	return local.Sub(cluster)
+}
+
+func (c *Clock) read() (local, cluster time.Time) {
+	now := time.Now()
+	local = c.localAt(now)
+	if c == nil {
+		return local, local
+	}
+
+	median := c.median.Load()
+	if median == nil || now.Sub(median.at) >= refreshInterval {
+		median = c.refresh()
+	}
+	age := now.Sub(median.at)
+	switch then := local.Add(-age); {
+	case then.Before(median.earliest):
+		return local, median.earliest.Add(age)
+	case then.After(median.latest):
+		return local, median.latest.Add(age)
+	}
+	return local, local
+}
+
+// Observe records that a server has read its wall clock at some moment between sentAt and now.
+func (c *Clock) Observe(server Server, reading, sentAt time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	reading = reading.Round(0)
+	measured := bounds{at: now, earliest: reading, latest: reading.Add(now.Sub(sentAt))}
+
+	// Earlier measurements narrow the bounds, so a delayed reply does no harm. If they contradict the new one,
+	// the server's clock was set.
+	known, isKnown := c.others[server]
+	known = known.advancedTo(now)
+	if isKnown && !known.earliest.After(measured.latest) && !known.latest.Before(measured.earliest) {
+		if known.earliest.After(measured.earliest) {
+			measured.earliest = known.earliest
+		}
+		if known.latest.Before(measured.latest) {
+			measured.latest = known.latest
+		}
+	} else {
+		c.median.Store(nil)
+	}
+	c.others[server] = measured
+}
+
+// Agreeing counts the clocks that are within a tolerance of the cluster time, including the local one.
+func (c *Clock) Agreeing(tolerance time.Duration) (count int) {
+	local, cluster := c.read()
+	if local.Sub(cluster).Abs() <= tolerance {
+		count++
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, b := range c.others {
+		if b.advancedTo(time.Now()).earliest.Sub(cluster).Abs() <= tolerance {
+			count++
+		}
+	}
+	return count
+}
+
+// These times are before and after every reading of a clock.
+var distantPast, distantFuture = time.Unix(-1<<40, 0), time.Unix(1<<40, 0)
+
+// refresh forgets silent servers, and computes the medians that result if the local clock is the first or the last
+// of all. The actual median is the local clock, limited to that range.
+func (c *Clock) refresh() *bounds {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	if median := c.median.Load(); median != nil && now.Sub(median.at) < refreshInterval {
+		return median
+	}
+
+	early := []vote{{distantPast, c.self.weight()}}
+	late := []vote{{distantFuture, c.self.weight()}}
+	for server, b := range c.others {
+		if now.Sub(b.at) > maxAge {
+			delete(c.others, server)
+			continue
+		}
+		b = b.advancedTo(now)
+		early = append(early, vote{b.earliest, server.weight()})
+		late = append(late, vote{b.latest, server.weight()})
+	}
+
+	median := &bounds{at: now, earliest: weightedMedian(early), latest: weightedMedian(late)}
+	c.median.Store(median)
+	return median
+}
+
+type vote struct {
+	time   time.Time
+	weight int
+}
+
+// weightedMedian sorts the votes. A tie goes to the earlier time, with which nothing expires too soon.
+func weightedMedian(votes []vote) time.Time {
+	slices.SortFunc(votes, func(a, b vote) int { return a.time.Compare(b.time) })
+	total := 0
+	for _, v := range votes {
+		total += v.weight
+	}
+
+	i := 0
+	for sum := votes[0].weight; 2*sum < total; sum += votes[i].weight {
+		i++
+	}
+	return votes[i].time
+}
