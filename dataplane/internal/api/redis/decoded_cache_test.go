@@ -96,3 +96,10 @@ func TestDecodedCollectionsChangeNoReply(t *testing.T) {
 		}
 	})
 }
+
+func TestHSetNXIgnoresEarlierChanges(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.dial(PlainPort).run("MULTI -> +OK\n HSETNX h f 1 -> +QUEUED\n HSETNX h f 2 -> +QUEUED\n EXEC -> [:1 :0]")
+	})
+}

@@ -67,10 +67,11 @@ func planHSet(r invocation) (plan, error) {
 
 func planHSetNX(r invocation) (plan, error) {
 	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
-		if _, exists := h.Find(r.args[2]); !exists {
+		_, exists := h.Find(r.args[2])
+		if !exists {
 			h.SetField(r.args[2], r.args[3])
 		}
-		return resp.Bool(h.IsChanged())
+		return resp.Bool(!exists)
 	}), nil
 }
 
