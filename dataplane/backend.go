@@ -250,6 +250,14 @@ func (a storageAdmin) DatabaseBytes() *database.Sizes {
 	return a.engine.DatabaseBytes()
 }
 
+// LargeCollections implements gateway.StorageAdmin.
+func (a storageAdmin) LargeCollections() (largest status.LargeCollections) {
+	for id, c := range a.engine.LargeCollections {
+		largest.Add(status.LargeCollection{Key: mapjson.KeyOf([]byte(c.Key)), Partition: id, Bytes: c.Bytes})
+	}
+	return largest
+}
+
 // Compact implements gateway.StorageAdmin.
 func (a storageAdmin) Compact() gateway.CompactionStatus {
 	return gateway.CompactionStatus(a.engine.Compact())

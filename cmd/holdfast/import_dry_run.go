@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -38,6 +39,16 @@ type keyCensus struct {
 	byType     map[string]int
 	bytes      int
 	withoutTTL int
+	large      int               // counts the collections above half of their limit
+	largest    []largeCollection // the largest comes first
+}
+
+// maxNamedCollections limits keyCensus.largest.
+const maxNamedCollections = 20
+
+type largeCollection struct {
+	name  string
+	bytes int
 }
 
 func (c *keyCensus) add(k *redissource.Key) {
@@ -45,6 +56,13 @@ func (c *keyCensus) add(k *redissource.Key) {
 	c.bytes += len(k.Record.Key) + len(k.Record.Value)
 	if k.Record.ExpiresAt == nil {
 		c.withoutTTL++
+	}
+
+	if size := len(k.Record.Value); collection.IsLarge(k.Record.ContentType, size) {
+		c.large++
+		c.largest = append(c.largest, largeCollection{fmt.Sprintf("db %d, %s %q", k.Database, k.Type, k.Name), size})
+		slices.SortStableFunc(c.largest, func(a, b largeCollection) int { return cmp.Compare(b.bytes, a.bytes) })
+		c.largest = c.largest[:min(len(c.largest), maxNamedCollections)]
 	}
 }
 
@@ -70,7 +88,8 @@ func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *red
 		return sourceError(err)
 	}
 	checks := slices.Concat(
-		[]sourceCheck{checkKeys(&census, p.done, p.unfit, p.failed), checkCommands(usage)}, checkScripts(usage),
+		[]sourceCheck{checkKeys(&census, p.done, p.unfit, p.failed)}, checkCollections(&census),
+		[]sourceCheck{checkCommands(usage)}, checkScripts(usage),
 		[]sourceCheck{checkEviction(usage, census.withoutTTL), checkNotifications(usage)}, checkServers(usage),
 	)
 	if c.JSON {
@@ -99,6 +118,21 @@ func checkKeys(census *keyCensus, fit, unfit, denied int) sourceCheck {
 		check.Details = []string{fmt.Sprintf("%v in all: %s.", byteSize(census.bytes), types)}
 	}
 	return check
+}
+
+func checkCollections(census *keyCensus) []sourceCheck {
+	if census.large == 0 {
+		return nil
+	}
+	count := plural(census.large, "collection exceeds", "collections exceed")
+	check := sourceCheck{Name: "Collections", Result: checkNote, Summary: count + " half of the limit of 1 MiB, at which additions fail."}
+	for _, c := range census.largest {
+		check.Details = append(check.Details, fmt.Sprintf("- %s: %d%%", c.name, 100*c.bytes/collection.MaxBytes))
+	}
+	if more := census.large - len(census.largest); more > 0 {
+		check.Details = append(check.Details, fmt.Sprintf("- %d more", more))
+	}
+	return []sourceCheck{check}
 }
 
 // countList returns "a (1), b (2)".

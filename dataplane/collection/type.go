@@ -8,7 +8,12 @@ package collection
 import "github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 
 // MaxBytes limits the JSON of a collection, because each command parses all of it.
-const MaxBytes = 1 << 20
+const MaxBytes = entry.MaxCollectionBytes
+
+// IsLarge reports whether a value is a collection above half of MaxBytes.
+func IsLarge(contentType string, size int) bool {
+	return entry.Format(contentType).IsLargeCollection(size)
+}
 
 // MaxLenBeforeVersion3 is the length of the longest hash or list that a node of 0.2.0 decodes.
 const MaxLenBeforeVersion3 = 1 << 14

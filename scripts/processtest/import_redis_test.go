@@ -467,3 +467,11 @@ func TestImportRejectsHashesWithExpiringFields(t *testing.T) {
 		t.Errorf("the report has the import's own command:\n%s", output)
 	}
 }
+
+func TestDryRunNamesLargeCollections(t *testing.T) {
+	t.Parallel()
+	source := startRedis(t)
+	text := strings.Repeat("x", 600<<10)
+	source.run("set string "+text, "sadd smaller "+text[:500<<10], "select 2", "sadd index "+text)
+	wantImport(t, nil, "--dry-run --from "+source.url(), 0, "Collections note 1 collection exceeds", `db 2, set "index": 58%`)
+}

@@ -2990,6 +2990,17 @@ components:
         certificates: { $ref: "#/components/schemas/CertificateExpiry" }
         clock_offset: { type: number, description: Seconds by which the server's wall clock is ahead of the cluster time. }
         credentials: { type: array, items: { $ref: "#/components/schemas/Credential" } }
+        large_collections:
+          type: array
+          description: Up to 8 Redis collections above 512 KiB, the largest first. The key is left out unless the caller may list it.
+          items:
+            type: object
+            required: [partition, bytes]
+            properties:
+              key: { type: string }
+              key_base64: { type: string, description: "The key, if it is not UTF-8." }
+              partition: { $ref: "#/components/schemas/PartitionID" }
+              bytes: { type: integer }
         database_bytes:
           type: array
           description: The estimated bytes of keys and values in the databases 0 to 15. Present only while the disk is nearly full.

@@ -59,7 +59,7 @@ func diagnose(f *facts) *Status {
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkSpace, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkOldLocks, d.checkDiskSaturation, d.checkSlowerDisks, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 		d.checkFailingRequests, d.checkMachines, d.checkZones, d.checkLoadBalance, d.checkEqualSettings, d.checkUnsupportedCommands,
-		d.checkRBACPolicy, d.checkCredentials, d.checkClocks,
+		d.checkLargeCollections, d.checkRBACPolicy, d.checkCredentials, d.checkClocks,
 	} {
 		check()
 	}

@@ -77,6 +77,7 @@ type Gatherer struct {
 	response httpguard.ResponseCache[statusKey]
 	rates    map[partition.Move]*RateEstimator // the lock of response guards rates and starts
 	starts   findingStarts
+	latest   atomic.Pointer[Status]    // the status that response has encoded
 	lasting  atomic.Pointer[[]Finding] // Monitor stores the lasting findings
 
 	partPollers map[string]*poller[Report] // partPollers has a poller for each optional part of a report
@@ -128,12 +129,12 @@ func (g *Gatherer) gather(ctx context.Context, maxAge, timeout time.Duration) (L
 }
 
 // status returns the JSON of a Status whose round began at most maxAge before the call.
-func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration) ([]byte, error) {
+func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration, mayList func(key string) bool) ([]byte, error) {
 	local, key, err := g.gather(ctx, maxAge, timeout)
 	if err != nil {
 		return nil, err
 	}
-	return g.response.Get(key, func() []byte {
+	shared := g.response.Get(key, func() []byte {
 		f := g.collectFacts(local)
 		f.isShortWait = timeout < fullTimeout
 		f.isBehind = key.isBehind
@@ -149,8 +150,14 @@ func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration) ([
 		if s.IsDegraded() {
 			g.endCooldowns()
 		}
+		g.latest.Store(s)
 		return httpguard.MarshalJSON(s)
-	}), nil
+	})
+
+	if s := g.latest.Load(); len(s.largeCollections) > 0 {
+		return httpguard.MarshalJSON(s.withKeys(mayList)), nil
+	}
+	return shared, nil
 }
 
 // endCooldowns makes the next round ask all servers. Otherwise it may ask only the leader.

@@ -25,6 +25,8 @@ type Report struct {
 	Certificates  CertificateExpiry `json:"certificates,omitzero"`
 	// ClockOffset is how many seconds the server's wall clock is ahead of the cluster time.
 	ClockOffset float64 `json:"clock_offset,omitempty"`
+	// LargeCollections lists the collections of this node's replicas that are nearest to their limit.
+	LargeCollections LargeCollections `json:"large_collections,omitempty"`
 	// Credentials lists the most urgent tokens and certificates of the server's clients.
 	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
 	// The other parts are nil unless the parameter "with" names them.
@@ -42,6 +44,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 		HotKeys                                           json.RawMessage `json:"hot_keys"`
 		ClockOffset                                       json.RawMessage `json:"clock_offset"`
 		DatabaseBytes                                     json.RawMessage `json:"database_bytes"`
+		LargeCollections                                  json.RawMessage `json:"large_collections"`
 	}
 	err := json.Unmarshal(text, &raw)
 	decode := func(name string, part json.RawMessage, limit int, into any) {
@@ -56,12 +59,16 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("settings", raw.Settings, 2<<10, &r.Settings)
 	decode("unsupported", raw.Unsupported, 12<<10, &r.Unsupported)
 	decode("database_bytes", raw.DatabaseBytes, 1<<10, &r.DatabaseBytes)
+	decode("large_collections", raw.LargeCollections, 64<<10, &r.LargeCollections)
 	decode("certificates", raw.Certificates, 1<<10, &r.Certificates)
 	decode("credentials", raw.Credentials, 8<<10, &r.Credentials)
 	decode("clock_offset", raw.ClockOffset, 64, &r.ClockOffset)
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)
+	if len(r.LargeCollections) > maxLargeCollections {
+		return fmt.Errorf("the report has %d large collections: want at most %d", len(r.LargeCollections), maxLargeCollections)
+	}
 	_, encodeErr := json.Marshal(r.Stats) // a status repeats the stats, and Go parses times that it does not encode
 	return errors.Join(err, encodeErr)
 }

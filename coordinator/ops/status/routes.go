@@ -49,7 +49,7 @@ func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
 		writeBadQuery(w, "fresh: want true or false")
 		return
 	}
-	body, err := g.status(r.Context(), maxAge, timeout)
+	body, err := g.status(r.Context(), maxAge, timeout, g.config.Authorizer.Session(r).MayList)
 	if err != nil {
 		writeUnavailable(w, err)
 		return

@@ -40,7 +40,8 @@ type Status struct {
 	PlannedMoves  *int                         `json:"planned_moves,omitempty"` // only the leader knows them
 	LastEvent     uint64                       `json:"last_event"`
 
-	superseded []string // these codes still apply, but another finding says more
+	superseded       []string         // these codes still apply, but another finding says more
+	largeCollections LargeCollections // these have all names, unlike their finding
 }
 
 // IsDegraded reports whether a finding is critical or a warning.

@@ -74,6 +74,7 @@ func (m *storageMetrics) register(e *Engine) error {
 		{"memtable_bytes", "Size of all memtables: applied entries that are in no partition file.", func() float64 { return float64(e.memtableBytes.Load()) }},
 		{"keys", "Keys in this node's replicas, also those in memtables.", func() float64 { return float64(e.dataStats().Keys) }},
 		{"data_bytes", "Size of the keys and values in this node's replicas; an estimate until their flush.", func() float64 { return float64(e.dataStats().Bytes) }},
+		{"largest_collection_bytes", "Size of the largest Redis collection in this node's replicas; 0 unless one exceeds half of the limit of 1 MiB.", e.largestCollectionBytes},
 		{"unflushed_bytes", "Memory of log entries that are in no partition file, applied or not.", func() float64 { return float64(e.retention.unflushedBytes.Load()) }},
 		{"flush_backlog", "How far flushes are behind. Above 0 writes are slowed, from 0.5 large values are rejected, and from 1 all writes.", e.FlushBacklog},
 		{"wal_queue_seconds", "Age of the oldest append that is not synced.", func() float64 { return e.WALQueueAge().Seconds() }},

@@ -48,6 +48,7 @@ type Partition struct {
 	unfinished   entry.Unfinished
 	reserved     reservedCount
 	expiring     expiringCount
+	large        largeCollections
 	fileExpiries partitionfile.ExpiryScan
 	fileStats    partitionfile.DataStats // the file's statistics as of the last flush
 	flushCount   uint64                  // how many flushes have ended
@@ -318,6 +319,7 @@ func (p *Partition) apply(entries []*entry.Entry) {
 			w := e.Write(i)
 			p.recordExpiring(w)
 			p.mutable.put(w)
+			p.large.record(w.Key, w.Format, len(w.Value))
 			p.reserved.record(w, e.Sequence)
 		}
 	}

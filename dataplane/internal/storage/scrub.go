@@ -134,6 +134,9 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 			s.reportCorruption(p, err)
 			done = true
 		}
+		for _, key := range w.LargeCollections() {
+			p.measureCollection(key)
+		}
 		if !s.throttle(read, time.Since(began)) {
 			return false, false
 		}

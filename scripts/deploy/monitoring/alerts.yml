@@ -84,6 +84,15 @@ groups:
           description: More nodes do not make one key faster. The console's view Hot keys names it.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-key-is-hot
 
+      - alert: HoldfastLargeCollection
+        expr: max by (job) (holdfast_storage_largest_collection_bytes) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A Redis collection in {{ $labels.job }} takes {{ $value | humanize1024 }}B, and the limit is 1 MiB.
+          description: At the limit, commands that add to it fail. holdfast status names the key.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-collection-is-nearly-full
+
       - alert: HoldfastBackupFails
         expr: increase(holdfast_backup_failures_total[3h]) > 2
         labels: {severity: warning}

@@ -189,6 +189,18 @@ tests:
         exp_samples:
           - {value: 1, labels: '{alertname="HoldfastHotKey", severity="info", job="holdfast", instance="n1"}'}
 
+  - name: a large collection
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_storage_largest_collection_bytes{job="holdfast", instance="n1"}', values: 600000x30}
+      - {series: 'holdfast_storage_largest_collection_bytes{job="holdfast", instance="n2"}', values: 600000x30}
+      - {series: 'holdfast_storage_largest_collection_bytes{job="holdfast-other", instance="n1"}', values: 0x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastLargeCollection", severity="warning", job="holdfast"}'}
+
   - name: backups fail
     interval: 1m
     input_series:

@@ -23,6 +23,7 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	report.Credentials = g.authorizer.Credentials()
 	if g.storage != nil {
 		report.DatabaseBytes = g.storage.DatabaseBytes()
+		report.LargeCollections = g.storage.LargeCollections().VisibleTo(g.authorizer.Session(r).MayList)
 	}
 
 	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), ".0"), ".")

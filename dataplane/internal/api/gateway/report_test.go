@@ -52,7 +52,7 @@ func TestReportHasStats(t *testing.T) {
 		}
 		from, to := started.Add(-time.Hour/2).UTC(), want.CertificateExpires
 		certificates := status.CertificateExpiry{Own: to, OwnFrom: from, CA: to, CAFrom: from}
-		if !reflect.DeepEqual(r, status.Report{Node: "n4", Stats: want, Certificates: certificates}) || want.MemoryUsed < 1<<20 {
+		if !reflect.DeepEqual(r, status.Report{Node: "n4", Stats: want, Certificates: certificates, LargeCollections: new(fakeStorage).LargeCollections()}) || want.MemoryUsed < 1<<20 {
 			t.Errorf("got %+v, want %+v", r, want)
 		}
 		for _, query := range []string{"?with=all", "?with=load,load", "?with=traffic&from=7"} {
@@ -165,6 +165,9 @@ func TestNamesOfHotKeysNeedPermissionToList(t *testing.T) {
 		n.as("none", "GET", "/v1/kv/denied", "").want(t, 403, "")
 		for role, want := range map[string][]string{"view": {"", ""}, "lister": {"a/secret", ""}} {
 			r := n.as(role, "GET", "/v1/report?with=hot-keys", "")
+			if got := reportOf(t, r).LargeCollections; len(got) != 1 || (got[0].Text != "") != (role == "lister") {
+				t.Errorf("%s: got %+v, want a collection whose name only the lister sees", role, got)
+			}
 			var names []string
 			for _, k := range reportOf(t, r).HotKeys.Keys {
 				names = append(names, k.Key)

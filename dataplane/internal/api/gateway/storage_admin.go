@@ -20,6 +20,8 @@ type StorageAdmin interface {
 	// DatabaseBytes returns an estimate of the bytes in each database, or nil. Because that costs disk reads, it
 	// exists only while the disk is nearly full.
 	DatabaseBytes() *database.Sizes
+	// LargeCollections returns the collections that are nearest to their limit, with their names.
+	LargeCollections() status.LargeCollections
 	// Compact starts a compaction of all partition files. If one is running, Compact does nothing.
 	Compact() CompactionStatus
 	// CompactionStatus returns the status of the last compaction.

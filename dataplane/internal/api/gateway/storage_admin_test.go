@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition/database"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // fakeStorage counts commands.
@@ -29,6 +30,10 @@ func (d *fakeStorage) ReplicaSizes() []status.ReplicaSize {
 }
 
 func (d *fakeStorage) DatabaseBytes() *database.Sizes { return nil }
+
+func (d *fakeStorage) LargeCollections() status.LargeCollections {
+	return status.LargeCollections{{Key: mapjson.Key{Text: "a/large"}, Partition: 3, Bytes: 600_000}}
+}
 
 func (d *fakeStorage) Compact() CompactionStatus {
 	return CompactionStatus{Number: uint64(d.compactions.Add(1)), Running: true}

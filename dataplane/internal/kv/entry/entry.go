@@ -367,6 +367,18 @@ const (
 	SortedSetFormat Format = "application/vnd.holdfast.zset+json"
 )
 
+const (
+	// MaxCollectionBytes limits a collection that Redis commands can use.
+	MaxCollectionBytes = 1 << 20
+	// LargeCollectionBytes is the size above which a collection is reported to operators.
+	LargeCollectionBytes = MaxCollectionBytes / 2
+)
+
+// IsLargeCollection reports whether a value of this format and size is a collection above LargeCollectionBytes.
+func (f Format) IsLargeCollection(size int) bool {
+	return size > LargeCollectionBytes && f.IsCollection()
+}
+
 // IsCollection reports whether the value is a hash, a list, a set or a sorted set.
 func (f Format) IsCollection() bool {
 	return f == HashFormat || f == ListFormat || f == SetFormat || f == SortedSetFormat

@@ -78,6 +78,7 @@ func (s *Scrub) checkMetaPages() error {
 func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 	defer s.releaseLargeBuffers()
 	s.batch = batch
+	s.scan.sweep.large = nil
 	before := s.pages.bytesRead
 	if !s.scan.sweep.isDone {
 		s.scan.sweep.step(&s.pages, 2*int(batch))
@@ -205,6 +206,7 @@ func (s *Scrub) readBuckets(buckets map[string]bucketRoot, want *bucketSums, at 
 	for ; at.kind < numBuckets; at = (scanPosition{kind: at.kind + 1}) {
 		w := treeWalk{pages: &s.pages, from: at.key, until: until, item: func(k, v []byte) error {
 			sums[at.kind] += itemSum(at.kind, k, v)
+			s.scan.sweep.large.note(at.kind, k, v)
 			return checkItem(at.kind, k, v)
 		}}
 		w.skipLeaf = func(id uint64, low, high []byte) bool {

@@ -39,6 +39,7 @@ type scrubSweep struct {
 	buffer    []byte
 	summaries []leafSummary // in the order of their IDs
 	lastKeys  []byte
+	large     largeCollections // the walk adds those of the leaves that it reads itself
 }
 
 // leafSummary describes a leaf whose layout, key order and items are valid.
@@ -135,6 +136,9 @@ func (s *scrubSweep) summarize(p *page, pageSize int) {
 				lastKeyAt: uint32(len(s.lastKeys)), lastKeySize: uint16(len(last)), kind: uint8(kind),
 			})
 			s.lastKeys = append(s.lastKeys, last...)
+			for _, e := range items {
+				s.large.note(kind, e.key, e.value)
+			}
 			return
 		}
 	}

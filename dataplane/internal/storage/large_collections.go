@@ -1,0 +1,84 @@
+package storage
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// maxLargeCollections is how many large collections a replica remembers.
+const maxLargeCollections = 8
+
+// LargeCollection is a collection above entry.LargeCollectionBytes.
+type LargeCollection struct {
+	Key   string
+	Bytes int
+}
+
+// largeCollections contains the largest collections of a replica. No file stores them: Apply sees each one that grows,
+// and the scrub finds those that have not been written since the replica was opened.
+type largeCollections struct {
+	largest []LargeCollection // the largest comes first
+	// measured is the key that the scrub is looking up. A write clears it, because the result may then be outdated.
+	measured string
+}
+
+// record notes the new value of a key. A deleted one has the size 0.
+func (l *largeCollections) record(key []byte, format entry.Format, size int) {
+	if l.measured == string(key) {
+		l.measured = ""
+	}
+	if len(l.largest) > 0 {
+		l.largest = slices.DeleteFunc(l.largest, func(c LargeCollection) bool { return c.Key == string(key) })
+	}
+	if format.IsLargeCollection(size) {
+		l.largest = append(l.largest, LargeCollection{string(key), size})
+		slices.SortStableFunc(l.largest, func(a, b LargeCollection) int { return cmp.Compare(b.Bytes, a.Bytes) })
+		l.largest = l.largest[:min(len(l.largest), maxLargeCollections)]
+	}
+}
+
+// measureCollection records the current value of a key that the scrub has found in the file.
+func (p *Partition) measureCollection(key string) {
+	p.mu.Lock()
+	p.large.measured = key
+	p.mu.Unlock()
+
+	_, size, version, _, err := p.GetUpTo(partitionfile.ForMaintenance, []byte(key), partitionfile.OnlySize)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil && p.large.measured == key { // GetUpTo has reported any damage
+		p.large.record([]byte(key), version.Format, size)
+	}
+}
+
+// LargeCollections calls yield with the largest collections of each replica. It does not wait for the disk.
+func (e *Engine) LargeCollections(yield func(partition.ID, LargeCollection) bool) {
+	for _, id := range e.partitionIDs() {
+		_, p, err := e.lookup(id)
+		if err != nil {
+			continue
+		}
+		p.mu.RLock()
+		largest := slices.Clone(p.large.largest)
+		p.mu.RUnlock()
+
+		for _, c := range largest {
+			if !yield(id, c) {
+				return
+			}
+		}
+	}
+}
+
+func (e *Engine) largestCollectionBytes() float64 {
+	largest := 0
+	for _, c := range e.LargeCollections {
+		largest = max(largest, c.Bytes)
+	}
+	return float64(largest)
+}
