@@ -144,7 +144,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 			{method: "PUT", path: "/v1/kv/a?ttl=30", status: 400, code: "bad-ttl"},
 			{method: "PUT", path: "/v1/kv/a?ttl=0s", status: 400, code: "bad-ttl"},
 			{method: "PUT", path: "/v1/kv/a?ttl=1us", status: 400, code: "bad-ttl"},
-			{method: "PUT", path: "/v1/kv/a?ttl=87601h", status: 400, code: "bad-ttl"},
+			{method: "PUT", path: "/v1/kv/a?ttl=3661d", status: 400, code: "bad-ttl"},
 			{method: "PUT", path: "/v1/kv/a?keep_ttl=true&ttl=none", status: 400, code: "bad-ttl"},
 			{method: "PUT", path: "/v1/kv/a?keep_ttl=false", status: 400, code: "bad-ttl"},
 			{method: "DELETE", path: "/v1/kv/a?keep_ttl=true", status: 400, code: "bad-ttl"},
