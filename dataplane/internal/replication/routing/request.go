@@ -31,6 +31,10 @@ const DeadlineGrace = 500 * time.Millisecond
 // primary may be paused or unreachable, and another node may be primary by then.
 const mapCheckInterval = 250 * time.Millisecond
 
+// finalMapCheckInterval replaces mapCheckInterval shortly before the deadline. Otherwise a failover that ends
+// in time could fall between the last check and the deadline.
+const finalMapCheckInterval = 50 * time.Millisecond
+
 // notInDoubt is Request.inDoubt while no attempt can be in a log.
 const notInDoubt partition.Epoch = 0
 
@@ -137,13 +141,20 @@ func (r *Request) send(now replica.Time, c *partition.Configuration) Decision {
 		r.backoff = 0
 	}
 	r.attempts++
-	r.last = attempt{inFlight: true, epoch: c.Epoch, to: c.Primary, nextMapCheck: now.Add(mapCheckInterval)}
+	r.last = attempt{inFlight: true, epoch: c.Epoch, to: c.Primary, nextMapCheck: r.nextMapCheck(now)}
 	r.retryAt = 0
 	d := Decision{Step: Send, To: c.Primary, Epoch: c.Epoch, Until: min(r.last.nextMapCheck, r.deadline.Add(DeadlineGrace))}
 	if r.inDoubt == c.Epoch {
 		d.Attempt = r.attempts
 	}
 	return d
+}
+
+func (r *Request) nextMapCheck(now replica.Time) replica.Time {
+	if left := r.deadline.Sub(now); left > 0 && left <= 2*mapCheckInterval {
+		return now.Add(finalMapCheckInterval)
+	}
+	return now.Add(mapCheckInterval)
 }
 
 func (r *Request) waitForMap(m *partition.Map, until replica.Time) Decision {
@@ -155,7 +166,7 @@ func (r *Request) waitForResponse(now replica.Time) Decision {
 	until := r.deadline.Add(DeadlineGrace)
 	if now < until {
 		if r.last.nextMapCheck <= now {
-			r.last.nextMapCheck = now.Add(mapCheckInterval)
+			r.last.nextMapCheck = r.nextMapCheck(now)
 		}
 		return Decision{Step: WaitForResponse, Until: min(r.last.nextMapCheck, until)}
 	}

@@ -244,6 +244,8 @@ func TestRequest(t *testing.T) {
 			finishes(OutcomeUnknown, NotReady)}},
 		{"the primary does not respond and the next one comes late", put, []event{
 			sends("n1", 5), mapIs(11, 6, ""), at(250 * ms), waitsForResponse(500 * ms), mapIs(12, 7, "n3"), at(500 * ms), sends("n3", 7)}},
+		{"the next primary comes just before the deadline", put, []event{
+			sends("n1", 5), at(750 * ms), waitsForResponse(800 * ms), mapIs(11, 6, "n2"), at(800 * ms), sends("n2", 6)}},
 		{"the same primary in a later epoch still responds", put, []event{
 			sends("n1", 5), mapIs(11, 6, "n1"), at(250 * ms), waitsForResponse(500 * ms), responded(replica.Done, 6), finishesWith(replica.Done)}},
 		{"the old primary is not given up after the deadline", put, []event{
