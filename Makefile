@@ -20,7 +20,7 @@ ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 KUBERNETES   := bin/tools/kubernetes/installed
 COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite simulate walk rules chaos upgrade examples powerloss damage overload bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
+.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite applications simulate walk rules chaos upgrade examples powerloss damage overload bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
 
 ##@ Build and run
 
@@ -69,6 +69,9 @@ process-test: build ## test the binary as real processes
 
 redis-suite: build ## run Redis's own tests against a node; needs apt-get and tclsh
 	@go run ./scripts/redissuite $(REDIS_SUITE)
+
+applications: build bin/tools/applications/installed ## move three Redis applications in, and stop a machine; needs micromamba
+	@go run ./scripts/applications $(APPLICATIONS)
 
 ##@ Inject faults
 
@@ -180,7 +183,8 @@ $(ETCD_SERVER):
 
 bin/tools/libraries/installed: scripts/compare/clients/environment.yml
 $(KUBERNETES): scripts/installtest/environment.yml
-bin/tools/libraries/installed $(KUBERNETES):
+bin/tools/applications/installed: scripts/applications/environment.yml
+bin/tools/libraries/installed bin/tools/applications/installed $(KUBERNETES):
 	rm -rf $(@D)
 	micromamba create --quiet --yes --prefix $(abspath $(@D)) --file $<
 	touch $@

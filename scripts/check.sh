@@ -252,7 +252,7 @@ nightly() {
     exit 2
   fi
   if [[ -z "$(command -v micromamba)" ]]; then
-    echo "make nightly needs micromamba, which installs Python libraries, Valkey and Kubernetes from conda-forge" >&2
+    echo "make nightly needs micromamba, which installs Python libraries, applications, Valkey and Kubernetes from conda-forge" >&2
     exit 2
   fi
   export CI=true HOLDFAST_NIGHTLY=1
@@ -275,6 +275,7 @@ nightly() {
   stage "Kubernetes" make kubernetes-test
   stage "Redis clients" make compare WHAT=clients
   stage "Redis libraries" make compare WHAT=libraries
+  stage "Redis applications" make applications
   stage "locks during faults" make compare WHAT=locks
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
