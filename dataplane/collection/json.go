@@ -49,9 +49,13 @@ func Decode(t Type, data []byte) (*Collection, error) {
 // elementBytes and slotBytes are the sizes of an element, and of a slot of the index.
 const elementBytes, slotBytes = 24, 4
 
-// Footprint returns the memory that the collection takes beside the JSON that Decode got, with an index.
+// Footprint returns the memory that the collection takes, with an index. The JSON that Decode got counts only after a
+// change: the caller then drops it as outdated, but the collection keeps all of it, however few elements remain.
 func (c *Collection) Footprint() int {
 	size := cap(c.elements)*elementBytes + cap(c.added)
+	if c.IsChanged() {
+		size += len(c.decoded)
+	}
 	if c.typ != List {
 		size += indexSlots(len(c.elements)) * slotBytes
 	}

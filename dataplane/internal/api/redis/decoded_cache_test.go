@@ -103,3 +103,29 @@ func TestHSetNXIgnoresEarlierChanges(t *testing.T) {
 		n.dial(PlainPort).run("MULTI -> +OK\n HSETNX h f 1 -> +QUEUED\n HSETNX h f 2 -> +QUEUED\n EXEC -> [:1 :0]")
 	})
 }
+
+// A decoded collection keeps the JSON that it came from, however much it has shrunk since.
+func TestShrunkCollectionsStayWithinBudget(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		const size = 1_000_000
+		kept := 0
+		n.addProbe(func(v *value) {
+			if v.decoded != nil {
+				kept += size
+			}
+		})
+		n.putJSON("{a}list", entry.ListFormat, `["`+strings.Repeat("x", size)+`"]`)
+
+		const script = `for i = 2, #KEYS do
+			redis.call('rpush', KEYS[1], i)
+			redis.call('copy', KEYS[1], KEYS[i])
+			redis.call('ltrim', KEYS[i], -1, -1)
+			redis.call('probe', KEYS[i])
+		end`
+		command := append([]string{"EVAL", script, "25", "{a}list"}, strings.Fields(numbered("{a}# ", 24))...)
+		if got := n.dial(PlainPort).do(command...); got.String() != "nil" || kept > maxDecodedBytes {
+			t.Errorf("got %v with %d bytes kept, want nil with at most %d", got, kept, maxDecodedBytes)
+		}
+	})
+}
