@@ -136,7 +136,9 @@ func planHSetEx(r invocation) (plan, error) {
 
 func planHGetEx(r invocation) (plan, error) {
 	_, fields, err := parseFieldOptions(r.args[2:], "persist", 1)
-	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply { return resp.Array(fieldValue.each(h, fields)...) }), err
+	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
+		return resp.Array(fieldValue.each(h, fields)...)
+	}).ordered(observes), err
 }
 
 // planHGetDel ignores the word FIELDS, as Valkey does.

@@ -52,7 +52,11 @@ func TestPipelinesKeepOrderOfLocks(t *testing.T) {
 			}
 		}
 	}
-	for _, pipeline := range []string{"DEL {a}slow; DEL {a}fast", "WATCH {a}slow; MULTI; SET {a}slow 1; EXEC; GET {a}fast"} {
+	for _, pipeline := range []string{
+		"DEL {a}slow; DEL {a}fast",
+		"WATCH {a}slow; MULTI; SET {a}slow 1; EXEC; GET {a}fast",
+		"SET {a}slow 1 NX; HGETEX {a}fast FIELDS 1 f",
+	} {
 		if overtakes(t, pipeline) {
 			t.Errorf("%s: the last command overtakes", pipeline)
 		}
@@ -154,6 +158,8 @@ func TestReadsFollowAcquisitions(t *testing.T) {
 			"EVAL return(redis.error_reply(redis.call('get',KEYS[1])..string.char(32,33))) 1 {a}data -> -new !",
 			"MULTI -> +OK\n GET {a}data -> +QUEUED\n EXPIRE {a}data 60 -> +QUEUED\n EXEC -> [\"new\" :1]",
 			"MULTI -> +OK\n" + get + " -> +QUEUED\n INCR {a}n -> +QUEUED\n EXEC -> [\"new\" :1]",
+			"MULTI -> +OK\n INCR {a}n -> +QUEUED\n" +
+				"EVAL return(redis.call('get',KEYS[2])) 2 {a}n {a}data -> +QUEUED\n EXEC -> [:1 \"new\"]",
 		} {
 			withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 				n.put("{a}data", []byte("old"))

@@ -214,12 +214,20 @@ func (s *script) run(values []*value) resp.Reply {
 
 // shownOrder returns what a run has been for the lock order. A key that the run itself has created was not a held lock.
 func (s *script) shownOrder(values []*value, own drafts, reply *resp.Reply) flags {
-	isWritten := func(v *value) bool { return own[string(v.key)].isChanged() }
+	isUnwritten := func(v *value) bool { return !own[string(v.key)].isChanged() }
+	isWrittenByRun := func(v *value) bool {
+		if v.isChanged() { // the draft has inherited the marks of an earlier command of the transaction
+			return !v.equals(own[string(v.key)])
+		}
+		return !isUnwritten(v)
+	}
+	isRead := slices.ContainsFunc(values, isUnwritten) && !slices.ContainsFunc(values, isWrittenByRun)
 	isReleased := func(v *value) bool { return v.exists && s.released[own[string(v.key)]] }
+
 	switch {
 	case len(values) == 0:
 		return 0
-	case reply.IsError() || !slices.ContainsFunc(values, isWritten):
+	case reply.IsError() || isRead:
 		return observes
 	case slices.ContainsFunc(values, isReleased):
 		return releases
