@@ -97,6 +97,17 @@ func TestLockOutlastsWriteInDoubt(t *testing.T) {
 	})
 }
 
+// The GET fails in the first wave, which leaves the release as the only job of its chain.
+func TestReleaseBeforeFailureRunsWithoutItsChain(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.dial(PlainPort).run("SET lock 1 -> +OK").pipeline(`SET data 1 -> +OK
+			DEL lock        -> :1
+			GET unreachable -> -TRYAGAIN ...
+			SET lock 2 NX   -> -TRYAGAIN an earlier command ...`)
+	})
+}
+
 // evalOf returns an EVAL for the key @ that calls some commands, which semicolons separate.
 func evalOf(commands string) string {
 	text := ""

@@ -201,7 +201,7 @@ func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
 		case p.followsFailure(j):
 			j.end(errEarlierFailure)
 		case j.behind > 0 && !p.jobs[i-j.behind].isDone:
-		case j.next != 0 && j.canLead():
+		case j.next != 0 && j.canLead() && !p.followsFailure(&p.jobs[j.next]):
 			others = append(others, j)
 		default:
 			if op, ok := j.onlyOperation(); ok {
