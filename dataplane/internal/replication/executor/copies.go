@@ -45,10 +45,12 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 	return false
 }
 
-// hasRoomForCopies reports whether a request may grow by some bytes. As in submit, a request that is alone always fits.
+// hasRoomForCopies reports whether a request may grow by some bytes. The largest transaction exceeds the smallest inbox,
+// so a request always fits if only small ones are beside it. Those may be the other parts of its own transaction.
 func (e *Executor) hasRoomForCopies(r *request, bytes int64) bool {
 	held := e.held.Load()
-	return bytes == 0 || held == r.size || held+bytes <= e.limitForSize(int(bytes))
+	isOnlyLargeOne := held-r.size <= e.InboxBytes/8
+	return bytes == 0 || isOnlyLargeOne || held+bytes <= e.limitForSize(int(bytes))
 }
 
 // hasRoomForLock reports whether a Prepare may add stored values to the locks. Its lock outlives the response, and a

@@ -137,3 +137,16 @@ func TestLocksOfTouchesAreLimited(t *testing.T) {
 		}
 	})
 }
+
+func TestLargestCopyFitsBesideSmallOperations(t *testing.T) {
+	t.Parallel()
+	const inbox = 16 << 20
+	for others, want := range map[int64]bool{0: true, operationOverhead: true, inbox / 4: false} {
+		e := New(Config{InboxBytes: inbox})
+		r := &request{size: inbox / 2}
+		e.held.Store(r.size + others)
+		if got := e.hasRoomForCopies(r, inbox/2); got != want {
+			t.Errorf("beside %d bytes: got %t, want %t", others, got, want)
+		}
+	}
+}
