@@ -27,7 +27,7 @@ func (idleRebalancer) PlanState() *rebalance.PlanState { return &rebalance.PlanS
 func TestPlanIsCached(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := NewServer(ServerConfig{Scope: lifecycle.New(nil, nil), FSM: fsm.New(nil, nil), Rebalancer: idleRebalancer{}})
+		c := NewServer(ServerConfig{Scope: lifecycle.New(nil, nil), FSM: fsm.New(nil, nil), Rebalancer: idleRebalancer{}, Commands: &Commands{}})
 		c.responses.plan.Get(planKey{forMap: weak.Make(c.FSM.Map())}, func() []byte { return []byte(`"first"`) })
 		isFirst := func() bool {
 			w := httptest.NewRecorder()
