@@ -125,7 +125,7 @@ func checkCollections(census *keyCensus) []sourceCheck {
 		return nil
 	}
 	count := plural(census.large, "collection exceeds", "collections exceed")
-	check := sourceCheck{Name: "Collections", Result: checkNote, Summary: count + " half of the limit of 1 MiB, at which additions fail."}
+	check := sourceCheck{Name: "Collections", Result: checkNote, Summary: count + " half of the limit of 1 MiB. Additions fail at the limit."}
 	for _, c := range census.largest {
 		check.Details = append(check.Details, fmt.Sprintf("- %s: %d%%", c.name, 100*c.bytes/collection.MaxBytes))
 	}

@@ -119,7 +119,8 @@ func tokenCommand(operation, _ string, body struct {
 	m := protocol.ChangeRBACPolicyRequest{Operation: operation, Change: access.CreateToken{Token: access.Token{ID: body.ID, Role: body.Role, Secret: body.Secret}}}
 	if body.TTL != "" {
 		if m.TTL, err = httpguard.ParseDuration(body.TTL); err != nil || m.TTL < time.Second || m.TTL > maxTokenTTL {
-			return nil, fmt.Errorf("ttl %q: want a duration from 1s to %v, for example 720h or 30d; days must be whole", body.TTL, maxTokenTTL)
+			return nil, fmt.Errorf("ttl %q: want a duration from 1s to %dd, for example 720h or 30d; days must be whole",
+				body.TTL, maxTokenTTL/(24*time.Hour))
 		}
 	}
 	return m, nil

@@ -35,7 +35,7 @@ const errNoScript replyError = "NOSCRIPT No matching script. Please use EVAL."
 var (
 	errNoScriptMemory  = unsupported(status.UnsupportedDisabled, "scripts are disabled, because the node's memory limit is below 512 MiB; raise the limit, or set --redis-script-workers 1")
 	errScriptsDisabled = unsupported(status.UnsupportedDisabled, "scripts are disabled by the node's flag --redis-disable-scripts")
-	errOtherDatabase   = unsupported(status.UnsupportedKey, "Script attempted to access another database; use MULTI for that")
+	errOtherDatabase   = unsupported(status.UnsupportedDatabase, "Script attempted to access another database; use MULTI for that")
 	errScriptTooLarge  = overLimit("a script may have 256 KiB; pass data as arguments")
 	errScriptDeadline  = request.NewUnavailable("the script has not finished in time, or all workers were busy; nothing was applied")
 	errScriptWorker    = request.NewUnavailable("the worker process for scripts has failed; nothing was applied. The node's log has the reason")
