@@ -85,7 +85,7 @@ func (n *DataNode) serveRedis(context.Context) (err error) {
 	}
 	r := &n.redis
 	r.server = redis.NewServer(redis.Options{Requests: n.requestService, Limits: n.cfg.Redis, Version: n.cfg.Version, Logger: n.cfg.Logger, CallNode: n.callForScript})
-	if r.addr, err = n.serveRedisPort(n.cfg.RedisAddr, redis.PlainPort); err != nil {
+	if r.addr, err = n.serveRedisPort(n.cfg.RedisAddr, redis.StandalonePort); err != nil {
 		return err
 	}
 	if r.clusterAddr, err = n.serveRedisPort(n.cfg.RedisClusterAddr, redis.ClusterPort); err != nil {

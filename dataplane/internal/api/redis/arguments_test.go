@@ -27,7 +27,7 @@ func TestNoCommandIgnoresArguments(t *testing.T) {
 		"client|list": "", "flushdb": "", "flushall": "", "command": "", "script|flush": "", "function|flush": "", "lcs": "k k", "msetex": "1 k v",
 	}
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		for name, cmd := range n.server.commands {
 			if cmd.arity > 0 || slices.Contains(takesList, name) || (cmd.run == nil && cmd.plan == nil) {
 				continue

@@ -43,7 +43,7 @@ func (n *testNode) newToken(verbs access.Verbs, prefix string) string {
 }
 
 func (n *testNode) dialWith(token string) testConn {
-	return n.dial(PlainPort).run("AUTH anyone " + token + " -> +OK")
+	return n.dial(StandalonePort).run("AUTH anyone " + token + " -> +OK")
 }
 
 func TestVerbsOfCommands(t *testing.T) {
@@ -100,7 +100,7 @@ func TestPermissions(t *testing.T) {
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		token := n.newToken(access.Read|access.Write|access.List, "{a}/")
 		n.put("{a}secret", nil)
-		c := n.dial(PlainPort).run(strings.ReplaceAll(`
+		c := n.dial(StandalonePort).run(strings.ReplaceAll(`
 			PING                    -> -NOAUTH Authentication required.
 			HELLO 3                 -> -NOAUTH ...
 			MULTI                   -> -NOAUTH ...
@@ -166,7 +166,7 @@ func TestWrongTokensAreDelayedAndAudited(t *testing.T) {
 	o.Authorization.AuditLog = filepath.Join(t.TempDir(), "audit")
 	withNode(t, o, func(t *testing.T, n *testNode) {
 		n.newToken(access.Read, "")
-		if took := n.dial(PlainPort).pipeline(strings.Repeat("AUTH guess -> -WRONGPASS ...\n", 13)); took != 3*time.Second {
+		if took := n.dial(StandalonePort).pipeline(strings.Repeat("AUTH guess -> -WRONGPASS ...\n", 13)); took != 3*time.Second {
 			t.Errorf("took %v, want a second for each guess after the tenth", took)
 		}
 	})
@@ -178,7 +178,7 @@ func TestWrongTokensAreDelayedAndAudited(t *testing.T) {
 func TestAnonymousClientGetsNoBudget(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort).write("*3\r\n$3\r\nSET\r\n$16000\r\n" + strings.Repeat("k", 16000) + "\r\n")
+		c := n.dial(StandalonePort).write("*3\r\n$3\r\nSET\r\n$16000\r\n" + strings.Repeat("k", 16000) + "\r\n")
 		n.wantNoMemory()
 		c.write("$1\r\nv\r\n").want("-NOAUTH ...")
 	})
@@ -187,11 +187,11 @@ func TestAnonymousClientGetsNoBudget(t *testing.T) {
 func TestLimitsBeforeAuth(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
-		n.dial(PlainPort).write("*11\r\n").wantEnd("-ERR Protocol error: unauthenticated multibulk length")
-		n.dial(PlainPort).write("*1\r\n$16385\r\n").wantEnd("-ERR Protocol error: unauthenticated bulk length")
-		known := n.dial(PlainPort)
-		idle := n.dial(PlainPort)
-		nonReader := n.dial(PlainPort)
+		n.dial(StandalonePort).write("*11\r\n").wantEnd("-ERR Protocol error: unauthenticated multibulk length")
+		n.dial(StandalonePort).write("*1\r\n$16385\r\n").wantEnd("-ERR Protocol error: unauthenticated bulk length")
+		known := n.dial(StandalonePort)
+		idle := n.dial(StandalonePort)
+		nonReader := n.dial(StandalonePort)
 		known.pipeline("AUTH " + n.newToken(access.Write, "") + " -> +OK\n SET a " + strings.Repeat("v", 20<<10) + " -> +OK")
 		go func() { _, _ = io.WriteString(nonReader, strings.Repeat("PING\r\n", 100_000)) }() // the server closes the connection
 		if got := n.reserved(); got > 256<<10 {
@@ -225,9 +225,9 @@ func TestCertificates(t *testing.T) {
 		n := startNode(t, o)
 		token := n.newToken(access.Read, "")
 		dial := func(own ...tls.Certificate) testConn {
-			return testConn{redistest.NewConn(tls.Client(n.dialRaw(PlainPort), &tls.Config{InsecureSkipVerify: true, Certificates: own})), t}
+			return testConn{redistest.NewConn(tls.Client(n.dialRaw(StandalonePort), &tls.Config{InsecureSkipVerify: true, Certificates: own})), t}
 		}
-		n.dial(PlainPort).write("PING\r\n").wantEnd("-ERR this server has certificates...")
+		n.dial(StandalonePort).write("PING\r\n").wantEnd("-ERR this server has certificates...")
 		dial().run("GET a -> -NOAUTH ...\n AUTH " + token + " -> +OK\n GET a -> nil")
 		idle := dial(own).run("PING -> +PONG")
 		_, err = a.Write(nodeDir, certs.Identity{Cluster: "shop", Role: certs.Node, Name: "n1"}, nil, time.Hour, true)

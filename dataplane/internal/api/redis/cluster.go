@@ -16,7 +16,7 @@ const (
 	bytesPerNode      = 32 * resp.ItemBytes
 )
 
-// forClusterPort returns a command that the PlainPort rejects as a standalone Redis does. Software that got a reply
+// forClusterPort returns a command that the StandalonePort rejects as a standalone Redis does. Software that got a reply
 // would move to the ClusterPort, which has only one database, and some would also change the names of its keys.
 func forClusterPort(name string, arity int, run func(*conn, [][]byte) resp.Reply, summary string) *command {
 	return withoutKeys(name, arity, 0, func(c *conn, args [][]byte) resp.Reply {

@@ -16,7 +16,7 @@ func TestScriptsUseClusterTime(t *testing.T) {
 	withNode(t, request.Options{ClusterClock: clock}, func(t *testing.T, n *testNode) {
 		const script = `redis.call('set', KEYS[1], 'v', 'exat', ARGV[1] + 100)
 			return (redis.call('time')[1] - ARGV[1]) .. ' ' .. redis.call('ttl', KEYS[1])`
-		got, err := n.dial(PlainPort).Do("EVAL", script, "1", "k", strconv.FormatInt(clock.Now().Unix(), 10))
+		got, err := n.dial(StandalonePort).Do("EVAL", script, "1", "k", strconv.FormatInt(clock.Now().Unix(), 10))
 		if err != nil || got.Text != "0 100" {
 			t.Errorf("got %v, %v, want no difference from the cluster time, and a TTL of 100", got, err)
 		}

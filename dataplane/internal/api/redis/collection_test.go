@@ -37,7 +37,7 @@ func TestCollectionsHaveLimits(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.putJSON("{a}2", entry.ListFormat, longestList())
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		c.run(`LLEN {a}2         -> :349525
 			LPUSH {a}2 x         -> -UNSUPPORTED a list may have 1048576 bytes as JSON; split it over several keys (key "{a}2" in database 0)
 			SORT {a}2 ALPHA GET # GET # GET # -> -UNSUPPORTED SORT would repeat too many bytes...
@@ -74,7 +74,7 @@ func TestCollectionsWithinSmallBudget(t *testing.T) {
 		for _, key := range []string{"a", "{a}b", "{a}c"} {
 			n.putJSON(key, entry.SetFormat, largeSet(130_000))
 		}
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		if got := len(c.do("LRANGE", "list", "0", "-1").Items); got != mostElements {
 			t.Errorf("got %d elements, want %d", got, mostElements)
 		}
@@ -93,7 +93,7 @@ func TestCollectionsWithinSmallBudget(t *testing.T) {
 func TestCollectionsInRESP3(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		n.dial(PlainPort).run(`HELLO 3 -> %...
+		n.dial(StandalonePort).run(`HELLO 3 -> %...
 			SADD s a                    -> :1
 			SMEMBERS s                  -> ~["a"]
 			SRANDMEMBER s 1             -> ["a"]
@@ -127,7 +127,7 @@ func TestCollectionsOfHTTPClients(t *testing.T) {
 		n.putJSON("twice", entry.SetFormat, `["a","\u0061"]`)
 		n.putJSON("{z}nan", entry.SortedSetFormat, `{"a":"NaN"}`)
 		n.putJSON("empty", entry.SetFormat, `[]`)
-		n.dial(PlainPort).run(`
+		n.dial(StandalonePort).run(`
 			ZRANGE z 0 -1 WITHSCORES -> ["c" "-1" "b" "2" "a" "10"]
 			ZADD z 3 c 0 a           -> :0
 			ZRANGE z 0 -1            -> ["a" "b" "c"]
@@ -145,7 +145,7 @@ func TestSetsNeedClusterVersion3(t *testing.T) {
 		old.ClusterVersion = partition.FirstClusterVersion
 		n.partitionMap.Store(&old)
 		n.putJSON("imported", entry.SetFormat, `["a"]`)
-		n.dial(PlainPort).run(strings.ReplaceAll(`
+		n.dial(StandalonePort).run(strings.ReplaceAll(`
 			SADD s a                 -> REJECTED
 			ZADD s 1 a               -> REJECTED
 			ZUNIONSTORE {imported}s 1 imported -> REJECTED
@@ -166,7 +166,7 @@ func TestLongCollectionsNeedClusterVersion3(t *testing.T) {
 		n.putJSON("list", entry.ListFormat, largeSet(collection.MaxLenBeforeVersion3-1))
 		fields := strings.Trim(largeSet(collection.MaxLenBeforeVersion3), "[]")
 		n.putJSON("hash", entry.HashFormat, "{"+strings.ReplaceAll(fields, ",", `:"",`)+`:""}`)
-		c := n.dial(PlainPort).run(strings.ReplaceAll(`
+		c := n.dial(StandalonePort).run(strings.ReplaceAll(`
 			RPUSH list x                        -> :16384
 			RPUSH list x                        -> REJECTED
 			SORT list ALPHA GET # GET # STORE {list}2 -> REJECTED
@@ -211,7 +211,7 @@ func TestRandomPopsReturnEachMemberOnce(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		const members = 60
 		n.putJSON("s", entry.SetFormat, largeSet(members))
-		clients := []testConn{n.dial(PlainPort), n.dial(PlainPort)}
+		clients := []testConn{n.dial(StandalonePort), n.dial(StandalonePort)}
 		for _, c := range clients {
 			c.write(strings.Repeat("SPOP s 3\n", members/6))
 		}
@@ -233,6 +233,6 @@ func TestRandomPopsReturnEachMemberOnce(t *testing.T) {
 func TestLocalGetChecksType(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		n.dial(PlainPort).run("HSET local f v -> :1\n GET local -> -WRONGTYPE ...")
+		n.dial(StandalonePort).run("HSET local f v -> :1\n GET local -> -WRONGTYPE ...")
 	})
 }

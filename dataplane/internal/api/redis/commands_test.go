@@ -42,7 +42,7 @@ func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 func TestCommandsWithAnyNumberOfArguments(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		for name := range n.server.commands {
 			for count := 0; count < 6 && name != "quit"; count++ {
 				for _, word := range []string{"", "1", "-9223372036854775808", "9223372036854775807"} {

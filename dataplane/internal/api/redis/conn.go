@@ -69,7 +69,7 @@ func newConn(s *Server, socket net.Conn, port Port) *conn {
 	c.memory = commandMemory{conn: c, reservation: s.requests.RequestMemory.NewReservation()}
 	c.replyMemory = replyMemory{conn: c, reservation: s.requests.ResponseMemory.NewReservation()}
 	c.reader = resp.NewReader(c, &c.memory)
-	if port == PlainPort { // cluster clients follow the primaries
+	if port == StandalonePort { // cluster clients follow the primaries
 		c.lifetime = request.NewLifetime(s.limits.MaxConnectionAge)
 	}
 	c.get = replica.Operation{Action: replica.Get}

@@ -19,18 +19,18 @@ func TestConnectionCloses(t *testing.T) {
 			"GET a\r\nQUIT\r\n":                 {"nil", "+OK"},
 			"GET a\r\n*1\r\n:1\r\n":             {"nil", "-ERR Protocol error..."},
 		} {
-			n.dial(PlainPort).write(input + "SET a 1\r\n").wantEnd(replies...)
+			n.dial(StandalonePort).write(input + "SET a 1\r\n").wantEnd(replies...)
 		}
-		n.dial(PlainPort).run("GET a -> nil")
+		n.dial(StandalonePort).run("GET a -> nil")
 	})
 }
 
 func TestIdleAndStalledConnections(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		idle := n.dial(PlainPort).run("SET a 1 -> +OK")
+		idle := n.dial(StandalonePort).run("SET a 1 -> +OK")
 		began := time.Now()
-		n.dial(PlainPort).write("PING\r\n*2\r\n$3\r\nDEL\r\n$2\r\na").wantEnd("+PONG")
+		n.dial(StandalonePort).write("PING\r\n*2\r\n$3\r\nDEL\r\n$2\r\na").wantEnd("+PONG")
 		if got := time.Since(began); got != n.server.requests.Limits.BodyStallTimeout {
 			t.Errorf("a stalled command has ended after %v", got)
 		}
@@ -43,7 +43,7 @@ func TestIdleAndStalledConnections(t *testing.T) {
 func TestConnectionLimit(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{Limits: request.Limits{MaxConnections: 1}}, func(_ *testing.T, n *testNode) {
-		first := n.dial(PlainPort).run("PING -> +PONG")
+		first := n.dial(StandalonePort).run("PING -> +PONG")
 		n.dial(ClusterPort).write("SET b 1\r\n").wantEnd("-ERR max number of clients reached")
 		first.write("QUIT\r\n").wantEnd("+OK")
 		<-time.After(2 * lingerTime)
@@ -55,7 +55,7 @@ func TestShutdownRepliesToWhatWasRead(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		idle := n.dial(ClusterPort).run("PING -> +PONG")
-		busy := n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nSET a")
+		busy := n.dial(StandalonePort).write("INCR slow\r\nINCR slow\r\nSET a")
 		ctx, cancel := context.WithTimeout(t.Context(), slowTime/2)
 		defer cancel()
 		if n.server.Shutdown(ctx) == nil {
@@ -75,10 +75,10 @@ func TestCloseAbandonsCommands(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.put("large", make([]byte, 1<<20))
-		n.dial(PlainPort).write("GET large\r\n") // this client never reads
-		c := n.dial(PlainPort).write(strings.Repeat("INCR slow\r\n", 4) + "SET stuck 1\r\nINCR slow\r\n")
+		n.dial(StandalonePort).write("GET large\r\n") // this client never reads
+		c := n.dial(StandalonePort).write(strings.Repeat("INCR slow\r\n", 4) + "SET stuck 1\r\nINCR slow\r\n")
 		began := time.Now()
-		d := n.dial(PlainPort).write(strings.Repeat("INCR slow2\r\nSELECT 0\r\n", 4) + "SET stuck 1\r\n")
+		d := n.dial(StandalonePort).write(strings.Repeat("INCR slow2\r\nSELECT 0\r\n", 4) + "SET stuck 1\r\n")
 		n.server.Close()
 		if time.Since(began) > closeGrace+2*lingerTime {
 			t.Errorf("Close took %v", time.Since(began))
@@ -92,13 +92,13 @@ func TestCloseAbandonsCommands(t *testing.T) {
 func TestCommandsDoNotRunAfterPause(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		unread := n.dial(PlainPort).run("PING -> +PONG")
-		read := n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nINCR slow\r\n")
+		unread := n.dial(StandalonePort).run("PING -> +PONG")
+		read := n.dial(StandalonePort).write("INCR slow\r\nINCR slow\r\nINCR slow\r\n")
 		n.paused.Add(int64(maxPause))
 		unread.write("INCR a\r\n").wantEnd()
 		read.wantEnd()
 		<-time.After(2 * timeout)
-		n.dial(PlainPort).run(`MGET a slow -> [nil "1"]`)
+		n.dial(StandalonePort).run(`MGET a slow -> [nil "1"]`)
 	})
 }
 
@@ -107,12 +107,12 @@ func TestPanicClosesOnlyItsConnection(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.put("slow", make([]byte, 1<<20))
 		for _, input := range []string{"GET panic\r\nAPPEND slow x\r\n", "APPEND panic x\r\nGET slow\r\n"} {
-			n.dial(PlainPort).write(input).wantEnd()
+			n.dial(StandalonePort).write(input).wantEnd()
 			if got := n.panics.Swap(0); got != 1 {
 				t.Errorf("%q: got %d logged panics, want 1", input, got)
 			}
 		}
-		n.dial(PlainPort).run("PING -> +PONG")
+		n.dial(StandalonePort).run("PING -> +PONG")
 	})
 }
 

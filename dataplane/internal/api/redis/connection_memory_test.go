@@ -27,7 +27,7 @@ func liveBytes() int {
 
 // stall connects clients that send some input and never read. Their pipes have no buffer.
 func (n *testNode) stall(clients int, input []byte) {
-	port := PlainPort
+	port := StandalonePort
 	if strings.Contains(string(input), "CLUSTER") {
 		port = ClusterPort
 	}
@@ -81,7 +81,7 @@ func TestConnectionHoldsLittleOutsideBudgets(t *testing.T) {
 				if budgets != "ample" {
 					defer n.takeAll(n.server.requests.ResponseMemory)()
 				}
-				n.dial(PlainPort).do("COMMAND", "COUNT") // the descriptions belong to the server
+				n.dial(StandalonePort).do("COMMAND", "COUNT") // the descriptions belong to the server
 
 				before := liveBytes() - n.reserved()
 				n.stall(clients, []byte(input))
@@ -101,7 +101,7 @@ func TestSmallCommandsNeedNoBudget(t *testing.T) {
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		defer n.takeRequestMemory()()
 		defer n.takeAll(n.server.requests.ResponseMemory)()
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		took := c.pipeline(numbered(`
 			SET k# #       -> +OK
 			MGET k# absent -> ["#" nil]
@@ -127,9 +127,9 @@ func TestManySmallStalledTransactionsLoseTheirMemory(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
 		for range smallBudgets.Limits.RequestMemory / (12 << 10) {
-			n.dial(PlainPort).run("MULTI -> +OK\n" + strings.Repeat("ECHO "+strings.Repeat("v", 3300)+" -> +QUEUED\n", 5))
+			n.dial(StandalonePort).run("MULTI -> +OK\n" + strings.Repeat("ECHO "+strings.Repeat("v", 3300)+" -> +QUEUED\n", 5))
 		}
-		n.dial(PlainPort).run("SET a " + strings.Repeat("v", largeSize) + " -> +OK")
+		n.dial(StandalonePort).run("SET a " + strings.Repeat("v", largeSize) + " -> +OK")
 	})
 }
 
@@ -137,9 +137,9 @@ func TestClientIsNotSlowWhileItWaitsForServer(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		value := strings.Repeat("v", 30_000)
-		waiting := n.dial(PlainPort).write("SET stuck " + value + "\n")
+		waiting := n.dial(StandalonePort).write("SET stuck " + value + "\n")
 		defer n.takeRequestMemory()()
-		_, err := io.WriteString(n.dial(PlainPort), "SET a "+value+"\n")
+		_, err := io.WriteString(n.dial(StandalonePort), "SET a "+value+"\n")
 		noError(t, err)
 		waiting.want("-OUTCOMEUNKNOWN ...")
 		waiting.run("PING -> +PONG")

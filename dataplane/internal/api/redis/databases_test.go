@@ -125,8 +125,8 @@ func TestDatabases(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-				n.dial(PlainPort).run(script).run("FLUSHALL -> +OK")
-				n.dial(PlainPort).pipeline(script)
+				n.dial(StandalonePort).run(script).run("FLUSHALL -> +OK")
+				n.dial(StandalonePort).pipeline(script)
 			})
 		})
 	}
@@ -135,8 +135,8 @@ func TestDatabases(t *testing.T) {
 func TestClientListShowsDatabase(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		n.dial(PlainPort).run("SELECT 7 -> +OK\n HELLO 3 -> %...")
-		if got := n.dial(PlainPort).do("CLIENT", "LIST").Text; !strings.Contains(got, " db=7 ") {
+		n.dial(StandalonePort).run("SELECT 7 -> +OK\n HELLO 3 -> %...")
+		if got := n.dial(StandalonePort).do("CLIENT", "LIST").Text; !strings.Contains(got, " db=7 ") {
 			t.Errorf("got %q, want db=7", got)
 		}
 	})
@@ -153,13 +153,13 @@ func TestOnlyDatabaseZero(t *testing.T) {
 		KEYS *               -> []
 		FLUSHDB              -> +OK`
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		other := n.dial(PlainPort).run("SELECT 1 -> +OK\n SET {b} 1 -> +OK")
+		other := n.dial(StandalonePort).run("SELECT 1 -> +OK\n SET {b} 1 -> +OK")
 		n.dial(ClusterPort).run(strings.ReplaceAll(script, "REASON", "the cluster port has only database 0..."))
 		old := fakeMap(2, "n1", "n1", "n2", "n3")
 		old.ClusterVersion = partition.FirstClusterVersion
 		n.partitionMap.Store(old)
-		n.dial(PlainPort).run(strings.ReplaceAll(script, "REASON", "databases other than 0 need cluster version 3..."))
-		n.dial(PlainPort).run(`INFO keyspace -> "# Keyspace\r\ndb0:keys=1\r\n"`)
+		n.dial(StandalonePort).run(strings.ReplaceAll(script, "REASON", "databases other than 0 need cluster version 3..."))
+		n.dial(StandalonePort).run(`INFO keyspace -> "# Keyspace\r\ndb0:keys=1\r\n"`)
 		other.run(`GET {b} -> "1"`)
 	})
 }
@@ -221,7 +221,7 @@ func TestFlushOutlastsTimeout(t *testing.T) {
 			n.put(fmt.Sprint(".holdfast/db/1/", i), nil)
 		}
 		n.latency.Store(int64(timeout / 4))
-		c := n.dial(PlainPort).run("SELECT 1 -> +OK")
+		c := n.dial(StandalonePort).run("SELECT 1 -> +OK")
 		if took := c.pipeline("FLUSHDB -> +OK\n DBSIZE -> :0"); took < n.server.limits.Timeout {
 			t.Errorf("the flush took %v, want more than the timeout", took)
 		}
@@ -234,7 +234,7 @@ func TestFlushIsNotedForEvents(t *testing.T) {
 		for _, key := range []string{".holdfast/db/1/a", ".holdfast/db/1/b", "a", "overloaded"} {
 			n.put(key, nil)
 		}
-		n.dial(PlainPort).run("SELECT 1 -> +OK").run("FLUSHDB -> +OK").run("FLUSHALL -> -OUTCOMEUNKNOWN ...")
+		n.dial(StandalonePort).run("SELECT 1 -> +OK").run("FLUSHDB -> +OK").run("FLUSHALL -> -OUTCOMEUNKNOWN ...")
 		stopped, stop := context.WithCancel(t.Context())
 		stop()
 		noted := map[string][2]int64{}
@@ -255,7 +255,7 @@ func TestFlushRetriesWhileItProgresses(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.put("a", nil)
 		n.put("overloaded", nil)
-		n.dial(PlainPort).run("FLUSHDB -> -OUTCOMEUNKNOWN ...")
+		n.dial(StandalonePort).run("FLUSHDB -> -OUTCOMEUNKNOWN ...")
 		attempts := 0
 		n.locked(func() {
 			for _, op := range n.sent {
@@ -274,7 +274,7 @@ func TestCopiesCountAsMemory(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.put("{t}", make([]byte, 8<<20))
-		c := n.dial(PlainPort).run("MULTI -> +OK")
+		c := n.dial(StandalonePort).run("MULTI -> +OK")
 		for i := range 100 {
 			c.run(fmt.Sprintf("COPY {t} {t}%d -> +QUEUED", i))
 		}

@@ -15,7 +15,7 @@ import (
 func TestManyCommandsForOneCollection(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		long := strings.Repeat("x", 50)
 		for _, command := range []string{"SADD s", "SISMEMBER s", "SREM s", "RPUSH l", "HSET h #", "ZADD z #"} {
 			c.pipeline("MULTI -> +OK\n" + numbered(command+" #"+long+" -> +QUEUED\n", 1500) + "EXEC -> [:1 ...")
@@ -36,7 +36,7 @@ func TestCollectionsStayDecodedWithinBudget(t *testing.T) {
 		n.addProbe(func(v *value) { kept = append(kept, v.decoded) })
 		n.putJSON("{a}1", entry.ListFormat, longestList())
 		n.putJSON("{a}2", entry.ListFormat, longestList())
-		n.dial(PlainPort).pipeline(`MULTI -> +OK
+		n.dial(StandalonePort).pipeline(`MULTI -> +OK
 			RPOP {a}1     -> +QUEUED
 			PROBE {a}1    -> +QUEUED
 			EXPIRE {a}1 9 -> +QUEUED
@@ -64,8 +64,8 @@ func TestDecodedCollectionsChangeNoReply(t *testing.T) {
 	forms = append(forms, "EVAL return(redis.call('zadd',KEYS[1],1,1)) 1 K")
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		random := rand.New(rand.NewPCG(1, 2))
-		single := n.dial(PlainPort).run("SELECT 1 -> +OK")
-		together := n.dial(PlainPort).run("SELECT 2 -> +OK")
+		single := n.dial(StandalonePort).run("SELECT 1 -> +OK")
+		together := n.dial(StandalonePort).run("SELECT 2 -> +OK")
 		for range 20 {
 			together.run("MULTI -> +OK")
 			var commands [][]string
@@ -100,7 +100,7 @@ func TestDecodedCollectionsChangeNoReply(t *testing.T) {
 func TestHSetNXIgnoresEarlierChanges(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		n.dial(PlainPort).run("MULTI -> +OK\n HSETNX h f 1 -> +QUEUED\n HSETNX h f 2 -> +QUEUED\n EXEC -> [:1 :0]")
+		n.dial(StandalonePort).run("MULTI -> +OK\n HSETNX h f 1 -> +QUEUED\n HSETNX h f 2 -> +QUEUED\n EXEC -> [:1 :0]")
 	})
 }
 
@@ -124,7 +124,7 @@ func TestShrunkCollectionsStayWithinBudget(t *testing.T) {
 			redis.call('probe', KEYS[i])
 		end`
 		command := append([]string{"EVAL", script, "25", "{a}list"}, strings.Fields(numbered("{a}# ", 24))...)
-		if got := n.dial(PlainPort).do(command...); got.String() != "nil" || kept > maxDecodedBytes {
+		if got := n.dial(StandalonePort).do(command...); got.String() != "nil" || kept > maxDecodedBytes {
 			t.Errorf("got %v with %d bytes kept, want nil with at most %d", got, kept, maxDecodedBytes)
 		}
 	})

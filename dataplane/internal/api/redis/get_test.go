@@ -30,7 +30,7 @@ func wantBytes(t *testing.T, c net.Conn, commands, want string) {
 func TestGetAtOnceKeepsOrder(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dialRaw(PlainPort)
+		c := n.dialRaw(StandalonePort)
 		get := encodeGet("local")
 		wantBytes(t, c, get+"SET local 1\n"+get, "$-1\r\n+OK\r\n"+bulk("1"))
 		wantBytes(t, c, "MULTI\n", "+OK\r\n")
@@ -46,7 +46,7 @@ func TestGetAtOnceKeepsOrder(t *testing.T) {
 func TestGetAtOnceRepeatsNoRead(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dialRaw(PlainPort)
+		c := n.dialRaw(StandalonePort)
 		for _, test := range []struct {
 			key   string
 			size  int
@@ -73,7 +73,7 @@ func dialTCP(t *testing.T) (*fakeCluster, net.Conn) {
 	t.Cleanup(s.Close)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	noError(t, err)
-	go s.Serve(l, PlainPort)
+	go s.Serve(l, StandalonePort)
 	c, err := net.Dial("tcp", l.Addr().String())
 	noError(t, err)
 	t.Cleanup(func() { c.Close() })

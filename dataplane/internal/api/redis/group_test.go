@@ -34,7 +34,7 @@ func TestPipelinesShareCommits(t *testing.T) {
 	} {
 		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 			n.latency.Store(int64(operationTime))
-			if took := n.dial(PlainPort).pipeline(numbered(script, 3000)); took > 300*operationTime {
+			if took := n.dial(StandalonePort).pipeline(numbered(script, 3000)); took > 300*operationTime {
 				t.Errorf("%s: took the time of %d operations", script, took/operationTime)
 			}
 		})
@@ -54,7 +54,7 @@ func TestLargeValuesAreReadTogether(t *testing.T) {
 			"MGET" + numbered(" #", keys) + " -> [" + numbered(` "`+padding+`#"`, keys)[1:] + "]",
 			numbered(`GET # -> "`+padding+"#\"\n", keys),
 		} {
-			if took := n.dial(PlainPort).pipeline(script); took > 15*operationTime {
+			if took := n.dial(StandalonePort).pipeline(script); took > 15*operationTime {
 				t.Errorf("%.10s: took the time of %d operations", script, took/operationTime)
 			}
 		}
@@ -64,9 +64,9 @@ func TestLargeValuesAreReadTogether(t *testing.T) {
 // inOneGroup sends each text on a connection of its own, while an earlier command for the key occupies the queue.
 func (n *testNode) inOneGroup(key string, texts ...string) (conns []testConn) {
 	n.latency.Store(int64(operationTime))
-	n.dial(PlainPort).write("PERSIST " + key + "\n")
+	n.dial(StandalonePort).write("PERSIST " + key + "\n")
 	for _, text := range texts {
-		conns = append(conns, n.dial(PlainPort).write(text+"\n"))
+		conns = append(conns, n.dial(StandalonePort).write(text+"\n"))
 	}
 	return conns
 }
@@ -74,11 +74,11 @@ func (n *testNode) inOneGroup(key string, texts ...string) (conns []testConn) {
 func TestJobsOfGroupKeepTheirOutcomes(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
-		watcher := n.dial(PlainPort).run("WATCH a -> +OK\n MULTI -> +OK\n SET a stale -> +QUEUED")
+		watcher := n.dial(StandalonePort).run("WATCH a -> +OK\n MULTI -> +OK\n SET a stale -> +QUEUED")
 		tooLarge := "MULTI\nSETRANGE a 200000 z\n" + strings.Repeat("GET a\n", 9) + "EXEC"
 		c := n.inOneGroup("a", "APPEND a x", "INCRBYFLOAT a 1", "APPEND a y\nWAIT 1 0")
 		watcher.write("EXEC\n")
-		failing := n.dial(PlainPort).write(tooLarge + "\n")
+		failing := n.dial(StandalonePort).write(tooLarge + "\n")
 		c[0].want(":1")
 		c[1].want("-ERR value is not a valid float")
 		c[2].want(":2", ":2")
@@ -107,7 +107,7 @@ func TestFullDiskRejectsOnlyJobsThatStore(t *testing.T) {
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.put("a", []byte("1"))
 		n.locked(func() { n.isFull = true })
-		n.dial(PlainPort).pipeline("GETDEL a -> \"1\"\n APPEND a x -> -OOM ...\n GET a -> nil")
+		n.dial(StandalonePort).pipeline("GETDEL a -> \"1\"\n APPEND a x -> -OOM ...\n GET a -> nil")
 	})
 }
 
@@ -115,9 +115,9 @@ func TestFullDiskRejectsOnlyJobsThatStore(t *testing.T) {
 func TestJobDoesNotShareEarlierRead(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		first := n.dial(PlainPort).write("GETDEL delayed\n")
+		first := n.dial(StandalonePort).write("GETDEL delayed\n")
 		n.put("delayed", []byte("1"))
-		n.dial(PlainPort).run(`GETDEL delayed -> "1"`)
+		n.dial(StandalonePort).run(`GETDEL delayed -> "1"`)
 		first.want("nil")
 	})
 }
@@ -126,7 +126,7 @@ func TestChainWithMoreRepliesThanMemory(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
 		n.put("a", []byte(strings.Repeat("v", largeSize)))
-		n.dial(PlainPort).pipeline(strings.Repeat("GETEX a EX 9 -> \"vvv...\n GET a -> \"vvv...\n", 10))
+		n.dial(StandalonePort).pipeline(strings.Repeat("GETEX a EX 9 -> \"vvv...\n GET a -> \"vvv...\n", 10))
 	})
 }
 
@@ -134,7 +134,7 @@ func TestTurnWithoutWriteIsCancelled(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.conflicts.note([]byte("a"), n.Now())
-		n.dial(PlainPort).run("GETDEL a -> nil")
+		n.dial(StandalonePort).run("GETDEL a -> nil")
 		if first, last := n.sent[0].Turn, n.sent[len(n.sent)-1].Turn; first.Step != replica.TakeTurn || last != (replica.Turn{ID: first.ID, Step: replica.CancelTurn}) {
 			t.Errorf("got the turns %v and %v", first, last)
 		}
@@ -164,8 +164,8 @@ func TestStuckLeaderLeavesQueueOfSharedKey(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.server.conflicts.note([]byte("{a}"), n.Now())
-		stuck := n.dial(PlainPort).write(appendBoth("stuck") + "\n")
-		wantExec(n.dial(PlainPort).write(appendBoth("1")+"\n"), "[:1 :1]")
+		stuck := n.dial(StandalonePort).write(appendBoth("stuck") + "\n")
+		wantExec(n.dial(StandalonePort).write(appendBoth("1")+"\n"), "[:1 :1]")
 		wantExec(stuck, "-TRYAGAIN ...")
 	})
 }
@@ -182,7 +182,7 @@ func TestLargeValuesOfOtherJobsDoNotFailLeader(t *testing.T) {
 		for _, c := range n.inOneGroup("{a}", texts...) {
 			wantExec(c, fmt.Sprintf("[:%d ...", largeSize))
 		}
-		n.dial(PlainPort).run("STRLEN {a} -> :12")
+		n.dial(StandalonePort).run("STRLEN {a} -> :12")
 	})
 }
 

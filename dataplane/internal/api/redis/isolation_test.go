@@ -27,7 +27,7 @@ func TestSlowTransactionDoesNotFailItsGroup(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		const commands = 100
 		n.addProbe(func(*value) { <-time.After(30 * time.Millisecond) })
-		slow := n.dial(PlainPort).run("MULTI -> +OK\n APPEND a y -> +QUEUED" + strings.Repeat("\n PROBE a -> +QUEUED", commands))
+		slow := n.dial(StandalonePort).run("MULTI -> +OK\n APPEND a y -> +QUEUED" + strings.Repeat("\n PROBE a -> +QUEUED", commands))
 		began := time.Now()
 		leader := n.inOneGroup("a", "APPEND a x")[0]
 		slow.write("EXEC\n")
@@ -45,7 +45,7 @@ func TestTransactionReservesRepliesAsTheyGrow(t *testing.T) {
 	for _, command := range []string{"LRANGE {a}l 0 -1", "HRANDFIELD {a}h -1000"} {
 		withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 			n.addProbe(func(*value) { t.Errorf("%s: the transaction has continued beyond the budget", command) })
-			c := n.dial(PlainPort).run("HSET {a}h f v -> :1" + strings.Repeat("\n RPUSH {a}l"+strings.Repeat(" x", 100)+" -> :...", 10))
+			c := n.dial(StandalonePort).run("HSET {a}h f v -> :1" + strings.Repeat("\n RPUSH {a}l"+strings.Repeat(" x", 100)+" -> :...", 10))
 			c.run("MULTI -> +OK" + strings.Repeat("\n"+command+" -> +QUEUED", 100))
 			c.run("PROBE a -> +QUEUED\n EXEC -> -UNSUPPORTED the values are too large...")
 		})
@@ -66,6 +66,6 @@ func TestRepliesOfGroupDoNotKeepValues(t *testing.T) {
 				t.Errorf("got %d versions in memory", len(versions))
 			}
 		})
-		n.dial(PlainPort).pipeline(strings.Repeat("SETRANGE a 0 x -> :...\n GETRANGE a 0 0 -> \"x\"\n PROBE a -> +OK\n", 8))
+		n.dial(StandalonePort).pipeline(strings.Repeat("SETRANGE a 0 x -> :...\n GETRANGE a 0 0 -> \"x\"\n PROBE a -> +OK\n", 8))
 	})
 }

@@ -28,7 +28,9 @@ func (c *conn) newJob(cmd *command, p plan, slot int) (j job, err error) {
 	return j, err
 }
 
-func (c *conn) hasAtomicMultiKey() bool { return c.port == PlainPort && c.server.limits.AtomicMultiKey }
+func (c *conn) hasAtomicMultiKey() bool {
+	return c.port == StandalonePort && c.server.limits.AtomicMultiKey
+}
 
 // admitMSet returns an error unless an MSET fits into one transaction. It may have several slots on either port.
 // Until the cluster version is 3, the limits are lower, so an MSET beyond them is split as in 0.2.0.

@@ -24,7 +24,7 @@ func overtakes(t *testing.T, commands string) (hasOvertaken bool) {
 			hasBegun = hasBegun || strings.HasPrefix(string(key), "{a}fast")
 			hasOvertaken = hasOvertaken || (hasBegun && strings.HasPrefix(string(key), "{a}slow"))
 		}
-		n.dial(PlainPort).pipeline(strings.ReplaceAll(commands+";", ";", " -> ...\n"))
+		n.dial(StandalonePort).pipeline(strings.ReplaceAll(commands+";", ";", " -> ...\n"))
 		if !hasBegun {
 			t.Errorf("%s: got no operation for the fast key", commands)
 		}
@@ -91,7 +91,7 @@ func TestChainsKeepOrderOfLocks(t *testing.T) {
 func TestLockOutlastsWriteInDoubt(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort).run("SET lock 1 NX -> +OK")
+		c := n.dial(StandalonePort).run("SET lock 1 NX -> +OK")
 		c.pipeline("SET stuck 1 -> -OUTCOMEUNKNOWN ...\n DEL lock -> -TRYAGAIN an earlier command ...")
 		c.run("EXISTS lock -> :1")
 	})
@@ -101,7 +101,7 @@ func TestLockOutlastsWriteInDoubt(t *testing.T) {
 func TestReleaseBeforeFailureRunsWithoutItsChain(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		n.dial(PlainPort).run("SET lock 1 -> +OK").pipeline(`SET data 1 -> +OK
+		n.dial(StandalonePort).run("SET lock 1 -> +OK").pipeline(`SET data 1 -> +OK
 			DEL lock        -> :1
 			GET unreachable -> -TRYAGAIN ...
 			SET lock 2 NX   -> -TRYAGAIN an earlier command ...`)
@@ -149,7 +149,7 @@ func TestScriptsReleaseByWhatTheyDo(t *testing.T) {
 	} {
 		withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 			want := map[bool][2]string{false: {"nil", "[nil]"}, true: {"-TRYAGAIN ...", "-TRYAGAIN ..."}}[test.isRelease]
-			c := n.dial(PlainPort).run(anyReplies(test.before, "a") + anyReplies(test.before, "b"))
+			c := n.dial(StandalonePort).run(anyReplies(test.before, "a") + anyReplies(test.before, "b"))
 			eval := strings.TrimSuffix(evalOf(test.calls), "@")
 			c.pipeline("SET stuck 1 -> -OUTCOMEUNKNOWN ...\n" + eval + "a -> " + want[0] +
 				"\n MULTI -> +OK\n" + eval + "b -> +QUEUED\n EXEC -> " + want[1])
@@ -175,7 +175,7 @@ func TestReadsFollowAcquisitions(t *testing.T) {
 			withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 				n.put("{a}data", []byte("old"))
 				time.AfterFunc(slowTime/2, func() { n.put("{a}data", []byte("new")) })
-				n.dial(PlainPort).pipeline(anyReplies(acquisition, "slow") + read)
+				n.dial(StandalonePort).pipeline(anyReplies(acquisition, "slow") + read)
 			})
 		}
 	}
@@ -190,8 +190,8 @@ func TestRandomPipelinesEqualSingleCommands(t *testing.T) {
 		evalOf("del @"), evalOf("setnx @ 5"), evalOf("incr @"), "EVAL return(redis.call('get',KEYS[1])) 1 @",
 	}
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		single := n.dial(PlainPort)
-		pipelined := n.dial(PlainPort)
+		single := n.dial(StandalonePort)
+		pipelined := n.dial(StandalonePort)
 		for seed := range uint64(60) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			keys := 1 + random.IntN(12)

@@ -22,7 +22,7 @@ var smallBudgets = request.Options{Limits: request.Limits{MaxValueBytes: largeSi
 func TestLargeValues(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
-		n.dial(PlainPort).run(strings.ReplaceAll(`
+		n.dial(StandalonePort).run(strings.ReplaceAll(`
 			SET a LARGE          -> +OK
 			SET a LARGEx         -> -UNSUPPORTED the command is too large...
 			APPEND a x           -> -UNSUPPORTED string exceeds maximum allowed size...
@@ -47,7 +47,7 @@ func TestPipelineThatIsSentBeforeAnyRead(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		text := strings.Repeat("v", 1000)
-		if took := n.dial(PlainPort).pipeline(strings.Repeat("ECHO "+text+` -> "`+text+"\"\n", 2000)); took > 0 {
+		if took := n.dial(StandalonePort).pipeline(strings.Repeat("ECHO "+text+` -> "`+text+"\"\n", 2000)); took > 0 {
 			t.Errorf("took %v", took)
 		}
 		n.wantNoMemory()
@@ -65,7 +65,7 @@ func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
 			n.put(fmt.Sprint(i), make([]byte, largeSize))
 			reads = reads + fmt.Sprintf("GETRANGE %d 0 0 -> \"...\n", i)
 			writes = writes + fmt.Sprintf("EXPIRE %d 9 NX -> :1\n", i)
-			c := n.dial(PlainPort)
+			c := n.dial(StandalonePort)
 			running.Go(func() {
 				if got, err := c.Do("GET", fmt.Sprint(i)); len(got.Text) != largeSize {
 					t.Errorf("got %.50v, %v", got, err)
@@ -73,8 +73,8 @@ func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
 			})
 		}
 		running.Wait()
-		n.dial(PlainPort).pipeline(reads)
-		n.dial(PlainPort).pipeline(writes)
+		n.dial(StandalonePort).pipeline(reads)
+		n.dial(StandalonePort).pipeline(writes)
 	})
 }
 
@@ -82,12 +82,12 @@ func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
 func TestLargeCollectionsDoNotWaitForEachOther(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
-		n.dial(PlainPort).run("RPUSH list" + strings.Repeat(" element", 8000) + " -> :8000")
+		n.dial(StandalonePort).run("RPUSH list" + strings.Repeat(" element", 8000) + " -> :8000")
 		n.latency.Store(int64(time.Millisecond))
 		for _, command := range []string{"LLEN list -> :8000", "LRANGE list 0 -1 -> [..."} {
 			var running sync.WaitGroup
 			for range 20 {
-				running.Go(func() { n.dial(PlainPort).run(command) })
+				running.Go(func() { n.dial(StandalonePort).run(command) })
 			}
 			running.Wait()
 		}
@@ -98,7 +98,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		n.put("a", make([]byte, largeSize))
-		nonReader := n.dial(PlainPort).write(strings.Repeat("GET a\r\n", 100))
+		nonReader := n.dial(StandalonePort).write(strings.Repeat("GET a\r\n", 100))
 		if got := n.reserved(); got < largeSize || len(n.sent) > 120 {
 			t.Errorf("got %d reserved bytes and %d reads, want that the connection waits", got, len(n.sent))
 		}
@@ -109,10 +109,10 @@ func TestClientThatDoesNotRead(t *testing.T) {
 		}
 
 		for range 4 { // these clients fill the budget, and lose their connections when another one needs it
-			n.dial(PlainPort).write("GET a\r\nGET a\r\n")
+			n.dial(StandalonePort).write("GET a\r\nGET a\r\n")
 		}
 		<-time.After(10 * time.Second) // what a socket buffers counts as 4 s of progress, so only now all are slow
-		if got := n.dial(PlainPort).do("MGET", "a", "a"); len(got.Items) != 2 {
+		if got := n.dial(StandalonePort).do("MGET", "a", "a"); len(got.Items) != 2 {
 			t.Errorf("got %.100v beside slow clients", got)
 		}
 	})
@@ -121,9 +121,9 @@ func TestClientThatDoesNotRead(t *testing.T) {
 func TestSlowSendersLoseTheirMemory(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
-		slow := n.dial(PlainPort).run("MULTI -> +OK\n" + strings.Repeat("SET a "+strings.Repeat("v", largeSize)+" -> +QUEUED\n", 7))
+		slow := n.dial(StandalonePort).run("MULTI -> +OK\n" + strings.Repeat("SET a "+strings.Repeat("v", largeSize)+" -> +QUEUED\n", 7))
 		<-time.After(time.Minute)
-		n.dial(PlainPort).run("SET b " + strings.Repeat("v", largeSize) + " -> +OK\n GET a -> nil")
+		n.dial(StandalonePort).run("SET b " + strings.Repeat("v", largeSize) + " -> +OK\n GET a -> nil")
 		slow.wantEnd()
 		n.wantNoMemory()
 	})
@@ -135,7 +135,7 @@ var largeCommand = "SET a " + strings.Repeat("v", freeCommandBytes)
 func TestNoMemoryForCommands(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		defer n.takeRequestMemory()()
 		if took := c.pipeline(largeCommand + " -> -NOTAPPLIED ...\n" + largeCommand + " -> -...\n SET a 3 -> -..."); took > timeout {
 			t.Errorf("got the replies after %v", took)
@@ -172,7 +172,7 @@ func (n *testNode) takeAll(responses *budget.Budget) (release func()) {
 func TestWatchedTransactionWithoutMemoryReturnsNull(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort).run("WATCH a -> +OK")
+		c := n.dial(StandalonePort).run("WATCH a -> +OK")
 		defer n.takeRequestMemory()()
 		c.run("MULTI -> +OK\n" + largeCommand + " -> -TRYAGAIN ...\n EXEC -> nil")
 	})
@@ -182,12 +182,12 @@ func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		time.AfterFunc(timeout/2, n.takeRequestMemory())
-		if took := n.dial(PlainPort).pipeline("SET stuck " + strings.Repeat("v", freeCommandBytes) + " -> -OUTCOMEUNKNOWN ..."); took > timeout {
+		if took := n.dial(StandalonePort).pipeline("SET stuck " + strings.Repeat("v", freeCommandBytes) + " -> -OUTCOMEUNKNOWN ..."); took > timeout {
 			t.Errorf("got the reply after %v, with a wait for memory", took)
 		}
 		n.put("a", make([]byte, largeSize))
 		n.latency.Store(int64(timeout * 2 / 3))
-		if took := n.dial(PlainPort).pipeline("GET a -> -TRYAGAIN ..."); took > timeout {
+		if took := n.dial(StandalonePort).pipeline("GET a -> -TRYAGAIN ..."); took > timeout {
 			t.Errorf("got the reply after %v, with two reads", took)
 		}
 		<-time.After(timeout) // the fake cluster responds to the abandoned read
@@ -236,7 +236,7 @@ func TestTransactionEndsAtItsDeadline(t *testing.T) {
 				return resp.OK
 			}), nil
 		}, "")
-		n.dial(PlainPort).run("MULTI -> +OK\n" + strings.Repeat("SLOW a -> +QUEUED\n", 3) + "EXEC -> -TRYAGAIN ...")
+		n.dial(StandalonePort).run("MULTI -> +OK\n" + strings.Repeat("SLOW a -> +QUEUED\n", 3) + "EXEC -> -TRYAGAIN ...")
 		if runs != 2 {
 			t.Errorf("got %d commands, want 2", runs)
 		}
@@ -259,7 +259,7 @@ func TestTransactionReservesItsCopies(t *testing.T) {
 				}), nil
 			}, "")
 			n.put("a", make([]byte, largeSize))
-			c := n.dial(PlainPort).run("SADD {a}set " + strings.Repeat("v", largeSize) + " -> :1")
+			c := n.dial(StandalonePort).run("SADD {a}set " + strings.Repeat("v", largeSize) + " -> :1")
 
 			c.run("MULTI -> +OK\n" + strings.ReplaceAll(numbered(round, 30)+"MEASURE a;", ";", " -> +QUEUED\n"))
 			unreserved = -liveBytes()
@@ -273,7 +273,7 @@ func TestTransactionReservesItsCopies(t *testing.T) {
 func TestTransactionsHaveLimits(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{Limits: request.Limits{RequestMemory: 4 * minCommandLimit}}, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		large := strings.Repeat("v", minCommandLimit/3)
 		c.run("MULTI -> +OK")
 		for _, want := range []string{"", "", "UNSUPPORTED"} {

@@ -34,7 +34,7 @@ func TestUsersOfOneConnectionShareCommits(t *testing.T) {
 		"SET @x 1 NX;GET @y;" + evalOf("del @"): 6,
 	} {
 		withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-			c := n.dial(PlainPort).run(forUsers(0, 24, "SET @ 1 -> +OK"))
+			c := n.dial(StandalonePort).run(forUsers(0, 24, "SET @ 1 -> +OK"))
 			n.latency.Store(int64(step))
 			if got := c.pipeline(forUsers(0, 24, anyReplies(commands, "@"))) / step; got > want {
 				t.Errorf("%s: got %d operations in sequence, want %d", commands, got, want)
@@ -49,7 +49,7 @@ func TestUnavailableKeyEndsMergedRun(t *testing.T) {
 	for release, want := range map[string]string{"DEL @": ":1", evalOf("del @"): "nil"} {
 		for _, key := range []string{"{a}stuck", "{a}unreachable", "{a}overloaded"} {
 			withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-				c := n.dial(PlainPort).run(forUsers(0, 20, "SET @ 1 -> +OK"))
+				c := n.dial(StandalonePort).run(forUsers(0, 20, "SET @ 1 -> +OK"))
 				failing := strings.ReplaceAll(release, "@", key) + " -> -...\n"
 				c.pipeline(forUsers(0, 10, release+" -> "+want) + failing + forUsers(10, 20, release+" -> -TRYAGAIN ..."))
 				c.run(forUsers(0, 10, "EXISTS @ -> :0") + forUsers(10, 20, "EXISTS @ -> :1"))
@@ -61,7 +61,7 @@ func TestUnavailableKeyEndsMergedRun(t *testing.T) {
 func TestMergedRunLeavesOutPopularKey(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		for range 3 {
 			c.pipeline(forUsers(0, 10, "DEL @ -> :0") + "DEL {a}busy -> :0\n" + forUsers(10, 20, "DEL @ -> :0"))
 		}
@@ -80,7 +80,7 @@ func TestMergedRunLeavesOutPopularKey(t *testing.T) {
 func TestMergedRunBacksOffAfterConflicts(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort).run(forUsers(0, 100, "SET @ 1 -> +OK"))
+		c := n.dial(StandalonePort).run(forUsers(0, 100, "SET @ 1 -> +OK"))
 		attempts := 0
 		n.before = func(op *replica.Operation) {
 			if op.Turn.Step == replica.EndTurn {
@@ -99,14 +99,14 @@ func TestMergedRunInDoubtIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.put("{a}user0lost", nil)
-		n.dial(PlainPort).pipeline(forUsers(0, 10, "DEL @lost -> -OUTCOMEUNKNOWN ...") + "WAIT 1 0 -> :0")
+		n.dial(StandalonePort).pipeline(forUsers(0, 10, "DEL @lost -> -OUTCOMEUNKNOWN ...") + "WAIT 1 0 -> :0")
 	})
 }
 
 func TestMergedRunOfMissingKeysWritesNothing(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		n.dial(PlainPort).pipeline(forUsers(0, 20, "DEL @ -> :0"))
+		n.dial(StandalonePort).pipeline(forUsers(0, 20, "DEL @ -> :0"))
 		if n.sequence != 0 {
 			t.Errorf("got %d writes, want none", n.sequence)
 		}
@@ -117,7 +117,7 @@ func TestMergedRunWithLargeValues(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		large := strings.Repeat("v", 100<<10)
-		c := n.dial(PlainPort).run(forUsers(0, 40, "SET @ "+large+" -> +OK"))
+		c := n.dial(StandalonePort).run(forUsers(0, 40, "SET @ "+large+" -> +OK"))
 		c.pipeline(forUsers(0, 20, "DEL @ -> :1") + forUsers(20, 40, "EXPIRE @ 5 -> :1"))
 		for _, op := range n.sent {
 			if op.Action == replica.Get && op.MaxValueSize != request.SizeOnly {

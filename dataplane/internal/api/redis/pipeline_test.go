@@ -19,36 +19,36 @@ func TestOutcomes(t *testing.T) {
 		script string
 		keys   string // these keys have values afterwards
 	}{
-		"no response to a write":     {PlainPort, `INCR stuck -> -OUTCOMEUNKNOWN ...`, ""},
-		"no response to a read":      {PlainPort, `GET stuck -> -TRYAGAIN ...`, ""},
-		"no response before a write": {PlainPort, `APPEND stuck x -> -TRYAGAIN ...`, ""},
-		"no primary":                 {PlainPort, `SET unreachable 1 -> -TRYAGAIN ...`, ""},
-		"overloaded":                 {PlainPort, `SET overloaded 1 -> -TRYAGAIN ...`, ""},
-		"full disk":                  {PlainPort, `SET full 1 -> -OOM ...`, ""},
+		"no response to a write":     {StandalonePort, `INCR stuck -> -OUTCOMEUNKNOWN ...`, ""},
+		"no response to a read":      {StandalonePort, `GET stuck -> -TRYAGAIN ...`, ""},
+		"no response before a write": {StandalonePort, `APPEND stuck x -> -TRYAGAIN ...`, ""},
+		"no primary":                 {StandalonePort, `SET unreachable 1 -> -TRYAGAIN ...`, ""},
+		"overloaded":                 {StandalonePort, `SET overloaded 1 -> -TRYAGAIN ...`, ""},
+		"full disk":                  {StandalonePort, `SET full 1 -> -OOM ...`, ""},
 		"unknown is never moved":     {ClusterPort, `SET {b}stuck 1 -> -OUTCOMEUNKNOWN ...`, ""},
 		"not applied is moved":       {ClusterPort, `SET {b}unreachable 1 -> -MOVED 3300 n2:16379`, ""},
-		"some keys changed":          {PlainPort, "SET a 1 -> +OK\n DEL a overloaded -> -OUTCOMEUNKNOWN some keys ...", ""},
-		"no key changed":             {PlainPort, `DEL overloaded1 overloaded2 -> -TRYAGAIN ...`, ""},
-		"WAIT after an unknown one":  {PlainPort, "SET stuck 1 -> -OUTCOMEUNKNOWN ...\n WAIT 1 0 -> :0\n WAITAOF 1 1 0 -> [:0 :0]", ""},
-		"first of writes":            {PlainPort, "GET overloaded -> -NOTAPPLIED ...\n INCR a -> :1\n GET overloaded2 -> -TRYAGAIN ...", `"a"`},
-		"first of reads":             {PlainPort, "GET overloaded -> -TRYAGAIN ...\n GET a -> nil", ""},
-		"later waves": {PlainPort, `
+		"some keys changed":          {StandalonePort, "SET a 1 -> +OK\n DEL a overloaded -> -OUTCOMEUNKNOWN some keys ...", ""},
+		"no key changed":             {StandalonePort, `DEL overloaded1 overloaded2 -> -TRYAGAIN ...`, ""},
+		"WAIT after an unknown one":  {StandalonePort, "SET stuck 1 -> -OUTCOMEUNKNOWN ...\n WAIT 1 0 -> :0\n WAITAOF 1 1 0 -> [:0 :0]", ""},
+		"first of writes":            {StandalonePort, "GET overloaded -> -NOTAPPLIED ...\n INCR a -> :1\n GET overloaded2 -> -TRYAGAIN ...", `"a"`},
+		"first of reads":             {StandalonePort, "GET overloaded -> -TRYAGAIN ...\n GET a -> nil", ""},
+		"later waves": {StandalonePort, `
 			SET a 1      -> +OK
 			SET stuck 1  -> -OUTCOMEUNKNOWN ...
 			SET stuck 2  -> -TRYAGAIN an earlier command ...
 			DEL a        -> -TRYAGAIN an earlier command ...
 			SELECT 0     -> +OK
 			SET b 1      -> -...`, `"a"`},
-		"a chain around a failure": {PlainPort, `
+		"a chain around a failure": {StandalonePort, `
 			SET a 1      -> +OK
 			APPEND a 2   -> :2
 			SET stuck 1  -> -OUTCOMEUNKNOWN ...
 			APPEND a 3   -> -TRYAGAIN an earlier command ...`, `"a"`},
-		"FLUSHALL after a failure":  {PlainPort, "SET a 1 -> +OK\n SET overloaded 1 -> -TRYAGAIN ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", `"a"`},
+		"FLUSHALL after a failure":  {StandalonePort, "SET a 1 -> +OK\n SET overloaded 1 -> -TRYAGAIN ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", `"a"`},
 		"FLUSHALL after MOVED":      {ClusterPort, "SET a 1 -> -MOVED ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", ""},
 		"several slots after MOVED": {ClusterPort, "SET a 1 -> -MOVED ...\n MSET a 2 b 2 -> -TRYAGAIN an earlier command ...", ""},
 		"ASKING after MOVED":        {ClusterPort, "SET a 1 -> -MOVED ...\n ASKING -> +OK\n SET a 2 -> -TRYAGAIN an earlier command ...", ""},
-		"after a failed WATCH": {PlainPort, `
+		"after a failed WATCH": {StandalonePort, `
 			WATCH overloaded -> -NOTAPPLIED ...
 			MULTI            -> +OK
 			SET a 1          -> +QUEUED
@@ -68,7 +68,7 @@ func TestOutcomes(t *testing.T) {
 				if took := c.pipeline(test.script); took > timeout {
 					t.Errorf("got the replies after %v", took)
 				}
-				n.dial(PlainPort).run("KEYS * -> [" + test.keys + "]")
+				n.dial(StandalonePort).run("KEYS * -> [" + test.keys + "]")
 				c.run("SET c 1 -> +OK")
 			})
 		})
@@ -78,7 +78,7 @@ func TestOutcomes(t *testing.T) {
 func TestAttemptsHaveOneRequestID(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		n.dial(PlainPort).run("INCR unreachable -> -TRYAGAIN ...")
+		n.dial(StandalonePort).run("INCR unreachable -> -TRYAGAIN ...")
 		if len(n.sent) < 2 || n.requests.Load() != 1 {
 			t.Errorf("got %d attempts with %d IDs, want several with one", len(n.sent), n.requests.Load())
 		}
@@ -88,7 +88,7 @@ func TestAttemptsHaveOneRequestID(t *testing.T) {
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		for _, test := range []struct {
 			steps  time.Duration // this many operations run one after the other
 			script string
@@ -111,7 +111,7 @@ func TestRepliesOfLongPipelinesDoNotWait(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		for commands, replies := range map[string]int{"INCR slow\n": 1, "GET slow\n": 1, "MULTI\nINCR slow\nEXEC\n": 3, "SET slow 1\nSELECT 0\n": 2} {
-			c := n.dial(PlainPort).write(strings.Repeat(commands, 10))
+			c := n.dial(StandalonePort).write(strings.Repeat(commands, 10))
 			c.Timeout = timeout
 			for range 10 * replies {
 				if got := c.receive(); got.Code() != "" {
@@ -136,7 +136,7 @@ func TestConflicts(t *testing.T) {
 				}
 			})
 		}
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		interfere(2)
 		c.run("APPEND {a}1 x -> :2")
 		interfere(1)
@@ -155,8 +155,8 @@ func TestConflicts(t *testing.T) {
 func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort).run("WATCH a -> +OK")
-		other := n.dial(PlainPort).run("SET a 1 -> +OK")
+		c := n.dial(StandalonePort).run("WATCH a -> +OK")
+		other := n.dial(StandalonePort).run("SET a 1 -> +OK")
 		c.run(`GET a -> "1"`)
 		other.run("DEL a -> :1")
 		c.run("MULTI -> +OK\n SET a 2 -> +QUEUED\n EXEC -> nil")
@@ -167,7 +167,7 @@ func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
 func TestFailureOutlastsPartOfPipeline(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort).write("SET overloaded 1\r\nSET a")
+		c := n.dial(StandalonePort).write("SET overloaded 1\r\nSET a")
 		c.want("-NOTAPPLIED ...")
 		c.write(" 1\r\n").want("-TRYAGAIN an earlier command ...")
 		c.run("GET a -> nil")
@@ -179,8 +179,8 @@ func TestCommandsForWatchedKeysRunConcurrently(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.latency.Store(int64(time.Millisecond))
-		c := n.dial(PlainPort).run("WATCH {a}1 {a}2 -> +OK")
-		n.dial(PlainPort).run("MSET {a}1 x {a}2 x -> +OK")
+		c := n.dial(StandalonePort).run("WATCH {a}1 {a}2 -> +OK")
+		n.dial(StandalonePort).run("MSET {a}1 x {a}2 x -> +OK")
 		c.pipeline("GETEX {a}1 PERSIST -> \"x\"\n GETEX {a}2 PERSIST -> \"x\"")
 		c.run("MULTI -> +OK\n EXEC -> nil")
 	})
@@ -189,7 +189,7 @@ func TestCommandsForWatchedKeysRunConcurrently(t *testing.T) {
 func TestPipelineOfLargeValuesSharesCommits(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		if took := c.pipeline(forUsers(0, 100, "SET slow@ "+strings.Repeat("v", 10_000)+" -> +OK")); took > 2*slowTime {
 			t.Errorf("got %d commits in sequence", took/slowTime)
 		}

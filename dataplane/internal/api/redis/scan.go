@@ -130,7 +130,7 @@ func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*ke
 	}
 	only, hasTag := partition.OfPrefix(k.query.Prefix, len(m.Partitions))
 	for id := range partition.ID(len(m.Partitions)) {
-		if (!hasTag || id == only) && (c.port == PlainPort || slots.isOwn(id)) {
+		if (!hasTag || id == only) && (c.port == StandalonePort || slots.isOwn(id)) {
 			k.partitions = append(k.partitions, id)
 		}
 	}

@@ -29,7 +29,7 @@ func TestScanReadsSparsePartitionsTogether(t *testing.T) {
 				n.put(want[i], nil)
 			}
 
-			c := n.dial(PlainPort)
+			c := n.dial(StandalonePort)
 			for cursor := "00"; cursor != "0"; {
 				page := c.do("SCAN", cursor, "MATCH", "p*", "COUNT", fmt.Sprint(test.count)).Items
 				cursor = page[0].Text

@@ -41,7 +41,7 @@ func TestDisabledScripts(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.limits.DisableScripts = true
-		wantNoScripts(t, n, n.dial(PlainPort), errScriptsDisabled.Error())
+		wantNoScripts(t, n, n.dial(StandalonePort), errScriptsDisabled.Error())
 	})
 }
 

@@ -22,7 +22,7 @@ func TestScriptsContinueAfterProbes(t *testing.T) {
 			probes = append(probes, "assert(redis.pcall("+command+").err)", "assert(not(pcall(redis.call,"+command+")))")
 		}
 
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		for _, probe := range probes {
 			script := "EVAL " + probe + "return(redis.call('incr',KEYS[1])) 1 k"
 			c.run(script + " -> :1\n MULTI -> +OK\n" + script + " -> +QUEUED\n EXEC -> [:2]\n DEL k -> :1")
@@ -39,7 +39,7 @@ func TestScriptSelectsItsOwnDatabase(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		const lock = "EVAL redis.pcall('select',ARGV[1])return(redis.call('setnx',KEYS[1],1)) 1 b "
-		n.dial(PlainPort).run(lock + `0 -> :1
+		n.dial(StandalonePort).run(lock + `0 -> :1
 			SELECT 3 -> +OK
 			EVAL return(redis.call('select',3)) 0 -> +OK
 			` + lock + `0 -> -UNSUPPORTED Script attempted to access another database...

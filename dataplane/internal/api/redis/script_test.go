@@ -23,8 +23,8 @@ func TestHostileScripts(t *testing.T) {
 	noError(t, err)
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.workers = sandbox.NewPool(4, 200*time.Millisecond)
-		c := n.dial(PlainPort)
-		other := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
+		other := n.dial(StandalonePort)
 		var want *regexp.Regexp
 		count := 0
 		for line := range strings.SplitSeq(string(file), "\n") {
@@ -54,7 +54,7 @@ func TestScriptWithoutWorkerFailsItsTransaction(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.server.workers = sandbox.NewPool(0, time.Second)
-		n.dial(PlainPort).run(`
+		n.dial(StandalonePort).run(`
 			EVAL return 0      -> -TRYAGAIN the script has not finished in time...
 			EVAL_RO return 1 k -> -TRYAGAIN the script has not finished in time...
 			MULTI              -> +OK
@@ -70,7 +70,7 @@ func TestScriptsWithoutKeysShareTimeoutOfTransaction(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.workers = sandbox.NewPool(0, time.Second)
 		n.latency.Store(int64(timeout / 4))
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		for first, script := range map[string]string{"INCR k": "SCRIPT LOAD return", "PING": "EVAL return 0"} {
 			c.run("MULTI -> +OK\n" + first + " -> +QUEUED\n" + strings.Repeat(script+" -> +QUEUED\n", 10))
 			began := time.Now()
@@ -88,7 +88,7 @@ func TestScriptsWithoutMemory(t *testing.T) {
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.server.limits.LacksScriptMemory = true
 		for _, command := range []string{"EVAL return 0", "EVAL return 1 k", "SCRIPT LOAD return"} {
-			n.dial(PlainPort).run(command + " -> -" + errNoScriptMemory.Error())
+			n.dial(StandalonePort).run(command + " -> -" + errNoScriptMemory.Error())
 		}
 	})
 }
@@ -96,7 +96,7 @@ func TestScriptsWithoutMemory(t *testing.T) {
 func TestScriptLimits(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort).run(`
+		c := n.dial(StandalonePort).run(`
 			EVAL return(('x'):rep(1e5)) 0   -> -UNSUPPORTED a script without keys may return 64 KiB...
 			EVAL return(('x'):rep(1e5)) 1 k -> "xxx...`)
 		c.run("EVAL_RO return 4097" + strings.Repeat(" k", 4097) + " -> -" + tooManyKeys(transaction.MaxKeys).Error())
@@ -115,7 +115,7 @@ func TestScriptLimits(t *testing.T) {
 func TestScriptPermissions(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(_ *testing.T, n *testNode) {
-		n.dial(PlainPort).run("EVAL return 0 -> -NOAUTH ...\n SCRIPT LOAD return -> -NOAUTH ...")
+		n.dial(StandalonePort).run("EVAL return 0 -> -NOAUTH ...\n SCRIPT LOAD return -> -NOAUTH ...")
 		n.dialWith(n.newToken(access.Read|access.Write, "{a}/")).run(`
 			EVAL return 2 {a}/1 {a}secret             -> -NOPERM ...
 			EVAL redis.call('get','{a}secret') 1 {a}/1 -> -UNSUPPORTED Script attempted to access the undeclared key...
@@ -133,7 +133,7 @@ func TestOtherNodesCannotDelayOrForgeScripts(t *testing.T) {
 			<-ctx.Done()
 			return []byte("return 1")
 		}
-		took := n.dial(PlainPort).pipeline(strings.Repeat("EVALSHA "+strings.Repeat("a", digestLength)+" 1 k -> -NOSCRIPT ...\n", 20))
+		took := n.dial(StandalonePort).pipeline(strings.Repeat("EVALSHA "+strings.Repeat("a", digestLength)+" 1 k -> -NOSCRIPT ...\n", 20))
 		if want := n.server.limits.Timeout / 3; took != want {
 			t.Errorf("took %v of virtual time, want %v", took, want)
 		}

@@ -39,7 +39,7 @@ func TestFailedSelectRejectsDataCommands(t *testing.T) {
 			withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
 				for _, end := range []string{"SELECT 0 -> +OK", "RESET -> +RESET", "MULTI -> +OK\n SELECT 0 -> +QUEUED\n EXEC -> [+OK]"} {
 					script := "SET a 1 -> +OK\n" + failure + strings.ReplaceAll(rejected, "NODB", noDatabase) + end + "\nGETDEL a -> \"1\""
-					n.dial(PlainPort).run(script).pipeline(script)
+					n.dial(StandalonePort).run(script).pipeline(script)
 				}
 			})
 		})
@@ -51,7 +51,7 @@ func TestSelectWithoutMemoryHasFailed(t *testing.T) {
 	for _, command := range []string{"SELECT 1\r\n", "*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n"} {
 		withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 			// The watched keys use up what a connection may hold without the budget.
-			c := n.dial(PlainPort).run("WATCH" + numbered(" #"+strings.Repeat("k", 383), 8) + " -> +OK")
+			c := n.dial(StandalonePort).run("WATCH" + numbered(" #"+strings.Repeat("k", 383), 8) + " -> +OK")
 			synctest.Wait()
 			release := n.takeRequestMemory()
 			c.write(command).want("-TRYAGAIN a node is short of memory...")

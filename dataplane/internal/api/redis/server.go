@@ -29,8 +29,8 @@ import (
 type Port uint8
 
 const (
-	// PlainPort is for clients with one address. It serves any key, and never replies MOVED.
-	PlainPort Port = iota
+	// StandalonePort is for clients with one address. It serves any key, and never replies MOVED.
+	StandalonePort Port = iota
 	// ClusterPort is for clients that know the slots. It serves the partitions whose primary is this node.
 	ClusterPort
 )
@@ -57,8 +57,8 @@ type Limits struct {
 	Timeout          time.Duration // a command gets its reply within this time: 2.9 s
 	MaxKeys          int           // limits the keys that KEYS returns: 10,000
 	DisableFlush     bool          // FLUSHDB and FLUSHALL get an error: false
-	AtomicMultiKey   bool          // MGET, DEL and their relatives are atomic across slots on the PlainPort: false
-	MaxConnectionAge time.Duration // a client of the PlainPort must reconnect within this time: no limit
+	AtomicMultiKey   bool          // MGET, DEL and their relatives are atomic across slots on the StandalonePort: false
+	MaxConnectionAge time.Duration // a client of the StandalonePort must reconnect within this time: no limit
 	ScriptWorkers    int           // limits the processes that run scripts: 4
 	DisableScripts   bool          // EVAL, SCRIPT and their relatives get an error: false
 

@@ -15,7 +15,7 @@ import (
 func TestPorts(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		plain := n.dial(PlainPort).run("SET a 1 -> +OK\n SET b 2 -> +OK\n SET c 3 -> +OK\n SET d 4 -> +OK\n DBSIZE -> :4\n GET a -> \"1\"")
+		plain := n.dial(StandalonePort).run("SET a 1 -> +OK\n SET b 2 -> +OK\n SET c 3 -> +OK\n SET d 4 -> +OK\n DBSIZE -> :4\n GET a -> \"1\"")
 		c := n.dial(ClusterPort).run(`
 			GET b      -> "2"
 			GET a      -> -MOVED 15495 n3:16379
@@ -106,7 +106,7 @@ func TestScanMissesNoKey(t *testing.T) {
 				n.put(fmt.Sprint("k", i), nil)
 				missing[fmt.Sprint("k", i)] = true
 			}
-			conns := []testConn{n.dial(PlainPort), other.dial(PlainPort)}
+			conns := []testConn{n.dial(StandalonePort), other.dial(StandalonePort)}
 			for page, cursor := 0, ""; cursor != "0"; page++ {
 				got := conns[page/2%2].do("SCAN", cmp.Or(cursor, "0"), "COUNT", count)
 				cursor = got.Items[0].Text
@@ -133,7 +133,7 @@ func TestCursors(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		after := func(key string) uint64 { return cursorAt(0, []byte(key)) }
-		n.dial(PlainPort).run(fmt.Sprintf(`
+		n.dial(StandalonePort).run(fmt.Sprintf(`
 			MSET {b}1 x {b}2 x {b}3 x {b}4 x -> +OK
 			# The node has not returned these cursors.
 			SCAN %[2]d -> ["0" ["{b}3" "{b}4"]]
@@ -166,7 +166,7 @@ func TestManyKeys(t *testing.T) {
 			keys = append(keys, fmt.Sprint("{b}", i))
 			pairs = append(pairs, keys[i]+" x")
 		}
-		n.dial(PlainPort).run(`
+		n.dial(StandalonePort).run(`
 			MSETNX ` + strings.Join(pairs, " ") + `       -> -UNSUPPORTED an atomic command or a transaction may have 4096 keys; nothing...
 			MSET ` + strings.Join(pairs, " ") + `         -> -UNSUPPORTED an atomic command or a transaction may have 4096 keys; nothing...
 			WATCH ` + strings.Join(keys, " ") + `         -> -UNSUPPORTED an atomic command or a transaction may have 4096 keys; nothing...
@@ -181,7 +181,7 @@ func TestManyKeys(t *testing.T) {
 			DBSIZE                                        -> :0
 			SET a 1                                       -> +OK`)
 		n.put("full", nil)
-		n.dial(PlainPort).run("FLUSHALL -> -OUTCOMEUNKNOWN ...\n FLUSHALL -> -OOM ...")
+		n.dial(StandalonePort).run("FLUSHALL -> -OUTCOMEUNKNOWN ...\n FLUSHALL -> -OOM ...")
 	})
 }
 
@@ -201,7 +201,7 @@ func TestOnlyClusterPortLooksLikeCluster(t *testing.T) {
 		n.dial(ClusterPort).run(`
 			INFO cluster               -> "# Cluster\r\ncluster_enabled:1\r\n"
 			CONFIG GET cluster-enabled -> ["cluster-enabled" "yes"]`)
-		c := n.dial(PlainPort).run(`
+		c := n.dial(StandalonePort).run(`
 			INFO cluster               -> "# Cluster\r\ncluster_enabled:0\r\n"
 			CONFIG GET cluster-enabled -> ["cluster-enabled" "no"]
 			CLUSTER SLOTS              -> ` + disabled + "n1:16379")

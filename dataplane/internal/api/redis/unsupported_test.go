@@ -70,7 +70,7 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 				}
 				n.putJSON("{a}malformed", entry.HashFormat, "1")
 				n.putJSON("{a}list", entry.ListFormat, `["`+strings.Repeat("x", largeSize-4)+`"]`)
-				c := n.dial(PlainPort).run("SET {a}text x -> +OK")
+				c := n.dial(StandalonePort).run("SET {a}text x -> +OK")
 				forms := []string{command}
 				if !strings.HasPrefix(command, "EVAL") {
 					forms = append(forms, "EVAL redis.call('incr',KEYS[1])redis.pcall(unpack(ARGV)) 5 {a}1 {a}list {a}new {a}text {a}malformed "+command)
@@ -91,7 +91,7 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 func TestErrorOfRedisFailsOnlyItsCommand(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
-		c := n.dial(PlainPort).run("SET {a}text x -> +OK")
+		c := n.dial(StandalonePort).run("SET {a}text x -> +OK")
 		for _, command := range []string{"LPOP {a}text", "INCR {a}text", "SET {a}text 1 EX 0", "SETRANGE {a}text 536870912 x", "EVAL error() 0"} {
 			c.run("MULTI -> +OK\n INCR {a}1 -> +QUEUED\n" + command + " -> +QUEUED\n EXEC -> [:1 -...")
 			c.run("EVAL redis.call('incr',KEYS[1])redis.pcall(unpack(ARGV)) 2 {a}1 {a}text " + command + " -> nil")
@@ -137,7 +137,7 @@ func TestUnsupportedCommandsAreReported(t *testing.T) {
 func TestFailedScriptInTransaction(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		c := n.dial(PlainPort)
+		c := n.dial(StandalonePort)
 		exec := func(command, reply, value string) {
 			c.run("MULTI -> +OK\n INCR k -> +QUEUED\n" + command + " -> +QUEUED\n EXEC -> " + reply + "\n GETDEL k -> " + value)
 		}
@@ -168,6 +168,6 @@ func TestRejectedScriptsAreNotCached(t *testing.T) {
 func TestLongClientNameIsUnsupported(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		n.dial(PlainPort).run("CLIENT SETNAME " + strings.Repeat("x", maxName+1) + " -> -UNSUPPORTED ...")
+		n.dial(StandalonePort).run("CLIENT SETNAME " + strings.Repeat("x", maxName+1) + " -> -UNSUPPORTED ...")
 	})
 }

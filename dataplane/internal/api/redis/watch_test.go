@@ -16,12 +16,12 @@ func TestExecAfterFailedWatchCommitsNothing(t *testing.T) {
 		port        Port
 		watch, exec string
 	}{
-		"outage":                {PlainPort, "WATCH stuck -> -TRYAGAIN ...", aborted},
-		"second WATCH fails":    {PlainPort, "WATCH b -> +OK\n WATCH stuck -> -TRYAGAIN ...", "nil"},
-		"first WATCH fails":     {PlainPort, "WATCH stuck -> -TRYAGAIN ...\n WATCH b -> +OK", "nil"},
-		"empty key":             {PlainPort, `WATCH b "" -> -...`, aborted},
-		"skipped by the reader": {PlainPort, "WATCH b" + strings.Repeat("b", largeSize) + " -> -...", aborted},
-		"no database":           {PlainPort, "SELECT 16 -> -...\n WATCH b -> -...\n SELECT 0 -> +OK", aborted},
+		"outage":                {StandalonePort, "WATCH stuck -> -TRYAGAIN ...", aborted},
+		"second WATCH fails":    {StandalonePort, "WATCH b -> +OK\n WATCH stuck -> -TRYAGAIN ...", "nil"},
+		"first WATCH fails":     {StandalonePort, "WATCH stuck -> -TRYAGAIN ...\n WATCH b -> +OK", "nil"},
+		"empty key":             {StandalonePort, `WATCH b "" -> -...`, aborted},
+		"skipped by the reader": {StandalonePort, "WATCH b" + strings.Repeat("b", largeSize) + " -> -...", aborted},
+		"no database":           {StandalonePort, "SELECT 16 -> -...\n WATCH b -> -...\n SELECT 0 -> +OK", aborted},
 		"several slots":         {ClusterPort, "WATCH b -> +OK\n WATCH c -> -CROSSSLOT ...", aborted},
 		"moved in an outage":    {ClusterPort, "WATCH {b}stuck -> -MOVED ...", aborted},
 		"moved, then repeated":  {ClusterPort, "WATCH a -> -MOVED ...\n WATCH b -> +OK", "nil"},
