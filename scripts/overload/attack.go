@@ -17,7 +17,8 @@ import (
 const (
 	// burstTime is how long clients stall or watch. It exceeds the time that a request may wait for memory.
 	burstTime = 2500 * time.Millisecond
-	// responseTime is how long clients that read wait for their responses. It exceeds the timeout of a request.
+	// responseTime is how long clients that read wait for their responses. It exceeds the timeout of a request,
+	// and counts from the last bytes that a server has taken, because an upload in the mix can itself take as long.
 	responseTime = 30 * time.Second
 )
 
@@ -74,12 +75,18 @@ func (a *attack) burst(ctx context.Context, t *target, count int, stalls bool, t
 	if stalls || a.isEndless {
 		timeout = burstTime
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	deadline := time.AfterFunc(timeout, cancel)
+	defer deadline.Stop()
+
 	var sending sync.WaitGroup
 	for _, c := range clients {
 		if c == nil {
 			continue
+		}
+		if uploader, ok := c.(*httpClient); ok && timeout == responseTime {
+			uploader.onUpload = func() { deadline.Reset(responseTime) }
 		}
 		context.AfterFunc(ctx, func() { _ = c.Close() })
 		sending.Go(func() { tally.add(a, a.outcomeOf(ctx, c, stalls)) })

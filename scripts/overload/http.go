@@ -126,7 +126,7 @@ func (t *target) httpAttack(r httpRequest, isForCoordinators bool) *attack {
 			server = t.Coordinators[0]
 		}
 		c, err := t.connectHTTP(ctx, server.HTTP, number, number%5 == 0)
-		return &httpClient{c, t.token, r, number%7 < 3}, err
+		return &httpClient{httpConn: c, token: t.token, request: r, stallsUpload: number%7 < 3}, err
 	}}
 	a.isEndless = strings.HasPrefix(r.path, "/v1/watch")
 	if r.method == http.MethodDelete {

@@ -70,7 +70,8 @@ type httpClient struct {
 	httpConn
 	token        string
 	request      httpRequest
-	stallsUpload bool // if the client stalls, it does so before the last byte of a large body
+	stallsUpload bool   // if the client stalls, it does so before the last byte of a large body
+	onUpload     func() // if set, it is called for each part of the body
 }
 
 func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
@@ -87,6 +88,9 @@ func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
 	if stalls && c.stallsUpload && len(body) > 64<<10 {
 		request.Body = io.NopCloser(io.MultiReader(strings.NewReader(body[:len(body)-1]), blockedReader{ctx}))
 	}
+	if c.onUpload != nil && body != "" {
+		request.Body = io.NopCloser(&upload{client: c, body: strings.NewReader(body), began: time.Now()})
+	}
 
 	response, err := c.RoundTrip(request)
 	if err != nil {
@@ -97,6 +101,26 @@ func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
 		_, err = io.Copy(io.Discard, response.Body)
 	}
 	return strconv.Itoa(response.StatusCode), err
+}
+
+// slowUpload is the duration from which an upload is printed.
+const slowUpload = 10 * time.Second
+
+// upload is a body that reports its progress.
+type upload struct {
+	client *httpClient
+	body   *strings.Reader
+	began  time.Time
+}
+
+func (u *upload) Read(b []byte) (int, error) {
+	u.client.onUpload()
+	n, err := u.body.Read(b)
+	if took := time.Since(u.began); n > 0 && u.body.Len() == 0 && took > slowUpload {
+		_, isHTTP1 := u.client.httpConn.(http1Conn)
+		fmt.Printf("  an upload of %d KiB took %.0f s; HTTP/2: %t\n", u.body.Size()>>10, took.Seconds(), !isHTTP1)
+	}
+	return n, err
 }
 
 // blockedReader returns nothing until its context is done.

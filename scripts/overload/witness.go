@@ -61,7 +61,8 @@ func (w *witness) set(key string) error {
 }
 
 func (w *witness) put(ctx context.Context, key string) error {
-	put := httpClient{w.http, w.target.token, httpRequest{method: http.MethodPut, path: "/v1/kv/" + key, body: witnessValue}, false}
+	request := httpRequest{method: http.MethodPut, path: "/v1/kv/" + key, body: witnessValue}
+	put := httpClient{httpConn: w.http, token: w.target.token, request: request}
 	status, err := put.send(ctx, false)
 	if err == nil && status != "504" {
 		w.exists[key] = status == "201"
