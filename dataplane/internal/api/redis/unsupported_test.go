@@ -59,7 +59,7 @@ func TestUnsupportedCommandAbortsEverything(t *testing.T) {
 		"EVAL redis.call('info') 1 {a}new":                        "info nested",
 		"EVAL redis.call('publish','c','m') 1 {a}new":             "publish command",
 		"EVAL redis.pcall('randomkey') 1 {a}new":                  "randomkey nested",
-		"EVAL redis.pcall('select',1) 1 {a}new":                   "select undeclared-key",
+		"EVAL redis.pcall('select',1) 1 {a}new":                   "select database",
 		"RESTORE {a}new 0 x":                                      "restore command",
 	} {
 		t.Run(labels, func(t *testing.T) {
