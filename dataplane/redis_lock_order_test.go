@@ -113,6 +113,9 @@ func TestRedisLocksProtectDataThroughFaults(t *testing.T) {
 	t.Parallel()
 	const timeout = 500 * time.Millisecond
 	for kind, release := range lockReleases {
+		if testing.Short() && kind != "script" { // each kind takes most of a minute under the race detector
+			continue
+		}
 		t.Run(kind, func(t *testing.T) {
 			withRedisCluster(t, func(t *testing.T, c *testCluster) {
 				checker := lockChecker{release: release, sent: map[string]string{}}
