@@ -252,7 +252,8 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 // During an outage of any partition, a lock may be waiting for that partition instead.
 func (t *drivenTransaction) hasLostToCompetitors(d *routing.Decision) bool {
 	hasTimedOut := d.Verdict == routing.Unavailable && d.Reason != routing.Abandoned
-	hasWaited := t.isLate || d.Reason == routing.KeyLocked
+	// A primary reports NotReady if the deadline falls between the locks of two competitors.
+	hasWaited := t.isLate || d.Reason == routing.KeyLocked || d.Reason == routing.NotReady
 	if !hasTimedOut || !hasWaited {
 		return false
 	}
