@@ -248,7 +248,7 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 	close(t.done)
 }
 
-// hasLostToCompetitors reports whether the transaction has timed out only because too many others wanted its keys.
+// hasLostToCompetitors reports whether the transaction has timed out in a queue, which suggests too many competitors.
 // During an outage of any partition, a lock may be waiting for that partition instead.
 func (t *drivenTransaction) hasLostToCompetitors(d *routing.Decision) bool {
 	hasTimedOut := d.Verdict == routing.Unavailable && d.Reason != routing.Abandoned
