@@ -66,7 +66,8 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	// others. The next process may then start.
 	r.Add("GET /startupz", httpaccess.Public, getStatus("started"))
 	r.Add("GET /readyz", httpaccess.Public, s.getReady) // the reason needs the view capability
-	r.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, budget.Buffered(promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{})))
+	scrape := budget.Buffered(promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{}))
+	r.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, scrape)
 }
 
 // NewAuthorizer returns the authorizer for these settings, or nil if authorization is off.

@@ -41,7 +41,8 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.WithParameters(httpprofile.Parameters...).Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
 	routes.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(o.NodeConfig))
 	if o.Gatherer != nil {
-		routes.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, budget.Buffered(promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{})))
+		scrape := budget.Buffered(promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{}))
+		routes.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, scrape)
 	}
 	g.status.AddRoutes(routes)
 	if o.Capture != nil {
