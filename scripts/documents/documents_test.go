@@ -1,5 +1,5 @@
 // Package documents checks the repository's texts: links lead somewhere, the pages and tests that
-// they name exist, and words that readers stumble over are not used. The commands
+// they name exist, and product terms match the glossary. The commands
 // that documents show are run by scripts/processtest.
 package documents
 
