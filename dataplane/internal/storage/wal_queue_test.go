@@ -95,9 +95,9 @@ func (f *slowFiles) Open(path string) (wal.WritableFile, error) {
 	return slowFile{file, f}, err
 }
 
-func (f slowFile) Sync() error {
+func (f slowFile) SyncData() error {
 	<-time.After(time.Duration(f.files.sync.Load()))
-	return f.WritableFile.Sync()
+	return f.WritableFile.SyncData()
 }
 
 // TestWALStallIgnoresShortQueue appends more than the disk writes in a second, like a replica that is catching up.

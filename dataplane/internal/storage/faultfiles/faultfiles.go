@@ -32,6 +32,8 @@ type Files struct {
 	mu       sync.Mutex                 // mu guards the fields below
 	unsynced map[string][]unsyncedWrite // the key is the path
 	names    []unsyncedName             // the oldest change is first
+	// durableSizes maps the path of each file that was never fully synced to the size that is sure to survive.
+	durableSizes map[string]int64
 }
 
 // unsyncedName is a change of a name. A creation has no from, and a removal has no to.
@@ -48,7 +50,11 @@ type unsyncedWrite struct {
 
 // New returns a file system on which no operation fails.
 func New() *Files {
-	return &Files{At: func(string) error { return nil }, unsynced: map[string][]unsyncedWrite{}}
+	return &Files{
+		At:           func(string) error { return nil },
+		unsynced:     map[string][]unsyncedWrite{},
+		durableSizes: map[string]int64{},
+	}
 }
 
 // Create implements wal.FileSystem.
@@ -64,6 +70,7 @@ func (f *Files) Create(path string, size int64) (wal.WritableFile, error) {
 		f.names = append(f.names, unsyncedName{to: path})
 	}
 	delete(f.unsynced, path)
+	f.durableSizes[path] = 0
 	file, err := f.os.Create(path, size)
 	return &writer{file, f, path}, err
 }
@@ -113,7 +120,7 @@ func (f *Files) Remove(path string) error {
 }
 
 // SyncDir implements wal.FileSystem.
-func (f *Files) SyncDir(dir string) error {
+func (f *Files) SyncDir(string) error {
 	f.operationMu.Lock()
 	defer f.operationMu.Unlock()
 	if err := f.At("sync"); err != nil {
@@ -122,7 +129,7 @@ func (f *Files) SyncDir(dir string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.names = nil
-	return f.os.SyncDir(dir)
+	return nil
 }
 
 // writer is a file that is open for writing.
@@ -148,17 +155,30 @@ func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
 }
 
 // Sync implements wal.WritableFile.
-func (w *writer) Sync() error {
+func (w *writer) Sync() error { return w.sync(true) }
+
+// SyncData implements wal.WritableFile. It leaves the size of a new file unsynced, beyond the written bytes.
+func (w *writer) SyncData() error { return w.sync(false) }
+
+// sync does not call the operating system, because Forget alone decides what survives a crash.
+func (w *writer) sync(withMetadata bool) error {
 	w.f.operationMu.Lock()
 	defer w.f.operationMu.Unlock()
 	if err := w.f.At("sync"); err != nil {
 		return err
 	}
-	if err := w.WritableFile.Sync(); err != nil {
-		return err
-	}
+
 	w.f.mu.Lock()
 	defer w.f.mu.Unlock()
+	if withMetadata {
+		delete(w.f.durableSizes, w.path)
+	}
+	if size, isNew := w.f.durableSizes[w.path]; isNew {
+		for _, write := range w.f.unsynced[w.path] {
+			size = max(size, write.offset+int64(len(write.after)))
+		}
+		w.f.durableSizes[w.path] = size
+	}
 	delete(w.f.unsynced, w.path)
 	return nil
 }
@@ -168,7 +188,7 @@ const Sector = 512
 
 // Forget changes a copy of a data directory to a state that a crash could have left. original is the
 // directory that was written to; image may be the same, if nothing uses it. Forget calls keep for
-// each unsynced change of a name and for each sector of each unsynced write. If keep returns false,
+// each unsynced change of a name or a size, and for each sector of each unsynced write. If keep returns false,
 // Forget undoes that change.
 func (f *Files) Forget(image, original string, keep func() bool) error {
 	f.mu.Lock()
@@ -203,6 +223,19 @@ func (f *Files) Forget(image, original string, keep func() bool) error {
 			}
 		}
 		if err := file.Close(); err != nil {
+			return err
+		}
+	}
+	return f.forgetSizes(inImage, keep)
+}
+
+// forgetSizes shrinks the files that were never fully synced, unless keep returns true.
+func (f *Files) forgetSizes(inImage func(path string) string, keep func() bool) error {
+	for path, size := range f.durableSizes {
+		if keep() {
+			continue
+		}
+		if err := os.Truncate(inImage(path), size); err != nil && !os.IsNotExist(err) {
 			return err
 		}
 	}

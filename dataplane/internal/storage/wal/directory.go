@@ -64,17 +64,31 @@ type FileSystem interface {
 type WritableFile interface {
 	io.WriterAt
 	io.Closer
+	// Sync makes the file's content and all of its metadata durable.
 	Sync() error
+	// SyncData makes the written bytes durable, but only the metadata that is required to read them.
+	SyncData() error
 }
+
+// osFile is a WritableFile of the operating system.
+type osFile struct{ *os.File }
+
+func (f osFile) SyncData() error { return disk.SyncData(f.File) }
 
 // OS is the file system of the operating system.
 type OS struct{}
 
 // Create implements FileSystem.
-func (OS) Create(path string, size int64) (WritableFile, error) { return disk.Create(path, size) }
+func (OS) Create(path string, size int64) (WritableFile, error) {
+	file, err := disk.Create(path, size)
+	return osFile{file}, err
+}
 
 // Open implements FileSystem.
-func (OS) Open(path string) (WritableFile, error) { return os.OpenFile(path, os.O_RDWR, 0) }
+func (OS) Open(path string) (WritableFile, error) {
+	file, err := os.OpenFile(path, os.O_RDWR, 0)
+	return osFile{file}, err
+}
 
 // Rename implements FileSystem.
 func (OS) Rename(from, to string) error { return os.Rename(from, to) }

@@ -231,11 +231,21 @@ func (t *tailSegment) append(batch []byte) error {
 			t.written = end + n
 		}
 	}
-	if err := t.file.Sync(); err != nil {
+	if err := t.sync(); err != nil {
 		return err
 	}
 	t.end = end
 	return nil
+}
+
+// sync makes the batch at t.end durable. The first batch takes a full sync, because recovery checks the size of
+// the new file. For later batches, a full sync would only add the modification time, at the price of a commit of
+// the file system's journal: three I/Os in sequence instead of one on ext4.
+func (t *tailSegment) sync() error {
+	if t.end == segmentHeaderSize {
+		return t.file.Sync()
+	}
+	return t.file.SyncData()
 }
 
 // writeSynced writes to a file and syncs the file. A failed sync is never transient.

@@ -13,6 +13,9 @@ func OpenDirect(*os.File) *os.File { return nil }
 // DropPageCache does nothing.
 func DropPageCache(*os.File) {}
 
+// SyncData is a full sync on macOS, where only F_FULLFSYNC, which File.Sync uses, flushes the drive's cache.
+func SyncData(f *os.File) error { return f.Sync() }
+
 // reserveBlocks reserves disk space for the first size bytes of an empty file, if the file system can.
 func reserveBlocks(fd uintptr, size int64) error {
 	err := unix.FcntlFstore(fd, unix.F_PREALLOCATE, &unix.Fstore_t{Flags: unix.F_ALLOCATEALL, Posmode: unix.F_PEOFPOSMODE, Length: size})

@@ -37,6 +37,21 @@ func DropPages(f *os.File, from, size int64) {
 	}
 }
 
+// SyncData makes a file's written bytes durable, along with the metadata required to read them (fdatasync(2)).
+// The caller must not close the file during the call.
+func SyncData(f *os.File) error {
+	for {
+		err := unix.Fdatasync(int(f.Fd()))
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, unix.EINTR) {
+			// MarkTransient recognizes a failed sync by this operation name, which File.Sync uses too.
+			return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
+		}
+	}
+}
+
 // reserveBlocks reserves disk space for the first size bytes of a file, if the file system can.
 func reserveBlocks(fd uintptr, size int64) error {
 	for {
