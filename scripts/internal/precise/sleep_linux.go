@@ -2,6 +2,7 @@ package precise
 
 import (
 	"os"
+	"runtime"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,5 +23,10 @@ func Sleep(d time.Duration) error {
 		return err
 	}
 	_, err = timer.Read(make([]byte, 8))
+
+	// The thread that was polling for events now runs this goroutine. If the caller next blocks in a system call, as
+	// a FUSE server does, nobody polls the other timers until the runtime's monitor steps in, up to 10 ms later.
+	// Yielding wakes another thread, which takes over the polling.
+	runtime.Gosched()
 	return err
 }
