@@ -12,8 +12,8 @@ const (
 	ordinaryLimit = LegacyMaxPolicySize - revocationReserve
 )
 
-// Admit decides whether the leader may propose a change, and returns the time with which Apply must get it. These
-// rules are not part of Apply, whose effect must be the same in every release. limit is the size that the
+// Admit decides whether the leader may propose a change, and returns the time to pass to Apply. These rules are
+// not part of Apply, whose effect must be the same in every release. limit is the largest policy size that the
 // cluster version allows.
 //
 // Apply uses the time only to drop the tokens that expired keepExpired earlier. If the change does not fit otherwise,
@@ -31,6 +31,7 @@ func (p *Policy) checkChange(c Change, at Time, limit int) error {
 	if err != nil {
 		return err
 	}
+
 	if _, isRevocation := c.(RevokeCertificate); isRevocation {
 		return next.CheckSize(limit)
 	}
@@ -38,14 +39,14 @@ func (p *Policy) checkChange(c Change, at Time, limit int) error {
 	// A policy that is above the limit already must still be able to shrink.
 	grows := next.size() > p.withoutExpired(at-keepExpired).size()
 	if grows && next.size() > ordinaryLimit {
-		return fmt.Errorf("%w: %w, except for the space that is reserved for revocations: delete some users, tokens or roles",
-			ErrInvalid, errPolicyFull)
+		return fmt.Errorf("%w: %w, except for the space that is reserved for revocations: "+
+			"delete some users, tokens or roles", ErrInvalid, errPolicyFull)
 	}
 	return nil
 }
 
 // PercentUsed returns how full the policy is. At 100, only revocations fit. Expired tokens do not count, because
-// they make room when it is needed.
+// they are dropped when their space is needed.
 func (p *Policy) PercentUsed(now Time) int {
 	return 100 * p.withoutExpired(now).size() / ordinaryLimit
 }

@@ -15,12 +15,13 @@ const (
 	clientPrefix      = "client/"
 	nodePrefix        = "node/"
 	coordinatorPrefix = "coordinator/"
-	// adminUser is the client that is always admin: also without a policy, and if all coordinators are
-	// down.
+
+	// adminUser is the client that always has the admin role, even when there is no policy or all
+	// coordinators are down.
 	adminUser = "admin"
 )
 
-// These errors say why a caller is not known. They say nothing about others' secrets.
+// These errors explain why authentication failed. They reveal nothing about the secrets of other callers.
 var (
 	ErrBadToken = errors.New("the token is unknown or revoked")
 	ErrExpired  = errors.New("has expired")
@@ -29,12 +30,12 @@ var (
 	ErrNoPolicy = errors.New("this server has not received users and tokens from the coordinators yet")
 )
 
-// Identity is what a certificate says about its owner.
+// Identity describes the owner of a certificate.
 type Identity struct {
 	Name      string // a subject such as "client/ci" or "node/n1"
 	Serial    string // the certificate's serial number, in lower-case hexadecimal
-	ValidFrom Time   // the certificate became valid at this time; 0 if that is unknown
-	ExpiresAt Time   // the certificate expires at this time, or Never
+	ValidFrom Time   // the start of the certificate's validity, or 0 if it is unknown
+	ExpiresAt Time   // the end of the certificate's validity, or Never
 }
 
 // IsServer reports whether the certificate belongs to a node or a coordinator.
@@ -44,13 +45,13 @@ func (i Identity) IsServer() bool {
 
 // Caller is the sender of a request, with its permissions in one version of the policy. It is immutable.
 type Caller struct {
-	kind      string // "token/", or "" for an identity
+	kind      string // "token/" for a token, or "" for a certificate
 	name      string
 	role      *Role // nil if the caller has no permissions
 	expiresAt Time
 
-	identity Identity
-	secret   Hash // only a token has a secret
+	identity Identity // set only for a certificate
+	secret   Hash     // set only for a token
 }
 
 // String returns the caller's name for messages and logs: "client/ci" or "token/k3j9x2". It is not a secret.
@@ -70,13 +71,13 @@ func (c *Caller) Permissions() Role {
 // DropPermissions removes the caller's role. The caller keeps its credential, so Policy.Renew may give the role back.
 func (c *Caller) DropPermissions() { c.role = nil }
 
-// IsServer reports whether the caller is a node or a coordinator, by its certificate.
+// IsServer reports whether the caller presented the certificate of a node or a coordinator.
 func (c *Caller) IsServer() bool { return c.identity.IsServer() }
 
 // ExpiresAt returns when the caller's credential expires. 0 means never.
 func (c *Caller) ExpiresAt() Time { return c.expiresAt }
 
-// TokenID returns the ID of the caller's token, or "" if the caller has a certificate.
+// TokenID returns the ID of the caller's token, or "" if the caller presented a certificate.
 func (c *Caller) TokenID() string {
 	if c.kind == "" {
 		return ""
@@ -84,15 +85,16 @@ func (c *Caller) TokenID() string {
 	return c.name
 }
 
-// Identity returns what the caller's certificate says. It is zero if the caller has a token.
+// Identity returns the identity in the caller's certificate. It is zero if the caller presented a token.
 func (c *Caller) Identity() Identity { return c.identity }
 
-// AuthenticateToken returns the caller that has a token. p may be nil. The error wraps ErrBadToken,
+// AuthenticateToken returns the caller that a bearer token identifies. p may be nil. The error wraps ErrBadToken,
 // ErrExpired or ErrNoPolicy.
 func (p *Policy) AuthenticateToken(text string, now Time) (Caller, error) {
 	if p == nil {
 		return Caller{}, ErrNoPolicy
 	}
+
 	id, secret, ok := parseToken(text)
 	if !ok {
 		return Caller{}, fmt.Errorf("%w: a token begins with %s", ErrBadToken, tokenPrefix)
@@ -100,25 +102,29 @@ func (p *Policy) AuthenticateToken(text string, now Time) (Caller, error) {
 	return p.tokenCaller(id, sha256.Sum256([]byte(secret)), now)
 }
 
+// tokenCaller returns the caller that a token's ID and the hash of its secret identify.
 func (p *Policy) tokenCaller(id string, secret Hash, now Time) (Caller, error) {
-	k, found := p.Token(id)
-	if !found || subtle.ConstantTimeCompare(k.Secret[:], secret[:]) != 1 {
+	token, found := p.Token(id)
+	if !found || subtle.ConstantTimeCompare(token.Secret[:], secret[:]) != 1 {
 		return Caller{}, ErrBadToken
 	}
-	if k.ExpiresAt != Never && now >= k.ExpiresAt {
+	if token.ExpiresAt != Never && now >= token.ExpiresAt {
 		return Caller{}, fmt.Errorf("the token %w", ErrExpired)
 	}
-	role, _ := p.Role(k.Role)
-	return Caller{kind: "token/", name: id, role: role, expiresAt: k.ExpiresAt, secret: secret}, nil
+
+	role, _ := p.Role(token.Role)
+	return Caller{kind: "token/", name: id, role: role, expiresAt: token.ExpiresAt, secret: secret}, nil
 }
 
-// Authenticate returns the caller that has a certificate. The TLS layer has verified the certificate. p
-// may be nil. The error wraps ErrRevoked, ErrExpired or ErrNoPolicy. Nodes and coordinators have the role
-// viewer, because they gather the state of the cluster from each other.
+// Authenticate returns the caller that a certificate identifies, which the TLS layer must already have verified.
+// p may be nil. The error wraps ErrRevoked, ErrExpired or ErrNoPolicy.
+//
+// Nodes and coordinators are given the viewer role, because they gather the state of the cluster from each other.
 func (p *Policy) Authenticate(i Identity, now Time) (Caller, error) {
 	c := Caller{name: i.Name, expiresAt: i.ExpiresAt, identity: i}
 	user, isClient := strings.CutPrefix(i.Name, clientPrefix)
 	isAdmin := isClient && user == adminUser
+
 	switch {
 	case i.ExpiresAt != Never && now >= i.ExpiresAt:
 		return Caller{}, fmt.Errorf("the certificate %w", ErrExpired)
@@ -138,8 +144,8 @@ func (p *Policy) Authenticate(i Identity, now Time) (Caller, error) {
 	return c, nil
 }
 
-// Renew returns the same caller with its permissions in this policy, which is a later one. The errors are
-// those of the two functions above.
+// Renew authenticates a caller of an earlier policy again, and returns it with its permissions in this policy.
+// It fails with the errors of Authenticate and AuthenticateToken.
 func (p *Policy) Renew(c *Caller, now Time) (Caller, error) {
 	if c.kind == "" {
 		return p.Authenticate(c.identity, now)
@@ -150,7 +156,7 @@ func (p *Policy) Renew(c *Caller, now Time) (Caller, error) {
 	return p.tokenCaller(c.name, c.secret, now)
 }
 
-// NodeSubject returns the subject of a node's certificates, as revocations name the subject.
+// NodeSubject returns the subject by which a revocation names all certificates of a node.
 func NodeSubject(id string) string { return nodePrefix + id }
 
 // IsRevoked reports whether a certificate is revoked, by its identity or its serial number in
@@ -167,8 +173,8 @@ func (p *Policy) IsRevoked(identity, serial string) bool {
 // DeniedError means that a caller lacks a permission. Its text names the permission.
 type DeniedError struct {
 	Caller  string // the result of Caller.String
-	Role    string // "" if the caller has none
-	Missing string // Missing names the permission, such as `the verb write for "a/b"`
+	Role    string // the caller's role, or "" if there is none
+	Missing string // the permission, such as `the verb write for "a/b"`
 }
 
 // Error implements error.
@@ -179,8 +185,8 @@ func (e *DeniedError) Error() string {
 	return fmt.Sprintf("%s needs %s; its role %s does not have it", e.Caller, e.Missing, e.Role)
 }
 
-// CheckKey returns nil if the caller has all the verbs for a key, and a *DeniedError otherwise. The key
-// is the one that storage uses, after all decoding.
+// CheckKey returns nil if the caller is granted all the verbs for a key, and a *DeniedError otherwise. The key
+// must be fully decoded, as storage sees it.
 func (c *Caller) CheckKey(v Verbs, key string) error {
 	if missing := v &^ c.verbsFor(key); missing != 0 {
 		return c.denied(fmt.Sprintf("the verb %v for the key %.200q", missing, key))
@@ -188,8 +194,8 @@ func (c *Caller) CheckKey(v Verbs, key string) error {
 	return nil
 }
 
-// CheckPrefix returns nil if the caller has all the verbs for every key with a prefix, and a
-// *DeniedError otherwise. The prefix is one of stored keys, so "" and "." include all databases.
+// CheckPrefix returns nil if the caller is granted all the verbs for every key with a prefix, and a
+// *DeniedError otherwise. The prefix applies to stored keys, so "" and "." cover all databases.
 func (c *Caller) CheckPrefix(v Verbs, prefix string) error {
 	granted := c.verbsFor(prefix)
 	scope := ""
@@ -197,21 +203,23 @@ func (c *Caller) CheckPrefix(v Verbs, prefix string) error {
 		granted = c.grantingRole().verbsEverywhere()
 		scope = ", which includes all databases"
 	}
+
 	if missing := v &^ granted; missing != 0 {
 		return c.denied(fmt.Sprintf("the verb %v for all keys with the prefix %.200q%s", missing, prefix, scope))
 	}
 	return nil
 }
 
-// CheckDatabase is CheckPrefix for the keys of one database, and a prefix of their names.
+// CheckDatabase is like CheckPrefix, but the prefix applies to the names of the keys in one database.
 func (c *Caller) CheckDatabase(v Verbs, db database.Number, prefix string) error {
 	if missing := v &^ c.grantingRole().verbsIn(db, prefix); missing != 0 {
-		return c.denied(fmt.Sprintf("the verb %v for all keys of database %d with the prefix %.200q", missing, db, prefix))
+		const permission = "the verb %v for all keys of database %d with the prefix %.200q"
+		return c.denied(fmt.Sprintf(permission, missing, db, prefix))
 	}
 	return nil
 }
 
-// CheckAnyKey returns nil if the caller has a verb for any key, and a *DeniedError otherwise.
+// CheckAnyKey returns nil if the caller is granted a verb for at least one key, and a *DeniedError otherwise.
 func (c *Caller) CheckAnyKey() error {
 	if c.role != nil && len(c.role.Grants) > 0 {
 		return nil
@@ -219,7 +227,7 @@ func (c *Caller) CheckAnyKey() error {
 	return c.denied("a verb for some key")
 }
 
-// verbsFor returns the verbs that the caller has for a stored key.
+// verbsFor returns the verbs that the caller is granted for a stored key.
 func (c *Caller) verbsFor(key string) Verbs {
 	if db, name, ok := database.Split(key); ok {
 		return c.grantingRole().verbsIn(db, name)
@@ -227,11 +235,13 @@ func (c *Caller) verbsFor(key string) Verbs {
 	return c.grantingRole().verbsEverywhere()
 }
 
+// noRole grants nothing.
 var noRole Role
 
+// grantingRole returns the caller's role, or an empty one. It never returns nil.
 func (c *Caller) grantingRole() *Role { return cmp.Or(c.role, &noRole) }
 
-// CheckCapability returns nil if the caller has the capability, and a *DeniedError otherwise.
+// CheckCapability returns nil if the caller's role includes the capability, and a *DeniedError otherwise.
 func (c *Caller) CheckCapability(needed Capability) error {
 	if needed == NoCapability || (c.role != nil && c.role.Capability.includes(needed)) {
 		return nil

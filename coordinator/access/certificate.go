@@ -5,12 +5,13 @@ import (
 	"strings"
 )
 
-// minBareSerial is how many digits a serial number needs if it does not begin with 0x. A shorter word may be
-// the name of a process: c1 is also a hexadecimal number.
+// minBareSerial is the minimum length of a serial number that does not begin with 0x. A shorter word could be
+// the name of a process, because a name such as c1 is also a hexadecimal number.
 const minBareSerial = 16
 
-// CertificateSubject says whose certificates an operator revokes or unrevokes: an identity such as "client/ci", or
-// the serial number of one certificate. Its value is that of Revocation.Subject, and its text is what operators type.
+// CertificateSubject selects the certificates that an operator revokes or unrevokes. It is either an identity such
+// as "client/ci" or the serial number of one certificate. The value is the one stored in Revocation.Subject,
+// while the text form is the one that operators type.
 type CertificateSubject string
 
 // String returns the text that UnmarshalText accepts.
@@ -24,23 +25,29 @@ func (s CertificateSubject) String() string {
 // MarshalText implements encoding.TextMarshaler.
 func (s CertificateSubject) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler. It also takes a serial number as openssl prints it.
+// UnmarshalText implements encoding.TextUnmarshaler. It also accepts a serial number as openssl prints it.
 func (s *CertificateSubject) UnmarshalText(text []byte) error {
 	given := string(text)
-	if strings.Contains(given, "/") && isValidSubject(given) {
+	isIdentity := strings.Contains(given, "/")
+	if isIdentity && isValidSubject(given) {
 		*s = CertificateSubject(given)
 		return nil
 	}
-	digits, isSerial := strings.CutPrefix(strings.ToLower(given), "0x")
-	isSerial = isSerial || strings.Contains(given, ":") || len(given) >= minBareSerial
+
+	digits, hasHexPrefix := strings.CutPrefix(strings.ToLower(given), "0x")
 	serial := strings.TrimLeft(strings.ReplaceAll(digits, ":", ""), "0")
-	switch {
-	case strings.Contains(given, "/") || !isValidSubject(serial):
-		return fmt.Errorf("%.80q: want ROLE/NAME, as in node/n3 or client/ci, or a serial number in hexadecimal, as in 0x3f9a", given)
-	case !isSerial:
-		return fmt.Errorf("%q is too short for a serial number without 0x: want coordinator/%s or node/%s for a process, or 0x%s for the certificate with this serial number",
+	if isIdentity || !isValidSubject(serial) {
+		return fmt.Errorf("%.80q: want ROLE/NAME, as in node/n3 or client/ci, "+
+			"or a serial number in hexadecimal, as in 0x3f9a", given)
+	}
+
+	isUnambiguous := hasHexPrefix || strings.Contains(given, ":") || len(given) >= minBareSerial
+	if !isUnambiguous {
+		return fmt.Errorf("%q is too short for a serial number without 0x: "+
+			"want coordinator/%s or node/%s for a process, or 0x%s for the certificate with this serial number",
 			given, given, given, given)
 	}
+
 	*s = CertificateSubject(serial)
 	return nil
 }

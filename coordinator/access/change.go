@@ -6,14 +6,20 @@ import (
 	"strings"
 )
 
-// keepExpired is how long an expired token stays in the policy, in milliseconds. Until then its users
-// learn that the token has expired.
-const keepExpired = 24 * 3600 * 1000
+const (
+	// keepExpired is how long an expired token stays in the policy, in milliseconds. During that time its
+	// users are told that the token has expired, rather than that it is unknown.
+	keepExpired = 24 * 3600 * 1000
+	// maxSuggestedRoles limits the roles that the error for an unknown role lists.
+	maxSuggestedRoles = 20
+	// maxSerialDigits is the length of the longest serial number in hexadecimal. RFC 5280 allows 20 bytes.
+	maxSerialDigits = 40
+)
 
-// Change is a change of a policy: one of the types of this file.
+// Change is a modification of a policy. All implementations are in this file.
 type Change interface{ apply(p *Policy) error }
 
-// SetUser gives a client a role, or another one.
+// SetUser assigns a role to a client, replacing any earlier role.
 type SetUser struct{ User User }
 
 // DeleteUser removes a client's role.
@@ -28,8 +34,8 @@ type RevokeToken struct{ ID string }
 // SetRole adds or replaces a role.
 type SetRole struct{ Role Role }
 
-// DeleteRole deletes a role. If users or tokens have the role, the change is rejected unless Force is set.
-// Force deletes these users and tokens too: a later role of that name must not give them permissions again.
+// DeleteRole deletes a role. If the role is assigned to users or tokens, the change is rejected unless Force is set.
+// Force deletes those users and tokens too, so that a later role of the same name cannot revive their permissions.
 type DeleteRole struct {
 	Name  string
 	Force bool
@@ -41,12 +47,13 @@ type RevokeCertificate struct{ Revocation Revocation }
 // UnrevokeCertificate cancels a RevokeCertificate.
 type UnrevokeCertificate struct{ Subject string }
 
-// Apply returns the policy after a change. now is the time that Admit has returned at the leader. A
-// rejected change returns an error that says what would be right.
+// Apply returns the policy that results from a change. now is the time that Admit returned on the leader.
+// If the change is rejected, the error explains how to correct it.
 func (p *Policy) Apply(c Change, version uint64, now Time) (*Policy, error) {
 	next := *p.withoutExpired(now - keepExpired)
 	next.Version = version
 	next.Signature = Hash{}
+
 	if err := c.apply(&next); err != nil {
 		return nil, err
 	}
@@ -63,8 +70,8 @@ func (p *Policy) withoutExpired(before Time) *Policy {
 	return &next
 }
 
-// WithRevocations returns the policy with the revocations of another one too. If this policy lacks any, the
-// result is the next version, without a signature. A policy that would exceed limit bytes stays as it is.
+// WithRevocations returns the policy with additional revocations. If any of them is new, the result is the next
+// version of the policy, without a signature. It returns p unchanged if the result would exceed limit bytes.
 func (p *Policy) WithRevocations(more []Revocation, limit int) *Policy {
 	next := *p
 	next.Version = p.Version + 1
@@ -74,6 +81,7 @@ func (p *Policy) WithRevocations(more []Revocation, limit int) *Policy {
 			next.Revocations = with(next.Revocations, r, revokedSubject)
 		}
 	}
+
 	if len(next.Revocations) == len(p.Revocations) || next.Validate() != nil || next.CheckSize(limit) != nil {
 		return p
 	}
@@ -100,6 +108,7 @@ func (c CreateToken) apply(p *Policy) error {
 	if _, taken := find(p.Tokens, c.Token.ID, tokenID); taken {
 		return fmt.Errorf("%w: token %.80q exists already; use another ID", ErrInvalid, c.Token.ID)
 	}
+
 	p.Tokens = with(p.Tokens, c.Token, tokenID)
 	return nil
 }
@@ -121,6 +130,7 @@ func (c DeleteRole) apply(p *Policy) (err error) {
 	if used := len(p.Users) - len(users) + len(p.Tokens) - len(tokens); used > 0 && !c.Force {
 		return fmt.Errorf("role %.80q: %w: %d; force deletes these too", c.Name, ErrRoleInUse, used)
 	}
+
 	p.Users = users
 	p.Tokens = tokens
 	p.Roles, err = remove(p.Roles, c.Name, roleName, "role")
@@ -129,11 +139,13 @@ func (c DeleteRole) apply(p *Policy) (err error) {
 
 func (c RevokeCertificate) apply(p *Policy) error {
 	if c.Revocation.Subject == clientPrefix+adminUser {
-		return fmt.Errorf("%w: %s cannot be revoked, because it is the last way in; revoke the serial number of its certificate", ErrInvalid, c.Revocation.Subject)
+		return fmt.Errorf("%w: %s cannot be revoked, because it is the last way in; "+
+			"revoke the serial number of its certificate", ErrInvalid, c.Revocation.Subject)
 	}
 	if strings.HasPrefix(c.Revocation.Subject, "0") { // such a subject would match no certificate
 		return fmt.Errorf("%w: serial number %.80s: leave out its leading zeros", ErrInvalid, c.Revocation.Subject)
 	}
+
 	p.Revocations = with(p.Revocations, c.Revocation, revokedSubject)
 	return nil
 }
@@ -143,16 +155,18 @@ func (c UnrevokeCertificate) apply(p *Policy) (err error) {
 	return err
 }
 
+// requireRole returns an error that lists the existing roles if there is no role of this name.
 func (p *Policy) requireRole(name string) error {
 	if _, known := p.Role(name); known {
 		return nil
 	}
+
 	var names []string
 	for _, r := range slices.Concat(builtInRoles, p.Roles) {
 		names = append(names, r.Name)
 	}
-	if len(names) > 20 {
-		names = append(names[:20], "...")
+	if len(names) > maxSuggestedRoles {
+		names = append(names[:maxSuggestedRoles], "...")
 	}
 	return fmt.Errorf("role %.80q: %w; want one of %s", name, ErrUnknownRole, strings.Join(names, ", "))
 }
@@ -168,11 +182,12 @@ func with[E any](list []E, e E, nameOf func(*E) string) []E {
 	return list
 }
 
-// without returns the list without some elements, and nil if none is left. The given list stays unchanged.
+// without returns the elements for which drop is false, or nil if none is left. It does not modify the list.
 func without[E any](list []E, drop func(*E) bool) []E {
 	if !slices.ContainsFunc(list, func(e E) bool { return drop(&e) }) {
 		return list
 	}
+
 	var out []E
 	for i := range list {
 		if !drop(&list[i]) {
@@ -194,7 +209,7 @@ func remove[E any](list []E, name string, nameOf func(*E) string, what string) (
 func isValidSubject(subject string) bool {
 	kind, name, isIdentity := strings.Cut(subject, "/")
 	if !isIdentity {
-		return subject != "" && len(subject) <= 40 && !strings.ContainsFunc(subject, func(r rune) bool { return (r < '0' || r > '9') && (r < 'a' || r > 'f') })
+		return subject != "" && len(subject) <= maxSerialDigits && consistsOf(subject, isLowerHexDigit)
 	}
 	return slices.Contains([]string{"client", "node", "coordinator", "follower"}, kind) && IsValidName(name)
 }

@@ -1,10 +1,9 @@
-// Package access implements authentication and RBAC. A Policy has the cluster's users, tokens, roles and
-// revoked certificates. The coordinators keep the policy in their replicated state, and nodes and
-// coordinators authorize requests against the policy. The package is pure: callers pass in the time and random
-// values.
+// Package access implements authentication and RBAC. A Policy contains the cluster's users, tokens, roles and
+// revoked certificates. The coordinators keep it in their replicated state, and every node and coordinator
+// authorizes requests against its own copy. The package is pure: callers pass in the time and random values.
 //
-// Authenticate or AuthenticateToken returns a Caller. Its methods check one permission each, and name the
-// missing one. A Policy and everything in it is immutable: Apply returns the next one.
+// Authenticate and AuthenticateToken return a Caller, whose methods each check one permission. A Policy and
+// everything in it is immutable, so Apply returns a new one.
 //
 // This package is not a supported API: it may change in any release.
 package access

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Verbs is a set of things that a caller may do with keys.
+// Verbs is a set of operations that a caller may perform on keys.
 type Verbs uint8
 
 // A role grants these verbs for keys with a prefix.
@@ -20,7 +20,8 @@ const (
 	AllVerbs = Read | Write | List | Watch
 )
 
-var verbNames = []string{"read", "write", "list", "watch"} // the index is the verb's bit
+// verbNames lists the names of the verbs in the order of their bits.
+var verbNames = []string{"read", "write", "list", "watch"}
 
 // Names returns the names of the verbs.
 func (v Verbs) Names() []string {
@@ -33,10 +34,10 @@ func (v Verbs) Names() []string {
 	return names
 }
 
-// String returns the verbs as ParseVerbs takes them: "read,write".
+// String returns the verbs in the form that ParseVerbs accepts, such as "read,write".
 func (v Verbs) String() string { return strings.Join(v.Names(), ",") }
 
-// ParseVerbs parses a list of verbs such as "read,write". It needs at least one.
+// ParseVerbs parses a list of one or more verbs, such as "read,write".
 func ParseVerbs(text string) (Verbs, error) {
 	var out Verbs
 	for name := range strings.SplitSeq(text, ",") {
@@ -79,12 +80,13 @@ var capabilityNames = []string{"none", "view", "operate", "admin", "backup"}
 // IsValid reports whether this binary knows the capability.
 func (c Capability) IsValid() bool { return int(c) < len(capabilityNames) }
 
-// includes reports whether c allows all that needed allows.
+// includes reports whether c allows everything that needed allows.
 func (c Capability) includes(needed Capability) bool {
-	return c == needed || c == Admin || (needed < c && c < Admin)
+	outranks := needed < c && c < Admin
+	return c == needed || c == Admin || outranks
 }
 
-// String returns the capability's name, as UnmarshalText takes it.
+// String returns the capability's name, which UnmarshalText accepts.
 func (c Capability) String() string {
 	if !c.IsValid() {
 		return fmt.Sprintf("capability %d", uint8(c))

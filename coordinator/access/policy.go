@@ -17,7 +17,7 @@ import (
 
 // Limits of a policy.
 const (
-	// maxVersion leaves room for the jumps of a recovery.
+	// maxVersion leaves room for recoveries, which raise the version in large steps.
 	maxVersion = 1 << 62
 	// MaxNameSize is the length of the longest name of a user or role, in bytes.
 	MaxNameSize = 255
@@ -27,8 +27,10 @@ const (
 	MaxPolicySize = LegacyMaxPolicySize + revocationReserve
 	// LegacyMaxPolicySize is the limit below cluster version 4. Releases up to 0.3.0 let tokens fill all of it.
 	LegacyMaxPolicySize = 1 << 20
-	// entrySize is what each element of a policy takes besides its names, in bytes.
+	// entrySize is the overhead of each element of a policy, in bytes, not counting its names.
 	entrySize = 96
+	// grantSize is the overhead of each grant of a role, in bytes, not counting its prefix.
+	grantSize = entrySize / 4
 )
 
 // The errors of policies and changes wrap one of these.
@@ -39,22 +41,23 @@ var (
 	ErrRoleInUse   = errors.New("users or tokens have the role")
 
 	errPolicyFull    = errors.New("the policy is full")
-	errPrefixMissing = fmt.Errorf(`%w: a grant needs "prefix" or "prefix_base64"; an empty prefix means all keys`, ErrInvalid)
+	errPrefixMissing = fmt.Errorf(
+		`%w: a grant needs "prefix" or "prefix_base64"; an empty prefix means all keys`, ErrInvalid)
 )
 
 // Policy is the cluster's RBAC policy: its users, tokens, roles and revoked certificates. Its lists are sorted by name.
 type Policy struct {
-	Version     uint64       `json:"version"` // Version rises with each change
+	Version     uint64       `json:"version"` // every change increases the version
 	Users       []User       `json:"users,omitempty"`
 	Tokens      []Token      `json:"tokens,omitempty"`
-	Roles       []Role       `json:"roles,omitempty"` // the list lacks the built-in roles
+	Roles       []Role       `json:"roles,omitempty"` // the built-in roles are not listed
 	Revocations []Revocation `json:"revocations,omitempty"`
-	Signature   Hash         `json:"signature,omitzero"` // Signed sets the signature
+	Signature   Hash         `json:"signature,omitzero"` // see Signed
 }
 
-// User gives a role to a client that has a certificate.
+// User assigns a role to a client that authenticates with a certificate.
 type User struct {
-	Name string `json:"name"` // the client's certificate has this name
+	Name string `json:"name"` // the name in the client's certificate
 	Role string `json:"role"`
 }
 
@@ -64,7 +67,7 @@ type Token struct {
 	Role      string `json:"role"`
 	Secret    Hash   `json:"secret_sha256"` // the SHA-256 of the secret's text
 	CreatedAt Time   `json:"created_at,omitzero"`
-	ExpiresAt Time   `json:"expires_at,omitzero"` // the token expires at this time, or Never
+	ExpiresAt Time   `json:"expires_at,omitzero"` // Never if the token does not expire
 }
 
 // Revocation invalidates certificates before they expire.
@@ -92,7 +95,7 @@ func (t Time) UTC() time.Time {
 	return time.UnixMilli(int64(t)).UTC()
 }
 
-// maxTime is the last moment of the year 9999. RFC 3339 has no later times.
+// maxTime is the last moment of the year 9999. RFC 3339 cannot express later times.
 const maxTime = 253402300799999
 
 func (t Time) isValid() bool { return t >= 0 && t <= maxTime }
@@ -118,9 +121,11 @@ func (h Hash) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, h[:])
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (h *Hash) UnmarshalText(text []byte) error {
-	if n, err := hex.Decode(h[:], text[:min(len(text), 2*len(h))]); err != nil || n != len(h) || len(text) != 2*len(h) {
+	decoded, err := hex.DecodeString(string(text))
+	if err != nil || len(decoded) != len(h) {
 		return fmt.Errorf("%w: hash %.80q: want 64 hexadecimal digits", ErrInvalid, text)
 	}
+	copy(h[:], decoded)
 	return nil
 }
 
@@ -143,15 +148,19 @@ func (p *Policy) Token(id string) (*Token, bool) {
 	return nil, false
 }
 
-// KeepsPermissions reports whether no caller has lost a permission since an earlier policy. It is false also if one might
-// have: when an entry has changed, or an expired token was deleted.
+// KeepsPermissions reports whether every caller still has the permissions that an earlier policy gave it. The check
+// is conservative: it also returns false when an entry was merely changed, or an expired token was deleted.
 func (p *Policy) KeepsPermissions(earlier *Policy) bool {
 	isSameRole := func(a, b *Role) bool { return a.Capability == b.Capability && slices.Equal(a.Grants, b.Grants) }
-	return hasAll(p.Users, earlier.Users, userName, isSame) && hasAll(p.Tokens, earlier.Tokens, tokenID, isSame) &&
-		hasAll(p.Roles, earlier.Roles, roleName, isSameRole) && hasAll(earlier.Revocations, p.Revocations, revokedSubject, isSame)
+
+	keepsUsers := hasAll(p.Users, earlier.Users, userName, isSame)
+	keepsCallers := keepsUsers && hasAll(p.Tokens, earlier.Tokens, tokenID, isSame)
+	keepsRoles := hasAll(p.Roles, earlier.Roles, roleName, isSameRole)
+	addsNoRevocation := hasAll(earlier.Revocations, p.Revocations, revokedSubject, isSame)
+	return keepsCallers && keepsRoles && addsNoRevocation
 }
 
-// hasAll reports whether a sorted list has all entries of another one, unchanged.
+// hasAll reports whether a sorted list contains all the wanted entries, unchanged.
 func hasAll[E any](list, wanted []E, nameOf func(*E) string, isSame func(a, b *E) bool) bool {
 	for i := range wanted {
 		if at, found := find(list, nameOf(&wanted[i]), nameOf); !found || !isSame(&list[at], &wanted[i]) {
@@ -173,11 +182,28 @@ func find[E any](list []E, name string, nameOf func(*E) string) (int, bool) {
 	return sort.Find(len(list), func(i int) int { return cmp.Compare(name, nameOf(&list[i])) })
 }
 
-// IsValidName reports whether a user or role may have the name: letters, digits, '.', '_' and '-'.
+// IsValidName reports whether a name is valid for a user or a role. Names consist of letters, digits, '.', '_'
+// and '-'.
 func IsValidName(name string) bool {
-	return name != "" && len(name) <= MaxNameSize && !strings.ContainsFunc(name, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '.' && r != '_' && r != '-'
-	})
+	return name != "" && len(name) <= MaxNameSize && consistsOf(name, isNameRune)
+}
+
+// consistsOf reports whether every rune of the text is allowed.
+func consistsOf(text string, isAllowed func(rune) bool) bool {
+	for _, r := range text {
+		if !isAllowed(r) {
+			return false
+		}
+	}
+	return true
+}
+
+func isDigit(r rune) bool         { return '0' <= r && r <= '9' }
+func isUpper(r rune) bool         { return 'A' <= r && r <= 'Z' }
+func isLowerHexDigit(r rune) bool { return isDigit(r) || ('a' <= r && r <= 'f') }
+func isLowerOrDigit(r rune) bool  { return isDigit(r) || ('a' <= r && r <= 'z') }
+func isNameRune(r rune) bool {
+	return isLowerOrDigit(r) || isUpper(r) || strings.ContainsRune("._-", r)
 }
 
 // Validate returns everything that is wrong with the policy.
@@ -188,27 +214,40 @@ func (p *Policy) Validate() error {
 			errs = append(errs, fmt.Errorf("%w: "+format, append([]any{ErrInvalid}, args...)...))
 		}
 	}
-	check(isSorted(p.Users, userName) && isSorted(p.Tokens, tokenID) && isSorted(p.Roles, roleName) && isSorted(p.Revocations, revokedSubject),
-		"a list is not sorted, or has a name twice")
+
+	callersSorted := isSorted(p.Users, userName) && isSorted(p.Tokens, tokenID)
+	allSorted := callersSorted && isSorted(p.Roles, roleName) && isSorted(p.Revocations, revokedSubject)
+	check(allSorted, "a list is not sorted, or has a name twice")
 	check(p.Version < maxVersion, "version %d: want less than %d", p.Version, uint64(maxVersion))
+
 	for i := range p.Roles {
 		errs = append(errs, p.Roles[i].validate())
 	}
+
 	for _, u := range p.Users {
 		_, known := p.Role(u.Role)
-		check(IsValidName(u.Name) && u.Name != adminUser, "user %.80q: want letters, digits, '.', '_' and '-', and not admin", u.Name)
+		check(IsValidName(u.Name) && u.Name != adminUser,
+			"user %.80q: want letters, digits, '.', '_' and '-', and not admin", u.Name)
 		check(known, "user %s has the unknown role %.80q", u.Name, u.Role)
 	}
-	for _, k := range p.Tokens {
-		_, known := p.Role(k.Role)
-		check(isValidTokenID(k.ID), "token %.80q: want an ID of 1 to %d lower-case letters and digits", k.ID, maxTokenID)
-		check(known, "token %s has the unknown role %.80q", k.ID, k.Role)
-		check(k.CreatedAt.isValid() && k.ExpiresAt.isValid(), "token %s begins at %d and expires at %d: want milliseconds up to the year 9999", k.ID, k.CreatedAt, k.ExpiresAt)
+
+	for _, token := range p.Tokens {
+		_, known := p.Role(token.Role)
+		check(isValidTokenID(token.ID),
+			"token %.80q: want an ID of 1 to %d lower-case letters and digits", token.ID, maxTokenID)
+		check(known, "token %s has the unknown role %.80q", token.ID, token.Role)
+		check(token.CreatedAt.isValid() && token.ExpiresAt.isValid(),
+			"token %s begins at %d and expires at %d: want milliseconds up to the year 9999",
+			token.ID, token.CreatedAt, token.ExpiresAt)
 	}
+
 	for _, r := range p.Revocations {
-		check(isValidSubject(r.Subject), "certificate %.80q: want an identity such as client/ci, or a serial number in hexadecimal", r.Subject)
-		check(r.RevokedAt.isValid(), "certificate %s was revoked at %d: want milliseconds up to the year 9999", r.Subject, r.RevokedAt)
+		check(isValidSubject(r.Subject),
+			"certificate %.80q: want an identity such as client/ci, or a serial number in hexadecimal", r.Subject)
+		check(r.RevokedAt.isValid(),
+			"certificate %s was revoked at %d: want milliseconds up to the year 9999", r.Subject, r.RevokedAt)
 	}
+
 	return errors.Join(append(errs, p.CheckSize(MaxPolicySize))...)
 }
 
@@ -221,6 +260,7 @@ func (p *Policy) CheckSize(limit int) error {
 	return nil
 }
 
+// isSorted reports whether a list is sorted by name and free of duplicates.
 func isSorted[E any](list []E, nameOf func(*E) string) bool {
 	for i := 1; i < len(list); i++ {
 		if nameOf(&list[i-1]) >= nameOf(&list[i]) {
@@ -240,9 +280,11 @@ func (r *Role) validate() error {
 	if !r.Capability.IsValid() {
 		return fmt.Errorf("%w: role %s has the unknown %v", ErrInvalid, r.Name, r.Capability)
 	}
+
 	for _, g := range r.Grants {
 		if g.Verbs == 0 || g.Verbs&^AllVerbs != 0 || len(g.Prefix) > MaxPrefixSize {
-			return fmt.Errorf("%w: role %s: want a prefix of at most %d bytes, and one or more verbs, for each grant", ErrInvalid, r.Name, MaxPrefixSize)
+			return fmt.Errorf("%w: role %s: want a prefix of at most %d bytes, and one or more verbs, for each grant",
+				ErrInvalid, r.Name, MaxPrefixSize)
 		}
 	}
 	return nil
@@ -260,19 +302,20 @@ func (p *Policy) size() int {
 	for i := range p.Revocations {
 		size += len(p.Revocations[i].Subject)
 	}
+
 	for i := range p.Roles {
 		size += len(p.Roles[i].Name)
 		for _, g := range p.Roles[i].Grants {
-			size += entrySize/4 + len(g.Prefix)
+			size += grantSize + len(g.Prefix)
 		}
 	}
 	return size
 }
 
-// Encode returns the policy as JSON, for a file.
+// Encode returns the policy as JSON, the form in which it is stored in files.
 func (p *Policy) Encode() ([]byte, error) { return json.Marshal(p) }
 
-// Decode returns the policy that Encode has encoded. It accepts only valid policies.
+// Decode parses and validates the output of Encode.
 func Decode(text []byte) (*Policy, error) {
 	p := new(Policy)
 	if err := unmarshalStrictly(text, p); err != nil {
@@ -282,7 +325,7 @@ func Decode(text []byte) (*Policy, error) {
 	return p, err
 }
 
-// unmarshalStrictly rejects unknown fields: one that a later release has added may limit a permission.
+// unmarshalStrictly rejects unknown fields, because a field added by a later release could restrict a permission.
 func unmarshalStrictly(text []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
@@ -295,18 +338,18 @@ func unmarshalStrictly(text []byte, into any) error {
 	return nil
 }
 
-// SigningKey is the key by which the coordinators recognise their own policies. Nodes do not have the key.
+// SigningKey is the key by which the coordinators recognise their own policies. It is never sent to nodes.
 type SigningKey [32]byte
 
-// Signed returns the policy with a signature. Coordinators that were restored from a backup get a newer
-// policy back from the nodes. The signature proves that no node has changed the policy.
+// Signed returns a copy of the policy with a signature. When coordinators are restored from a backup, the nodes
+// send them the newer policy, and the signature proves that no node tampered with it.
 func (p *Policy) Signed(key SigningKey) *Policy {
 	signed := *p
 	signed.Signature = p.computeSignature(key)
 	return &signed
 }
 
-// HasSignature reports whether the policy was signed with a key, and is unchanged since.
+// HasSignature reports whether the policy was signed with the key and not modified afterwards.
 func (p *Policy) HasSignature(key SigningKey) bool {
 	want := p.computeSignature(key)
 	return hmac.Equal(p.Signature[:], want[:])
@@ -319,6 +362,7 @@ func (p *Policy) computeSignature(key SigningKey) (signature Hash) {
 	if err != nil {
 		panic(err) // the types of this package can always be encoded
 	}
+
 	h := hmac.New(sha256.New, key[:])
 	h.Write(text)
 	h.Sum(signature[:0])

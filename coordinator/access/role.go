@@ -12,17 +12,18 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// Role is a named set of permissions. Users and tokens have one role each.
+// Role is a named set of permissions. Every user and token is assigned exactly one role.
 type Role struct {
 	Name       string     `json:"name"`
 	Capability Capability `json:"capability"`
 	Grants     []Grant    `json:"grants,omitempty"`
 }
 
-// Grant allows verbs for all keys with a prefix. The empty prefix covers all databases. Any other one covers keys of one
-// database: that whose label it begins with, or else database 0. So "." does not cover ".holdfast/db/1/a".
+// Grant allows verbs for all keys with a prefix. The empty prefix covers all databases. Any other prefix applies to
+// a single database: the one whose label it begins with, or database 0 if there is no label. For example, "." does
+// not cover ".holdfast/db/1/a".
 type Grant struct {
-	Prefix string // Prefix may have any bytes; "" means all keys
+	Prefix string // arbitrary bytes; "" means all keys
 	Verbs  Verbs
 }
 
@@ -42,19 +43,20 @@ var (
 	viewerRole = &builtInRoles[3]
 )
 
-// verbsIn returns the verbs that the role has for all keys of a database whose names have a prefix. A name is such a
-// prefix too.
+// verbsIn returns the verbs that the role grants for all keys of a database whose names begin with a prefix. To
+// check a single key, pass its name as the prefix.
 func (r *Role) verbsIn(db database.Number, prefix string) (verbs Verbs) {
 	for i := range r.Grants {
 		g := &r.Grants[i]
-		if own, granted, _ := database.CutLabel(g.Prefix); g.Prefix == "" || (own == db && strings.HasPrefix(prefix, granted)) {
+		grantedDB, grantedPrefix, _ := database.CutLabel(g.Prefix)
+		if g.Prefix == "" || (grantedDB == db && strings.HasPrefix(prefix, grantedPrefix)) {
 			verbs |= g.Verbs
 		}
 	}
 	return verbs
 }
 
-// verbsEverywhere returns the verbs that the role has for all keys of all databases.
+// verbsEverywhere returns the verbs that the role grants for all keys of all databases.
 func (r *Role) verbsEverywhere() (verbs Verbs) {
 	for _, g := range r.Grants {
 		if g.Prefix == "" {
@@ -70,14 +72,14 @@ func (g Grant) IsVoid() bool {
 	return db == 0 && database.IsReserved(prefix)
 }
 
-// IsOpenEnded reports whether the prefix ends in the middle of a word: a grant for "team1" also opens
-// "team10".
+// IsOpenEnded reports whether the prefix could end in the middle of a word. For example, a grant for "team1" also
+// covers "team10".
 func (g Grant) IsOpenEnded() bool {
 	last, _ := utf8.DecodeLastRuneInString(g.Prefix)
 	return unicode.IsLetter(last) || unicode.IsDigit(last)
 }
 
-// grantJSON is the JSON of a Grant. A prefix that is not UTF-8 is in base64.
+// grantJSON is the JSON form of a Grant. A prefix that is not valid UTF-8 is encoded in base64.
 type grantJSON struct {
 	Prefix       *string `json:"prefix,omitempty"`
 	PrefixBase64 []byte  `json:"prefix_base64,omitempty"`
@@ -98,12 +100,14 @@ func (g Grant) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON implements json.Unmarshaler. It requires the prefix, because a grant without one would
 // be for all keys.
 func (g *Grant) UnmarshalJSON(text []byte) error {
+	// encoding/json ignores the case of names, so it would let "Prefix" override "prefix".
 	var in grantJSON
-	if err := strictjson.Unmarshal(text, &in, strictjson.RejectUnknownMembers(true)); err != nil { // encoding/json lets "Prefix" replace "prefix"
+	if err := strictjson.Unmarshal(text, &in, strictjson.RejectUnknownMembers(true)); err != nil {
 		return err
 	}
+
 	switch {
-	case (in.Prefix == nil) == (in.PrefixBase64 == nil):
+	case (in.Prefix == nil) == (in.PrefixBase64 == nil): // exactly one of the two is required
 		return errPrefixMissing
 	case in.Prefix != nil:
 		g.Prefix = *in.Prefix

@@ -9,9 +9,9 @@ import (
 
 const (
 	tokenPrefix = "hf_"
-	maxTokenID  = 16
-	idBytes     = 5
-	secretBytes = 20 // a secret has 160 bits
+	maxTokenID  = 16 // the length of the longest ID
+	idBytes     = 5  // the random bytes in a generated ID
+	secretBytes = 20 // the random bytes in a secret: 160 bits
 )
 
 // TokenRandomness is the random input of NewToken.
@@ -19,8 +19,8 @@ type TokenRandomness [idBytes + secretBytes]byte
 
 var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// NewToken returns a new token with its text, hf_ID_SECRET. Only the text has the secret. Set the role,
-// and the times if there are any.
+// NewToken returns a new token and its text, hf_ID_SECRET. Only the text contains the secret. The caller fills in
+// the role and, if needed, the times.
 func NewToken(random TokenRandomness) (t Token, text string) {
 	id := tokenEncoding.EncodeToString(random[:idBytes])
 	secret := tokenEncoding.EncodeToString(random[idBytes:])
@@ -38,10 +38,10 @@ func parseToken(text string) (id, secret string, ok bool) {
 }
 
 func isValidTokenID(id string) bool {
-	return id != "" && len(id) <= maxTokenID && !strings.ContainsFunc(id, func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') })
+	return id != "" && len(id) <= maxTokenID && consistsOf(id, isLowerOrDigit)
 }
 
-// TokenID returns the ID of a token that is named by its ID or by its whole text.
+// TokenID returns the ID of a token, given either that ID or the token's whole text.
 func TokenID(text string) string {
 	rest, hasPrefix := strings.CutPrefix(text, tokenPrefix)
 	if !hasPrefix {
@@ -51,7 +51,8 @@ func TokenID(text string) string {
 	return id
 }
 
-// TokenSubject returns whose token a text claims to be, as in "token/k3j9x2". It returns "" for any other text.
+// TokenSubject returns the subject that the text of a token claims, such as "token/k3j9x2", without verifying the
+// secret. It returns "" if the text is not a token.
 func TokenSubject(text string) string {
 	id, _, ok := parseToken(text)
 	if !ok {
@@ -62,7 +63,7 @@ func TokenSubject(text string) string {
 
 var tokenSecrets = regexp.MustCompile(`(` + tokenPrefix + `[^_/]*_)[^/]+`)
 
-// HideSecrets returns a text, such as a path, without the secrets of the tokens in it.
+// HideSecrets redacts the secrets of any tokens in a text, such as a URL path.
 func HideSecrets(text string) string {
 	if !strings.Contains(text, tokenPrefix) {
 		return text

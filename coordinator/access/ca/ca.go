@@ -1,6 +1,6 @@
-// Package ca creates certificates for package certs: those of a certificate authority, and those
-// that the CA signs. The commands holdfast bundle, cert and dev, and tests use the package. Servers
-// never do, because whoever has the CA's key can add nodes to the cluster.
+// Package ca creates a certificate authority and issues the certificates that package certs loads. It is used by
+// tests and by the commands holdfast bundle, cert and dev. Servers never use it, because anyone who holds the CA's
+// key can add nodes to the cluster.
 //
 // This package is not a supported API: it may change in any release.
 package ca
@@ -31,8 +31,8 @@ const (
 	DefaultLifetime = 10 * 365 * 24 * time.Hour
 	// DefaultLeafLifetime is how long other certificates are valid by default.
 	DefaultLeafLifetime = 5 * 365 * 24 * time.Hour
-	// backdate is how long before its creation a certificate becomes valid. So the certificate is valid at once on
-	// machines whose clocks are behind.
+	// backdate is how long before its creation a certificate becomes valid, so that machines whose clocks are
+	// behind accept it immediately.
 	backdate = time.Hour
 	// organization is in the subject of all certificates.
 	organization = "Holdfast"
@@ -49,23 +49,25 @@ func New(cluster string, lifetime time.Duration) (*CA, error) {
 	if err := certs.ValidateCluster(cluster); err != nil {
 		return nil, err
 	}
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
+
 	template := newTemplate(pkix.Name{Organization: []string{organization}, CommonName: cluster}, lifetime)
 	template.IsCA = true
 	template.BasicConstraintsValid = true
 	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+
 	certificate, err := sign(template, template, key.Public(), key)
 	if err != nil {
 		return nil, err
 	}
-	return &CA{certificate, key}, nil
+	return &CA{certificate: certificate, key: key}, nil
 }
 
-// Cluster returns the name of the cluster that the CA was created for, or "" if another
-// tool has created the CA.
+// Cluster returns the name of the cluster that the CA was created for, or "" if another tool created the CA.
 func (a *CA) Cluster() string {
 	if slices.Equal(a.certificate.Subject.Organization, []string{organization}) {
 		return a.certificate.Subject.CommonName
@@ -79,39 +81,40 @@ func (a *CA) CertificatePEM() []byte { return encodeCertificate(a.certificate) }
 // KeyPEM returns the CA's key, as in ca.key.
 func (a *CA) KeyPEM() ([]byte, error) { return encodeKey(a.key) }
 
-// IsIn reports whether the content of a ca.crt has this CA.
+// IsIn reports whether the content of a ca.crt includes this CA.
 func (a *CA) IsIn(text []byte) bool {
 	return findKey(text, a.certificate.RawSubjectPublicKeyInfo) != nil
 }
 
 // Issue returns a new certificate and its key, both in PEM format. hosts are the host names and IP
 // addresses that HTTP clients use to reach the process. The certificate never outlasts the CA.
-func (a *CA) Issue(identity certs.Identity, hosts []string, lifetime time.Duration) (certificate, key []byte, err error) {
+func (a *CA) Issue(
+	identity certs.Identity, hosts []string, lifetime time.Duration,
+) (certificate, key []byte, err error) {
 	if err := identity.Validate(); err != nil {
 		return nil, nil, err
 	}
-	template := newTemplate(pkix.Name{Organization: []string{organization}, CommonName: string(identity.Role) + " " + identity.Name}, lifetime)
+
+	role := string(identity.Role)
+	subject := pkix.Name{Organization: []string{organization}, CommonName: role + " " + identity.Name}
+	template := newTemplate(subject, lifetime)
 	if template.NotAfter.After(a.certificate.NotAfter) {
 		template.NotAfter = a.certificate.NotAfter
 	}
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
-	template.URIs = []*url.URL{{Scheme: "holdfast", Host: identity.Cluster, Path: "/" + string(identity.Role) + "/" + identity.Name}}
+	template.URIs = []*url.URL{{Scheme: "holdfast", Host: identity.Cluster, Path: "/" + role + "/" + identity.Name}}
+
 	if identity.Role == certs.Node || identity.Role == certs.Coordinator {
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		hosts = append(slices.Clone(hosts), "localhost", "127.0.0.1", "::1")
 	}
 	for _, host := range hosts {
-		if ip := net.ParseIP(host); ip != nil {
-			if !slices.ContainsFunc(template.IPAddresses, ip.Equal) {
-				template.IPAddresses = append(template.IPAddresses, ip)
-			}
-		} else if !certs.IsHostName(strings.TrimPrefix(host, "*.")) {
-			return nil, nil, fmt.Errorf("host %q: want a host name or an IP address, without a port", host)
-		} else if !slices.Contains(template.DNSNames, host) {
-			template.DNSNames = append(template.DNSNames, host)
+		if err := addHost(template, host); err != nil {
+			return nil, nil, err
 		}
 	}
+
 	secret, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
@@ -121,15 +124,40 @@ func (a *CA) Issue(identity certs.Identity, hosts []string, lifetime time.Durati
 		return nil, nil, err
 	}
 	key, err = encodeKey(secret)
-	return encodeCertificate(issued), key, err
+	if err != nil {
+		return nil, nil, err
+	}
+	return encodeCertificate(issued), key, nil
+}
+
+// addHost adds a host name or an IP address to a certificate's alternative names, unless it is already listed.
+func addHost(template *x509.Certificate, host string) error {
+	if ip := net.ParseIP(host); ip != nil {
+		if !slices.ContainsFunc(template.IPAddresses, ip.Equal) {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		}
+		return nil
+	}
+
+	if !certs.IsHostName(strings.TrimPrefix(host, "*.")) {
+		return fmt.Errorf("host %q: want a host name or an IP address, without a port", host)
+	}
+	if !slices.Contains(template.DNSNames, host) {
+		template.DNSNames = append(template.DNSNames, host)
+	}
+	return nil
 }
 
 func newTemplate(subject pkix.Name, lifetime time.Duration) *x509.Certificate {
 	now := time.Now()
-	// With the whole backdate, a certificate of minutes would be near the end of its validity from the start.
+
+	// A short-lived certificate is backdated less, or it would be near the end of its validity from the start.
 	validFrom := now.Add(-min(backdate, lifetime.Abs()/2))
 	return &x509.Certificate{
-		SerialNumber: newSerial(), Subject: subject, NotBefore: validFrom, NotAfter: now.Add(lifetime),
+		SerialNumber: newSerial(),
+		Subject:      subject,
+		NotBefore:    validFrom,
+		NotAfter:     now.Add(lifetime),
 	}
 }
 
@@ -161,15 +189,18 @@ func encodeKey(key crypto.Signer) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw}), nil
 }
 
-// decodeKey returns a private key in one of the usual formats.
+// decodeKey parses a PEM-encoded private key in SEC 1, PKCS #1 or PKCS #8 format.
 func decodeKey(text []byte) (crypto.Signer, error) {
-	if bytes.Count(text, []byte("PRIVATE KEY-----")) > 2 { // the first and the last line of a key end with this text
+	// The marker appears twice for each key, in its BEGIN and END lines.
+	if bytes.Count(text, []byte("PRIVATE KEY-----")) > 2 {
 		return nil, errors.New("the file has several private keys: want only the one that signs")
 	}
+
 	block, _ := pem.Decode(text)
 	if block == nil {
 		return nil, errors.New("want a private key in PEM format")
 	}
+
 	var key any
 	var err error
 	switch block.Type {
@@ -183,6 +214,7 @@ func decodeKey(text []byte) (crypto.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	signer, ok := key.(crypto.Signer)
 	if !ok {
 		return nil, fmt.Errorf("a key of type %T cannot sign", key)

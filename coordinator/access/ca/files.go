@@ -19,15 +19,17 @@ import (
 // ErrExists means that a file would be replaced.
 var ErrExists = errors.New("exists already")
 
-// Create creates a CA and writes its key to keyFile, and its certificate to ca.crt in the
-// same directory. It replaces no file.
+// Create creates a CA. It writes the key to keyFile and the certificate to ca.crt in the same directory, and fails
+// if either file exists.
 func Create(keyFile, cluster string, lifetime time.Duration) (*CA, error) {
 	certificateFile := certificateBeside(keyFile)
 	for _, path := range []string{keyFile, certificateFile} {
 		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-			return nil, errors.Join(err, fmt.Errorf("%s %w; to replace a CA, create the next one in another directory", path, ErrExists))
+			exists := fmt.Errorf("%s %w; to replace a CA, create the next one in another directory", path, ErrExists)
+			return nil, errors.Join(err, exists)
 		}
 	}
+
 	a, err := New(cluster, lifetime)
 	if err != nil {
 		return nil, err
@@ -36,6 +38,7 @@ func Create(keyFile, cluster string, lifetime time.Duration) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(keyFile), 0o700); err != nil {
 		return nil, err
 	}
@@ -47,8 +50,8 @@ func certificateBeside(keyFile string) string {
 	return filepath.Join(filepath.Dir(keyFile), certs.CAFile)
 }
 
-// Open reads a CA. Its certificate is in ca.crt, in the directory of its key or in another
-// one of dirs. That file may have other certificates too.
+// Open loads a CA from its key file. It looks for the matching certificate in ca.crt, first in the directory of
+// the key and then in dirs. A ca.crt may contain other certificates too.
 func Open(keyFile string, dirs ...string) (*CA, error) {
 	text, err := os.ReadFile(keyFile)
 	if err != nil {
@@ -57,6 +60,7 @@ func Open(keyFile string, dirs ...string) (*CA, error) {
 	if err := certs.CheckKeyMode(keyFile); err != nil {
 		return nil, err
 	}
+
 	key, err := decodeKey(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", keyFile, err)
@@ -65,13 +69,14 @@ func Open(keyFile string, dirs ...string) (*CA, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", keyFile, err)
 	}
+
 	for _, dir := range append([]string{filepath.Dir(keyFile)}, dirs...) {
 		text, err := os.ReadFile(filepath.Join(dir, certs.CAFile))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		if c := findKey(text, public); c != nil {
-			return &CA{c, key}, nil
+		if certificate := findKey(text, public); certificate != nil {
+			return &CA{certificate: certificate, key: key}, nil
 		}
 	}
 	return nil, fmt.Errorf("%s has no certificate for the key %s", certificateBeside(keyFile), keyFile)
@@ -87,15 +92,20 @@ func findKey(text, public []byte) *x509.Certificate {
 	return nil
 }
 
-// Write issues a certificate and writes it to a directory, with its key. Write also writes ca.crt unless
-// the file exists. An existing ca.crt is kept, because it may have other CAs too, and must have
-// this one. Without replace, Write replaces no file.
-func (a *CA) Write(dir string, identity certs.Identity, hosts []string, lifetime time.Duration, replace bool) (path string, err error) {
+// Write issues a certificate, writes it and its key to a directory, and returns the certificate's path. It
+// overwrites an existing certificate only if replace is set.
+//
+// Write also creates ca.crt. An existing ca.crt is kept, because it may list other CAs too, but it must include
+// this one.
+func (a *CA) Write(
+	dir string, identity certs.Identity, hosts []string, lifetime time.Duration, replace bool,
+) (path string, err error) {
 	certificateName, keyName := certs.Files(identity.Role)
 	path = filepath.Join(dir, certificateName)
 	if _, err := os.Lstat(path); !replace && !errors.Is(err, fs.ErrNotExist) {
 		return "", errors.Join(err, fmt.Errorf("%s %w", path, ErrExists))
 	}
+
 	certificate, key, err := a.Issue(identity, hosts, lifetime)
 	if err != nil {
 		return "", err
@@ -103,26 +113,29 @@ func (a *CA) Write(dir string, identity certs.Identity, hosts []string, lifetime
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
+
 	caFile := filepath.Join(dir, certs.CAFile)
 	text, err := os.ReadFile(caFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		err = writeFile(caFile, a.CertificatePEM())
 	case err == nil && !a.IsIn(text):
-		err = fmt.Errorf("%s does not have the CA that signs the new certificate: add its certificate to the file first", caFile)
+		err = fmt.Errorf("%s does not have the CA that signs the new certificate: "+
+			"add its certificate to the file first", caFile)
 	}
 	if err != nil {
 		return "", err
 	}
+
 	return path, errors.Join(writeFile(filepath.Join(dir, keyName), key), writeFile(path, certificate))
 }
 
-// writeFile replaces a file atomically. Only this user can read it.
+// writeFile atomically replaces a file with one that only its owner can read.
 func writeFile(path string, content []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(f.Name()) }() // the file is left only after an error
+	defer func() { _ = os.Remove(f.Name()) }() // the temporary file still exists only after an error
 	return datadir.WriteAndRename(context.Background(), f, path, content)
 }

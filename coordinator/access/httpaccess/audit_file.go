@@ -8,8 +8,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// auditFile is the file of the audit log. slog ignores errors of its writer, so auditFile reports those errors. slog
-// calls Write with one line at a time, and never concurrently.
+// auditFile wraps the file of the audit log and reports write errors, which slog would ignore. slog calls Write
+// with one line at a time, and never concurrently.
 type auditFile struct {
 	io.WriteCloser
 	log     *slog.Logger
@@ -19,15 +19,22 @@ type auditFile struct {
 }
 
 func newAuditFile(f io.WriteCloser, server *Server) *auditFile {
-	return &auditFile{WriteCloser: f, log: server.Logger, onError: server.OnAuditError, errors: rate.Sometimes{Interval: time.Minute}}
+	return &auditFile{
+		WriteCloser: f,
+		log:         server.Logger,
+		onError:     server.OnAuditError,
+		errors:      rate.Sometimes{Interval: time.Minute},
+	}
 }
 
 // Write implements io.Writer.
 func (f *auditFile) Write(line []byte) (int, error) {
+	// Terminate a partly written line, so that it does not corrupt this one.
 	text := line
 	if f.isTorn {
 		text = append([]byte{'\n'}, line...)
 	}
+
 	n, err := f.WriteCloser.Write(text)
 	if n > 0 {
 		f.isTorn = text[n-1] != '\n'
@@ -35,6 +42,7 @@ func (f *auditFile) Write(line []byte) (int, error) {
 	if err == nil {
 		return len(line), nil
 	}
+
 	f.errors.Do(func() { f.log.Error("writing the audit log failed; lines are lost until it works again", "err", err) })
 	if f.onError != nil {
 		f.onError()

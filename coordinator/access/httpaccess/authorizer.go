@@ -1,11 +1,11 @@
-// Package httpaccess limits HTTP clients to the permissions of their role. Data nodes and coordinators use the package
-// for their HTTP interfaces. Package access decides what a caller may do. This package finds out who the
-// caller is, denies requests, and slows down callers with wrong tokens.
+// Package httpaccess limits the HTTP clients of data nodes and coordinators to the permissions of their roles. While
+// package access decides what a caller may do, this package identifies the caller, denies requests, and slows down
+// callers that send invalid tokens.
 //
 // # Use
 //
-// A server adds each route to Routes, with the permission that the route needs. The handler of a PerKey route checks
-// each decoded key itself, before it does anything:
+// A server adds each route to Routes, together with the permission that it requires. The handler of a PerKey route
+// checks each decoded key itself, before it does anything else:
 //
 //	s := authorizer.Session(r)
 //	if err := s.CheckKey(access.Write, key); err != nil {
@@ -15,7 +15,7 @@
 // A long-running request, such as a watch, uses the context of Session.Follow. That context is cancelled when the
 // caller loses its permission.
 //
-// A port with another protocol calls Authorizer.Open for a connection, and Session.Renew for each command.
+// A server for another protocol calls Authorizer.Open for each connection, and Session.Renew for each command.
 //
 // All methods may be called on a nil Authorizer and its nil Session. A nil Authorizer means that authorization is
 // off: everything is allowed.
@@ -49,11 +49,11 @@ type Settings struct {
 	// TrustedProxies are the addresses whose X-Forwarded-For header is trusted. The address there is used to delay
 	// callers with wrong tokens, and in the audit log.
 	TrustedProxies []netip.Prefix
-	// AuditLog is a file that gets admin commands and denied requests, one JSON object on each line. ""
-	// means that there is no audit log.
+	// AuditLog is the path of a file that records admin commands and denied requests, one JSON object per line.
+	// If it is empty, there is no audit log.
 	AuditLog string
 	// PolicyTimeout is how long tokens are accepted while no coordinator confirms the RBAC policy.
-	// With 0, there is no limit.
+	// Zero means no limit.
 	PolicyTimeout time.Duration
 }
 
@@ -61,13 +61,15 @@ type Settings struct {
 type Server struct {
 	// OnDenied, if set, counts a denied request. The code is that of the ErrorResponse.
 	OnDenied func(code string)
-	// OnAuditError, if set, counts a line that the audit log has lost.
+	// OnAuditError, if set, counts a line that could not be written to the audit log.
 	OnAuditError func()
-	// Certificates, if set, reject the certificates that the RBAC policy revokes, and close their
-	// connections, also those between processes. Only one Authorizer at a time may use them.
+	// Certificates, if set, is told to reject the certificates that the RBAC policy revokes and to close their
+	// connections, including those between servers. Only one Authorizer at a time may use the store.
 	Certificates *certs.Store
-	Clock        *clusterclock.Clock // credentials expire by this clock, or by the local one if it is nil
-	Logger       *slog.Logger        // if this is nil, there is no log
+	// Clock is the clock by which credentials expire. If it is nil, the local clock is used.
+	Clock *clusterclock.Clock
+	// Logger may be nil, which disables logging.
+	Logger *slog.Logger
 }
 
 // Authorizer authenticates and authorizes the requests of one server. It is safe for concurrent use.
@@ -78,15 +80,16 @@ type Authorizer struct {
 	confirmedAt atomic.Int64 // when a coordinator last confirmed the policy, in milliseconds since 1970
 	denials     denials
 	uses        credentialUses
-	release     func() // release frees Server.Certificates; nil without them
+	release     func() // releases Server.Certificates, if that is set
 
-	mu             sync.Mutex // mu is held while long-running requests are authorized again
-	sessions       map[*longRequest]struct{}
-	policyAgeTimer *time.Timer // policyAgeTimer calls enforcePolicyAge; nil without Settings.PolicyTimeout, and after Close
+	// mu guards the fields below. It is held while long-running requests are reauthorized.
+	mu       sync.Mutex
+	sessions map[*longRequest]struct{}
+	// policyAgeTimer calls enforcePolicyAge. It is nil if there is no Settings.PolicyTimeout, and after Close.
+	policyAgeTimer *time.Timer
 }
 
-// New returns an Authorizer without an RBAC policy, or nil if authorization is off. Call Close at the
-// end.
+// New returns an Authorizer that has no RBAC policy yet, or nil if authorization is off. The caller must close it.
 func New(settings Settings, server Server) (*Authorizer, error) {
 	if !settings.Enabled {
 		return nil, nil
@@ -94,6 +97,7 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	if server.Logger == nil {
 		server.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	a := &Authorizer{settings: settings, server: server, sessions: map[*longRequest]struct{}{}}
 	a.denials = denials{log: server.Logger, audit: slog.New(slog.DiscardHandler), from: map[string]*window{}}
 	if settings.AuditLog != "" {
@@ -104,18 +108,21 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 		a.denials.auditFile = newAuditFile(f, &server)
 		a.denials.audit = slog.New(slog.NewJSONHandler(a.denials.auditFile, nil))
 	}
+
 	if server.Certificates != nil {
 		var err error
 		if a.release, err = server.Certificates.Reserve(); err != nil {
 			a.Close()
 			return nil, err
 		}
+
 		server.Certificates.SetRevocations(a)
 		server.Certificates.OnRejection(func(r certs.Rejection) bool {
 			a.uses.noteRejection(r.Serial, a.now().UTC())
 			return a.denials.noteCertificate(&r)
 		})
 	}
+
 	if settings.PolicyTimeout > 0 {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -130,13 +137,14 @@ func (a *Authorizer) now() access.Time { return access.TimeOf(a.server.Clock.Now
 // policyAgeInterval is how often the Authorizer checks whether the policy is too old for tokens.
 const policyAgeInterval = time.Second
 
-// enforcePolicyAge ends the long-running requests with tokens if the policy is too old for tokens.
+// enforcePolicyAge ends the long-running requests that use tokens once Settings.PolicyTimeout is exceeded.
 func (a *Authorizer) enforcePolicyAge() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.policyAgeTimer == nil { // Close was called
 		return
 	}
+
 	if a.checkPolicyAge() != nil {
 		for l := range a.sessions {
 			l.reauthorize()
@@ -147,7 +155,8 @@ func (a *Authorizer) enforcePolicyAge() {
 
 // checkPolicyAge returns an error if the policy is too old for tokens. Like ConfirmPolicy, it uses the local clock.
 func (a *Authorizer) checkPolicyAge() error {
-	if limit := a.settings.PolicyTimeout; limit > 0 && time.Now().UnixMilli()-a.confirmedAt.Load() > limit.Milliseconds() {
+	limit := a.settings.PolicyTimeout
+	if limit > 0 && time.Now().UnixMilli()-a.confirmedAt.Load() > limit.Milliseconds() {
 		return errPolicyTimeout
 	}
 	return nil
@@ -159,10 +168,12 @@ func (a *Authorizer) Close() {
 	if a == nil {
 		return
 	}
+
 	a.denials.close()
 	if a.release != nil {
 		a.release()
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.policyAgeTimer != nil {
@@ -171,17 +182,19 @@ func (a *Authorizer) Close() {
 	}
 }
 
-// SetPolicy authorizes requests against a later policy from now on, long-running requests too.
-// SetPolicy ignores an earlier policy.
+// SetPolicy switches to a newer policy and reauthorizes the long-running requests against it. It ignores a policy
+// that is not newer than the current one.
 func (a *Authorizer) SetPolicy(p *access.Policy) {
 	if a == nil || p == nil {
 		return
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if current := a.policy.Load(); current != nil && p.Version <= current.Version {
 		return
 	}
+
 	a.policy.Store(p)
 	for l := range a.sessions {
 		l.reauthorize()
@@ -196,27 +209,35 @@ func (a *Authorizer) Policy() *access.Policy {
 	return a.policy.Load()
 }
 
-// ConfirmPolicy says when a coordinator has last confirmed the policy: see Settings.PolicyTimeout.
+// ConfirmPolicy records when a coordinator last confirmed the policy. See Settings.PolicyTimeout.
 func (a *Authorizer) ConfirmPolicy(at time.Time) {
 	if a != nil {
 		a.confirmedAt.Store(at.UnixMilli())
 	}
 }
 
-// ErrNoCredential means that a caller has neither a token nor a certificate. Its text is for HTTP clients.
-var ErrNoCredential = errors.New("this needs a token or a client certificate: send Authorization: Bearer TOKEN, or use --token-file with holdfast commands")
+// ErrNoCredential means that a caller presented neither a token nor a certificate. Its text addresses HTTP clients.
+var ErrNoCredential = errors.New("this needs a token or a client certificate: " +
+	"send Authorization: Bearer TOKEN, or use --token-file with holdfast commands")
 
-// These are the other reasons for which a caller is not known, besides those of package access.
+// Authentication can fail with these errors, in addition to those of package access.
 var (
 	errBadHeader        = errors.New("the Authorization header is not valid; want one line, Bearer TOKEN")
-	errPageWithoutToken = errors.New("a request from a web page of another origin needs a token, and a client certificate does not count: send Authorization: Bearer TOKEN")
-	errPolicyTimeout    = errors.New("this server has had no contact with the coordinators for too long to accept tokens; use another one")
+	errPageWithoutToken = errors.New("a request from a web page of another origin needs a token, " +
+		"and a client certificate does not count: send Authorization: Bearer TOKEN")
+	errPolicyTimeout = errors.New("this server has had no contact with the coordinators for too long " +
+		"to accept tokens; use another one")
 )
 
 // ErrorResponseOf returns the response for an error of this package or of package access.
 func ErrorResponseOf(err error) *httpguard.ErrorResponse {
+	r := httpguard.ErrorResponse{
+		Status: http.StatusUnauthorized,
+		Code:   "unauthenticated",
+		Detail: err.Error() + ". Nothing was applied",
+	}
+
 	var denied *access.DeniedError
-	r := httpguard.ErrorResponse{Status: http.StatusUnauthorized, Code: "unauthenticated", Detail: err.Error() + ". Nothing was applied"}
 	switch {
 	case errors.Is(err, errTokenRequired):
 		r = tokenRequired
@@ -254,39 +275,53 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 			a.deny(w, s, err)
 			return
 		}
+
 		r = r.WithContext(context.WithValue(r.Context(), sessionKey{}, s))
-		if permission.capability < access.Operate || r.Method == http.MethodGet || r.Method == http.MethodHead ||
-			(permission.isBulk && a.denials.isDuplicate(s.caller.String())) {
+		if !a.shouldAudit(s) {
 			next(w, r)
 			return
 		}
+
 		recorded := middleware.NewWrapResponseWriter(w, r.ProtoMajor)
 		next(recorded, r)
 		a.denials.audit.Info("command", s.attributes(slog.Int("status", recorded.Status()))...)
 	}
 }
 
-// deny responds with an error. A caller with many wrong tokens waits for the response.
+// shouldAudit reports whether an authorized HTTP request belongs in the audit log, which records admin commands.
+func (a *Authorizer) shouldAudit(s *Session) bool {
+	isRead := s.request.Method == http.MethodGet || s.request.Method == http.MethodHead
+	if isRead || s.permission.capability < access.Operate {
+		return false
+	}
+	return !s.permission.isBulk || !a.denials.isDuplicate(s.caller.String())
+}
+
+// deny responds with an error. The response is delayed if the caller has sent many invalid tokens.
 func (a *Authorizer) deny(w http.ResponseWriter, s *Session, err error) {
 	ErrorResponseOf(s.noteAndDelay(s.request.Context(), err)).Write(w)
 }
 
-// isWrongCredential reports whether a caller has sent a token or a certificate that is not valid.
+// isWrongCredential reports whether err means that the caller's credential is invalid, rather than missing.
 func isWrongCredential(err error) bool {
-	isMissing := errors.Is(err, ErrNoCredential) || errors.Is(err, errTokenRequired) || errors.Is(err, errPageWithoutToken)
+	isMissing := errors.Is(err, ErrNoCredential) ||
+		errors.Is(err, errTokenRequired) ||
+		errors.Is(err, errPageWithoutToken)
 	return ErrorResponseOf(err).Status == http.StatusUnauthorized && !isMissing
 }
 
-// NoteDenial counts a request that was denied before Require, because of its Host or Origin header or its
-// certificate. The audit log gets a line for the request.
+// NoteDenial counts and audits a request that was denied before it reached Require, because of its Host header,
+// its Origin header or its certificate.
 func (a *Authorizer) NoteDenial(r *http.Request, denial *httpguard.ErrorResponse) {
 	if a == nil {
 		return
 	}
+
 	s := &Session{authorizer: a, request: r}
-	if i, has := identityOf(r); has {
-		s.claim = i.Name
+	if identity, ok := identityOf(r); ok {
+		s.claim = identity.Name
 	}
+
 	if a.server.OnDenied != nil {
 		a.server.OnDenied(denial.Code)
 	}
@@ -295,14 +330,14 @@ func (a *Authorizer) NoteDenial(r *http.Request, denial *httpguard.ErrorResponse
 
 type identityKey struct{}
 
-// WithIdentity returns a request context with what the client's certificate says. The function is for applications that
-// serve a handler with an HTTP server of their own, which has verified the certificate. For the servers of
-// this project, package httpguard knows the certificate.
+// WithIdentity returns a request context that carries the identity in the client's certificate. It is meant for
+// applications that serve a handler from their own HTTP server, which must have verified the certificate.
+// Holdfast's servers obtain the certificate from package httpguard instead.
 func WithIdentity(ctx context.Context, i access.Identity) context.Context {
 	return context.WithValue(ctx, identityKey{}, i)
 }
 
-// identityOf returns what the client's certificate says. ok is false if the client has presented none.
+// identityOf returns the identity in the client's certificate. ok is false if the client presented none.
 func identityOf(r *http.Request) (i access.Identity, ok bool) {
 	if p := httpguard.Client(r); p != nil {
 		return identityOfPeer(p), true

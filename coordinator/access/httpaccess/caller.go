@@ -9,24 +9,37 @@ import (
 
 // CallerPermissions is the response to GET /v1/caller.
 type CallerPermissions struct {
-	Authorization bool              `json:"authorization"` // if this is false, every caller may do everything
-	Credential    string            `json:"credential"`    // Credential is "token", "certificate" or "none"
-	Subject       string            `json:"subject"`       // Subject is "token/ID" or "client/NAME", or "" without a credential
-	Role          string            `json:"role"`          // Role is "" if the caller has no role
+	Authorization bool              `json:"authorization"` // if false, every caller may do everything
+	Credential    string            `json:"credential"`    // "token", "certificate" or "none"
+	Subject       string            `json:"subject"`       // "token/ID", "client/NAME", or "" without a credential
+	Role          string            `json:"role"`          // "" if the caller has no role
 	Capability    access.Capability `json:"capability"`
 	Grants        []access.Grant    `json:"grants"`
 }
 
-// ServeCaller tells callers who they are and what they may do. Its route needs the permission Identified.
+// ServeCaller tells callers who they are and what they may do. Add its route with the permission Identified.
 func (a *Authorizer) ServeCaller(w http.ResponseWriter, r *http.Request) {
-	out := CallerPermissions{Credential: "none", Capability: access.Admin, Grants: []access.Grant{{Verbs: access.AllVerbs}}}
+	// Without authorization there is no session, and everything is allowed.
+	out := CallerPermissions{
+		Credential: "none",
+		Capability: access.Admin,
+		Grants:     []access.Grant{{Verbs: access.AllVerbs}},
+	}
 	if s := a.Session(r); s != nil {
 		role := s.caller.Permissions()
-		out = CallerPermissions{true, "certificate", s.caller.String(), role.Name, role.Capability, append([]access.Grant{}, role.Grants...)}
+		out = CallerPermissions{
+			Authorization: true,
+			Credential:    "certificate",
+			Subject:       s.caller.String(),
+			Role:          role.Name,
+			Capability:    role.Capability,
+			Grants:        append([]access.Grant{}, role.Grants...), // the JSON must be [] rather than null
+		}
 		if s.hasToken {
 			out.Credential = "token"
 		}
 	}
+
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(httpguard.MarshalJSON(out)) // if the write fails, the client has disconnected

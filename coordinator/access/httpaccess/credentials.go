@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// maxTrackedCredentials limits the memory of credentialUses. A policy has room for fewer tokens.
+	// maxTrackedCredentials limits the memory of credentialUses. It exceeds the number of tokens that fit in a policy.
 	maxTrackedCredentials = 10_000
 	// maxReportedCredentials limits the credentials in a server's report and metrics.
 	maxReportedCredentials = 8
@@ -33,7 +33,8 @@ type Credential struct {
 // isInUse reports whether the last use was within a fiftieth of the lifetime. With a token of 90 days, that includes
 // a job that runs once a day.
 func (c *Credential) isInUse(now time.Time) bool {
-	return now.Sub(c.LastUsed) < min(max(c.Lifetime()/50, 10*time.Second), 48*time.Hour)
+	const minIdle, maxIdle = 10 * time.Second, 48 * time.Hour
+	return now.Sub(c.LastUsed) < min(max(c.Lifetime()/50, minIdle), maxIdle)
 }
 
 // Urgency returns the stage that the credential had at its last use. A credential that was replaced in time therefore
@@ -41,7 +42,8 @@ func (c *Credential) isInUse(now time.Time) bool {
 func (c *Credential) Urgency(now time.Time) certs.Stage {
 	stage := c.StageAt(c.LastUsed)
 	switch {
-	case stage != certs.StageExpired && !now.Before(c.Until): // the credential has expired, and no client has missed it
+	case stage != certs.StageExpired && !now.Before(c.Until):
+		// The credential has expired, but no client has tried to use it since.
 		return certs.StageValid
 	case now.Sub(c.LastUsed) > recentUse:
 		return min(stage, certs.StageSoon)
@@ -52,8 +54,12 @@ func (c *Credential) Urgency(now time.Time) certs.Stage {
 // RankCredentials sorts credentials with the most urgent first, and keeps only the first of each subject.
 func RankCredentials(all []Credential, now time.Time) []Credential {
 	slices.SortFunc(all, func(a, b Credential) int {
-		return cmp.Or(cmp.Compare(b.Urgency(now), a.Urgency(now)), a.Until.Compare(b.Until),
-			cmp.Compare(a.Subject, b.Subject), b.LastUsed.Compare(a.LastUsed))
+		return cmp.Or(
+			cmp.Compare(b.Urgency(now), a.Urgency(now)),
+			a.Until.Compare(b.Until),
+			cmp.Compare(a.Subject, b.Subject),
+			b.LastUsed.Compare(a.LastUsed),
+		)
 	})
 
 	seen := map[string]bool{}
@@ -82,6 +88,7 @@ var useSeed = maphash.MakeSeed()
 func (u *credentialUses) isDue(id string, isExpired bool, now access.Time) bool {
 	hash := maphash.String(useSeed, id)
 	slot := &u.recorded[hash%uint64(len(u.recorded))]
+
 	mark := hash + uint64(now/1000)
 	if isExpired {
 		mark = ^mark
@@ -92,6 +99,7 @@ func (u *credentialUses) isDue(id string, isExpired bool, now access.Time) bool 
 func (u *credentialUses) record(key credentialKey, c Credential) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if u.byKey == nil {
 		u.byKey = map[credentialKey]Credential{}
 	}
@@ -105,6 +113,7 @@ func (u *credentialUses) record(key credentialKey, c Credential) {
 func (u *credentialUses) noteRejection(serial string, now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	key := credentialKey{serial: serial}
 	if c, isKnown := u.byKey[key]; isKnown && c.StageAt(now) == certs.StageExpired {
 		c.LastUsed = now
@@ -115,6 +124,7 @@ func (u *credentialUses) noteRejection(serial string, now time.Time) {
 // keepInUse forgets the credentials that are idle or revoked, and returns the others. The policy may be nil.
 func (u *credentialUses) keepInUse(policy *access.Policy, now time.Time) (inUse []Credential) {
 	policy = cmp.Or(policy, &access.Policy{})
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for key, c := range u.byKey {
@@ -129,7 +139,7 @@ func (u *credentialUses) keepInUse(policy *access.Policy, now time.Time) (inUse 
 	return inUse
 }
 
-// noteUse records that a caller has used its credential. err is the result of the authentication.
+// noteUse records that a caller used its credential. err is the result of the authentication.
 func (a *Authorizer) noteUse(c *access.Caller, err error, now access.Time) {
 	isExpired := err != nil && errors.Is(err, access.ErrExpired)
 	if c.ExpiresAt() == access.Never || (err != nil && !isExpired) {
@@ -142,8 +152,11 @@ func (a *Authorizer) noteUse(c *access.Caller, err error, now access.Time) {
 
 	// Servers report their own certificates.
 	if i := c.Identity(); !i.IsServer() && a.uses.isDue(i.Serial, isExpired, now) {
-		validity := certs.Validity{From: i.ValidFrom.UTC(), Until: i.ExpiresAt.UTC()}
-		a.uses.record(credentialKey{serial: i.Serial}, Credential{Subject: i.Name, Validity: validity, LastUsed: now.UTC()})
+		a.uses.record(credentialKey{serial: i.Serial}, Credential{
+			Subject:  i.Name,
+			Validity: certs.Validity{From: i.ValidFrom.UTC(), Until: i.ExpiresAt.UTC()},
+			LastUsed: now.UTC(),
+		})
 	}
 }
 
@@ -154,7 +167,9 @@ func (a *Authorizer) noteTokenUse(id string, isExpired bool, now access.Time) {
 	}
 	if token, found := a.policy.Load().Token(id); found {
 		a.uses.record(credentialKey{token: token.ID}, Credential{
-			Subject: "token/" + token.ID, Role: token.Role, LastUsed: now.UTC(),
+			Subject:  "token/" + token.ID,
+			Role:     token.Role,
+			LastUsed: now.UTC(),
 			Validity: certs.Validity{From: token.CreatedAt.UTC(), Until: token.ExpiresAt.UTC()},
 		})
 	}

@@ -16,24 +16,24 @@ type Client struct {
 	Addr        string // the remote address, HOST:PORT
 	Protocol    string // the protocol's name in the audit log, such as "redis"
 	Token       string
-	HasToken    bool        // an empty token is a wrong token, not a missing one
-	Certificate *certs.Peer // nil if the client has presented none
+	HasToken    bool        // an empty token counts as invalid rather than missing
+	Certificate *certs.Peer // nil if the client presented none
 }
 
-// Open returns the session of a connection. Open identifies the client by its token, or else by its certificate. A nil
-// Authorizer returns nil, nil.
+// Open returns the session of a connection. It identifies the client by its token or, if there is none, by its
+// certificate. A nil Authorizer returns nil, nil.
 //
-// After an error the session is nil too, and must not be used. The error is ErrNoCredential, or
-// ErrorResponseOf classifies it.
-// Open counts and audits each error. If the address has sent many wrong tokens, Open waits for
-// a second, or until ctx is done.
+// After an error the session is also nil, and must not be used because it would allow everything. The error is
+// either ErrNoCredential or one that ErrorResponseOf classifies. Open counts and audits every error. If the address
+// has sent many invalid tokens, Open also waits for a second, or until ctx is done.
 //
 // Call Renew before each command. Renew and SetCommand must not run concurrently with other methods of the session.
 func (a *Authorizer) Open(ctx context.Context, c Client) (*Session, error) {
 	if a == nil {
 		return nil, nil
 	}
-	// The token is not kept.
+
+	// Copy the client without its token, so that the session does not retain the secret.
 	s := &Session{authorizer: a, client: &Client{Addr: c.Addr, Protocol: c.Protocol, Certificate: c.Certificate}}
 	if err := s.identify(c.Token, c.HasToken); err != nil {
 		return nil, s.noteAndDelay(ctx, err)
@@ -41,9 +41,7 @@ func (a *Authorizer) Open(ctx context.Context, c Client) (*Session, error) {
 	return s, nil
 }
 
-// identifyRequest finds the caller of an HTTP request. The certificate of a relayed request belongs to the
-// relaying server, and never counts. Neither does a browser's certificate count for a page of another origin: the
-// browser presents it whichever page asks.
+// identifyRequest authenticates the caller of an HTTP request.
 func (s *Session) identifyRequest() error {
 	if lines := s.request.Header["Authorization"]; len(lines) > 0 {
 		scheme, token, _ := strings.Cut(strings.TrimSpace(lines[0]), " ")
@@ -52,45 +50,53 @@ func (s *Session) identifyRequest() error {
 		}
 		return s.identify(token, true)
 	}
+
+	// A browser presents its certificate no matter which page sends the request.
 	if httpguard.IsCrossOrigin(s.request) {
 		return errPageWithoutToken
 	}
+	// The certificate of a relayed request belongs to the relaying server, not to the caller.
 	if IsRelayed(s.request) || s.permission.needsToken {
 		return errTokenRequired
 	}
 	return s.identify("", false)
 }
 
-// identify finds the caller by its token, or else by its certificate.
+// identify authenticates the caller by its token or, if there is none, by its certificate.
 func (s *Session) identify(token string, hasToken bool) (err error) {
 	p := s.authorizer.policy.Load()
 	now := s.authorizer.now()
+
 	if hasToken {
 		if err := s.authorizer.checkPolicyAge(); err != nil {
 			return err
 		}
+
 		s.hasToken = true
 		token = strings.TrimSpace(token)
 		if s.caller, err = p.AuthenticateToken(token, now); err != nil {
 			s.claim = access.TokenSubject(token)
 		}
+
 		s.authorizer.noteUse(&s.caller, err, now)
-		if errors.Is(err, access.ErrExpired) { // there is no caller in this case
+		if errors.Is(err, access.ErrExpired) { // s.caller is empty, so noteUse recorded nothing
 			s.authorizer.noteTokenUse(access.TokenID(token), true, now)
 		}
 		return err
 	}
-	if i, has := s.identity(); has {
-		if s.caller, err = p.Authenticate(i, now); err != nil {
-			s.claim = i.Name
-		}
-		s.authorizer.noteUse(&s.caller, err, now)
-		return err
+
+	identity, ok := s.identity()
+	if !ok {
+		return ErrNoCredential
 	}
-	return ErrNoCredential
+	if s.caller, err = p.Authenticate(identity, now); err != nil {
+		s.claim = identity.Name
+	}
+	s.authorizer.noteUse(&s.caller, err, now)
+	return err
 }
 
-// identity returns what the caller's certificate says. ok is false if the caller has presented none.
+// identity returns the identity in the caller's certificate. ok is false if the caller presented none.
 func (s *Session) identity() (i access.Identity, ok bool) {
 	switch {
 	case s.request != nil:
@@ -103,7 +109,10 @@ func (s *Session) identity() (i access.Identity, ok bool) {
 
 func identityOfPeer(p *certs.Peer) access.Identity {
 	return access.Identity{
-		Name: p.Subject, Serial: p.Serial, ValidFrom: access.TimeOf(p.ValidFrom), ExpiresAt: access.TimeOf(p.ExpiresAt),
+		Name:      p.Subject,
+		Serial:    p.Serial,
+		ValidFrom: access.TimeOf(p.ValidFrom),
+		ExpiresAt: access.TimeOf(p.ExpiresAt),
 	}
 }
 

@@ -9,17 +9,23 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// relayHeader marks a request that a server relays for a caller, and has the caller's address. The
-// certificate of such a request is not a credential. So a client that sends the header gains nothing.
+// relayHeader marks a request that a server relays, and carries the original caller's address. A client gains
+// nothing by forging the header, because the certificate of a relayed request does not count as a credential.
 const relayHeader = "Holdfast-Relayed-For"
 
 var (
-	errTokenRequired = errors.New("another server must serve this request, and a client certificate cannot be passed on to it: " +
+	errTokenRequired = errors.New("another server must serve this request, " +
+		"and a client certificate cannot be passed on to it: " +
 		"send Authorization: Bearer TOKEN, or send commands to a coordinator and requests for keys to a data node")
-	tokenRequired = httpguard.ErrorResponse{Status: http.StatusUnauthorized, Code: "token-required", Detail: errTokenRequired.Error() + ". Nothing was applied"}
+
+	tokenRequired = httpguard.ErrorResponse{
+		Status: http.StatusUnauthorized,
+		Code:   "token-required",
+		Detail: errTokenRequired.Error() + ". Nothing was applied",
+	}
 )
 
-// IsRelayed reports whether a request says that a server has relayed it.
+// IsRelayed reports whether a request is marked as relayed by a server.
 func IsRelayed(r *http.Request) bool { return r.Header[relayHeader] != nil }
 
 // MarkRelayed marks the outgoing request out as the relayed copy of the incoming request in.
@@ -31,18 +37,19 @@ func (a *Authorizer) MarkRelayed(in, out *http.Request) {
 	out.Header.Set(relayHeader, address)
 }
 
-// relayedFor returns the address of the caller for which a server of the cluster has relayed a request.
+// relayedFor returns the original caller's address if a server of the cluster relayed the request.
 func relayedFor(r *http.Request) (address string, ok bool) {
-	if i, has := identityOf(r); !has || !i.IsServer() {
+	if identity, found := identityOf(r); !found || !identity.IsServer() {
 		return "", false
 	}
+
 	address = r.Header.Get(relayHeader)
 	_, err := netip.ParseAddrPort(address)
 	return address, err == nil
 }
 
-// MayList reports whether the response may have the name of a key. A server of the cluster may see all names: it
-// shows them only to its own callers with this permission.
+// MayList reports whether the response may reveal the name of a key. Servers of the cluster may see all names,
+// because they apply the same check to their own callers.
 func (s *Session) MayList(key string) bool {
 	return s == nil || s.caller.IsServer() || s.caller.CheckKey(access.List, key) == nil
 }

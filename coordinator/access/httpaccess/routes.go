@@ -11,21 +11,26 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// Permission is what a route requires, with authorization.
+// Permission is what a route requires of its callers when authorization is on.
 type Permission struct {
 	isPublic   bool
 	needsToken bool
 	isForKeys  bool
-	isBulk     bool // one command makes thousands of requests, so the audit log has a caller once a minute
+	isBulk     bool // one command makes thousands of requests, so each caller is audited only once a minute
 	capability access.Capability
 }
 
 // Each route requires one of these permissions.
 var (
-	Public     = Permission{isPublic: true}   // Public needs no credential
-	Identified = Permission{}                 // Identified needs any valid credential
-	PerKey     = Permission{isForKeys: true}  // the handler checks the keys with the Session
-	HasToken   = Permission{needsToken: true} // HasToken needs a valid token, because the request is relayed
+	// Public requires no credential.
+	Public = Permission{isPublic: true}
+	// Identified requires any valid credential.
+	Identified = Permission{}
+	// PerKey leaves it to the handler to check each key with the Session.
+	PerKey = Permission{isForKeys: true}
+	// HasToken requires a valid token, because the request will be relayed.
+	HasToken = Permission{needsToken: true}
+
 	CanView    = Permission{capability: access.View}
 	CanOperate = Permission{capability: access.Operate}
 	CanAdmin   = Permission{capability: access.Admin}
@@ -50,16 +55,25 @@ func (a *Authorizer) Routes(router *chi.Mux, notFound http.HandlerFunc) Routes {
 			notFound(w, r)
 			return
 		}
+
 		w.Header().Set("Allow", allowed)
-		httpguard.ErrorResponse{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path does not support " + r.Method + "; use one of " + allowed}.Write(w)
+		httpguard.ErrorResponse{
+			Status: http.StatusMethodNotAllowed,
+			Code:   "method-not-allowed",
+			Detail: "this path does not support " + r.Method + "; use one of " + allowed,
+		}.Write(w)
 	})
 	return Routes{router: router, authorizer: a}
 }
 
 // allowedMethods returns the value of an Allow header for a path.
 func allowedMethods(router *chi.Mux, path string) string {
+	candidates := []string{
+		http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete,
+	}
+
 	var methods []string
-	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete} {
+	for _, method := range candidates {
 		if router.Match(chi.NewRouteContext(), method, path) {
 			methods = append(methods, method)
 		}
@@ -91,15 +105,17 @@ func (r Routes) WithParameters(names ...string) Routes {
 	return r.WithInput(httpguard.Input{Parameters: names})
 }
 
-// Add adds a route, such as "GET /v1/partitions/{id}". A route for GET serves HEAD too. Add returns the handler with
-// the checks of the permission and the input.
+// Add adds a route, such as "GET /v1/partitions/{id}". A route for GET serves HEAD too. Add returns the handler
+// wrapped in the checks of its permission and input.
 func (r Routes) Add(route string, permission Permission, handler http.HandlerFunc) http.HandlerFunc {
 	method, pattern, _ := strings.Cut(route, " ")
+
 	mayBeLarge := method == http.MethodGet || permission.isBulk || r.hasLargeResponses
 	isDocument := mayBeLarge && !permission.isForKeys && !permission.isPublic
 	if isDocument && r.documents != nil {
 		handler = r.documents.Limit(handler)
 	}
+
 	handler = r.authorizer.Require(permission, r.input.Restrict(handler))
 	r.router.Method(method, pattern, handler)
 	if method == http.MethodGet {

@@ -12,15 +12,15 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// Session is the caller of one HTTP request, or of one connection: see Open. All its methods may be called on nil:
-// then authorization is off, and everything is allowed.
+// Session represents the caller of one HTTP request or of one connection (see Open). A nil Session is valid: it
+// means that authorization is off, and allows everything.
 type Session struct {
 	authorizer *Authorizer
-	caller     access.Caller  // caller has no role if the caller is not known
-	renewedBy  *access.Policy // Renew has taken the caller from this policy; nil after an error
-	hasToken   bool           // otherwise the caller has a certificate, or no credential
-	claim      string         // claim tells the audit log whose token or certificate was rejected
-	permission Permission     // the route needs this permission
+	caller     access.Caller  // an unauthenticated caller has no role
+	renewedBy  *access.Policy // the policy of the last Renew; nil if that failed
+	hasToken   bool           // the credential is a token
+	claim      string         // the subject of a rejected token or certificate, for the audit log
+	permission Permission     // what the route requires
 	request    *http.Request  // nil for a connection
 	client     *Client        // nil for an HTTP request
 	command    string         // the name from SetCommand
@@ -28,8 +28,8 @@ type Session struct {
 
 type sessionKey struct{}
 
-// Session returns the caller of a request that has passed Require. The session is nil if authorization is
-// off. Otherwise a request that has not passed Require has no permissions.
+// Session returns the session that Require created for a request, or nil if authorization is off. For a request
+// that bypassed Require, it returns a session without permissions.
 func (a *Authorizer) Session(r *http.Request) *Session {
 	if a == nil {
 		return nil
@@ -40,8 +40,8 @@ func (a *Authorizer) Session(r *http.Request) *Session {
 	return &Session{authorizer: a, request: r}
 }
 
-// CheckKey returns an error unless the caller has all the verbs for a key. ErrorResponseOf turns the error
-// into a response. The key is the one that storage uses, after all decoding.
+// CheckKey returns an error unless the caller is granted all the verbs for a key. ErrorResponseOf turns the error
+// into a response. The key must be fully decoded, as storage sees it.
 func (s *Session) CheckKey(v access.Verbs, key string) error {
 	if s == nil {
 		return nil
@@ -49,7 +49,7 @@ func (s *Session) CheckKey(v access.Verbs, key string) error {
 	return s.noteDenial(s.caller.CheckKey(v, key))
 }
 
-// CheckPrefix returns an error unless the caller has all the verbs for every key with a prefix.
+// CheckPrefix returns an error unless the caller is granted all the verbs for every key with a prefix.
 func (s *Session) CheckPrefix(v access.Verbs, prefix string) error {
 	if s == nil {
 		return nil
@@ -71,15 +71,16 @@ func (s *Session) CheckAgain() error {
 	if s == nil {
 		return nil
 	}
+
 	renewed, err := s.authorizer.renew(&s.caller, s.hasToken)
-	if err == nil {
-		err = renewed.CheckCapability(s.permission.capability)
+	if err != nil {
+		return err
 	}
-	return err
+	return renewed.CheckCapability(s.permission.capability)
 }
 
-// Renew authorizes the caller against the newest RBAC policy from now on. Use Renew for a request that has waited, such as
-// for a slow body, before the next check. After an error the caller has no permissions, until a later Renew succeeds.
+// Renew updates the session to the newest RBAC policy. Call it before the next check when a request has waited,
+// for example for a slow body. After an error the caller has no permissions until a later Renew succeeds.
 func (s *Session) Renew() error {
 	if s == nil {
 		return nil
@@ -92,14 +93,15 @@ func (s *Session) Renew() error {
 	}
 
 	renewed, err := s.authorizer.renew(&s.caller, s.hasToken)
-	if err == nil {
-		s.caller = renewed
-		s.renewedBy = policy
-	} else {
+	if err != nil {
 		s.caller.DropPermissions()
 		s.renewedBy = nil
+		return s.noteDenial(err)
 	}
-	return s.noteDenial(err)
+
+	s.caller = renewed
+	s.renewedBy = policy
+	return nil
 }
 
 // useIfUnexpired records a use of the credential. It returns false if the credential or the policy is too old.
@@ -115,16 +117,15 @@ func (s *Session) useIfUnexpired() bool {
 	return !s.hasToken || a.checkPolicyAge() == nil
 }
 
-// Deny responds with an error of CheckAgain.
+// Deny responds with an error that CheckAgain returned.
 func (s *Session) Deny(w http.ResponseWriter, err error) { s.authorizer.deny(w, s, err) }
 
-// MayRead reports whether the response may show if the key exists. A caller that may only write must not
-// learn whether the key exists.
+// MayRead reports whether the response may reveal that the key exists, which a write-only caller must not learn.
 func (s *Session) MayRead(key string) bool {
 	return s == nil || s.caller.CheckKey(access.Read, key) == nil
 }
 
-// MayView reports whether the response may have details of the cluster's state.
+// MayView reports whether the response may include details of the cluster's state.
 func (s *Session) MayView() bool { return s == nil || s.caller.CheckCapability(access.View) == nil }
 
 // Role returns the name of the caller's role, or "". The name stays the same when a client renews its token.
@@ -143,8 +144,8 @@ func (s *Session) Name() string {
 	return s.caller.String()
 }
 
-// ClientAddress returns the address of a request's client, without the port. If authorization is off, a is nil, and
-// the result is the address of the connection: no relay or proxy is trusted then.
+// ClientAddress returns the address of a request's client, without the port. When authorization is off, no relay or
+// proxy is trusted, so the result is the remote address of the connection.
 func (a *Authorizer) ClientAddress(r *http.Request) string {
 	address := r.RemoteAddr
 	if a != nil {
@@ -153,7 +154,7 @@ func (a *Authorizer) ClientAddress(r *http.Request) string {
 	return transport.SourceNetwork(address)
 }
 
-// noteDenial counts an error, adds the error to the audit log, and returns it.
+// noteDenial counts and audits err, unless it is nil, and returns it.
 func (s *Session) noteDenial(err error) error {
 	if err == nil {
 		return nil
@@ -165,7 +166,7 @@ func (s *Session) noteDenial(err error) error {
 	return err
 }
 
-// noteAndDelay is noteDenial, and then delays a caller with many wrong tokens.
+// noteAndDelay calls noteDenial, and then delays a caller that has sent many invalid tokens.
 func (s *Session) noteAndDelay(ctx context.Context, err error) error {
 	if isWrongCredential(s.noteDenial(err)) {
 		s.authorizer.denials.delay(ctx, s.address())
@@ -189,14 +190,20 @@ func (s *Session) attributes(more ...any) []any {
 	} else {
 		out = append(out, slog.String("protocol", s.client.Protocol))
 	}
+
 	if s.claim != "" {
 		out = append(out, slog.String("claims", s.claim))
 	}
-	if i, has := s.identity(); has && r != nil && IsRelayed(r) {
-		out = append(out, slog.String("via", i.Name))
-	} else if has && !s.hasToken && i.Serial != "" {
-		out = append(out, slog.String("serial", i.Serial)) // cert revoke needs the serial if the certificate was stolen
+	if identity, ok := s.identity(); ok {
+		switch {
+		case r != nil && IsRelayed(r):
+			out = append(out, slog.String("via", identity.Name))
+		case !s.hasToken && identity.Serial != "":
+			// An operator needs the serial number to revoke a stolen certificate.
+			out = append(out, slog.String("serial", identity.Serial))
+		}
 	}
+
 	if s.command != "" {
 		out = append(out, slog.String("command", s.command))
 	}
@@ -217,10 +224,9 @@ type longRequest struct {
 	expiry     *time.Timer // nil if the credential does not expire
 }
 
-// Follow returns a context for a long-running request. The context is cancelled when ctx is done, and when the caller
-// loses its permission: because its role, its token or its certificate has changed or expired. LostPermission
-// then returns the reason. check asks for the permission, and must not block. Call the returned
-// function at the end of the request.
+// Follow returns a context for a long-running request. The context is cancelled when ctx is done, or when the caller
+// loses its permission because its role, token or certificate changed or expired. LostPermission then returns the
+// reason. check tests the permission, and must not block. Call the returned function at the end of the request.
 //
 //	ctx, end := s.Follow(r.Context(), func(c *access.Caller) error { return c.CheckPrefix(access.Watch, prefix) })
 //	defer end()
@@ -228,14 +234,24 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 	if s == nil {
 		return ctx, func() {}
 	}
+
 	a := s.authorizer
 	var once sync.Once
-	l := &longRequest{authorizer: a, caller: s.caller, hasToken: s.hasToken, check: check, note: func(err error) { once.Do(func() { _ = s.noteDenial(err) }) }}
+	l := &longRequest{
+		authorizer: a,
+		caller:     s.caller,
+		hasToken:   s.hasToken,
+		check:      check,
+		note: func(err error) {
+			once.Do(func() { _ = s.noteDenial(err) })
+		},
+	}
 	ctx, l.cancel = context.WithCancelCause(ctx)
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.sessions[l] = struct{}{}
-	if end := s.caller.ExpiresAt(); end != 0 {
+	if end := s.caller.ExpiresAt(); end != access.Never {
 		l.expiry = time.AfterFunc(end.UTC().Sub(a.server.Clock.Now()), func() {
 			a.mu.Lock()
 			defer a.mu.Unlock()
@@ -245,6 +261,7 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 			}
 		})
 	}
+
 	l.reauthorize() // the policy may have changed since the request was authorized
 	return ctx, func() {
 		a.mu.Lock()
@@ -253,7 +270,7 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 	}
 }
 
-// reauthorize ends the request if its caller has lost the permission. The caller holds the authorizer's lock.
+// reauthorize ends the request if it is no longer permitted. The authorizer's lock must be held.
 func (l *longRequest) reauthorize() {
 	renewed, err := l.authorizer.renew(&l.caller, l.hasToken)
 	if err == nil {
@@ -264,7 +281,7 @@ func (l *longRequest) reauthorize() {
 	}
 }
 
-// renew returns a caller with the permissions that it has now.
+// renew authenticates a caller again, against the current policy.
 func (a *Authorizer) renew(c *access.Caller, hasToken bool) (access.Caller, error) {
 	now := a.now()
 	renewed, err := a.policy.Load().Renew(c, now)
@@ -284,17 +301,20 @@ type lostPermission struct {
 // Unwrap returns the reason.
 func (l *lostPermission) Unwrap() error { return l.error }
 
-// LostPermission returns why the caller of a long-running request has lost its permission, or nil if it has not. ctx comes
-// from Session.Follow, or is derived from such a context. ErrorResponseOf turns the error into a response.
+// LostPermission returns the reason why a long-running request lost its permission, or nil if it did not. ctx must
+// be derived from Session.Follow. ErrorResponseOf turns the error into a response.
 func LostPermission(ctx context.Context) error {
 	var lost *lostPermission
 	if !errors.As(context.Cause(ctx), &lost) {
 		return nil
 	}
-	lost.note(lost.error) // reauthorize does not do this, because it must not wait for the audit log
+
+	// The denial is noted here, because reauthorize holds a lock and must not wait for the audit log.
+	lost.note(lost.error)
 	return lost.error
 }
 
+// end cancels the request and stops tracking it. The authorizer's lock must be held.
 func (l *longRequest) end(reason error) {
 	delete(l.authorizer.sessions, l)
 	if l.expiry != nil {
