@@ -58,7 +58,7 @@ var coordinatorRules = []rule{
 		"	m.bookkeeping.setOperation(operation)\n", "	if operation.Rejected == \"\" {\n		m.bookkeeping.setOperation(operation)\n	}\n"}}},
 	{"4 admin: a recovery replaces a newer configuration", []edit{{stateDir + "changes.go", "	if epoch != cur.Epoch {", "	if false {"}}},
 	{"4 admin: a node is removed after its removal was cancelled", []edit{{stateDir + "membership.go",
-		" || c.Membership != n.Membership || (!c.DiskLost && n.Membership != partition.Removing) {", " {"}}},
+		"isStillWanted := ", "isStillWanted := true || "}}},
 	{"4 admin: a new weight cancels a drain", []edit{{stateDir + "membership.go",
 		"		next.Weight = c.Weight\n", "		next.Weight, next.Membership = c.Weight, partition.Active\n"}}},
 	{"4 admin: two drains leave too few active nodes", []edit{{stateDir + "membership.go",

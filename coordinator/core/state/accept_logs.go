@@ -10,16 +10,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// An accepted log may lack acknowledged writes, and the partition would use their sequences again. So it begins a new
-// lineage, in which no earlier ETag matches (rule T5).
+// An accepted log may lack acknowledged writes, whose sequence numbers the partition would then reuse. Accepting a
+// log therefore begins a new lineage, in which no earlier ETag matches (rule T5).
 //
 // The lineage and its switchpoint enter the map together. Without the switchpoint, another copy could not tell whether
-// it may join the lineage, or has entries to preserve. A log is accepted only in the epoch of its report, because a
-// later configuration may have found a better one.
+// it may join the lineage or must preserve some entries. A log is accepted only in the epoch in which it was reported,
+// because a later configuration may have found a better one.
 
-// AcceptLogs ends the wait of unverified replicas for another log. Each becomes the only in-sync replica of a new
-// lineage, and the map gets a partition.Switchpoint. A log is skipped if its partition has changed; the command fails
-// if all are. It needs cluster version 3.
+// AcceptLogs lets unverified replicas stop waiting for another log to compare with. Each of them becomes the only
+// in-sync replica of a new lineage, and a partition.Switchpoint is added to the map. A log is skipped if its partition
+// has changed, and the command fails if all logs are skipped. It requires cluster version 3.
 type AcceptLogs struct {
 	Logs []AcceptedLog
 }
@@ -27,7 +27,7 @@ type AcceptLogs struct {
 // AcceptedLog is one replica of AcceptLogs.
 type AcceptedLog struct {
 	Partition partition.ID
-	Epoch     partition.Epoch // the replica has reported End in this epoch
+	Epoch     partition.Epoch // the epoch in which the replica reported End
 	Node      partition.NodeID
 	End       partition.LogEnd
 }
@@ -36,9 +36,12 @@ func (t *txn) acceptLogs(c AcceptLogs) (r Result) {
 	if t.old.ClusterVersion < partition.ClusterVersion3 {
 		return Result{Err: fmt.Errorf("accept logs: %w: it needs cluster version 3", ErrInvalid)}
 	}
+
 	for _, l := range c.Logs {
 		r.Partitions = append(r.Partitions, PartitionResult{Partition: l.Partition, Err: t.acceptLog(l)})
 	}
+
+	// If every log was skipped, the command fails with the first reason.
 	if len(t.switchpoints) == 0 && len(c.Logs) > 0 {
 		r.Err = r.Partitions[0].Err
 	}
@@ -53,16 +56,18 @@ func (t *txn) acceptLog(l AcceptedLog) error {
 	if !cur.InSync(l.Node) {
 		return fmt.Errorf("accept the log of %v on node %q: %w", l.Partition, l.Node, ErrNotInSync)
 	}
+
 	s := partition.Switchpoint{Partition: cur.ID, From: cur.Lineage, To: t.deriveLineage(cur), End: l.End}
-	if err := t.unsafeRecoverPartition(UnsafeRecoverPartition{Partition: cur.ID, Node: l.Node, Lineage: s.To, Epoch: l.Epoch}); err != nil {
+	recovery := UnsafeRecoverPartition{Partition: cur.ID, Node: l.Node, Lineage: s.To, Epoch: l.Epoch}
+	if err := t.unsafeRecoverPartition(recovery); err != nil {
 		return err
 	}
 	t.switchpoints = append(t.switchpoints, s)
 	return nil
 }
 
-// deriveLineage returns a lineage that is as good as a random one: the history differs for each command, also after
-// a restore of the coordinators.
+// deriveLineage returns a lineage that is deterministic but as good as a random one, because the history's hash is
+// different for every command, even after the coordinators are restored from a backup.
 func (t *txn) deriveLineage(c *partition.Configuration) uint32 {
 	return uint32(xxhash.Sum64String(fmt.Sprintf("%d/%d", t.bookkeeping.History.Hash, c.Lineage)))
 }
@@ -76,13 +81,20 @@ func mergeSwitchpoints(old, added []partition.Switchpoint) []partition.Switchpoi
 
 // acceptLogs records one event for each node.
 func (n *eventRecorder) acceptLogs(c AcceptLogs, r Result) {
-	const text = "from an unverified log, with new ETags. No write is lost, unless this node's disk has lost synced data"
+	const text = "from an unverified log, with new ETags. " +
+		"No write is lost, unless this node's disk has lost synced data"
+
 	for i, l := range c.Logs {
 		if r.Partitions[i].Err != nil {
 			continue
 		}
 		n.gather("accepted-log", l.Node, l.Partition, 0, func() (Event, string) {
-			e := Event{Kind: "recovery", Severity: severityWarning, Nodes: []partition.NodeID{l.Node}, Text: n.withOperator("1 partition continues " + text)}
+			e := Event{
+				Kind:     "recovery",
+				Severity: severityWarning,
+				Nodes:    []partition.NodeID{l.Node},
+				Text:     n.withOperator("1 partition continues " + text),
+			}
 			return e, n.withOperator("partitions continue " + text)
 		})
 	}

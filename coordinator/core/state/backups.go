@@ -6,12 +6,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The map has the last scheduled backup, and the node whose turn is next. Alerts rely on it, so it must not hide that
-// backups have stopped. A report counts only for the schedule's present URL, and no backup is recorded as later than
-// its log entry.
+// The map records the last scheduled backup and the node whose turn is next. Alerts rely on this record, so it must
+// never hide that backups have stopped. A report therefore counts only for the schedule's current URL, and no backup
+// is dated later than its log entry.
 //
-// A report may come late or twice. So an older backup does not replace a newer one, and only the node that has the turn
-// can pass it on.
+// Because a report may arrive late or twice, an older backup never replaces a newer one, and only the node whose turn
+// it is can pass the turn on.
 
 // RecordBackup records a node's attempt at a scheduled backup. A failure passes the turn to the next node, which may
 // have the mount or the credentials that this one lacks.
@@ -21,13 +21,17 @@ func (t *txn) recordBackup(r partition.BackupReport) error {
 	if s := t.old.Settings.Backup; !s.IsSet() || r.URL != s.URL {
 		return fmt.Errorf("%w: the backup schedule has another URL", ErrStale)
 	}
+
+	// Neither the fast clock of a node nor that of an earlier leader may hide that backups have stopped.
+	now := t.unixMilli()
 	next := t.old.Backups
-	r.Made.Time = min(r.Made.Time, t.unixMilli()) // a node's fast clock must not hide that backups stop
-	next.Since = min(next.Since, t.unixMilli())   // the same holds for the clock of an earlier leader
-	isNewer := r.Made.Time >= next.Last.Time || next.Last.Time > t.unixMilli()
+	r.Made.Time = min(r.Made.Time, now)
+	next.Since = min(next.Since, now)
+	isNewer := r.Made.Time >= next.Last.Time || next.Last.Time > now
 	if r.Made.Name != "" && r.Made.Name != next.Last.Name && isNewer {
 		next.Last = r.Made
 	}
+
 	if r.Node == t.old.BackupNode() {
 		next.Turn = r.Node
 		next.Failure = r.Failure
@@ -37,13 +41,15 @@ func (t *txn) recordBackup(r partition.BackupReport) error {
 			next.FailedNode = r.Node
 		}
 	}
+
 	if next != t.old.Backups {
 		t.backups = &next
 	}
 	return nil
 }
 
-// restartBackups begins the wait for a schedule's next backup. The state of another URL says nothing about this one.
+// restartBackups starts waiting for the next backup of a changed schedule. The recorded state is kept only if the URL
+// stays the same.
 func (t *txn) restartBackups(s partition.BackupSchedule) {
 	t.backups = &partition.Backups{}
 	if s.URL == t.old.Settings.Backup.URL {

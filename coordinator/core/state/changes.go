@@ -7,15 +7,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A partition's primary has every acknowledged write, and each epoch has one configuration:
+// These rules ensure that a partition's primary holds every acknowledged write, and that there is only one
+// configuration per epoch:
 //
-//   - A change applies only in the epoch that it names, and raises that epoch by one. So of two competing changes only
-//     one takes effect, and a late one takes none (rule C1).
-//   - A new primary was in sync or eligible before. Only the primary adds a learner, by its store and incarnation,
-//     because only the primary knows what that process has on disk (rule K2).
-//   - A marked copy is never removed as the last one that is in sync or eligible (rule C9).
+//   - A change applies only in the epoch that it names, and raises that epoch by one. Of two competing changes only
+//     one takes effect, and a late change has no effect (rule C1).
+//   - A new primary must have been in sync or eligible. Only the primary promotes a learner, naming its store and
+//     incarnation, because only the primary knows what that process has on disk (rule K2).
+//   - A marked copy is never removed if it is the last one that is in sync or eligible (rule C9).
 //
-// An unsafe recovery is the exception. It begins a new lineage, because the sequences of lost writes are used again.
+// An unsafe recovery is the exception. It begins a new lineage, because it reuses the sequence numbers of lost writes.
 
 // changePartitions accepts or rejects each change on its own. A second change of the same
 // partition is stale, because the first has raised the epoch.
@@ -28,7 +29,7 @@ func (t *txn) changePartitions(list []partition.Change) []PartitionResult {
 	return results
 }
 
-// failNode changes partitions, unless the map has another incarnation of the failed node.
+// failNode applies the changes, unless the failed incarnation is no longer the one in the map.
 func (t *txn) failNode(c FailNode) Result {
 	n, known := t.old.Node(c.Node)
 	if !known || n.IncarnationNumber != c.IncarnationNumber {
@@ -44,7 +45,8 @@ func (t *txn) unchangedPartition(id partition.ID, epoch partition.Epoch) (*parti
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("change %v: %w", id, ErrNotPlaced)
-	case epoch != cur.Epoch, cur.Epoch != before.Epoch: // in the second case, this command has changed the partition already
+	case epoch != cur.Epoch, cur.Epoch != before.Epoch:
+		// Either the proposal is outdated, or this command has already changed the partition.
 		return nil, &StaleError{ProposedEpoch: epoch, Current: cur.Clone()}
 	}
 	return cur, nil
@@ -59,12 +61,14 @@ func (t *txn) changePartition(c *partition.Change) error {
 	if err := t.checkChange(c, cur); err != nil {
 		return fmt.Errorf("change %v in epoch %d: %w", c.Partition, c.Epoch, err)
 	}
+
 	next := reconfigure(cur, slices.Clone(c.Replicas), c.Primary)
 	if len(next.Replicas) == 0 {
-		next.Unavailable = cur.Replicas // returnedStore needs this if the node starts once without its disk
+		next.Unavailable = cur.Replicas // returnedStore relies on this if the node starts once without its disk
 	}
 	t.completeMoveWith(cur, &next)
 	t.setPartition(next)
+
 	if c.Proposer != "" {
 		t.bookkeeping.markAdopted(c.Partition)
 	}
@@ -76,12 +80,14 @@ func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) err
 	if promotesEligible(c, cur) || t.retiresSolePrimary(c, cur) {
 		return nil
 	}
+
 	if c.Proposer != "" && !cur.Contains(c.Proposer) {
 		return fmt.Errorf("%w: node %q has no replica of the partition", ErrProposerNotAllowed, c.Proposer)
 	}
 	if len(c.Replicas) == 0 {
 		return fmt.Errorf("%w: no replica would remain in sync", ErrInvalid)
 	}
+
 	for i, r := range c.Replicas {
 		if i > 0 && c.Replicas[i-1].Node >= r.Node {
 			return fmt.Errorf("%w: the replicas are not sorted by node, or name a node twice", ErrInvalid)
@@ -90,6 +96,7 @@ func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) err
 			return err
 		}
 	}
+
 	if _, found := partition.FindReplica(c.Replicas, c.Primary); !found || !cur.InSync(c.Primary) {
 		return fmt.Errorf("%w: %q must be in sync before and after the change", ErrNotInSync, c.Primary)
 	}
@@ -100,47 +107,57 @@ func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) err
 // all in-sync replicas. Nothing commits below min-in-sync, so that replica lacks no write (rule C5).
 func promotesEligible(c *partition.Change, cur *partition.Configuration) bool {
 	r, eligible := partition.FindReplica(cur.Eligible, c.Primary)
-	return eligible && c.Proposer == "" && len(cur.Replicas) == 0 && slices.Equal(c.Replicas, []partition.Replica{r})
+	noneInSync := len(cur.Replicas) == 0
+	promotesOnlyEligible := eligible && slices.Equal(c.Replicas, []partition.Replica{r})
+	return c.Proposer == "" && noneInSync && promotesOnlyEligible
 }
 
-// retiresSolePrimary reports whether the coordinators make the only in-sync replica one more eligible replica,
-// because it has resigned (rule C5).
+// retiresSolePrimary reports whether the change is the coordinators' response to a sole in-sync replica that has
+// resigned, which then joins the other eligible replicas (rule C5).
 func (t *txn) retiresSolePrimary(c *partition.Change, cur *partition.Configuration) bool {
 	leavesNone := c.Proposer == "" && c.Primary == "" && len(c.Replicas) == 0
-	return leavesNone && len(cur.Replicas) == 1 && len(cur.Eligible) > 0 && t.old.ClusterVersion >= partition.ClusterVersion3
+	isSoleInSync := len(cur.Replicas) == 1 && len(cur.Eligible) > 0
+	return leavesNone && isSoleInSync && t.old.ClusterVersion >= partition.ClusterVersion3
 }
 
-// checkReplica checks one replica of the proposed in-sync set. It is in sync already, or it is
-// a learner that the primary proposes. From its proposal on, the primary's commits need the
-// learner (rule L7). So only a learner that the primary proposed has every acknowledged write.
+// checkReplica checks one replica of the proposed in-sync set, which must either be in sync already or be a learner
+// that the primary proposes. From the moment of its proposal, the primary commits nothing without that learner
+// (rule L7), so only such a learner is sure to hold every acknowledged write.
 func (t *txn) checkReplica(c *partition.Change, cur *partition.Configuration, r partition.Replica) error {
-	if n, known := t.old.Node(r.Node); !known || n.Store != r.Store {
+	n, known := t.old.Node(r.Node)
+	if !known || n.Store != r.Store {
 		return fmt.Errorf("%w: node %q, store %v", ErrUnknownStore, r.Node, r.Store)
 	}
 	if cur.InSync(r.Node) {
 		return nil
 	}
+
 	if !cur.IsLearner(r.Node) {
 		return fmt.Errorf("%w: node %q is not a learner", ErrNotLearner, r.Node)
 	}
 	if c.Proposer != cur.Primary || c.Proposer == "" {
-		return fmt.Errorf("%w: only the primary %q can add learner %q, not %q", ErrProposerNotAllowed, cur.Primary, r.Node, c.Proposer)
+		return fmt.Errorf("%w: only the primary %q can add learner %q, not %q",
+			ErrProposerNotAllowed, cur.Primary, r.Node, c.Proposer)
 	}
-	if n, _ := t.old.Node(r.Node); !slices.Contains(c.Promoted, partition.Promoted{Node: r.Node, Incarnation: n.Incarnation()}) {
-		return fmt.Errorf("%w: the primary has not brought incarnation %v of node %q up to date", ErrNotLearner, n.Incarnation(), r.Node)
+	if !slices.Contains(c.Promoted, partition.Promoted{Node: r.Node, Incarnation: n.Incarnation()}) {
+		return fmt.Errorf("%w: the primary has not brought incarnation %v of node %q up to date",
+			ErrNotLearner, n.Incarnation(), r.Node)
 	}
 	return nil
 }
 
-// partitionInEpoch returns a partition's configuration, unless its epoch is another one. The error begins with
-// the operation.
-func (t *txn) partitionInEpoch(operation string, id partition.ID, epoch partition.Epoch) (*partition.Configuration, error) {
+// partitionInEpoch returns a partition's configuration if it is in the given epoch. Otherwise it returns an error
+// that begins with the name of the operation.
+func (t *txn) partitionInEpoch(
+	operation string, id partition.ID, epoch partition.Epoch,
+) (*partition.Configuration, error) {
 	cur, ok := t.partition(id)
 	if !ok {
 		return nil, fmt.Errorf("%s %v: %w", operation, id, ErrNotPlaced)
 	}
 	if epoch != cur.Epoch {
-		return nil, fmt.Errorf("%s %v in epoch %d: %w: it is in epoch %d, with primary %q", operation, id, epoch, ErrStale, cur.Epoch, cur.Primary)
+		return nil, fmt.Errorf("%s %v in epoch %d: %w: it is in epoch %d, with primary %q",
+			operation, id, epoch, ErrStale, cur.Epoch, cur.Primary)
 	}
 	return cur, nil
 }
@@ -159,33 +176,40 @@ func (t *txn) applyLoss(l Loss) error {
 	if err != nil {
 		return err
 	}
+
 	r, found := partition.FindReplica(union(cur.Replicas, cur.Learners), l.Node)
 	if !found {
 		return fmt.Errorf("lose %v on node %q: %w", l.Partition, l.Node, ErrNoReplica)
 	}
+
 	next := loseReplica(cur, r.Node, r.Store)
 	if len(next.Complete()) == 0 {
-		return fmt.Errorf("lose %v on node %q: %w: no other replica is in sync or eligible", l.Partition, l.Node, ErrInvalid)
+		return fmt.Errorf("lose %v on node %q: %w: no other replica is in sync or eligible",
+			l.Partition, l.Node, ErrInvalid)
 	}
 	if l.Primary != "" && !next.InSync(l.Primary) {
 		return fmt.Errorf("lose %v on node %q: %w: %q cannot be primary", l.Partition, l.Node, ErrNotInSync, l.Primary)
 	}
+
 	next.Primary = l.Primary
 	t.setPartition(next)
 	return nil
 }
 
-// recoverPartition promotes an eligible replica. No write was acknowledged since that replica
-// was removed from the in-sync set (rule C5), so it has all of them.
+// recoverPartition promotes an eligible replica. That replica holds every acknowledged write, because none
+// was acknowledged after it left the in-sync set (rule C5).
 func (t *txn) recoverPartition(c RecoverPartition) error {
 	cur, err := t.partitionInEpoch("recover", c.Partition, c.Epoch)
 	if err != nil {
 		return err
 	}
+
 	r, found := partition.FindReplica(cur.Eligible, c.Node)
 	if !found {
-		return fmt.Errorf("recover %v on node %q: %w; eligible are %v", c.Partition, c.Node, ErrNotEligible, partition.NodeIDs(cur.Eligible))
+		return fmt.Errorf("recover %v on node %q: %w; eligible are %v",
+			c.Partition, c.Node, ErrNotEligible, partition.NodeIDs(cur.Eligible))
 	}
+
 	next := reconfigure(cur, []partition.Replica{r}, r.Node)
 	t.applyOverride(cur, next, r, false)
 	return nil
@@ -201,35 +225,51 @@ func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
 	if c.Lineage == 0 || c.Lineage == cur.Lineage {
 		return fmt.Errorf("unsafe recovery of %v: %w: lineage %d is not new", c.Partition, ErrInvalid, c.Lineage)
 	}
+
 	all := union(cur.Replicas, cur.Learners)
 	r, found := partition.FindReplica(all, c.Node)
 	if !found {
 		return fmt.Errorf("unsafe recovery of %v on node %q: %w", c.Partition, c.Node, ErrNoReplica)
 	}
+
 	next := partition.Configuration{
-		ID: cur.ID, Epoch: cur.Epoch + 1, Lineage: c.Lineage, Primary: r.Node, MinInSync: cur.MinInSync,
-		Replicas: []partition.Replica{r}, Learners: exclude(all, []partition.Replica{r}),
+		ID:        cur.ID,
+		Epoch:     cur.Epoch + 1,
+		Lineage:   c.Lineage,
+		Primary:   r.Node,
+		MinInSync: cur.MinInSync,
+		Replicas:  []partition.Replica{r},
+		Learners:  exclude(all, []partition.Replica{r}),
 	}
 	t.applyOverride(cur, next, r, true)
 	t.restartRestore(c.Lineage)
 	return nil
 }
 
-// applyOverride sets the partition's configuration, and records the override. In an ephemeral cluster
-// no operator decided it, and the record would grow without limit.
-func (t *txn) applyOverride(cur *partition.Configuration, next partition.Configuration, r partition.Replica, unsafe bool) {
+// applyOverride sets the partition's configuration and records the override. An ephemeral cluster keeps no record,
+// because its recoveries are automatic and the list would grow without limit.
+func (t *txn) applyOverride(
+	cur *partition.Configuration, next partition.Configuration, r partition.Replica, unsafe bool,
+) {
 	if !t.old.Settings.Ephemeral {
 		t.bookkeeping.Overrides = append(slices.Clip(t.bookkeeping.Overrides), Override{
-			Index: t.index, Unsafe: unsafe, Partition: cur.ID, Replica: r, Epoch: next.Epoch, Lineage: next.Lineage, Before: *cur,
+			Index:     t.index,
+			Unsafe:    unsafe,
+			Partition: cur.ID,
+			Replica:   r,
+			Epoch:     next.Epoch,
+			Lineage:   next.Lineage,
+			Before:    *cur,
 		})
 	}
+
 	t.bookkeeping.markAdopted(cur.ID)
 	t.setPartition(next)
 }
 
 // NewLineage gives every partition a new lineage. In-sync and eligible replicas keep their data, and earlier
 // ETags and cursors match nothing. An operator runs it after the whole cluster was restored from a backup,
-// because the partitions use their sequences again.
+// because the partitions then reuse their sequence numbers.
 type NewLineage struct {
 	Mask uint32 // a random number that is combined with each lineage by XOR
 }
@@ -237,10 +277,12 @@ type NewLineage struct {
 func (t *txn) newLineage(c NewLineage) error {
 	switch {
 	case t.old.Application != DataNodeApplication:
-		return fmt.Errorf("%w: the cluster serves application %q, whose servers would copy all their data again", ErrInvalid, t.old.Application)
+		return fmt.Errorf("%w: the cluster serves application %q, whose servers would copy all their data again",
+			ErrInvalid, t.old.Application)
 	case !t.old.Placed():
 		return ErrNotPlaced
 	}
+
 	for _, p := range t.old.Partitions {
 		if p.Primary == "" {
 			return fmt.Errorf("%w: %v has no primary; see holdfast status, then retry the command", ErrStale, p.ID)
@@ -249,6 +291,7 @@ func (t *txn) newLineage(c NewLineage) error {
 			return fmt.Errorf("%w: the random number does not fit; retry the command", ErrInvalid)
 		}
 	}
+
 	for _, p := range t.old.Partitions {
 		p.Epoch++
 		p.Lineage ^= c.Mask
@@ -258,9 +301,12 @@ func (t *txn) newLineage(c NewLineage) error {
 	return nil
 }
 
-// continuesLineage reports whether a replica has the data of the partition's lineage. Its node may have
+// continuesLineage reports whether a replica holds the data of the partition's lineage. Its node may have
 // stopped before learning of a NewLineage, or of the unsafe recovery that chose the replica.
-func (m *bookkeeping) continuesLineage(c *partition.Configuration, r partition.Replica, stored *partition.StoredReplica) bool {
+func (m *bookkeeping) continuesLineage(
+	c *partition.Configuration, r partition.Replica, stored *partition.StoredReplica,
+) bool {
+	// Walk back through the earlier lineages by undoing the masks, newest first.
 	lineage := c.Lineage
 	for i := len(m.LineageMasks); ; i-- {
 		if stored.Lineage == lineage || m.isOverrideSource(c.ID, lineage, r, stored.Epoch) {

@@ -12,12 +12,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The cluster version never falls, because processes may have written its formats. It rises only if every recorded
-// process knows the new one, and a node that does not know it cannot register. So no process gets data that it cannot
-// read.
+// The cluster version never decreases, because processes may already have written its formats. It is raised only if
+// every recorded process knows the new version, and a node that does not know it cannot register afterwards. No process
+// therefore receives data that it cannot read.
 //
-// After the rise, no earlier release can run. So the leader waits for UpgradeDelay, and the machine checks its proposal
-// again: a late one must not overtake a hold or a rollback.
+// Because no earlier release can run once the version is raised, the leader first waits for UpgradeDelay. The machine
+// checks the proposal again when it applies it, so that a late proposal cannot override a hold or a rollback.
 
 // UpgradeDelay is how long all processes must know a higher cluster version before the leader proposes it.
 const UpgradeDelay = 24 * time.Hour
@@ -34,37 +34,38 @@ type RecordCoordinators struct {
 }
 
 // SetClusterVersion raises the cluster version. It is rejected unless the cluster version is From, and
-// all recorded processes know To. The entry has the format of From, so a coordinator that does not know
-// To can reject it like the others.
+// all recorded processes know To. The entry is encoded in the format of From, so that a coordinator that does not
+// know To can still reject it like its peers.
 type SetClusterVersion struct {
 	From partition.ClusterVersion
 	To   partition.ClusterVersionMark
-	// Since is the Upgrade.Since that the leader has seen. Unless an operator has asked for the command, it is
-	// rejected if that time has changed, or if the cluster version is held.
-	Since      access.Time
-	ByOperator bool // the command also ends a hold; To may be From then
+	// Since is the Upgrade.Since that the leader saw. Unless ByOperator is set, the command is rejected if that
+	// time has changed or the cluster version is held.
+	Since access.Time
+	// ByOperator means that an operator asked for the command. It then also releases a hold, and To may equal From.
+	ByOperator bool
 }
 
-// HoldClusterVersion keeps the cluster version until an operator's SetClusterVersion.
+// HoldClusterVersion pins the cluster version until an operator sends SetClusterVersion.
 type HoldClusterVersion struct{}
 
 func (RecordCoordinators) isCommand() {}
 func (SetClusterVersion) isCommand()  {}
 func (HoldClusterVersion) isCommand() {}
 
-// Upgrade is what decides when the cluster version is raised. The map has the cluster version
-// itself, and each node's highest one.
+// Upgrade is the state that decides when the cluster version is raised. The cluster version itself, and the highest
+// one that each node knows, are stored in the map.
 type Upgrade struct {
 	Coordinators []ProcessClusterVersion  // the list is immutable
 	Held         bool                     // only an operator raises the cluster version
 	Common       partition.ClusterVersion // the highest cluster version that all recorded processes know
-	Since        access.Time              // the time of the entry with which Common changed
+	Since        access.Time              // the time of the entry that last changed Common
 }
 
-// Upgrade returns what decides when the cluster version is raised.
+// Upgrade returns the state that decides when the cluster version is raised.
 func (m *Machine) Upgrade() Upgrade { return m.bookkeeping.Upgrade }
 
-// processes returns all processes that count, the coordinators first.
+// processes returns all recorded coordinators, followed by all nodes.
 func (u Upgrade) processes(m *partition.Map) []ProcessClusterVersion {
 	all := slices.Grow(slices.Clone(u.Coordinators), len(m.Nodes))
 	for i := range m.Nodes {
@@ -80,6 +81,7 @@ func (u Upgrade) Behind(m *partition.Map) (highest partition.ClusterVersion, nam
 	for _, p := range all {
 		highest = max(highest, p.Highest)
 	}
+
 	for _, p := range all {
 		if p.Highest < highest {
 			names = append(names, p.Name)
@@ -88,19 +90,19 @@ func (u Upgrade) Behind(m *partition.Map) (highest partition.ClusterVersion, nam
 	return highest, names
 }
 
-// RaiseAt returns when the leader raises the cluster version. It returns false if the leader will not.
+// RaiseAt returns when the leader will raise the cluster version, or false if it does not plan to.
 func (u Upgrade) RaiseAt(m *partition.Map) (access.Time, bool) {
 	return u.Since + access.Time(UpgradeDelay.Milliseconds()), u.Common > m.ClusterVersion && !u.Held
 }
 
-// Due returns the command that the leader proposes at a time, or false.
+// Due returns the command that raises the cluster version, and whether the leader should propose it now.
 func (u Upgrade) Due(m *partition.Map, now access.Time) (SetClusterVersion, bool) {
 	at, isPlanned := u.RaiseAt(m)
 	return SetClusterVersion{From: m.ClusterVersion, To: u.Common.Mark(), Since: u.Since}, isPlanned && now >= at
 }
 
-// Finish returns an operator's command that raises the cluster version now, and ends a hold. It fails if some processes
-// know a higher cluster version, and the others prevent it.
+// Finish returns an operator's command that raises the cluster version immediately and releases a hold. It fails if
+// only some of the processes know a higher cluster version.
 func (u Upgrade) Finish(m *partition.Map) (SetClusterVersion, error) {
 	if highest, behind := u.Behind(m); u.Common <= m.ClusterVersion && highest > m.ClusterVersion {
 		slices.SortFunc(behind, sortorder.NaturalCompare)
@@ -108,13 +110,15 @@ func (u Upgrade) Finish(m *partition.Map) (SetClusterVersion, error) {
 		if more := len(behind) - maxEventNodes; more > 0 {
 			names += fmt.Sprintf(" and %d more", more)
 		}
-		return SetClusterVersion{}, fmt.Errorf("cluster version %d is unknown to %s: start them with the new release, or remove them from the cluster", highest, names)
+		return SetClusterVersion{}, fmt.Errorf("cluster version %d is unknown to %s: "+
+			"start them with the new release, or remove them from the cluster", highest, names)
 	}
+
 	return SetClusterVersion{From: m.ClusterVersion, To: max(m.ClusterVersion, u.Common).Mark(), ByOperator: true}, nil
 }
 
-// update computes Common after a command that may have changed it. Without a recorded coordinator, no higher
-// cluster version is common.
+// update recomputes Common after a command that may have changed it. Until a coordinator is recorded, Common
+// cannot exceed the current cluster version.
 func (u *Upgrade) update(m *partition.Map, now access.Time) {
 	common := m.ClusterVersion
 	if len(u.Coordinators) > 0 {
@@ -123,6 +127,7 @@ func (u *Upgrade) update(m *partition.Map, now access.Time) {
 	for _, p := range u.processes(m) {
 		common = min(common, p.Highest)
 	}
+
 	if common != u.Common {
 		u.Common = common
 		u.Since = now
@@ -133,14 +138,19 @@ func (t *txn) setClusterVersion(c SetClusterVersion) error {
 	u := &t.bookkeeping.Upgrade
 	switch {
 	case c.To.ClusterVersion < c.From:
-		return fmt.Errorf("set cluster version %d: %w: the cluster version never decreases", c.To.ClusterVersion, ErrInvalid)
+		return fmt.Errorf("set cluster version %d: %w: the cluster version never decreases",
+			c.To.ClusterVersion, ErrInvalid)
 	case c.From != t.old.ClusterVersion:
-		return fmt.Errorf("set cluster version %d: %w: the cluster version is %d, not %d", c.To.ClusterVersion, ErrStale, t.old.ClusterVersion, c.From)
+		return fmt.Errorf("set cluster version %d: %w: the cluster version is %d, not %d",
+			c.To.ClusterVersion, ErrStale, t.old.ClusterVersion, c.From)
 	case c.To.ClusterVersion > max(c.From, u.Common):
-		return fmt.Errorf("set cluster version %d: %w: a process knows only cluster version %d", c.To.ClusterVersion, ErrStale, u.Common)
+		return fmt.Errorf("set cluster version %d: %w: a process knows only cluster version %d",
+			c.To.ClusterVersion, ErrStale, u.Common)
 	case !c.ByOperator && (u.Held || u.Since != c.Since):
-		return fmt.Errorf("set cluster version %d: %w: the cluster version is held, or a process was rolled back meanwhile", c.To.ClusterVersion, ErrStale)
+		return fmt.Errorf("set cluster version %d: %w: "+
+			"the cluster version is held, or a process was rolled back meanwhile", c.To.ClusterVersion, ErrStale)
 	}
+
 	t.clusterVersion = c.To.ClusterVersion
 	u.Held = false
 	return nil
@@ -154,8 +164,8 @@ func (t *txn) checkClusterVersion(n *partition.Node) error {
 	return nil
 }
 
-// recoverClusterVersion takes the highest cluster version that a node has reported. The delay of an upgrade begins
-// again, because the lost history may have had a hold.
+// recoverClusterVersion adopts the highest cluster version that any node reported. It restarts the UpgradeDelay,
+// because the lost history may have included a hold.
 func (t *txn) recoverClusterVersion() {
 	for i := range t.bookkeeping.Frozen.Reports {
 		t.clusterVersion = max(t.clusterVersion, t.bookkeeping.Frozen.Reports[i].ClusterVersion)
@@ -163,15 +173,18 @@ func (t *txn) recoverClusterVersion() {
 	t.bookkeeping.Upgrade.Since = t.bookkeeping.Events.Now
 }
 
-// checkOwnClusterVersion returns an error if a command has raised the cluster version beyond those that this binary knows.
+// checkOwnClusterVersion returns an error if a command raised the cluster version beyond what this binary knows.
 func (m *Machine) checkOwnClusterVersion(c Command) error {
-	needed := m.Map().ClusterVersion.Mark()
-	if admin, is := c.(AdminCommand); is {
+	if admin, ok := c.(AdminCommand); ok {
 		c = admin.Command
 	}
-	if set, is := c.(SetClusterVersion); is && set.To.ClusterVersion == needed.ClusterVersion && needed.Release == "" {
+
+	// This binary cannot name the release of an unknown cluster version, but the command can.
+	needed := m.Map().ClusterVersion.Mark()
+	if set, ok := c.(SetClusterVersion); ok && set.To.ClusterVersion == needed.ClusterVersion && needed.Release == "" {
 		needed = set.To
 	}
+
 	if err := needed.Check(); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnknown, err)
 	}
@@ -180,9 +193,11 @@ func (m *Machine) checkOwnClusterVersion(c Command) error {
 
 // setClusterVersion records the event of a SetClusterVersion.
 func (n *eventRecorder) setClusterVersion(c SetClusterVersion) {
-	text := fmt.Sprintf("Cluster version raised from %d to %d: releases before %s cannot run any more", c.From, c.To.ClusterVersion, c.To.Release)
+	text := fmt.Sprintf("Cluster version raised from %d to %d: releases before %s cannot run any more",
+		c.From, c.To.ClusterVersion, c.To.Release)
 	if c.To.ClusterVersion == c.From {
-		text = fmt.Sprintf("Cluster version not held: it is %d, and is raised a day after all processes know a higher one", c.From)
+		text = fmt.Sprintf("Cluster version not held: it is %d, "+
+			"and is raised a day after all processes know a higher one", c.From)
 	}
 	n.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
 }

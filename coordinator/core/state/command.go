@@ -9,20 +9,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// This file has most commands, their results and their errors. A command may be applied late or twice, or come from a
-// leader that was replaced. So one that rests on a decision names what its proposer saw: an epoch, a store, an
-// incarnation. The machine rejects the command if that has changed.
+// This file defines most commands, their results and their errors. A command may be applied late or twice, or come
+// from a leader that was since replaced. A command that rests on a decision therefore names what its proposer saw, such
+// as an epoch, a store or an incarnation, and the machine rejects it if that has changed.
 //
-// What only the leader knows, such as the live nodes or a random number, is a field of the command. Otherwise the
-// coordinators would make different maps of one log. The log stores these types, so a new field or effect needs a new
-// cluster version.
+// Anything that only the leader knows, such as the live nodes or a random number, is passed in the command. Otherwise
+// the coordinators would derive different maps from the same log. Because the log stores these types, a new field or
+// effect requires a new cluster version.
 
-// Command is an entry of the coordinators' Raft log: one of the types in commands, by value. The order
-// of its fields is the format: add new ones at the end.
+// Command is an entry of the coordinators' Raft log. It is a value of one of the types listed in commands. The order
+// of a command's fields defines its encoding, so new fields must be added at the end.
 type Command interface{ isCommand() }
 
-// CreateCluster creates the cluster. Later it is rejected with ErrClusterExists, unless it
-// duplicates the first one.
+// CreateCluster creates the cluster. Once the cluster exists, the command is rejected with ErrClusterExists,
+// unless it duplicates the original.
 type CreateCluster struct {
 	ClusterID   string
 	Application string
@@ -52,7 +52,7 @@ type RegisterNode struct {
 	// AcceptedIncarnation is the last incarnation of the store that was accepted, according to the data
 	// directory; zero if there is none.
 	AcceptedIncarnation partition.Incarnation
-	// LaterIncarnations are those between AcceptedIncarnation and this one.
+	// LaterIncarnations lists the incarnations between AcceptedIncarnation and this one.
 	LaterIncarnations []partition.Incarnation
 	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if
 	// unknown.
@@ -67,8 +67,8 @@ type RegisterNode struct {
 	Trial          bool `cluster_version:"trial"` // the registration counts in Node.Trial
 }
 
-// SetMetadata changes the metadata of a node. The node's incarnation counts its changes, so a late
-// command does not replace later metadata. The command is rejected if the map has another incarnation.
+// SetMetadata changes the metadata of a node. Each incarnation numbers its changes, so that a late command cannot
+// overwrite newer metadata. The command is rejected if the map names another incarnation.
 type SetMetadata struct {
 	Node        partition.NodeID
 	Store       partition.StoreID
@@ -77,10 +77,9 @@ type SetMetadata struct {
 	Revision    uint64 // the first change has revision 1
 }
 
-// AcceptIncarnation is an operator's approval of a data directory that the coordinators
-// cannot verify. It is rejected unless Incarnation is the last one that tried to register
-// from a directory of that store, and AcceptedIncarnation is what that directory names as
-// accepted last.
+// AcceptIncarnation is an operator's approval of a data directory that the coordinators cannot verify. It is rejected
+// unless Incarnation is the last one that tried to register with that store, and AcceptedIncarnation is the last
+// accepted incarnation according to its directory.
 type AcceptIncarnation struct {
 	Node                partition.NodeID
 	Store               partition.StoreID
@@ -98,21 +97,21 @@ type ChangePartitions struct {
 	Changes []partition.Change
 }
 
-// FailNode has all changes that follow from the failure of one node. It is rejected if the
-// map has another incarnation of the node. Otherwise each change is accepted or rejected on
-// its own.
+// FailNode contains all changes that follow from the failure of one node. It is rejected if the map names another
+// incarnation of the node. Otherwise each change is accepted or rejected on its own.
 type FailNode struct {
 	Node              partition.NodeID
 	IncarnationNumber uint64
 	Changes           []partition.Change
-	// Suspicion and Silence are for the events. Suspicion is nil if the node is shutting down. Silence is the time
-	// for which the node has failed already.
+
+	// Suspicion and Silence are used only for events. Suspicion is nil if the node is shutting down. Silence is how
+	// long ago the node failed.
 	Suspicion *Condition
 	Silence   time.Duration
 }
 
-// LoseReplicas treats marked replicas as lost, so that none becomes primary beside a better copy (rule C9). Each
-// becomes a learner that is not eligible, whatever min-in-sync is, and its node then discards the copy. Each loss is
+// LoseReplicas treats marked replicas as lost, so that none becomes primary while a better copy exists (rule C9). Each
+// becomes a learner that is not eligible, regardless of min-in-sync, and its node then discards the copy. Each loss is
 // accepted or rejected on its own.
 type LoseReplicas struct {
 	Losses []Loss
@@ -121,7 +120,7 @@ type LoseReplicas struct {
 // Loss is one replica of LoseReplicas.
 type Loss struct {
 	Partition partition.ID
-	Epoch     partition.Epoch // in any other epoch the loss is rejected: the replica may be repaired
+	Epoch     partition.Epoch // a loss from another epoch is rejected, as the replica may since have been repaired
 	Node      partition.NodeID
 	Primary   partition.NodeID // the primary after the loss: another in-sync replica, or ""
 }
@@ -147,8 +146,8 @@ type UnsafeRecoverPartition struct {
 	Epoch partition.Epoch
 }
 
-// ConfirmReplicas says that nodes have their replicas of the first placement on disk. If one
-// of these is missing when its node registers again, it is lost.
+// ConfirmReplicas records that nodes have written their replicas of the first placement to disk. From then on, a
+// replica that is missing when its node registers counts as lost.
 type ConfirmReplicas struct {
 	Nodes []partition.Replica // each node with its store
 }
@@ -192,9 +191,8 @@ type RemoveNode struct {
 // BeginMoves starts moves. Each is accepted or rejected on its own. An incoming replica
 // becomes a learner.
 type BeginMoves struct {
-	// Version is that of the map that the moves were planned from. The command is rejected if
-	// a node or a setting has changed since. So no move starts after an operator
-	// has paused rebalancing or cancelled a drain.
+	// Version is the version of the map from which the moves were planned. The command is rejected if a node or a
+	// setting has changed since, so that no move starts after an operator pauses rebalancing or cancels a drain.
 	Version uint64
 	Moves   []partition.Move // their StartVersion is ignored
 }
@@ -213,8 +211,8 @@ type MoveEnd struct {
 	Reason       string // the text for the log
 }
 
-// SetRebalance changes some of the rebalancing settings, and keeps the others as they are
-// when it is applied.
+// SetRebalance changes some of the rebalancing settings. The others keep whatever value they have when the command
+// is applied.
 type SetRebalance struct {
 	Change partition.RebalanceChange
 }
@@ -237,20 +235,19 @@ type AdminCommand struct {
 	Node      partition.NodeID
 	Partition partition.ID
 	Note      string
-	// Operator is the caller, for the events: "token/k3j9x2". It is "" if authorization is off.
+	// Operator names the caller in events, as in "token/k3j9x2". It is empty if authorization is off.
 	Operator string
-	// Event, in the last step of a change of the coordinators, is the text of its event.
+	// Event is the text of the event that the last step of a change of the coordinators records.
 	Event string
 }
 
-// ReportForeignMap names the map of a node or a follower. If that map is newer than the
-// machine's, or has another history, the coordinators were restored from an old backup, and
-// the map is frozen.
+// ReportForeignMap reports the map of a node or a follower. If that map is newer than the machine's, or belongs to
+// another history, the coordinators must have been restored from an old backup, and the machine freezes its map.
 type ReportForeignMap struct{ Stamp partition.Stamp }
 
-// ReportRestore freezes the map, because a coordinator's data directory was restored from a
-// backup. Every restored coordinator reports that. So the command changes nothing if another
-// one was applied after the last entry of the backup. Only coordinators of release 0.2.0 report a restore.
+// ReportRestore freezes the map because a coordinator's data directory was restored from a backup. Since every
+// restored coordinator sends this command, it has no effect if another ReportRestore was applied after the last entry
+// of the backup. Only coordinators of release 0.2.0 send it.
 type ReportRestore struct {
 	LastEntry RaftPosition // the last entry in the backup's Raft log
 	Term      uint64       `codec:"-"` // the term of this command itself, which ApplyEntry sets
@@ -262,24 +259,23 @@ type RaftPosition struct {
 	Index uint64 `json:"index"`
 }
 
-// IsAfter reports whether an entry was written after another, possibly to the log of a
-// restored group. Such a group only has terms above those of all its backups: a majority had
-// voted in the backups' terms, and a new leader needs the vote of one of them. So the term
-// decides, and indices are compared only within a term.
+// IsAfter reports whether entry p was written after q, possibly to the log of a restored group. The terms of such a
+// group exceed those of all its backups, because a majority voted in the backups' terms and a new leader needs the
+// vote of one of these members. The term therefore decides, and indices are compared only within a term.
 func (p RaftPosition) IsAfter(q RaftPosition) bool {
 	return p.Term > q.Term || (p.Term == q.Term && p.Index > q.Index)
 }
 
-// RecoverMap ends the time in which the map is frozen. Each partition continues from the
-// highest configuration that a node has adopted, and each node from what it has reported.
+// RecoverMap rebuilds a frozen map and unfreezes it. Each partition continues from the highest
+// configuration that any node adopted, and each node from what it reported.
 type RecoverMap struct {
-	// ReportsRevision is the FrozenMap.ReportsRevision that the operator has seen. If another
-	// report has come since, the command is rejected with ErrStale.
+	// ReportsRevision is the FrozenMap.ReportsRevision that the operator saw. If another
+	// report has arrived since, the command is rejected with ErrStale.
 	ReportsRevision uint64
 	// LostNodes are nodes whose disks are lost. Their reports are ignored.
 	LostNodes []partition.NodeID
-	// RBACPolicy is the policy that the nodes have, for coordinators that have lost theirs: see
-	// Machine.HasLostRBACPolicy. Otherwise it is nil.
+	// RBACPolicy is the nodes' policy if the coordinators lost their own (see Machine.HasLostRBACPolicy),
+	// and nil otherwise.
 	RBACPolicy *access.Policy
 }
 
@@ -291,49 +287,56 @@ type ChangeRBACPolicy struct {
 	SigningKey access.SigningKey
 }
 
-// AdoptRBACPolicy takes a newer RBAC policy back from a node. The coordinators were restored from a backup
-// that is older than the policy. The command is rejected with ErrBadSignature if the coordinators have not made the policy.
+// AdoptRBACPolicy takes a newer RBAC policy back from a node, after the coordinators were restored from an older
+// backup. The command is rejected with ErrBadSignature unless the coordinators issued the policy.
 type AdoptRBACPolicy struct{ Policy *access.Policy }
 
-// The reasons for which commands are rejected. The errors of a Result wrap one of these, and
-// add the subject and what an operator can do. A rejected command has changed nothing, except
-// that the machine may remember a registration that waits for an operator.
+// These are the reasons for which commands are rejected. The errors of a Result wrap one of them, adding the
+// subject and what an operator can do. A rejected command changes nothing, except that the machine may remember a
+// registration that is waiting for an operator.
 var (
-	ErrNoCluster               = errors.New("the cluster does not exist yet")
-	ErrClusterExists           = errors.New("the cluster exists with other values")
-	ErrAlreadyPlaced           = errors.New("the partitions are placed already")
-	ErrNotPlaced               = errors.New("the partition does not exist, or is not placed yet")
-	ErrStale                   = errors.New("the map has changed since the command was proposed")
-	ErrInvalid                 = errors.New("invalid command")
-	ErrNotInSync               = errors.New("only an in-sync replica can become primary")
-	ErrUnknownStore            = errors.New("the map does not have the node with this store")
-	ErrNotLearner              = errors.New("only a learner can be added to the in-sync replicas")
-	ErrProposerNotAllowed      = errors.New("the proposer may not propose this")
-	ErrNotEligible             = errors.New("the node has no eligible replica")
-	ErrNoReplica               = errors.New("no replica found")
+	ErrNoCluster     = errors.New("the cluster does not exist yet")
+	ErrClusterExists = errors.New("the cluster exists with other values")
+	ErrAlreadyPlaced = errors.New("the partitions are placed already")
+	ErrNotPlaced     = errors.New("the partition does not exist, or is not placed yet")
+	ErrStale         = errors.New("the map has changed since the command was proposed")
+	ErrInvalid       = errors.New("invalid command")
+
+	ErrNotInSync          = errors.New("only an in-sync replica can become primary")
+	ErrUnknownStore       = errors.New("the map does not have the node with this store")
+	ErrNotLearner         = errors.New("only a learner can be added to the in-sync replicas")
+	ErrProposerNotAllowed = errors.New("the proposer may not propose this")
+	ErrNotEligible        = errors.New("the node has no eligible replica")
+	ErrNoReplica          = errors.New("no replica found")
+
 	ErrOldIncarnation          = errors.New("the map has a later incarnation of the node")
-	ErrConflictingIncarnations = errors.New("the map and the data directory name different incarnations with the same number")
-	ErrNoUnsettledIncarnation  = errors.New("no incarnation of the node waits for approval")
-	ErrPreviousMayRun          = errors.New("an earlier incarnation of the node may still run at another address")
-	ErrOnlyReplica             = errors.New("no other live node has a current replica of a partition, and the node has moved to another address")
-	ErrStoreAbandoned          = errors.New("the disk belongs to a history that was given up")
-	ErrNodeIDTaken             = errors.New("the node ID is in use with another store at another address")
-	ErrAddressTaken            = errors.New("the address belongs to another live node")
-	ErrStoreTaken              = errors.New("the store belongs to another node")
-	ErrUnknownNode             = errors.New("the map does not have the node")
-	ErrStoreRemoved            = errors.New("the node was removed from the cluster with this disk")
-	ErrHoldsReplicas           = errors.New("the node still has replicas")
-	ErrMoveInProgress          = errors.New("the partition has a move in progress")
-	ErrNoMove                  = errors.New("there is no such move")
-	ErrMoveNotDone             = errors.New("the move is not complete")
-	ErrHasReplica              = errors.New("the node has a replica already")
-	ErrNotActive               = errors.New("the node is not active")
-	ErrTooFewNodes             = errors.New("too few other nodes would remain active")
-	ErrOperationReused         = errors.New("the operation ID belongs to another command: use a new ID")
-	ErrMapNotFrozen            = errors.New("the map is not frozen, so there is nothing to recover")
-	ErrReportsMissing          = errors.New("nodes have not reported yet")
-	ErrBadSignature            = errors.New("the coordinators have not made this RBAC policy")
-	ErrMapFrozen               = errors.New("the coordinators have an old map, so it is frozen until an operator runs holdfast recover map")
+	ErrConflictingIncarnations = errors.New(
+		"the map and the data directory name different incarnations with the same number")
+	ErrNoUnsettledIncarnation = errors.New("no incarnation of the node waits for approval")
+	ErrPreviousMayRun         = errors.New("an earlier incarnation of the node may still run at another address")
+	ErrOnlyReplica            = errors.New(
+		"no other live node has a current replica of a partition, and the node has moved to another address")
+	ErrStoreAbandoned = errors.New("the disk belongs to a history that was given up")
+	ErrNodeIDTaken    = errors.New("the node ID is in use with another store at another address")
+	ErrAddressTaken   = errors.New("the address belongs to another live node")
+	ErrStoreTaken     = errors.New("the store belongs to another node")
+	ErrUnknownNode    = errors.New("the map does not have the node")
+	ErrStoreRemoved   = errors.New("the node was removed from the cluster with this disk")
+	ErrHoldsReplicas  = errors.New("the node still has replicas")
+
+	ErrMoveInProgress = errors.New("the partition has a move in progress")
+	ErrNoMove         = errors.New("there is no such move")
+	ErrMoveNotDone    = errors.New("the move is not complete")
+	ErrHasReplica     = errors.New("the node has a replica already")
+	ErrNotActive      = errors.New("the node is not active")
+	ErrTooFewNodes    = errors.New("too few other nodes would remain active")
+
+	ErrOperationReused = errors.New("the operation ID belongs to another command: use a new ID")
+	ErrMapNotFrozen    = errors.New("the map is not frozen, so there is nothing to recover")
+	ErrReportsMissing  = errors.New("nodes have not reported yet")
+	ErrBadSignature    = errors.New("the coordinators have not made this RBAC policy")
+	ErrMapFrozen       = errors.New(
+		"the coordinators have an old map, so it is frozen until an operator runs holdfast recover map")
 )
 
 // StaleError is ErrStale with the partition's current configuration.
@@ -344,7 +347,8 @@ type StaleError struct {
 
 // Error implements error.
 func (e *StaleError) Error() string {
-	return fmt.Sprintf("change %v in epoch %d: %v: it is in epoch %d", e.Current.ID, e.ProposedEpoch, ErrStale, e.Current.Epoch)
+	return fmt.Sprintf("change %v in epoch %d: %v: it is in epoch %d",
+		e.Current.ID, e.ProposedEpoch, ErrStale, e.Current.Epoch)
 }
 
 // Is makes errors.Is(err, ErrStale) true.
@@ -352,11 +356,11 @@ func (e *StaleError) Is(target error) bool { return target == ErrStale }
 
 // Result is the result of a command.
 type Result struct {
-	// Err says why the command was rejected as a whole. It is nil if the command was applied,
+	// Err is the reason why the whole command was rejected. It is nil if the command was applied,
 	// or had been applied before.
 	Err error
-	// Partitions has one result for each change of ChangePartitions and FailNode, and for each
-	// move of BeginMoves and EndMoves, in their order. For RegisterNode, it has the partitions
+	// Partitions contains one result for each change of ChangePartitions and FailNode, and for each
+	// move of BeginMoves and EndMoves, in the same order. For RegisterNode, it lists the partitions
 	// whose replica on the node is lost.
 	Partitions []PartitionResult
 	// HighestIncarnation, for a rejected registration, is the number that the node's next
@@ -370,7 +374,7 @@ type Result struct {
 // PartitionResult is the result of a command for one partition.
 type PartitionResult struct {
 	Partition partition.ID
-	// Err says why this part was rejected; nil if it was accepted.
+	// Err is the reason why this part was rejected, or nil if it was accepted.
 	Err error
 	// Current is the partition's configuration after the command; nil if there is none.
 	Current *partition.Configuration

@@ -8,16 +8,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Every coordinator decodes a log entry to the same command, or stops. If it skipped an entry, its map would differ
-// from that of the others. So the number of a kind never changes, and is never used for another command.
+// Every coordinator must decode a log entry to the same command or stop, because skipping the entry would make its
+// map diverge. The number of a kind therefore never changes, and is never reused for another command.
 //
-// An entry that cannot be decoded would stop all coordinators, and again at each restart. So EncodeAt decodes each
-// entry before the leader appends it.
+// An entry that cannot be decoded would stop all coordinators, and stop them again at each restart. To prevent that,
+// EncodeAt decodes each entry before the leader appends it.
 
-// ErrUnknown says that a log entry or a snapshot has a cluster version, or a log entry a command, that this binary does
-// not know. The coordinator must stop.
+// ErrUnknown means that a log entry or a snapshot uses a cluster version or a command that this binary does not know.
+// The coordinator must stop.
 var ErrUnknown = errors.New("unknown cluster version or command")
 
+// commands maps the kind numbers in the log to the types of the commands.
 var commands = pack.Kinds[Command]{
 	1:  CreateCluster{},
 	2:  RegisterNode{},
@@ -104,6 +105,7 @@ func EncodeAt(clusterVersion partition.ClusterVersion, c Command) ([]byte, error
 	if c == nil {
 		return nil, fmt.Errorf("encode command: %w: it is nil", ErrInvalid)
 	}
+
 	entry := encode(clusterVersion, c)
 	if _, err := Decode(entry); err != nil {
 		return nil, fmt.Errorf("encode %T: %w: it could not be decoded: %w", c, ErrInvalid, err)
@@ -127,7 +129,7 @@ func appendCommand(b []byte, c Command) []byte {
 	return b
 }
 
-// Decode returns the command of a Raft log entry. It keeps no part of the entry.
+// Decode returns the command of a Raft log entry. The command does not alias the entry's memory.
 func Decode(entry []byte) (Command, error) {
 	d := pack.NewDecoder(entry)
 	c := readCommand(d)
@@ -138,13 +140,14 @@ func Decode(entry []byte) (Command, error) {
 	if err := finish(d); err != nil {
 		return nil, fmt.Errorf("decode log entry of %d bytes: %w", len(entry), err)
 	}
+
 	if err := validateCommand(c); err != nil {
 		return nil, fmt.Errorf("decode log entry with %T: %w", c, err)
 	}
 	return c, nil
 }
 
-// readCommand reads a command with its change of the RBAC policy, if it has one.
+// readCommand reads a command, including the change that follows a ChangeRBACPolicy.
 func readCommand(d *pack.Decoder) Command {
 	c := commands.Read(d)
 	if change, ok := c.(ChangeRBACPolicy); ok {
@@ -154,7 +157,7 @@ func readCommand(d *pack.Decoder) Command {
 	return c
 }
 
-// finish returns the decoder's error. It wraps ErrUnknown if another release has written the encoding.
+// finish returns the decoder's error, which wraps ErrUnknown if the data was written by a newer release.
 func finish(d *pack.Decoder) error {
 	err := d.Finish()
 	if errors.As(err, new(*partition.ClusterVersionError)) || errors.Is(err, pack.ErrUnknownKind) {
@@ -186,7 +189,8 @@ func validateCommand(c Command) error {
 		return c.validate()
 	case AdjustMinInSync:
 		if len(c.Partitions) > MaxAdjustedPartitions {
-			return fmt.Errorf("%w: %d partitions: want at most %d", ErrInvalid, len(c.Partitions), MaxAdjustedPartitions)
+			return fmt.Errorf("%w: %d partitions: want at most %d",
+				ErrInvalid, len(c.Partitions), MaxAdjustedPartitions)
 		}
 	case ChangeRBACPolicy:
 		if c.Change == nil {

@@ -10,34 +10,34 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A condition, such as a full disk, is part of the replicated state from its first event to its last. So a retried
-// command or a new leader does not report it again, and the last event knows the duration. A condition names the
-// incarnation that the leader saw, so a late command does not accuse a node that has restarted.
+// A condition, such as a full disk, is part of the replicated state from its first event to its last. This keeps a
+// retried command or a new leader from reporting it again, and lets the last event state its duration. A condition
+// names the incarnation that the leader saw, so that a late command cannot accuse a node that has restarted.
 //
 // Conditions are only for operators. They change no map, and no command is accepted or rejected because of one.
 
-// RecordEvents records what only the leader knows, and ends the batches of events. It never changes the map,
-// and may be retried: a condition that persists does not begin again.
+// RecordEvents records what only the leader knows, and closes the open batches of events. It never changes the map.
+// It is safe to retry, because an active condition does not begin again.
 type RecordEvents struct {
 	Begun []Condition // their Since is ignored
 	Ended []ConditionEnd
-	// Election is ignored if its term is 0, or has an event already.
+	// Election is ignored if its term is 0 or was already recorded.
 	Election Election
 }
 
-// Condition is a state that lasts. It has an event when it begins, and one when it ends.
+// Condition is an ongoing state. One event is recorded when it begins, and another when it ends.
 type Condition struct {
 	Kind    ConditionKind
 	Subject string // a node, a coordinator, or the code of a finding
-	// IncarnationNumber is that of the node when the leader looked, or 0 if the map has no such node. If the
-	// node has registered or was removed since, the condition does not begin.
+	// IncarnationNumber is the node's incarnation as the leader saw it, or 0 if the subject is not a node of the
+	// map. If the node has registered again or was removed since, the condition does not begin.
 	IncarnationNumber uint64
 	Text              string
 	Partitions        []partition.ID
 	Since             access.Time
 }
 
-// ConditionEnd says that a condition has ended, some time before the command.
+// ConditionEnd reports that a condition ended some time before the command.
 type ConditionEnd struct {
 	Kind    ConditionKind
 	Subject string
@@ -57,7 +57,8 @@ type Election struct {
 // ConditionKind is what a condition is about. The numbers are part of the format.
 type ConditionKind uint8
 
-// The kinds of conditions. The leader reports the exported ones. The machine finds the others in the map.
+// These are the kinds of conditions. The leader reports the exported ones, and the machine derives the others from
+// the map.
 const (
 	NodeDown ConditionKind = iota + 1
 	NodeSlow
@@ -75,7 +76,7 @@ const (
 )
 
 // These kinds stand for any finding of holdfast status that has no kind of its own. The subject is the finding's
-// code. A code has one condition, with the highest severity so far.
+// code. There is at most one condition per code, whose kind reflects the highest severity so far.
 const (
 	FindingInfo ConditionKind = iota + 64
 	FindingWarning
@@ -96,7 +97,7 @@ func (c *Condition) Code() string {
 	return conditionEvents[c.Kind].code
 }
 
-// conditionEvents describes the events of each kind of condition. A condition without an end text ends without an event.
+// conditionEvents describes the events of each kind of condition. If end is empty, the condition ends silently.
 var conditionEvents = map[ConditionKind]struct{ kind, severity, code, end string }{
 	NodeDown:            {"node", severityWarning, "node-down", "Back: its heartbeats arrive"},
 	NodeSlow:            {"disk", severityWarning, "slow-node", "No longer delays writes"},
@@ -121,9 +122,9 @@ const maxRejected = 32
 
 // EventState is what a leader must know to record events.
 type EventState struct {
-	Conditions []Condition // the conditions that persist; their lists are immutable
-	Term       uint64      // the term of the last election that has an event
-	HasBatches bool        // events wait for more partitions, until the next RecordEvents
+	Conditions []Condition // the active conditions, whose lists are immutable
+	Term       uint64      // the term of the last recorded election
+	HasBatches bool        // some events are collecting partitions until the next RecordEvents
 }
 
 // EventState returns a copy of the state of the events.
@@ -134,20 +135,29 @@ func (m *Machine) EventState() EventState {
 
 // HasCapacityFor reports whether a condition of a kind could begin.
 func (s EventState) HasCapacityFor(kind ConditionKind) bool {
-	n := 0
-	for i := 0; kind == ProcessRejected && i < len(s.Conditions); i++ {
-		if s.Conditions[i].Kind == kind {
-			n++
+	if kind != ProcessRejected {
+		return true
+	}
+
+	rejected := 0
+	for i := range s.Conditions {
+		if s.Conditions[i].Kind == ProcessRejected {
+			rejected++
 		}
 	}
-	return n < maxRejected
+	return rejected < maxRejected
 }
 
-// record applies the command.
+// record applies a RecordEvents command.
 func (l *eventLog) record(m *partition.Map, c RecordEvents) {
 	if e := c.Election; e.Term != 0 && e.Term != l.Term {
 		l.Term = e.Term
-		event := Event{Kind: "coordinator", Subject: e.Leader, Text: fmt.Sprintf("Elected leader in term %d", e.Term), Took: e.Leaderless}
+		event := Event{
+			Kind:    "coordinator",
+			Subject: e.Leader,
+			Text:    fmt.Sprintf("Elected leader in term %d", e.Term),
+			Took:    e.Leaderless,
+		}
 		if e.IsOutage {
 			event.Severity = severityWarning
 			event.Code = "no-leader"
@@ -155,12 +165,18 @@ func (l *eventLog) record(m *partition.Map, c RecordEvents) {
 		}
 		l.add(event)
 	}
+
 	for _, e := range c.Ended {
 		l.end(m, e)
 	}
-	for _, b := range c.Begun {
-		if n, known := m.Node(partition.NodeID(b.Subject)); (known && n.IncarnationNumber == b.IncarnationNumber) || (!known && b.IncarnationNumber == 0) {
-			l.begin(m, b)
+
+	for _, begun := range c.Begun {
+		var incarnation uint64
+		if n, known := m.Node(partition.NodeID(begun.Subject)); known {
+			incarnation = n.IncarnationNumber
+		}
+		if begun.IncarnationNumber == incarnation {
+			l.begin(m, begun)
 		}
 	}
 }
@@ -171,48 +187,72 @@ func (l *eventLog) findCondition(kind ConditionKind, subject string) (int, bool)
 	})
 }
 
-// begin remembers a condition, with an event if the condition has a text. A condition that persists has
-// another event only if it has spread to more partitions.
+// begin remembers a condition, and records an event if the condition has a text. A condition that is already
+// active causes another event only if it has spread to more partitions.
 func (l *eventLog) begin(m *partition.Map, c Condition) {
 	c.Subject = printable(c.Subject, partition.MaxNameSize)
 	c.Text = printable(c.Text, maxEventText)
 	c.Partitions = firstOf(c.Partitions, maxEventPartitions)
 	c.Since = l.Now
+
+	// A finding that became more severe replaces its milder condition, but keeps the start time.
 	for milder := c.Kind - 1; c.Kind.IsFinding() && milder.IsFinding(); milder-- {
 		if before, wasActive := l.forget(milder, c.Subject); wasActive {
 			c.Since = before.Since
 		}
 	}
-	d, isKind := conditionEvents[c.Kind]
+
+	description, isKnownKind := conditionEvents[c.Kind]
 	i, isActive := l.findCondition(c.Kind, c.Subject)
 	switch {
 	case isActive && l.Conditions[i].HasSpreadTo(c.Partitions):
 		c.Since = l.Conditions[i].Since
 		l.Conditions[i] = c
-	case isActive, !isKind, !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
+	case isActive, !isKnownKind, !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
 		return
 	default:
 		l.Conditions = slices.Insert(l.Conditions, i, c)
 	}
+
 	if c.Text != "" {
-		l.add(Event{Kind: d.kind, Severity: d.severity, Code: c.Code(), Subject: c.Subject, Nodes: nodeNamed(m, c.Subject), Partitions: c.Partitions, Text: c.Text})
+		l.add(Event{
+			Kind:       description.kind,
+			Severity:   description.severity,
+			Code:       c.Code(),
+			Subject:    c.Subject,
+			Nodes:      nodeNamed(m, c.Subject),
+			Partitions: c.Partitions,
+			Text:       c.Text,
+		})
 	}
 }
 
-// HasSpreadTo reports whether a list has a partition that the condition does not name yet.
+// HasSpreadTo reports whether a list contains a partition that the condition does not name yet.
 func (c *Condition) HasSpreadTo(partitions []partition.ID) bool {
-	return slices.ContainsFunc(partitions[:min(len(partitions), maxEventPartitions)], func(id partition.ID) bool { return !slices.Contains(c.Partitions, id) })
+	recordable := partitions[:min(len(partitions), maxEventPartitions)]
+	return slices.ContainsFunc(recordable, func(id partition.ID) bool { return !slices.Contains(c.Partitions, id) })
 }
 
 // end forgets a condition, and records its event.
 func (l *eventLog) end(m *partition.Map, e ConditionEnd) {
-	if c, wasActive := l.forget(e.Kind, e.Subject); wasActive && conditionEvents[e.Kind].end != "" {
-		d := conditionEvents[e.Kind]
-		if e.Kind.IsFinding() {
-			d.end += ": " + c.Text
-		}
-		l.add(Event{Kind: d.kind, Subject: c.Subject, Nodes: nodeNamed(m, c.Subject), Partitions: c.Partitions, Text: d.end, Took: l.since(c.Since) - e.Ago})
+	c, wasActive := l.forget(e.Kind, e.Subject)
+	description := conditionEvents[e.Kind]
+	if !wasActive || description.end == "" {
+		return
 	}
+
+	text := description.end
+	if e.Kind.IsFinding() {
+		text += ": " + c.Text
+	}
+	l.add(Event{
+		Kind:       description.kind,
+		Subject:    c.Subject,
+		Nodes:      nodeNamed(m, c.Subject),
+		Partitions: c.Partitions,
+		Text:       text,
+		Took:       l.since(c.Since) - e.Ago,
+	})
 }
 
 // forget ends a condition without an event. It returns false if there was none.
@@ -222,6 +262,7 @@ func (l *eventLog) forget(kind ConditionKind, subject string) (Condition, bool) 
 		return Condition{}, false
 	}
 	c := l.Conditions[i]
+
 	l.Conditions = slices.Delete(l.Conditions, i, i+1)
 	return c, true
 }
@@ -237,12 +278,18 @@ func (l *eventLog) endSettled(m *partition.Map) {
 	if len(open) == 0 {
 		return
 	}
-	isBehind, hasReplicas := replicaHolders(m, slices.ContainsFunc(open, func(c Condition) bool { return c.Kind == draining }))
+
+	anyDraining := slices.ContainsFunc(open, func(c Condition) bool { return c.Kind == draining })
+	isBehind, hasReplicas := replicaHolders(m, anyDraining)
 	for _, c := range open {
 		n, known := m.Node(partition.NodeID(c.Subject))
 		switch {
-		case known && ((c.Kind == outOfSync && isBehind[n.ID]) || (c.Kind == draining && hasReplicas[n.ID])):
-		case !known, c.Kind == outOfSync && n.Membership != partition.Active: // its learners may have moved away
+		case !known:
+			l.forget(c.Kind, c.Subject)
+		case c.Kind == outOfSync && isBehind[n.ID], c.Kind == draining && hasReplicas[n.ID]:
+		// The condition persists.
+		case c.Kind == outOfSync && n.Membership != partition.Active:
+			// The node's learners may have moved away rather than caught up.
 			l.forget(c.Kind, c.Subject)
 		default:
 			l.endBatches()
@@ -251,8 +298,8 @@ func (l *eventLog) endSettled(m *partition.Map) {
 	}
 }
 
-// replicaHolders returns the nodes with a learner that no move has brought. With all, it also returns those with
-// any replica, which takes much longer.
+// replicaHolders returns the nodes that hold a learner which is not the target of a move. If all is true, it also
+// finds the nodes that hold any replica, which takes much longer.
 func replicaHolders(m *partition.Map, all bool) (isBehind, hasReplicas map[partition.NodeID]bool) {
 	isBehind = map[partition.NodeID]bool{}
 	hasReplicas = map[partition.NodeID]bool{}
@@ -264,14 +311,17 @@ func replicaHolders(m *partition.Map, all bool) (isBehind, hasReplicas map[parti
 			}
 			hasReplicas[r.Node] = true
 		}
-		for k := 0; all && k < len(c.Replicas); k++ {
-			hasReplicas[c.Replicas[k].Node] = true
+
+		if all {
+			for _, r := range c.Replicas {
+				hasReplicas[r.Node] = true
+			}
 		}
 	}
 	return isBehind, hasReplicas
 }
 
-// nodeNamed returns the node of the map that has a name, as a list.
+// nodeNamed returns a list of the one node with this name, or nil if the map contains no such node.
 func nodeNamed(m *partition.Map, name string) []partition.NodeID {
 	if n, known := m.Node(partition.NodeID(name)); known {
 		return []partition.NodeID{n.ID}

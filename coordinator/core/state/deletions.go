@@ -8,8 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Applications cause these events, at any rate. So they have a limit of their own, and a caller displaces its own
-// events first. A prefix says something about the data, so it is only in a field that servers can hide.
+// Applications can cause deletion events at any rate, so these events have their own limit, and a caller displaces
+// its own events first. Because a prefix reveals something about the data, it is stored only in a field that servers
+// can hide.
 
 const (
 	deletionKind = "deletion"
@@ -17,8 +18,8 @@ const (
 	MaxDeletionEvents = 200
 )
 
-// RecordDeletions records who has deleted ranges of keys through a node. It changes only the events. It needs cluster
-// version 3.
+// RecordDeletions records who deleted ranges of keys through a node. It changes only the events, and requires
+// cluster version 3.
 type RecordDeletions struct {
 	Node      partition.NodeID
 	Deletions []partition.Deletion
@@ -29,7 +30,8 @@ func (c RecordDeletions) validate() error {
 		return max(len(d.Caller), len(d.Address), len(d.Command), len(d.Prefix)) > partition.MaxDeletionText
 	}
 	if len(c.Deletions) > partition.MaxDeletions || slices.ContainsFunc(c.Deletions, isLong) {
-		return fmt.Errorf("%w: want at most %d deletions, with texts of at most %d bytes", ErrInvalid, partition.MaxDeletions, partition.MaxDeletionText)
+		return fmt.Errorf("%w: want at most %d deletions, with texts of at most %d bytes",
+			ErrInvalid, partition.MaxDeletions, partition.MaxDeletionText)
 	}
 	return nil
 }
@@ -41,13 +43,20 @@ func (t *txn) checkRecordDeletions() error {
 	return nil
 }
 
-// recordDeletions adds an event for each deletion. The text never has the prefix: the capability view is enough to read it.
+// recordDeletions adds an event for each deletion. The text never includes the prefix, because any caller with the
+// view capability can read it.
 func (l *eventLog) recordDeletions(c RecordDeletions) {
 	for _, d := range c.Deletions {
 		l.makeRoomForDeletion()
+
 		e := Event{
-			Time: l.Now - access.Time(max(0, d.Ago.Milliseconds())), Kind: deletionKind, Subject: d.Caller, Nodes: []partition.NodeID{c.Node},
-			Text: describeDeletion(d), Took: d.Took, Prefix: d.Prefix,
+			Time:    l.Now - access.Time(max(0, d.Ago.Milliseconds())),
+			Kind:    deletionKind,
+			Subject: d.Caller,
+			Nodes:   []partition.NodeID{c.Node},
+			Text:    describeDeletion(d),
+			Took:    d.Took,
+			Prefix:  d.Prefix,
 		}
 		if d.Failed > 0 {
 			e.Severity = severityWarning
@@ -57,34 +66,38 @@ func (l *eventLog) recordDeletions(c RecordDeletions) {
 }
 
 func (l *eventLog) makeRoomForDeletion() {
-	count, i := FindDeletionToDrop(len(l.Events), func(i int) (kind, subject string) { return l.Events[i].Kind, l.Events[i].Subject })
+	count, i := FindDeletionToDrop(len(l.Events), func(i int) (kind, subject string) {
+		return l.Events[i].Kind, l.Events[i].Subject
+	})
 	if count >= MaxDeletionEvents {
 		l.Events = slices.Delete(l.Events, i, i+1)
 	}
 }
 
-// FindDeletionToDrop counts the deletions among n events. Event 0 is the oldest. It also returns the oldest deletion
-// of the caller that has the most. So an application that clears its cache replaces its own events, and not the one of
-// an operator's mistake.
+// FindDeletionToDrop counts the deletions among n events, of which event 0 is the oldest. It also returns the index
+// of the oldest deletion by the busiest caller. An application that keeps clearing its cache thus displaces its own
+// events, rather than the record of an operator's mistake.
 func FindDeletionToDrop(n int, event func(i int) (kind, subject string)) (count, index int) {
 	counts := map[string]int{}
 	oldest := map[string]int{}
-	most := ""
+	busiest := ""
+
 	for i := range n {
 		kind, caller := event(i)
 		if kind != deletionKind {
 			continue
 		}
+
 		if counts[caller] == 0 {
 			oldest[caller] = i
 		}
 		count++
 		counts[caller]++
-		if counts[caller] > counts[most] {
-			most = caller
+		if counts[caller] > counts[busiest] {
+			busiest = caller
 		}
 	}
-	return count, oldest[most]
+	return count, oldest[busiest]
 }
 
 func describeDeletion(d partition.Deletion) string {
@@ -95,7 +108,10 @@ func describeDeletion(d partition.Deletion) string {
 	case len(d.Prefix) == 0:
 		how = "by the empty prefix"
 	}
-	text := fmt.Sprintf("%s deleted %s, in %s from %s", count(int(d.Keys), "key", "keys"), how, count(int(d.Requests), "request", "requests"), d.Address)
+
+	keys := count(int(d.Keys), "key", "keys")
+	requests := count(int(d.Requests), "request", "requests")
+	text := fmt.Sprintf("%s deleted %s, in %s from %s", keys, how, requests, d.Address)
 	if d.Failed > 0 {
 		text += fmt.Sprintf("; %d failed, and may have deleted more", d.Failed)
 	}

@@ -7,22 +7,21 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// In an ephemeral cluster, a node's data ends with its lease, and a partition that has lost all replicas starts empty.
-// Two processes must still never serve one partition:
+// In an ephemeral cluster, a node's data is gone when its lease expires, and a partition that loses all replicas
+// restarts empty. These rules ensure that two processes still never serve the same partition:
 //
-//   - A node expires only in the term in which the leader decided so, because another leader may have renewed its
-//     lease.
-//   - A new incarnation waits until the earlier one has expired. An expired one must not join again: it may still get
-//     an old map, in which it is the primary of partitions that have started empty since.
-//   - A partition starts empty only without an in-sync or eligible replica, and in a new lineage, so that no old value
-//     counts again.
+//   - A node expires only in the term in which the leader made that decision, because another leader may have renewed
+//     its lease.
+//   - A new incarnation waits until the earlier one has expired. An expired incarnation must not join again, because
+//     it could still receive an old map in which it is the primary of partitions that have since restarted.
+//   - A partition restarts empty only if no replica is in sync or eligible, and it does so in a new lineage, so that
+//     no old value becomes valid again.
 
 // DataNodeApplication is the application of the data nodes.
 const DataNodeApplication = "holdfast"
 
-// ExpireNode removes an incarnation from an ephemeral cluster, because its lease has expired. Its
-// replicas are gone. The command does nothing unless it is applied in the term in which the leader
-// decided that.
+// ExpireNode removes an incarnation whose lease has expired from an ephemeral cluster, together with its replicas.
+// The command takes effect only if it is applied in the term in which the leader proposed it.
 type ExpireNode struct {
 	Node        partition.NodeID
 	Incarnation partition.Incarnation
@@ -35,8 +34,8 @@ type ExpireNode struct {
 // empty, with a new lineage. Each configuration is accepted or rejected on its own.
 type PlaceEmpty struct{ Configurations []partition.Configuration }
 
-// maxExpiredNodes limits the expired incarnations that are remembered. One of them may try to register
-// again for as long as it does not know that it was removed.
+// maxExpiredNodes limits how many expired incarnations are remembered. Such an incarnation may keep trying to
+// register until it learns that it was removed.
 const maxExpiredNodes = 256
 
 // checkEphemeral decides whether an incarnation may join an ephemeral cluster. known is the node in the map, or nil.
@@ -46,7 +45,9 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 	case expired:
 		return fmt.Errorf("%w: its lease has expired, and it was removed; start the process again", ErrOldIncarnation)
 	case !c.StartsEmpty, len(c.Replicas) > 0:
-		return fmt.Errorf("%w: the cluster is ephemeral, and the application names a store; leave ProtocolConfig.Store empty, start with an empty Storage, or use a cluster without --ephemeral", ErrInvalid)
+		return fmt.Errorf("%w: the cluster is ephemeral, and the application names a store; "+
+			"leave ProtocolConfig.Store empty, start with an empty Storage, or use a cluster without --ephemeral",
+			ErrInvalid)
 	case known != nil:
 		return fmt.Errorf("%w: incarnation %v, until its lease has expired", ErrPreviousMayRun, known.Incarnation())
 	}
@@ -54,14 +55,18 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 }
 
 // CheckLease returns an error if a registration would be rejected because the lease of the node's earlier
-// incarnation has not expired. The leader asks before it commits a registration, because a waiting process
-// keeps retrying it.
+// incarnation has not expired. The leader calls it before committing a registration, so that the retries of a
+// waiting process do not fill the log.
 func (m *Machine) CheckLease(c *RegisterNode) error {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}
 	known, exists := t.old.Node(c.Node.ID)
-	if !t.old.Settings.Ephemeral || !exists || known.Incarnation() == c.Node.Incarnation() || t.bookkeeping.Frozen.IsFrozen() || t.showsForeignHistory(c) {
+	if !t.old.Settings.Ephemeral || !exists || known.Incarnation() == c.Node.Incarnation() {
 		return nil
 	}
+	if t.bookkeeping.Frozen.IsFrozen() || t.showsForeignHistory(c) {
+		return nil // the registration must be committed, because it serves as the node's report
+	}
+
 	if err := t.checkEphemeral(known, c); errors.Is(err, ErrPreviousMayRun) {
 		return err
 	}
@@ -76,11 +81,14 @@ func (t *txn) expireNode(c ExpireNode) error {
 	case c.AppliedTerm != c.Term, !known, n.Incarnation() != c.Incarnation:
 		return fmt.Errorf("expire incarnation %v of node %q in term %d: %w", c.Incarnation, c.Node, c.Term, ErrStale)
 	}
+
 	t.deleteNodeWithReplicas(n, c.LiveNodes)
 	t.bookkeeping.retireStore(n)
-	t.bookkeeping.RetiredStores = t.bookkeeping.RetiredStores[max(0, len(t.bookkeeping.RetiredStores)-maxExpiredNodes):]
+	excess := max(0, len(t.bookkeeping.RetiredStores)-maxExpiredNodes)
+	t.bookkeeping.RetiredStores = t.bookkeeping.RetiredStores[excess:]
+
 	for i := range t.partitions {
-		t.partitions[i].Unavailable = nil // no replica comes back
+		t.partitions[i].Unavailable = nil // an ephemeral replica never comes back
 	}
 	return nil
 }
@@ -94,12 +102,14 @@ func (t *txn) placeEmpty(configurations []partition.Configuration) []PartitionRe
 			results[i].Err = fmt.Errorf("place %v again: %w", next.ID, err)
 			continue
 		}
+
 		t.bookkeeping.markAdopted(next.ID)
 		t.setPartition(*next)
 	}
 	return results
 }
 
+// checkEmpty checks the configuration with which a partition would restart empty.
 func (t *txn) checkEmpty(next *partition.Configuration) error {
 	cur, placed := t.partition(next.ID)
 	switch {
@@ -113,11 +123,20 @@ func (t *txn) checkEmpty(next *partition.Configuration) error {
 		return fmt.Errorf("%w: want min-in-sync %d", ErrInvalid, cur.MinInSync)
 	case len(cur.Replicas)+len(cur.Eligible) > 0:
 		return fmt.Errorf("%w: it still has replicas", ErrStale)
-	case next.Lineage == 0, next.Lineage == cur.Lineage, next.Primary == "", len(next.Replicas) != 1, next.Replicas[0].Node != next.Primary, len(next.Learners)+len(next.Eligible)+len(next.Unavailable) > 0:
+	case next.Lineage == 0, next.Lineage == cur.Lineage, !listsOnlyPrimary(next):
 		return fmt.Errorf("%w: want a new lineage, and one replica that is the primary", ErrInvalid)
 	}
+
 	if n, known := t.old.Node(next.Primary); !known || n.Store != next.Replicas[0].Store {
 		return fmt.Errorf("%w: node %q", ErrUnknownStore, next.Primary)
 	}
 	return nil
+}
+
+// listsOnlyPrimary reports whether a configuration consists of a primary and no other replica.
+func listsOnlyPrimary(c *partition.Configuration) bool {
+	if len(c.Replicas) != 1 || len(c.Learners)+len(c.Eligible)+len(c.Unavailable) > 0 {
+		return false
+	}
+	return c.Primary != "" && c.Replicas[0].Node == c.Primary
 }

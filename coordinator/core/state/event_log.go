@@ -10,16 +10,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The events are part of the replicated state, so every coordinator has the same ones. Their times come from the log
-// entries, never from a local clock. Their IDs always rise, so a reader can ask for what follows an ID.
+// The events are part of the replicated state, so they are identical on every coordinator. Their times come from the
+// log entries, never from a local clock. Their IDs always increase, so a reader can ask for the events after an ID.
 //
-// Each snapshot contains the events, and nodes choose parts of their texts. So the number of events, their texts and
-// their lists have limits.
+// The number of events and the size of each are limited, because every snapshot contains them and nodes control parts
+// of their texts.
 
 const (
 	// MaxEvents is how many events the machine keeps.
 	MaxEvents = 2000
-	// maxEventText, maxEventNodes and maxEventPartitions limit an event. The text is in bytes.
+	// These constants limit the size of an event. maxEventText is in bytes.
 	maxEventText       = 512
 	maxEventNodes      = 8
 	maxEventPartitions = 256
@@ -50,23 +50,25 @@ type Event struct {
 	Prefix     []byte `cluster_version:"3"`
 }
 
-// eventLog is the machine's events, and what it needs to make the next ones. Changes of the map use only its Now.
+// eventLog holds the machine's events and the state needed to record the next ones. Now is the only field that may
+// influence the map.
 type eventLog struct {
-	Events     []Event      // the oldest comes first
+	Events     []Event      // oldest first
 	Now        access.Time  // the time of the last log entry, by its leader's clock
-	Batches    []eventBatch // the oldest comes first
-	Conditions []Condition  // the conditions that persist, sorted by subject and kind
+	Batches    []eventBatch // oldest first
+	Conditions []Condition  // the active conditions, sorted by subject and kind
 	MoveStarts []moveStart  // the starts of the moves in progress, sorted by version
-	Term       uint64       // the term of the last election that has an event
+	Term       uint64       // the term of the last recorded election
 }
 
-// eventBatch is an event that still collects partitions. Many commands in a row often do the same to
-// different partitions, because each primary proposes for itself.
+// eventBatch is an event that is still collecting partitions. Because each primary makes its own proposals, many
+// consecutive commands often do the same thing to different partitions.
 type eventBatch struct {
-	Code  string // Code and Event.Subject identify the batch. Snapshots store the codes, so they never change
-	Event Event  // the event if one partition remains the only one
-	Many  string // the text that follows the number of several partitions
-	Count int
+	// Code and Event.Subject identify the batch. Snapshots store the codes, so they must never change.
+	Code  string
+	Event Event  // the event, worded for a single partition
+	Many  string // the plural wording, which follows the number of partitions
+	Count int    // the number of partitions so far
 }
 
 // moveStart is the time at which the moves with a StartVersion began.
@@ -88,8 +90,8 @@ func (l *eventLog) lastID() uint64 {
 	return l.Events[len(l.Events)-1].ID
 }
 
-// add appends an event, within the limits. The ID is at least the time in milliseconds. So coordinators that
-// were restored from a backup do not use an ID again.
+// add truncates an event to the limits and appends it. Its ID is at least the time in milliseconds, so that
+// coordinators that were restored from a backup do not reuse IDs.
 func (l *eventLog) add(e Event) {
 	if e.Time == 0 {
 		e.Time = l.Now
@@ -98,41 +100,47 @@ func (l *eventLog) add(e Event) {
 		e.Severity = severityInfo
 	}
 	e.ID = max(l.lastID()+1, uint64(max(0, l.Now)))
+
 	e.Subject = printable(e.Subject, partition.MaxNameSize)
 	e.Text = printable(e.Text, maxEventText)
 	e.Took = max(0, e.Took)
 	e.Nodes = slices.DeleteFunc(firstOf(e.Nodes, maxEventNodes), func(n partition.NodeID) bool { return !n.IsValid() })
 	e.Partitions = firstOf(e.Partitions, maxEventPartitions)
+
 	for len(l.Events) >= MaxEvents {
 		l.dropOne()
 	}
 	l.Events = append(l.Events, e)
 }
 
-// dropOne drops an event of the older half: the oldest one of the kind that is most frequent there. So a long
-// rebalancing or a flapping node replaces its own events before rare ones.
+// dropOne drops the oldest event of the kind that is most frequent in the older half of the log. A long rebalancing
+// or a flapping node thus displaces its own events before any rare ones.
 func (l *eventLog) dropOne() {
 	older := l.Events[:len(l.Events)/2]
 	counts := map[string]int{}
-	most := ""
+	mostFrequent := ""
 	for i := range older {
 		kind := older[i].Kind
 		counts[kind]++
-		if counts[kind] > counts[most] {
-			most = kind
+		if counts[kind] > counts[mostFrequent] {
+			mostFrequent = kind
 		}
 	}
-	i := slices.IndexFunc(older, func(e Event) bool { return e.Kind == most })
+
+	i := slices.IndexFunc(older, func(e Event) bool { return e.Kind == mostFrequent })
 	l.Events = slices.Delete(l.Events, i, i+1)
 }
 
-// gather adds a partition to the batch with this code and node, and returns the batch's event. For a
-// new batch it calls begin, which returns the event of this partition alone, and the text for several ones.
-func (l *eventLog) gather(code string, node partition.NodeID, id partition.ID, took time.Duration, begin func() (one Event, many string)) *Event {
+// gather adds a partition to the batch with this code and node, and returns the batch's event. To start a new
+// batch it calls begin, which returns the event for a single partition and the plural wording.
+func (l *eventLog) gather(
+	code string, node partition.NodeID, id partition.ID, took time.Duration, begin func() (one Event, many string),
+) *Event {
 	i := len(l.Batches) - 1
 	for i >= 0 && (l.Batches[i].Code != code || l.Batches[i].Event.Subject != string(node)) {
 		i--
 	}
+
 	if i < 0 {
 		if len(l.Batches) >= maxBatches {
 			l.endBatches()
@@ -144,6 +152,7 @@ func (l *eventLog) gather(code string, node partition.NodeID, id partition.ID, t
 		i = len(l.Batches)
 		l.Batches = append(l.Batches, eventBatch{Code: code, Event: e, Many: printable(many, maxEventText)})
 	}
+
 	b := &l.Batches[i]
 	b.Count++
 	b.Event.Took = max(b.Event.Took, took)
@@ -166,13 +175,14 @@ func (l *eventLog) endBatches() {
 	l.Batches = nil
 }
 
-// since returns the time from an earlier log entry to the last one. The clocks of two leaders may differ.
+// since returns the time from an earlier log entry to the last one. The result is never negative, although the
+// clocks of two leaders may differ.
 func (l *eventLog) since(t access.Time) time.Duration {
 	return time.Duration(max(0, l.Now-t)) * time.Millisecond
 }
 
-// printable cuts a text to a number of bytes, and replaces its control characters. Nodes choose parts of the
-// texts, and terminals print them.
+// printable truncates a text to size bytes and replaces its control characters, because nodes control parts of the
+// texts that operators print in their terminals.
 func printable(text string, size int) string {
 	text = strings.ToValidUTF8(text[:min(len(text), size)], "")
 	return strings.Clone(strings.Map(func(r rune) rune {

@@ -10,11 +10,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The recorder derives the events of a command from the maps before and after it, in the same log entry. So an event is
-// never missing or duplicated after a change of the leader, and costs no write.
+// The recorder derives the events of a command by comparing the maps before and after it. Because this happens in the
+// same log entry, an event costs no extra write, and a change of leader can neither lose nor duplicate it.
 //
-// The recorder changes only the event log, so it cannot affect a decision. A release may change the wording of an
-// event, but not which events there are: coordinators of two releases must have the same Machine.Hash.
+// The recorder changes only the event log, so it cannot affect a decision. A release may change the wording of events
+// but not which events are recorded, because coordinators of different releases must compute the same Machine.Hash.
 
 // eventRecorder records the events of one applied command.
 type eventRecorder struct {
@@ -33,11 +33,13 @@ func (n *eventRecorder) recordCommand(c Command, r Result) {
 	case RecordDeletions:
 		n.recordDeletions(c)
 	case BeginMoves, EndMoves:
+		// n.moves records these below.
 	default:
 		n.endBatches()
 		n.command(c, r)
 		n.endBatches()
 	}
+
 	if n.next != n.old {
 		n.moves(c)
 		n.endSettled(n.next)
@@ -57,7 +59,8 @@ func (n *eventRecorder) command(c Command, r Result) {
 	case SetClusterVersion:
 		n.setClusterVersion(c)
 	case HoldClusterVersion:
-		n.emit(Event{Kind: "setting", Subject: "upgrade", Text: fmt.Sprintf("Cluster version held at %d until holdfast upgrade finish", n.old.ClusterVersion)})
+		text := fmt.Sprintf("Cluster version held at %d until holdfast upgrade finish", n.old.ClusterVersion)
+		n.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
 	case AcceptIncarnation:
 		n.emitFor(c.Node, Event{Kind: "recovery", Text: "Data directory accepted"})
 	default:
@@ -67,21 +70,24 @@ func (n *eventRecorder) command(c Command, r Result) {
 	}
 }
 
-// mapChange records the events of a command that has changed the map.
+// mapChange records the events of a command that changed the map.
 func (n *eventRecorder) mapChange(c Command, r Result) {
 	switch c := c.(type) {
 	case CreateCluster:
-		n.emit(Event{Kind: "setting", Subject: "cluster", Text: fmt.Sprintf("Created with %s, replication factor %d and min-in-sync %d",
-			count(c.Settings.Partitions, "partition", "partitions"), c.Settings.ReplicationFactor, c.Settings.MinInSync)})
+		text := fmt.Sprintf("Created with %s, replication factor %d and min-in-sync %d",
+			count(c.Settings.Partitions, "partition", "partitions"), c.Settings.ReplicationFactor, c.Settings.MinInSync)
+		n.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
 	case PlacePartitions:
-		n.emit(Event{Kind: "replica", Subject: "cluster", Text: count(len(c.Configurations), "partition", "partitions") + " placed for the first time"})
+		text := count(len(c.Configurations), "partition", "partitions") + " placed for the first time"
+		n.emit(Event{Kind: "replica", Subject: "cluster", Text: text})
 	case RegisterNode:
 		n.registerNode(&c, r)
 	case SetMembership:
 		n.setMembership(c)
 	case SetWeight:
 		before, _ := n.old.Node(c.Node)
-		n.emitFor(c.Node, Event{Kind: "setting", Text: fmt.Sprintf("Weight changed from %v to %v", before.Weight, c.Weight)})
+		text := fmt.Sprintf("Weight changed from %v to %v", before.Weight, c.Weight)
+		n.emitFor(c.Node, Event{Kind: "setting", Text: text})
 	case SetRebalance:
 		n.emit(Event{Kind: "setting", Subject: "moves", Text: describeRebalance(n.old.Rebalance, n.next.Rebalance)})
 	case ChangeSettings:
@@ -93,11 +99,11 @@ func (n *eventRecorder) mapChange(c Command, r Result) {
 	case AcceptLogs:
 		n.acceptLogs(c, r)
 	case RemoveNode:
+		e := Event{Text: "Removed from the cluster"}
 		if c.DiskLost {
-			n.removeNode(c.Node, Event{Severity: severityWarning, Text: "Removed with its disk: its replicas are given up"})
-		} else {
-			n.removeNode(c.Node, Event{Text: "Removed from the cluster"})
+			e = Event{Severity: severityWarning, Text: "Removed with its disk: its replicas are given up"}
 		}
+		n.removeNode(c.Node, e)
 	case ExpireNode:
 		n.removeNode(c.Node, Event{Text: "Removed: its lease has expired"})
 	default:
@@ -140,6 +146,7 @@ func (n *eventRecorder) recovery(c Command, r Result) {
 	default:
 		return
 	}
+
 	n.emit(e)
 }
 
@@ -149,7 +156,7 @@ func (n *eventRecorder) emit(e Event) {
 	n.add(e)
 }
 
-// emitFor is emit for an event about a node.
+// emitFor emits an event about a node.
 func (n *eventRecorder) emitFor(node partition.NodeID, e Event) {
 	e.Subject = string(node)
 	e.Nodes = []partition.NodeID{node}
@@ -166,6 +173,7 @@ func (n *eventRecorder) withOperator(text string) string {
 func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
 	id := c.Node.ID
 	n.forget(ProcessRejected, string(id))
+
 	before, known := n.old.Node(id)
 	if !known {
 		e := Event{Kind: "node", Text: "Joined"}
@@ -175,11 +183,14 @@ func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
 		n.emitFor(id, e)
 		return
 	}
-	if before.Store == c.Node.Store && before.Incarnation() == c.Node.Incarnation() && before.Machine != c.Node.Machine {
-		return // see addMachine
+
+	sameProcess := before.Store == c.Node.Store && before.Incarnation() == c.Node.Incarnation()
+	if sameProcess && before.Machine != c.Node.Machine {
+		return // this is no restart: the registration only added the machine (see addMachine)
 	}
+
 	e := Event{Kind: "restart", Text: "Restarted"}
-	if down, was := n.forget(NodeDown, string(id)); was {
+	if down, wasDown := n.forget(NodeDown, string(id)); wasDown {
 		e.Took = n.since(down.Since)
 	}
 	if before.Store != c.Node.Store && !c.StartsEmpty && !c.Stateless {
@@ -187,14 +198,17 @@ func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
 		e.Text = "Restarted with another data directory: all its replicas are copied again"
 	}
 	n.emitFor(id, e)
+
 	if len(r.Partitions) > 0 {
 		lost := Event{Kind: "replica", Severity: severityWarning, Code: conditionEvents[ReplicaCorrupt].code}
 		for _, p := range r.Partitions {
 			lost.Partitions = append(lost.Partitions, p.Partition)
 		}
-		lost.Text = count(len(r.Partitions), "replica is", "replicas are") + " corrupt or missing after the restart, and will be copied again"
+		lost.Text = count(len(r.Partitions), "replica is", "replicas are") +
+			" corrupt or missing after the restart, and will be copied again"
 		n.emitFor(id, lost)
 	}
+
 	n.allPartitions(string(id) + " has restarted")
 }
 
@@ -212,6 +226,7 @@ func (n *eventRecorder) setMembership(c SetMembership) {
 		e.Text = "Down for too long: other nodes get its replicas"
 	}
 	n.emitFor(c.Node, e)
+
 	if c.Membership == partition.Draining || c.Membership == partition.Removing {
 		n.begin(n.next, Condition{Kind: draining, Subject: string(c.Node)})
 	} else {
@@ -230,24 +245,26 @@ func (n *eventRecorder) removeNode(id partition.NodeID, e Event) {
 // describeRebalance names the settings that differ.
 func describeRebalance(old, next partition.RebalanceSettings) string {
 	var parts []string
-	if old.Paused != next.Paused {
-		parts = append(parts, map[bool]string{true: "Paused", false: "Resumed"}[next.Paused])
+	switch {
+	case next.Paused && !old.Paused:
+		parts = append(parts, "Paused")
+	case old.Paused && !next.Paused:
+		parts = append(parts, "Resumed")
 	}
-	return strings.Join(append(parts, describeChanges([][3]string{
-		{"Throttle", describeRate(old.Throttle), describeRate(next.Throttle)},
-		{"Concurrent moves", strconv.Itoa(old.MaxConcurrentMoves), strconv.Itoa(next.MaxConcurrentMoves)},
-		{"Concurrent moves for each node", strconv.Itoa(old.MaxConcurrentMovesPerNode), strconv.Itoa(next.MaxConcurrentMovesPerNode)},
-	})...), ". ")
+
+	parts = appendChange(parts, "Throttle", describeRate(old.Throttle), describeRate(next.Throttle))
+	parts = appendChange(parts, "Concurrent moves", old.MaxConcurrentMoves, next.MaxConcurrentMoves)
+	parts = appendChange(parts, "Concurrent moves for each node",
+		old.MaxConcurrentMovesPerNode, next.MaxConcurrentMovesPerNode)
+	return strings.Join(parts, ". ")
 }
 
-// describeChanges returns a sentence for each setting that differs. A row has the name, the old value and the new one.
-func describeChanges(rows [][3]string) (parts []string) {
-	for _, s := range rows {
-		if s[1] != s[2] {
-			parts = append(parts, fmt.Sprintf("%s changed from %s to %s", s[0], s[1], s[2]))
-		}
+// appendChange appends a sentence that describes the change of a setting, unless its value is the same.
+func appendChange[T comparable](sentences []string, setting string, old, next T) []string {
+	if old == next {
+		return sentences
 	}
-	return parts
+	return append(sentences, fmt.Sprintf("%s changed from %v to %v", setting, old, next))
 }
 
 // describeRate returns a throttle in the largest unit that divides it.
@@ -255,15 +272,17 @@ func describeRate(rate int64) string {
 	if rate == 0 {
 		return "no limit"
 	}
+
 	units := []string{"B/s", "KiB/s", "MiB/s", "GiB/s"}
 	for len(units) > 1 && rate%1024 == 0 {
-		rate = rate / 1024
+		rate /= 1024
 		units = units[1:]
 	}
 	return fmt.Sprint(rate, " ", units[0])
 }
 
-// describePolicyChange names neither a secret nor a prefix, because the capability view is enough to read events.
+// describePolicyChange returns the subject and text of a change's event. It reveals neither secrets nor prefixes,
+// because any caller with the view capability can read events.
 func describePolicyChange(change access.Change) (subject, text string) {
 	switch c := change.(type) {
 	case access.SetUser:
@@ -275,7 +294,8 @@ func describePolicyChange(change access.Change) (subject, text string) {
 	case access.RevokeToken:
 		return "token " + c.ID, "Revoked"
 	case access.SetRole:
-		return "role " + c.Role.Name, fmt.Sprintf("Set to capability %s and %s", c.Role.Capability, count(len(c.Role.Grants), "grant", "grants"))
+		grants := count(len(c.Role.Grants), "grant", "grants")
+		return "role " + c.Role.Name, fmt.Sprintf("Set to capability %s and %s", c.Role.Capability, grants)
 	case access.DeleteRole:
 		return "role " + c.Name, "Deleted"
 	case access.RevokeCertificate:
@@ -286,7 +306,7 @@ func describePolicyChange(change access.Change) (subject, text string) {
 	return "RBAC policy", "Changed"
 }
 
-// count returns a number with its noun.
+// count returns a number followed by the singular or plural form of its noun.
 func count(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one

@@ -9,18 +9,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// This file records the events of partitions and moves. Only accepted changes have events. One cause often changes
-// hundreds of partitions in many commands, and an event for each would push all others out of the log. So the
-// partitions collect in a batch for each node and code.
+// This file records the events of accepted changes to partitions and moves. One cause often changes hundreds of
+// partitions in many commands, and an event for each would push all others out of the log. The partitions are
+// therefore collected in one batch per node and code.
 //
-// Snapshots store the codes, so they never change. The texts may change.
+// The texts may change between releases, but the codes must not, because snapshots store them.
 
-// failNode records why a node has failed, and then what followed. Operators wait for a failover, so its batch
-// ends at once.
+// failNode records why a node failed, followed by the consequences. The batches are closed immediately, because
+// operators are waiting to see the failover.
 func (n *eventRecorder) failNode(c FailNode, r Result) {
 	if n.next == n.old {
 		return
 	}
+
 	if c.Suspicion != nil {
 		n.begin(n.next, *c.Suspicion)
 	}
@@ -28,7 +29,7 @@ func (n *eventRecorder) failNode(c FailNode, r Result) {
 	n.endBatches()
 }
 
-// changes records the accepted changes. failure is nil unless they follow from a node's health.
+// changes records the accepted changes. failure is nil unless they were caused by a node that failed or shut down.
 func (n *eventRecorder) changes(list []partition.Change, r Result, failure *FailNode) {
 	for i := range list {
 		if r.Partitions[i].Err == nil {
@@ -58,6 +59,7 @@ func (n *eventRecorder) allPartitions(reason string) {
 // partition records a partition's new primary, and its replicas that are no longer in sync.
 func (n *eventRecorder) partition(id partition.ID, reason string, failure *FailNode) {
 	before, after := &n.old.Partitions[id], &n.next.Partitions[id]
+
 	severity := severityWarning
 	took := time.Duration(0)
 	isShutdown := failure != nil && failure.Suspicion == nil
@@ -66,8 +68,9 @@ func (n *eventRecorder) partition(id partition.ID, reason string, failure *FailN
 		reason = string(failure.Node) + " is shutting down"
 	} else if failure != nil {
 		took = failure.Silence
-		reason = string(failure.Node) + " has failed" // the event of the suspicion says how
+		reason = string(failure.Node) + " has failed" // the suspicion's own event gives the details
 	}
+
 	gather := func(code string, e Event, node partition.NodeID, took time.Duration, one, many string) {
 		n.gather(code, node, id, took, func() (Event, string) {
 			e.Nodes = []partition.NodeID{node}
@@ -75,32 +78,42 @@ func (n *eventRecorder) partition(id partition.ID, reason string, failure *FailN
 			return e, withReason(many, reason)
 		})
 	}
+
 	move, moving := n.old.Move(id)
 	switch {
 	case before.Primary == after.Primary:
+	// There was no failover.
 	case after.Primary == "":
-		gather("no-primary", Event{Kind: "failover", Severity: severityCritical}, before.Primary, 0, "partition has no primary", "partitions have no primary")
+		gather("no-primary", Event{Kind: "failover", Severity: severityCritical}, before.Primary, 0,
+			"partition has no primary", "partitions have no primary")
 	case isShutdown:
-		gather("handover", Event{Kind: "restart"}, before.Primary, 0, "partition was handed over", "partitions were handed over")
-	case failure == nil && moving && partition.Successor(move, before) == after.Primary: // the move has the event
+		gather("handover", Event{Kind: "restart"}, before.Primary, 0,
+			"partition was handed over", "partitions were handed over")
+	case failure == nil && moving && partition.Successor(move, before) == after.Primary:
+	// The move's own event covers this handover.
 	default:
-		gather("new-primary", Event{Kind: "failover", Severity: severity}, cmp.Or(before.Primary, after.Primary), took, "partition has a new primary", "partitions have a new primary")
+		gather("new-primary", Event{Kind: "failover", Severity: severity}, cmp.Or(before.Primary, after.Primary), took,
+			"partition has a new primary", "partitions have a new primary")
 	}
+
 	for _, r := range before.Replicas {
-		if after.IsLearner(r.Node) {
-			gather("out-of-sync", Event{Kind: "replica", Severity: severity}, r.Node, 0, "replica is out of sync", "replicas are out of sync")
-			if _, isActive := n.findCondition(outOfSync, string(r.Node)); !isActive {
-				n.begin(n.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
-			}
+		if !after.IsLearner(r.Node) {
+			continue
+		}
+		gather("out-of-sync", Event{Kind: "replica", Severity: severity}, r.Node, 0,
+			"replica is out of sync", "replicas are out of sync")
+		if _, isActive := n.findCondition(outOfSync, string(r.Node)); !isActive {
+			n.begin(n.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
 		}
 	}
 }
 
-// moves records the moves that a command has begun, completed or cancelled.
+// moves records the moves that a command began, completed or cancelled.
 func (n *eventRecorder) moves(c Command) {
 	if len(n.old.Moves)+len(n.next.Moves) == 0 {
 		return
 	}
+
 	cancelled := map[partition.ID]string{}
 	ends, _ := c.(EndMoves)
 	for _, e := range ends.Moves {
@@ -108,6 +121,7 @@ func (n *eventRecorder) moves(c Command) {
 			cancelled[e.Partition] = cmp.Or(e.Reason, "it cannot be completed")
 		}
 	}
+
 	diff := partition.Diff(&partition.Map{Moves: n.old.Moves}, &partition.Map{Moves: n.next.Moves}).Moves
 	for _, d := range diff {
 		if d.Old != nil {
@@ -116,10 +130,12 @@ func (n *eventRecorder) moves(c Command) {
 		if d.New != nil {
 			n.gatherMove(d.New, moveBegun, d.New.Reason, 0)
 			if i, known := n.findMoveStart(d.New); !known {
-				n.MoveStarts = slices.Insert(n.MoveStarts, i, moveStart{d.New.StartVersion, n.Now})
+				n.MoveStarts = slices.Insert(n.MoveStarts, i, moveStart{Version: d.New.StartVersion, Time: n.Now})
 			}
 		}
 	}
+
+	// Forget the start times that no move refers to any more.
 	if len(diff) > 0 {
 		inProgress := map[uint64]bool{}
 		for i := range n.next.Moves {
@@ -130,21 +146,31 @@ func (n *eventRecorder) moves(c Command) {
 }
 
 func (l *eventLog) findMoveStart(v *partition.Move) (int, bool) {
-	return slices.BinarySearchFunc(l.MoveStarts, v.StartVersion, func(s moveStart, version uint64) int { return cmp.Compare(s.Version, version) })
+	return slices.BinarySearchFunc(l.MoveStarts, v.StartVersion, func(s moveStart, version uint64) int {
+		return cmp.Compare(s.Version, version)
+	})
 }
 
-// endMove records the end of a move. Without a reason, the map shows whether the move was completed.
+// endMove records the end of a move. If cancelReason is empty, the new map shows whether the move was completed.
 func (n *eventRecorder) endMove(v *partition.Move, cancelReason string) {
 	took := time.Duration(0)
 	if i, known := n.findMoveStart(v); known {
 		took = n.since(n.MoveStarts[i].Time)
 	}
+
 	c, placed := n.next.Partition(v.Partition)
-	if cancelReason == "" && placed && (v.To == "" || c.InSync(v.To)) && !c.Contains(v.From) && (v.Primary == "" || c.Primary == v.Primary) {
+	if cancelReason == "" && placed && reflectsMove(c, v) {
 		n.gatherMove(v, moveCompleted, "", took)
 		return
 	}
 	n.gatherMove(v, moveCancelled, cmp.Or(cancelReason, "one of its nodes was removed, or is active again"), took)
+}
+
+// reflectsMove reports whether a configuration is what the move set out to reach.
+func reflectsMove(c *partition.Configuration, v *partition.Move) bool {
+	hasArrived := v.To == "" || c.InSync(v.To)
+	hasHandedOver := v.Primary == "" || c.Primary == v.Primary
+	return hasArrived && hasHandedOver && !c.Contains(v.From)
 }
 
 // moveStep is what happened to a move. The code is a part of eventBatch.Code; the text is human-readable.
@@ -156,7 +182,7 @@ var (
 	moveCancelled = moveStep{code: "cancel", text: "cancelled"}
 )
 
-// gatherMove adds a move to the batch of the node that the move leads to.
+// gatherMove adds a move to the batch of its target node or, for a removal, of its source.
 func (n *eventRecorder) gatherMove(v *partition.Move, step moveStep, reason string, took time.Duration) {
 	node := cmp.Or(v.To, v.Primary, v.From)
 	code := "move-replica"
@@ -174,12 +200,14 @@ func (n *eventRecorder) gatherMove(v *partition.Move, step moveStep, reason stri
 		one = "Removal of the replica on %[2]s"
 		many = "removals of replicas on %[2]s"
 	}
+
 	e := n.gather(code+"/"+step.code, node, v.Partition, took, func() (Event, string) {
 		describe := func(format string) string {
 			return withReason(n.withOperator(fmt.Sprintf(format, v.From, node)+" "+step.text), reason)
 		}
 		return Event{Kind: "move", Nodes: []partition.NodeID{node}, Text: describe(one)}, describe(many)
 	})
+
 	if v.From != "" && len(e.Nodes) < maxEventNodes && !slices.Contains(e.Nodes, v.From) {
 		e.Nodes = append(e.Nodes, v.From)
 	}

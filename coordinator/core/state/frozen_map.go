@@ -11,20 +11,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Coordinators that were restored from a backup have an old map. A change of it could use an epoch a second time, or
-// make a replica primary that lacks later writes. So the first proof that the map is old freezes it, and only
-// RecoverMap changes it afterwards.
+// Coordinators that were restored from a backup hold an old map. Changing it could reuse an epoch, or promote a
+// replica that lacks later writes. The map is therefore frozen as soon as anything proves that it is old, and only
+// RecoverMap can change it afterwards.
 //
-// Meanwhile a registration only records what its node has. Each new or changed report raises ReportsRevision, so that
-// RecoverMap uses exactly the reports that the operator has seen.
+// In the meantime, a registration only records what the node stores. Each new or changed report raises
+// ReportsRevision, so that RecoverMap uses exactly the reports that the operator saw.
 
-// FrozenMap is what the coordinators know while their map is frozen: they were recreated, a node or follower has a newer
-// map, or release 0.2.0 has reported a restore. The zero value means that the map is not frozen.
+// FrozenMap is what the coordinators know while their map is frozen. That happens when they were recreated, when a
+// node or follower holds a newer map, or when release 0.2.0 reported a restore. The zero value means not frozen.
 type FrozenMap struct {
 	Since           uint64           // the index of the command that froze the map
 	ReportsRevision uint64           // the index of the last command that changed this value
 	HighestVersion  uint64           // the highest map version that any process is known to have
-	Reports         []RecoveryReport // the report of each node that has reported since, sorted by node
+	Reports         []RecoveryReport // the latest report of each node, sorted by node
 }
 
 // IsFrozen reports whether the map is frozen.
@@ -53,7 +53,8 @@ func (m *Machine) FrozenMap() FrozenMap { return m.bookkeeping.Frozen }
 // change the map, or users and tokens, on the basis of old data.
 func isAllowedWhileFrozen(c Command) bool {
 	switch c := c.(type) {
-	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptRBACPolicy, RecordEvents, RecordCoordinators:
+	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap,
+		AcceptIncarnation, AdoptRBACPolicy, RecordEvents, RecordCoordinators:
 		return true
 	case ChangeRBACPolicy:
 		return IsRBACPolicyChangeAllowedWhileFrozen(c.Change)
@@ -61,9 +62,9 @@ func isAllowedWhileFrozen(c Command) bool {
 	return false
 }
 
-// IsRBACPolicyChangeAllowedWhileFrozen reports whether a change of the RBAC policy is applied while the map is frozen. A
-// stolen node key can freeze the map, and must not prevent its own revocation. A wrong revocation can be undone:
-// otherwise RecoverMap would require the operator to declare the node lost, with its data.
+// IsRBACPolicyChangeAllowedWhileFrozen reports whether a change of the RBAC policy is applied while the map is frozen.
+// Revocations are, because a stolen node key can freeze the map and must not prevent its own revocation. A mistaken
+// revocation can also be undone, or RecoverMap would force the operator to declare the node and its data lost.
 func IsRBACPolicyChangeAllowedWhileFrozen(c access.Change) bool {
 	switch c.(type) {
 	case access.RevokeCertificate, access.UnrevokeCertificate:
@@ -76,6 +77,7 @@ func (t *txn) reportForeignMap(stamp partition.Stamp) {
 	if t.bookkeeping.History.compare(stamp) == KnownStamp {
 		return
 	}
+
 	b := &t.bookkeeping.Frozen
 	t.freeze()
 	if stamp.Version > b.HighestVersion {
@@ -84,14 +86,16 @@ func (t *txn) reportForeignMap(stamp partition.Stamp) {
 	}
 }
 
-// reportRestore freezes the map of restored coordinators. It drops the reports in the backup,
-// because they are from the time of the backup.
+// reportRestore freezes the map of restored coordinators. It drops any reports that the backup contained,
+// because they are outdated.
 func (t *txn) reportRestore(c ReportRestore) {
 	if t.bookkeeping.LastRestore.IsAfter(c.LastEntry) {
 		return
 	}
+
 	t.bookkeeping.LastRestore = RaftPosition{Term: c.Term, Index: t.index}
 	t.bookkeeping.raiseGeneration()
+
 	highest := t.bookkeeping.Frozen.HighestVersion
 	t.bookkeeping.Frozen = FrozenMap{}
 	t.freeze()
@@ -103,25 +107,31 @@ func (t *txn) freeze() {
 	if t.bookkeeping.Frozen.IsFrozen() {
 		return
 	}
+
 	t.bookkeeping.Frozen = FrozenMap{Since: t.index, ReportsRevision: t.index}
 	t.bookkeeping.Events.add(Event{
-		Kind: "recovery", Severity: severityCritical, Subject: "cluster", Text: "The map is frozen until holdfast recover map: the coordinators have an old one",
+		Kind:     "recovery",
+		Severity: severityCritical,
+		Subject:  "cluster",
+		Text:     "The map is frozen until holdfast recover map: the coordinators have an old one",
 	})
 }
 
-// showsForeignHistory reports whether a registration proves that the coordinators went back to an
-// old map: the process has a higher cluster version or a map of another history, or has adopted a configuration
-// that this map never had.
+// showsForeignHistory reports whether a registration proves that the coordinators went back to an old map. The proof
+// is a higher cluster version, a map of another history, or a configuration that this map never contained.
 func (t *txn) showsForeignHistory(c *RegisterNode) bool {
-	return c.ClusterVersion > t.old.ClusterVersion || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp || slices.ContainsFunc(c.Replicas, t.isForeignReplica)
+	return c.ClusterVersion > t.old.ClusterVersion ||
+		t.bookkeeping.History.compare(c.MapStamp) != KnownStamp ||
+		slices.ContainsFunc(c.Replicas, t.isForeignReplica)
 }
 
-// isForeignReplica reports whether a node has adopted a higher epoch than the map has, or another
-// configuration of an epoch.
+// isForeignReplica reports whether a replica adopted a higher epoch than the map's, or a different
+// configuration for one of the map's epochs.
 func (t *txn) isForeignReplica(replica partition.StoredReplica) bool {
 	if uint64(replica.Partition) >= uint64(t.old.Settings.Partitions) {
 		return false
 	}
+
 	cur, placed := t.old.Partition(replica.Partition)
 	switch {
 	case !placed:
@@ -139,17 +149,21 @@ func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnation
 	if incarnationErr != nil && !conflicting && !errors.Is(incarnationErr, ErrMapFrozen) {
 		return Result{Err: incarnationErr}
 	}
+
 	r := Result{Err: ErrMapFrozen}
 	approved := conflicting && t.isApprovedAboveConflict(c)
 	if incarnationErr != nil && !approved {
 		r = Result{Err: incarnationErr, HighestIncarnation: t.addUnsettled(c, conflicting, false)}
 	}
+
+	// The report of a directory with a conflicting history counts only after an operator approves it.
 	if conflicting && !approved {
 		if t.showsForeignHistory(c) {
 			t.freeze()
 		}
 		return r
 	}
+
 	n.Weight = c.Node.Weight
 	if err := t.recordReport(n, c, approved); err != nil {
 		if known, ok := t.old.Node(n.ID); ok && known.Store == n.Store && known.Incarnation() == n.Incarnation() {
@@ -160,14 +174,20 @@ func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnation
 	return r
 }
 
-// checkFirstReport rejects a new store at another address than the node has in the map: it may be
-// another machine with the same node ID. A store that the lost history had accepted may report.
+// checkFirstReport rejects a new store at an address other than the node's address in the map, because it could be
+// another machine with the same node ID. A store that was accepted in the lost history may report.
 func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
 	known, ok := t.old.Node(n.ID)
-	if !ok || known.Store == n.Store || n.SameAddress(known) || !c.AcceptedIncarnation.IsZero() || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp {
+	if !ok || known.Store == n.Store || n.SameAddress(known) {
 		return nil
 	}
-	return fmt.Errorf("%w: store %v at %s, not %v at %s; start the node at its known address, which proves that the other process has exited, or with another node ID",
+
+	isFromLostHistory := !c.AcceptedIncarnation.IsZero() || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp
+	if isFromLostHistory {
+		return nil
+	}
+	return fmt.Errorf("%w: store %v at %s, not %v at %s; "+
+		"start the node at its known address, which proves that the other process has exited, or with another node ID",
 		ErrNodeIDTaken, known.Store, known.Address(), n.Store, n.Address())
 }
 
@@ -177,15 +197,25 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 	t.freeze()
 	b := &t.bookkeeping.Frozen
 	b.HighestVersion = max(b.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
-	sorted := slices.SortedStableFunc(slices.Values(c.Replicas), func(a, b partition.StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
-	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless, ClusterVersion: c.ClusterVersion}
+
 	i, known := b.reportIndex(n.ID)
-	if !known {
-		if err := t.checkFirstReport(&n, c); err != nil {
-			return err
-		}
-	} else if err := checkNextReport(&b.Reports[i].Node, &n, c); err != nil {
+	var err error
+	if known {
+		err = checkNextReport(&b.Reports[i].Node, &n, c)
+	} else {
+		err = t.checkFirstReport(&n, c)
+	}
+	if err != nil {
 		return err
+	}
+
+	byPartition := func(x, y partition.StoredReplica) int { return cmp.Compare(x.Partition, y.Partition) }
+	r := RecoveryReport{
+		Node:           n,
+		Replicas:       slices.SortedStableFunc(slices.Values(c.Replicas), byPartition),
+		Settings:       c.Settings,
+		Stateless:      c.Stateless,
+		ClusterVersion: c.ClusterVersion,
 	}
 	if approved {
 		r.AddressChanged = true
@@ -196,6 +226,7 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 	if known && b.Reports[i].equal(&r) {
 		return nil
 	}
+
 	b.ReportsRevision = t.index
 	b.Reports = slices.Clone(b.Reports)
 	if known {
@@ -210,11 +241,13 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 func checkNextReport(previous, n *partition.Node, c *RegisterNode) error {
 	sameStore := previous.Store == n.Store
 	sameAddress := n.SameAddress(previous)
+
 	switch {
 	case sameStore && n.IncarnationNumber < previous.IncarnationNumber:
 		return fmt.Errorf("%w: %v, this one is %v", ErrOldIncarnation, previous.Incarnation(), n.Incarnation())
 	case sameStore && n.IncarnationNumber == previous.IncarnationNumber && n.Incarnation() != previous.Incarnation():
-		return fmt.Errorf("%w: %v and %v have reported; stop one of them", ErrConflictingIncarnations, previous.Incarnation(), n.Incarnation())
+		return fmt.Errorf("%w: %v and %v have reported; stop one of them",
+			ErrConflictingIncarnations, previous.Incarnation(), n.Incarnation())
 	case !sameStore && !sameAddress:
 		return fmt.Errorf("%w: store %v at %s, not %v at %s; stop one of them",
 			ErrNodeIDTaken, previous.Store, previous.Address(), n.Store, n.Address())
@@ -224,7 +257,7 @@ func checkNextReport(previous, n *partition.Node, c *RegisterNode) error {
 	return nil
 }
 
-// latestNode returns the node as it has reported last, or as the map has it.
+// latestNode returns the node from its latest report or, if there is none, from the map.
 func (t *txn) latestNode(id partition.NodeID) (*partition.Node, bool) {
 	if r, reported := t.bookkeeping.Frozen.report(id); reported {
 		return &r.Node, true
@@ -239,12 +272,17 @@ func (t *txn) detectAddressChange(r *RecoveryReport, c *RegisterNode) {
 		r.AddressChanged = previous.AddressChanged
 		r.Approved = previous.Approved
 	}
+
 	previous, known := t.latestNode(n.ID)
-	if !known || previous.Store != n.Store || previous.Incarnation() == n.Incarnation() || (n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation()) {
+	isRestart := known && previous.Store == n.Store && previous.Incarnation() != n.Incarnation()
+	if !isRestart {
 		return
 	}
+	if n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation() {
+		return
+	}
+
 	r.AddressChanged = true
-	r.Approved = false
 	t.addUnsettled(c, false, true)
 	r.Approved = t.isApproved(c)
 }
@@ -255,8 +293,11 @@ func (t *txn) approveReports(unsettled *UnsettledIncarnation) {
 	b := &t.bookkeeping.Frozen
 	b.ReportsRevision = t.index
 	b.Reports = slices.Clone(b.Reports)
+
 	for i := range b.Reports {
-		if r := &b.Reports[i]; r.Node.ID == unsettled.Node && r.Node.Store == unsettled.Store && r.Node.Incarnation() == unsettled.Incarnation && r.AddressChanged {
+		r := &b.Reports[i]
+		sameStore := r.Node.ID == unsettled.Node && r.Node.Store == unsettled.Store
+		if sameStore && r.Node.Incarnation() == unsettled.Incarnation && r.AddressChanged {
 			r.Approved = true
 		}
 	}
@@ -264,7 +305,9 @@ func (t *txn) approveReports(unsettled *UnsettledIncarnation) {
 
 // reportIndex returns the position of a node's report in the list, or where to insert it.
 func (b *FrozenMap) reportIndex(id partition.NodeID) (int, bool) {
-	return slices.BinarySearchFunc(b.Reports, id, func(r RecoveryReport, id partition.NodeID) int { return cmp.Compare(r.Node.ID, id) })
+	return slices.BinarySearchFunc(b.Reports, id, func(r RecoveryReport, id partition.NodeID) int {
+		return cmp.Compare(r.Node.ID, id)
+	})
 }
 
 func (b *FrozenMap) report(id partition.NodeID) (*RecoveryReport, bool) {
@@ -275,15 +318,17 @@ func (b *FrozenMap) report(id partition.NodeID) (*RecoveryReport, bool) {
 	return &b.Reports[i], true
 }
 
-// WithReported returns the map with a node as it has reported last. While the map is frozen, the
-// leader compares a registering incarnation with that one. It returns m itself if the node has
+// WithReported returns the map with the registering node replaced by its latest report. While the map is frozen,
+// that report is what the leader must compare a new incarnation with. WithReported returns m itself if the node has
 // not reported, or if the registering incarnation is the one in the map.
 func (b *FrozenMap) WithReported(m *partition.Map, registering *partition.Node) *partition.Map {
 	r, reported := b.report(registering.ID)
 	known, ok := m.Node(registering.ID)
-	if !reported || (ok && known.Store == registering.Store && known.Incarnation() == registering.Incarnation()) {
+	isInMap := ok && known.Store == registering.Store && known.Incarnation() == registering.Incarnation()
+	if !reported || isInMap {
 		return m
 	}
+
 	t := &txn{old: m}
 	t.setNode(r.Node)
 	next := *m
@@ -291,7 +336,7 @@ func (b *FrozenMap) WithReported(m *partition.Map, registering *partition.Node) 
 	return &next
 }
 
-// replica returns what the node has reported about its replica of a partition. The replicas are sorted.
+// replica returns what the node reported about its replica of a partition. r.Replicas is sorted.
 func (r *RecoveryReport) replica(id partition.ID) (*partition.StoredReplica, bool) {
 	i := sort.Search(len(r.Replicas), func(i int) bool { return r.Replicas[i].Partition >= id })
 	if i == len(r.Replicas) || r.Replicas[i].Partition != id {
@@ -301,13 +346,15 @@ func (r *RecoveryReport) replica(id partition.ID) (*partition.StoredReplica, boo
 }
 
 func (r *RecoveryReport) equal(o *RecoveryReport) bool {
-	return r.Node.Equal(&o.Node) && r.Settings == o.Settings && r.Stateless == o.Stateless && r.ClusterVersion == o.ClusterVersion &&
-		r.AddressChanged == o.AddressChanged && r.Approved == o.Approved && slices.EqualFunc(r.Replicas, o.Replicas, equalReplicas)
+	sameNode := r.Node.Equal(&o.Node) && r.AddressChanged == o.AddressChanged && r.Approved == o.Approved
+	sameSettings := r.Settings == o.Settings && r.Stateless == o.Stateless && r.ClusterVersion == o.ClusterVersion
+	return sameNode && sameSettings && slices.EqualFunc(r.Replicas, o.Replicas, equalReplicas)
 }
 
 func equalReplicas(a, b partition.StoredReplica) bool {
 	if a.Configuration == nil || b.Configuration == nil {
 		return a == b
 	}
-	return a.Partition == b.Partition && a.Epoch == b.Epoch && a.Lineage == b.Lineage && a.Configuration.Equal(b.Configuration)
+	sameEpoch := a.Partition == b.Partition && a.Epoch == b.Epoch && a.Lineage == b.Lineage
+	return sameEpoch && a.Configuration.Equal(b.Configuration)
 }

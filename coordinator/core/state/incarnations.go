@@ -8,13 +8,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A store registers only from the data directory that has its last accepted incarnation. An older copy of the directory
-// lacks acknowledged writes, but would count as in sync. Such a copy uses incarnation numbers again, but cannot name
-// the random IDs that were drawn since.
+// A store may register only from the data directory that knows its last accepted incarnation. An older copy of the
+// directory would count as in sync although it lacks acknowledged writes. Such a copy reuses incarnation numbers, but
+// it cannot name the random IDs that were drawn after it was made.
 //
 // If the machine cannot tell which directory is right, an operator decides. The approval names the incarnation that the
-// operator saw, so it fails if another one has tried to register since. After a conflict, the next incarnation must be
-// above all numbers of both histories, or other nodes could take it for a superseded one.
+// operator saw, so it fails if another one has tried to register since. After a conflict, the next incarnation must
+// exceed all numbers of both histories, or other nodes could mistake it for a superseded one.
 
 // keepOldDirectory follows any advice to start a node with an empty data directory.
 const keepOldDirectory = ". Keep the old directory: it may have the last copy of some keys"
@@ -36,9 +36,9 @@ type UnsettledIncarnation struct {
 	// same number. If neither Conflicting nor AddressChanged is set, the map is older than the
 	// directory, and RecoverMap settles it.
 	Conflicting bool `json:"conflicting"`
-	// AddressChanged means that the incarnation runs at another address than the map has, and
-	// that the node has the only current replica of a partition. While the map is frozen, the
-	// second condition is unknown, and does not count.
+	// AddressChanged means that the incarnation's address differs from the one in the map, and that the node holds
+	// the only current replica of a partition. While the map is frozen, the second condition cannot be checked and
+	// is ignored.
 	AddressChanged bool `json:"address_changed"`
 	// Approved means that an operator has approved the directory. Its next incarnation is
 	// accepted if its number is above HighestIncarnation.
@@ -53,9 +53,11 @@ func compareUnsettled(x, y UnsettledIncarnation) int {
 // by node is dropped. That incarnation is added again when it retries its registration.
 const maxUnsettled = 1024
 
-// lastIncarnation returns the last incarnation of a store that was accepted, zero if there is
-// none, and whether another store has replaced this one.
-func (t *txn) lastIncarnation(node partition.NodeID, store partition.StoreID) (last partition.Incarnation, replaced bool) {
+// lastIncarnation returns the last accepted incarnation of a store, or zero if there is none. It also reports
+// whether the store was replaced by another one.
+func (t *txn) lastIncarnation(
+	node partition.NodeID, store partition.StoreID,
+) (last partition.Incarnation, replaced bool) {
 	if known, ok := t.old.Node(node); ok && known.Store == store {
 		return known.Incarnation(), false
 	}
@@ -75,34 +77,45 @@ func (t *txn) storeOf(node partition.NodeID) partition.StoreID {
 	return partition.NoStore
 }
 
-// checkIncarnation checks whether a registration comes from the data directory that the map knows. DESIGN.md has a
-// table of the cases.
+// checkIncarnation checks whether a registration comes from the data directory that the map knows. DESIGN.md lists
+// the cases in a table.
 func (t *txn) checkIncarnation(c *RegisterNode) error {
 	n := &c.Node
 	last, replaced := t.lastIncarnation(n.ID, n.Store)
+	knowsLast := last == c.AcceptedIncarnation || slices.Contains(c.LaterIncarnations, last)
+	predatesRecovery := c.AcceptedMapVersion != 0 && c.AcceptedMapVersion < t.bookkeeping.RecoveredVersion
+
 	switch {
 	case replaced && last == n.Incarnation():
 		return fmt.Errorf("%w: store %v has replaced this one", ErrOldIncarnation, t.storeOf(n.ID))
 	case last.IsZero() && c.AcceptedIncarnation.IsZero(), last == n.Incarnation():
-		return nil
-	case last.Number < c.AcceptedIncarnation.Number && c.AcceptedMapVersion != 0 && c.AcceptedMapVersion < t.bookkeeping.RecoveredVersion:
-		return fmt.Errorf("%w: incarnation %v was accepted in map version %d, and recover map continued without it in version %d; start the node with an empty data directory"+keepOldDirectory,
+		return nil // the store is new, or the registration is a retry
+	case last.Number < c.AcceptedIncarnation.Number && predatesRecovery:
+		return fmt.Errorf("%w: incarnation %v was accepted in map version %d, "+
+			"and recover map continued without it in version %d; "+
+			"start the node with an empty data directory"+keepOldDirectory,
 			ErrStoreAbandoned, c.AcceptedIncarnation, c.AcceptedMapVersion, t.bookkeeping.RecoveredVersion)
 	case last.IsZero():
 		return fmt.Errorf("%w: it does not have store %v, whose incarnation %v was accepted",
 			ErrMapFrozen, n.Store, c.AcceptedIncarnation)
-	case (last == c.AcceptedIncarnation || slices.Contains(c.LaterIncarnations, last)) && last.Number >= n.IncarnationNumber:
-		return fmt.Errorf("%w: %v, this one is %v; each must have a higher number than all before it", ErrOldIncarnation, last, n.Incarnation())
-	case last == c.AcceptedIncarnation, slices.Contains(c.LaterIncarnations, last):
+	case knowsLast && last.Number >= n.IncarnationNumber:
+		return fmt.Errorf("%w: %v, this one is %v; each must have a higher number than all before it",
+			ErrOldIncarnation, last, n.Incarnation())
+	case knowsLast:
 		return t.checkAboveConflict(n)
 	case last.Number > c.AcceptedIncarnation.Number:
-		return fmt.Errorf("%w: %v, and the last one that the data directory knows is %v. The directory was restored from an earlier copy, or another copy of it was started since. "+
-			"Start the node with its newest data directory, or with an empty one"+keepOldDirectory, ErrOldIncarnation, last, c.AcceptedIncarnation)
+		return fmt.Errorf("%w: %v, and the last one that the data directory knows is %v. "+
+			"The directory was restored from an earlier copy, or another copy of it was started since. "+
+			"Start the node with its newest data directory, or with an empty one"+keepOldDirectory,
+			ErrOldIncarnation, last, c.AcceptedIncarnation)
 	case last.Number < c.AcceptedIncarnation.Number:
 		return fmt.Errorf("%w: it has incarnation %v, and the data directory has the later accepted incarnation %v",
 			ErrMapFrozen, last, c.AcceptedIncarnation)
 	}
-	return fmt.Errorf("%w: %v and %v. To use this directory: holdfast recover node %s --store %v. To use the map: start the node with an empty data directory"+keepOldDirectory,
+
+	// The numbers are equal but the IDs differ, so the map and the directory belong to different histories.
+	return fmt.Errorf("%w: %v and %v. To use this directory: holdfast recover node %s --store %v. "+
+		"To use the map: start the node with an empty data directory"+keepOldDirectory,
 		ErrConflictingIncarnations, last, c.AcceptedIncarnation, n.ID, n.Store)
 }
 
@@ -110,22 +123,21 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 // may have used its number.
 func (t *txn) checkAboveConflict(n *partition.Node) error {
 	unsettled, ok := t.bookkeeping.unsettledIncarnation(n.ID, n.Store)
-	if !ok || !unsettled.Conflicting || !unsettled.Approved || n.IncarnationNumber > unsettled.HighestIncarnation {
+	isApprovedConflict := ok && unsettled.Conflicting && unsettled.Approved
+	if !isApprovedConflict || n.IncarnationNumber > unsettled.HighestIncarnation {
 		return nil
 	}
-	return fmt.Errorf("%w: the data directory is approved; start the node again, with an incarnation above %d", ErrConflictingIncarnations, unsettled.HighestIncarnation)
+	return fmt.Errorf("%w: the data directory is approved; start the node again, with an incarnation above %d",
+		ErrConflictingIncarnations, unsettled.HighestIncarnation)
 }
 
-// findOnlyReplica returns a partition without an in-sync replica on any other live node, while
-// this node has one that is in sync or eligible. The node could then not copy from another
-// replica what an old copy of its data directory lacks.
+// findOnlyReplica returns a partition for which this node is in sync or eligible, while no other live node is in
+// sync. If the node's data directory were an old copy, no replica could supply the writes that it lacks.
 func (t *txn) findOnlyReplica(node partition.NodeID, liveNodes []partition.NodeID) (partition.ID, bool) {
+	isOtherLive := func(r partition.Replica) bool { return r.Node != node && slices.Contains(liveNodes, r.Node) }
 	for i := range t.old.Partitions {
 		c := &t.old.Partitions[i]
-		if !isCounted(c, node) {
-			continue
-		}
-		if !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return r.Node != node && slices.Contains(liveNodes, r.Node) }) {
+		if isCounted(c, node) && !slices.ContainsFunc(c.Replicas, isOtherLive) {
 			return c.ID, true
 		}
 	}
@@ -136,11 +148,12 @@ func (t *txn) findOnlyReplica(node partition.NodeID, liveNodes []partition.NodeI
 // registers from another address.
 func (t *txn) isApproved(c *RegisterNode) bool {
 	unsettled, ok := t.bookkeeping.unsettledIncarnation(c.Node.ID, c.Node.Store)
-	return ok && unsettled.AddressChanged && unsettled.Approved && unsettled.continues(c)
+	isApprovedMove := ok && unsettled.AddressChanged && unsettled.Approved
+	return isApprovedMove && unsettled.continues(c)
 }
 
-// continues reports whether a registration comes from the same data directory, and not from
-// another copy of it: it is of the unsettled incarnation, or of a later one.
+// continues reports whether a registration comes from the same data directory rather than from a copy of it. That
+// is the case if it belongs to the unsettled incarnation, or to a successor that knows about it.
 func (u *UnsettledIncarnation) continues(c *RegisterNode) bool {
 	return u.Incarnation == c.Node.Incarnation() || slices.Contains(c.LaterIncarnations, u.Incarnation)
 }
@@ -150,21 +163,33 @@ func (u *UnsettledIncarnation) continues(c *RegisterNode) bool {
 func (t *txn) addUnsettled(c *RegisterNode, conflicting, addressChanged bool) (highest uint64) {
 	last, _ := t.lastIncarnation(c.Node.ID, c.Node.Store)
 	unsettled := UnsettledIncarnation{
-		Node: c.Node.ID, Store: c.Node.Store, PeerAddr: c.Node.PeerAddr, Incarnation: c.Node.Incarnation(), AcceptedIncarnation: c.AcceptedIncarnation,
-		HighestIncarnation: max(c.Node.IncarnationNumber, c.AcceptedIncarnation.Number, last.Number), Conflicting: conflicting, AddressChanged: addressChanged,
+		Node:                c.Node.ID,
+		Store:               c.Node.Store,
+		PeerAddr:            c.Node.PeerAddr,
+		Incarnation:         c.Node.Incarnation(),
+		AcceptedIncarnation: c.AcceptedIncarnation,
+		HighestIncarnation:  max(c.Node.IncarnationNumber, c.AcceptedIncarnation.Number, last.Number),
+		Conflicting:         conflicting,
+		AddressChanged:      addressChanged,
 	}
 	for _, s := range c.LaterIncarnations {
 		unsettled.HighestIncarnation = max(unsettled.HighestIncarnation, s.Number)
 	}
+
 	if known, ok := t.bookkeeping.unsettledIncarnation(unsettled.Node, unsettled.Store); ok {
 		unsettled.HighestIncarnation = max(unsettled.HighestIncarnation, known.HighestIncarnation)
-		// A retried registration comes from the same address.
-		unsettled.AddressChanged = addressChanged || (!conflicting && known.AddressChanged && known.continues(c))
-		unsettled.Approved = known.Approved && known.continues(c) && known.Conflicting == conflicting && known.AddressChanged == unsettled.AddressChanged
+
+		// A retried registration comes from the same address, so it inherits the earlier change of address.
+		hadMoved := !conflicting && known.AddressChanged && known.continues(c)
+		unsettled.AddressChanged = addressChanged || hadMoved
+
+		sameProblem := known.Conflicting == conflicting && known.AddressChanged == unsettled.AddressChanged
+		unsettled.Approved = known.Approved && known.continues(c) && sameProblem
 		if unsettled.Approved { // a registration that comes too early must not raise the number
 			unsettled.HighestIncarnation = known.HighestIncarnation
 		}
 	}
+
 	t.bookkeeping.setUnsettled(unsettled)
 	if !conflicting {
 		return 0
@@ -176,7 +201,11 @@ func (t *txn) addUnsettled(c *RegisterNode, conflicting, addressChanged bool) (h
 // incarnation's number is above all that the conflicting history may have used.
 func (t *txn) isApprovedAboveConflict(c *RegisterNode) bool {
 	unsettled, ok := t.bookkeeping.unsettledIncarnation(c.Node.ID, c.Node.Store)
-	return ok && unsettled.Conflicting && unsettled.Approved && unsettled.AcceptedIncarnation == c.AcceptedIncarnation && c.Node.IncarnationNumber > unsettled.HighestIncarnation
+	if !ok || !unsettled.Conflicting || !unsettled.Approved {
+		return false
+	}
+	return unsettled.AcceptedIncarnation == c.AcceptedIncarnation &&
+		c.Node.IncarnationNumber > unsettled.HighestIncarnation
 }
 
 // acceptIncarnation approves a data directory. If its history conflicts with the map's, the map
@@ -186,16 +215,21 @@ func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
 	frozen := t.bookkeeping.Frozen.IsFrozen()
 	switch {
 	case !ok:
-		return fmt.Errorf("approve node %q with store %v: %w: no incarnation of it waits for approval", c.Node, c.Store, ErrStale)
+		return fmt.Errorf("approve node %q with store %v: %w: no incarnation of it waits for approval",
+			c.Node, c.Store, ErrStale)
 	case unsettled.Incarnation != c.Incarnation:
-		return fmt.Errorf("approve incarnation %v of node %q with store %v: %w: incarnation %v at %s has tried to register since", c.Incarnation, c.Node, c.Store, ErrStale, unsettled.Incarnation, unsettled.PeerAddr)
+		return fmt.Errorf("approve incarnation %v of node %q with store %v: %w: "+
+			"incarnation %v at %s has tried to register since",
+			c.Incarnation, c.Node, c.Store, ErrStale, unsettled.Incarnation, unsettled.PeerAddr)
 	case unsettled.AcceptedIncarnation != c.AcceptedIncarnation:
-		return fmt.Errorf("approve node %q with store %v: %w: its data directory now names %v as accepted, not %v", c.Node, c.Store, ErrStale, unsettled.AcceptedIncarnation, c.AcceptedIncarnation)
+		return fmt.Errorf("approve node %q with store %v: %w: its data directory now names %v as accepted, not %v",
+			c.Node, c.Store, ErrStale, unsettled.AcceptedIncarnation, c.AcceptedIncarnation)
 	case frozen && !unsettled.Conflicting && !unsettled.AddressChanged:
 		return fmt.Errorf("approve node %q with store %v: %w", c.Node, c.Store, ErrMapFrozen)
 	case unsettled.Approved:
 		return nil
 	}
+
 	switch {
 	case frozen:
 		t.approveReports(&unsettled)
@@ -208,7 +242,7 @@ func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
 }
 
 // adoptDirectory puts the incarnation that a data directory names as accepted into the map, in
-// place of the one of the conflicting history.
+// place of the incarnation from the conflicting history.
 func (t *txn) adoptDirectory(unsettled *UnsettledIncarnation) {
 	n := partition.Node{ID: unsettled.Node, PeerAddr: unsettled.PeerAddr, Weight: 1}
 	known, exists := t.old.Node(unsettled.Node)
@@ -218,6 +252,7 @@ func (t *txn) adoptDirectory(unsettled *UnsettledIncarnation) {
 	n.Store = unsettled.Store
 	n.IncarnationNumber = unsettled.AcceptedIncarnation.Number
 	n.IncarnationID = unsettled.AcceptedIncarnation.ID
+
 	b := &nodeUpdate{txn: t, node: n}
 	if exists && known.Store != unsettled.Store {
 		t.bookkeeping.retireStore(known)
@@ -228,8 +263,8 @@ func (t *txn) adoptDirectory(unsettled *UnsettledIncarnation) {
 	t.setNode(n)
 }
 
-// demoteReplicas makes the node's replicas learners wherever another node has an in-sync replica.
-// The map knows them from the conflicting history.
+// demoteReplicas turns the node's replicas into learners wherever another node is in sync, because what the map
+// knows about them comes from the conflicting history.
 func (b *nodeUpdate) demoteReplicas() {
 	for i := range b.old.Partitions {
 		cur := &b.old.Partitions[i]
@@ -239,7 +274,9 @@ func (b *nodeUpdate) demoteReplicas() {
 	}
 }
 
-func (m *bookkeeping) unsettledIncarnation(node partition.NodeID, store partition.StoreID) (UnsettledIncarnation, bool) {
+func (m *bookkeeping) unsettledIncarnation(
+	node partition.NodeID, store partition.StoreID,
+) (UnsettledIncarnation, bool) {
 	i, ok := slices.BinarySearchFunc(m.Unsettled, UnsettledIncarnation{Node: node, Store: store}, compareUnsettled)
 	if !ok {
 		return UnsettledIncarnation{}, false

@@ -21,12 +21,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// All coordinators have the same state after the same log entry, whatever their release, and also after Restore.
-// Otherwise a new leader could publish another configuration for an epoch that nodes have adopted. So a command's
-// effect depends only on the state and on its entry: the command, the term, the index and the leader's time.
+// After the same log entry, all coordinators are in the same state, regardless of their release and of whether they
+// started from a snapshot. Otherwise a new leader could publish a different configuration for an epoch that nodes have
+// already adopted. A command's effect therefore depends only on the state and on its entry, which consists of the
+// command, the term, the index and the leader's time.
 //
-// Every command passes through apply, so none can forget what holds for all: a frozen map admits only the listed
-// commands, each new map gets its stamp and the hashes of its epochs, and an owner that is no longer primary is
+// Every command passes through apply, which enforces the rules that hold for all of them: a frozen map admits only
+// certain commands, the stamp and epoch hashes of each new map are recorded, and an owner that is no longer primary is
 // revoked.
 
 // Machine is the replicated state. Any goroutine may call Map. Only the goroutine that
@@ -52,7 +53,7 @@ type Override struct {
 	Unsafe    bool                    `json:"unsafe"` // acknowledged writes may be lost
 	Partition partition.ID            `json:"partition"`
 	Replica   partition.Replica       `json:"replica"` // the new primary
-	Epoch     partition.Epoch         `json:"epoch"`   // the first one with that primary
+	Epoch     partition.Epoch         `json:"epoch"`   // the first epoch with that primary
 	Lineage   uint32                  `json:"lineage"` // the lineage after the recovery
 	Before    partition.Configuration `json:"before"`  // the configuration that was replaced
 }
@@ -68,10 +69,11 @@ func (m *Machine) RemovedStores() []partition.Replica { return m.bookkeeping.Rem
 // and store. The list is immutable.
 func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.bookkeeping.Unsettled }
 
-// ApplyEntry applies one entry of the Raft log, with its term and index, and the time at which the leader appended it.
-// ApplyEntry returns an error, and changes nothing, if the entry cannot be decoded: the coordinator must then stop. If
-// the command is rejected, the Result has the reason. ApplyEntry also returns an error if the command has raised the
-// cluster version beyond this binary's. The machine must not be used then.
+// ApplyEntry applies one entry of the Raft log, given its term, its index and the time at which the leader appended
+// it. If the command is rejected, the Result contains the reason.
+//
+// An error means that the coordinator must stop. Either the entry could not be decoded, and nothing was changed, or
+// the command raised the cluster version beyond this binary's, and the machine must not be used again.
 func (m *Machine) ApplyEntry(term, index uint64, at access.Time, entry []byte) (Result, error) {
 	c, err := Decode(entry)
 	if err != nil {
@@ -106,13 +108,14 @@ func (m *Machine) ApplyAt(index uint64, at access.Time, c Command) Result {
 	return m.applyEntry(index, at, encode(m.Map().ClusterVersion, c), c)
 }
 
-// applyEntry adds the entry to the map's history as it stands in the log, not encoded again:
-// another release may encode the same command differently.
+// applyEntry adds the entry to the map's history and applies its command. It hashes the bytes in the log instead of
+// encoding the command again, because another release may encode the same command differently.
 func (m *Machine) applyEntry(index uint64, at access.Time, entry []byte, c Command) Result {
 	m.bookkeeping.History.addCommand(index, entry)
 	m.bookkeeping.Events.Now = at
-	if a, admin := c.(AdminCommand); admin {
-		return m.applyAdmin(index, a)
+
+	if admin, ok := c.(AdminCommand); ok {
+		return m.applyAdmin(index, admin)
 	}
 	return m.apply(index, c, "")
 }
@@ -126,18 +129,10 @@ func (m *Machine) apply(index uint64, c Command, operator string) Result {
 	if t.bookkeeping.Frozen.IsFrozen() && !isAllowedWhileFrozen(c) {
 		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrMapFrozen)}
 	}
+
 	r := t.execute(c)
 	if next := t.commit(); next != t.old {
-		m.current.Store(next)
-		m.bookkeeping.History.addStamp(next.Stamp())
-		if t.partitions != nil {
-			_, recovers := c.(RecoverMap)
-			m.bookkeeping.recordEpochs(t.old, next, recovers)
-		}
-		if _, described := c.(SetMetadata); !described && (t.nodes != nil || t.rebalance != nil || t.settings != nil) {
-			m.bookkeeping.PlanInputsVersion = next.Version
-		}
-		t.revokeMovedOwners(next)
+		m.publish(t, c, next)
 	}
 	if _, records := c.(RecordCoordinators); records || t.nodes != nil {
 		m.bookkeeping.Upgrade.update(m.Map(), m.bookkeeping.Events.Now)
@@ -145,14 +140,35 @@ func (m *Machine) apply(index uint64, c Command, operator string) Result {
 	if t.owners != nil {
 		m.bookkeeping.Owners = t.owners
 	}
+
 	for i := range r.Partitions {
 		current, _ := m.Map().Partition(r.Partitions[i].Partition)
 		r.Partitions[i].Current = current.Clone() // a pointer into the map would keep the whole map in memory
 	}
 	if r.Err == nil {
-		(&eventRecorder{eventLog: &m.bookkeeping.Events, old: t.old, next: m.Map(), operator: operator}).recordCommand(c, r)
+		recorder := eventRecorder{eventLog: &m.bookkeeping.Events, old: t.old, next: m.Map(), operator: operator}
+		recorder.recordCommand(c, r)
 	}
 	return r
+}
+
+// publish makes next the current map, and updates the bookkeeping that depends on it.
+func (m *Machine) publish(t *txn, c Command, next *partition.Map) {
+	m.current.Store(next)
+	m.bookkeeping.History.addStamp(next.Stamp())
+	if t.partitions != nil {
+		_, recovers := c.(RecoverMap)
+		m.bookkeeping.recordEpochs(t.old, next, recovers)
+	}
+
+	// Metadata is stored with the nodes, but it does not affect the planning of moves.
+	_, isMetadata := c.(SetMetadata)
+	changesPlanInputs := t.nodes != nil || t.rebalance != nil || t.settings != nil
+	if changesPlanInputs && !isMetadata {
+		m.bookkeeping.PlanInputsVersion = next.Version
+	}
+
+	t.revokeMovedOwners(next)
 }
 
 // execute runs the command on the transaction, which apply then commits.
@@ -244,21 +260,31 @@ func (t *txn) execute(c Command) Result {
 }
 
 func (t *txn) createCluster(c CreateCluster) error {
-	existing := CreateCluster{ClusterID: t.old.ClusterID, Application: t.old.Application, Settings: t.old.Settings, Recreated: t.bookkeeping.Recreated, ClusterVersion: c.ClusterVersion}
+	existing := CreateCluster{
+		ClusterID:      t.old.ClusterID,
+		Application:    t.old.Application,
+		Settings:       t.old.Settings,
+		Recreated:      t.bookkeeping.Recreated,
+		ClusterVersion: c.ClusterVersion, // the cluster version may have been raised since
+	}
 	switch {
 	case existing == c && c.ClusterID != "":
-		return nil
+		return nil // the command is a duplicate
 	case existing.ClusterID != "":
 		return fmt.Errorf("create cluster %q: %w", c.ClusterID, ErrClusterExists)
 	case c.ClusterID == "" || c.Application == "":
-		return fmt.Errorf("create cluster %q for application %q: %w: both need a name", c.ClusterID, c.Application, ErrInvalid)
+		return fmt.Errorf("create cluster %q for application %q: %w: both need a name",
+			c.ClusterID, c.Application, ErrInvalid)
 	}
+
 	if err := c.Settings.Validate(); err != nil {
 		return fmt.Errorf("create cluster %q: %w: %w", c.ClusterID, ErrInvalid, err)
 	}
 	if c.Settings.Ephemeral && c.Application == DataNodeApplication {
-		return fmt.Errorf("create cluster %q: %w: data nodes store their data, so their cluster cannot be ephemeral", c.ClusterID, ErrInvalid)
+		return fmt.Errorf("create cluster %q: %w: data nodes store their data, so their cluster cannot be ephemeral",
+			c.ClusterID, ErrInvalid)
 	}
+
 	t.created = &c
 	t.clusterVersion = c.ClusterVersion
 	t.bookkeeping.raiseGeneration()
@@ -274,21 +300,27 @@ func (t *txn) placePartitions(c PlacePartitions) error {
 	if t.old.Placed() {
 		return fmt.Errorf("place partitions: %w", ErrAlreadyPlaced)
 	}
-	next := *t.old
-	next.Partitions = c.Configurations
+
 	if len(c.Configurations) != t.old.Settings.Partitions {
-		return fmt.Errorf("place partitions: %w: %d configurations for %d partitions", ErrInvalid, len(c.Configurations), t.old.Settings.Partitions)
+		return fmt.Errorf("place partitions: %w: %d configurations for %d partitions",
+			ErrInvalid, len(c.Configurations), t.old.Settings.Partitions)
 	}
+
 	for i := range c.Configurations {
 		p := &c.Configurations[i]
-		if p.Epoch != 1 || len(p.Replicas) != t.old.Settings.ReplicationFactor || p.Primary == "" ||
-			len(p.Learners)+len(p.Eligible)+len(p.Unavailable) > 0 {
+		notInSync := len(p.Learners) + len(p.Eligible) + len(p.Unavailable)
+		allInSync := len(p.Replicas) == t.old.Settings.ReplicationFactor && notInSync == 0
+		if p.Epoch != 1 || p.Primary == "" || !allInSync {
 			return fmt.Errorf("place %v: %w: want epoch 1, a primary, and only in-sync replicas", p.ID, ErrInvalid)
 		}
 	}
+
+	next := *t.old
+	next.Partitions = c.Configurations
 	if err := next.Validate(); err != nil {
 		return fmt.Errorf("place partitions: %w: %w", ErrStale, err)
 	}
+
 	t.partitions = c.Configurations
 	t.bookkeeping.startFirstPlacement(t.old.Nodes, len(c.Configurations))
 	return nil
@@ -306,22 +338,25 @@ type snapshot struct {
 	Bookkeeping *bookkeeping
 }
 
-// Snapshot returns the encoded state of the machine, in the format of its cluster version. Machines that applied the same
-// commands return the same bytes. In another release, the human-readable texts may differ: see Hash.
+// Snapshot returns the encoded state of the machine, in the format of its cluster version. Machines that applied the
+// same commands return the same bytes, except that human-readable texts may differ between releases (see Hash).
 func (m *Machine) Snapshot() []byte {
 	return pack.Append(pack.Begin(m.Map().ClusterVersion), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
 }
 
-// Hash returns a hash of the state, which is equal in all releases after the same commands. It leaves out the
-// wording of events and of rejections. Nothing is decided from these texts, so any release may change them.
+// Hash returns a hash of the state, which is the same in all releases after the same commands. It omits the wording
+// of events and rejections, which any release may change because no decision depends on it.
 func (m *Machine) Hash() uint64 {
 	plain := Machine{bookkeeping: m.bookkeeping}
 	plain.current.Store(m.Map())
+
+	// Copy the lists, so that blanking their texts leaves the real machine intact.
 	b := &plain.bookkeeping
 	l := &plain.bookkeeping.Events
 	b.Operations = slices.Clone(b.Operations)
 	l.Events = slices.Clone(l.Events)
 	l.Batches = slices.Clone(l.Batches)
+
 	for i := range b.Operations {
 		if o := &b.Operations[i]; o.Rejected != "" {
 			o.Rejected = "rejected"
@@ -337,9 +372,8 @@ func (m *Machine) Hash() uint64 {
 	return xxhash.Sum64(plain.Snapshot())
 }
 
-// Restore returns the machine that a snapshot was taken of. It keeps nothing of b. It
-// returns an error if the snapshot is damaged, or of a cluster version that this binary does
-// not know.
+// Restore returns the machine of which a snapshot was taken. The machine does not alias b. Restore fails if the
+// snapshot is damaged, or uses a cluster version that this binary does not know.
 func Restore(b []byte) (*Machine, error) {
 	var s snapshot
 	d := pack.NewDecoder(b)
@@ -353,6 +387,7 @@ func Restore(b []byte) (*Machine, error) {
 	if err := errors.Join(s.Map.Validate(), s.Bookkeeping.validate(s.Map)); err != nil {
 		return nil, fmt.Errorf("restore snapshot: %w", err)
 	}
+
 	m := &Machine{bookkeeping: *s.Bookkeeping}
 	m.current.Store(s.Map)
 	return m, nil
@@ -361,12 +396,15 @@ func Restore(b []byte) (*Machine, error) {
 // validate checks what the machine relies on when it applies commands.
 func (m *bookkeeping) validate(c *partition.Map) error {
 	if len(m.Adopted) != (len(c.Partitions)+63)/64 {
-		return fmt.Errorf("%w: the marks of adopted partitions have %d words for %d partitions", ErrInvalid, len(m.Adopted), len(c.Partitions))
+		return fmt.Errorf("%w: the marks of adopted partitions have %d words for %d partitions",
+			ErrInvalid, len(m.Adopted), len(c.Partitions))
 	}
 	if err := errors.Join(m.History.validate(c), m.validateEpochHashes(c), m.validateOwners(c)); err != nil {
 		return err
 	}
-	if !slices.IsSortedFunc(m.Frozen.Reports, func(x, y RecoveryReport) int { return cmp.Compare(x.Node.ID, y.Node.ID) }) {
+
+	byNode := func(x, y RecoveryReport) int { return cmp.Compare(x.Node.ID, y.Node.ID) }
+	if !slices.IsSortedFunc(m.Frozen.Reports, byNode) {
 		return fmt.Errorf("%w: reports of nodes are not sorted", ErrInvalid)
 	}
 	return nil

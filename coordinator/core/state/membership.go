@@ -8,35 +8,44 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A node stops being active only if as many other nodes stay active as a partition has replicas. Otherwise its replicas
-// would have nowhere to go. The leader checks this too, but two drains may pass that check at the same time.
+// A node may stop being active only if enough other nodes remain active for the replication factor, or its replicas
+// would have nowhere to go. The leader checks this too, but two concurrent drains could both pass that check.
 //
-// RemoveNode needs a node without replicas, unless an operator declares its disk lost. It names the incarnation and the
-// membership that it was decided for, so a late one cannot remove a node that has restarted, or whose removal was
-// cancelled. A removed store is remembered forever, so its old data cannot return.
+// RemoveNode requires a node without replicas, unless an operator declares its disk lost. The command names the
+// incarnation and the membership on which the decision was based, so that a late one cannot remove a node that has
+// restarted or whose removal was cancelled. A removed store is remembered forever, so its old data cannot return.
 
 // setMembership sets a node's membership. The rebalancer names the incarnation and the
-// membership that it decided about, so that an operator's command takes precedence.
+// membership on which it based its decision, so that an operator's command takes precedence.
 func (t *txn) setMembership(c SetMembership) error {
 	n, known := t.old.Node(c.Node)
-	named := c.IncarnationNumber != 0 || c.Store != 0
 	switch {
 	case !known:
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, ErrUnknownNode)
 	case !c.Membership.IsValid():
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, ErrInvalid)
-	case named && (c.Store != n.Store || c.IncarnationNumber != n.IncarnationNumber || (n.Membership != c.PreviousMembership && n.Membership != c.Membership)):
-		return fmt.Errorf("set node %q to %v, proposed for store %v, incarnation %d, %v: %w: it has store %v, incarnation %d, and is %v",
-			c.Node, c.Membership, c.Store, c.IncarnationNumber, c.PreviousMembership, ErrStale, n.Store, n.IncarnationNumber, n.Membership)
-	case c.Membership == partition.Replaced && !named:
+	}
+
+	isConditional := c.IncarnationNumber != 0 || c.Store != 0
+	sameProcess := c.Store == n.Store && c.IncarnationNumber == n.IncarnationNumber
+	isExpectedMembership := n.Membership == c.PreviousMembership || n.Membership == c.Membership
+	switch {
+	case isConditional && (!sameProcess || !isExpectedMembership):
+		return fmt.Errorf("set node %q to %v, proposed for store %v, incarnation %d, %v: %w: "+
+			"it has store %v, incarnation %d, and is %v",
+			c.Node, c.Membership, c.Store, c.IncarnationNumber, c.PreviousMembership, ErrStale,
+			n.Store, n.IncarnationNumber, n.Membership)
+	case c.Membership == partition.Replaced && !isConditional:
 		return fmt.Errorf("set node %q to %v: %w: name its store and incarnation", c.Node, c.Membership, ErrInvalid)
 	}
+
 	if c.Membership == n.Membership {
 		return nil
 	}
 	if err := t.checkRemainingNodes(c.Node); c.Membership != partition.Active && err != nil {
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, err)
 	}
+
 	next := *n
 	next.Membership = c.Membership
 	t.setNode(next)
@@ -54,20 +63,24 @@ func (t *txn) checkRemainingNodes(id partition.NodeID) error {
 			remaining++
 		}
 	}
+
 	if want := t.old.Settings.ReplicationFactor; remaining < want {
-		return fmt.Errorf("%w: %d for %d replicas of each partition; start another node first", ErrTooFewNodes, remaining, want)
+		return fmt.Errorf("%w: %d for %d replicas of each partition; start another node first",
+			ErrTooFewNodes, remaining, want)
 	}
 	return nil
 }
 
 func (t *txn) setWeight(c SetWeight) error {
 	n, known := t.old.Node(c.Node)
-	switch {
-	case !known:
+	if !known {
 		return fmt.Errorf("set the weight of node %q: %w", c.Node, ErrUnknownNode)
-	case c.Weight.Validate() != nil:
-		return fmt.Errorf("set the weight of node %q: %w: %w", c.Node, ErrInvalid, c.Weight.Validate())
-	case c.Weight != n.Weight:
+	}
+	if err := c.Weight.Validate(); err != nil {
+		return fmt.Errorf("set the weight of node %q: %w: %w", c.Node, ErrInvalid, err)
+	}
+
+	if c.Weight != n.Weight {
 		next := *n
 		next.Weight = c.Weight
 		t.setNode(next)
@@ -75,15 +88,17 @@ func (t *txn) setWeight(c SetWeight) error {
 	return nil
 }
 
-// setMetadata changes nothing if a later revision was applied before.
+// setMetadata replaces a node's metadata, unless the same or a later revision was already applied.
 func (t *txn) setMetadata(c SetMetadata) error {
 	n, known := t.old.Node(c.Node)
 	if !known || n.Store != c.Store || n.Incarnation() != c.Incarnation {
-		return fmt.Errorf("set the metadata of node %q, store %v, incarnation %v: %w: it has another incarnation of the node, or none", c.Node, c.Store, c.Incarnation, ErrStale)
+		return fmt.Errorf("set the metadata of node %q, store %v, incarnation %v: %w: "+
+			"it has another incarnation of the node, or none", c.Node, c.Store, c.Incarnation, ErrStale)
 	}
 	if c.Revision <= n.MetadataRevision {
 		return nil
 	}
+
 	next := *n
 	next.Metadata = maps.Clone(c.Metadata)
 	next.MetadataRevision = c.Revision
@@ -105,10 +120,15 @@ func (t *txn) removeNode(c RemoveNode) error {
 	if !known {
 		return fmt.Errorf("remove node %q: %w", c.Node, ErrUnknownNode)
 	}
-	if c.Store != n.Store || c.IncarnationNumber != n.IncarnationNumber || c.Membership != n.Membership || (!c.DiskLost && n.Membership != partition.Removing) {
-		return fmt.Errorf("remove node %q, proposed for store %v, incarnation %d, %v: %w: it has store %v, incarnation %d, and is %v",
+
+	sameProcess := c.Store == n.Store && c.IncarnationNumber == n.IncarnationNumber
+	isStillWanted := c.Membership == n.Membership && (c.DiskLost || n.Membership == partition.Removing)
+	if !sameProcess || !isStillWanted {
+		return fmt.Errorf("remove node %q, proposed for store %v, incarnation %d, %v: %w: "+
+			"it has store %v, incarnation %d, and is %v",
 			c.Node, c.Store, c.IncarnationNumber, c.Membership, ErrStale, n.Store, n.IncarnationNumber, n.Membership)
 	}
+
 	held := 0
 	for i := range t.old.Partitions {
 		if t.old.Partitions[i].Contains(n.ID) {
@@ -118,21 +138,25 @@ func (t *txn) removeNode(c RemoveNode) error {
 	if held > 0 && !c.DiskLost {
 		return fmt.Errorf("remove node %q: %w of %d partitions", c.Node, ErrHoldsReplicas, held)
 	}
+
 	t.deleteNodeWithReplicas(n, c.LiveNodes)
 	t.bookkeeping.retireStore(n)
-	t.bookkeeping.RemovedStores = append(slices.Clip(t.bookkeeping.RemovedStores), partition.Replica{Node: n.ID, Store: n.Store})
+	removed := partition.Replica{Node: n.ID, Store: n.Store}
+	t.bookkeeping.RemovedStores = append(slices.Clip(t.bookkeeping.RemovedStores), removed)
 	return nil
 }
 
 // deleteNodeWithReplicas removes a node, its replicas and their moves from the map.
 func (t *txn) deleteNodeWithReplicas(n *partition.Node, liveNodes []partition.NodeID) {
-	b := &nodeUpdate{txn: t, node: *n, liveNodes: liveNodes}
-	b.removeStore()
-	for _, v := range slices.Clone(t.old.Moves) {
-		if v.Involves(n.ID) {
-			t.setMove(v.Partition, nil)
+	update := &nodeUpdate{txn: t, node: *n, liveNodes: liveNodes}
+	update.removeStore()
+
+	for _, move := range slices.Clone(t.old.Moves) {
+		if move.Involves(n.ID) {
+			t.setMove(move.Partition, nil)
 		}
 	}
+
 	t.deleteNode(n.ID)
 	t.bookkeeping.forgetUnsettled(n.ID, allStores)
 }

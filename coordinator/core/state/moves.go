@@ -6,20 +6,23 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A move adds before it removes, so a partition does not lose a copy on the way. The outgoing replica goes only when
-// the incoming one, if any, is in sync, and min-in-sync replicas remain. Neither the completion nor the cancellation of
-// a move removes an eligible replica, which may be the last one with every write (rule C5).
+// A move adds before it removes, so that a partition never loses a copy on the way. The outgoing replica is removed
+// only when the incoming one, if any, is in sync and min-in-sync replicas remain. Neither completing nor cancelling a
+// move removes an eligible replica, which may be the last one that holds every write (rule C5).
 //
-// A partition has one move at a time, and an end names its start, so a late command cannot end the next move. No move
-// begins from a plan that is older than the nodes or the settings, so none begins after an operator has paused moves.
+// A partition is in at most one move at a time. The end of a move names its start, so that a late command cannot end
+// the next move. A plan is rejected if the nodes or the settings have changed since it was made, which ensures that no
+// move begins after an operator pauses rebalancing.
 
 // beginMoves starts moves, unless the nodes or the settings have changed since the
 // moves were planned.
 func (t *txn) beginMoves(c BeginMoves) Result {
 	if c.Version < t.bookkeeping.PlanInputsVersion {
-		return Result{Err: fmt.Errorf("start moves planned from version %d: %w: the nodes or the settings changed in version %d",
-			c.Version, ErrStale, t.bookkeeping.PlanInputsVersion)}
+		err := fmt.Errorf("start moves planned from version %d: %w: the nodes or the settings changed in version %d",
+			c.Version, ErrStale, t.bookkeeping.PlanInputsVersion)
+		return Result{Err: err}
 	}
+
 	results := make([]PartitionResult, len(c.Moves))
 	for i := range c.Moves {
 		results[i] = PartitionResult{Partition: c.Moves[i].Partition, Err: t.beginMove(c.Moves[i])}
@@ -38,8 +41,10 @@ func (t *txn) beginMove(move partition.Move) error {
 	if err := t.checkMove(c, &move); err != nil {
 		return fmt.Errorf("%v: %w", move, err)
 	}
+
 	move.StartVersion = t.index
 	t.setMove(move.Partition, &move)
+
 	if move.To != "" {
 		n, _ := t.old.Node(move.To)
 		next := *c
@@ -61,6 +66,7 @@ func (t *txn) checkMove(c *partition.Configuration, move *partition.Move) error 
 		}
 		return nil
 	}
+
 	if (move.From == "" && move.To == "") || move.From == move.To {
 		return fmt.Errorf("%w: it moves nothing", ErrInvalid)
 	}
@@ -70,6 +76,7 @@ func (t *txn) checkMove(c *partition.Configuration, move *partition.Move) error 
 	if move.To == "" {
 		return nil
 	}
+
 	n, known := t.old.Node(move.To)
 	switch {
 	case !known:
@@ -100,6 +107,7 @@ func (t *txn) endMove(e *MoveEnd) error {
 	if !moving || move.StartVersion != e.StartVersion {
 		return fmt.Errorf("end the move of %v that started in version %d: %w", e.Partition, e.StartVersion, ErrNoMove)
 	}
+
 	if e.Cancel {
 		t.cancelMove(c, *move)
 		return nil
@@ -110,10 +118,11 @@ func (t *txn) endMove(e *MoveEnd) error {
 	return nil
 }
 
-// cancelMove deletes a move and its incoming learner. The replica stays if it is in sync by
-// now, or eligible, or the only one that is left.
+// cancelMove deletes a move and its incoming learner. The incoming replica stays if it is already
+// in sync, is eligible, or is the only one left.
 func (t *txn) cancelMove(c *partition.Configuration, move partition.Move) {
 	t.setMove(move.Partition, nil)
+
 	learner, ok := partition.FindReplica(c.Learners, move.To)
 	if !ok {
 		return
@@ -121,6 +130,7 @@ func (t *txn) cancelMove(c *partition.Configuration, move partition.Move) {
 	if _, eligible := partition.FindReplica(c.Eligible, move.To); eligible || len(c.Replicas)+len(c.Learners) == 1 {
 		return
 	}
+
 	next := *c
 	if before, _ := t.old.Partition(c.ID); before.Epoch == c.Epoch { // a command raises an epoch only once
 		next.Epoch++
@@ -129,9 +139,8 @@ func (t *txn) cancelMove(c *partition.Configuration, move partition.Move) {
 	t.setPartition(next)
 }
 
-// completeMove removes the outgoing replica. The incoming one must be in sync, and the primary
-// role transferred. So the in-sync set is as large as before the move, and at least
-// min-in-sync.
+// completeMove removes the outgoing replica. The incoming one must be in sync and the primary role must have been
+// transferred, so the in-sync set ends up as large as before the move, and no smaller than min-in-sync.
 func (t *txn) completeMove(c *partition.Configuration, move partition.Move) error {
 	switch {
 	case move.Primary != "" && c.Primary != move.Primary:
@@ -141,22 +150,24 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 	case move.From != "" && c.Primary == move.From:
 		return fmt.Errorf("%w: %q is primary", ErrMoveNotDone, move.From)
 	}
-	outgoing, ok := partition.FindReplica(c.Replicas, move.From)
-	if ok && len(c.Replicas)-1 < c.MinInSync {
-		return fmt.Errorf("%w: %d replicas would remain in sync, min-in-sync is %d", ErrMoveNotDone, len(c.Replicas)-1, c.MinInSync)
+
+	isInSync := c.InSync(move.From)
+	if isInSync && len(c.Replicas)-1 < c.MinInSync {
+		return fmt.Errorf("%w: %d replicas would remain in sync, min-in-sync is %d",
+			ErrMoveNotDone, len(c.Replicas)-1, c.MinInSync)
 	}
 	if _, eligible := partition.FindReplica(c.Eligible, move.From); eligible {
 		return fmt.Errorf("%w: %q is eligible", ErrMoveNotDone, move.From)
 	}
+
 	t.setMove(move.Partition, nil)
-	if !ok {
-		if outgoing, ok = partition.FindReplica(c.Learners, move.From); !ok {
-			return nil
-		}
+	if !isInSync && !c.IsLearner(move.From) {
+		return nil // there is no outgoing replica to remove
 	}
-	removed := []partition.Replica{outgoing}
+
+	removed := []partition.Replica{{Node: move.From}}
 	next := *c
-	if c.InSync(move.From) {
+	if isInSync {
 		next = reconfigure(c, exclude(c.Replicas, removed), c.Primary)
 	} else {
 		next.Epoch++
@@ -166,16 +177,21 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 	return nil
 }
 
-// completeMoveWith completes a move together with the change that removes its outgoing replica
-// from the in-sync set. The replica does not become a learner first. That would take a second
-// epoch right after the first one, and a primary that misses the first one must take over
-// again (rule C6).
+// completeMoveWith completes a move as part of the change that removes its outgoing replica from the in-sync set.
+// Making that replica a learner first would take two epochs in quick succession, and a primary that missed the first
+// of them would have to take over again (rule C6).
 func (t *txn) completeMoveWith(cur, next *partition.Configuration) {
 	move, moving := t.move(cur.ID)
-	if !moving || move.From == "" || !cur.InSync(move.From) || next.InSync(move.From) || (move.To != "" && !next.InSync(move.To)) ||
-		len(next.Replicas) < next.MinInSync {
+	if !moving || move.From == "" {
 		return
 	}
+
+	removesOutgoing := cur.InSync(move.From) && !next.InSync(move.From)
+	isIncomingReady := move.To == "" || next.InSync(move.To)
+	if !removesOutgoing || !isIncomingReady || len(next.Replicas) < next.MinInSync {
+		return
+	}
+
 	next.Learners = exclude(next.Learners, []partition.Replica{{Node: move.From}})
 	t.setMove(cur.ID, nil)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// An operator's command takes effect once for each operation ID. A caller that gets no response retries, and a second
-// application could undo what another operator has done in between.
+// An operator's command takes effect once per operation ID. A caller that receives no response retries, and applying
+// the command again could undo what another operator did in between.
 //
 // The result is recorded in the same log entry as the effect, so it survives a change of the leader. Rejections are
 // recorded too. Otherwise a late duplicate could be applied after the operator has learned that the command failed.
@@ -32,9 +32,10 @@ type OperationRecord struct {
 	Unfinished bool
 	// RemovedStore, for a coordinator's removal, is its data directory.
 	RemovedStore partition.StoreID
-	// Rejected says why the command was not applied; "" if it was.
+	// Rejected is the reason why the command was not applied, or "" if it was.
 	Rejected string
-	// The other fields are what the map had after the command.
+
+	// The remaining fields describe the map after the command.
 	Version        uint64
 	Node           partition.NodeID
 	Membership     partition.Membership
@@ -54,8 +55,8 @@ func (m *Machine) Operation(id string) (OperationRecord, bool) {
 	return m.bookkeeping.Operations[i], true
 }
 
-// Removal reports whether an admin command has begun to remove a coordinator's data directory, and whether one
-// has finished that.
+// Removal reports whether an admin command has begun to remove the coordinator with this data directory, and
+// whether the removal is complete.
 func (m *Machine) Removal(store partition.StoreID) (begun, finished bool) {
 	for i := range m.bookkeeping.Operations {
 		if o := &m.bookkeeping.Operations[i]; o.RemovedStore == store {
@@ -68,14 +69,15 @@ func (m *Machine) Removal(store partition.StoreID) (begun, finished bool) {
 
 // ValidateOperationID returns an error if the ID cannot be an operation ID.
 func ValidateOperationID(id string) error {
-	printable := func(r rune) bool { return r > ' ' && r <= '~' }
-	if id == "" || len(id) > MaxOperationID || strings.ContainsFunc(id, func(r rune) bool { return !printable(r) }) {
-		return fmt.Errorf("operation ID %q: %w: want 1 to %d printable ASCII characters without spaces", id, ErrInvalid, MaxOperationID)
+	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' }
+	if id == "" || len(id) > MaxOperationID || strings.ContainsFunc(id, isForbidden) {
+		return fmt.Errorf("operation ID %q: %w: want 1 to %d printable ASCII characters without spaces",
+			id, ErrInvalid, MaxOperationID)
 	}
 	return nil
 }
 
-// applyAdmin applies an admin command, unless there is a result for its ID.
+// applyAdmin applies an admin command, unless a result is already recorded for its ID.
 func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 	if m.Map().ClusterID == "" {
 		return Result{Err: fmt.Errorf("apply operation %q: %w", c.ID, ErrNoCluster)}
@@ -83,15 +85,18 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 	if err := ValidateOperationID(c.ID); err != nil {
 		return Result{Err: err}
 	}
+
 	operation, known := m.Operation(c.ID)
 	switch {
 	case known && operation.Fingerprint != c.Fingerprint:
 		return Result{Err: fmt.Errorf("operation ID %q: %w", c.ID, ErrOperationReused)}
 	case known && (!operation.Unfinished || c.Unfinished):
+		// This is a retry of a finished operation, or of the step that began an unfinished one.
 		return Result{Operation: &operation}
 	case !known:
 		operation = OperationRecord{ID: c.ID, Fingerprint: c.Fingerprint, RemovedStore: c.RemovedStore}
 	}
+
 	operation.Unfinished = c.Unfinished
 	operation.Rejected = truncate(c.Rejected)
 	operation.Node = c.Node
@@ -102,12 +107,15 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 			operation.Rejected = truncate(r.Err.Error())
 		}
 	}
+
 	if c.Unfinished || c.Event != "" { // only changes of the coordinators have such steps
 		m.bookkeeping.raiseGeneration()
 	}
 	if c.Event != "" {
-		(&eventRecorder{eventLog: &m.bookkeeping.Events, operator: c.Operator}).emit(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
+		recorder := eventRecorder{eventLog: &m.bookkeeping.Events, operator: c.Operator}
+		recorder.emit(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
 	}
+
 	after := m.Map()
 	operation.Version = after.Version
 	operation.Rebalance = after.Rebalance
@@ -119,6 +127,7 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 	if p, placed := after.Partition(c.Partition); placed {
 		operation.Epoch = p.Epoch
 	}
+
 	m.bookkeeping.setOperation(operation)
 	return Result{Operation: &operation}
 }
@@ -133,16 +142,18 @@ func (m *bookkeeping) operationIndex(id string) int {
 }
 
 // setOperation adds or replaces an operation. Beyond MaxOperations, it drops the oldest. Removals of
-// coordinators go last, because a removed directory may return at any time.
+// coordinators are dropped last, because a removed directory may return at any time.
 func (m *bookkeeping) setOperation(o OperationRecord) {
 	if i := m.operationIndex(o.ID); i >= 0 {
 		m.Operations = slices.Clone(m.Operations)
 		m.Operations[i] = o
 		return
 	}
+
 	m.Operations = append(slices.Clip(m.Operations), o)
 	if len(m.Operations) > MaxOperations {
-		i := max(0, slices.IndexFunc(m.Operations[:MaxOperations], func(o OperationRecord) bool { return o.RemovedStore == partition.NoStore || o.Rejected != "" }))
-		m.Operations = slices.Delete(m.Operations, i, i+1) // append has copied the list
+		isExpendable := func(o OperationRecord) bool { return o.RemovedStore == partition.NoStore || o.Rejected != "" }
+		i := max(0, slices.IndexFunc(m.Operations[:MaxOperations], isExpendable))
+		m.Operations = slices.Delete(m.Operations, i, i+1) // this is safe in place, because append made a copy
 	}
 }

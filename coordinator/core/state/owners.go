@@ -10,13 +10,13 @@ import (
 // A partition has at most one owner, so two processes never do its exclusive work at once. Only the primary's
 // incarnation can acquire it, and only while it has no owner.
 //
-// A change of the primary only revokes the ownership, because the old owner may not know of it yet. The ownership ends
-// when the owner gives it back, or when the leader has seen its lease expire. Each owner gets a higher token than all
-// before it, so another system can reject a former owner that was paused.
+// A change of the primary only revokes the ownership, because the old owner may not know about the change yet. The
+// ownership ends when the owner releases it, or when the leader sees its lease expire. Every owner receives a higher
+// token than all its predecessors, so that an external system can reject a former owner that was paused.
 
 // Owner is the node that owns a partition exclusively. The zero value means that no node does.
 type Owner struct {
-	Token   uint64 // each owner of any partition gets a higher token than all owners before
+	Token   uint64 // the fencing token, which increases across all partitions
 	Session partition.OwnerSession
 	// Revoked means that the owner must stop. It stays the owner until it gives the partition
 	// back, or until its lease has certainly expired.
@@ -31,17 +31,17 @@ func (o Owner) IsZero() bool { return o.Token == 0 }
 type ChangeOwners struct {
 	Session partition.OwnerSession
 	Acquire []partition.ID
-	// Release gives partitions back: the owner's work has stopped.
+	// Release gives back partitions on which the owner has stopped working.
 	Release []partition.OwnerToken
-	// Revoke is Release for work that may continue until the lease expires.
+	// Revoke gives back partitions on which work may continue until the lease expires.
 	Revoke []partition.OwnerToken
-	// Time is the leader's clock, in microseconds since 1970. Tokens start there, so they also
-	// grow if the coordinators have lost their latest state.
+	// Time is the leader's clock, in microseconds since 1970. It is a lower bound for new tokens, so
+	// that they keep increasing even if the coordinators lose their latest state.
 	Time uint64
 }
 
-// EndOwners ends ownerships whose leases have expired. It does nothing unless it is applied in
-// the term in which the leader decided that. A leader of another term may have renewed them.
+// EndOwners ends ownerships whose leases have expired. It takes effect only in the term in which the
+// leader proposed it, because the leader of another term may have renewed the leases.
 type EndOwners struct {
 	Term        uint64
 	Tokens      []partition.OwnerToken
@@ -54,11 +54,17 @@ func (m *Machine) Owners() []Owner { return m.bookkeeping.Owners }
 
 // NeededOwnerChanges returns the parts of a command that would have an effect now, and whether
 // there are any.
-func (m *Machine) NeededOwnerChanges(c ChangeOwners) (needed ChangeOwners, any bool) {
+func (m *Machine) NeededOwnerChanges(c ChangeOwners) (needed ChangeOwners, ok bool) {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}
-	c.Acquire = slices.DeleteFunc(slices.Clone(c.Acquire), func(id partition.ID) bool { return !t.canAcquire(id, &c.Session) })
-	c.Release = slices.DeleteFunc(slices.Clone(c.Release), func(o partition.OwnerToken) bool { return !t.owns(o) })
-	c.Revoke = slices.DeleteFunc(slices.Clone(c.Revoke), func(o partition.OwnerToken) bool { return !t.owns(o) || t.owner(o.Partition).Revoked })
+	c.Acquire = slices.DeleteFunc(slices.Clone(c.Acquire), func(id partition.ID) bool {
+		return !t.canAcquire(id, &c.Session)
+	})
+	c.Release = slices.DeleteFunc(slices.Clone(c.Release), func(o partition.OwnerToken) bool {
+		return !t.owns(o)
+	})
+	c.Revoke = slices.DeleteFunc(slices.Clone(c.Revoke), func(o partition.OwnerToken) bool {
+		return !t.owns(o) || t.owner(o.Partition).Revoked
+	})
 	return c, len(c.Acquire)+len(c.Release)+len(c.Revoke) > 0
 }
 
@@ -68,11 +74,13 @@ func (t *txn) changeOwners(c ChangeOwners) {
 			t.revokeOwner(o.Partition)
 		}
 	}
+
 	for _, o := range c.Release {
 		if t.owns(o) {
 			t.setOwner(o.Partition, Owner{})
 		}
 	}
+
 	for _, id := range c.Acquire {
 		if t.canAcquire(id, &c.Session) {
 			t.bookkeeping.LastOwnerToken = max(t.bookkeeping.LastOwnerToken+1, c.Time)
@@ -83,8 +91,10 @@ func (t *txn) changeOwners(c ChangeOwners) {
 
 func (t *txn) endOwners(c EndOwners) error {
 	if c.AppliedTerm != c.Term {
-		return fmt.Errorf("end owners: %w: they were chosen in term %d, and this is term %d", ErrStale, c.Term, c.AppliedTerm)
+		return fmt.Errorf("end owners: %w: they were chosen in term %d, and this is term %d",
+			ErrStale, c.Term, c.AppliedTerm)
 	}
+
 	for _, o := range c.Tokens {
 		if t.owns(o) {
 			t.setOwner(o.Partition, Owner{})
@@ -119,12 +129,12 @@ func isPrimary(m *partition.Map, id partition.ID, s *partition.OwnerSession) boo
 	return known && n.Incarnation() == s.Incarnation
 }
 
-// owns reports whether the token is the one of the partition's owner.
+// owns reports whether the token belongs to the partition's current owner.
 func (t *txn) owns(o partition.OwnerToken) bool {
 	return o.Token != 0 && t.owner(o.Partition).Token == o.Token
 }
 
-// owner returns a partition's owner, as the command has changed it so far.
+// owner returns a partition's owner, including the command's changes so far.
 func (t *txn) owner(id partition.ID) Owner {
 	owners := t.owners
 	if owners == nil {
@@ -154,7 +164,8 @@ func (t *txn) setOwner(id partition.ID, o Owner) {
 
 func (m *bookkeeping) validateOwners(c *partition.Map) error {
 	if n := len(m.Owners); n != 0 && n != len(c.Partitions) {
-		return fmt.Errorf("%w: owners of %d partitions are remembered, the map has %d", ErrInvalid, n, len(c.Partitions))
+		return fmt.Errorf("%w: owners of %d partitions are remembered, the map has %d",
+			ErrInvalid, n, len(c.Partitions))
 	}
 	if i := slices.IndexFunc(m.Owners, func(o Owner) bool { return o.Token == 0 && o != Owner{} }); i >= 0 {
 		return fmt.Errorf("%w: the owner of %v has no token", ErrInvalid, partition.ID(i))

@@ -7,13 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The version of the RBAC policy only rises, so every process can tell which of two policies is newer. Restored
-// coordinators adopt a node's policy if it has a higher version. Otherwise a token that was revoked after the backup
-// would be valid again. Any change raises their own version, so the leader proposes none while a connected node has a
-// newer policy.
+// The version of the RBAC policy only increases, so every process can tell which of two policies is newer. Restored
+// coordinators adopt a node's policy if its version is higher, or a token that was revoked after the backup would
+// become valid again. Because any change raises the coordinators' own version, the leader proposes none while a
+// connected node holds a newer policy.
 //
-// A node must not give itself permissions that way. So the machine adopts only a policy with its own signature. If it
-// has lost the key, only an operator's RecoverMap brings a policy back.
+// To keep a node from granting itself permissions this way, the machine adopts only policies that carry its own
+// signature. If the signing key is lost, only an operator's RecoverMap can bring a policy back.
 
 // initialPolicy is the policy of a cluster in which nothing was changed yet.
 var initialPolicy = &access.Policy{Version: 1}
@@ -26,8 +26,9 @@ func (m *Machine) RBACPolicy() *access.Policy {
 	return m.bookkeeping.rbacPolicy()
 }
 
-// RBACPolicyForNodes returns the RBAC policy that nodes may store. While the coordinators have lost theirs, that is
-// the initial one. A revocation in this time has a high version, and would overwrite the only copies of the real policy.
+// RBACPolicyForNodes returns the RBAC policy that nodes may store. If the coordinators have lost their policy, it
+// returns the initial one, because a revocation made in the meantime has a high version and would overwrite the only
+// copies of the real policy.
 func (m *Machine) RBACPolicyForNodes() *access.Policy {
 	if m.HasLostRBACPolicy() {
 		return initialPolicy
@@ -66,14 +67,15 @@ func (t *txn) changePolicy(c ChangeRBACPolicy) error {
 		return err
 	}
 
-	if b.SigningKey == (access.SigningKey{}) && !b.Frozen.IsFrozen() { // otherwise nodes may have a policy with another key
+	// No key is chosen while the map is frozen, because the nodes may hold a policy that was signed with another one.
+	if b.SigningKey == (access.SigningKey{}) && !b.Frozen.IsFrozen() {
 		b.SigningKey = c.SigningKey
 	}
 	b.setPolicy(next)
 	return nil
 }
 
-// setPolicy signs a policy, if there is a key.
+// setPolicy stores a policy, and signs it if there is a key.
 func (m *bookkeeping) setPolicy(p *access.Policy) {
 	m.RBACPolicy = p
 	if m.SigningKey != (access.SigningKey{}) {
@@ -81,12 +83,13 @@ func (m *bookkeeping) setPolicy(p *access.Policy) {
 	}
 }
 
-// adoptPolicy replaces the policy by a newer one of the same cluster. An older one changes nothing. The newer one
-// may lack certificates that were revoked while the map is frozen: these certificates stay revoked.
+// adoptPolicy replaces the policy with a newer one of the same cluster. Certificates that were revoked while the map
+// was frozen stay revoked, although the newer policy may not list them.
 func (m *bookkeeping) adoptPolicy(p *access.Policy, v partition.ClusterVersion) error {
 	if err := m.checkAdoptPolicy(p); err != nil {
 		return err
 	}
+
 	if m.Frozen.IsFrozen() {
 		p = p.WithRevocations(m.rbacPolicy().Revocations, MaxPolicySize(v))
 	}
@@ -104,9 +107,9 @@ func (m *bookkeeping) checkAdoptPolicy(p *access.Policy) error {
 	return nil
 }
 
-// HasLostRBACPolicy reports whether the coordinators have no key to recognise their own RBAC policies: they were
-// recreated, or restored from a backup without one. Then any node could send a forged policy. So RecoverMap
-// brings the one that the operator has seen. A node can freeze the map too, but not cause this.
+// HasLostRBACPolicy reports whether the coordinators lack the key to recognise their own RBAC policies, because they
+// were recreated or restored from a backup without one. Any node could then send a forged policy, so RecoverMap carries
+// the policy that the operator reviewed. A node can freeze the map, but it cannot bring about this state.
 func (m *Machine) HasLostRBACPolicy() bool { return m.bookkeeping.hasLostPolicy() }
 
 func (m *bookkeeping) hasLostPolicy() bool {
@@ -114,7 +117,7 @@ func (m *bookkeeping) hasLostPolicy() bool {
 	return m.Frozen.IsFrozen() && isRestored && m.SigningKey == (access.SigningKey{})
 }
 
-// restorePolicy adopts the RBAC policy of a RecoverMap. Certificates that were revoked while the map is
+// restorePolicy adopts the RBAC policy of a RecoverMap. Certificates that were revoked while the map was
 // frozen stay revoked.
 func (m *bookkeeping) restorePolicy(p *access.Policy, v partition.ClusterVersion) {
 	current := m.rbacPolicy()
@@ -123,8 +126,8 @@ func (m *bookkeeping) restorePolicy(p *access.Policy, v partition.ClusterVersion
 	m.setPolicy(&merged)
 }
 
-// supersedePolicy raises the version after a RecoverMap. A node that returns later may still have a
-// policy of the lost history, and must not bring that back.
+// supersedePolicy raises the version after a RecoverMap, so that a node that returns later cannot bring back a
+// policy from the lost history.
 func (m *bookkeeping) supersedePolicy() {
 	next := *m.rbacPolicy()
 	next.Version += recoveryVersionGap

@@ -8,12 +8,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// RecoverMap replaces a frozen map in one step, with the plan that the operator has seen. It needs a report from every
-// known node that is not declared lost, because a silent one may have adopted a later configuration.
+// RecoverMap replaces a frozen map in one step, following the plan that the operator reviewed. It requires a report
+// from every known node that is not declared lost, because a silent node may have adopted a later configuration.
 //
-// The versions of the new map and of the RBAC policy are far above all known ones, so no number of the lost history is
-// used again. The plan names each partition that may have lost an acknowledged write. In doubt it names the partition,
-// because the operator decides on that basis.
+// The versions of the new map and of the RBAC policy are far above all known ones, so that no number from the lost
+// history is reused. The plan names each partition that may have lost an acknowledged write. It errs on the side of
+// naming too many, because the operator's decision relies on that list.
 
 // recoveryVersionGap is added to the highest known version of the map, as partition.RecoveryEpochGap is to epochs.
 const recoveryVersionGap = 1 << 20
@@ -22,10 +22,10 @@ const recoveryVersionGap = 1 << 20
 type RecoveryPlan struct {
 	ReportsRevision uint64             // the FrozenMap.ReportsRevision that the plan is based on
 	Version         uint64             // the version of the map after the recovery
-	LostNodes       []partition.NodeID // their disks are lost
+	LostNodes       []partition.NodeID // the nodes whose disks were declared lost
 	// MissingNodes must report first, or be declared lost. Nodes whose certificates are revoked cannot report.
 	MissingNodes []partition.NodeID
-	// UnapprovedNodes have the only replicas of a partition, and have moved to another address. An
+	// UnapprovedNodes hold the only replicas of a partition, and have moved to another address. An
 	// operator must approve them with AcceptIncarnation, or declare them lost.
 	UnapprovedNodes []partition.NodeID
 	Partitions      []RecoveredPartition
@@ -42,7 +42,7 @@ type RecoveredPartition struct {
 }
 
 // PlanRecovery returns what RecoverMap would do with these nodes declared lost. Its error wraps
-// ErrMapNotFrozen, or says why the reports are not enough for a map.
+// ErrMapNotFrozen, or explains why the reports do not suffice to build a map.
 func (m *Machine) PlanRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}
 	return t.planRecovery(lostNodes)
@@ -55,15 +55,18 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	case err != nil:
 		return fmt.Errorf("recover map: %w", err)
 	case c.ReportsRevision != p.ReportsRevision:
-		return fmt.Errorf("recover map: %w: another node has reported; look at the new preview with --dry-run, then retry the command", ErrStale)
+		return fmt.Errorf("recover map: %w: another node has reported; "+
+			"look at the new preview with --dry-run, then retry the command", ErrStale)
 	case len(p.MissingNodes) > 0:
-		return fmt.Errorf("recover map: %w: %v; start them, or name each with --lost if its disk is lost", ErrReportsMissing, p.MissingNodes)
+		return fmt.Errorf("recover map: %w: %v; start them, or name each with --lost if its disk is lost",
+			ErrReportsMissing, p.MissingNodes)
 	case len(p.UnapprovedNodes) > 0:
 		return fmt.Errorf("recover map: %w: %v", ErrOnlyReplica, p.UnapprovedNodes)
 	}
 	if c.RBACPolicy != nil && !t.bookkeeping.hasLostPolicy() {
 		return fmt.Errorf("recover map: %w", ErrBadSignature)
 	}
+
 	next := *t.old
 	next.Nodes = p.nodes
 	next.Partitions = nil
@@ -75,6 +78,8 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	if err := next.Validate(); err != nil {
 		return fmt.Errorf("recover map: %w: %w", ErrInvalid, err)
 	}
+
+	// All checks have passed, so the state may change from here on.
 	for i := range t.old.Nodes {
 		if n, _ := next.Node(t.old.Nodes[i].ID); n.Store != t.old.Nodes[i].Store {
 			t.bookkeeping.retireStore(&t.old.Nodes[i])
@@ -86,6 +91,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	t.movesChanged = true
 	t.version = p.Version
 	t.settings = &next.Settings
+
 	for i := range t.bookkeeping.Frozen.Reports {
 		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, allStores)
 	}
@@ -96,6 +102,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	if c.RBACPolicy != nil {
 		t.bookkeeping.restorePolicy(c.RBACPolicy, max(t.old.ClusterVersion, t.clusterVersion))
 	}
+
 	t.bookkeeping.Frozen = FrozenMap{}
 	t.bookkeeping.RecoveredVersion = p.Version
 	t.bookkeeping.History.RecentStamps = nil // the nodes still have maps of the lost history
@@ -109,11 +116,16 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	if !b.IsFrozen() {
 		return RecoveryPlan{}, ErrMapNotFrozen
 	}
-	v := &recoveryPlanner{txn: t, reportOf: map[partition.NodeID]*RecoveryReport{}, lostNodes: map[partition.NodeID]bool{}, unapproved: map[partition.NodeID]bool{}}
+
+	v := &recoveryPlanner{
+		txn:        t,
+		reportOf:   map[partition.NodeID]*RecoveryReport{},
+		lostNodes:  map[partition.NodeID]bool{},
+		unapproved: map[partition.NodeID]bool{},
+	}
 	for _, id := range lostNodes {
 		v.lostNodes[id] = true
 	}
-	p := RecoveryPlan{ReportsRevision: b.ReportsRevision, Version: max(b.HighestVersion, t.old.Version, t.index) + recoveryVersionGap, LostNodes: slices.Sorted(maps.Keys(v.lostNodes))}
 	for i := range b.Reports {
 		if r := &b.Reports[i]; v.counts(r.Node.ID) {
 			v.reports = append(v.reports, r)
@@ -122,13 +134,21 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	}
 	v.newSettings = v.planSettings()
 	v.lowestSetting = v.lowestMinInSync()
-	p.nodes = v.planNodes()
-	p.Settings = v.newSettings
+
 	sources, err := v.findSources()
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
-	p.MissingNodes = v.missingNodes(sources)
+
+	p := RecoveryPlan{
+		ReportsRevision: b.ReportsRevision,
+		Version:         max(b.HighestVersion, t.old.Version, t.index) + recoveryVersionGap,
+		LostNodes:       slices.Sorted(maps.Keys(v.lostNodes)),
+		MissingNodes:    v.missingNodes(sources),
+		Settings:        v.newSettings,
+		nodes:           v.planNodes(),
+	}
+
 	p.Partitions = slices.Grow(p.Partitions, len(sources))
 	primaries := map[partition.NodeID]int{}
 	for i := range sources {
@@ -141,6 +161,7 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 		primaries[recovery.After.Primary]++
 		p.Partitions = append(p.Partitions, recovery)
 	}
+
 	p.UnapprovedNodes = slices.Sorted(maps.Keys(v.unapproved))
 	return p, nil
 }
@@ -148,9 +169,13 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 // planLearners returns the learners: all eligible replicas, those that are copied again, and other
 // learners of the source up to the replication factor. Moves are dropped with their incoming
 // replicas.
-func (v *recoveryPlanner) planLearners(from, next *partition.Configuration, restarted []partition.Replica) []partition.Replica {
+func (v *recoveryPlanner) planLearners(
+	from, next *partition.Configuration, restarted []partition.Replica,
+) []partition.Replica {
 	out := union(next.Eligible, exclude(restarted, next.Eligible))
-	for _, withReplica := range []bool{true, false} { // nodes that have a replica come first
+
+	// Make two passes, to prefer the nodes that already store a replica.
+	for _, withReplica := range []bool{true, false} {
 		for _, m := range from.Learners {
 			r, reported := v.report(m.Node)
 			if !reported || len(next.Replicas)+len(out) >= v.newSettings.ReplicationFactor || next.InSync(m.Node) {
@@ -164,20 +189,24 @@ func (v *recoveryPlanner) planLearners(from, next *partition.Configuration, rest
 			}
 		}
 	}
+
 	if len(next.Replicas) == 0 {
-		s := v.unlistedReplicas(from, next, out)
-		out = union(out, s)
+		out = union(out, v.unlistedReplicas(from, next, out))
 	}
 	return out
 }
 
 // unlistedReplicas returns the replicas that neither the source nor the new configuration lists. If
 // no replica is in sync, they become learners, so that UnsafeRecoverPartition can choose one.
-func (v *recoveryPlanner) unlistedReplicas(from, next *partition.Configuration, listed []partition.Replica) []partition.Replica {
+func (v *recoveryPlanner) unlistedReplicas(
+	from, next *partition.Configuration, listed []partition.Replica,
+) []partition.Replica {
 	var out []partition.Replica
 	for _, r := range v.reports {
-		replica, ok := r.replica(from.ID)
-		if _, there := partition.FindReplica(listed, r.Node.ID); there || !ok || replica.IsLost() || next.InSync(r.Node.ID) {
+		if replica, ok := r.replica(from.ID); !ok || replica.IsLost() {
+			continue
+		}
+		if _, isListed := partition.FindReplica(listed, r.Node.ID); isListed || next.InSync(r.Node.ID) {
 			continue
 		}
 		out = append(out, partition.Replica{Node: r.Node.ID, Store: r.Node.Store})
@@ -189,13 +218,15 @@ func (v *recoveryPlanner) unlistedReplicas(from, next *partition.Configuration, 
 // replica until UnsafeRecoverPartition sets another lineage.
 const placeholderLineage = 1
 
-// placeEmpty places a partition that no remaining node has. It has only learners, on nodes that have
-// reported. UnsafeRecoverPartition can then start it empty.
+// placeEmpty places a partition of which no remaining node stores a replica. The configuration consists only of
+// learners, on nodes that have reported, so that UnsafeRecoverPartition can start the partition empty.
 func (v *recoveryPlanner) placeEmpty(id partition.ID) *partition.Configuration {
 	c := &partition.Configuration{ID: id, Epoch: 1, Lineage: placeholderLineage, MinInSync: v.newSettings.MinInSync}
 	for i := range v.reports {
 		n := &v.reports[(int(id)+i)%len(v.reports)].Node
-		if known, ok := v.old.Node(n.ID); ok && known.Membership != partition.Active && known.Membership != partition.Replaced {
+		known, ok := v.old.Node(n.ID)
+		isLeaving := ok && known.Membership != partition.Active && known.Membership != partition.Replaced
+		if isLeaving {
 			continue
 		}
 		if len(c.Learners) < v.newSettings.ReplicationFactor {
@@ -205,8 +236,8 @@ func (v *recoveryPlanner) placeEmpty(id partition.ID) *partition.Configuration {
 	return c
 }
 
-// A node may have moved to another address while the map was frozen. Its earlier process may still
-// run there, on the original of its data directory. As without a frozen map, the node copies from
+// A node may have moved to another address while the map was frozen, and its earlier process may still be running at
+// the old address with the original data directory. As in a normal registration, such a node copies its data from
 // other in-sync replicas. If there are none, an operator must approve its directory.
 
 // hasMoved reports whether an earlier incarnation of the replica's node may run at another address.
@@ -233,14 +264,15 @@ func (v *recoveryPlanner) requireApproval(moved []partition.Replica) {
 	}
 }
 
-// describeLoss returns which acknowledged writes a partition may have lost, and which command it
-// waits for, "" if neither. The command line prints it after "possible data loss".
+// describeLoss describes which acknowledged writes a partition may have lost, and which command it is waiting for.
+// It returns "" if there is nothing to report. The command line prints the text after "possible data loss".
 func (v *recoveryPlanner) describeLoss(s *partitionSource, next *partition.Configuration) string {
 	switch {
 	case s.isForked:
 		return "the writes of one of two histories; holdfast recover partition --allow-data-loss chooses a replica"
 	case s.isEmpty:
-		return "all data: no node has a replica; holdfast recover partition --allow-data-loss starts the partition empty"
+		return "all data: no node has a replica; " +
+			"holdfast recover partition --allow-data-loss starts the partition empty"
 	case len(next.Replicas) == 0 && len(next.Eligible) > 0:
 		return "none, but no replica is in sync; an eligible one becomes primary when its node runs"
 	case len(next.Replicas) == 0:
@@ -251,11 +283,12 @@ func (v *recoveryPlanner) describeLoss(s *partitionSource, next *partition.Confi
 	return ""
 }
 
-// mayHaveLostWrites reports whether an acknowledged write may be on no remaining disk. Every later
-// configuration of the lost history descends from a replica that the source has in sync or
-// eligible. So nothing is lost while all of those are there, or while fewer disks are lost than
-// acknowledge a write. All lost nodes count: a configuration that no node has reported may have
-// included them. Such a configuration may also have had any min-in-sync that the settings have had since.
+// mayHaveLostWrites reports whether an acknowledged write may be missing from all remaining disks.
+//
+// Every later configuration of the lost history descends from a replica that is in sync or eligible in the source.
+// Nothing is lost if all those replicas survive, or if fewer disks are lost than it takes to acknowledge a write.
+// For the second test, all lost nodes count, because an unreported configuration may have included them. Such a
+// configuration may also have used any min-in-sync that was set since the backup.
 func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 	lost := map[partition.NodeID]bool{}
 	for _, m := range slices.Concat(s.configuration.Replicas, s.configuration.Eligible) {
@@ -266,6 +299,7 @@ func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 	if len(lost) == 0 {
 		return false
 	}
+
 	for id := range v.lostNodes {
 		lost[id] = true
 	}
@@ -274,16 +308,17 @@ func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 		v.addLostDisks(cur, lost)
 	}
 	for i := range v.bookkeeping.Frozen.Reports {
-		if replica, ok := v.bookkeeping.Frozen.Reports[i].replica(s.configuration.ID); ok && replica.Configuration != nil {
+		replica, ok := v.bookkeeping.Frozen.Reports[i].replica(s.configuration.ID)
+		if ok && replica.Configuration != nil {
 			v.addLostDisks(replica.Configuration, lost)
 		}
 	}
 	return len(lost) >= min(s.configuration.MinInSync, v.lowestSetting)
 }
 
-// addLostDisks adds the nodes of a configuration whose store was replaced, or whose replica is
-// corrupt. A node without a replica on the same store has deleted the replica. A node does that only when the
-// replica does not count any more.
+// addLostDisks adds the nodes of a configuration whose store was replaced, or whose replica is corrupt. A replica
+// that is merely absent from the same store is not lost: its node deleted it, which happens only after the replica
+// has stopped counting.
 func (v *recoveryPlanner) addLostDisks(c *partition.Configuration, lost map[partition.NodeID]bool) {
 	for _, m := range slices.Concat(c.Replicas, c.Learners, c.Eligible, c.Unavailable) {
 		r, reported := v.report(m.Node)

@@ -10,32 +10,33 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Each partition continues from the highest configuration that a node has adopted. A write is acknowledged only after
-// all in-sync replicas have adopted its configuration (rule W4). So no write belongs to a later one, unless disks are
-// lost. The new epoch is far above all reported ones, so no epoch of the lost history is used again.
+// Each partition continues from the highest configuration that any node adopted. A write is acknowledged only after
+// all in-sync replicas adopt its configuration (rule W4), so no write can belong to a later one unless disks are lost.
+// The new epoch is far above all reported ones, so that no epoch of the lost history is reused.
 //
 // A replica stays in sync only if its report shows the same store, and a copy that was in sync or eligible. Any other
-// one may lack writes, and must not become primary. If two histories may both have written in one epoch, the planner
-// chooses neither: the partition waits for an operator.
+// replica may lack writes, and must not become primary. If two histories may both have written in one epoch, the
+// planner chooses neither, and the partition waits for an operator.
 
-// retryAdvice begins the advice of an error that a late report may end.
-const retryAdvice = "Running nodes report soon after the coordinators start, so retry in a few seconds. If the error remains"
+// retryAdvice begins the advice in errors that a late report may resolve.
+const retryAdvice = "Running nodes report soon after the coordinators start, so retry in a few seconds. " +
+	"If the error remains"
 
 // recoveryPlanner computes a new map from the nodes' reports.
 type recoveryPlanner struct {
 	*txn
-	lostNodes map[partition.NodeID]bool // the operator declared them lost
+	lostNodes map[partition.NodeID]bool // the nodes that the operator declared lost
 	reports   []*RecoveryReport         // the reports of the other nodes
-	// reportOf has the same reports by node. A plan looks up several for each partition.
+	// reportOf indexes the same reports by node, because a plan looks up several for each partition.
 	reportOf map[partition.NodeID]*RecoveryReport
-	// unapproved are the nodes that have the only replicas of a partition, and have moved to
+	// unapproved are the nodes that hold the only replicas of a partition, and have moved to
 	// another address.
 	unapproved    map[partition.NodeID]bool
 	newSettings   partition.Settings // the result of planSettings
 	lowestSetting int                // the result of lowestMinInSync
 }
 
-// counts reports whether a node's report counts. If its certificates are revoked, the report may come from an attacker.
+// counts reports whether a node's report is used. The report of a revoked node is not, as an attacker may have sent it.
 func (v *recoveryPlanner) counts(id partition.NodeID) bool {
 	return !v.lostNodes[id] && !v.bookkeeping.rbacPolicy().IsRevoked(access.NodeSubject(string(id)), "")
 }
@@ -53,12 +54,11 @@ func (v *recoveryPlanner) planNodes() []partition.Node {
 	for _, n := range v.old.Nodes {
 		all[n.ID] = n
 	}
+
 	for _, r := range v.reports {
 		n := r.Node
 		if known, ok := all[n.ID]; ok {
-			if n.Membership = known.Membership; n.Membership == partition.Replaced {
-				n.Membership = partition.Active
-			}
+			n.Membership = membershipOnReturn(known.Membership)
 			if n.Weight == 0 {
 				n.Weight = known.Weight
 			}
@@ -66,6 +66,7 @@ func (v *recoveryPlanner) planNodes() []partition.Node {
 		n.Weight = cmp.Or(n.Weight, partition.DefaultWeight)
 		all[n.ID] = n
 	}
+
 	out := make([]partition.Node, 0, len(all))
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		out = append(out, all[id])
@@ -87,12 +88,15 @@ type partitionSource struct {
 // adopted. The map's own configuration counts like an adopted one.
 func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 	count := len(v.old.Partitions)
-	if count == 0 && (v.bookkeeping.Recreated || slices.ContainsFunc(v.reports, func(r *RecoveryReport) bool { return len(r.Replicas) > 0 })) {
+	reportsReplicas := func(r *RecoveryReport) bool { return len(r.Replicas) > 0 }
+	if count == 0 && (v.bookkeeping.Recreated || slices.ContainsFunc(v.reports, reportsReplicas)) {
 		count = v.old.Settings.Partitions // the map is from before the first placement
 	}
+
 	if err := v.checkSettings(); err != nil {
 		return nil, err
 	}
+
 	out := make([]partitionSource, count)
 	for i := range out {
 		s := &out[i]
@@ -100,61 +104,72 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 			s.configuration = cur
 			s.highestEpoch = cur.Epoch
 		}
+
 		for j := range v.bookkeeping.Frozen.Reports {
 			r := &v.bookkeeping.Frozen.Reports[j]
-			have, ok := r.replica(partition.ID(i))
+			replica, ok := r.replica(partition.ID(i))
 			if !ok {
 				continue
 			}
-			s.highestEpoch = max(s.highestEpoch, have.Epoch)
+			s.highestEpoch = max(s.highestEpoch, replica.Epoch)
 			if _, counts := v.report(r.Node.ID); counts {
-				v.considerReplica(s, have)
+				v.considerReplica(s, replica)
 			}
 		}
+
 		if s.configuration == nil && len(v.lostNodes) > 0 {
 			s.isEmpty = true
 			s.configuration = v.placeEmpty(partition.ID(i))
 		}
 		if s.configuration == nil {
-			return nil, fmt.Errorf("%w: no node has reported a replica of %v, and the map is from before the first placement. %s, start the nodes that have one, or name the nodes whose disks are lost with --lost. If the cluster has never had data, start all its processes with empty data directories",
+			return nil, fmt.Errorf("%w: no node has reported a replica of %v, "+
+				"and the map is from before the first placement. "+
+				"%s, start the nodes that have one, or name the nodes whose disks are lost with --lost. "+
+				"If the cluster has never had data, start all its processes with empty data directories",
 				ErrNoReplica, partition.ID(i), retryAdvice)
 		}
 	}
 	return out, nil
 }
 
-// checkSettings compares the number of partitions of recreated coordinators with the one that the nodes
-// know. With another number, keys would belong to other partitions.
+// checkSettings verifies that recreated coordinators were started with the number of partitions that the nodes
+// know. A different number would assign keys to the wrong partitions.
 func (v *recoveryPlanner) checkSettings() error {
 	if !v.bookkeeping.Recreated || len(v.old.Partitions) > 0 {
 		return nil
 	}
+
 	configured := v.old.Settings
-	known := false
-	count := 0
+	known := false // some node has reported the settings
+	count := 0     // the number of partitions that the reported replicas imply
 	for i := range v.bookkeeping.Frozen.Reports {
 		r := &v.bookkeeping.Frozen.Reports[i]
 		if !v.counts(r.Node.ID) && !v.lostNodes[r.Node.ID] {
-			continue
+			continue // the node's certificates are revoked
 		}
 		for _, c := range r.Replicas {
 			count = max(count, int(c.Partition)+1)
 		}
+
 		s := r.Settings
 		if s == (partition.Settings{}) {
 			continue
 		}
 		known = true
 		if s.Partitions != configured.Partitions {
-			return fmt.Errorf("%w: node %s knows other settings of the cluster; start the coordinators again with empty data directories and --partitions %d",
+			return fmt.Errorf("%w: node %s knows other settings of the cluster; "+
+				"start the coordinators again with empty data directories and --partitions %d",
 				ErrInvalid, r.Node.ID, s.Partitions)
 		}
 	}
+
 	if !known && count == 0 {
-		return fmt.Errorf("%w: no node has reported a replica yet. %s, start the nodes that are missing", ErrNoReplica, retryAdvice)
+		return fmt.Errorf("%w: no node has reported a replica yet. %s, start the nodes that are missing",
+			ErrNoReplica, retryAdvice)
 	}
 	if !known && count != configured.Partitions {
-		return fmt.Errorf("%w: the coordinators were started for %d partitions, and the last one on any node that has reported is %v. %s, start the nodes that are missing",
+		return fmt.Errorf("%w: the coordinators were started for %d partitions, "+
+			"and the last one on any node that has reported is %v. %s, start the nodes that are missing",
 			ErrNoReplica, configured.Partitions, partition.ID(max(0, count-1)), retryAdvice)
 	}
 	return nil
@@ -165,12 +180,13 @@ func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *partition
 	c := replica.Configuration
 	switch {
 	case c == nil || (s.configuration != nil && c.Epoch < s.configuration.Epoch):
+		// The replica knows nothing newer.
 	case s.configuration == nil || c.Epoch > s.configuration.Epoch:
 		s.configuration = c
 		s.isForked = false
 	case !c.Equal(s.configuration):
-		// Two histories have used the same epoch. Writes were acknowledged only in a configuration
-		// that all its in-sync replicas have adopted.
+		// Two histories used the same epoch. Writes can have been acknowledged only in a configuration
+		// that all its in-sync replicas adopted.
 		candidateAdopted := v.isAdoptedByAll(c)
 		currentAdopted := v.isAdoptedByAll(s.configuration)
 		switch {
@@ -182,23 +198,22 @@ func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *partition
 	}
 }
 
-// isAdoptedByAll reports whether all in-sync replicas whose nodes have reported have adopted this
-// configuration.
+// isAdoptedByAll reports whether every in-sync replica of a configuration adopted it, as far as the reports show.
 func (v *recoveryPlanner) isAdoptedByAll(c *partition.Configuration) bool {
 	for _, m := range c.Replicas {
 		r, reported := v.report(m.Node)
 		if !reported {
 			continue
 		}
-		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || !ok || replica.Configuration == nil || !replica.Configuration.Equal(c) {
+		if r.Node.Store != m.Store || !v.hasAdopted(c, m) {
 			return false
 		}
 	}
 	return true
 }
 
-// missingNodes returns the nodes that the map or a source names, and that have neither reported nor
-// are lost. They may have adopted a later configuration.
+// missingNodes returns the nodes that the map or a source names, but that have not reported and were not
+// declared lost. They may have adopted a later configuration.
 func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.NodeID {
 	named := map[partition.NodeID]bool{}
 	for i := range v.old.Nodes {
@@ -214,6 +229,7 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 			}
 		}
 	}
+
 	out := []partition.NodeID{}
 	for id := range named {
 		if _, reported := v.report(id); !reported && !v.lostNodes[id] {
@@ -224,16 +240,26 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 	return out
 }
 
-// planPartition returns the partition's new configuration, and which writes may be lost. It is
-// the source in a higher epoch, without lost replicas and without the incoming replica of a move.
-// primaries counts the partitions that each node is primary of so far.
-func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partition.NodeID]int) (partition.Configuration, string) {
+// planPartition returns the partition's new configuration, and a description of the writes that may be lost. The
+// configuration is the source in a higher epoch, without lost replicas and without the incoming replica of a move.
+// primaries counts the primaries that were assigned to each node so far.
+func (v *recoveryPlanner) planPartition(
+	s *partitionSource, primaries map[partition.NodeID]int,
+) (partition.Configuration, string) {
 	base := s.configuration
-	next := partition.Configuration{ID: base.ID, Lineage: base.Lineage, Epoch: max(s.highestEpoch, base.Epoch) + partition.RecoveryEpochGap, MinInSync: base.MinInSync}
-	var moved, restarted []partition.Replica // moved replicas are at another address, restarted ones are copied again
+	next := partition.Configuration{
+		ID:        base.ID,
+		Lineage:   base.Lineage,
+		Epoch:     max(s.highestEpoch, base.Epoch) + partition.RecoveryEpochGap,
+		MinInSync: base.MinInSync,
+	}
+
+	var moved []partition.Replica     // these are intact, but at another address
+	var restarted []partition.Replica // these must be copied again
 	for _, m := range base.Replicas {
 		switch r, reported := v.report(m.Node); {
 		case s.isForked:
+			// No replica stays in sync, because an operator must choose between the histories.
 		case v.hasCountedReplica(base, m) && !v.isOutdated(base, m) && v.hasMoved(m):
 			moved = append(moved, m)
 		case v.hasCountedReplica(base, m) && !v.isOutdated(base, m):
@@ -242,12 +268,15 @@ func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partit
 			restarted = append(restarted, partition.Replica{Node: m.Node, Store: r.Node.Store})
 		}
 	}
+
+	// Moved replicas are the last resort, and require an operator's approval.
 	if len(next.Replicas) == 0 {
 		next.Replicas = v.approvedReplicas(moved)
 	}
 	if len(next.Replicas) == 0 {
 		v.requireApproval(moved)
 	}
+
 	if len(next.Replicas) < next.MinInSync && !s.isForked && !v.mayHaveLostWrites(s) {
 		next.Eligible = v.planEligible(base, &next)
 	}
@@ -256,6 +285,7 @@ func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partit
 		s.isEmpty = true
 		next.Learners = v.placeEmpty(base.ID).Learners
 	}
+
 	switch {
 	case len(next.Replicas) == 0 && len(base.Replicas) == 0:
 		next.Unavailable = base.Unavailable
@@ -268,6 +298,7 @@ func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partit
 			return cmp.Or(cmp.Compare(primaries[a.Node], primaries[b.Node]), cmp.Compare(a.Node, b.Node))
 		}).Node
 	}
+
 	loss := v.describeLoss(s, &next)
 	return next, loss
 }
@@ -279,12 +310,14 @@ func (v *recoveryPlanner) planEligible(base, next *partition.Configuration) []pa
 	for _, m := range union(base.Eligible, base.Replicas) {
 		switch {
 		case !v.hasCountedReplica(base, m) || next.InSync(m.Node):
+			// The replica is gone, or is still in sync.
 		case v.hasMoved(m):
 			moved = append(moved, m)
 		default:
 			eligible = append(eligible, m)
 		}
 	}
+
 	if len(next.Replicas)+len(eligible) == 0 {
 		eligible = v.approvedReplicas(moved)
 	}
@@ -294,15 +327,15 @@ func (v *recoveryPlanner) planEligible(base, next *partition.Configuration) []pa
 	return eligible
 }
 
-// hasCountedReplica reports whether a replica that the source has in sync or eligible is still
-// there: its node has reported that store, with a replica of that lineage that was in sync or
-// eligible in the configuration that it has adopted. A stateless application reports its replicas
-// while it runs, and none after a restart.
+// hasCountedReplica reports whether a replica that is in sync or eligible in the source still exists. Its node must
+// have reported the same store, and a replica of the same lineage that was in sync or eligible in the configuration
+// it last adopted. A stateless application reports its replicas while it runs, but none after a restart.
 func (v *recoveryPlanner) hasCountedReplica(from *partition.Configuration, m partition.Replica) bool {
 	r, reported := v.report(m.Node)
 	if !reported || r.Node.Store != m.Store {
 		return false
 	}
+
 	replica, ok := r.replica(from.ID)
 	if !ok || replica.IsLost() {
 		return false
@@ -311,8 +344,10 @@ func (v *recoveryPlanner) hasCountedReplica(from *partition.Configuration, m par
 		// An unsafe recovery may have chosen the replica, whose node has not learned of that yet.
 		return len(from.Replicas) == 1 && from.InSync(m.Node) && replica.Epoch < from.Epoch
 	}
+
 	// A replica that was lost after the backup, and then copied again, was a learner.
-	return replica.Configuration != nil && (replica.Configuration.Equal(from) || isCounted(replica.Configuration, m.Node))
+	adopted := replica.Configuration
+	return adopted != nil && (adopted.Equal(from) || isCounted(adopted, m.Node))
 }
 
 // isOutdated reports whether the replica has not adopted the source, while another in-sync replica
@@ -333,7 +368,7 @@ func (v *recoveryPlanner) hasAdopted(from *partition.Configuration, m partition.
 	return ok && replica.Configuration != nil && replica.Configuration.Equal(from)
 }
 
-// isCounted reports whether the configuration has the node's replica in sync or eligible.
+// isCounted reports whether the node's replica is in sync or eligible in the configuration.
 func isCounted(c *partition.Configuration, node partition.NodeID) bool {
 	_, eligible := partition.FindReplica(c.Eligible, node)
 	return eligible || c.InSync(node)

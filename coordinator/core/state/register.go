@@ -10,14 +10,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A restart may lose unsynced entries, so nothing that an earlier incarnation has said may count afterwards. An
-// accepted registration therefore raises the epoch of every partition that lists the node, in the same map (rule W4). A
-// replica that is missing, or was on another store, becomes a learner. As a primary it would overwrite the intact
-// copies.
+// A restart may lose unsynced entries, so nothing that an earlier incarnation said may count afterwards. An accepted
+// registration therefore raises the epoch of every partition that lists the node, in the same map (rule W4). A replica
+// that is missing, or was on another store, becomes a learner, because as a primary it would overwrite intact copies.
 //
-// At another address, the directory may be an old copy, and the earlier process may still run. So the node's replicas
-// become learners wherever another live node is in sync. If it has the only current replica, an operator must approve
-// it.
+// If the node registers from another address, its directory may be an old copy while the earlier process is still
+// running. Its replicas then become learners wherever another live node is in sync. If the node holds the only current
+// replica of a partition, an operator must approve the directory.
 
 // registerNode puts a node's new incarnation into the map. While the map is frozen, it only
 // records what the node reports.
@@ -27,44 +26,50 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	n.Services = maps.Clone(n.Services)
 	n.Metadata = maps.Clone(n.Metadata)
 	n.Membership = partition.Active
+
 	if n.ID == "" || n.Store == 0 || n.IncarnationNumber == 0 {
-		return Result{Err: fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set", ErrInvalid, n.ID, n.Store, n.IncarnationNumber)}
+		return Result{Err: fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set",
+			ErrInvalid, n.ID, n.Store, n.IncarnationNumber)}
 	}
 	if err := t.checkClusterVersion(&n); err != nil {
 		return Result{Err: err}
 	}
-	incarnationErr := t.checkIncarnation(&c)
 	if slices.ContainsFunc(t.bookkeeping.RemovedStores, func(r partition.Replica) bool { return r.Store == n.Store }) {
-		return Result{Err: fmt.Errorf("%w; to add it again, start it with an empty data directory"+keepOldDirectory, ErrStoreRemoved)}
+		return Result{Err: fmt.Errorf("%w; to add it again, start it with an empty data directory"+keepOldDirectory,
+			ErrStoreRemoved)}
 	}
 	if !t.bookkeeping.Frozen.IsFrozen() {
 		if err := t.checkNotTaken(&n, &c); err != nil {
 			return Result{Err: err}
 		}
 	}
+
+	incarnationErr := t.checkIncarnation(&c)
 	if t.bookkeeping.Frozen.IsFrozen() || t.showsForeignHistory(&c) || errors.Is(incarnationErr, ErrMapFrozen) {
 		return t.registerWhileFrozen(n, &c, incarnationErr)
 	}
+
 	known, exists := t.old.Node(n.ID)
 	if exists && known.Store == n.Store && known.Incarnation() == n.Incarnation() {
+		// The registration is a retry.
 		t.bookkeeping.forgetUnsettled(n.ID, n.Store)
 		t.addMachine(known, n.Machine)
-		return Result{} // a retried registration
+		return Result{}
 	}
 	if t.old.Settings.Ephemeral {
 		if err := t.checkEphemeral(known, &c); err != nil {
 			return Result{Err: err}
 		}
 	}
+
 	if exists {
-		// The operator's settings stay. A replaced node is active again, because it has returned.
-		if n.Membership = known.Membership; n.Membership == partition.Replaced {
-			n.Membership = partition.Active
-		}
+		// The operator's settings survive a restart.
+		n.Membership = membershipOnReturn(known.Membership)
 		if c.Node.Weight == 0 {
 			n.Weight = known.Weight
 		}
 	}
+
 	if err := t.checkRegistration(&n, known, &c, incarnationErr); err != nil {
 		r := Result{Err: err}
 		conflicting := errors.Is(err, ErrConflictingIncarnations)
@@ -77,8 +82,17 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	return Result{Partitions: t.acceptRegistration(n, known, &c)}
 }
 
-// addMachine records the machine of an incarnation that has registered before cluster version 3, whose entries
-// lack it.
+// membershipOnReturn returns the membership of a node that registers again. A replaced node becomes active, and any
+// other node keeps its membership.
+func membershipOnReturn(before partition.Membership) partition.Membership {
+	if before == partition.Replaced {
+		return partition.Active
+	}
+	return before
+}
+
+// addMachine records the machine of an incarnation that registered before cluster version 3, when log entries did
+// not include the machine.
 func (t *txn) addMachine(known *partition.Node, machine string) {
 	if known.Machine == "" && machine != "" {
 		next := *known
@@ -91,11 +105,17 @@ func (t *txn) addMachine(known *partition.Node, machine string) {
 // node. It returns those whose replica is lost. known is nil for a new node.
 func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *RegisterNode) []PartitionResult {
 	exists := known != nil
-	b := &nodeUpdate{txn: t, node: n, liveNodes: c.LiveNodes, replicas: make(map[partition.ID]partition.StoredReplica, len(c.Replicas)), addressChanged: exists && c.SilentIncarnation == known.Incarnation()}
-	for _, have := range c.Replicas {
-		b.replicas[have.Partition] = have
+	b := &nodeUpdate{
+		txn:            t,
+		node:           n,
+		liveNodes:      c.LiveNodes,
+		replicas:       make(map[partition.ID]partition.StoredReplica, len(c.Replicas)),
+		addressChanged: exists && c.SilentIncarnation == known.Incarnation(),
 	}
-	lostDisk := exists && known.Store != n.Store
+	for _, replica := range c.Replicas {
+		b.replicas[replica.Partition] = replica
+	}
+
 	t.bookkeeping.forgetUnsettled(n.ID, allStores)
 	n.Trial = 0
 	if t.old.ClusterVersion.IsTrial() && c.Trial {
@@ -105,22 +125,24 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 		}
 	}
 	t.setNode(n)
+
+	lostDisk := exists && known.Store != n.Store
 	if lostDisk {
 		t.bookkeeping.retireStore(known)
 		b.replaceStore()
 		b.addEmptyLearners()
 		return b.lostReplicas
 	}
+
 	b.restartReplicas()
 	b.addEmptyLearners()
 	if exists && known.Membership == partition.Replaced {
-		t.cancelMovesFrom(n.ID) // the node has returned before all its replicas were moved
+		t.cancelMovesFrom(n.ID) // the node returned before all its replicas were moved
 	}
 	return b.lostReplicas
 }
 
-// checkNotTaken rejects a node that has the store of another node, or the address of another live
-// node.
+// checkNotTaken rejects a node that uses the store of another node, or the address of another live node.
 func (t *txn) checkNotTaken(n *partition.Node, c *RegisterNode) error {
 	for i := range t.old.Nodes {
 		o := &t.old.Nodes[i]
@@ -143,31 +165,38 @@ func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode, incar
 	if incarnationErr != nil {
 		return incarnationErr
 	}
+
 	switch {
 	case known == nil, c.SilentIncarnation.IsZero() && n.SameAddress(known):
 		return nil
 	case known.Store != n.Store && !n.SameAddress(known):
-		return fmt.Errorf("%w: store %v at %s, not %v at %s. If this node replaces a machine that is permanently gone with its disk: holdfast remove %s --lost, then start it again. Otherwise start it at its known address, or with another node ID",
+		return fmt.Errorf("%w: store %v at %s, not %v at %s. "+
+			"If this node replaces a machine that is permanently gone with its disk: "+
+			"holdfast remove %s --lost, then start it again. "+
+			"Otherwise start it at its known address, or with another node ID",
 			ErrNodeIDTaken, known.Store, known.Address(), n.Store, n.Address(), n.ID)
 	case c.SilentIncarnation != known.Incarnation():
 		return fmt.Errorf("%w: incarnation %v at %s", ErrPreviousMayRun, known.Incarnation(), known.Address())
 	case known.Store != n.Store:
 		return nil // the disk was lost
 	}
+
 	if id, only := t.findOnlyReplica(n.ID, c.LiveNodes); only && !t.isApproved(c) {
-		return fmt.Errorf("%w: %v. Start the node at its known address, %s. Or, if the process there is permanently stopped, and this is its data directory and not a copy: holdfast recover node %s",
+		return fmt.Errorf("%w: %v. Start the node at its known address, %s. "+
+			"Or, if the process there is permanently stopped, and this is its data directory and not a copy: "+
+			"holdfast recover node %s",
 			ErrOnlyReplica, id, known.Address(), n.ID)
 	}
 	return nil
 }
 
-// nodeUpdate changes all partitions that list a node, because the node registers, or is removed.
+// nodeUpdate changes all partitions that list a node when that node registers or is removed.
 type nodeUpdate struct {
 	*txn
 	node      partition.Node
 	replicas  map[partition.ID]partition.StoredReplica // the replicas that the node reports
 	liveNodes []partition.NodeID
-	// addressChanged means that the earlier incarnation was found silent. It may still run.
+	// addressChanged means that the earlier incarnation was only found silent, so it may still be running.
 	addressChanged bool
 	lostReplicas   []PartitionResult
 }
@@ -193,6 +222,7 @@ func (b *nodeUpdate) loseReplicas(newStore partition.StoreID) {
 			b.setPartition(next)
 			continue
 		}
+
 		next := b.choosePrimary(loseReplica(cur, b.node.ID, newStore))
 		if hasNoReplica(&next) && !b.old.Settings.Ephemeral {
 			next.Learners = b.emptyLearner(next.ID)
@@ -217,20 +247,25 @@ func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Conf
 	if next, returned := b.returnedStore(cur); returned {
 		return next
 	}
+
 	replica, reported := b.replicas[cur.ID]
-	usable := reported && !replica.IsLost() && b.bookkeeping.continuesLineage(cur, partition.Replica{Node: b.node.ID, Store: b.node.Store}, &replica)
+	self := partition.Replica{Node: b.node.ID, Store: b.node.Store}
+	usable := reported && !replica.IsLost() && b.bookkeeping.continuesLineage(cur, self, &replica)
 	counted := isCounted(cur, b.node.ID)
 	switch {
 	case counted && usable:
 		b.bookkeeping.markAdopted(cur.ID)
 	case counted && (reported || !b.bookkeeping.mayLackReplica(cur.ID, b.node.ID, b.node.Store)):
-		b.lostReplicas = append(b.lostReplicas, PartitionResult{Partition: cur.ID, Err: fmt.Errorf(
-			"register node %q, %v: %w, or a corrupt one, where the map has it in sync or eligible: it is copied again", b.node.ID, cur.ID, ErrNoReplica)})
+		err := fmt.Errorf("register node %q, %v: %w, or a corrupt one, "+
+			"where the map has it in sync or eligible: it is copied again", b.node.ID, cur.ID, ErrNoReplica)
+		b.lostReplicas = append(b.lostReplicas, PartitionResult{Partition: cur.ID, Err: err})
 		return b.choosePrimary(loseReplica(cur, b.node.ID, b.node.Store))
 	}
+
 	if b.addressChanged && counted && b.hasLiveInSync(cur) {
 		return b.choosePrimary(b.demote(cur))
 	}
+
 	next := *cur
 	next.Epoch++
 	if next.Primary == b.node.ID {
@@ -255,12 +290,12 @@ func (b *nodeUpdate) demote(cur *partition.Configuration) partition.Configuratio
 	return next
 }
 
-// hasLiveInSync reports whether another live node has an in-sync replica.
+// hasLiveInSync reports whether another live node is in sync.
 func (b *nodeUpdate) hasLiveInSync(c *partition.Configuration) bool {
 	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return b.isOtherLiveNode(r.Node) })
 }
 
-// hasOtherInSync reports whether another node has an in-sync replica, live or not.
+// hasOtherInSync reports whether another node is in sync, live or not.
 func hasOtherInSync(c *partition.Configuration, node partition.NodeID) bool {
 	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return r.Node != node })
 }
@@ -274,20 +309,26 @@ func (b *nodeUpdate) choosePrimary(c partition.Configuration) partition.Configur
 	return c
 }
 
-// returnedStore returns the partition's next configuration if the node registers with a store
-// that counted as lost and had the last in-sync replica. Nothing was committed since, so that
-// replica is eligible, unless it is diverged, and the leader promotes it. After RecoverMap,
-// several replicas may be unavailable, and none is known to be the last one. The replica then
-// only becomes a learner, for UnsafeRecoverPartition.
+// returnedStore returns the partition's next configuration if the node registers with a store that held the last
+// in-sync replica and was believed lost. Nothing was committed in the meantime, so that replica becomes eligible
+// unless it has diverged, and the leader then promotes it.
+//
+// After RecoverMap, several replicas may be unavailable, and none of them is known to be the last. In that case the
+// replica only becomes a learner, which UnsafeRecoverPartition can choose.
 func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Configuration, bool) {
 	self := []partition.Replica{{Node: b.node.ID, Store: b.node.Store}}
 	last, unavailable := partition.FindReplica(cur.Unavailable, b.node.ID)
-	_, eligible := partition.FindReplica(cur.Eligible, b.node.ID)
-	replica, reported := b.replicas[cur.ID]
-	if !unavailable || last != self[0] || eligible || len(cur.Replicas) > 0 ||
-		!reported || replica.IsLost() || replica.Lineage != cur.Lineage || replica.Epoch == 0 {
+	isAwaited := unavailable && last == self[0] && len(cur.Replicas) == 0
+	if !isAwaited || cur.IsEligible(b.node.ID) {
 		return partition.Configuration{}, false
 	}
+
+	replica, reported := b.replicas[cur.ID]
+	holdsData := reported && !replica.IsLost() && replica.Epoch != 0
+	if !holdsData || replica.Lineage != cur.Lineage {
+		return partition.Configuration{}, false
+	}
+
 	next := *cur
 	next.Epoch++
 	next.Learners = union(exclude(cur.Learners, self), self)
@@ -297,28 +338,29 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 	return next, true
 }
 
-// wasLastInSync reports whether the node is in sync in the configuration that it has adopted, or has resigned there.
+// wasLastInSync reports whether the node was in sync, or had resigned, in the configuration that it last adopted.
 func (b *nodeUpdate) wasLastInSync(adopted *partition.Configuration) bool {
 	if adopted == nil || adopted.InSync(b.node.ID) {
 		return true
 	}
-	return b.old.ClusterVersion >= partition.ClusterVersion3 && len(adopted.Replicas) == 0 && adopted.IsEligible(b.node.ID)
+	hadResigned := len(adopted.Replicas) == 0 && adopted.IsEligible(b.node.ID)
+	return hadResigned && b.old.ClusterVersion >= partition.ClusterVersion3
 }
 
-// An operator may remove every node that has a replica of a partition. UnsafeRecoverPartition needs
-// a learner, even an empty one, so another node gets one. In an ephemeral cluster, PlaceEmpty places
-// the partition again.
+// An operator may remove every node that holds a replica of a partition. Because UnsafeRecoverPartition requires a
+// learner, even an empty one, another node is then made a learner. An ephemeral cluster uses PlaceEmpty instead.
 
-// hasNoReplica reports whether no node has a replica of the partition, not even a learner.
+// hasNoReplica reports whether the partition is left without any replica, including learners.
 func hasNoReplica(c *partition.Configuration) bool { return len(c.Replicas)+len(c.Learners) == 0 }
 
-// emptyLearner returns a learner on another active node, a live one if possible. It returns nil if
-// there is none: the next node that registers then gets the learner.
+// emptyLearner returns a learner on another active node, preferably a live one. It returns nil if
+// there is no such node, in which case the next node to register becomes the learner.
 func (b *nodeUpdate) emptyLearner(id partition.ID) []partition.Replica {
 	for _, mustBeLive := range []bool{true, false} {
 		for i := range b.old.Nodes {
 			n := &b.old.Nodes[(int(id)+i)%len(b.old.Nodes)]
-			if n.ID != b.node.ID && n.Membership == partition.Active && (!mustBeLive || b.isOtherLiveNode(n.ID)) {
+			isCandidate := n.ID != b.node.ID && n.Membership == partition.Active
+			if isCandidate && (!mustBeLive || b.isOtherLiveNode(n.ID)) {
 				return []partition.Replica{{Node: n.ID, Store: n.Store}}
 			}
 		}
@@ -331,12 +373,14 @@ func (b *nodeUpdate) addEmptyLearners() {
 	if b.old.Settings.Ephemeral {
 		return
 	}
+
 	for i := range b.old.Partitions {
 		before := &b.old.Partitions[i]
 		c, _ := b.partition(before.ID)
 		if !hasNoReplica(c) {
 			continue
 		}
+
 		next := *c
 		next.Epoch = before.Epoch + 1 // a command raises an epoch only once
 		next.Learners = []partition.Replica{{Node: b.node.ID, Store: b.node.Store}}

@@ -7,20 +7,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A cluster has one restore of its data at a time, and the phase of a restore never goes back. So a late step cannot
-// reopen a restore, and overwrite what clients have written since its end.
+// A cluster runs one restore of its data at a time, and a restore never returns to an earlier phase. A late step
+// therefore cannot reopen a finished restore and overwrite what clients wrote afterwards.
 //
-// The beginning and the end give every partition a new lineage and a new epoch. So a write that is still under way
-// cannot cross either of them, and cursors from before the restore get a resync. A restore that is rejected has written
-// nothing, and needs no second lineage.
+// Both the beginning and the end give every partition a new lineage and a new epoch, so that no write in flight can
+// cross either of them, and cursors from before the restore are told to resync. A rejected restore has written
+// nothing, so it needs no second lineage.
 
-// SetRestore begins the restore of a backup of the data, records its progress, or ends it.
+// SetRestore begins restoring the data from a backup, records the progress, or ends the restore.
 type SetRestore struct {
 	Step partition.RestoreStep
 	Mask uint32 // the mask of the NewLineage
 }
 
-// earlierPhases has the phases that a step can ask for, each with the phases that it can follow.
+// earlierPhases maps each phase that a step can request to the phases that it may follow.
 var earlierPhases = map[partition.RestorePhase][]partition.RestorePhase{
 	partition.RestoreChecking: {},
 	partition.RestoreWriting:  {partition.RestoreChecking, partition.RestoreWriting},
@@ -32,23 +32,30 @@ var earlierPhases = map[partition.RestorePhase][]partition.RestorePhase{
 func (t *txn) setRestore(c SetRestore) error {
 	current := t.old.Restore
 	next := c.Step.Restore
-	earlier, isPhase := earlierPhases[next.Phase]
-	isOther := next.ID != current.ID || next.Backup != current.Backup
 	switch {
-	case !isPhase || next.ID == "" || next.Backup == "" || max(len(next.ID), len(next.Backup)) > partition.MaxNameSize || next.Partitions < 0:
-		return fmt.Errorf("%w: want the IDs of a restore and a backup, of 1 to %d bytes, a number of partitions, and a phase", ErrInvalid, partition.MaxNameSize)
+	case !isValidRestore(&next):
+		return fmt.Errorf("%w: want the IDs of a restore and a backup, of 1 to %d bytes, "+
+			"a number of partitions, and a phase", ErrInvalid, partition.MaxNameSize)
 	case t.old.Application != DataNodeApplication:
 		return fmt.Errorf("%w: the cluster serves application %q, and has no data nodes", ErrInvalid, t.old.Application)
 	case !t.old.Placed():
 		return ErrNotPlaced
-	case isOther && (next.Phase != partition.RestoreChecking || current.IsRunning() || c.Step.Previous != current.ID):
-		return fmt.Errorf("%w: the cluster has had another restore meanwhile, or is another cluster; see holdfast events", ErrStale)
-	case isOther: // the restore begins
+	}
+
+	isNew := next.ID != current.ID || next.Backup != current.Backup
+	mayBegin := next.Phase == partition.RestoreChecking && !current.IsRunning() && c.Step.Previous == current.ID
+	switch {
+	case isNew && !mayBegin:
+		return fmt.Errorf("%w: the cluster has had another restore meanwhile, or is another cluster; "+
+			"see holdfast events", ErrStale)
+	case isNew:
+	// The restore begins.
 	case next.Phase == current.Phase && next.Partitions <= current.Partitions:
-		return nil
-	case !slices.Contains(earlier, current.Phase):
+		return nil // the step is late or a duplicate
+	case !slices.Contains(earlierPhases[next.Phase], current.Phase):
 		return fmt.Errorf("%w: the restore of backup %s is in the phase %q", ErrStale, current.Backup, current.Phase)
 	}
+
 	if next.Phase != partition.RestoreWriting && next.Phase != partition.RestoreRejected {
 		if err := t.newLineage(NewLineage{Mask: c.Mask}); err != nil {
 			return err
@@ -56,6 +63,13 @@ func (t *txn) setRestore(c SetRestore) error {
 	}
 	t.restore = &next
 	return nil
+}
+
+// isValidRestore reports whether the restore of a step is well-formed.
+func isValidRestore(r *partition.Restore) bool {
+	_, isPhase := earlierPhases[r.Phase]
+	hasValidIDs := r.ID != "" && r.Backup != "" && max(len(r.ID), len(r.Backup)) <= partition.MaxNameSize
+	return isPhase && hasValidIDs && r.Partitions >= 0
 }
 
 // recoverRestore keeps a restore from continuing with a recovered map. The restore may have ended in the

@@ -12,35 +12,48 @@ import (
 // first change, and commit makes one new map, with a higher version. The copies are shallow, so a configuration's lists
 // are replaced, never changed in place.
 //
-// There is no rollback: apply commits the txn of a rejected command too, and the bookkeeping changes in place. So each
-// command, or each of its parts, must finish its checks before it changes anything.
+// There is no rollback: apply commits the txn even of a rejected command, and the bookkeeping is changed in place.
+// Each command, or each of its parts, must therefore finish its checks before it changes anything.
 
-// txn applies one command.
+// txn collects the changes of one command.
 type txn struct {
-	index          uint64
-	old            *partition.Map
-	created        *CreateCluster               // nil unless the command creates the cluster
-	nodes          []partition.Node             // nil if unchanged
-	partitions     []partition.Configuration    // nil if unchanged
-	rebalance      *partition.RebalanceSettings // nil if unchanged
-	settings       *partition.Settings          // nil if unchanged
-	restore        *partition.Restore           // nil if unchanged
-	backups        *partition.Backups           // nil if unchanged
-	moves          []partition.Move             // moves is valid if movesChanged
+	index       uint64 // the index of the command's log entry
+	old         *partition.Map
+	bookkeeping *bookkeeping
+
+	// These fields hold the new values. Each is nil until the command changes it.
+	created    *CreateCluster
+	nodes      []partition.Node
+	partitions []partition.Configuration
+	rebalance  *partition.RebalanceSettings
+	settings   *partition.Settings
+	restore    *partition.Restore
+	backups    *partition.Backups
+	owners     []Owner
+
+	moves          []partition.Move // the new moves, if movesChanged is set
 	movesChanged   bool
-	switchpoints   []partition.Switchpoint  // the added ones
-	primaryCounts  map[partition.NodeID]int // nil until fewestPrimaries is called
-	version        uint64                   // the version of the new map, if RecoverMap has chosen one
-	owners         []Owner                  // nil if unchanged
+	switchpoints   []partition.Switchpoint  // the switchpoints that the command adds
+	version        uint64                   // the version of the new map, if RecoverMap chose one
 	clusterVersion partition.ClusterVersion // the cluster version of the new map, if the command raises it
-	bookkeeping    *bookkeeping
+
+	primaryCounts map[partition.NodeID]int // nil until fewestPrimaries is called
+}
+
+// changesMap reports whether the command has changed any part of the map.
+func (t *txn) changesMap() bool {
+	changesPlacement := t.nodes != nil || t.partitions != nil || t.movesChanged
+	changesSettings := t.rebalance != nil || t.settings != nil || t.clusterVersion > t.old.ClusterVersion
+	changesStatus := t.created != nil || t.restore != nil || t.backups != nil
+	return changesPlacement || changesSettings || changesStatus
 }
 
 // commit returns the new map, or the old one if nothing has changed.
 func (t *txn) commit() *partition.Map {
-	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && t.settings == nil && t.restore == nil && t.backups == nil && !t.movesChanged && t.clusterVersion <= t.old.ClusterVersion {
+	if !t.changesMap() {
 		return t.old
 	}
+
 	next := *t.old
 	// After a RecoverMap, the map's version is higher than the index.
 	next.Version = max(t.index, t.old.Version+1)
@@ -49,6 +62,7 @@ func (t *txn) commit() *partition.Map {
 	}
 	next.History = t.bookkeeping.History.Hash
 	next.ClusterVersion = max(t.old.ClusterVersion, t.clusterVersion)
+
 	if t.created != nil {
 		next.ClusterID = t.created.ClusterID
 		next.Application = t.created.Application
@@ -57,12 +71,14 @@ func (t *txn) commit() *partition.Map {
 		if next.ClusterVersion < partition.ClusterVersion3 {
 			next.Rebalance.Throttle = throttleOfClusterVersion2
 		}
-		if t.created.Settings.Ephemeral { // a restarted server is empty, and its data is in memory
+		if t.created.Settings.Ephemeral {
+			// Moves are unrestricted, because every restarted server must be refilled and the data is in memory.
 			next.Rebalance.MaxConcurrentMoves = partition.ConcurrentMovesLimit
 			next.Rebalance.MaxConcurrentMovesPerNode = partition.ConcurrentMovesLimit
 			next.Rebalance.Throttle = 0
 		}
 	}
+
 	if t.nodes != nil {
 		next.Nodes = t.nodes
 	}
@@ -90,7 +106,7 @@ func (t *txn) commit() *partition.Map {
 	return &next
 }
 
-// partition returns a partition's configuration, as the command has changed it so far.
+// partition returns a partition's configuration, including the command's changes so far.
 func (t *txn) partition(id partition.ID) (*partition.Configuration, bool) {
 	if t.partitions == nil {
 		return t.old.Partition(id)
@@ -117,7 +133,10 @@ func (t *txn) setNode(n partition.Node) {
 	if t.nodes == nil {
 		t.nodes = slices.Clone(t.old.Nodes)
 	}
-	i, known := slices.BinarySearchFunc(t.nodes, n.ID, func(o partition.Node, id partition.NodeID) int { return cmp.Compare(o.ID, id) })
+
+	i, known := slices.BinarySearchFunc(t.nodes, n.ID, func(o partition.Node, id partition.NodeID) int {
+		return cmp.Compare(o.ID, id)
+	})
 	if known {
 		t.nodes[i] = n
 	} else {
@@ -132,7 +151,7 @@ func (t *txn) deleteNode(id partition.NodeID) {
 	t.nodes = slices.DeleteFunc(t.nodes, func(n partition.Node) bool { return n.ID == id })
 }
 
-// move returns a partition's move, as the command has changed it so far.
+// move returns a partition's move, including the command's changes so far.
 func (t *txn) move(id partition.ID) (*partition.Move, bool) {
 	m := partition.Map{Moves: t.old.Moves}
 	if t.movesChanged {
@@ -147,7 +166,10 @@ func (t *txn) setMove(id partition.ID, v *partition.Move) {
 		t.moves = slices.Clone(t.old.Moves)
 		t.movesChanged = true
 	}
-	i, known := slices.BinarySearchFunc(t.moves, id, func(o partition.Move, id partition.ID) int { return cmp.Compare(o.Partition, id) })
+
+	i, known := slices.BinarySearchFunc(t.moves, id, func(o partition.Move, id partition.ID) int {
+		return cmp.Compare(o.Partition, id)
+	})
 	switch {
 	case v == nil && known:
 		t.moves = slices.Delete(t.moves, i, i+1)
@@ -158,13 +180,13 @@ func (t *txn) setMove(id partition.ID, v *partition.Move) {
 	}
 }
 
-// fewestPrimaries returns the allowed node of the candidates that is primary of the fewest
-// partitions, including those that this command has changed. It returns the first node if
-// several have the same number, and "" if none is allowed.
+// fewestPrimaries returns the allowed candidate that is primary of the fewest partitions, counting the command's
+// changes so far. Ties go to the first candidate. It returns "" if none is allowed.
 func (t *txn) fewestPrimaries(candidates []partition.Replica, allowed func(partition.NodeID) bool) partition.NodeID {
 	if t.primaryCounts == nil {
 		t.primaryCounts = t.old.PrimaryCounts()
 	}
+
 	best := partition.NodeID("")
 	for _, r := range candidates {
 		if allowed(r.Node) && (best == "" || t.primaryCounts[r.Node] < t.primaryCounts[best]) {
@@ -176,7 +198,9 @@ func (t *txn) fewestPrimaries(candidates []partition.Replica, allowed func(parti
 
 // reconfigure returns the partition's next configuration with these in-sync replicas and this
 // primary. Replicas that are no longer in sync become learners, to be brought up to date.
-func reconfigure(cur *partition.Configuration, replicas []partition.Replica, primary partition.NodeID) partition.Configuration {
+func reconfigure(
+	cur *partition.Configuration, replicas []partition.Replica, primary partition.NodeID,
+) partition.Configuration {
 	removed := exclude(cur.Replicas, replicas)
 	next := *cur
 	next.Epoch++
@@ -191,9 +215,11 @@ func reconfigure(cur *partition.Configuration, replicas []partition.Replica, pri
 }
 
 // eligibleReplicas returns the replicas that were removed by the command that brought the in-sync set below
-// min-in-sync, or by a later one. Nothing commits below min-in-sync, so they have every acknowledged write (rule C5).
+// min-in-sync, or by a later one. Nothing commits below min-in-sync, so they hold every acknowledged write (rule C5).
 // The command that brings the set back to min-in-sync clears the list.
-func eligibleReplicas(cur *partition.Configuration, replicas, removed []partition.Replica, minInSync int) []partition.Replica {
+func eligibleReplicas(
+	cur *partition.Configuration, replicas, removed []partition.Replica, minInSync int,
+) []partition.Replica {
 	if len(replicas) >= minInSync {
 		return nil
 	}
@@ -210,6 +236,7 @@ func loseReplica(cur *partition.Configuration, node partition.NodeID, store part
 	next.Replicas = exclude(cur.Replicas, removed)
 	next.Learners = exclude(cur.Learners, removed)
 	next.Eligible = exclude(cur.Eligible, removed)
+
 	if store != partition.NoStore {
 		next.Learners = union(next.Learners, []partition.Replica{{Node: node, Store: store}})
 	}
@@ -240,5 +267,6 @@ func union(a, b []partition.Replica) []partition.Replica {
 	return out
 }
 
-// throttleOfClusterVersion2 is the default of release 0.2.0. All releases must make the same map of the same log.
+// throttleOfClusterVersion2 is the default throttle of release 0.2.0. It must not change, because all releases must
+// derive the same map from the same log.
 const throttleOfClusterVersion2 = 8 << 20
