@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// clusterVersions ensures that store.json records a cluster version before any other file has data in its format.
+// clusterVersions ensures that store.json records a cluster version before any other file uses its formats.
 type clusterVersions struct {
 	stored atomic.Uint32 // the cluster version in store.json
 	queued atomic.Uint32 // the highest cluster version of an entry that was appended
@@ -23,24 +23,30 @@ func (e *Engine) RaiseClusterVersion(clusterVersion partition.ClusterVersion) er
 	if clusterVersion <= e.ClusterVersion() {
 		return nil
 	}
+
 	err := e.identity.update(func(s *storeState) error {
 		s.ClusterVersionMark = max(s.ClusterVersion, clusterVersion).Mark()
 		return nil
 	})
-	if err == nil {
-		raise(&e.clusterVersions.stored, clusterVersion)
+	if err != nil {
+		return err
 	}
-	return err
+	raise(&e.clusterVersions.stored, clusterVersion)
+	return nil
 }
 
-// storeQueuedClusterVersion runs before each WAL write and each flush. A primary may learn of a new cluster version
-// before this node does.
+// storeQueuedClusterVersion records the highest cluster version of any appended entry. It runs before each WAL write
+// and each flush, because a primary may learn of a new cluster version before this node does.
 func (e *Engine) storeQueuedClusterVersion() error {
 	return e.RaiseClusterVersion(partition.ClusterVersion(e.clusterVersions.queued.Load()))
 }
 
+// raise atomically sets v to clusterVersion, unless v is already higher.
 func raise(v *atomic.Uint32, clusterVersion partition.ClusterVersion) {
-	for old := v.Load(); old < uint32(clusterVersion) && !v.CompareAndSwap(old, uint32(clusterVersion)); {
-		old = v.Load()
+	for {
+		old := v.Load()
+		if old >= uint32(clusterVersion) || v.CompareAndSwap(old, uint32(clusterVersion)) {
+			return
+		}
 	}
 }

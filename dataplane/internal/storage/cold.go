@@ -10,21 +10,21 @@ import (
 // A read is cold if it needs a page that is not in the page cache. A request first reads with CacheOnly. After ErrCold
 // it reads again, on a goroutine that may wait for the disk.
 
-// Reader says for whom a partition is read, and whether the read may wait for the disk.
+// Reader identifies the purpose of a read, which determines whether it may wait for the disk.
 type Reader = partitionfile.Reader
 
-// The readers of requests.
+// The readers that serve client requests.
 const (
 	CacheOnly  = partitionfile.CacheOnly
 	ForRequest = partitionfile.ForRequest
 	ForList    = partitionfile.ForList
 )
 
-// ErrCold is the error of a read with CacheOnly that needs the disk.
+// ErrCold is returned by a CacheOnly read that would have to wait for the disk.
 var ErrCold = partitionfile.ErrCold
 
-// Load makes sure that Lookup does not wait for the disk, or with withValue that Get does not. It returns false if
-// the reader is CacheOnly and the key is cold. Lookup and Get return all other errors.
+// Load brings a key into the page cache, so that Lookup does not wait for the disk. With withValue, neither does Get.
+// Load returns false if the reader is CacheOnly and the key is cold. It leaves all other errors to Lookup and Get.
 func (p *Partition) Load(reader Reader, key []byte, withValue bool) bool {
 	for {
 		_, f := p.lookupMemory(key)
@@ -37,7 +37,7 @@ func (p *Partition) Load(reader Reader, key []byte, withValue bool) bool {
 	}
 }
 
-// LoadResult is Load for IdempotencyResult.
+// LoadResult is like Load, but prepares a call of IdempotencyResult.
 func (p *Partition) LoadResult(reader Reader, id entry.IdempotencyID) bool {
 	_, _, err := p.idempotencyResult(reader, id)
 	return !errors.Is(err, ErrCold)

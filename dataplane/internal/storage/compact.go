@@ -18,7 +18,7 @@ type compaction struct {
 	copy      *partitionfile.Compaction
 }
 
-// errReplaced is the error of a compaction whose replica or file was replaced meanwhile.
+// errReplaced is returned by a compaction whose replica or file was replaced while it ran.
 var errReplaced = errors.New("another file has replaced it")
 
 const compactingSuffix = ".compacting"
@@ -47,6 +47,7 @@ func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
 	}
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
+
 	c := &compaction{engine: e, handle: h, partition: p, source: p.currentFile()}
 	if c.source == nil {
 		return nil, errReplaced
@@ -78,10 +79,12 @@ func (c *compaction) install() error {
 	if c.handle.fileGeneration != c.partition.generation || c.partition.currentFile() != c.source {
 		return errReplaced
 	}
+
 	f, err := c.copy.Finish()
 	if err != nil {
 		return err
 	}
+
 	path := partitionPath(c.engine.partitionsDir(), c.partition.id)
 	old, _ := os.Stat(path) // after an error old is nil, and SameFile returns false
 	if err := f.Rename(path); err != nil {
@@ -93,14 +96,15 @@ func (c *compaction) install() error {
 	if err := c.engine.syncPartitions(); err != nil {
 		return c.failRename(err)
 	}
+
 	if !c.partition.replaceFile(f) {
 		return errReplaced // the replica was dropped, and the drop removes the file
 	}
 	return nil
 }
 
-// failRename stops the engine: either file may have the name after a crash, so no flush may write
-// to either file. Both have the same content now.
+// failRename stops the engine after a rename with an unknown outcome. Either file may bear the name after a crash,
+// so no flush may write to either. At this point their contents are still the same.
 func (c *compaction) failRename(err error) error {
 	err = fmt.Errorf("compact %s: %w", c.partition.id, err)
 	c.partition.disableFlush(err)
@@ -108,13 +112,14 @@ func (c *compaction) failRename(err error) error {
 	return err
 }
 
-// closeCompacted closes a file that a compaction has replaced. A snapshot that reads from the
-// file keeps the file open, and keeps its disk space, until the snapshot ends.
+// closeCompacted closes a file that a compaction has replaced. If snapshots are reading the file, it stays open,
+// and occupies its disk space, until they end.
 func (e *Engine) closeCompacted(f *partitionfile.File, id partition.ID) {
 	if !f.HasSnapshots() {
 		e.closeReplaced(f, id)
 		return
 	}
+
 	e.tasks.Go(func() {
 		for f.HasSnapshots() {
 			if !sleep(e.flusher.quit, replacedFilePollInterval) {
@@ -132,13 +137,13 @@ type CompactionStatus struct {
 	Files       int   // compacted files
 	Candidates  int   // files that were worth a compaction
 	Skipped     int   // files that failed, or for which the disk was too full
-	BytesBefore int64 // size of the compacted files before
-	BytesAfter  int64 // size of the compacted files now
+	BytesBefore int64 // size of the compacted files before their compaction
+	BytesAfter  int64 // size of the same files afterwards
 	Reclaimable int64 // estimate of what more compactions would free, in bytes
 }
 
-// Compact requests a compaction of all partition files with enough free space, and returns at once. If
-// a compaction is running, Compact requests no other.
+// Compact requests a compaction of all partition files with enough free space, and returns at once. If a requested
+// compaction is still running, Compact only returns its status.
 func (e *Engine) Compact() CompactionStatus {
 	c := e.compactor
 	c.mu.Lock()

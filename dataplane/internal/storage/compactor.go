@@ -34,8 +34,7 @@ const (
 // errNoSpace ends a compaction that would take disk space from the WAL.
 var errNoSpace = errors.New("the disk became too full")
 
-// compactor compacts partition files that have much free space, one at a time. It has one
-// goroutine.
+// compactor compacts partition files that contain a lot of free space, one at a time, on its own goroutine.
 type compactor struct {
 	engine    *Engine
 	rate      int64 // bytes written per second
@@ -57,8 +56,12 @@ type compactor struct {
 
 func newCompactor(e *Engine) *compactor {
 	c := &compactor{
-		engine: e, rate: e.options.CompactRate, automatic: true, quit: e.flusher.quit,
-		candidates: map[partition.ID]*compactionCandidate{}, requests: make(chan struct{}, 1),
+		engine:     e,
+		rate:       e.options.CompactRate,
+		automatic:  true,
+		quit:       e.flusher.quit,
+		candidates: map[partition.ID]*compactionCandidate{},
+		requests:   make(chan struct{}, 1),
 	}
 	if c.rate < 0 {
 		c.rate = defaultCompactRate
@@ -70,6 +73,7 @@ func newCompactor(e *Engine) *compactor {
 func (c *compactor) run() {
 	tick := time.NewTicker(compactPollInterval)
 	defer tick.Stop()
+
 	var next time.Time
 	for {
 		select {
@@ -101,6 +105,7 @@ func (c *compactor) run() {
 func (c *compactor) flushAll() {
 	c.chooseKeepFree(0)
 	defer func() { c.lastFlush = time.Now() }()
+
 	bytes := map[partition.ID]int64{}
 	for _, id := range c.engine.partitionIDs() {
 		if _, p, err := c.engine.lookup(id); err == nil {
@@ -109,7 +114,9 @@ func (c *compactor) flushAll() {
 			}
 		}
 	}
-	for _, id := range slices.SortedFunc(maps.Keys(bytes), func(a, b partition.ID) int { return cmp.Compare(bytes[a], bytes[b]) }) {
+
+	bySize := func(a, b partition.ID) int { return cmp.Compare(bytes[a], bytes[b]) }
+	for _, id := range slices.SortedFunc(maps.Keys(bytes), bySize) {
 		if c.isStopped() || bytes[id] > c.freeSpace() {
 			return
 		}
@@ -145,9 +152,8 @@ func (c *compactor) chooseKeepFree(need int64) {
 	}
 }
 
-// compactFiles compacts the files above a threshold. It begins with the smallest, which frees
-// space for the next one. report takes the progress of a requested compaction; report is nil
-// otherwise.
+// compactFiles compacts the files that meet a threshold. It begins with the smallest, which frees space for the
+// next one. report records the progress of a requested compaction, and is nil for an automatic one.
 func (c *compactor) compactFiles(threshold compactionThreshold, report func(func(*CompactionStatus))) {
 	files := c.findCandidates(threshold)
 	requested := report != nil
@@ -155,6 +161,7 @@ func (c *compactor) compactFiles(threshold compactionThreshold, report func(func
 		report = func(func(*CompactionStatus)) {}
 	}
 	report(func(t *CompactionStatus) { t.Candidates = len(files) })
+
 	var done CompactionStatus
 	for i, id := range files {
 		if c.engine.DiskFull() && time.Since(c.lastFlush) >= fullDiskFlushInterval {
@@ -163,8 +170,10 @@ func (c *compactor) compactFiles(threshold compactionThreshold, report func(func
 			}
 			c.flushAll()
 		}
+
 		candidate := c.candidates[id]
-		need := candidate.CompactedSize + candidate.CompactedSize/8 + partitionfile.GrowStep
+		margin := candidate.CompactedSize/8 + partitionfile.GrowStep // CompactedSize is only an estimate
+		need := candidate.CompactedSize + margin
 		if i == 0 {
 			c.chooseKeepFree(need)
 		}
@@ -173,6 +182,7 @@ func (c *compactor) compactFiles(threshold compactionThreshold, report func(func
 			report(func(t *CompactionStatus) { t.Skipped += len(files) - i })
 			break
 		}
+
 		before, after, err := c.compact(id, candidate, requested)
 		if c.isStopped() {
 			return
@@ -184,8 +194,10 @@ func (c *compactor) compactFiles(threshold compactionThreshold, report func(func
 		report(func(t *CompactionStatus) { t.addFile(before, after) })
 		done.addFile(before, after)
 	}
+
 	if done.Files > 0 {
-		c.engine.options.Logger.Info("partition files compacted", "files", done.Files, "before", done.BytesBefore, "after", done.BytesAfter)
+		c.engine.options.Logger.Info("partition files compacted",
+			"files", done.Files, "before", done.BytesBefore, "after", done.BytesAfter)
 	}
 }
 
@@ -199,12 +211,16 @@ func (s *CompactionStatus) addFile(before, after int64) {
 func (c *compactor) warnNoSpace(files int, need int64) {
 	if !c.warnedNoSpace && c.engine.DiskFull() {
 		c.warnedNoSpace = true
-		c.engine.options.Logger.Warn("disk too full to compact partition files: delete more keys, remove other files, or empty the quarantine", "files", files, "need", need, "free", c.engine.DiskFree())
+		c.engine.options.Logger.Warn(
+			"disk too full to compact partition files: delete more keys, remove other files, or empty the quarantine",
+			"files", files, "need", need, "free", c.engine.DiskFree())
 	}
 }
 
 // compact compacts one file, and returns its size before and after.
-func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, requested bool) (before, after int64, err error) {
+func (c *compactor) compact(
+	id partition.ID, candidate *compactionCandidate, requested bool,
+) (before, after int64, err error) {
 	began := time.Now()
 	written := int64(0)
 	defer c.unfinishedBytes.Store(0)
@@ -213,6 +229,7 @@ func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, req
 		if c.freeSpace() < 0 {
 			return errNoSpace
 		}
+
 		rate := c.rate
 		if requested || c.engine.DiskFull() {
 			rate *= urgentRateFactor
@@ -226,16 +243,20 @@ func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, req
 	})
 	if err != nil {
 		candidate.notBefore = time.Now().Add(compactRetryDelay)
-		if !errors.Is(err, errReplaced) && !errors.Is(err, ErrClosed) && !partitionfile.IsClosed(err) {
-			c.engine.options.Logger.Warn("partition file not compacted; retrying in a minute or later", "partition", id.String(), "err", err)
+		isObsolete := errors.Is(err, errReplaced) || errors.Is(err, ErrClosed) || partitionfile.IsClosed(err)
+		if !isObsolete {
+			c.engine.options.Logger.Warn("partition file not compacted; retrying in a minute or later",
+				"partition", id.String(), "err", err)
 		}
 		return 0, 0, err
 	}
+
 	before = candidate.Size
 	if now := c.inspect(id); now != nil {
 		now.excess = max(0, float64(now.Size-emptyFileBytes)/float64(max(1, now.CompactedSize))-1)
 		after = now.Size
 	}
+
 	c.updateReclaimable()
 	c.engine.metrics.compactions.Inc()
 	c.engine.metrics.compactedBytes.Add(float64(max(0, before-after)))
@@ -245,7 +266,8 @@ func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, req
 // throttle sleeps until the bytes written since began are within the rate. It returns false if the engine
 // closes.
 func (c *compactor) throttle(began time.Time, bytes, rate int64) bool {
-	return sleep(c.quit, time.Duration(float64(bytes)/float64(rate)*float64(time.Second))-time.Since(began))
+	target := time.Duration(float64(bytes) / float64(rate) * float64(time.Second))
+	return sleep(c.quit, target-time.Since(began))
 }
 
 // compactionThreshold is how much a compaction must free: both in bytes and as a
@@ -256,13 +278,13 @@ type compactionThreshold struct {
 }
 
 var (
-	// normalThreshold has a share of more than a third, because pages with keys in random order are
+	// normalThreshold requires more than a third of the file, because pages that were filled in random order are
 	// always about a third empty.
-	normalThreshold = compactionThreshold{4 << 20, 0.5}
-	// urgentThreshold is for a full disk and for requested compactions.
-	urgentThreshold = compactionThreshold{64 << 10, 0.2}
+	normalThreshold = compactionThreshold{bytes: 4 << 20, share: 0.5}
+	// urgentThreshold applies on a full disk and to requested compactions.
+	urgentThreshold = compactionThreshold{bytes: 64 << 10, share: 0.2}
 	// nearlyEmptyThreshold always applies too. Without it, each replica could keep 4 MiB after its keys are deleted.
-	nearlyEmptyThreshold = compactionThreshold{64 << 10, 0.75}
+	nearlyEmptyThreshold = compactionThreshold{bytes: 64 << 10, share: 0.75}
 )
 
 // emptyFileBytes is about the size of a compacted file without keys.
@@ -273,10 +295,10 @@ func (t compactionThreshold) isMetBy(c *compactionCandidate) bool {
 	return gain >= t.bytes && float64(gain) >= t.share*float64(c.Size)
 }
 
-// compactionCandidate has the measured usage of a partition's file.
+// compactionCandidate holds the measured usage of a partition's file.
 type compactionCandidate struct {
 	file       *partitionfile.File
-	measuredAt *partitionfile.Meta // the file's meta record when Usage was measured; nil before
+	measuredAt *partitionfile.Meta // the file's meta record when Usage was measured; nil until then
 	partitionfile.Usage
 	excess    float64   // the last compaction exceeded CompactedSize by this share: values do not fill their pages
 	notBefore time.Time // the file is not compacted before this time
@@ -310,21 +332,24 @@ func (c *compactor) findCandidates(threshold compactionThreshold) (files []parti
 		if candidate == nil {
 			continue
 		}
+
 		isWorthwhile := threshold.isMetBy(candidate) || nearlyEmptyThreshold.isMetBy(candidate)
 		if isWorthwhile && time.Now().After(candidate.notBefore) && !candidate.file.HasSnapshots() {
 			files = append(files, id)
 		}
 	}
+
 	maps.DeleteFunc(c.candidates, func(id partition.ID, _ *compactionCandidate) bool { return !present[id] })
 	c.updateReclaimable()
+
 	slices.SortStableFunc(files, func(a, b partition.ID) int {
 		return cmp.Compare(c.candidates[a].CompactedSize, c.candidates[b].CompactedSize)
 	})
 	return files
 }
 
-// inspect returns the candidate for a partition's file, and measures the file if the file has changed.
-// inspect returns nil if there is no file, or if the file is corrupt.
+// inspect returns the candidate for a partition's file, measuring the file again if it has changed. It returns nil
+// if the file is missing or corrupt.
 func (c *compactor) inspect(id partition.ID) *compactionCandidate {
 	_, p, err := c.engine.lookup(id)
 	if err != nil {
@@ -334,6 +359,7 @@ func (c *compactor) inspect(id partition.ID) *compactionCandidate {
 	if f == nil || f.IsCorrupt() {
 		return nil
 	}
+
 	candidate := c.candidates[id]
 	if candidate == nil || candidate.file != f {
 		candidate = &compactionCandidate{file: f}
@@ -343,6 +369,7 @@ func (c *compactor) inspect(id partition.ID) *compactionCandidate {
 	if candidate.measuredAt != nil && *candidate.measuredAt == meta {
 		return candidate
 	}
+
 	began := time.Now()
 	u, ok, err := f.Usage()
 	if err != nil {

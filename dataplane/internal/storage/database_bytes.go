@@ -11,16 +11,16 @@ import (
 )
 
 // No file records the bytes of a database, and Apply cannot count them, because it does not know the size of the value
-// that a write replaces. So they are estimated on demand, in the background. The estimator lines up the data of all
-// replicas, picks evenly spaced points, and scans the replicas at those points. Because a large replica gets several
-// points, the estimate also finds a database whose keys share one hash tag.
+// that a write replaces. Instead, they are estimated on demand, in the background. The estimator lines up the data of
+// all replicas, picks evenly spaced points, and scans the replicas at those points. Because a large replica covers
+// several points, the estimate also finds a database whose keys share one hash tag.
 
 const (
 	// estimatePoints is the number of points, and so the most replicas that one estimate scans.
 	estimatePoints = 16
 	// estimateStep is how many keys one scan reads. A longer scan could delay a flush.
 	estimateStep = 1000
-	// After an estimate, the estimator pauses for estimatePauseFactor times its duration, and at least minEstimatePause.
+	// The pause after an estimate is estimatePauseFactor times its duration, but at least minEstimatePause.
 	estimatePauseFactor = 50
 	minEstimatePause    = 10 * time.Second
 	// estimateRetention is how long an estimate outlasts that pause if no caller asks for the next one.
@@ -83,7 +83,7 @@ func (d *databaseEstimator) estimate() *database.Sizes {
 		if !ok {
 			continue
 		}
-		found[0] += max(0, size.Bytes-found.Sum()) // database 0 has the keys that were not scanned
+		found[0] += max(0, size.Bytes-found.Sum()) // the keys that were not scanned belong to database 0
 		scale := float64(points*spacing) / float64(found.Sum())
 		for n := range found {
 			estimate[n] += int64(scale * float64(found[n]))
@@ -93,7 +93,7 @@ func (d *databaseEstimator) estimate() *database.Sizes {
 }
 
 // measure returns the bytes of a replica's reserved keys and their values. ok is false if the engine is closing, or
-// the replica is gone or unreadable. The scan has reported any damage.
+// the replica is gone or unreadable. The scan itself reports any corruption.
 func (d *databaseEstimator) measure(id partition.ID) (found database.Sizes, ok bool) {
 	_, p, err := d.engine.lookup(id)
 	for from := []byte(database.Reserved); err == nil && from != nil; {

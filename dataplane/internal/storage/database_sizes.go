@@ -11,16 +11,17 @@ import (
 // countStep is how many keys one scan counts. A longer scan could delay a flush.
 const countStep = 10_000
 
-// reservedCount counts the reserved keys of a partition by database. No file has these numbers. So scans count each key
-// once, in steps, and Apply keeps the counted range up to date. Partition.mu guards the fields but step.
+// reservedCount counts the reserved keys of a partition by database. Because no file stores these numbers, a series
+// of short scans counts each key once, while Apply keeps the range that is already counted up to date.
+// Partition.mu guards all fields except step.
 type reservedCount struct {
-	step sync.Mutex // one step runs at a time; it is locked before Partition.mu
+	step sync.Mutex // step serializes the scans, and is locked before Partition.mu
 
-	keys       database.Sizes // element 0 has the reserved keys of no database
-	next       []byte         // keys has the reserved keys below this one
-	isComplete bool           // keys has all reserved keys
+	keys       database.Sizes // element 0 counts the reserved keys that belong to no database
+	next       []byte         // the reserved keys below this one are counted
+	isComplete bool           // all reserved keys are counted
 	isScanning bool
-	missed     []keyChange // the changes from next on, while a step scans
+	missed     []keyChange // changes to uncounted keys that were applied during the running scan
 }
 
 // keyChange is the creation or the deletion of a key.
@@ -30,11 +31,13 @@ type keyChange struct {
 	delta    int64
 }
 
-// record notes a write of the entry with a sequence.
+// record updates the count for a write that belongs to the entry with the given sequence.
 func (c *reservedCount) record(w *entry.Entry, sequence uint64) {
-	if !database.IsReserved(w.Key) || w.Existed == (w.Kind == entry.Put) {
+	changesCount := w.Existed != (w.Kind == entry.Put) // the write creates or deletes its key
+	if !database.IsReserved(w.Key) || !changesCount {
 		return
 	}
+
 	change := keyChange{key: w.Key, sequence: sequence, delta: 1}
 	if w.Existed {
 		change.delta = -1
@@ -44,7 +47,7 @@ func (c *reservedCount) record(w *entry.Entry, sequence uint64) {
 	}
 }
 
-// apply applies a change, and returns true, if its key is in the counted range.
+// apply counts a change if its key lies in the counted range, and reports whether it did.
 func (c *reservedCount) apply(change keyChange) bool {
 	if !c.isComplete && bytes.Compare(change.key, c.next) >= 0 {
 		return false
@@ -81,10 +84,13 @@ func (p *Partition) CountDatabases(reader Reader) (hasCounted bool, _ error) {
 	if c.isComplete { // only the holder of step changes isComplete and next
 		return true, nil
 	}
+
 	p.mu.Lock()
 	c.isScanning = true
 	p.mu.Unlock()
+
 	found, err := p.scanReserved(reader, c.next)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
@@ -99,9 +105,10 @@ func (p *Partition) CountDatabases(reader Reader) (hasCounted bool, _ error) {
 type countedRange struct {
 	keys    database.Sizes
 	next    []byte // nil if no reserved key follows
-	applied uint64 // the sequence of the last entry that the scan has shown
+	applied uint64 // the sequence of the last entry that was visible to the scan
 }
 
+// extend adds a scanned range to the count, together with the changes that came too late for the scan.
 func (c *reservedCount) extend(found *countedRange) {
 	c.keys.Add(&found.keys)
 	c.next = found.next
@@ -113,25 +120,29 @@ func (c *reservedCount) extend(found *countedRange) {
 	}
 }
 
-// scanReserved counts up to countStep reserved keys, from a key on. nil stands for the first one.
+// scanReserved counts up to countStep reserved keys, starting at from, or at the first one if from is nil.
 func (p *Partition) scanReserved(reader Reader, from []byte) (found countedRange, _ error) {
 	s, err := p.Scan(reader, []byte(database.ReservedEnd))
 	if err != nil {
 		return found, err
 	}
 	defer s.Close()
+
 	if from == nil {
 		from = []byte(database.Reserved)
 	}
-	err = s.Seek(from)
-	for i := 0; err == nil && s.Key() != nil && i < countStep; i++ {
+	if err := s.Seek(from); err != nil {
+		return found, err
+	}
+	for i := 0; s.Key() != nil && i < countStep; i++ {
 		n, _, _ := database.Split(s.Key())
 		found.keys[n]++
-		err = s.Next()
+		if err := s.Next(); err != nil {
+			return found, err
+		}
 	}
-	if err == nil {
-		found.next = bytes.Clone(s.Key())
-		found.applied = s.Applied()
-	}
-	return found, err
+
+	found.next = bytes.Clone(s.Key())
+	found.applied = s.Applied()
+	return found, nil
 }

@@ -32,7 +32,7 @@ const (
 	minFreeInodes = 1000
 )
 
-// diskMonitor has the measured state of the data directory's disk.
+// diskMonitor holds the measured state of the data directory's disk.
 type diskMonitor struct {
 	free         atomic.Int64              // free bytes
 	size         atomic.Int64              // bytes of the file system
@@ -43,9 +43,8 @@ type diskMonitor struct {
 	watchedPaths []watchedPath
 }
 
-// DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller
-// should reject writes. The caller may accept deletes, which take little space, and compactions then free
-// more.
+// DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller should then reject
+// writes. It may accept deletes, which take little space and allow compactions to free more.
 func (e *Engine) DiskFull() bool { return e.disk.full.Load() || e.hasRunOutOfSpace() }
 
 // DiskExhausted reports whether a full disk has also used up most of its reserve. The caller should leave the rest to
@@ -98,8 +97,9 @@ func (e *Engine) measureDiskSize() {
 	}
 }
 
-// SpaceForSnapshot returns the bytes that a partition's snapshot of that size may take; negative: none. A snapshot
-// that replaces a much larger file may use the reserve, as a compaction does.
+// SpaceForSnapshot returns how many bytes are available to a partition's snapshot of the given size, or a negative
+// number if there are none. Like a compaction, a snapshot may use most of the reserve if it frees at least a fifth of
+// the file that it replaces.
 func (e *Engine) SpaceForSnapshot(id partition.ID, bytes int64) int64 {
 	reserve := max(0, e.options.DiskReserve)
 	isReplacedBySmaller := func(f FileSize) bool { return f.Partition == id && bytes < f.Bytes/5*4 }
@@ -114,7 +114,7 @@ func (e *Engine) SpaceForSnapshot(id partition.ID, bytes int64) int64 {
 
 // DiskUsage is the disk space that the engine's files take. It is immutable.
 type DiskUsage struct {
-	Preserved int        // counts the partitions with a preserved copy in the quarantine
+	Preserved int        // the number of partitions with a preserved copy in the quarantine
 	Files     []FileSize // the partition files, the largest first
 	FileBytes int64      // the sum of Files
 	OwnBytes  int64      // FileBytes, the WAL, the quarantine and the reserve file
@@ -148,6 +148,7 @@ func (e *Engine) measureUsage() *DiskUsage {
 		u.FileBytes += size
 	}
 	slices.SortFunc(u.Files, func(a, b FileSize) int { return cmp.Compare(b.Bytes, a.Bytes) })
+
 	quarantined, _ := e.QuarantinedFiles() // Open has logged a directory that cannot be read
 	preserved := map[partition.ID]bool{}
 	for _, f := range quarantined {
@@ -156,6 +157,7 @@ func (e *Engine) measureUsage() *DiskUsage {
 		}
 	}
 	u.Preserved = len(preserved)
+
 	u.OwnBytes = u.FileBytes + e.retention.bytes() + totalBytes(quarantined)
 	if info, err := os.Stat(e.options.reservePath()); err == nil {
 		u.OwnBytes += info.Size()
@@ -176,24 +178,34 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 	for {
 		interval := diskCheckInterval
 		idleEnded := e.writer.whileIdle()
-		if idleEnded != nil && !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace {
+		hasAmpleSpace := !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace
+		if idleEnded != nil && hasAmpleSpace {
 			interval = idlePollInterval
 		}
+
 		select {
 		case <-quit:
 			return
 		case <-idleEnded:
 		case now := <-time.After(interval):
-			if age := now.Sub(filesMeasured); age >= fileBytesInterval || (idleEnded == nil && age >= busyFileBytesInterval) {
+			maxAge := fileBytesInterval
+			if idleEnded == nil {
+				maxAge = busyFileBytesInterval
+			}
+			if now.Sub(filesMeasured) >= maxAge {
 				filesMeasured = now
 				e.disk.usage.Store(e.measureUsage())
 				e.measureDiskSize()
 				e.enforceQuarantineLimit()
 			}
-			if !e.DiskFull() && now.After(reserveRetry) && e.ensureReserve() != nil {
-				reserveRetry = now.Add(noSpaceDuration)
+
+			if !e.DiskFull() && now.After(reserveRetry) {
+				if err := e.ensureReserve(); err != nil {
+					reserveRetry = now.Add(noSpaceDuration)
+				}
 			}
 		}
+
 		if err := e.checkWatchedPaths(); err != nil {
 			e.fail(err)
 			return
@@ -226,14 +238,15 @@ func (e *Engine) checkWatchedPaths() error {
 	for _, f := range e.disk.watchedPaths {
 		info, err := os.Stat(f.path)
 		if errors.Is(err, os.ErrNotExist) || (err == nil && !os.SameFile(f.info, info)) {
-			return fmt.Errorf("data directory %s: %s was removed or replaced while the node runs", e.options.Dir, f.path)
+			return fmt.Errorf("data directory %s: %s was removed or replaced while the node runs",
+				e.options.Dir, f.path)
 		}
 	}
 	return nil
 }
 
 // onWALBlocked handles a WAL write that failed for lack of space or another resource. The WAL
-// writer retries the write after wait. On a full disk the reserve frees space.
+// writer retries the write after wait. If the disk is full, removing the reserve file makes room for that retry.
 func (e *Engine) onWALBlocked(wait time.Duration, err error) {
 	if disk.IsFull(err) {
 		e.noteDiskFull()
@@ -251,32 +264,36 @@ func (e *Engine) measureDisk() {
 		return // a disk that does not work fails the next write
 	}
 	e.disk.free.Store(free)
+
 	needed := e.options.DiskReserve
 	if e.disk.full.Load() {
 		needed = e.options.DiskResume // without this gap, a temporary file could switch writes on and off
 	}
 	// An unfinished compaction frees at least as much space as it takes.
 	full := free+e.compactor.unfinishedBytes.Load() < needed
-	if full == e.disk.full.Swap(full) {
+	if wasFull := e.disk.full.Swap(full); wasFull == full {
 		return
 	}
+
 	if full {
-		e.options.Logger.Warn("disk nearly full, or out of inodes; this node stores no PUTs until enough space is free", "free", free, "reserve", e.options.DiskReserve, "resume", e.options.DiskResume)
+		e.options.Logger.Warn("disk nearly full, or out of inodes; this node stores no PUTs until enough space is free",
+			"free", free, "reserve", e.options.DiskReserve, "resume", e.options.DiskResume)
 	} else {
 		e.options.Logger.Info("disk has free space again; writes are accepted", "free", free)
 	}
 }
 
-// reserveFile takes disk space that is freed when the disk is full: enough for one WAL segment and
-// the other files that a start writes. So a node can start on a full disk, and deletes still work.
+// reserveFile occupies space that is released when the disk is full: enough for one WAL segment and the other files
+// written at startup. It allows a node to start on a full disk and to keep accepting deletes.
 const reserveFile = "reserve"
 
 func (o *Options) reservePath() string { return filepath.Join(o.Dir, reserveFile) }
 
-// ensureReserve creates the reserve if the reserve does not exist.
+// ensureReserve creates the reserve file if it does not exist.
 func (e *Engine) ensureReserve() error {
 	e.disk.reserveMu.Lock()
 	defer e.disk.reserveMu.Unlock()
+
 	path := e.options.reservePath()
 	if _, err := os.Stat(path); err == nil {
 		return nil

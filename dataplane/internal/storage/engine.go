@@ -25,18 +25,17 @@ var (
 	// ErrCorrupt marks data that is not what was written, on disk or in a received snapshot. The
 	// error that wraps ErrCorrupt names the file.
 	ErrCorrupt = disk.ErrCorrupt
-	// ErrNoReplica is the error for a partition that has no replica in the data directory.
+	// ErrNoReplica is returned for a partition without a replica in the data directory.
 	ErrNoReplica = errors.New("no replica of the partition here")
-	// ErrClosed is the error after Close and after a failed WAL write, and of a Snapshot that has
-	// ended.
+	// ErrClosed is returned after Close, after a failed WAL write, and by a Snapshot that has ended.
 	ErrClosed = disk.ErrClosed
-	// ErrLocked is the error of Open while another process uses the data directory.
+	// ErrLocked is returned by Open while another process uses the data directory.
 	ErrLocked = errors.New("in use by another process")
 	// ErrUnsupportedFormat marks data that a Holdfast release with a different format wrote.
 	ErrUnsupportedFormat = disk.ErrUnsupportedFormat
-	// ErrWrongNode is the error of Open for the data directory of another node.
+	// ErrWrongNode is returned by Open for the data directory of another node.
 	ErrWrongNode = errors.New("belongs to another node")
-	// ErrWrongCluster is the error of BindCluster for the data directory of another cluster.
+	// ErrWrongCluster is returned by BindCluster for the data directory of another cluster.
 	ErrWrongCluster = errors.New("belongs to another cluster")
 )
 
@@ -81,7 +80,7 @@ type RecoveredReplica struct {
 	Log           []*entry.Entry           // the entries after Applied, without gaps; all are synced
 	State         *Partition
 	Mark          partition.Mark
-	Verified      bool // CloseVerified has named the partition, and its log has lost nothing since
+	Verified      bool // the partition was passed to CloseVerified, and its log has lost nothing since
 }
 
 // LostReplica is a replica that was in the data directory and cannot be used. The coordinators
@@ -103,7 +102,7 @@ func (e *Engine) TakeRecovered() []RecoveredReplica {
 }
 
 // LostReplicas returns the replicas that Open found missing or corrupt. A replica stays lost,
-// also after a restart, until its partition is created again, received as a snapshot, or dropped.
+// even after a restart, until its partition is created again, received as a snapshot, or dropped.
 func (e *Engine) LostReplicas() []LostReplica {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -111,10 +110,10 @@ func (e *Engine) LostReplicas() []LostReplica {
 }
 
 // Append queues records for the WAL and returns at once. done is called on the WAL writer's
-// goroutine once all records are synced, and must not block. For one partition, done calls have
-// the order of the Append calls; small records may overtake large values of other partitions.
-// Once Close has returned or a WAL write has failed, done is never called. The engine keeps the
-// records and never changes a record; nor may the caller.
+// goroutine once all records are synced, and must not block. Within a partition, the callbacks run in
+// the order of the Append calls, but small records may overtake large values of other partitions.
+// Once Close has returned or a WAL write has failed, done is never called. The engine retains the
+// records, and neither it nor the caller may modify them.
 func (e *Engine) Append(records []entry.Record, done func()) {
 	for i := range records {
 		if r := &records[i]; r.Entry != nil {
@@ -124,8 +123,8 @@ func (e *Engine) Append(records []entry.Record, done func()) {
 	e.writer.append(appendRequest{records: records, done: done})
 }
 
-// SetOnFlushed sets a callback for flushed entries: the partition's file has all entries up to
-// sequence, and the WAL need not keep these entries. The flusher's goroutine calls f.
+// SetOnFlushed registers f, which the flusher's goroutine calls once a partition's file contains all entries up to
+// sequence, so that the WAL no longer needs to keep them.
 func (e *Engine) SetOnFlushed(f func(id partition.ID, sequence uint64)) { e.onFlushed.Store(&f) }
 
 // WALQueueAge returns how long the oldest append has waited for its fsync; 0 if none waits.
@@ -142,8 +141,8 @@ func (e *Engine) MemtableBytes() int64 { return e.memtableBytes.Load() }
 // fill a smaller headroom.
 const minHeadroom = 64 << 20
 
-// FlushBacklog returns how far flushes are behind writes. It is 0 while the unflushed entries fit in MemtableSize, and 1
-// when they also fill the headroom. The caller should slow writes down in between, and reject them from 1 on.
+// FlushBacklog returns how far flushes are behind writes. It is 0 while the unflushed entries fit in MemtableSize, and
+// 1 when they also fill the headroom. The caller should slow writes down in between, and reject them at 1 or more.
 func (e *Engine) FlushBacklog() float64 {
 	limit := e.options.MemtableSize
 	excess := max(0, e.retention.unflushedBytes.Load()-limit)
@@ -166,8 +165,9 @@ func (e *Engine) fail(err error) {
 // directory. It flushes no memtable: the next Open recovers the entries from the WAL.
 func (e *Engine) Close() error { return e.CloseVerified(nil) }
 
-// CloseVerified is Close for a clean stop. The sorted list has the partitions whose logs are verified (rule T4). It
-// is stored together with the end of the WAL, so the next Open can prove that these logs have lost nothing.
+// CloseVerified is like Close, for a clean stop. verified is the sorted list of partitions whose logs are known to be
+// complete (rule T4). The list is stored together with the end of the WAL, so that the next Open can prove that these
+// logs have lost nothing.
 func (e *Engine) CloseVerified(verified []partition.ID) error {
 	e.mu.Lock()
 	if e.closed {
@@ -176,10 +176,12 @@ func (e *Engine) CloseVerified(verified []partition.ID) error {
 	}
 	e.closed = true
 	e.mu.Unlock()
+
 	close(e.writer.stopped)
 	e.flusher.stop()
 	e.writer.stop()
 	e.tasks.Wait()
+
 	errs := []error{e.closeFiles()}
 	errs = append(errs, e.identity.update(func(s *storeState) error {
 		s.WALEnd = e.wal.LastIndex()
@@ -188,11 +190,12 @@ func (e *Engine) CloseVerified(verified []partition.ID) error {
 		}
 		return nil
 	}))
+
 	e.metrics.registry.Close()
 	return errors.Join(append(errs, e.wal.Close(), e.lock.Unlock())...)
 }
 
-// sleep waits for a time. It returns false if quit is closed first.
+// sleep waits for d. It returns false if quit is closed first.
 func sleep(quit <-chan struct{}, d time.Duration) bool {
 	select {
 	case <-time.After(d):

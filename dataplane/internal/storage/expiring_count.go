@@ -10,30 +10,30 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// expiringCount counts the keys with a TTL by database, from the first request on. An entry does not say whether the
-// value that it replaces had a TTL, and Apply must not read the file. So Apply notes such a key, and the next request or
-// flush looks it up. Partition.mu guards the fields but step.
+// expiringCount counts the keys with a TTL in each database, starting when the count is first requested. An entry
+// does not record whether the value that it replaces had a TTL, and Apply must not read the file. Apply therefore only
+// notes such a key, and the next request or flush looks it up. Partition.mu guards all fields except step.
 type expiringCount struct {
-	// step is held while the count reads the file. A flush passes it before it writes, so the file keeps the values that the
-	// count has yet to read. It is locked before Partition.mu.
+	// step is held while the count reads the file. A flush acquires it before writing, so that the file keeps the
+	// values that the count has yet to read. step is locked before Partition.mu.
 	step sync.Mutex
 
 	isActive   bool           // Apply records the writes
 	isComplete bool           // keys includes the file's index
-	keys       database.Sizes // keys still includes the file's values of replaced
-	replaced   [][]byte       // the keys whose values in the file a memtable has replaced
+	keys       database.Sizes // the count, which still includes the old values of the keys in replaced
+	replaced   [][]byte       // keys whose value in the file is superseded by a memtable
 }
 
 func hasTTL(e *entry.Entry) bool { return e.Kind == entry.Put && e.Expires != partitionfile.Never }
 
-// countKey adds delta to the size of a key's database, if it has one.
+// countKey adds delta to the size of the database that a key belongs to, if any.
 func countKey(sizes *database.Sizes, key []byte, delta int64) {
 	if n, _, ok := database.Split(key); ok {
 		sizes[n] += delta
 	}
 }
 
-// recordExpiring notes a write that the memtable does not have yet. The caller holds mu.
+// recordExpiring updates the count for a write that is about to enter the memtable. The caller holds mu.
 func (p *Partition) recordExpiring(w *entry.Entry) {
 	c := &p.expiring
 	if !c.isActive {
@@ -43,7 +43,9 @@ func (p *Partition) recordExpiring(w *entry.Entry) {
 	if !ok {
 		return
 	}
-	if mayHaveTTL := !c.isComplete || c.keys[n] > 0; w.Existed && mayHaveTTL {
+
+	mayHaveTTL := !c.isComplete || c.keys[n] > 0
+	if w.Existed && mayHaveTTL {
 		old := p.mutable.entries[string(w.Key)]
 		if old == nil {
 			old = p.immutable.entries[string(w.Key)]
@@ -54,33 +56,40 @@ func (p *Partition) recordExpiring(w *entry.Entry) {
 			c.keys[n]--
 		}
 	}
+
 	if hasTTL(w) {
 		c.keys[n]++
 	}
 }
 
-// ExpiringSizes returns the number of keys in each database, and of those with a TTL, at one point in time. It needs
-// the result of CountDatabases. ok is false without that result, or if another call or a flush is counting.
+// ExpiringSizes returns the number of keys in each database, and how many of them have a TTL, at one point in time.
+// ok is false until CountDatabases has finished, and while another call or a flush is counting.
 func (p *Partition) ExpiringSizes(reader Reader) (keys, expiring database.Sizes, ok bool, _ error) {
 	c := &p.expiring
 	if !c.step.TryLock() {
 		return keys, expiring, false, nil
 	}
 	defer c.step.Unlock()
+
 	if !c.isComplete { // only the holder of step changes isComplete
 		if err := p.beginExpiringCount(reader); err != nil {
 			p.resetExpiringCount()
 			return keys, expiring, false, err
 		}
 	}
+
 	p.mu.RLock()
 	keys, ok = p.databaseSizesLocked()
 	expiring = c.keys
 	replaced := c.replaced
 	p.mu.RUnlock()
+
 	change, err := p.subtractReplaced(reader, replaced)
+	if err != nil {
+		return keys, expiring, false, err
+	}
 	expiring.Add(&change)
-	return keys, expiring, ok && err == nil, err
+	return keys, expiring, ok, nil
 }
 
 // beginExpiringCount counts the memtables, and the keys of the file's index that the memtables do not hide. A running
@@ -92,6 +101,7 @@ func (p *Partition) beginExpiringCount(reader Reader) error {
 	mutable := maps.Clone(p.mutable.entries)
 	immutable := p.immutable.entries
 	p.mu.Unlock()
+
 	var found database.Sizes
 	err := p.readFile("count the keys with a TTL", func(f *partitionfile.File) error {
 		found = database.Sizes{}
@@ -104,6 +114,7 @@ func (p *Partition) beginExpiringCount(reader Reader) error {
 	if err != nil {
 		return err
 	}
+
 	for key, e := range immutable {
 		if hasTTL(e) && mutable[key] == nil {
 			countKey(&found, e.Key, 1)
@@ -114,6 +125,7 @@ func (p *Partition) beginExpiringCount(reader Reader) error {
 			countKey(&found, e.Key, 1)
 		}
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c.keys.Add(&found)
@@ -121,13 +133,13 @@ func (p *Partition) beginExpiringCount(reader Reader) error {
 	return nil
 }
 
-// subtractReplaced looks up the first keys of expiringCount.replaced, and returns how it has changed the count. The caller
-// holds step.
+// subtractReplaced looks up keys, which must be a prefix of expiringCount.replaced, and removes those whose old value
+// had a TTL from the count. It returns the resulting change. The caller holds step.
 func (p *Partition) subtractReplaced(reader Reader, keys [][]byte) (change database.Sizes, _ error) {
-	for some := range slices.Chunk(keys, countStep) {
+	for chunk := range slices.Chunk(keys, countStep) {
 		var expiring [][]byte
 		err := p.readFile("look up replaced values", func(f *partitionfile.File) (err error) {
-			expiring, err = f.FilterExpiring(reader, some)
+			expiring, err = f.FilterExpiring(reader, chunk)
 			return err
 		})
 		if err != nil {
@@ -137,6 +149,7 @@ func (p *Partition) subtractReplaced(reader Reader, keys [][]byte) (change datab
 			countKey(&change, key, -1)
 		}
 	}
+
 	c := &p.expiring
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,6 +164,7 @@ func (p *Partition) settleExpiringCount() {
 	c := &p.expiring
 	c.step.Lock()
 	defer c.step.Unlock()
+
 	p.mu.RLock()
 	replaced := c.replaced
 	p.mu.RUnlock()
@@ -170,7 +184,7 @@ func (p *Partition) resetExpiringCount() {
 	c.replaced = nil
 }
 
-// readFile calls read with the partition's file, if it has one, and again if a compaction has replaced the file.
+// readFile calls read with the partition's file, if there is one. It retries if a compaction replaces the file.
 func (p *Partition) readFile(operation string, read func(*partitionfile.File) error) error {
 	for {
 		p.mu.RLock()

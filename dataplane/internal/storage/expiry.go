@@ -14,8 +14,8 @@ import (
 // maxPops limits how long a sweep blocks the partition.
 const maxPops = 1000
 
-// expiryHeap has the entries of a memtable that expire, the earliest at the top. A replaced entry
-// stays until it reaches the top.
+// expiryHeap holds a memtable's entries with a TTL, with the earliest expiry at the top. An entry that was replaced
+// stays in the heap until it reaches the top.
 type expiryHeap []*entry.Entry
 
 func (h expiryHeap) Len() int           { return len(h) }
@@ -34,12 +34,17 @@ func (h *expiryHeap) Pop() any {
 	return e
 }
 
-// popExpired removes the entries that expire by a time, and appends the keys of those that are
-// current. It stops when there are limit keys, or after maxPops entries: many entries
-// are replaced ones after a failover.
-func (h *expiryHeap) popExpired(keys [][]byte, until entry.LoggedTime, limit int, current func(*entry.Entry) bool) [][]byte {
-	for pops := 0; len(*h) > 0 && (*h)[0].Expires <= until && len(keys) < limit && pops < maxPops; pops++ {
-		if e := heap.Pop(h).(*entry.Entry); current(e) {
+// popExpired removes the entries that expire no later than until, and appends the keys of those that are still
+// current. It stops at limit keys, or after maxPops entries, because a failover can leave many replaced entries.
+func (h *expiryHeap) popExpired(
+	keys [][]byte, until entry.LoggedTime, limit int, isCurrent func(*entry.Entry) bool,
+) [][]byte {
+	for range maxPops {
+		isDue := len(*h) > 0 && (*h)[0].Expires <= until
+		if !isDue || len(keys) >= limit {
+			break
+		}
+		if e := heap.Pop(h).(*entry.Entry); isCurrent(e) {
 			keys = append(keys, e.Key)
 		}
 	}
@@ -54,7 +59,9 @@ func (h *expiryHeap) popExpired(keys [][]byte, until entry.LoggedTime, limit int
 // loader has read its pages.
 func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, err error) {
 	p.mu.Lock()
-	keys = p.mutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool { return p.mutable.entries[string(e.Key)] == e })
+	keys = p.mutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
+		return p.mutable.entries[string(e.Key)] == e
+	})
 	keys = p.immutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
 		return p.mutable.entries[string(e.Key)] == nil && p.immutable.entries[string(e.Key)] == e
 	})
@@ -62,9 +69,12 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	scan := p.fileExpiries
 	flushes := p.flushCount
 	p.mu.Unlock()
-	if f == nil || scan.Next == partitionfile.Never || scan.Next > until || len(keys) >= limit {
+
+	isFileDue := f != nil && scan.Next != partitionfile.Never && scan.Next <= until
+	if !isFileDue || len(keys) >= limit {
 		return keys, nil
 	}
+
 	found, scan, err := f.Expired(CacheOnly, scan, until, limit-len(keys))
 	if p.wasCompacted(f, err) {
 		return keys, nil // the next call reads the new file
@@ -74,10 +84,12 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	} else if err != nil {
 		return keys, p.reportError("look for expired values", err)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, k := range found {
-		if p.mutable.entries[string(k)] == nil && p.immutable.entries[string(k)] == nil { // otherwise the value was replaced
+		isReplaced := p.mutable.entries[string(k)] != nil || p.immutable.entries[string(k)] != nil
+		if !isReplaced {
 			keys = append(keys, k)
 		}
 	}
@@ -87,17 +99,17 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	return keys, nil
 }
 
-// expiryLoadKeys is how many keys of a partition the expiry loader reads ahead at least. They last for several sweeps.
+// expiryLoadKeys is the minimum number of keys that the expiry loader reads ahead, enough for several sweeps.
 const expiryLoadKeys = 128
 
-// expiryLoad asks the expiry loader for the pages of the next calls of Expired.
+// expiryLoad asks the expiry loader to read the pages that the next calls of Expired will need.
 type expiryLoad struct {
 	partition *Partition
 	until     entry.LoggedTime
 	keys      int // at least the limit of Expired, which returns no key while any of its index items is cold
 }
 
-// requestLoad queues a request, unless the partition has one already.
+// requestLoad queues a request for the expiry loader, unless one is already pending for the partition.
 func (p *Partition) requestLoad(l expiryLoad) {
 	if p.isLoadingExpired.Swap(true) {
 		return
@@ -124,16 +136,20 @@ func loadExpired(loads <-chan expiryLoad, quit <-chan struct{}) {
 func (l expiryLoad) run() {
 	p := l.partition
 	defer p.isLoadingExpired.Store(false)
+
 	p.mu.RLock()
 	f := p.file
 	scan := p.fileExpiries
 	flushes := p.flushCount
 	p.mu.RUnlock()
+
 	loaded, rest, err := f.Expired(partitionfile.ForExpiry, scan, l.until, l.keys)
-	if !errors.Is(p.reportError("look for expired values", err), ErrCorrupt) || len(loaded) > 0 {
+	err = p.reportError("look for expired values", err)
+	if !errors.Is(err, ErrCorrupt) || len(loaded) > 0 {
 		return
 	}
-	// The next key cannot be read, so it would stay cold, and no sweep would pass it.
+
+	// Skip the unreadable key. It would stay cold forever, and no sweep would get past it.
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.flushCount == flushes {

@@ -33,6 +33,7 @@ func (e *Engine) flush(id partition.ID, force bool) error {
 	}
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
+
 	for {
 		b, ok := p.beginFlush(force)
 		if !ok {
@@ -42,26 +43,32 @@ func (e *Engine) flush(id partition.ID, force bool) error {
 		if err := e.writeFlush(h, p, &b); err != nil {
 			return e.flushFailed(p, &b, err)
 		}
+
+		// A retried flush lacks the entries that were applied since its first attempt, so a forced flush runs again.
 		if !retry || !force {
 			return nil
-		} // a retried flush lacks the entries that were applied since
+		}
 	}
 }
 
 // writeFlush writes the content of a flush. The caller holds the handle's fileMu.
 func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (err error) {
 	start := time.Now()
-	f := p.file // fileMu guards changes of p.file
-	created := f == nil
-	if err := e.storeQueuedClusterVersion(); err != nil { // a learner may apply entries before its WAL has them
+
+	// A learner may apply entries before they reach its WAL, so their cluster version may not be stored yet.
+	if err := e.storeQueuedClusterVersion(); err != nil {
 		return err
 	}
+
+	f := p.file // fileMu guards changes of p.file
+	created := f == nil
 	if created {
 		if f, err = e.createFile(h, p.id); err != nil {
 			return err
 		}
 		f.ObserveWaits(e.options.onDiskWait)
 	}
+
 	meta, _ := e.manifest.get(p.id)
 	b.Meta.ClusterVersion = e.ClusterVersion()
 	b.Meta.Store = e.identity.get().StoreID
@@ -70,6 +77,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	b.Memory = e.pacer.Memory
 	b.IsUrgent = e.SlowsWrites()
 	b.BeforeSplit = func() error { return e.awaitLogged(p.id, b.Meta.Applied) }
+
 	p.settleExpiringCount()
 	before := f.FlushedBytes()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
@@ -83,12 +91,14 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		}
 		return err
 	}
+
 	h.fileGeneration = p.generation
 	b.stats = f.Meta().Stats
-	if p.finishFlush(f, b) && created {
+	if retired := p.finishFlush(f, b); retired && created {
 		return f.Close()
 	}
 	e.metrics.flushDone(b.keys, time.Since(start))
+
 	done := flushDone{id: p.id, generation: p.generation, sequence: b.Meta.Applied.Sequence}
 	e.writer.append(appendRequest{
 		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.Meta.Applied},
@@ -115,9 +125,9 @@ func (e *Engine) awaitLogged(id partition.ID, last entry.Position) error {
 	return errNotLogged
 }
 
-// resumeFlush restores the flush that a crash has left unfinished, if there is one. It applies the flush's entries, which
-// were committed, and returns the rest of the log. The partition is then as after a failed flush. ok is false if the log
-// lacks an entry of the flush.
+// resumeFlush restores the flush that a crash left unfinished, if there is one. It applies the flush's entries, which
+// are known to be committed, and returns the rest of the log. This leaves the partition in the same state as a failed
+// flush does. ok is false if the log lacks an entry of the flush.
 func (p *Partition) resumeFlush(log []*entry.Entry) (rest []*entry.Entry, ok bool) {
 	if p.file == nil {
 		return log, true
@@ -126,10 +136,12 @@ func (p *Partition) resumeFlush(log []*entry.Entry) (rest []*entry.Entry, ok boo
 	if !m.IsUnfinished() {
 		return log, true
 	}
+
 	n := m.Unfinished.End.Sequence - m.Applied.Sequence
 	if n > uint64(len(log)) || log[n-1].Position != m.Unfinished.End {
 		return log, false
 	}
+
 	p.fileStats = m.Unfinished.StatsBefore
 	p.Apply(log[:n])
 	b, _ := p.beginFlush(false)
@@ -149,6 +161,7 @@ func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
 		p.disableFlush(err)
 		return err
 	}
+
 	err = fmt.Errorf("flush %s: %w", p.id, err)
 	if errors.Is(err, disk.ErrTransient) {
 		if disk.IsFull(err) {
@@ -157,6 +170,7 @@ func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
 		p.postponeFlush(b)
 		return err
 	}
+
 	p.disableFlush(err)
 	e.fail(err)
 	return err
@@ -171,7 +185,7 @@ func (e *Engine) notifyFlushDone(n flushDone) {
 	f.mu.Unlock()
 	select {
 	case f.wake <- struct{}{}:
-	default: // the channel has a token already
+	default: // a wake-up is already pending
 	}
 }
 
@@ -183,6 +197,7 @@ func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionfile
 	if err := e.writer.barrierUnlessBlocked(id); err != nil {
 		return nil, err
 	}
+
 	e.quarantineDiscarded(h, id)
 	path := partitionPath(e.partitionsDir(), id)
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -199,6 +214,7 @@ func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionfile
 func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.flushErr != nil {
 		return flushBatch{}, false
 	}
@@ -207,23 +223,33 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 		p.postponed = nil
 		return b, true
 	}
-	if createsFile := force && p.file == nil; p.retired || p.immutable.entries != nil || (p.applied == p.flushed && !createsFile) {
+
+	hasWork := p.applied != p.flushed || (force && p.file == nil)
+	if p.retired || p.immutable.entries != nil || !hasWork {
 		return flushBatch{}, false
 	}
+
 	p.immutable = p.mutable
 	p.mutable = memtable{entries: map[string]*entry.Entry{}}
 	return flushBatch{keys: len(p.immutable.entries), Flush: partitionfile.Flush{
-		Meta:     partitionfile.Meta{Partition: p.id, Generation: p.generation, Applied: p.applied, LoggedTime: p.loggedTime, Hash: p.hash},
+		Meta: partitionfile.Meta{
+			Partition:  p.id,
+			Generation: p.generation,
+			Applied:    p.applied,
+			LoggedTime: p.loggedTime,
+			Hash:       p.hash,
+		},
 		Entries:  p.immutable.log,
 		Sessions: p.requests.TakeChanged(),
 	}}, true
 }
 
 // finishFlush ends a flush whose content is durable in f. It reports whether the partition was
-// retired meanwhile. Then the caller must close f, if the flush has created f.
+// retired in the meantime, in which case the caller must close f if the flush created it.
 func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.file = f
 	p.flushed = b.Meta.Applied
 	p.fileStats = b.stats
@@ -280,9 +306,10 @@ func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
 	return p.mutable.bytes, p.applied != p.flushed && p.immutable.entries == nil
 }
 
-// load initializes the partition from a file and the file's meta record.
+// load initializes the partition from a file and its meta record.
 func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
 	f.ObserveWaits(o.onDiskWait)
+
 	m := f.Meta()
 	p.applied = m.Applied
 	p.flushed = m.Applied
@@ -290,19 +317,21 @@ func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
 	p.hash = m.Hash
 	p.file = f
 	p.fileStats = m.Stats
+
 	if p.requests, err = f.Requests(); err != nil {
 		return err
 	}
 	if p.unfinished, err = f.Transactions(); err != nil {
 		return err
 	}
+
 	p.loggedSince = time.Now()
 	p.history = o.History.Begin(m.Applied.Sequence)
 	p.fileExpiries.Next, err = f.NextExpiry(partitionfile.ForMaintenance)
 	return err
 }
 
-// replaceFile sets the compacted file. It returns false if the partition is retired. The caller
+// replaceFile switches to the compacted file. It returns false if the partition is retired. The caller
 // holds the handle's fileMu.
 func (p *Partition) replaceFile(f *partitionfile.File) bool {
 	p.mu.Lock()
@@ -314,8 +343,8 @@ func (p *Partition) replaceFile(f *partitionfile.File) bool {
 	return true
 }
 
-// retire takes the partition out of use and returns its file, if there is a file, for closing. The
-// memtables stay readable for callers that still have the partition.
+// retire takes the partition out of use and returns its file, if any, for the caller to close. The memtables stay
+// readable for callers that still hold a reference to the partition.
 func (p *Partition) retire() *partitionfile.File {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -8,11 +8,11 @@ import (
 )
 
 // flushWorkers flush different partitions at the same time. The order in which these flushes end does not matter: each
-// has its own file and its own flushed record, and retention releases the entries of each partition by that record.
+// writes its own file and its own flushed record, by which retention releases that partition's entries.
 // Only the flusher's goroutine calls the methods.
 type flushWorkers struct {
 	engine *Engine
-	// begun and ended have room for a job of each worker, so no send blocks.
+	// begun and ended buffer one job per worker, so sends never block.
 	begun, ended chan flushJob
 	goroutines   sync.WaitGroup
 
@@ -31,7 +31,12 @@ type flushJob struct {
 
 func newFlushWorkers(e *Engine) *flushWorkers {
 	count := e.options.flushWorkers
-	return &flushWorkers{engine: e, begun: make(chan flushJob, count), ended: make(chan flushJob, count), running: map[partition.ID]struct{}{}}
+	return &flushWorkers{
+		engine:  e,
+		begun:   make(chan flushJob, count),
+		ended:   make(chan flushJob, count),
+		running: map[partition.ID]struct{}{},
+	}
 }
 
 func (w *flushWorkers) start() {
@@ -55,8 +60,8 @@ func (w *flushWorkers) work() {
 	}
 }
 
-// hasRoom reports whether one more flush may run. The number grows with the urgency, from one to all workers: flushes
-// that begin early are small and so cost more, and they all share the disk with the WAL.
+// hasRoom reports whether one more flush may run. The limit grows with the urgency, from one worker to all of them,
+// because early flushes are small, which makes them cost more per key, and compete with the WAL for the disk.
 func (w *flushWorkers) hasRoom(urgency float64) bool {
 	count := w.engine.options.flushWorkers
 	return len(w.running) < min(1+int(urgency*float64(count)), count)

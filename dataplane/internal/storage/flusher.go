@@ -31,28 +31,32 @@ const (
 	noRepair = 0
 )
 
-// A flush costs at least two syncs, and writes at most the whole file. So late flushes pay off only if a node has many replicas
-// or much data, and other nodes do not use all of MemtableSize. These constants are the terms of usefulMemory.
+// A flush costs at least two syncs, and writes at most the whole file. Delaying flushes therefore pays off only on a
+// node with many replicas or a lot of data, and smaller nodes do not use all of MemtableSize. See usefulMemory.
 const (
 	minUsefulMemory   = 32 << 20
 	memoryPerReplica  = 64 << 10
 	memoryPerDataByte = 2
 )
 
-// flusher chooses the memtables that its workers flush, and truncates the WAL. It has one goroutine besides the workers.
+// flusher chooses the memtables that its workers flush, and truncates the WAL. It runs on its own goroutine.
 type flusher struct {
-	engine       *Engine
-	workers      *flushWorkers
-	wake         chan struct{}              // wake has a token if there may be something in flushesDone
-	notBefore    time.Time                  // the flusher flushes no partition before this time
-	isResting    bool                       // notBefore only saves work; no flush has failed
-	retryAt      map[partition.ID]time.Time // the flusher does not flush a partition before its time
-	walCorrupt   chan struct{}              // walCorrupt has a token if a WAL repair was requested
-	memoryLimit  int64                      // the last result of usefulMemory
-	measuredAt   time.Time                  // the time of that result
-	repairBefore uint64                     // a WAL repair removes the batches before this one; or noRepair
-	unchecked    []partition.ID             // the running search for overdue memtables has not reached these partitions
-	searchAt     time.Time                  // the next search begins then
+	engine  *Engine
+	workers *flushWorkers
+	wake    chan struct{} // wake signals that flushesDone may be non-empty
+
+	notBefore time.Time                  // no flush begins before this time
+	isResting bool                       // the pause until notBefore follows a successful flush, not a failure
+	retryAt   map[partition.ID]time.Time // when each failed flush may be retried
+
+	memoryLimit int64     // the last result of usefulMemory
+	measuredAt  time.Time // the time of that result
+
+	walCorrupt   chan struct{} // walCorrupt signals that a WAL repair was requested
+	repairBefore uint64        // the running WAL repair removes the batches before this one; or noRepair
+
+	unchecked []partition.ID // the partitions that the search for overdue memtables has yet to visit
+	searchAt  time.Time      // when the next such search begins
 
 	mu          sync.Mutex
 	flushesDone []flushDone // the flusher has not handled these yet
@@ -64,9 +68,15 @@ type flusher struct {
 
 func newFlusher(e *Engine) *flusher {
 	return &flusher{
-		engine: e, retryAt: map[partition.ID]time.Time{}, wake: make(chan struct{}, 1), walCorrupt: make(chan struct{}, 1),
-		quit: make(chan struct{}), done: make(chan struct{}), memoryLimit: min(minUsefulMemory, e.options.MemtableSize),
-		searchAt: time.Now().Add(overdueInterval), workers: newFlushWorkers(e),
+		engine:      e,
+		workers:     newFlushWorkers(e),
+		wake:        make(chan struct{}, 1),
+		retryAt:     map[partition.ID]time.Time{},
+		memoryLimit: min(minUsefulMemory, e.options.MemtableSize),
+		walCorrupt:  make(chan struct{}, 1),
+		searchAt:    time.Now().Add(overdueInterval),
+		quit:        make(chan struct{}),
+		done:        make(chan struct{}),
 	}
 }
 
@@ -76,7 +86,7 @@ func (f *flusher) stop() {
 	<-f.done
 }
 
-// flushDone says that a partition's file has all entries up to sequence, and that the flushed
+// flushDone reports that a partition's file contains all entries up to sequence, and that the flushed
 // record in the WAL is synced.
 type flushDone struct {
 	id         partition.ID
@@ -90,12 +100,14 @@ func (f *flusher) run() {
 	defer f.workers.stop()
 	tick := time.NewTimer(flushTick)
 	defer tick.Stop()
+
 	var idleEnded <-chan struct{}
 	for {
 		walCorrupt := f.walCorrupt
 		if f.repairBefore != noRepair {
 			walCorrupt = nil // each repair preallocates a segment, so a request waits for the running repair
 		}
+
 		var err error
 		select {
 		case <-f.quit:
@@ -119,6 +131,7 @@ func (f *flusher) run() {
 			f.engine.fail(err)
 			return
 		}
+
 		f.beginDueWork()
 		next := f.nextTick()
 		if idleEnded = f.engine.writer.whileIdle(); idleEnded != nil && next == idleFlushTick {
@@ -130,14 +143,15 @@ func (f *flusher) run() {
 
 // nextTick returns the time until the next check of the pressure.
 func (f *flusher) nextTick() time.Duration {
-	if memory, wal := f.pressure(); max(memory, wal) < minFlushPressure && f.repairBefore == noRepair && len(f.unchecked) == 0 {
+	memory, wal := f.pressure()
+	if max(memory, wal) < minFlushPressure && f.repairBefore == noRepair && len(f.unchecked) == 0 {
 		return idleFlushTick
 	}
 	return flushTick
 }
 
-// pressure returns how full the memory for unflushed entries and the WAL are. At 1 the two are as large as
-// memoryLimit and WALRetention.
+// pressure returns the size of the unflushed entries relative to memoryLimit, and the size of the WAL relative to
+// WALRetention.
 func (f *flusher) pressure() (memory, wal float64) {
 	return float64(f.engine.retention.unflushedBytes.Load()) / float64(f.memoryLimit),
 		float64(f.engine.retention.bytes()) / float64(f.engine.options.WALRetention)
@@ -170,12 +184,14 @@ func (f *flusher) beginDueWork() {
 
 // beginNextFlush begins one flush, if a partition needs one and a worker may take it.
 func (f *flusher) beginNextFlush() (hasBegun bool) {
+	// Measure only under pressure, so that an idle node does not keep visiting its replicas.
 	memory, wal := f.pressure()
-	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval { // an idle node does not visit its replicas
+	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval {
 		f.memoryLimit = f.engine.usefulMemory()
 		f.measuredAt = time.Now()
 		memory, wal = f.pressure()
 	}
+
 	urgency := min(max(0, (max(memory, wal)-minFlushPressure)/(1-minFlushPressure)), 1)
 	if !f.workers.hasRoom(urgency) {
 		return false
@@ -194,13 +210,16 @@ func (f *flusher) choose(memory, wal float64) (id partition.ID, found bool) {
 	if found || pressure < minFlushPressure {
 		return id, found
 	}
+
 	if wal >= min(memory, rewritePressure) {
 		_, holders := f.engine.retention.oldestHolders()
 		id, found = f.largestHolder(holders)
-		if !found && wal >= rewritePressure && !f.workers.isFlushingAny(holders) { // a running flush makes copies needless
+		// A running flush of a holder is about to release its entries, which makes a rewrite unnecessary.
+		if !found && wal >= rewritePressure && !f.workers.isFlushingAny(holders) {
 			f.rewriteOldest()
 		}
 	}
+
 	if !found && memory >= minFlushPressure {
 		id, found = f.largestMemtable()
 	}
@@ -210,19 +229,21 @@ func (f *flusher) choose(memory, wal float64) (id partition.ID, found bool) {
 	return id, true
 }
 
-// endFlush takes the result of a flush, and sets the pause after it. An error stops the engine. A flush that failed
-// for lack of space, or because of its replica, is no error.
+// endFlush handles the result of a flush and sets the pause that follows it. It returns only errors that must stop
+// the engine, which excludes a lack of space and problems of a single replica.
 func (f *flusher) endFlush(job flushJob) error {
 	f.workers.release(job)
 	switch err := job.err; {
 	case errors.Is(err, disk.ErrTransient):
 		if _, known := f.retryAt[job.id]; !known && !errors.Is(err, errNotLogged) {
-			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", job.id.String(), "err", err)
+			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds",
+				"partition", job.id.String(), "err", err)
 		}
 		f.retryAt[job.id] = time.Now().Add(flushRetryDelay)
 		f.pauseFor(rewriteInterval) // a smaller partition may fit
-	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), disk.IsCorrupt(err): // corruption was reported already
-		f.pauseFor(flushTick) // the partition may be chosen again
+	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), disk.IsCorrupt(err):
+		// The flush has already reported any corruption. Pause, because the partition may be chosen again.
+		f.pauseFor(flushTick)
 	case err != nil:
 		return err
 	default:
@@ -244,7 +265,8 @@ func (f *flusher) pauseFor(d time.Duration) {
 	f.isResting = false
 }
 
-// isPaused reports whether the next flush must wait. The rest after a slow flush is long, and ends when writers wait.
+// isPaused reports whether the next flush must wait. Because the rest after a slow flush can be long, it is cut short
+// as soon as writes are slowed down.
 func (f *flusher) isPaused() bool {
 	if f.isResting && f.engine.SlowsWrites() {
 		return false
@@ -272,6 +294,7 @@ func (f *flusher) largestMemtable() (id partition.ID, found bool) {
 func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (best partition.ID, found bool) {
 	f.engine.mu.Lock()
 	defer f.engine.mu.Unlock()
+
 	largest := int64(-1)
 	now := time.Now()
 	for id, h := range f.engine.handles {
@@ -287,13 +310,13 @@ func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (be
 	return best, found
 }
 
-// handleFlushesDone releases the entries of all flushes that are done, and truncates the WAL if the WAL
-// can be shorter now.
+// handleFlushesDone releases the entries of all completed flushes, and truncates the WAL if possible.
 func (f *flusher) handleFlushesDone() {
 	f.mu.Lock()
 	done := f.flushesDone
 	f.flushesDone = nil
 	f.mu.Unlock()
+
 	for _, n := range done {
 		f.handleFlushDone(n)
 	}
@@ -311,6 +334,7 @@ func (f *flusher) handleFlushDone(n flushDone) {
 	if !current {
 		return
 	}
+
 	f.engine.retention.flushed(n.id, n.generation, n.sequence) // the partition may have been created again meanwhile
 	if onFlushed := f.engine.onFlushed.Load(); onFlushed != nil {
 		(*onFlushed)(n.id, n.sequence)
@@ -318,10 +342,12 @@ func (f *flusher) handleFlushDone(n flushDone) {
 }
 
 // truncateWAL removes the WAL segments that are not needed. The checkpoint at the start of the
-// first remaining segment stands for the removed ones, so the checkpoint must be synced before.
+// first remaining segment stands for the removed ones, so that checkpoint must already be synced.
 func (f *flusher) truncateWAL() {
-	if at := f.engine.retention.firstNeeded(); at <= f.engine.wal.LastIndex() && f.engine.retention.dropBefore(at) {
-		f.truncateBefore(at)
+	first := f.engine.retention.firstNeeded()
+	isSynced := first <= f.engine.wal.LastIndex()
+	if isSynced && f.engine.retention.dropBefore(first) {
+		f.truncateBefore(first)
 	}
 }
 
@@ -329,7 +355,8 @@ func (f *flusher) truncateWAL() {
 func (f *flusher) truncateBefore(first uint64) bool {
 	err := f.engine.wal.TruncateBefore(first)
 	if errors.Is(err, disk.ErrTransient) {
-		f.engine.options.Logger.Warn("WAL not truncated; the next truncation also removes these batches", "batch", first, "err", err)
+		f.engine.options.Logger.Warn("WAL not truncated; the next truncation also removes these batches",
+			"batch", first, "err", err)
 	} else if err != nil {
 		f.engine.fail(err)
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// foundFiles are the files that Open finds in partitions/. Only the WAL says which files are
-// valid, and Open reads the WAL after the files.
+// foundFiles are the files that Open finds in partitions/. Which of them are valid is known only once Open has gone
+// on to read the WAL.
 type foundFiles struct {
 	main      map[partition.ID]*foundFile
 	receiving map[partition.ID][]*foundFile
@@ -37,9 +37,12 @@ func readFiles(dir string, mapSize int64) (*foundFiles, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := &foundFiles{
-		main: map[partition.ID]*foundFile{}, receiving: map[partition.ID][]*foundFile{},
-		errs: map[partition.ID]error{}, retained: map[partition.ID]uint64{},
+		main:      map[partition.ID]*foundFile{},
+		receiving: map[partition.ID][]*foundFile{},
+		errs:      map[partition.ID]error{},
+		retained:  map[partition.ID]uint64{},
 	}
 	for _, n := range names {
 		if err := f.read(filepath.Join(dir, n.Name()), mapSize); err != nil {
@@ -59,12 +62,14 @@ func (f *foundFiles) read(path string, mapSize int64) error {
 	if !ok {
 		return nil
 	}
+
 	opened, err := partitionfile.Open(path, mapSize)
 	switch {
 	case errors.Is(err, ErrUnsupportedFormat):
 		return err
 	case errors.Is(err, disk.ErrTransient):
-		return fmt.Errorf("%w; the file is not corrupt and its replica is not lost: remove the cause and start again", err)
+		return fmt.Errorf("%w; the file is not corrupt and its replica is not lost: "+
+			"remove the cause and start again", err)
 	case err != nil && receiving:
 		// The snapshot is unfinished, and removeUnclaimed removes its file.
 	case err != nil:
@@ -121,23 +126,25 @@ func (f *foundFiles) walEnd(store partition.StoreID) (end uint64) {
 	return end
 }
 
-// claim syncs and returns the file of a replica; nil if the replica has none. claim finishes an installation
-// that a crash interrupted: if the WAL has the installed record, the received file gets its final
-// name.
+// claim syncs and returns the file of a replica, or nil if there is none. It also finishes an installation that a
+// crash interrupted: if the WAL contains the installed record, claim gives the received file its final name.
 func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 	found := f.find(meta.partition, meta.generation)
 	if found == nil {
 		return nil, nil
 	}
-	// A transaction of a process that crashed may be in the file and not on disk.
+
+	// The last transaction of a crashed process may exist only in the page cache.
 	if err := found.file.Sync(); err != nil {
 		return nil, err
 	}
-	if found.meta.IsUnfinished() || found.meta.Applied.Sequence > meta.flushed.Sequence { // the WAL does not say that the last flush was synced
+	isConfirmedByWAL := !found.meta.IsUnfinished() && found.meta.Applied.Sequence <= meta.flushed.Sequence
+	if !isConfirmedByWAL {
 		if err := found.file.RewriteMetaPages(); err != nil {
 			return nil, err
 		}
 	}
+
 	if found == f.main[meta.partition] {
 		delete(f.main, meta.partition)
 		return found, nil
@@ -159,6 +166,7 @@ func (f *foundFiles) install(dir string, id partition.ID, found *foundFile) erro
 	if err := datadir.SyncDir(dir); err != nil {
 		return err
 	}
+
 	if old := f.main[id]; old != nil {
 		delete(f.main, id)
 		if err := old.file.Close(); err != nil {
@@ -198,19 +206,24 @@ func (f *foundFiles) removeUnclaimed(dir string, handles map[partition.ID]*parti
 	if err != nil {
 		return err
 	}
+
 	for _, n := range names {
 		id, receiving, ok := parseFileName(n.Name())
 		if !ok {
 			continue
 		}
-		if generation, kept := f.retained[id]; kept && (!receiving || filepath.Join(dir, n.Name()) == receivingPath(dir, id, generation)) {
+
+		path := filepath.Join(dir, n.Name())
+		generation, isRetained := f.retained[id]
+		if isRetained && (!receiving || path == receivingPath(dir, id, generation)) {
 			continue
 		}
 		if h := handles[id]; !receiving && h != nil && h.fileGeneration != noFile {
 			continue
 		}
+
 		logger.Info("removing a partition file that no replica uses", "partition", id.String(), "file", n.Name())
-		if err := os.Remove(filepath.Join(dir, n.Name())); err != nil {
+		if err := os.Remove(path); err != nil {
 			return err
 		}
 	}
@@ -228,6 +241,7 @@ func (f *foundFiles) close() error {
 			errs = append(errs, r.file.Close())
 		}
 	}
+
 	clear(f.main)
 	clear(f.receiving)
 	return errors.Join(errs...)

@@ -17,7 +17,7 @@ const (
 // gather lets more appends join the next group commit, which takes no longer with them. previousAppends is the
 // number of appends in the previous group commit.
 //
-// gather yields instead of sleeping. So the writer waits only while the CPU has other work, and a
+// Because gather yields instead of sleeping, the writer waits only while the CPU has other work, and a
 // machine with time to spare syncs at once. On two busy cores with 64 connections, a PUT takes a fifth less
 // CPU time, and its p99 is a third lower. A single client would only be slowed down by the yields.
 func gather(previousAppends int) {
@@ -25,6 +25,7 @@ func gather(previousAppends int) {
 	if previousAppends < 2 {
 		return
 	}
+
 	start := time.Now()
 	for range maxYields {
 		before := time.Now()

@@ -22,7 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// StoreIdentity says which store, node and cluster a data directory belongs to.
+// StoreIdentity identifies the store, node and cluster that a data directory belongs to.
 type StoreIdentity struct {
 	ClusterID   string // "" until BindCluster
 	NodeID      partition.NodeID
@@ -44,9 +44,15 @@ type StoreIdentity struct {
 func (e *Engine) Identity() StoreIdentity {
 	s := e.identity.get()
 	return StoreIdentity{
-		ClusterID: s.ClusterID, NodeID: s.NodeID, StoreID: s.StoreID, Incarnation: s.Incarnation, HeldPromise: s.HeldPromise,
-		Accepted: s.Accepted, AcceptedMapVersion: s.AcceptedMapVersion, LaterIncarnations: slices.Clone(s.LaterIncarnations),
-		Settings: s.Settings,
+		ClusterID:          s.ClusterID,
+		NodeID:             s.NodeID,
+		StoreID:            s.StoreID,
+		Incarnation:        s.Incarnation,
+		HeldPromise:        s.HeldPromise,
+		Accepted:           s.Accepted,
+		AcceptedMapVersion: s.AcceptedMapVersion,
+		LaterIncarnations:  slices.Clone(s.LaterIncarnations),
+		Settings:           s.Settings,
 	}
 }
 
@@ -64,9 +70,8 @@ func (e *Engine) AcceptIncarnation(mapVersion uint64) error {
 	})
 }
 
-// AdvanceIncarnation makes the next incarnation's number greater than number, durably. number is
-// the highest that the coordinators know of this store. number exceeds the directory's own number if
-// the directory was restored from an old copy.
+// AdvanceIncarnation durably ensures that the next incarnation's number exceeds number, the highest one that the
+// coordinators know for this store. That is higher than the directory's own if it was restored from an old copy.
 func (e *Engine) AdvanceIncarnation(number uint64) error {
 	return e.identity.update(func(s *storeState) error {
 		s.IncarnationFloor = max(s.IncarnationFloor, number)
@@ -80,7 +85,8 @@ func (e *Engine) AdvanceIncarnation(number uint64) error {
 func (e *Engine) BindCluster(id string, settings partition.Settings) error {
 	return e.identity.update(func(s *storeState) error {
 		if s.ClusterID != "" && s.ClusterID != id {
-			return fmt.Errorf("data directory %s %w: its cluster is %q, this one is %q", e.options.Dir, ErrWrongCluster, s.ClusterID, id)
+			return fmt.Errorf("data directory %s %w: its cluster is %q, this one is %q",
+				e.options.Dir, ErrWrongCluster, s.ClusterID, id)
 		}
 		s.ClusterID = id
 		s.Settings = settings
@@ -89,7 +95,7 @@ func (e *Engine) BindCluster(id string, settings partition.Settings) error {
 }
 
 // PersistPromise records durably that this incarnation may give promises of up to d. The recorded
-// duration never decreases (rule L2).
+// duration never decreases, because a restarted node must wait out any promise that it may have given (rule L2).
 func (e *Engine) PersistPromise(d time.Duration) error {
 	return e.identity.update(func(s *storeState) error {
 		s.HeldPromise = max(s.HeldPromise, d)
@@ -145,7 +151,7 @@ const maxIncarnations = 1000
 type storeState struct {
 	partition.ClusterVersionMark        // a binary needs this cluster version to read the directory
 	ClusterID                    string `json:"cluster_id"`
-	// Settings are the cluster's. The file keeps the settings for coordinators that lose their own.
+	// Settings is a copy of the cluster's settings, kept for coordinators that lose their own.
 	Settings           partition.Settings      `json:"settings"`
 	NodeID             partition.NodeID        `json:"node_id"`
 	StoreID            partition.StoreID       `json:"store_id"`
@@ -163,9 +169,9 @@ type storeState struct {
 	// records.
 	WALEnd uint64 `json:"wal_end"`
 	// VerifiedLogs are the partitions whose logs were verified when the last accepted incarnation stopped cleanly,
-	// sorted. WALEnd then covers all that they have acknowledged. The field needs cluster version 3.
+	// sorted. WALEnd then covers everything that they acknowledged. The field requires cluster version 3.
 	VerifiedLogs []partition.ID `json:"verified_logs,omitempty"`
-	// IntactWAL is the result of Engine.HasIntactWAL. The field needs cluster version 3.
+	// IntactWAL is the result of Engine.HasIntactWAL. The field requires cluster version 3.
 	IntactWAL bool `json:"intact_wal,omitzero"`
 }
 
@@ -175,7 +181,10 @@ func (s *storeState) nextIncarnation() {
 		s.LaterIncarnations = append(s.LaterIncarnations, s.Incarnation)
 		s.LaterIncarnations = s.LaterIncarnations[max(0, len(s.LaterIncarnations)-maxIncarnations):]
 	}
-	s.Incarnation = partition.Incarnation{Number: max(s.Incarnation.Number, s.IncarnationFloor) + 1, ID: partition.IncarnationID(randomID())}
+	s.Incarnation = partition.Incarnation{
+		Number: max(s.Incarnation.Number, s.IncarnationFloor) + 1,
+		ID:     partition.IncarnationID(randomID()),
+	}
 }
 
 // encode returns the content of store.json, with its checksum.
@@ -189,20 +198,27 @@ func decodeStoreState(b []byte) (storeState, error) {
 	if errors.Is(errDecode, datadir.ErrWrongChecksum) { // the damage may have changed the cluster version
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, errDecode)
 	}
+
 	if err := json.Unmarshal(b, &s.ClusterVersionMark); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	if err := s.Check(); errors.Is(err, partition.ErrNoClusterVersion) {
+	switch err := s.Check(); {
+	case errors.Is(err, partition.ErrNoClusterVersion):
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
-	} else if err != nil {
+	case err != nil:
 		return s, fmt.Errorf("%w: %w", ErrUnsupportedFormat, err)
 	}
+
 	if errDecode != nil {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, errDecode)
 	}
-	if s.NodeID == "" || s.StoreID == 0 || s.Incarnation.Number == 0 || s.Incarnation.ID == 0 || len(s.LaterIncarnations) > maxIncarnations || s.HeldPromise < 0 {
+	hasIDs := s.NodeID != "" && s.StoreID != 0
+	hasIncarnation := s.Incarnation.Number != 0 && s.Incarnation.ID != 0
+	isInRange := len(s.LaterIncarnations) <= maxIncarnations && s.HeldPromise >= 0
+	if !hasIDs || !hasIncarnation || !isInRange {
 		return s, fmt.Errorf("%w: a field is missing or out of range", ErrCorrupt)
 	}
+
 	if encoded, err := s.encode(); err != nil || !bytes.Equal(encoded, b) {
 		return s, fmt.Errorf("%w: unknown fields or another layout", ErrCorrupt)
 	}
@@ -212,7 +228,7 @@ func decodeStoreState(b []byte) (storeState, error) {
 // identityFile reads and writes store.json. It keeps the file's content in memory.
 type identityFile struct {
 	path           string
-	releaseReserve func() bool // the function frees the disk reserve, and returns false if there is none
+	releaseReserve func() bool // see Engine.releaseReserve
 
 	mu    sync.Mutex
 	state storeState
@@ -224,12 +240,18 @@ func readIdentity(dir string, node partition.NodeID) (f *identityFile, found boo
 	f = &identityFile{path: filepath.Join(dir, storeFile)}
 	switch err := f.read(); {
 	case errors.Is(err, os.ErrNotExist):
-		f.state = storeState{ClusterVersionMark: partition.FirstClusterVersion.Mark(), NodeID: node, StoreID: partition.StoreID(randomID()), WALSalt: randomID()}
+		f.state = storeState{
+			ClusterVersionMark: partition.FirstClusterVersion.Mark(),
+			NodeID:             node,
+			StoreID:            partition.StoreID(randomID()),
+			WALSalt:            randomID(),
+		}
 		return f, false, nil
 	case err != nil:
 		return nil, false, err
 	case f.state.NodeID != node:
-		return nil, false, fmt.Errorf("data directory %s %w: its node is %q, this one is %q", dir, ErrWrongNode, f.state.NodeID, node)
+		return nil, false, fmt.Errorf("data directory %s %w: its node is %q, this one is %q",
+			dir, ErrWrongNode, f.state.NodeID, node)
 	}
 	return f, true, nil
 }
@@ -255,6 +277,7 @@ func (f *identityFile) get() storeState {
 func (f *identityFile) update(change func(*storeState) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	next := f.state
 	next.LaterIncarnations = slices.Clone(f.state.LaterIncarnations)
 	if err := change(&next); err != nil {
@@ -263,6 +286,7 @@ func (f *identityFile) update(change func(*storeState) error) error {
 	if reflect.DeepEqual(next, f.state) {
 		return nil
 	}
+
 	b, err := next.encode()
 	if err != nil {
 		return fmt.Errorf("write store identity: %w", err)
@@ -274,19 +298,22 @@ func (f *identityFile) update(change func(*storeState) error) error {
 	if err != nil {
 		return fmt.Errorf("write store identity: %w", err)
 	}
+
 	f.state = next
 	return nil
 }
 
-// repair compares the file with the state in memory, and rewrites the file if they differ. repair
-// returns how many bytes it read, and the difference as an error.
+// repair compares the file with the state in memory, and rewrites the file if they differ. It returns the number of
+// bytes read, and an error that describes the corruption, if any.
 func (f *identityFile) repair() (read int64, corruption error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	want, err := f.state.encode()
 	if err != nil {
 		return 0, err
 	}
+
 	b, err := os.ReadFile(f.path)
 	switch {
 	case err != nil:
@@ -309,7 +336,8 @@ func lockDir(dir string) (*flock.Flock, error) {
 		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
 	}
 	if !locked {
-		return nil, fmt.Errorf("data directory %s is %w: stop that process first, or give this node its own directory", dir, ErrLocked)
+		return nil, fmt.Errorf("data directory %s is %w: stop that process first, or give this node its own directory",
+			dir, ErrLocked)
 	}
 	return lock, nil
 }

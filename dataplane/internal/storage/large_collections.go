@@ -26,7 +26,7 @@ type largeCollections struct {
 	measured string
 }
 
-// record notes the new value of a key. A deleted one has the size 0.
+// record notes the new value of a key. The size of a deleted key is 0.
 func (l *largeCollections) record(key []byte, format entry.Format, size int) {
 	if l.measured == string(key) {
 		l.measured = ""
@@ -51,7 +51,7 @@ func (p *Partition) measureCollection(key string) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err == nil && p.large.measured == key { // GetUpTo has reported any damage
+	if err == nil && p.large.measured == key { // GetUpTo reports corruption itself
 		p.large.record([]byte(key), version.Format, size)
 	}
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 	"sync"
@@ -34,7 +35,7 @@ type replicaMeta struct {
 	configuration *partition.Configuration // the configuration of adoptedEpoch; nil if it is unknown
 	mark          partition.Mark
 	hasFile       bool           // the partition's file must exist
-	flushed       entry.Position // the file has at least the entries up to here
+	flushed       entry.Position // the file contains at least the entries up to here
 }
 
 const (
@@ -42,12 +43,13 @@ const (
 	flagHasFile
 )
 
-// minReplicaMetaSize is the encoded size with every uvarint of 1 byte and no configuration.
+// minReplicaMetaSize is the smallest encoded size, with one byte for each uvarint and no configuration.
 const minReplicaMetaSize = 1 + 1 + 1 + 4 + 1 + 1 + 1 + 2
 
 func (r *replicaMeta) appendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(r.partition))
 	dst = binary.AppendUvarint(dst, r.generation)
+
 	var flags byte
 	if r.exists {
 		flags |= flagExists
@@ -56,6 +58,7 @@ func (r *replicaMeta) appendTo(dst []byte) []byte {
 		flags |= flagHasFile
 	}
 	dst = append(dst, flags)
+
 	dst = binary.LittleEndian.AppendUint32(dst, r.lineage)
 	dst = binary.AppendUvarint(dst, uint64(r.adoptedEpoch))
 	dst = appendConfiguration(dst, r.configuration)
@@ -71,6 +74,7 @@ func decodeReplicaMeta(r *codec.Reader) replicaMeta {
 	}
 	meta.exists = flags&flagExists != 0
 	meta.hasFile = flags&flagHasFile != 0
+
 	meta.lineage = r.Uint32("lineage")
 	meta.adoptedEpoch = partition.Epoch(r.Uvarint("epoch"))
 	meta.configuration = readConfiguration(r, meta.partition, meta.adoptedEpoch)
@@ -79,10 +83,9 @@ func decodeReplicaMeta(r *codec.Reader) replicaMeta {
 	return meta
 }
 
-// manifest has the replicaMeta of all partitions as of the last record of the WAL. Recovery applies
-// the records that it reads, and later the WAL writer applies the records that it writes. A checkpoint is
-// a copy of the manifest, so a checkpoint replaces all earlier records except entries. manifest is safe for
-// concurrent use.
+// manifest holds the replicaMeta of every partition as of the last record in the WAL. Recovery applies the records
+// that it reads, and afterwards the WAL writer applies those that it writes. Because a checkpoint is a copy of the
+// manifest, it supersedes all earlier records except entries. manifest is safe for concurrent use.
 type manifest struct {
 	mu       sync.Mutex
 	replicas map[partition.ID]replicaMeta
@@ -93,19 +96,19 @@ func newManifest() *manifest { return &manifest{replicas: map[partition.ID]repli
 func (m *manifest) get(id partition.ID) (replicaMeta, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	f, ok := m.replicas[id]
-	return f, ok
+	meta, ok := m.replicas[id]
+	return meta, ok
 }
 
-// sorted returns the content of a checkpoint: all replicas by partition.
+// sorted returns all replicas ordered by partition, which is the content of a checkpoint.
 func (m *manifest) sorted() []replicaMeta {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	out := make([]replicaMeta, 0, len(m.replicas))
-	for _, f := range m.replicas {
-		out = append(out, f)
+	for _, meta := range m.replicas {
+		out = append(out, meta)
 	}
-	slices.SortFunc(out, func(a, b replicaMeta) int { return int(int64(a.partition) - int64(b.partition)) })
+	slices.SortFunc(out, func(a, b replicaMeta) int { return cmp.Compare(a.partition, b.partition) })
 	return out
 }
 
@@ -122,9 +125,10 @@ const (
 func (m *manifest) apply(r *record) effect {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	switch r.kind {
 	case entryRecord, copyRecord:
-		if f := m.replicas[r.partition]; f.exists && f.lineage == r.lineage {
+		if meta := m.replicas[r.partition]; meta.exists && meta.lineage == r.lineage {
 			return addsEntry
 		}
 	case adoptedRecord:
@@ -135,8 +139,8 @@ func (m *manifest) apply(r *record) effect {
 		return m.replaceLocked(r)
 	case checkpointRecord:
 		clear(m.replicas)
-		for _, f := range r.replicas {
-			m.replicas[f.partition] = f
+		for _, meta := range r.replicas {
+			m.replicas[meta.partition] = meta
 		}
 	case idleRecord, partRecord:
 	}
@@ -146,43 +150,44 @@ func (m *manifest) apply(r *record) effect {
 // adoptLocked applies an adoptedRecord, unless its epoch is older than the adopted one. The
 // caller holds mu.
 func (m *manifest) adoptLocked(r *record) {
-	if f := m.replicas[r.partition]; f.exists && r.epoch >= f.adoptedEpoch {
-		f.adoptedEpoch = r.epoch
-		f.lineage = r.lineage
-		f.configuration = r.configuration
-		f.mark = r.mark
-		m.replicas[r.partition] = f
+	if meta := m.replicas[r.partition]; meta.exists && r.epoch >= meta.adoptedEpoch {
+		meta.adoptedEpoch = r.epoch
+		meta.lineage = r.lineage
+		meta.configuration = r.configuration
+		meta.mark = r.mark
+		m.replicas[r.partition] = meta
 	}
 }
 
-// flushedLocked applies a flushedRecord, unless the record is of an earlier replica. The caller holds mu.
+// flushedLocked applies a flushedRecord, unless it belongs to an earlier replica. The caller holds mu.
 func (m *manifest) flushedLocked(r *record) {
-	if f := m.replicas[r.partition]; f.generation == r.generation && f.exists {
-		f.hasFile = true
-		f.flushed = r.applied
-		m.replicas[r.partition] = f
+	if meta := m.replicas[r.partition]; meta.generation == r.generation && meta.exists {
+		meta.hasFile = true
+		meta.flushed = r.applied
+		m.replicas[r.partition] = meta
 	}
 }
 
 // replaceLocked applies a record that begins or ends a replica, unless a later generation has
 // replaced that replica. The caller holds mu.
 func (m *manifest) replaceLocked(r *record) effect {
-	f := m.replicas[r.partition]
-	if r.generation < f.generation {
+	old := m.replicas[r.partition]
+	if r.generation < old.generation {
 		return noEffect
 	}
-	n := replicaMeta{partition: r.partition, generation: r.generation}
+
+	next := replicaMeta{partition: r.partition, generation: r.generation}
 	if r.kind != droppedRecord {
-		n.exists = true
-		n.lineage = r.lineage
+		next.exists = true
+		next.lineage = r.lineage
 	}
 	if r.kind == installedRecord { // the new replica keeps the adopted epoch
-		n.adoptedEpoch = f.adoptedEpoch
-		n.configuration = f.configuration
-		n.mark = f.mark
-		n.hasFile = true
-		n.flushed = r.applied
+		next.adoptedEpoch = old.adoptedEpoch
+		next.configuration = old.configuration
+		next.mark = old.mark
+		next.hasFile = true
+		next.flushed = r.applied
 	}
-	m.replicas[r.partition] = n
+	m.replicas[r.partition] = next
 	return discardsEntries
 }

@@ -12,12 +12,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Open opens a data directory, and creates the directory if it is missing. Engine.TakeRecovered and
+// Open opens a data directory, creating it if necessary. Engine.TakeRecovered and
 // Engine.LostReplicas return the replicas that Open found; all their data is synced.
 //
-// A corrupt partition file makes one replica lost. A corrupt WAL, which may have lost
-// acknowledged records of any partition, is an error that wraps ErrCorrupt, names the file and
-// says what to do.
+// A corrupt partition file costs only its own replica. A corrupt WAL may have lost acknowledged records of any
+// partition, so Open fails with an error that wraps ErrCorrupt, names the file and tells the operator what to do.
 func Open(o Options) (*Engine, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -30,9 +29,12 @@ func Open(o Options) (*Engine, error) {
 		o.Logger.Info("the system limits the address space; partition files get smaller memory maps", "bytes", fitted)
 		o.AddressSpace = fitted
 	}
+
 	e := &Engine{
-		options: o, manifest: newManifest(), retention: newRetention(),
-		handles: map[partition.ID]*partitionHandle{},
+		options:   o,
+		manifest:  newManifest(),
+		retention: newRetention(),
+		handles:   map[partition.ID]*partitionHandle{},
 	}
 	if e.lock, err = lockDir(o.Dir); err != nil {
 		return nil, err
@@ -44,6 +46,7 @@ func Open(o Options) (*Engine, error) {
 		}
 		return nil, err
 	}
+
 	e.start()
 	return e, nil
 }
@@ -62,26 +65,31 @@ func (e *Engine) load() (err error) {
 			return err
 		}
 	}
+
 	e.pacer = partitionfile.NewPacer(o.MaintenanceRate, o.MemoryLimit/2)
 	e.pacer.Memory = partitionfile.NewPageMemory(o.pageMemory())
 	e.options.filterMemory = partitionfile.NewFilterMemory(max(o.MemtableSize/2, minFilterMemory))
 	e.metrics = newMetrics(o.Registerer)
 	o.onDiskWait = e.metrics.observeDiskWait
 	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions)
+
 	if err := e.recoverReplicas(); err != nil {
 		return err
 	}
 	e.intactWAL.Store(e.identity.get().IntactWAL)
+
 	e.writer = newWALWriter(e.wal, e.manifest, e.retention, e.metrics, e.fail)
 	e.writer.onBlocked = e.onWALBlocked
 	e.writer.beforeWrite = e.storeQueuedClusterVersion
 	e.flusher = newFlusher(e)
 	e.compactor = newCompactor(e)
+
 	if err := e.recordWatchedPaths(); err != nil {
 		return err
 	}
 	e.enforceQuarantineLimit()
 	e.measureDisk()
+
 	if err := e.identity.update(func(s *storeState) error {
 		s.nextIncarnation()
 		s.WALEnd = e.wal.LastIndex()
@@ -106,7 +114,7 @@ func (e *Engine) closeAfterFailedLoad(err error) (retry bool, _ error) {
 	return retry, errors.Join(append(errs, e.lock.Unlock())...)
 }
 
-// start starts the engine's goroutines. All these goroutines exit in Close.
+// start starts the engine's goroutines, all of which exit in Close.
 func (e *Engine) start() {
 	e.tasks.Go(e.writer.run)
 	e.tasks.Go(e.flusher.run)
@@ -121,17 +129,26 @@ func (e *Engine) start() {
 	}
 }
 
-// createWAL creates the WAL of a new store. It rejects a directory that has data but no store.json:
-// the identity of the data is lost.
+// createWAL creates the WAL of a new store. It rejects a directory that contains data but no store.json, because the
+// identity of that data is lost.
 func (e *Engine) createWAL() error {
+	identityLost := func(evidence error) error {
+		return fmt.Errorf("data directory %s is %w: %w, but %s is missing; %s",
+			e.options.Dir, ErrCorrupt, evidence, storeFile, corruptWALHelp)
+	}
+
 	files, err := filepath.Glob(filepath.Join(e.partitionsDir(), "*.db"))
 	if err != nil {
 		return err
 	}
 	if len(files) > 0 {
-		err = fmt.Errorf("it has %s", files[0])
-	} else if err = wal.Create(e.options.walOptions(e.identity.get().WALSalt), appendRecord(beginBatch(nil), &record{kind: checkpointRecord})); !errors.Is(err, wal.ErrNotEmpty) {
-		return err
+		return identityLost(fmt.Errorf("it has %s", files[0]))
 	}
-	return fmt.Errorf("data directory %s is %w: %w, but %s is missing; %s", e.options.Dir, ErrCorrupt, err, storeFile, corruptWALHelp)
+
+	firstBatch := appendRecord(beginBatch(nil), &record{kind: checkpointRecord})
+	err = wal.Create(e.options.walOptions(e.identity.get().WALSalt), firstBatch)
+	if errors.Is(err, wal.ErrNotEmpty) {
+		return identityLost(err)
+	}
+	return err
 }

@@ -20,13 +20,13 @@ import (
 
 // Options configure an Engine. A zero field means its default. Sizes are in bytes, rates in bytes per second.
 type Options struct {
-	// Dir is the node's data directory. Open creates the directory if it is missing.
+	// Dir is the node's data directory, which Open creates if necessary.
 	Dir string
 	// NodeID is the node's ID. Open rejects the directory of another node.
 	NodeID partition.NodeID
 
 	// MemtableSize limits the unflushed entries in memory. Flushes begin at half of the limit, and run
-	// without a pause above the limit. With few replicas and little data the engine uses a lower limit. Default 256 MiB.
+	// without a pause above it. With few replicas and little data the engine uses a lower limit. Default 256 MiB.
 	MemtableSize int64
 	// WALRetention limits the size of the WAL in the same way, because the WAL can be
 	// truncated after flushes. Default 256 MiB.
@@ -39,24 +39,24 @@ type Options struct {
 	// ScrubRate limits how fast stored data is read and verified. Default 2 MiB/s. A negative
 	// rate disables the scrub.
 	ScrubRate int64
-	// ScrubRest is the pause between two passes of the scrub. Default: the time of 1 GiB at ScrubRate.
+	// ScrubRest is the pause between two passes of the scrub. Default: the time to read 1 GiB at ScrubRate.
 	ScrubRest time.Duration
 	// CompactRate limits how fast compactions write. Default 16 MiB/s. With a negative rate only
 	// Compact starts compactions.
 	CompactRate int64
 	// MaintenanceRate limits what all snapshots and compactions read from the disk and write to it. Default 64 MiB/s.
 	MaintenanceRate int64
-	// MemoryLimit is the node's memory, with the page cache. Snapshots and compactions preload files into half of it.
-	// Default and maximum: the machine's memory.
+	// MemoryLimit is the node's memory, including the page cache. Snapshots and compactions may use half of it to
+	// preload files. Default and maximum: the machine's memory.
 	MemoryLimit int64
 	// QuarantineLimit limits the size of all quarantined files. The oldest are removed first.
 	// Default 1 GiB.
 	QuarantineLimit int64
-	// IsFullyReplicated reports whether a partition has all its replicas in sync. Until then its quarantined files may be
-	// the last copy, and are not removed. Default: always true.
+	// IsFullyReplicated reports whether all replicas of a partition are in sync. Until they are, its quarantined files
+	// may be the last copy, and are not removed. Default: always true.
 	IsFullyReplicated func(partition.ID) bool
 	// AddressSpace is divided among the cluster's partitions, for the memory maps of their files.
-	// Addresses take no memory. Open halves the size while the system cannot map that size. Default 16 TiB.
+	// Addresses take no memory. Open halves the size until the system can map it. Default 16 TiB.
 	AddressSpace int64
 
 	// History keeps the entries that the replicas apply, for watches. Default: they are not kept.
@@ -83,7 +83,7 @@ type Options struct {
 	WALFiles wal.FileSystem
 	// syncPartitionsDir makes the names in partitions/ durable. Default: datadir.SyncDir.
 	syncPartitionsDir func(dir string) error
-	// flushWorkers is the most flushes that the flusher runs at a time. Default: see defaultFlushWorkers.
+	// flushWorkers is the maximum number of concurrent flushes. Default: see defaultFlushWorkers.
 	flushWorkers int
 	// flushStepBytes limits the pages that one transaction of a flush changes. Default: the workers share
 	// MemtableSize/4, from 32 KiB to 32 MiB.
@@ -95,10 +95,9 @@ type Options struct {
 	reserveFileBytes int64
 
 	// Open sets these fields for the engine's partitions.
-	onDiskWait  func(Reader, time.Duration)
-	expiryLoads chan expiryLoad
-
-	filterMemory *partitionfile.FilterMemory // Open sets it for all partitions
+	onDiskWait   func(Reader, time.Duration)
+	expiryLoads  chan expiryLoad
+	filterMemory *partitionfile.FilterMemory
 }
 
 const (
@@ -128,6 +127,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.NodeID == "" {
 		errs = append(errs, errors.New("the node ID is not set"))
 	}
+
 	for _, v := range []struct {
 		name  string
 		value *int64
@@ -148,12 +148,15 @@ func (o Options) withDefaults() (Options, error) {
 			*v.value = v.unset
 		}
 	}
+
 	if o.DiskResume == 0 {
 		o.DiskResume = o.DiskReserve + o.DiskReserve/4
 	}
 	if o.DiskResume < o.DiskReserve {
-		errs = append(errs, fmt.Errorf("disk resume is %d bytes, must be at least the disk reserve, %d bytes", o.DiskResume, o.DiskReserve))
+		errs = append(errs, fmt.Errorf("disk resume is %d bytes, must be at least the disk reserve, %d bytes",
+			o.DiskResume, o.DiskReserve))
 	}
+
 	if o.segmentBytes == 0 {
 		o.segmentBytes = min(max(o.WALRetention/32, minSegmentBytes), maxSegmentBytes)
 	}
@@ -164,6 +167,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.flushStepBytes == 0 {
 		o.flushStepBytes = stepMemory / int64(o.flushWorkers)
 	}
+
 	if machine := disk.MachineMemory(); o.MemoryLimit <= 0 || o.MemoryLimit > machine {
 		o.MemoryLimit = machine
 	}
@@ -173,6 +177,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.CompactRate == 0 {
 		o.CompactRate = defaultCompactRate
 	}
+
 	if len(errs) > 0 {
 		return o, fmt.Errorf("storage options: %w", errors.Join(errs...))
 	}
@@ -188,7 +193,7 @@ func defaultFlushWorkers(cpus int, stepMemory int64) int {
 // minFilterMemory suffices for the idempotency records of 15,000 writes a second.
 const minFilterMemory = 16 << 20
 
-// pageMemory returns the size of the engine's PageMemory. It has room for a step of each worker, and as much again for
+// pageMemory returns the size of the engine's PageMemory: enough for one step of each worker, and as much again for
 // other flushes, snapshots and compactions.
 func (o *Options) pageMemory() int64 {
 	return 2 * max(int64(o.flushWorkers)*o.flushStepBytes, minWorkerMemory)
@@ -204,6 +209,7 @@ func (o Options) withDefaultHooks() Options {
 	if o.syncPartitionsDir == nil {
 		o.syncPartitionsDir = datadir.SyncDir
 	}
+
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -220,5 +226,11 @@ func (o Options) withDefaultHooks() Options {
 }
 
 func (o *Options) walOptions(salt uint64) wal.Options {
-	return wal.Options{Dir: filepath.Join(o.Dir, "wal"), Salt: salt, SegmentSize: o.segmentBytes, FS: o.WALFiles, Logger: o.Logger}
+	return wal.Options{
+		Dir:         filepath.Join(o.Dir, "wal"),
+		Salt:        salt,
+		SegmentSize: o.segmentBytes,
+		FS:          o.WALFiles,
+		Logger:      o.Logger,
+	}
 }

@@ -6,12 +6,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A delete takes little memory and little of the WAL, so it causes no pressure. But until its flush the old value keeps
-// its disk space, and scans must skip the key. So a memtable is also flushed when it is overdue.
+// A delete takes little memory and little of the WAL, so it causes no pressure. Until it is flushed, however, the old
+// value keeps its disk space and scans must skip the key. A memtable is therefore also flushed when it is overdue.
 const (
-	// maxWriteAge holds for all writes, because a small value may replace a large one.
+	// maxWriteAge applies to all writes, because a small value may replace a large one.
 	maxWriteAge = 3 * time.Minute
-	// maxDeletes and maxDeleteAge hold if there is a delete for each keysPerDelete remaining keys. A flush may
+	// maxDeletes and maxDeleteAge apply once there is one delete per keysPerDelete remaining keys. A flush may
 	// write the whole file, which fewer deletes do not justify.
 	maxDeletes    = 1024
 	maxDeleteAge  = 30 * time.Second
@@ -30,6 +30,7 @@ func (p *Partition) isOverdue(now time.Time, holdsWAL bool) bool {
 	keys := p.Size().Keys
 	p.mu.RLock()
 	defer p.mu.RUnlock()
+
 	t := &p.mutable
 	age := now.Sub(t.since)
 	switch {
@@ -46,7 +47,9 @@ func (p *Partition) isOverdue(now time.Time, holdsWAL bool) bool {
 	case p.skips.Load() >= maxSkips+skipsPerEntry*int64(len(t.log)):
 		return true
 	}
-	return t.deletes*keysPerDelete >= keys && (t.deletes >= maxDeletes || age >= maxDeleteAge)
+
+	hasManyDeletes := t.deletes*keysPerDelete >= keys
+	return hasManyDeletes && (t.deletes >= maxDeletes || age >= maxDeleteAge)
 }
 
 // nextOverdue returns a partition whose memtable is overdue. On a full disk it returns none: the compactor
@@ -56,11 +59,13 @@ func (f *flusher) nextOverdue() (id partition.ID, found bool) {
 		f.unchecked = nil
 		return 0, false
 	}
+
 	now := time.Now()
 	if len(f.unchecked) == 0 && !now.Before(f.searchAt) {
 		f.unchecked = f.engine.partitionIDs()
 		f.searchAt = now.Add(max(overdueInterval, time.Duration(len(f.unchecked))*overdueIntervalPerReplica))
 	}
+
 	for len(f.unchecked) > 0 {
 		id = f.unchecked[0]
 		f.unchecked = f.unchecked[1:]

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Partition is the applied state of one replica: memtables, and the partition's file below the memtables.
+// Partition is the applied state of one replica: its memtables, layered over the partition's file.
 // It implements replica.State. One goroutine calls Apply and Expired; all other methods are safe
 // for concurrent use.
 type Partition struct {
@@ -33,7 +33,7 @@ type Partition struct {
 	onCorruption     func(partition.ID, error)
 	history          *history.History
 	expiryLoads      chan<- expiryLoad
-	isLoadingExpired atomic.Bool  // expiryLoads has a request of this partition, or the request runs
+	isLoadingExpired atomic.Bool  // a request to the expiry loader is queued or running
 	skips            atomic.Int64 // how often scans have skipped a deleted key since the last flush
 
 	mu           sync.RWMutex   // mu guards the fields below
@@ -58,12 +58,12 @@ type Partition struct {
 	retired      bool                    // the replica was dropped or replaced, and total does not count its memtables
 }
 
-// memtable has what was applied since a flush began.
+// memtable holds the entries that were applied since the last flush began.
 type memtable struct {
 	entries     map[string]*entry.Entry     // the latest entry of each key; keys alias the entries
 	sorted      *btree.BTreeG[*entry.Entry] // the same entries by key, for scans; nil until sort is called
 	log         []*entry.Entry              // all applied entries, in order, for the flush
-	bytes       int64                       // memory of log, with its replaced entries, and of idempotency
+	bytes       int64                       // memory of log, including replaced entries, and of idempotency
 	idempotency partitionfile.IdempotencyResults
 	expiries    expiryHeap
 	change      sizeChange
@@ -81,6 +81,7 @@ func (t *memtable) put(e *entry.Entry) {
 	if e.Kind == entry.Delete {
 		t.deletes++
 	}
+
 	t.entries[e.KeyString()] = e
 	if t.sorted != nil {
 		t.sorted.Set(e)
@@ -104,16 +105,23 @@ func (t *memtable) sort() {
 	}
 	less := func(a, b *entry.Entry) bool { return bytes.Compare(a.Key, b.Key) < 0 }
 	t.sorted = btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
-	for _, e := range slices.SortedFunc(maps.Values(t.entries), func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) }) {
+	byKey := func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) }
+	for _, e := range slices.SortedFunc(maps.Values(t.entries), byKey) {
 		t.sorted.Load(e)
 	}
 }
 
 func newPartition(id partition.ID, generation uint64, total *atomic.Int64, o *Options) *Partition {
 	return &Partition{
+		id:           id,
+		generation:   generation,
+		total:        total,
 		filterMemory: o.filterMemory,
-		id:           id, generation: generation, total: total, onCorruption: o.OnCorruption, history: o.History.Begin(0), expiryLoads: o.expiryLoads,
-		mutable: memtable{entries: map[string]*entry.Entry{}}, requests: partitionfile.NewRequests(),
+		onCorruption: o.OnCorruption,
+		history:      o.History.Begin(0),
+		expiryLoads:  o.expiryLoads,
+		mutable:      memtable{entries: map[string]*entry.Entry{}},
+		requests:     partitionfile.NewRequests(),
 	}
 }
 
@@ -131,7 +139,7 @@ func (p *Partition) lookupMemory(key []byte) (*entry.Entry, *partitionfile.File)
 	return nil, p.file
 }
 
-// Lookup returns the version of a key's value; false if the key has none.
+// Lookup returns the version of a key's value, and whether the key exists.
 func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 	for {
 		e, f := p.lookupMemory(key)
@@ -141,6 +149,7 @@ func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 		if f == nil {
 			return entry.Version{}, false, nil
 		}
+
 		version, found, err := f.Lookup(partitionfile.ForExecutor, key)
 		if p.wasCompacted(f, err) {
 			continue
@@ -149,7 +158,7 @@ func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 	}
 }
 
-// Get returns a key's value and its version; false if the key has none. The caller must not
+// Get returns a key's value and version, and whether the key exists. The caller must not
 // change the value.
 func (p *Partition) Get(key []byte) ([]byte, entry.Version, bool, error) {
 	value, _, version, found, err := p.GetUpTo(partitionfile.ForExecutor, key, partitionfile.AnySize)
@@ -162,9 +171,11 @@ func (p *Partition) ValueSize(key []byte) (int, error) {
 	return size, err
 }
 
-// GetUpTo is Get for a caller with memory for a value of maxSize bytes, or partitionfile.AnySize. For a
-// larger value GetUpTo returns the size instead, and allocates nothing.
-func (p *Partition) GetUpTo(reader Reader, key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
+// GetUpTo is like Get, but limits the value to maxSize bytes, unless that is partitionfile.AnySize. For a larger
+// value it returns only the size, and allocates nothing.
+func (p *Partition) GetUpTo(
+	reader Reader, key []byte, maxSize int,
+) (value []byte, size int, version entry.Version, found bool, err error) {
 	for {
 		e, f := p.lookupMemory(key)
 		if e != nil {
@@ -179,6 +190,7 @@ func (p *Partition) GetUpTo(reader Reader, key []byte, maxSize int) (value []byt
 		if f == nil {
 			return nil, 0, entry.Version{}, false, nil
 		}
+
 		value, size, version, found, err = f.Get(reader, key, maxSize)
 		if p.wasCompacted(f, err) {
 			continue
@@ -197,7 +209,7 @@ func (p *Partition) wasCompacted(f *partitionfile.File, err error) bool {
 	return now != nil && now != f
 }
 
-// currentFile returns the partition's file; nil if the partition has none or is retired.
+// currentFile returns the partition's file, or nil if there is none or the partition is retired.
 func (p *Partition) currentFile() *partitionfile.File {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -228,9 +240,10 @@ func (p *Partition) reportError(operation string, err error) error {
 	if err == nil || errors.Is(err, ErrCold) {
 		return err
 	}
+
 	err = fmt.Errorf("%s in %s: %w", operation, p.id, err)
 	if disk.IsCorrupt(err) {
-		if f := p.currentFile(); f != nil { // otherwise the partition has another replica by now
+		if f := p.currentFile(); f != nil { // otherwise another replica has replaced this one
 			f.NoteError(err)
 			p.onCorruption(p.id, err)
 		}
@@ -238,8 +251,8 @@ func (p *Partition) reportError(operation string, err error) error {
 	return err
 }
 
-// Request returns the result of an applied request. forgotten is true if the request is older
-// than the lowest open one of its origin, so that its result is not known any more.
+// Request returns the result of an applied request. forgotten is true if the request is older than its origin's
+// lowest open request, in which case its result is no longer known.
 func (p *Partition) Request(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -288,7 +301,8 @@ func (p *Partition) LoggedNow() entry.LoggedTime {
 func (p *Partition) SetLoggedNow(t entry.LoggedTime) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.loggedSince = time.Now().Add(-time.Duration(max(t, p.loggedTime)-p.loggedTime) * time.Millisecond)
+	elapsed := time.Duration(max(t, p.loggedTime)-p.loggedTime) * time.Millisecond
+	p.loggedSince = time.Now().Add(-elapsed)
 }
 
 // Apply applies committed entries, in order and without gaps. Reads see the entries when Apply returns. Apply
@@ -304,17 +318,20 @@ func (p *Partition) History() *history.History { return p.history }
 func (p *Partition) apply(entries []*entry.Entry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	var grown int64
 	for _, e := range entries {
 		if e.Sequence != p.applied.Sequence+1 {
 			panic(fmt.Sprintf("storage: %s: entry %d applied after %d", p.id, e.Sequence, p.applied.Sequence))
 		}
+
 		p.applied = e.Position
 		p.loggedTime = max(p.loggedTime, e.LoggedAt)
 		p.hash = partitionfile.NextHash(p.hash, e)
 		p.requests.Record(e)
 		p.unfinished.Apply(e)
 		grown += unflushedCost(e) + p.mutable.idempotency.Remember(e)
+
 		for i := range e.WriteCount() {
 			w := e.Write(i)
 			p.recordExpiring(w)
@@ -323,6 +340,7 @@ func (p *Partition) apply(entries []*entry.Entry) {
 			p.reserved.record(w, e.Sequence)
 		}
 	}
+
 	p.loggedSince = time.Now()
 	if len(p.mutable.log) == 0 {
 		p.mutable.since = p.loggedSince
@@ -334,13 +352,15 @@ func (p *Partition) apply(entries []*entry.Entry) {
 	}
 }
 
-// IdempotencyResult returns the result of an applied request with an Idempotency-Key; false if
-// there is none, or if it is forgotten.
+// IdempotencyResult returns the result of an applied request with an Idempotency-Key. It returns false if there is
+// no such result, or if it has expired.
 func (p *Partition) IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error) {
 	return p.idempotencyResult(partitionfile.ForExecutor, id)
 }
 
-func (p *Partition) idempotencyResult(reader Reader, id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+func (p *Partition) idempotencyResult(
+	reader Reader, id entry.IdempotencyID,
+) (r entry.IdempotencyResult, found bool, err error) {
 	for {
 		p.mu.RLock()
 		r, found = p.mutable.idempotency[id]
@@ -350,6 +370,7 @@ func (p *Partition) idempotencyResult(reader Reader, id entry.IdempotencyID) (r 
 		logged := p.loggedTime
 		f := p.file
 		p.mu.RUnlock()
+
 		if !found && f != nil {
 			r, found, err = f.IdempotencyResult(reader, id, p.filterMemory)
 			if p.wasCompacted(f, err) {

@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// preservedName is the format of an empty file in the quarantine. While it exists, the limit removes no file of
-// that partition.
+// preservedName is the name format of an empty marker file in the quarantine. While the marker exists, the files of
+// its partition are exempt from the quarantine's limit.
 const preservedName = "%05d.preserved"
 
 // preserveRetry is the time between two attempts to preserve a replica.
@@ -22,7 +22,7 @@ const preserveRetry = 10 * time.Second
 // preservation is the progress of Preserve for one replica.
 type preservation struct {
 	isRunning atomic.Bool
-	sequence  atomic.Uint64 // the quarantine has the entries up to here
+	sequence  atomic.Uint64 // the quarantine contains the entries up to here
 }
 
 // Preserve begins to put a replica's applied state into the quarantine, where it stays until EmptyQuarantine. It
@@ -35,12 +35,14 @@ func (e *Engine) Preserve(id partition.ID) bool {
 	if p == nil || e.closed {
 		return false
 	}
+
 	p.mu.Lock()
 	sequence := p.applied.Sequence
 	p.mu.Unlock()
 	if p.preservation.sequence.Load() == sequence {
 		return true
 	}
+
 	if !p.preservation.isRunning.Swap(true) {
 		e.tasks.Go(func() { e.preserve(h, p, sequence) })
 	}
@@ -57,13 +59,17 @@ func (e *Engine) preserve(h *partitionHandle, p *Partition, sequence uint64) {
 		if errors.Is(err, ErrClosed) || errors.Is(err, ErrNoReplica) {
 			return
 		}
-		e.options.Logger.Error("replica not preserved in the quarantine, so it is not rebuilt yet; retrying in 10s", "partition", p.id.String(), "err", err)
+		e.options.Logger.Error("replica not preserved in the quarantine, so it is not rebuilt yet; retrying in 10s",
+			"partition", p.id.String(), "err", err)
 		if !sleep(e.flusher.quit, preserveRetry) {
 			return
 		}
 	}
-	e.options.Logger.Warn("replica has writes that its partition lacks; preserved in the quarantine, and rebuilt from the primary",
-		"partition", p.id.String(), "file", filepath.Join(QuarantineDir, fmt.Sprintf(quarantineName, uint32(p.id), p.generation)))
+
+	file := filepath.Join(QuarantineDir, fmt.Sprintf(quarantineName, uint32(p.id), p.generation))
+	e.options.Logger.Warn(
+		"replica has writes that its partition lacks; preserved in the quarantine, and rebuilt from the primary",
+		"partition", p.id.String(), "file", file)
 	p.preservation.sequence.Store(sequence)
 }
 
@@ -72,6 +78,7 @@ func (e *Engine) tryPreserve(h *partitionHandle, p *Partition) error {
 	if flushErr != nil && !disk.IsCorrupt(flushErr) {
 		return flushErr
 	}
+
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
 	if err := datadir.MakeDir(filepath.Join(e.options.Dir, QuarantineDir)); err != nil {
@@ -80,7 +87,8 @@ func (e *Engine) tryPreserve(h *partitionHandle, p *Partition) error {
 	if err := datadir.WriteFileAtomic(e.preservedPath(p.id), nil); err != nil {
 		return err
 	}
-	if flushErr != nil {
+
+	if flushErr != nil { // the file is corrupt, so the latest entries are only in the WAL
 		e.quarantineWAL(p.id)
 	}
 	return e.quarantine(p.id, p.generation)

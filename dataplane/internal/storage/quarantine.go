@@ -14,17 +14,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// QuarantineDir is the name of the quarantine in the data directory. The quarantine has the files of lost
+// QuarantineDir is the name of the quarantine in the data directory. The quarantine keeps the files of lost
 // and discarded replicas, for inspection and salvage. A file stays at least until its partition is fully replicated.
 const QuarantineDir = "quarantine"
 
-// quarantineName is the format of a file's name in the quarantine: its partition, and its generation.
+// quarantineName is the name format of a quarantined partition file: its partition, then its generation.
 const quarantineName = "%05d.%d.db"
 
-// quarantineWALName is the same for a WAL segment: the lost partition, and the file's first batch.
+// quarantineWALName is the name format of a quarantined WAL segment: the lost partition, then the first batch.
 const quarantineWALName = "%05d.%d.wal"
 
-// parseQuarantineName returns the two numbers of a name, if the name has the format.
+// parseQuarantineName returns the two numbers in a name, and whether the name matches the format.
 func parseQuarantineName(format, name string) (id partition.ID, number uint64, ok bool) {
 	_, err := fmt.Sscanf(name, format, &id, &number)
 	return id, number, err == nil
@@ -41,17 +41,20 @@ func (e *Engine) quarantineWAL(id partition.ID) {
 			err = linkErr
 		}
 	}
+
 	if err := errors.Join(err, datadir.SyncDir(dir)); err != nil {
-		e.options.Logger.Warn("WAL of a lost replica not kept in the quarantine; a later salvage may lack its last writes", "partition", id.String(), "err", err)
+		e.options.Logger.Warn("WAL of a lost replica not kept in the quarantine; "+
+			"a later salvage may lack its last writes", "partition", id.String(), "err", err)
 	}
 }
 
-// quarantine links the partition's file to the quarantine, durably. The file may be missing, or be there already.
+// quarantine durably links the partition's file into the quarantine. A missing or already linked file is no error.
 func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 	dir := filepath.Join(e.options.Dir, QuarantineDir)
 	if err := datadir.MakeDir(dir); err != nil {
 		return disk.MarkTransient(err)
 	}
+
 	from := partitionPath(e.partitionsDir(), id)
 	to := filepath.Join(dir, fmt.Sprintf(quarantineName, uint32(id), generation))
 	err := os.Link(from, to)
@@ -64,7 +67,7 @@ func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 	return datadir.SyncDir(dir)
 }
 
-// finishDiscard calls quarantineDiscarded as soon as the WAL has the replacement of the replica.
+// finishDiscard calls quarantineDiscarded as soon as the record that replaces the replica is synced.
 func (e *Engine) finishDiscard(h *partitionHandle, id partition.ID) {
 	if !e.writer.barrier(id) {
 		return
@@ -75,18 +78,20 @@ func (e *Engine) finishDiscard(h *partitionHandle, id partition.ID) {
 }
 
 // quarantineDiscarded moves the partition's file to the quarantine, if CreatePartition has replaced its replica.
-// Another node has a complete copy then, so an error does not stop the repair. The caller holds fileMu.
+// In that case another node holds a complete copy, so an error does not stop the repair. The caller holds fileMu.
 func (e *Engine) quarantineDiscarded(h *partitionHandle, id partition.ID) {
 	if h.fileGeneration == noFile || h.fileGeneration > h.discarded.Load() {
 		return
 	}
+
 	err := e.quarantine(id, h.fileGeneration)
 	if err == nil {
 		h.fileGeneration = noFile
 		err = os.Remove(partitionPath(e.partitionsDir(), id))
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		e.options.Logger.Warn("file of a discarded replica not moved to the quarantine; the new replica replaces it", "partition", id.String(), "err", err)
+		e.options.Logger.Warn("file of a discarded replica not moved to the quarantine; the new replica replaces it",
+			"partition", id.String(), "err", err)
 	}
 }
 
@@ -96,7 +101,7 @@ type QuarantinedFile struct {
 	Path      string // the path is relative to the data directory
 	Bytes     int64
 	Modified  time.Time
-	Preserved bool // the partition has a file with writes that it lacks: see Engine.Preserve
+	Preserved bool // the quarantine holds writes that the live partition lacks; see Engine.Preserve
 }
 
 // QuarantinedFiles returns the files in the quarantine, the oldest first.
@@ -106,6 +111,7 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
+
 	var files []QuarantinedFile
 	for _, n := range names {
 		id, _, ok := parseQuarantineName(quarantineName, n.Name())
@@ -116,12 +122,17 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 		if !ok || err != nil { // the file belongs to no partition, or was removed meanwhile
 			continue
 		}
+
 		_, err = os.Stat(e.preservedPath(id))
 		files = append(files, QuarantinedFile{
-			Partition: id, Path: filepath.Join(QuarantineDir, n.Name()), Bytes: info.Size(), Modified: info.ModTime(),
+			Partition: id,
+			Path:      filepath.Join(QuarantineDir, n.Name()),
+			Bytes:     info.Size(),
+			Modified:  info.ModTime(),
 			Preserved: !errors.Is(err, os.ErrNotExist),
 		})
 	}
+
 	slices.SortStableFunc(files, func(a, b QuarantinedFile) int { return a.Modified.Compare(b.Modified) })
 	return files, nil
 }
@@ -129,17 +140,22 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 // EmptyQuarantine removes the files of all fully replicated partitions, and returns these files.
 func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
 	files, err := e.QuarantinedFiles()
+	if err != nil {
+		return nil, fmt.Errorf("empty quarantine: %w", err)
+	}
+
 	for _, f := range files {
 		if !e.options.IsFullyReplicated(f.Partition) {
 			continue
 		}
-		if removeErr := os.Remove(filepath.Join(e.options.Dir, f.Path)); removeErr != nil && !errors.Is(removeErr, os.ErrNotExist) {
+		if removeErr := ignoreMissing(os.Remove(filepath.Join(e.options.Dir, f.Path))); removeErr != nil {
 			err = errors.Join(err, removeErr)
 			continue
 		}
 		err = errors.Join(err, ignoreMissing(os.Remove(e.preservedPath(f.Partition))))
 		removed = append(removed, f)
 	}
+
 	if err != nil {
 		err = fmt.Errorf("empty quarantine: %w", err)
 	}
@@ -153,6 +169,7 @@ func (e *Engine) enforceQuarantineLimit() {
 	if err != nil {
 		e.options.Logger.Warn("quarantine cannot be read; its limit is not enforced", "err", err)
 	}
+
 	total := totalBytes(files)
 	for _, f := range files {
 		if total <= e.options.QuarantineLimit {
@@ -161,12 +178,15 @@ func (e *Engine) enforceQuarantineLimit() {
 		if f.Preserved || !e.options.IsFullyReplicated(f.Partition) {
 			continue
 		}
+
 		total -= f.Bytes
 		if err := os.Remove(filepath.Join(e.options.Dir, f.Path)); err != nil {
-			e.options.Logger.Warn("quarantine over its limit, but its oldest file cannot be removed; removing the next one", "file", f.Path, "err", err)
+			e.options.Logger.Warn("quarantine over its limit, but its oldest file cannot be removed; "+
+				"removing the next one", "file", f.Path, "err", err)
 			continue
 		}
-		e.options.Logger.Warn("quarantine over its limit; oldest file removed", "file", f.Path, "bytes", f.Bytes, "limit", e.options.QuarantineLimit)
+		e.options.Logger.Warn("quarantine over its limit; oldest file removed",
+			"file", f.Path, "bytes", f.Bytes, "limit", e.options.QuarantineLimit)
 	}
 }
 

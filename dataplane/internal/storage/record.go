@@ -12,9 +12,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The payload of a batch of the WAL is a sequence of records; a batch is what one group commit
-// writes. A record is the length of its body (4 bytes) and the body. The body is the kind (1 byte),
-// the partition (uvarint) for kinds below checkpointRecord, and the fields listed at each kind.
+// A WAL batch is what one group commit writes, and its payload is a sequence of records. Each record consists of the
+// length of its body (4 bytes) and the body. The body contains the kind (1 byte), the partition (uvarint) for kinds
+// below checkpointRecord, and the fields listed for each kind below.
 const recordHeaderSize = 4
 
 type recordKind uint8
@@ -23,7 +23,7 @@ const (
 	// entryRecord is an entry of the partition's log. The entry replaces all entries from its sequence
 	// on. Fields: lineage 4, the entry as package entry encodes it.
 	entryRecord recordKind = iota + 1
-	// adoptedRecord says that the replica has adopted an epoch, its configuration and its
+	// adoptedRecord states that the replica has adopted an epoch, its configuration and its
 	// lineage, or has been marked. Fields: lineage 4, epoch uvarint, configuration (see appendConfiguration), mark 1.
 	adoptedRecord
 	// createdRecord begins an empty replica. Earlier records of the partition are void. Fields:
@@ -35,20 +35,20 @@ const (
 	installedRecord
 	// droppedRecord ends the replica. Fields: generation uvarint.
 	droppedRecord
-	// flushedRecord says that the partition's file exists and has all entries up to a position.
+	// flushedRecord states that the partition's file exists and contains all entries up to a position.
 	// Fields: generation uvarint, that position.
 	flushedRecord
-	// copyRecord duplicates an entry that the partition's log has, for a rewrite. A copy replaces no
+	// copyRecord duplicates an entry of the partition's log during a rewrite. A copy replaces no
 	// entry. Fields: as for entryRecord.
 	copyRecord
-	// checkpointRecord has the state of all replicas, as the earlier records describe that state. A checkpoint is
+	// checkpointRecord contains the state of all replicas that results from the earlier records. A checkpoint is
 	// the first record of every WAL segment. Fields: count uvarint, replicas (see replicaMeta).
 	checkpointRecord
-	// idleRecord has no fields. The writer appends it to an idle WAL. An earlier corrupt batch is
-	// then not mistaken for an unfinished write.
+	// idleRecord is appended to an idle WAL, so that corruption of the preceding batch cannot be mistaken for an
+	// unfinished write. It has no fields.
 	idleRecord
-	// partRecord is a part of an entryRecord with its header. The entry counts from its last part on. Other
-	// records may be between the parts. Fields: offset in the whole uvarint, length uvarint, bytes.
+	// partRecord carries a piece of an encoded entryRecord, header included. The entry takes effect with its last
+	// part, and other records may lie in between. Fields: offset in the whole uvarint, length uvarint, bytes.
 	partRecord
 )
 
@@ -87,6 +87,7 @@ func (r *record) appendBody(dst []byte) []byte {
 	if r.kind.hasPartition() {
 		dst = binary.AppendUvarint(dst, uint64(r.partition))
 	}
+
 	switch r.kind {
 	case entryRecord, copyRecord:
 		dst = binary.LittleEndian.AppendUint32(dst, r.lineage)
@@ -130,6 +131,7 @@ func decodeRecord(b []byte) (rec record, rest []byte, err error) {
 	if uint64(length) > uint64(len(b)) {
 		return rec, nil, fmt.Errorf("WAL record: %w: it exceeds its batch", ErrCorrupt)
 	}
+
 	if err := rec.decodeBody(b[:length]); err != nil {
 		return rec, nil, err
 	}
@@ -142,6 +144,7 @@ func (r *record) decodeBody(body []byte) error {
 	if r.kind.hasPartition() {
 		r.partition = disk.ReadPartition(&b)
 	}
+
 	switch r.kind {
 	case entryRecord, copyRecord:
 		r.lineage = b.Uint32("lineage")
@@ -174,7 +177,7 @@ func (r *record) decodeBody(body []byte) error {
 		r.part = b.Bytes(b.Uvarint("part"), "part")
 	case idleRecord:
 	default:
-		b.Fail("kind") // store.json would have a later cluster version
+		b.Fail("kind") // this is corruption: a newer format would have raised the cluster version in store.json
 	}
 	return b.End()
 }
@@ -204,6 +207,7 @@ func appendConfiguration(dst []byte, c *partition.Configuration) []byte {
 	if c == nil {
 		return append(dst, 0)
 	}
+
 	dst = append(dst, 1)
 	dst = binary.LittleEndian.AppendUint32(dst, c.Lineage)
 	dst = codec.AppendString(dst, c.Primary)
@@ -225,12 +229,18 @@ func readConfiguration(r *codec.Reader, id partition.ID, epoch partition.Epoch) 
 	if !readBool(r, "configuration") {
 		return nil
 	}
-	c := &partition.Configuration{ID: id, Epoch: epoch, Lineage: r.Uint32("lineage"), Primary: partition.NodeID(r.String("primary"))}
+
+	c := &partition.Configuration{ID: id, Epoch: epoch}
+	c.Lineage = r.Uint32("lineage")
+	c.Primary = partition.NodeID(r.String("primary"))
 	for _, list := range []*[]partition.Replica{&c.Replicas, &c.Learners, &c.Eligible, &c.Unavailable} {
 		for range r.Count(minReplicaSize, "replicas") {
-			*list = append(*list, partition.Replica{Node: partition.NodeID(r.String("node")), Store: partition.StoreID(r.Uint64("store"))})
+			node := partition.NodeID(r.String("node"))
+			store := partition.StoreID(r.Uint64("store"))
+			*list = append(*list, partition.Replica{Node: node, Store: store})
 		}
 	}
+
 	minInSync := r.Uvarint("min-in-sync")
 	c.MinInSync = int(minInSync)
 	if minInSync > math.MaxInt32 {

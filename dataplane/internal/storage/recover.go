@@ -11,9 +11,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// corruptWALHelp ends the errors about a corrupt WAL. The text tells the operator what to do.
-const corruptWALHelp = "acknowledged records may be lost, so the node cannot use this data directory. Keep it: it may have the last copy of some keys. " +
-	"If holdfast status shows a primary on another node for every partition, rename the directory and start the node again. " +
+// corruptWALHelp is appended to errors about a corrupt WAL, and tells the operator what to do.
+const corruptWALHelp = "acknowledged records may be lost, so the node cannot use this data directory. " +
+	"Keep it: it may have the last copy of some keys. " +
+	"If holdfast status shows a primary on another node for every partition, " +
+	"rename the directory and start the node again. " +
 	"Otherwise start the other nodes, or save the data with holdfast recover salvage"
 
 // recoverReplicas reads the partition files and replays the WAL.
@@ -26,15 +28,24 @@ func (e *Engine) recoverReplicas() (err error) {
 		return fmt.Errorf("open data directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, files.close()) }()
-	r := &replay{manifest: e.manifest, retention: e.retention, applied: files.applied, logs: map[partition.ID]*recoveredLog{}}
+
+	r := &replay{
+		manifest:  e.manifest,
+		retention: e.retention,
+		applied:   files.applied,
+		logs:      map[partition.ID]*recoveredLog{},
+	}
 	walEnd := max(e.identity.get().WALEnd, files.walEnd(e.identity.get().StoreID))
 	options := e.options.walOptions(e.identity.get().WALSalt)
 	options.OnInvalidEnd = e.distrustWAL
-	if e.wal, err = wal.Open(options, walEnd, r.batch); disk.IsCorrupt(err) {
+	e.wal, err = wal.Open(options, walEnd, r.batch)
+	if disk.IsCorrupt(err) {
 		return fmt.Errorf("open WAL: %w; %s", err, corruptWALHelp)
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("open WAL: %w", err)
 	}
+
 	if err := e.recoverPartitions(r, files); err != nil {
 		return fmt.Errorf("open data directory %s: %w", e.options.Dir, err)
 	}
@@ -57,8 +68,8 @@ func (e *Engine) recoverPartitions(r *replay, files *foundFiles) error {
 	return files.removeUnclaimed(e.partitionsDir(), e.handles, e.options.Logger)
 }
 
-// recoverPartition adds one replica to the recovered ones or to the lost ones. l has the log
-// entries that the replica's file lacks; nil means none.
+// recoverPartition adds one replica to either the recovered or the lost ones. l holds the log entries that the
+// replica's file lacks, and may be nil.
 func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recoveredLog, files *foundFiles) error {
 	if l == nil {
 		l = &recoveredLog{}
@@ -67,6 +78,7 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 	if err != nil {
 		return err
 	}
+
 	if lost != nil {
 		e.lost = append(e.lost, LostReplica{Partition: meta.partition, Lineage: meta.lineage, Reason: lost})
 		e.retention.forget(meta.partition)
@@ -77,11 +89,14 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		}
 		return err
 	}
+
 	e.retention.flushed(meta.partition, meta.generation, p.flushed.Sequence)
 	h.current = p
 	if p.postponed != nil {
-		e.options.Logger.Info("unfinished flush found; continuing it from the WAL", "partition", meta.partition.String())
+		e.options.Logger.Info("unfinished flush found; continuing it from the WAL",
+			"partition", meta.partition.String())
 	}
+
 	if p.file != nil {
 		h.fileGeneration = meta.generation
 		if meta.mark != partition.Unmarked {
@@ -92,16 +107,24 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 			return err
 		}
 	}
+
 	e.recovered = append(e.recovered, RecoveredReplica{
-		Partition: meta.partition, Lineage: meta.lineage, AdoptedEpoch: meta.adoptedEpoch, Configuration: meta.configuration,
-		Applied: p.applied, Logged: p.loggedTime, Log: l.entries, State: p, Mark: meta.mark,
-		Verified: e.wasVerified(meta.partition),
+		Partition:     meta.partition,
+		Lineage:       meta.lineage,
+		AdoptedEpoch:  meta.adoptedEpoch,
+		Configuration: meta.configuration,
+		Applied:       p.applied,
+		Logged:        p.loggedTime,
+		Log:           l.entries,
+		State:         p,
+		Mark:          meta.mark,
+		Verified:      e.wasVerified(meta.partition),
 	})
 	return nil
 }
 
-// loadReplica returns a replica in the state of its file's latest flush. lost says why the replica cannot be
-// used. err makes Open fail.
+// loadReplica returns a replica in the state of its file's latest flush. lost explains why this one replica cannot
+// be used, whereas err fails the whole Open.
 func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFiles) (p *Partition, lost, err error) {
 	found, err := files.claim(e.partitionsDir(), meta)
 	if err != nil {
@@ -111,22 +134,29 @@ func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFile
 	if found == nil && meta.hasFile {
 		return nil, fmt.Errorf("%s: %w: %w", path, ErrCorrupt, files.missingReason(meta.partition)), nil
 	}
+
 	p = newPartition(meta.partition, meta.generation, &e.memtableBytes, &e.options)
 	if found != nil {
 		if m := found.meta; m.Store != e.identity.get().StoreID || m.Partition != meta.partition {
-			return nil, errors.Join(fmt.Errorf("%s: %w: it belongs to %s of store %s", path, ErrCorrupt, m.Partition, m.Store), found.file.Close()), nil
+			lost = fmt.Errorf("%s: %w: it belongs to %s of store %s", path, ErrCorrupt, m.Partition, m.Store)
+			return nil, errors.Join(lost, found.file.Close()), nil
 		}
 		if err := p.load(found.file, &e.options); err != nil {
 			return nil, errors.Join(err, found.file.Close()), nil
 		}
 	}
-	if end := p.applied.Sequence + uint64(len(l.entries)); !l.hasGap && end >= meta.flushed.Sequence {
+
+	end := p.applied.Sequence + uint64(len(l.entries))
+	isLogComplete := !l.hasGap && end >= meta.flushed.Sequence
+	if isLogComplete {
 		if rest, ok := p.resumeFlush(l.entries); ok {
 			l.entries = rest
 			return p, nil, nil
 		}
 	}
-	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the WAL lacks a later one", path, ErrCorrupt, p.applied.Sequence)
+
+	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the WAL lacks a later one",
+		path, ErrCorrupt, p.applied.Sequence)
 	if p.file != nil {
 		lost = errors.Join(lost, p.file.Close())
 	}
@@ -144,10 +174,10 @@ type replay struct {
 	parts   partJoiner
 }
 
-// recoveredLog is the part of a replica's log that its file does not have.
+// recoveredLog is the part of a replica's log that is not in its file.
 type recoveredLog struct {
-	entries []*entry.Entry // the entries have no gaps
-	hasGap  bool           // the WAL has a later entry, but lacks the next one
+	entries []*entry.Entry // the entries are consecutive
+	hasGap  bool           // the WAL lacks the next entry, although it contains a later one
 }
 
 // batch applies the next batch. It keeps no reference to the payload.
@@ -159,6 +189,7 @@ func (r *replay) batch(batch wal.StoredBatch) error {
 		r.retention.beginSegment(batch.Index)
 		r.parts.reset() // the parts of an entry are in one segment
 	}
+
 	for b, wantCheckpoint := batch.Payload, batch.BeginsSegment; len(b) > 0; wantCheckpoint = false {
 		rec, rest, err := decodeRecord(b)
 		if err == nil && rec.kind == partRecord {
@@ -169,8 +200,10 @@ func (r *replay) batch(batch wal.StoredBatch) error {
 		}
 		b = rest
 		if (rec.kind == checkpointRecord) != wantCheckpoint {
-			return fmt.Errorf("WAL record: %w: a checkpoint is missing, or is not the first record of its file", ErrCorrupt)
+			return fmt.Errorf("WAL record: %w: a checkpoint is missing, or is not the first record of its file",
+				ErrCorrupt)
 		}
+
 		switch r.manifest.apply(&rec) {
 		case noEffect:
 		case addsEntry:
@@ -180,6 +213,7 @@ func (r *replay) batch(batch wal.StoredBatch) error {
 			delete(r.logs, rec.partition)
 		}
 	}
+
 	r.retention.addBytes(wal.HeaderSize + len(batch.Payload))
 	return nil
 }
@@ -192,6 +226,7 @@ func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
 		l = &recoveredLog{}
 		r.logs[id] = l
 	}
+
 	meta, _ := r.manifest.get(id)
 	base := r.applied(id, meta.generation)
 	end := base + uint64(len(l.entries))

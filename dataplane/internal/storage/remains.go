@@ -38,7 +38,7 @@ type Remains struct {
 type remainingFile struct {
 	path                       string
 	partition                  partition.ID
-	generation                 uint64 // only a quarantined file has its generation in its name
+	generation                 uint64 // the generation in the name of a quarantined file; otherwise 0
 	isQuarantined, isReceiving bool
 }
 
@@ -48,7 +48,7 @@ type Copy struct {
 	Configuration *partition.Configuration // the last one that the copy is known to have adopted, or nil
 	Mark          partition.Mark
 	Flushed       entry.Position
-	// Runs has the entries in the WAL, also replaced ones. No record is missing between the entries of a run.
+	// Runs contains the entries in the WAL, including replaced ones. Within a run, no record is missing.
 	Runs [][]*entry.Entry
 	// HasEnd means that no record is missing after the copy's last entry.
 	HasEnd        bool
@@ -65,16 +65,24 @@ func OpenRemains(dir string) (*Remains, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Remains{
-		Dir: dir, ClusterID: s.ClusterID, Store: s.StoreID, Settings: s.Settings, walEnd: s.WALEnd,
-		wal:  (&Options{Dir: dir}).walOptions(s.WALSalt),
-		lock: flock.New(filepath.Join(dir, lockFile), flock.SetFlag(os.O_RDONLY)),
+		Dir:       dir,
+		ClusterID: s.ClusterID,
+		Store:     s.StoreID,
+		Settings:  s.Settings,
+		walEnd:    s.WALEnd,
+		wal:       (&Options{Dir: dir}).walOptions(s.WALSalt),
+		lock:      flock.New(filepath.Join(dir, lockFile), flock.SetFlag(os.O_RDONLY)),
 	}
-	if isLocked, err := r.lock.TryRLock(); ignoreMissing(err) != nil {
+	switch isLocked, err := r.lock.TryRLock(); {
+	case errors.Is(err, os.ErrNotExist): // a running node would have created the lock file
+	case err != nil:
 		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
-	} else if err == nil && !isLocked {
+	case !isLocked:
 		return nil, fmt.Errorf("data directory %s is %w: stop its node first", dir, ErrLocked)
 	}
+
 	if err := r.list(); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
@@ -83,17 +91,21 @@ func OpenRemains(dir string) (*Remains, error) {
 
 var checksumField = regexp.MustCompile(`"checksum": \d+`)
 
-// readRemainingIdentity returns the zero state if store.json is damaged or missing. One flipped bit can name
-// another cluster version, so the checksum comes first.
+// readRemainingIdentity reads store.json, and returns the zero state if the file is damaged or missing. It verifies
+// the checksum first, because a single flipped bit could otherwise pass for an unsupported cluster version.
 func readRemainingIdentity(path string) (storeState, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrPermission) {
 		return storeState{}, err
 	}
-	sum := disk.Checksum(checksumField.ReplaceAll(bytes.TrimSuffix(b, []byte("\n")), []byte(`"checksum": 0`)))
+
+	// The checksum covers the file with its checksum field set to 0.
+	covered := checksumField.ReplaceAll(bytes.TrimSuffix(b, []byte("\n")), []byte(`"checksum": 0`))
+	sum := disk.Checksum(covered)
 	if string(checksumField.Find(b)) != fmt.Sprintf(`"checksum": %d`, sum) {
 		return storeState{}, nil
 	}
+
 	s, err := decodeStoreState(b)
 	switch {
 	case errors.Is(err, ErrUnsupportedFormat):
@@ -121,19 +133,23 @@ func (r *Remains) list() error {
 	if err := errors.Join(ignoreMissing(walErr), ignoreMissing(quarantineErr), ignoreMissing(err)); err != nil {
 		return err
 	}
+
 	for _, n := range quarantined {
 		path := filepath.Join(r.Dir, QuarantineDir, n.Name())
 		if id, generation, ok := parseQuarantineName(quarantineName, n.Name()); ok {
-			r.files = append(r.files, remainingFile{path: path, partition: id, generation: generation, isQuarantined: true})
+			file := remainingFile{path: path, partition: id, generation: generation, isQuarantined: true}
+			r.files = append(r.files, file)
 		} else if _, first, ok := parseQuarantineName(quarantineWALName, n.Name()); ok && paths[first] == "" {
 			paths[first] = path
 		}
 	}
 	for _, n := range current {
 		if id, isReceiving, ok := parseFileName(n.Name()); ok {
-			r.files = append(r.files, remainingFile{path: filepath.Join(r.Dir, partitionsDirName, n.Name()), partition: id, isReceiving: isReceiving})
+			path := filepath.Join(r.Dir, partitionsDirName, n.Name())
+			r.files = append(r.files, remainingFile{path: path, partition: id, isReceiving: isReceiving})
 		}
 	}
+
 	r.walPaths = paths
 	for _, path := range paths {
 		info, err := os.Stat(path)
@@ -142,13 +158,14 @@ func (r *Remains) list() error {
 		}
 		r.WALBytes += info.Size()
 	}
+
 	if r.Store == 0 && len(paths)+len(r.files) == 0 {
 		return fmt.Errorf("%s is not the data directory of a node: it has no WAL and no partition file", r.Dir)
 	}
 	return nil
 }
 
-// pathReader opens its file for each read, so that thousands of partitions need no descriptors.
+// pathReader reopens its file for each read, so that thousands of partitions do not exhaust the file descriptors.
 type pathReader string
 
 func (p pathReader) ReadAt(b []byte, offset int64) (int, error) {
@@ -171,6 +188,7 @@ func (f *remainingFile) states(store partition.StoreID) ([]*partitionfile.Salvag
 	if err != nil {
 		return nil, err
 	}
+
 	states, err := partitionfile.Salvage(pathReader(f.path), size)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.path, err)
@@ -199,10 +217,12 @@ func (r *Remains) Copies(isWanted func(partition.ID) bool) (map[partition.ID][]*
 			p.addFile(f, states)
 		}
 	}
+
 	hasEnd, err := wal.Salvage(r.wal, r.walPaths, reached, p.batch)
 	if !hasEnd {
 		p.gap()
 	}
+
 	for id, unlogged := range p.unlogged {
 		for _, c := range unlogged {
 			if last := p.current(id); last != nil && !c.IsQuarantined { // the file may belong to that copy
@@ -228,7 +248,7 @@ func (p *remainsReplay) addFile(f remainingFile, states []*partitionfile.Salvage
 		c.generation = s.Meta.Generation
 		c.Lineage = s.Meta.Lineage
 	}
-	if same := p.takeUnlogged(f.partition, c.generation); same != nil { // a lost file has two names
+	if same := p.takeUnlogged(f.partition, c.generation); same != nil { // a lost file is also in the quarantine
 		c.IsQuarantined = c.IsQuarantined || same.IsQuarantined
 		c.States = append(c.States, same.States...)
 	}
@@ -266,7 +286,8 @@ func (p *remainsReplay) begin(id partition.ID, generation uint64, lineage uint32
 	return c
 }
 
-// owner returns the copy of a record that has no generation. After a gap, another lineage may mean another copy.
+// owner returns the copy that a record without a generation belongs to. After a gap, a different lineage may mean
+// that the record which began a new copy was lost.
 func (p *remainsReplay) owner(rec *record) *Copy {
 	c := p.current(rec.partition)
 	if c == nil || (c.Lineage != rec.lineage && !c.HasEnd) {
@@ -290,6 +311,7 @@ func (p *remainsReplay) batch(batch wal.SalvagedBatch) {
 	if batch.FollowsGap {
 		p.gap()
 	}
+
 	for b := batch.Payload; len(b) > 0; {
 		rec, rest, err := decodeRecord(b)
 		if err == nil && rec.kind == partRecord {
@@ -316,9 +338,14 @@ func (p *remainsReplay) checkpoint(replicas []replicaMeta, beginsWAL bool) {
 		c.Configuration = m.configuration
 		c.Mark = m.mark
 		c.Flushed = m.flushed
-		// A truncation removes only entries that the file has, unless the replica was lost.
-		hasFile := slices.ContainsFunc(c.States, func(s *partitionfile.SalvagedState) bool { return s.IsNewest && s.HasMeta })
-		if beginsWAL && !c.IsQuarantined && (hasFile || (!m.hasFile && len(c.States) == 0)) {
+
+		// A truncation removes only entries that are in the file, unless the replica was lost.
+		hasFile := slices.ContainsFunc(c.States, func(s *partitionfile.SalvagedState) bool {
+			return s.IsNewest && s.HasMeta
+		})
+		wasNeverFlushed := !m.hasFile && len(c.States) == 0
+		hasTruncatedEntries := hasFile || wasNeverFlushed
+		if beginsWAL && !c.IsQuarantined && hasTruncatedEntries {
 			c.HasEnd = true
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// partitionHandle has a partition's current replica, and guards the partition's file. A handle stays the
+// partitionHandle holds a partition's current replica, and guards the partition's file. A handle stays the
 // same when the replica is dropped or replaced.
 type partitionHandle struct {
 	current    *Partition    // the replica, or nil; guarded by Engine.mu
@@ -27,19 +27,23 @@ type partitionHandle struct {
 	fileGeneration uint64 // the generation of the partition's file, or noFile; guarded by fileMu
 }
 
-// CreatePartition creates an empty replica, in place of any that exists, whose file goes to the
-// quarantine. It does not wait for the disk.
-// Records that are appended for the replica later never become durable before the creation.
+// CreatePartition creates an empty replica. It replaces any existing replica, whose file moves to the quarantine.
+// Although CreatePartition does not wait for the disk, the creation becomes durable no later than any record that is
+// appended for the new replica.
 func (e *Engine) CreatePartition(id partition.ID, lineage uint32) *Partition {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	h := e.handleLocked(id)
 	if h.current != nil && !e.closed {
 		h.discarded.Store(h.current.generation)
-		defer e.tasks.Go(func() { e.finishDiscard(h, id) }) // the created record comes first
+		// This is deferred because finishDiscard waits for the created record, which must be queued first.
+		defer e.tasks.Go(func() { e.finishDiscard(h, id) })
 	}
+
 	p := e.newPartitionLocked(h, id)
-	e.writer.append(appendRequest{internal: &record{kind: createdRecord, partition: id, lineage: lineage, generation: p.generation}})
+	created := &record{kind: createdRecord, partition: id, lineage: lineage, generation: p.generation}
+	e.writer.append(appendRequest{internal: created})
 	return p
 }
 
@@ -68,8 +72,7 @@ func (e *Engine) retireLocked(h *partitionHandle) {
 	}
 }
 
-// handleLocked returns the partition's handle, and creates the handle if there is none. The caller holds
-// mu.
+// handleLocked returns the partition's handle, creating it if necessary. The caller holds mu.
 func (e *Engine) handleLocked(id partition.ID) *partitionHandle {
 	h := e.handles[id]
 	if h == nil {
@@ -95,7 +98,8 @@ func (e *Engine) lookup(id partition.ID) (*partitionHandle, *Partition, error) {
 
 func (e *Engine) closeReplaced(f *partitionfile.File, id partition.ID) {
 	if err := f.Close(); err != nil {
-		e.options.Logger.Warn("replaced partition file not closed; its disk space is freed when the process exits", "partition", id.String(), "err", err)
+		e.options.Logger.Warn("replaced partition file not closed; its disk space is freed when the process exits",
+			"partition", id.String(), "err", err)
 	}
 }
 
@@ -138,6 +142,7 @@ func (e *Engine) currentFiles() (files []*partitionfile.File) {
 		}
 	}
 	e.mu.Unlock()
+
 	for _, p := range all {
 		if f := p.currentFile(); f != nil {
 			files = append(files, f)
@@ -155,6 +160,7 @@ func (e *Engine) BeginDrop(id partition.ID) (finish func() error) {
 	if e.closed {
 		return func() error { return fmt.Errorf("drop %s: %w", id, ErrClosed) }
 	}
+
 	h := e.handleLocked(id)
 	h.generation++
 	generation := h.generation
@@ -164,6 +170,7 @@ func (e *Engine) BeginDrop(id partition.ID) (finish func() error) {
 		internal: &record{kind: droppedRecord, partition: id, generation: generation},
 		done:     func() { close(synced) },
 	})
+
 	return func() error {
 		if !e.writer.waitSynced(synced) {
 			return fmt.Errorf("drop %s: %w", id, ErrClosed)
@@ -179,12 +186,14 @@ func (e *Engine) removeDropped(h *partitionHandle, id partition.ID, generation u
 	if h.fileGeneration > generation {
 		return nil
 	}
+
 	h.fileGeneration = noFile
 	err := os.Remove(partitionPath(e.partitionsDir(), id))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
 	if err == nil {
 		err = e.syncPartitions()
-	} else if errors.Is(err, os.ErrNotExist) {
-		err = nil
 	}
 	if err != nil {
 		return fmt.Errorf("drop %s: %w", id, err)
@@ -213,6 +222,7 @@ func receivingPath(dir string, id partition.ID, generation uint64) string {
 
 // mapSize returns the size of a file's memory map: one partition's share of the address space.
 func (e *Engine) mapSize() int64 {
-	partitions := cmp.Or(e.identity.get().Settings.Partitions, partition.MaxPartitions) // unknown before BindCluster
+	// The number of partitions is unknown before BindCluster.
+	partitions := cmp.Or(e.identity.get().Settings.Partitions, partition.MaxPartitions)
 	return e.options.AddressSpace / int64(partitions)
 }

@@ -11,18 +11,18 @@ import (
 
 // retention tracks which part of the WAL is still needed. The WAL is divided into segments of a
 // few MiB. For each partition, retention keeps the entries that are not in the partition's file,
-// and the segments that have these entries. It is safe for concurrent use.
+// and the segments that contain them. It is safe for concurrent use.
 type retention struct {
 	unflushedBytes atomic.Int64 // memory of all entries in unflushed
 
 	mu        sync.Mutex
 	segments  []walSegment // the oldest segment is first
 	unflushed map[partition.ID]*unflushedLog
-	// generations has the generation that each partition's entries belong to, if the generation has changed since the start.
+	// generations records the current generation of each partition whose replica was replaced since Open.
 	generations map[partition.ID]uint64
 }
 
-// unflushedLog has the entries of one partition that are not in its file.
+// unflushedLog holds the entries of one partition that are not in its file.
 type unflushedLog struct {
 	spans   []segmentSpan  // the spans are sorted by sequence and have no gaps; there is at least one
 	entries []*entry.Entry // the entries of all spans
@@ -44,7 +44,7 @@ func newRetention() *retention {
 	return &retention{unflushed: map[partition.ID]*unflushedLog{}, generations: map[partition.ID]uint64{}}
 }
 
-// beginSegment begins a segment with the batch of that index.
+// beginSegment records a new segment that begins with the given batch.
 func (r *retention) beginSegment(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,12 +63,14 @@ func (r *retention) addBytes(bytes int) {
 func (r *retention) add(id partition.ID, e *entry.Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	u := r.unflushed[id]
 	if u == nil {
 		u = &unflushedLog{}
 		r.unflushed[id] = u
 	}
 	r.unflushedBytes.Add(unflushedCost(e) - u.truncate(e.Sequence))
+
 	current := r.segments[len(r.segments)-1].first
 	if last := len(u.spans) - 1; last >= 0 && u.spans[last].segment == current {
 		u.spans[last].max = e.Sequence
@@ -80,10 +82,11 @@ func (r *retention) add(id partition.ID, e *entry.Entry) {
 
 // truncate removes the entries from a sequence on, and returns the memory that they took.
 func (u *unflushedLog) truncate(sequence uint64) (freed int64) {
-	// The usual case reads no entry. That cache miss took a sixth of the WAL writer's CPU time.
+	// In the usual case, avoid touching an entry: that cache miss took a sixth of the WAL writer's CPU time.
 	if n := len(u.spans); n > 0 && u.spans[n-1].max < sequence {
 		return 0
 	}
+
 	for len(u.spans) > 0 {
 		last := &u.spans[len(u.spans)-1]
 		if last.min < sequence {
@@ -92,6 +95,7 @@ func (u *unflushedLog) truncate(sequence uint64) (freed int64) {
 		}
 		u.spans = u.spans[:len(u.spans)-1]
 	}
+
 	for len(u.entries) > 0 && u.entries[len(u.entries)-1].Sequence >= sequence {
 		freed += unflushedCost(u.entries[len(u.entries)-1])
 		u.entries[len(u.entries)-1] = nil
@@ -107,7 +111,7 @@ func (r *retention) forget(id partition.ID) {
 	r.forgetLocked(id)
 }
 
-// beginGeneration is forget for a partition whose later entries belong to another replica.
+// beginGeneration is like forget, and also records that the partition's later entries belong to a new replica.
 func (r *retention) beginGeneration(id partition.ID, generation uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -122,8 +126,8 @@ func (r *retention) forgetLocked(id partition.ID) {
 	}
 }
 
-// flushed removes a partition's entries up to a sequence, which are in its file. flushed ignores the flush of an
-// earlier generation, whose sequences mean other entries.
+// flushed removes a partition's entries up to sequence, which are now in its file. It ignores a flush of an earlier
+// generation, whose sequences refer to different entries.
 func (r *retention) flushed(id partition.ID, generation, sequence uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -131,6 +135,7 @@ func (r *retention) flushed(id partition.ID, generation, sequence uint64) {
 	if u == nil || generation < r.generations[id] {
 		return
 	}
+
 	for len(u.spans) > 0 && u.spans[0].max <= sequence {
 		u.spans = u.spans[1:]
 	}
@@ -139,6 +144,7 @@ func (r *retention) flushed(id partition.ID, generation, sequence uint64) {
 		return
 	}
 	u.spans[0].min = max(u.spans[0].min, sequence+1)
+
 	done := 0
 	for done < len(u.entries) && u.entries[done].Sequence <= sequence {
 		r.unflushedBytes.Add(-unflushedCost(u.entries[done]))
@@ -161,8 +167,8 @@ func (r *retention) unflushedEntries(id partition.ID) (entries []*entry.Entry, b
 	return entries, bytes
 }
 
-// entriesFrom returns a partition's unflushed entries from a sequence on, until they take maxBytes.
-// more is true if there are later ones.
+// entriesFrom returns a partition's unflushed entries starting at sequence, until their size reaches maxBytes.
+// more reports whether further entries follow.
 func (r *retention) entriesFrom(id partition.ID, sequence uint64, maxBytes int) (entries []*entry.Entry, more bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -170,6 +176,7 @@ func (r *retention) entriesFrom(id partition.ID, sequence uint64, maxBytes int) 
 	if u == nil {
 		return nil, false
 	}
+
 	i := sort.Search(len(u.entries), func(i int) bool { return u.entries[i].Sequence >= sequence })
 	for bytes := 0; i < len(u.entries) && bytes < maxBytes; i++ {
 		entries = append(entries, u.entries[i])
@@ -178,8 +185,7 @@ func (r *retention) entriesFrom(id partition.ID, sequence uint64, maxBytes int) 
 	return entries, i < len(u.entries)
 }
 
-// rewritten records that the WAL has all unflushed entries of a partition in the segments from
-// first on.
+// rewritten records that all unflushed entries of a partition are now in segment first or later ones.
 func (r *retention) rewritten(id partition.ID, first uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -257,7 +263,7 @@ func (r *retention) bytes() int64 {
 	return sum
 }
 
-// unflushedOverhead is the memory of an unflushed entry beside its key and value, in bytes: the
+// unflushedOverhead is the memory of an unflushed entry apart from its key and value, in bytes: the
 // entry itself, and its places in the replica's log window, in retention and in the memtable. At a
 // secondary the entry also keeps the rest of its encoding. Heap profiles show 370 bytes for a key and
 // a value of 110 bytes.

@@ -9,13 +9,12 @@ import (
 //
 //  1. The flusher notes the last WAL segment.
 //  2. The WAL writer copies the partition's entries in order, one batch at a time, until it has
-//     copied the last one. Other appends continue in between, also those of this partition.
+//     copied the last one. Other appends continue in between, including those of this partition.
 //  3. When the last copy is synced, the partition needs no segment before the noted one.
 //
 // A copy replaces no entry, so a crash between two batches loses nothing.
 
-// rewriteProgress is the state of a rewrite. The WAL writer changes the state, and the flusher reads the state after
-// the sync.
+// rewriteProgress is the state of a rewrite. The WAL writer updates it, and the flusher reads it after each sync.
 type rewriteProgress struct {
 	partition  partition.ID
 	batchBytes int    // how much one batch copies; a batch copies at least one entry
@@ -26,9 +25,9 @@ type rewriteProgress struct {
 // rewriteOldest rewrites the entries of the partitions that need the oldest WAL segment, and
 // truncates the WAL.
 //
-// rewriteOldest waits until the WAL is twice as large as those entries. So the WAL takes at most three times
-// their size, or twice WALRetention, and each entry is written twice on average. A WAL repair
-// does not wait. No rewrite begins without space for the copies, because a full WAL stops all partitions.
+// Except during a WAL repair, it does nothing until the WAL is twice as large as those entries. That bounds the WAL at
+// three times their size, or twice WALRetention, and each entry is written twice on average. No rewrite begins
+// without space for the copies, because a full WAL stops all partitions.
 func (f *flusher) rewriteOldest() {
 	oldest := f.engine.retention.firstNeeded()
 	if !f.engine.writer.barrier() {
@@ -40,20 +39,25 @@ func (f *flusher) rewriteOldest() {
 		return // the entries were flushed just before
 	}
 	defer f.pauseFor(rewriteInterval)
+
 	var total int64
 	for id := range holders {
 		if _, hasFailed := f.retryAt[id]; hasFailed && f.engine.DiskFull() {
-			return // DiskFree does not know quotas
+			return // the check of DiskFree below would miss an exhausted quota
 		}
 		_, bytes := f.engine.retention.unflushedEntries(id)
 		total += bytes
 	}
-	if oldest >= f.repairBefore && total > max(f.engine.options.WALRetention, f.engine.retention.bytes())/2 {
+
+	isRepair := oldest < f.repairBefore
+	isWorthwhile := total <= max(f.engine.options.WALRetention, f.engine.retention.bytes())/2
+	if !isRepair && !isWorthwhile {
 		return
 	}
 	if total+2*f.engine.options.reserveFileBytes > f.engine.DiskFree() {
 		return
 	}
+
 	for id := range holders {
 		if !f.rewrite(&rewriteProgress{partition: id, batchBytes: groupCommitBytes}) {
 			return
@@ -115,6 +119,7 @@ func (f *flusher) continueWALRepair() {
 		return
 	}
 	f.handleFlushesDone()
+
 	first, holders := f.engine.retention.oldestHolders()
 	if first >= f.repairBefore {
 		f.engine.retention.dropBefore(f.repairBefore)
@@ -122,10 +127,12 @@ func (f *flusher) continueWALRepair() {
 			f.pauseFor(flushRetryDelay)
 			return
 		}
-		f.engine.options.Logger.Warn("WAL repaired: its corrupt part was removed, and no entry is lost", "batch", f.repairBefore)
+		f.engine.options.Logger.Warn("WAL repaired: its corrupt part was removed, and no entry is lost",
+			"batch", f.repairBefore)
 		f.repairBefore = noRepair
 		return
 	}
+
 	if id, found := f.largestHolder(holders); found {
 		f.workers.begin(id, 1)
 		return

@@ -9,38 +9,43 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 )
 
-// Scan reads a partition's keys in order, as they were at one point in time. Its user must close it soon,
-// and must not wait for anything else meanwhile: the file cannot reuse free space, and a flush that
-// needs a larger memory map waits. That flush blocks new scans, so a user of several scans must
-// begin the scans in the order of their partitions. A Scan is not safe for concurrent use.
+// Scan reads a partition's keys in order, as of one point in time. It is not safe for concurrent use.
+//
+// The caller must close a scan promptly, and must not wait for anything else while it is open, because the file cannot
+// reuse free space and a flush that needs a larger memory map has to wait. Such a flush in turn blocks new scans, so a
+// caller that needs several scans must begin them in partition order to avoid a deadlock.
 type Scan struct {
 	partition *Partition
 	tables    [2]tableCursor // these read the mutable and the immutable memtable
 	file      partitionfile.Iterator
-	end       []byte       // the scan ends before this key; nil: it has no bound
+	end       []byte       // the exclusive upper bound, or nil
 	skips     int64        // how many deleted keys the scan has skipped
 	applied   uint64       // the sequence of the last entry that the scan shows
 	key       []byte       // the current key; nil at the end
 	entry     *entry.Entry // the entry of the current key; nil if the key is in the file
 }
 
-// Scan begins a scan of the keys that are less than end, or of all keys if end is nil. Seek moves the scan to its first key.
+// Scan begins a scan of the keys below end, or of all keys if end is nil. Call Seek to move to the first key.
 func (p *Partition) Scan(reader Reader, end []byte) (*Scan, error) {
 	for {
 		p.mu.RLock()
 		f := p.file
 		flushes := p.flushCount
 		p.mu.RUnlock()
+
 		s := &Scan{partition: p, end: end}
 		if f != nil {
-			if err := s.file.Begin(f, reader); p.wasCompacted(f, err) {
+			err := s.file.Begin(f, reader)
+			if p.wasCompacted(f, err) {
 				continue
-			} else if err != nil {
+			}
+			if err != nil {
 				return nil, p.reportError("scan", err)
 			}
 		}
-		// A flush that ends now would move entries from a memtable to the file, after the file's
-		// transaction has begun.
+
+		// If a flush ended after the file's transaction began, its entries are visible in neither the transaction nor
+		// the memtables, and the scan must start over.
 		if s.copyTables(f, flushes) {
 			return s, nil
 		}
@@ -48,8 +53,8 @@ func (p *Partition) Scan(reader Reader, end []byte) (*Scan, error) {
 	}
 }
 
-// copyTables takes the memtables, unless the partition's file has changed since the number of flushes
-// was read.
+// copyTables takes copy-on-write copies of the memtables. It returns false if the partition's file or its number of
+// flushes no longer matches the arguments.
 func (s *Scan) copyTables(f *partitionfile.File, flushes uint64) bool {
 	p := s.partition
 	p.mu.Lock()
@@ -57,6 +62,7 @@ func (s *Scan) copyTables(f *partitionfile.File, flushes uint64) bool {
 	if p.file != f || p.flushCount != flushes {
 		return false
 	}
+
 	s.applied = p.applied.Sequence
 	for i, t := range [2]*memtable{&p.mutable, &p.immutable} {
 		t.sort()
@@ -99,7 +105,7 @@ func (s *Scan) Next() error {
 	return s.skipDeleted()
 }
 
-// skipDeleted makes the smallest key that has a value the current one.
+// skipDeleted moves to the smallest key under the cursors that is not deleted. For equal keys, the newest source wins.
 func (s *Scan) skipDeleted() error {
 	for {
 		s.key = nil
@@ -114,6 +120,7 @@ func (s *Scan) skipDeleted() error {
 			s.key = k
 			s.entry = nil
 		}
+
 		if s.end != nil && bytes.Compare(s.key, s.end) >= 0 {
 			s.key = nil
 			s.entry = nil
@@ -142,8 +149,8 @@ func (s *Scan) pass() error {
 	return s.partition.reportError("scan", s.file.Next())
 }
 
-// Item returns the current key with its version, and with its value if that has at most maxSize bytes. The caller must
-// not change the key or the value.
+// Item returns the current key and its version. The value is included if it is no larger than maxSize bytes. The
+// caller must not change the key or the value.
 func (s *Scan) Item(maxSize int) (partitionfile.ScanItem, error) {
 	if e := s.entry; e != nil {
 		i := partitionfile.ScanItem{Key: e.Key, Version: e.Version(), Size: len(e.Value)}

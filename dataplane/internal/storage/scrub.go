@@ -25,9 +25,11 @@ const (
 // transactions would make the file grow.
 const scrubBatchBytes = 128 << 10
 
-// scrubber reads all stored data in passes, at a limited rate, and verifies the data. Otherwise a node
-// would notice corruption of rarely read data only when the other replicas are lost. The scrubber has one
-// goroutine.
+// minScrubPause is the shortest pause that is worth a sleep. Shorter ones accumulate.
+const minScrubPause = 10 * time.Millisecond
+
+// scrubber verifies all stored data in rate-limited passes, on its own goroutine. Without it, a node might notice
+// the corruption of rarely read data only after the other replicas are lost.
 type scrubber struct {
 	engine    *Engine
 	rate      int64 // bytes per second
@@ -68,6 +70,7 @@ func (s *scrubber) runPass() bool {
 	s.pass.total = s.engine.measureUsage().FileBytes + s.engine.retention.bytes()
 	ids := s.engine.partitionIDs()
 	s.pass.replicas = int64(len(ids))
+
 	for _, id := range ids {
 		if !s.scrubPartition(id) {
 			return false
@@ -82,17 +85,20 @@ func (s *scrubber) runPass() bool {
 func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 	s.pass.read += bytes
 	s.engine.metrics.scrubProgressed(bytes, s.pass.read, s.pass.total)
+
 	cost := time.Duration(float64(bytes) / float64(s.rate) * float64(time.Second))
 	s.due = s.due.Add(cost)
 	s.owedPause += cost
 	s.readTime += took
-	if s.owedPause < 10*time.Millisecond {
+	if s.owedPause < minScrubPause {
 		return true
 	}
-	d := max(s.readTime, min(s.owedPause, max(s.owedPause/2, time.Until(s.due))))
+
+	pause := min(s.owedPause, max(s.owedPause/2, time.Until(s.due)))
+	pause = max(pause, s.readTime)
 	s.owedPause = 0
 	s.readTime = 0
-	return sleep(s.quit, d)
+	return sleep(s.quit, pause)
 }
 
 // scrubPartition verifies a partition's file. It starts over if a compaction replaces the file.
@@ -110,6 +116,7 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 	if err != nil {
 		return false, !errors.Is(err, ErrClosed)
 	}
+
 	// fileMu excludes a running flush, which would not announce its changes.
 	h.fileMu.Lock()
 	f := p.currentFile()
@@ -124,16 +131,20 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 		return false, true
 	}
 	defer w.Close()
+
 	for done := false; !done; {
 		began := time.Now()
-		read := int64(0)
-		if read, done, err = w.Step(scrubBatchBytes); p.wasCompacted(f, err) {
+		var read int64
+		read, done, err = w.Step(scrubBatchBytes)
+		switch {
+		case p.wasCompacted(f, err):
 			compacted = true
 			done = true
-		} else if err != nil {
+		case err != nil:
 			s.reportCorruption(p, err)
 			done = true
 		}
+
 		for _, key := range w.LargeCollections() {
 			p.measureCollection(key)
 		}
@@ -144,8 +155,8 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 	return compacted, true
 }
 
-// reportCorruption marks a partition's file as corrupt, and calls Options.OnCorruption. The scrub changes no
-// such file, and continues with the next one.
+// reportCorruption marks a partition's file as corrupt, and calls Options.OnCorruption. The scrub leaves the file
+// as it is and continues with the next one.
 func (s *scrubber) reportCorruption(p *Partition, err error) {
 	if partitionfile.IsClosed(err) {
 		return // the replica was replaced
@@ -165,6 +176,7 @@ func (s *scrubber) scrubWAL() bool {
 		began = time.Now()
 		return nil
 	})
+
 	switch {
 	case disk.IsCorrupt(err):
 		s.engine.metrics.scrubErrors.Inc()
@@ -172,7 +184,8 @@ func (s *scrubber) scrubWAL() bool {
 		s.engine.flusher.requestWALRepair()
 	case errors.Is(err, wal.ErrUnexpectedFile):
 		s.engine.metrics.scrubErrors.Inc()
-		s.engine.options.Logger.Error("unexpected file in the WAL's directory; move the file away, or the next start rejects the WAL", "err", err)
+		s.engine.options.Logger.Error("unexpected file in the WAL's directory; "+
+			"move the file away, or the next start rejects the WAL", "err", err)
 	case errors.Is(err, disk.ErrTransient):
 		s.engine.options.Logger.Warn("WAL not scrubbed in this pass; the next pass reads it", "err", err)
 	}

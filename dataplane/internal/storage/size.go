@@ -6,9 +6,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// sizeChange is how a memtable changes the size of the data below it. An entry says whether its key had a value, so
-// the number of keys is exact without a read of the file. An entry does not have the size of that value, so the
-// bytes are an estimate until the flush: an overwritten value had the same size, and a deleted one the average size.
+// sizeChange describes how a memtable changes the size of the data below it. Because an entry records whether its key
+// existed, the number of keys is exact without reading the file. The size of the old value is unknown, however, so the
+// bytes are an estimate until the flush. It assumes that an overwrite keeps the size, and that a deleted value was of
+// average size.
 type sizeChange struct {
 	added   partitionfile.DataStats
 	deleted int64 // the memtable deletes this many keys of the data below it
@@ -41,7 +42,8 @@ func (c *sizeChange) appliedTo(below partitionfile.DataStats) partitionfile.Data
 		return partitionfile.DataStats{}
 	}
 	deletedBytes := int64(float64(below.Bytes) * float64(c.deleted) / float64(max(1, below.Keys)))
-	return partitionfile.DataStats{Keys: keys, Bytes: max(keys, below.Bytes+c.added.Bytes-deletedBytes)} // no key is empty
+	bytes := max(keys, below.Bytes+c.added.Bytes-deletedBytes) // each key takes at least one byte
+	return partitionfile.DataStats{Keys: keys, Bytes: bytes}
 }
 
 // Size returns the number of keys, and the approximate bytes of keys and values. An expired value counts until its

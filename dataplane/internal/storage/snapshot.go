@@ -34,18 +34,26 @@ func (e *Engine) Snapshot(id partition.ID) (*Snapshot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
+
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
 	f := p.currentFile()
 	if f == nil {
 		return nil, fmt.Errorf("snapshot: %s: %w", id, ErrNoReplica) // the replica was replaced after the flush
 	}
+
 	meta, _ := e.manifest.get(id)
 	r, err := f.BeginSnapshot(meta.lineage, e.pacer)
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", p.reportError("begin", err))
 	}
-	return &Snapshot{Applied: r.Applied, Lineage: meta.lineage, EstimatedBytes: r.EstimatedBytes, partition: p, reader: r}, nil
+	return &Snapshot{
+		Applied:        r.Applied,
+		Lineage:        meta.lineage,
+		EstimatedBytes: r.EstimatedBytes,
+		partition:      p,
+		reader:         r,
+	}, nil
 }
 
 // Next returns the next chunk, of about 64 KiB or one larger value. The caller owns the chunk.
@@ -72,7 +80,7 @@ type Installer struct {
 	engine *Engine
 	id     partition.ID
 	writer *partitionfile.SnapshotWriter
-	// isLogged is true once the WAL may have the installedRecord. Then the next start needs the received
+	// isLogged is true once the WAL may contain the installedRecord. The next start then needs the received
 	// file, even if Commit fails.
 	isLogged bool
 }
@@ -90,10 +98,18 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 	h.generation++
 	generation := h.generation
 	e.mu.Unlock()
+
 	// The WAL does not record the generation of an unfinished snapshot, so a snapshot after a crash
 	// can have the same generation. The writer replaces the earlier file.
-	meta := partitionfile.Meta{Store: e.identity.get().StoreID, Partition: id, Lineage: lineage, Generation: generation, Applied: applied}
-	w, err := partitionfile.NewSnapshotWriter(receivingPath(e.partitionsDir(), id, generation), e.mapSize(), meta, e.pacer)
+	path := receivingPath(e.partitionsDir(), id, generation)
+	meta := partitionfile.Meta{
+		Store:      e.identity.get().StoreID,
+		Partition:  id,
+		Lineage:    lineage,
+		Generation: generation,
+		Applied:    applied,
+	}
+	w, err := partitionfile.NewSnapshotWriter(path, e.mapSize(), meta, e.pacer)
 	if err != nil {
 		return nil, fmt.Errorf("receive snapshot of %s: %w", id, err)
 	}
@@ -101,12 +117,12 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 	return &Installer{engine: e, id: id, writer: w}, nil
 }
 
-// Write takes the next chunk. After an error the caller must call Abort.
+// Write stores the next chunk. After an error the caller must call Abort.
 func (r *Installer) Write(chunk []byte) error { return r.writer.Write(chunk) }
 
-// Commit installs the snapshot as the partition's replica, durably, if the snapshot is complete. After an
-// error the earlier replica is still there; if the engine has failed, the next start recovers either replica.
-// Commit waits for the disk, and ends the installer in both cases.
+// Commit durably installs a complete snapshot as the partition's replica. It waits for the disk, and ends the
+// installer whether or not it succeeds. After an error the earlier replica remains, unless the engine has failed, in
+// which case the next start may recover either replica.
 func (r *Installer) Commit() (*Partition, error) {
 	p, err := r.commit()
 	if err != nil {
@@ -122,6 +138,7 @@ func (r *Installer) commit() (*Partition, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := newPartition(r.id, f.Meta().Generation, &e.memtableBytes, &e.options)
 	if err := p.load(f, &e.options); err != nil {
 		return nil, err
@@ -138,7 +155,8 @@ func (r *Installer) Abort() {
 		return
 	}
 	if err := r.writer.Abort(); err != nil {
-		r.engine.options.Logger.Warn("unfinished snapshot not removed; the next start removes it", "partition", r.id.String(), "err", err)
+		r.engine.options.Logger.Warn("unfinished snapshot not removed; the next start removes it",
+			"partition", r.id.String(), "err", err)
 	}
 }
 
@@ -155,6 +173,7 @@ func (r *Installer) install(p *Partition) error {
 	if err := e.syncPartitions(); err != nil {
 		return err
 	}
+
 	e.mu.Lock()
 	h := e.handleLocked(p.id)
 	e.mu.Unlock()
@@ -167,6 +186,7 @@ func (r *Installer) install(p *Partition) error {
 		e.fail(fmt.Errorf("install snapshot of %s: %w", p.id, err)) // the WAL says that the snapshot is installed
 		return err
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if h.generation != p.generation {
@@ -177,8 +197,7 @@ func (r *Installer) install(p *Partition) error {
 	return nil
 }
 
-// errSuperseded is the error of an installation if the partition was created, received or dropped
-// again meanwhile.
+// errSuperseded is returned by an installation if the partition was created, received or dropped in the meantime.
 var errSuperseded = errors.New("a later replica of the partition has replaced it")
 
 // appendInstalled appends the installedRecord and waits for its sync.
@@ -194,12 +213,20 @@ func (r *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
 		e.mu.Unlock()
 		return errSuperseded
 	}
+
 	r.isLogged = true
 	e.writer.append(appendRequest{
-		internal: &record{kind: installedRecord, partition: p.id, lineage: p.file.Meta().Lineage, generation: p.generation, applied: p.applied},
-		done:     func() { close(synced) },
+		internal: &record{
+			kind:       installedRecord,
+			partition:  p.id,
+			lineage:    p.file.Meta().Lineage,
+			generation: p.generation,
+			applied:    p.applied,
+		},
+		done: func() { close(synced) },
 	})
 	e.mu.Unlock()
+
 	if !e.writer.waitSynced(synced) {
 		return ErrClosed
 	}

@@ -17,7 +17,7 @@ const (
 	maxSampledCommit = 256 << 10
 )
 
-// syncTimes has samples of how long the WAL's recent commits took. It is safe for concurrent use.
+// syncTimes samples the duration of the WAL's recent commits. It is safe for concurrent use.
 type syncTimes struct {
 	mu      sync.Mutex
 	samples []syncSample // the oldest comes first
@@ -51,6 +51,7 @@ func (s *syncTimes) median(now time.Time) (time.Duration, bool) {
 	if len(s.samples) < minSyncSamples {
 		return 0, false
 	}
+
 	times := make([]time.Duration, len(s.samples))
 	for i, sample := range s.samples {
 		times[i] = sample.took
@@ -59,6 +60,6 @@ func (s *syncTimes) median(now time.Time) (time.Duration, bool) {
 	return times[len(times)/2], true
 }
 
-// SyncTime returns the median time in which the disk has recently written and synced a small commit of the WAL. It
-// returns false if there were too few commits.
+// SyncTime returns the median time that the disk recently took to write and sync a small WAL commit. It returns
+// false if there were too few commits.
 func (e *Engine) SyncTime() (time.Duration, bool) { return e.writer.syncTimes.median(time.Now()) }

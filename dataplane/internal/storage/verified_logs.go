@@ -6,14 +6,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// wasVerified reports whether the last clean stop has named the partition.
+// wasVerified reports whether the partition's log was recorded as verified at the last clean stop.
 func (e *Engine) wasVerified(id partition.ID) bool {
 	_, found := slices.BinarySearch(e.identity.get().VerifiedLogs, id)
 	return found
 }
 
-// HasIntactWAL reports whether no Open has found an invalid end of the WAL since the last TrustWAL (rule T5). It never
-// waits for the disk.
+// HasIntactWAL reports whether every Open since the last TrustWAL found a valid end of the WAL, so that there is no
+// sign of lost records (rule T5). It never waits for the disk.
 func (e *Engine) HasIntactWAL() bool { return e.intactWAL.Load() }
 
 // TrustWAL records durably that all logs are verified, so that earlier damage no longer matters. It does nothing
@@ -30,8 +30,8 @@ func (e *Engine) TrustWAL() error {
 	return err
 }
 
-// distrustWAL records an invalid end of the WAL. Recovery then overwrites that end, so a second start would find
-// no sign of it.
+// distrustWAL durably records that the WAL's end was invalid, because recovery is about to overwrite that end and a
+// second start would find no trace of it.
 func (e *Engine) distrustWAL() error {
 	return e.identity.update(func(s *storeState) error {
 		s.IntactWAL = false

@@ -11,14 +11,14 @@ import (
 )
 
 // The WAL writer writes a large append in several batches, and small appends of other partitions join
-// each batch. So a small write waits for a part of one large value, and not for all earlier ones.
+// each batch. A small write thus waits for one part of a large value, rather than for all earlier large values.
 
 const (
-	// largeAppendBytes is the size of an append's values, in bytes, from which the append is large. Each of its
-	// batches has about this size. With 1 MiB, the p95 of small writes was a third higher.
+	// largeAppendBytes is the total size of values at which an append counts as large, and roughly the size of each
+	// of its batches. With 1 MiB, the p95 of small writes was a third higher.
 	largeAppendBytes = 512 << 10
-	// maxPartsAge limits small batches, because each costs a sync. A large append gets batches of
-	// groupCommitBytes once it has this age, or once the last small append has.
+	// maxPartsAge limits the use of small batches, because each costs a sync. A large append switches to batches of
+	// groupCommitBytes once it is this old, or once no small append has arrived for this long.
 	maxPartsAge = 500 * time.Millisecond
 )
 
@@ -37,6 +37,7 @@ func valueBytes(records []entry.Record) (n int) {
 func (w *walWriter) writeLarge(r appendRequest) error {
 	w.isInLarge = true
 	defer func() { w.isInLarge = false }()
+
 	for {
 		for i := range r.records {
 			if err := w.addInParts(&r, newRecord(&r.records[i])); err != nil {
@@ -66,12 +67,13 @@ func (w *walWriter) takeLarge(r *appendRequest) bool {
 // WAL segment, so no truncation separates them.
 func (w *walWriter) addInParts(r *appendRequest, rec record) error {
 	if rec.entry == nil || len(rec.entry.Value) <= w.largeBytes {
-		err := w.makeRoom(r)
-		if err == nil {
-			w.add(rec)
+		if err := w.makeRoom(r); err != nil {
+			return err
 		}
-		return err
+		w.add(rec)
+		return nil
 	}
+
 	w.whole = appendRecord(w.whole[:0], &rec)
 	parts := (len(rec.entry.Value) + w.largeBytes - 1) / w.largeBytes
 	offset := uint64(0)
@@ -84,6 +86,7 @@ func (w *walWriter) addInParts(r *appendRequest, rec record) error {
 		offset += uint64(len(part))
 	}
 	w.isInParts = false
+
 	w.apply(&rec)
 	return nil
 }
@@ -98,13 +101,17 @@ func (w *walWriter) makeRoom(large *appendRequest) error {
 
 // isBatchFull reports whether the batch that is being gathered must take no more of a large request.
 func (w *walWriter) isBatchFull(large *appendRequest) bool {
-	if len(w.buf) > 0 && !w.isInParts && !w.beginsSegment && w.wal.IsSegmentFull() {
-		return true // the batch began between two parts; if all later ones did too, no segment would ever begin
+	// A batch that began between two parts could not begin a segment. End it with its record, because no segment
+	// would ever begin if all later batches began between two parts as well.
+	isBetweenRecords := len(w.buf) > 0 && !w.isInParts
+	if isBetweenRecords && !w.beginsSegment && w.wal.IsSegmentFull() {
+		return true
 	}
+
 	if max(time.Since(large.queuedAt), time.Since(w.lastSmall)) > maxPartsAge {
 		return len(w.buf) >= groupCommitBytes
 	}
-	return len(w.buf) >= w.largeBytes/2 // a part has at least this size
+	return len(w.buf) >= w.largeBytes/2 // every part is at least this large
 }
 
 // commitWithOvertakers commits the batch that is being gathered, together with the requests of the queue that may
@@ -118,6 +125,7 @@ func (w *walWriter) commitWithOvertakers(large *appendRequest) error {
 		w.oldestAppend = w.added[0].queuedAt
 	}
 	w.mu.Unlock()
+
 	batch := slices.Concat(w.added, small)
 	w.added = nil
 	return w.write(batch)
@@ -133,6 +141,7 @@ func overtakers(large *appendRequest, queue []appendRequest) (small, rest []appe
 	for _, id := range large.partitions() {
 		waiting[id] = true
 	}
+
 	rest = queue[:0]
 	for i := range queue {
 		ids := queue[i].partitions()
@@ -140,6 +149,7 @@ func overtakers(large *appendRequest, queue []appendRequest) (small, rest []appe
 			rest = append(rest, queue[i:]...)
 			break
 		}
+
 		if !queue[i].large && !slices.ContainsFunc(ids, func(id partition.ID) bool { return waiting[id] }) {
 			small = append(small, queue[i])
 			continue
@@ -149,6 +159,7 @@ func overtakers(large *appendRequest, queue []appendRequest) (small, rest []appe
 			waiting[id] = true
 		}
 	}
+
 	clear(queue[len(rest):])
 	return small, rest
 }
@@ -162,12 +173,17 @@ func (j *partJoiner) reset() { j.whole = j.whole[:0] }
 // no effect. The result is valid until the next call. A first part replaces the parts that a crash has left.
 func (j *partJoiner) join(part *record) (record, error) {
 	if part.offset != 0 && part.offset != uint64(len(j.whole)) {
-		return *part, fmt.Errorf("WAL record: %w: a part begins at byte %d, want %d", ErrCorrupt, part.offset, len(j.whole))
+		return *part, fmt.Errorf("WAL record: %w: a part begins at byte %d, want %d",
+			ErrCorrupt, part.offset, len(j.whole))
 	}
+
 	j.whole = append(j.whole[:part.offset], part.part...)
-	if len(j.whole) < recordHeaderSize || uint64(len(j.whole)-recordHeaderSize) < uint64(binary.LittleEndian.Uint32(j.whole)) {
+	bodyBytes := len(j.whole) - recordHeaderSize
+	isComplete := bodyBytes >= 0 && uint64(bodyBytes) >= uint64(binary.LittleEndian.Uint32(j.whole))
+	if !isComplete {
 		return *part, nil
 	}
+
 	whole, rest, err := decodeRecord(j.whole)
 	j.reset()
 	if err == nil && (len(rest) > 0 || whole.kind != entryRecord) {

@@ -8,17 +8,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// appendRequest is what one call of append writes: either records or internal.
+// appendRequest is the argument of one call of append.
 type appendRequest struct {
-	records    []entry.Record
-	large      bool             // small appends of other partitions may overtake this request
-	internal   *record          // a record of storage itself
-	rewrite    *rewriteProgress // instead of internal, the writer copies the next entries of this rewrite
-	after      []partition.ID   // instead of internal, the request only follows the earlier ones of these partitions
-	fillsBlock bool             // instead of internal, the writer adds idle records of diskBlockSize bytes
-	newBatch   bool             // internal begins a batch
-	newSegment bool             // internal begins a WAL segment
-	done       func()           // the writer calls done, unless it is nil, once everything is synced
+	// At most one of these fields is set. A request with none of them waits for all earlier requests.
+	records    []entry.Record   // the records of replicas
+	internal   *record          // a record of the engine itself
+	rewrite    *rewriteProgress // the writer copies the next entries of this rewrite
+	after      []partition.ID   // the request only waits for the earlier ones of these partitions
+	fillsBlock bool             // the writer adds diskBlockSize bytes of idle records
+
+	large      bool   // small appends of other partitions may overtake this request
+	newBatch   bool   // internal begins a batch
+	newSegment bool   // internal begins a WAL segment
+	done       func() // the writer calls done, unless it is nil, once everything is synced
 	queuedAt   time.Time
 }
 
@@ -31,12 +33,14 @@ func (w *walWriter) append(r appendRequest) {
 	if w.closing {
 		return
 	}
+
 	r.queuedAt = time.Now()
 	if w.commitStart.IsZero() {
 		w.commitStart = r.queuedAt
 		w.oldestAppend = r.queuedAt
 	}
 	w.queue = append(w.queue, r)
+
 	if w.idleEnded != nil {
 		close(w.idleEnded)
 		w.idleEnded = nil
@@ -46,20 +50,21 @@ func (w *walWriter) append(r appendRequest) {
 	}
 }
 
-// barrier waits until the earlier appends of some partitions are synced, or all earlier appends if it gets
-// no partition. It returns false if the writer has exited before.
+// barrier waits until the earlier appends of the given partitions are synced, or those of all partitions if none is
+// given. It returns false if the writer exits first.
 func (w *walWriter) barrier(of ...partition.ID) bool {
 	done := make(chan struct{})
 	w.append(appendRequest{after: of, done: func() { close(done) }})
 	return w.waitSynced(done)
 }
 
-// barrierUnlessBlocked is barrier for a flush. It returns errNotLogged if the writer waits for disk space: the flush holds
-// fileMu, which the compactor needs to free space.
+// barrierUnlessBlocked is like barrier, but gives up with errNotLogged if the writer is waiting for disk space. A flush
+// must not wait then, because it holds fileMu, which the compactor needs to free space.
 func (w *walWriter) barrierUnlessBlocked(id partition.ID) error {
 	if w.isBlocked.Load() { // retries must not fill the queue
 		return errNotLogged
 	}
+
 	done := make(chan struct{})
 	w.append(appendRequest{after: []partition.ID{id}, done: func() { close(done) }})
 	for !w.isBlocked.Load() {
@@ -75,13 +80,15 @@ func (w *walWriter) barrierUnlessBlocked(id partition.ID) error {
 }
 
 // waitSynced waits until the done function of an append has closed the channel. It returns false
-// if the writer has exited before.
+// if the writer exits first.
 func (w *walWriter) waitSynced(done <-chan struct{}) bool {
 	select {
 	case <-done:
 		return true
 	case <-w.done:
 	}
+
+	// The writer may have synced the append just before it exited.
 	select {
 	case <-done:
 		return true
@@ -91,10 +98,11 @@ func (w *walWriter) waitSynced(done <-chan struct{}) bool {
 }
 
 // takeQueue waits for appends and returns those that are written next. It returns none once the
-// writer must exit. spare is the previous batch, whose memory takes the rest of the queue.
+// writer must exit. spare is the previous batch, whose memory is reused for the rest of the queue.
 func (w *walWriter) takeQueue(spare []appendRequest) []appendRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.commitStart = time.Time{}
 	for len(w.queue) == 0 && !w.closing {
 		w.wake.Wait()
@@ -104,6 +112,7 @@ func (w *walWriter) takeQueue(spare []appendRequest) []appendRequest {
 		gather(len(spare))
 		w.mu.Lock()
 	}
+
 	batch, deferred := nextCommit(w.queue)
 	w.queue = append(spare[:0], deferred...)
 	clear(deferred) // the memory of batch becomes the next spare, and must keep no values

@@ -15,7 +15,7 @@ import (
 // each byte, and every append in a group commit waits for the whole commit.
 const groupCommitBytes = 8 << 20
 
-// errStopped is the error of a WAL write that waited for disk space when the engine was closed.
+// errStopped is returned by a WAL write that was waiting for disk space when the engine was closed.
 var errStopped = errors.New("closed while the WAL waited for free space")
 
 // walWriter is the only writer of the WAL. It writes everything that was appended since
@@ -27,10 +27,10 @@ type walWriter struct {
 	metrics     *storageMetrics
 	onFailure   func(error)
 	onBlocked   func(wait time.Duration, cause error) // the writer calls onBlocked before each wait for disk space
-	beforeWrite func() error                          // an error counts as that of the write
-	largeBytes  int                                   // size of an append that small ones may overtake, and of its parts
+	beforeWrite func() error                          // its error is treated as an error of the write
+	largeBytes  int                                   // largeAppendBytes, except in tests
 
-	lastIdle  atomic.Uint64 // index of the last batch that has only idle records
+	lastIdle  atomic.Uint64 // index of the last batch that contains only idle records
 	idle      idleTimer     // writeIdleRecord owns the timer
 	isBlocked atomic.Bool   // the writer waits for disk space or another resource
 	syncTimes syncTimes
@@ -40,13 +40,13 @@ type walWriter struct {
 	queue        []appendRequest
 	commitStart  time.Time     // when the running group commit began; zero if the writer is idle
 	oldestAppend time.Time     // when the oldest append that is not synced was queued
-	idleEnded    chan struct{} // the next append closes the channel; nil: no goroutine waits for that
+	idleEnded    chan struct{} // the next append closes this channel, which is nil if nobody is waiting
 	closing      bool
 
-	// The writer's goroutine uses these fields: the batch that is being gathered.
+	// These fields describe the batch that is being gathered. Only the writer's goroutine uses them.
 	buf           []byte
 	recordCount   int
-	hasContent    bool            // the batch has more than idle records
+	hasContent    bool            // the batch contains more than idle records
 	beginsSegment bool            // the batch begins a WAL segment
 	isInLarge     bool            // writeLarge runs, so a large request is the oldest one that is not synced
 	isInParts     bool            // a record lacks its last part, so no WAL segment may begin
@@ -60,8 +60,16 @@ type walWriter struct {
 
 func newWALWriter(log *wal.Log, c *manifest, r *retention, m *storageMetrics, onFailure func(error)) *walWriter {
 	w := &walWriter{
-		wal: log, manifest: c, retention: r, metrics: m, largeBytes: largeAppendBytes, beforeWrite: func() error { return nil },
-		onFailure: onFailure, onBlocked: func(time.Duration, error) {}, stopped: make(chan struct{}), done: make(chan struct{}),
+		wal:         log,
+		manifest:    c,
+		retention:   r,
+		metrics:     m,
+		onFailure:   onFailure,
+		onBlocked:   func(time.Duration, error) {},
+		beforeWrite: func() error { return nil },
+		largeBytes:  largeAppendBytes,
+		stopped:     make(chan struct{}),
+		done:        make(chan struct{}),
 	}
 	w.wake = sync.NewCond(&w.mu)
 	return w
@@ -77,6 +85,7 @@ func (w *walWriter) run() {
 		if len(batch) == 0 {
 			return
 		}
+
 		if err := w.write(batch); err != nil {
 			w.mu.Lock()
 			w.closing = true
@@ -87,6 +96,7 @@ func (w *walWriter) run() {
 			}
 			return
 		}
+
 		clear(batch)
 		spare = batch
 	}
@@ -98,8 +108,9 @@ func (w *walWriter) write(batch []appendRequest) error {
 	if len(batch) == 1 && batch[0].large {
 		return w.writeLarge(batch[0])
 	}
+
 	reported := 0
-	// commitUpTo commits what was gathered. Then the requests before batch[i] are synced.
+	// commitUpTo commits what was gathered so far, which completes the requests before batch[i].
 	commitUpTo := func(i int) error {
 		if err := w.commit(); err != nil {
 			return err
@@ -113,6 +124,7 @@ func (w *walWriter) write(batch []appendRequest) error {
 		}
 		return nil
 	}
+
 	for i := range batch {
 		if len(batch[i].records) > 0 {
 			w.lastSmall = batch[i].queuedAt
@@ -130,6 +142,7 @@ func (w *walWriter) write(batch []appendRequest) error {
 			return err
 		}
 	}
+
 	if err := w.commit(); err != nil {
 		return err
 	}
@@ -157,11 +170,13 @@ const (
 func (w *walWriter) add(r record) {
 	if len(w.buf) == 0 {
 		w.buf = beginBatch(w.buf)
-		if w.beginsSegment = w.beginsSegment || (w.wal.IsSegmentFull() && !w.isInParts); w.beginsSegment {
+		w.beginsSegment = w.beginsSegment || (w.wal.IsSegmentFull() && !w.isInParts)
+		if w.beginsSegment {
 			w.retention.beginSegment(w.wal.LastIndex() + 1)
 			w.buf = appendRecord(w.buf, &record{kind: checkpointRecord, replicas: w.manifest.sorted()})
 		}
 	}
+
 	w.buf = appendRecord(w.buf, &r)
 	w.recordCount++
 	w.hasContent = w.hasContent || r.kind != idleRecord
@@ -181,7 +196,7 @@ func (w *walWriter) apply(r *record) {
 	}
 }
 
-// addInternal adds storage's own record of a request, if the request has one.
+// addInternal adds the engine's own records that a request asks for, if any.
 func (w *walWriter) addInternal(r *appendRequest) error {
 	if r.newBatch || r.newSegment {
 		if err := w.commit(); err != nil {
@@ -189,6 +204,7 @@ func (w *walWriter) addInternal(r *appendRequest) error {
 		}
 		w.beginsSegment = r.newSegment
 	}
+
 	if r.fillsBlock {
 		for start := len(w.buf); len(w.buf)-start < diskBlockSize; {
 			w.add(record{kind: idleRecord})
@@ -207,7 +223,14 @@ func newRecord(r *entry.Record) record {
 	if r.Entry != nil {
 		return record{kind: entryRecord, partition: r.Partition, lineage: r.Lineage, entry: r.Entry}
 	}
-	return record{kind: adoptedRecord, partition: r.Partition, lineage: r.Lineage, epoch: r.Adopted, configuration: r.Configuration, mark: r.Mark}
+	return record{
+		kind:          adoptedRecord,
+		partition:     r.Partition,
+		lineage:       r.Lineage,
+		epoch:         r.Adopted,
+		configuration: r.Configuration,
+		mark:          r.Mark,
+	}
 }
 
 // commit writes and syncs the batch that was gathered. It waits as long as there is no disk space.
@@ -215,6 +238,7 @@ func (w *walWriter) commit() error {
 	if len(w.buf) == 0 {
 		return nil
 	}
+
 	start := time.Now()
 	w.mu.Lock()
 	w.commitStart = start
@@ -222,10 +246,12 @@ func (w *walWriter) commit() error {
 	if err := w.writeBatch(); err != nil {
 		return err
 	}
+
 	if !w.hasContent {
 		w.lastIdle.Store(w.wal.LastIndex())
 	}
 	w.hasContent = false
+
 	w.metrics.commits.Inc()
 	w.metrics.commitRecords.Observe(float64(w.recordCount))
 	w.metrics.writtenBytes.Add(float64(len(w.buf)))
@@ -234,6 +260,7 @@ func (w *walWriter) commit() error {
 	w.syncTimes.add(start, took, len(w.buf))
 	w.retention.addBytes(len(w.buf))
 	w.metrics.walBytes.Set(float64(w.retention.bytes()))
+
 	w.buf = w.buf[:0]
 	w.recordCount = 0
 	w.beginsSegment = false
@@ -255,6 +282,7 @@ func (w *walWriter) writeBatch() error {
 			w.isBlocked.Store(false)
 			return err
 		}
+
 		w.isBlocked.Store(true)
 		w.onBlocked(wait, err)
 		select {
@@ -274,15 +302,15 @@ const (
 	diskBlockSize = 4096
 )
 
-// idleTimer measures how long the last batch has been the last one.
+// idleTimer measures the time since the last batch was written.
 type idleTimer struct {
 	last      uint64 // index of the last batch, as last seen
 	since     time.Time
 	requested uint64 // the batch after which the last idle record was requested
 }
 
-// whileIdle returns a channel that the next append closes, if the WAL ends with its idle records; otherwise nil.
-// Goroutines that watch the effects of writes then wake up only every idlePollInterval.
+// whileIdle returns a channel that the next append closes, or nil unless the WAL ends with its idle records. It lets
+// goroutines that watch the effects of writes sleep for idlePollInterval at a time.
 func (w *walWriter) whileIdle() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -306,9 +334,11 @@ func (w *walWriter) writeIdleRecord(now time.Time) {
 	if last == w.lastIdle.Load() || last == w.idle.requested || now.Sub(w.idle.since) < idleAfter {
 		return
 	}
+
 	w.idle.requested = last
-	// The second batch begins in another block of the disk than the last write ends in. So one damaged block
-	// cannot hide both.
+
+	// The filler pushes the second batch into a later disk block than the end of the last write, so that one damaged
+	// block cannot hide both.
 	w.append(appendRequest{fillsBlock: true})
 	w.append(appendRequest{internal: &record{kind: idleRecord}, newBatch: true})
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// Each name in the WAL's directory is the index of a batch and a suffix.
+// Each file in the WAL's directory is named after the index of a batch, followed by one of these suffixes.
 const (
 	// segmentSuffix marks a WAL segment. The index is that of the file's first batch.
 	segmentSuffix = ".wal"
@@ -25,7 +25,8 @@ func (o *Options) path(index uint64, suffix string) string {
 	return filepath.Join(o.Dir, fmt.Sprintf("%020d%s", index, suffix))
 }
 
-// list returns the indexes of the names with a suffix, in order.
+// list returns the sorted indexes of the files with the given suffix. Like os.ReadDir, it returns a partial result
+// together with an error, which a salvage can still use.
 func (o *Options) list(suffix string) (indexes []uint64, err error) {
 	names, err := os.ReadDir(o.Dir)
 	for _, n := range names {
@@ -46,11 +47,10 @@ func createStart(o *Options, first uint64) error {
 	return disk.JoinClose(f.Sync(), f)
 }
 
-// FileSystem has all operations that change the WAL's files. Tests replace it to inject faults. The WAL
-// reads through the operating system.
+// FileSystem covers every operation that changes the WAL's files, so that tests can replace it to inject faults.
+// Reads go directly to the operating system.
 type FileSystem interface {
-	// Create creates a zero-filled file of the given size, in place of any file at the path, and reserves the file's
-	// disk space.
+	// Create creates a zero-filled file of the given size and reserves its disk space. It replaces any existing file.
 	Create(path string, size int64) (WritableFile, error)
 	// Open opens a file for writing.
 	Open(path string) (WritableFile, error)

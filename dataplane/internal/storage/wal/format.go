@@ -13,12 +13,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// A segment has a header, at least one batch, and an end mark if another segment follows. Zeros fill the
-// rest. Integers are little-endian. The header of a segment:
+// A segment consists of a header, at least one batch, and an end mark if another segment follows. Zeros fill the
+// rest, and integers are little-endian. The header of a segment:
 //
 //	salt      8  Options.Salt, so that no payload and no file of another WAL can pass for a part of this WAL
-//	size      8  bytes that the file had when it was created; a shorter file is corrupt
-//	checksum  4  of the 16 bytes before
+//	size      8  size of the file when it was created; a shorter file is corrupt
+//	checksum  4  of the preceding 16 bytes
 //
 // A batch:
 //
@@ -26,7 +26,7 @@ import (
 //	index     8
 //	length    4  of the payload
 //	checksum  4  of the payload
-//	checksum  4  of the 24 bytes before
+//	checksum  4  of the preceding 24 bytes
 //	payload
 //
 // An end mark is the header of a batch with the length endMarkLength. Its index is that of the next
@@ -61,7 +61,8 @@ func (h batchHeader) appendTo(b []byte) []byte {
 // putBatchHeader overwrites the first HeaderSize bytes of a batch.
 func putBatchHeader(batch []byte, salt, index uint64) {
 	payload := batch[HeaderSize:]
-	batchHeader{salt, index, uint32(len(payload)), disk.Checksum(payload)}.appendTo(batch[:0])
+	header := batchHeader{salt: salt, index: index, length: uint32(len(payload)), checksum: disk.Checksum(payload)}
+	header.appendTo(batch[:0])
 }
 
 func endMark(salt, next uint64) []byte {
@@ -73,7 +74,13 @@ func decodeBatchHeader(b []byte, salt uint64) (h batchHeader, isValid bool) {
 	if len(b) < HeaderSize {
 		return h, false
 	}
-	h = batchHeader{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint32(b[16:]), binary.LittleEndian.Uint32(b[20:])}
+
+	h = batchHeader{
+		salt:     binary.LittleEndian.Uint64(b),
+		index:    binary.LittleEndian.Uint64(b[8:]),
+		length:   binary.LittleEndian.Uint32(b[16:]),
+		checksum: binary.LittleEndian.Uint32(b[20:]),
+	}
 	return h, h.salt == salt && binary.LittleEndian.Uint32(b[24:]) == disk.Checksum(b[:24])
 }
 
@@ -95,26 +102,32 @@ func findLater(b []byte, salt, above uint64) (index uint64, found bool) {
 // readBytes is how many bytes a segmentReader reads at once.
 const readBytes = 128 << 10
 
-// errEndMark is the result of segmentReader.next at the end mark.
+// errEndMark is returned by segmentReader.next when it reaches the end mark.
 var errEndMark = errors.New("end mark")
 
 // segmentReader verifies a segment batch by batch. Its errors wrap disk.ErrCorrupt if the segment's content is
 // the cause.
 type segmentReader struct {
 	in     *bufio.Reader
-	length int64 // the file has this many bytes
+	length int64 // the actual size of the file
 
 	salt       uint64 // the salt in the file's header
 	size       int64  // the size in the file's header
 	index      uint64 // the index of the next batch
-	start, end int64  // offsets of the last valid batch, and after that batch
+	start, end int64  // the byte range of the last valid batch
 	header     [HeaderSize]byte
 	payload    []byte
 }
 
-// newSegmentReader reads the header of a segment that has length bytes and begins with batch first.
+// newSegmentReader reads the header of a segment, given the file's length and the index of its first batch.
 func newSegmentReader(file io.Reader, length int64, first uint64) (*segmentReader, error) {
-	r := &segmentReader{in: bufio.NewReaderSize(file, int(min(length, readBytes))), length: length, index: first, end: segmentHeaderSize}
+	r := &segmentReader{
+		in:     bufio.NewReaderSize(file, int(min(length, readBytes))),
+		length: length,
+		index:  first,
+		end:    segmentHeaderSize,
+	}
+
 	header := r.header[:segmentHeaderSize]
 	if err := r.read(header); err != nil {
 		return nil, err
@@ -122,6 +135,7 @@ func newSegmentReader(file io.Reader, length int64, first uint64) (*segmentReade
 	if _, err := disk.VerifyChecksum(header, "header"); err != nil {
 		return nil, err
 	}
+
 	r.salt = binary.LittleEndian.Uint64(header)
 	r.size = int64(binary.LittleEndian.Uint64(header[8:]))
 	if length < r.size {
@@ -136,6 +150,7 @@ func (r *segmentReader) next() ([]byte, error) {
 	if err := r.read(r.header[:]); err != nil {
 		return nil, err
 	}
+
 	h, isValid := decodeBatchHeader(r.header[:], r.salt)
 	switch {
 	case !isValid || h.index != r.index:
@@ -145,6 +160,7 @@ func (r *segmentReader) next() ([]byte, error) {
 	case int64(h.length) > r.length-r.end-HeaderSize:
 		return nil, r.invalid("exceeds the file")
 	}
+
 	r.payload = slices.Grow(r.payload[:0], int(h.length))[:h.length]
 	if err := r.read(r.payload); err != nil {
 		return nil, err
@@ -152,6 +168,7 @@ func (r *segmentReader) next() ([]byte, error) {
 	if disk.Checksum(r.payload) != h.checksum {
 		return nil, r.invalid("has a wrong checksum")
 	}
+
 	r.index++
 	r.start = r.end
 	r.end = r.end + HeaderSize + int64(h.length)

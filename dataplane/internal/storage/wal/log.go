@@ -38,7 +38,7 @@ type Log struct {
 	begun  *tailSegment // the next segment, while the end mark of tail is not written; otherwise nil
 	failed error        // the error after which the WAL accepts no batch
 
-	// truncateMu is held during I/O: while the start marker is renamed or checked.
+	// truncateMu is held while the start marker is renamed or checked. Unlike mu, it is held across I/O.
 	truncateMu sync.Mutex
 
 	mu     sync.Mutex // mu guards firsts, and changes of last that belong to a new segment
@@ -67,6 +67,7 @@ func (l *Log) Append(batch []byte) error {
 	if l.failed != nil {
 		return l.failed
 	}
+
 	index := l.last.Load() + 1
 	putBatchHeader(batch, l.options.Salt, index)
 	if err := l.tail.append(batch); err != nil {
@@ -76,25 +77,28 @@ func (l *Log) Append(batch []byte) error {
 	return nil
 }
 
-// BeginSegment is Append for the first batch of a new segment. First the new segment and its name become
-// durable, and then the end mark of the previous segment. So a segment with an end mark proves that the next
-// segment must exist, and no batch is acknowledged before that proof.
+// BeginSegment is like Append, but writes the batch to a new segment. The new segment and its name become durable
+// before the end mark of the previous segment is written. An end mark therefore proves that the next segment must
+// exist, and no batch is acknowledged before that proof is on disk.
 func (l *Log) BeginSegment(batch []byte) (err error) {
 	if l.failed != nil {
 		return l.failed
 	}
+
 	index := l.last.Load() + 1
 	if l.begun == nil {
 		if l.begun, err = createSegment(&l.options, index, batch); err != nil {
 			return l.writeFailed(index, err)
 		}
 	}
+
 	if err := writeSynced(l.tail.file, endMark(l.options.Salt, index), l.tail.end); err != nil {
 		return l.writeFailed(index, err)
 	}
 	_ = l.tail.file.Close() // the file is synced
 	l.tail = l.begun
 	l.begun = nil
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.firsts = append(l.firsts, index)
@@ -110,11 +114,12 @@ func (l *Log) writeFailed(index uint64, err error) error {
 	return err
 }
 
-// TruncateBefore removes the segments before the segment that begins with a batch. After an error that
-// wraps disk.ErrTransient, the next truncation also removes these segments.
+// TruncateBefore removes the segments that precede the one beginning with batch first. If the error wraps
+// disk.ErrTransient, the next truncation removes them instead.
 func (l *Log) TruncateBefore(first uint64) error {
 	l.truncateMu.Lock()
 	defer l.truncateMu.Unlock()
+
 	err := l.moveStart(first)
 	if err == nil {
 		err = l.removeTruncated()
@@ -125,7 +130,7 @@ func (l *Log) TruncateBefore(first uint64) error {
 	return nil
 }
 
-// moveStart renames the start marker. A rename needs no free inode. The caller holds truncateMu.
+// moveStart renames the start marker, which works even without a free inode. The caller holds truncateMu.
 func (l *Log) moveStart(first uint64) error {
 	l.mu.Lock()
 	from := l.firsts[0]
@@ -137,6 +142,7 @@ func (l *Log) moveStart(first uint64) error {
 	if files < 0 {
 		return errors.New("no segment begins with that batch")
 	}
+
 	err := l.options.FS.Rename(l.options.path(from, startSuffix), l.options.path(first, startSuffix))
 	if errors.Is(err, os.ErrNotExist) { // the marker is lost, and this truncation repairs the WAL
 		err = createStart(&l.options, first)
@@ -144,6 +150,7 @@ func (l *Log) moveStart(first uint64) error {
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.firsts = l.firsts[files:]
@@ -156,6 +163,7 @@ func (l *Log) removeTruncated() error {
 	if err := l.options.FS.SyncDir(l.options.Dir); err != nil {
 		return err
 	}
+
 	firsts, err := l.options.list(segmentSuffix)
 	if err != nil {
 		return err
@@ -179,9 +187,9 @@ func (l *Log) Close() error {
 }
 
 const (
-	// zeroAheadBytes is how many zeros are written after a batch, once earlier zeros are used up. A
-	// sync of blocks that are only reserved also changes the file system's metadata. With zeros written
-	// ahead, a sync of 4 KiB took two thirds of the time and half of the kernel's CPU time (ext4).
+	// zeroAheadBytes is how many zeros are written after a batch once the earlier zeros are used up. Syncing
+	// blocks that are merely reserved also changes the file system's metadata. On ext4, writing zeros ahead cut
+	// the time of a 4 KiB sync by a third, and the kernel's CPU time by half.
 	zeroAheadBytes = 1 << 20
 	// maxZeroAheadBatch is the size of a batch, in bytes, above which zeros are not worth their cost.
 	maxZeroAheadBatch = zeroAheadBytes / 4
@@ -190,34 +198,36 @@ const (
 // zeros is never written to.
 var zeros [zeroAheadBytes]byte
 
-// tailSegment is the last segment of the WAL. The WAL writes the segment from front to back.
+// tailSegment is the last segment of the WAL, which is written from front to back.
 type tailSegment struct {
 	file    WritableFile
 	size    int64 // bytes that the segment reserved; its last batch may exceed this size
 	end     int64 // offset after the last batch
-	written int64 // offset up to which the blocks have batches or written zeros
+	written int64 // offset up to which the file was written, with batches or zeros
 }
 
 // createSegment creates a segment with its first batch, and makes the segment and its name durable. An error
 // may leave an unfinished segment, which the next createSegment replaces and Open removes.
 func createSegment(o *Options, first uint64, batch []byte) (*tailSegment, error) {
-	t := &tailSegment{size: max(o.SegmentSize, int64(segmentHeaderSize+len(batch))), end: segmentHeaderSize}
-	var err error
-	if t.file, err = o.FS.Create(o.path(first, segmentSuffix), t.size); err != nil {
+	size := max(o.SegmentSize, int64(segmentHeaderSize+len(batch)))
+	file, err := o.FS.Create(o.path(first, segmentSuffix), size)
+	if err != nil {
 		return nil, disk.MarkTransient(err)
 	}
+	if _, err := file.WriteAt(segmentHeader(o.Salt, size), 0); err != nil {
+		return nil, disk.JoinClose(disk.MarkTransient(err), file)
+	}
+
+	tail := &tailSegment{file: file, size: size, end: segmentHeaderSize}
 	putBatchHeader(batch, o.Salt, first)
-	_, err = t.file.WriteAt(segmentHeader(o.Salt, t.size), 0)
-	if err = disk.MarkTransient(err); err == nil {
-		err = t.append(batch)
+	if err := tail.append(batch); err != nil {
+		return nil, disk.JoinClose(err, file)
 	}
-	if err == nil {
-		err = disk.MarkTransient(o.FS.SyncDir(o.Dir))
+
+	if err := o.FS.SyncDir(o.Dir); err != nil {
+		return nil, disk.JoinClose(disk.MarkTransient(err), file)
 	}
-	if err != nil {
-		return nil, disk.JoinClose(err, t.file)
-	}
-	return t, nil
+	return tail, nil
 }
 
 // append writes and syncs a batch with its header. A failed sync is never transient.
@@ -226,11 +236,14 @@ func (t *tailSegment) append(batch []byte) error {
 		return disk.MarkTransient(err)
 	}
 	end := t.end + int64(len(batch))
-	if n := min(zeroAheadBytes, t.size-end); end > t.written && n > 0 && len(batch) <= maxZeroAheadBatch {
+
+	needsZeros := end > t.written && len(batch) <= maxZeroAheadBatch
+	if n := min(zeroAheadBytes, t.size-end); needsZeros && n > 0 {
 		if _, err := t.file.WriteAt(zeros[:n], end); err == nil { // after an error, the next batch retries
 			t.written = end + n
 		}
 	}
+
 	if err := t.sync(); err != nil {
 		return err
 	}
@@ -248,7 +261,7 @@ func (t *tailSegment) sync() error {
 	return t.file.SyncData()
 }
 
-// writeSynced writes to a file and syncs the file. A failed sync is never transient.
+// writeSynced writes to a file and syncs it. A failed sync is never transient.
 func writeSynced(f WritableFile, b []byte, offset int64) error {
 	if _, err := f.WriteAt(b, offset); err != nil {
 		return disk.MarkTransient(err)

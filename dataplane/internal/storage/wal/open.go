@@ -12,11 +12,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// ErrNotEmpty is the error of Create for a directory that has a used WAL.
+// ErrNotEmpty is returned by Create if the directory contains a WAL that has been used.
 var ErrNotEmpty = errors.New("has batches")
 
-// Create creates a WAL with one batch, durably. It replaces a WAL that has no more than that batch,
-// which an interrupted start may have left. The batch is as for Log.Append.
+// Create durably creates a WAL that contains one batch, laid out as for Log.Append. It replaces an existing WAL only
+// if that contains nothing beyond such a batch, which is what an interrupted first start leaves behind.
 func Create(o Options, batch []byte) error {
 	firsts, err := o.list(segmentSuffix)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -32,6 +32,7 @@ func Create(o Options, batch []byte) error {
 			return fmt.Errorf("%s %w", path, ErrNotEmpty)
 		}
 	}
+
 	if err := datadir.MakeDir(o.Dir); err != nil {
 		return err
 	}
@@ -55,8 +56,8 @@ type StoredBatch struct {
 // Open opens a WAL and passes its batches to yield, in order. The batches are durable once Open has
 // returned. Open removes an unfinished write at the end of the WAL.
 //
-// The caller knows that the WAL had reached the batch with the index reached. If the WAL may have lost
-// a durable batch, the error wraps disk.ErrCorrupt and names the file, and Open has changed nothing.
+// reached is the index of a batch that the WAL is known to have written. If the WAL may have lost a durable batch,
+// Open changes nothing and returns an error that wraps disk.ErrCorrupt and names the file.
 func Open(o Options, reached uint64, yield func(StoredBatch) error) (*Log, error) {
 	r := recovery{options: &o, yield: yield}
 	if err := r.readSegments(); err != nil {
@@ -64,18 +65,22 @@ func Open(o Options, reached uint64, yield func(StoredBatch) error) (*Log, error
 	}
 	tail := r.files[len(r.files)-1]
 	if tail.next <= reached {
-		return nil, fmt.Errorf("%s: %w: the WAL ends with batch %d, but had reached batch %d", tail.path, disk.ErrCorrupt, tail.next-1, reached)
+		return nil, fmt.Errorf("%s: %w: the WAL ends with batch %d, but had reached batch %d",
+			tail.path, disk.ErrCorrupt, tail.next-1, reached)
 	}
+
 	l := &Log{options: o}
 	for _, f := range r.files {
 		l.firsts = append(l.firsts, f.first)
 	}
 	l.last.Store(tail.next - 1)
+
 	file, err := o.FS.Open(tail.path)
 	if err != nil {
 		return nil, disk.MarkTransient(err)
 	}
 	l.tail = &tailSegment{file: file, size: tail.size, end: tail.end}
+
 	if err := r.repair(l); err != nil {
 		return nil, disk.JoinClose(err, l)
 	}
@@ -97,7 +102,7 @@ type foundSegment struct {
 	path        string
 	first, next uint64 // index of the first batch, and the index after the last valid batch
 	size        int64  // the size in the file's header
-	start, end  int64  // offsets of the last valid batch, and after that batch
+	start, end  int64  // the byte range of the last valid batch
 	stop        error  // why no batch follows: errEndMark, or an error that wraps disk.ErrCorrupt
 }
 
@@ -110,14 +115,17 @@ func (r *recovery) readSegments() error {
 		return err
 	}
 	if len(starts) != 1 {
-		return fmt.Errorf("%s: %w: want one file that ends in %s, found those of the batches %020d", r.options.Dir, disk.ErrCorrupt, startSuffix, starts)
+		return fmt.Errorf("%s: %w: want one file that ends in %s, found those of the batches %020d",
+			r.options.Dir, disk.ErrCorrupt, startSuffix, starts)
 	}
+
 	firsts, err := r.options.list(segmentSuffix)
 	if err != nil {
 		return err
 	}
 	truncated, _ := slices.BinarySearch(firsts, starts[0])
 	firsts = firsts[truncated:]
+
 	// The start marker proves that the first segment must exist, as an end mark does for the next segment.
 	previous := foundSegment{next: starts[0], stop: errEndMark}
 	for i, first := range firsts {
@@ -130,27 +138,31 @@ func (r *recovery) readSegments() error {
 		case first > previous.next:
 			return fmt.Errorf("%s: %w, and the next file is %s", previous.path, previous.stop, path)
 		}
+
 		f, err := r.readSegment(first)
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.path, err)
 		}
 		if f.next == first {
+			// A segment without a valid batch is harmless only if a crash interrupted its creation.
 			if previous.hasEndMark() || i < len(firsts)-1 {
 				return fmt.Errorf("%s: %w: the file has no valid batch: %w", f.path, disk.ErrCorrupt, f.stop)
 			}
 			r.unfinished = f.path
 			return checkUnfinished(&f, r.options.Salt)
 		}
+
 		r.files = append(r.files, f)
 		previous = f
 	}
+
 	if previous.hasEndMark() {
 		return r.missingSegment(previous.next)
 	}
 	return checkUnfinished(&previous, r.options.Salt)
 }
 
-// missingSegment returns the error for a WAL that lacks the segment that begins with a batch.
+// missingSegment returns the error for a WAL that lacks the segment beginning with batch first.
 func (r *recovery) missingSegment(first uint64) error {
 	return fmt.Errorf("%s: %w: the file is missing", r.options.path(first, segmentSuffix), disk.ErrCorrupt)
 }
@@ -164,10 +176,12 @@ func (r *recovery) readSegment(first uint64) (foundSegment, error) {
 		return f, err
 	}
 	defer file.Close()
+
 	in, err := readHeader(file, first)
 	if err == nil && in.salt != r.options.Salt {
 		return f, errOtherWAL
 	}
+
 	for err == nil {
 		var payload []byte
 		if payload, err = in.next(); err != nil {
@@ -176,12 +190,14 @@ func (r *recovery) readSegment(first uint64) (foundSegment, error) {
 		if err := r.yield(StoredBatch{Index: f.next, BeginsSegment: f.next == first, Payload: payload}); err != nil {
 			return f, fmt.Errorf("batch %d at byte %d: %w", f.next, in.start, err)
 		}
+
 		f.next = in.index
 		f.size = in.size
 		f.start = in.start
 		f.end = in.end
 		r.lastBatch = append(append(r.lastBatch[:0], in.header[:]...), payload...)
 	}
+
 	if !errors.Is(err, errEndMark) && !errors.Is(err, disk.ErrCorrupt) {
 		return f, err
 	}
@@ -199,9 +215,8 @@ func readHeader(file *os.File, first uint64) (*segmentReader, error) {
 	return newSegmentReader(file, info.Size(), first)
 }
 
-// checkUnfinished checks that only an unfinished write follows the valid part of the last segment. The
-// WAL writes a batch only after the previous batch is synced. So a later batch proves that the invalid
-// batch was durable.
+// checkUnfinished checks that nothing but an unfinished write follows the valid part of the last segment. Because a
+// batch is written only after the previous one is synced, a later batch proves that the invalid one was durable.
 func checkUnfinished(f *foundSegment, salt uint64) error {
 	rest, err := readFrom(f.path, f.end)
 	if err != nil {
@@ -216,14 +231,16 @@ func checkUnfinished(f *foundSegment, salt uint64) error {
 // repair makes everything durable that readSegments has accepted, and removes the rest. It keeps the
 // order of Log.BeginSegment, so a crash during the repair does no harm.
 //
-// If an earlier process exited because a sync had failed, the system may have the last writes only in
-// its cache, and treat them as synced. So repair writes the last batch and the last end mark again.
+// If an earlier process exited because a sync failed, its last writes may exist only in the page cache, although
+// the kernel treats them as synced. That is why repair writes the last batch and the last end mark again.
 func (r *recovery) repair(l *Log) error {
 	if err := r.rewriteTail(l.tail.file); err != nil {
 		return err
 	}
+
 	if r.unfinished != "" {
-		r.options.Logger.Warn("unfinished or damaged file at the end of the WAL removed; the replicas compare their logs with other nodes", "file", r.unfinished)
+		r.options.Logger.Warn("unfinished or damaged file at the end of the WAL removed; "+
+			"the replicas compare their logs with other nodes", "file", r.unfinished)
 		if err := r.options.FS.Remove(r.unfinished); err != nil {
 			return disk.MarkTransient(err)
 		}
@@ -231,6 +248,7 @@ func (r *recovery) repair(l *Log) error {
 	if err := l.removeTruncated(); err != nil { // this call also syncs the directory
 		return disk.MarkTransient(err)
 	}
+
 	if len(r.files) == 1 {
 		return nil
 	}
@@ -252,31 +270,36 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 		from = 0
 		content = append(segmentHeader(r.options.Salt, tail.size), content...)
 	}
+
 	rest, err := readFrom(tail.path, tail.end)
 	if err != nil {
 		return err
 	}
 	unfinished := trimZeros(rest)
-	if (len(unfinished) > 0 || r.unfinished != "") && r.options.OnInvalidEnd != nil {
+	hasInvalidEnd := len(unfinished) > 0 || r.unfinished != ""
+	if hasInvalidEnd && r.options.OnInvalidEnd != nil {
 		if err := r.options.OnInvalidEnd(); err != nil {
 			return err
 		}
 	}
+
 	if len(unfinished) > 0 {
-		r.options.Logger.Warn("unfinished or damaged write at the end of the WAL removed; the replicas compare their logs with other nodes",
+		r.options.Logger.Warn("unfinished or damaged write at the end of the WAL removed; "+
+			"the replicas compare their logs with other nodes",
 			"file", tail.path, "offset", tail.end, "bytes", len(unfinished), "batch", tail.next)
 		clear(unfinished)
 	}
 	return writeSynced(file, append(content, unfinished...), from)
 }
 
-// readFrom returns the content of a file from an offset on.
+// readFrom returns the content of a file from offset to its end.
 func readFrom(path string, offset int64) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
+
 	info, err := file.Stat()
 	if err != nil {
 		return nil, err

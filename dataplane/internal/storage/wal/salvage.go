@@ -28,9 +28,9 @@ type SalvagedBatch struct {
 	BeginsWAL  bool // the start marker names the batch
 }
 
-// Salvage passes the valid batches of some files to yield, in order, and changes nothing. paths is as
-// Paths returns it, and reached is as for Open. If Options.Salt is 0, each file's own salt counts.
-// hasEnd is false if the WAL shows that batches may have followed the last valid one.
+// Salvage passes the valid batches in the given segments to yield, in order, without changing any file. paths comes
+// from Paths, and reached means the same as for Open. If Options.Salt is 0, the salt in each file's header is used.
+// hasEnd is false if there are signs that more batches followed the last valid one.
 func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(SalvagedBatch)) (hasEnd bool, err error) {
 	starts, _ := o.list(startSuffix) // without a start marker, no batch begins the WAL
 	last := uint64(0)
@@ -43,23 +43,29 @@ func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(Salv
 		if salt == 0 && len(content) >= segmentHeaderSize {
 			salt = binary.LittleEndian.Uint64(content)
 		}
+
 		end := 0
 		for at, h := range validBatches(content, salt) {
 			if h.index <= last {
 				continue
 			}
 			end = at + int(h.length)
-			yield(SalvagedBatch{Payload: content[at:end], FollowsGap: h.index != last+1, BeginsWAL: slices.Equal(starts, []uint64{h.index})})
+			yield(SalvagedBatch{
+				Payload:    content[at:end],
+				FollowsGap: h.index != last+1,
+				BeginsWAL:  slices.Equal(starts, []uint64{h.index}),
+			})
 			last = h.index
 		}
+
 		_, headerErr := newSegmentReader(bytes.NewReader(content), int64(len(content)), first)
 		hasEnd = isReadable && headerErr == nil && len(trimZeros(content[end:])) == 0
 	}
 	return hasEnd && last >= reached, nil
 }
 
-// validBatches returns the offset of each valid batch's payload, and the batch's header. It finds the
-// next batch by the salt.
+// validBatches yields the payload offset and the header of each valid batch. It gets past damage by searching for
+// the salt, with which every batch begins.
 func validBatches(content []byte, salt uint64) iter.Seq2[int, batchHeader] {
 	return func(yield func(int, batchHeader) bool) {
 		want := binary.LittleEndian.AppendUint64(nil, salt)
@@ -69,9 +75,11 @@ func validBatches(content []byte, salt uint64) iter.Seq2[int, batchHeader] {
 				return
 			}
 			at += skip
+
 			h, isValid := decodeBatchHeader(content[at:], salt)
 			start := at + HeaderSize
-			if !isValid || int64(h.length) > int64(len(content)-start) || disk.Checksum(content[start:][:h.length]) != h.checksum {
+			isComplete := isValid && int64(h.length) <= int64(len(content)-start)
+			if !isComplete || disk.Checksum(content[start:][:h.length]) != h.checksum {
 				continue
 			}
 			if !yield(start, h) {
@@ -93,6 +101,7 @@ func readBlocks(path string) (content []byte, isReadable bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
+
 	content = make([]byte, info.Size())
 	isReadable = true
 	for at := 0; at < len(content); at += blockSize {

@@ -13,8 +13,8 @@ import (
 // with such a file.
 var ErrUnexpectedFile = errors.New("unexpected file")
 
-// Verify reads the start marker and all durable batches, while the WAL is written and truncated. It
-// calls throttle after about every 128 KiB, with the number of bytes. An error from throttle aborts Verify.
+// Verify checks the start marker and all durable batches, and may run concurrently with appends and truncations.
+// About every 128 KiB it calls throttle with the number of bytes read. An error from throttle aborts Verify.
 //
 // If the WAL is damaged, the error wraps disk.ErrCorrupt and names the file. A truncation beyond the
 // present last segment repairs any damage. If the system lacks a resource, the error wraps
@@ -23,11 +23,14 @@ func (l *Log) Verify(throttle func(bytes int64) error) error {
 	if err := l.verifyStart(); err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	bounds := append(slices.Clone(l.firsts), l.last.Load()+1)
 	l.mu.Unlock()
+
 	for i, first := range bounds[:len(bounds)-1] {
-		err := l.verifySegment(first, bounds[i+1], i == len(bounds)-2, throttle)
+		isTail := i == len(bounds)-2
+		err := l.verifySegment(first, bounds[i+1], isTail, throttle)
 		if errors.Is(err, disk.ErrCorrupt) && first < l.FirstIndex() {
 			continue // a truncation has removed the file meanwhile
 		}
@@ -38,16 +41,18 @@ func (l *Log) Verify(throttle func(bytes int64) error) error {
 	return l.verifyNames()
 }
 
-// verifyNames looks for unexpected files. It lists the directory first, so a new file is either in firsts,
-// or begins with the next batch.
+// verifyNames looks for unexpected files. Because it lists the directory before it reads l.firsts, a segment that
+// is being created is either in l.firsts already or begins with the next batch.
 func (l *Log) verifyNames() error {
 	l.truncateMu.Lock()
 	defer l.truncateMu.Unlock()
+
 	starts, startsErr := l.options.list(startSuffix)
 	firsts, err := l.options.list(segmentSuffix)
 	if err := errors.Join(startsErr, err); err != nil {
 		return classifyReadError(err)
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, start := range starts {
@@ -70,8 +75,8 @@ func (l *Log) verifyStart() error {
 	return classifyReadError(err)
 }
 
-// verifySegment verifies the batches of a segment from first to before next. Unless the segment is the tail,
-// verifySegment reads the disk and not the page cache, and also verifies the end mark.
+// verifySegment verifies the batches [first, next) of a segment. Unless the segment is the tail, verifySegment
+// bypasses the page cache and also verifies the end mark.
 func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes int64) error) error {
 	file, err := os.Open(l.options.path(first, segmentSuffix))
 	if err != nil {
@@ -81,6 +86,7 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 	if !isTail {
 		disk.DropPageCache(file)
 	}
+
 	in, err := readHeader(file, first)
 	if err != nil {
 		return classifyReadError(err)
@@ -88,6 +94,7 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 	if in.salt != l.options.Salt {
 		return errOtherWAL
 	}
+
 	for reported := int64(0); in.index < next; {
 		if _, err := in.next(); err != nil {
 			return classifyReadError(err)
@@ -99,6 +106,7 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 			reported = in.end
 		}
 	}
+
 	if isTail {
 		return nil
 	}
@@ -111,7 +119,7 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 	return nil
 }
 
-// classifyReadError marks an error of a read as corruption, unless the system lacks a resource.
+// classifyReadError marks a read error as corruption, unless the system ran out of a resource.
 func classifyReadError(err error) error {
 	if err == nil || errors.Is(err, disk.ErrCorrupt) || disk.IsExhausted(err) {
 		return disk.MarkTransient(err)
