@@ -21,8 +21,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// backend is the part of the node that the gateway uses. The embedded DataNode has the method Fenced.
-// The gateway runs before the node has joined. Until then the backend has no map, and serves nothing.
+// backend is the gateway's view of the node. The embedded DataNode provides Fenced.
+// The gateway already runs before the node has joined, but until then the backend has no map and serves nothing.
 type backend struct{ *DataNode }
 
 var _ gateway.Backend = backend{}
@@ -55,6 +55,7 @@ func (b backend) WaitMap(ctx context.Context, after uint64) error {
 		case <-b.started:
 		}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(b.fence.ctx, cancel)()
@@ -66,12 +67,15 @@ func (b backend) Read(op *replica.Operation) (replica.Response, bool) {
 	if !b.ready.Load() {
 		return replica.Response{}, false
 	}
+
 	a, read := b.published.Read(op, b.cfg.Clock)
 	b.metrics.Reads[read].Inc()
 	if read == metrics.ReadCold {
 		b.executors.Of(op.Partition).NoteColdRead(op)
 	}
-	return a, read == metrics.ReadLocal && b.Fenced() == nil // the fence is checked after the read, like the lease
+
+	// Like the lease, the fence must be checked after the read.
+	return a, read == metrics.ReadLocal && b.Fenced() == nil
 }
 
 // ReadStale implements gateway.Backend.
@@ -79,6 +83,7 @@ func (b backend) ReadStale(ctx context.Context, op *replica.Operation) (a replic
 	if !b.ready.Load() {
 		return replica.Response{}, false
 	}
+
 	read := func() { a, ok = b.published.ReadStale(op) }
 	if !b.published.IsCold(op) {
 		read()
@@ -135,16 +140,19 @@ func (b backend) NodeState(id partition.NodeID) string {
 	return "unreachable"
 }
 
-// newListSlots limits the pages that a node builds at the same time. More pages at a time would only
+// newListSlots returns the semaphore that limits how many list pages a node builds concurrently. More would only
 // slow each other down.
 func newListSlots() chan struct{} { return make(chan struct{}, 2*runtime.GOMAXPROCS(0)) }
 
-// listReplicas returns a page of the partitions that this node's replicas can serve, and the other
-// partitions. ctx must have a deadline.
-func (n *DataNode) listReplicas(ctx context.Context, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
+// listReplicas returns a page of keys from the partitions that this node's replicas can serve, and the partitions
+// that they cannot serve. ctx must have a deadline.
+func (n *DataNode) listReplicas(
+	ctx context.Context, q *listing.Query, partitions []partition.ID,
+) (listing.Page, []partition.ID) {
 	if !n.ready.Load() {
 		return listing.Page{}, partitions
 	}
+
 	page, others, err := n.listFromCache(ctx, q, partitions)
 	if errors.Is(err, storage.ErrCold) {
 		deadline, _ := ctx.Deadline()
@@ -156,13 +164,16 @@ func (n *DataNode) listReplicas(ctx context.Context, q *listing.Query, partition
 			page, others, err = n.published.List(storage.ForList, q, partitions, n.cfg.Clock)
 		})
 	}
+
 	if err != nil || n.Fenced() != nil { // the fence is checked after the read, like the lease
 		return listing.Page{}, partitions
 	}
 	return page, others
 }
 
-func (n *DataNode) listFromCache(ctx context.Context, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID, error) {
+func (n *DataNode) listFromCache(
+	ctx context.Context, q *listing.Query, partitions []partition.ID,
+) (listing.Page, []partition.ID, error) {
 	select {
 	case n.lists <- struct{}{}:
 		defer func() { <-n.lists }()
@@ -173,16 +184,18 @@ func (n *DataNode) listFromCache(ctx context.Context, q *listing.Query, partitio
 }
 
 // List implements request.Backend.
-func (b backend) List(ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
+func (b backend) List(
+	ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID,
+) (listing.Page, []partition.ID) {
 	if node == b.cfg.NodeID {
 		return b.listReplicas(ctx, q, partitions)
 	}
 	return b.links.List(ctx, node, q, partitions)
 }
 
-// requestIDs numbers the requests that this incarnation of the node receives, and knows the lowest
-// number that is still open (Q3; RIFL, Lee et al., 2015). A slow request costs one byte
-// for each request that overtakes it. It is safe for concurrent use.
+// requestIDs numbers the requests that this incarnation of the node receives, and tracks the lowest number that is
+// still open, below which replicas may forget their results (Q3; RIFL, Lee et al., 2015). A slow request costs one
+// byte for each request that overtakes it. requestIDs is safe for concurrent use.
 type requestIDs struct {
 	origin      partition.StoreID
 	incarnation partition.Incarnation
@@ -202,7 +215,14 @@ func (r *requestIDs) open() (id entry.RequestID, lowestOpen uint64) {
 	defer r.mu.Unlock()
 	r.newest++
 	r.isOpen = append(r.isOpen, true)
-	return entry.RequestID{Origin: r.origin, Incarnation: r.incarnation.Number, IncarnationID: r.incarnation.ID, Counter: r.newest}, r.lowest()
+
+	id = entry.RequestID{
+		Origin:        r.origin,
+		Incarnation:   r.incarnation.Number,
+		IncarnationID: r.incarnation.ID,
+		Counter:       r.newest,
+	}
+	return id, r.lowest()
 }
 
 // lowest returns the lowest open number. The caller holds mu.

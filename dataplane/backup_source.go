@@ -19,10 +19,18 @@ func (s backupSource) RecordBackup(ctx context.Context, r partition.BackupReport
 // Describe implements backup.Source.
 func (s backupSource) Describe(context.Context) (backup.Cluster, error) {
 	m := s.cluster.client().Map()
-	return backup.Cluster{ID: m.ClusterID, ClusterVersion: m.ClusterVersion, Restore: m.Restore, Settings: m.Settings, RBACPolicy: s.requestService.RBACPolicy()}, nil
+	return backup.Cluster{
+		ID:             m.ClusterID,
+		ClusterVersion: m.ClusterVersion,
+		Restore:        m.Restore,
+		Settings:       m.Settings,
+		RBACPolicy:     s.requestService.RBACPolicy(),
+	}, nil
 }
 
 // Capture implements backup.Source.
-func (s backupSource) Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error) {
+func (s backupSource) Capture(
+	ctx context.Context, o capture.Options, write func(capture.Piece) error,
+) (*capture.Result, error) {
 	return capture.Run(ctx, s.captures.Call, o, write)
 }

@@ -13,24 +13,27 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// historyAfterBackup is how long a node uses its whole history after a backup request. A backup asks each node
-// every 5 s, unless it waits for its bucket.
+// historyAfterBackup is how long a node keeps its full history after a backup request. A running backup contacts each
+// node every 5 s, except while it is waiting for its bucket.
 const historyAfterBackup = 5 * time.Minute
 
-// captureNode is the part of the node that backups use. The embedded backend has the methods Self and Map.
+// captureNode is the part of the node that backups use. The embedded backend provides Self and Map.
 type captureNode struct{ backend }
 
 // IsIsolated implements capture.Node.
 func (n captureNode) IsIsolated(m *partition.Map) bool {
-	return !slices.ContainsFunc(m.Nodes, func(other partition.Node) bool { return n.isConnected(other.ID) }) &&
-		slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool { return c.Primary != "" && c.Primary != n.Self() })
+	isConnected := func(other partition.Node) bool { return n.isConnected(other.ID) }
+	hasRemotePrimary := func(c partition.Configuration) bool { return c.Primary != "" && c.Primary != n.Self() }
+	return !slices.ContainsFunc(m.Nodes, isConnected) && slices.ContainsFunc(m.Partitions, hasRemotePrimary)
 }
 
 // Tail implements capture.Node.
 func (n captureNode) Tail(id partition.ID) []*entry.Entry { return n.executors.Tail(id) }
 
 // Forward implements capture.Node. A hold must not wait behind snapshots.
-func (n captureNode) Forward(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error) {
+func (n captureNode) Forward(
+	ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration,
+) ([]byte, error) {
 	class := peer.Bulk
 	if isUrgent {
 		class = peer.Data

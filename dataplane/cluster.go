@@ -29,15 +29,14 @@ type clusterClient interface {
 	Close(ctx context.Context) error
 }
 
-// clusterState has what the node knows about its cluster. It implements peer.Cluster.
+// clusterState holds what the node knows about its cluster. It implements peer.Cluster.
 type clusterState struct {
 	joined       atomic.Pointer[clusterClient] // nil until the node has joined
 	acceptsPeers atomic.Bool                   // the replicas run, so other nodes may connect
 	newest       atomic.Pointer[partition.Map] // nil until the first map
 	hasMap       chan struct{}                 // the first map closes the channel
 
-	// coordinators says which coordinators the node is connected to. The field is set from the start of
-	// join on.
+	// coordinators lists which coordinators the node is connected to. It is set as soon as join begins.
 	coordinators atomic.Pointer[[]mapclient.CoordinatorStatus]
 	// rejected is the latest temporary rejection by the coordinators, or nil.
 	rejected atomic.Pointer[mapclient.RejectedError]
@@ -92,6 +91,7 @@ func (s *clusterState) unreachable() error {
 	if all == nil {
 		return nil
 	}
+
 	var errs []error
 	for _, c := range *all {
 		if !c.Connected && c.Err != nil {
@@ -114,20 +114,24 @@ func (n *DataNode) setCoordinatorStatus(all []mapclient.CoordinatorStatus) {
 	}
 }
 
-// setMap gives a new map to the links, the throttle and the replicas. A fenced node ignores the map.
+// setMap passes a new map to the links, the throttle and the replicas. A fenced node ignores the map.
 func (n *DataNode) setMap(m *partition.Map) {
 	if n.Fenced() != nil {
 		n.checkAccepted()
 		return
 	}
+
 	if err := n.storage.RaiseClusterVersion(m.ClusterVersion); err != nil {
-		n.cfg.Logger.Warn("cluster version not stored; retrying before the first write in its format", slog.Any("err", err))
+		n.cfg.Logger.Warn("cluster version not stored; retrying before the first write in its format",
+			slog.Any("err", err))
 	}
+
 	n.links.SetMap(m)
 	n.listener.SetMap(m)
 	n.snapshots.throttle.SetRate(m.Rebalance.Throttle)
 	n.storeSettings(m)
 	n.executors.SetMap(m)
+
 	if m.Restore.IsRunning() {
 		n.gateway.EndWatchesForRestore()
 	}
@@ -143,7 +147,8 @@ func (n *DataNode) storeSettings(m *partition.Map) {
 		return
 	}
 	if err := n.storage.BindCluster(m.ClusterID, m.Settings); err != nil {
-		n.cfg.Logger.Warn("changed settings of the cluster not stored; retrying with the next map", slog.Any("err", err))
+		n.cfg.Logger.Warn("changed settings of the cluster not stored; retrying with the next map",
+			slog.Any("err", err))
 		return
 	}
 	n.storedSettings = m.Settings
@@ -190,7 +195,8 @@ var (
 	errFenced = errors.New("this process is fenced")
 	// errAcceptedAgain stops a fenced process that the coordinators accept again, because its replicas
 	// have missed maps.
-	errAcceptedAgain = errors.New("the map named another incarnation of this node for a while; the process must restart")
+	errAcceptedAgain = errors.New("the map named another incarnation of this node for a while; " +
+		"the process must restart")
 )
 
 // Fenced returns nil, or the reason why this incarnation no longer acts for its node: the map names
@@ -211,6 +217,7 @@ func (n *DataNode) setFenced(reason error) {
 	if n.fence.reason.Swap(&reason) != nil {
 		return // the node was fenced before; only the reason is new
 	}
+
 	n.cfg.Logger.Warn("node is fenced: it serves nothing and replies to no other node; its data stays on disk",
 		slog.String("node", string(n.cfg.NodeID)), slog.Any("err", reason))
 	n.fence.cancel()
@@ -227,7 +234,8 @@ func (n *DataNode) fenceReplicas() {
 		n.executors.Fence()
 		n.background.Go(func() {
 			if err := n.closeListener(); err != nil {
-				n.cfg.Logger.Warn("peer listener of the fenced node not closed; its replicas send no replies anyway", slog.Any("err", err))
+				n.cfg.Logger.Warn("peer listener of the fenced node not closed; its replicas send no replies anyway",
+					slog.Any("err", err))
 			}
 		})
 	})
@@ -238,9 +246,11 @@ func (n *DataNode) fenceReplicas() {
 func (n *DataNode) onRejected(rejected *mapclient.RejectedError) {
 	if rejected.HighestIncarnation > 0 {
 		if err := n.storage.AdvanceIncarnation(rejected.HighestIncarnation); err != nil {
-			n.cfg.Logger.Error("incarnation number not raised; the next start may be rejected as well", slog.Any("err", err))
+			n.cfg.Logger.Error("incarnation number not raised; the next start may be rejected as well",
+				slog.Any("err", err))
 		}
 	}
+
 	if rejected.Temporary {
 		n.cluster.rejected.Store(rejected)
 		n.endJoinWait()

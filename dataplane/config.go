@@ -59,7 +59,7 @@ const (
 	DefaultQuarantineLimit = 1 << 30
 )
 
-// minMaintenanceRate lets a backup's pieces arrive within their timeout, in bytes per second.
+// minMaintenanceRate is the lowest rate, in bytes per second, at which a backup's pieces arrive within their timeout.
 const minMaintenanceRate = 8 << 20
 
 // Limits restrict requests and connections. docs/reference/limits.md lists them with their defaults.
@@ -68,24 +68,24 @@ type Limits = request.Limits
 // RedisLimits restrict the commands on the Redis ports.
 type RedisLimits = redis.Limits
 
-// Config configures a node. NodeID, DataDir and Coordinators are required. Other fields that are
-// zero get their defaults.
+// Config configures a node. NodeID, DataDir and Coordinators are required. For all other fields, the zero value
+// selects the default.
 type Config struct {
 	// NodeID is the node's name in the map.
 	NodeID partition.NodeID
-	// DataDir has everything that the node stores.
+	// DataDir contains everything that the node stores.
 	DataDir string
 	// HTTPAddr and PeerAddr are the addresses to listen on. Port 0 means any free port.
 	HTTPAddr, PeerAddr string
 	// The advertised addresses are those that others connect to. Default: HTTPAddr and PeerAddr.
 	AdvertiseHTTPAddr, AdvertisePeerAddr string
-	// RedisAddr is the address to listen on for Redis clients. "" means that the node has no Redis ports.
+	// RedisAddr is the address to listen on for Redis clients. If it is empty, the node opens no Redis ports.
 	RedisAddr string
 	// RedisClusterAddr is the same for clients of Redis Cluster. Default: RedisAddr, with a port 10000 higher
 	// unless its port is 0.
 	RedisClusterAddr string
 	// AdvertiseRedisClusterAddr is the address that those clients connect to. Default: RedisClusterAddr. If that
-	// listens on every address, the default has the host of the advertised HTTP address.
+	// listens on every address, the default uses the host of the advertised HTTP address.
 	AdvertiseRedisClusterAddr string
 	// Coordinators are peer addresses of coordinators. The node learns the other addresses from any
 	// coordinator that responds.
@@ -94,7 +94,7 @@ type Config struct {
 	Application string
 	// Zone is a label for nodes that may fail together.
 	Zone string
-	// Machine names the computer that the node runs on. "" means that it shares none with another node.
+	// Machine names the computer that the node runs on. If it is empty, the node is assumed to run alone.
 	Machine string
 	// Version is the binary's version, which the node reports.
 	Version string
@@ -122,8 +122,8 @@ type Config struct {
 	// ExpiryRate limits how many expired values the node deletes per second in the background. A read
 	// deletes an expired value at once.
 	ExpiryRate int
-	// MaxColdReads is how many requests for keys read from the disk at a time. Half as many parts of transactions
-	// and a quarter as many lists read beside them.
+	// MaxColdReads limits how many requests for keys read from the disk concurrently. In addition, half as many parts
+	// of transactions and a quarter as many lists may do so.
 	MaxColdReads int
 	// ScrubRate is how many stored bytes the scrub checks per second. A negative number disables the scrub.
 	ScrubRate int64
@@ -132,7 +132,7 @@ type Config struct {
 	CompactRate int64
 	// MaintenanceRate is how many bytes per second snapshots and compactions read from the disk and write to it.
 	MaintenanceRate int64
-	// MemoryLimit is the memory of the node's container in bytes, with the page cache. 0 means that of the machine.
+	// MemoryLimit is the memory of the node's container in bytes, including the page cache. Default: the machine's.
 	MemoryLimit int64
 	// QuarantineLimit limits the quarantined files of corrupt replicas, in bytes.
 	QuarantineLimit int64
@@ -154,15 +154,14 @@ type Config struct {
 	Authorization httpaccess.Settings
 	// Limits restrict the requests of HTTP clients.
 	Limits Limits
-	// Redis has the additional limits of Redis clients.
+	// Redis contains the additional limits of Redis clients.
 	Redis RedisLimits
 	// Executors is the number of goroutines that drive replicas, at most replica.ExecutorGroups. Default: one
 	// per two CPUs, and 8 from 10 CPUs on.
 	Executors int
 	// OpenRepository opens the URL of the cluster's backup schedule. If it is nil, other nodes make the backups.
 	OpenRepository func(url string) (backup.Repository, error)
-	// Timings are the durations of the replication protocol. All nodes of a cluster must have the
-	// same.
+	// Timings are the durations of the replication protocol. They must be identical on all nodes of a cluster.
 	Timings replica.Timings
 
 	// Certificates secure all connections with TLS. The certificates belong to the node NodeID. The
@@ -194,6 +193,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.PeerAddr, DefaultPeerAddr)
 	setDefault(&c.Application, DefaultApplication)
 	c.Coordinators = mapclient.Addresses(c.Coordinators)
+
 	setDefault(&c.MemtableSize, DefaultMemtableSize)
 	setDefault(&c.WALRetention, DefaultWALRetention)
 	// Without learners, the logs need less memory than this.
@@ -202,6 +202,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.WatchHistory, DefaultWatchHistory)
 	setDefault(&c.DiskReserve, DefaultDiskReserve)
 	setDefault(&c.DiskResume, c.DiskReserve+c.DiskReserve/4)
+
 	setDefault(&c.ExpiryRate, DefaultExpiryRate)
 	setDefault(&c.MaxColdReads, DefaultMaxColdReads)
 	setDefault(&c.ScrubRate, DefaultScrubRate)
@@ -209,12 +210,14 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.CompactRate, DefaultCompactRate)
 	setDefault(&c.DiskHeadroom, DefaultDiskHeadroom)
 	setDefault(&c.QuarantineLimit, DefaultQuarantineLimit)
+
 	c.Limits = c.Limits.WithDefaults()
 	c.setRedisDefaults()
 	setDefault(&c.Executors, defaultExecutors(runtime.GOMAXPROCS(0)))
 	c.Authorization.Enabled = c.Authorization.Enabled || c.Certificates != nil
 	setDefault(&c.Timings, replica.DefaultTimings())
 	setDefault(&c.Logger, slog.New(slog.DiscardHandler))
+
 	if c.Clock == nil {
 		c.Clock = func() replica.Time { return replica.Time(bootclock.Now()) }
 	}
@@ -232,9 +235,9 @@ func (c Config) WithDefaults() Config {
 	return c
 }
 
-// defaultExecutors returns one executor for each two CPUs: fewer executors handle larger batches, and the rest of the
-// node needs more CPU time than they do. Five to seven would be no faster than four, because one of them would still have
-// two executor groups.
+// defaultExecutors returns one executor per two CPUs, because fewer executors handle larger batches, and the rest of
+// the node needs more CPU time than they do. Five to seven would be no faster than four, since one of them would still
+// drive two executor groups.
 func defaultExecutors(cpus int) int {
 	if cpus/2 > replica.ExecutorGroups/2 {
 		return replica.ExecutorGroups
@@ -246,6 +249,7 @@ func defaultExecutors(cpus int) int {
 // and rates that depend on the machine.
 func (c *Config) sharedSettings() map[string]string {
 	presence := map[bool]string{true: "set", false: "not set"}
+	origins := strings.Join(slices.Sorted(slices.Values(c.AllowedOrigins)), ",")
 	return map[string]string{
 		"zone":                   presence[c.Zone != ""],
 		"redis-addr":             presence[c.RedisAddr != ""],
@@ -254,7 +258,7 @@ func (c *Config) sharedSettings() map[string]string {
 		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
 		"redis-timeout":          c.Redis.Timeout.String(),
 		"http-idle-timeout":      c.Limits.IdleTimeout.String(),
-		"allowed-origins":        cmp.Or(strings.Join(slices.Sorted(slices.Values(c.AllowedOrigins)), ","), presence[false]),
+		"allowed-origins":        cmp.Or(origins, presence[false]),
 		"audit-log":              presence[c.Authorization.AuditLog != ""],
 		"trusted-proxies":        presence[len(c.Authorization.TrustedProxies) > 0],
 		"rbac-policy-timeout":    c.Authorization.PolicyTimeout.String(),
@@ -270,8 +274,8 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// Validate returns all errors in a configuration that has its defaults. Errors begin with the name
-// of the flag.
+// Validate reports all errors in a configuration to which WithDefaults has been applied. Each error begins with the
+// name of the corresponding flag.
 func (c Config) Validate() error {
 	var errs []error
 	errorIf := func(bad bool, format string, args ...any) {
@@ -279,10 +283,14 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+
 	errorIf(c.NodeID == "", "id: not set")
-	errorIf(c.NodeID != "" && !c.NodeID.IsValid(), "id %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize)
-	errorIf(len(c.Machine) > partition.MaxNameSize, "machine: got %d bytes, want at most %d", len(c.Machine), partition.MaxNameSize)
-	errorIf(len(c.Zone) > partition.MaxNameSize, "zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize)
+	errorIf(c.NodeID != "" && !c.NodeID.IsValid(),
+		"id %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize)
+	errorIf(len(c.Machine) > partition.MaxNameSize,
+		"machine: got %d bytes, want at most %d", len(c.Machine), partition.MaxNameSize)
+	errorIf(len(c.Zone) > partition.MaxNameSize,
+		"zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize)
 	errorIf(c.DataDir == "", "data-dir: not set")
 	errorIf(len(c.Coordinators) == 0, "coordinators: not set; want the peer address of at least one")
 	for _, addr := range c.Coordinators {
@@ -290,30 +298,45 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("coordinators: %w", err))
 		}
 	}
+
 	errs = append(errs,
 		checkAdvertised("http-addr", c.HTTPAddr, "advertise-http-addr", c.AdvertiseHTTPAddr),
-		checkAdvertised("peer-addr", c.PeerAddr, "advertise-peer-addr", c.AdvertisePeerAddr))
-	errs = append(errs, c.checkRedis(), c.Redis.Validate(), c.checkSecurity(), httpguard.ValidateOrigins(c.AllowedOrigins))
+		checkAdvertised("peer-addr", c.PeerAddr, "advertise-peer-addr", c.AdvertisePeerAddr),
+		c.checkRedis(),
+		c.Redis.Validate(),
+		c.checkSecurity(),
+		httpguard.ValidateOrigins(c.AllowedOrigins))
+
 	errorIf(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
 	errorIf(c.WALRetention < 0, "wal-retention: %d is negative", c.WALRetention)
-	errorIf(c.MaintenanceRate < minMaintenanceRate, "maintenance-rate: got %d, want at least %d", c.MaintenanceRate, minMaintenanceRate)
+	errorIf(c.MaintenanceRate < minMaintenanceRate,
+		"maintenance-rate: got %d, want at least %d", c.MaintenanceRate, minMaintenanceRate)
 	errorIf(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)
 	errorIf(c.DiskHeadroom < 1 || c.DiskHeadroom > 90, "disk-headroom: got %d, want 1 to 90", c.DiskHeadroom)
 	errorIf(c.QuarantineLimit < 0, "quarantine-limit: %d is negative", c.QuarantineLimit)
-	errorIf(c.WatchHistory < MinWatchHistory, "watch-history: got %d, want at least %d", c.WatchHistory, MinWatchHistory)
+	errorIf(c.WatchHistory < MinWatchHistory,
+		"watch-history: got %d, want at least %d", c.WatchHistory, MinWatchHistory)
 	errorIf(c.DiskReserve < 0, "disk-reserve: %d is negative", c.DiskReserve)
-	errorIf(c.DiskResume < c.DiskReserve, "disk-resume: got %d, want at least disk-reserve, %d", c.DiskResume, c.DiskReserve)
+	errorIf(c.DiskResume < c.DiskReserve,
+		"disk-resume: got %d, want at least disk-reserve, %d", c.DiskResume, c.DiskReserve)
+
 	if err := c.Limits.Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("limits: %w", err))
 	}
-	errorIf(c.Limits.MaxValueBytes > peer.MaxValue, "limits: got values of %d bytes, want at most %d", c.Limits.MaxValueBytes, peer.MaxValue)
+	errorIf(c.Limits.MaxValueBytes > peer.MaxValue,
+		"limits: got values of %d bytes, want at most %d", c.Limits.MaxValueBytes, peer.MaxValue)
 	errorIf(c.MaxColdReads < 1 || c.MaxColdReads > 1024, "max-cold-reads: got %d, want 1 to 1024", c.MaxColdReads)
-	errorIf(c.InboxBytes < 2*c.Limits.MaxValueBytes, "inbox-memory: got %d, want at least two values of the largest size, %d", c.InboxBytes, 2*c.Limits.MaxValueBytes)
-	errorIf(c.Executors < 1 || c.Executors > replica.ExecutorGroups, "executors: got %d, want 1 to %d", c.Executors, replica.ExecutorGroups)
+	errorIf(c.InboxBytes < 2*c.Limits.MaxValueBytes,
+		"inbox-memory: got %d, want at least two values of the largest size, %d",
+		c.InboxBytes, 2*c.Limits.MaxValueBytes)
+	errorIf(c.Executors < 1 || c.Executors > replica.ExecutorGroups,
+		"executors: got %d, want 1 to %d", c.Executors, replica.ExecutorGroups)
+
 	errorIf(c.Timings.Promise*9 < c.Timings.Lease*11, // clock rates may differ by 10 %
 		"timings: got a promise of %v, want at least 11/9 of the lease of %v", c.Timings.Promise, c.Timings.Lease)
 	errorIf(c.Timings.BeaconInterval <= 0 || c.Timings.BeaconInterval*2 > c.Timings.Lease,
-		"timings: got a beacon interval of %v, want at most half of the lease of %v", c.Timings.BeaconInterval, c.Timings.Lease)
+		"timings: got a beacon interval of %v, want at most half of the lease of %v",
+		c.Timings.BeaconInterval, c.Timings.Lease)
 	return errors.Join(errs...)
 }
 
@@ -325,6 +348,7 @@ func (c *Config) checkSecurity() error {
 			return fmt.Errorf("certs-dir: %w", err)
 		}
 	}
+
 	exposed := []string{c.HTTPAddr, c.AdvertiseHTTPAddr, c.RedisAddr, c.RedisClusterAddr, c.AdvertiseRedisClusterAddr}
 	if transport.ReachesOtherMachines(c.Network) {
 		exposed = append(exposed, c.PeerAddr, c.AdvertisePeerAddr)
@@ -360,6 +384,7 @@ func checkAdvertised(listenFlag, listen, advertiseFlag, advertise string) error 
 		}
 		return nil
 	}
+
 	if err := checkAddress(advertise); err != nil {
 		return fmt.Errorf("%s: %w", advertiseFlag, err)
 	}
@@ -380,7 +405,7 @@ func isUnspecified(addr string) bool {
 }
 
 // advertisedAddr returns the address that others connect to: advertise, or listen if it is empty.
-// Port 0 is replaced by the port of bound, the address that the listener got.
+// Port 0 is replaced by the port of bound, the listener's actual address.
 func advertisedAddr(listen, advertise, bound string) (string, error) {
 	if advertise == "" {
 		advertise = listen
@@ -389,6 +414,7 @@ func advertisedAddr(listen, advertise, bound string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("advertised address %q: %w", advertise, err)
 	}
+
 	if port == "0" {
 		if _, port, err = net.SplitHostPort(bound); err != nil {
 			return "", fmt.Errorf("bound address %q: %w", bound, err)

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// saturationWindow is the time constant of diskSaturation. A burst of a few seconds is no finding.
+// saturationWindow is the time constant of diskSaturation, chosen so that a burst of a few seconds is not reported.
 const saturationWindow = 10 * time.Second
 
 // diskSaturation averages how often requests queue for the disk. Each heartbeat adds a sample, so an idle node needs
@@ -28,9 +28,11 @@ func (n *DataNode) sampleDisk(now replica.Time) {
 func (s *diskSaturation) add(now replica.Time, readsWait, writesWait bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	elapsed := min(max(now.Sub(s.at), 0), time.Second) // one sample says nothing about a long gap
 	weight := 1 - math.Exp(-elapsed.Seconds()/saturationWindow.Seconds())
 	s.at = now
+
 	s.average.Reads *= 1 - weight
 	s.average.Writes *= 1 - weight
 	if readsWait {
@@ -41,9 +43,12 @@ func (s *diskSaturation) add(now replica.Time, readsWait, writesWait bool) {
 	}
 }
 
-// get returns the averages, in whole percents.
+// get returns the averages as fractions, rounded to two decimal places.
 func (s *diskSaturation) get() status.DiskSaturation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return status.DiskSaturation{Reads: math.Round(100*s.average.Reads) / 100, Writes: math.Round(100*s.average.Writes) / 100}
+	return status.DiskSaturation{
+		Reads:  math.Round(100*s.average.Reads) / 100,
+		Writes: math.Round(100*s.average.Writes) / 100,
+	}
 }

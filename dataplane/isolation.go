@@ -20,11 +20,12 @@ const (
 	isolationChecks = 5
 )
 
-var errIsolated = errors.New("this node is isolated: none of its replicas serves, and it reaches no primary that does; check its network, and run holdfast status at another server")
+var errIsolated = errors.New("this node is isolated: none of its replicas serves, " +
+	"and it reaches no primary that does; check its network, and run holdfast status at another server")
 
 // Isolated implements request.Backend.
 func (b backend) Isolated() error {
-	// The replicas end the isolation at once, without the next check.
+	// A replica that serves again ends the isolation immediately, without waiting for the next check.
 	if b.isolated.Load() && !b.published.MayReadAny(b.cfg.Clock()) {
 		return errIsolated
 	}
@@ -37,9 +38,10 @@ func (n *DataNode) detectIsolation() {
 	for next := time.Now(); wait.Sleep(n.fence.ctx, time.Until(next)); {
 		next = time.Now().Add(isolationInterval)
 		failed++
-		if m := n.cluster.Map(); !m.Placed() || n.published.MayReadAny(n.cfg.Clock()) || n.hasStrandedPrimary(m) || n.reachesServingPrimary(m) {
+		if m := n.cluster.Map(); !m.Placed() || n.canServeAny(m) {
 			failed = 0
 		}
+
 		isIsolated := failed >= isolationChecks
 		switch wasIsolated := n.isolated.Swap(isIsolated); {
 		case isIsolated && !wasIsolated:
@@ -50,20 +52,26 @@ func (n *DataNode) detectIsolation() {
 	}
 }
 
+// canServeAny reports whether the node can serve at least one partition, either itself or by forwarding.
+func (n *DataNode) canServeAny(m *partition.Map) bool {
+	return n.published.MayReadAny(n.cfg.Clock()) || n.hasStrandedPrimary(m) || n.reachesServingPrimary(m)
+}
+
 // hasStrandedPrimary reports whether this node has a stranded primary with a lease. Such a primary serves backups and
 // reads of clean keys, but only through its executor, so its view does not show the lease.
 func (n *DataNode) hasStrandedPrimary(m *partition.Map) bool {
 	for i := range m.Partitions {
-		if p := &m.Partitions[i]; p.Primary == n.cfg.NodeID && len(p.Replicas) < p.MinInSync && n.executors.Tail(p.ID) != nil {
+		p := &m.Partitions[i]
+		if p.Primary == n.cfg.NodeID && len(p.Replicas) < p.MinInSync && n.executors.Tail(p.ID) != nil {
 			return true
 		}
 	}
 	return false
 }
 
-// reachesServingPrimary reports whether another node would serve a forwarded read. A connection does not prove that:
-// the other node may be cut off together with this one. So the node asks for a count of keys, which needs a lease
-// and reads no file.
+// reachesServingPrimary reports whether another node would serve a forwarded read. A connection does not prove that,
+// because the other node may be cut off together with this one. The probe is a count of keys, which requires a lease
+// but reads no file.
 func (n *DataNode) reachesServingPrimary(m *partition.Map) bool {
 	byPrimary := map[partition.NodeID][]partition.ID{}
 	for i := range m.Partitions {
@@ -71,13 +79,15 @@ func (n *DataNode) reachesServingPrimary(m *partition.Map) bool {
 			byPrimary[p.Primary] = append(byPrimary[p.Primary], p.ID)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(n.fence.ctx, 2*isolationInterval) // List waits for half of the time
 	defer cancel()
 	var isServed atomic.Bool
 	var calls sync.WaitGroup
 	for primary, partitions := range byPrimary {
 		calls.Go(func() {
-			if _, missing := n.links.List(ctx, primary, &listing.Query{Count: true, Limit: 1, MaxBytes: 1}, partitions); len(missing) < len(partitions) {
+			probe := &listing.Query{Count: true, Limit: 1, MaxBytes: 1}
+			if _, missing := n.links.List(ctx, primary, probe, partitions); len(missing) < len(partitions) {
 				isServed.Store(true)
 				cancel()
 			}

@@ -31,25 +31,52 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	if err != nil {
 		return err
 	}
+
 	identity := n.storage.Identity()
 	recovered := n.recoveredReplicas()
 	config := mapclient.Config{
-		NodeID: n.cfg.NodeID, Coordinators: n.cfg.Coordinators, Application: n.cfg.Application, Zone: n.cfg.Zone, Machine: n.cfg.Machine,
+		NodeID:              n.cfg.NodeID,
+		Application:         n.cfg.Application,
+		Zone:                n.cfg.Zone,
+		Machine:             n.cfg.Machine,
+		HTTPAddr:            httpAddr,
+		PeerAddr:            peerAddr,
+		Services:            n.redis.services(),
+		ServesAddressChecks: true,
+
+		Coordinators:     n.cfg.Coordinators,
 		CoordinatorsFile: filepath.Join(n.cfg.DataDir, "coordinators.json"),
-		HTTPAddr:         httpAddr, PeerAddr: peerAddr, Services: n.redis.services(), ServesAddressChecks: true,
-		Store: identity.StoreID, Incarnation: identity.Incarnation,
-		AcceptedIncarnation: identity.Accepted, AcceptedMapVersion: identity.AcceptedMapVersion, LaterIncarnations: identity.LaterIncarnations,
-		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings, StoredClusterVersion: n.storage.ClusterVersion,
-		StoredReplicas: recovered, CurrentReplicas: func(frozenUpTo uint64) []partition.StoredReplica { return n.currentReplicas(recovered, frozenUpTo) },
-		Report: func() mapclient.Report { return n.heartbeat(recovered) },
-		OnMap:  n.cluster.setMap, OnFenced: n.setFenced, OnRejected: n.onRejected, OnCoordinatorStatus: n.setCoordinatorStatus,
-		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Network: n.cfg.Network, Logger: n.cfg.Logger,
-		ClusterClock: n.clusterClock,
+		Certificates:     n.cfg.Certificates,
+		Insecure:         n.cfg.Insecure,
+		Network:          n.cfg.Network,
+		Logger:           n.cfg.Logger,
+		ClusterClock:     n.clusterClock,
+
+		Store:                identity.StoreID,
+		Incarnation:          identity.Incarnation,
+		AcceptedIncarnation:  identity.Accepted,
+		AcceptedMapVersion:   identity.AcceptedMapVersion,
+		LaterIncarnations:    identity.LaterIncarnations,
+		ClusterID:            identity.ClusterID,
+		Settings:             identity.Settings,
+		StoredClusterVersion: n.storage.ClusterVersion,
+		StoredReplicas:       recovered,
+
+		CurrentReplicas: func(frozenUpTo uint64) []partition.StoredReplica {
+			return n.currentReplicas(recovered, frozenUpTo)
+		},
+		Report:              func() mapclient.Report { return n.heartbeat(recovered) },
+		OnAccepted:          n.storage.AcceptIncarnation,
+		OnMap:               n.cluster.setMap,
+		OnFenced:            n.setFenced,
+		OnRejected:          n.onRejected,
+		OnCoordinatorStatus: n.setCoordinatorStatus,
 	}
 	if n.cfg.Authorization.Enabled {
 		config.RBACPolicy = n.rbacPolicy
 		config.OnRBACPolicy = n.setRBACPolicy
 	}
+
 	c, err := join(ctx, config)
 	if err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
@@ -59,7 +86,9 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	if err := n.storage.BindCluster(c.ClusterID(), n.storedSettings); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
-	select { // the client calls OnMap on another goroutine, which may not have run yet
+
+	// The client calls OnMap on another goroutine, which may not have run yet.
+	select {
 	case <-n.cluster.hasMap:
 		return nil
 	case <-ctx.Done():
@@ -72,7 +101,13 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 func (n *DataNode) recoveredReplicas() []partition.StoredReplica {
 	var replicas []partition.StoredReplica
 	for _, r := range n.recovered {
-		replicas = append(replicas, partition.StoredReplica{Partition: r.Partition, Epoch: r.AdoptedEpoch, Lineage: r.Lineage, Configuration: r.Configuration, Mark: r.Mark})
+		replicas = append(replicas, partition.StoredReplica{
+			Partition:     r.Partition,
+			Epoch:         r.AdoptedEpoch,
+			Lineage:       r.Lineage,
+			Configuration: r.Configuration,
+			Mark:          r.Mark,
+		})
 	}
 	for _, l := range n.storage.LostReplicas() {
 		replicas = append(replicas, partition.StoredReplica{Partition: l.Partition})
@@ -81,7 +116,7 @@ func (n *DataNode) recoveredReplicas() []partition.StoredReplica {
 }
 
 // freeze is the map version up to which the replicas must adopt no configuration, because the
-// coordinators were restored from an old backup (see replica.ExecutorGroup.Freeze). The executors get the
+// coordinators were restored from an old backup (see replica.ExecutorGroup.Freeze). The executors receive the
 // version when they start.
 type freeze struct {
 	sync.Mutex
@@ -89,40 +124,42 @@ type freeze struct {
 	executorsRunning bool
 }
 
-// currentReplicas returns the replicas for a re-registration: the coordinators were restored
-// from an old backup, and the replicas may have adopted later epochs. Unless frozenUpTo is
-// replica.NotFrozen, the replicas adopt nothing from then on until a map above that version. Before the
-// executors run, currentReplicas returns the recovered replicas.
+// currentReplicas lists the replicas for a new registration with coordinators that were restored from an old backup,
+// and therefore may not know the latest epochs. Unless frozenUpTo is replica.NotFrozen, the replicas then adopt nothing
+// until a map above that version arrives. Until the executors run, currentReplicas returns the recovered replicas.
 func (n *DataNode) currentReplicas(recovered []partition.StoredReplica, frozenUpTo uint64) []partition.StoredReplica {
 	n.freeze.Lock()
 	n.freeze.version = max(n.freeze.version, frozenUpTo)
 	running := n.freeze.executorsRunning
 	n.freeze.Unlock()
+
 	if !running {
 		return recovered
 	}
 	return n.executors.Replicas(frozenUpTo)
 }
 
-// loadRBACPolicy reads the RBAC policy from the data directory. So the node can authorize requests before
+// loadRBACPolicy reads the RBAC policy from the data directory, so that the node can authorize requests before
 // it has reached a coordinator. Without a valid policy, the node waits for a coordinator's policy.
 func (n *DataNode) loadRBACPolicy() {
 	encoded, err := n.storage.RBACPolicy()
 	if encoded == nil && err == nil {
 		return
 	}
+
 	var p *access.Policy
 	if err == nil {
 		p, err = access.Decode(encoded)
 	}
 	if err != nil {
-		n.cfg.Logger.Error("stored users and tokens cannot be read; clients get 503 until a coordinator sends them", slog.Any("err", err))
+		n.cfg.Logger.Error("stored users and tokens cannot be read; clients get 503 until a coordinator sends them",
+			slog.Any("err", err))
 		return
 	}
 	n.rbacPolicy = p
 }
 
-// setRBACPolicy gives a newer policy to the authorizer, and stores the policy.
+// setRBACPolicy passes a newer policy to the authorizer, and stores it.
 func (n *DataNode) setRBACPolicy(p *access.Policy) error {
 	n.requestService.Authorizer.SetPolicy(p) // this comes first, so that a full disk cannot keep a revoked token valid
 	encoded, err := p.Encode()

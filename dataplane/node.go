@@ -90,7 +90,7 @@ type DataNode struct {
 	ctx         context.Context // cancelled when the node closes
 	cancel      context.CancelFunc
 
-	stop       chan struct{}  // close stops the workers with this channel
+	stop       chan struct{}  // closing this channel stops the workers
 	workers    sync.WaitGroup // these goroutines use storage, so they exit before storage closes
 	background sync.WaitGroup // all other goroutines of the node
 	// deletionReporter makes a last report after ctx is cancelled, so it exits before the coordinators' client closes.
@@ -100,8 +100,8 @@ type DataNode struct {
 	closeErr error
 }
 
-// Start starts a node. It returns when a map of the coordinators names this incarnation. ctx limits
-// only the time until then. Meanwhile the HTTP interface returns 503 with the reason.
+// Start starts a node, and returns once the coordinators' map names this incarnation. Until then, the HTTP interface
+// responds with 503 and the reason. ctx limits only the startup, not the life of the node.
 //
 // Start fails if the configuration, the data directory or an address is wrong. If the coordinators
 // reject the node, the error is a *cluster.RejectedError.
@@ -140,18 +140,26 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 	if err := c.Validate(); err != nil {
 		return nil, fmt.Errorf("node configuration: %w", err)
 	}
+
 	n := &DataNode{
-		cfg: c, cluster: &clusterState{hasMap: make(chan struct{})}, registry: metrics.NewRegistry(c.Registerer),
-		started: make(chan struct{}), stop: make(chan struct{}),
-		leaving: leaving{done: make(chan struct{})}, lists: newListSlots(), httpClient: httprelay.NewClient(c.Certificates, c.DialHTTP),
+		cfg:        c,
+		cluster:    &clusterState{hasMap: make(chan struct{})},
+		registry:   metrics.NewRegistry(c.Registerer),
+		started:    make(chan struct{}),
+		stop:       make(chan struct{}),
+		leaving:    leaving{done: make(chan struct{})},
+		lists:      newListSlots(),
+		httpClient: httprelay.NewClient(c.Certificates, c.DialHTTP),
 	}
 	n.clusterClock = clusterclock.New(clusterclock.Server{ID: string(c.NodeID)})
 	n.captures = capture.NewServer(captureNode{backend{n}})
+
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.failed, n.setFailed = context.WithCancelCause(context.Background())
 	n.fence.ctx, n.fence.cancel = context.WithCancel(n.ctx)
 	n.joinWait, n.endJoinWait = context.WithTimeout(n.fence.ctx, joinTimeout)
 	defer n.endJoinWait()
+
 	for _, step := range []func(context.Context) error{
 		n.openStorage,
 		n.listen, // the node listens before it joins, because it registers its actual ports
@@ -176,22 +184,34 @@ func (n *DataNode) openStorage(context.Context) error {
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
+
 	n.history = history.NewLog(n.cfg.WatchHistory)
 	datadir.Restrict(n.cfg.DataDir, n.cfg.Logger)
 	engine, err := storage.Open(storage.Options{
-		Dir: n.cfg.DataDir, NodeID: n.cfg.NodeID,
-		MemtableSize: n.cfg.MemtableSize, WALRetention: n.cfg.WALRetention,
-		DiskReserve: n.cfg.DiskReserve, DiskResume: n.cfg.DiskResume, FreeSpace: n.cfg.FreeSpace,
-		History: n.history,
-		Logger:  n.cfg.Logger, Registerer: n.cfg.Registerer,
-		OnFailure:    n.fail,
-		OnCorruption: n.onCorruption, ScrubRate: n.cfg.ScrubRate,
-		CompactRate: n.cfg.CompactRate, MaintenanceRate: n.cfg.MaintenanceRate, MemoryLimit: n.cfg.MemoryLimit,
-		QuarantineLimit: n.cfg.QuarantineLimit, IsFullyReplicated: n.isFullyReplicated, AddressSpace: n.cfg.AddressSpace,
+		Dir:               n.cfg.DataDir,
+		NodeID:            n.cfg.NodeID,
+		MemtableSize:      n.cfg.MemtableSize,
+		WALRetention:      n.cfg.WALRetention,
+		DiskReserve:       n.cfg.DiskReserve,
+		DiskResume:        n.cfg.DiskResume,
+		FreeSpace:         n.cfg.FreeSpace,
+		History:           n.history,
+		Logger:            n.cfg.Logger,
+		Registerer:        n.cfg.Registerer,
+		OnFailure:         n.fail,
+		OnCorruption:      n.onCorruption,
+		ScrubRate:         n.cfg.ScrubRate,
+		CompactRate:       n.cfg.CompactRate,
+		MaintenanceRate:   n.cfg.MaintenanceRate,
+		MemoryLimit:       n.cfg.MemoryLimit,
+		QuarantineLimit:   n.cfg.QuarantineLimit,
+		IsFullyReplicated: n.isFullyReplicated,
+		AddressSpace:      n.cfg.AddressSpace,
 	})
 	if err != nil {
 		return fmt.Errorf("open %s: %w", n.cfg.DataDir, err)
 	}
+
 	n.storage = engine
 	n.recovered = engine.TakeRecovered()
 	identity := engine.Identity()
@@ -200,8 +220,10 @@ func (n *DataNode) openStorage(context.Context) error {
 	if n.cfg.Authorization.Enabled {
 		n.loadRBACPolicy()
 	}
+
 	for _, lost := range engine.LostReplicas() {
-		n.cfg.Logger.Error("replica lost; keeping its file in the quarantine, and copying it from another node if one has it",
+		n.cfg.Logger.Error("replica lost; keeping its file in the quarantine, "+
+			"and copying it from another node if one has it",
 			slog.String("partition", lost.Partition.String()), slog.Any("err", lost.Reason))
 	}
 	return nil
@@ -210,9 +232,17 @@ func (n *DataNode) openStorage(context.Context) error {
 // peerConfig returns the configuration of all connections to other nodes.
 func (n *DataNode) peerConfig() peer.Config {
 	return peer.Config{
-		Self: n.self, Cluster: n.cluster, Network: n.cfg.Network, Certificates: n.cfg.Certificates,
-		Now: n.cfg.Clock, ClusterClock: n.clusterClock, Lease: n.cfg.Timings.Lease, Metrics: n.metrics, Logger: n.cfg.Logger,
-		HTTPResponse: gateway.ResponseAtPeerPort(n.cfg.NodeID), BufferBytes: n.cfg.InboxBytes,
+		Self:         n.self,
+		Cluster:      n.cluster,
+		Network:      n.cfg.Network,
+		Certificates: n.cfg.Certificates,
+		Now:          n.cfg.Clock,
+		ClusterClock: n.clusterClock,
+		Lease:        n.cfg.Timings.Lease,
+		Metrics:      n.metrics,
+		Logger:       n.cfg.Logger,
+		HTTPResponse: gateway.ResponseAtPeerPort(n.cfg.NodeID),
+		BufferBytes:  n.cfg.InboxBytes,
 	}
 }
 
@@ -228,13 +258,19 @@ func (n *DataNode) listen(context.Context) (err error) {
 // startRequestService creates the service that the HTTP and Redis ports share.
 func (n *DataNode) startRequestService(context.Context) (err error) {
 	n.requestService, err = request.New(request.Options{
-		Backend: backend{n}, Limits: n.cfg.Limits, Logger: n.cfg.Logger, Registerer: n.cfg.Registerer,
-		Certificates: n.cfg.Certificates, Authorization: n.cfg.Authorization, SavedHour: n.loadHour(),
-		ClusterClock: n.clusterClock,
+		Backend:       backend{n},
+		Limits:        n.cfg.Limits,
+		Logger:        n.cfg.Logger,
+		Registerer:    n.cfg.Registerer,
+		Certificates:  n.cfg.Certificates,
+		Authorization: n.cfg.Authorization,
+		SavedHour:     n.loadHour(),
+		ClusterClock:  n.clusterClock,
 	})
 	if err != nil {
 		return err
 	}
+
 	n.requestService.Authorizer.SetPolicy(n.rbacPolicy)
 	n.workers.Go(n.saveHourLoop)
 	return nil
@@ -256,15 +292,29 @@ func (n *DataNode) serveHTTP(context.Context) error {
 	if n.http, err = n.listenForClients(n.cfg.HTTPAddr); err != nil {
 		return fmt.Errorf("listen on HTTP address %s: %w", n.cfg.HTTPAddr, err)
 	}
+
 	n.gateway, err = gateway.New(gateway.Options{
-		Backend: backend{n}, Requests: n.requestService, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Logger: n.cfg.Logger,
-		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
-		Origins: n.cfg.AllowedOrigins, Insecure: n.cfg.Insecure, OldLocks: n.oldLocks, DiskSaturation: n.saturation.get,
-		Hosts: slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}), SharedSettings: n.cfg.sharedSettings(),
+		Backend:        backend{n},
+		Requests:       n.requestService,
+		HTTPClient:     n.httpClient,
+		NodeConfig:     n.cfg,
+		StorageAdmin:   storageAdmin{n.storage},
+		Capture:        n.captures.Call,
+		Logger:         n.cfg.Logger,
+		Registerer:     n.cfg.Registerer,
+		Gatherer:       n.cfg.Gatherer,
+		Version:        n.cfg.Version,
+		Origins:        n.cfg.AllowedOrigins,
+		Insecure:       n.cfg.Insecure,
+		OldLocks:       n.oldLocks,
+		DiskSaturation: n.saturation.get,
+		Hosts:          slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),
+		SharedSettings: n.cfg.sharedSettings(),
 	})
 	if err != nil {
 		return errors.Join(err, n.http.Close())
 	}
+
 	n.background.Go(func() {
 		if err := n.gateway.Serve(n.http); err != nil {
 			n.fail(err)

@@ -10,7 +10,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// noticeLifetime is how long heartbeats resend a notice. A small replica is replaced between two heartbeats.
+// noticeLifetime is how long heartbeats repeat a notice. Reporting only the current state would miss a small replica
+// that is replaced between two heartbeats.
 const noticeLifetime = 2 * time.Second
 
 // notices returns the findings that only this node knows, for the coordinators' events.
@@ -26,7 +27,11 @@ func noticesOf(s status.Stats, expiry time.Time) (list []mapclient.Notice) {
 		list = append(list, mapclient.Notice{Kind: mapclient.CertificateExpiring, Value: expiry.Unix()})
 	}
 	if hot := s.HotPartition; hot != nil {
-		list = append(list, mapclient.Notice{Kind: mapclient.KeyHot, Partition: hot.Partition, Value: int64(hot.Requests)})
+		list = append(list, mapclient.Notice{
+			Kind:      mapclient.KeyHot,
+			Partition: hot.Partition,
+			Value:     int64(hot.Requests),
+		})
 	}
 	if s.RejectedConnections > 0 {
 		list = append(list, mapclient.Notice{Kind: mapclient.TooManyConnections, Value: int64(s.MaxConnections)})

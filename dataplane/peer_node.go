@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// peerNode is the part of the node that package peer uses. The embedded DataNode has the method Fenced.
+// peerNode is the part of the node that package peer uses. The embedded DataNode provides Fenced.
 type peerNode struct{ *DataNode }
 
 var _ peer.Handler = peerNode{}
@@ -26,7 +26,7 @@ func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, b
 	return n.executors[executor].Deliver(c, messages, bytes)
 }
 
-// Operation implements peer.Handler. It serves a read without the executor if possible, as for the clients of this node.
+// Operation implements peer.Handler. As for this node's own clients, a read bypasses the executor if possible.
 func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
 	if op.Action == replica.Get {
 		if a, read := n.published.Read(&op, n.cfg.Clock); read == metrics.ReadLocal && n.Fenced() == nil {
@@ -85,6 +85,7 @@ func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollR
 				return r
 			}
 		}
+
 		wait.Sleep(ctx, pollCheckInterval)
 		select {
 		case <-changed:
@@ -102,8 +103,8 @@ func (n *DataNode) hasChanges(p *watch.Poll) bool {
 	return false
 }
 
-// changesOf returns what this node's replicas know of followed partitions, and whether any of that
-// knowledge is new. The result ends with the batch that exceeds maxBytes.
+// changesOf returns the changes that this node's replicas hold for the followed partitions, and whether any of them
+// is new to the caller. The result ends with the batch that exceeds maxBytes.
 func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, isAhead bool) {
 	r = &watch.PollResult{}
 	size := 0
@@ -118,11 +119,13 @@ func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, 
 			r.Others = append(r.Others, f.Partition)
 			continue
 		}
+
 		if b.IsAheadOf(f) {
 			isAhead = true
 		} else if b.IsServing {
 			continue
 		}
+
 		r.Batches = append(r.Batches, b)
 		for _, e := range b.Entries {
 			size += e.Size()

@@ -18,8 +18,10 @@ var (
 	errPlacing  = errors.New("the partitions are not placed yet")
 	errRemoving = errors.New("the node is being removed from the cluster")
 	errLeaving  = errors.New("the node is shutting down")
-	errStuck    = fmt.Errorf("an executor has been stuck for %v; check the disk, and restart the node", executor.StuckAfter)
-	errNoLeader = errors.New("no coordinator leads, or none can be reached; no other node would take over if one stopped")
+	errStuck    = fmt.Errorf("an executor has been stuck for %v; check the disk, and restart the node",
+		executor.StuckAfter)
+	errNoLeader = errors.New("no coordinator leads, or none can be reached; " +
+		"no other node would take over if one stopped")
 )
 
 // joinTimeout is how long requests wait for a node that has just started to join its cluster. Later
@@ -59,12 +61,14 @@ func (b backend) Ready() error {
 	case b.leaving.withdrawn.Load() || b.leaving.begun.Load():
 		return errLeaving
 	}
+
 	m := b.Map()
 	if m == nil { // the node was fenced after the check above
 		return errJoining
 	}
 	if !m.Placed() {
-		return errors.Join(fmt.Errorf("%w: the cluster %s", errPlacing, m.PlacementStatus(b.coordinatorStatus().Suspected)), b.cluster.unreachable())
+		placement := m.PlacementStatus(b.coordinatorStatus().Suspected)
+		return errors.Join(fmt.Errorf("%w: the cluster %s", errPlacing, placement), b.cluster.unreachable())
 	}
 	if err := b.cluster.client().Err(); err != nil {
 		return fmt.Errorf("waiting for the coordinators: %w", err)
@@ -77,6 +81,7 @@ func (b backend) InSync() error {
 	if err := b.Ready(); err != nil {
 		return err
 	}
+
 	m := b.Map()
 	status := b.coordinatorStatus()
 	switch {
@@ -93,10 +98,9 @@ func (n *DataNode) serves(c *partition.Configuration) bool {
 	return n.published.Serves(c, n.cfg.NodeID, n.cfg.Clock())
 }
 
-// catchUp has the partitions that must be in sync before the node is ready: the partitions that the
-// node had at its start. A partition is done once it has a primary and enough in-sync replicas, with
-// this node's replica among them. Later events do not matter. Otherwise the failure of one node would
-// take many nodes out of a load balancer.
+// catchUp tracks the partitions that must be in sync before the node is ready, namely those that were assigned to it
+// at startup. A partition is done once it has a primary and enough in-sync replicas, including this node's. It never
+// becomes pending again, or the failure of one node would take many others out of a load balancer.
 type catchUp struct {
 	mu      sync.Mutex
 	pending map[partition.ID]bool
@@ -119,15 +123,19 @@ func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*pa
 	if node, ok := m.Node(self); !ok || node.Membership == partition.Removing {
 		return errRemoving
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id := range c.pending {
 		p := &m.Partitions[id]
-		isServed := p.InSync(self) && p.Primary != "" && len(p.Replicas) >= p.MinInSync && serves(p)
-		if isServed || (!p.InSync(self) && !p.IsLearner(self)) {
+		isWritable := p.Primary != "" && len(p.Replicas) >= p.MinInSync
+		isServed := isWritable && p.InSync(self) && serves(p)
+		hasMovedAway := !p.InSync(self) && !p.IsLearner(self)
+		if isServed || hasMovedAway {
 			delete(c.pending, id)
 		}
 	}
+
 	if len(c.pending) > 0 {
 		return fmt.Errorf("%d partitions of this node are not in sync yet", len(c.pending))
 	}
@@ -137,7 +145,9 @@ func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*pa
 // checkRedundancy returns nil if any other node may stop without interrupting writes. Two
 // conditions must hold: this node serves all its partitions, and each partition of the cluster has
 // one in-sync replica more than writes need, as far as the settings and the number of nodes allow.
-func checkRedundancy(m *partition.Map, self partition.NodeID, suspected []partition.NodeID, serves func(*partition.Configuration) bool) error {
+func checkRedundancy(
+	m *partition.Map, self partition.NodeID, suspected []partition.NodeID, serves func(*partition.Configuration) bool,
+) error {
 	possible := min(m.Settings.ReplicationFactor, m.ActiveNodes())
 	behind := 0
 	endangered := 0
@@ -150,21 +160,25 @@ func checkRedundancy(m *partition.Map, self partition.NodeID, suspected []partit
 				live++
 			}
 		}
+
 		isMissing := p.IsLearner(self) && len(p.Replicas) < m.Settings.ReplicationFactor
 		if isMissing || (p.InSync(self) && !serves(p)) {
 			behind++
 		}
+
 		want := max(p.MinInSync, min(p.MinInSync+1, possible))
 		if live < want || p.Primary == "" || slices.Contains(suspected, p.Primary) {
 			endangered++
 			wanted = max(wanted, want)
 		}
 	}
+
 	switch {
 	case behind > 0:
 		return fmt.Errorf("%d partitions of this node are not in sync", behind)
 	case endangered > 0:
-		return fmt.Errorf("%d partitions of the cluster have no primary, or fewer than %d replicas in sync; stopping another node could interrupt writes", endangered, wanted)
+		return fmt.Errorf("%d partitions of the cluster have no primary, or fewer than %d replicas in sync; "+
+			"stopping another node could interrupt writes", endangered, wanted)
 	}
 	return nil
 }

@@ -21,9 +21,9 @@ import (
 // RedisClusterPortOffset is the distance between the two Redis ports, unless both are set.
 const RedisClusterPortOffset = 10000
 
-// RedisScriptMemory limits each process that runs scripts, in bytes. RedisLimits.ScriptWorkers limits their number.
-// Such a process is the running binary: it initializes some of its packages, without environment variables, and
-// never reaches main.
+// RedisScriptMemory limits the memory of each process that runs scripts, in bytes. RedisLimits.ScriptWorkers limits
+// the number of these processes. Each one re-executes the running binary without environment variables, initializes
+// some of its packages, and never reaches main.
 const RedisScriptMemory = sandbox.MaxMemory
 
 // redisPorts is the node's server of the Redis protocol. The zero value means that the node has none.
@@ -36,7 +36,7 @@ type redisPorts struct {
 // RedisAddr returns the address for Redis clients, with its actual port, or "" without Config.RedisAddr.
 func (n *DataNode) RedisAddr() string { return n.redis.addr }
 
-// RedisClusterAddr returns the address for clients of Redis Cluster, with its actual port, or "" without Config.RedisAddr.
+// RedisClusterAddr is like RedisAddr, but returns the address for clients of Redis Cluster.
 func (n *DataNode) RedisClusterAddr() string { return n.redis.clusterAddr }
 
 // setRedisDefaults derives the addresses of the cluster port. It leaves errors to checkRedis.
@@ -47,12 +47,14 @@ func (c *Config) setRedisDefaults() {
 	if err != nil {
 		return
 	}
+
 	if port != 0 {
 		port += RedisClusterPortOffset
 	}
 	if port <= math.MaxUint16 {
 		setDefault(&c.RedisClusterAddr, net.JoinHostPort(host, strconv.FormatUint(port, 10)))
 	}
+
 	if checkAddress(c.RedisClusterAddr) != nil {
 		return
 	}
@@ -73,18 +75,27 @@ func (c *Config) checkRedis() error {
 	case err != nil:
 		return fmt.Errorf("redis-addr: %w", err)
 	case c.RedisClusterAddr == "":
-		return fmt.Errorf("redis-cluster-addr: not set, and no port is %d above that of %s", RedisClusterPortOffset, c.RedisAddr)
+		return fmt.Errorf("redis-cluster-addr: not set, and no port is %d above that of %s",
+			RedisClusterPortOffset, c.RedisAddr)
 	}
-	return checkAdvertised("redis-cluster-addr", c.RedisClusterAddr, "advertise-redis-cluster-addr", c.AdvertiseRedisClusterAddr)
+	return checkAdvertised("redis-cluster-addr", c.RedisClusterAddr,
+		"advertise-redis-cluster-addr", c.AdvertiseRedisClusterAddr)
 }
 
-// serveRedis opens the Redis ports, if the node has them. Like the gateway, they reject commands until the node is ready.
+// serveRedis opens the Redis ports, if configured. Like the gateway, they reject commands until the node is ready.
 func (n *DataNode) serveRedis(context.Context) (err error) {
 	if n.cfg.RedisAddr == "" {
 		return nil
 	}
+
 	r := &n.redis
-	r.server = redis.NewServer(redis.Options{Requests: n.requestService, Limits: n.cfg.Redis, Version: n.cfg.Version, Logger: n.cfg.Logger, CallNode: n.callForScript})
+	r.server = redis.NewServer(redis.Options{
+		Requests: n.requestService,
+		Limits:   n.cfg.Redis,
+		Version:  n.cfg.Version,
+		Logger:   n.cfg.Logger,
+		CallNode: n.callForScript,
+	})
 	if r.addr, err = n.serveRedisPort(n.cfg.RedisAddr, redis.StandalonePort); err != nil {
 		return err
 	}
@@ -100,6 +111,7 @@ func (n *DataNode) serveRedisPort(addr string, port redis.Port) (bound string, e
 	if err != nil {
 		return "", fmt.Errorf("listen on Redis address %s: %w", addr, err)
 	}
+
 	n.background.Go(func() {
 		if err := n.redis.server.Serve(l, port); err != nil {
 			n.fail(err)
@@ -109,8 +121,11 @@ func (n *DataNode) serveRedisPort(addr string, port redis.Port) (bound string, e
 }
 
 // callForScript is a redis.ScriptCall.
-func (n *DataNode) callForScript(ctx context.Context, to partition.NodeID, request string, timeout time.Duration) []byte {
-	reply, _ := n.links.Call(ctx, to, peer.Large, append([]byte{wire.ScriptRequest}, request...), timeout) // after NOSCRIPT, the client sends the script
+func (n *DataNode) callForScript(
+	ctx context.Context, to partition.NodeID, request string, timeout time.Duration,
+) []byte {
+	// An error needs no handling: the client then receives NOSCRIPT, and sends the script itself.
+	reply, _ := n.links.Call(ctx, to, peer.Large, append([]byte{wire.ScriptRequest}, request...), timeout)
 	return reply
 }
 
@@ -130,26 +145,29 @@ func (r *redisPorts) services() map[string]string {
 	return map[string]string{redis.ClusterService: r.advertised}
 }
 
-// logRedis logs the Redis addresses. The coordinators accept two nodes with the same one, because that harms only
-// cluster clients: each node may serve the applications of its own machine at a loopback address.
+// logRedis logs the Redis addresses, and warns if another node advertises the same one. The coordinators accept such
+// duplicates, which harm only cluster clients, because each node may serve its own machine at a loopback address.
 func (n *DataNode) logRedis() {
 	r := &n.redis
 	if r.server == nil {
 		return
 	}
+
 	log := n.cfg.Logger.With(slog.String("node", string(n.cfg.NodeID)), slog.String("redis_cluster_addr", r.advertised))
 	log.Info("Redis ports open", slog.String("addr", r.addr))
+
 	nodes := n.cluster.Map().Nodes
 	for i := range nodes {
 		if other := &nodes[i]; other.ID != n.cfg.NodeID && other.Services[redis.ClusterService] == r.advertised {
-			log.Warn("another node has the same address for clients of Redis Cluster, so these cannot reach both: set --advertise-redis-cluster-addr",
+			log.Warn("another node has the same address for clients of Redis Cluster, so these cannot reach both: "+
+				"set --advertise-redis-cluster-addr",
 				slog.String("peer", string(other.ID)))
 			return
 		}
 	}
 }
 
-// shutdown closes the connections after the replies to their commands.
+// shutdown closes the connections once their pending commands are answered.
 func (r *redisPorts) shutdown(ctx context.Context) error {
 	if r.server == nil {
 		return nil

@@ -25,10 +25,13 @@ func (n *DataNode) startReplicas(context.Context) error {
 	client := n.cluster.client()
 	settings := client.Map().Settings
 	earlierPromise := n.storage.Identity().HeldPromise
-	// The longest promise of this incarnation must be on disk before the first reply to a beacon (L2).
+
+	// A restarted node must know how long its earlier promises may last, so the duration must be on disk before the
+	// first reply to a beacon (L2).
 	if err := n.storage.PersistPromise(n.cfg.Timings.Promise); err != nil {
 		return fmt.Errorf("promise: %w", err)
 	}
+
 	n.published = make(executor.Published, settings.Partitions)
 	n.links = peer.NewLinks(n.peerConfig(), func(node partition.NodeID, up bool) { n.executors.SetConnected(node, up) })
 	n.executors = make(executor.Set, n.cfg.Executors) // the snapshots keep this slice, and createExecutors fills it
@@ -40,10 +43,12 @@ func (n *DataNode) startReplicas(context.Context) error {
 	if err := n.loadReplicas(); err != nil {
 		return err
 	}
+
 	n.registerGauges()
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
+
 	n.storage.SetOnFlushed(func(id partition.ID, sequence uint64) { n.executors.Of(id).Trim(id, sequence) })
 	n.runExecutors()
 	n.background.Go(n.watches.run)
@@ -52,6 +57,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	n.cluster.follow(n.setMap)
 	n.catchUp.begin(client.Map(), n.cfg.NodeID)
 	n.ready.Store(true)
+
 	n.background.Go(n.detectIsolation)
 	n.workers.Go(n.trustVerifiedWAL)
 	n.workers.Go(func() { n.backups.Run(n.ctx) })
@@ -62,9 +68,11 @@ func (n *DataNode) startReplicas(context.Context) error {
 	if n.Fenced() != nil { // the fence came during join, when no replicas existed yet
 		n.fenceReplicas()
 	}
-	advertised, _ := advertisedAddr(n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr, n.HTTPAddr()) // join has checked the addresses
+
+	advertised, _ := advertisedAddr(n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr, n.HTTPAddr()) // join has validated these
 	n.cfg.Logger.Info("node started", slog.String("node", string(n.cfg.NodeID)),
-		slog.String("addr", n.HTTPAddr()), slog.String("peer_addr", n.PeerAddr()), slog.String("console", console.URL(advertised, n.cfg.Certificates != nil)))
+		slog.String("addr", n.HTTPAddr()), slog.String("peer_addr", n.PeerAddr()),
+		slog.String("console", console.URL(advertised, n.cfg.Certificates != nil)))
 	n.logRedis()
 	close(n.started)
 	return nil
@@ -76,11 +84,21 @@ func (n *DataNode) createExecutors(earlierPromise time.Duration) {
 	startedAt := n.cfg.Clock()
 	for i := range n.executors {
 		n.executors[i] = executor.New(executor.Config{
-			InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links, Published: n.published,
-			ColdQueues: n.cold, Host: replicaHost{n}, Workers: &n.workers, WAL: n.storage,
-			Coordinators: n.cluster.client(), Snapshots: n.snapshots.sender, Throttle: n.snapshots.throttle,
+			InboxBytes:   n.cfg.InboxBytes,
+			Now:          n.cfg.Clock,
+			Metrics:      n.metrics,
+			Links:        n.links,
+			Published:    n.published,
+			ColdQueues:   n.cold,
+			Host:         replicaHost{n},
+			Workers:      &n.workers,
+			WAL:          n.storage,
+			Coordinators: n.cluster.client(),
+			Snapshots:    n.snapshots.sender,
+			Throttle:     n.snapshots.throttle,
 		})
 	}
+
 	detector := &sharedSlowDetector{detector: replica.NewSlowDetector(n.self, n.cfg.Timings)}
 	for group := range replica.ExecutorGroups {
 		config := n.executorGroupConfig(group, startedAt, earlierPromise)
@@ -89,7 +107,7 @@ func (n *DataNode) createExecutors(earlierPromise time.Duration) {
 	}
 }
 
-// sharedSlowDetector lets all executors of a node use one detector. Each executor group calls it once in a tick.
+// sharedSlowDetector lets all executors of a node use one detector. Each executor group calls it once per tick.
 type sharedSlowDetector struct {
 	mu       sync.Mutex
 	detector *replica.SlowDetector
@@ -108,12 +126,16 @@ const retainedShare = 64
 
 func (n *DataNode) executorGroupConfig(group int, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
-		Reserve: n.executors[n.executors.Index(group)].Reserve,
-		Self:    n.self, Timings: n.cfg.Timings, StartedAt: startedAt, EarlierPromise: earlierPromise,
-		LogRetention: int(n.cfg.WALRetention / retainedShare / replica.ExecutorGroups), DegradedLogRetention: int(n.cfg.WALRetention / replica.ExecutorGroups),
-		ExpiryBatch: expiryBatch(n.cfg.ExpiryRate),
-		Owns:        func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
-		Driver:      replicaHost{n},
+		Reserve:              n.executors[n.executors.Index(group)].Reserve,
+		Self:                 n.self,
+		Timings:              n.cfg.Timings,
+		StartedAt:            startedAt,
+		EarlierPromise:       earlierPromise,
+		LogRetention:         int(n.cfg.WALRetention / retainedShare / replica.ExecutorGroups),
+		DegradedLogRetention: int(n.cfg.WALRetention / replica.ExecutorGroups),
+		ExpiryBatch:          expiryBatch(n.cfg.ExpiryRate),
+		Owns:                 func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
+		Driver:               replicaHost{n},
 	}
 }
 
@@ -122,7 +144,7 @@ func expiryBatch(rate int) int {
 	return max(1, int(time.Duration(rate)*executor.TickInterval/(replica.ExecutorGroups*time.Second)))
 }
 
-// loadReplicas gives the recovered replicas to the executors.
+// loadReplicas hands the recovered replicas to the executors.
 func (n *DataNode) loadReplicas() error {
 	for _, r := range n.recovered {
 		if int(r.Partition) >= len(n.published) {
@@ -130,8 +152,16 @@ func (n *DataNode) loadReplicas() error {
 		}
 		n.published.Install(r.Partition, r.State)
 		n.executors.Of(r.Partition).Load(replica.Copy{
-			Partition: r.Partition, Lineage: r.Lineage, Adopted: r.AdoptedEpoch, Configuration: r.Configuration,
-			Applied: r.Applied, LoggedAt: r.Logged, Log: r.Log, State: r.State, Mark: r.Mark, Verified: r.Verified,
+			Partition:     r.Partition,
+			Lineage:       r.Lineage,
+			Adopted:       r.AdoptedEpoch,
+			Configuration: r.Configuration,
+			Applied:       r.Applied,
+			LoggedAt:      r.Logged,
+			Log:           r.Log,
+			State:         r.State,
+			Mark:          r.Mark,
+			Verified:      r.Verified,
 		})
 	}
 	n.recovered = nil
@@ -143,13 +173,14 @@ func (n *DataNode) runExecutors() {
 	defer n.freeze.Unlock()
 	for _, e := range n.executors {
 		e.Freeze(n.freeze.version)
-		e.PublishStatus() // no heartbeat may lack the marks and the unverified replicas
+		e.PublishStatus() // even the first heartbeat must include the marks and the unverified replicas
 		n.workers.Go(func() { e.Run(n.stop) })
 	}
 	n.freeze.executorsRunning = true
 }
 
-// trustVerifiedWAL ends the doubt about a new or damaged WAL, as soon as all logs are verified (T5).
+// trustVerifiedWAL records a new or damaged WAL as intact as soon as all logs are verified, because any records that
+// it lost no longer matter then (T5).
 func (n *DataNode) trustVerifiedWAL() {
 	const poll, retry = 250 * time.Millisecond, time.Minute
 	for delay := time.Duration(0); !n.storage.HasIntactWAL() && wait.Sleep(n.ctx, delay); {
@@ -165,18 +196,20 @@ func (n *DataNode) trustVerifiedWAL() {
 }
 
 // reliesOnUnverifiedLog reports whether an in-sync or eligible replica of this node is unverified. Other copies may
-// stay unverified for long, but count again only when they have caught up.
+// stay unverified for a long time, but nothing relies on them until they have caught up.
 func (n *DataNode) reliesOnUnverifiedLog() bool {
 	m := n.cluster.client().Map()
 	counts := func(id partition.ID) bool {
 		c, placed := m.Partition(id)
 		return !placed || c.InSync(n.cfg.NodeID) || c.IsEligible(n.cfg.NodeID)
 	}
-	return slices.ContainsFunc(n.executors, func(e *executor.Executor) bool { return slices.ContainsFunc(e.Status().Unverified, counts) })
+	return slices.ContainsFunc(n.executors, func(e *executor.Executor) bool {
+		return slices.ContainsFunc(e.Status().Unverified, counts)
+	})
 }
 
 // replicaHost is the part of the node that the executors and their groups use. The embedded DataNode
-// has the method Fenced.
+// provides Fenced.
 type replicaHost struct{ *DataNode }
 
 // Open implements replica.Driver.
@@ -201,7 +234,8 @@ func (n replicaHost) Drop(id partition.ID) {
 		switch err := finish(); {
 		case err == nil:
 			n.metrics.ReplicasDeleted.Inc()
-			n.cfg.Logger.Info("replica deleted, because its partition has moved away", slog.String("partition", id.String()))
+			n.cfg.Logger.Info("replica deleted, because its partition has moved away",
+				slog.String("partition", id.String()))
 		case !errors.Is(err, storage.ErrClosed):
 			n.cfg.Logger.Error("replica not deleted; retrying after the next start of the node",
 				slog.String("partition", id.String()), slog.Any("err", err))
@@ -243,7 +277,7 @@ func (n replicaHost) LearnerLimit() int {
 	return executor.Max(n.executors, func(s *executor.Status) int { return s.LearnerBytes }) - 1
 }
 
-// snapshots has the parts that copy partitions between nodes.
+// snapshots groups the components that copy partitions between nodes.
 type snapshots struct {
 	sender     *snapshot.Sender
 	receiver   *snapshot.Receiver
@@ -258,12 +292,21 @@ func (n *DataNode) createSnapshots() (err error) {
 	}
 	s.throttle = snapshot.NewThrottle()
 	s.sender = snapshot.NewSender(n.fence.ctx, snapshot.SenderConfig{
-		Primaries: n.executors, Source: n.storage, Links: n.links, Counter: n.metrics,
-		Compressor: s.compressor, Throttle: s.throttle, Logger: n.cfg.Logger,
+		Primaries:  n.executors,
+		Source:     n.storage,
+		Links:      n.links,
+		Counter:    n.metrics,
+		Compressor: s.compressor,
+		Throttle:   s.throttle,
+		Logger:     n.cfg.Logger,
 	})
 	s.receiver = snapshot.NewReceiver(snapshot.ReceiverConfig{
-		Memory:     n.cfg.MemtableSize,
-		Partitions: len(n.published), Learners: n.executors, Destination: n.storage, Counter: n.metrics, Compressor: s.compressor,
+		Memory:      n.cfg.MemtableSize,
+		Partitions:  len(n.published),
+		Learners:    n.executors,
+		Destination: n.storage,
+		Counter:     n.metrics,
+		Compressor:  s.compressor,
 	})
 	return nil
 }
@@ -280,14 +323,15 @@ func (n *DataNode) onCorruption(id partition.ID, err error) {
 	})
 }
 
-// isFullyReplicated reports whether the newest map has all replicas of a partition in sync. A map from before the
-// registration does not count, because it still has the replicas that this start has found lost.
+// isFullyReplicated reports whether the newest map shows all replicas of a partition in sync. A map from before the
+// registration does not count, because it still lists the replicas that were found lost at startup.
 func (n *DataNode) isFullyReplicated(id partition.ID) bool {
 	select {
 	case <-n.started:
 	default:
 		return false
 	}
+
 	m := n.cluster.Map()
 	if self, known := m.Node(n.self.Node); !known || self.Incarnation() != n.self.Incarnation {
 		return false

@@ -34,8 +34,10 @@ func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 	if !n.ready.Load() || n.Fenced() != nil {
 		return
 	}
+
 	n.leaving.withdrawn.Store(true)
 	n.gateway.DisableKeepAlives()
+
 	wait := time.NewTimer(delay)
 	defer wait.Stop()
 	select {
@@ -68,26 +70,32 @@ func (n *DataNode) Leave(ctx context.Context) {
 		return
 	}
 	defer close(n.leaving.done)
+
 	n.cfg.Logger.Info("node shutting down; handing over its partitions", slog.String("node", string(n.cfg.NodeID)))
 	n.gateway.DisableKeepAlives()
 	linger := time.NewTimer(leaveLinger)
 	defer linger.Stop()
+
 	n.settleGrants(ctx)
 	if !n.poll(ctx, n.isHandedOver) {
-		n.cfg.Logger.Warn("partitions not handed over in time; other nodes take them over after the node has exited", slog.String("node", string(n.cfg.NodeID)))
+		n.cfg.Logger.Warn("partitions not handed over in time; other nodes take them over after the node has exited",
+			slog.String("node", string(n.cfg.NodeID)))
 	}
+
 	if n.redis.server != nil {
-		linger.Reset(leaveLinger) // clients of Redis Cluster notice only now, by MOVED
+		linger.Reset(leaveLinger) // clients of Redis Cluster learn of the handover only now, from MOVED replies
 	}
 	select {
 	case <-linger.C:
 	case <-ctx.Done():
 	case <-n.Done():
 	}
+
 	redisStopped := make(chan error, 1)
 	go func() { redisStopped <- n.redis.shutdown(ctx) }()
 	if err := errors.Join(n.gateway.Shutdown(ctx), <-redisStopped); err != nil {
-		n.cfg.Logger.Warn("requests still in progress at the end of the shutdown; closing the node", slog.String("node", string(n.cfg.NodeID)), slog.Any("err", err))
+		n.cfg.Logger.Warn("requests still in progress at the end of the shutdown; closing the node",
+			slog.String("node", string(n.cfg.NodeID)), slog.Any("err", err))
 	}
 }
 
@@ -129,6 +137,7 @@ func (n *DataNode) isHandedOver() bool {
 	if n.coordinatorStatus().Leader == "" {
 		return true // the map cannot change, so waiting is useless
 	}
+
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		if c.InSync(n.cfg.NodeID) && n.hasSuccessor(c) {
@@ -168,6 +177,7 @@ func (n *DataNode) close() error {
 			errs = append(errs, fmt.Errorf("%s: %w", part, err))
 		}
 	}
+
 	if n.ready.Load() {
 		n.cfg.Logger.Info("node closing", slog.String("node", string(n.cfg.NodeID)))
 	}
@@ -181,12 +191,14 @@ func (n *DataNode) close() error {
 	if n.requestService != nil {
 		n.requestService.Close()
 	}
+
 	n.ready.Store(false)
 	n.cancel()
 	n.deletionReporter.Wait()
 	if c := n.cluster.client(); c != nil {
 		note("coordinators", c.Close(context.Background()))
 	}
+
 	if n.snapshots.sender != nil {
 		n.snapshots.sender.Wait()
 	}
@@ -199,6 +211,7 @@ func (n *DataNode) close() error {
 	if n.snapshots.compressor != nil {
 		n.snapshots.compressor.Close()
 	}
+
 	close(n.stop)
 	n.workers.Wait()
 	n.captures.Close()
@@ -208,13 +221,15 @@ func (n *DataNode) close() error {
 	if n.storage != nil {
 		note("storage", n.storage.CloseVerified(n.verifiedLogs()))
 	}
+
 	n.background.Wait()
 	n.httpClient.Close()
 	n.registry.Close()
 	return errors.Join(errs...)
 }
 
-// verifiedLogs returns the partitions whose logs the next start need not compare (T4). The executors have stopped.
+// verifiedLogs returns the partitions whose logs are known to be complete, so that the next start need not compare
+// them with other replicas (T4). The executors must have stopped.
 func (n *DataNode) verifiedLogs() []partition.ID {
 	select {
 	case <-n.started:

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
 )
 
-// trafficFile has the node's part of the console's charts. Nothing else depends on the file, so it is never synced,
+// trafficFile stores the node's part of the console's charts. Nothing else depends on the file, so it is never synced,
 // and no error in it stops the node.
 const trafficFile = "traffic.json.gz"
 
@@ -31,10 +31,11 @@ func (n *DataNode) loadHour() (h activity.SavedHour) {
 	return h
 }
 
-// saveHourLoop saves the last hour once in each step and when the node closes, if the hour has changed.
+// saveHourLoop saves the last hour once per chart step and when the node closes, if the hour has changed.
 func (n *DataNode) saveHourLoop() {
 	ticker := time.NewTicker(status.TrafficStep)
 	defer ticker.Stop()
+
 	var saved []status.Step
 	for isClosing := false; !isClosing; {
 		select {
@@ -42,12 +43,14 @@ func (n *DataNode) saveHourLoop() {
 			isClosing = true
 		case <-ticker.C:
 		}
+
 		h := n.requestService.Activity.SavedHour()
 		if slices.Equal(h.Steps, saved) {
 			continue
 		}
 		if err := saveHour(filepath.Join(n.cfg.DataDir, trafficFile), &h); err != nil {
-			n.cfg.Logger.Debug("traffic not saved; retrying", slog.Any("err", err)) // storage reports a full or failed disk
+			// Storage already reports a full or failed disk.
+			n.cfg.Logger.Debug("traffic not saved; retrying", slog.Any("err", err))
 			continue
 		}
 		saved = h.Steps

@@ -26,13 +26,20 @@ func (n *DataNode) oldLocks() (old []status.OldLock) {
 	if !n.ready.Load() {
 		return nil
 	}
+
 	for _, e := range n.executors {
 		for _, t := range e.Status().Transactions {
 			if t.OldestLock >= status.OldLockAge {
-				old = append(old, status.OldLock{Partition: t.Partition, Home: t.OldestLockHome, Age: mapjson.Seconds(t.OldestLock), LockedKeys: t.LockedKeys})
+				old = append(old, status.OldLock{
+					Partition:  t.Partition,
+					Home:       t.OldestLockHome,
+					Age:        mapjson.Seconds(t.OldestLock),
+					LockedKeys: t.LockedKeys,
+				})
 			}
 		}
 	}
+
 	slices.SortFunc(old, func(a, b status.OldLock) int {
 		return cmp.Or(cmp.Compare(b.Age, a.Age), cmp.Compare(a.Partition, b.Partition))
 	})

@@ -49,7 +49,16 @@ type watchReader struct {
 func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, watchReadTimeout)
 	defer cancel()
-	q := &listing.Query{Prefix: []byte(r.request.Text), IsKey: r.request.IsKey, After: after, Limit: watchPageKeys, MaxBytes: watchPageBytes, Values: r.request.Values, Offsets: true}
+
+	q := &listing.Query{
+		Prefix:   []byte(r.request.Text),
+		IsKey:    r.request.IsKey,
+		After:    after,
+		Limit:    watchPageKeys,
+		MaxBytes: watchPageBytes,
+		Values:   r.request.Values,
+		Offsets:  true,
+	}
 	if one {
 		q.Limit = 1
 		q.Values = false
@@ -61,12 +70,14 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, watchReadTimeout)
 	defer cancel()
+
 	f := watch.Followed{Partition: id, IsKnown: true, At: watch.Offset{Lineage: lineage, Sequence: after}}
 	for {
 		m := r.cluster.Map()
 		if !m.Placed() || m.Partitions[id].Lineage != lineage {
 			return nil, watch.ErrNoHistory
 		}
+
 		unknown := 0 // replicas that may still have the entries
 		for _, node := range nodesOf(m.Partitions[id].Replicas, r.cfg.NodeID) {
 			b, ok := r.changesAt(ctx, node, f)
@@ -77,6 +88,7 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 				return b.Entries[:min(uint64(len(b.Entries)), upTo-after)], nil
 			}
 		}
+
 		if unknown == 0 {
 			return nil, watch.ErrNoHistory
 		}
@@ -89,8 +101,7 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 	}
 }
 
-// nodesOf returns the nodes of replicas. This node comes first, because its replica replies without a
-// message.
+// nodesOf returns the nodes that host the replicas. This node comes first, because asking it costs no round trip.
 func nodesOf(replicas []partition.Replica, self partition.NodeID) (nodes []partition.NodeID) {
 	for _, c := range replicas {
 		nodes = append(nodes, c.Node)
@@ -102,7 +113,7 @@ func nodesOf(replicas []partition.Replica, self partition.NodeID) (nodes []parti
 	return nodes
 }
 
-// changesAt asks the replica on one node.
+// changesAt fetches a partition's changes from the replica on one node.
 func (r *watchReader) changesAt(ctx context.Context, node partition.NodeID, f watch.Followed) (watch.Batch, bool) {
 	if node == r.cfg.NodeID {
 		return r.published.Changes(f, r.cfg.Clock)

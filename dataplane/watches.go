@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// watches feeds the watches of this node's clients with changes: the changes of this node's replicas,
-// and changes from other nodes. The goroutine of run owns sources, asked, announced and probed.
+// watches feeds the watches of this node's clients with changes, both from local replicas and from other nodes.
+// The goroutine that executes run owns sources, asked, announced and probed.
 type watches struct {
 	node      *DataNode
 	hub       *watch.Hub
@@ -28,7 +28,7 @@ type watches struct {
 	probed    time.Time           // when the hub was last asked for probes
 }
 
-// pollReply is the reply of a node to a poll; the result is nil if there is none.
+// pollReply is the reply of a node to a poll. The result is nil if the node did not reply.
 type pollReply struct {
 	poll   *watch.Poll
 	result *watch.PollResult
@@ -66,8 +66,12 @@ func newWatches(n *DataNode, partitions int) *watches {
 	sources.Connected = n.isConnected
 	backlog := min(max(n.cfg.Limits.ResponseMemory/2, minWatchBacklog), maxWatchBacklog)
 	w := &watches{
-		node: n, hub: watch.NewHub(partitions, backlog), sources: sources,
-		asked: make([]bool, partitions), replies: make(chan pollReply, partitions), confirmed: make([]atomic.Int64, partitions),
+		node:      n,
+		hub:       watch.NewHub(partitions, backlog),
+		sources:   sources,
+		asked:     make([]bool, partitions),
+		replies:   make(chan pollReply, partitions),
+		confirmed: make([]atomic.Int64, partitions),
 	}
 	w.fetches = semaphore.NewWeighted(max(minFetches, n.cfg.Limits.ResponseMemory/peer.MaxValue))
 	w.hub.Behind = w.behind
@@ -80,17 +84,19 @@ func (w *watches) run() {
 	defer ticks.Stop()
 	pace := time.NewTimer(0)
 	defer pace.Stop()
+
 	var followed []watch.Followed
-	messages := 0 // the messages in a row
+	messages := 0 // how many consecutive rounds have sent a message
 	for {
 		changed := w.node.history.Changed()
 		tick := ticks.C
 		if followed = w.hub.Followed(followed[:0]); len(followed) == 0 {
-			// Writes and time need not wake this goroutine.
+			// Without watches, neither writes nor ticks need to wake this goroutine.
 			changed = nil
 			tick = nil
 		}
 		w.feed(followed)
+
 		interval := pollCheckInterval
 		if w.hub.Flush(time.Now()) {
 			messages++
@@ -103,6 +109,7 @@ func (w *watches) run() {
 			messages = 0
 		}
 		pace.Reset(interval)
+
 		select {
 		case <-changed:
 		case <-w.hub.Wake():
@@ -112,6 +119,8 @@ func (w *watches) run() {
 		case <-w.node.ctx.Done():
 			return
 		}
+
+		// Wait out the rest of the interval, so that the changes in it share one message.
 		select {
 		case <-pace.C:
 		case <-w.node.ctx.Done():
@@ -130,15 +139,19 @@ func (w *watches) feed(followed []watch.Followed) {
 	if len(followed) == 0 || !m.Placed() || w.node.Fenced() != nil {
 		return
 	}
+
 	polls := map[partition.NodeID]*watch.Poll{}
 	now := w.node.cfg.Clock()
 	w.announce(m, now)
 	w.probe(m, now)
+
 	for _, f := range followed {
 		confirmed := replica.Time(w.confirmed[f.Partition].Load())
-		if w.asked[f.Partition] || (now.Sub(confirmed) < confirmInterval && !w.node.published.HasChanges(&f)) {
+		isConfirmed := now.Sub(confirmed) < confirmInterval
+		if w.asked[f.Partition] || (isConfirmed && !w.node.published.HasChanges(&f)) {
 			continue
 		}
+
 		c := &m.Partitions[f.Partition]
 		b, ok := w.node.published.Changes(f, w.node.cfg.Clock)
 		node, found := w.sources.Choose(c, w.node.cfg.NodeID, ok && b.IsServing)
@@ -154,14 +167,15 @@ func (w *watches) feed(followed []watch.Followed) {
 			w.asked[f.Partition] = true
 		}
 	}
+
 	for node, p := range polls {
 		p.Wait = pollInterval - time.Duration(w.node.cfg.Clock())%pollInterval
 		w.node.links.Poll(node, p, func(r *watch.PollResult) { w.replies <- pollReply{p, r} })
 	}
 }
 
-// announce makes all nodes keep their whole history, because a watch may continue at any of them. A poll
-// without partitions says that.
+// announce asks all nodes to keep their full history, because a watch may resume at any of them. The request is
+// encoded as a poll without partitions.
 func (w *watches) announce(m *partition.Map, now replica.Time) {
 	if w.announced != replica.NoTime && now.Sub(w.announced) < announceInterval {
 		return
@@ -179,11 +193,16 @@ func (w *watches) probe(m *partition.Map, now replica.Time) {
 		return
 	}
 	w.probed = time.Now()
+
 	for _, p := range w.hub.DueProbes(w.probed) {
 		c := &m.Partitions[p.Partition]
 		op := replica.Operation{
-			Action: replica.Get, Partition: p.Partition, Epoch: c.Epoch, Key: []byte(p.Key),
-			MaxValueSize: request.SizeOnly, Deadline: now.Add(watch.ProbeTimeout),
+			Action:       replica.Get,
+			Partition:    p.Partition,
+			Epoch:        c.Epoch,
+			Key:          []byte(p.Key),
+			MaxValueSize: request.SizeOnly,
+			Deadline:     now.Add(watch.ProbeTimeout),
 		}
 		backend{w.node}.Send(c.Primary, op, func(a replica.Response, _ routing.Delivery) {
 			if a.Outcome == replica.Found || a.Outcome == replica.NotFound {
@@ -193,7 +212,7 @@ func (w *watches) probe(m *partition.Map, now replica.Time) {
 	}
 }
 
-// takeLocal gives the hub all changes that this node's replica has.
+// takeLocal passes all available changes of this node's replica to the hub.
 func (w *watches) takeLocal(f watch.Followed, b watch.Batch, c *partition.Configuration) {
 	for {
 		w.takeBatch(f, &b, c)
@@ -222,11 +241,13 @@ func (w *watches) take(a pollReply) {
 		w.asked[f.Partition] = false
 		unchanged[f.Partition] = f
 	}
+
 	m := w.node.cluster.Map()
 	now := w.node.cfg.Clock()
 	if a.result == nil || !m.Placed() {
 		return
 	}
+
 	for i := range a.result.Batches {
 		b := &a.result.Batches[i]
 		if f, ok := unchanged[b.Partition]; ok {
@@ -237,6 +258,8 @@ func (w *watches) take(a pollReply) {
 	for _, id := range a.result.Others {
 		delete(unchanged, id)
 	}
+
+	// A partition that the reply does not mention is served there, and has not changed.
 	for id := range unchanged {
 		w.confirmed[id].Store(int64(now))
 	}
