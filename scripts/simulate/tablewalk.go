@@ -31,7 +31,7 @@ var walkRules = []rule{
 	{"T4 a clean stop leaves all logs unverified", []edit{{replicaDir + "executor_group.go",
 		"r.unverified = !c.Verified", "r.unverified = true"}}},
 	{"T4 a clean stop verifies all logs", []edit{{replicaDir + "status.go",
-		"Verified: !r.unverified", "Verified: true"}}},
+		"!r.unverified,", "true,"}}},
 	{"T5 the wait never ends", []edit{{livenessDir + "waiting_logs.go",
 		"if len(logs) == 0 ||", "if true ||"}}},
 	{"T5 a log with a sign of damage is accepted", []edit{{livenessDir + "waiting_logs.go",

@@ -9,19 +9,20 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 )
 
-// An executor serves many partitions and their leases, so it must not wait for the disk. It gets an operation only
+// An executor serves many partitions and their leases, so it must not wait for the disk. It receives an operation only
 // when all pages that the operation reads are in the page cache.
 
 // IsCold reports whether an operation needs the disk.
 func (p Published) IsCold(op *replica.Operation) bool { return !p.loadPages(storage.CacheOnly, op) }
 
-// loadPages loads the pages that an operation reads. It returns false if the reader may not wait for one. The replica
-// gets any other error again, and responds with it.
+// loadPages loads the pages that an operation reads. It returns false if a page is cold and the reader may not wait.
+// Other errors are ignored here, because the replica runs into them again and reports them in its response.
 func (p Published) loadPages(reader storage.Reader, op *replica.Operation) bool {
 	at := p.load(op.Partition)
 	if at == nil || op.Action.EndsTransaction() { // locks and commit records are in memory
 		return true
 	}
+
 	if op.Idempotency != nil && !at.state.LoadResult(reader, op.Idempotency.ID) {
 		return false
 	}
@@ -36,14 +37,15 @@ func (p Published) loadPages(reader storage.Reader, op *replica.Operation) bool 
 	return true
 }
 
-// needsDisk reports whether the replica would wait for the disk. It rejects an operation of an earlier epoch without a read.
+// needsDisk reports whether the replica would wait for the disk. That is never the case for an operation from an
+// earlier epoch, which the replica rejects without reading.
 func (e *Executor) needsDisk(op *replica.Operation) bool {
 	at := e.Published.load(op.Partition)
-	isOutdated := at != nil && at.view != nil && op.Epoch < at.view.Epoch
+	isOutdated := at.hasView() && op.Epoch < at.view.Epoch
 	return !isOutdated && e.Published.IsCold(op)
 }
 
-// submitCold starts a goroutine for a cold operation. Cold operations leave most of the inbox to the others.
+// submitCold starts a goroutine for a cold operation. Cold operations may fill only a quarter of the inbox.
 func (e *Executor) submitCold(op replica.Operation, r *request) {
 	if others := e.heldCold.Add(r.size) - r.size; others >= e.InboxBytes/4 {
 		e.heldCold.Add(-r.size)
@@ -61,6 +63,7 @@ func (e *Executor) runCold(op *replica.Operation, r *request) {
 	if op.Action == replica.Prepare || op.Action == replica.Decide || op.Turn != (replica.Turn{}) {
 		queue = e.ColdQueues.Locking
 	}
+
 	isLoaded := queue.Do(e.stopped, op.Deadline.Sub(e.Now()), func() { e.Published.loadPages(storage.ForRequest, op) })
 	e.heldCold.Add(-r.size)
 	if !isLoaded {
@@ -68,10 +71,11 @@ func (e *Executor) runCold(op *replica.Operation, r *request) {
 		r.rejectOverloaded(op)
 		return
 	}
+
 	if op.Action == replica.Get {
-		if a, read := e.Published.Read(op, e.Now); read == metrics.ReadLocal && e.Host.Fenced() == nil {
+		if response, read := e.Published.Read(op, e.Now); read == metrics.ReadLocal && e.Host.Fenced() == nil {
 			e.held.Add(-r.size)
-			r.respond(a)
+			r.respond(response)
 			return
 		}
 	}
@@ -81,14 +85,16 @@ func (e *Executor) runCold(op *replica.Operation, r *request) {
 // coldReadsPerLoad is how many cold reads a secondary forwards for each key that it loads itself.
 const coldReadsPerLoad = 16
 
-// NoteColdRead reports that a read goes to the primary because its key is cold here. So the nodes share the I/Os, and
-// each caches other keys. But a frequently read key should need no round trip, so a secondary loads a sample of the keys.
+// NoteColdRead reports that a read is forwarded to the primary because its key is cold here. Forwarding spreads the I/O
+// over the nodes, and lets each of them cache different keys. Since a frequently read key should not need a round trip,
+// a secondary also loads a sample of these keys itself.
 func (e *Executor) NoteColdRead(op *replica.Operation) {
 	at := e.Published.load(op.Partition)
-	isSecondary := at != nil && at.view != nil && !at.view.Serving
+	isSecondary := at.hasView() && !at.view.Serving
 	if !isSecondary || rand.IntN(coldReadsPerLoad) > 0 || !e.ColdQueues.Keys.tryAcquire() {
 		return
 	}
+
 	key := bytes.Clone(op.Key)
 	e.Workers.Go(func() {
 		defer e.ColdQueues.Keys.release()

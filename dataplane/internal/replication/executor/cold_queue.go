@@ -7,19 +7,22 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 )
 
-// maxColdWaiters limits the requests for keys in a ColdQueue. Each takes a goroutine.
+// maxColdWaiters limits the requests for keys that wait in a ColdQueue, because each occupies a goroutine.
 const maxColdWaiters = 4096
 
 // ColdQueues are the cold queues of a node.
 type ColdQueues struct {
+	// Keys is for ordinary reads and writes.
 	Keys *ColdQueue
-	// Locking is for the parts of a transaction. Requests for cached keys may wait for the locks or turns of its other parts.
+	// Locking is for the parts of a transaction. They get their own queue because, while one part waits, the locks or
+	// turns of the others may block requests for cached keys.
 	Locking *ColdQueue
-	// Lists read hundreds of pages each. Few may wait, because each holds the memory for its response.
+	// Lists is for lists, which read hundreds of pages each. Only a few may wait, because each holds the memory for its
+	// response.
 	Lists *ColdQueue
 }
 
-// NewColdQueues returns the queues for a number of requests for keys that read from the disk at a time.
+// NewColdQueues returns a node's queues. readers is how many requests for keys may read from the disk concurrently.
 func NewColdQueues(readers int, m *metrics.Counters) ColdQueues {
 	lists := max(1, readers/4)
 	return ColdQueues{
@@ -48,8 +51,8 @@ func newColdQueue(readers, maxWaiters int, m *metrics.Counters) *ColdQueue {
 	return &ColdQueue{slots: make(chan struct{}, readers), maxWaiters: int64(maxWaiters), metrics: m}
 }
 
-// Do waits for the request's turn, and calls read. It returns false without a call if the queue is full, if cancel is closed,
-// or if only an eighth of the request's time is left: a write that began later would end with an unknown outcome.
+// Do waits for a free slot, and calls read. It returns false without calling read if the queue is full, if cancel is
+// closed, or if only an eighth of timeLeft remains, because a write that began later would end with an unknown outcome.
 func (q *ColdQueue) Do(cancel <-chan struct{}, timeLeft time.Duration, read func()) bool {
 	start := time.Now()
 	isAdmitted := q.tryAcquire() || q.acquire(cancel, timeLeft-timeLeft/8)
@@ -58,6 +61,7 @@ func (q *ColdQueue) Do(cancel <-chan struct{}, timeLeft time.Duration, read func
 		q.metrics.OperationsRejected[metrics.RejectedByColdQueue].Inc()
 		return false
 	}
+
 	defer q.release()
 	read()
 	return true
@@ -79,6 +83,7 @@ func (q *ColdQueue) acquire(cancel <-chan struct{}, timeout time.Duration) bool 
 	if q.waiters.Add(1) > q.maxWaiters {
 		return false
 	}
+
 	q.metrics.ColdQueueLength.Inc()
 	defer q.metrics.ColdQueueLength.Dec()
 	select {

@@ -45,8 +45,8 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 	return false
 }
 
-// hasRoomForCopies reports whether a request may grow by some bytes. The largest transaction exceeds the smallest inbox,
-// so a request always fits if only small ones are beside it. Those may be the other parts of its own transaction.
+// hasRoomForCopies reports whether a request may grow by that many bytes. Because the largest transaction exceeds the
+// smallest inbox, a request always fits if all others are small. Those may be other parts of the same transaction.
 func (e *Executor) hasRoomForCopies(r *request, bytes int64) bool {
 	held := e.held.Load()
 	isOnlyLargeOne := held-r.size <= e.InboxBytes/8

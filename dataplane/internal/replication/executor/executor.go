@@ -21,11 +21,11 @@ import (
 // TickInterval is the time between two ticks while a replica has work.
 const TickInterval = 25 * time.Millisecond
 
-// Config has the parts of a node that an executor uses. The executor calls the parts on its own
+// Config contains the parts of a node that an executor uses. The executor calls them on its own
 // goroutine, so their methods must not block.
 type Config struct {
-	// InboxBytes limits the operations that are accepted and not completed yet. Waiting messages and
-	// waiting beacons each have a limit of the same size.
+	// InboxBytes limits the size of the operations that are accepted but not yet completed. The same limit applies
+	// separately to waiting messages and to waiting beacons.
 	InboxBytes int64
 	Now        func() replica.Time
 	Metrics    *metrics.Counters
@@ -85,11 +85,11 @@ type Throttle interface {
 }
 
 // Executor owns the replicas of some executor groups. Its goroutine takes all waiting inputs, passes them to
-// the groups, and then carries out the output of these groups. So all inputs that arrived in the
+// the groups, and then carries out their output. As a result, all inputs that arrived in the
 // meantime share one write to the WAL, and one frame to each node.
 type Executor struct {
 	Config
-	stopped  chan struct{} // Run closes the channel at its end
+	stopped  chan struct{} // Run closes this channel when it returns
 	inbox    *inbox
 	outbox   *outbox
 	groups   []*ownedGroup
@@ -106,8 +106,8 @@ type Executor struct {
 	// Only the executor's goroutine uses the fields below.
 	requests requestList
 	large    largeWrites
-	touched  []*ownedGroup // these executor groups had an input in this batch
-	copied   int64         // the replicas have copied this many bytes of stored values in this batch
+	touched  []*ownedGroup // the groups that received an input in this batch
+	copied   int64         // bytes of stored values that the replicas copied in this batch
 	ticks    int
 	ticker   *time.Timer // the timer for tickAt
 	tickAt   replica.Time
@@ -123,7 +123,13 @@ type ownedGroup struct {
 
 // New returns an executor without groups.
 func New(c Config) *Executor {
-	e := &Executor{Config: c, stopped: make(chan struct{}), inbox: newInbox(c.InboxBytes), outbox: newOutbox(&c), ticker: time.NewTimer(TickInterval)}
+	e := &Executor{
+		Config:  c,
+		stopped: make(chan struct{}),
+		inbox:   newInbox(c.InboxBytes),
+		outbox:  newOutbox(&c),
+		ticker:  time.NewTimer(TickInterval),
+	}
 	e.requests.init()
 	e.status.Store(&Status{})
 	return e
@@ -142,6 +148,7 @@ func (e *Executor) Load(c replica.Copy) { e.byNumber[replica.ExecutorGroupOf(c.P
 func (e *Executor) Run(stop <-chan struct{}) {
 	defer close(e.stopped)
 	defer e.ticker.Stop()
+
 	var b batch
 	for {
 		tick := false
@@ -154,12 +161,13 @@ func (e *Executor) Run(stop <-chan struct{}) {
 		case <-e.inbox.wake:
 			runtime.Gosched() // goroutines that are about to add inputs go first, so batches get larger
 		}
+
 		b = e.inbox.take(b)
 		e.step(&b, tick)
 	}
 }
 
-// shutDown runs the events that wait, because other goroutines wait for their results. It rejects the
+// shutDown runs the pending events, because other goroutines are waiting for their results. It rejects the
 // operations that no replica has received, and abandons the operations that the replicas have not completed.
 func (e *Executor) shutDown(b batch) {
 	e.inbox.close()
@@ -168,6 +176,7 @@ func (e *Executor) shutDown(b batch) {
 	for _, f := range b.events {
 		f(t)
 	}
+
 	for _, list := range [][]replica.Operation{e.large.waiting, b.operations} {
 		for i := range list {
 			list[i].Tag.(*request).reject(&list[i])
@@ -188,6 +197,7 @@ func (e *Executor) step(b *batch, tick bool) {
 	defer e.stepAt.Store(int64(replica.NoTime))
 	e.Metrics.ExecutorSteps.Inc()
 	e.copied = 0
+
 	for _, f := range b.events {
 		f(t)
 	}
@@ -201,6 +211,7 @@ func (e *Executor) step(b *batch, tick bool) {
 	for _, s := range b.synced {
 		e.touch(s.group).Synced(t, s.after, s.upTo)
 	}
+
 	if tick {
 		for _, op := range e.large.removeLate(t) {
 			e.shed(&op)
@@ -214,6 +225,7 @@ func (e *Executor) step(b *batch, tick bool) {
 			e.propose(t, op)
 		}
 	}
+
 	if tick {
 		e.tick(t)
 	}
@@ -228,6 +240,7 @@ func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 	if !ticked && e.tickAt <= soonest {
 		return
 	}
+
 	next := e.groups[0].NextTick()
 	for _, g := range e.groups[1:] {
 		next = min(next, g.NextTick())
@@ -235,13 +248,16 @@ func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 	if len(e.large.waiting) > 0 {
 		next = soonest // no input marks the end of a reservation
 	}
-	if next = max(next, soonest); ticked || next < e.tickAt {
+	next = max(next, soonest)
+
+	if ticked || next < e.tickAt {
 		e.tickAt = next
 		e.ticker.Reset(next.Sub(e.Now())) // a delay from t would add the duration of the batch
 		for _, g := range e.groups {
 			g.PlanTick(next)
 		}
 	}
+
 	if !ticked {
 		return
 	}
@@ -268,7 +284,9 @@ func (e *Executor) propose(t replica.Time, op *replica.Operation) {
 	e.requests.add(r)
 	group := e.touch(replica.ExecutorGroupOf(op.Partition))
 	group.Propose(t, *op)
-	if r.reservation != nil && group.WaitsForLock(op) { // the lock's transaction may need the room for its next large part
+
+	// The transaction that holds the lock may need the reserved room for its next large part.
+	if r.reservation != nil && group.WaitsForLock(op) {
 		e.large.release(t, r.reservation)
 	}
 }
@@ -301,7 +319,9 @@ func (e *Executor) handleOutput() {
 		e.outbox.add(g.number, g.output.Messages)
 	}
 	e.outbox.flush()
-	t := replica.NoTime // the clock is read at most once, after the steps that produced the responses (Response.CheckLease)
+
+	// Response.CheckLease needs a clock reading from after the responses were produced. One reading serves them all.
+	t := replica.NoTime
 	for _, g := range e.touched {
 		g.touched = false
 		for i := range g.output.Responses {
@@ -325,6 +345,7 @@ func (e *Executor) write(g *ownedGroup) {
 	last := g.output.LastRecord
 	records := g.output.Records
 	before := last - uint64(len(records))
+
 	g.output.Records = nil
 	if spare, ok := recordsPool.Get().(*[]entry.Record); ok {
 		g.output.Records = *spare
@@ -341,25 +362,27 @@ func (e *Executor) write(g *ownedGroup) {
 	})
 }
 
-// recordsPool has empty slices of records.
+// recordsPool recycles empty slices of records.
 var recordsPool sync.Pool
 
-func (e *Executor) respond(t replica.Time, a *replica.Response) {
-	r := a.Tag.(*request)
+func (e *Executor) respond(t replica.Time, response *replica.Response) {
+	r := response.Tag.(*request)
 	e.requests.remove(r)
 	if r.reservation != nil {
 		e.large.release(e.Now(), r.reservation)
 		e.inbox.signal() // the next large write may begin
 	}
 	e.held.Add(-r.size)
-	switch a.Outcome {
+
+	switch response.Outcome {
 	case replica.Overloaded:
 		e.Metrics.OperationsRejected[metrics.RejectedByMemory].Inc()
 	case replica.DiskFull:
 		e.Metrics.OperationsRejected[metrics.RejectedByDisk].Inc()
 	default:
 	}
-	r.respond(a.CheckLease(t))
+
+	r.respond(response.CheckLease(t))
 }
 
 // passOn passes observations, overdue transactions, proposals and snapshot requests to the node.
@@ -372,7 +395,9 @@ func (e *Executor) passOn(o *replica.Output) {
 	}
 	for _, change := range o.Changes {
 		e.Coordinators.ProposeNotify(change, func() { // no coordinator has received the proposal (C1)
-			e.tell(change.Partition, func(group *replica.ExecutorGroup, t replica.Time) { group.ChangeNotSent(t, change) })
+			e.tell(change.Partition, func(group *replica.ExecutorGroup, t replica.Time) {
+				group.ChangeNotSent(t, change)
+			})
 		})
 	}
 	for _, s := range o.SnapshotRequests {

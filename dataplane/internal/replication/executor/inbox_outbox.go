@@ -12,32 +12,32 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// inbox has the inputs that wait for an executor. Other goroutines add inputs under a short lock.
+// inbox collects the inputs for an executor. Other goroutines add inputs under a short lock.
 // The executor takes everything at once, so batches grow with the load. Inputs of one kind keep
-// their order. Inputs of different kinds come from different sources, and have no common order.
+// their order. Inputs of different kinds come from different sources, and are not ordered.
 type inbox struct {
-	wake  chan struct{} // the channel has a token if inputs may be waiting
-	limit int64         // the most bytes in each message queue
+	wake  chan struct{} // the channel holds a token if inputs may be waiting
+	limit int64         // the size limit of each message queue, in bytes
 
 	mu     sync.Mutex
 	next   batch
 	closed bool
 }
 
-// batch has the inputs that an executor takes from its inbox.
+// batch contains the inputs that an executor takes from its inbox in one step.
 type batch struct {
 	events     []event
 	beacons    messageQueue // the executor handles beacons first, because leases depend on them
 	messages   messageQueue
 	synced     []syncedRecords
-	operations []replica.Operation // each operation has a *request as its Tag
+	operations []replica.Operation // each operation's Tag is its *request
 }
 
 // event is a rare input, such as a map, the state of a connection, or the end of a snapshot.
 type event func(now replica.Time)
 
-// messageQueue has messages with their size in bytes. Beacons have a queue of their own, so that other
-// messages leave room for beacons.
+// messageQueue is a list of messages with their total size. Beacons use a separate queue, so that other messages
+// cannot crowd them out.
 type messageQueue struct {
 	list  []peer.Message
 	bytes int64
@@ -72,6 +72,7 @@ func (b *inbox) addMessages(c peer.Class, m []peer.Message, bytes int64) bool {
 	if c == peer.Beacon {
 		to = &b.next.beacons
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed || to.bytes > b.limit {
@@ -109,11 +110,11 @@ func (b *inbox) addOperation(op *replica.Operation) bool {
 func (b *inbox) signal() {
 	select {
 	case b.wake <- struct{}{}:
-	default: // the channel has a token already
+	default: // a token is already pending
 	}
 }
 
-// take returns all inputs that wait. It empties the previous batch, and reuses that batch's memory for
+// take returns all pending inputs. It empties the previous batch, and reuses that batch's memory for
 // the next inputs.
 func (b *inbox) take(previous batch) batch {
 	previous.reset()
@@ -151,13 +152,13 @@ func emptied[T any](s []T) []T {
 	return slices.Delete(s, 0, len(s))
 }
 
-// Deliver adds messages that arrived on one connection, with their size in bytes. If the inbox has no
-// room, Deliver drops the messages and returns false.
+// Deliver adds messages that arrived on one connection, with their size in bytes. If the inbox is full, Deliver drops
+// the messages and returns false.
 func (e *Executor) Deliver(c peer.Class, messages []peer.Message, bytes int64) bool {
 	return e.inbox.addMessages(c, messages, bytes)
 }
 
-// Trim reports that the partition's file has all entries up to sequence.
+// Trim reports that the partition's file contains all entries up to sequence.
 func (e *Executor) Trim(id partition.ID, sequence uint64) {
 	e.tell(id, func(group *replica.ExecutorGroup, _ replica.Time) { group.Trim(id, sequence) })
 }
@@ -196,16 +197,16 @@ type outbox struct {
 	host    Host
 
 	frames map[partition.NodeID]*frames
-	filled []*frames // the frames that have messages
+	filled []*frames // the frames that are not empty
 }
 
-// frames has the encoded messages for one node that are not sent yet.
+// frames buffers the encoded messages for one node.
 type frames struct {
 	to       partition.NodeID
 	entries  []byte
 	large    []byte               // entries with large values, and entries that must not overtake them
 	detached []wire.DetachedValue // the large values, which are not copied
-	acks     []byte               // all messages of replicas without entries
+	acks     []byte               // acknowledgements, and all other messages that carry no entries
 	beacon   []byte
 }
 
@@ -222,23 +223,25 @@ func (o *outbox) add(group int, envelopes []replica.Envelope) {
 			f = &frames{to: envelopes[i].To}
 			o.frames[f.to] = f
 		}
-		if len(f.entries) == 0 && len(f.large) == 0 && len(f.acks) == 0 && len(f.beacon) == 0 {
+		if len(f.entries)+len(f.large)+len(f.acks)+len(f.beacon) == 0 {
 			o.filled = append(o.filled, f)
 		}
+
 		o.metrics.MessagesSent[m.Kind].Inc()
 		o.encode(f, group, m)
 	}
 }
 
-// encode appends a message to the frame for its kind. A frame that is full, or has a large value, is
+// encode appends a message to the frame for its kind. A frame that is full, or contains a large value, is
 // sent at once.
 func (o *outbox) encode(f *frames, group int, m *replica.Message) {
 	switch {
 	case m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage:
-		m.Partition = partition.ID(group) // a beacon is about an executor group, which has the same number on every node
+		m.Partition = partition.ID(group) // a beacon addresses a group, whose number is the same on every node
 		f.beacon = wire.AppendMessage(f.beacon, m)
 	case m.Kind != replica.Append && m.Kind != replica.FetchReply:
-		if f.acks = wire.AppendMessage(f.acks, m); len(f.acks) >= frameBytes {
+		f.acks = wire.AppendMessage(f.acks, m)
+		if len(f.acks) >= frameBytes {
 			o.send(f.to, peer.Data, transport.PriorityUrgent, &f.acks)
 		}
 	case m.Large:
@@ -247,13 +250,14 @@ func (o *outbox) encode(f *frames, group int, m *replica.Message) {
 		clear(f.detached)
 		f.detached = f.detached[:0]
 	default:
-		if f.entries = wire.AppendMessage(f.entries, m); len(f.entries) >= frameBytes {
+		f.entries = wire.AppendMessage(f.entries, m)
+		if len(f.entries) >= frameBytes {
 			o.send(f.to, peer.Data, transport.PriorityHigh, &f.entries)
 		}
 	}
 }
 
-// flush sends all frames that have messages.
+// flush sends all buffered messages.
 func (o *outbox) flush() {
 	for _, f := range o.filled {
 		o.send(f.to, peer.Beacon, transport.PriorityNormal, &f.beacon)
@@ -270,15 +274,21 @@ func (o *outbox) flush() {
 // operations. A primary removes a secondary whose acknowledgements are late (C3). Acknowledgements
 // may overtake entries. This order is safe, because in one epoch the entries of a partition go in one
 // direction only, and replicas ignore messages of other epochs.
-func (o *outbox) send(to partition.NodeID, c peer.Class, priority transport.Priority, frame *[]byte, shared ...transport.Shared) {
+func (o *outbox) send(
+	to partition.NodeID, c peer.Class, priority transport.Priority, frame *[]byte, shared ...transport.Shared,
+) {
 	if len(*frame) == 0 {
 		return
 	}
-	if link := o.links.Get(to, c); link == nil || o.host.Fenced() != nil || link.SendPriority(priority, *frame, shared...) != nil {
+
+	link := o.links.Get(to, c)
+	maySend := link != nil && o.host.Fenced() == nil
+	if !maySend || link.SendPriority(priority, *frame, shared...) != nil {
 		o.metrics.FramesUnsent.Inc()
 	} else {
 		o.metrics.FramesSent.Inc()
 	}
+
 	if cap(*frame) > 4*frameBytes {
 		*frame = nil // the memory of a burst is freed
 		return

@@ -13,12 +13,12 @@ const (
 	// Without the limit, 16 clients that PUT values of 8 MiB had 128 MiB in flight. Secondaries then
 	// took seconds to acknowledge, and their primaries removed them.
 	maxLargeBytes = 8 << 20
-	// maxReservation is how long a large write delays others, with its pause. A write that takes longer
-	// waits for a replica or a primary that does not respond. A longer pause would outlast turns and locks.
+	// maxReservation limits how long a large write delays others, including its pause. A write that takes longer is
+	// waiting for an unresponsive node, and a longer pause would outlast turns and locks.
 	maxReservation = time.Second
 	// pauseFactor is how long a reservation lasts after its write's response, as a multiple of the write's duration.
 	pauseFactor = 1.5
-	// smallWriteWindow is for how long after a small write large ones pause.
+	// smallWriteWindow is the period after a small write during which large ones are followed by a pause.
 	smallWriteWindow = time.Second
 )
 
@@ -26,23 +26,24 @@ const (
 // the replica. Writes that do not fit wait here, in the order of arrival, and are in no log yet. Only the
 // executor's goroutine uses it.
 //
-// A small write cannot commit before an earlier large write of its partition. That write takes long if it shares
-// disks and connections with the large writes of other primaries, and no primary knows those. So while small writes
-// arrive, each reservation outlasts its write by a pause. The pause grows with the write's duration, and so with the
-// contention.
+// A small write cannot commit before an earlier large write in the same partition. The large write is slow if it shares
+// disks and connections with those of other primaries, which this primary knows nothing about. While small writes are
+// arriving, each reservation therefore outlasts its write by a pause. The pause grows with the write's duration, and
+// thus with the contention.
 type largeWrites struct {
 	reservations []*reservation
 	waiting      []replica.Operation
 	pausesUntil  replica.Time // a write that ends before this time is followed by a pause
 }
 
-// reservation is the share of one write in maxLargeBytes. It has no reference to the write, whose memory is free during the pause.
+// reservation is one write's share of maxLargeBytes. It does not refer to the write, so that the write's memory can be
+// freed during the pause.
 type reservation struct {
 	bytes        int
 	since, until replica.Time
 }
 
-// admit reports whether the replica may have the operation now. If not, next returns the operation later.
+// admit reports whether the operation may go to its replica now. If not, next returns the operation later.
 func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 	if op.Weight() < replica.LargeValue {
 		if op.IsClientWrite() {
@@ -91,7 +92,7 @@ func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
 	l.reservations = append(l.reservations, r)
 }
 
-// release ends a reservation, now or after a pause. A reservation that has ended stays so.
+// release ends a reservation, now or after a pause. It never revives one that has already ended.
 func (l *largeWrites) release(now replica.Time, r *reservation) {
 	if now >= r.until {
 		return
@@ -103,7 +104,7 @@ func (l *largeWrites) release(now replica.Time, r *reservation) {
 	}
 }
 
-// next returns the first write that waits, if it fits.
+// next dequeues the first waiting write, if it fits.
 func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
 	if len(l.waiting) == 0 || !l.fits(now, &l.waiting[0]) {
 		return replica.Operation{}, false

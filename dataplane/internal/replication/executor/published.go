@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// Published has what other goroutines may know about the replicas on this node, indexed by
+// Published exposes this node's replicas to other goroutines, indexed by
 // partition. It serves reads without the executor. An element is nil if there is no replica. The
 // length never changes, and all methods are safe for concurrent use.
 type Published []atomic.Pointer[publishedReplica]
@@ -25,10 +25,10 @@ type Published []atomic.Pointer[publishedReplica]
 // together, so a view never comes with the state of another replica.
 type publishedReplica struct {
 	state *storage.Partition
-	view  *replica.View // nil: only stale reads are allowed
+	view  *replica.View // without a view, only stale reads are allowed
 }
 
-// load returns a partition's replica; nil if there is none, or no such partition. A diverged replica counts as none.
+// load returns a partition's replica, or nil if there is none or it has diverged.
 func (p Published) load(id partition.ID) *publishedReplica {
 	if int(id) >= len(p) {
 		return nil
@@ -56,14 +56,15 @@ func (p Published) Publish(id partition.ID, view *replica.View) (begins bool) {
 		return false
 	}
 	p[id].Store(&publishedReplica{state: old.state, view: view})
-	return view.Serving && (old.view == nil || !old.view.Serving || old.view.Lineage != view.Lineage)
+	wasServing := old.view != nil && old.view.Serving && old.view.Lineage == view.Lineage
+	return view.Serving && !wasServing
 }
 
 // Serves reports whether this node's replica serves requests in the epoch of the configuration: as
 // primary, or as a secondary with a read grant. A grant also shows that the primary serves.
 func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now replica.Time) bool {
 	at := p[c.ID].Load()
-	if at == nil || at.view == nil || at.view.Epoch != c.Epoch {
+	if !at.hasView() || at.view.Epoch != c.Epoch {
 		return false
 	}
 	if c.Primary == self {
@@ -83,7 +84,8 @@ func (p Published) MayReadAny(now replica.Time) bool {
 }
 
 // Read serves a linearizable read from this node's replica, if a lease or a read grant allows it.
-// The result is then metrics.ReadLocal. Any other result is the reason to ask the primary. Read does not wait for the disk.
+// The result is then metrics.ReadLocal. Any other result is the reason for asking the primary instead. Read never waits
+// for the disk.
 //
 // Read takes these steps, in this order (see replica.View):
 //
@@ -98,9 +100,10 @@ func (p Published) MayReadAny(now replica.Time) bool {
 // meantime, and this node may be primary again.
 func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica.Response, metrics.Read) {
 	before := p.load(op.Partition)
-	if before == nil || before.view == nil {
+	if !before.hasView() {
 		return replica.Response{}, metrics.ReadForwarded
 	}
+
 	if v := before.view; !v.Serving {
 		if v.GrantUntil() == replica.NoTime {
 			return replica.Response{}, metrics.ReadForwarded
@@ -112,12 +115,15 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 	if before.view.MayBeLocked(op.Key) {
 		return replica.Response{}, metrics.ReadDirty
 	}
-	a, version, err := lookup(storage.CacheOnly, before.state, op)
+
+	response, version, err := lookup(storage.CacheOnly, before.state, op)
 	if errors.Is(err, storage.ErrCold) {
-		return a, metrics.ReadCold
-	} else if err != nil {
-		return a, metrics.ReadForwarded
+		return response, metrics.ReadCold
 	}
+	if err != nil {
+		return response, metrics.ReadForwarded
+	}
+
 	after := p[op.Partition].Load()
 	t := now()
 	if !before.validAfter(after, t) {
@@ -127,18 +133,22 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 		if !after.view.IsUnexpired(version.Expires, t) {
 			return replica.Response{}, metrics.ReadTTL
 		}
-		// A secondary's estimate may be before the value's own entry. No value has more time left than its TTL.
-		a.ExpiresIn = version.TimeLeft(max(after.view.LoggedAt(t), after.state.Logged()))
+		// A secondary's estimate may predate the value's own entry, which would report more time left than the TTL.
+		response.ExpiresIn = version.TimeLeft(max(after.view.LoggedAt(t), after.state.Logged()))
 	}
-	a.Epoch = after.view.Epoch
-	a.Lineage = after.view.Lineage
-	return a, metrics.ReadLocal
+
+	response.Epoch = after.view.Epoch
+	response.Lineage = after.view.Lineage
+	return response, metrics.ReadLocal
 }
 
-// validAfter reports whether a value that was read from p is a linearizable result. The parameter after
-// is what was published after the read, and nil if the replica was removed meanwhile. The clock was read last.
+// hasView reports whether the replica exists and has published a view. p may be nil.
+func (p *publishedReplica) hasView() bool { return p != nil && p.view != nil }
+
+// validAfter reports whether a value that was read from p is a linearizable result. after is the replica as loaded
+// after the read, or nil if it was removed in the meantime. t is a clock reading from after that load.
 func (p *publishedReplica) validAfter(after *publishedReplica, t replica.Time) bool {
-	if after == nil || after.state != p.state || after.view == nil || after.view.Epoch != p.view.Epoch {
+	if !after.hasView() || after.state != p.state || after.view.Epoch != p.view.Epoch {
 		return false
 	}
 	return after.view.MayRead(t) || after.view.MayReadClean(t)
@@ -151,49 +161,61 @@ func (p Published) ReadStale(op *replica.Operation) (replica.Response, bool) {
 	if at == nil {
 		return replica.Response{}, false
 	}
-	a, version, err := lookup(storage.ForRequest, at.state, op)
+
+	response, version, err := lookup(storage.ForRequest, at.state, op)
+	if err != nil {
+		return replica.Response{}, false
+	}
 	if version.Expires != entry.Never {
-		a.ExpiresIn = version.TimeLeft(at.state.LoggedNow())
+		response.ExpiresIn = version.TimeLeft(at.state.LoggedNow())
 	}
 	if at.view != nil {
-		a.Epoch = at.view.Epoch
-		a.Lineage = at.view.Lineage
+		response.Epoch = at.view.Epoch
+		response.Lineage = at.view.Lineage
 	}
-	return a, err == nil && p.load(op.Partition) != nil // a copy that is being preserved applies uncommitted entries (T5)
+
+	// Check again after the read, because a copy that is being preserved applies uncommitted entries (T5).
+	return response, p.load(op.Partition) != nil
 }
 
 // lookup reads a value. The version is zero if there is none. After an error the caller sends the read to the
 // primary, which waits for the disk, or responds with the error.
-func lookup(reader storage.Reader, state *storage.Partition, op *replica.Operation) (a replica.Response, version entry.Version, err error) {
+func lookup(
+	reader storage.Reader, state *storage.Partition, op *replica.Operation,
+) (response replica.Response, version entry.Version, err error) {
 	value, size, version, found, err := state.GetUpTo(reader, op.Key, op.MaxValueSize)
 	if err != nil {
 		return replica.Response{}, entry.Version{}, err
 	}
-	a = replica.Response{Outcome: replica.NotFound, Partition: op.Partition}
-	if found {
-		a.Outcome = replica.Found
-		a.Value = value
-		a.OmittedSize = size
-		a.Format = version.Format
-		a.Result = entry.Result{Sequence: version.Sequence}
-		return a, version, nil
+
+	response = replica.Response{Outcome: replica.NotFound, Partition: op.Partition}
+	if !found {
+		return response, entry.Version{}, nil
 	}
-	return a, entry.Version{}, nil
+
+	response.Outcome = replica.Found
+	response.Value = value
+	response.OmittedSize = size
+	response.Format = version.Format
+	response.Result = entry.Result{Sequence: version.Sequence}
+	return response, version, nil
 }
 
-// Changes returns what this node's replica knows of a followed partition; false if there is none. Applied
+// Changes returns the new changes of a followed partition, or false if there is no replica on this node. Applied
 // entries are committed, so no lease is needed.
 func (p Published) Changes(f watch.Followed, now func() replica.Time) (watch.Batch, bool) {
 	for {
 		before := p.load(f.Partition)
-		if before == nil || before.view == nil {
+		if !before.hasView() {
 			return watch.Batch{}, false
 		}
+
 		b := watch.ReadBatch(f.Partition, before.view.Lineage, before.state.History(), f.At)
 		after := p.load(f.Partition)
-		if after == nil || after.view == nil || after.view.Lineage != before.view.Lineage || after.state != before.state {
+		if !after.hasView() || after.view.Lineage != before.view.Lineage || after.state != before.state {
 			continue // the entries may be those of another lineage
 		}
+
 		t := now()
 		b.IsServing = after.view.MayRead(t) || after.view.MayReadClean(t)
 		return b, true
@@ -207,18 +229,24 @@ func (p Published) HasChanges(f *watch.Followed) bool {
 		return false
 	}
 	at := p[f.Partition].Load()
-	return at == nil || at.view == nil || !f.IsKnown || f.At.Lineage != at.view.Lineage || at.state.History().Last() > f.At.Sequence
+	if !at.hasView() || !f.IsKnown {
+		return true
+	}
+	return f.At.Lineage != at.view.Lineage || at.state.History().Last() > f.At.Sequence
 }
 
 // List returns a linearizable page of the partitions that this node's replicas may serve now, and the
 // other partitions. It takes the steps of Read for each partition. Instead of one key, all keys of a
 // secondary must be clean when its scan begins. The only error is storage.ErrCold.
-func (p Published) List(reader storage.Reader, q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID, _ error) {
+func (p Published) List(
+	reader storage.Reader, q *listing.Query, partitions []partition.ID, now func() replica.Time,
+) (page listing.Page, others []partition.ID, _ error) {
 	// Scans that begin in another order can deadlock with flushes: see storage.Scan.
 	partitions = slices.Compact(slices.Sorted(slices.Values(partitions)))
 	if q.Count {
 		return p.count(reader, q, partitions, now)
 	}
+
 	for len(partitions) > 0 {
 		sources, unserved, err := p.scanAll(reader, q, partitions)
 		if err == nil {
@@ -230,6 +258,7 @@ func (p Published) List(reader storage.Reader, q *listing.Query, partitions []pa
 		if errors.Is(err, storage.ErrCold) {
 			return listing.Page{}, nil, err
 		}
+
 		others = append(others, unserved...)
 		var failed *listing.SourceError
 		errors.As(err, &failed) // storage has reported the error
@@ -237,19 +266,21 @@ func (p Published) List(reader storage.Reader, q *listing.Query, partitions []pa
 		isValid := p.validAfter(sources, now)
 		for i, s := range sources {
 			s := s.(*replicaScan)
-			if (failed != nil && failed.Source == s) || (!q.Stale && !isValid[i]) {
+			hasFailed := failed != nil && failed.Source == s
+			if hasFailed || (!q.Stale && !isValid[i]) {
 				others = append(others, s.id)
 			} else {
 				valid = append(valid, s.id)
 			}
 		}
+
 		if len(valid) == len(sources) {
 			if q.Offsets {
 				page.Offsets = offsetsOf(sources)
 			}
 			return page, others, nil
 		}
-		partitions = valid // the page is made again, because it has keys of the other partitions
+		partitions = valid // rebuild the page, because it contains keys of partitions that were just dropped
 	}
 	return listing.Page{}, others, nil
 }
@@ -257,7 +288,7 @@ func (p Published) List(reader storage.Reader, q *listing.Query, partitions []pa
 // PrimaryKeys returns the number of keys in the partitions that this node serves as primary.
 func (p Published) PrimaryKeys() (keys int64) {
 	for id := range p {
-		if at := p.load(partition.ID(id)); at != nil && at.view != nil && at.view.Serving {
+		if at := p.load(partition.ID(id)); at.hasView() && at.view.Serving {
 			keys += at.state.Size().Keys
 		}
 	}
@@ -269,22 +300,30 @@ const maxCountTime = 100 * time.Millisecond
 
 // count is List for a query that asks for the number of keys. It reads files only until a replica knows the sizes of
 // its databases, and for the keys with a TTL.
-func (p Published) count(reader storage.Reader, q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID, _ error) {
+func (p Published) count(
+	reader storage.Reader, q *listing.Query, partitions []partition.ID, now func() replica.Time,
+) (page listing.Page, others []partition.ID, _ error) {
 	type reading struct {
 		id            partition.ID
 		keys          database.Sizes
 		expiring      database.Sizes
 		before, after *publishedReplica
 	}
+
 	readings := make([]reading, 0, len(partitions))
 	deadline := now().Add(maxCountTime)
 	for _, id := range partitions {
 		r := reading{id: id, before: p.listable(id, q.Stale)}
-		ok := r.before != nil
+		if r.before == nil {
+			others = append(others, id)
+			continue
+		}
+
+		ok := true
 		var err error
-		if ok && q.ByDatabase {
+		if q.ByDatabase {
 			r.keys, ok, err = databaseSizes(reader, r.before.state, func() bool { return now() < deadline })
-		} else if ok {
+		} else {
 			r.keys[0] = r.before.state.Size().Keys
 		}
 		if ok && q.Expiring {
@@ -293,16 +332,18 @@ func (p Published) count(reader storage.Reader, q *listing.Query, partitions []p
 				r.keys, r.expiring, ok, err = r.before.state.ExpiringSizes(reader)
 			}
 		}
+
 		switch {
 		case errors.Is(err, storage.ErrCold):
 			return listing.Page{}, nil, err
 		case ok:
 			r.after = p[id].Load()
 			readings = append(readings, r)
-		default: // storage has reported an error
+		default: // time ran out, or storage has reported an error
 			others = append(others, id)
 		}
 	}
+
 	t := now()
 	var sum, expiring database.Sizes
 	for i := range readings {
@@ -313,6 +354,7 @@ func (p Published) count(reader storage.Reader, q *listing.Query, partitions []p
 			others = append(others, r.id)
 		}
 	}
+
 	if q.Expiring {
 		return listing.Page{Databases: &sum, Expiring: &expiring}, others, nil
 	}
@@ -323,7 +365,9 @@ func (p Published) count(reader storage.Reader, q *listing.Query, partitions []p
 }
 
 // databaseSizes returns the sizes of a replica's databases. ok is false if the replica has not counted them in time.
-func databaseSizes(reader storage.Reader, state *storage.Partition, hasTime func() bool) (sizes database.Sizes, ok bool, err error) {
+func databaseSizes(
+	reader storage.Reader, state *storage.Partition, hasTime func() bool,
+) (sizes database.Sizes, ok bool, err error) {
 	for {
 		if sizes, ok = state.DatabaseSizes(); ok || !hasTime() {
 			return sizes, ok, nil
@@ -341,6 +385,7 @@ func (p Published) validAfter(sources []listing.Source, now func() replica.Time)
 	for i, s := range sources {
 		after[i] = p[s.(*replicaScan).id].Load()
 	}
+
 	t := now()
 	valid := make([]bool, len(sources))
 	for i, s := range sources {
@@ -358,18 +403,27 @@ func offsetsOf(sources []listing.Source) []listing.PartitionOffset {
 	return offsets
 }
 
-// listable returns a replica whose keys may all be read now; nil if this node may not serve the partition.
+// listable returns a replica whose keys may all be read now, or nil if this node may not serve the partition.
 func (p Published) listable(id partition.ID, stale bool) *publishedReplica {
 	at := p.load(id)
-	if at == nil || (!stale && (at.view == nil || (!at.view.Serving && (at.view.GrantUntil() == replica.NoTime || !at.view.DirtyKeys.AllClean())))) {
+	switch {
+	case stale:
+		return at
+	case !at.hasView():
 		return nil
+	case at.view.Serving:
+		return at
+	case at.view.GrantUntil() != replica.NoTime && at.view.DirtyKeys.AllClean():
+		return at
 	}
-	return at
+	return nil
 }
 
 // scanAll begins scans of the partitions that this node may serve, and returns the other partitions. The caller closes
-// the scans, also after storage.ErrCold, which is the only error.
-func (p Published) scanAll(reader storage.Reader, q *listing.Query, partitions []partition.ID) (scans []listing.Source, others []partition.ID, _ error) {
+// the scans even after storage.ErrCold, which is the only error.
+func (p Published) scanAll(
+	reader storage.Reader, q *listing.Query, partitions []partition.ID,
+) (scans []listing.Source, others []partition.ID, _ error) {
 	scans = make([]listing.Source, 0, len(partitions))
 	end := q.End()
 	for _, id := range partitions {
@@ -378,13 +432,16 @@ func (p Published) scanAll(reader storage.Reader, q *listing.Query, partitions [
 			others = append(others, id)
 			continue
 		}
+
 		s, err := at.state.Scan(reader, end)
 		if errors.Is(err, storage.ErrCold) {
 			return scans, nil, err
-		} else if err != nil {
+		}
+		if err != nil {
 			others = append(others, id)
 			continue
 		}
+
 		scan := &replicaScan{Scan: s, id: id, published: at, logged: at.state.LoggedNow()}
 		if at.view != nil {
 			scan.lineage = at.view.Lineage
@@ -405,11 +462,21 @@ type replicaScan struct {
 
 // Item implements listing.Source.
 func (s *replicaScan) Item(maxSize int) (listing.Item, error) {
-	i, err := s.Scan.Item(maxSize)
-	out := listing.Item{Name: i.Key, ETag: entry.ETag{Lineage: s.lineage, Sequence: i.Version.Sequence}, Format: i.Version.Format, Size: i.Size, Value: i.Value}
-	if expires := i.Version.Expires; expires != entry.Never {
+	stored, err := s.Scan.Item(maxSize)
+	if err != nil {
+		return listing.Item{}, err
+	}
+
+	out := listing.Item{
+		Name:   stored.Key,
+		ETag:   entry.ETag{Lineage: s.lineage, Sequence: stored.Version.Sequence},
+		Format: stored.Version.Format,
+		Size:   stored.Size,
+		Value:  stored.Value,
+	}
+	if expires := stored.Version.Expires; expires != entry.Never {
 		out.HasTTL = true
 		out.ExpiresIn = time.Duration(max(expires, s.logged)-s.logged) * time.Millisecond
 	}
-	return out, err
+	return out, nil
 }

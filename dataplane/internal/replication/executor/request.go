@@ -15,21 +15,20 @@ type request struct {
 	size    int64                                    // bytes in memory
 	maxSize int                                      // MaxValueSize of the operation
 
-	rewritten   int          // the operation's touches log this many bytes; zero until a replica has evaluated them
-	queuedAt    replica.Time // a large write has waited in largeWrites since this time
-	reservation *reservation // a large write has one in largeWrites while its replica has the write
+	rewritten   int          // the bytes that the operation's touches log; zero until a replica evaluates them
+	queuedAt    replica.Time // when a large write began to wait in largeWrites
+	reservation *reservation // a large write's share in largeWrites while its replica handles it
 
 	// previous and next are the neighbours in requestList.
 	previous, next *request
 }
 
-// Submit gives an operation of this node's gateway to its replica. It calls done once, on any
-// goroutine.
+// Submit passes an operation from this node's gateway to its replica. It calls done once, on any goroutine.
 func (e *Executor) Submit(op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	e.submit(op, &request{done: done, maxSize: op.MaxValueSize})
 }
 
-// SubmitForwarded gives a forwarded operation of another node to its replica. It calls reply once,
+// SubmitForwarded passes an operation that another node forwarded to its replica. It calls reply once,
 // on any goroutine.
 func (e *Executor) SubmitForwarded(op replica.Operation, reply func(body []byte)) {
 	e.submit(op, &request{reply: reply, maxSize: op.MaxValueSize})
@@ -41,7 +40,7 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 	r.size = operationSize(&op)
 	op.Tag = r
 	switch held := e.held.Add(r.size); {
-	case held > e.limitFor(&op) && held > r.size: // the largest transaction exceeds the smallest inbox
+	case held > e.limitFor(&op) && held > r.size: // a lone operation always fits, even one that exceeds the inbox
 		e.shed(&op)
 	case e.needsDisk(&op):
 		e.submitCold(op, r)
@@ -50,7 +49,7 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 	}
 }
 
-// shed rejects an operation that counts towards InboxBytes, but that no replica has.
+// shed rejects an operation that counts towards InboxBytes, but that no replica is handling.
 func (e *Executor) shed(op *replica.Operation) {
 	r := op.Tag.(*request)
 	e.held.Add(-r.size)
@@ -89,24 +88,24 @@ func operationSize(op *replica.Operation) int64 {
 }
 
 // respond ends the request with its replica's response.
-func (r *request) respond(a replica.Response) {
-	a.Tag = nil
-	a.OmitLongValue(r.maxSize)
-	r.finish(&a, routing.Replied)
+func (r *request) respond(response replica.Response) {
+	response.Tag = nil
+	response.OmitLongValue(r.maxSize)
+	r.finish(&response, routing.Replied)
 }
 
-// finish responds to this node's gateway, or the other node. Only the gateway gets the delivery: another
-// node learns the delivery from the end of its call.
-func (r *request) finish(a *replica.Response, d routing.Delivery) {
+// finish responds to this node's gateway, or to the forwarding node. Only the gateway is passed the delivery, because
+// another node infers it from how its call ends.
+func (r *request) finish(response *replica.Response, d routing.Delivery) {
 	if r.done != nil {
-		r.done(*a, d)
+		r.done(*response, d)
 		return
 	}
-	peer.Reply(r.reply, a)
+	peer.Reply(r.reply, response)
 }
 
 // rejectOverloaded ends an operation for which there is no memory. The replica did not look up the
-// request ID. So the response has no epoch, and proves nothing about other attempts (Q4).
+// request ID, so the response carries no epoch and proves nothing about other attempts (Q4).
 func (r *request) rejectOverloaded(op *replica.Operation) {
 	r.finish(&replica.Response{Outcome: replica.Overloaded, Partition: op.Partition}, routing.Replied)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Set has all executors of a node. Its methods pass an input to every executor, and wait for the
+// Set contains all executors of a node. Its methods pass an input to every executor, and wait for the
 // executors only if the method's comment says so. Executors that have stopped ignore the input.
 type Set []*Executor
 
@@ -48,7 +48,7 @@ func (s Set) SetMap(m *partition.Map) {
 	}
 }
 
-// MapStamp returns the stamp of the newest map that all executors have. The stamp is zero before the
+// MapStamp returns the stamp of the newest map that all executors have applied. The stamp is zero before the
 // first map.
 func (s Set) MapStamp() (oldest partition.Stamp) {
 	for i, e := range s {
@@ -85,8 +85,7 @@ func (s Set) Fence() {
 }
 
 // BeginShutdown prepares the replicas for the exit of the process: they return their read grants
-// (L4).
-// It waits for the executors.
+// (L4). It waits for the executors.
 func (s Set) BeginShutdown() {
 	s.forEachGroup(func(group *replica.ExecutorGroup, t replica.Time) { group.BeginShutdown(t) })
 	for _, e := range s { // no heartbeat may say that the node has resigned while a view still allows reads (C5)
@@ -98,17 +97,18 @@ func (s Set) BeginShutdown() {
 // It waits for the executors.
 func (s Set) GrantsSettled() bool {
 	for _, e := range s {
-		if e.ask(func(t replica.Time) bool {
+		isUnsettled := e.ask(func(t replica.Time) bool {
 			return slices.ContainsFunc(e.groups, func(group *ownedGroup) bool { return !group.GrantsSettled(t) })
-		}) {
+		})
+		if isUnsettled {
 			return false
 		}
 	}
 	return true
 }
 
-// Hold passes a request to the replicas of its partitions, and waits for their replies. The executors work at
-// the same time. One that has stopped rejects the request.
+// Hold passes a request to the replicas of its partitions, and waits for their replies. The executors handle it
+// concurrently. A stopped executor rejects the request.
 func (s Set) Hold(q *hold.Request) []hold.Reply {
 	replies := make([]hold.Reply, len(q.Partitions))
 	var wg sync.WaitGroup
@@ -124,6 +124,7 @@ func (s Set) Hold(q *hold.Request) []hold.Reply {
 			})
 		})
 	}
+
 	wg.Wait()
 	return replies
 }
@@ -171,34 +172,46 @@ func (e *Executor) Freeze(version uint64) {
 // StartSnapshotSend reports whether the snapshot is still wanted. If so, the replica keeps all later
 // entries for the learner.
 func (s Set) StartSnapshotSend(r replica.SnapshotRequest) bool {
-	return s.askGroup(r.Partition, func(group *replica.ExecutorGroup, t replica.Time) bool { return group.StartSnapshotSend(t, r) })
+	return s.askGroup(r.Partition, func(group *replica.ExecutorGroup, t replica.Time) bool {
+		return group.StartSnapshotSend(t, r)
+	})
 }
 
 // IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted.
 func (s Set) IsSnapshotSendActive(r replica.SnapshotRequest) bool {
-	return s.askGroup(r.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool { return group.IsSnapshotSendActive(r) })
+	return s.askGroup(r.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool {
+		return group.IsSnapshotSendActive(r)
+	})
 }
 
 // FinishSnapshotSend reports the end of a snapshot. err is nil if the learner has installed the snapshot.
 func (s Set) FinishSnapshotSend(r replica.SnapshotRequest, err error) {
-	s.Of(r.Partition).tell(r.Partition, func(group *replica.ExecutorGroup, t replica.Time) { group.FinishSnapshotSend(t, r, err) })
+	s.Of(r.Partition).tell(r.Partition, func(group *replica.ExecutorGroup, t replica.Time) {
+		group.FinishSnapshotSend(t, r, err)
+	})
 }
 
 // WantsSnapshot reports whether the learner on this node can use the snapshot.
 func (s Set) WantsSnapshot(meta replica.SnapshotMeta) bool {
-	return s.askGroup(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool { return group.WantsSnapshot(meta) })
+	return s.askGroup(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool {
+		return group.WantsSnapshot(meta)
+	})
 }
 
 // StartSnapshotInstall reports whether storage may replace the replica's files with the snapshot. If
 // so, the replica ignores messages until FinishSnapshotInstall or AbortSnapshotInstall, so that it
 // acknowledges nothing that the replacement removes.
 func (s Set) StartSnapshotInstall(meta replica.SnapshotMeta) bool {
-	return s.askGroup(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool { return group.StartSnapshotInstall(meta) })
+	return s.askGroup(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) bool {
+		return group.StartSnapshotInstall(meta)
+	})
 }
 
 // AbortSnapshotInstall reports that the replica's files were not replaced.
 func (s Set) AbortSnapshotInstall(meta replica.SnapshotMeta) {
-	s.Of(meta.Partition).tell(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) { group.AbortSnapshotInstall(meta.Partition) })
+	s.Of(meta.Partition).tell(meta.Partition, func(group *replica.ExecutorGroup, _ replica.Time) {
+		group.AbortSnapshotInstall(meta.Partition)
+	})
 }
 
 // FinishSnapshotInstall reports that the snapshot has replaced the replica's files. It returns when the
@@ -235,14 +248,14 @@ type Status struct {
 	Serving, NotServing, Secondaries, Learners int
 
 	LogBytes         int64  // the size of the replicas' logs in memory
-	LearnerBytes     int    // the most bytes of log that a primary keeps for one learner alone
-	Uncommitted      uint64 // the most uncommitted entries that one partition has
+	LearnerBytes     int    // the largest amount of log that a primary retains only for a learner
+	Uncommitted      uint64 // the largest number of uncommitted entries in one partition
 	PendingTakeovers []PendingTakeover
-	CatchingUp       []mapclient.Learner // the entries lack the progress of snapshots
+	CatchingUp       []mapclient.Learner // this node's learners, without the progress of their snapshots
 	Corrupt          []mapclient.CorruptReplica
 	Unverified       []partition.ID
 	WaitingLogs      []mapclient.WaitingLog
-	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
+	SlowNodes        []partition.NodeID // the nodes that delay writes, possibly with duplicates
 	Transactions     []Transactions     // only primaries with locks or commit records
 }
 
@@ -296,8 +309,14 @@ func (s *Status) add(r *replica.Status) {
 		s.Secondaries++
 	case r.Role == replica.Learner:
 		s.Learners++
-		s.CatchingUp = append(s.CatchingUp, mapclient.Learner{Partition: r.Partition, Epoch: r.Epoch, DurableSequence: r.Durable, CommittedSequence: r.KnownCommitted})
+		s.CatchingUp = append(s.CatchingUp, mapclient.Learner{
+			Partition:         r.Partition,
+			Epoch:             r.Epoch,
+			DurableSequence:   r.Durable,
+			CommittedSequence: r.KnownCommitted,
+		})
 	}
+
 	if r.Role >= replica.Committing && r.Last > r.Committed {
 		s.Uncommitted = max(s.Uncommitted, r.Last-r.Committed)
 	}
@@ -306,16 +325,20 @@ func (s *Status) add(r *replica.Status) {
 		s.Transactions = append(s.Transactions, Transactions{r.Partition, r.Transactions})
 	}
 	if r.NotServingSince != replica.NoTime {
-		s.PendingTakeovers = append(s.PendingTakeovers, PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince})
+		takeover := PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince}
+		s.PendingTakeovers = append(s.PendingTakeovers, takeover)
 	}
+
 	if r.Mark != partition.Unmarked {
-		s.Corrupt = append(s.Corrupt, mapclient.CorruptReplica{Partition: r.Partition, Epoch: r.MarkEpoch, Mark: r.Mark})
+		corrupt := mapclient.CorruptReplica{Partition: r.Partition, Epoch: r.MarkEpoch, Mark: r.Mark}
+		s.Corrupt = append(s.Corrupt, corrupt)
 	}
 	if r.Unverified {
 		s.Unverified = append(s.Unverified, r.Partition)
 	}
 	if r.WaitedFor > 0 {
-		s.WaitingLogs = append(s.WaitingLogs, mapclient.WaitingLog{Partition: r.Partition, Epoch: r.Epoch, End: r.LogEnd, For: r.WaitedFor})
+		waiting := mapclient.WaitingLog{Partition: r.Partition, Epoch: r.Epoch, End: r.LogEnd, For: r.WaitedFor}
+		s.WaitingLogs = append(s.WaitingLogs, waiting)
 	}
 	for i := range r.Learners {
 		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)

@@ -8,9 +8,10 @@ import (
 // minUnsyncedBytes leaves room in the WAL's queue for the large writes of eight primaries, however small the inbox is.
 const minUnsyncedBytes = 8 * maxLargeBytes
 
-// admitMessage reports whether a replica may have a message. Each primary limits only its own entries in flight, so
-// those of a large cluster could fill the memory of a node with a slow disk. To the protocol, the message is then lost,
-// and the primary resends it. Small entries get more room, so that a catch-up does not interrupt other partitions.
+// admitMessage reports whether a message may be passed to its replica. Each primary limits only its own entries in
+// flight, so the primaries of a large cluster could together fill the memory of a node with a slow disk. The protocol
+// treats a dropped message as lost, and resends it. Small entries are allowed more room, so that one partition's
+// catch-up does not interrupt the others.
 func (e *Executor) admitMessage(m *replica.Message) bool {
 	limit := max(e.InboxBytes, minUnsyncedBytes)
 	unsynced := e.unsynced.Load()

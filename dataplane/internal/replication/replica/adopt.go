@@ -18,14 +18,16 @@ import (
 //   - A node deletes a copy only if enough other replicas are in sync, and never for a configuration older than the
 //     copy. So an outdated map cannot delete a copy that is needed (K3).
 
-// mapState is what the executor group knows of the partition map.
+// mapState is what the executor group knows about the partition map.
 type mapState struct {
-	current        *partition.Map
-	clusterVersion partition.ClusterVersion // the highest in any map so far; it determines the formats written
-	registered     bool                     // the map names this incarnation; until then the node acts in no epoch (W4)
-	wasRegistered  bool                     // some map has named this incarnation
-	fenced         bool                     // the executor group is permanently fenced: see Fence
-	frozenUpTo     uint64                   // the replicas adopt nothing before a map above this version, unless it is NotFrozen
+	current *partition.Map
+	// clusterVersion is the highest version in any map so far. It determines which formats are written.
+	clusterVersion partition.ClusterVersion
+
+	registered    bool   // the map names this incarnation; until then the node acts in no epoch (W4)
+	wasRegistered bool   // the current map or an earlier one named this incarnation
+	fenced        bool   // the executor group is permanently fenced: see Fence
+	frozenUpTo    uint64 // the replicas adopt nothing until a map above this version arrives: see Freeze
 }
 
 // SetMap gives the executor group the next map. The driver passes the maps in order. A map that names a
@@ -39,14 +41,15 @@ func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 		g.Fence(now)
 		return
 	}
+
 	if g.frozenUpTo != NotFrozen {
 		if m.Version <= g.frozenUpTo {
 			return // the map was published before the node reported its copies
 		}
-		// The recovered map may name lower incarnations than the lost history did. These incarnations
-		// are valid.
+		// The recovered map may name lower incarnations than the lost history did, and those are the valid ones.
 		clear(g.peers)
 	}
+
 	g.current = m
 	g.frozenUpTo = NotFrozen
 	g.clusterVersion = max(g.clusterVersion, m.ClusterVersion)
@@ -54,11 +57,13 @@ func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 	if !g.registered {
 		return
 	}
+
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		if g.cfg.Owns != nil && !g.cfg.Owns(c.ID) {
 			continue
 		}
+
 		r := g.replicas[c.ID]
 		if r == nil && !c.Contains(g.cfg.Self.Node) {
 			continue
@@ -66,6 +71,7 @@ func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 		if r == nil {
 			r = g.replica(c.ID)
 		}
+
 		r.wake()
 		r.followMap(c)
 		r.applyMove(m)
@@ -81,29 +87,37 @@ func (g *ExecutorGroup) updateIncarnations(m *partition.Map) {
 		if p := g.peers[n.ID]; p.Store != n.Store || p.Incarnation.SupersededBy(n.Incarnation()) {
 			g.peers[n.ID] = Peer{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()}
 		}
+
 		if n.ID == g.cfg.Self.Node {
-			// A map restored from a backup may name an earlier incarnation. This incarnation stays
-			// registered.
-			g.registered = n.Store == g.cfg.Self.Store &&
-				(n.Incarnation() == g.cfg.Self.Incarnation || (g.registered && n.IncarnationNumber < g.cfg.Self.Incarnation.Number))
+			// The node remains registered if a map that was restored from a backup names an earlier incarnation.
+			self := &g.cfg.Self
+			namesSelf := n.Incarnation() == self.Incarnation
+			isRestored := g.registered && n.IncarnationNumber < self.Incarnation.Number
+			g.registered = n.Store == self.Store && (namesSelf || isRestored)
 		}
 	}
+
 	g.wasRegistered = g.wasRegistered || g.registered
 }
 
 // NotFrozen is the version for which Freeze changes nothing.
 const NotFrozen = 0
 
-// Freeze stops the replicas from adopting configurations until SetMap gets a map above version. When
-// the coordinators went back to an old map, the driver calls Freeze and then reports the result of
-// Copies. The coordinators recover the map from these reports. Maps and messages of the lost history
-// may still arrive.
+// Freeze stops the replicas from adopting configurations until SetMap receives a map above version.
+//
+// When the coordinators have reverted to an old map, they recover the current one from the nodes' reports. The driver
+// calls Freeze before it reports the result of Copies, because maps and messages from the lost history may still
+// arrive, and would make the report outdated.
 func (g *ExecutorGroup) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }
 
 // adopt switches to a newer configuration. The adoption is not yet on disk when adopt returns. Acknowledgements,
 // commits, claims and changes wait for adoptedDurable, because a crash could undo the adoption (W4).
 func (r *replica) adopt(c *partition.Configuration) {
-	if (r.conf != nil && c.Epoch <= r.conf.Epoch) || c.Epoch < r.adopted || r.group.frozenUpTo != NotFrozen {
+	isNewer := r.conf == nil || c.Epoch > r.conf.Epoch
+	if !isNewer || r.group.frozenUpTo != NotFrozen {
+		return
+	}
+	if c.Epoch < r.adopted {
 		return // if the map is behind the disk, the partition waits for an operator
 	}
 	r.switchTo(c)
@@ -120,11 +134,13 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	if old == nil && r.state != nil && c.Epoch >= r.adopted+partition.RecoveryEpochGap {
 		r.unverified = true // restored coordinators cannot tell whether a cleanly stopped directory is an old copy (T4)
 	}
+
 	r.rejectUnlogged()
 	r.follower = follower{}
 	// Each change and each attempt names its epoch, so none of them can take effect any more (C1, Q4).
 	r.change = nil
 	r.attempts = nil
+
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
 		r.openState()
 		r.adoptLineage()
@@ -134,25 +150,30 @@ func (r *replica) switchTo(c *partition.Configuration) {
 			r.persistAdoption()
 		}
 	}
+
 	if c.Primary == r.self() && c.InSync(r.self()) {
 		r.adoptAsPrimary(old)
 	} else {
 		r.adoptAsFollower(old)
 	}
+
 	r.publish()
 	r.retryQueue()
 	r.queueSend()
 }
 
-// followMap adopts the map's configuration. If this replica has another configuration of the same epoch, that
-// configuration came from a copy of the cluster. The replica's entries may come from there too, so its copy is marked
-// (C9).
+// followMap adopts the map's configuration. If this replica already follows a different configuration with the same
+// epoch, that configuration came from a clone of the cluster. Because the replica's entries may come from there too,
+// its copy is marked as diverged (C9).
 func (r *replica) followMap(c *partition.Configuration) {
-	if r.conf == nil || r.state == nil || c.Epoch != r.conf.Epoch || c.Equal(r.conf) {
+	isSameEpoch := r.conf != nil && c.Epoch == r.conf.Epoch
+	if !isSameEpoch || r.state == nil || c.Equal(r.conf) {
 		r.adopt(c)
 		return
 	}
-	r.release = release{} // a release would be false, because a takeover in another cluster has ended no lease here (L4)
+
+	// A release would be wrong, because a takeover in another cluster ends no lease in this one (L4).
+	r.release = release{}
 	r.markCorrupt(partition.Diverged, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
 		"a copy of this cluster has the same addresses, or the coordinators were restored from old copies", c.Epoch))
 	r.switchTo(c) // otherwise the replica would pass the other configuration on
@@ -183,6 +204,7 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 	if wasPrimary || r.role == Waiting {
 		r.stepDown()
 	}
+
 	switch {
 	case r.conf.InSync(r.self()):
 		r.role = Secondary
@@ -191,6 +213,7 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 	default:
 		r.role = Idle
 	}
+
 	if wasPrimary {
 		r.release.lastEpoch = old.Epoch
 	}
@@ -202,10 +225,16 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 // persistAdoption writes the adopted epoch, its configuration and the mark to the WAL. The coordinators can
 // recover a lost map from these records.
 func (r *replica) persistAdoption() {
-	r.group.writeRecords(r, entry.Position{}, r.adopted,
-		entry.Record{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.mark})
+	r.group.writeRecords(r, entry.Position{}, r.adopted, entry.Record{
+		Partition:     r.id,
+		Lineage:       r.lineage,
+		Adopted:       r.adopted,
+		Configuration: r.adoptedConf,
+		Mark:          r.mark,
+	})
 }
 
+// openState creates an empty copy, unless the replica already stores one.
 func (r *replica) openState() {
 	if r.state == nil {
 		r.lineage = r.conf.Lineage
@@ -214,8 +243,8 @@ func (r *replica) openState() {
 	}
 }
 
-// adoptLineage handles a new lineage, which an operator or a recovery gives. In-sync and eligible
-// copies keep their data. Any other copy keeps its old lineage, also on disk, and is obsolete until crossSwitchpoints.
+// adoptLineage handles a new lineage, which an operator or a recovery assigns. In-sync and eligible copies join it with
+// their data. Any other copy keeps its old lineage, even on disk, and is obsolete unless crossSwitchpoints admits it.
 func (r *replica) adoptLineage() {
 	switch {
 	case r.lineage == r.conf.Lineage:
@@ -249,6 +278,7 @@ func (g *ExecutorGroup) Fence(now Time) {
 	if g.fenced {
 		return
 	}
+
 	g.fenced = true
 	g.registered = false
 	for _, r := range g.sorted {
@@ -263,7 +293,12 @@ func (g *ExecutorGroup) Fenced() bool { return g.fenced }
 
 // supersededBy reports whether the next map names a newer incarnation of this node.
 func (g *ExecutorGroup) supersededBy(next *partition.Map) bool {
-	self := partition.Node{ID: g.cfg.Self.Node, Store: g.cfg.Self.Store, IncarnationNumber: g.cfg.Self.Incarnation.Number, IncarnationID: g.cfg.Self.Incarnation.ID}
+	self := partition.Node{
+		ID:                g.cfg.Self.Node,
+		Store:             g.cfg.Self.Store,
+		IncarnationNumber: g.cfg.Self.Incarnation.Number,
+		IncarnationID:     g.cfg.Self.Incarnation.ID,
+	}
 	return g.wasRegistered && g.current != nil && partition.IsSuperseded(g.current, next, &self)
 }
 
@@ -283,6 +318,7 @@ func (r *replica) fence() {
 	for _, op := range r.queue {
 		r.respond(Response{Tag: op.Tag, Outcome: NotPrimary})
 	}
+
 	r.role = Idle
 	r.change = nil
 	r.release = release{}
@@ -296,29 +332,46 @@ func (r *replica) fence() {
 // tryDrop deletes a copy that the map lists in no role. The obligations of this replica stay in memory, and bind a
 // later copy in the same incarnation.
 func (r *replica) tryDrop() {
-	c := r.conf
-	if r.role != Idle || r.state == nil || c == nil || r.isWriting() || r.release.pending || !r.group.registered ||
-		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.group.current.Settings.ReplicationFactor {
+	if r.role != Idle || r.state == nil || !r.isUnneeded() {
+		return
+	}
+	if r.isWriting() || r.release.pending {
 		return
 	}
 	if !r.crossSwitchpoints() {
 		return
 	}
+
 	r.group.cfg.Driver.Drop(r.id)
 	r.forgetCopy()
 	r.publish()
 }
 
+// isUnneeded reports whether an up-to-date configuration is fully replicated without this node (K3).
+func (r *replica) isUnneeded() bool {
+	c := r.conf
+	if c == nil || c.Epoch < r.adopted || !r.group.registered {
+		return false
+	}
+	return !c.Contains(r.self()) && len(c.Replicas) >= r.group.current.Settings.ReplicationFactor
+}
+
 // isWriting reports whether records or a snapshot of the copy are on the way to the disk.
 func (r *replica) isWriting() bool {
-	return r.installingSnapshot || slices.ContainsFunc(r.group.unsynced, func(u unsynced) bool { return u.replica == r })
+	isOwn := func(u unsynced) bool { return u.replica == r }
+	return r.installingSnapshot || slices.ContainsFunc(r.group.unsynced, isOwn)
 }
 
 // forgetCopy forgets the log, the state and the mark. The adopted epoch stays.
 func (r *replica) forgetCopy() {
 	r.clearDirtyKeys(r.applied + 1)
 	r.transactions.reset(nil)
-	r.localData = localData{adopted: r.adopted, adoptedConf: r.adoptedConf, adoptedDurable: r.adoptedDurable, dirtyKeys: r.dirtyKeys}
+	r.localData = localData{
+		adopted:        r.adopted,
+		adoptedConf:    r.adoptedConf,
+		adoptedDurable: r.adoptedDurable,
+		dirtyKeys:      r.dirtyKeys,
+	}
 	r.follower = follower{}
 	r.view = nil // readers need a new view for the next state
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A secondary cannot reject entries. So the primary rejects a write, before it logs anything, if any node that commits
-// need lacks memory or disk space. A rejected write has no effect, so old reports from other nodes cannot harm safety.
+// Because a secondary cannot reject entries, the primary rejects a write before logging it if any node that must
+// acknowledge it lacks memory or disk space. A rejected write changes nothing, so outdated reports cannot harm safety.
 //
-// A full node would stop more writes than a dead one, so the primary removes it (C11). It does so only when a write has
-// met the full disk, and min-in-sync others have room. Disks of one size fill together, and a removal would then cost a
-// replica for almost no writes. A full disk still accepts deletes, because they free its space. It also accepts
-// renewals, so that an application that fills the disks does not make the others lose their locks.
+// A full node would stop more writes than a dead one, so the primary removes it (C11). It does so only when the full
+// disk actually blocks a write, and min-in-sync other replicas have room: disks of the same size fill up together, and
+// a removal would then cost a replica for almost no gain. A full disk still accepts deletes, which free its space. It
+// also accepts renewals, so that an application that fills the disks does not make the others lose their locks.
 
 // Backpressure is the set of resources that a node lacks for more writes, and its Slowdown.
 type Backpressure uint8
@@ -33,17 +33,20 @@ const (
 
 	// NoBackpressure means that the node lacks nothing.
 	NoBackpressure Backpressure = 0
-	// AllBackpressure has all resources, and no Slowdown.
+	// AllBackpressure is the mask of all resources. It excludes the Slowdown.
 	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure | LowDiskSpace
 
-	// slowdownShift is the position of the Slowdown. Messages have it from cluster version 3 on.
+	// slowdownShift is the bit position of the Slowdown, which messages carry since cluster version 3.
 	slowdownShift = 4
 )
+
+// largeValueBacklog is the backlog at which a node begins to reject large values.
+const largeValueBacklog = 0.5
 
 // BacklogPressure returns the backpressure of a node whose flushes are behind. The backlog is 0 if they keep up, and 1
 // if the memory is full. Large values are rejected first, because a few of them would fill the rest.
 func BacklogPressure(backlog float64) (b Backpressure) {
-	if backlog >= 0.5 {
+	if backlog >= largeValueBacklog {
 		b |= LargeValuePressure
 	}
 	if backlog >= 1 {
@@ -60,7 +63,7 @@ func (b Backpressure) WithSlowdown(s Slowdown) Backpressure {
 	return b&AllBackpressure | Backpressure(s)<<slowdownShift
 }
 
-// At returns the part that a message of a cluster version can have.
+// At returns the part of b that a message can carry at cluster version v.
 func (b Backpressure) At(v partition.ClusterVersion) Backpressure {
 	if v < partition.ClusterVersion3 {
 		return b.WithSlowdown(NoSlowdown)
@@ -90,7 +93,7 @@ func (g *ExecutorGroup) isFull(node partition.NodeID) bool {
 	return g.backpressureOf(node)&DiskPressure != 0
 }
 
-// backpressure returns what this node lacks, or any other node that must log this primary's entries.
+// backpressure combines the backpressure of all nodes that must log this primary's entries, including this one.
 func (r *replica) backpressure() Backpressure {
 	b := r.group.backpressure
 	for _, pr := range r.progress {
@@ -157,7 +160,7 @@ func (r *replica) rejectionOf(writes []entry.Entry) Outcome {
 // maxRenewalBytes is the size of the largest value, with its format, that a full disk lets clients renew.
 const maxRenewalBytes = 1 << 10
 
-// mayRenewWith is mayRenew for a write of one key. A Touch has no value of its own, so it never grows the key's.
+// mayRenewWith is mayRenew for a write of one key. A Touch carries no value, so it never enlarges the stored one.
 func (r *replica) mayRenewWith(op *Operation) bool {
 	hasTTL := op.TTL > 0 || op.KeepTTL
 	return op.Action != Remember && hasTTL && r.mayRenew(op.Key, len(op.Value)+len(op.Format))
@@ -200,6 +203,7 @@ func (r *replica) rejectOrQueue(op *Operation, outcome Outcome) {
 		r.avoidingFullSince = r.group.now
 		r.group.beacons.due = true // the beacons recall the grants that the change would wait for
 	}
+
 	if outcome == DiskFull && r.isAvoidingFull() && r.group.now.Sub(r.avoidingFullSince) < maxFullDiskWait {
 		r.queue = append(r.queue, *op)
 		return
@@ -209,7 +213,7 @@ func (r *replica) rejectOrQueue(op *Operation, outcome Outcome) {
 
 func (r *replica) isAvoidingFull() bool { return r.avoidingFullSince != NoTime }
 
-// checkFullDisks ends the waits of rejectOrQueue.
+// checkFullDisks retries the writes that rejectOrQueue queued, once there is nothing left to wait for.
 func (r *replica) checkFullDisks() {
 	switch {
 	case !r.isAvoidingFull():
@@ -221,8 +225,8 @@ func (r *replica) checkFullDisks() {
 	}
 }
 
-// removableFullNode returns an in-sync node with a full disk, if min-in-sync others have room; otherwise noNode. A
-// marked primary removes none, because the full node may have the only intact copy (C9).
+// removableFullNode returns an in-sync node with a full disk, provided that min-in-sync others have room, or else
+// noNode. A marked primary removes no node, because the full one may hold the only intact copy (C9).
 func (r *replica) removableFullNode() partition.NodeID {
 	if r.isMarked() || len(r.nodesWithRoom()) < r.conf.MinInSync {
 		return noNode
@@ -250,6 +254,7 @@ func (r *replica) nodesWithRoom() (nodes []partition.NodeID) {
 func (r *replica) avoidFull() {
 	full := r.removableFullNode()
 	reason := fmt.Sprintf("the disk of %s is full", full)
+
 	switch full {
 	case noNode:
 	case r.self():
@@ -266,6 +271,8 @@ func (r *replica) isFullLearner(pr *progress) bool {
 	if r.mustWaitFor(pr) || !r.group.isFull(pr.node) || r.needsReplicas() {
 		return false
 	}
+
+	// If other full disks stop the writes anyway, a learner that is only slightly behind may catch up.
 	takesWrites := r.backpressure()&DiskPressure == 0 || r.removableFullNode() != noNode
 	return takesWrites || r.log.bytes(pr.resumePoint(), r.log.last().Sequence) > r.group.cfg.MaxAppendBytes
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A primary's lease expires before the promise behind it. So no successor takes over while the old primary still serves
+// A primary's lease expires before the promise behind it, so no successor takes over while the old primary still serves
 // reads. One beacon to each node claims all partitions of the executor group (L1), and its reply is the promise:
 //
-//   - The receiver counts its promise from the beacon's arrival, and G/L times as long as the lease. That covers the
-//     difference between two clocks (L2).
-//   - The sender counts its lease from when it sent the beacon. From the reply's arrival, a late reply would give a
-//     lease that outlasts the promise (L3).
+//   - The receiver's promise starts when the beacon arrives. It is longer than the lease by the factor G/L (see
+//     Timings), which covers the drift between two clocks (L2).
+//   - The sender's lease starts when it sent the beacon. If it started when the reply arrives, a late reply would give
+//     a lease that outlasts the promise (L3).
 //   - A node that knows a new primary rejects the old one's claims. Otherwise the takeover would wait forever (L4).
 //   - Only the newest beacon gives a read grant, because a delayed one could renew a grant that was recalled (L6).
 
@@ -38,7 +38,7 @@ type sentBeacon struct {
 	replicas []*replica // the replica of each claim
 }
 
-// peerReply is what one incarnation of a node replied last.
+// peerReply is the latest reply from one incarnation of a node.
 type peerReply struct {
 	from         Peer
 	beaconID     uint64
@@ -58,8 +58,10 @@ const (
 func newBeacons(self Peer) beacons {
 	return beacons{
 		// IDs start at a random number, so that replies to an earlier incarnation match no beacon.
-		lastID: uint64(self.Incarnation.ID >> 1), sent: map[partition.NodeID][]sentBeacon{},
-		lastReplies: map[partition.NodeID]peerReply{}, received: map[partition.NodeID]*receivedBeacons{},
+		lastID:      uint64(self.Incarnation.ID >> 1),
+		sent:        map[partition.NodeID][]sentBeacon{},
+		lastReplies: map[partition.NodeID]peerReply{},
+		received:    map[partition.NodeID]*receivedBeacons{},
 	}
 }
 
@@ -79,11 +81,13 @@ func (g *ExecutorGroup) shouldSendBeacons() bool {
 // beacon (L1).
 func (g *ExecutorGroup) sendBeacons() {
 	g.beacons.due = false
+
 	// All executor groups send at the same times of the node's clock, so their beacons share frames and wake-ups.
 	interval := Time(g.cfg.Timings.BeaconInterval)
 	g.beacons.lastSentAt = g.now
 	g.beacons.nextAt = g.now - g.now%interval + interval
 	g.beacons.lastID++ // all beacons of this call share the ID
+
 	recipients := map[partition.NodeID]*recipient{}
 	for _, r := range g.sorted {
 		if !r.isPrimary() || r.adoptedDurable < r.conf.Epoch {
@@ -96,29 +100,35 @@ func (g *ExecutorGroup) sendBeacons() {
 				recipients[pr.node] = to
 			}
 			to.claims.add(Claim{
-				Partition: r.id, Epoch: r.conf.Epoch, Configuration: r.configurationFor(pr),
-				Grant: r.issueGrant(pr, to, g.beacons.lastID), LoggedOrigin: r.clock.origin(),
+				Partition:     r.id,
+				Epoch:         r.conf.Epoch,
+				Configuration: r.configurationFor(pr),
+				Grant:         r.issueGrant(pr, to, g.beacons.lastID),
+				LoggedOrigin:  r.clock.origin(),
 			})
 			to.replicas.add(r)
 		}
 	}
+
 	for _, node := range slices.SortedFunc(maps.Keys(recipients), compareNodes) {
 		to := recipients[node]
 		b := &Beacon{ID: g.beacons.lastID, Lease: g.cfg.Timings.Lease, SentAt: g.now, Claims: to.claims.list()}
-		if a := g.beacons.lastReplies[node]; a.from == g.peers[node] {
-			b.LastReply = a.beaconID
+		if reply := g.beacons.lastReplies[node]; reply.from == g.peers[node] {
+			b.LastReply = reply.beaconID
 		}
+
 		cutoff := g.beaconCutoff()
 		sent := slices.DeleteFunc(g.beacons.sent[node], func(old sentBeacon) bool { return old.at < cutoff })
-		g.beacons.sent[node] = append(sent, sentBeacon{id: b.ID, at: g.now, claims: b.Claims, replicas: to.replicas.list()})
+		latest := sentBeacon{id: b.ID, at: g.now, claims: b.Claims, replicas: to.replicas.list()}
+		g.beacons.sent[node] = append(sent, latest)
 		g.send(node, Message{Kind: BeaconMessage, Beacon: b})
 	}
 }
 
-// recipient is a node whose beacon is being made, with the facts that all its claims need.
+// recipient is a node whose beacon is being built. It caches the facts that every claim needs.
 type recipient struct {
 	incarnation partition.Incarnation
-	takesGrants bool // the node is connected, and neither node shuts down
+	takesGrants bool // the node is connected, and neither side is shutting down
 	isSlow      bool
 	claims      reusedList[Claim]
 	replicas    reusedList[*replica]
@@ -126,7 +136,8 @@ type recipient struct {
 
 func (g *ExecutorGroup) recipient(node partition.NodeID) *recipient {
 	to := &recipient{
-		incarnation: g.peers[node].Incarnation, isSlow: g.isSlow(node),
+		incarnation: g.peers[node].Incarnation,
+		isSlow:      g.isSlow(node),
 		takesGrants: g.connections[node].up && !g.shuttingDown && !g.beacons.lastReplies[node].shuttingDown,
 	}
 	if sent := g.beacons.sent[node]; len(sent) > 0 {
@@ -136,7 +147,7 @@ func (g *ExecutorGroup) recipient(node partition.NodeID) *recipient {
 	return to
 }
 
-// reusedList builds a list that usually equals an earlier one, and then takes no memory. It does not change
+// reusedList builds a list that usually equals an earlier one, in which case it allocates nothing. It never modifies
 // the earlier list.
 type reusedList[T comparable] struct {
 	all    []T // the earlier list, until an element differs
@@ -156,28 +167,35 @@ func (l *reusedList[T]) add(v T) {
 func (l *reusedList[T]) list() []T { return slices.Clip(l.all[:l.length]) }
 
 // onBeaconReply extends the leases of the promised partitions.
-func (g *ExecutorGroup) onBeaconReply(from Peer, a *BeaconReply) {
-	at := slices.IndexFunc(g.beacons.sent[from.Node], func(b sentBeacon) bool { return b.id == a.ID })
+func (g *ExecutorGroup) onBeaconReply(from Peer, reply *BeaconReply) {
+	at := slices.IndexFunc(g.beacons.sent[from.Node], func(b sentBeacon) bool { return b.id == reply.ID })
 	if at < 0 {
 		return
 	}
 	sent := g.beacons.sent[from.Node][at]
+
 	if last := g.beacons.lastReplies[from.Node]; last.from != from || last.beaconID < sent.id {
 		g.beacons.lastReplies[from.Node] = peerReply{
-			from: from, beaconID: sent.id, backpressure: a.Backpressure,
-			shuttingDown: a.ShuttingDown || (last.from == from && last.shuttingDown), starting: a.Starting,
+			from:         from,
+			beaconID:     sent.id,
+			backpressure: reply.Backpressure,
+			shuttingDown: reply.ShuttingDown || (last.from == from && last.shuttingDown),
+			starting:     reply.Starting,
 		}
 	}
-	if a.ShuttingDown {
+	if reply.ShuttingDown {
 		g.dropGrantsTo(from)
 	}
+
 	rejected := map[partition.ID]bool{}
-	for _, rejection := range a.Rejected {
+	for _, rejection := range reply.Rejected {
 		rejected[rejection.Partition] = true
-		if r := g.replicas[rejection.Partition]; r != nil && r.conf != nil && rejection.Configuration != nil && rejection.Configuration.ID == r.id {
+		isUsable := rejection.Configuration != nil && rejection.Configuration.ID == rejection.Partition
+		if r := g.replicas[rejection.Partition]; isUsable && r != nil && r.conf != nil {
 			r.adopt(rejection.Configuration)
 		}
 	}
+
 	for i, c := range sent.claims {
 		r := sent.replicas[i]
 		if rejected[c.Partition] {
@@ -189,6 +207,7 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, a *BeaconReply) {
 		if !r.isPrimary() || sent.at < r.tookOverAt {
 			continue // the promise may have been released since
 		}
+
 		if pr := r.progressOf(from.Node); pr != nil && pr.store == from.Store {
 			hadLease := r.hasLease()
 			pr.lease.until = max(pr.lease.until, sent.at.Add(g.cfg.Timings.Lease))
@@ -207,14 +226,14 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, a *BeaconReply) {
 type receivedBeacons struct {
 	from          Peer
 	highestID     uint64
-	replicas      []*replica  // the replica of each claim of the last beacon: the next beacon usually has the same claims
+	replicas      []*replica  // the replicas that the last beacon claimed; the next one usually claims the same
 	replies       []sentReply // the replies to the beacons that may still extend a grant
 	forgottenID   uint64      // the highest ID no longer in replies; duplicates of forgotten beacons do not count
 	shutdownID    uint64      // the first beacon that got a reply with ShuttingDown, or noID
 	shutdownKnown bool        // the sender has received such a reply
 }
 
-// sentReply is when a beacon got its first reply.
+// sentReply records when this node first replied to a beacon.
 type sentReply struct {
 	id uint64
 	at Time
@@ -222,7 +241,13 @@ type sentReply struct {
 
 // onBeacon promises or rejects each claimed partition, and takes the read grants.
 func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
-	reply := &BeaconReply{ID: b.ID, Backpressure: g.backpressure.At(g.clusterVersion), ShuttingDown: g.shuttingDown, Starting: g.inStartupWait()}
+	reply := &BeaconReply{
+		ID:           b.ID,
+		Backpressure: g.backpressure.At(g.clusterVersion),
+		ShuttingDown: g.shuttingDown,
+		Starting:     g.inStartupWait(),
+	}
+
 	received := g.beacons.receivedFrom(from)
 	if g.shuttingDown {
 		received.recordShutdown(b)
@@ -232,6 +257,7 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 	since, known := received.repliedAt(b.LastReply)
 	tooLong := b.Lease > g.cfg.Timings.Lease // the promise could outlast the startup wait after a restart (L5)
 	length := g.promiseDuration(b.Lease)
+
 	replicas := reusedList[*replica]{all: received.replicas}
 	for i := range b.Claims {
 		c := &b.Claims[i]
@@ -239,6 +265,7 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 			reply.Rejected = append(reply.Rejected, RejectedClaim{Partition: c.Partition})
 			continue
 		}
+
 		var r *replica
 		if i < len(received.replicas) && received.replicas[i].id == c.Partition {
 			r = received.replicas[i]
@@ -246,6 +273,7 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 			r = g.replica(c.Partition)
 		}
 		replicas.add(r)
+
 		if tooLong || !r.acceptClaim(from, c) {
 			rejection := RejectedClaim{Partition: c.Partition}
 			if r.conf != nil && r.conf.Epoch > c.Epoch {
@@ -254,11 +282,13 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 			reply.Rejected = append(reply.Rejected, rejection)
 			continue
 		}
+
 		r.promise(from, c.Epoch, length)
 		if newest && !g.shuttingDown {
 			r.receiveGrant(from, c, b.SentAt.Sub(c.LoggedOrigin), since, known)
 		}
 	}
+
 	received.replicas = replicas.list()
 	received.recordReply(b.ID, g.now, g.beaconCutoff())
 	g.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
@@ -282,6 +312,7 @@ func (g *ExecutorGroup) promiseDuration(lease time.Duration) time.Duration {
 	if lease <= 0 || lease >= t.Lease {
 		return t.Promise
 	}
+
 	hi, lo := bits.Mul64(uint64(lease), uint64(t.Promise))
 	length, rest := bits.Div64(hi, lo, uint64(t.Lease)) // the quotient cannot overflow, because lease is below t.Lease
 	if rest > 0 {
@@ -305,6 +336,7 @@ func (r *receivedBeacons) recordReply(id uint64, at, cutoff Time) {
 	if _, known := r.repliedAt(id); known || id <= r.forgottenID {
 		return
 	}
+
 	r.replies = slices.DeleteFunc(r.replies, func(a sentReply) bool {
 		if a.at < cutoff {
 			r.forgottenID = max(r.forgottenID, a.id)
@@ -314,7 +346,7 @@ func (r *receivedBeacons) recordReply(id uint64, at, cutoff Time) {
 	r.replies = append(r.replies, sentReply{id: id, at: at})
 }
 
-// repliedAt returns when a beacon got its first reply; false if the time is not known.
+// repliedAt returns when this node first replied to a beacon, or false if that time is unknown.
 func (r *receivedBeacons) repliedAt(id uint64) (Time, bool) {
 	for _, a := range r.replies {
 		if a.id == id {

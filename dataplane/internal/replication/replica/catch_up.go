@@ -12,9 +12,9 @@ import (
 // An entry stays in memory until it is applied and flushed. After that it stays only for replicas that are behind,
 // because they would otherwise need a snapshot.
 //
-// A learner that is slower than the writes would make its primary keep ever more of the log, until writes are rejected
-// for lack of memory (K1). Writes do not wait for it. Instead the primary pauses the learner, when the retained entries
-// exceed the limit, or when the learner has come no closer to the end of the log for learnerStallTimeout.
+// A learner that is slower than the writes would make its primary keep more and more of the log, until writes are
+// rejected for lack of memory (K1). To prevent this, the primary pauses the learner when the retained entries exceed a
+// limit, or when the learner has come no closer to the end of the log for learnerStallTimeout.
 
 // Trim reports that a partition's entries up to sequence are flushed, so recovery does not need these
 // entries. The executor group keeps flushed entries in memory for learners, within Config.LogRetention or
@@ -27,10 +27,11 @@ func (g *ExecutorGroup) Trim(id partition.ID, sequence uint64) {
 	}
 }
 
-// trim removes flushed entries from memory, except for the entries that learners in progress need,
-// and as many as the retention allows.
+// trim removes flushed entries from memory. It keeps those that other replicas still need, and as many more as the
+// retention limit allows.
 func (r *replica) trim(flushed uint64) {
 	r.flushed = max(r.flushed, min(flushed, r.applied))
+
 	retention := r.retention()
 	upTo := r.flushed
 	for _, pr := range r.progress {
@@ -38,14 +39,17 @@ func (r *replica) trim(flushed uint64) {
 			upTo = min(upTo, retained)
 		}
 	}
+
 	base := r.log.base.Sequence
 	last := r.log.last().Sequence
 	if upTo <= base || r.log.bytes(base, last) <= retention {
 		return
 	}
-	r.log.trim(base + uint64(sort.Search(int(upTo-base), func(n int) bool {
+
+	excess := sort.Search(int(upTo-base), func(n int) bool {
 		return r.log.bytes(base+uint64(n), last) <= retention
-	})))
+	})
+	r.log.trim(base + uint64(excess))
 }
 
 // retention returns how many bytes of this log stay in memory. The limit is higher while a replica is
@@ -58,9 +62,10 @@ func (r *replica) retention() int {
 	return total / max(1, len(r.group.sorted))
 }
 
+// learnerStallTimeout is how long a learner may fail to reduce its lag before it is paused.
 const learnerStallTimeout = time.Minute
 
-// pace shows whether a learner keeps up with the writes.
+// pace tracks whether a learner keeps up with the writes.
 type pace struct {
 	minLag      int  // the fewest bytes of log that the learner lacked since replication started
 	minLagAt    Time // when the learner had that lag
@@ -90,13 +95,14 @@ func (r *replica) retainedFor(pr *progress) int {
 	if pr.inSync || !retains || from >= r.flushed {
 		return 0
 	}
+
 	from = max(from, r.log.base.Sequence)
 	beyond := r.log.bytes(from, r.log.last().Sequence) - r.retention()
 	return max(0, min(beyond, r.log.bytes(from, r.flushed)))
 }
 
-// pauseSlowLearners pauses the learners that are slower than the writes, except for a learner that is
-// being added: commits need that learner.
+// pauseSlowLearners pauses the learners that are slower than the writes. A learner that is being added is exempt,
+// because commits already depend on it.
 func (r *replica) pauseSlowLearners() {
 	if r.role < Committing {
 		return
@@ -105,9 +111,11 @@ func (r *replica) pauseSlowLearners() {
 		if pr.inSync || r.mustWaitFor(pr) {
 			continue
 		}
+
 		retained := r.retainedFor(pr)
 		lag := r.log.bytes(pr.match, r.log.last().Sequence)
-		if retained == 0 || pr.state != stateReplicate || r.isThrottledCatchUp(pr) || lag < pr.pace.minLag {
+		mustGainGround := retained != 0 && pr.state == stateReplicate && !r.isThrottledCatchUp(pr)
+		if !mustGainGround || lag < pr.pace.minLag {
 			pr.pace.minLag = lag
 			pr.pace.minLagAt = r.group.now
 		}
@@ -121,8 +129,9 @@ func (r *replica) pauseSlowLearners() {
 // learner. The pause doubles each time. A snapshot under way is useless without these entries, and is
 // cancelled (IsSnapshotSendActive).
 func (r *replica) pauseLearner(pr *progress, retained int) {
-	pause := r.group.cfg.Timings.ReadmitBackoff << min(pr.pace.pauses, 3)
+	pause := r.group.cfg.Timings.ReadmitBackoff << min(pr.pace.pauses, maxBackoffDoublings)
 	pr.pace = pace{pauses: pr.pace.pauses + 1, pausedUntil: r.group.now.Add(pause), minLagAt: r.group.now}
+
 	pr.state = stateProbe
 	pr.match = 0
 	pr.lastSent = 0
@@ -130,31 +139,38 @@ func (r *replica) pauseLearner(pr *progress, retained int) {
 	pr.snapshot.id = noID
 	pr.snapshot.started = false
 	pr.snapshot.retainUntil = NoTime
+
 	r.report(Observation{
-		Kind: LearnerPaused, Partition: r.id, Sequence: r.log.last().Sequence, Learner: pr.node,
-		Reason: fmt.Sprintf("slower than the writes: %d bytes of log were kept in memory for it", retained), Pause: pause,
+		Kind:      LearnerPaused,
+		Partition: r.id,
+		Sequence:  r.log.last().Sequence,
+		Learner:   pr.node,
+		Reason:    fmt.Sprintf("slower than the writes: %d bytes of log were kept in memory for it", retained),
+		Pause:     pause,
 	})
 }
 
 // throttle limits how fast primaries send the backlog to the incoming replicas of moves: the entries
 // that were in the log when replication started. New entries are not throttled, or a learner would
-// never catch up with fast writers. Replicas that return are not throttled either, because one disk
-// fewer has each acknowledged write until such a replica is in sync.
+// never catch up with fast writers. Returning replicas are not throttled either, because acknowledged
+// writes are one copy short until such a replica is back in sync.
 type throttle struct {
 	limited   bool
-	available int  // the bytes that may be sent; negative after a message that was larger than the rest
-	throttled bool // a learner waits
+	available int  // the bytes that may be sent; negative if the last message exceeded the allowance
+	throttled bool // a learner is waiting for a larger allowance
 }
 
-// AllowCatchUp allows that many more bytes of backlog. Unlimited removes the limit. A new executor group has no limit.
+// AllowCatchUp lets the group send that many more bytes of backlog. Unlimited removes the limit, which is the default.
 func (g *ExecutorGroup) AllowCatchUp(now Time, bytes int) {
 	g.advanceClock(now)
 	t := &g.throttle
-	if t.limited = bytes >= 0; t.limited {
+	t.limited = bytes >= 0
+	if t.limited {
 		t.available += bytes
 	} else {
 		t.available = 0
 	}
+
 	if !t.throttled || (t.limited && t.available <= 0) {
 		return
 	}
@@ -167,12 +183,13 @@ func (g *ExecutorGroup) AllowCatchUp(now Time, bytes int) {
 	}
 }
 
-// CatchUpBacklog returns how many bytes AllowCatchUp must allow for all backlog that waits. The result
-// is zero if no learner waits.
+// CatchUpBacklog returns how many bytes AllowCatchUp must allow before the whole backlog can be sent, or zero if no
+// learner is waiting.
 func (g *ExecutorGroup) CatchUpBacklog() (bytes int) {
 	if !g.throttle.throttled {
 		return 0
 	}
+
 	for _, r := range g.sorted {
 		if !r.throttled || !r.isPrimary() {
 			continue
@@ -183,6 +200,7 @@ func (g *ExecutorGroup) CatchUpBacklog() (bytes int) {
 			}
 		}
 	}
+
 	if bytes > 0 {
 		bytes += max(0, -g.throttle.available)
 	}

@@ -9,8 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The coordinators may apply a change before the primary learns of it. So the primary has at most one change in flight,
-// and its commits and leases need the replicas of both configurations. Either may yield the next primary (C2).
+// The coordinators may apply a change before the primary learns of it. The primary therefore keeps at most one change
+// in flight, and needs the replicas of both configurations for commits and leases, since either configuration may
+// supply the next primary (C2).
 //
 // A change stays in flight until the primary adopts a higher epoch. No timeout or rejection ends it, because a
 // coordinator may still apply a proposal (C1). The primary withdraws a change only if no proposal was ever sent. If it
@@ -23,11 +24,12 @@ import (
 type change struct {
 	partition.Change
 	proposedAt, retryAt Time
-	possiblySent        int // proposals that a coordinator may have received, or may receive yet
+	possiblySent        int // the number of proposals that a coordinator may have received, or may still receive
 	addsReplica         bool
-	raisesEpochOnly     bool               // the change is no longer wanted, so the primary proposes only a higher epoch
-	accused             []partition.NodeID // the change removes these nodes, because they do not respond
-	allRespond          bool               // all accused respond again
+	raisesEpochOnly     bool // the change is no longer wanted, so the primary proposes only a higher epoch
+
+	accused    []partition.NodeID // the unresponsive nodes that the change removes
+	allRespond bool               // all accused nodes are responding again
 }
 
 // addReplicaTimeout is how long the addition of a replica may take before the primary proposes a
@@ -54,6 +56,7 @@ func (r *replica) maybeProposeChange() {
 	if r.group.now < r.nextChangeAt {
 		return
 	}
+
 	if accused := r.unresponsive(); len(accused) > 0 {
 		r.proposeRemoval(accused)
 		return
@@ -65,6 +68,7 @@ func (r *replica) maybeProposeChange() {
 		r.proposeAddition(learners)
 		return
 	}
+
 	switch {
 	case r.role != Serving:
 	case len(r.attempts) >= maxRequestsInDoubt:
@@ -105,19 +109,29 @@ func (r *replica) proposeAddition(learners []*progress) {
 
 // proposeChange puts a change in flight. Commits and leases need an added learner from now on, because a coordinator
 // may add it at any moment (L7).
-func (r *replica) proposeChange(replicas []partition.Replica, primary partition.NodeID, reason string, addsReplica bool) {
+func (r *replica) proposeChange(
+	replicas []partition.Replica, primary partition.NodeID, reason string, addsReplica bool,
+) {
 	var promoted []partition.Promoted
 	for _, c := range replicas {
 		if pr := r.progressOf(c.Node); pr != nil && !pr.inSync {
 			promoted = append(promoted, partition.Promoted{Node: pr.node, Incarnation: pr.incarnation})
 		}
 	}
+
 	r.change = &change{
 		Change: partition.Change{
-			Partition: r.id, Epoch: r.conf.Epoch, Primary: primary, Replicas: replicas, Promoted: promoted,
-			Proposer: r.self(), Reason: reason,
+			Partition: r.id,
+			Epoch:     r.conf.Epoch,
+			Primary:   primary,
+			Replicas:  replicas,
+			Promoted:  promoted,
+			Proposer:  r.self(),
+			Reason:    reason,
 		},
-		proposedAt: r.group.now, retryAt: r.group.now, addsReplica: addsReplica,
+		proposedAt:  r.group.now,
+		retryAt:     r.group.now,
+		addsReplica: addsReplica,
 	}
 	r.publish()
 	r.resendChange()
@@ -130,6 +144,7 @@ func (r *replica) resendChange() {
 		return
 	}
 	c.retryAt = r.group.now.Add(r.group.cfg.Timings.ChangeRetry)
+
 	if c.addsReplica && r.group.now.Sub(c.proposedAt) >= addReplicaTimeout {
 		c.raisesEpochOnly = true
 	}
@@ -138,6 +153,7 @@ func (r *replica) resendChange() {
 		r.group.out.Changes = append(r.group.out.Changes, c.Change)
 		return
 	}
+
 	out := c.Change
 	out.Replicas = r.conf.Replicas
 	out.Promoted = nil
@@ -156,8 +172,8 @@ func joinNodes(nodes []partition.NodeID) string {
 	return strings.Join(words, ", ")
 }
 
-// unresponsive returns the secondaries that must be removed: each has no connection, or has left an
-// entry or a beacon without a reply for too long (C3).
+// unresponsive returns the secondaries that must be removed because they are disconnected, or because their reply to an
+// entry or a beacon is overdue (C3).
 func (r *replica) unresponsive() []partition.NodeID {
 	now := r.group.now
 	t := &r.group.cfg.Timings
@@ -166,9 +182,10 @@ func (r *replica) unresponsive() []partition.NodeID {
 		if !pr.inSync {
 			continue
 		}
+
 		c := r.group.connections[pr.node]
 		disconnected := !c.up && now.Sub(max(c.since, r.tookOverAt)) >= t.ConnectionTimeout
-		ackLate := r.group.ranSince(pr.progressAt) >= r.ackTimeout(pr) && ((r.role == Comparing && !pr.probe.replied) || (r.role != Comparing && pr.match < r.log.last().Sequence))
+		ackLate := r.group.ranSince(pr.progressAt) >= r.ackTimeout(pr) && r.awaitsReply(pr)
 		beaconLate := r.group.ranSince(pr.lease.repliedAt) >= t.SecondaryTimeout
 		if disconnected || ackLate || beaconLate {
 			out = append(out, pr.node)
@@ -177,18 +194,28 @@ func (r *replica) unresponsive() []partition.NodeID {
 	return out
 }
 
-// ackTimeout returns how long a secondary may leave entries without a reply. The time is three times as long
-// if an entry has a large value, which may wait behind large values of other partitions. With 16
-// connections that wrote 8 MiB each, healthy secondaries took up to 1.5 s. Beacons still detect a
+// awaitsReply reports whether the replica owes this primary the reply to a probe, or an acknowledgement.
+func (r *replica) awaitsReply(pr *progress) bool {
+	if r.role == Comparing {
+		return !pr.probe.replied
+	}
+	return pr.match < r.log.last().Sequence
+}
+
+// largeAckFactor extends the timeout for an entry with a large value, which may queue behind the large values of other
+// partitions. With 16 connections writing 8 MiB each, healthy secondaries took up to 1.5 s. Beacons still detect a
 // failed node after SecondaryTimeout.
+const largeAckFactor = 3
+
+// ackTimeout returns how long a secondary may take to acknowledge entries.
 func (r *replica) ackTimeout(pr *progress) time.Duration {
 	if pr.resumePoint() < pr.lastLarge {
-		return 3 * r.group.cfg.Timings.SecondaryTimeout
+		return largeAckFactor * r.group.cfg.Timings.SecondaryTimeout
 	}
 	return r.group.cfg.Timings.SecondaryTimeout
 }
 
-// removeReplica proposes to remove a replica that responds, once it can hold no grant.
+// removeReplica proposes to remove a responsive replica, once any read grant that it may hold has ended.
 func (r *replica) removeReplica(node partition.NodeID, reason string) {
 	if r.group.now < max(r.grants.to(node).until, r.unknownGrantsUntil) {
 		return
@@ -212,13 +239,18 @@ func (g *ExecutorGroup) ChangeNotSent(now Time, notSent partition.Change) {
 // epoch are not counted, because they do not change the in-sync set.
 func (r *replica) changeNotSent(notSent *partition.Change) {
 	c := r.change
-	if c == nil || notSent.Epoch != c.Epoch || notSent.Primary != c.Primary || !slices.Equal(notSent.Replicas, c.Replicas) {
+	if c == nil || notSent.Epoch != c.Epoch {
 		return
 	}
+	if notSent.Primary != c.Primary || !slices.Equal(notSent.Replicas, c.Replicas) {
+		return
+	}
+
 	c.possiblySent--
 	if c.possiblySent > 0 {
 		return
 	}
+
 	r.change = nil
 	r.nextChangeAt = r.group.now.Add(r.group.cfg.Timings.ChangeRetry)
 	r.blockCommits() // a learner that was to be added may still hold a grant from its time in sync
@@ -234,12 +266,14 @@ func (r *replica) reconsiderRemoval() {
 	if len(c.accused) == 0 {
 		return
 	}
+
 	silent := 0
 	for _, node := range r.unresponsive() {
 		if slices.Contains(c.accused, node) {
 			silent++
 		}
 	}
+
 	c.raisesEpochOnly = silent < len(c.accused)
 	if allRespond := silent == 0; allRespond != c.allRespond {
 		c.allRespond = allRespond
@@ -255,13 +289,12 @@ func (r *replica) resumeCommits() {
 	r.queueSend()
 }
 
-// moveTargets are the nodes that the map's move of this partition is about, from the primary's view. A
-// field may be noNode.
+// moveTargets lists the nodes involved in this partition's move, as the primary sees it. Any field may be noNode.
 type moveTargets struct {
-	successor partition.NodeID // this node is to become primary
-	outgoing  partition.NodeID // this node is to leave the in-sync set
-	incoming  partition.NodeID // this learner is to join the in-sync set
-	movedAway partition.NodeID // this node has left, or is about to leave, and is not added again
+	successor partition.NodeID // the next primary
+	outgoing  partition.NodeID // the replica that will leave the in-sync set
+	incoming  partition.NodeID // the learner that will join the in-sync set
+	movedAway partition.NodeID // the replica that has left or is about to leave, and must not be added again
 }
 
 // applyMove takes the partition's move from the map. From now on the primary gives no read grants
@@ -269,6 +302,7 @@ type moveTargets struct {
 func (r *replica) applyMove(m *partition.Map) {
 	last := r.move
 	r.move = r.targetsOfMove(m)
+
 	if r.move.incoming != last.incoming {
 		r.throttled = false
 		r.queueSend() // the throttle may no longer apply to a learner
@@ -283,6 +317,7 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 	if !isMoving || r.conf == nil || r.conf.Primary != r.self() {
 		return t
 	}
+
 	t.successor = partition.Successor(move, r.conf)
 	t.outgoing = partition.OutgoingReplica(move, r.conf)
 	if move.To == noNode || r.conf.InSync(move.To) {
@@ -296,17 +331,23 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 // handOver proposes another primary if these conditions hold:
 //
 //   - All read grants have expired or were returned, so the successor waits for no grant (L4).
-//   - The successor is in sync, has everything committed, and has replied in this epoch. A successor
+//   - The successor is in sync, stores every committed entry, and has replied in this epoch. A successor
 //     that missed epochs may not know their grants, and would then block commits (L6).
 //   - The successor may take partitions over. A node that started recently may not (L5).
 func (r *replica) handOver(successor partition.NodeID, reason string) {
-	pr := r.progressOf(successor)
 	reply := r.group.beacons.lastReplies[successor]
 	if reply.from != r.group.peers[successor] || reply.starting {
 		return
 	}
-	if pr == nil || !pr.inSync || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.group.now < max(r.lastGrantExpiry(), r.unknownGrantsUntil) {
+
+	pr := r.progressOf(successor)
+	if pr == nil || !pr.inSync {
 		return
 	}
+	isUpToDate := pr.knowsEpoch && pr.state == stateReplicate && pr.match >= r.committed
+	if !isUpToDate || r.hasOutstandingGrants() {
+		return
+	}
+
 	r.proposeChange(r.conf.Replicas, successor, reason, false)
 }

@@ -9,12 +9,13 @@ import (
 
 // An entry commits when it is on the disk of every in-sync replica, and at least min-in-sync replicas are in sync. Any
 // of them may be the next primary, so each must have every acknowledged write (W3). The primary applies an entry before
-// it responds, so a later read finds the value. commitLimit has the whole rule:
+// it responds, so a later read finds the value. commitLimit implements the whole rule, including these cases:
 //
-//   - During a change, the replicas of both configurations count, because the map may have either one (C2).
-//   - Commits wait while a process that they do not need may hold a read grant. It would serve old values (C3, L6).
-//   - A new primary commits earlier entries only together with its no-op entry. Until all have that entry, a later
-//     takeover could prefer another log, and replace them (T3).
+//   - During a change, the replicas of both configurations count, because the map may contain either one (C2).
+//   - Commits wait while a process outside those configurations may hold a read grant, because that process would
+//     serve old values (C3, L6).
+//   - A new primary commits earlier entries only together with its no-op entry. Until every replica stores that entry,
+//     a later takeover could prefer another log, and replace them (T3).
 //   - The epoch must be on disk, or a crash could return this replica to an earlier one (W4).
 
 // WaitCause is the reason why a primary does not commit its next entry.
@@ -44,22 +45,28 @@ const (
 )
 
 var waitCauseNames = [...]string{
-	NoWait: "nothing", WaitTakeover: "the takeover", WaitGrants: "the expiry of read grants", WaitMinInSync: "more in-sync replicas",
-	WaitEpoch: "the epoch on disk", WaitOwnDisk: "the primary's disk", WaitReplica: "a replica", WaitLearner: "a learner",
-	WaitHold: "the end of a hold",
+	NoWait:        "nothing",
+	WaitTakeover:  "the takeover",
+	WaitGrants:    "the expiry of read grants",
+	WaitMinInSync: "more in-sync replicas",
+	WaitEpoch:     "the epoch on disk",
+	WaitOwnDisk:   "the primary's disk",
+	WaitReplica:   "a replica",
+	WaitLearner:   "a learner",
+	WaitHold:      "the end of a hold",
 }
 
 // String returns what the primary waits for.
 func (c WaitCause) String() string { return waitCauseNames[c] }
 
-// CommitWait says what a primary waits for before it commits more entries.
+// CommitWait describes what a primary is waiting for before it can commit more entries.
 type CommitWait struct {
 	Cause WaitCause
 	Node  partition.NodeID // WaitReplica, WaitLearner: the node that is furthest behind
 }
 
-// commitLimit returns the last entry that the primary may commit now, and what later entries wait for. So it explains
-// why a write does not commit. It changes nothing.
+// commitLimit returns the last entry that the primary may commit now, and the reason why later entries must wait. It
+// changes no state.
 func (r *replica) commitLimit() (uint64, CommitWait) {
 	switch {
 	case r.role < Committing:
@@ -73,6 +80,7 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 	case r.isHeld():
 		return r.committed, CommitWait{Cause: WaitHold}
 	}
+
 	upTo := r.durable
 	wait := CommitWait{Cause: WaitOwnDisk}
 	for _, pr := range r.progress {
@@ -86,6 +94,7 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 			wait = CommitWait{Cause: WaitLearner, Node: pr.node}
 		}
 	}
+
 	switch {
 	case upTo < r.noopSequence: // a new primary commits nothing before its no-op entry (T3)
 		return r.committed, wait
@@ -104,22 +113,25 @@ func (r *replica) maybeCommit() {
 	if upTo <= r.committed {
 		return
 	}
+
 	r.applyTo(upTo)
 	r.unindexUpTo(upTo)
-	begins := r.role == Committing
-	if begins {
+	endsTakeover := r.role == Committing
+	if endsTakeover {
 		r.role = Serving
 		r.publish()
 	}
+
 	r.respondToWaiters(upTo)
 	if r.transactions.locks.hasFreed {
 		r.retryLockQueue()
 	}
-	if begins {
+	if endsTakeover {
 		r.retryQueue()
 	} else {
 		r.retryStalled()
 	}
+
 	if r.mayUpdateCommits() {
 		r.queueSend()
 	}
@@ -139,6 +151,7 @@ func (r *replica) apply(sequence uint64) {
 	if sequence <= r.applied {
 		return
 	}
+
 	entries := r.log.between(r.applied, sequence)
 	r.state.Apply(entries)
 	for _, e := range entries {
@@ -163,6 +176,7 @@ func (r *replica) maybeReportHash() {
 	if sequence == noSequence || r.applied != sequence {
 		return
 	}
+
 	hash := r.state.Hash()
 	if r.role != Secondary {
 		r.hashCheck.hashes[r.self()] = hash
@@ -200,6 +214,7 @@ func (r *replica) inSyncCount() int {
 	if r.change == nil || r.change.allRespond {
 		return len(r.conf.Replicas)
 	}
+
 	n := 0
 	for _, c := range r.conf.Replicas {
 		if slices.Contains(r.change.Replicas, c) {
@@ -209,14 +224,17 @@ func (r *replica) inSyncCount() int {
 	return n
 }
 
-// blockCommits sets commitsBlockedUntil to the expiry of the grants whose holders commits do not need.
+// blockCommits blocks commits until every grant has expired whose holder is not required to acknowledge them.
 func (r *replica) blockCommits() {
 	if !r.isPrimary() {
 		return
 	}
+
 	r.commitsBlockedUntil = NoTime
 	for _, g := range r.grants {
-		if pr := r.progressOf(g.node); pr == nil || !r.mustWaitFor(pr) || g.holder != r.group.peers[g.node].Incarnation {
+		pr := r.progressOf(g.node)
+		holderAcks := pr != nil && r.mustWaitFor(pr) && g.holder == r.group.peers[g.node].Incarnation
+		if !holderAcks {
 			r.commitsBlockedUntil = max(r.commitsBlockedUntil, g.until)
 		}
 	}
@@ -250,7 +268,7 @@ type waiter struct {
 	sequence uint64
 	tag      any
 	deadline Time
-	verdict  *Response // the response, if nothing was logged (W5); nil: the entry at sequence is the operation's own
+	verdict  *Response // the response if nothing was logged (W5), or nil if the operation logged the entry at sequence
 }
 
 // addWaiter keeps the waiters sorted by sequence. A new waiter is nearly always the last.
@@ -270,6 +288,7 @@ func (r *replica) respondToWaiters(sequence uint64) {
 	}
 	done := r.waiters[:n]
 	r.waiters = r.waiters[n:]
+
 	for _, w := range done {
 		if w.verdict != nil {
 			r.respondUnderLease(w)
@@ -277,6 +296,7 @@ func (r *replica) respondToWaiters(sequence uint64) {
 		}
 		r.respondCommitted(w.tag, r.log.at(w.sequence).Result())
 	}
+
 	clear(done) // the tags are freed, although the array may stay
 	if len(r.waiters) == 0 {
 		r.waiters = nil
@@ -305,13 +325,14 @@ func (p *primary) replicasWith(sequence uint64) (n int) {
 // maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.
 const maxReusedWaiters = 4
 
-// uncommittedIndex finds a primary's uncommitted entries.
+// uncommittedIndex indexes a primary's uncommitted entries by key, request ID and idempotency key.
 type uncommittedIndex struct {
 	uncommitted            map[string]*entry.Entry // the newest entry of each key
 	uncommittedRequests    map[entry.RequestID]*entry.Entry
 	uncommittedIdempotency map[entry.IdempotencyID]*entry.Entry
 	unindexedUpTo          uint64 // entries up to this one are in none of the maps
-	lastDelete             uint64 // the last indexed entry that removes a value, so that an absent key has a version (X11)
+	// lastDelete is the last indexed entry that removes a value. It serves as the version of absent keys (X11).
+	lastDelete uint64
 }
 
 // indexUncommitted indexes all uncommitted entries of the log.
@@ -320,6 +341,7 @@ func (r *replica) indexUncommitted() {
 	r.uncommittedRequests = map[entry.RequestID]*entry.Entry{}
 	r.uncommittedIdempotency = nil
 	r.unindexedUpTo = r.committed
+
 	for s := r.committed + 1; ; s++ {
 		e := r.log.at(s)
 		if e == nil {
@@ -337,6 +359,7 @@ func (r *replica) indexEntry(e *entry.Entry) {
 			r.lastDelete = e.Sequence
 		}
 	}
+
 	if !e.Request.IsZero() {
 		r.uncommittedRequests[e.Request] = e
 	}
@@ -350,6 +373,7 @@ func (r *replica) unindexUpTo(sequence uint64) {
 		if e == nil || s <= r.unindexedUpTo {
 			break
 		}
+
 		for i := range e.WriteCount() {
 			if w := e.Write(i); r.uncommitted[string(w.Key)] == w {
 				delete(r.uncommitted, string(w.Key))

@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// This file has what a driver gives an executor group: the settings, the storage, and the copies that a restart has
-// found. The group checks little of it, and relies on each contract below.
+// This file defines what a driver provides to an executor group: the settings, the storage, and the copies that were
+// recovered at startup. The group validates little of this, and relies on the contracts below.
 //
 // Safety depends on one relation of the timings: Promise must exceed Lease by as much as two clocks can differ.
 // Otherwise a successor could commit while the old primary still serves reads (L2). For the same reason, EarlierPromise
@@ -17,53 +17,82 @@ import (
 // Timings are the protocol's durations, on the node's own clock. A clock may run up to 10 % fast or
 // slow, so Promise must be at least 1.1/0.9 = 1.222 times Lease.
 type Timings struct {
-	Lease             time.Duration // L: a lease lasts this long after its beacon was sent
-	Promise           time.Duration // G: a promise lasts this long after it was given
-	BeaconInterval    time.Duration // the time between two beacons
-	SecondaryTimeout  time.Duration // a secondary is removed if its reply to an entry or a beacon takes this long (C3)
-	ConnectionTimeout time.Duration // a secondary without a connection for this long is removed (C3)
-	ResendAfter       time.Duration // messages without a reply for this long are resent
-	ChangeRetry       time.Duration // the time between two proposals of the same change
-	ReadmitBackoff    time.Duration // a replica removed twice in a minute is readmitted after this long, doubled each time (K3)
-	HashCheckInterval time.Duration // the time between two comparisons of the replicas' hashes
-	SlowReplicaAfter  time.Duration // a replica whose slow seconds add up to this is removed, or hands over (C7, C8); negative: never
-	SteadyAfter       time.Duration // a removed slow replica is readmitted after this long without being slow (C7)
+	// Lease (L) is how long a lease lasts, counted from when its beacon was sent.
+	Lease time.Duration
+	// Promise (G) is how long a promise lasts, counted from when it was given.
+	Promise time.Duration
+	// BeaconInterval is the time between two beacons.
+	BeaconInterval time.Duration
+	// SecondaryTimeout is how long a secondary may take to reply to an entry or a beacon before it is removed (C3).
+	SecondaryTimeout time.Duration
+	// ConnectionTimeout is how long a secondary may be disconnected before it is removed (C3).
+	ConnectionTimeout time.Duration
+	// ResendAfter is how long a replica waits for a reply before it resends a message.
+	ResendAfter time.Duration
+	// ChangeRetry is the time between two proposals of the same change.
+	ChangeRetry time.Duration
+	// ReadmitBackoff delays the readmission of a replica that was removed twice within a minute. The delay doubles with
+	// each further removal (K3).
+	ReadmitBackoff time.Duration
+	// HashCheckInterval is the time between two comparisons of the replicas' hashes.
+	HashCheckInterval time.Duration
+	// SlowReplicaAfter is the total time for which a replica may be slow before it is removed or, if it is the primary,
+	// hands over (C7, C8). A negative value disables the detection.
+	SlowReplicaAfter time.Duration
+	// SteadyAfter is how long a slow replica must run at normal speed before it is readmitted (C7).
+	SteadyAfter time.Duration
 }
 
 // DefaultTimings returns the timings for a cluster in a local network.
 func DefaultTimings() Timings {
 	return Timings{
-		Lease: time.Second, Promise: 1250 * time.Millisecond, BeaconInterval: 250 * time.Millisecond,
-		SecondaryTimeout: time.Second, ConnectionTimeout: 500 * time.Millisecond,
-		ResendAfter: 300 * time.Millisecond, ChangeRetry: 250 * time.Millisecond, ReadmitBackoff: 5 * time.Second,
-		HashCheckInterval: time.Minute, SlowReplicaAfter: 10 * time.Second, SteadyAfter: time.Minute,
+		Lease:             time.Second,
+		Promise:           1250 * time.Millisecond,
+		BeaconInterval:    250 * time.Millisecond,
+		SecondaryTimeout:  time.Second,
+		ConnectionTimeout: 500 * time.Millisecond,
+		ResendAfter:       300 * time.Millisecond,
+		ChangeRetry:       250 * time.Millisecond,
+		ReadmitBackoff:    5 * time.Second,
+		HashCheckInterval: time.Minute,
+		SlowReplicaAfter:  10 * time.Second,
+		SteadyAfter:       time.Minute,
 	}
 }
 
 // Config configures an ExecutorGroup. Self and Driver are required.
 type Config struct {
-	Self                 Peer
-	Timings              Timings
-	MaxAppendBytes       int // the maximum size of the entries in an Append; default 1 MiB
-	MaxInflightBytes     int // the limit of a partition's uncommitted bytes, and of a peer's unacknowledged bytes; default 8 MiB
-	ExpiryBatch          int // the maximum number of expired values removed per tick; default 16
-	LogRetention         int // the bytes of log kept in memory for replicas that return; default 64 MiB
-	DegradedLogRetention int // the limit while a replica of the partition is missing; default and minimum: LogRetention
-	// Owns reports which partitions belong to this executor group; nil: all.
+	Self    Peer
+	Timings Timings
+
+	// MaxAppendBytes limits the size of the entries in one Append. The default is 1 MiB.
+	MaxAppendBytes int
+	// MaxInflightBytes limits both a partition's uncommitted bytes and a peer's unacknowledged bytes. The default is
+	// 8 MiB.
+	MaxInflightBytes int
+	// ExpiryBatch limits the number of expired values that one tick removes. The default is 16.
+	ExpiryBatch int
+	// LogRetention is how many bytes of log are kept in memory for returning replicas. The default is 64 MiB.
+	LogRetention int
+	// DegradedLogRetention replaces LogRetention while one of the partition's replicas is missing. It is raised to
+	// LogRetention if it is lower.
+	DegradedLogRetention int
+
+	// Owns reports whether a partition belongs to this executor group. If it is nil, all partitions do.
 	Owns func(partition.ID) bool
 	// StartedAt is when this incarnation started.
 	StartedAt Time
 	// EarlierPromise is the longest promise that an earlier incarnation may have given; zero for a
 	// new store (L2, L5).
 	EarlierPromise time.Duration
-	// DetectSlow calls Update of the SlowDetector that all executor groups of the node share; nil: the group has
-	// a detector of its own.
+	// DetectSlow calls Update on the SlowDetector that all executor groups of the node share. If it is nil, the group
+	// creates its own detector.
 	DetectSlow func(Time, AckTimes) (Speeds, []Observation)
 	// Reserve is called before a primary copies stored values for an operation. If it returns false, the driver has
 	// taken the operation back, and the group neither logs it nor responds. Reserve must not call the group.
-	// Without it, there is no limit.
+	// If it is nil, there is no limit.
 	Reserve func(Operation, Copies) bool
-	// Driver keeps the states of the replicas, and gets their views.
+	// Driver stores the states of the replicas, and receives their views.
 	Driver Driver
 }
 
@@ -77,7 +106,7 @@ type Driver interface {
 	// later, but before the records that follow it.
 	Drop(id partition.ID)
 	// Preserve begins to put the applied state into the quarantine, where it stays until an operator removes it (T5).
-	// The group repeats the call until the result says that this is durable.
+	// The group repeats the call until it returns true, which means that the preserved copy is durable.
 	Preserve(id partition.ID) bool
 	// Publish hands readers the new view of a replica.
 	Publish(id partition.ID, view *View)
@@ -106,6 +135,7 @@ func (c *Config) setDefaults() {
 	if c.DetectSlow == nil {
 		c.DetectSlow = NewSlowDetector(c.Self, c.Timings).Update
 	}
+
 	if c.MaxAppendBytes == 0 {
 		c.MaxAppendBytes = 1 << 20
 	}
@@ -126,7 +156,7 @@ func (c *Config) setDefaults() {
 type State interface {
 	// Lookup returns the version of a key's value, or false if there is no value.
 	Lookup(key []byte) (entry.Version, bool, error)
-	// Get returns the value too. The caller must not change the value.
+	// Get is like Lookup, but also returns the value, which the caller must not modify.
 	Get(key []byte) ([]byte, entry.Version, bool, error)
 	// ValueSize returns the length of a key's value without reading the value, or zero if there is none.
 	ValueSize(key []byte) (int, error)
@@ -153,7 +183,7 @@ type State interface {
 	// Hash returns the rolling hash of all applied entries. Replicas that applied the same entries
 	// have the same hash.
 	Hash() uint64
-	// ForgetDamage says that an operator has cleared the copy's mark. Keys that are not found count as absent again.
+	// ForgetDamage is called when an operator clears the copy's mark. Keys that are not found count as absent again.
 	ForgetDamage()
 }
 
@@ -161,8 +191,8 @@ type State interface {
 type Copy struct {
 	Partition     partition.ID
 	Lineage       uint32
-	Adopted       partition.Epoch          // the highest epoch that the copy adopted; zero: none
-	Configuration *partition.Configuration // the configuration of the epoch Adopted; nil: none
+	Adopted       partition.Epoch          // the highest epoch that the copy adopted, or zero
+	Configuration *partition.Configuration // the configuration of that epoch, or nil
 	Applied       entry.Position           // the last entry that State contains
 	LoggedAt      entry.LoggedTime         // the logged time of State
 	Log           []*entry.Entry           // the entries after Applied, without gaps, all of them synced
@@ -173,5 +203,11 @@ type Copy struct {
 
 // Stored returns the copy as a registration reports it.
 func (c *Copy) Stored() partition.StoredReplica {
-	return partition.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration, Mark: c.Mark}
+	return partition.StoredReplica{
+		Partition:     c.Partition,
+		Epoch:         c.Adopted,
+		Lineage:       c.Lineage,
+		Configuration: c.Configuration,
+		Mark:          c.Mark,
+	}
 }

@@ -6,9 +6,9 @@ import (
 )
 
 // An operation of a few bytes can make the primary copy megabytes, either into its response or, for a touch, into the
-// log. So the primary first evaluates an operation with the sizes of the values. It copies only the values that the
-// sender has memory for, and only after its own driver has reserved their sum. Both steps belong to one input, so no
-// value changes in between.
+// log. The primary therefore first evaluates an operation using only the sizes of the values. It then copies the values
+// that fit into the sender's memory, after its own driver has reserved their total size. Both steps belong to one
+// input, so no value changes in between.
 
 // Copies counts the bytes of stored values that a primary copies for one operation.
 type Copies struct {
@@ -16,7 +16,7 @@ type Copies struct {
 	Logged   int // touches write these bytes to the log again
 }
 
-// reserve reports whether the primary may copy values for an operation. If not, the driver has taken the operation back.
+// reserve reports whether the primary may copy values for an operation. If not, the driver took the operation back.
 func (r *replica) reserve(op *Operation, c Copies) bool {
 	reserve := r.group.cfg.Reserve
 	return c == Copies{} || reserve == nil || reserve(*op, c)
@@ -36,13 +36,19 @@ func (r *replica) newestSize(key []byte) (int, error) {
 }
 
 // copyTouched fills in the values that touches write again.
-func (r *replica) copyTouched(writes []entry.Entry) (err error) {
-	for i := 0; i < len(writes) && err == nil; i++ {
-		if w := &writes[i]; w.Refreshed {
-			w.Value, _, err = r.newestValue(w.Key)
+func (r *replica) copyTouched(writes []entry.Entry) error {
+	for i := range writes {
+		if !writes[i].Refreshed {
+			continue
 		}
+
+		value, _, err := r.newestValue(writes[i].Key)
+		if err != nil {
+			return err
+		}
+		writes[i].Value = value
 	}
-	return err
+	return nil
 }
 
 // copyReturned fills in the data of a value, unless v is nil.
@@ -54,14 +60,19 @@ func (r *replica) copyReturned(key []byte, v *transaction.Value) (err error) {
 }
 
 // copyResult fills in the values that a transaction returns.
-func (ev *evaluation) copyResult(t *transaction.Transaction, branch []transaction.Op) (err error) {
+func (ev *evaluation) copyResult(t *transaction.Transaction, branch []transaction.Op) error {
 	if current := ev.result.Current; current != nil {
-		err = ev.copyReturned(t.Checks[ev.result.FailedCheck].Key, current)
+		if err := ev.copyReturned(t.Checks[ev.result.FailedCheck].Key, current); err != nil {
+			return err
+		}
 	}
-	for i := 0; i < len(ev.result.Operations) && err == nil; i++ {
-		err = ev.copyReturned(branch[i].Key, ev.result.Operations[i].Value)
+
+	for i := range ev.result.Operations {
+		if err := ev.copyReturned(branch[i].Key, ev.result.Operations[i].Value); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // copyValues fills in the values of the lock, and those that the vote has not omitted.

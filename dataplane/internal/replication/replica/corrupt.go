@@ -2,9 +2,9 @@ package replica
 
 import "github.com/holdfast-io/holdfast/partition"
 
-// A copy never goes backwards. It is discarded only after the coordinators have removed it in a higher epoch (C9). In
-// the epoch of its mark, it may have acknowledged entries, and an addition in flight would put the emptied copy in
-// sync.
+// A copy never goes backwards, so a corrupt one is discarded only after the coordinators have removed it in a higher
+// epoch (C9). The copy may have acknowledged entries in the epoch in which it was marked. If it were emptied in that
+// epoch, a change in flight could still add it to the in-sync set. The steps are:
 //
 //  1. Any detected corruption marks the copy. Heartbeats report the mark once it is on disk, so a restart cannot undo
 //     what the coordinators have learned.
@@ -20,16 +20,18 @@ func (g *ExecutorGroup) MarkDamaged(now Time, id partition.ID, reason string) {
 	}
 }
 
-// markCorrupt gives the copy a worse mark.
+// markCorrupt marks the copy, unless it already carries the same mark or a worse one. A diverged primary steps down.
 func (r *replica) markCorrupt(mark partition.Mark, reason string) {
 	if mark <= r.mark {
 		return
 	}
+
 	r.wake()
 	r.mark = mark
 	r.markedIn = r.adopted
 	r.persistAdoption()
 	r.report(Observation{Kind: CorruptReplica, Partition: r.id, Sequence: r.applied, Reason: reason})
+
 	r.grantUntil = NoTime
 	if r.isDiverged() && r.isPrimary() {
 		r.rejectUnlogged()
@@ -51,9 +53,9 @@ func (r *replica) clearMark() {
 func (r *replica) isMarked() bool   { return r.mark != partition.Unmarked }
 func (r *replica) isDiverged() bool { return r.mark == partition.Diverged }
 
-// isObsolete reports whether the copy is to be discarded: the map relies only on other copies, and this one has
-// another lineage or was marked in an earlier epoch. An obsolete copy has acknowledged nothing in the present
-// epoch, so no primary can add it to the in-sync set.
+// isObsolete reports whether the copy should be discarded: the map relies only on other copies, and this one belongs
+// to another lineage or was marked in an earlier epoch. An obsolete copy acknowledges nothing in the current epoch, so
+// no primary can add it to the in-sync set.
 func (r *replica) isObsolete() bool {
 	if r.role != Learner || r.isEligible() {
 		return false
@@ -61,8 +63,8 @@ func (r *replica) isObsolete() bool {
 	return r.lineage != r.conf.Lineage || (r.isMarked() && r.markedIn < r.conf.Epoch)
 }
 
-// tryDiscard replaces an obsolete copy by an empty one. It is called for the primary's messages, so the copy stays
-// while no primary could rebuild it.
+// tryDiscard replaces an obsolete copy with an empty one. It runs only when a message arrives from the primary, so the
+// copy is kept as long as there is no primary that could rebuild it.
 func (r *replica) tryDiscard() {
 	if !r.isObsolete() || r.isWriting() || r.group.frozenUpTo != NotFrozen {
 		return
@@ -70,6 +72,7 @@ func (r *replica) tryDiscard() {
 	if !r.crossSwitchpoints() || !r.isObsolete() {
 		return
 	}
+
 	r.forgetCopy()
 	r.openState()
 	r.persistAdoption()

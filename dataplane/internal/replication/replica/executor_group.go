@@ -1,10 +1,10 @@
 // Package replica implements the replication protocol of partitions: primary-backup replication
 // after PacificA (Lin et al., 2008), with leases for reads. It is a deterministic state machine.
 // An executor of the node calls each ExecutorGroup with messages, operations, completed disk writes, maps
-// and clock readings. One goroutine makes all calls to an executor group. The package has no goroutine, clock,
-// socket, file or random source. The simulator runs the same code.
+// and clock readings. One goroutine makes all calls to an executor group. The package uses no goroutine, clock,
+// socket, file or random source, which lets the simulator run the same code.
 //
-// DESIGN.md explains the protocol. RULES.md has the rules that comments name (W1, C2, T3, ...).
+// DESIGN.md explains the protocol. RULES.md lists the rules that comments refer to (W1, C2, T3, ...).
 package replica
 
 import (
@@ -20,16 +20,16 @@ import (
 
 // The output of an executor group depends only on its inputs and their order, so the simulator can replay any run. Code
 // that produces output must not depend on the order of a Go map. The group's time never goes back, although an input
-// may have an older reading. Otherwise an expired lease could hold again.
+// may carry an older clock reading, because an expired lease could otherwise become valid again.
 //
 // Step admits messages only from the newest known incarnation of a node, and from the store that the map names. An
-// acknowledgement of any other process says nothing about the disk that the map relies on (W2).
+// acknowledgement from any other process proves nothing about the disk that the map relies on (W2).
 
 // ExecutorGroups is the number of executor groups per node. It is part of the protocol between nodes: a
 // beacon is about one group, and goes to the same group of the other node.
 const ExecutorGroups = 8
 
-// ExecutorGroupOf returns the executor group of a partition. A partition has the same group on every node.
+// ExecutorGroupOf returns the executor group of a partition, which is the same on every node.
 func ExecutorGroupOf(id partition.ID) int { return int(id % ExecutorGroups) }
 
 // Time is a reading of this node's monotonic clock, in nanoseconds. The clock also runs while the
@@ -46,7 +46,7 @@ func (t Time) Add(d time.Duration) Time { return t + Time(d) }
 // Sub returns the duration t-u.
 func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 
-// ExecutorGroup has the replicas of one group of a node's partitions, and their beacons. It is not
+// ExecutorGroup manages the replicas of one group of a node's partitions, and their beacons. It is not
 // safe for concurrent use. Its owner passes the current clock reading with each input, and calls
 // TakeOutput after each batch of inputs.
 type ExecutorGroup struct {
@@ -56,7 +56,7 @@ type ExecutorGroup struct {
 
 	mapState
 	replicas    map[partition.ID]*replica
-	sorted      []*replica                      // the replicas in the order of partitions, so that the simulator can replay runs
+	sorted      []*replica                      // the replicas sorted by partition, for deterministic iteration
 	peers       map[partition.NodeID]Peer       // the newest incarnation seen of each node
 	connections map[partition.NodeID]connection // the state of each replication link
 
@@ -74,8 +74,8 @@ type ExecutorGroup struct {
 	nextSweep        int       // index among the visited replicas where the next sweep of expired values starts
 
 	lastRecord uint64     // the number of the last record handed out
-	unsynced   []unsynced // the list is sorted by record number
-	sendQueue  []*replica // these replicas have messages to send
+	unsynced   []unsynced // the records on their way to the disk, sorted by number
+	sendQueue  []*replica // the replicas with messages to send
 	out        Output
 }
 
@@ -112,6 +112,7 @@ func (g *ExecutorGroup) Load(c Copy) {
 	r.mark = c.Mark
 	r.markDurable = c.Mark
 	r.unverified = !c.Verified
+
 	r.log.reset(c.Applied)
 	r.clock.observeEntry(c.LoggedAt, g.cfg.StartedAt)
 	r.transactions.reset(c.State.Unfinished())
@@ -121,11 +122,13 @@ func (g *ExecutorGroup) Load(c Copy) {
 		r.transactions.appended(e)
 		r.log.append(e)
 	}
+
 	r.durable = r.log.last().Sequence
 	r.accepted = r.durable
 	r.committed = c.Applied.Sequence
 	r.applied = c.Applied.Sequence
 	r.flushed = c.Applied.Sequence
+
 	if r.isDiverged() {
 		r.publish() // stale reads need no view
 	}
@@ -136,10 +139,12 @@ func (g *ExecutorGroup) Load(c Copy) {
 func (g *ExecutorGroup) Step(now Time, from Peer, m *Message) {
 	g.advanceClock(now)
 	known := g.peers[from.Node]
-	if !g.registered || from.Node == g.cfg.Self.Node || from.Store != known.Store || from.Incarnation.SupersededBy(known.Incarnation) {
+	isCurrent := from.Store == known.Store && !from.Incarnation.SupersededBy(known.Incarnation)
+	if !g.registered || from.Node == g.cfg.Self.Node || !isCurrent {
 		return
 	}
 	g.peers[from.Node] = from
+
 	switch m.Kind {
 	case BeaconMessage:
 		if m.Beacon != nil {
@@ -194,6 +199,7 @@ func (g *ExecutorGroup) WaitsForLock(op *Operation) bool {
 func (g *ExecutorGroup) SetConnected(now Time, node partition.NodeID, up bool) {
 	g.advanceClock(now)
 	g.connections[node] = connection{up: up, since: g.now}
+
 	for _, r := range g.sorted {
 		pr := r.progressOf(node)
 		if pr == nil {
@@ -216,17 +222,19 @@ func (g *ExecutorGroup) owns(id partition.ID) bool {
 // advanceClock sets the time of an input. Inputs may arrive with slightly older readings.
 func (g *ExecutorGroup) advanceClock(now Time) { g.now = max(g.now, now) }
 
-// replica returns the partition's replica. It adds an idle replica if the executor group has none.
+// replica returns the partition's replica, creating an idle one if necessary.
 func (g *ExecutorGroup) replica(id partition.ID) *replica {
 	if r := g.replicas[id]; r != nil {
 		return r
 	}
+
 	r := &replica{group: g, id: id, slot: len(g.schedule.slots)}
 	g.schedule.slots = append(g.schedule.slots, slot{replica: r})
 	g.schedule.allDue = true // each log may keep less in memory now
 	r.dirtyKeys = new(DirtyKeys)
 	r.transactions.locks.groupBytes = &g.preparedBytes
 	r.clock = loggedClock{at: g.now}
+
 	g.replicas[id] = r
 	at, _ := slices.BinarySearchFunc(g.sorted, id, func(r *replica, id partition.ID) int {
 		return int(int64(r.id) - int64(id))
@@ -235,15 +243,15 @@ func (g *ExecutorGroup) replica(id partition.ID) *replica {
 	return r
 }
 
-// shared returns a node's ID in the memory that all replicas of the executor group share. Beacons compare the IDs of each
-// partition, and a copy for each replica would cost a cache miss.
+// shared interns a node's ID, so that all replicas of the executor group use the same string. Beacons compare the IDs
+// for every partition, and a separate copy per replica would cost a cache miss.
 func (g *ExecutorGroup) shared(node partition.NodeID) partition.NodeID {
 	return cmp.Or(g.peers[node].Node, node)
 }
 
 func compareNodes(a, b partition.NodeID) int { return strings.Compare(string(a), string(b)) }
 
-// Output is the work that an ExecutorGroup has for its driver. The driver hands the records to the WAL, then
+// Output is the work that an ExecutorGroup leaves to its driver. The driver hands the records to the WAL, then
 // sends the messages and the responses, and does the rest. The driver does not wait for the WAL in
 // between: the executor group acknowledges and commits entries only after ExecutorGroup.Synced.
 type Output struct {
@@ -254,7 +262,7 @@ type Output struct {
 	LastRecord       uint64
 	Messages         []Envelope
 	Responses        []Response
-	Changes          []partition.Change // the coordinators get these changes; the executor group resends lost changes
+	Changes          []partition.Change // proposals for the coordinators; the executor group resends lost ones
 	SnapshotRequests []SnapshotRequest
 	Observations     []Observation
 	Overdue          []Overdue // the driver runs twophase.Recover for each
@@ -266,6 +274,7 @@ func (g *ExecutorGroup) TakeOutput(out *Output) {
 	if g.fenced {
 		g.discardOutput()
 	}
+
 	for i := 0; i < len(g.sendQueue); i++ { // sending may queue more
 		g.sendQueue[i].sendQueued = false
 		g.sendQueue[i].sendPending()
@@ -274,13 +283,20 @@ func (g *ExecutorGroup) TakeOutput(out *Output) {
 	if g.shouldSendBeacons() {
 		g.sendBeacons()
 	}
+
 	g.out.LastRecord = 0
 	if len(g.out.Records) > 0 {
 		g.out.LastRecord = g.lastRecord
 	}
+
 	empty := Output{
-		Records: out.Records[:0], Messages: out.Messages[:0], Responses: out.Responses[:0],
-		Changes: out.Changes[:0], SnapshotRequests: out.SnapshotRequests[:0], Observations: out.Observations[:0], Overdue: out.Overdue[:0],
+		Records:          out.Records[:0],
+		Messages:         out.Messages[:0],
+		Responses:        out.Responses[:0],
+		Changes:          out.Changes[:0],
+		SnapshotRequests: out.SnapshotRequests[:0],
+		Observations:     out.Observations[:0],
+		Overdue:          out.Overdue[:0],
 	}
 	*out = g.out
 	g.out = empty
@@ -305,13 +321,13 @@ func (r *replica) sendPending() {
 	}
 }
 
-func (r *replica) respond(a Response) {
-	a.Partition = r.id
-	a.Lineage = r.lineage
+func (r *replica) respond(response Response) {
+	response.Partition = r.id
+	response.Lineage = r.lineage
 	if r.conf != nil {
-		a.Epoch = r.conf.Epoch
+		response.Epoch = r.conf.Epoch
 	}
-	r.group.out.Responses = append(r.group.out.Responses, a)
+	r.group.out.Responses = append(r.group.out.Responses, response)
 }
 
 func (r *replica) send(to partition.NodeID, m Message) {

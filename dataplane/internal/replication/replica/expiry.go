@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// A value expires by an entry of its own, and the primary reports it as gone only when that entry is committed. The
-// next primary's logged time may be behind, so an expiry without an entry could let the value appear again (Q5, W5).
+// An expired value is deleted by a log entry, and the primary reports it as gone only once that entry is committed. The
+// next primary's logged time may be behind, so without the entry the value could reappear (Q5, W5).
 //
 // The sweep deletes a value only if it is the newest version of its key, because an uncommitted write may have replaced
 // it. A locked key waits, because its transaction has voted on the value (X3).
@@ -25,20 +25,21 @@ func (r *replica) readExpired(op Operation) {
 		}
 		e = r.deleteExpired(op.Key)
 	}
-	a := Response{Tag: op.Tag, Outcome: NotFound}
+
+	response := Response{Tag: op.Tag, Outcome: NotFound}
 	if e.Kind == entry.Put {
-		a.Outcome = Found
-		a.Value = e.Value
-		a.Result = entry.Result{Sequence: e.Sequence, Existed: true}
-		a.Format = e.Format
-		a.ExpiresIn = e.Version().TimeLeft(r.loggedNow())
+		response.Outcome = Found
+		response.Value = e.Value
+		response.Result = entry.Result{Sequence: e.Sequence, Existed: true}
+		response.Format = e.Format
+		response.ExpiresIn = e.Version().TimeLeft(r.loggedNow())
 	}
-	r.respondUnlogged(&op, e.Sequence, a)
+	r.respondUnlogged(&op, e.Sequence, response)
 }
 
 // deleteExpired logs the deletion of an expired value.
 func (r *replica) deleteExpired(key []byte) *entry.Entry {
-	// The entry has a copy of the key, because the key may share an array with a large value.
+	// Copy the key, because it may share an array with a large value.
 	e := &entry.Entry{Kind: entry.Delete, Existed: true, Key: bytes.Clone(key)}
 	r.appendOwnEntry(nil, e)
 	return e
@@ -61,7 +62,7 @@ func (g *ExecutorGroup) sweepExpired(due []*replica) {
 // copies restart, logged time falls back by at most this much (Q5).
 const timeEntryInterval = time.Minute
 
-// nextSweep returns a time before which the sweep has nothing to do for this primary, unless it gets an input.
+// nextSweep returns the earliest time at which the sweep may find work for this primary, barring new input.
 func (r *replica) nextSweep() Time {
 	if len(r.transactions.locks.expired) > 0 {
 		return r.group.now
@@ -70,26 +71,37 @@ func (r *replica) nextSweep() Time {
 	if next == entry.Never {
 		return never
 	}
+
 	left := min(next-min(next, r.clock.last), entry.LoggedTime(timeEntryInterval/time.Millisecond))
 	return r.clock.at.Add(time.Duration(left) * time.Millisecond)
 }
 
-// sweepExpired deletes up to limit expired values of this partition, and returns the number of examined
-// keys. The sweep does nothing while operations wait in the queue, many entries wait to be
-// committed, or a node lacks the memory.
+// maySweep reports whether this replica can log deletions without delaying clients. It cannot while operations are
+// queued, many entries are uncommitted, or a node is short of memory.
+func (r *replica) maySweep() bool {
+	canCommit := r.role == Serving && r.change == nil && !r.isBelowMinInSync()
+	if !canCommit || len(r.queue) > 0 {
+		return false
+	}
+
+	uncommitted := r.log.bytes(r.committed, r.log.last().Sequence)
+	return uncommitted <= r.group.cfg.MaxInflightBytes/4 && r.group.pacing.allowsSweep(r)
+}
+
+// sweepExpired deletes up to limit expired values of this partition, and returns the number of keys it examined.
 func (r *replica) sweepExpired(limit int) int {
-	if r.role != Serving || r.change != nil || len(r.queue) > 0 || r.isBelowMinInSync() {
+	if !r.maySweep() {
 		return 0
 	}
-	if r.log.bytes(r.committed, r.log.last().Sequence) > r.group.cfg.MaxInflightBytes/4 || !r.group.pacing.allowsSweep(r) {
-		return 0
-	}
+
+	// Start with the keys that earlier sweeps had to skip because they were locked.
 	if freed := r.transactions.locks.takeExpired(limit); len(freed) > 0 {
 		for _, key := range freed {
 			r.sweepKey([]byte(key))
 		}
 		return len(freed)
 	}
+
 	next := r.state.NextExpiry()
 	if next == entry.Never {
 		return 0
@@ -100,6 +112,7 @@ func (r *replica) sweepExpired(limit int) int {
 		}
 		return 0
 	}
+
 	keys, err := r.state.Expired(r.loggedNow(), limit)
 	if err != nil {
 		return 0 // storage reports the damage itself

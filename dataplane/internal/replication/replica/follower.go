@@ -11,8 +11,8 @@ import (
 )
 
 // A follower acknowledges only entries that are on its disk and match the log of this epoch's primary. The primary
-// commits on that word, so an unsynced entry, or one of a deposed primary, could lose an acknowledged write (W2). The
-// epoch must be on disk too, or a crash could return the follower to an earlier primary (W4).
+// commits on that basis, so an unsynced entry, or one from a deposed primary, could lose an acknowledged write (W2).
+// The epoch must be on disk too, or a crash could return the follower to an earlier primary (W4).
 //
 // A follower drops an entry only when a different one arrives for its sequence or an earlier one. It learns of a commit
 // later than the client, so a log that is cut to the known commit could lose acknowledged writes (T2). If a committed
@@ -20,13 +20,15 @@ import (
 
 // isFollowing reports whether this replica follows the sender as its primary.
 func (r *replica) isFollowing(from Peer) bool {
-	return (r.role == Secondary || r.role == Learner) && !r.isSilent() && r.conf.Primary == from.Node
+	isFollower := r.role == Secondary || r.role == Learner
+	return isFollower && !r.isSilent() && r.conf.Primary == from.Node
 }
 
 // isSilent reports whether the primary must not count on this replica: its copy is diverged or obsolete (C9), or it
-// is a learner on a node that shuts down.
+// is a learner on a node that is shutting down.
 func (r *replica) isSilent() bool {
-	return r.isDiverged() || r.isObsolete() || (r.role == Learner && r.group.shuttingDown)
+	isLeaving := r.role == Learner && r.group.shuttingDown
+	return r.isDiverged() || r.isObsolete() || isLeaving
 }
 
 // onProbe reports the end of this log, so that the primary knows what to fetch or to send (T1, K1).
@@ -35,7 +37,12 @@ func (r *replica) onProbe(from Peer) {
 		return
 	}
 	r.ackedSinceProbe = false
-	r.send(from.Node, Message{Kind: ProbeReply, Last: r.log.last(), First: r.log.base.Sequence + 1, Committed: r.committed})
+	r.send(from.Node, Message{
+		Kind:      ProbeReply,
+		Last:      r.log.last(),
+		First:     r.log.base.Sequence + 1,
+		Committed: r.committed,
+	})
 }
 
 // onFetch sends a new primary the entries that it lacks, because they may be committed (T1).
@@ -43,6 +50,7 @@ func (r *replica) onFetch(from Peer, m *Message) {
 	if !r.isFollowing(from) {
 		return
 	}
+
 	reply := Message{Kind: FetchReply, Previous: m.Previous, Last: r.log.last()}
 	if m.Previous.Sequence < r.log.base.Sequence || !r.log.has(m.Previous) {
 		reply.Mismatch = true
@@ -73,22 +81,29 @@ func (r *replica) onAppend(from Peer, m *Message) {
 		r.rejectAppend(from, m)
 		return
 	}
+
 	last, ok := r.storeEntries(from.Node, m)
 	if !ok {
 		return
 	}
+
 	r.matched = max(r.matched, last)
 	r.accepted = max(r.accepted, last)
 	r.leaderCommit = max(r.leaderCommit, m.Committed)
 	r.primaryEnd = cmp.Or(r.primaryEnd, m.Last.Sequence)
 	r.maybeVerify()
 	r.applyCommitted()
-	if len(m.Entries) == 0 && r.state != nil { // only a commit update has the time; no entry may follow a snapshot
+
+	// Commit updates carry the logged time, because a snapshot is not necessarily followed by an entry (Q5).
+	if len(m.Entries) == 0 && r.state != nil {
 		r.clock.observeUpdate(m.Logged, r.group.now)
 		r.state.SetLoggedNow(r.loggedNow())
 	}
+
+	isPrimaryWaiting := m.Configuration != nil || !r.ackedSinceProbe
+	isAlreadySynced := len(m.Entries) > 0 && r.matched <= r.durable
 	switch {
-	case m.Configuration != nil || !r.ackedSinceProbe || (r.matched <= r.durable && len(m.Entries) > 0):
+	case isPrimaryWaiting || isAlreadySynced:
 		r.scheduleAck(ackNow)
 	case len(m.Entries) > 0:
 		r.scheduleAck(ackWhenSynced)
@@ -98,13 +113,15 @@ func (r *replica) onAppend(from Peer, m *Message) {
 }
 
 // rejectAppend replies to entries whose previous entry is not in this log, with a hint where the logs
-// may match. If this log has a different committed entry there, the copy is corrupt.
+// may match. If this log contains a different committed entry there, the copy is corrupt.
 func (r *replica) rejectAppend(from Peer, m *Message) {
 	if here, known := r.log.position(m.Previous.Sequence); known && here.Sequence <= r.committed {
-		r.markCorrupt(partition.Diverged, fmt.Sprintf("committed entry %d has epoch %d here, and epoch %d on primary %s",
-			here.Sequence, here.Epoch, m.Previous.Epoch, from.Node))
+		reason := fmt.Sprintf("committed entry %d has epoch %d here, and epoch %d on primary %s",
+			here.Sequence, here.Epoch, m.Previous.Epoch, from.Node)
+		r.markCorrupt(partition.Diverged, reason)
 		return
 	}
+
 	seq := r.log.findConflictByEpoch(m.Previous)
 	if seq >= m.Previous.Sequence && seq > r.log.base.Sequence {
 		seq = m.Previous.Sequence - 1
@@ -125,9 +142,11 @@ func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint6
 		if r.log.has(e.Position) {
 			continue
 		}
+
 		if e.Sequence <= r.log.last().Sequence {
 			if e.Sequence <= r.committed {
-				r.markCorrupt(partition.Diverged, fmt.Sprintf("committed entry %d differs from that of primary %s", e.Sequence, primary))
+				reason := fmt.Sprintf("committed entry %d differs from that of primary %s", e.Sequence, primary)
+				r.markCorrupt(partition.Diverged, reason)
 				return last, false
 			}
 			r.truncateFrom(e.Sequence)
@@ -145,15 +164,15 @@ func (r *replica) applyCommitted() {
 	}
 }
 
-// ackUrgency says when a follower sends its next acknowledgement. Each acknowledgement costs a frame,
-// and wakes up the primary. So a follower acknowledges entries once, after their sync. The follower
-// acknowledges a commit update together with the next entries.
+// ackUrgency determines when a follower sends its next acknowledgement. Because each one costs a frame and wakes up the
+// primary, a follower acknowledges entries only once, after their sync, and acknowledges a commit update together with
+// the next entries.
 type ackUrgency uint8
 
 const (
 	ackNone       ackUrgency = iota
-	ackLater                 // the follower acknowledges a commit update before the primary resends the update (Timings.ResendAfter)
-	ackWhenSynced            // the follower acknowledges entries after their sync, at the latest with the next tick
+	ackLater                 // for a commit update: before the primary resends it (Timings.ResendAfter)
+	ackWhenSynced            // for entries: after their sync, or with the next tick at the latest
 	ackNow
 )
 
@@ -180,9 +199,13 @@ func (r *replica) tickAck() {
 
 // sendAck sends the acknowledgement that is due.
 func (r *replica) sendAck() {
-	if r.ackDue != ackNow || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == noNode || r.isSilent() {
+	if r.ackDue != ackNow || r.adoptedDurable < r.conf.Epoch {
 		return
 	}
+	if r.conf.Primary == noNode || r.isSilent() {
+		return
+	}
+
 	r.ackDue = ackNone
 	r.ackedSinceProbe = true
 	r.send(r.conf.Primary, Message{

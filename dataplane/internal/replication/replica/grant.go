@@ -11,9 +11,10 @@ import (
 // would otherwise serve old values (L6, C3):
 //
 //   - The holder counts from its own reply to an earlier beacon, so a delay shortens the grant. The primary counts from
-//     when it sends the grant, and G/L times as long. It forgets a grant earlier only with a proof of its end.
-//   - A grant never outlasts the primary's lease. So a successor that has waited for its promises, or has a release,
-//     has waited for all grants too (L4).
+//     when it sends the grant, and extends the duration by the factor G/L (see Timings) to cover clock drift. It
+//     forgets a grant earlier only with proof that the grant has ended.
+//   - A grant never outlasts the primary's lease. A successor whose promises have expired or were released has
+//     therefore waited for all grants too (L4).
 //   - A learner may have promised nothing. It is added only after the grants from that time have ended, because as a
 //     primary it would not wait for them (L7).
 
@@ -29,10 +30,10 @@ type issuedGrant struct {
 
 func (g *issuedGrant) isHeldBy(p Peer) bool { return g.node == p.Node && g.holder == p.Incarnation }
 
-// issuedGrants has at most one element for each node.
+// issuedGrants contains at most one element per node.
 type issuedGrants []issuedGrant
 
-// to returns the grants to a node; zero if there are none.
+// to returns the grants issued to a node, or the zero value if there are none.
 func (l issuedGrants) to(node partition.NodeID) issuedGrant {
 	if i := l.index(node); i >= 0 {
 		return l[i]
@@ -56,9 +57,9 @@ func (r *replica) dropGrants(hasEnded func(issuedGrant) bool) bool {
 	return len(r.grants) < before
 }
 
-// A grant counts from the holder's reply to the beacon before, and so must last two beacon intervals,
-// until the next grant arrives. grantMargin allows for late beacons. A longer grant would delay writes
-// when its holder fails (C3).
+// grantMargin allows for late beacons. A grant counts from the holder's reply to the previous beacon, so it must last
+// two beacon intervals plus this margin until the next grant arrives. A longer grant would delay writes when its holder
+// fails (C3).
 const grantMargin = 100 * time.Millisecond
 
 // issueGrant returns the duration of the read grant in a beacon, or NoGrant.
@@ -66,6 +67,7 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 	if !r.mayGrant(pr, to) {
 		return NoGrant
 	}
+
 	now := r.group.now
 	until, _ := r.lease()
 	for _, l := range r.progress {
@@ -78,6 +80,7 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 	if until <= now {
 		return NoGrant
 	}
+
 	length := min(until.Sub(now), 2*r.group.cfg.Timings.BeaconInterval+grantMargin)
 	outstandingUntil := now.Add(r.group.promiseDuration(length))
 	for _, l := range r.progress {
@@ -85,6 +88,7 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 			l.lease.unpromisedUntil = max(l.lease.unpromisedUntil, outstandingUntil)
 		}
 	}
+
 	i := r.grants.index(pr.node)
 	if i < 0 {
 		i = len(r.grants)
@@ -105,13 +109,17 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 		return false
 	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != to.incarnation:
 		return false // the keys of entries that the replica lacks would look clean (R1)
-	case r.recallingGrants, r.isAvoidingFull(), r.move.successor != noNode, r.move.outgoing == pr.node, r.group.hasSlowDisk(), to.isSlow && r.mayRemoveSlow(pr), r.isMarked():
-		return false // the change that is planned would wait for the grant
+	case r.recallingGrants, r.isAvoidingFull(), r.isMarked(),
+		r.move.successor != noNode, r.move.outgoing == pr.node,
+		r.group.hasSlowDisk(), to.isSlow && r.mayRemoveSlow(pr):
+		return false // an upcoming change would have to wait for the grant
 	}
+
 	// The grants of an earlier incarnation, at another address, must expire first.
 	if g := r.grants.to(pr.node); g.holder != pr.incarnation && r.group.now < g.until {
 		return false
 	}
+
 	if r.change == nil {
 		return true
 	}
@@ -119,15 +127,19 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 	return stays
 }
 
-// receiveGrant takes the read grant of a claim. The grant counts from since: when this node sent the reply that the
-// beacon acknowledges, if that time is known. A claim without a grant ends earlier grants. logged is the primary's
-// logged time when it sent the claim. It gives the horizon, so that readers serve no value that may have expired (R2).
+// receiveGrant accepts the read grant in a claim. A claim without a grant ends earlier grants.
+//
+// The grant starts at since, when this node sent the reply that the beacon acknowledges. If known is false, that time
+// was forgotten and the grant is ignored. logged is the primary's logged time when it sent the claim. It determines the
+// horizon, which keeps readers from serving a value that may have expired (R2).
 func (r *replica) receiveGrant(from Peer, c *Claim, logged time.Duration, since Time, known bool) {
 	if r.role != Secondary || r.conf.Primary != from.Node {
 		return
 	}
+
 	r.grantUntil = NoTime
-	if known && c.Grant > 0 && c.Epoch == r.conf.Epoch && !r.isMarked() {
+	isGranted := c.Grant > 0 && c.Epoch == r.conf.Epoch
+	if isGranted && known && !r.isMarked() {
 		r.grantUntil = since.Add(min(c.Grant, r.group.cfg.Timings.Lease))
 		r.grantOrigin = r.group.now.Add(-logged)
 		r.grantHorizon = toLoggedTime(logged + r.group.promiseDuration(c.Grant))
@@ -148,7 +160,8 @@ func (r *replica) dropStaleGrants(from Peer) {
 func (r *replica) dropGrantsOfExited(old *partition.Configuration) {
 	r.dropGrants(func(g issuedGrant) bool {
 		pr := r.progressOf(g.node)
-		return pr != nil && pr.incarnation == g.holder && g.holder != r.group.peers[g.node].Incarnation && old.InSync(g.node) && r.conf.InSync(g.node)
+		hasRestarted := pr != nil && pr.incarnation == g.holder && g.holder != r.group.peers[g.node].Incarnation
+		return hasRestarted && old.InSync(g.node) && r.conf.InSync(g.node)
 	})
 }
 
@@ -160,7 +173,7 @@ func (r *replica) dropReturnedGrant(from Peer, beaconID uint64) {
 	}
 }
 
-// dropGrantsTo forgets all grants to a process that shuts down, and so accepts no more.
+// dropGrantsTo forgets all grants to a process that is shutting down, and therefore accepts no more.
 func (g *ExecutorGroup) dropGrantsTo(from Peer) {
 	for _, r := range g.sorted {
 		if r.dropGrants(func(grant issuedGrant) bool { return grant.isHeldBy(from) }) {
@@ -177,16 +190,22 @@ func (r *replica) lastGrantExpiry() (end Time) {
 	return end
 }
 
+// hasOutstandingGrants reports whether any grant may still be valid, including unknown grants of earlier primaries.
+func (r *replica) hasOutstandingGrants() bool {
+	return r.group.now < max(r.lastGrantExpiry(), r.unknownGrantsUntil)
+}
+
 // hasNoUnpromisedGrants reports whether all grants that were given without the learner's promise
 // have expired (L7).
 func (r *replica) hasNoUnpromisedGrants(pr *progress) bool {
-	return r.group.now >= pr.lease.unpromisedUntil || r.group.now >= max(r.lastGrantExpiry(), r.unknownGrantsUntil)
+	return r.group.now >= pr.lease.unpromisedUntil || !r.hasOutstandingGrants()
 }
 
 // recallGrants takes all grants back while they prevent the addition of a learner (L7). A recall takes
 // one round, and so is faster than waiting for the grants to expire.
 func (r *replica) recallGrants() {
-	needed := r.role == Serving && r.change == nil && slices.ContainsFunc(r.progress, func(pr *progress) bool { return r.isPromotable(pr) && !r.hasNoUnpromisedGrants(pr) })
+	waitsForGrants := func(pr *progress) bool { return r.isPromotable(pr) && !r.hasNoUnpromisedGrants(pr) }
+	needed := r.role == Serving && r.change == nil && slices.ContainsFunc(r.progress, waitsForGrants)
 	if needed && !r.recallingGrants {
 		r.group.beacons.due = true
 	}
@@ -195,14 +214,16 @@ func (r *replica) recallGrants() {
 
 // BeginShutdown prepares for the exit of this process (L4). Primaries recall their read grants.
 // Secondaries return their grants, and say so in each reply to a beacon. Learners acknowledge no more
-// entries, so that no primary adds a learner. Everything else continues until the map has other
+// entries, so that no primary adds a learner. Everything else continues until the map names other
 // primaries.
 func (g *ExecutorGroup) BeginShutdown(now Time) {
 	g.advanceClock(now)
 	g.shuttingDown = true
 	g.beacons.due = true
+
 	for _, r := range g.sorted {
-		if r.grantUntil != NoTime || r.role == Serving { // a sole primary resigns, so an eligible replica may follow (C5)
+		// A primary publishes too, because a sole one resigns so that an eligible replica can succeed it (C5).
+		if r.grantUntil != NoTime || r.role == Serving {
 			r.grantUntil = NoTime
 			r.publish()
 		}
@@ -218,6 +239,7 @@ func (g *ExecutorGroup) GrantsSettled(now Time) bool {
 		if g.now < r.lastGrantExpiry() {
 			return false
 		}
+
 		if r.role != Secondary || r.conf.Primary == noNode {
 			continue
 		}

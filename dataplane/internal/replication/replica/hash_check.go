@@ -9,9 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A check compares the rolling hashes of all in-sync replicas at one sequence. They differ only if a replica has
-// applied other entries than the rest, because of a hardware fault or a bug. Hashes of different sequences would accuse
-// healthy replicas, so a replica that has applied more takes no part.
+// A hash check compares the rolling hashes of all in-sync replicas at one sequence. They differ only if a hardware
+// fault or a bug made a replica apply different entries. A replica that is already past that sequence skips the check,
+// because comparing different sequences would accuse healthy replicas.
 //
 // A replica is marked only if it differs from a majority of all in-sync replicas, not just of those that replied. A
 // marked copy is discarded, so a guess could destroy the correct one. Without a majority, the primary only reports.
@@ -19,13 +19,17 @@ import (
 // hashCheckTimeout is how long a primary waits for the hashes of one check.
 const hashCheckTimeout = 5 * time.Second
 
-// hashRecheckDelay is the time until the next check after a secondary has differed. MarkCorrupt may be lost.
+// hashCheckPhases is the number of points in each HashCheckInterval at which a node's partitions run their checks.
+// It is small because every phase wakes up idle nodes.
+const hashCheckPhases = 16
+
+// hashRecheckDelay is how soon a check is repeated after it found a corrupt secondary, in case MarkCorrupt was lost.
 const hashRecheckDelay = time.Second
 
 // hashCheck is the state of a primary's hash checks.
 type hashCheck struct {
 	nextAt    Time   // when the next check starts; NoTime before the first check
-	sequence  uint64 // the running check compares the hashes at this entry; noSequence: no check runs
+	sequence  uint64 // the entry at which the running check compares hashes, or noSequence
 	startedAt Time   // when the latest check started
 	hashes    map[partition.NodeID]uint64
 }
@@ -35,11 +39,12 @@ func (r *replica) checkHashes() {
 	c := &r.hashCheck
 	interval := r.group.cfg.Timings.HashCheckInterval
 	now := r.group.now
-	// The first check runs at once: the previous primary's result may be lost. After the first check,
-	// the partitions of a node take turns. Each turn wakes up idle nodes, so there are few turns.
+
+	// The first check runs immediately, because the previous primary's result may be lost. Later checks are staggered.
 	if c.nextAt == NoTime {
-		interval = interval / 16 * time.Duration(1+r.id%16)
+		interval = interval / hashCheckPhases * time.Duration(1+r.id%hashCheckPhases)
 	}
+
 	switch {
 	case c.sequence != noSequence:
 		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
@@ -47,8 +52,10 @@ func (r *replica) checkHashes() {
 		}
 	case now >= c.nextAt && r.log.last().Sequence > 0 && len(r.conf.Replicas) > 1:
 		*c = hashCheck{
-			nextAt: now.Add(interval), startedAt: now, sequence: r.log.last().Sequence,
-			hashes: map[partition.NodeID]uint64{},
+			nextAt:    now.Add(interval),
+			startedAt: now,
+			sequence:  r.log.last().Sequence,
+			hashes:    map[partition.NodeID]uint64{},
 		}
 		for _, pr := range r.progress {
 			if pr.inSync {
@@ -59,7 +66,7 @@ func (r *replica) checkHashes() {
 	}
 }
 
-// nextHashCheck returns when checkHashes has work.
+// nextHashCheck returns when checkHashes must run next.
 func (r *replica) nextHashCheck() Time {
 	switch {
 	case r.hashCheck.sequence != noSequence:
@@ -81,7 +88,10 @@ func (r *replica) onHashCheck(from Peer, m *Message) {
 }
 
 func (r *replica) onHashReply(from Peer, m *Message) {
-	if sender := r.recordReply(from); sender == nil || !sender.inSync || r.hashCheck.sequence == noSequence || m.Last.Sequence != r.hashCheck.sequence {
+	if sender := r.recordReply(from); sender == nil || !sender.inSync {
+		return
+	}
+	if r.hashCheck.sequence == noSequence || m.Last.Sequence != r.hashCheck.sequence {
 		return
 	}
 	r.hashCheck.hashes[from.Node] = m.Hash
@@ -110,6 +120,7 @@ func (r *replica) compareHashes() {
 	c := r.hashCheck
 	r.hashCheck.sequence = noSequence
 	r.hashCheck.hashes = nil
+
 	counts := map[uint64]int{}
 	majority := uint64(0)
 	for _, node := range r.conf.Replicas {
@@ -120,6 +131,7 @@ func (r *replica) compareHashes() {
 			}
 		}
 	}
+
 	observation := Observation{Partition: r.id, Sequence: c.sequence, HashCount: len(c.hashes)}
 	if len(c.hashes) < 2 {
 		return
@@ -129,18 +141,21 @@ func (r *replica) compareHashes() {
 		r.report(observation)
 		return
 	}
+
 	observation.Kind = HashesDiffer
 	if 2*counts[majority] > len(r.conf.Replicas) {
 		observation.CorruptNode = r.firstOutlier(c.hashes, majority)
 	}
 	r.report(observation)
+
 	switch observation.CorruptNode {
 	case noNode:
 	case r.self():
 		r.markCorrupt(partition.Diverged, corruptHashReason(c.sequence))
 	default:
 		r.hashCheck.nextAt = r.group.now.Add(hashRecheckDelay)
-		r.send(observation.CorruptNode, Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}})
+		checked := entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}
+		r.send(observation.CorruptNode, Message{Kind: MarkCorrupt, Last: checked})
 	}
 }
 

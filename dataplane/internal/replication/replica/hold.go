@@ -8,13 +8,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A backup needs all partitions at one point in time, or it could have a client's later write without an earlier one.
-// So each primary stops committing, and reports its position (B1). Resume confirms that position only if the hold has
-// lasted, and the primary has its lease. Without the lease, another primary could have committed meanwhile (B2).
+// A backup must capture all partitions at one point in time, or it could contain a client's later write without an
+// earlier one. Each primary therefore stops committing, and reports its position (B1). Resume confirms that position
+// only if the hold is still in place and the primary's lease is valid. Without the lease, another primary could have
+// committed in the meantime (B2).
 //
-// A hold stops only commits, and ends by itself after MaxHold, so a backup that fails cannot stop the writes (B3). A
-// primary that cannot commit its no-op entry adds its tail, because it may have the last copy of acknowledged writes
-// (B4).
+// A hold stops only commits, and expires after MaxHold, so a failed backup cannot stop the writes (B3). A primary that
+// cannot commit its no-op entry adds its tail, which may be the last copy of acknowledged writes (B4).
 
 // MaxHold is how long a hold lasts without a Resume, on the node's own clock. The next tick then commits (B3).
 const MaxHold = 200 * time.Millisecond
@@ -30,7 +30,7 @@ type Point struct {
 // HoldResult is the result of ExecutorGroup.Hold or ExecutorGroup.Resume.
 type HoldResult uint8
 
-// All results but Held make the points of all partitions void.
+// Any result other than Held invalidates the points of all partitions.
 const (
 	HoldNotServing HoldResult = iota
 	HoldBusy
@@ -40,14 +40,17 @@ const (
 )
 
 var holdResultNames = [...]string{
-	HoldNotServing: "the replica is not a serving primary", HoldBusy: "another backup holds the primary",
-	HoldOver: "the hold ended early, by its time limit or a change of the primary", HoldNoLease: "the primary has no lease", Held: "held",
+	HoldNotServing: "the replica is not a serving primary",
+	HoldBusy:       "another backup holds the primary",
+	HoldOver:       "the hold ended early, by its time limit or a change of the primary",
+	HoldNoLease:    "the primary has no lease",
+	Held:           "held",
 }
 
 // String returns the reason for a rejection.
 func (h HoldResult) String() string { return holdResultNames[h] }
 
-// hold is the mark of a primary that commits nothing for a moment. The zero value means that there is none.
+// hold records that a primary has suspended its commits for a backup. The zero value means that it has not.
 type hold struct {
 	id    uint64
 	since Time
@@ -59,7 +62,7 @@ func (r *replica) isHeld() bool { return r.hold != hold{} }
 func (r *replica) isStranded() bool { return r.role == Committing && r.isBelowMinInSync() }
 
 // Tail returns the unapplied entries of a stranded primary, up to its no-op entry. The previous primary may have
-// acknowledged them. Any other replica has no tail.
+// acknowledged them. For any other replica, Tail returns nil.
 func (g *ExecutorGroup) Tail(p partition.ID) []*entry.Entry {
 	r := g.replicas[p]
 	if r == nil || !r.isStranded() || !r.hasLease() {
@@ -75,6 +78,7 @@ func (g *ExecutorGroup) Decisions(p partition.ID) []entry.Decision {
 	if r == nil || !r.isHeld() {
 		return nil
 	}
+
 	var u entry.Unfinished
 	for _, e := range slices.Concat(r.state.Unfinished(), g.Tail(p)) {
 		u.Apply(e)
@@ -83,8 +87,7 @@ func (g *ExecutorGroup) Decisions(p partition.ID) []entry.Decision {
 }
 
 // Hold stops the commits of a serving or stranded primary until Resume, and returns its applied state (B1). The
-// driver adds the Tail in the same step. Everything else continues.
-// The driver passes each ID to a partition at most once.
+// driver must add the Tail in the same step, and pass each ID to a partition at most once.
 func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldResult) {
 	g.advanceClock(now)
 	r := g.replicas[p]
@@ -94,6 +97,7 @@ func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldRe
 	case r.isHeld(): // holds that overlap could stop the commits forever
 		return Point{}, HoldBusy
 	}
+
 	r.wake()
 	r.hold = hold{id: id, since: g.now}
 	at, _ := r.log.position(r.applied)
@@ -108,6 +112,7 @@ func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
 	if r == nil || r.role < Committing {
 		return HoldOver
 	}
+
 	result := Held
 	if !r.hasLease() {
 		result = HoldNoLease
@@ -115,6 +120,7 @@ func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
 	if !r.isHeld() || r.hold.id != id {
 		return HoldOver
 	}
+
 	r.endHold()
 	r.maybeCommit()
 	return result
@@ -128,7 +134,7 @@ func (r *replica) expireHold() {
 	}
 }
 
-// endHold removes the mark, if there is one.
+// endHold ends the hold, if there is one.
 func (r *replica) endHold() {
 	if r.isHeld() {
 		r.report(Observation{Kind: HoldEnded, Partition: r.id, Pause: r.group.now.Sub(r.hold.since)})

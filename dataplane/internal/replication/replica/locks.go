@@ -10,10 +10,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Every replica knows the locks and commit records of its state and its log, whatever its role. So a new primary has
-// them at once, and a secondary's readers see the locks too (X2). Each counts from when its entry is appended until its
-// end is applied. No timeout removes one, because its transaction may have committed: its age only starts a recovery
-// (X9).
+// Every replica tracks the locks and commit records in its state and its log, whatever its role. A new primary
+// therefore knows them immediately, and a secondary's readers see the locks too (X2). A lock or record is in effect
+// from when its entry is appended until its Finish or Forget is applied. It never times out, because its transaction
+// may have committed. Its age only triggers a recovery (X9).
 //
 // A write waits for the lock of its key, or it could change a value that a vote relies on. A read waits if the lock may
 // change its key, or it could see half of a transaction (X3). A Prepare does not overtake an operation that waits for
@@ -23,21 +23,21 @@ import (
 type unfinished struct {
 	*entry.Entry        // the Prepare or the Decide
 	endedBy      uint64 // the sequence of its unapplied Finish or Forget, or noSequence
-	reportedAt   Time   // when the replica has last asked for its recovery, or NoTime
+	reportedAt   Time   // when the replica last requested its recovery, or NoTime
 }
 
-// age returns how long before a logged time the entry was logged.
+// age returns how long ago the entry was logged.
 func (u *unfinished) age(now entry.LoggedTime) time.Duration {
 	return time.Duration(max(now, u.LoggedAt)-u.LoggedAt) * time.Millisecond
 }
 
-// transactionTable has the locks and commit records of a replica's state and log.
+// transactionTable tracks the locks and commit records in a replica's state and log.
 type transactionTable struct {
 	byID  map[entry.TransactionID]*unfinished
 	locks lockTable
 }
 
-// reset replaces the table's contents by those of a state.
+// reset replaces the table's contents with the unfinished entries of a state.
 func (t *transactionTable) reset(entries []*entry.Entry) {
 	for id := range t.byID {
 		t.remove(id)
@@ -47,7 +47,7 @@ func (t *transactionTable) reset(entries []*entry.Entry) {
 	}
 }
 
-// appended takes the next entry of the log.
+// appended updates the table for an entry that was appended to the log.
 func (t *transactionTable) appended(e *entry.Entry) {
 	switch e.Kind {
 	case entry.Prepare, entry.Decide:
@@ -62,7 +62,7 @@ func (t *transactionTable) appended(e *entry.Entry) {
 	}
 }
 
-// truncated takes an entry that is removed from the log.
+// truncated updates the table for an entry that was removed from the log.
 func (t *transactionTable) truncated(e *entry.Entry) {
 	switch e.Kind {
 	case entry.Prepare, entry.Decide:
@@ -73,7 +73,7 @@ func (t *transactionTable) truncated(e *entry.Entry) {
 	}
 }
 
-// applied takes an entry whose values are readable.
+// applied updates the table for an entry whose values are now readable.
 func (t *transactionTable) applied(e *entry.Entry) {
 	if e.Kind == entry.Finish || e.Kind == entry.Forget {
 		t.remove(e.Step().ID)
@@ -93,7 +93,7 @@ func (t *transactionTable) remove(id entry.TransactionID) {
 	}
 }
 
-// find returns a transaction's entry of a kind, Prepare or Decide; nil if there is none.
+// find returns a transaction's Prepare or Decide entry, depending on kind, or nil if there is none.
 func (t *transactionTable) find(kind entry.Kind, id entry.TransactionID) *unfinished {
 	if u := t.byID[id]; u != nil && u.Kind == kind {
 		return u
@@ -104,7 +104,7 @@ func (t *transactionTable) find(kind entry.Kind, id entry.TransactionID) *unfini
 // Overdue is a lock or a commit record whose driver may have failed (X9), or a lock that is preempted because it may be
 // part of a deadlock (X12).
 type Overdue struct {
-	Partition   partition.ID // the partition has a commit record if it is the step's home, otherwise a lock
+	Partition   partition.ID // the partition holds a commit record if it is the step's home, and a lock otherwise
 	Step        entry.Step
 	IsPreempted bool
 }
@@ -113,7 +113,8 @@ type Overdue struct {
 const RecoveryInterval = time.Second
 
 // takeOverdue returns the committed entries whose recovery is due, in the order of the log.
-func (t *transactionTable) takeOverdue(now Time, committed uint64, needsRecovery func(*unfinished) bool) (due []*unfinished) {
+func (t *transactionTable) takeOverdue(now Time, committed uint64, needsRecovery func(*unfinished) bool) []*unfinished {
+	var due []*unfinished
 	for _, u := range t.byID {
 		isDue := u.Sequence <= committed && u.endedBy == noSequence && needsRecovery(u)
 		if isDue && (u.reportedAt == NoTime || now.Sub(u.reportedAt) >= RecoveryInterval) {
@@ -141,6 +142,7 @@ func (t *transactionTable) status(now entry.LoggedTime) TransactionStatus {
 			s.CommitRecords++
 			continue
 		}
+
 		s.Locks++
 		if oldest == noSequence || u.Sequence < oldest {
 			oldest = u.Sequence
@@ -151,7 +153,7 @@ func (t *transactionTable) status(now entry.LoggedTime) TransactionStatus {
 	return s
 }
 
-// lockBytes has the size of the locks of several replicas.
+// lockBytes accounts for the size of the locks in an executor group.
 type lockBytes struct {
 	total int
 	byID  map[entry.TransactionID]int
@@ -168,22 +170,22 @@ func (b *lockBytes) add(id entry.TransactionID, bytes int) {
 	}
 }
 
-// countedAgainst returns the size of the locks that may reject a transaction's next Prepare. Its own ones are exempt, or
-// the largest transactions could never commit. But the exemption is limited: a Prepare logs the values that it touches,
-// and only the home notices that those of all partitions are too large together.
+// countedAgainst returns the size of the locks that count against a transaction's next Prepare. The transaction's own
+// locks are exempt, or the largest transactions could never commit. The exemption is capped, because a Prepare logs the
+// values that it touches, and only the home notices when their total across all partitions is too large.
 func (b *lockBytes) countedAgainst(id entry.TransactionID) int {
 	return b.total - min(b.byID[id], transaction.MaxEncodedBytes)
 }
 
-// lockTable finds the locked keys of a replica.
+// lockTable indexes the locked keys of a replica.
 type lockTable struct {
-	// keys has the number of locks of each key. A follower may get a key's next Prepare before it applies a Finish.
+	// keys counts the locks on each key. A follower may receive a key's next Prepare before it applies a Finish.
 	keys       map[string]int
-	written    map[string]int // the same for the locks that may change their key
-	published  DirtyKeys      // readers outside the executor see the written keys
+	written    map[string]int // like keys, but only the locks that may change their key
+	published  DirtyKeys      // the written keys, for readers outside the executor
 	groupBytes *lockBytes     // the size of all locks of the executor group
 	hasFreed   bool           // a lock or a turn has ended since the waiting operations were last retried
-	// expired has the keys that a sweep has found locked, sorted. Storage reports them again only after a flush.
+	// expired lists the keys that a sweep found locked, in order. Storage reports them again only after a flush.
 	expired []string
 }
 
@@ -196,6 +198,7 @@ func (l *lockTable) count(e *entry.Entry, n int) {
 		l.keys = map[string]int{}
 		l.written = map[string]int{}
 	}
+
 	l.groupBytes.add(e.Step().ID, n*e.Size())
 	for _, key := range e.Lock().Keys {
 		l.countKey(l.keys, key, n)
@@ -214,18 +217,19 @@ func (l *lockTable) countKey(counts map[string]int, key []byte, n int) {
 	}
 }
 
-// mayChange reports whether a lock has a write of the key.
+// mayChange reports whether a lock contains a pending write of the key.
 func (l *lockTable) mayChange(key []byte) bool { return l.written[string(key)] > 0 }
 
 func (l *lockTable) isLocked(key []byte) bool { return l.keys[string(key)] > 0 }
 
+// deferExpiry remembers a locked key, so that the sweep can revisit it when the lock ends.
 func (l *lockTable) deferExpiry(key []byte) {
 	if at, isKnown := slices.BinarySearch(l.expired, string(key)); !isKnown {
 		l.expired = slices.Insert(l.expired, at, string(key))
 	}
 }
 
-// takeExpired removes and returns up to limit keys of deferExpiry whose locks have ended.
+// takeExpired removes and returns up to limit deferred keys that are no longer locked.
 func (l *lockTable) takeExpired(limit int) (freed []string) {
 	l.expired = slices.DeleteFunc(l.expired, func(key string) bool {
 		isTaken := l.keys[key] == 0 && len(freed) < limit
@@ -237,8 +241,8 @@ func (l *lockTable) takeExpired(limit int) (freed []string) {
 	return freed
 }
 
-// blocks reports whether a key of the operation is locked. Any lock blocks a Remember: a restore relies on it that
-// no write of a client follows that entry.
+// blocks reports whether one of the operation's keys is locked. Any lock blocks a Remember, because a restore requires
+// that no client's write follows that entry.
 func (l *lockTable) blocks(op *Operation) bool {
 	return len(l.keys) > 0 && (op.Action == Remember || hasKeyOf(l.keys, op))
 }
@@ -255,7 +259,7 @@ func hasKeyOf(keys map[string]int, op *Operation) bool {
 	return false
 }
 
-// lockQueue has a primary's operations that wait for locks or turns, in the order of arrival.
+// lockQueue holds a primary's operations that are waiting for locks or turns, in order of arrival.
 type lockQueue struct {
 	operations []Operation
 	keys       map[string]int // the keys of these operations
@@ -289,7 +293,8 @@ func (r *replica) isBlocked(op *Operation) bool {
 	return r.transactions.locks.blocks(op) || r.turns.blocks(op)
 }
 
-// isNextFor reports whether an operation may take its keys: it is not blocked, and overtakes others only in its turn.
+// isNextFor reports whether an operation may acquire its keys. It must not be blocked, and it may overtake waiting
+// operations only if it holds the turn.
 func (r *replica) isNextFor(op *Operation) bool {
 	return !r.isBlocked(op) && (!hasKeyOf(r.lockQueue.keys, op) || r.turns.isHeldBy(op))
 }
@@ -313,11 +318,12 @@ func (r *replica) waitsForLock(op *Operation) bool {
 	return isBlocked
 }
 
-// retryLockQueue proposes the operations again that wait for locks. Those that can run and take no lock go first,
+// retryLockQueue retries the operations that are waiting for locks. Those that can run without locking go first,
 // because they delay no other operation. Those that have waited for half of their time go last. Otherwise a long queue
 // would give its keys only to transactions that time out before they commit (X10).
 func (r *replica) retryLockQueue() {
 	r.transactions.locks.hasFreed = false
+
 	waiting := r.lockQueue.take()
 	later := waiting[:0]
 	for _, op := range waiting {
@@ -327,6 +333,7 @@ func (r *replica) retryLockQueue() {
 			r.propose(op)
 		}
 	}
+
 	var late []Operation
 	for _, op := range later {
 		if r.group.now >= op.lateAt {

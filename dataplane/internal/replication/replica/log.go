@@ -13,12 +13,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The log has no gaps, and its epochs never fall. Only one primary logs in an epoch, so two logs with the same sequence
-// and epoch have the same entries up to there. Every comparison of logs relies on that (W2, T2).
+// The log has no gaps, and its epochs never decrease. Only one primary logs in an epoch, so two logs that share a
+// position (sequence and epoch) are identical up to there. Every comparison of logs relies on that (W2, T2).
 //
-//   - An entry counts as durable only if the log still has it when its sync is reported. Otherwise the sync of a
+//   - An entry counts as durable only if the log still contains it when its sync is reported. Otherwise the sync of a
 //     replaced entry would count for its replacement (W2).
-//   - A key is dirty from before its entry can be acknowledged until its value is readable. So a secondary never serves
+//   - A key is dirty from before its entry can be acknowledged until its value is readable, so a secondary never serves
 //     a value that an acknowledged write has replaced (R1).
 //   - Logged time follows the entries and the monotonic clock, so no TTL depends on a node's wall clock (Q5).
 
@@ -28,6 +28,7 @@ func (r *replica) appendEntry(e *entry.Entry) {
 	r.dirtyKeys.add(e)
 	r.transactions.appended(e)
 	r.log.append(e)
+
 	r.appendedAt = r.group.now
 	if r.log.bytes(r.durable, e.Sequence) <= maxTimedBytes {
 		r.diskTimer.start(e.Sequence, r.group.now)
@@ -49,8 +50,8 @@ func (r *replica) truncateFrom(sequence uint64) {
 	r.accepted = min(r.accepted, sequence-1)
 }
 
-// clearDirtyKeys removes the log's entries from sequence on from the dirty and the locked keys. None of these entries
-// is applied.
+// clearDirtyKeys undoes the effect on the dirty and locked keys of all entries from sequence on. These entries must be
+// unapplied.
 func (r *replica) clearDirtyKeys(sequence uint64) {
 	for s := sequence; ; s++ {
 		e := r.log.at(s)
@@ -72,17 +73,28 @@ type unsynced struct {
 }
 
 // writeRecords hands records of one replica to the driver.
-func (g *ExecutorGroup) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
+func (g *ExecutorGroup) writeRecords(
+	r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record,
+) {
 	g.out.Records = append(g.out.Records, records...)
 	g.lastRecord += uint64(len(records))
-	g.unsynced = append(g.unsynced, unsynced{record: g.lastRecord, replica: r, last: last, adopted: adopted, mark: r.mark})
+	g.unsynced = append(g.unsynced, unsynced{
+		record:  g.lastRecord,
+		replica: r,
+		last:    last,
+		adopted: adopted,
+		mark:    r.mark,
+	})
 }
 
 // Synced reports that the records numbered after+1 to upTo are on disk. The records of one
 // partition are synced in order. The records of different partitions may overtake each other.
 func (g *ExecutorGroup) Synced(now Time, after, upTo uint64) {
 	g.advanceClock(now)
-	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(run unsynced, record uint64) int { return cmp.Compare(run.record, record) })
+	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(run unsynced, record uint64) int {
+		return cmp.Compare(run.record, record)
+	})
+
 	n := first
 	for n < len(g.unsynced) && g.unsynced[n].record <= upTo {
 		run := g.unsynced[n]
@@ -91,11 +103,12 @@ func (g *ExecutorGroup) Synced(now Time, after, upTo uint64) {
 		run.replica.synced(run.last, run.adopted)
 		n++
 	}
+
 	g.unsynced = slices.Delete(g.unsynced, first, n)
 }
 
-// synced continues what waited for this replica's entries up to last, or for the adoption of an
-// epoch, to be on disk.
+// synced records that the entries up to last, or the adoption of an epoch, have reached the disk. It then resumes the
+// work that was waiting for them.
 func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 	if adopted > r.adoptedDurable {
 		r.adoptedDurable = adopted
@@ -105,11 +118,14 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 			r.group.beacons.due = true
 		}
 	}
-	if last.Sequence > r.durable && r.log.has(last) { // the sync does not count if another entry has replaced the last one
+
+	// The sync does not count if its last entry was replaced in the meantime.
+	if last.Sequence > r.durable && r.log.has(last) {
 		r.durable = last.Sequence
 		r.measureSync()
 	}
 	r.maybeVerify()
+
 	switch r.role {
 	case Secondary, Learner:
 		r.scheduleAck(ackNow)
@@ -125,14 +141,21 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 	r.queueSend()
 }
 
+const (
+	// minShrunkCapacity is the capacity up to which a window does not bother to shrink its array.
+	minShrunkCapacity = 64
+	// maxPreallocatedEntries caps the initial capacity of the entries for one message.
+	maxPreallocatedEntries = 64
+)
+
 // window is the part of a partition's log that is in memory: the entries after base, without gaps.
 // The entries up to base are committed and flushed, and are the same in every log of the lineage.
 type window struct {
 	base    entry.Position
 	entries []sizedEntry
 
-	// These fields repeat what the first and the last entry say. Each message and tick needs them, and with hundreds of
-	// partitions those entries are not in the CPU's cache: reading them took 4 % of the CPU time of a pipelined SET.
+	// These fields cache data from the first and the last entry, which every message and tick needs. With hundreds of
+	// partitions, those entries are not in the CPU's cache: reading them took 4 % of the CPU time of a pipelined SET.
 	end               entry.Position // the position of the last entry, or base
 	baseSize, endSize uint64         // the cumulative sizes at base and at end
 }
@@ -148,7 +171,7 @@ func (w *window) reset(base entry.Position) { *w = window{base: base, end: base}
 
 func (w *window) last() entry.Position { return w.end }
 
-// at returns the entry with that sequence; nil outside the window.
+// at returns the entry with that sequence, or nil if it is outside the window.
 func (w *window) at(sequence uint64) *entry.Entry {
 	if sequence <= w.base.Sequence || sequence > w.last().Sequence {
 		return nil
@@ -170,7 +193,7 @@ func (w *window) position(sequence uint64) (entry.Position, bool) {
 	return entry.Position{}, false
 }
 
-// has reports whether the log has the entry at p (T2). Entries before base match every log of the
+// has reports whether the log contains the entry at p (T2). Entries before base match every log of the
 // lineage, because they are committed.
 func (w *window) has(p entry.Position) bool {
 	switch {
@@ -189,7 +212,10 @@ func (w *window) has(p entry.Position) bool {
 // whether their epochs neither decrease nor exceed highest (W2).
 func isContiguous(previous entry.Position, entries []*entry.Entry, highest partition.Epoch) bool {
 	for _, e := range entries {
-		if e == nil || e.Sequence != previous.Sequence+1 || e.Epoch < previous.Epoch || e.Epoch > highest {
+		if e == nil || e.Sequence != previous.Sequence+1 {
+			return false
+		}
+		if e.Epoch < previous.Epoch || e.Epoch > highest {
 			return false
 		}
 		previous = e.Position
@@ -215,15 +241,19 @@ func (w *window) truncate(sequence uint64) {
 
 // trim drops the entries up to sequence from memory.
 func (w *window) trim(sequence uint64) {
-	if e := w.at(sequence); e != nil {
-		n := sequence - w.base.Sequence
-		w.baseSize = w.sizeUpTo(sequence)
-		w.base = e.Position
-		clear(w.entries[:n]) // the values are freed, although the array may stay
-		w.entries = w.entries[n:]
-		if cap(w.entries) > 64 && len(w.entries) < cap(w.entries)/4 {
-			w.entries = append([]sizedEntry(nil), w.entries...)
-		}
+	e := w.at(sequence)
+	if e == nil {
+		return
+	}
+
+	n := sequence - w.base.Sequence
+	w.baseSize = w.sizeUpTo(sequence)
+	w.base = e.Position
+	clear(w.entries[:n]) // the values are freed, although the array may stay
+	w.entries = w.entries[n:]
+
+	if cap(w.entries) > minShrunkCapacity && len(w.entries) < cap(w.entries)/4 {
+		w.entries = append([]sizedEntry(nil), w.entries...)
 	}
 }
 
@@ -252,15 +282,16 @@ func (w *window) after(sequence uint64, limit int) []*entry.Entry {
 		if e == nil || (size > 0 && size+e.Size() > limit) {
 			return out
 		}
+
 		if out == nil {
-			out = make([]*entry.Entry, 0, min(w.last().Sequence-sequence, 64))
+			out = make([]*entry.Entry, 0, min(w.last().Sequence-sequence, maxPreallocatedEntries))
 		}
 		out = append(out, e)
 		size += e.Size()
 	}
 }
 
-// between returns the entries after from, up to and including to. The window must have all these entries.
+// between returns the entries after from, up to and including to. All of them must be in the window.
 func (w *window) between(from, to uint64) []*entry.Entry {
 	out := make([]*entry.Entry, 0, to-from)
 	for s := from + 1; s <= to; s++ {
@@ -281,9 +312,8 @@ func (w *window) findConflictByEpoch(p entry.Position) uint64 {
 	return w.base.Sequence + uint64(i)
 }
 
-// loggedClock tells a partition's logged time (Q5): the time of the last entry, plus the time since
-// this replica made or received that entry. So a new primary continues from the current time, and not
-// from the time of the last entry.
+// loggedClock keeps a partition's logged time (Q5): the time of the last entry, plus the time since this replica
+// created or received that entry. A new primary thus continues from the current time rather than from the last entry's.
 type loggedClock struct {
 	last  entry.LoggedTime // the newest time that is known
 	at    Time             // when this replica learned that time
@@ -313,7 +343,7 @@ func (c *loggedClock) advance(now Time) entry.LoggedTime {
 	return t
 }
 
-// observeEntry takes the time of the newest entry. The entry's time may be earlier than the known time,
+// observeEntry sets the clock to the time of the newest entry. That may be earlier than the known time,
 // if the primary missed the last commit update of its predecessor. If the clock did not go back then,
 // values would expire too early after the next failover.
 func (c *loggedClock) observeEntry(t entry.LoggedTime, now Time) {
@@ -324,7 +354,7 @@ func (c *loggedClock) observeEntry(t entry.LoggedTime, now Time) {
 	}
 }
 
-// observeUpdate takes the time of a commit update, which may be older than the last entry.
+// observeUpdate sets the clock to the time of a commit update, unless the update is older than the last entry.
 func (c *loggedClock) observeUpdate(t entry.LoggedTime, now Time) {
 	if t >= c.entry {
 		c.last = t
@@ -341,7 +371,7 @@ func (r *replica) isExpired(v entry.Version) bool {
 }
 
 // DirtyKeys tells readers outside the executor which keys have entries that are not applied yet. It counts entries by a
-// hash of their keys. So a clean key may look dirty, but never the other way round.
+// hash of their keys, so a clean key may look dirty, but never the other way round.
 //
 // The replica's owner updates the counters. IsClean is safe for concurrent use.
 type DirtyKeys struct {

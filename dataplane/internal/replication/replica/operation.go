@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// This file has what a driver asks of a primary, and the responses. Each operation gets exactly one response.
+// This file defines the operations that a driver submits to a primary. Each operation receives exactly one response.
 //
 // Senders retry on the strength of an Outcome, so "nothing was logged" must be a proof. An operation is logged only in
 // the epoch that it names, and before its deadline. Once a write is logged, its outcome is Done or Unknown. Otherwise a
@@ -33,8 +33,8 @@ const (
 	Touch
 	// Transact runs a Transaction.
 	Transact
-	// Remember restores the result of an Idempotency-Key from a backup, for TTL. The first byte of Value is 1 if
-	// the key existed, and the details follow.
+	// Remember restores the result of an Idempotency-Key from a backup, and keeps it for TTL. The first byte of Value
+	// is 1 if the key existed, and the rest is the result's details.
 	Remember
 	// Inspect evaluates a Part without a lock (X11).
 	Inspect
@@ -53,7 +53,7 @@ const (
 	LastAction = Forget
 )
 
-// IsTwoPhase reports whether the action belongs to a transaction across partitions. Its operations have a Part.
+// IsTwoPhase reports whether the action belongs to a transaction across partitions. Such operations carry a Part.
 func (a Action) IsTwoPhase() bool { return a >= Inspect }
 
 // EndsTransaction reports whether the action helps to remove a lock or a commit record. No limit may reject it, because
@@ -62,29 +62,29 @@ func (a Action) EndsTransaction() bool { return a >= Resolve }
 
 // Condition must hold for a key before a write changes it. The zero value always holds.
 type Condition struct {
-	IfMatch        []entry.ETag // the key's value has one of these ETags
-	IfMatchAny     bool         // If-Match: *, the key has a value
-	IfNoneMatch    []entry.ETag // the key's value has none of these ETags
-	IfNoneMatchAny bool         // If-None-Match: *, the key has no value
+	IfMatch        []entry.ETag // the key must match one of these ETags
+	IfMatchAny     bool         // If-Match: *, the key must exist
+	IfNoneMatch    []entry.ETag // the key must match none of these ETags
+	IfNoneMatchAny bool         // If-None-Match: *, the key must not exist
 }
 
-// holds evaluates the condition against a key's newest version. ok is false if the key has no
-// value.
-func (c *Condition) holds(v entry.Version, ok bool, lineage uint32) bool {
+// holds evaluates the condition against a key's newest version.
+func (c *Condition) holds(v entry.Version, exists bool, lineage uint32) bool {
 	matches := func(tags []entry.ETag) bool {
-		return ok && slices.Contains(tags, entry.ETag{Lineage: lineage, Sequence: v.Sequence})
+		return exists && slices.Contains(tags, entry.ETag{Lineage: lineage, Sequence: v.Sequence})
 	}
+
 	switch {
-	case c.IfMatchAny && !ok, len(c.IfMatch) > 0 && !matches(c.IfMatch):
+	case c.IfMatchAny && !exists, len(c.IfMatch) > 0 && !matches(c.IfMatch):
 		return false
-	case c.IfNoneMatchAny && ok, len(c.IfNoneMatch) > 0 && matches(c.IfNoneMatch):
+	case c.IfNoneMatchAny && exists, len(c.IfNoneMatch) > 0 && matches(c.IfNoneMatch):
 		return false
 	}
 	return true
 }
 
-// Operation is one attempt at a client's request, for the partition's primary. The caller does not
-// change Key and Value after ExecutorGroup.Propose.
+// Operation is one attempt at a client's request, addressed to the partition's primary. The caller must not
+// modify Key or Value after ExecutorGroup.Propose.
 type Operation struct {
 	Action    Action
 	Partition partition.ID
@@ -92,21 +92,21 @@ type Operation struct {
 	// epoch, before it is logged (Q4). A replica in a lower epoch queues the operation until the
 	// replica adopts Epoch.
 	Epoch      partition.Epoch
-	Key, Value []byte // Transact: no key, and the encoding of Transaction
+	Key, Value []byte // for a Transact, Key is empty and Value is the encoded Transaction
 	Condition  Condition
 	// Transaction is the decoded Value of a Transact, and shares memory with Value.
 	Transaction *transaction.Transaction
-	// Part is the decoded Value of an action of two-phase commit. Transaction is the part's then. The sender sets no
-	// Value, which would be a second copy of its request: package wire encodes the part.
+	// Part is the decoded Value of a two-phase action, in which case Transaction points into it. The sender leaves
+	// Value unset to avoid a second copy of its request, and package wire encodes the part directly.
 	Part    *transaction.Part
-	TTL     time.Duration // Put, Touch: in whole milliseconds; zero: no expiry
-	KeepTTL bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
-	Format  entry.Format  // Put: the format of the value
-	// MaxValueSize is the size of the largest value or result, in bytes, that the sender of a Get or a Transact has
-	// memory for; zero: any size. The response omits a larger one.
+	TTL     time.Duration // for Put and Touch, in whole milliseconds; zero means no expiry
+	KeepTTL bool          // a Put keeps the key's current expiry, if any; TTL must be zero
+	Format  entry.Format  // the format of a Put's value
+	// MaxValueSize is the largest value or result, in bytes, that the sender of a Get or a Transact can accept. The
+	// response omits a larger one. Zero means no limit.
 	MaxValueSize int
-	Request      entry.RequestID    // only writes have a request ID (Q3)
-	Idempotency  *entry.Idempotency // a write may have a client's Idempotency-Key; nil: it has none (Q2)
+	Request      entry.RequestID    // the ID of a write; zero for reads (Q3)
+	Idempotency  *entry.Idempotency // the client's Idempotency-Key, or nil (Q2)
 	LowestOpen   uint64             // the lowest open counter of Request's origin and incarnation (Q3)
 	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no response; otherwise
 	// Attempt is zero. The primary rejects all earlier attempts from then on (Q4).
@@ -115,10 +115,11 @@ type Operation struct {
 	Deadline Time // the operation is not logged after this time of this node's clock
 	Tag      any  // the driver gets the Tag back in the Response
 
-	lateAt Time // half of the time had passed then that the operation had when it began to wait for a lock; or NoTime
+	// lateAt is halfway between the start of the operation's wait for a lock and its deadline, or NoTime.
+	lateAt Time
 }
 
-// ValueSize returns the size of Value in bytes, also if it is not encoded yet.
+// ValueSize returns the size of Value in bytes, even if it is not encoded yet.
 func (op *Operation) ValueSize() int {
 	if op.Part != nil && op.Value == nil {
 		return op.Part.Size()
@@ -129,7 +130,7 @@ func (op *Operation) ValueSize() int {
 // itemBytes is roughly the memory of a decoded check or operation, with its part of the vote or the result.
 const itemBytes = 256
 
-// Weight returns ValueSize, and itemBytes for each check and operation of a transaction. Many short keys cost more
+// Weight returns ValueSize plus itemBytes for each check and operation of a transaction. Many short keys cost more
 // memory and time than their encoding suggests.
 func (op *Operation) Weight() int {
 	if op.Transaction == nil {
@@ -144,7 +145,7 @@ func (op *Operation) IsClientWrite() bool {
 	return !op.onlyReads() && !op.Action.EndsTransaction() && !op.Turn.Begins()
 }
 
-// keys calls yield for each key of the operation. Keys may come several times.
+// keys calls yield for each key of the operation. A key may be yielded more than once.
 func (op *Operation) keys(yield func(key []byte) bool) {
 	if op.Transaction != nil {
 		op.Transaction.Keys(yield)
@@ -157,7 +158,7 @@ func (op *Operation) keys(yield func(key []byte) bool) {
 type Outcome uint8
 
 const (
-	// Done means that a write is committed, and applied on this replica. Response.Result has details.
+	// Done means that a write is committed, and applied on this replica. See Response.Result for details.
 	Done Outcome = iota + 1
 	// Found means that a read found a value.
 	Found
@@ -194,15 +195,15 @@ const (
 	// this request (Q2).
 	KeyReused
 	// Decided means that a transaction wrote nothing: its branch is empty, reads, or was rejected.
-	// Response.Value has the encoded transaction.Result. For a Resolve, it has the committed entry.Branch.
+	// Response.Value contains the encoded transaction.Result or, for a Resolve, the committed entry.Branch.
 	Decided
-	// Voted means that Response.Value has an encoded transaction.Vote, which relies on the entries up to
+	// Voted means that Response.Value contains an encoded transaction.Vote, which relies on the entries up to
 	// Result.Sequence. A Prepare has locked its keys. A Decide has logged nothing.
 	Voted
 	// Aborted means that this try of a transaction across partitions cannot commit. Nothing was logged.
 	Aborted
-	// Duplicate means that a Prepare or a Decide has the Idempotency-Key of a committed transaction. Nothing was logged.
-	// The other fields are those of Done for that transaction.
+	// Duplicate means that a Prepare or a Decide carries the Idempotency-Key of a committed transaction. Nothing was
+	// logged. The other fields are set as in that transaction's Done response.
 	Duplicate
 
 	// LastOutcome is the highest Outcome.
@@ -214,19 +215,19 @@ type Response struct {
 	Tag       any // the Tag of the Operation
 	Outcome   Outcome
 	Partition partition.ID
-	Epoch     partition.Epoch // the replica responded in this epoch; zero: the replica had no epoch
+	Epoch     partition.Epoch // the epoch in which the replica responded, or zero if there was none
 	Lineage   uint32
 	// Result is set for Done. For Found and PreconditionFailed, Result.Sequence belongs to the current
 	// value, and is zero if the key has no value.
 	Result entry.Result
-	// Replicas is set for Done if the write was logged: this many other in-sync replicas have the entry on
-	// disk (W6). It is zero if nothing was logged; Result.Sequence is zero then. A Finish
-	// has the number even if an earlier Finish has logged the entry.
+	// Replicas is the number of other in-sync replicas that store the entry of a Done write on disk (W6). If nothing
+	// was logged, both Replicas and Result.Sequence are zero. A Finish reports the number even if an earlier Finish
+	// logged the entry.
 	Replicas      int
 	Value         []byte        // Found, Decided
 	OmittedSize   int           // Found, Decided: the size of a value omitted because of MaxValueSize, else zero
 	Format        entry.Format  // Found
-	ExpiresIn     time.Duration // Found: time until the value expires, in whole milliseconds; zero: the value never expires
+	ExpiresIn     time.Duration // Found: the remaining TTL in whole milliseconds, or zero without a TTL
 	Configuration *partition.Configuration
 	IsLocked      bool // TimedOut: a key of the operation is locked (X3)
 	// Leased means that the response is valid only before LeaseUntil (L3, W5). See CheckLease.
@@ -236,19 +237,19 @@ type Response struct {
 
 // OmitLongValue removes a value larger than maxSize bytes, and sets OmittedSize. Zero means no
 // limit.
-func (a *Response) OmitLongValue(maxSize int) {
-	if maxSize > 0 && len(a.Value) > maxSize {
-		a.OmittedSize = len(a.Value)
-		a.Value = nil
+func (r *Response) OmitLongValue(maxSize int) {
+	if maxSize > 0 && len(r.Value) > maxSize {
+		r.OmittedSize = len(r.Value)
+		r.Value = nil
 	}
 }
 
 // CheckLease returns the response, or LeaseExpired if the response's lease has expired. The driver reads
 // the clock after the input that produced the response, and passes that reading as now. The driver may
 // retry an operation whose lease expired.
-func (a Response) CheckLease(now Time) Response {
-	if a.Leased && now >= a.LeaseUntil {
-		return Response{Tag: a.Tag, Outcome: LeaseExpired, Partition: a.Partition, Epoch: a.Epoch}
+func (r Response) CheckLease(now Time) Response {
+	if r.Leased && now >= r.LeaseUntil {
+		return Response{Tag: r.Tag, Outcome: LeaseExpired, Partition: r.Partition, Epoch: r.Epoch}
 	}
-	return a
+	return r
 }

@@ -7,18 +7,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The primary commits by each replica's match, so a match must describe the disk that the replica has now (W2). It is
-// void for another store, and for a new incarnation, because a restart may lose the end of the log. A learner's match
-// is also void in the next epoch, because the learner may discard its copy there (K2).
+// Commits rely on each replica's match, so a match must describe the replica's current disk (W2). It becomes invalid
+// when the store changes, and when the incarnation does, because a restart may lose the end of the log. A learner's
+// match also becomes invalid in the next epoch, in which the learner may discard its copy (K2).
 //
 // An in-sync replica keeps its match and its lease from one epoch to the next, so a change does not interrupt the
 // primary (C6). assumedMatch and next only guess what to send, and no commit relies on them.
 
-// progress is what a primary knows of one other replica.
+// progress is what a primary knows about one other replica.
 type progress struct {
-	node        partition.NodeID
-	store       partition.StoreID
-	incarnation partition.Incarnation // the fields below are about this incarnation; zero: none has replied since the takeover
+	node  partition.NodeID
+	store partition.StoreID
+	// incarnation is the process that the fields below describe. It is zero until the first reply after the takeover.
+	incarnation partition.Incarnation
 	inSync      bool
 	knowsEpoch  bool // the replica has replied in this epoch, so messages need no configuration
 
@@ -39,20 +40,20 @@ const (
 	stateSnapshot                       // a snapshot is requested or under way
 )
 
-// replication is how far the logs match, and what was sent.
+// replication tracks how far the logs match, and what was sent.
 type replication struct {
 	state progressState
 	probe logProbe
 
 	match         uint64 // entries up to this one match, and are on the replica's disk (W2)
 	next          uint64 // the next entry to send
-	assumedMatch  uint64 // the logs are assumed to match up to here, until a Reject or match says more
-	awaitingMatch bool   // no reply confirms assumedMatch yet: one message at a time
+	assumedMatch  uint64 // the logs are assumed to match up to here, until a Reject or an Ack settles it
+	awaitingMatch bool   // assumedMatch is unconfirmed, so only one message is sent at a time
 
-	inflight   bool    // a message has no reply yet
-	sentAt     Time    // when the oldest such message was sent, or the latest reply since arrived
-	progressAt runTime // when the replica last made progress, or last lacked nothing
-	lastSent   uint64  // the last entry sent, however often; zero after a Reject
+	inflight   bool    // a message is awaiting its reply
+	sentAt     Time    // when the oldest such message was sent, or when a reply last arrived after that
+	progressAt runTime // when the replica last made progress or was fully caught up
+	lastSent   uint64  // the highest entry sent so far; a Reject resets it to zero
 	sentCommit uint64  // the committed sequence that the replica was sent
 
 	lastLarge  uint64 // the last entry with a large value that was sent
@@ -60,14 +61,14 @@ type replication struct {
 	backlogEnd uint64 // the end of the log when replication started; the entries up to there are throttled
 }
 
-// logProbe asks a replica for the end of its log.
+// logProbe is the state of a request for the end of a replica's log.
 type logProbe struct {
 	sentAt  Time
 	replied bool // the replica has replied since the takeover began
 	logEnd  entry.Position
 }
 
-// peerLease is what a replica's replies to beacons allow.
+// peerLease is the lease that a replica gives by replying to beacons.
 type peerLease struct {
 	until     Time    // the expiry of the lease that the replica gives this primary (L3)
 	repliedAt runTime // when the latest reply arrived
@@ -98,18 +99,26 @@ func (r *replica) updateProgress() {
 			all = append(all, r.nextProgress(c, false))
 		}
 	}
+
 	slices.SortFunc(all, func(a, b *progress) int { return compareNodes(a.node, b.node) })
 	r.progress = all
 }
 
-// nextProgress returns the progress of a replica for the next epoch. The progress is new if the node has
-// another store, or another incarnation.
+// nextProgress returns the progress of a replica for the next epoch. It starts afresh if the node's store or
+// incarnation has changed.
 func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	pr := r.progressOf(c.Node)
 	current := r.group.peers[c.Node].Incarnation
-	if pr == nil || pr.store != c.Store || (pr.incarnation != current && (!inSync || !pr.incarnation.IsZero())) {
+	isSameStore := pr != nil && pr.store == c.Store
+	isSameProcess := false
+	if isSameStore {
+		awaitsFirstReply := inSync && pr.incarnation.IsZero()
+		isSameProcess = pr.incarnation == current || awaitsFirstReply
+	}
+
+	if !isSameProcess {
 		fresh := &progress{node: r.group.shared(c.Node), store: c.Store}
-		if pr != nil && pr.store == c.Store {
+		if isSameStore {
 			fresh.lease.unpromisedUntil = pr.lease.unpromisedUntil
 			if inSync { // the node restarted at the same address, so its startup wait keeps its promises (L5)
 				fresh.lease.until = pr.lease.until
@@ -117,6 +126,7 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 		}
 		pr = fresh
 	}
+
 	pr.inSync = inSync
 	pr.knowsEpoch = false
 	if inSync {
@@ -125,6 +135,7 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 		pr.sendFrom(pr.resumePoint())
 		pr.match = 0
 	}
+
 	pr.progressAt = r.group.runTime()
 	pr.lease.repliedAt = r.group.runTime()
 	pr.probe.sentAt = NoTime
@@ -136,15 +147,20 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 // not count: this replica is not a primary, or the sender is not the replica's current store and incarnation.
 func (r *replica) recordReply(from Peer) *progress {
 	pr := r.progressOf(from.Node)
-	if pr == nil || !r.isPrimary() || pr.store != from.Store || from.Incarnation.SupersededBy(pr.incarnation) {
+	if pr == nil || !r.isPrimary() {
 		return nil
 	}
+	if pr.store != from.Store || from.Incarnation.SupersededBy(pr.incarnation) {
+		return nil
+	}
+
 	if !pr.incarnation.IsZero() && from.Incarnation != pr.incarnation {
 		// A newer incarnation may have lost unsynced entries, so the logs are compared again.
 		pr.state = stateProbe
 		pr.match = 0
 		pr.probe.replied = false
 	}
+
 	pr.incarnation = from.Incarnation
 	if !pr.knowsEpoch {
 		pr.knowsEpoch = true
@@ -168,7 +184,7 @@ func (pr *progress) resendUnacked(now Time) {
 func (rp *replication) resumePoint() uint64 { return max(rp.match, rp.assumedMatch) }
 
 // sendFrom sends the entries after sequence: one message first, and the others when a reply
-// confirms that the logs match there. So a gap costs one message, not one for each rejection.
+// confirms that the logs match there. That way, a gap costs a single rejected message.
 func (rp *replication) sendFrom(sequence uint64) {
 	rp.next = sequence + 1
 	rp.assumedMatch = sequence
@@ -176,8 +192,7 @@ func (rp *replication) sendFrom(sequence uint64) {
 	rp.inflight = false
 }
 
-// retained returns the sequence after which entries must stay in memory for the replica; false if
-// none must.
+// retained returns the sequence after which entries must stay in memory for the replica, or false if it needs none.
 func (pr *progress) retained(now Time) (uint64, bool) {
 	switch pr.state {
 	case stateReplicate:
@@ -190,8 +205,8 @@ func (pr *progress) retained(now Time) (uint64, bool) {
 	return 0, false
 }
 
-// configurationFor returns the configuration until the replica has replied in this epoch, then nil. So the replica need
-// not wait for the map to adopt the epoch (W4).
+// configurationFor returns the configuration to attach to a message, so that the replica can adopt the epoch without
+// waiting for the map (W4). It returns nil once the replica has replied in this epoch.
 func (r *replica) configurationFor(pr *progress) *partition.Configuration {
 	if pr.knowsEpoch {
 		return nil

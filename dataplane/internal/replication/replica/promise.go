@@ -17,7 +17,7 @@ import (
 // the sender took over. Promises to later primaries hold, because the sender knows nothing of their leases (L4).
 
 // promise binds this node not to take the partition over before the promise expires, except from the
-// process that has the promise (L2).
+// process that holds the promise (L2).
 type promise struct {
 	to    Peer
 	epoch partition.Epoch // the latest epoch in which this node knew the process as primary
@@ -27,11 +27,12 @@ type promise struct {
 // release is a former primary's message to its successor: the promises to the former primary are void (L4).
 type release struct {
 	pending   bool
-	lastEpoch partition.Epoch // the last epoch in which this node was primary; noEpoch: the release covers only this node
+	lastEpoch partition.Epoch // this node's last epoch as primary, or noEpoch if the release covers only this node
 	nextAt    Time            // when the release is sent next
 	remaining int             // how many more times the release is sent
 }
 
+// A release is not acknowledged, so it is simply sent several times.
 const (
 	releaseInterval = 100 * time.Millisecond
 	releaseResends  = 20
@@ -44,6 +45,7 @@ func (r *replica) promise(to Peer, epoch partition.Epoch, length time.Duration) 
 	if r.conf != nil {
 		epoch = max(epoch, r.conf.Epoch)
 	}
+
 	for i := range r.promises {
 		if p := &r.promises[i]; p.to == to {
 			p.until = max(p.until, until)
@@ -51,6 +53,7 @@ func (r *replica) promise(to Peer, epoch partition.Epoch, length time.Duration) 
 			return
 		}
 	}
+
 	r.promises = slices.DeleteFunc(r.promises, func(p promise) bool { return p.until <= r.group.now })
 	r.promises = append(r.promises, promise{to: to, epoch: epoch, until: until})
 }
@@ -82,10 +85,15 @@ func (r *replica) startRelease() {
 // tryRelease sends the release, once all read grants of this node have expired or were returned (L4).
 // The release is resent, because messages may be lost.
 func (r *replica) tryRelease() {
-	if !r.release.pending || r.conf.Primary == noNode || r.group.now < r.release.nextAt || r.group.inStartupWait() || r.group.now < max(r.lastGrantExpiry(), r.unknownGrantsUntil) {
+	if !r.release.pending || r.conf.Primary == noNode || r.group.now < r.release.nextAt {
 		return
 	}
-	r.send(r.conf.Primary, Message{Kind: ReleasePromise, Configuration: r.conf, Last: entry.Position{Epoch: r.release.lastEpoch}})
+	if r.group.inStartupWait() || r.hasOutstandingGrants() {
+		return
+	}
+
+	last := entry.Position{Epoch: r.release.lastEpoch}
+	r.send(r.conf.Primary, Message{Kind: ReleasePromise, Configuration: r.conf, Last: last})
 	r.release.nextAt = r.group.now.Add(releaseInterval)
 	r.release.remaining--
 	r.release.pending = r.release.remaining > 0

@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// An in-sync replica may become primary at any moment. So the primary adds a learner only when the learner has
+// Because an in-sync replica may become primary at any moment, the primary adds a learner only when the learner has
 // acknowledged every committed entry and the no-op entry, in this epoch (K2). It also needs the learner's promise
 // behind every grant that is still valid, or the learner could take over and commit while a secondary still reads (L7).
 //
@@ -32,39 +32,44 @@ func (r *replica) isPromotable(pr *progress) bool {
 
 // mayBeAdded reports whether a learner may be added once it has caught up.
 func (r *replica) mayBeAdded(pr *progress) bool {
-	return !pr.inSync && r.group.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr) && !r.isFullLearner(pr)
+	hasPromised := r.group.now < pr.lease.until
+	if pr.inSync || !hasPromised || !r.mayReturn(pr.node) {
+		return false
+	}
+	return r.mayReadmit(pr.node) && r.isSteady(pr) && !r.isFullLearner(pr)
 }
 
-// finish is the last stretch of a learner. In a busy partition a learner may always be one entry behind, so
+// finish tracks the last phase of a catch-up. In a busy partition a learner may always be one entry behind, so
 // commits wait for a learner that is close (K2).
 type finish struct {
 	mark     uint64 // the committed sequence at markedAt, or noSequence
 	markedAt Time
-	until    Time // commits wait for the learner until then; NoTime: commits do not wait
+	until    Time // commits wait for the learner until then, unless it is NoTime
 }
 
 const (
-	// closeLearnerLag is how soon a learner must have what was committed, to count as close.
+	// closeLearnerLag is how soon a learner must acknowledge a committed entry to count as close.
 	closeLearnerLag = 200 * time.Millisecond
-	// learnerWait is how long commits wait for a close learner. So a learner that fails delays commits
-	// by this time at most.
+	// learnerWait is how long commits wait for a close learner. It bounds the delay if the learner fails.
 	learnerWait = 2 * closeLearnerLag
 )
 
-// awaitLearners begins and ends the waits of commits for close learners.
+// awaitLearners makes commits wait for learners that are close, and ends waits that are over.
 func (r *replica) awaitLearners() {
 	now := r.group.now
 	mayAdd := r.role == Serving && r.change == nil && now >= r.nextChangeAt
+
 	for _, pr := range r.progress {
-		switch f := &pr.finish; {
-		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.mayBeAdded(pr), r.group.beacons.lastReplies[pr.node].shuttingDown,
-			f.until != NoTime && now >= f.until:
-			waited := f.until != NoTime
-			*f = (finish{})
-			if waited {
+		f := &pr.finish
+		isAwaited := f.until != NoTime
+		switch {
+		case !mayAdd, !r.isWorthAwaiting(pr), isAwaited && now >= f.until:
+			*f = finish{}
+			if isAwaited {
 				r.maybeCommit()
 			}
-		case f.until != NoTime, pr.match < f.mark:
+		case isAwaited, pr.match < f.mark:
+			// The wait or the measurement is still running.
 		case f.mark != noSequence && now.Sub(f.markedAt) <= closeLearnerLag:
 			f.until = now.Add(learnerWait)
 		default:
@@ -74,10 +79,20 @@ func (r *replica) awaitLearners() {
 	}
 }
 
-// isCaughtUp reports whether a learner has every committed entry and the no-op entry on disk.
-func (r *replica) isCaughtUp(pr *progress) bool {
-	return pr.state == stateReplicate && pr.knowsEpoch && pr.match >= r.committed && pr.match >= r.noopSequence
+// isWorthAwaiting reports whether a learner is receiving entries, and could be added if it caught up.
+func (r *replica) isWorthAwaiting(pr *progress) bool {
+	isReplicating := pr.state == stateReplicate && pr.knowsEpoch
+	return isReplicating && r.mayBeAdded(pr) && !r.group.beacons.lastReplies[pr.node].shuttingDown
 }
+
+// isCaughtUp reports whether every committed entry and the no-op entry are on a learner's disk.
+func (r *replica) isCaughtUp(pr *progress) bool {
+	isReplicating := pr.state == stateReplicate && pr.knowsEpoch
+	return isReplicating && pr.match >= r.committed && pr.match >= r.noopSequence
+}
+
+// maxBackoffDoublings caps the growth of Timings.ReadmitBackoff.
+const maxBackoffDoublings = 3
 
 // removalsWindow is how long a removal counts for the backoff (K3).
 const removalsWindow = time.Minute
@@ -97,7 +112,9 @@ func (r *replica) recordRemoval(node partition.NodeID) {
 	if r.removals[node].peer != peer {
 		r.removals[node] = removals{peer: peer}
 	}
-	recent := slices.DeleteFunc(r.removals[node].times, func(at Time) bool { return r.group.now.Sub(at) > removalsWindow })
+
+	isOld := func(at Time) bool { return r.group.now.Sub(at) > removalsWindow }
+	recent := slices.DeleteFunc(r.removals[node].times, isOld)
 	r.removals[node] = removals{peer: peer, times: append(recent, r.group.now)}
 }
 
@@ -108,8 +125,9 @@ func (r *replica) mayReadmit(node partition.NodeID) bool {
 	if len(removed) < 2 || r.removals[node].peer != r.group.peers[node] || r.needsReplicas() {
 		return true
 	}
+
 	last := removed[len(removed)-1]
-	wait := r.group.cfg.Timings.ReadmitBackoff << min(len(removed)-2, 3)
+	wait := r.group.cfg.Timings.ReadmitBackoff << min(len(removed)-2, maxBackoffDoublings)
 	return r.group.now.Sub(last) >= wait
 }
 

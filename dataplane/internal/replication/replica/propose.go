@@ -6,8 +6,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// The primary evaluates a write against its newest state, uncommitted entries included, and logs only the effect. So
-// all replicas apply the same change, and two writers cannot both create one key (W1).
+// The primary evaluates a write against its newest state, including uncommitted entries, and logs only the effect. As a
+// result, all replicas apply the same change, and two writers cannot both create the same key (W1).
 //
 // A write is applied once. The primary looks up its request ID and its Idempotency-Key before the condition, or the
 // retry of a successful "create if absent" would fail (Q1, Q2). Backpressure comes after that lookup too, so its
@@ -50,6 +50,7 @@ func (r *replica) retryQueue() {
 	if len(r.queue) == 0 {
 		return
 	}
+
 	queue := r.queue
 	r.queue = nil
 	for _, op := range queue {
@@ -57,8 +58,8 @@ func (r *replica) retryQueue() {
 	}
 }
 
-// retryStalled proposes queued operations from the front, while their entries would commit soon. So a
-// commit takes no time for the operations that still have to wait.
+// retryStalled proposes operations from the front of the queue until commits stall again. Unlike retryQueue, it spends
+// no time on the operations that must keep waiting.
 func (r *replica) retryStalled() {
 	for left := len(r.queue); left > 0 && !r.isCommitStalled(); left-- {
 		op := r.queue[0]
@@ -83,6 +84,7 @@ func (r *replica) write(op Operation) {
 	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || r.waitsForLock(&op) {
 		return
 	}
+
 	current, ok, err := r.newestVersion(op.Key)
 	if err != nil {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
@@ -96,12 +98,13 @@ func (r *replica) write(op Operation) {
 		current = entry.Version{Sequence: r.deleteExpired(op.Key).Sequence}
 		ok = false
 	}
+
 	if !op.Condition.holds(current, ok, r.lineage) {
-		a := Response{Tag: op.Tag, Outcome: PreconditionFailed}
+		verdict := Response{Tag: op.Tag, Outcome: PreconditionFailed}
 		if ok {
-			a.Result = entry.Result{Sequence: current.Sequence, Existed: true}
+			verdict.Result = entry.Result{Sequence: current.Sequence, Existed: true}
 		}
-		r.respondUnlogged(&op, current.Sequence, a)
+		r.respondUnlogged(&op, current.Sequence, verdict)
 		return
 	}
 	if op.Action == Touch && !ok {
@@ -114,6 +117,7 @@ func (r *replica) write(op Operation) {
 		r.respondUnlogged(&op, current.Sequence, Response{Tag: op.Tag, Outcome: Done})
 		return
 	}
+
 	if outcome := r.rejection(&op); outcome != notRejected {
 		r.rejectOrQueue(&op, outcome)
 		return
@@ -129,9 +133,16 @@ func (r *replica) write(op Operation) {
 // current describes the key's value.
 func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	e := &entry.Entry{
-		Kind: entry.Put, Existed: existed, Request: op.Request, LowestOpen: op.LowestOpen,
-		Key: op.Key, Value: op.Value, Format: op.Format, Idempotency: op.Idempotency,
+		Kind:        entry.Put,
+		Existed:     existed,
+		Request:     op.Request,
+		LowestOpen:  op.LowestOpen,
+		Key:         op.Key,
+		Value:       op.Value,
+		Format:      op.Format,
+		Idempotency: op.Idempotency,
 	}
+
 	switch op.Action {
 	case Delete:
 		e.Kind = entry.Delete
@@ -155,11 +166,13 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 		e.Format = version.Format
 	default:
 	}
+
 	if op.TTL > 0 {
 		e.Expires = r.loggedNow() + entry.LoggedTime(op.TTL/time.Millisecond)
 	} else if op.KeepTTL && existed {
 		e.Expires = current.Expires
 	}
+
 	r.appendOwnEntry(op, e)
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
@@ -174,6 +187,7 @@ func (r *replica) respondToKnownRequest(op *Operation) bool {
 		r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 		return true
 	}
+
 	switch result, applied, forgotten := r.state.Request(op.Request); {
 	case applied:
 		r.respondCommitted(op.Tag, result)
@@ -197,7 +211,7 @@ func (r *replica) appendOwnEntry(op *Operation, e *entry.Entry) {
 }
 
 // newestVersion returns the newest version of a key, uncommitted entries included. ok is false if
-// the key has no value. The version then has the sequence of the uncommitted delete, or zero.
+// the key is absent, in which case the version carries the sequence of the uncommitted delete, or zero.
 func (r *replica) newestVersion(key []byte) (v entry.Version, ok bool, err error) {
 	if e := r.uncommitted[string(key)]; e != nil {
 		return e.Version(), e.Kind == entry.Put, nil
@@ -205,7 +219,7 @@ func (r *replica) newestVersion(key []byte) (v entry.Version, ok bool, err error
 	return r.state.Lookup(key)
 }
 
-// newestValue is newestVersion for a key that has a value. It returns the value too.
+// newestValue is like newestVersion, but also returns the value. The key must exist.
 func (r *replica) newestValue(key []byte) ([]byte, entry.Version, error) {
 	if e := r.uncommitted[string(key)]; e != nil {
 		return e.Value, e.Version(), nil
@@ -242,6 +256,7 @@ func (r *replica) respondToKnownIdempotencyKey(op *Operation) bool {
 	if op.Idempotency == nil {
 		return false
 	}
+
 	if e := r.uncommittedIdempotency[op.Idempotency.ID]; e != nil {
 		if e.Idempotency.Fingerprint == op.Idempotency.Fingerprint {
 			r.respond(Response{Tag: op.Tag, Outcome: InProgress})
@@ -250,6 +265,7 @@ func (r *replica) respondToKnownIdempotencyKey(op *Operation) bool {
 		}
 		return true
 	}
+
 	first, found, err := r.state.IdempotencyResult(op.Idempotency.ID)
 	switch {
 	case err != nil:
@@ -259,7 +275,12 @@ func (r *replica) respondToKnownIdempotencyKey(op *Operation) bool {
 	case first.Fingerprint != op.Idempotency.Fingerprint:
 		r.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: KeyReused})
 	case op.Action.IsTwoPhase():
-		r.respond(Response{Tag: op.Tag, Outcome: Duplicate, Result: first.Result, Replicas: r.replicasWith(first.Result.Sequence)})
+		r.respond(Response{
+			Tag:      op.Tag,
+			Outcome:  Duplicate,
+			Result:   first.Result,
+			Replicas: r.replicasWith(first.Result.Sequence),
+		})
 	default:
 		r.respondCommitted(op.Tag, first.Result)
 	}

@@ -8,14 +8,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A read returns the newest acknowledged value. A primary needs a lease from every replica that commits need, because
+// A read returns the newest acknowledged value. A primary needs a lease from every replica required for commits:
 // without one, a successor may have committed newer values (L3, C2). Until its no-op entry commits, it cannot tell
 // whether its uncommitted entries were acknowledged, so their keys wait (T3).
 //
 // A secondary needs a grant and a clean key: every acknowledged write is in its log, but may not be applied yet (L6,
 // R1). A read at any replica waits for a lock that may change its key, or it could see half of a transaction (X3).
 //
-// A process may pause at any moment. So a reader takes the value first, and checks the lease or the grant afterwards,
+// Because a process may pause at any moment, a reader loads the value first and checks the lease or grant afterwards,
 // with the clock read last.
 
 // View is what readers outside the executor may know of a replica. Only the times of its lease or grant change.
@@ -25,7 +25,7 @@ type View struct {
 	Lineage     uint32
 	Serving     bool // a primary whose no-op entry is committed: its applied values are the newest acknowledged
 	SoleReplica bool // no other replica is in sync, so reads need no lease
-	Diverged    bool // the data may be wrong, so the copy serves not even stale reads (C9)
+	Diverged    bool // the data may be wrong, so the copy does not even serve stale reads (C9)
 	DirtyKeys   *DirtyKeys
 	lockedKeys  *DirtyKeys
 
@@ -97,8 +97,8 @@ func (v *View) IsUnexpired(expires entry.LoggedTime, now Time) bool {
 	return expires > entry.LoggedTime(v.horizon.Load())
 }
 
-// renew sets the times of a lease or a grant. A reader that has seen an expiry must find a horizon that covers it.
-// So the expiry is stored last, and the horizon never falls.
+// renew sets the times of a lease or a grant. A reader that sees an expiry must find a horizon that covers it, which is
+// why the expiry is stored last and the horizon never decreases.
 func (v *View) renew(until, origin Time, horizon entry.LoggedTime) {
 	v.origin.Store(int64(origin))
 	v.horizon.Store(max(v.horizon.Load(), uint64(horizon)))
@@ -116,71 +116,98 @@ func (r *replica) publish() {
 	if r.conf != nil {
 		epoch = r.conf.Epoch
 	}
+
 	if serving {
 		until, alone = r.lease()
 		origin = r.clock.origin()
 	} else if r.role == Secondary {
 		until = r.grantUntil
 	}
-	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage && v.Serving == serving && v.SoleReplica == alone && v.Diverged == diverged {
-		v.renew(until, origin, r.grantHorizon)
-		return
+
+	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage {
+		allowsSameReads := v.Serving == serving && v.SoleReplica == alone && v.Diverged == diverged
+		if allowsSameReads {
+			v.renew(until, origin, r.grantHorizon)
+			return
+		}
 	}
-	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, Diverged: diverged, DirtyKeys: r.dirtyKeys}
-	r.view.lockedKeys = &r.transactions.locks.published
+
+	r.view = &View{
+		Epoch:       epoch,
+		Lineage:     r.lineage,
+		Serving:     serving,
+		SoleReplica: alone,
+		Diverged:    diverged,
+		DirtyKeys:   r.dirtyKeys,
+		lockedKeys:  &r.transactions.locks.published,
+	}
 	r.view.renew(until, origin, r.grantHorizon)
 	r.group.cfg.Driver.Publish(r.id, r.view)
 }
 
 // read serves a read at the primary.
 func (r *replica) read(op Operation) {
-	if r.role < Committing || !r.hasLease() || (r.role == Committing && r.uncommitted[string(op.Key)] != nil) {
+	isInDoubt := r.role == Committing && r.uncommitted[string(op.Key)] != nil
+	if r.role < Committing || !r.hasLease() || isInDoubt {
 		r.queue = append(r.queue, op)
 		return
 	}
+
 	// A key that a transaction only reads or checks does not wait, because no decision changes its value (X3).
 	if r.transactions.locks.mayChange(op.Key) && r.waitsForLock(&op) {
 		return
 	}
+
 	version, ok, err := r.state.Lookup(op.Key)
-	if err == nil && ok && r.isExpired(version) {
+	if err != nil {
+		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+		return
+	}
+	if ok && r.isExpired(version) {
 		if !r.waitsForLock(&op) { // an expiry is a write
 			r.readExpired(op)
 		}
 		return
 	}
-	a := Response{Tag: op.Tag, Outcome: Found, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
-	a.Format = version.Format
-	a.ExpiresIn = version.TimeLeft(r.loggedNow())
+
+	response := Response{
+		Tag:       op.Tag,
+		Outcome:   Found,
+		Result:    entry.Result{Sequence: version.Sequence, Existed: ok},
+		Format:    version.Format,
+		ExpiresIn: version.TimeLeft(r.loggedNow()),
+	}
 	switch {
-	case err != nil:
-		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
 	case !ok:
-		a.Outcome = NotFound
-	case !r.copyFound(&op, &a):
+		response.Outcome = NotFound
+	case !r.copyFound(&op, &response):
 		return
 	}
-	r.respondLeased(a)
+	r.respondLeased(response)
 }
 
 // copyFound adds the value, or only its size, to the response to a Get. It returns false if it has responded that
 // storage failed, or if the driver has taken the operation back.
-func (r *replica) copyFound(op *Operation, a *Response) bool {
+func (r *replica) copyFound(op *Operation, response *Response) bool {
 	size, err := r.state.ValueSize(op.Key)
-	switch {
-	case err != nil:
-	case !op.hasRoomFor(size):
-		a.OmittedSize = size
-	case !r.reserve(op, Copies{Returned: size}):
-		return false
-	default:
-		a.Value, _, _, err = r.state.Get(op.Key)
-	}
 	if err != nil {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+		return false
 	}
-	return err == nil
+	if !op.hasRoomFor(size) {
+		response.OmittedSize = size
+		return true
+	}
+
+	if !r.reserve(op, Copies{Returned: size}) {
+		return false
+	}
+	response.Value, _, _, err = r.state.Get(op.Key)
+	if err != nil {
+		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+		return false
+	}
+	return true
 }
 
 // lease returns when this primary's lease expires: the earliest expiry of the leases that commits need
@@ -189,6 +216,7 @@ func (r *replica) lease() (until Time, alone bool) {
 	if (r.isMarked() || r.group.shuttingDown) && len(r.conf.Eligible) > 0 {
 		return NoTime, false // the coordinators may promote an eligible replica, which has promised nothing (C5, C9)
 	}
+
 	until = 0
 	alone = true
 	for _, pr := range r.progress {
@@ -211,11 +239,11 @@ func (r *replica) hasLease() bool {
 }
 
 // respondLeased gives a response that is valid only under the lease (L3, W5).
-func (r *replica) respondLeased(a Response) {
+func (r *replica) respondLeased(response Response) {
 	until, alone := r.lease()
-	a.Leased = !alone
-	a.LeaseUntil = until
-	r.respond(a)
+	response.Leased = !alone
+	response.LeaseUntil = until
+	r.respond(response)
 }
 
 // Some operations log nothing: a write whose condition fails, a delete or touch of an absent key, a
@@ -225,7 +253,7 @@ func (r *replica) respondLeased(a Response) {
 // A verdict is given when two things hold:
 //
 //   - The entries that the verdict relies on are committed, by this primary, in the same epoch.
-//   - The lease holds after that commit. So no other primary has served, and every write that was
+//   - The lease holds after that commit. This proves that no other primary has served, and that every write that was
 //     acknowledged before the operation arrived was in this log at the evaluation.
 //
 // A higher epoch voids a verdict, even if the primary stays the same. A response names its epoch,

@@ -7,11 +7,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A replica's fields are grouped by how long they hold, so that one assignment resets each group:
+// A replica's fields are grouped by lifetime, so that one assignment resets each group:
 //
-//   - follower holds for one epoch, because the next primary's log may differ (W4).
-//   - primary holds until the replica steps down. Another primary may then replace what the others have acknowledged.
-//   - localData holds as long as the copy. Only the adopted epoch and the dirty keys' table outlive it.
+//   - follower lasts for one epoch, because the next primary's log may differ (W4).
+//   - primary lasts until the replica steps down. Another primary may then replace what the others have acknowledged.
+//   - localData lasts as long as the copy. Only the adopted epoch and the table of dirty keys outlive it.
 //   - obligations outlive the role and the copy, because other nodes serve reads under these promises and grants.
 //
 // step passes on only messages of the replica's own epoch. Otherwise a deposed primary could still commit (W4).
@@ -42,12 +42,12 @@ var roleNames = [...]string{"idle", "secondary", "learner", "waiting", "comparin
 // String returns the role's name in lower case.
 func (r Role) String() string { return roleNames[r] }
 
-// These zero values mean that there is no such thing.
+// These zero values stand for "none".
 const (
 	noNode     partition.NodeID = ""
 	noEpoch    partition.Epoch  = 0
-	noSequence uint64           = 0 // the first entry of a log has the sequence 1
-	noID       uint64           = 0 // no beacon and no snapshot request has this ID
+	noSequence uint64           = 0 // sequences start at 1
+	noID       uint64           = 0 // no beacon or snapshot request uses this ID
 )
 
 // replica is this node's replica of one partition.
@@ -57,11 +57,11 @@ type replica struct {
 	role       Role
 	conf       *partition.Configuration // the newest adopted configuration; nil before the first
 	adoptedAt  Time                     // when this incarnation adopted conf
-	view       *View                    // the last published view; nil: none
+	view       *View                    // the last published view, or nil
 	sendQueued bool                     // the replica is in ExecutorGroup.sendQueue
 
 	slot   int  // the index of the replica in ExecutorGroup.schedule
-	workAt Time // the result of quiescentUntil after the last visit; NoTime: the replica is awake
+	workAt Time // the result of quiescentUntil after the last visit, or NoTime while the replica is awake
 
 	transactions transactionTable
 
@@ -78,12 +78,12 @@ type localData struct {
 	adoptedConf    *partition.Configuration // the configuration of that epoch
 	adoptedDurable partition.Epoch          // the highest epoch on disk
 
-	state      State // nil: this node has no copy
+	state      State // nil if this node stores no copy
 	log        window
 	clock      loggedClock
 	appendedAt Time // when this incarnation last appended an entry
 	diskTimer  stopwatch
-	dirtyKeys  *DirtyKeys // readers outside the executor see the keys of the entries after applied
+	dirtyKeys  *DirtyKeys // the keys of unapplied entries, for readers outside the executor
 
 	durable   uint64 // entries up to this sequence are on disk
 	committed uint64
@@ -95,11 +95,11 @@ type localData struct {
 
 	mark        partition.Mark  // what is wrong with the copy (C9)
 	markDurable partition.Mark  // the mark on disk
-	markedIn    partition.Epoch // when the mark was set; noEpoch: by an earlier incarnation
+	markedIn    partition.Epoch // when the mark was set, or noEpoch if an earlier incarnation set it
 
 	// unverified means that the log may have lost its end before this incarnation started (T4).
 	unverified         bool
-	preserved          bool // the copy has entries beyond a switchpoint, and goes to the quarantine (T5)
+	preserved          bool // the copy extends beyond a switchpoint, and goes to the quarantine (T5)
 	installingSnapshot bool // storage is replacing the copy
 }
 
@@ -115,25 +115,29 @@ type obligations struct {
 
 // follower is the state of a secondary or learner, in one epoch.
 type follower struct {
-	matched         uint64 // entries up to this sequence match the primary's log
-	leaderCommit    uint64 // the primary has committed up to this sequence
-	primaryEnd      uint64 // the end of the primary's log in its first Append, or noSequence; a log that has it is verified (T4)
+	matched      uint64 // entries up to this sequence match the primary's log
+	leaderCommit uint64 // the primary has committed up to this sequence
+	// primaryEnd is the end of the primary's log according to its first Append, or noSequence. This log is verified
+	// once it reaches that entry (T4).
+	primaryEnd uint64
+
 	ackDue          ackUrgency
 	ackDueSince     Time
-	ackedSinceProbe bool             // the follower has sent an acknowledgement since the last Probe or Reject
-	hashRequest     entry.Position   // the primary wants the hash of the state there; zero: no request
-	grantUntil      Time             // the expiry of the read grant of this epoch's primary (L6), or NoTime
-	grantOrigin     Time             // the origin of the primary's logged time on this node's clock, late by the beacon's delay
-	grantHorizon    entry.LoggedTime // the primary's logged time does not pass this time while the grant is valid (R2)
+	ackedSinceProbe bool           // an acknowledgement was sent since the last Probe or Reject
+	hashRequest     entry.Position // the position whose hash the primary requested, or zero
+
+	grantUntil   Time             // the expiry of the read grant from this epoch's primary (L6), or NoTime
+	grantOrigin  Time             // the primary's logged time zero on this node's clock, late by the beacon's delay
+	grantHorizon entry.LoggedTime // the primary's logged time cannot pass this while the grant is valid (R2)
 }
 
 // primary is the state of a primary, from Waiting on.
 type primary struct {
 	takeover
-	progress []*progress // each other replica and learner has an element; the list is sorted by node
+	progress []*progress // one element for every other replica and learner, sorted by node
 	uncommittedIndex
 
-	change       *change // the change in flight; nil: none
+	change       *change // the change in flight, or nil
 	nextChangeAt Time    // no change is proposed before this time
 	removals     map[partition.NodeID]removals
 	move         moveTargets
@@ -146,14 +150,18 @@ type primary struct {
 	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
 	throttled           bool // a learner waits for ExecutorGroup.AllowCatchUp
 
-	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4), and barred tries (X5)
-	votedOn  uint64                  // the newest entry that a vote on a Decide relies on; the vote's locks must last until it commits (X5)
+	// attempts records the latest attempt of each request that is in doubt in this epoch (Q4). It also records the
+	// transactions whose Decide is barred (X5).
+	attempts map[entry.RequestID]int
+	// votedOn is the newest entry that a vote on a Decide relies on. The locks of that transaction must last until
+	// the entry commits (X5).
+	votedOn uint64
 
-	queue        []Operation // these operations wait until this replica can handle them
+	queue        []Operation // operations that this replica cannot handle yet
 	lockQueue    lockQueue
 	turns        turnTable
-	waiters      []waiter // these operations wait for an entry to commit; the list is sorted by sequence
-	leaseWaiters []waiter // these operations wait for the lease; their entries are committed (W5)
+	waiters      []waiter // operations waiting for an entry to commit, sorted by sequence
+	leaseWaiters []waiter // operations whose entries are committed, and that are waiting for the lease (W5)
 }
 
 func (r *replica) self() partition.NodeID { return r.group.cfg.Self.Node }
@@ -178,6 +186,7 @@ func (r *replica) step(from Peer, m *Message) {
 	if r.conf == nil {
 		return
 	}
+
 	if m.Kind == WrongEpoch {
 		r.onWrongEpoch(from, m)
 		return
@@ -192,6 +201,7 @@ func (r *replica) step(from Peer, m *Message) {
 		r.send(from.Node, Message{Kind: WrongEpoch})
 		return
 	}
+
 	if from.Node == r.conf.Primary {
 		r.tryDiscard()
 	}
@@ -222,7 +232,7 @@ func (r *replica) step(from Peer, m *Message) {
 	}
 }
 
-// tick runs everything of one replica that depends on time.
+// tick runs the replica's time-based work.
 func (r *replica) tick() {
 	switch r.role {
 	case Waiting:
@@ -252,6 +262,7 @@ func (r *replica) tick() {
 			twoPhase{r}.reportOverdue(RecoveryInterval)
 		}
 	}
+
 	r.trim(r.flushed) // a learner may no longer need the entries that were kept for it
 	r.timeOutOperations()
 }
@@ -266,10 +277,12 @@ func (r *replica) timeOutOperations() {
 	if !r.hasWaitingOperations() && len(r.turns) == 0 { // the empty loops took 4 % of the instructions of a PUT
 		return
 	}
+
 	now := r.group.now
 	if r.turns.expire(now) || r.transactions.locks.hasFreed || r.lockQueue.hasTimedOut(now) {
 		r.retryLockQueue()
 	}
+
 	r.queue = slices.DeleteFunc(r.queue, func(op Operation) bool {
 		if now < op.Deadline {
 			return false
@@ -277,15 +290,16 @@ func (r *replica) timeOutOperations() {
 		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
 		return true
 	})
+
 	timedOut := func(w waiter) bool {
 		if now < w.deadline {
 			return false
 		}
-		out := Unknown
+		outcome := Unknown
 		if w.verdict != nil {
-			out = TimedOut
+			outcome = TimedOut
 		}
-		r.respond(Response{Tag: w.tag, Outcome: out})
+		r.respond(Response{Tag: w.tag, Outcome: outcome})
 		return true
 	}
 	r.waiters = slices.DeleteFunc(r.waiters, timedOut)

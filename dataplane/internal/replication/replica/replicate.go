@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// The primary resends entries and commits until each replica has confirmed them, so a lost message only delays. Each
+// The primary resends entries and commits until each replica confirms them, so a lost message only causes a delay. Each
 // Append names the entry before its first one. A replica that lacks that entry rejects the Append, and the primary goes
 // back until the logs match (T2).
 //
@@ -19,6 +19,7 @@ func (r *replica) broadcastAppend() {
 	if r.adoptedDurable < r.conf.Epoch {
 		return
 	}
+
 	for _, pr := range r.progress {
 		switch {
 		case pr.state == stateSnapshot || r.isPaused(pr):
@@ -34,6 +35,7 @@ func (r *replica) broadcastAppend() {
 			r.sendEntries(pr)
 		}
 	}
+
 	if r.mayUpdateCommits() {
 		r.updateCommits()
 	}
@@ -53,6 +55,7 @@ func (r *replica) sendEntries(pr *progress) {
 		if r.waitForThrottle(pr) {
 			return
 		}
+
 		before := pr.next - 1
 		throttled := r.isThrottledCatchUp(pr)
 		r.sendAppend(pr, r.log.after(before, r.group.cfg.MaxAppendBytes))
@@ -69,6 +72,7 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 		r.requestSnapshot(pr)
 		return
 	}
+
 	if !pr.inflight {
 		pr.inflight = true
 		pr.sentAt = r.group.now
@@ -78,19 +82,27 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 		pr.ackTimer.start(pr.next-1, r.group.now)
 	}
 	pr.lastSent = max(pr.lastSent, pr.next-1)
+
 	large := slices.ContainsFunc(entries, hasLargeValue)
 	if large {
 		pr.lastLarge = pr.next - 1
 	}
 	// Entries after a large entry take the same connection until the large entry is acknowledged. On a
 	// faster connection the later entries would arrive first, and be rejected because of the gap.
-	if large = large || pr.match < pr.lastBulk; large {
+	large = large || pr.match < pr.lastBulk
+	if large {
 		pr.lastBulk = pr.next - 1
 	}
+
 	pr.sentCommit = r.committed
 	m := Message{
-		Kind: Append, Configuration: r.configurationFor(pr),
-		Previous: previous, Entries: entries, Last: r.log.last(), Committed: r.committed, Large: large,
+		Kind:          Append,
+		Configuration: r.configurationFor(pr),
+		Previous:      previous,
+		Entries:       entries,
+		Last:          r.log.last(),
+		Committed:     r.committed,
+		Large:         large,
 	}
 	if len(entries) == 0 {
 		m.Logged = r.loggedNow()
@@ -103,7 +115,7 @@ func hasLargeValue(e *entry.Entry) bool { return len(e.Value) >= LargeValue }
 // learnerIdleTimeout is how long entries stay in memory for a learner without progress.
 const learnerIdleTimeout = 10 * time.Second
 
-// checkProgress resends what got no reply, and sends commit updates to idle replicas.
+// checkProgress resends unacknowledged messages, and sends commit updates to idle replicas.
 func (r *replica) checkProgress() {
 	now := r.group.now
 	last := r.log.last().Sequence
@@ -125,7 +137,8 @@ func (r *replica) checkProgress() {
 				pr.lastSent = 0
 				continue
 			}
-			if pr.inflight && now.Sub(pr.sentAt) >= r.group.cfg.Timings.ResendAfter+transferTime(r.log.bytes(pr.resumePoint(), pr.next-1)) {
+
+			if pr.inflight && now.Sub(pr.sentAt) >= r.resendTimeout(pr) {
 				pr.resendUnacked(now)
 				r.queueSend()
 			}
@@ -135,14 +148,19 @@ func (r *replica) checkProgress() {
 	}
 }
 
-// commitUpdateInterval is the shortest time between commit updates that do not wait for a tick. So a
-// write to an idle node is visible at all replicas at once, and a busy node does not send an update for
-// each write.
+// resendTimeout returns how long the primary waits for the acknowledgement of the entries in flight to a replica.
+func (r *replica) resendTimeout(pr *progress) time.Duration {
+	return r.group.cfg.Timings.ResendAfter + transferTime(r.log.bytes(pr.resumePoint(), pr.next-1))
+}
+
+// commitUpdateInterval is the shortest time between commit updates that do not wait for a tick. It makes a write to an
+// idle node visible at all replicas immediately, yet keeps a busy node from sending an update for every write.
 const commitUpdateInterval = 5 * time.Millisecond
 
 // mayUpdateCommits reports whether idle replicas may get commit updates before the next tick.
 func (r *replica) mayUpdateCommits() bool {
-	return r.role >= Committing && (r.group.commitsUpdatedAt == NoTime || r.group.now.Sub(r.group.commitsUpdatedAt) >= commitUpdateInterval)
+	last := r.group.commitsUpdatedAt
+	return r.role >= Committing && (last == NoTime || r.group.now.Sub(last) >= commitUpdateInterval)
 }
 
 // updateCommits tells idle replicas what is committed.
@@ -160,9 +178,13 @@ func (r *replica) updateCommit(pr *progress) bool {
 	last := r.log.last().Sequence
 	isUnconfirmed := pr.match < last && pr.next > last
 	isCurrent := pr.sentCommit >= r.committed && pr.knowsEpoch && !isUnconfirmed
-	if isCurrent || pr.inflight || r.adoptedDurable < r.conf.Epoch || pr.next-1 < r.log.base.Sequence {
+	if isCurrent || pr.inflight {
 		return false
 	}
+	if r.adoptedDurable < r.conf.Epoch || pr.next-1 < r.log.base.Sequence {
+		return false
+	}
+
 	r.sendAppend(pr, nil)
 	return true
 }
@@ -196,6 +218,7 @@ func (r *replica) onAck(from Peer, m *Message) {
 	if m.Last.Sequence > r.log.last().Sequence {
 		return // the acknowledgement is about another log
 	}
+
 	if m.Last.Sequence >= pr.assumedMatch {
 		pr.awaitingMatch = false
 	}
@@ -206,12 +229,14 @@ func (r *replica) onAck(from Peer, m *Message) {
 		pr.snapshot.failures = 0
 		r.measureAck(from, pr)
 	}
-	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, so the primary resends the update
+
+	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, and must then be resent
 	if pr.match+1 >= pr.next {
 		pr.inflight = false
 	} else {
 		pr.sentAt = r.group.now
 	}
+
 	r.maybeCommit()
 	r.queueSend()
 }
@@ -223,12 +248,17 @@ func (r *replica) onReject(from Peer, m *Message) {
 	if pr == nil || r.role == Comparing {
 		return
 	}
+
 	pr.lastSent = 0
-	if pr.state != stateReplicate || m.Previous.Sequence+1 > pr.next || m.Previous.Sequence <= pr.match ||
-		(pr.awaitingMatch && m.Previous.Sequence != pr.assumedMatch) {
+	rejected := m.Previous.Sequence
+	isInFlight := rejected > pr.match && rejected+1 <= pr.next
+	isSuperseded := pr.awaitingMatch && rejected != pr.assumedMatch
+	if pr.state != stateReplicate || !isInFlight || isSuperseded {
 		return // the rejection is for an older message
 	}
-	pr.sendFrom(max(min(r.log.findConflictByEpoch(m.Last), m.Previous.Sequence-1), pr.match))
+
+	mayMatchAt := min(r.log.findConflictByEpoch(m.Last), rejected-1)
+	pr.sendFrom(max(mayMatchAt, pr.match))
 	if pr.next-1 < r.log.base.Sequence || m.Last.Sequence < r.log.base.Sequence {
 		r.requestSnapshot(pr)
 		return
@@ -253,7 +283,8 @@ func (r *replica) isPaused(pr *progress) bool {
 // isThrottledCatchUp reports whether the next entry for the replica is backlog that the throttle
 // limits.
 func (r *replica) isThrottledCatchUp(pr *progress) bool {
-	return !pr.inSync && pr.node == r.move.incoming && pr.state == stateReplicate && pr.next <= pr.backlogEnd
+	isIncoming := !pr.inSync && pr.node == r.move.incoming
+	return isIncoming && pr.state == stateReplicate && pr.next <= pr.backlogEnd
 }
 
 // waitForThrottle reports whether the next entry must wait for AllowCatchUp. The wait does not

@@ -11,11 +11,11 @@ import (
 // A write waits for every in-sync replica (W3), so one slow disk or process delays all writes. Primaries measure how
 // long each node takes to acknowledge entries. The SlowDetector compares these times, and avoidSlow acts on its result.
 //
-// A removal costs a replica, so a partition loses only one to slowness, only if it has writes, and never falls below
-// min-in-sync (C7). A primary whose own disk is slow hands over instead, because no removal would speed it up (C8).
+// A removal costs redundancy, so a partition drops at most one slow replica, only while it is being written, and never
+// below min-in-sync (C7). A primary whose own disk is slow hands over instead, because no removal would help (C8).
 
-// maxTimedBytes is the most bytes that may be on the way to a disk while an entry is timed.
-// More bytes take long on any disk.
+// maxTimedBytes limits the bytes that may be on their way to a disk when an entry is timed, because a larger backlog
+// is slow on any disk.
 const maxTimedBytes = 1 << 20
 
 // stopwatch measures how long a disk takes to write an entry. A stopwatch times one entry at a time.
@@ -79,12 +79,12 @@ func (g *ExecutorGroup) isSlow(node partition.NodeID) bool {
 
 func (g *ExecutorGroup) hasSlowDisk() bool { return slices.Contains(g.speeds.slow, g.cfg.Self) }
 
-// ackTime returns how long another node's current incarnation takes to acknowledge entries; zero: not measured.
+// ackTime returns how long another node's current incarnation takes to acknowledge entries, or zero if unknown.
 func (g *ExecutorGroup) ackTime(node partition.NodeID) time.Duration {
 	return g.speeds.ackTimes[g.peers[node]]
 }
 
-// SlowNodes returns the nodes that this node's primaries measure as slow, sorted. The list has this
+// SlowNodes returns the nodes that this node's primaries measure as slow, sorted. The list includes this
 // node if its disk is slow.
 func (g *ExecutorGroup) SlowNodes() (nodes []partition.NodeID) {
 	for _, peer := range g.speeds.slow {
@@ -106,16 +106,18 @@ func (r *replica) avoidSlow() {
 		}
 		return
 	}
+
 	for _, pr := range r.progress {
 		if r.delaysWrites(pr) && r.mayRemoveSlow(pr) {
-			r.removeReplica(pr.node, fmt.Sprintf("%s takes %v to acknowledge a write", pr.node, r.group.ackTime(pr.node).Round(time.Millisecond)))
+			ackTime := r.group.ackTime(pr.node).Round(time.Millisecond)
+			r.removeReplica(pr.node, fmt.Sprintf("%s takes %v to acknowledge a write", pr.node, ackTime))
 			return
 		}
 	}
 }
 
-// delaysWrites reports whether a replica's node is slow, and the partition has had a write recently. So a partition
-// without writes keeps its replicas. The write need not have waited: a disk that stalls is quick for most writes.
+// delaysWrites reports whether a replica's node is slow and the partition was written recently, so that idle partitions
+// keep their replicas. The write itself need not have waited, because a stalling disk is quick for most writes.
 func (r *replica) delaysWrites(pr *progress) bool {
 	return r.group.isSlow(pr.node) && r.group.now.Sub(r.appendedAt) < r.group.cfg.Timings.SlowReplicaAfter
 }
@@ -123,14 +125,21 @@ func (r *replica) delaysWrites(pr *progress) bool {
 // mayRemoveSlow reports whether a replica may be removed because its node is slow: only the partition's
 // slowest replica, only if enough others stay in sync, and only if this node's disk is not slow.
 func (r *replica) mayRemoveSlow(pr *progress) bool {
-	if !pr.inSync || !r.group.isSlow(pr.node) || r.group.hasSlowDisk() || len(r.conf.Replicas) <= r.conf.MinInSync {
+	if !pr.inSync || !r.group.isSlow(pr.node) {
+		return false
+	}
+	if r.group.hasSlowDisk() || len(r.conf.Replicas) <= r.conf.MinInSync {
 		return false
 	}
 	if r.isMarked() { // the slow copy may be the only intact one (C9)
 		return false
 	}
-	return !slices.ContainsFunc(r.progress, func(o *progress) bool {
-		return o != pr && r.group.isSlow(o.node) && (!o.inSync || r.group.ackTime(o.node) > r.group.ackTime(pr.node))
+
+	return !slices.ContainsFunc(r.progress, func(other *progress) bool {
+		if other == pr || !r.group.isSlow(other.node) {
+			return false
+		}
+		return !other.inSync || r.group.ackTime(other.node) > r.group.ackTime(pr.node)
 	})
 }
 
@@ -141,10 +150,12 @@ func (r *replica) quickerReplica() partition.NodeID {
 	var quicker []partition.NodeID
 	for _, pr := range r.progress {
 		ackTime := g.ackTime(pr.node)
-		if pr.inSync && !g.isSlow(pr.node) && ackTime > 0 && isMuchSlower(g.speeds.ackTimes[g.cfg.Self], ackTime) {
+		isQuicker := ackTime > 0 && isMuchSlower(g.speeds.ackTimes[g.cfg.Self], ackTime)
+		if pr.inSync && !g.isSlow(pr.node) && isQuicker {
 			quicker = append(quicker, pr.node)
 		}
 	}
+
 	if len(quicker) == 0 {
 		return noNode
 	}

@@ -10,29 +10,29 @@ import (
 // A node counts as slow only if it is much slower than the others, in many rounds, and they do not stall as often.
 // Under a load that slows all nodes, a removal would cost a replica and gain nothing (C7).
 //
-// The slow rounds need not follow each other, because a disk that stalls every few seconds sets the 99th percentile. A
+// The slow rounds need not be consecutive, because a disk that stalls every few seconds sets the 99th percentile. A
 // node stays slow until it has had no slow round for SteadyAfter, or it would be added and removed again and again. The
 // result only leads to ordinary changes, so a wrong one loses no write.
 
 const (
 	// slowCheckInterval is the length of a round: the nodes' times are compared at its end.
 	slowCheckInterval = time.Second
-	// slowAck is the least acknowledgement time that counts as slow.
+	// slowAck is the shortest acknowledgement time that counts as slow.
 	slowAck = 100 * time.Millisecond
 	// slowAckFactor is the factor by which a node is slower than the others in a slow round.
 	slowAckFactor = 10
 	// slowWindowFactor is the length of the window in which slow rounds add up, in multiples of SlowReplicaAfter.
-	// So a disk that stalls in every fifth second becomes slow.
+	// With this value, a disk that stalls once in five seconds is detected.
 	slowWindowFactor = 5
 	// otherStallWeight is how many slow rounds of a node are cancelled by one stall of the others. With random stalls
 	// at all nodes, chance gives one node ten slow rounds far more often than it gives the others none.
 	otherStallWeight = 4
-	// recentRounds is for how many rounds a node's time is compared with those of others. An older time may be from
-	// before a load that now slows all nodes.
+	// recentRounds is the number of rounds for which a node's time remains a basis for comparison. An older time may
+	// predate a load that now slows all nodes.
 	recentRounds = 3
 )
 
-// AckTimes has how long nodes took to write entries to disk. The disk of this node counts as a node.
+// AckTimes records how long nodes, including this one, took to write entries to disk.
 type AckTimes []ackSums
 
 // ackSums are the sums of one node's times and of their squares, in nanoseconds.
@@ -57,19 +57,19 @@ func (a *AckTimes) merge(more ackSums) {
 	*a = append(*a, more)
 }
 
-// mean is weighted by duration, because more requests meet a long wait than a short one. So a process that stops
-// repeatedly is as slow as its stops are long.
+// mean returns the mean time, weighted by duration because a long wait affects more requests than a short one. A
+// process that stalls repeatedly is thus rated by the length of its stalls.
 func (s ackSums) mean() time.Duration { return time.Duration(s.squares / s.sum) }
 
 // Speeds is the immutable result of a round.
 type Speeds struct {
-	ackTimes   map[Peer]time.Duration // a slow node has the time of its last slow round, any other its latest time
+	ackTimes   map[Peer]time.Duration // each node's latest time or, for a slow node, that of its last slow round
 	slow       []Peer
 	detections int // how often a node has become slow
 }
 
-// SlowDetector finds the slow nodes (C7), from the times of all executor groups of a node. One group alone may have
-// too few writes to meet each stall. A SlowDetector is not safe for concurrent use.
+// SlowDetector finds the slow nodes (C7). It combines the times of all executor groups of a node, because one group
+// alone may write too rarely to notice every stall. A SlowDetector is not safe for concurrent use.
 type SlowDetector struct {
 	self    Peer
 	timings Timings
@@ -93,6 +93,7 @@ func (d *SlowDetector) Update(now Time, times AckTimes) (Speeds, []Observation) 
 	if d.timings.SlowReplicaAfter < 0 {
 		return Speeds{}, nil
 	}
+
 	for _, s := range times {
 		d.times.merge(s)
 	}
@@ -100,6 +101,7 @@ func (d *SlowDetector) Update(now Time, times AckTimes) (Speeds, []Observation) 
 	if isIdle || now.Sub(d.startedAt) < slowCheckInterval {
 		return d.speeds, nil
 	}
+
 	d.startedAt = now
 	d.recordRound()
 	observations := d.compare(now)
@@ -118,6 +120,7 @@ func (d *SlowDetector) recordRound() {
 	if len(d.times) == 0 {
 		return
 	}
+
 	d.round++
 	for _, s := range d.times {
 		if d.nodes[s.peer] == nil {
@@ -126,6 +129,7 @@ func (d *SlowDetector) recordRound() {
 		h := d.nodes[s.peer]
 		h.rounds = append(h.rounds, ackRound{number: d.round, ackTime: s.mean()})
 	}
+
 	lastForgotten := d.round - slowWindowFactor*d.slowRounds()
 	for _, h := range d.nodes {
 		for len(h.rounds) > 0 && h.rounds[0].number <= lastForgotten {
@@ -145,6 +149,7 @@ func (d *SlowDetector) compare(now Time) (observations []Observation) {
 		if len(others) == 0 || !isMuchSlower(s.mean(), d.usualTime(s.peer, others)) {
 			continue
 		}
+
 		h.latest().isSlow = true
 		h.slowAt = now
 		h.slowTime = s.mean()
@@ -162,7 +167,8 @@ func (d *SlowDetector) compare(now Time) (observations []Observation) {
 func (d *SlowDetector) comparableWith(h *ackHistory) (others []*ackHistory) {
 	for peer, o := range d.nodes {
 		isRecent := len(o.rounds) > 0 && d.round-o.latest().number < recentRounds
-		if o != h && isRecent && (!o.isSlow || peer == d.self) {
+		isReference := !o.isSlow || peer == d.self
+		if o != h && isRecent && isReference {
 			others = append(others, o)
 		}
 	}
@@ -182,7 +188,7 @@ func (d *SlowDetector) usualTime(peer Peer, others []*ackHistory) time.Duration 
 	return upperMedian(times)
 }
 
-// publish ends the slowness of steady nodes, and replaces the speeds.
+// publish forgets the nodes that have recovered or are no longer measured, and computes the new speeds.
 func (d *SlowDetector) publish(now Time) {
 	maps.DeleteFunc(d.nodes, func(_ Peer, h *ackHistory) bool {
 		if h.isSlow {
@@ -190,6 +196,7 @@ func (d *SlowDetector) publish(now Time) {
 		}
 		return len(h.rounds) == 0
 	})
+
 	d.speeds.ackTimes = make(map[Peer]time.Duration, len(d.nodes))
 	d.speeds.slow = nil
 	for peer, h := range d.nodes {
@@ -202,12 +209,12 @@ func (d *SlowDetector) publish(now Time) {
 	}
 }
 
-// ackHistory has the times of one incarnation of a node.
+// ackHistory records the acknowledgement times of one incarnation of a node.
 type ackHistory struct {
 	rounds   []ackRound    // the rounds of the window in which the node was measured, the oldest first
 	slowAt   Time          // the end of the last slow round
 	slowTime time.Duration // the time of that round
-	isSlow   bool          // the node stood out, and has had no SteadyAfter without a slow round since
+	isSlow   bool          // the node stood out, and has not been steady for SteadyAfter since then
 }
 
 type ackRound struct {
@@ -230,6 +237,7 @@ func (h *ackHistory) standsOut(others []*ackHistory, enough int) bool {
 	if len(stalls) < enough {
 		return false
 	}
+
 	similar := upperMedian(stalls) / 2
 	shares := make([]float64, len(others))
 	for i, o := range others {

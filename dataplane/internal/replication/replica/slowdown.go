@@ -7,14 +7,14 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// A slowdown delays a write before its replica sees it. So the delay is as safe as one in the network, and the rules of
+// A slowdown delays a write before its replica sees it. That is as safe as a delay in the network, so the rules of
 // the protocol need not know of it. A write that is rejected here was not looked up, so its response has no epoch and
 // proves nothing about earlier attempts (Q4).
 //
 // Reads are not delayed. Nor is an operation that ends a turn or a transaction, because others wait for its keys.
 
-// Slowdown says how far a node's flushes are behind its writes. Each level halves the rate at which an executor group
-// logs entries for that node. So the backlog grows until all groups together write as fast as the node flushes, and no
+// Slowdown measures how far a node's flushes lag its writes. Each level halves the rate at which an executor group logs
+// entries for that node. The backlog thus grows until all groups together write as fast as the node flushes, and no
 // node needs to know that rate or the number of writers. The write throttle of ZFS works in the same way.
 type Slowdown uint8
 
@@ -31,8 +31,8 @@ const (
 	// maxPacerDebt is the longest time for which a large entry delays the next one.
 	maxPacerDebt = 500 * time.Millisecond
 
-	// A write that is delayed for longDelay may have lost its pages from the cache, and then blocks the executor for one
-	// I/O. So a tick admits only maxLongDelayed of them, and the next beacon is still in time.
+	// A write that is delayed for longDelay may have lost its pages from the cache, and then blocks the executor for
+	// one I/O. A tick admits only maxLongDelayed such writes, so that the next beacon is still on time.
 	longDelay      = time.Second
 	maxLongDelayed = 16
 )
@@ -46,6 +46,7 @@ func (p *pacer) charge(now Time, s Slowdown, e *entry.Entry) {
 	if s == NoSlowdown {
 		return
 	}
+
 	rate := slowestRate << (MaxSlowdown - s)
 	cost := time.Second * time.Duration(e.Size()) / time.Duration(rate)
 	start := max(p.nextAt, now.Add(-maxPacerCredit))
@@ -54,10 +55,10 @@ func (p *pacer) charge(now Time, s Slowdown, e *entry.Entry) {
 
 // pacing is the state of an executor group's slowed writes.
 type pacing struct {
-	// Deletions of expired values have their own pacer, so they never wait for clients. A deletion is smaller than the
+	// Deletions of expired values use their own pacer, so they never wait for clients. A deletion is smaller than the
 	// write of its value, so at the same rate the sweep keeps up.
 	writes, expiries pacer
-	// Large writes have their own pacer too, because each of them would delay small writes for up to maxPacerDebt.
+	// Large writes use their own pacer too, because each of them would delay small writes for up to maxPacerDebt.
 	largeWrites pacer
 	delayed     []delayedWrite // in the order of admission
 }
@@ -69,8 +70,8 @@ type delayedWrite struct {
 	since, rejectAt Time
 }
 
-// isPaced reports whether a slowdown delays the operation. A transaction is delayed at its Prepares, and another write
-// with a turn at its TakeTurn. TryTurn logs nothing, so all that waited would pass together.
+// isPaced reports whether a slowdown delays the operation. A transaction is delayed at its Prepares, and any other
+// write with a turn at its TakeTurn. TryTurn is exempt: it logs nothing, so all delayed ones would pass at once.
 func (op *Operation) isPaced() bool {
 	if op.Action.IsTwoPhase() {
 		return op.Action == Prepare
@@ -106,19 +107,22 @@ func (p *pacing) delay(r *replica, op *Operation) bool {
 		return false
 	}
 	if op.Action == Put && r.rejection(op) != notRejected {
-		return false // a large value would hold the memory of others until its rejection
+		return false // a delayed large value would only tie up memory until its rejection
 	}
-	w := delayedWrite{Operation: *op, pacer: pacer, since: now, rejectAt: op.Deadline.Add(-op.Deadline.Sub(now) / 4)}
+
+	commitTime := op.Deadline.Sub(now) / 4
+	w := delayedWrite{Operation: *op, pacer: pacer, since: now, rejectAt: op.Deadline.Add(-commitTime)}
 	p.delayed = slices.Insert(p.delayed, p.placeOf(op), w)
 	return true
 }
 
 // placeOf returns the index of a new operation in the queue. While a Prepare or a turn waits, its other partitions may
-// hold keys that readers wait for. So these operations alternate with the others from the front, and starve none.
+// hold keys that block readers. Such operations therefore take every other place from the front, which starves no one.
 func (p *pacing) placeOf(op *Operation) int {
 	if !op.takesKeys() {
 		return len(p.delayed)
 	}
+
 	at := len(p.delayed)
 	for at > 0 && !p.delayed[at-1].takesKeys() {
 		at--
@@ -138,6 +142,7 @@ func (g *ExecutorGroup) releaseDelayed() {
 			longDelayed++
 			isDue = longDelayed <= maxLongDelayed
 		}
+
 		switch {
 		case g.fenced:
 			g.Propose(g.now, w.Operation)
@@ -150,6 +155,7 @@ func (g *ExecutorGroup) releaseDelayed() {
 		}
 		return true
 	})
+
 	if len(g.pacing.delayed) == 0 {
 		g.pacing.delayed = nil // the array may be large
 	}

@@ -14,8 +14,8 @@ import (
 // copy.
 //
 // From the start of a snapshot, the primary keeps all later entries in memory. Otherwise the learner of a busy
-// partition would need one snapshot after another. Each request has its own ID, so parts of two snapshots are never
-// mixed.
+// partition would need one snapshot after another. Every request carries a unique ID, so that parts of two snapshots
+// are never mixed.
 
 // SnapshotRequest asks the driver to send the partition's state to a learner (K1). The driver calls
 // StartSnapshotSend at the start, and FinishSnapshotSend at the end.
@@ -50,6 +50,7 @@ func (r *replica) requestSnapshot(pr *progress) {
 		pr.lastSent = 0
 		return
 	}
+
 	pr.state = stateSnapshot
 	pr.match = 0
 	pr.snapshot.started = false
@@ -60,7 +61,7 @@ func (r *replica) requestSnapshot(pr *progress) {
 	})
 }
 
-// requestedSnapshot returns the primary and the progress that a request belongs to; nil if the
+// requestedSnapshot returns the primary and the progress that a request belongs to, or nil if the
 // request is no longer valid.
 func (g *ExecutorGroup) requestedSnapshot(request SnapshotRequest) (*replica, *progress) {
 	r := g.replicas[request.Partition]
@@ -74,9 +75,9 @@ func (g *ExecutorGroup) requestedSnapshot(request SnapshotRequest) (*replica, *p
 	return r, pr
 }
 
-// StartSnapshotSend reports whether a request is still valid. If so, the driver sends the present
-// state, and the executor group keeps all later entries for the learner. Requests that wait keep nothing: after
-// the loss of a disk, a request waits for each partition of a node.
+// StartSnapshotSend reports whether a request is still valid. If so, the driver sends the current state, and the
+// executor group retains all later entries for the learner. Nothing is retained for a request that is still queued,
+// because the loss of a disk queues one for every partition of that node.
 func (g *ExecutorGroup) StartSnapshotSend(now Time, request SnapshotRequest) bool {
 	g.advanceClock(now)
 	r, pr := g.requestedSnapshot(request)
@@ -103,11 +104,13 @@ func (g *ExecutorGroup) FinishSnapshotSend(now Time, request SnapshotRequest, er
 	if pr == nil {
 		return
 	}
+
 	pr.state = stateProbe
 	if pr.snapshot.started {
 		pr.snapshot.retainUntil = now.Add(learnerIdleTimeout)
 	}
 	pr.probe.sentAt = g.now // the next probe is delayed, so that a failure is not repeated at once
+
 	pr.snapshot.failures++
 	if err == nil {
 		pr.snapshot.failures = 0
@@ -120,6 +123,7 @@ func (g *ExecutorGroup) FinishSnapshotSend(now Time, request SnapshotRequest, er
 const (
 	maxSnapshotRetryDelay       = 30 * time.Second
 	maxUrgentSnapshotRetryDelay = 2 * time.Second
+	maxSnapshotRetryDoublings   = 10
 )
 
 // snapshotRetryDelay returns how long after a failure the next snapshot is requested. The delay doubles
@@ -129,7 +133,8 @@ func (r *replica) snapshotRetryDelay(pr *progress) time.Duration {
 	if r.isBelowMinInSync() || r.mustWaitFor(pr) {
 		limit = maxUrgentSnapshotRetryDelay
 	}
-	return min(r.group.cfg.Timings.ResendAfter<<min(pr.snapshot.failures-1, 10), limit)
+	doublings := min(pr.snapshot.failures-1, maxSnapshotRetryDoublings)
+	return min(r.group.cfg.Timings.ResendAfter<<doublings, limit)
 }
 
 // SnapshotMeta describes a snapshot: a partition's state at one log position.
@@ -139,7 +144,7 @@ type SnapshotMeta struct {
 	Lineage        uint32
 	ID             uint64           // the ID of the request
 	Applied        entry.Position   // the last entry that the state contains
-	LoggedAt       entry.LoggedTime // the state's logged time; the learner's driver sets the field after the installation
+	LoggedAt       entry.LoggedTime // the state's logged time, which the learner's driver sets after the installation
 	EstimatedBytes int64            // the rough size of all chunks, for progress displays and the check of disk space
 }
 
@@ -147,13 +152,19 @@ type SnapshotMeta struct {
 // discarded first (C9).
 func (g *ExecutorGroup) WantsSnapshot(meta SnapshotMeta) bool {
 	r := g.replicas[meta.Partition]
-	if r == nil || r.role != Learner || r.installingSnapshot || r.isMarked() {
+	if r == nil || r.role != Learner {
 		return false
 	}
-	if meta.Applied.Epoch > r.conf.Epoch { // the entries of the primary that this replica follows could contradict it
+	if r.installingSnapshot || r.isMarked() {
 		return false
 	}
-	return meta.Lineage == r.conf.Lineage && meta.Lineage == r.lineage && meta.Applied.Sequence > max(r.applied, r.accepted)
+
+	// A snapshot from a later epoch could contradict the entries of the primary that this replica still follows.
+	if meta.Applied.Epoch > r.conf.Epoch {
+		return false
+	}
+	isSameLineage := meta.Lineage == r.conf.Lineage && meta.Lineage == r.lineage
+	return isSameLineage && meta.Applied.Sequence > max(r.applied, r.accepted)
 }
 
 // StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If so, the replica
@@ -173,12 +184,13 @@ func (g *ExecutorGroup) AbortSnapshotInstall(id partition.ID) {
 	}
 }
 
-// FinishSnapshotInstall reports that the snapshot has replaced the old copy, and is synced. The map may
-// have a new lineage by now. Then the copy is obsolete, unless the recovery chose this copy.
+// FinishSnapshotInstall reports that the snapshot has replaced the old copy, and is synced. If the map moved to a new
+// lineage in the meantime, the copy is obsolete, unless the recovery chose it.
 func (g *ExecutorGroup) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
 	g.advanceClock(now)
 	r := g.replica(meta.Partition)
 	r.wake()
+
 	at := meta.Applied.Sequence
 	r.state = state
 	r.lineage = meta.Lineage
@@ -187,18 +199,21 @@ func (g *ExecutorGroup) FinishSnapshotInstall(now Time, meta SnapshotMeta, state
 	r.transactions.reset(state.Unfinished())
 	r.log.reset(meta.Applied)
 	r.clock = loggedClock{last: meta.LoggedAt, at: g.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
+
 	r.durable = at
 	r.committed = at
 	r.applied = at
 	r.flushed = at
 	r.accepted = at
 	r.follower = follower{}
+
 	// Entries of the old copy that are synced from now on say nothing about the new one.
 	g.unsynced = slices.DeleteFunc(g.unsynced, func(u unsynced) bool { return u.replica == r && u.adopted == noEpoch })
 	if r.conf != nil {
 		r.adoptLineage()
-		r.persistAdoption() // the record of the adopted epoch on disk has the old copy's lineage
+		r.persistAdoption() // the adoption record on disk still names the old copy's lineage
 	}
+
 	r.view = nil // publish must hand out a view even if nothing in the view has changed: readers need the new state
 	r.publish()
 	r.queueSend()

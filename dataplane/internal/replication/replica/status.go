@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// This file has what an executor group reports about its replicas. Reading a status changes nothing.
+// This file defines what an executor group reports about its replicas. Reading a status changes nothing.
 //
 // Most fields are for operators and metrics, but heartbeats carry some, and the coordinators act on those. A mark is
 // reported only when it is on disk, so that a restart cannot bring the removed copy back unmarked (C9). Unverified
@@ -20,24 +20,27 @@ type Status struct {
 	Lineage   uint32
 	Role      Role
 	Serving   bool // the primary serves reads and writes
-	// NotServingSince is when a takeover began that is not finished, although enough replicas are
-	// in sync; otherwise NoTime.
-	NotServingSince   Time
-	Mark              partition.Mark   // the mark on disk (C9)
-	MarkEpoch         partition.Epoch  // the epoch from which the coordinators may remove the copy; zero: they have done so
-	Unverified        bool             // the log may have lost its end, and has not been compared with another one yet (T4)
-	WaitedFor         time.Duration    // how long an unverified log has waited in vain for another one, or 0 (T5)
-	LogEnd            partition.LogEnd // the end of a log that waits
-	FirstSequence     uint64           // entries up to this one are not in memory
-	Last              uint64           // the end of the log
-	Durable           uint64           // entries up to this one are on disk
-	Committed         uint64
-	KnownCommitted    uint64 // the primary has committed up to here; a learner may lack these entries
-	Applied           uint64
-	CommitWait        CommitWait // what a primary waits for before it commits more; NoWait in other roles
-	LogBytes          int        // the size of the log in memory
-	QueuedOperations  int        // these operations wait until the primary can handle them
-	PendingOperations int        // these operations wait for an entry to commit, or for the lease
+	// NotServingSince is the start of a takeover that is still unfinished although enough replicas are in sync. It is
+	// NoTime otherwise.
+	NotServingSince Time
+
+	Mark       partition.Mark   // the mark on disk (C9)
+	MarkEpoch  partition.Epoch  // the epoch in which the coordinators may remove the copy, or zero once they did
+	Unverified bool             // the log may have lost its end, and was not compared with another one yet (T4)
+	WaitedFor  time.Duration    // how long an unverified log has waited in vain for another one, or 0 (T5)
+	LogEnd     partition.LogEnd // the end of that waiting log
+
+	FirstSequence  uint64 // entries up to this one are not in memory
+	Last           uint64 // the end of the log
+	Durable        uint64 // entries up to this one are on disk
+	Committed      uint64
+	KnownCommitted uint64 // the primary has committed up to here; a learner may lack these entries
+	Applied        uint64
+	CommitWait     CommitWait // what a primary waits for before it commits more; NoWait in other roles
+	LogBytes       int        // the size of the log in memory
+
+	QueuedOperations  int // operations that the primary cannot handle yet
+	PendingOperations int // operations waiting for an entry to commit, or for the lease
 	Transactions      TransactionStatus
 	Learners          []LearnerStatus
 }
@@ -49,12 +52,11 @@ type LearnerStatus struct {
 	Last             uint64 // the end of the primary's log
 	SnapshotInFlight bool   // a snapshot is requested or under way
 	Promoting        bool   // the learner's addition is proposed, and commits need the learner
-	RetainedBytes    int    // these bytes of log stay in memory for this learner alone
-	PausedUntil      Time   // the learner was slower than the writes, and is paused until then; NoTime: it was never paused
+	RetainedBytes    int    // the size of the log that stays in memory only for this learner
+	PausedUntil      Time   // the end of the learner's pause for being slower than the writes, or NoTime
 }
 
-// Status returns the status of one replica; false if there is no such replica, or the replica has no
-// configuration.
+// Status returns the status of one replica, or false if the replica does not exist or is not configured yet.
 func (g *ExecutorGroup) Status(id partition.ID) (Status, bool) {
 	r := g.replicas[id]
 	if r == nil || r.conf == nil {
@@ -77,7 +79,14 @@ func (g *ExecutorGroup) Statuses(yield func(Status)) {
 func (g *ExecutorGroup) Copies(yield func(Copy)) {
 	for _, r := range g.sorted {
 		if r.state != nil {
-			yield(Copy{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.markDurable, Verified: !r.unverified})
+			yield(Copy{
+				Partition:     r.id,
+				Lineage:       r.lineage,
+				Adopted:       r.adopted,
+				Configuration: r.adoptedConf,
+				Mark:          r.markDurable,
+				Verified:      !r.unverified,
+			})
 		}
 	}
 }
@@ -86,14 +95,24 @@ func (r *replica) hasStatus() bool { return r.conf != nil || r.state != nil }
 
 func (r *replica) status() Status {
 	s := Status{
-		Partition: r.id, Lineage: r.lineage, Role: r.role,
-		Serving: r.role == Serving, Mark: min(r.mark, r.markDurable), Unverified: r.unverified,
-		FirstSequence: r.log.base.Sequence, Last: r.log.last().Sequence, Durable: r.durable,
-		Committed: r.committed, KnownCommitted: max(r.committed, r.leaderCommit), Applied: r.applied,
-		LogBytes:         r.logBytes(),
-		Transactions:     r.transactions.status(r.loggedNow()),
-		QueuedOperations: len(r.queue) + len(r.lockQueue.operations), PendingOperations: len(r.waiters) + len(r.leaseWaiters),
+		Partition:         r.id,
+		Lineage:           r.lineage,
+		Role:              r.role,
+		Serving:           r.role == Serving,
+		Mark:              min(r.mark, r.markDurable),
+		Unverified:        r.unverified,
+		FirstSequence:     r.log.base.Sequence,
+		Last:              r.log.last().Sequence,
+		Durable:           r.durable,
+		Committed:         r.committed,
+		KnownCommitted:    max(r.committed, r.leaderCommit),
+		Applied:           r.applied,
+		LogBytes:          r.logBytes(),
+		Transactions:      r.transactions.status(r.loggedNow()),
+		QueuedOperations:  len(r.queue) + len(r.lockQueue.operations),
+		PendingOperations: len(r.waiters) + len(r.leaseWaiters),
 	}
+
 	if r.conf != nil {
 		s.Epoch = r.conf.Epoch
 	}
@@ -104,7 +123,9 @@ func (r *replica) status() Status {
 	if !r.isObsolete() {
 		s.MarkEpoch = s.Epoch
 	}
-	if r.role >= Waiting && r.role < Serving && !r.isBelowMinInSync() && !r.isDiverged() {
+
+	isTakingOver := r.role >= Waiting && r.role < Serving
+	if isTakingOver && !r.isBelowMinInSync() && !r.isDiverged() {
 		s.NotServingSince = r.takeoverStartedAt
 	}
 	if r.role >= Waiting {
@@ -123,15 +144,19 @@ func (r *replica) learnerStatuses() []LearnerStatus {
 			continue
 		}
 		out = append(out, LearnerStatus{
-			Node: pr.node, Acked: pr.match, Last: r.log.last().Sequence,
-			SnapshotInFlight: pr.state == stateSnapshot, Promoting: r.mustWaitFor(pr),
-			RetainedBytes: r.retainedFor(pr), PausedUntil: pr.pace.pausedUntil,
+			Node:             pr.node,
+			Acked:            pr.match,
+			Last:             r.log.last().Sequence,
+			SnapshotInFlight: pr.state == stateSnapshot,
+			Promoting:        r.mustWaitFor(pr),
+			RetainedBytes:    r.retainedFor(pr),
+			PausedUntil:      pr.pace.pausedUntil,
 		})
 	}
 	return out
 }
 
-// ObservationKind says what an Observation is about.
+// ObservationKind identifies the subject of an Observation.
 type ObservationKind uint8
 
 const (
@@ -148,7 +173,7 @@ const (
 	LearnerPaused
 	// SlowNode means that the node Slow delays writes. Partition is not set.
 	SlowNode
-	// HoldEnded means that a primary has committed nothing for the duration Pause, because of a backup (B1).
+	// HoldEnded means that a backup suspended a primary's commits for the duration Pause (B1).
 	HoldEnded
 )
 
@@ -158,7 +183,7 @@ type Observation struct {
 	Partition   partition.ID
 	Sequence    uint64
 	HashCount   int              // HashesEqual, HashesDiffer: how many replicas replied
-	CorruptNode partition.NodeID // HashesDiffer: the replica to be replaced; "": none
+	CorruptNode partition.NodeID // HashesDiffer: the replica to be replaced, if any
 	Reason      string           // CorruptReplica, LearnerPaused
 	Sender      partition.NodeID // InvalidEntries
 	Learner     partition.NodeID // LearnerPaused

@@ -8,9 +8,9 @@ import (
 
 // An unverified log does not wait forever for a machine that stays away (T5):
 //
-//  1. The replica takes what the learners have, and reports the end of its log.
+//  1. The replica fetches any newer entries from the learners, and reports the end of its log.
 //  2. The coordinators accept that log. It begins a new lineage, and its end is the switchpoint.
-//  3. Another copy joins the new lineage, unless it has entries beyond the switchpoint. Then it is preserved.
+//  3. Every other copy joins the new lineage, unless it contains entries beyond the switchpoint: then it is preserved.
 //
 // Such entries may be acknowledged writes that the accepted log has lost, so their copy is not deleted before it is in
 // the quarantine. The new lineage uses their sequences again, so that copy must never join it.
@@ -23,12 +23,13 @@ func (r *replica) logEnd() partition.LogEnd {
 	return partition.LogEnd{Epoch: last.Epoch, Sequence: last.Sequence}
 }
 
-// waitsInVain reports whether this replica has found no log that could verify its own, and has on disk all entries
-// that it could get.
+// waitsInVain reports whether this replica found no log that could verify its own, and has synced every entry that it
+// could fetch.
 func (r *replica) waitsInVain() bool {
 	if !r.unverified || (r.role != Comparing && r.role != Secondary) {
 		return false
 	}
+
 	// Only at min-in-sync 1 do absent replicas stay in sync, because they would not become eligible.
 	lacksLog := r.needsEligibleLog() || (r.conf.MinInSync == 1 && len(r.conf.Replicas) > 1)
 	isSettled := r.fetchingFrom == noNode && r.durable == r.log.last().Sequence
@@ -52,19 +53,20 @@ func (r *replica) switchpointTo(lineage uint32) (partition.Switchpoint, bool) {
 	return partition.Switchpoint{}, false
 }
 
-// crossSwitchpoints decides about a copy of an old lineage that the map does not rely on. The copy joins the present
-// lineage if that has all its committed entries. The result is false while the copy must not be deleted.
+// crossSwitchpoints handles a copy of an old lineage that the map does not rely on. The copy joins the current lineage
+// if that lineage contains all its committed entries. The result is false as long as the copy must not be deleted.
 func (r *replica) crossSwitchpoints() bool {
 	if r.lineage == r.conf.Lineage {
 		return true
 	}
 	m := r.group.current
 	if c, placed := m.Partition(r.id); !placed || c.Lineage != r.conf.Lineage {
-		return false // a message has brought the lineage, but only the map has its switchpoint
+		return false // the lineage arrived in a message, but only the map contains its switchpoint
 	}
+
 	lineage := r.lineage
 	for _, s := range m.SwitchpointsOf(r.id) {
-		// The copy may have missed a holdfast recover lineage, so the last switchpoint counts whatever it began from.
+		// The copy may have missed a "holdfast recover lineage", so the last switchpoint counts whatever its origin.
 		isMissed := s.From == lineage || s.To == r.conf.Lineage
 		if isMissed && r.logEnd().After(s.End) {
 			return r.preserve()
@@ -73,6 +75,7 @@ func (r *replica) crossSwitchpoints() bool {
 			lineage = s.To
 		}
 	}
+
 	if lineage == r.conf.Lineage && r.role == Learner {
 		r.lineage = lineage
 		r.persistAdoption()
@@ -81,8 +84,8 @@ func (r *replica) crossSwitchpoints() bool {
 	return true
 }
 
-// preserve has the driver keep the copy for an operator, and reports whether that is done. A replica does not know
-// which of its last entries are committed, so the copy gets all of them. No reader may see those.
+// preserve asks the driver to keep the copy for an operator, and reports whether that is done. Because a replica does
+// not know which of its last entries are committed, it hides the copy from readers and applies all of them.
 func (r *replica) preserve() bool {
 	r.preserved = true
 	r.publish()

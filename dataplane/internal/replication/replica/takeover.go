@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A new primary has every acknowledged write before it serves, and no earlier primary still serves then:
+// A takeover ensures that a new primary holds every acknowledged write, and that no earlier primary still serves:
 //
 //  1. Waiting: its promises expire, and with them the old primary's lease (L4, L5). If it cannot know all grants, its
 //     commits also wait until any grant has expired (L6).
@@ -20,11 +20,12 @@ import (
 
 // takeover is the state of a takeover.
 type takeover struct {
-	takeoverStartedAt Time             // when the map named this node as primary
-	tookOverAt        Time             // when Waiting ended; earlier beacons give no lease, because a release may have ended it (L3)
-	noopSequence      uint64           // the no-op entry that starts this primary's entries (T3)
-	fetchingFrom      partition.NodeID // this node has a newer log; noNode: no fetch is under way
-	fetchSentAt       Time
+	takeoverStartedAt Time // when the map named this node as primary
+	// tookOverAt is when Waiting ended. Earlier beacons give no lease, because a release may have ended it (L3).
+	tookOverAt   Time
+	noopSequence uint64           // the no-op entry that starts this primary's entries (T3)
+	fetchingFrom partition.NodeID // the node whose newer log is being fetched, or noNode
+	fetchSentAt  Time
 }
 
 // startTakeover makes this replica a waiting primary. From now on it rejects the old primary's
@@ -51,22 +52,28 @@ func (r *replica) promisesCoverGrants(old *partition.Configuration) bool {
 	if old == nil || !old.InSync(r.self()) || old.Lineage != r.conf.Lineage {
 		return false
 	}
+
 	missed := r.conf.Epoch - old.Epoch - 1
-	// A primary from outside is the only in-sync replica. So any other primary was in sync in the epoch before.
+	// A primary promoted from outside starts as the only in-sync replica, so any other was in sync one epoch earlier.
 	return missed == 0 || (missed == 1 && len(r.conf.Replicas) > 1)
 }
 
 // maybeBecomePrimary continues the takeover once all promises have expired or were released, the
 // startup wait is over, and the epoch is on disk (L4, L5).
 func (r *replica) maybeBecomePrimary() {
-	if r.role != Waiting || r.isDiverged() || r.installingSnapshot || r.hasActivePromise() || r.group.inStartupWait() || r.adoptedDurable < r.conf.Epoch {
+	if r.role != Waiting || r.isDiverged() || r.installingSnapshot {
 		return
 	}
+	if r.group.inStartupWait() || r.hasActivePromise() || r.adoptedDurable < r.conf.Epoch {
+		return
+	}
+
 	r.role = Comparing
 	r.tookOverAt = r.group.now
 	r.progress = nil
 	r.updateProgress()
 	r.blockCommits()
+
 	r.group.beacons.due = true
 	r.compareLogs()
 	r.queueSend()
@@ -84,6 +91,7 @@ func (r *replica) continueAsPrimary(old *partition.Configuration) {
 			r.recordRemoval(c.Node)
 		}
 	}
+
 	if r.role == Comparing {
 		for _, pr := range r.progress {
 			pr.probe.replied = false
@@ -102,6 +110,7 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 	if pr == nil {
 		return
 	}
+
 	if r.role == Comparing {
 		pr.probe.logEnd = m.Last
 		pr.probe.replied = true
@@ -109,6 +118,7 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 		r.queueSend()
 		return
 	}
+
 	if pr.state == stateReplicate || pr.state == stateSnapshot || r.isPaused(pr) {
 		return
 	}
@@ -121,6 +131,7 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 		r.requestSnapshot(pr)
 		return
 	}
+
 	pr.state = stateReplicate
 	pr.lastSent = 0
 	pr.match = 0
@@ -129,6 +140,7 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 	pr.sentCommit = 0
 	pr.progressAt = r.group.runTime()
 	pr.pace.reset(r.group.now)
+
 	r.queueSend()
 	if pr.next > r.log.last().Sequence && r.adoptedDurable >= r.conf.Epoch {
 		r.sendAppend(pr, nil) // no entries are missing, but the logs must be compared
@@ -142,6 +154,7 @@ func (r *replica) compareLogs() {
 	if r.role != Comparing || r.adoptedDurable < r.conf.Epoch {
 		return
 	}
+
 	newest := r.log.last()
 	holder := noNode
 	hasEligibleLog := false
@@ -159,6 +172,7 @@ func (r *replica) compareLogs() {
 			holder = pr.node
 		}
 	}
+
 	switch {
 	case holder == noNode && r.needsEligibleLog() && !hasEligibleLog:
 		r.fetchingFrom = noNode
@@ -171,7 +185,7 @@ func (r *replica) compareLogs() {
 		r.fetch(holder, r.log.last())
 	case r.group.now.Sub(r.fetchSentAt) >= r.group.cfg.Timings.ResendAfter:
 		r.fetch(holder, r.log.last())
-		if !r.conf.InSync(holder) { // no change removes a learner that has failed, so another one may do
+		if !r.conf.InSync(holder) { // no change removes a failed learner, so let another one step in
 			r.progressOf(holder).probe.replied = false
 		}
 	}
@@ -188,7 +202,8 @@ func (r *replica) comparesWith(pr *progress) bool {
 	return pr.inSync || r.needsEligibleLog()
 }
 
-// maybeVerify notices when the disk has all entries that the primary had at some time in this incarnation (T4).
+// maybeVerify marks the log as verified once the disk holds the primary's whole log as of some moment in this
+// incarnation (T4).
 func (r *replica) maybeVerify() {
 	hasOwnLog := r.role >= Committing && r.durable >= r.noopSequence
 	hasPrimaryLog := r.primaryEnd != noSequence && min(r.matched, r.durable) >= r.primaryEnd
@@ -210,18 +225,21 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 	if pr == nil || r.role != Comparing || r.fetchingFrom != from.Node {
 		return
 	}
+
 	if m.Mismatch {
 		at := r.log.findConflictByEpoch(m.Previous)
 		position, ok := r.log.position(at)
 		if !ok || position.Sequence+1 < m.First {
-			// The other log no longer has the entries in memory that this log lacks. This replica
-			// cannot be primary. The coordinators see the mark, and choose another primary.
-			r.markCorrupt(partition.Diverged, fmt.Sprintf("the log lacks entries that %s no longer has in memory", from.Node))
+			// The missing entries are no longer in the other replica's memory, so this replica cannot be primary. The
+			// coordinators see the mark, and choose another one.
+			reason := fmt.Sprintf("the log lacks entries that %s no longer has in memory", from.Node)
+			r.markCorrupt(partition.Diverged, reason)
 			return
 		}
 		r.fetch(from.Node, position)
 		return
 	}
+
 	if !isContiguous(m.Previous, m.Entries, r.conf.Epoch) {
 		r.reportInvalidEntries(from, m)
 		return
@@ -229,6 +247,7 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 	if !r.log.has(m.Previous) {
 		return
 	}
+
 	for _, e := range m.Entries {
 		if r.log.has(e.Position) {
 			continue
@@ -240,6 +259,7 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 		r.appendEntry(e)
 		r.accepted = e.Sequence // the entry may be committed, so no snapshot may take it back (K1)
 	}
+
 	r.fetchingFrom = noNode
 	r.compareLogs()
 }
@@ -252,11 +272,13 @@ func (r *replica) startCommitting() {
 	noop := &entry.Entry{Kind: entry.Noop}
 	r.appendOwnEntry(nil, noop)
 	r.noopSequence = noop.Sequence
+
 	for _, pr := range r.progress {
 		if pr.probe.replied {
 			r.startReplicating(pr, pr.probe.logEnd)
 		}
 	}
+
 	r.retryQueue()
 	r.queueSend()
 }

@@ -9,34 +9,34 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// A tick visits only the replicas that have something due. Visits of all replicas took 19 % of a core on an idle node
+// A tick visits only the replicas with work due, because visiting all of them took 19 % of a core on an idle node
 // with 16,384 partitions. After its visit, a replica is quiescent until the time that quiescentUntil returns.
 //
-// A visit that is skipped must have had no effect. So each input that may give a replica work calls wake first, and all
+// Skipping a visit must make no difference. Every input that may give a replica work therefore calls wake, and all
 // work in replica.tick needs its condition in quiescentUntil. Otherwise a timeout or a resend would wait for an
 // unrelated input. CheckSkipped tests this.
 
 // never is after all readings of the clock.
 const never Time = math.MaxInt64
 
-// schedule says when ticks visit each replica of an executor group.
+// schedule determines when ticks visit each replica of an executor group.
 type schedule struct {
-	slots    []slot     // each replica has one; ticks read the slots, and not the replicas
+	slots    []slot     // one per replica, so that ticks need not read the replicas themselves
 	earliest Time       // no slot is due before this time
 	allDue   bool       // the next tick visits all replicas
 	visited  []*replica // the replicas of the latest tick
 	lastTick Time
 
-	plannedTick Time          // when the driver means to tick next; never: it has not said so
+	plannedTick Time          // when the driver intends to tick next, or never if it announced no tick
 	lostTime    time.Duration // the sum of the delays of all ticks
 }
 
 // slot is a replica's place in the schedule.
 type slot struct {
 	replica *replica
-	dueAt   Time // the replica is quiescent until then; NoTime: the replica is awake
+	dueAt   Time // the replica is quiescent until then, or awake if it is NoTime
 
-	// A quiescent replica has this role and this size of its log in memory.
+	// These fields cache a quiescent replica's role and the size of its log in memory.
 	role     Role
 	logBytes int
 }
@@ -52,17 +52,19 @@ const (
 	maxStretch = 3
 )
 
-// NextTick returns when the executor group needs its next tick. Any input may make that time earlier. While the time
-// has passed, the driver calls Tick every 10 to 50 ms.
+// NextTick returns when the executor group needs its next tick. Any input may make that time earlier. As long as the
+// time is in the past, the driver calls Tick every 10 to 50 ms.
 func (g *ExecutorGroup) NextTick() Time {
 	// The driver reports the end of backpressure with a tick. Low disk space rejects no write, and may last for months.
-	if g.schedule.allDue || g.beacons.due || !g.registered || len(g.pacing.delayed) > 0 || g.backpressure&^LowDiskSpace != NoBackpressure {
+	isUnderPressure := len(g.pacing.delayed) > 0 || g.backpressure&^LowDiskSpace != NoBackpressure
+	isDue := g.schedule.allDue || g.beacons.due
+	if isDue || isUnderPressure || !g.registered {
 		return NoTime
 	}
 	return min(g.schedule.earliest, g.beacons.nextAt, g.schedule.lastTick.Add(maxRest))
 }
 
-// PlanTick says that the driver will call Tick at that time at the latest, unless it has to wait for a CPU.
+// PlanTick announces that the driver will call Tick by that time, unless it is starved of CPU.
 func (g *ExecutorGroup) PlanTick(at Time) { g.schedule.plannedTick = min(g.schedule.plannedTick, at) }
 
 // runTime is a reading of a clock that stands still while a tick is overdue. The waits for replies use this clock,
@@ -91,6 +93,7 @@ func (g *ExecutorGroup) Tick(now Time) {
 	if g.fenced {
 		return
 	}
+
 	if paused {
 		for node, c := range g.connections {
 			c.since = g.now
@@ -101,6 +104,7 @@ func (g *ExecutorGroup) Tick(now Time) {
 	}
 	g.updateSpeeds()
 	g.releaseDelayed()
+
 	due := g.schedule.takeDue(g.now)
 	for _, r := range due {
 		if paused {
@@ -113,6 +117,7 @@ func (g *ExecutorGroup) Tick(now Time) {
 		r.pauseSlowLearners()
 		r.rest()
 	}
+
 	if g.registered && g.now >= g.beacons.nextAt {
 		g.beacons.due = true
 	}
@@ -130,6 +135,7 @@ func (c *schedule) takeDue(now Time) []*replica {
 			earliest = min(earliest, slot.dueAt)
 		}
 	}
+
 	c.earliest = earliest
 	c.allDue = false
 	return c.visited
@@ -140,12 +146,13 @@ func (r *replica) wake() {
 	if r.workAt == NoTime {
 		return
 	}
+
 	c := &r.group.schedule
 	r.workAt = NoTime
 	c.slots[r.slot].dueAt = NoTime
 	c.earliest = NoTime
 	for _, pr := range r.progress {
-		pr.progressAt = r.group.runTime() // the other replicas lacked nothing during the rest
+		pr.progressAt = r.group.runTime() // the other replicas were caught up while this one was quiescent
 	}
 }
 
@@ -165,7 +172,8 @@ func (r *replica) dueAt() Time {
 	timeout := r.group.cfg.Timings.SecondaryTimeout
 	for _, pr := range r.progress {
 		replied := pr.lease.repliedAt
-		at = min(at, Time(replied.ran).Add(r.group.schedule.lostTime+timeout/2), replied.at.Add(maxStretch*timeout))
+		halfTimeout := Time(replied.ran).Add(r.group.schedule.lostTime + timeout/2)
+		at = min(at, halfTimeout, replied.at.Add(maxStretch*timeout))
 	}
 	return at
 }
@@ -178,10 +186,14 @@ func (r *replica) quiescentUntil() Time {
 		return NoTime
 	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone && len(r.transactions.byID) == 0:
 		return never
-	case r.role != Serving, r.change != nil, r.commitBlocked, r.move != moveTargets{}, r.group.hasSlowDisk(),
-		len(r.transactions.byID) > 0, len(r.turns) > 0, len(r.attempts) >= maxRequestsInDoubt, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
+	case r.role != Serving, r.change != nil, r.move != moveTargets{}, r.group.hasSlowDisk():
+		return NoTime // the role or the configuration may be about to change
+	case len(r.transactions.byID) > 0, len(r.turns) > 0, len(r.attempts) >= maxRequestsInDoubt:
+		return NoTime // requests have left state that must be cleaned up
+	case r.commitBlocked, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
 		return NoTime
 	}
+
 	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.group.now {
 		return at
 	}
@@ -191,8 +203,12 @@ func (r *replica) quiescentUntil() Time {
 // needsAttention reports whether a primary may have to send something to another replica, or propose a change
 // for that replica.
 func (r *replica) needsAttention(pr *progress) bool {
-	return !pr.inSync || pr.state != stateReplicate || !pr.knowsEpoch || pr.inflight ||
-		pr.match < r.committed || pr.sentCommit < r.committed || !r.group.connections[pr.node].up || r.delaysWrites(pr)
+	isReplicating := pr.inSync && pr.state == stateReplicate && pr.knowsEpoch
+	isBehind := pr.inflight || pr.match < r.committed || pr.sentCommit < r.committed
+	if !isReplicating || isBehind {
+		return true
+	}
+	return !r.group.connections[pr.node].up || r.delaysWrites(pr)
 }
 
 // Quiescent describes the replicas of an executor group that have nothing to do.
@@ -201,8 +217,8 @@ type Quiescent struct {
 	LogBytes             int64 // the size of their logs in memory
 }
 
-// AwakeStatuses is Statuses for the replicas that do not rest, in no particular order. It returns the sums of
-// the others, which is much cheaper.
+// AwakeStatuses is like Statuses, but yields only the replicas that are awake, in no particular order. For the
+// quiescent ones it returns totals, which is much cheaper.
 func (g *ExecutorGroup) AwakeStatuses(yield func(Status)) (sum Quiescent) {
 	for i := range g.schedule.slots {
 		slot := &g.schedule.slots[i]
@@ -212,6 +228,7 @@ func (g *ExecutorGroup) AwakeStatuses(yield func(Status)) (sum Quiescent) {
 			}
 			continue
 		}
+
 		sum.LogBytes += int64(slot.logBytes)
 		switch slot.role {
 		case Serving:
@@ -233,20 +250,23 @@ func (g *ExecutorGroup) CheckSkipped(now Time) error {
 		if g.fenced || (slot.dueAt == NoTime && g.schedule.lastTick == g.now) {
 			continue
 		}
+
 		before := r.effects()
 		before.role = slot.role
 		before.logBytes = slot.logBytes
-		var array [4]progress
+		var array [4]progress // the usual number of replicas then needs no allocation
 		saved := array[:0]
 		for _, pr := range r.progress {
 			saved = append(saved, *pr)
 		}
+
 		r.tick()
 		r.sweepExpired(1)
 		r.pauseSlowLearners()
+
 		for i, pr := range r.progress {
-			pr.progressAt = saved[i].progressAt
-			if *pr != saved[i] { // wake sets progressAt
+			pr.progressAt = saved[i].progressAt // this field may differ, because wake sets it
+			if *pr != saved[i] {
 				return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, saved[i], *pr)
 			}
 		}
@@ -257,7 +277,7 @@ func (g *ExecutorGroup) CheckSkipped(now Time) error {
 	return nil
 }
 
-// effects has what a visit can change, apart from the progress of other replicas.
+// effects captures what a visit can change, apart from the progress of other replicas.
 type effects struct {
 	role      Role
 	logBytes  int
@@ -274,9 +294,18 @@ type effects struct {
 func (r *replica) effects() effects {
 	o := &r.group.out
 	return effects{
-		role: r.role, logBytes: r.logBytes(), last: r.log.last(), committed: r.committed,
-		follower: r.follower, release: r.release, change: r.change, hashing: r.hashCheck.sequence,
-		flags:   [...]bool{r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due},
-		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) + len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),
+		role:      r.role,
+		logBytes:  r.logBytes(),
+		last:      r.log.last(),
+		committed: r.committed,
+		follower:  r.follower,
+		release:   r.release,
+		change:    r.change,
+		hashing:   r.hashCheck.sequence,
+		flags: [...]bool{
+			r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due,
+		},
+		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) +
+			len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),
 	}
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// A transaction in one partition is evaluated in one input, on the newest state, and all its writes are one entry. So
-// no other write comes between its checks and its writes, and no failover keeps only a part of them (W1). Its expired
-// values are deleted first, so that all keys are evaluated at one logged time.
+// A transaction in one partition is evaluated in one input, on the newest state, and all its writes form one entry. No
+// other write can come between its checks and its writes, and no failover can keep only a part of them (W1). Its
+// expired values are deleted first, so that all keys are evaluated at one logged time.
 //
-// The entry has the result, so a retry gets the same one. A transaction without writes may have read uncommitted
+// The entry stores the result, so a retry returns the same one. A transaction without writes may have read uncommitted
 // entries. Its verdict waits for the newest of them, or it could report a value that a failover loses (W5).
 
 // transact evaluates a transaction, and logs the effect of the chosen branch. If the branch writes nothing, the
@@ -26,12 +26,14 @@ func (r *replica) transact(op Operation) {
 	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || !r.mayEvaluate(&op) {
 		return
 	}
+
 	ev := newEvaluation(r)
 	branch, err := ev.choose(op.Transaction)
-	var writes []entry.Entry
-	if err == nil {
-		writes, err = ev.run(branch)
+	if err != nil {
+		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+		return
 	}
+	writes, err := ev.run(branch)
 	if err != nil {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
@@ -55,20 +57,20 @@ func (r *replica) transact(op Operation) {
 
 // respondWithResult gives the verdict of a transaction that writes nothing.
 func (ev *evaluation) respondWithResult(op *Operation, branch []transaction.Op) {
-	a := Response{Tag: op.Tag, Outcome: Decided}
+	verdict := Response{Tag: op.Tag, Outcome: Decided}
 	size := ev.result.Size() + ev.bytes
 	switch {
 	case !op.hasRoomFor(ev.bytes):
-		a.OmittedSize = size
+		verdict.OmittedSize = size
 	case !ev.reserve(op, Copies{Returned: size}):
 		return
 	case ev.copyResult(op.Transaction, branch) != nil:
 		ev.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
 	default:
-		a.Value = ev.result.Encode()
+		verdict.Value = ev.result.Encode()
 	}
-	ev.respondUnlogged(op, ev.newest, a)
+	ev.respondUnlogged(op, ev.newest, verdict)
 }
 
 // mayLog reports whether the writes of a transaction may be logged now. If not, the operation is rejected or queued.
@@ -99,6 +101,7 @@ func (r *replica) mayEvaluate(op *Operation) bool {
 	if r.waitsForLock(op) {
 		return false
 	}
+
 	for key := range op.Transaction.Keys {
 		version, ok, err := r.newestVersion(key)
 		if err != nil {
@@ -108,6 +111,7 @@ func (r *replica) mayEvaluate(op *Operation) bool {
 		if !ok || !r.isExpired(version) {
 			continue
 		}
+
 		if r.isCommitStalled() {
 			r.queue = append(r.queue, *op)
 			return false
@@ -151,6 +155,7 @@ func (ev *evaluation) choose(t *transaction.Transaction) ([]transaction.Op, erro
 		if holds {
 			continue
 		}
+
 		ev.result.FailedCheck = i
 		if t.ReturnCurrent {
 			ev.result.Current, err = ev.current(c.Key)
@@ -165,6 +170,7 @@ func (ev *evaluation) holds(c *transaction.Check) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	switch c.Condition {
 	case transaction.Absent:
 		return !ok, nil
@@ -196,16 +202,26 @@ func (ev *evaluation) current(key []byte) (*transaction.Value, error) {
 // describe returns a value for the client without its data, and counts the size of the data.
 func (ev *evaluation) describe(key []byte, version entry.Version) (*transaction.Value, error) {
 	size, err := ev.newestSize(key)
+	if err != nil {
+		return nil, err
+	}
+
 	ev.bytes += size
-	return &transaction.Value{Lineage: ev.lineage, Sequence: version.Sequence, Format: version.Format, ExpiresIn: version.TimeLeft(ev.loggedNow())}, err
+	return &transaction.Value{
+		Lineage:   ev.lineage,
+		Sequence:  version.Sequence,
+		Format:    version.Format,
+		ExpiresIn: version.TimeLeft(ev.loggedNow()),
+	}, nil
 }
 
-// run runs a branch, and returns its writes. A rejected branch has no writes.
+// run evaluates a branch, and returns its writes. It returns none if the branch is rejected.
 func (ev *evaluation) run(branch []transaction.Op) (writes []entry.Entry, err error) {
 	if transaction.Writes(branch) {
 		writes = make([]entry.Entry, 0, len(branch))
 	}
 	ev.result.Operations = make([]transaction.OperationResult, len(branch))
+
 	for i := range branch {
 		var rejection transaction.Rejection
 		writes, rejection, err = ev.runOne(writes, &branch[i], &ev.result.Operations[i])
@@ -221,12 +237,15 @@ func (ev *evaluation) run(branch []transaction.Op) (writes []entry.Entry, err er
 }
 
 // runOne sets the result of an operation, and appends its write.
-func (ev *evaluation) runOne(writes []entry.Entry, o *transaction.Op, result *transaction.OperationResult) ([]entry.Entry, transaction.Rejection, error) {
+func (ev *evaluation) runOne(
+	writes []entry.Entry, o *transaction.Op, result *transaction.OperationResult,
+) ([]entry.Entry, transaction.Rejection, error) {
 	rejection := transaction.NotRejected
 	version, ok, err := ev.version(o.Key)
 	if err != nil {
 		return nil, rejection, err
 	}
+
 	result.Existed = ok
 	if o.Writes() {
 		w := entry.Entry{Kind: entry.Put, Key: o.Key, Existed: ok, Format: o.Format}
@@ -236,6 +255,7 @@ func (ev *evaluation) runOne(writes []entry.Entry, o *transaction.Op, result *tr
 	} else if ok {
 		result.Value, err = ev.describe(o.Key, version)
 	}
+
 	if rejection == transaction.NotRejected && ev.bytes > transaction.MaxBytes {
 		rejection = transaction.TooLarge
 	}
@@ -250,13 +270,16 @@ func (ev *evaluation) reject(why transaction.Rejection, operation int) {
 	ev.bytes = 0
 }
 
-// fill sets the effect of a writing operation. version describes the key's value, if the key has a value.
-func (ev *evaluation) fill(w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult) (transaction.Rejection, error) {
+// fill stores the effect of a writing operation in w. version describes the key's value, if it exists.
+func (ev *evaluation) fill(
+	w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult,
+) (transaction.Rejection, error) {
 	if o.TTL > 0 {
 		w.Expires = ev.loggedNow() + entry.LoggedTime(o.TTL/time.Millisecond)
 	} else if o.KeepTTL && w.Existed {
 		w.Expires = version.Expires
 	}
+
 	switch o.Action {
 	case transaction.Put:
 		w.Value = o.Value
@@ -274,6 +297,8 @@ func (ev *evaluation) fill(w *entry.Entry, o *transaction.Op, version entry.Vers
 		return ev.increment(w, o, version, result)
 	default:
 	}
+
+	// What remains is a delete, or a touch of an absent key.
 	w.Kind = entry.Delete
 	w.Expires = entry.Never
 	w.Format = ""
@@ -282,7 +307,10 @@ func (ev *evaluation) fill(w *entry.Entry, o *transaction.Op, version entry.Vers
 
 const maxIntegerLength = len("-9223372036854775808")
 
-func (ev *evaluation) increment(w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult) (transaction.Rejection, error) {
+// increment is fill for an Increment. An absent key counts as zero, and a stored integer must be in canonical form.
+func (ev *evaluation) increment(
+	w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult,
+) (transaction.Rejection, error) {
 	old := int64(0)
 	if w.Existed {
 		if version.Format.IsCollection() {
@@ -291,18 +319,23 @@ func (ev *evaluation) increment(w *entry.Entry, o *transaction.Op, version entry
 		if size, err := ev.newestSize(o.Key); err != nil || size > maxIntegerLength {
 			return transaction.NotAnInteger, err
 		}
+
 		value, _, err := ev.newestValue(o.Key)
 		if err != nil {
 			return transaction.NotRejected, err
 		}
-		if old, err = strconv.ParseInt(string(value), 10, 64); err != nil || strconv.FormatInt(old, 10) != string(value) {
+		old, err = strconv.ParseInt(string(value), 10, 64)
+		if err != nil || strconv.FormatInt(old, 10) != string(value) {
 			return transaction.NotAnInteger, nil
 		}
 		if !o.HasFormat {
 			w.Format = version.Format
 		}
 	}
-	if (o.Delta > 0 && old > math.MaxInt64-o.Delta) || (o.Delta < 0 && old < math.MinInt64-o.Delta) {
+
+	overflows := o.Delta > 0 && old > math.MaxInt64-o.Delta
+	underflows := o.Delta < 0 && old < math.MinInt64-o.Delta
+	if overflows || underflows {
 		return transaction.Overflow, nil
 	}
 	result.Sum = old + o.Delta

@@ -21,7 +21,7 @@ type Turn struct {
 	Step TurnStep
 }
 
-// TurnStep says what an operation does with its Turn.
+// TurnStep specifies what an operation does with its Turn.
 type TurnStep uint8
 
 const (
@@ -29,19 +29,19 @@ const (
 	KeepTurn TurnStep = iota
 	// TakeTurn begins a turn for the keys of a read-only Transact, which is not evaluated. The response is Decided.
 	TakeTurn
-	// EndTurn is KeepTurn, but the turn ends when the operation is evaluated.
+	// EndTurn is like KeepTurn, but ends the turn when the operation is evaluated.
 	EndTurn
 	// CancelTurn undoes TakeTurn, with the same kind of operation.
 	CancelTurn
-	// TryTurn is TakeTurn, but does not wait: the response is Aborted if a write of the keys would. It needs cluster
-	// version 3.
+	// TryTurn is like TakeTurn, but responds with Aborted if a write of the keys would have to wait. It requires
+	// cluster version 3.
 	TryTurn
 )
 
 // Begins reports whether the operation asks for the turn.
 func (t Turn) Begins() bool { return t.Step == TakeTurn || t.Step == TryTurn }
 
-// turnTable has the current turn of each key that has one.
+// turnTable maps keys to their current turns.
 type turnTable map[string]heldTurn
 
 type heldTurn struct {
@@ -79,7 +79,7 @@ func (t turnTable) expire(now Time) bool {
 	return len(t) < before
 }
 
-// onlyReads reports whether the operation only reads.
+// onlyReads reports whether the operation neither writes nor asks for a turn.
 func (op *Operation) onlyReads() bool {
 	if op.Action == Transact {
 		return op.Transaction.IsReadOnly() && !op.Turn.Begins()
@@ -100,11 +100,12 @@ func (r *replica) takeTurn(op *Operation) {
 		r.respond(Response{Tag: op.Tag, Outcome: Aborted})
 		return
 	}
+
 	if r.turns == nil {
 		r.turns = turnTable{}
 	}
 	for key := range op.keys {
-		r.turns[string(key)] = heldTurn{op.Turn.ID, until}
+		r.turns[string(key)] = heldTurn{id: op.Turn.ID, until: until}
 	}
 	r.respond(Response{Tag: op.Tag, Outcome: Decided})
 }

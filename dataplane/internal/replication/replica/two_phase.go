@@ -20,7 +20,7 @@ import (
 // (X7).
 
 // twoPhase is a primary as a participant or the home of transactions across partitions. Package twophase sends the
-// operations, and its DESIGN.md has the rules X1 to X14.
+// operations, and its DESIGN.md explains the rules X1 to X14.
 type twoPhase struct{ *replica }
 
 // maxPreparedBytes limits the locks of an executor group, because no backpressure stops their Finish entries (X7).
@@ -31,6 +31,7 @@ func (p twoPhase) handle(op *Operation) {
 		p.queue = append(p.queue, *op)
 		return
 	}
+
 	switch op.Action {
 	case Inspect:
 		p.inspect(op)
@@ -47,8 +48,8 @@ func (p twoPhase) handle(op *Operation) {
 	}
 }
 
-// inspect votes without a lock. The verdict has a sequence that rises with each change of a key, so a driver that gets
-// it twice knows that no key has changed (X11).
+// inspect votes without locking. The verdict carries a sequence that rises with each change of a key, so a driver that
+// sees the same sequence twice knows that no key has changed (X11).
 func (p twoPhase) inspect(op *Operation) {
 	if !p.mayEvaluate(op) {
 		return
@@ -57,6 +58,7 @@ func (p twoPhase) inspect(op *Operation) {
 	if b == nil {
 		return
 	}
+
 	if b.hasAbsentKey {
 		b.newest = max(b.newest, p.noopSequence, p.lastDelete)
 	}
@@ -68,6 +70,7 @@ func (p twoPhase) prepare(op *Operation) {
 	if p.respondToKnownPrepare(op) || p.respondToKnownIdempotencyKey(op) {
 		return
 	}
+
 	if !p.isNextFor(op) {
 		if op.Part.MayWait {
 			p.awaitLock(op)
@@ -80,6 +83,7 @@ func (p twoPhase) prepare(op *Operation) {
 		p.respond(Response{Tag: op.Tag, Outcome: Overloaded})
 		return
 	}
+
 	if !p.mayEvaluate(op) {
 		return
 	}
@@ -87,6 +91,7 @@ func (p twoPhase) prepare(op *Operation) {
 	if b == nil || !p.mayLog(op, slices.Concat(b.lock.Then, b.lock.Else)) {
 		return
 	}
+
 	b.lock.Keys = slices.CompactFunc(slices.SortedFunc(op.Transaction.Keys, bytes.Compare), bytes.Equal)
 	e := entry.NewPrepare(op.Part.Step, b.lock)
 	e.Request = op.Request
@@ -95,7 +100,7 @@ func (p twoPhase) prepare(op *Operation) {
 	p.respondVote(op, b.vote, e.Sequence)
 }
 
-// respondToKnownPrepare handles a Prepare that has been logged before, and reports whether it has. Locked keys do not
+// respondToKnownPrepare reports whether a Prepare was logged before, and if so responds to it. Locked keys do not
 // change, so a second evaluation gives the same vote.
 func (p twoPhase) respondToKnownPrepare(op *Operation) bool {
 	lock := p.transactions.find(entry.Prepare, op.Part.Step.ID)
@@ -105,6 +110,7 @@ func (p twoPhase) respondToKnownPrepare(op *Operation) bool {
 		}
 		return true
 	}
+
 	_, applied, forgotten := p.state.Request(op.Request)
 	hasEnded := lock != nil || applied || forgotten
 	if hasEnded {
@@ -126,6 +132,7 @@ func (p twoPhase) decide(op *Operation) {
 	if p.respondToKnownIdempotencyKey(op) || !p.mayEvaluate(op) {
 		return
 	}
+
 	b := p.evaluate(op)
 	if b == nil {
 		return
@@ -136,6 +143,7 @@ func (p twoPhase) decide(op *Operation) {
 		p.respondVote(op, b.vote, b.newest)
 		return
 	}
+
 	step.Branch = result.Branch()
 	if own := b.lock.Writes(step.Branch); p.mayLog(op, own) {
 		p.logTransaction(op, entry.NewDecide(step, string(result.Encode()), own))
@@ -149,12 +157,15 @@ func (p twoPhase) resolve(op *Operation) {
 		p.queue = append(p.queue, *op)
 		return
 	}
+
 	if record := p.transactions.find(entry.Decide, step.ID); record != nil {
-		p.respondUnlogged(op, record.Sequence, Response{Tag: op.Tag, Outcome: Decided, Value: []byte{byte(record.Step().Branch)}})
+		branch := []byte{byte(record.Step().Branch)}
+		p.respondUnlogged(op, record.Sequence, Response{Tag: op.Tag, Outcome: Decided, Value: branch})
 		return
 	}
+
 	if p.conf.Epoch == step.HomeEpoch {
-		p.recordAttempt(entry.RequestID(step.ID), 1) // the item bars the Decide, and lasts as long as the epoch
+		p.recordAttempt(entry.RequestID(step.ID), 1) // this bars the Decide for the rest of the epoch
 	}
 	// A vote of the home holds only when the entries that it relies on commit. Its try needs the locks until then.
 	p.respondUnlogged(op, p.votedOn, Response{Tag: op.Tag, Outcome: Aborted})
@@ -180,8 +191,8 @@ func (p twoPhase) end(op *Operation, kind entry.Kind) {
 	}
 }
 
-// rejectWaitingPrepares rejects the waiting Prepares from the node of an overdue transaction. That node may be dead, and
-// each of them would then lock its keys until recovery. A live driver begins another try (X9).
+// rejectWaitingPrepares rejects the waiting Prepares from the node of an overdue transaction. If that node is dead,
+// each of them would lock its keys until recovery. If it is alive, its drivers simply begin another try (X9).
 func (p twoPhase) rejectWaitingPrepares(overdue entry.TransactionID) {
 	for _, op := range p.lockQueue.take() {
 		if op.Action == Prepare && op.Part.Step.ID.Origin == overdue.Origin {
@@ -192,7 +203,7 @@ func (p twoPhase) rejectWaitingPrepares(overdue entry.TransactionID) {
 	}
 }
 
-// logEnd logs an entry without a request ID: a retry finds nothing to remove.
+// logEnd logs a Finish or a Forget. The entry needs no request ID, because a retry finds nothing left to remove.
 func (p twoPhase) logEnd(op *Operation, e *entry.Entry) {
 	p.appendOwnEntry(op, e)
 	p.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
@@ -204,22 +215,25 @@ func (p twoPhase) reportOverdue(delay time.Duration) {
 	if len(p.transactions.byID) == 0 { // the empty search took 1 % of the instructions of a PUT
 		return
 	}
+
 	logged := p.loggedNow()
 	isOld := func(u *unfinished) bool { return u.age(logged) >= u.Step().Timeout+delay }
 	needsRecovery := func(u *unfinished) bool { return isOld(u) || p.mustPreempt(u) }
 	for _, u := range p.transactions.takeOverdue(p.group.now, p.committed, needsRecovery) {
-		p.group.out.Overdue = append(p.group.out.Overdue, Overdue{Partition: p.id, Step: *u.Step(), IsPreempted: !isOld(u)})
+		overdue := Overdue{Partition: p.id, Step: *u.Step(), IsPreempted: !isOld(u)}
+		p.group.out.Overdue = append(p.group.out.Overdue, overdue)
 	}
 }
 
-// mustPreempt reports whether a lock may be part of a deadlock (X12). Its Decide waits in an earlier partition, against
-// the order of locks. Transactions with the same home still agree on their order. Any other transaction here may hold
-// what that Decide waits for, and may wait for this lock behind another operation.
+// mustPreempt reports whether a lock may be part of a deadlock (X12). That is possible if its home is an earlier
+// partition, so that its Decide waits against the lock order. Transactions with the same home still agree on an order.
+// But any other transaction queued here may hold what that Decide needs, while indirectly waiting for this lock.
 func (p twoPhase) mustPreempt(u *unfinished) bool {
 	home := u.Step().Home
 	if home >= p.id || !slices.ContainsFunc(u.Lock().Keys, p.lockQueue.hasKey) {
 		return false
 	}
+
 	return slices.ContainsFunc(p.lockQueue.operations, func(op Operation) bool {
 		mayHoldLocks := op.Action == Prepare || op.Action == Decide
 		return op.Turn.Step == TakeTurn || (mayHoldLocks && op.Part.Step.Home != home)
@@ -229,7 +243,12 @@ func (p twoPhase) mustPreempt(u *unfinished) bool {
 // respondVote gives a vote as a verdict. It waits until the log is committed up to sequence, because a failover could
 // lose what the vote relies on (W5).
 func (p twoPhase) respondVote(op *Operation, vote *transaction.Vote, sequence uint64) {
-	p.respondUnlogged(op, sequence, Response{Tag: op.Tag, Outcome: Voted, Value: vote.Encode(), Result: entry.Result{Sequence: sequence}})
+	p.respondUnlogged(op, sequence, Response{
+		Tag:     op.Tag,
+		Outcome: Voted,
+		Value:   vote.Encode(),
+		Result:  entry.Result{Sequence: sequence},
+	})
 }
 
 // evaluate evaluates the operation's part. It returns nil if it has responded that storage failed, or if the driver
@@ -256,26 +275,33 @@ func (p twoPhase) evaluate(op *Operation) *ballot {
 	return b
 }
 
-// ballot is the evaluation of both branches of a part. They share the limit of bytes if they share the entry or
-// the response: if both write, or both read.
+// ballot is the evaluation of both branches of a part. The branches share one size limit if both write or both read,
+// because they then share the entry or the response.
 type ballot struct {
 	evaluation
 	vote *transaction.Vote
 	lock entry.Lock
 }
 
+// cast evaluates the part's checks and branches. It skips Then if a check fails here. It never skips Else, because a
+// check may fail in another partition.
 func (b *ballot) cast(part *transaction.Part) (err error) {
 	t := &part.Transaction
 	if _, err = b.choose(t); err != nil {
 		return err
 	}
+
 	if failed := b.result.FailedCheck; failed != transaction.NoFailedCheck {
 		b.vote.FailedCheck = part.CheckIndexes[failed]
 		b.vote.Current.Value = b.result.Current
 		b.vote.Current.Size = b.bytes
-	} else if b.vote.Then, b.lock.Then, err = b.effects(t.Then, part.ThenIndexes); err != nil {
-		return err
+	} else {
+		b.vote.Then, b.lock.Then, err = b.effects(t.Then, part.ThenIndexes)
+		if err != nil {
+			return err
+		}
 	}
+
 	if transaction.Writes(t.Then) != transaction.Writes(t.Else) {
 		b.bytes = b.vote.Current.Size
 	}
@@ -283,8 +309,10 @@ func (b *ballot) cast(part *transaction.Part) (err error) {
 	return err
 }
 
-// effects evaluates a branch up to its first rejected operation. A rejected branch has no writes.
-func (b *ballot) effects(branch []transaction.Op, indexes []int) (effects []transaction.Effect, writes []entry.Entry, err error) {
+// effects evaluates a branch up to its first rejected operation. It returns no writes for a rejected branch.
+func (b *ballot) effects(
+	branch []transaction.Op, indexes []int,
+) (effects []transaction.Effect, writes []entry.Entry, err error) {
 	touched := b.touched
 	for i := range branch {
 		e := transaction.Effect{Index: indexes[i], Writes: branch[i].Writes()}
@@ -293,6 +321,7 @@ func (b *ballot) effects(branch []transaction.Op, indexes []int) (effects []tran
 		if err != nil {
 			return nil, nil, err
 		}
+
 		if e.Rejection != transaction.NotRejected {
 			b.bytes = before
 			b.touched = touched
