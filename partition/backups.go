@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// BackupSchedule says where and when a cluster makes backups by itself. The zero value makes none. The schedule has
-// no secret: each node has its own credentials.
+// BackupSchedule describes where and when a cluster takes automatic backups. The zero value disables them.
+// A schedule contains no secrets, because each node uses its own credentials.
 type BackupSchedule struct {
 	URL        string `json:"url"`
-	Every      int64  `json:"every"` // in seconds; backups are planned at the multiples of this time, in UTC
+	Every      int64  `json:"every"` // in seconds; backups start at multiples of this interval, in UTC
 	KeepLast   int    `json:"keep_last"`
 	KeepDaily  int    `json:"keep_daily"`
 	KeepWeekly int    `json:"keep_weekly"`
@@ -29,11 +29,11 @@ const (
 	MaxBackupText = 1024
 	// maxBackupEvery is a year, in seconds.
 	maxBackupEvery = 366 * 24 * 60 * 60
-	// minBackupGrace covers a failover during a backup.
+	// minBackupGrace is how late a backup may always be. It leaves time for a failover during the backup.
 	minBackupGrace = 30 * time.Second
 )
 
-// IsSet reports whether the schedule makes backups.
+// IsSet reports whether automatic backups are enabled.
 func (s BackupSchedule) IsSet() bool { return s != BackupSchedule{} }
 
 // Interval returns the time between two backups.
@@ -44,65 +44,84 @@ func (s BackupSchedule) String() string {
 	if !s.IsSet() {
 		return "none"
 	}
+
 	kept := "all"
 	if max(s.KeepLast, s.KeepDaily, s.KeepWeekly) > 0 {
 		kept = fmt.Sprintf("the last %d, %d daily and %d weekly", s.KeepLast, s.KeepDaily, s.KeepWeekly)
 	}
+
 	target := s.URL
 	if s.EncryptionKeyFile != "" {
 		target += ", encrypted"
 	}
+
 	return fmt.Sprintf("every %v to %s, keeping %s", s.Interval(), target, kept)
 }
 
-// Validate reports all errors at once. The errors do not repeat the URL, because a wrong one may have a secret.
+// Validate reports all errors at once. The errors never quote the URL, because a malformed one may contain a secret.
 func (s BackupSchedule) Validate() error {
 	if !s.IsSet() {
 		return nil
 	}
+
 	var errs []error
 	if len(s.URL) > MaxBackupText || (!path.IsAbs(s.URL) && !isS3URL(s.URL)) {
-		errs = append(errs, fmt.Errorf("backup URL: want an absolute path, or s3://BUCKET/PREFIX without credentials and with no parameters but region and endpoint=http[s]://HOST:PORT, in at most %d bytes", MaxBackupText))
+		errs = append(errs, fmt.Errorf("backup URL: want an absolute path, or s3://BUCKET/PREFIX without credentials "+
+			"and with no parameters but region and endpoint=http[s]://HOST:PORT, in at most %d bytes", MaxBackupText))
 	}
 	if file := s.EncryptionKeyFile; len(file) > MaxBackupText || (file != "" && !path.IsAbs(file)) {
-		errs = append(errs, fmt.Errorf("encryption key file: want its absolute path on the nodes, in at most %d bytes", MaxBackupText))
+		errs = append(errs, fmt.Errorf(
+			"encryption key file: want its absolute path on the nodes, in at most %d bytes", MaxBackupText))
 	}
+
 	if s.Every < 1 || s.Every > maxBackupEvery {
 		errs = append(errs, fmt.Errorf("a backup every %d s: want 1 s to 366 days", s.Every))
 	}
 	if min(s.KeepLast, s.KeepDaily, s.KeepWeekly) < 0 || s.Rate < 0 {
 		errs = append(errs, errors.New("the numbers of backups to keep, and their rate: want 0 or more"))
 	}
+
 	return errors.Join(errs...)
 }
 
-// validEndpoint matches an endpoint of S3 that has only a scheme, a host and a port.
+// validEndpoint matches an S3 endpoint that consists only of a scheme, a host and a port.
 var validEndpoint = regexp.MustCompile(`^https?://[^/@?#]+/?$`)
 
-// isS3URL reports whether the text is a URL of S3 without credentials. If the secret in s3://ID:SECRET@BUCKET has a
-// slash, the parser may find a host with a colon instead of a user.
+// isS3URL reports whether text is an S3 URL without credentials.
 func isS3URL(text string) bool {
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "s3" || u.Host == "" || u.User != nil || strings.Contains(u.Host, ":") || u.Fragment != "" {
+	if err != nil || u.Scheme != "s3" {
 		return false
 	}
+
+	// If the secret in s3://ID:SECRET@BUCKET contains a slash, the parser may find a host with a colon and no user.
+	hasCredentials := u.User != nil || strings.Contains(u.Host, ":")
+	if hasCredentials || u.Host == "" || u.Fragment != "" {
+		return false
+	}
+
 	query, err := url.ParseQuery(u.RawQuery)
+	if err != nil {
+		return false
+	}
 	for _, endpoint := range query["endpoint"] {
 		if !validEndpoint.MatchString(endpoint) {
 			return false
 		}
 	}
+
+	// No other parameter is allowed.
 	query.Del("endpoint")
 	query.Del("region")
-	return err == nil && len(query) == 0
+	return len(query) == 0
 }
 
 // Backups is the state of the backup schedule. Its times are in Unix milliseconds.
 type Backups struct {
-	Since int64      `json:"since"` // when the schedule got its URL or its interval, or the map was recovered
+	Since int64      `json:"since"` // when the URL or the interval was last set, or the map was recovered
 	Turn  NodeID     `json:"turn"`  // see Map.BackupNode
 	Last  LastBackup `json:"last,omitzero"`
-	// Failure says why the last attempt has failed, on FailedNode. Both are empty after a success.
+	// Failure explains why the last attempt, made by FailedNode, failed. Both are empty after a success.
 	Failure    string `json:"failure,omitempty"`
 	FailedNode NodeID `json:"failed_node,omitempty"`
 }
@@ -114,8 +133,8 @@ type LastBackup struct {
 	Bytes int64  `json:"bytes"`
 }
 
-// BackupReport is the result of a node's attempt at a scheduled backup. It has a backup and a failure if only the
-// deletion of old backups has failed.
+// BackupReport is the result of a node's attempt at a scheduled backup. Made and Failure are both set if the
+// backup succeeded but old backups could not be deleted.
 type BackupReport struct {
 	Node    NodeID
 	URL     string
@@ -123,18 +142,19 @@ type BackupReport struct {
 	Failure string
 }
 
-// BackupNode returns the node that makes the scheduled backups, or "". It is the first node from Backups.Turn on, in
-// the cyclic order of IDs, that has an in-sync replica. A failed node loses these, and so its turn.
+// BackupNode returns the node that takes the scheduled backups, or "". Starting at Backups.Turn and wrapping around,
+// it picks the first node that holds an in-sync replica. A failed node drops out of sync and thereby loses its turn.
 func (m *Map) BackupNode() NodeID {
 	return m.firstInSyncNode(func(id NodeID) bool { return id >= m.Backups.Turn })
 }
 
-// NextBackupNode returns the node that makes the backups after a failure of this one.
+// NextBackupNode returns the node that takes over the backups from a node whose attempt failed.
 func (m *Map) NextBackupNode(failed NodeID) NodeID {
 	return m.firstInSyncNode(func(id NodeID) bool { return id > failed })
 }
 
-// firstInSyncNode returns the lowest preferred ID among the nodes with an in-sync replica, or else their lowest ID.
+// firstInSyncNode returns the lowest preferred ID among the nodes with an in-sync replica. If none of them is
+// preferred, it returns the lowest of them all.
 func (m *Map) firstInSyncNode(isPreferred func(NodeID) bool) NodeID {
 	var lowest, preferred NodeID
 	for i := range m.Partitions {

@@ -19,14 +19,29 @@ func TestClusterVersionRangeIsChecked(t *testing.T) {
 		want    string // a part of the error; "": none
 	}{
 		"an older peer before the cluster version is raised": {ClusterVersionRange{Highest: LatestClusterVersion, Cluster: first}, LatestClusterVersion, ""},
-		"an older peer afterwards":                           {ClusterVersionRange{Highest: LatestClusterVersion, Cluster: first}, TrialClusterVersion, `needs holdfast release "next"`},
-		"a peer that has not heard of it":                    {OwnClusterVersions(FirstClusterVersion), TrialClusterVersion, ""},
-		"a peer that has heard of it first":                  {OwnClusterVersions(TrialClusterVersion), FirstClusterVersion, ""},
-		"a newer peer before the cluster version is raised":  {ClusterVersionRange{Highest: later.ClusterVersion, Cluster: first}, FirstClusterVersion, ""},
-		"a newer peer afterwards":                            {ClusterVersionRange{Highest: later.ClusterVersion, Cluster: later}, FirstClusterVersion, `needs holdfast release "7.0.0"`},
-		"a peer that has dropped the cluster version":        {ClusterVersionRange{Lowest: TrialClusterVersion, Highest: later.ClusterVersion, Cluster: first}, FirstClusterVersion, "first upgrade to an earlier release"},
-		"a peer of a withdrawn cluster version":              {ClusterVersionRange{Highest: 1, Cluster: ClusterVersionMark{1, "0.2.0"}}, FirstClusterVersion, "withdrawn"},
-		"the real cluster version in place of the trial":     {ClusterVersionRange{Highest: TrialClusterVersion, Cluster: ClusterVersionMark{TrialClusterVersion, "7.0.0"}}, FirstClusterVersion, `"7.0.0"`},
+		"an older peer afterwards": {
+			ClusterVersionRange{Highest: LatestClusterVersion, Cluster: first},
+			TrialClusterVersion, `needs holdfast release "next"`,
+		},
+		"a peer that has not heard of it":                   {OwnClusterVersions(FirstClusterVersion), TrialClusterVersion, ""},
+		"a peer that has heard of it first":                 {OwnClusterVersions(TrialClusterVersion), FirstClusterVersion, ""},
+		"a newer peer before the cluster version is raised": {ClusterVersionRange{Highest: later.ClusterVersion, Cluster: first}, FirstClusterVersion, ""},
+		"a newer peer afterwards": {
+			ClusterVersionRange{Highest: later.ClusterVersion, Cluster: later},
+			FirstClusterVersion, `needs holdfast release "7.0.0"`,
+		},
+		"a peer that has dropped the cluster version": {
+			ClusterVersionRange{Lowest: TrialClusterVersion, Highest: later.ClusterVersion, Cluster: first},
+			FirstClusterVersion, "first upgrade to an earlier release",
+		},
+		"a peer of a withdrawn cluster version": {
+			ClusterVersionRange{Highest: 1, Cluster: ClusterVersionMark{1, "0.2.0"}},
+			FirstClusterVersion, "withdrawn",
+		},
+		"the real cluster version in place of the trial": {
+			ClusterVersionRange{Highest: TrialClusterVersion, Cluster: ClusterVersionMark{TrialClusterVersion, "7.0.0"}},
+			FirstClusterVersion, `"7.0.0"`,
+		},
 	} {
 		if err := test.theirs.Check(test.cluster); (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, test.want)

@@ -17,27 +17,26 @@ func (id ID) String() string { return "partition-" + strconv.FormatUint(uint64(i
 // raises it by one. Zero means "no configuration yet". Use it as a fencing token.
 type Epoch uint64
 
-// RecoveryEpochGap is what a recovery of the map adds to the highest known epoch of each partition. That is more
-// than the lost history can have added since. So no epoch is used twice, and every primary takes over again.
+// RecoveryEpochGap is added to the highest known epoch of each partition when the map is recovered. The lost
+// history cannot have advanced that far, so no epoch is used twice and every primary must take over again.
 const RecoveryEpochGap = 1 << 20
 
-// Replica names a replica of a partition: its node, and the store on that node that has the
-// data.
+// Replica identifies a replica of a partition by its node and the store that holds the data.
 type Replica struct {
 	Node  NodeID  `json:"node"`
 	Store StoreID `json:"store_id"`
 }
 
-// Configuration says which nodes have the replicas of a partition, and in which role. It is
+// Configuration records which nodes hold the replicas of a partition, and in which role. It is
 // immutable once it is in a map. All four lists are sorted by node.
 type Configuration struct {
 	ID    ID    `json:"id"`
 	Epoch Epoch `json:"epoch"`
-	// Lineage is a random number. It changes when an operator asks for that, or the partition is recovered with
+	// Lineage is a random number. It changes at an operator's request, or when the partition is recovered with
 	// possible loss of data. It is the first half of every ETag.
 	Lineage uint32 `json:"lineage"`
 	Primary NodeID `json:"primary"` // "" while the partition has no primary
-	// Replicas are the in-sync replicas, including the primary. Each has every acknowledged
+	// Replicas are the in-sync replicas, including the primary. Each stores every acknowledged
 	// write on disk.
 	Replicas []Replica `json:"replicas"`
 	// Learners are being brought up to date. They are not in sync.
@@ -46,7 +45,7 @@ type Configuration struct {
 	// min-in-sync were left. No write was acknowledged since, so each of them may become
 	// primary (rule C5).
 	Eligible []Replica `json:"eligible"`
-	// Unavailable are the replicas that were in sync last, when their disks were lost or they resigned.
+	// Unavailable are the last replicas that were in sync, after they have lost their disks or resigned.
 	Unavailable []Replica `json:"unavailable"`
 	// MinInSync is the number of in-sync replicas that a commit in this epoch needs (rule C10). It differs
 	// from Settings.MinInSync while a change of that setting is under way.
@@ -97,8 +96,9 @@ func (c *Configuration) IsLearner(node NodeID) bool {
 
 // Contains reports whether any of the four lists names the node.
 func (c *Configuration) Contains(node NodeID) bool {
-	return slices.ContainsFunc([][]Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable},
-		func(list []Replica) bool { _, ok := FindReplica(list, node); return ok })
+	_, isUnavailable := FindReplica(c.Unavailable, node)
+	isAssigned := c.InSync(node) || c.IsLearner(node) || c.IsEligible(node)
+	return isAssigned || isUnavailable
 }
 
 // compareReplicas is the sort order of every list of replicas.
@@ -106,9 +106,19 @@ func compareReplicas(a, b Replica) int { return cmp.Compare(a.Node, b.Node) }
 
 // Equal reports whether two configurations are the same in every field.
 func (c *Configuration) Equal(d *Configuration) bool {
-	return c == d || (c.ID == d.ID && c.Epoch == d.Epoch && c.Lineage == d.Lineage && c.Primary == d.Primary && c.MinInSync == d.MinInSync &&
-		slices.Equal(c.Replicas, d.Replicas) && slices.Equal(c.Learners, d.Learners) &&
-		slices.Equal(c.Eligible, d.Eligible) && slices.Equal(c.Unavailable, d.Unavailable))
+	if c == d {
+		return true
+	}
+
+	return c.ID == d.ID &&
+		c.Epoch == d.Epoch &&
+		c.Lineage == d.Lineage &&
+		c.Primary == d.Primary &&
+		c.MinInSync == d.MinInSync &&
+		slices.Equal(c.Replicas, d.Replicas) &&
+		slices.Equal(c.Learners, d.Learners) &&
+		slices.Equal(c.Eligible, d.Eligible) &&
+		slices.Equal(c.Unavailable, d.Unavailable)
 }
 
 // IsEligible reports whether the node has an eligible replica.
@@ -117,7 +127,7 @@ func (c *Configuration) IsEligible(node NodeID) bool {
 	return found
 }
 
-// Complete returns a new list of the replicas that have every acknowledged write: those in sync, and then the
+// Complete returns a new list of the replicas that hold every acknowledged write: first those in sync, then the
 // eligible ones.
 func (c *Configuration) Complete() []Replica { return slices.Concat(c.Replicas, c.Eligible) }
 
@@ -137,7 +147,7 @@ type StoredReplica struct {
 // IsLost reports whether the node could not open the replica.
 func (r StoredReplica) IsLost() bool { return r.Lineage == 0 }
 
-// Mark says what is known to be wrong with a copy of a partition. A node stores the mark with the copy, and reports
+// Mark records what is known to be wrong with a copy of a partition. A node stores the mark with the copy and reports
 // it to the coordinators (rule C9). A higher mark is worse.
 type Mark uint8
 
@@ -146,7 +156,7 @@ const (
 	Unmarked Mark = iota
 	// Damaged means that a part of the copy fails its checksums. The rest is intact.
 	Damaged
-	// Diverged means that the copy differs from the committed data although its checksums hold. It serves nothing.
+	// Diverged means that the copy differs from the committed data although its checksums match. It serves nothing.
 	Diverged
 )
 
@@ -162,7 +172,7 @@ type Promoted struct {
 }
 
 // Change proposes the next configuration of a partition to the coordinators. It is a
-// compare-and-set: the coordinators apply it only while the map still has Epoch, and only
+// compare-and-set: the coordinators apply it only while the partition is still at Epoch, and only
 // if the map knows every named replica with the named store (rule C1). A change to the
 // current configuration is valid and only raises the epoch.
 type Change struct {
@@ -170,16 +180,16 @@ type Change struct {
 	Epoch     Epoch     `json:"epoch"` // the epoch that the change is based on
 	Primary   NodeID    `json:"primary"`
 	Replicas  []Replica `json:"replicas"` // the new in-sync replicas, sorted by node
-	// Promoted has an entry for each learner among Replicas. It names the incarnation that
+	// Promoted contains an entry for each learner among Replicas. It names the incarnation that
 	// was brought up to date: another incarnation may run on an older copy of the data
 	// directory.
 	Promoted []Promoted `json:"promoted,omitempty"`
 	Proposer NodeID     `json:"proposer"` // the proposing node; "" for the coordinators
-	Reason   string     `json:"reason"`   // the reason for operators
+	Reason   string     `json:"reason"`   // an explanation for operators
 }
 
 // Move is one rebalancing step of a partition. It adds a replica on To, waits until that
-// replica is in sync, and then removes the replica on From. So a move never lowers the
+// replica is in sync, and then removes the replica on From. A move therefore never lowers the
 // number of in-sync replicas below what the partition had before. A move with Primary only
 // transfers the primary role.
 type Move struct {
@@ -188,9 +198,9 @@ type Move struct {
 	From NodeID `json:"from,omitempty"`
 	// To is the node that gets a replica; "" if the move only removes one.
 	To NodeID `json:"to,omitempty"`
-	// Primary is the next primary of a move that only transfers the primary role; else "".
+	// Primary is the next primary if the move only transfers the primary role, and "" otherwise.
 	Primary NodeID `json:"primary,omitempty"`
-	Reason  string `json:"reason"` // the reason for operators
+	Reason  string `json:"reason"` // an explanation for operators
 	// StartVersion is the version of the map in which the move started; 0 in a plan.
 	StartVersion uint64 `json:"start_version,omitempty"`
 }
@@ -221,8 +231,13 @@ func compareMoves(a, b Move) int { return cmp.Compare(a.Partition, b.Partition) 
 // complete a move, or "". The replica is removed once its replacement is in sync and
 // min-in-sync replicas remain. It is never the primary: the primary hands over first.
 func OutgoingReplica(move *Move, c *Configuration) NodeID {
-	if move.From == "" || move.From == c.Primary || !c.InSync(move.From) || (move.To != "" && !c.InSync(move.To)) ||
-		len(c.Replicas)-1 < max(1, c.MinInSync) {
+	if move.From == "" || move.From == c.Primary || !c.InSync(move.From) {
+		return ""
+	}
+
+	awaitsReplacement := move.To != "" && !c.InSync(move.To)
+	tooFewRemain := len(c.Replicas)-1 < max(1, c.MinInSync)
+	if awaitsReplacement || tooFewRemain {
 		return ""
 	}
 	return move.From
@@ -239,6 +254,7 @@ func Successor(move *Move, c *Configuration) NodeID {
 			return move.Primary
 		}
 	case move.From != c.Primary || move.From == "":
+		// The move does not affect the primary.
 	case move.To != "":
 		if c.InSync(move.To) {
 			return move.To
@@ -254,7 +270,7 @@ func Successor(move *Move, c *Configuration) NodeID {
 }
 
 // OwnerSession identifies the lease under which one incarnation of a node owns partitions.
-// A node that lets its lease expire continues with a session of another ID.
+// A node that lets its lease expire continues with a new session ID.
 type OwnerSession struct {
 	ID          uint64 // a random number
 	Node        NodeID

@@ -28,7 +28,7 @@ type Delta struct {
 	ClusterVersion ClusterVersion     `json:"cluster_version"`       // the cluster version of the resulting map
 	Restore        *Restore           `json:"restore,omitempty"`
 	Backups        *Backups           `json:"backups,omitempty"`
-	// Switchpoints has all those of the resulting map, if one was added.
+	// Switchpoints is the complete list of the resulting map. It is set only if a switchpoint was added.
 	Switchpoints []Switchpoint `json:"switchpoints,omitempty" cluster_version:"3"`
 }
 
@@ -42,10 +42,17 @@ type Cluster struct {
 // NewDelta returns the delta from old to new, which must be a later map of the same
 // cluster. The delta shares the lists of the new map but keeps neither map in memory.
 func NewDelta(old, new *Map) Delta {
-	d := Delta{BaseVersion: old.Version, BaseHistory: old.History, Version: new.Version, History: new.History, ClusterVersion: new.ClusterVersion}
+	d := Delta{
+		BaseVersion:    old.Version,
+		BaseHistory:    old.History,
+		Version:        new.Version,
+		History:        new.History,
+		ClusterVersion: new.ClusterVersion,
+	}
 	if changed := clusterOf(new); changed != clusterOf(old) {
 		d.Cluster = &changed
 	}
+
 	diff := Diff(old, new)
 	for _, c := range diff.Nodes {
 		if c.New == nil {
@@ -57,6 +64,7 @@ func NewDelta(old, new *Map) Delta {
 	for _, c := range diff.Partitions {
 		d.Partitions = append(d.Partitions, *c.New)
 	}
+
 	if new.Rebalance != old.Rebalance {
 		changed := new.Rebalance // a pointer into the map would keep the map in memory
 		d.Rebalance = &changed
@@ -70,6 +78,7 @@ func NewDelta(old, new *Map) Delta {
 	if len(new.Switchpoints) > len(old.Switchpoints) {
 		d.Switchpoints = new.Switchpoints
 	}
+
 	for _, v := range diff.Moves {
 		if v.New == nil {
 			d.EndedMoves = append(d.EndedMoves, v.Old.Partition)
@@ -86,12 +95,14 @@ func clusterOf(m *Map) Cluster {
 
 // Apply returns the map that results from the delta. It does not change m; the two maps
 // share everything that the delta leaves unchanged. Apply returns ErrGap if the delta
-// starts at another version or history than m's, and another error if the delta names a
-// partition that m does not have.
+// starts at a different version or history than m's. It also fails if the delta names a
+// partition that does not exist in m.
 func (m *Map) Apply(d Delta) (*Map, error) {
 	if d.BaseVersion != m.Version || d.BaseHistory != m.History || d.Version < d.BaseVersion {
-		return nil, fmt.Errorf("apply delta from version %d to %d at version %d: %w", d.BaseVersion, d.Version, m.Version, ErrGap)
+		return nil, fmt.Errorf("apply delta from version %d to %d at version %d: %w",
+			d.BaseVersion, d.Version, m.Version, ErrGap)
 	}
+
 	next := *m
 	next.Version = d.Version
 	next.History = d.History
@@ -101,6 +112,7 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 		next.Application = d.Cluster.Application
 		next.Settings = d.Cluster.Settings
 	}
+
 	if len(d.Nodes) > 0 || len(d.RemovedNodes) > 0 {
 		next.Nodes = merge(m.Nodes, d.Nodes, d.RemovedNodes, func(n Node) NodeID { return n.ID })
 	}
@@ -111,6 +123,7 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 		}
 		next.Partitions = merged
 	}
+
 	if d.Rebalance != nil {
 		next.Rebalance = *d.Rebalance
 	}
@@ -123,6 +136,7 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 	if len(d.Switchpoints) > 0 {
 		next.Switchpoints = d.Switchpoints
 	}
+
 	if len(d.Moves) > 0 || len(d.EndedMoves) > 0 {
 		next.Moves = merge(m.Moves, d.Moves, d.EndedMoves, func(v Move) ID { return v.Partition })
 	}
@@ -143,7 +157,7 @@ func merge[T any, K cmp.Ordered](old, changed []T, removed []K, key func(T) K) [
 	return merged
 }
 
-// mergePartitions replaces the changed configurations. The delta of the first placement has
+// mergePartitions replaces the changed configurations. The delta of the first placement contains
 // all partitions, in order.
 func mergePartitions(old, changed []Configuration) ([]Configuration, error) {
 	merged := slices.Clone(old)
@@ -170,7 +184,7 @@ type MapDiff struct {
 }
 
 // PartitionDiff is a partition that changed. Old is nil if the partition was placed for the
-// first time. New is nil if only the old map has it.
+// first time. New is nil if the partition exists only in the old map.
 type PartitionDiff struct{ Old, New *Configuration }
 
 // NodeDiff is a node that joined (Old is nil), left (New is nil) or changed in any field.
@@ -190,12 +204,13 @@ func Diff(old, new *Map) MapDiff {
 			d.Partitions = append(d.Partitions, PartitionDiff{Old: before, New: after})
 		}
 	}
+
 	d.Nodes = diffNodes(old.Nodes, new.Nodes)
+
 	for i := range old.Moves {
-		if after, still := new.Move(old.Moves[i].Partition); !still {
-			d.Moves = append(d.Moves, MoveDiff{Old: &old.Moves[i]})
-		} else if *after != old.Moves[i] {
-			d.Moves = append(d.Moves, MoveDiff{Old: &old.Moves[i], New: after})
+		before := &old.Moves[i]
+		if after, found := new.Move(before.Partition); !found || *after != *before {
+			d.Moves = append(d.Moves, MoveDiff{Old: before, New: after})
 		}
 	}
 	for i := range new.Moves {
@@ -203,10 +218,11 @@ func Diff(old, new *Map) MapDiff {
 			d.Moves = append(d.Moves, MoveDiff{New: &new.Moves[i]})
 		}
 	}
+
 	return d
 }
 
-// diffNodes merges two lists that are sorted by ID.
+// diffNodes compares two lists that are sorted by ID.
 func diffNodes(old, new []Node) []NodeDiff {
 	var out []NodeDiff
 	for len(old) > 0 || len(new) > 0 {

@@ -107,7 +107,12 @@ func TestDeltaHasOnlyChanges(t *testing.T) {
 func TestApplyRejectsOtherBase(t *testing.T) {
 	t.Parallel()
 	m := placedMap(t, nodesIn("", "", ""), settings(5, 3)) // at version 7
-	for _, d := range []Delta{{BaseVersion: 6, Version: 8}, {BaseVersion: 8, Version: 9}, {BaseVersion: 7, Version: 6}, {BaseVersion: 7, BaseHistory: 1, Version: 8}} {
+	for _, d := range []Delta{
+		{BaseVersion: 6, Version: 8},
+		{BaseVersion: 8, Version: 9},
+		{BaseVersion: 7, Version: 6},
+		{BaseVersion: 7, BaseHistory: 1, Version: 8},
+	} {
 		if _, err := m.Apply(d); !errors.Is(err, ErrGap) {
 			t.Errorf("Apply(%+v) = %v, want ErrGap", d, err)
 		}

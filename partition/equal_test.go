@@ -80,9 +80,13 @@ func TestRebalanceSettingsLimits(t *testing.T) {
 		r     RebalanceSettings
 		valid bool
 	}{
-		"default":                 {DefaultRebalance, true},
-		"zero":                    {RebalanceSettings{}, true},
-		"upper limits":            {RebalanceSettings{MaxConcurrentMoves: ConcurrentMovesLimit, MaxConcurrentMovesPerNode: ConcurrentMovesLimit, Throttle: ThrottleLimit}, true},
+		"default": {DefaultRebalance, true},
+		"zero":    {RebalanceSettings{}, true},
+		"upper limits": {RebalanceSettings{
+			MaxConcurrentMoves:        ConcurrentMovesLimit,
+			MaxConcurrentMovesPerNode: ConcurrentMovesLimit,
+			Throttle:                  ThrottleLimit,
+		}, true},
 		"too many moves":          {RebalanceSettings{MaxConcurrentMoves: ConcurrentMovesLimit + 1}, false},
 		"too many moves per node": {RebalanceSettings{MaxConcurrentMovesPerNode: ConcurrentMovesLimit + 1}, false},
 		"negative moves":          {RebalanceSettings{MaxConcurrentMoves: -1}, false},

@@ -9,14 +9,13 @@ import (
 	"unsafe"
 )
 
-// Slots is the number of hash slots. Each partition has a range of them, and all ranges have the same
-// size.
+// Slots is the number of hash slots. Each partition owns an equally large range of them.
 const Slots = 16384
 
 // KeyHash is the function that maps keys to hash slots. It never changes in a cluster.
 type KeyHash uint8
 
-// CRC16 is the function of Redis Cluster, and the only one.
+// CRC16 is the hash function of Redis Cluster. No other is supported.
 const CRC16 KeyHash = 0
 
 var (
@@ -38,7 +37,8 @@ func (h KeyHash) MarshalText() ([]byte, error) { return []byte(h.String()), nil 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (h *KeyHash) UnmarshalText(text []byte) error {
 	if string(text) != CRC16.String() {
-		return fmt.Errorf("the cluster maps keys to partitions by %q, and this binary only knows %v: run the same version of holdfast everywhere", text, CRC16)
+		return fmt.Errorf("the cluster maps keys to partitions by %q, and this binary only knows %v: "+
+			"run the same version of holdfast everywhere", text, CRC16)
 	}
 	*h = CRC16
 	return nil
@@ -55,10 +55,10 @@ func OfString(key string, partitions int) ID {
 	return Of(unsafe.Slice(unsafe.StringData(key), len(key)), partitions) // Of only reads the bytes
 }
 
-// OfPrefix returns the partition of all keys that begin with a prefix. ok is false if they may be in
-// several partitions: the prefix has no complete hash tag.
+// OfPrefix returns the partition that holds all keys with the given prefix. ok is false if the prefix
+// contains no complete hash tag, in which case the keys may be spread over several partitions.
 func OfPrefix(prefix []byte, partitions int) (id ID, ok bool) {
-	if len(HashTag(prefix)) == len(prefix) { // a tag is shorter than the prefix, by its braces
+	if len(HashTag(prefix)) == len(prefix) { // HashTag returns its whole input if it finds no tag
 		return 0, false
 	}
 	return Of(prefix, partitions), true
@@ -98,6 +98,7 @@ func HashTag(key []byte) []byte {
 	if open < 0 {
 		return key
 	}
+
 	tag := key[open+1:]
 	if end := bytes.IndexByte(tag, '}'); end > 0 {
 		return tag[:end]

@@ -21,9 +21,9 @@ type Map struct {
 	Application    string            `json:"application"` // the application that the cluster serves
 	Settings       Settings          `json:"settings"`
 	Nodes          []Node            `json:"nodes"`      // sorted by ID
-	Partitions     []Configuration   `json:"partitions"` // the index is the ID; the list is empty before the first placement
+	Partitions     []Configuration   `json:"partitions"` // indexed by ID; empty before the first placement
 	Rebalance      RebalanceSettings `json:"rebalance"`
-	Moves          []Move            `json:"moves"`           // moves in progress, sorted by partition; at most one each
+	Moves          []Move            `json:"moves"`           // in progress; sorted, at most one per partition
 	ClusterVersion ClusterVersion    `json:"cluster_version"` // the version of all formats; it never decreases
 	Restore        Restore           `json:"restore,omitzero"`
 	Backups        Backups           `json:"backups,omitzero"`
@@ -34,36 +34,36 @@ type Map struct {
 // Restore is the cluster's latest restore of a backup. The zero value means that there has been none.
 type Restore struct {
 	Backup     string       `json:"backup"`     // the ID of the backup
-	Partitions int          `json:"partitions"` // how many of the backup's partitions are restored, counted from the first
+	Partitions int          `json:"partitions"` // the backup's partitions below this number are restored
 	ID         string       `json:"id"`         // random, so that two restores of one backup differ
 	Phase      RestorePhase `json:"phase"`
 }
 
-// RestorePhase says how far a restore has come.
+// RestorePhase is the stage that a restore has reached.
 type RestorePhase string
 
-// The cluster serves no other client in the first three phases.
+// The phases of a restore. During the first three, the cluster rejects all other clients.
 const (
-	RestoreChecking RestorePhase = "checking" // the cluster may have keys of clients, and has none of the backup
-	RestoreWriting  RestorePhase = "writing"  // the cluster has only keys of the backup
+	RestoreChecking RestorePhase = "checking" // nothing is written yet, and the cluster may contain clients' keys
+	RestoreWriting  RestorePhase = "writing"  // the cluster contains only keys from the backup
 	RestoreUnknown  RestorePhase = "unknown"  // the map was recovered, so the restore may have ended long ago
 	RestoreComplete RestorePhase = "complete"
-	RestoreRejected RestorePhase = "rejected" // the cluster had keys, and the restore has written none
+	RestoreRejected RestorePhase = "rejected" // the cluster was not empty, so nothing was written
 	RestoreAborted  RestorePhase = "aborted"
 )
 
 // RestoreStep begins a restore, records its progress, or ends it.
 type RestoreStep struct {
 	Restore  Restore `json:"restore"`
-	Previous string  `json:"previous,omitempty"` // the first step names the ID of the previous restore, if there was one
+	Previous string  `json:"previous,omitempty"` // in the first step, the ID of the previous restore, if any
 }
 
-// IsRunning reports whether a restore has begun, and has not ended.
+// IsRunning reports whether the restore is in progress.
 func (r Restore) IsRunning() bool {
 	return r.Phase == RestoreChecking || r.Phase == RestoreWriting || r.Phase == RestoreUnknown
 }
 
-// Admits reports whether the cluster serves the requests of the restore with this ID. Other clients have the ID "".
+// Admits reports whether the cluster serves requests that carry this restore ID. Ordinary clients use the ID "".
 func (r Restore) Admits(id string) bool {
 	if !r.IsRunning() {
 		return id == ""
@@ -156,10 +156,9 @@ const (
 	ThrottleLimit        = 1<<62 - 1
 )
 
-// DefaultRebalance are the settings of a new cluster. The throttle is a quarter of what a basic cloud disk
-// transfers. docs/operate/capacity.md has the resulting time of a repair.
-// 1,000 nodes reach the per-node limit at 2,000 moves, so the cluster-wide limit only bounds the size of
-// a map change.
+// DefaultRebalance holds the settings of a new cluster. The throttle is a quarter of the bandwidth of a basic
+// cloud disk; docs/operate/capacity.md lists the resulting repair times. Even 1,000 nodes reach the per-node
+// limit at 2,000 moves, so the cluster-wide limit only bounds the size of a map change.
 var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 4096, MaxConcurrentMovesPerNode: 4, Throttle: 32 << 20}
 
 // RebalanceChange changes some of the rebalance settings. A nil field keeps its setting, so
@@ -173,7 +172,12 @@ type RebalanceChange struct {
 
 // AsChange returns a change that sets every field to r's value.
 func (r RebalanceSettings) AsChange() RebalanceChange {
-	return RebalanceChange{Paused: &r.Paused, MaxConcurrentMoves: &r.MaxConcurrentMoves, MaxConcurrentMovesPerNode: &r.MaxConcurrentMovesPerNode, Throttle: &r.Throttle}
+	return RebalanceChange{
+		Paused:                    &r.Paused,
+		MaxConcurrentMoves:        &r.MaxConcurrentMoves,
+		MaxConcurrentMovesPerNode: &r.MaxConcurrentMovesPerNode,
+		Throttle:                  &r.Throttle,
+	}
 }
 
 // ApplyTo returns r with the change applied.

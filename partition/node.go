@@ -17,16 +17,23 @@ type NodeID string
 // MaxNameSize is the size of the longest ID, zone or machine, in bytes.
 const MaxNameSize = 255
 
-// IsValid reports whether the ID has 1 to MaxNameSize letters, digits, '.', '_' and '-'. IDs are
+// IsValid reports whether the ID consists of 1 to MaxNameSize letters, digits, '.', '_' and '-'. IDs are
 // used in URLs, lists and messages.
 func (n NodeID) IsValid() bool {
-	return n != "" && len(n) <= MaxNameSize && !strings.ContainsFunc(string(n), func(r rune) bool {
-		return !((r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '.' || r == '_' || r == '-')
-	})
+	return n != "" && len(n) <= MaxNameSize && !strings.ContainsFunc(string(n), isInvalidInID)
+}
+
+func isInvalidInID(r rune) bool {
+	switch {
+	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
+		return false
+	default:
+		return !strings.ContainsRune("._-", r)
+	}
 }
 
 // StoreID is the random identity of a data directory's contents. It is written once, when
-// the directory is created. The text format has 16 hexadecimal digits.
+// the directory is created. Its text form is 16 hexadecimal digits.
 type StoreID uint64
 
 // NoStore means "no data directory".
@@ -57,13 +64,13 @@ type Node struct {
 	Zone              string        `json:"zone"`
 	HTTPAddr          string        `json:"http_addr"`
 	PeerAddr          string        `json:"peer_addr"`
-	// Services are the addresses that the server registered, by name. A data node may have "redis-cluster".
+	// Services are the addresses that the server registered, by name, such as a data node's "redis-cluster".
 	Services map[string]string `json:"services,omitempty"`
 	// Metadata describes the node to other applications, for example its version and role. It is not part of the
 	// node's identity. MetadataRevision counts its changes in this incarnation.
 	Metadata              map[string]string `json:"metadata,omitempty"`
 	MetadataRevision      uint64            `json:"metadata_revision,omitempty"`
-	Weight                Weight            `json:"weight"` // the share of the replicas relative to other nodes; default 1
+	Weight                Weight            `json:"weight"` // the node's relative share of the replicas; default 1
 	Membership            Membership        `json:"membership"`
 	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"` // the limit of this incarnation's binary
 	// Machine names the computer that the incarnation runs on; "" if it is unknown.
@@ -83,14 +90,29 @@ func (n *Node) Clone() *Node {
 
 // Equal reports whether two nodes are the same in every field.
 func (n *Node) Equal(o *Node) bool {
-	return n == o || (n.ID == o.ID && n.Store == o.Store && n.Incarnation() == o.Incarnation() && n.Zone == o.Zone && n.Machine == o.Machine &&
-		n.HTTPAddr == o.HTTPAddr && n.PeerAddr == o.PeerAddr && n.Weight == o.Weight && n.Membership == o.Membership && maps.Equal(n.Services, o.Services) &&
-		n.HighestClusterVersion == o.HighestClusterVersion && n.Trial == o.Trial && n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata))
+	if n == o {
+		return true
+	}
+
+	return n.ID == o.ID &&
+		n.Store == o.Store &&
+		n.Incarnation() == o.Incarnation() &&
+		n.Zone == o.Zone &&
+		n.Machine == o.Machine &&
+		n.HTTPAddr == o.HTTPAddr &&
+		n.PeerAddr == o.PeerAddr &&
+		n.Weight == o.Weight &&
+		n.Membership == o.Membership &&
+		maps.Equal(n.Services, o.Services) &&
+		n.HighestClusterVersion == o.HighestClusterVersion &&
+		n.Trial == o.Trial &&
+		n.MetadataRevision == o.MetadataRevision &&
+		maps.Equal(n.Metadata, o.Metadata)
 }
 
 // IncarnationID is the random number that one incarnation of a node draws. It tells apart
 // two incarnations with the same number: a copy of a data directory reuses the stored
-// counter, but draws other random numbers. Zero means "none". The text format has 16 hexadecimal
+// counter, but draws a different random number. Zero means "none". The text form is 16 hexadecimal
 // digits.
 type IncarnationID uint64
 
@@ -134,6 +156,7 @@ func (s *Incarnation) UnmarshalText(text []byte) error {
 	if err != nil {
 		return fmt.Errorf("incarnation %q: want a number, a hyphen and 16 hexadecimal digits", text)
 	}
+
 	if err := s.ID.UnmarshalText([]byte(id)); err != nil {
 		return fmt.Errorf("incarnation %q: %w", text, err)
 	}
@@ -142,8 +165,8 @@ func (s *Incarnation) UnmarshalText(text []byte) error {
 }
 
 // SupersededBy reports whether current, the incarnation that the map names for the same
-// store, has replaced s. It is false if s has the higher number: then the map does not show
-// the registration of s yet.
+// store, has replaced s. It returns false if s has the higher number, which means that the map
+// does not reflect the registration of s yet.
 func (s Incarnation) SupersededBy(current Incarnation) bool {
 	return s.Number < current.Number || (s.Number == current.Number && s.ID != current.ID)
 }
@@ -151,8 +174,8 @@ func (s Incarnation) SupersededBy(current Incarnation) bool {
 // Incarnation returns the incarnation that the map names for the node.
 func (n *Node) Incarnation() Incarnation { return Incarnation{n.IncarnationNumber, n.IncarnationID} }
 
-// Address returns an address of the node for messages to operators: its peer address, else
-// its HTTP address, else the address of its first service by name.
+// Address returns an address that identifies the node in messages to operators. It prefers the
+// peer address, then the HTTP address, then the address of the alphabetically first service.
 func (n *Node) Address() string {
 	if addr := cmp.Or(n.PeerAddr, n.HTTPAddr); addr != "" {
 		return addr
@@ -167,7 +190,7 @@ func (n *Node) Address() string {
 func (n *Node) HasAddress() bool { return n.PeerAddr != "" || n.HTTPAddr != "" || len(n.Services) > 0 }
 
 // SameAddress reports whether two processes listen at the same address and therefore cannot
-// run at the same time. It compares the peer addresses if either process has one, else the
+// run at the same time. It compares the peer addresses if either process has one, and otherwise the
 // HTTP and service addresses.
 func (n *Node) SameAddress(o *Node) bool {
 	if n.PeerAddr != "" || o.PeerAddr != "" {
@@ -177,7 +200,7 @@ func (n *Node) SameAddress(o *Node) bool {
 }
 
 // IsSuperseded reports whether the map next replaces self, an incarnation that old or an
-// earlier map named. That is so if next names another store for the node, or an incarnation of
+// earlier map named. This is the case if next names another store for the node, or an incarnation of
 // the same store that supersedes self (see Incarnation.SupersededBy).
 //
 // Two kinds of maps do not replace self:
@@ -188,14 +211,18 @@ func (n *Node) SameAddress(o *Node) bool {
 //     was removed.
 func IsSuperseded(old, next *Map, self *Node) bool {
 	after, known := next.Node(self.ID)
-	if !known || next.Version <= old.Version || (after.Store == self.Store && !self.Incarnation().SupersededBy(after.Incarnation())) {
+	if !known || next.Version <= old.Version {
 		return false
 	}
+	if after.Store == self.Store && !self.Incarnation().SupersededBy(after.Incarnation()) {
+		return false
+	}
+
 	before, known := old.Node(self.ID)
 	return !known || before.Store != after.Store || before.Incarnation() != after.Incarnation()
 }
 
-// Membership says what the coordinators plan for a node: whether it gets a share of the
+// Membership is the coordinators' plan for a node: whether it receives a share of the
 // replicas, and whether it stays in the map.
 type Membership uint8
 
@@ -239,7 +266,7 @@ func (m *Membership) UnmarshalText(text []byte) error {
 }
 
 // MaxMetadataSize is the maximum size of a node's metadata: the bytes of all keys and values.
-// The map has the metadata of all nodes, and each change of it goes to every node.
+// The limit is small because the map contains the metadata of all nodes, and every change is sent to every node.
 const MaxMetadataSize = 4 << 10
 
 // ValidateMetadata reports all errors in a node's metadata at once.
@@ -256,8 +283,10 @@ func ValidateMetadata(metadata map[string]string) error {
 			errs = append(errs, fmt.Errorf("metadata %.40q: want a key and a value in UTF-8", key))
 		}
 	}
+
 	if size > MaxMetadataSize {
-		errs = append(errs, fmt.Errorf("metadata: got %d bytes in keys and values, want at most %d", size, MaxMetadataSize))
+		errs = append(errs,
+			fmt.Errorf("metadata: got %d bytes in keys and values, want at most %d", size, MaxMetadataSize))
 	}
 	return errors.Join(errs...)
 }

@@ -25,8 +25,10 @@ func Place(nodes []Node, s Settings, newLineage func() uint32) ([]Configuration,
 		return nil, fmt.Errorf("place partitions: %w", err)
 	}
 	if len(nodes) < s.ReplicationFactor {
-		return nil, fmt.Errorf("place partitions: replication factor %[2]d needs at least %[2]d nodes, there are %[1]d", len(nodes), s.ReplicationFactor)
+		return nil, fmt.Errorf("place partitions: replication factor %[2]d needs at least %[2]d nodes, there are %[1]d",
+			len(nodes), s.ReplicationFactor)
 	}
+
 	p := newPlacer(nodes, s)
 	p.setQuotas()
 	sets := make([][]int, s.Partitions)
@@ -34,6 +36,7 @@ func Place(nodes []Node, s Settings, newLineage func() uint32) ([]Configuration,
 		sets[i] = p.placeNext(s.Partitions - i)
 	}
 	primaries := choosePrimaries(sets, p.weights, nil)
+
 	out := make([]Configuration, s.Partitions)
 	for i, set := range sets {
 		c := Configuration{ID: ID(i), Epoch: 1, Primary: p.nodes[primaries[i]].ID, MinInSync: s.MinInSync}
@@ -49,7 +52,7 @@ func Place(nodes []Node, s Settings, newLineage func() uint32) ([]Configuration,
 	return out, nil
 }
 
-// PlacementStatus says what the first placement waits for. It completes a sentence that
+// PlacementStatus describes what the first placement is waiting for. It completes a sentence that
 // starts with "the cluster" or "the first placement". silent lists the nodes from which the
 // coordinators receive no heartbeats.
 func (m *Map) PlacementStatus(silent []NodeID) string {
@@ -59,6 +62,7 @@ func (m *Map) PlacementStatus(silent []NodeID) string {
 			silentNodes = append(silentNodes, string(id))
 		}
 	}
+
 	switch {
 	case len(m.Nodes) < m.Settings.ExpectNodes:
 		return fmt.Sprintf("waits for %d nodes, has %d", m.Settings.ExpectNodes, len(m.Nodes))
@@ -69,8 +73,8 @@ func (m *Map) PlacementStatus(silent []NodeID) string {
 	return "has all nodes: the partitions are being placed"
 }
 
-// placer chooses the nodes of the partitions, one partition after the other. It numbers the
-// nodes.
+// placer chooses the nodes for one partition after the other. It refers to nodes by their
+// index in nodes.
 //
 // Each node has a quota of replicas, fixed in advance. While k partitions are left, the
 // rest can be placed exactly if no node's quota exceeds k and no domain's quota exceeds
@@ -86,7 +90,7 @@ type placer struct {
 	factor  int // the replicas of each partition
 	total   int // the number of partitions
 
-	quota            []int   // the replicas that each node still gets
+	quota            []int   // the number of replicas still to be placed on each node
 	domainQuota      [][]int // the sum of the quotas of each domain, by level
 	sharedPartitions [][]int // the number of partitions that two nodes share
 
@@ -97,17 +101,20 @@ type placer struct {
 func newPlacer(nodes []Node, s Settings) *placer {
 	p := &placer{nodes: slices.Clone(nodes), factor: s.ReplicationFactor, total: s.Partitions}
 	slices.SortFunc(p.nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
+
 	n := len(p.nodes)
 	p.weights = make([]int, n)
 	p.quota = make([]int, n)
 	p.isChosen = make([]bool, n)
 	p.sharedPartitions = make([][]int, n)
+
 	numbered := make([]*Node, n)
 	for i := range p.nodes {
 		numbered[i] = &p.nodes[i]
 		p.weights[i] = p.nodes[i].Weight.thousandths()
 		p.sharedPartitions[i] = make([]int, n)
 	}
+
 	p.spread = newSpread(numbered, p.factor)
 	return p
 }
@@ -125,21 +132,28 @@ func (p *placer) setQuotas() {
 func (p *placer) placeNext(remaining int) []int {
 	p.chosen = nil
 	clear(p.isChosen)
+
+	// Take the nodes that must be in every remaining partition to use up their quota.
 	for i, q := range p.quota {
 		if q == remaining {
 			p.choose(i)
 		}
 	}
-	for depth, l := range slices.Backward(p.spread) { // a machine's replicas count for its zone too
+
+	// Do the same for domains. Machines come first, because their replicas count towards their zones too.
+	for depth, l := range slices.Backward(p.spread) {
 		for domain, q := range p.domainQuota[depth] {
 			for l.count(p.chosen, domain) < q-l.limit*(remaining-1) {
 				p.choose(p.leastShared(func(i int) bool { return l.domain[i] == domain }))
 			}
 		}
 	}
+
+	// The remaining replicas can go anywhere.
 	for len(p.chosen) < p.factor {
 		p.choose(p.leastShared(func(int) bool { return true }))
 	}
+
 	for _, i := range p.chosen {
 		p.quota[i]--
 		p.spread.add(p.domainQuota, i, -1)
@@ -161,14 +175,17 @@ func (p *placer) leastShared(allowed func(i int) bool) int {
 	best := noNode
 	bestScore := 0
 	for i, q := range p.quota {
-		if q == 0 || p.isChosen[i] || !allowed(i) || !p.spread.allows(p.chosen, i, noNode) {
+		isCandidate := q != 0 && !p.isChosen[i] && allowed(i)
+		if !isCandidate || !p.spread.allows(p.chosen, i, noNode) {
 			continue
 		}
+
 		score := 0
 		for _, j := range p.chosen {
 			score += p.sharedPartitions[i][j]
 		}
-		if best == noNode || score < bestScore || (score == bestScore && q > p.quota[best]) {
+		isBetter := best == noNode || cmp.Or(cmp.Compare(score, bestScore), cmp.Compare(p.quota[best], q)) < 0
+		if isBetter {
 			best = i
 			bestScore = score
 		}
@@ -177,10 +194,10 @@ func (p *placer) leastShared(allowed func(i int) bool) int {
 }
 
 // computeQuotas distributes total*factor replicas over the nodes, one by one. Each replica
-// goes to the node that then has the fewest for its weight. A node gets at most one replica
-// of each partition, a domain at most its limit. Among equals, a node that has more replicas
-// now than its quota comes first, so that it keeps them. If the limits leave too little
-// room, the quotas add up to less.
+// goes to the node that would end up with the fewest relative to its weight. A node receives
+// at most one replica of each partition, and a domain at most its limit. Ties favour a node that
+// currently holds more than its quota, so that it can keep its replicas. If the limits leave
+// too little room, the quotas add up to less than total*factor.
 func computeQuotas(weights []int, s spread, total, factor int, current []int) []int {
 	d := &quotaHeap{weights: weights, current: current, quota: make([]int, len(weights))}
 	inDomain := s.newCounts()
@@ -188,12 +205,14 @@ func computeQuotas(weights []int, s spread, total, factor int, current []int) []
 		d.queue = append(d.queue, i)
 	}
 	heap.Init(d)
+
 	for assigned := 0; assigned < total*factor && len(d.queue) > 0; {
 		best := d.queue[0]
 		if d.quota[best] == total || s.isSaturated(inDomain, best, total) {
 			heap.Pop(d)
 			continue
 		}
+
 		d.quota[best]++
 		s.add(inDomain, best, 1)
 		assigned++

@@ -11,21 +11,21 @@ import (
 type PlanOptions struct {
 	// IsLive reports whether a node is live. Other nodes get no replicas.
 	IsLive func(NodeID) bool
-	// IsLost reports whether an active node has been down for too long. Only a partition that rejects writes gets
-	// a copy in place of its replica there.
+	// IsLost reports whether an active node has been down for too long. Its replica of a partition is replaced only
+	// if that partition rejects writes.
 	IsLost func(NodeID) bool
 	// IsFull reports whether a node's disk is full. Such a node gets no replicas, and its
 	// primary roles go to other nodes.
 	IsFull func(NodeID) bool
 	// IsUnreachable reports whether another node cannot connect to a live node, and so cannot forward requests to it.
-	// Its primary roles go to nodes that all reach.
+	// Its primary roles go to nodes that everyone can reach.
 	IsUnreachable func(NodeID) bool
-	// Size returns the bytes that a copy of a partition takes. A nil function means 0.
+	// Size returns the disk space that one replica of a partition occupies, in bytes. A nil function means 0.
 	Size func(ID) int64
-	// Space has the disk space of the nodes. A node that is missing has no limit. A node without
+	// Space holds the disk space of each node. A node without an entry is unlimited. A node without
 	// available space still takes primary roles.
 	Space map[NodeID]Space
-	// IsSpaceChanging says that Space may not show the last moves yet.
+	// IsSpaceChanging means that Space may not reflect the latest moves yet.
 	IsSpaceChanging bool
 	// HasNoSpaceFor reports whether a node's learner cannot catch up, because its snapshot does not fit.
 	// Another node gets the replica.
@@ -62,44 +62,48 @@ type PlanOptions struct {
 // and has free space. It skips partitions that are moving already and those that wait for an
 // operator.
 //
-// A node that is not live gets no replicas, but those that it has count. So a plan can be
-// empty although the placement is uneven, until the node returns or is replaced. If only
-// zones or machines at their limit have space for a missing replica, one of them gets it until
-// another has free space.
+// A node that is not live receives no replicas, but those that it already holds still count. A plan
+// can therefore be empty despite an uneven placement, until the node returns or is replaced. If a
+// missing replica fits only into zones or machines that are at their limit, one of them takes it
+// until space becomes available elsewhere.
 func Plan(m *Map, o PlanOptions) []Move { return Explain(m, o).Moves }
 
 // Explanation is a plan, and what it leaves undone.
 type Explanation struct {
 	Moves []Move
-	// Obstacles say why the placement is not balanced after the moves.
+	// Obstacles explain why the placement remains unbalanced after the moves.
 	Obstacles []string
 	// Unplaced is sorted by partition. It is empty while replicas move, because they may free space.
 	Unplaced []Unplaced
-	// Cleared is the node that gives replicas away to make space for another one, or "". See Space.IsCleared.
+	// Cleared is the node that gives replicas away to make room for another replica, or "". See Space.IsCleared.
 	Cleared NodeID
 }
 
-// Explain is Plan, and also says what the moves do not achieve.
+// Explain is like Plan, but also reports what the moves do not achieve.
 func Explain(m *Map, o PlanOptions) Explanation {
 	if !m.Placed() {
 		return Explanation{Obstacles: []string{"no partition is placed yet"}}
 	}
+
 	p := newPlan(m, o)
 	relief := p.relieveNodes()
 	p.repairWrites(o)
 	p.trimExcess()
-	p.setQuotas() // the quotas are set again: among equals, a node that keeps a replica gets the higher one
+	p.setQuotas() // recompute them after trimming, so that ties favour the nodes that kept a replica
 	p.addMissing()
 	p.keepUnreplaced()
 	p.shed()
 	cleared := p.clearSpace(o.IsSpaceChanging)
 	p.balance()
+
 	e := Explanation{Moves: append(relief, p.moves()...), Obstacles: p.obstacles(), Cleared: cleared}
 	if len(e.Moves) > 0 {
 		return e
 	}
+
 	e.Moves = p.balancePrimaries()
-	if !slices.ContainsFunc(m.Moves, func(v Move) bool { return v.Primary == "" }) {
+	replicasAreMoving := slices.ContainsFunc(m.Moves, func(v Move) bool { return v.Primary == "" })
+	if !replicasAreMoving {
 		slices.SortStableFunc(p.unplaced, func(a, b Unplaced) int { return cmp.Compare(a.Partition, b.Partition) })
 		e.Unplaced = slices.CompactFunc(p.unplaced, func(a, b Unplaced) bool { return a.Partition == b.Partition })
 	}
@@ -109,8 +113,8 @@ func Explain(m *Map, o PlanOptions) Explanation {
 // noNode is the node number that means "none".
 const noNode = -1
 
-// plan is a placement under construction. It numbers the active nodes;
-// other nodes have no number.
+// plan is a placement under construction. It considers only active nodes, and refers to them by
+// their index in nodes.
 type plan struct {
 	m           *Map
 	nodes       []*Node
@@ -150,27 +154,35 @@ func newPlan(m *Map, o PlanOptions) *plan {
 	if p.isCorrupt == nil {
 		p.isCorrupt = func(ID, NodeID) bool { return false }
 	}
+
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if n.Membership != Active {
 			continue
 		}
+
 		p.index[n.ID] = len(p.nodes)
 		p.nodes = append(p.nodes, n)
 		p.weights = append(p.weights, n.Weight.thousandths())
+
 		full := o.IsFull != nil && o.IsFull(n.ID)
 		mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
 		p.mayLead = append(p.mayLead, mayLead)
 		p.accepts = append(p.accepts, mayLead)
 		p.full = append(p.full, full)
+
 		unreachable := o.IsUnreachable != nil && o.IsUnreachable(n.ID)
 		p.unreachable = append(p.unreachable, unreachable)
+
 		avoid := o.ShouldAvoid != nil && o.ShouldAvoid(n.ID)
 		if mayLead && avoid {
 			p.avoided = append(p.avoided, len(p.nodes)-1)
 		}
-		p.allMayLead = p.allMayLead && mayLead && !avoid && !unreachable
+		if !mayLead || avoid || unreachable {
+			p.allMayLead = false
+		}
 	}
+
 	p.factor = min(m.Settings.ReplicationFactor, len(p.nodes))
 	p.spread = newSpread(p.nodes, p.factor)
 	p.loadSpace(o)
@@ -194,29 +206,38 @@ func (p *plan) loadPlacement(o PlanOptions) {
 	p.pinned = make([]bool, total)
 	p.hosted = make([][]ID, len(p.nodes))
 	p.replicaCount = make([]int, len(p.nodes))
+
 	inProgress := map[ID]Move{}
 	for _, v := range p.m.Moves {
 		inProgress[v.Partition] = v
 	}
+
+	cannotCatchUp := func(id ID, n int) bool {
+		return p.full[n] || (o.HasNoSpaceFor != nil && o.HasNoSpaceFor(id, p.nodes[n].ID))
+	}
+
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
-		move, moves := inProgress[c.ID]
-		p.pinned[i] = moves || len(c.Replicas) == 0 || c.Primary == ""
+		move, isMoving := inProgress[c.ID]
+		p.pinned[i] = isMoving || len(c.Replicas) == 0 || c.Primary == ""
+
 		for _, list := range [2][]Replica{c.Replicas, c.Learners} {
 			for _, r := range list {
-				n, ok := p.index[r.Node]
+				n, isActive := p.index[r.Node]
 				switch {
-				case !ok || (moves && r.Node == move.From):
-				case c.IsLearner(r.Node) && (p.full[n] || (o.HasNoSpaceFor != nil && o.HasNoSpaceFor(c.ID, r.Node))):
+				case !isActive || (isMoving && r.Node == move.From):
+				// The replica is leaving.
+				case c.IsLearner(r.Node) && cannotCatchUp(c.ID, n):
 					p.blocked[i] = append(p.blocked[i], n)
 				default:
 					p.current[i] = append(p.current[i], n)
 				}
 			}
 		}
-		if n, ok := p.index[move.To]; ok && moves && !slices.Contains(p.current[i], n) {
+		if n, isActive := p.index[move.To]; isActive && isMoving && !slices.Contains(p.current[i], n) {
 			p.current[i] = append(p.current[i], n)
 		}
+
 		p.planned[i] = slices.Clone(p.current[i])
 		for _, n := range p.planned[i] {
 			p.hosted[n] = append(p.hosted[n], c.ID)
@@ -231,13 +252,17 @@ func (p *plan) hasMoreExcess(a, b int) bool {
 	return (p.replicaCount[a]-p.quota[a])*p.weights[b] > (p.replicaCount[b]-p.quota[b])*p.weights[a]
 }
 
-// canPlace reports whether a node may get a replica of the partition. The replica replaces
-// the one on the node replaced, or none if replaced is noNode.
+// canPlace reports whether node may receive a replica of the partition. replaced is the node
+// that gives up its replica in exchange, or noNode.
 func (p *plan) canPlace(id ID, node, replaced int) bool {
-	return p.accepts[node] && !p.pinned[id] && p.fits(id, node) && p.keepsSpread(id, node, replaced)
+	if !p.accepts[node] || p.pinned[id] {
+		return false
+	}
+	return p.fits(id, node) && p.keepsSpread(id, node, replaced)
 }
 
-// keepsSpread reports whether such a replica is the only one on its node, and within the limits of its domains.
+// keepsSpread reports whether a new replica would be the partition's only one on node, and would stay within the
+// limits of the node's domains. See canPlace for replaced.
 func (p *plan) keepsSpread(id ID, node, replaced int) bool {
 	return !slices.Contains(p.planned[id], node) && p.spread.allows(p.planned[id], node, replaced)
 }
@@ -287,10 +312,11 @@ func (p *plan) moves() []Move {
 }
 
 // partitionMoves returns the moves that lead to the planned nodes of a partition. Each
-// move pairs a node to add with one to remove, as far as there are both.
+// move pairs a node to add with one to remove, until one of the two lists runs out.
 func (p *plan) partitionMoves(c *Configuration) (out []Move) {
 	added := p.nodesOnlyInFirst(p.planned[c.ID], p.current[c.ID])
 	removed := p.outgoingNodes(c, p.planned[c.ID])
+
 	for n := range max(len(added), len(removed)) {
 		v := Move{Partition: c.ID}
 		if n < len(added) {
@@ -299,6 +325,7 @@ func (p *plan) partitionMoves(c *Configuration) (out []Move) {
 		if n < len(removed) {
 			v.From = removed[n]
 		}
+
 		if v.To == "" && !p.isSpare(c, v.From) {
 			continue // there is no other node, so the replica stays
 		}
@@ -307,13 +334,14 @@ func (p *plan) partitionMoves(c *Configuration) (out []Move) {
 	return out
 }
 
-// isSpare reports whether a partition has all its replicas without the one on a node. Learners without disk
-// space do not count: the leader would cancel the removal, and the next plan would begin it again. An eligible
-// replica is never spare (rule C5).
+// isSpare reports whether a partition is fully replicated even without its replica on node. Learners without disk
+// space do not count, because the leader would cancel the removal and the next plan would start it again. An
+// eligible replica is never spare, because it may have to become primary (rule C5).
 func (p *plan) isSpare(c *Configuration, node NodeID) bool {
 	if c.IsEligible(node) {
 		return false
 	}
+
 	others := len(p.current[c.ID])
 	if n, isActive := p.index[node]; isActive && slices.Contains(p.current[c.ID], n) {
 		others--
@@ -352,13 +380,17 @@ func (p *plan) outgoingNodes(c *Configuration, planned []int) (out []NodeID) {
 // classify returns the urgency of a move and its reason for operators.
 func (p *plan) classify(c *Configuration, v Move) (u urgency, reason string) {
 	if v.From == "" {
-		return missingReplica, fmt.Sprintf("it has %d of %d replicas", len(c.Replicas)+len(c.Learners), p.m.Settings.ReplicationFactor)
+		replicas := len(c.Replicas) + len(c.Learners)
+		return missingReplica, fmt.Sprintf("it has %d of %d replicas", replicas, p.m.Settings.ReplicationFactor)
 	}
-	if n, known := p.m.Node(v.From); known && n.Membership == Replaced {
-		return missingReplica, fmt.Sprintf("%s has been down for too long", v.From)
-	} else if known && n.Membership != Active {
+
+	if n, known := p.m.Node(v.From); known && n.Membership != Active {
+		if n.Membership == Replaced {
+			return missingReplica, fmt.Sprintf("%s has been down for too long", v.From)
+		}
 		return mustLeave, fmt.Sprintf("%s is %v", v.From, n.Membership)
 	}
+
 	from := p.index[v.From]
 	if v.To == "" {
 		return mustLeave, fmt.Sprintf("it has more than %d replicas", p.factor)
@@ -369,6 +401,7 @@ func (p *plan) classify(c *Configuration, v Move) (u urgency, reason string) {
 	if slices.Contains(p.blocked[c.ID], from) {
 		return missingReplica, fmt.Sprintf("%s lacks the disk space to catch up", v.From)
 	}
+
 	to := p.index[v.To]
 	for _, l := range p.spread {
 		if l.domain[from] != l.domain[to] && l.isExceeded(p.current[c.ID], from) {

@@ -5,24 +5,30 @@ import (
 	"slices"
 )
 
-// relieveNodes returns transfers of the primary role away from full and unreachable nodes. The role
-// goes to an intact in-sync replica on a node without that problem: the node with the fewest primaries.
+// relieveNodes returns transfers of the primary role away from full and unreachable nodes. Among the intact in-sync
+// replicas on nodes without the same problem, the role goes to the one whose node leads the fewest partitions.
 func (p *plan) relieveNodes() []Move {
 	if !slices.Contains(p.full, true) && !slices.Contains(p.unreachable, true) {
 		return nil
 	}
+
 	var out []Move
 	primaryCounts := p.m.PrimaryCounts()
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
 		from, known := p.index[c.Primary]
-		if !known || p.pinned[i] || (!p.full[from] && !p.unreachable[from]) {
+		needsRelief := known && (p.full[from] || p.unreachable[from])
+		if !needsRelief || p.pinned[i] {
 			continue
 		}
+
 		best := NodeID("")
 		for _, r := range c.Replicas {
 			n, known := p.index[r.Node]
-			if !known || !p.mayLead[n] || p.isCorrupt(c.ID, r.Node) || (p.unreachable[n] && !p.full[from]) {
+			if !known || !p.mayLead[n] || p.isCorrupt(c.ID, r.Node) {
+				continue
+			}
+			if p.unreachable[n] && !p.full[from] { // an unreachable primary is an improvement only over a full one
 				continue
 			}
 			if best == "" || primaryCounts[r.Node] < primaryCounts[best] {
@@ -32,6 +38,7 @@ func (p *plan) relieveNodes() []Move {
 		if best == "" {
 			continue
 		}
+
 		reason := fmt.Sprintf("not all nodes reach %s", c.Primary)
 		if p.full[from] {
 			reason = fmt.Sprintf("the disk of %s is full", c.Primary)
@@ -49,6 +56,7 @@ func (p *plan) balancePrimaries() []Move {
 	if !p.allMayLead || len(p.m.Moves) > 0 {
 		return nil
 	}
+
 	sets := make([][]int, len(p.planned))
 	current := make([]int, len(p.planned))
 	for i := range p.m.Partitions {
@@ -57,6 +65,7 @@ func (p *plan) balancePrimaries() []Move {
 		if p.pinned[i] {
 			continue
 		}
+
 		for _, r := range c.Replicas {
 			n, active := p.index[r.Node]
 			if !active || len(c.Learners) > 0 {
@@ -70,12 +79,14 @@ func (p *plan) balancePrimaries() []Move {
 			sets[i] = append(sets[i], n)
 		}
 	}
+
 	chosen := choosePrimaries(sets, p.weights, current)
 	var out []Move
 	for _, i := range p.orderHandovers(current, chosen) {
 		out = append(out, Move{
-			Partition: ID(i), Primary: p.nodes[chosen[i]].ID,
-			Reason: fmt.Sprintf("%s has more than its share of primaries", p.nodes[current[i]].ID),
+			Partition: ID(i),
+			Primary:   p.nodes[chosen[i]].ID,
+			Reason:    fmt.Sprintf("%s has more than its share of primaries", p.nodes[current[i]].ID),
 		})
 	}
 	return out
@@ -95,6 +106,8 @@ func (p *plan) orderHandovers(current, chosen []int) []int {
 			changes = append(changes, i)
 		}
 	}
+
+	// gap measures how much more loaded a partition's current primary is than its chosen one.
 	gap := func(i int) int {
 		from, to := current[i], chosen[i]
 		return primaries[from]*p.weights[to] - primaries[to]*p.weights[from]
@@ -104,6 +117,7 @@ func (p *plan) orderHandovers(current, chosen []int) []int {
 		order[i] = gap(i)
 	}
 	slices.SortStableFunc(changes, func(a, b int) int { return order[b] - order[a] })
+
 	for _, i := range changes {
 		if gap(i) <= 0 {
 			later = append(later, i)
@@ -124,7 +138,13 @@ func (p *plan) orderHandovers(current, chosen []int) []int {
 // primaries from the heaviest, directly or through a chain of nodes, until no chain helps.
 // These are the augmenting paths of a maximum flow.
 func choosePrimaries(sets [][]int, weights, current []int) []int {
-	b := &primaryBalancer{sets: sets, weights: weights, primaryOf: make([]int, len(sets)), primaryCount: make([]int, len(weights)), partitionsOf: make([][]int, len(weights))}
+	b := &primaryBalancer{
+		sets:         sets,
+		weights:      weights,
+		primaryOf:    make([]int, len(sets)),
+		primaryCount: make([]int, len(weights)),
+		partitionsOf: make([][]int, len(weights)),
+	}
 	for i, set := range sets {
 		b.primaryOf[i] = noNode
 		for _, n := range set {
@@ -134,6 +154,7 @@ func choosePrimaries(sets [][]int, weights, current []int) []int {
 			b.assign(i, current[i])
 		}
 	}
+
 	for i, set := range sets {
 		if len(set) == 0 || b.primaryOf[i] != noNode {
 			continue
@@ -146,6 +167,7 @@ func choosePrimaries(sets [][]int, weights, current []int) []int {
 		}
 		b.assign(i, best)
 	}
+
 	for b.moveOne() {
 	}
 	return b.primaryOf
@@ -169,8 +191,8 @@ func (b *primaryBalancer) assign(partition, node int) {
 	b.primaryCount[node]++
 }
 
-// isLighterWithOneMore adds one primary to x and to y. It reports whether x then has fewer
-// primaries for its weight than y.
+// isLighterWithOneMore reports whether x would lead fewer partitions than y, relative to their
+// weights, if each of them received one more.
 func (b *primaryBalancer) isLighterWithOneMore(x, y int) bool {
 	return (b.primaryCount[x]+1)*b.weights[y] < (b.primaryCount[y]+1)*b.weights[x]
 }
@@ -181,7 +203,7 @@ func (b *primaryBalancer) isMoreEven(from, to int) bool {
 	return (b.primaryCount[to]+1)*b.weights[from] < b.primaryCount[from]*b.weights[to]
 }
 
-// isHeavier reports whether x has more primaries for its weight than y.
+// isHeavier reports whether x leads more partitions than y, relative to their weights.
 func (b *primaryBalancer) isHeavier(x, y int) bool {
 	return b.primaryCount[x]*b.weights[y] > b.primaryCount[y]*b.weights[x]
 }
@@ -196,6 +218,7 @@ func (b *primaryBalancer) moveOne() bool {
 			heaviest = n
 		}
 	}
+
 	for range b.primaryCount {
 		to := noNode
 		for n := range b.primaryCount {
@@ -206,6 +229,7 @@ func (b *primaryBalancer) moveOne() bool {
 		if !b.isMoreEven(heaviest, to) {
 			return false // the remaining nodes are heavier still
 		}
+
 		if b.takePrimary(to) {
 			return true
 		}
@@ -214,7 +238,7 @@ func (b *primaryBalancer) moveOne() bool {
 	return false
 }
 
-// searchStep says how the search reached a node: from which node, and through which
+// searchStep records how the search reached a node: from which node, and through which
 // partition. fromNode is one more than the node's number. Zero means that the search has not
 // reached the node.
 type searchStep struct{ fromNode, partition int }
@@ -225,6 +249,7 @@ func (b *primaryBalancer) takePrimary(to int) bool {
 	reached := make([]searchStep, len(b.primaryCount))
 	level := []int{to}
 	reached[to].fromNode = to + 1
+
 	for len(level) > 0 {
 		var next []int
 		best := noNode
@@ -234,6 +259,7 @@ func (b *primaryBalancer) takePrimary(to int) bool {
 				if giver == noNode || reached[giver].fromNode != 0 {
 					continue
 				}
+
 				reached[giver] = searchStep{partition: p, fromNode: n + 1}
 				next = append(next, giver)
 				if b.isMoreEven(giver, to) && (best == noNode || b.isHeavier(giver, best)) {
@@ -241,7 +267,9 @@ func (b *primaryBalancer) takePrimary(to int) bool {
 				}
 			}
 		}
+
 		if best != noNode {
+			// Walk back along the path, handing each partition to the previous node.
 			for from := best; from != to; from = reached[from].fromNode - 1 {
 				b.assign(reached[from].partition, reached[from].fromNode-1)
 			}

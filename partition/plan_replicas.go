@@ -10,15 +10,16 @@ import (
 func (p *plan) addMissing() {
 	p.setAccepts(p.avoided, false)
 	p.addWhere(func(ID) bool { return true }, p.addOne)
+
 	p.setAccepts(p.avoided, true)
 	p.addWhere(p.isUnderReplicated, p.addOne)
 	p.addWhere(p.isUnderReplicated, p.addBeyondLimit)
 	p.setAccepts(p.avoided, false)
 }
 
-// addBeyondLimit adds a replica although its zone or machine is at the limit, in the one that has
-// the fewest replicas of the partition. There, a replica that trimExcess has removed comes
-// back first. Otherwise each plan would only exchange it for another one.
+// addBeyondLimit adds a replica in a zone or machine that is already at its limit, choosing the one
+// with the fewest replicas of the partition. It prefers to restore a replica that trimExcess removed,
+// because otherwise every plan would merely swap that replica for another.
 func (p *plan) addBeyondLimit(id ID) bool {
 	best := p.leastCrowded(id, p.planned[id], func(n int) bool {
 		canHold := (p.accepts[n] && p.fits(id, n)) || slices.Contains(p.current[id], n)
@@ -31,13 +32,14 @@ func (p *plan) addBeyondLimit(id ID) bool {
 	return true
 }
 
-// leastCrowded returns the allowed node whose domains have the fewest nodes of a set, or noNode. Among equals it
-// prefers a node that has the partition, and then the one that is furthest below its quota.
+// leastCrowded returns the allowed node whose domains contain the fewest members of set, or noNode. Ties favour
+// a node that already holds the partition, and then the one that is furthest below its quota.
 func (p *plan) leastCrowded(id ID, set []int, allowed func(n int) bool) int {
 	isBetter := func(a, b int) bool {
 		order := cmp.Or(p.spread.compareCrowding(set, a, b), p.moveCost(id, a)-p.moveCost(id, b))
 		return order < 0 || (order == 0 && p.hasMoreExcess(b, a))
 	}
+
 	best := noNode
 	for n := range p.nodes {
 		if allowed(n) && (best == noNode || isBetter(n, best)) {
@@ -83,7 +85,8 @@ func (p *plan) addWhere(needsReplica, addOne func(ID) bool) {
 func (p *plan) addOne(id ID) bool {
 	best := noNode
 	for n := range p.nodes {
-		if p.replicaCount[n] < p.quota[n] && p.canPlace(id, n, noNode) && (best == noNode || p.hasMoreExcess(best, n)) {
+		isCandidate := p.replicaCount[n] < p.quota[n] && p.canPlace(id, n, noNode)
+		if isCandidate && (best == noNode || p.hasMoreExcess(best, n)) {
 			best = n
 		}
 	}
@@ -91,15 +94,18 @@ func (p *plan) addOne(id ID) bool {
 		p.addReplica(id, best)
 		return true
 	}
+
 	for n := range p.nodes {
 		if p.replicaCount[n] == p.quota[n] && p.canPlace(id, n, noNode) && p.raiseQuota(n) {
 			p.addReplica(id, n)
 			return true
 		}
 	}
+
 	if p.addByChain(id) {
 		return true
 	}
+
 	for n := range p.nodes {
 		if p.canPlace(id, n, noNode) && (best == noNode || p.hasMoreExcess(best, n)) {
 			best = n
@@ -112,8 +118,8 @@ func (p *plan) addOne(id ID) bool {
 	return true
 }
 
-// maxFailedSearchWork limits a plan's failed searches for a chain, times its partitions. If the nodes below their
-// quotas lack disk space, the search fails for every missing replica, and visits all replicas each time.
+// maxFailedSearchWork limits the product of a plan's failed chain searches and its number of partitions. If the nodes
+// below their quotas lack disk space, the search fails for every missing replica, after visiting all replicas.
 const maxFailedSearchWork = 1 << 16
 
 // addByChain adds a replica by a chain of moves that ends at a node below its quota.
@@ -128,8 +134,8 @@ func (p *plan) addByChain(id ID) bool {
 	return false
 }
 
-// raiseQuota exchanges a node's quota with that of an equal node which has one more and does
-// not use it. The placement is as even as before. It returns false if there is no such node.
+// raiseQuota swaps a node's quota with that of an equivalent node whose quota is one higher and not
+// used up, which leaves the placement as even as before. It returns false if there is no such node.
 func (p *plan) raiseQuota(node int) bool {
 	for n := range p.nodes {
 		isEqual := p.spread.shareAll(n, node) && p.weights[n] == p.weights[node]
@@ -148,6 +154,7 @@ func (p *plan) trimExcess() {
 		if p.pinned[i] {
 			continue
 		}
+
 		for {
 			worst := noNode
 			for _, n := range p.planned[i] {
@@ -190,10 +197,13 @@ func (p *plan) balance() {
 	for n := range p.nodes {
 		p.accepts[n] = p.accepts[n] && !p.space[n].IsUnreliable
 	}
+
+	// Direct moves are cheap to find, so use them up before searching for chains.
 	for to := range p.nodes {
 		for p.accepts[to] && p.replicaCount[to] < p.quota[to] && p.moveDirectly(to) {
 		}
 	}
+
 	for p.applyCheapestChain(p.searchFromOverloaded()) {
 	}
 }
@@ -215,6 +225,7 @@ func (p *plan) moveDirectly(to int) bool {
 	if from == noNode {
 		return false
 	}
+
 	p.removeReplica(partition, from)
 	p.addReplica(partition, to)
 	return true
@@ -250,8 +261,8 @@ type label struct {
 }
 
 // pathSearch searches for the cheapest chain of hops that ends at a node below its quota. A
-// hop to a node that does not have the partition now costs one move. A hop away from a node
-// that got the partition in this plan saves one. So the search revises earlier decisions of
+// hop to a node that does not hold the partition now costs one move, and a hop away from a node
+// that received it in this plan saves one. The search thus revises earlier decisions of
 // the plan where that is cheaper. This is the successive shortest path algorithm for
 // minimum-cost flows (Ahuja, Magnanti and Orlin, Network Flows, 1993, ch. 9).
 type pathSearch struct {
@@ -282,8 +293,8 @@ func (p *plan) searchFromOverloaded() *pathSearch {
 	return s
 }
 
-// moveCost returns the number of moves that it takes to have a partition on a node: 0 if
-// the node has it now, else 1.
+// moveCost returns the number of moves required to put a partition on a node: 0 if it is
+// already there, and 1 otherwise.
 func (p *plan) moveCost(id ID, node int) int {
 	if slices.Contains(p.current[id], node) {
 		return 0
@@ -305,15 +316,18 @@ func (s *pathSearch) relax(node, cost int, by hop) {
 // if there is none.
 func (p *plan) applyCheapestChain(s *pathSearch) bool {
 	// Earlier decisions can create a cycle with a negative cost. The limit ends the search.
-	for steps := 0; len(s.queue) > 0 && steps < 8*len(p.nodes)*len(p.nodes); steps++ {
+	maxSteps := 8 * len(p.nodes) * len(p.nodes)
+	for steps := 0; len(s.queue) > 0 && steps < maxSteps; steps++ {
 		node := s.queue[0]
 		s.queue = s.queue[1:]
 		s.expand(node)
 	}
+
 	best := noNode
 	for n := range p.nodes {
 		l := &s.labels[n]
-		if l.reached && p.accepts[n] && p.replicaCount[n] < p.quota[n] && (best == noNode || l.cost < s.labels[best].cost) {
+		canEndChain := l.reached && p.accepts[n] && p.replicaCount[n] < p.quota[n]
+		if canEndChain && (best == noNode || l.cost < s.labels[best].cost) {
 			best = n
 		}
 	}
@@ -331,10 +345,13 @@ func (s *pathSearch) expand(node int) {
 		if p.pinned[id] {
 			continue
 		}
+
 		saved := p.moveCost(id, node)
 		for to := range p.nodes {
-			if c := cost + p.moveCost(id, to) - saved; (!s.labels[to].reached || c < s.labels[to].cost) && p.canPlace(id, to, node) {
-				s.relax(to, c, hop{id: id, from: node, to: to})
+			total := cost + p.moveCost(id, to) - saved
+			isCheaper := !s.labels[to].reached || total < s.labels[to].cost
+			if isCheaper && p.canPlace(id, to, node) {
+				s.relax(to, total, hop{id: id, from: node, to: to})
 			}
 		}
 	}
@@ -347,6 +364,7 @@ func (s *pathSearch) applyChain(end int) bool {
 	p := s.p
 	moved := false
 	seen := map[int]bool{}
+
 	for node := end; !seen[node]; {
 		seen[node] = true
 		h := s.labels[node].hop
@@ -356,6 +374,7 @@ func (s *pathSearch) applyChain(end int) bool {
 		if !p.canPlace(h.id, h.to, h.from) || (h.from != noNode && !slices.Contains(p.planned[h.id], h.from)) {
 			return moved
 		}
+
 		if h.from != noNode {
 			p.removeReplica(h.id, h.from)
 		}

@@ -9,19 +9,19 @@ import (
 
 // Space is a node's disk space in bytes, after the moves in progress.
 type Space struct {
-	// Available is what new replicas may take. It is negative if a part of the headroom is used.
+	// Available is the space that new replicas may use. It is negative if part of the headroom is in use.
 	Available int64
-	// Shortage is positive if the node should give replicas of that size away.
+	// Shortage, if positive, is the total size of the replicas that the node should give away.
 	Shortage int64
 	// Capacity is what would be available if the node had no replicas.
 	Capacity int64
-	// IsUnreliable says that the available space has not lasted before. The node gets no replica for balance.
+	// IsUnreliable means that the node has run short of space repeatedly. It receives no replicas just for balance.
 	IsUnreliable bool
-	// IsCleared says that an earlier plan has made space on the node. Only replicas that must move may take it.
+	// IsCleared means that an earlier plan freed space on the node. That space is reserved for replicas that must move.
 	IsCleared bool
 }
 
-// Unplaced is a partition that needs a new replica, and fits on no node that may have one.
+// Unplaced is a partition that needs a new replica but fits on none of the nodes that could take one.
 type Unplaced struct {
 	Partition ID     `json:"partition"`
 	Bytes     int64  `json:"bytes"`
@@ -36,6 +36,7 @@ func (p *plan) loadSpace(o PlanOptions) {
 			p.sizes[i] = o.Size(ID(i))
 		}
 	}
+
 	for _, n := range p.nodes {
 		space, isLimited := o.Space[n.ID]
 		if !isLimited {
@@ -45,20 +46,22 @@ func (p *plan) loadSpace(o PlanOptions) {
 	}
 }
 
-// fits reports whether a node has a replica of the partition, or the space for one. Replicas that leave the node
-// free no space for the same plan. So the moves of a plan fit in any order.
+// fits reports whether a node already holds the partition or has room for it. Space freed by outgoing replicas is
+// not reused within the same plan, so that the moves of a plan can run in any order.
 func (p *plan) fits(id ID, node int) bool {
-	return (p.sizes[id] <= p.space[node].Available && !slices.Contains(p.blocked[id], node)) || slices.Contains(p.current[id], node)
+	hasRoom := p.sizes[id] <= p.space[node].Available && !slices.Contains(p.blocked[id], node)
+	return hasRoom || slices.Contains(p.current[id], node)
 }
 
 // keepUnreplaced handles the partitions that addMissing could not complete. They keep the replicas that trimExcess
-// has removed, and are unplaced if space is what they lack.
+// removed, and are reported as unplaced if the cause is a lack of space.
 func (p *plan) keepUnreplaced() {
 	for i := range p.planned {
 		id := ID(i)
 		if p.pinned[i] || len(p.planned[i]) >= p.factor {
 			continue
 		}
+
 		if p.lacksSpace(id) {
 			p.addUnplaced(need{ids: []ID{id}, from: noNode}, p.describeNeed(id))
 		}
@@ -74,14 +77,15 @@ func (p *plan) keepUnreplaced() {
 func (p *plan) lacksSpace(id ID) bool {
 	inAnyDomain := p.isUnderReplicated(id)
 	for n := range p.nodes {
-		if p.mayLead[n] && !slices.Contains(p.planned[id], n) && !p.fits(id, n) && (inAnyDomain || p.keepsSpread(id, n, noNode)) {
+		isTooSmall := p.mayLead[n] && !slices.Contains(p.planned[id], n) && !p.fits(id, n)
+		if isTooSmall && (inAnyDomain || p.keepsSpread(id, n, noNode)) {
 			return true
 		}
 	}
 	return false
 }
 
-// describeNeed says why a partition has too few planned replicas.
+// describeNeed explains why a partition has too few planned replicas.
 func (p *plan) describeNeed(id ID) string {
 	switch {
 	case p.isUnderReplicated(id):
@@ -109,6 +113,7 @@ func (p *plan) shed() {
 			}
 		}
 	}
+
 	for n := range p.nodes {
 		if p.space[n].Shortage > 0 {
 			p.shedFrom(n)
@@ -123,28 +128,34 @@ func (p *plan) shedFrom(from int) {
 	if p.space[from].Shortage <= 0 || len(p.hosted[from]) == 0 {
 		return
 	}
-	// If every node has every partition, a full disk says all that there is to say.
+
+	// If every node holds every partition, an unplaced replica would add nothing to the report of the full disk.
 	if !p.full[from] || len(p.nodes) > p.factor {
 		p.addUnplaced(need{ids: p.largestFirst(from), from: from}, reason)
 	}
 }
 
+// largestFirst returns the partitions planned for a node, in descending order of size.
 func (p *plan) largestFirst(node int) []ID {
-	return slices.SortedFunc(slices.Values(p.hosted[node]), func(a, b ID) int { return cmp.Or(cmp.Compare(p.sizes[b], p.sizes[a]), cmp.Compare(a, b)) })
+	return slices.SortedFunc(slices.Values(p.hosted[node]), func(a, b ID) int {
+		return cmp.Or(cmp.Compare(p.sizes[b], p.sizes[a]), cmp.Compare(a, b))
+	})
 }
 
-// giveAway moves a node's largest replicas that fit elsewhere, until they free some bytes. Their targets may exceed
-// their quotas. It returns the bytes that are still to free.
+// giveAway moves a node's largest replicas that fit elsewhere until the given number of bytes is freed. The targets
+// may exceed their quotas. It returns the number of bytes that remain to be freed.
 func (p *plan) giveAway(from int, bytes int64, reason string) int64 {
 	for _, id := range p.largestFirst(from) {
 		to := p.targetWithMostSpace(id, from)
 		if to == noNode || p.isChanged(id) {
 			continue
 		}
+
 		p.removeReplica(id, from)
 		p.addReplica(id, to)
 		p.pinned[id] = true
 		p.shedding = append(p.shedding, Move{Partition: id, From: p.nodes[from].ID, To: p.nodes[to].ID, Reason: reason})
+
 		bytes -= p.sizes[id]
 		if bytes <= 0 {
 			break
@@ -153,13 +164,13 @@ func (p *plan) giveAway(from int, bytes int64, reason string) int64 {
 	return bytes
 }
 
-// isChanged reports whether the plan has a move of the partition already.
+// isChanged reports whether the plan already moves the partition.
 func (p *plan) isChanged(id ID) bool {
 	return len(p.planned[id]) != len(p.current[id]) || len(p.nodesOnlyInFirst(p.planned[id], p.current[id])) > 0
 }
 
-// targetWithMostSpace returns the node that can take a replica from another one, and leaves it the most space to
-// grow. It returns noNode if there is none. An unreliable node is the last resort, and only of a reliable one.
+// targetWithMostSpace returns the node that offers a replica leaving from the most room to grow, or noNode.
+// An unreliable node is the last resort, and never takes a replica from another unreliable node.
 func (p *plan) targetWithMostSpace(id ID, from int) int {
 	isBetter := func(a, b Space) bool {
 		if a.IsUnreliable != b.IsUnreliable {
@@ -167,17 +178,21 @@ func (p *plan) targetWithMostSpace(id ID, from int) int {
 		}
 		return a.Available > b.Available
 	}
+
 	best := noNode
 	for n, space := range p.space {
 		mayReturn := space.IsUnreliable && p.space[from].IsUnreliable
-		if !mayReturn && p.canPlace(id, n, from) && (best == noNode || isBetter(space, p.space[best])) {
+		if mayReturn || !p.canPlace(id, n, from) {
+			continue
+		}
+		if best == noNode || isBetter(space, p.space[best]) {
 			best = n
 		}
 	}
 	return best
 }
 
-// obstacles says why the planned placement is not balanced.
+// obstacles explains why the planned placement is not balanced.
 func (p *plan) obstacles() (out []string) {
 	for n, node := range p.nodes {
 		var text string
@@ -199,10 +214,12 @@ func (p *plan) obstacles() (out []string) {
 		case p.space[n].Available < slices.Max(p.sizes):
 			text = fmt.Sprintf("has disk space for only %d of its share of %d replicas", p.replicaCount[n], p.quota[n])
 		default:
-			text = fmt.Sprintf("gets only %d of its share of %d replicas: no other replica can move there now", p.replicaCount[n], p.quota[n])
+			text = fmt.Sprintf("gets only %d of its share of %d replicas: no other replica can move there now",
+				p.replicaCount[n], p.quota[n])
 		}
 		out = append(out, fmt.Sprintf("%s %s", node.ID, text))
 	}
+
 	incomplete := 0
 	for i := range p.planned {
 		if len(p.planned[i]) < p.m.Settings.ReplicationFactor {
@@ -210,7 +227,8 @@ func (p *plan) obstacles() (out []string) {
 		}
 	}
 	if incomplete > 0 {
-		out = append(out, fmt.Sprintf("%d of %d partitions cannot get all their replicas on active nodes now", incomplete, len(p.planned)))
+		out = append(out, fmt.Sprintf("%d of %d partitions cannot get all their replicas on active nodes now",
+			incomplete, len(p.planned)))
 	}
 	return out
 }

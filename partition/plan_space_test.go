@@ -9,7 +9,10 @@ import (
 // spaceMap returns a balanced map of the nodes n1, n2 and so on, without zones.
 func spaceMap(t *testing.T, nodes, partitions, factor int) *Map {
 	t.Helper()
-	m := &Map{Version: 1, ClusterID: "c", Application: "a", Settings: Settings{Partitions: partitions, ReplicationFactor: factor, MinInSync: 1, ExpectNodes: factor}}
+	m := &Map{
+		Version: 1, ClusterID: "c", Application: "a",
+		Settings: Settings{Partitions: partitions, ReplicationFactor: factor, MinInSync: 1, ExpectNodes: factor},
+	}
 	for i := range nodes {
 		m.Nodes = append(m.Nodes, Node{ID: NodeID(fmt.Sprint("n", i+1)), Store: StoreID(i + 1), IncarnationNumber: 1, Weight: 1})
 	}

@@ -5,20 +5,20 @@ import "slices"
 // Outcome is what happens to the replicas of a node that stays down.
 type Outcome string
 
-// The outcomes. Unless it is OutcomeReplaced, only partitions that reject writes get copies.
+// The possible outcomes. Except with OutcomeReplaced, only partitions that reject writes receive new replicas.
 const (
 	OutcomeReplaced    Outcome = "replaced"      // other nodes get all replicas
 	OutcomeLargeLoss   Outcome = "large-loss"    // so many nodes are down that an operator decides
 	OutcomeNoSpareNode Outcome = "no-spare-node" // the other nodes are too few for all replicas
 )
 
-// WriteRepairs is what a plan does for the partitions that reject writes because of lost nodes.
+// WriteRepairs counts the partitions that reject writes because of lost nodes, by what a plan does for them.
 type WriteRepairs struct {
 	Planned  int `json:"planned"`   // the partitions that get a copy
 	NoTarget int `json:"no_target"` // the partitions whose copy no live node can take
 }
 
-// PlanWriteRepairs returns what Plan does with these options for the partitions that reject writes.
+// PlanWriteRepairs predicts what Plan would do with these options for the partitions that reject writes.
 func PlanWriteRepairs(m *Map, o PlanOptions) WriteRepairs {
 	if !m.Placed() || o.IsLost == nil {
 		return WriteRepairs{}
@@ -26,21 +26,26 @@ func PlanWriteRepairs(m *Map, o PlanOptions) WriteRepairs {
 	return newPlan(m, o).repairWrites(o)
 }
 
-// repairWrites gives each partition that rejects writes a copy in place of a learner on a lost node. The partition
+// repairWrites replaces one learner on a lost node in each partition that rejects writes. The partition
 // keeps its other lost learners. If it still rejects writes after the move, the next plan replaces another one.
 func (p *plan) repairWrites(o PlanOptions) (repairs WriteRepairs) {
 	if o.IsLost == nil {
 		return repairs
 	}
+
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
 		hasSource := o.IsLive == nil || o.IsLive(c.Primary)
 		if p.pinned[i] || !hasSource || p.countUsable(c) >= c.MinInSync {
 			continue
 		}
-		lost := slices.DeleteFunc(slices.Clone(p.planned[i]), func(n int) bool { return p.isInSync(c.ID, n) || !o.IsLost(p.nodes[n].ID) })
+
+		lost := slices.DeleteFunc(slices.Clone(p.planned[i]), func(n int) bool {
+			return p.isInSync(c.ID, n) || !o.IsLost(p.nodes[n].ID)
+		})
 		switch {
 		case len(lost) == 0:
+			continue
 		case p.replaceLost(c.ID, lost):
 			repairs.Planned++
 		default:
@@ -62,7 +67,7 @@ func (p *plan) countUsable(c *Configuration) int {
 }
 
 // replaceLost plans the move of one of a partition's lost learners. The target is as far from the remaining replicas
-// as possible, but no limit of a zone or machine stops the move.
+// as possible, but may exceed the limit of its zone or machine.
 func (p *plan) replaceLost(id ID, lost []int) bool {
 	remaining := slices.DeleteFunc(slices.Clone(p.planned[id]), func(n int) bool { return slices.Contains(lost, n) })
 	lacksSpace := false
@@ -79,6 +84,7 @@ func (p *plan) replaceLost(id ID, lost []int) bool {
 		}
 		return false
 	}
+
 	p.addReplica(id, to)
 	from := lost[0]
 	for _, n := range lost[1:] {
@@ -87,9 +93,13 @@ func (p *plan) replaceLost(id ID, lost []int) bool {
 		}
 	}
 	p.removeReplica(id, from)
+
 	p.pinned[id] = true
 	p.writeRepairs = append(p.writeRepairs, Move{
-		Partition: id, From: p.nodes[from].ID, To: p.nodes[to].ID, Reason: "it rejects writes, and " + string(p.nodes[from].ID) + " has been down for too long",
+		Partition: id,
+		From:      p.nodes[from].ID,
+		To:        p.nodes[to].ID,
+		Reason:    "it rejects writes, and " + string(p.nodes[from].ID) + " has been down for too long",
 	})
 	return true
 }

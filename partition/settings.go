@@ -6,8 +6,8 @@ import (
 	"math"
 )
 
-// Settings are the settings of a cluster. A SettingsChange changes some of them. The others are fixed
-// when the cluster is created.
+// Settings are the settings of a cluster. Those that SettingsChange does not cover are fixed when the
+// cluster is created.
 type Settings struct {
 	Partitions        int `json:"partitions"`         // a power of two, at most MaxPartitions
 	ReplicationFactor int `json:"replication_factor"` // the replicas of each partition
@@ -21,10 +21,10 @@ type Settings struct {
 	Ephemeral bool `json:"ephemeral,omitempty"`
 	// KeyHash maps keys to hash slots. Binaries that do not know it reject the cluster.
 	KeyHash KeyHash `json:"key_hash"`
-	// FixedMinInSync means that an operator has chosen MinInSync. Otherwise MinInSync follows the
-	// replication factor, as its majority.
+	// FixedMinInSync means that an operator chose MinInSync. Otherwise MinInSync is always a majority
+	// of the replication factor.
 	FixedMinInSync bool `json:"fixed_min_in_sync,omitempty"`
-	// Revision counts the changes. Restored coordinators take the highest one that a node reports.
+	// Revision counts changes to the settings. Restored coordinators adopt the highest revision that a node reports.
 	Revision uint64         `json:"revision,omitempty"`
 	Backup   BackupSchedule `json:"backup,omitzero"`
 }
@@ -41,7 +41,7 @@ type SettingsChange struct {
 	ReplicationFactor *int `json:"replication_factor,omitempty"`
 	MinInSync         *int `json:"min_in_sync,omitempty"` // a number, or FollowMajority
 	ExpectNodes       *int `json:"expect_nodes,omitempty"`
-	// Backup replaces the whole schedule. The zero schedule ends the backups.
+	// Backup replaces the whole schedule. The zero schedule disables automatic backups.
 	Backup *BackupSchedule `json:"backup,omitempty"`
 }
 
@@ -51,6 +51,7 @@ type SettingsChange struct {
 func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 	next := s
 	setIfGiven(&next.ReplicationFactor, c.ReplicationFactor)
+
 	if c.MinInSync != nil {
 		next.MinInSync = *c.MinInSync
 		next.FixedMinInSync = *c.MinInSync != FollowMajority
@@ -58,14 +59,18 @@ func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 	if !next.FixedMinInSync {
 		next.MinInSync = Majority(max(1, next.ReplicationFactor))
 	}
+
 	next.ExpectNodes = max(next.ExpectNodes, next.ReplicationFactor)
 	setIfGiven(&next.ExpectNodes, c.ExpectNodes)
 	setIfGiven(&next.Backup, c.Backup)
 	if next != s {
 		next.Revision++
 	}
+
 	if c.MinInSync == nil && next.ReplicationFactor >= 1 && next.MinInSync > next.ReplicationFactor {
-		return next, fmt.Errorf("replication factor %d is below min-in-sync %d, which was set by hand: lower min-in-sync first", next.ReplicationFactor, next.MinInSync)
+		return next, fmt.Errorf(
+			"replication factor %d is below min-in-sync %d, which was set by hand: lower min-in-sync first",
+			next.ReplicationFactor, next.MinInSync)
 	}
 	return next, next.Validate()
 }
@@ -78,11 +83,16 @@ func (s Settings) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	check(s.Partitions >= 1 && s.Partitions <= MaxPartitions, "%d partitions: want a power of two, 1 to %d", s.Partitions, MaxPartitions)
+
+	check(s.Partitions >= 1 && s.Partitions <= MaxPartitions,
+		"%d partitions: want a power of two, 1 to %d", s.Partitions, MaxPartitions)
 	check(s.KeyHash == CRC16, "%v: this binary only knows %v", s.KeyHash, CRC16)
 	check(s.ReplicationFactor >= 1, "replication factor %d: want 1 or more", s.ReplicationFactor)
-	check(s.MinInSync >= 1 && s.MinInSync <= s.ReplicationFactor, "min-in-sync %d: want 1 to the replication factor, %d", s.MinInSync, s.ReplicationFactor)
-	check(s.ExpectNodes >= s.ReplicationFactor, "expect-nodes %d: want the replication factor, %d, or more", s.ExpectNodes, s.ReplicationFactor)
+	check(s.MinInSync >= 1 && s.MinInSync <= s.ReplicationFactor,
+		"min-in-sync %d: want 1 to the replication factor, %d", s.MinInSync, s.ReplicationFactor)
+	check(s.ExpectNodes >= s.ReplicationFactor,
+		"expect-nodes %d: want the replication factor, %d, or more", s.ExpectNodes, s.ReplicationFactor)
 	check(s.ExpectNodes <= math.MaxInt32, "expect-nodes %d: want at most %d", s.ExpectNodes, math.MaxInt32)
+
 	return errors.Join(errs...)
 }

@@ -13,14 +13,14 @@ type level struct {
 	limit  int      // the maximum number of a partition's replicas in one domain
 }
 
-// spread has the limits on a partition's replicas in failure domains. Each domain lies within one domain of the
-// level before it. Zones come first, and machines follow only if two nodes share one.
+// spread limits how many replicas of a partition may share a failure domain. Each domain lies within one domain of
+// the previous level. Zones come first, followed by machines only if two nodes share a machine.
 type spread []level
 
 // newSpread returns the smallest limits that leave room for factor replicas: 1 if there are enough domains.
-// The zones get their limit first. There must be at least factor nodes.
+// The limit for zones is minimized first. There must be at least factor nodes.
 //
-// Nodes without a zone form one zone. A node without a machine shares none.
+// Nodes without a zone form one zone. A node without a machine counts as a machine of its own.
 func newSpread(nodes []*Node, factor int) spread {
 	type key struct {
 		zone, name string
@@ -39,6 +39,7 @@ func newSpread(nodes []*Node, factor int) spread {
 		}
 		return l
 	}
+
 	s := spread{divide("zone", func(n *Node) key { return key{name: n.Zone} })}
 	machines := divide("machine", func(n *Node) key {
 		if n.Machine == "" {
@@ -49,6 +50,7 @@ func newSpread(nodes []*Node, factor int) spread {
 	if len(machines.names) < len(nodes) {
 		s = append(s, machines)
 	}
+
 	for i := range s {
 		for !s[:i+1].hasRoomFor(factor) {
 			s[i].limit++
@@ -57,8 +59,8 @@ func newSpread(nodes []*Node, factor int) spread {
 	return s
 }
 
-// hasRoomFor reports whether so many replicas fit within the limits. The domains nest, so every set of nodes that
-// cannot be extended has the same size.
+// hasRoomFor reports whether factor replicas fit within the limits. A greedy choice suffices: because the domains
+// nest, all maximal sets of nodes are the same size.
 func (s spread) hasRoomFor(factor int) bool {
 	var set []int
 	for n := 0; n < len(s[0].domain) && len(set) < factor; n++ {
@@ -79,7 +81,7 @@ func (l *level) count(set []int, domain int) (count int) {
 	return count
 }
 
-// allows reports whether a node may join a set, in place of the node replaced unless that is noNode.
+// allows reports whether node may join set. replaced is the member that leaves in exchange, or noNode.
 func (s spread) allows(set []int, node, replaced int) bool {
 	for i := range s {
 		l := &s[i]
@@ -91,10 +93,10 @@ func (s spread) allows(set []int, node, replaced int) bool {
 	return true
 }
 
-// isExceeded reports whether a node's domain has too many nodes of a set.
+// isExceeded reports whether a node's domain contains too many members of set.
 func (l *level) isExceeded(set []int, node int) bool { return l.count(set, l.domain[node]) > l.limit }
 
-// countExceeded returns how many of a node's domains have too many nodes of a set.
+// countExceeded returns how many of a node's domains contain too many members of set.
 func (s spread) countExceeded(set []int, node int) (count int) {
 	for i := range s {
 		if s[i].isExceeded(set, node) {
@@ -104,7 +106,7 @@ func (s spread) countExceeded(set []int, node int) (count int) {
 	return count
 }
 
-// compareCrowding is negative if the zone of a has fewer nodes of a set than the zone of b. The machines break a tie.
+// compareCrowding is negative if a's zone contains fewer members of set than b's zone. Machines break ties.
 func (s spread) compareCrowding(set []int, a, b int) (order int) {
 	for i := range s {
 		l := &s[i]
@@ -118,7 +120,7 @@ func (s spread) shareAll(a, b int) bool {
 	return !slices.ContainsFunc(s, func(l level) bool { return l.domain[a] != l.domain[b] })
 }
 
-// newCounts returns a zero for each domain of each level.
+// newCounts returns a zeroed counter for each domain of each level.
 func (s spread) newCounts() [][]int {
 	counts := make([][]int, len(s))
 	for i := range s {
@@ -134,7 +136,7 @@ func (s spread) add(counts [][]int, node, amount int) {
 	}
 }
 
-// isSaturated reports whether one of a node's domains has as many replicas as it may have of so many partitions.
+// isSaturated reports whether any of a node's domains has reached its limit, summed over all partitions.
 func (s spread) isSaturated(counts [][]int, node, partitions int) bool {
 	for i := range s {
 		if counts[i][s[i].domain[node]] == partitions*s[i].limit {

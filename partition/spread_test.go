@@ -41,7 +41,8 @@ func crowding(nodes []Node, isInSet func(i int) bool) []int {
 func checkSpread(t *rapid.T, m *Map) {
 	best := []int{len(m.Nodes), len(m.Nodes)}
 	for set := range uint(1) << len(m.Nodes) {
-		if got := crowding(m.Nodes, func(i int) bool { return set>>i&1 == 1 }); bits.OnesCount(set) == m.Settings.ReplicationFactor && slices.Compare(got, best) < 0 {
+		got := crowding(m.Nodes, func(i int) bool { return set>>i&1 == 1 })
+		if bits.OnesCount(set) == m.Settings.ReplicationFactor && slices.Compare(got, best) < 0 {
 			best = got
 		}
 	}

@@ -11,14 +11,14 @@ type LogEnd struct {
 	Sequence uint64 `json:"sequence"`
 }
 
-// After reports whether this log is newer: by its epoch, and then by its sequence. A log that is not newer has no
-// committed entry that the other one lacks (Ongaro and Ousterhout 2014, section 5.4.1).
+// After reports whether e is newer than other, comparing epochs first and then sequences. A log that is not newer
+// contains no committed entry that the other log lacks (Ongaro and Ousterhout 2014, section 5.4.1).
 func (e LogEnd) After(other LogEnd) bool {
 	return cmp.Or(cmp.Compare(e.Epoch, other.Epoch), cmp.Compare(e.Sequence, other.Sequence)) > 0
 }
 
-// Switchpoint says that a partition has continued from an unverified log, in a new lineage (rule T5). Both lineages
-// have the entries up to End. The term is that of PostgreSQL's timelines.
+// Switchpoint records that a partition continued from an unverified log under a new lineage (rule T5). The two
+// lineages share the entries up to End. The term is borrowed from PostgreSQL's timelines.
 type Switchpoint struct {
 	Partition ID     `json:"partition"`
 	From      uint32 `json:"from"` // the old lineage

@@ -18,17 +18,20 @@ func (m *Map) Validate() error {
 		}
 		return nil
 	}
+
 	v := &validator{m: m, stores: make(map[NodeID]StoreID, len(m.Nodes))}
 	if err := m.Settings.Validate(); err != nil {
 		v.errs = append(v.errs, err)
 	}
 	v.checkNodes()
+
 	if n := len(m.Partitions); n != 0 && n != m.Settings.Partitions {
 		v.addError("map has %d partitions, want %d as in its settings", n, m.Settings.Partitions)
 	}
 	for i := range m.Partitions {
 		v.checkPartition(i, &m.Partitions[i])
 	}
+
 	v.checkMoves()
 	return errors.Join(v.errs...)
 }
@@ -36,15 +39,21 @@ func (m *Map) Validate() error {
 // Validate reports all settings that are out of range in one error.
 func (r RebalanceSettings) Validate() error {
 	var errs []error
-	if least, most := min(r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode), max(r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode); least < 0 || most > ConcurrentMovesLimit {
-		errs = append(errs, fmt.Errorf("%d concurrent moves, %d per node: want 0 (none) to %d", r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode, ConcurrentMovesLimit))
+	least := min(r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode)
+	most := max(r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode)
+	if least < 0 || most > ConcurrentMovesLimit {
+		errs = append(errs, fmt.Errorf("%d concurrent moves, %d per node: want 0 (none) to %d",
+			r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode, ConcurrentMovesLimit))
 	}
+
 	if r.Throttle < 0 || r.Throttle > ThrottleLimit {
-		errs = append(errs, fmt.Errorf("throttle of %d bytes per second: want 0 (no limit) to %d", r.Throttle, int64(ThrottleLimit)))
+		errs = append(errs, fmt.Errorf("throttle of %d bytes per second: want 0 (no limit) to %d",
+			r.Throttle, int64(ThrottleLimit)))
 	}
 	return errors.Join(errs...)
 }
 
+// validator collects the violations found in a map.
 type validator struct {
 	m      *Map
 	stores map[NodeID]StoreID
@@ -61,8 +70,10 @@ func (v *validator) checkNodes() {
 		if i > 0 && v.m.Nodes[i-1].ID >= n.ID {
 			v.addError("nodes are not sorted: %q follows %q", n.ID, v.m.Nodes[i-1].ID)
 		}
-		if n.ID == "" || n.Store == NoStore || n.IncarnationNumber == 0 || n.Weight.Validate() != nil {
-			v.addError("node %q: ID, store %v, incarnation %d and weight %v must all be set", n.ID, n.Store, n.IncarnationNumber, n.Weight)
+		lacksIdentity := n.ID == "" || n.Store == NoStore || n.IncarnationNumber == 0
+		if lacksIdentity || n.Weight.Validate() != nil {
+			v.addError("node %q: ID, store %v, incarnation %d and weight %v must all be set",
+				n.ID, n.Store, n.IncarnationNumber, n.Weight)
 		}
 		if other, taken := owners[n.Store]; taken {
 			v.addError("nodes %q and %q have the same store %v", other, n.ID, n.Store)
@@ -70,6 +81,7 @@ func (v *validator) checkNodes() {
 		if !n.Membership.IsValid() {
 			v.addError("node %q: %v is not a valid membership", n.ID, n.Membership)
 		}
+
 		owners[n.Store] = n.ID
 		v.stores[n.ID] = n.Store
 	}
@@ -79,6 +91,7 @@ func (v *validator) checkMoves() {
 	if err := v.m.Rebalance.Validate(); err != nil {
 		v.errs = append(v.errs, err)
 	}
+
 	for i, move := range v.m.Moves {
 		if i > 0 && v.m.Moves[i-1].Partition >= move.Partition {
 			v.addError("moves are not sorted, or %v has two", move.Partition)
@@ -86,7 +99,8 @@ func (v *validator) checkMoves() {
 		if _, placed := v.m.Partition(move.Partition); !placed {
 			v.addError("move of %v: the partition is not placed", move.Partition)
 		}
-		if (move.Primary == "" && move.From == "" && move.To == "") || move.StartVersion == 0 {
+		namesNoNode := move.Primary == "" && move.From == "" && move.To == ""
+		if namesNoNode || move.StartVersion == 0 {
 			v.addError("move of %v: want a node and a start version", move.Partition)
 		}
 	}
@@ -99,10 +113,12 @@ func (v *validator) checkPartition(index int, c *Configuration) {
 	if c.Epoch == 0 || c.Lineage == 0 || c.MinInSync < 1 {
 		v.addError("%v: epoch %d, lineage %d and min-in-sync %d must be set", c.ID, c.Epoch, c.Lineage, c.MinInSync)
 	}
+
 	v.checkReplicas(c, "replicas", c.Replicas, true)
 	v.checkReplicas(c, "learners", c.Learners, true)
 	v.checkReplicas(c, "eligible", c.Eligible, true)
 	v.checkReplicas(c, "unavailable", c.Unavailable, false)
+
 	if c.Primary != "" && !c.InSync(c.Primary) {
 		v.addError("%v: primary %q is not in sync", c.ID, c.Primary)
 	}
@@ -116,6 +132,7 @@ func (v *validator) checkPartition(index int, c *Configuration) {
 			v.addError("%v: eligible replica on %q is not a learner", c.ID, r.Node)
 		}
 	}
+
 	if len(c.Eligible) > 0 && len(c.Replicas) >= c.MinInSync {
 		v.addError("%v: has eligible replicas and %d in sync, want fewer than min-in-sync", c.ID, len(c.Replicas))
 	}

@@ -21,7 +21,8 @@ func (w Weight) Validate() error {
 	if w >= MinWeight && w <= MaxWeight {
 		return nil
 	}
-	return fmt.Errorf("weight %g: want a number from %v to %v; to move all replicas away, drain the node", float64(w), MinWeight, MaxWeight)
+	return fmt.Errorf("weight %g: want a number from %v to %v; to move all replicas away, drain the node",
+		float64(w), MinWeight, MaxWeight)
 }
 
 // String returns the weight without an exponent.

@@ -7,7 +7,10 @@ import (
 
 func TestWeightLimits(t *testing.T) {
 	t.Parallel()
-	for w, want := range map[float64]bool{0.001: true, 0.5: true, 1e6: true, 0: false, 0.0009: false, -1: false, 1e6 + 1: false, math.NaN(): false, math.Inf(1): false} {
+	for w, want := range map[float64]bool{
+		0.001: true, 0.5: true, 1e6: true,
+		0: false, 0.0009: false, -1: false, 1e6 + 1: false, math.NaN(): false, math.Inf(1): false,
+	} {
 		if err := Weight(w).Validate(); (err == nil) != want {
 			t.Errorf("weight %v: got %v, want valid: %t", w, err, want)
 		}

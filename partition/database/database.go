@@ -1,8 +1,9 @@
-// Package database maps the numbered databases of Redis to the one key space that a cluster stores. A key of database 0
-// is stored under its name, and a key of database N under ".holdfast/db/N/" and its name. The prefix has no braces, so
-// it keeps a key's hash tag.
+// Package database maps Redis's numbered databases onto the single key space that a cluster stores. Keys of database 0
+// are stored unchanged, and keys of database N under the prefix ".holdfast/db/N/". Because the prefix contains no
+// braces, it preserves a key's hash tag.
 //
-// The Redis ports, RBAC and the commands call the package. Stored keys and roles depend on the mapping, so it never changes.
+// The Redis ports, RBAC and the command line use this package. Stored keys and roles depend on the mapping, so it
+// must never change.
 //
 // This package is not a supported API: it may change in any release.
 package database
@@ -18,16 +19,16 @@ type Number uint8
 const (
 	// Count is the number of databases.
 	Count = 16
-	// Reserved begins the stored keys of all databases but 0. No key of database 0 begins with it.
+	// Reserved is the prefix of the stored keys of every database except 0, whose keys must not start with it.
 	Reserved = ".holdfast/db/"
 	// ReservedEnd is the smallest key that follows all keys with the prefix Reserved.
 	ReservedEnd = ".holdfast/db0"
 )
 
-// Sizes has a number of keys or bytes for each database.
+// Sizes counts keys or bytes per database.
 type Sizes [Count]int64
 
-// Add adds the keys of other.
+// Add adds the counts in other to s.
 func (s *Sizes) Add(other *Sizes) {
 	for n, keys := range other {
 		s[n] += keys
@@ -49,10 +50,10 @@ var labels = func() (all [Count]string) {
 	return all
 }()
 
-// Label returns ".holdfast/db/N/", also for database 0. A grant names its database in this way.
+// Label returns ".holdfast/db/N/", even for database 0. RBAC grants refer to a database by its label.
 func (n Number) Label() string { return labels[n] }
 
-// Prefix returns what precedes the names of the database's keys in storage. It is empty for database 0.
+// Prefix returns the prefix under which the database's keys are stored. It is empty for database 0.
 func (n Number) Prefix() string {
 	if n == 0 {
 		return ""
@@ -71,7 +72,8 @@ func (n Number) Key(name []byte) []byte {
 // IsReserved reports whether a key or a prefix begins with Reserved.
 func IsReserved[T string | []byte](key T) bool { return hasPrefix(key, Reserved) }
 
-// CutLabel returns the database whose Label begins a text, and the rest. Without a label it returns 0, the text and false.
+// CutLabel removes a leading Label from text and returns the database that the label names. If text does not start
+// with a label, CutLabel returns 0, text, false.
 func CutLabel[T string | []byte](text T) (n Number, rest T, found bool) {
 	if IsReserved(text) {
 		for i, label := range labels {
@@ -83,7 +85,7 @@ func CutLabel[T string | []byte](text T) (n Number, rest T, found bool) {
 	return 0, text, false
 }
 
-// Split returns the database and the name of a stored key. ok is false for a reserved key of no database, such as
+// Split returns the database and name of a stored key. ok is false for a reserved key outside any database, such as
 // ".holdfast/db/0/a" or ".holdfast/db/a". Only HTTP can write such a key.
 func Split[T string | []byte](key T) (n Number, name T, ok bool) {
 	if n, name, _ = CutLabel(key); n != 0 {

@@ -15,26 +15,28 @@ import (
 
 // Event is something that happened in the cluster, as the coordinators recorded it.
 type Event struct {
-	// ID rises from event to event, by one or more. It also rises after the coordinators were restored from a backup.
+	// ID increases with every event, possibly with gaps, even after the coordinators are restored from a backup.
 	ID       uint64    `json:"id"`
 	Time     time.Time `json:"time"`     // by the leader's clock, in whole milliseconds
 	Kind     string    `json:"kind"`     // one of EventKinds
 	Severity string    `json:"severity"` // "info", "warning" or "critical"
-	// Subject is a node, a coordinator, a partition, a role, a setting, the code of a finding, or the caller of a deletion.
+	// Subject names what the event is about: a node, a coordinator, a partition, a role, a setting, the code of
+	// a finding, or the caller of a deletion.
 	Subject string `json:"subject"`
 	// Nodes and Partitions are those that the event concerns. Long lists are truncated.
 	Nodes      []partition.NodeID `json:"nodes"`
 	Partitions []partition.ID     `json:"partitions"`
 	Text       string             `json:"text"`
 	Took       Seconds            `json:"took,omitempty"`
-	// Code is the code of the finding that begins with the event, if one does.
+	// Code identifies the finding that begins with this event, if any.
 	Code string `json:"code,omitempty"`
-	// Prefix is that of a deletion, or PrefixBase64 if it is not UTF-8. See Events.HidePrefixes.
+	// Prefix is the key prefix of a deletion. PrefixBase64 is set instead if the prefix is not valid UTF-8.
+	// See Events.HidePrefixes.
 	Prefix       string `json:"prefix,omitempty"`
 	PrefixBase64 []byte `json:"prefix_base64,omitempty"`
 }
 
-// SetPrefix sets the field that fits a prefix.
+// SetPrefix stores prefix in Prefix if it is valid UTF-8, and in PrefixBase64 otherwise.
 func (e *Event) SetPrefix(prefix string) {
 	e.Prefix = prefix
 	e.PrefixBase64 = nil
@@ -56,7 +58,8 @@ type Events struct {
 
 // EventKinds are the values of Event.Kind.
 var EventKinds = []string{
-	"failover", "node", "restart", "move", "replica", "disk", "setting", "rbac", "coordinator", "recovery", "certificate", "load", "finding", "deletion",
+	"failover", "node", "restart", "move", "replica", "disk", "setting",
+	"rbac", "coordinator", "recovery", "certificate", "load", "finding", "deletion",
 }
 
 // EventFilter selects events. Its zero value selects all.
@@ -68,24 +71,27 @@ type EventFilter struct {
 	Kind      string
 }
 
-// ParseEventFilter returns the filter in the query of /v1/events. Its error names the valid values.
+// ParseEventFilter parses the query parameters of /v1/events. Its errors describe the valid values.
 func ParseEventFilter(query url.Values) (EventFilter, error) {
 	f := EventFilter{Node: partition.NodeID(query.Get("node")), Kind: query.Get("kind")}
 	if f.Kind != "" && !slices.Contains(EventKinds, f.Kind) {
 		return f, fmt.Errorf("kind %.40q: want one of %s", f.Kind, strings.Join(EventKinds, ", "))
 	}
+
 	if text := query.Get("after"); text != "" {
 		var err error
 		if f.After, err = strconv.ParseUint(text, 10, 64); err != nil {
 			return f, fmt.Errorf("after %.40q: want the ID of an event", text)
 		}
 	}
+
 	if text := query.Get("limit"); text != "" {
 		var err error
 		if f.Limit, err = strconv.Atoi(text); err != nil || f.Limit < 1 {
 			return f, fmt.Errorf("limit %.40q: want a number of 1 or more", text)
 		}
 	}
+
 	if text := query.Get("partition"); text != "" {
 		id, err := strconv.ParseUint(strings.TrimPrefix(text, "partition-"), 10, 64)
 		if err != nil || id > math.MaxUint32 {
@@ -93,14 +99,20 @@ func ParseEventFilter(query url.Values) (EventFilter, error) {
 		}
 		f.Partition = new(partition.ID(id))
 	}
+
 	return f, nil
 }
 
 // Matches reports whether the filter selects an event. It ignores Limit.
 func (f EventFilter) Matches(e *Event) bool {
-	return e.ID > f.After && (f.Kind == "" || e.Kind == f.Kind) &&
-		(f.Node == "" || e.Subject == string(f.Node) || slices.Contains(e.Nodes, f.Node)) &&
-		(f.Partition == nil || slices.Contains(e.Partitions, *f.Partition))
+	if e.ID <= f.After {
+		return false
+	}
+
+	matchesKind := f.Kind == "" || e.Kind == f.Kind
+	matchesNode := f.Node == "" || e.Subject == string(f.Node) || slices.Contains(e.Nodes, f.Node)
+	matchesPartition := f.Partition == nil || slices.Contains(e.Partitions, *f.Partition)
+	return matchesKind && matchesNode && matchesPartition
 }
 
 // Filter returns the events that a filter selects. The result shares the events' lists.

@@ -34,19 +34,20 @@ type Partitions struct {
 
 // Node is one node in the response to /v1/nodes. Only coordinators fill the optional fields.
 type Node struct {
-	ID                    partition.NodeID         `json:"id"`
-	Store                 partition.StoreID        `json:"store_id"`
-	IncarnationNumber     uint64                   `json:"incarnation"`
-	IncarnationID         partition.IncarnationID  `json:"incarnation_id"`
-	Zone                  string                   `json:"zone"`
-	Machine               string                   `json:"machine,omitempty"`
-	HTTPAddr              string                   `json:"http_addr"`
-	PeerAddr              string                   `json:"peer_addr"`
-	State                 string                   `json:"state"` // "live", "suspected", "leaving", "unknown" or "unreachable"
+	ID                partition.NodeID        `json:"id"`
+	Store             partition.StoreID       `json:"store_id"`
+	IncarnationNumber uint64                  `json:"incarnation"`
+	IncarnationID     partition.IncarnationID `json:"incarnation_id"`
+	Zone              string                  `json:"zone"`
+	Machine           string                  `json:"machine,omitempty"`
+	HTTPAddr          string                  `json:"http_addr"`
+	PeerAddr          string                  `json:"peer_addr"`
+	// State is "live", "suspected", "leaving", "unknown" or "unreachable".
+	State                 string                   `json:"state"`
 	Membership            partition.Membership     `json:"membership"`
 	Weight                partition.Weight         `json:"weight"`
 	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the limit of the node's binary
-	// Reason says why a coordinator does not consider the node live.
+	// Reason explains why a coordinator does not consider the node live.
 	Reason StateReason `json:"reason,omitzero"`
 	// Services and Metadata are those that the server registered.
 	Services map[string]string `json:"services,omitempty"`
@@ -54,12 +55,12 @@ type Node struct {
 	// CorruptReplicas are the partitions whose replicas on the node are corrupt, as its
 	// last heartbeat reported.
 	CorruptReplicas []partition.ID `json:"corrupt_replicas,omitempty"`
-	// DivergedReplicas are those of CorruptReplicas that serve nothing.
+	// DivergedReplicas is the subset of CorruptReplicas that cannot serve any request.
 	DivergedReplicas []partition.ID `json:"diverged_replicas,omitempty"`
 	// UnverifiedReplicas are the partitions that serve nothing until the node, which has restarted, can compare
 	// its log with that of a replica that is down.
 	UnverifiedReplicas []partition.ID `json:"unverified_replicas,omitempty"`
-	// IntactWAL says that the node's WAL shows no sign of damage, so that the wait of UnverifiedReplicas can end.
+	// IntactWAL means that the node's WAL shows no sign of damage, which allows UnverifiedReplicas to stop waiting.
 	IntactWAL bool `json:"intact_wal,omitempty"`
 	// DiskFree is the free space of the node's disk in bytes. If DiskFull is set, the
 	// disk's reserve is used up and the node takes no writes.
@@ -73,7 +74,7 @@ type Node struct {
 	ReportedSlowBy []partition.NodeID `json:"reported_slow_by,omitempty"`
 }
 
-// StateText returns the node's state with its reason, for people.
+// StateText returns the node's state and its reason in human-readable form.
 func (n *Node) StateText() string {
 	if n.Reason.Text == "" {
 		return n.State
@@ -81,7 +82,7 @@ func (n *Node) StateText() string {
 	return n.State + ": " + n.Reason.Text
 }
 
-// StateReason explains the state of a node. Clients decide by Code, because Text may change in any release.
+// StateReason explains the state of a node. Programs should test Code, because Text may change in any release.
 type StateReason struct {
 	Code string `json:"code,omitempty"`
 	Text string `json:"text"`
@@ -117,8 +118,8 @@ type Cluster struct {
 	Settings       partition.Settings       `json:"settings"`
 	ClusterVersion partition.ClusterVersion `json:"cluster_version"`
 	Restore        partition.Restore        `json:"restore,omitzero"`
-	// Upgrade is nil unless a process knows a higher cluster version than the current one, or that one is held. Only
-	// coordinators report it.
+	// Upgrade is set if a process supports a higher cluster version than the current one, or if an upgrade hold is
+	// in place. Only coordinators report it.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 	// ForeignNodes are nodes of other clusters that call this coordinator. Only
 	// coordinators report them.
@@ -126,24 +127,26 @@ type Cluster struct {
 	// Rejected are the nodes and coordinators that were rejected because of their settings, cluster or address.
 	// Only coordinators report them.
 	Rejected []RejectedProcess `json:"rejected,omitempty"`
-	// BootstrapBlocked says why coordinators with empty data directories do not create a
+	// BootstrapBlocked explains why coordinators with empty data directories do not create a
 	// cluster.
 	BootstrapBlocked string `json:"bootstrap_blocked,omitempty"`
-	// Security says how the responding server protects its connections.
+	// Security describes how the responding server protects its connections.
 	Security Security `json:"security"`
 }
 
-// Upgrade says what keeps the cluster version from being raised.
+// Upgrade describes what keeps the cluster version from being raised.
 type Upgrade struct {
-	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"` // the highest that any process knows
-	Behind                []string                 `json:"behind,omitempty"`        // servers that do not know it
-	Held                  bool                     `json:"held"`
-	// RaiseAt is when the leader raises the cluster version, and the rollback window ends. It is zero if the leader
-	// will not.
+	// HighestClusterVersion is the highest cluster version that any process supports.
+	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"`
+	// Behind lists the servers that do not support HighestClusterVersion.
+	Behind []string `json:"behind,omitempty"`
+	Held   bool     `json:"held"`
+	// RaiseAt is when the leader will raise the cluster version, which ends the rollback window. It is zero if
+	// no raise is scheduled.
 	RaiseAt time.Time `json:"raise_at,omitzero"`
 }
 
-// Security says how a server protects its connections.
+// Security describes how a server protects its connections.
 type Security string
 
 // The values of Security.
@@ -190,8 +193,13 @@ type Location struct {
 // PartitionOf returns the JSON representation of a configuration.
 func PartitionOf(c *partition.Configuration) Partition {
 	return Partition{
-		ID: c.ID, Epoch: c.Epoch, Primary: c.Primary, Replicas: partition.NodeIDs(c.Replicas),
-		Learners: partition.NodeIDs(c.Learners), Eligible: partition.NodeIDs(c.Eligible), MinInSync: c.MinInSync,
+		ID:        c.ID,
+		Epoch:     c.Epoch,
+		Primary:   c.Primary,
+		Replicas:  partition.NodeIDs(c.Replicas),
+		Learners:  partition.NodeIDs(c.Learners),
+		Eligible:  partition.NodeIDs(c.Eligible),
+		MinInSync: c.MinInSync,
 	}
 }
 
@@ -210,9 +218,20 @@ func NodesOf(m *partition.Map, state func(partition.NodeID) string) Nodes {
 	out := Nodes{Version: m.Version, Nodes: make([]Node, len(m.Nodes))}
 	for i, n := range m.Nodes {
 		out.Nodes[i] = Node{
-			ID: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, IncarnationID: n.IncarnationID, Zone: n.Zone, Machine: n.Machine,
-			HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, State: state(n.ID), Membership: n.Membership, Weight: n.Weight,
-			HighestClusterVersion: n.HighestClusterVersion, Services: n.Services, Metadata: n.Metadata,
+			ID:                    n.ID,
+			Store:                 n.Store,
+			IncarnationNumber:     n.IncarnationNumber,
+			IncarnationID:         n.IncarnationID,
+			Zone:                  n.Zone,
+			Machine:               n.Machine,
+			HTTPAddr:              n.HTTPAddr,
+			PeerAddr:              n.PeerAddr,
+			State:                 state(n.ID),
+			Membership:            n.Membership,
+			Weight:                n.Weight,
+			HighestClusterVersion: n.HighestClusterVersion,
+			Services:              n.Services,
+			Metadata:              n.Metadata,
 		}
 	}
 	return out
@@ -223,9 +242,16 @@ func ClusterOf(m *partition.Map, leader string, coordinators []Coordinator) Clus
 	if coordinators == nil {
 		coordinators = []Coordinator{}
 	}
+
 	return Cluster{
-		ID: m.ClusterID, Application: m.Application, MapVersion: m.Version,
-		Leader: leader, Coordinators: coordinators, Settings: m.Settings, ClusterVersion: m.ClusterVersion, Restore: m.Restore,
+		ID:             m.ClusterID,
+		Application:    m.Application,
+		MapVersion:     m.Version,
+		Leader:         leader,
+		Coordinators:   coordinators,
+		Settings:       m.Settings,
+		ClusterVersion: m.ClusterVersion,
+		Restore:        m.Restore,
 	}
 }
 
@@ -234,10 +260,14 @@ func Locate(m *partition.Map, key []byte) (Location, bool) {
 	if !m.Placed() {
 		return Location{}, false
 	}
+
 	c := &m.Partitions[partition.Of(key, len(m.Partitions))]
 	return Location{
-		Key: KeyOf(key), Partition: c.ID, Epoch: c.Epoch,
-		Primary: c.Primary, Replicas: partition.NodeIDs(c.Replicas),
+		Key:       KeyOf(key),
+		Partition: c.ID,
+		Epoch:     c.Epoch,
+		Primary:   c.Primary,
+		Replicas:  partition.NodeIDs(c.Replicas),
 	}, true
 }
 
@@ -248,15 +278,15 @@ type Plan struct {
 	// InProgress is the number of moves in progress. The plan counts them as completed.
 	InProgress int  `json:"in_progress"`
 	Paused     bool `json:"paused"`
-	// Obstacles say why the placement is not balanced after the moves.
+	// Obstacles explain why the placement remains unbalanced after the moves.
 	Obstacles []string `json:"obstacles,omitempty"`
-	// Unplaced lists the partitions that need a new replica, and fit nowhere.
+	// Unplaced lists the partitions that need a new replica but fit on no node.
 	Unplaced []partition.Unplaced `json:"unplaced,omitempty"`
 }
 
-// Progress is the progress of a learner, as its node last reported it. First the learner
-// copies the partition's content; the byte counts show how far it is. Then it replicates
-// the log; the sequences show how far it is.
+// Progress is the progress of a learner, as its node last reported it. The byte counts track
+// the initial copy of the partition's content, and the sequences track the log replication
+// that follows.
 type Progress struct {
 	CopiedBytes       int64  `json:"copied_bytes"`
 	TotalBytes        int64  `json:"total_bytes"` // an estimate, which is 0 unless the content is being copied
@@ -271,7 +301,7 @@ type Move struct {
 	// Step is one of the Step constants.
 	Step     string   `json:"step"`
 	Progress Progress `json:"progress"`
-	// StuckReason says why the move makes no progress; "" if it does.
+	// StuckReason explains why the move is not making progress. It is empty otherwise.
 	StuckReason string `json:"stuck_reason,omitempty"`
 }
 
@@ -280,17 +310,17 @@ type Moves struct {
 	Version   uint64                      `json:"version"`
 	Rebalance partition.RebalanceSettings `json:"rebalance"`
 	Moves     []Move                      `json:"moves"`
-	// NoSpace lists the live nodes on whose disks no copy of average size fits.
+	// NoSpace lists the live nodes that lack the disk space for a replica of average size.
 	NoSpace []partition.NodeID `json:"no_space,omitempty"`
-	// Unplaced lists the partitions that need a new replica, and fit nowhere. Only the leader knows them.
+	// Unplaced lists the partitions that need a new replica but fit on no node. Only the leader knows them.
 	Unplaced []partition.Unplaced `json:"unplaced,omitempty"`
-	// NotReplaced lists the nodes that are down in such numbers that only an operator replaces them.
+	// NotReplaced lists failed nodes that are left for an operator to replace, because too many are down at once.
 	NotReplaced []partition.NodeID `json:"not_replaced,omitempty"`
 	// Forecast is nil while the coordinator suspects no node.
 	Forecast *Forecast `json:"forecast,omitempty"`
 }
 
-// Forecast says what the rebalancer does if the suspected nodes stay down.
+// Forecast predicts what the rebalancer will do if the suspected nodes stay down.
 type Forecast struct {
 	Nodes []NodeForecast `json:"nodes"`
 	// WriteRepairs counts the partitions that reject writes because of nodes that are not replaced.
@@ -317,11 +347,19 @@ func PlanOf(m *partition.Map, e partition.Explanation) Plan {
 	if moves == nil {
 		moves = []partition.Move{}
 	}
-	return Plan{Version: m.Version, Moves: moves, InProgress: len(m.Moves), Paused: m.Rebalance.Paused, Obstacles: e.Obstacles, Unplaced: e.Unplaced}
+
+	return Plan{
+		Version:    m.Version,
+		Moves:      moves,
+		InProgress: len(m.Moves),
+		Paused:     m.Rebalance.Paused,
+		Obstacles:  e.Obstacles,
+		Unplaced:   e.Unplaced,
+	}
 }
 
-// MovesOf returns the JSON representation of the moves in progress. progress returns how far a
-// learner is.
+// MovesOf returns the JSON representation of the moves in progress. It calls progress for each
+// incoming replica that is not in sync yet.
 func MovesOf(m *partition.Map, progress func(partition.ID, partition.NodeID) Progress) Moves {
 	out := Moves{Version: m.Version, Rebalance: m.Rebalance, Moves: make([]Move, len(m.Moves))}
 	for i := range m.Moves {
@@ -363,7 +401,7 @@ func (k Key) Bytes() []byte {
 	return []byte(k.Text)
 }
 
-// Seconds is a duration in whole milliseconds, not negative. In JSON it is a number of seconds, as in 12.345.
+// Seconds is a non-negative duration in whole milliseconds. In JSON it is a number of seconds, as in 12.345.
 type Seconds time.Duration
 
 // maxSeconds is the longest duration, in seconds.
@@ -387,6 +425,7 @@ func (s *Seconds) UnmarshalJSON(b []byte) error {
 	if seconds < 0 || seconds > float64(maxSeconds) {
 		return fmt.Errorf("%s: want 0 to %d seconds", b, maxSeconds)
 	}
+
 	*s = Seconds(time.Duration(math.Round(seconds*1000)) * time.Millisecond)
 	return nil
 }

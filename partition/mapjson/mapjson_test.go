@@ -33,7 +33,8 @@ func FuzzKeyInJSON(f *testing.F) {
 func TestSeconds(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]time.Duration{
-		"0": 0, "12.345": 12345 * time.Millisecond, "0.001": time.Millisecond, "315360000": 87600 * time.Hour, "0.29": 290 * time.Millisecond, "1.632": 1632 * time.Millisecond,
+		"0": 0, "12.345": 12345 * time.Millisecond, "0.001": time.Millisecond,
+		"315360000": 87600 * time.Hour, "0.29": 290 * time.Millisecond, "1.632": 1632 * time.Millisecond,
 	} {
 		var got Seconds
 		if err := json.Unmarshal([]byte(text), &got); err != nil || time.Duration(got) != want {
