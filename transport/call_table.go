@@ -14,6 +14,7 @@ type callTable struct {
 	earliest int64
 }
 
+// call is a slot of the table. It is free if done is nil.
 type call struct {
 	done       func(reply []byte, err error)
 	deadline   int64
@@ -42,10 +43,12 @@ func (t *callTable) add(done func([]byte, error), deadline int64, offset uint64)
 		slot = int32(len(t.slots))
 		t.slots = append(t.slots, call{})
 	}
+
 	c := &t.slots[slot]
 	c.done = done
 	c.deadline = deadline
 	c.offset = offset
+
 	t.count++
 	t.earliest = min(t.earliest, deadline)
 	return uint64(c.generation)<<slotBits | uint64(slot), true
@@ -58,6 +61,7 @@ func (t *callTable) remove(id uint64) func([]byte, error) {
 	if slot >= len(t.slots) || uint64(t.slots[slot].generation) != id>>slotBits {
 		return nil
 	}
+
 	done := t.slots[slot].done
 	if done != nil {
 		t.release(slot)
@@ -65,6 +69,7 @@ func (t *callTable) remove(id uint64) func([]byte, error) {
 	return done
 }
 
+// release frees a slot. The new generation invalidates the ID of the call that occupied it.
 func (t *callTable) release(slot int) {
 	c := &t.slots[slot]
 	c.done = nil
@@ -79,11 +84,13 @@ func (t *callTable) expire(now int64) (expired []func([]byte, error)) {
 	if now < t.earliest {
 		return nil
 	}
+
 	t.earliest = never
 	for i := range t.slots {
 		c := &t.slots[i]
 		switch {
 		case c.done == nil:
+			continue
 		case c.deadline <= now:
 			expired = append(expired, c.done)
 			t.release(i)
@@ -109,6 +116,7 @@ func (t *callTable) removeAll(taken uint64) (sent, unsent []func([]byte, error))
 		}
 		t.release(i)
 	}
+
 	t.earliest = never
 	return sent, unsent
 }

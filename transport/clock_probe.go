@@ -14,7 +14,7 @@ const (
 	maxProbeBacklog = 64 << 10
 )
 
-// probeClock asks for the peer's wall clock, if that clock counts.
+// probeClock asks for the peer's wall clock, provided that it counts towards the cluster time.
 func (c *conn) probeClock() {
 	if _, counts := c.options.ClockOwner(c.identity); counts {
 		c.sendPing(binary.LittleEndian.AppendUint64(nil, uint64(c.now())))

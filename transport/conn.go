@@ -37,16 +37,16 @@ type conn struct {
 	identity any
 	remote   string
 	started  time.Time
-	onClose  func(err error) // onClose, if set, runs before the calls end and before Handler.Down
-	onRenew  func()          // onRenew, if set, runs when another connection should replace this one
+	onClose  func(err error) // if set, runs before the calls end and before Handler.Down
+	onRenew  func()          // if set, runs when another connection should replace this one
 
 	activity
 	requestBytes atomic.Int64 // the cost of the pending requests
 	closed       chan struct{}
-	wake         chan struct{} // a signal wakes the timer goroutine for an earlier deadline
+	wake         chan struct{} // wakes the timer goroutine for an earlier deadline
 
-	mu            sync.Mutex // mu guards the fields below
-	outputQueued  sync.Cond  // outputQueued wakes the writer: there is data, or the connection closes
+	mu            sync.Mutex // guards the fields below
+	outputQueued  sync.Cond  // wakes the writer when there is data or the connection closes
 	queues        [priorityCount]queue
 	writing       bool   // a write is in progress
 	takenBytes    uint64 // normal-priority bytes that the writer has taken so far
@@ -60,7 +60,7 @@ type conn struct {
 	err           error // why the connection closed; set once
 }
 
-// activity has the times that the timers check, in nanoseconds since started.
+// activity holds the timestamps that the timers check, in nanoseconds since conn.started.
 type activity struct {
 	lastRead, lastWrite atomic.Int64
 	frameDeadline       atomic.Int64 // deadline for the rest of the current frame, or noDeadline
@@ -98,6 +98,7 @@ func (c *conn) close() {
 func (c *conn) serve(ctx context.Context) {
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	defer stop()
+
 	var wg sync.WaitGroup
 	wg.Go(c.writeQueued)
 	wg.Go(c.watchTimers)
@@ -123,6 +124,7 @@ func (c *conn) serve(ctx context.Context) {
 	c.queues = [priorityCount]queue{}
 	c.releaseWritten()
 	c.mu.Unlock()
+
 	err = fmt.Errorf("connection with %s: %w", c.remote, err)
 	if c.onClose != nil {
 		c.onClose(err)
@@ -145,6 +147,7 @@ func (c *conn) fail(err error) {
 		c.outputQueued.Signal()
 	}
 	c.mu.Unlock()
+
 	if first {
 		close(c.closed)
 		_ = c.raw.Close() // there is no remedy for a socket that does not close
@@ -158,23 +161,27 @@ func (c *conn) readFrames() error {
 			c.pieceDeadline.Store(c.reader.deadline(c.now(), int64(c.options.frameTimeout())))
 		}
 		k, id, body, err := c.reader.next()
+
+		// Suspend the deadlines, because the time until the next read must not count against the peer.
 		if c.frameDeadline.Load() != noDeadline {
-			c.frameDeadline.Store(noDeadline) // the time until the next read does not count against the peer
+			c.frameDeadline.Store(noDeadline)
 		}
-		var began int64
+		var suspendedAt int64
 		if c.pieceDeadline.Load() != noDeadline {
 			c.pieceDeadline.Store(noDeadline)
-			began = c.now()
+			suspendedAt = c.now()
 		}
+
 		if errors.Is(err, io.EOF) {
 			return errors.New("the peer closed the connection")
-		}
-		if err == nil {
-			err = c.checkIdle(c.now()) // the frame may have waited in the reader's buffer
 		}
 		if err != nil {
 			return err
 		}
+		if err := c.checkIdle(c.now()); err != nil { // the frame may have waited in the reader's buffer
+			return err
+		}
+
 		switch k {
 		case messageFrame:
 			c.options.Handler.Message(c, body)
@@ -189,18 +196,20 @@ func (c *conn) readFrames() error {
 		case replyLostFrame:
 			c.endCall(id, nil, ErrBroken)
 		case renewFrame:
-			// The peer resends the frame. A peer that sends the frame all the time causes one connection a second.
+			// Ignoring the frame on a new connection limits a peer to one renewal per second. The peer will resend it.
 			if c.onRenew != nil && c.now() > int64(time.Second) {
 				c.onRenew()
 			}
 		case pingFrame:
 			c.handlePing(body)
 		case largeMessageFrame, pieceFrame:
+			// The message is not complete yet.
 		default:
 			return fmt.Errorf("%w: unexpected frame of kind %d after the handshake", ErrProtocol, k)
 		}
-		if began != 0 && c.reader.openLarge > 0 {
-			c.reader.extendDeadlines(c.now() - began)
+
+		if suspendedAt != 0 && c.reader.openLarge > 0 {
+			c.reader.extendDeadlines(c.now() - suspendedAt)
 		}
 	}
 }
@@ -232,6 +241,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	if c.reader.end > c.reader.start && c.frameDeadline.Load() == noDeadline {
 		c.frameDeadline.Store(c.now() + int64(c.options.frameTimeout()))
 	}
+
 	n, err := c.nc.Read(b)
 	now := c.now()
 	if err := c.checkIdle(now); err != nil {
@@ -241,9 +251,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// checkIdle returns an error if nothing was read for IdleTimeout. The reader calls checkIdle too, not only
-// the timers: after a pause of this process the reader may run first, and would handle what waited in the
-// socket.
+// checkIdle returns an error if nothing was read for IdleTimeout. Both the timers and the reader call it, because
+// after a pause of this process the reader may run first, and must not handle the stale data in the socket.
 func (c *conn) checkIdle(now int64) error {
 	if now-c.lastRead.Load() >= int64(c.options.IdleTimeout) {
 		return fmt.Errorf("%w: nothing received for %s", ErrIdle, c.options.IdleTimeout)

@@ -21,16 +21,23 @@ const (
 	rejectRequestFrame // the request was rejected before a handler saw it
 	replyLostFrame     // the request was handled, but its reply could not be sent
 	pingFrame
-	largeMessageFrame // the frame announces a message that comes in pieces
-	pieceFrame        // the frame has the next piece
+	largeMessageFrame // announces a message that comes in pieces
+	pieceFrame        // carries the next piece
 	renewFrame        // the dialing side should replace the connection
 	lastKind          = renewFrame
 )
 
 const (
-	headerSize    = 16
-	idBits        = 56
-	idMask        = 1<<idBits - 1
+	// A header consists of the checksum, the length of the body, and a word with the kind and the ID.
+	lengthOffset = 4 // the checksum covers everything from here on
+	kindOffset   = 8
+	headerSize   = 16
+	idBits       = 56
+	idMask       = 1<<idBits - 1
+
+	// announcementSize is the body length of a largeMessageFrame: priority, kind and a 4-byte size.
+	announcementSize = 6
+
 	minBufferSize = 64 << 10 // a buffer shrinks to this size
 	shrinkAfter   = 64       // a large buffer shrinks after this many uses in a row that need little of it
 )
@@ -44,13 +51,15 @@ func appendFrame(dst []byte, k kind, id uint64, body []byte, shared ...Shared) [
 	dst = append(dst, 0, 0, 0, 0)
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(body)+sharedBytes(shared)))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(k)<<idBits|id)
+
 	at := 0
 	for _, s := range shared {
 		dst = append(append(dst, body[at:s.Offset]...), s.Bytes...)
 		at = s.Offset
 	}
 	dst = append(dst, body[at:]...)
-	binary.LittleEndian.PutUint32(dst[start:], crc32.Checksum(dst[start+4:], castagnoli))
+
+	binary.LittleEndian.PutUint32(dst[start:], crc32.Checksum(dst[start+lengthOffset:], castagnoli))
 	return dst
 }
 
@@ -64,7 +73,7 @@ type frameReader struct {
 	underused  int // consecutive reads that needed little of a large buffer
 
 	largeMessages [priorityCount]assembly // each priority may have an incomplete large message
-	shared        *SharedBuffer           // it limits the large messages; nil: nothing does
+	shared        *SharedBuffer           // limits the memory of large messages; nil means no limit
 	openLarge     int                     // number of incomplete large messages
 }
 
@@ -76,8 +85,9 @@ func (f *frameReader) next() (k kind, id uint64, body []byte, err error) {
 	if err != nil {
 		return 0, 0, nil, err
 	}
-	length := int(binary.LittleEndian.Uint32(header[4:]))
-	word := binary.LittleEndian.Uint64(header[8:])
+
+	length := int(binary.LittleEndian.Uint32(header[lengthOffset:]))
+	word := binary.LittleEndian.Uint64(header[kindOffset:])
 	k = kind(word >> idBits)
 	id = word & idMask
 	if k == 0 || k > lastKind {
@@ -86,17 +96,20 @@ func (f *frameReader) next() (k kind, id uint64, body []byte, err error) {
 	if most := min(f.maxBody, pieceBytes); length > most {
 		return 0, 0, nil, fmt.Errorf("%w: frame of %d bytes, the limit is %d", ErrProtocol, length, most)
 	}
+
 	if k == pieceFrame {
 		f.start += headerSize
 		return f.readPiece([headerSize]byte(header), length)
 	}
+
 	frame, err := f.peek(headerSize + length)
 	if err != nil {
 		return 0, 0, nil, unexpectedEOF(err)
 	}
-	if crc32.Checksum(frame[4:], castagnoli) != binary.LittleEndian.Uint32(frame) {
+	if crc32.Checksum(frame[lengthOffset:], castagnoli) != binary.LittleEndian.Uint32(frame) {
 		return 0, 0, nil, fmt.Errorf("%w: wrong checksum of a frame of %d bytes", ErrProtocol, length)
 	}
+
 	f.start += len(frame)
 	if k == largeMessageFrame {
 		return k, 0, nil, f.startLarge(id, frame[headerSize:])
@@ -135,12 +148,14 @@ func (f *frameReader) makeRoom(n int) {
 	} else {
 		f.underused = 0
 	}
+
+	lacksRoomAtEnd := f.start+n > len(f.buf) || f.end == len(f.buf)
 	switch {
 	case f.buf == nil, f.underused > shrinkAfter:
 		f.resize(minBufferSize)
 	case n > len(f.buf) && held == len(f.buf):
 		f.resize(min(2*held, max(n, minBufferSize)))
-	case f.start > 0 && (held == 0 || f.start+n > len(f.buf) || f.end == len(f.buf)):
+	case f.start > 0 && (held == 0 || lacksRoomAtEnd):
 		copy(f.buf, f.buf[f.start:f.end])
 		f.start = 0
 		f.end = held
@@ -170,13 +185,16 @@ type assembly struct {
 	id          uint64
 	size        int // 0 while no message is being assembled
 	body        []byte
-	received    int   // this many bytes have arrived
-	reserved    int   // the body holds this much of the shared buffer
-	isDiscarded bool  // the shared buffer had no room, so body has only the latest pieces
+	received    int   // the bytes that have arrived
+	reserved    int   // the bytes of the shared buffer that body holds
+	isDiscarded bool  // the shared buffer was full, so body contains only the latest pieces
 	deadline    int64 // when the next piece is due; noDeadline until set
 }
 
-// discardedRequest is what the reader returns in place of a request for which it had no memory. No frame has this kind.
+// missing returns the number of bytes that are still to arrive.
+func (a *assembly) missing() int { return a.size - a.received }
+
+// discardedRequest stands in for a request that the reader had no memory for. It never appears on the wire.
 const discardedRequest = lastKind + 1
 
 // makeRoomForPiece lets a body grow to its full size, or begins to discard the message. A reply is never discarded,
@@ -203,20 +221,23 @@ func (f *frameReader) releaseLarge() {
 
 // startLarge handles the announcement of a large message.
 func (f *frameReader) startLarge(id uint64, body []byte) error {
-	if len(body) != 6 || body[0] >= byte(priorityCount) {
+	if len(body) != announcementSize || body[0] >= byte(priorityCount) {
 		return fmt.Errorf("%w: malformed announcement of a large message, %d bytes", ErrProtocol, len(body))
 	}
+
 	a := &f.largeMessages[body[0]]
 	k := kind(body[1])
 	size := int(binary.LittleEndian.Uint32(body[2:]))
+	mayBeLarge := k == messageFrame || k == requestFrame || k == replyFrame
 	switch {
 	case a.size > 0:
 		return fmt.Errorf("%w: a large message starts before the previous one has ended", ErrProtocol)
-	case (k != messageFrame && k != requestFrame && k != replyFrame) || size <= pieceBytes:
+	case !mayBeLarge || size <= pieceBytes:
 		return fmt.Errorf("%w: a message of kind %d and %d bytes must not come in pieces", ErrProtocol, k, size)
 	case size > f.maxBody:
 		return fmt.Errorf("%w: message of %d bytes, the limit is %d", ErrProtocol, size, f.maxBody)
 	}
+
 	*a = assembly{kind: k, id: id, size: size, body: make([]byte, 0, min(size, initialAllocation))}
 	f.openLarge++
 	return nil
@@ -226,14 +247,17 @@ func (f *frameReader) startLarge(id uint64, body []byte) error {
 // piece's frame. readPiece returns the message when it is complete, and pieceFrame
 // otherwise.
 func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id uint64, body []byte, err error) {
-	stream := binary.LittleEndian.Uint64(header[8:]) & idMask
-	if stream >= uint64(priorityCount) || length == 0 || length > f.largeMessages[stream].size-f.largeMessages[stream].received {
+	stream := binary.LittleEndian.Uint64(header[kindOffset:]) & idMask
+	if stream >= uint64(priorityCount) || length == 0 || length > f.largeMessages[stream].missing() {
 		return 0, 0, nil, fmt.Errorf("%w: a piece of %d bytes does not belong to a message", ErrProtocol, length)
 	}
+
 	a := &f.largeMessages[stream]
-	if had := len(a.body); had+length > cap(a.body) {
+	if len(a.body)+length > cap(a.body) {
 		f.makeRoomForPiece(a)
 	}
+
+	// Take what is already buffered, and read the rest straight into the message to avoid a copy.
 	room := a.body[len(a.body) : len(a.body)+length]
 	n := copy(room, f.buf[f.start:f.end])
 	f.start += n
@@ -244,14 +268,16 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 			return 0, 0, nil, unexpectedEOF(err)
 		}
 	}
-	sum := crc32.Update(crc32.Checksum(header[4:], castagnoli), castagnoli, room)
+
+	sum := crc32.Update(crc32.Checksum(header[lengthOffset:], castagnoli), castagnoli, room)
 	if sum != binary.LittleEndian.Uint32(header[:]) {
 		return 0, 0, nil, fmt.Errorf("%w: wrong checksum of a piece of %d bytes", ErrProtocol, length)
 	}
+
 	a.deadline = noDeadline
 	a.body = a.body[:len(a.body)+length]
 	a.received += length
-	if a.received < a.size {
+	if a.missing() > 0 {
 		return pieceFrame, 0, nil, nil
 	}
 
@@ -259,6 +285,7 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 	*a = assembly{}
 	f.openLarge--
 	f.shared.release(whole.reserved)
+
 	switch {
 	case !whole.isDiscarded:
 		return whole.kind, whole.id, whole.body, nil
@@ -268,8 +295,8 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 	return pieceFrame, 0, nil, nil
 }
 
-// deadline returns the earliest time by which a large message must continue, or 0 if there
-// is none. It gives a message whose deadline is not set the timeout from now.
+// deadline returns the earliest time by which a large message must continue, or noDeadline.
+// Messages without a deadline are first given one of now plus timeout.
 func (f *frameReader) deadline(now, timeout int64) (earliest int64) {
 	for i := range f.largeMessages {
 		a := &f.largeMessages[i]

@@ -34,7 +34,8 @@ func TestFrames(t *testing.T) {
 		for i, f := range want {
 			k, id, body, err := in.next()
 			if err != nil || k != f.k || id != f.id || !bytes.Equal(body, f.body) {
-				t.Fatalf("%s, frame %d: got kind %d, ID %d, %d bytes, %v; want kind %d, ID %d, %d bytes", name, i, k, id, len(body), err, f.k, f.id, len(f.body))
+				t.Fatalf("%s, frame %d: got kind %d, ID %d, %d bytes, %v; want kind %d, ID %d, %d bytes",
+					name, i, k, id, len(body), err, f.k, f.id, len(f.body))
 			}
 		}
 		if _, _, _, err := in.next(); err != io.EOF {
@@ -139,7 +140,11 @@ func TestEncodingIsFixed(t *testing.T) {
 		want string
 	}{
 		{appendFrame([]byte(preamble), handshakeFrame, 7, []byte("body")), "f5484602aaf76844040000000700000000000001626f6479"},
-		{[]byte{byte(handshakeFrame), byte(rejectHandshakeFrame), byte(acceptFrame), byte(messageFrame), byte(requestFrame), byte(replyFrame), byte(rejectRequestFrame), byte(replyLostFrame), byte(pingFrame), byte(largeMessageFrame), byte(pieceFrame), byte(renewFrame)}, "0102030405060708090a0b0c"},
+		{[]byte{
+			byte(handshakeFrame), byte(rejectHandshakeFrame), byte(acceptFrame), byte(messageFrame),
+			byte(requestFrame), byte(replyFrame), byte(rejectRequestFrame), byte(replyLostFrame),
+			byte(pingFrame), byte(largeMessageFrame), byte(pieceFrame), byte(renewFrame),
+		}, "0102030405060708090a0b0c"},
 		{[]byte{byte(RejectUnspecified), byte(RejectOtherCluster), byte(RejectBinaryTooOld), byte(RejectStale)}, "00010203"},
 	} {
 		if got := hex.EncodeToString(test.got); got != test.want {

@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Each direction of a connection starts with the preamble. The preamble and the frames of the handshake keep
-// their format in all releases. The callers' handshakes say which cluster versions they know.
+// Each direction of a connection starts with the preamble. The format of the preamble and the handshake frames
+// is the same in all releases. Callers announce their cluster versions in the handshake data.
 const (
 	firstByte = 0xF5
 	preamble  = "\xf5HF\x02"
@@ -79,14 +79,17 @@ func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	if string(start) != preamble {
 		return nil, fmt.Errorf("%w: the peer does not speak the transport protocol", ErrProtocol)
 	}
+
 	body, err := expectFrame(in, handshakeFrame, "a handshake")
 	if err != nil {
 		return nil, err
 	}
+
 	identity, err := o.Verify(append([]byte(nil), body...), peer)
 	if err != nil {
 		if peer != nil && !errors.Is(err, ErrNotJoined) {
-			o.Logger.Warn("handshake rejected", "addr", nc.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
+			o.Logger.Warn("handshake rejected", "addr", nc.RemoteAddr().String(),
+				"identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
 		}
 		return nil, reject(nc, err)
 	}
@@ -112,12 +115,22 @@ func newVerifiedConn(o *Options, nc, raw net.Conn, secured *certs.Conn, in *fram
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
+
 	c := &conn{
-		options: o, nc: nc, raw: raw, secured: secured, reader: in, identity: identity,
-		remote: raw.RemoteAddr().String(), started: time.Now(),
-		closed: make(chan struct{}), wake: make(chan struct{}, 1), calls: newCallTable(),
+		options:  o,
+		nc:       nc,
+		raw:      raw,
+		secured:  secured,
+		reader:   in,
+		identity: identity,
+		remote:   raw.RemoteAddr().String(),
+		started:  time.Now(),
+		closed:   make(chan struct{}),
+		wake:     make(chan struct{}, 1),
+		calls:    newCallTable(),
 	}
 	c.outputQueued.L = &c.mu
+
 	in.r = c
 	in.shared = o.SharedReceiveBuffer
 	in.maxBody = o.MaxMessage

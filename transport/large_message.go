@@ -39,8 +39,14 @@ type largeMessage struct {
 
 // newLargeMessage copies the body but not the shared parts.
 func newLargeMessage(k kind, id uint64, body []byte, shared []Shared) *largeMessage {
-	l := &largeMessage{kind: k, id: id, size: len(body) + sharedBytes(shared), parts: make([][]byte, 0, 2*len(shared)+1)}
+	l := &largeMessage{
+		kind:  k,
+		id:    id,
+		size:  len(body) + sharedBytes(shared),
+		parts: make([][]byte, 0, 2*len(shared)+1),
+	}
 	l.remaining = headerSize + l.size
+
 	body = append([]byte(nil), body...)
 	at := 0
 	for _, s := range shared {
@@ -51,7 +57,7 @@ func newLargeMessage(k kind, id uint64, body []byte, shared []Shared) *largeMess
 	return l
 }
 
-// announcement returns the frame that precedes the pieces. It has their priority, and the
+// announcement returns the frame that precedes the pieces. It contains their priority and the
 // kind and length of the message.
 func (l *largeMessage) announcement(priority Priority) []byte {
 	body := binary.LittleEndian.AppendUint32([]byte{byte(priority), byte(l.kind)}, uint32(l.size))
@@ -80,31 +86,33 @@ func (l *largeMessage) nextPiece(priority Priority, n int) (p piece, size int) {
 			size += len(part)
 		}
 	}
+
 	l.remaining -= size
 	p.header = make([]byte, headerSize)
-	binary.LittleEndian.PutUint32(p.header[4:], uint32(size))
-	binary.LittleEndian.PutUint64(p.header[8:], uint64(pieceFrame)<<idBits|uint64(priority))
+	binary.LittleEndian.PutUint32(p.header[lengthOffset:], uint32(size))
+	binary.LittleEndian.PutUint64(p.header[kindOffset:], uint64(pieceFrame)<<idBits|uint64(priority))
 	return p, size
 }
 
 // addChecksum sets the checksum in the header.
 func (p *piece) addChecksum() {
-	sum := crc32.Checksum(p.header[4:], castagnoli)
+	sum := crc32.Checksum(p.header[lengthOffset:], castagnoli)
 	for _, b := range p.body {
 		sum = crc32.Update(sum, castagnoli, b)
 	}
 	binary.LittleEndian.PutUint32(p.header, sum)
 }
 
-// takePieces appends the next pieces of a large message to batch, until the batch has limit
+// takePieces appends the next pieces of a large message to batch, until the batch reaches limit
 // bytes.
 func (q *queue) takePieces(priority Priority, l *largeMessage, batch net.Buffers, limit int) net.Buffers {
 	for l.remaining > 0 && (q.writing == 0 || q.writing+min(l.remaining, pieceBytes) <= limit) {
-		if l.remaining > l.size {
+		if l.remaining > l.size { // nothing was taken yet
 			batch = append(batch, l.announcement(priority))
 			l.remaining -= headerSize
 			q.writing += headerSize
 		}
+
 		p, size := l.nextPiece(priority, pieceBytes)
 		q.pieces = append(q.pieces, p)
 		batch = append(append(batch, p.header), p.body...)
@@ -113,7 +121,7 @@ func (q *queue) takePieces(priority Priority, l *largeMessage, batch net.Buffers
 	return batch
 }
 
-// initialAllocation is the first buffer of a large message. The buffer grows to the full
+// initialAllocation is the initial size of a large message's receive buffer. The buffer grows to the full
 // length only when this much has arrived, so a peer that only claims a large message costs
 // little.
 const initialAllocation = 1 << 20

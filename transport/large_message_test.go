@@ -155,10 +155,11 @@ func TestMalformedPieces(t *testing.T) {
 		"too large":                 announce(PriorityHigh, messageFrame, 4<<20+1),
 		"handshake":                 announce(PriorityHigh, handshakeFrame, 2*pieceBytes),
 		"ping":                      announce(PriorityHigh, pingFrame, 2*pieceBytes),
-		"more than announced":       append(bytes.Clone(good), append(piece(PriorityHigh, pieceBytes), append(piece(PriorityHigh, pieceBytes-1), piece(PriorityHigh, 2)...)...)...),
-		"empty piece":               append(bytes.Clone(good), appendFrame(nil, pieceFrame, uint64(PriorityHigh), nil)...),
-		"changed bit":               append(bytes.Clone(good), changed...),
-		"frame too large":           appendFrame(nil, messageFrame, 0, make([]byte, pieceBytes+1)),
+		"more than announced": append(bytes.Clone(good), append(piece(PriorityHigh, pieceBytes),
+			append(piece(PriorityHigh, pieceBytes-1), piece(PriorityHigh, 2)...)...)...),
+		"empty piece":     append(bytes.Clone(good), appendFrame(nil, pieceFrame, uint64(PriorityHigh), nil)...),
+		"changed bit":     append(bytes.Clone(good), changed...),
+		"frame too large": appendFrame(nil, messageFrame, 0, make([]byte, pieceBytes+1)),
 	} {
 		in := &frameReader{r: bytes.NewReader(stream), maxBody: 4 << 20}
 		err := error(nil)

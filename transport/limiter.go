@@ -7,9 +7,9 @@ import (
 	"sync"
 )
 
-// Limiter shares a number of slots, such as connections, among sources. A source may have as many slots as
-// are still free. So one source gets at most half of all, the next one half of the rest, and a few sources
-// cannot keep out the others. A Limiter is safe for concurrent use.
+// Limiter shares a number of slots, such as connections, among sources. A source may hold only as many slots as are
+// still free. One source thus gets at most half of them, the next one half of the rest, and so on, which keeps a few
+// sources from locking out the others. A Limiter is safe for concurrent use.
 type Limiter struct {
 	total, perSource int
 
@@ -23,15 +23,17 @@ func NewLimiter(total, perSource int) *Limiter {
 	return &Limiter{total: total, perSource: perSource, bySource: map[string]int{}}
 }
 
-// Acquire takes a slot for a source. The error says which limit is reached.
+// Acquire takes a slot for a source, or returns an error that describes the exhausted limit.
 func (l *Limiter) Acquire(source string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	has := l.bySource[source]
+
+	held := l.bySource[source]
 	free := l.total - l.used
-	if has >= min(free, l.perSource) {
-		return fmt.Errorf("%s has %d, and %d of %d are free", source, has, free, l.total)
+	if held >= min(free, l.perSource) {
+		return fmt.Errorf("%s has %d, and %d of %d are free", source, held, free, l.total)
 	}
+
 	l.used++
 	l.bySource[source]++
 	return nil
@@ -48,8 +50,8 @@ func (l *Limiter) Release(source string) {
 	}
 }
 
-// SourceNetwork returns the source that a connection from the address, "host:port", counts for. All
-// addresses of an IPv6 /64 network are one source, because one customer usually has the
+// SourceNetwork returns the source to which a connection from addr, "host:port", is attributed. All
+// addresses of an IPv6 /64 network are one source, because one customer usually owns the
 // whole network. An address that is not an IP address counts by its host name.
 func SourceNetwork(addr string) string {
 	host, _, err := net.SplitHostPort(addr)
@@ -60,6 +62,7 @@ func SourceNetwork(addr string) string {
 	if err != nil {
 		return host
 	}
+
 	ip = ip.Unmap().WithZone("")
 	if network, err := ip.Prefix(64); ip.Is6() && err == nil {
 		return network.String()

@@ -57,16 +57,16 @@ func (l *link) run(ctx context.Context) {
 				l.options.OnDialError(err)
 			}
 		}
+
 		if !waitBackoff(ctx, wait, l.retryNow) {
 			return
 		}
 	}
 }
 
-// serveUntilReplaced serves a connection on another goroutine. If the connection should be
-// replaced because of a certificate, serveUntilReplaced returns the next connection. The old connection
-// then closes by itself after the replies to its requests. serveUntilReplaced returns nil if the connection
-// has closed.
+// serveUntilReplaced serves a connection on another goroutine, and returns nil when it closes. If a certificate
+// requires the connection to be replaced first, it returns the replacement instead. The old connection then
+// closes by itself once its requests are answered.
 func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
 	c.onClose = func(err error) {
 		l.err.Store(&err)
@@ -77,6 +77,7 @@ func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
 	if c.secured != nil {
 		c.onRenew = func() { signal(renew) }
 	}
+
 	previous := l.current.Swap(c)
 	l.wg.Go(func() {
 		defer close(closed)
@@ -85,12 +86,14 @@ func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
 	if previous != nil {
 		previous.retire()
 	}
+
 	for {
 		select {
 		case <-closed:
 			return nil
 		case <-renew:
 		}
+
 		next, err := l.connect(ctx)
 		if err == nil {
 			return next
@@ -118,10 +121,12 @@ func signal(c chan<- struct{}) {
 func (l *link) connect(ctx context.Context) (c *conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.options.DialTimeout)
 	defer cancel()
+
 	raw, err := l.dial(ctx, l.addr)
 	if err != nil {
 		return nil, err
 	}
+
 	// Closing the connection ends the handshake if ctx is done first.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer func() {
@@ -132,16 +137,19 @@ func (l *link) connect(ctx context.Context) (c *conn, err error) {
 			_ = raw.Close()
 		}
 	}()
+
 	nc, secured, err := secureClient(ctx, raw, l.options.Certificates)
 	if err != nil {
 		return nil, err
 	}
+
 	in := newFrameReader(nc)
 	identity, err := clientHandshake(nc, in, &l.options, peerOf(secured))
 	if err != nil {
 		switch {
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			err = fmt.Errorf("no reply to the handshake: the process hangs, or the address is not a peer port: %w", ctx.Err())
+			err = fmt.Errorf("no reply to the handshake: the process hangs, or the address is not a peer port: %w",
+				ctx.Err())
 		case ctx.Err() != nil:
 			err = fmt.Errorf("handshake: %w", context.Cause(ctx))
 		}

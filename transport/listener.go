@@ -25,18 +25,21 @@ type listener struct {
 	// byAddress limits all connections, byPeer those with a certificate.
 	byAddress, byPeer *Limiter
 
-	atLimit    rate.Sometimes // atLimit limits the rate of warnings
-	withoutTLS rate.Sometimes // withoutTLS limits the rate of warnings about peers that disagree on using TLS
+	atLimit    rate.Sometimes // limits the warnings about too many connections
+	withoutTLS rate.Sometimes // limits the warnings about peers that disagree on using TLS
+
 	mu         sync.Mutex
-	unverified []net.Conn // the oldest connection comes first
+	unverified []net.Conn // the connections that are still in their handshake, oldest first
 }
 
 func newListener(nl net.Listener, o Options) *listener {
 	l := &listener{options: o.withDefaults(), nl: nl, withoutTLS: rate.Sometimes{First: 10, Interval: time.Minute}}
 	l.atLimit.Interval = time.Minute
-	total := min(l.options.MaxConns, OpenFileLimit()/4) // the other files are for clients and data
+
+	total := min(l.options.MaxConns, OpenFileLimit()/4) // leave the other descriptors for clients and data
 	l.byAddress = NewLimiter(total, total)
 	l.byPeer = NewLimiter(2*total, l.options.MaxConnsPerPeer)
+
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.wg.Go(l.accept)
 	return l
@@ -49,11 +52,13 @@ func (l *listener) Addr() string { return l.nl.Addr().String() }
 func (l *listener) Close() error {
 	l.cancel()
 	err := l.nl.Close()
+
 	l.mu.Lock()
 	for _, nc := range l.unverified {
 		_ = nc.Close() // this stops the connection's goroutine
 	}
 	l.mu.Unlock()
+
 	l.wg.Wait()
 	if err != nil && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("close listener %s: %w", l.Addr(), err)
@@ -67,16 +72,10 @@ func (l *listener) accept() {
 		raw, err := l.nl.Accept()
 		if err == nil {
 			wait.Reset()
-			held := &slots{}
-			if l.acquire(held, l.byAddress, SourceNetwork(raw.RemoteAddr().String())) != nil {
-				_ = raw.Close()
-				continue
-			}
-			if l.addUnverified(raw) {
-				l.wg.Go(func() { l.serve(raw, held) })
-			}
+			l.admit(raw)
 			continue
 		}
+
 		if l.ctx.Err() != nil {
 			return
 		}
@@ -85,6 +84,19 @@ func (l *listener) accept() {
 		if !waitBackoff(l.ctx, wait, nil) {
 			return
 		}
+	}
+}
+
+// admit starts serving a new connection, or closes it if its address has reached the limit.
+func (l *listener) admit(raw net.Conn) {
+	held := &slots{}
+	if l.acquire(held, l.byAddress, SourceNetwork(raw.RemoteAddr().String())) != nil {
+		_ = raw.Close()
+		return
+	}
+
+	if l.addUnverified(raw) {
+		l.wg.Go(func() { l.serve(raw, held) })
 	}
 }
 
@@ -113,7 +125,7 @@ func (s *slots) release() {
 	})
 }
 
-// countedConn is a connection of another protocol. It counts until it is closed.
+// countedConn is a connection of another protocol. It holds its slots until it is closed.
 type countedConn struct {
 	net.Conn
 	held *slots
@@ -135,6 +147,7 @@ func (l *listener) addUnverified(raw net.Conn) bool {
 		_ = raw.Close()
 		return false
 	}
+
 	if len(l.unverified) >= l.options.MaxUnverified {
 		_ = l.unverified[0].Close() // this stops the connection's goroutine
 		l.unverified = l.unverified[1:]
@@ -149,13 +162,14 @@ func (l *listener) removeUnverified(raw net.Conn) {
 	l.unverified = slices.DeleteFunc(l.unverified, func(nc net.Conn) bool { return nc == raw })
 }
 
-// serve serves a connection, which counts until it has closed.
+// serve serves a connection, which holds its slots until it closes.
 func (l *listener) serve(raw net.Conn, held *slots) {
 	c, stream, err := l.negotiate(raw, held)
 	l.removeUnverified(raw)
 	if stream == nil {
 		defer held.release()
 	}
+
 	switch {
 	case err != nil:
 		_ = raw.Close()
@@ -167,9 +181,8 @@ func (l *listener) serve(raw net.Conn, held *slots) {
 	}
 }
 
-// negotiate finds out which protocol a new connection uses. For the transport protocol, negotiate returns
-// a conn. For another protocol of Options.Streams, negotiate returns a function that serves the connection; that
-// connection counts until it is closed.
+// negotiate determines which protocol a new connection uses. It returns a conn for the transport protocol. For a
+// protocol in Options.Streams, it returns a function that serves the connection instead.
 func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(), err error) {
 	if err := raw.SetDeadline(time.Now().Add(l.options.DialTimeout)); err != nil {
 		return nil, nil, err
@@ -178,12 +191,14 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 	if err != nil {
 		return nil, nil, err
 	}
+
 	peer := peerOf(secured)
 	if peer != nil {
 		if err := l.acquire(held, l.byPeer, peer.Identity.String()); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	if first != firstByte {
 		take := l.options.Streams[first]
 		if take == nil && isHTTP(first) {
@@ -192,6 +207,7 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 		if take == nil {
 			return nil, nil, fmt.Errorf("%w: no protocol starts with byte %#02x", ErrProtocol, first)
 		}
+
 		if err := raw.SetDeadline(time.Time{}); err != nil {
 			return nil, nil, err
 		}
@@ -200,6 +216,7 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 		}
 		return nil, func() { take(&countedConn{nc, held}, peer) }, nil
 	}
+
 	in := newFrameReader(Unread(nc, first))
 	identity, err := serverHandshake(nc, in, &l.options, peer)
 	if err != nil {
@@ -211,7 +228,10 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 
 func newBackoff() *backoff.ExponentialBackOff {
 	return &backoff.ExponentialBackOff{
-		InitialInterval: 20 * time.Millisecond, MaxInterval: time.Second, Multiplier: 2, RandomizationFactor: 0.3,
+		InitialInterval:     20 * time.Millisecond,
+		MaxInterval:         time.Second,
+		Multiplier:          2,
+		RandomizationFactor: 0.3,
 	}
 }
 

@@ -56,7 +56,8 @@ func TestMalformedInputClosesConnection(t *testing.T) {
 		"no acceptance":    appendFrame(appendFrame([]byte(preamble), handshakeFrame, 0, nil), messageFrame, 0, nil),
 		"second handshake": appendFrame(appendFrame(appendFrame([]byte(preamble), handshakeFrame, 0, nil), acceptFrame, 0, nil), handshakeFrame, 0, nil),
 		"unknown frame":    appendFrame(appendFrame(appendFrame([]byte(preamble), handshakeFrame, 0, nil), acceptFrame, 0, nil), 99, 0, nil),
-		"unknown replies":  append(appendFrame(appendFrame(appendFrame([]byte(preamble), handshakeFrame, 0, nil), acceptFrame, 0, nil), replyFrame, 1<<40, nil), random...),
+		"unknown replies": append(appendFrame(appendFrame(appendFrame([]byte(preamble), handshakeFrame, 0, nil), acceptFrame, 0, nil),
+			replyFrame, 1<<40, nil), random...),
 	} {
 		nc := dialRaw(t, p.addr)
 		if _, err := nc.Write(input); err != nil {

@@ -40,11 +40,15 @@ func (n network) Listen(addr string, o Options) (Listener, error) {
 func (n network) Dial(addr string, o Options) Link { return newLink(addr, o, n.streams.Dial) }
 
 // DialStream implements Network.
-func (n network) DialStream(ctx context.Context, addr string, kind byte, certificates *certs.Store, verify func(*certs.Peer) error) (net.Conn, error) {
+func (n network) DialStream(
+	ctx context.Context, addr string, kind byte, certificates *certs.Store, verify func(*certs.Peer) error,
+) (net.Conn, error) {
 	raw, err := n.streams.Dial(ctx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
+
+	// Closing the connection ends the handshake if ctx is done first.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	nc, secured, err := secureClient(ctx, raw, certificates)
 	if err == nil && secured != nil {
@@ -60,6 +64,7 @@ func (n network) DialStream(ctx context.Context, addr string, kind byte, certifi
 		_ = raw.Close()
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
+
 	if secured != nil {
 		watchStream(secured) // the watch ends when the stream is closed
 	}
@@ -85,10 +90,11 @@ func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // ErrExposed means that a process without TLS would talk to other machines.
-var ErrExposed = errors.New("other machines can reach it, and nothing is encrypted or authenticated: set --certs-dir, or --insecure to accept that")
+var ErrExposed = errors.New("other machines can reach it, and nothing is encrypted or authenticated: " +
+	"set --certs-dir, or --insecure to accept that")
 
-// CheckExposure returns an error if a process may not use addresses: without certificates, the addresses
-// must be loopback addresses, unless insecure is set. Empty addresses are allowed.
+// CheckExposure returns an error if using addrs would expose an unprotected process. Without certificates, only
+// loopback addresses are allowed, unless insecure is set. Empty addresses are ignored.
 func CheckExposure(certificates *certs.Store, insecure bool, addrs ...string) error {
 	if certificates != nil && insecure {
 		return errors.New("--insecure and --certs-dir are mutually exclusive")
@@ -96,6 +102,7 @@ func CheckExposure(certificates *certs.Store, insecure bool, addrs ...string) er
 	if certificates != nil || insecure {
 		return nil
 	}
+
 	for _, addr := range addrs {
 		if addr != "" && !IsLoopback(addr) {
 			return fmt.Errorf("address %s: %w", addr, ErrExposed)
@@ -111,8 +118,8 @@ func IsLoopback(addr string) bool {
 	return host == "localhost" || (err == nil && ip.Unmap().IsLoopback())
 }
 
-// ReachesOtherMachines reports whether the addresses of a network are those of machines. Networks
-// in memory have names of their own.
+// ReachesOtherMachines reports whether n is the real TCP network. The addresses of an in-memory network are
+// just names, and expose nothing.
 func ReachesOtherMachines(n Network) bool {
 	known, ok := n.(network)
 	if !ok {

@@ -24,6 +24,7 @@ type Options struct {
 	// no other process. Without Certificates, peer is nil. Verify must not block. Default: every peer is
 	// accepted.
 	Verify func(theirs []byte, peer *certs.Peer) (identity any, err error)
+
 	// MaxMessage is the maximum length of a message in bytes. Both sides should use the
 	// same value. Default: 16 MiB.
 	MaxMessage int
@@ -34,14 +35,17 @@ type Options struct {
 	// SharedSendBuffer is like SendBuffer for the sum of all connections that use it. The first 512 KiB of each
 	// queue do not count. Default: no limit.
 	SharedSendBuffer *SharedBuffer
-	// SharedReceiveBuffer limits the incomplete messages and requests above 1 MiB of all connections that use it. One
-	// that does not fit is discarded: a message is lost, and the peer's Call fails with ErrBacklog. Default: no limit.
+	// SharedReceiveBuffer limits the memory of partly received messages and requests above 1 MiB, across all
+	// connections that use it. Whatever does not fit is discarded: a message is lost, and a request makes the peer's
+	// Call fail with ErrBacklog. Default: no limit.
 	SharedReceiveBuffer *SharedBuffer
 	// RequestBuffer limits the bytes of a connection's pending requests. At the limit,
 	// the peer's Call fails with ErrBacklog. Default: 64 MiB.
 	RequestBuffer int
-	// NoYield writes small messages at once. It is for few messages that must be on time. Default: other goroutines
-	// run first, and may add their messages. In a process that is short of CPU, that can take very long.
+
+	// NoYield makes the writer send small messages immediately, which suits infrequent messages that must be on time.
+	// By default it first yields so that other goroutines can add their messages, and that can take very long in a
+	// process that is short of CPU time.
 	NoYield bool
 	// IdleTimeout is how long a peer may send nothing, or accept nothing of a write, before
 	// the connection is closed. A frame, and the next piece of a large message, must arrive
@@ -50,15 +54,17 @@ type Options struct {
 	// DialTimeout limits connecting, including TLS and the handshake, on both sides.
 	// Default: 3 s.
 	DialTimeout time.Duration
+
 	// MaxUnverified limits the accepted connections whose handshake has not finished. At
 	// the limit, the oldest of them is closed. Default: 256.
 	MaxUnverified int
-	// MaxConns limits a Listener's open connections, which addresses share as in a Limiter.
+	// MaxConns limits a Listener's open connections. They are shared among source addresses as in a Limiter.
 	// At the limit, new connections are closed. Connections of Streams count too. Default:
 	// 8192, or a quarter of the files that the process may open.
 	MaxConns int
 	// MaxConnsPerPeer limits a Listener's open connections with the same certificate identity. Default: 256.
 	MaxConnsPerPeer int
+
 	// Handler receives the events of the connections. Default: messages are dropped, and
 	// requests get an empty reply.
 	Handler Handler
@@ -68,13 +74,13 @@ type Options struct {
 	ClockOwner func(identity any) (owner clusterclock.Server, counts bool)
 	// OnDialError, if set, is called with the error of each failed attempt of a Link.
 	OnDialError func(err error)
-	// HTTPResponse is what a Listener sends to an HTTP client, which has connected to the wrong port.
+	// HTTPResponse is what a Listener sends to an HTTP client that connects to it by mistake.
 	HTTPResponse []byte
 	// Logger receives errors that no caller sees. Default: nothing is logged.
 	Logger *slog.Logger
 	// Streams are other protocols on the port of a Listener. A connection belongs to the
 	// protocol that its first byte selects; 0xF5 selects the transport protocol. The
-	// function gets the connection without that byte and must close the connection. The function must check
+	// function receives the connection without that byte and must close it. The function must check
 	// the peer, as Verify does, and runs on its own goroutine, which Listener.Close does not wait for.
 	Streams map[byte]func(conn net.Conn, peer *certs.Peer)
 }
@@ -88,6 +94,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.MaxConnsPerPeer, 256)
 	setDefault(&o.IdleTimeout, 10*time.Second)
 	setDefault(&o.DialTimeout, 3*time.Second)
+
 	if o.Handshake == nil {
 		o.Handshake = func() []byte { return nil }
 	}

@@ -2,7 +2,7 @@ package transport
 
 import "errors"
 
-// RejectCode says why a handshake was rejected. Callers decide by the code, never by the text.
+// RejectCode identifies why a handshake was rejected. Callers should test the code, never the text.
 type RejectCode uint64
 
 // The codes are sent to the peer, so their numbers never change.

@@ -17,6 +17,7 @@ func (c *conn) SendPriority(priority Priority, body []byte, shared ...Shared) er
 	if size > c.options.MaxMessage {
 		return ErrTooLarge
 	}
+
 	c.mu.Lock()
 	err := c.checkQueue(priority, size)
 	if err == nil {
@@ -43,17 +44,20 @@ func (c *conn) queueCall(body []byte, shared []Shared, timeout time.Duration, do
 	if size > c.options.MaxMessage {
 		return ErrTooLarge
 	}
+
 	deadline := c.now() + int64(timeout)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.checkQueue(PriorityNormal, size); err != nil {
 		return err
 	}
+
 	id, ok := c.calls.add(done, deadline, c.takenBytes+uint64(c.queues[PriorityNormal].bytes))
 	if !ok {
 		return ErrBacklog
 	}
 	c.enqueue(PriorityNormal, requestFrame, id, body, shared...)
+
 	if deadline < c.nextCheck {
 		c.nextCheck = deadline
 		signal(c.wake)
@@ -66,6 +70,7 @@ func (c *conn) checkQueue(priority Priority, size int) error {
 	if c.err != nil || c.closing {
 		return ErrDown
 	}
+
 	held := c.queues[priority].backlog()
 	if (held > 0 && held+headerSize+size > c.options.SendBuffer) || c.exceedsShared(held, 1) {
 		return ErrBacklog
@@ -104,18 +109,21 @@ func (c *conn) handleRequest(id uint64, body []byte, isDiscarded bool) error {
 	backlog := c.backlog()
 	held := c.requestBytes.Load()
 	hasBacklog := backlog > c.options.SendBuffer || c.exceedsShared(backlog, 1)
-	isRejected := isDiscarded || hasBacklog || (held > 0 && held+cost > int64(c.options.RequestBuffer))
+	isBufferFull := held > 0 && held+cost > int64(c.options.RequestBuffer)
+	isRejected := isDiscarded || hasBacklog || isBufferFull
 	if isRejected {
 		c.enqueue(PriorityNormal, rejectRequestFrame, id, nil)
 	}
 	err := c.err
 	c.mu.Unlock()
+
 	switch {
-	case backlog > 3*c.options.SendBuffer+c.options.MaxMessage: // the backlog is larger than replies can make it
+	case backlog > 3*c.options.SendBuffer+c.options.MaxMessage: // replies alone cannot cause such a backlog
 		return fmt.Errorf("%w: the peer sends requests, and does not read their rejections", ErrProtocol)
 	case err != nil, isRejected:
 		return err
 	}
+
 	c.requestBytes.Add(cost)
 	var replied atomic.Bool
 	c.options.Handler.Request(c, body, func(reply []byte) {
@@ -135,6 +143,7 @@ func (c *conn) queueReply(id uint64, body []byte, cost int64) {
 	defer c.mu.Unlock()
 	switch {
 	case c.err != nil || c.closing:
+		// Nobody is left to receive the reply.
 	case len(body) > c.options.MaxMessage, c.backlog() > 2*c.options.SendBuffer, c.exceedsShared(c.backlog(), 2):
 		c.enqueue(PriorityNormal, replyLostFrame, id, nil)
 	default:
@@ -149,12 +158,14 @@ func (c *conn) writeQueued() {
 	var batch net.Buffers
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for {
 		for c.queuedBytes() == 0 && c.err == nil && !c.closing {
 			c.writerWaiting = true
 			c.outputQueued.Wait()
 		}
 		c.writerWaiting = false
+
 		if c.err != nil {
 			return
 		}
@@ -162,21 +173,24 @@ func (c *conn) writeQueued() {
 			c.closeWrite()
 			return
 		}
+
 		if c.queuedBytes() < minWriteSize && !c.options.NoYield {
 			c.mu.Unlock()
 			runtime.Gosched()
 			c.mu.Lock()
 		}
+
 		batch = c.nextBatch(batch[:0])
 		c.writing = true
 		c.lastWrite.Store(c.now())
 		c.mu.Unlock()
+
 		c.addChecksums()
-		err := c.writeBatch(batch)
-		if err != nil {
+		if err := c.writeBatch(batch); err != nil {
 			c.fail(err)
 		}
 		clear(batch)
+
 		c.mu.Lock()
 		c.writing = false
 		for i := range c.queues {
@@ -213,14 +227,16 @@ func (c *conn) addChecksums() {
 // the progress after each.
 func (c *conn) writeBatch(batch net.Buffers) error {
 	for len(batch) > 0 {
+		// Only a plain socket can write several buffers with one system call.
 		n := 1
 		size := len(batch[0])
 		for c.nc == c.raw && n < len(batch) && size+len(batch[n]) <= maxWriteSize {
 			size += len(batch[n])
 			n++
 		}
-		now := batch[:n:n]
-		if _, err := now.WriteTo(c.nc); err != nil {
+
+		chunk := batch[:n:n]
+		if _, err := chunk.WriteTo(c.nc); err != nil {
 			return err
 		}
 		batch = batch[n:]
@@ -248,7 +264,7 @@ type Priority uint8
 const (
 	// PriorityNormal is the priority of Send, and of requests and replies.
 	PriorityNormal Priority = iota
-	// PriorityHigh takes turns with PriorityNormal, up to 1 MiB each. So it does not wait
+	// PriorityHigh takes turns with PriorityNormal, up to 1 MiB each, so it does not wait
 	// for a backlog of normal messages.
 	PriorityHigh
 	// PriorityUrgent goes before everything else that is queued. It is meant for small
@@ -290,6 +306,7 @@ func (q *queue) add(k kind, id uint64, body []byte, shared ...Shared) {
 		q.items = append(q.items, queueItem{large: newLargeMessage(k, id, body, shared)})
 		return
 	}
+
 	last := len(q.items) - 1
 	if last < 0 || q.items[last].large != nil || len(q.items[last].frames)+size > chunkBytes {
 		q.items = append(q.items, queueItem{frames: q.buffer()})
@@ -314,21 +331,23 @@ func (q *queue) buffer() []byte {
 func (q *queue) takeBatch(priority Priority, batch net.Buffers, limit int) net.Buffers {
 	n := 0
 	for ; n < len(q.items); n++ {
-		c := &q.items[n]
-		if c.large != nil {
-			batch = q.takePieces(priority, c.large, batch, limit)
-			if c.large.remaining > 0 {
+		item := &q.items[n]
+		if item.large != nil {
+			batch = q.takePieces(priority, item.large, batch, limit)
+			if item.large.remaining > 0 {
 				break
 			}
 			continue
 		}
-		if q.writing > 0 && q.writing+len(c.frames) > limit {
+
+		if q.writing > 0 && q.writing+len(item.frames) > limit {
 			break
 		}
-		q.writing += len(c.frames)
-		q.inFlight = append(q.inFlight, c.frames)
-		batch = append(batch, c.frames)
+		q.writing += len(item.frames)
+		q.inFlight = append(q.inFlight, item.frames)
+		batch = append(batch, item.frames)
 	}
+
 	rest := copy(q.items, q.items[n:])
 	clear(q.items[rest:])
 	q.items = q.items[:rest]
@@ -347,6 +366,7 @@ func (q *queue) finishBatch() {
 		}
 		q.inFlight[i] = nil
 	}
+
 	clear(q.pieces)
 	q.inFlight = q.inFlight[:0]
 	q.pieces = q.pieces[:0]
@@ -360,6 +380,7 @@ func (q *queue) recycle(b []byte) []byte {
 		q.underused = 0
 		return b
 	}
+
 	q.underused++
 	if q.underused < shrinkAfter {
 		return b

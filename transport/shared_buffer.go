@@ -12,10 +12,10 @@ type SharedBuffer struct {
 	used  atomic.Int64
 }
 
-// NewSharedBuffer returns a buffer of that many bytes.
+// NewSharedBuffer returns a SharedBuffer with the given limit, in bytes.
 func NewSharedBuffer(limit int64) *SharedBuffer { return &SharedBuffer{limit: limit} }
 
-// tryReserve reserves bytes if they fit. Any size fits into an empty buffer, and into nil.
+// tryReserve reserves bytes if they fit. An empty buffer accepts any size, and a nil buffer is unlimited.
 func (b *SharedBuffer) tryReserve(bytes int) bool {
 	if b == nil {
 		return true
@@ -33,8 +33,8 @@ func (b *SharedBuffer) release(bytes int) {
 	}
 }
 
-// privateBacklog is how many bytes each queue may hold outside Options.SharedSendBuffer. So a peer that has filled the
-// shared buffer and does not read cannot cut off the other peers.
+// privateBacklog is how many bytes each queue may hold outside Options.SharedSendBuffer. It keeps a peer that fills
+// the shared buffer and stops reading from cutting off the other peers.
 const privateBacklog = 512 << 10
 
 // chargeBacklog brings the connection's part of SharedSendBuffer up to date. The caller holds mu.
@@ -43,28 +43,29 @@ func (c *conn) chargeBacklog() {
 	for i := range c.queues {
 		bytes += max(0, c.queues[i].backlog()-privateBacklog)
 	}
+
 	if shared := c.options.SharedSendBuffer; shared != nil && bytes != c.chargedBytes {
 		shared.used.Add(int64(bytes - c.chargedBytes))
 		c.chargedBytes = bytes
 	}
 }
 
-// exceedsShared reports whether a queue with that backlog needs SharedSendBuffer, which holds more than factor times
-// its limit.
+// exceedsShared reports whether a queue with the given backlog draws on SharedSendBuffer while that buffer holds
+// more than factor times its limit.
 func (c *conn) exceedsShared(backlog int, factor int64) bool {
 	shared := c.options.SharedSendBuffer
 	return backlog > privateBacklog && shared != nil && shared.used.Load() > factor*shared.limit
 }
 
-// writeWaiter is a function that waits until conn.takenBytes has reached a position, and that batch is written.
+// writeWaiter is a callback that runs once the normal-priority bytes up to position are written.
 type writeWaiter struct {
 	position uint64
 	done     func()
 }
 
-// AfterWrite calls done once the replies that are queued on a connection no longer take memory, because they are written
-// or the connection has closed. The connection must be one that a Handler has received. done must not block, and must
-// not use the connection.
+// AfterWrite calls done once the replies currently queued on a connection no longer occupy memory, because they
+// were written or the connection closed. The connection must be one that was passed to a Handler. done must
+// neither block nor use the connection.
 func AfterWrite(on Conn, done func()) {
 	c, ok := on.(*conn)
 	if !ok { // other implementations have no queue
@@ -78,7 +79,9 @@ func AfterWrite(on Conn, done func()) {
 		done()
 		return
 	}
-	c.writeWaiters = append(c.writeWaiters, writeWaiter{c.takenBytes + uint64(c.queues[PriorityNormal].bytes), done})
+
+	position := c.takenBytes + uint64(c.queues[PriorityNormal].bytes)
+	c.writeWaiters = append(c.writeWaiters, writeWaiter{position: position, done: done})
 }
 
 // releaseWritten accounts for the bytes that have left the queues. The caller holds mu, and no write is in progress.

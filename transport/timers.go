@@ -29,6 +29,7 @@ func (c *conn) watchTimers() {
 		case <-probes:
 			c.probeClock()
 		}
+
 		expired, next, err := c.checkTimers(c.now())
 		for _, done := range expired {
 			done(nil, ErrTimeout)
@@ -49,8 +50,8 @@ const (
 	maxRetirement = 30 * time.Second
 )
 
-// retire closes the connection when all its requests have replies. Another connection has
-// replaced it.
+// retire marks the connection as replaced by another one. It closes once all its requests
+// are answered.
 func (c *conn) retire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,7 +66,9 @@ func (c *conn) checkRetired(now int64) (next int64) {
 	if c.retiredAt == notRetired {
 		return never
 	}
-	isUsed := c.calls.count > 0 || c.requestBytes.Load() > 0 || c.writing || c.queuedBytes() > 0
+
+	hasRequests := c.calls.count > 0 || c.requestBytes.Load() > 0
+	isUsed := hasRequests || c.writing || c.queuedBytes() > 0
 	if age := time.Duration(now - c.retiredAt); (age >= minRetirement && !isUsed) || age >= maxRetirement {
 		c.close()
 	}
@@ -75,8 +78,10 @@ func (c *conn) checkRetired(now int64) (next int64) {
 // checkTimers handles all timeouts that are due and returns the time of the next check.
 func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64, err error) {
 	idle := int64(c.options.IdleTimeout)
+	pingInterval := idle / 3
 	lastRead := c.lastRead.Load()
 	lastWrite := c.lastWrite.Load()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	expired = c.calls.expire(now)
@@ -88,6 +93,7 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 			return expired, 0, fmt.Errorf("%w: a message is incomplete after %s", ErrIdle, c.options.frameTimeout())
 		}
 	}
+
 	next = min(c.calls.earliest, lastRead+idle, c.checkRetired(now))
 	switch {
 	case c.writing:
@@ -95,14 +101,15 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 			return expired, 0, fmt.Errorf("%w: a write made no progress for %s", ErrIdle, c.options.IdleTimeout)
 		}
 		next = min(next, lastWrite+idle)
-	case now-lastWrite >= idle/3:
+	case now-lastWrite >= pingInterval:
 		if !c.closing && c.queuedBytes() == 0 {
 			c.enqueue(PriorityNormal, pingFrame, 0, nil)
 		}
-		next = min(next, now+idle/3)
+		next = min(next, now+pingInterval)
 	default:
-		next = min(next, lastWrite+idle/3)
+		next = min(next, lastWrite+pingInterval)
 	}
+
 	c.nextCheck = next
 	return expired, next, nil
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// These errors reject a connection between a process with certificates and one without. The dialing side
-// gets their texts too.
+// These errors reject a connection between a process with certificates and one without. Their texts are also
+// sent to the dialing side.
 var (
 	errNeedsTLS = errors.New("it has certificates and accepts only TLS; start both processes with --certs-dir")
 	errNoTLS    = errors.New("it has no certificates, so it cannot use TLS; start both processes with --certs-dir")
@@ -34,10 +34,13 @@ func secureClient(ctx context.Context, raw net.Conn, certificates *certs.Store) 
 	if certificates == nil {
 		return raw, nil, nil
 	}
+
 	c, err := certificates.Client(ctx, raw)
 	if err == nil {
 		return c, c, nil
 	}
+
+	// A listener without certificates replies with a rejection in plain text.
 	var plain tls.RecordHeaderError
 	if errors.As(err, &plain) && strings.HasPrefix(string(plain.RecordHeader[:]), preamble) {
 		return nil, nil, &RejectedError{Reason: errNoTLS.Error(), ByPeer: true}
@@ -51,6 +54,7 @@ func (l *listener) secureServer(raw net.Conn) (nc net.Conn, secured *certs.Conn,
 	if first, err = readByte(raw); err != nil {
 		return nil, nil, 0, err
 	}
+
 	switch isTLS := first == certs.FirstByte; {
 	case l.options.Certificates == nil && isTLS:
 		return nil, nil, 0, l.rejectProtocol(raw, errNoTLS)
@@ -61,6 +65,7 @@ func (l *listener) secureServer(raw net.Conn) (nc net.Conn, secured *certs.Conn,
 	case !isTLS:
 		return nil, nil, 0, l.rejectProtocol(raw, errNeedsTLS)
 	}
+
 	if secured, err = l.options.Certificates.Server(l.ctx, Unread(raw, first)); err != nil {
 		return nil, nil, 0, err
 	}
@@ -74,17 +79,18 @@ func readByte(r io.Reader) (byte, error) {
 	return b[0], err
 }
 
-// rejectProtocol tells a peer why the peer cannot connect.
+// rejectProtocol tells a peer that only one of the two sides uses TLS.
 func (l *listener) rejectProtocol(raw net.Conn, reason error) error {
 	l.withoutTLS.Do(func() {
-		l.options.Logger.Warn("connection rejected: only one side uses TLS", "addr", raw.RemoteAddr().String(), "reason", "this process: "+reason.Error())
+		l.options.Logger.Warn("connection rejected: only one side uses TLS",
+			"addr", raw.RemoteAddr().String(), "reason", "this process: "+reason.Error())
 	})
 	err := reject(raw, reason)
 	DrainConn(raw)
 	return err
 }
 
-// isHTTP reports whether an HTTP request may begin with this byte. No protocol of Options.Streams may.
+// isHTTP reports whether first is the initial of an HTTP method. Options.Streams must not use these bytes.
 func isHTTP(first byte) bool { return strings.IndexByte("CDGHOPT", first) >= 0 }
 
 // rejectHTTP tells an HTTP client that it has connected to the wrong port.
@@ -104,11 +110,10 @@ func DrainConn(nc net.Conn) {
 	}
 }
 
-// watchStream closes a connection of another protocol when the connection should be replaced, or must close,
-// because of a certificate.
+// watchStream closes a connection of another protocol as soon as a certificate requires it to be replaced or closed.
 func watchStream(c *certs.Conn) { c.Watch(c.Abort, func(error) { c.Abort() }) }
 
-// Unread returns a connection that begins with a byte that the caller has read from nc already.
+// Unread returns a connection that first yields a byte that the caller already read from nc, and then the rest of nc.
 func Unread(nc net.Conn, first byte) net.Conn {
 	return unreadConn{nc, io.MultiReader(bytes.NewReader([]byte{first}), nc)}
 }

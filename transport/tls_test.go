@@ -71,7 +71,9 @@ func TestVerifyGetsOwnerOfCertificate(t *testing.T) {
 	}
 	says := func(name string) func() []byte { return func() []byte { return []byte(name) } }
 	p := newTCPPair(t)
-	p.connect(Options{Certificates: newStore(t, "n1"), Verify: verify, Handshake: says("n1")}, Options{Certificates: newStore(t, "n2"), Verify: verify, Handshake: says("n2")})
+	p.connect(
+		Options{Certificates: newStore(t, "n1"), Verify: verify, Handshake: says("n1")},
+		Options{Certificates: newStore(t, "n2"), Verify: verify, Handshake: says("n2")})
 	if got := p.serverSide.lastConn().Identity(); got != "n2" {
 		t.Errorf("got the identity %v, want n2", got)
 	}
@@ -252,7 +254,9 @@ func TestConnectionsAreReplacedAfterChangeOfListener(t *testing.T) {
 		network.Delay("client", "server", 2*time.Millisecond) // so calls are in flight during the replacement
 		p.serverSide.onRequest = func(_ Conn, body []byte, reply func([]byte)) { reply(body) }
 		streams := make(chan net.Conn, 1)
-		p.connect(Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}}, Options{Certificates: client})
+		p.connect(
+			Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}},
+			Options{Certificates: client})
 		stream, err := p.client.DialStream(t.Context(), p.addr, 'R', client, anyPeer)
 		if err != nil {
 			t.Fatal(err)
@@ -287,7 +291,9 @@ func TestRevokedPeerIsDisconnected(t *testing.T) {
 		_, p := newMemoryPair(t)
 		streams := make(chan net.Conn, 1)
 		client := newStore(t, "n2")
-		p.connect(Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}}, Options{Certificates: client})
+		p.connect(
+			Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}},
+			Options{Certificates: client})
 		stream, err := p.client.DialStream(t.Context(), p.addr, 'R', client, anyPeer)
 		if err != nil {
 			t.Fatal(err)

@@ -23,9 +23,11 @@ type Conn interface {
 	// queued messages are lost if the connection breaks. Messages of the same priority
 	// arrive in order.
 	Send(body []byte) error
+
 	// SendPriority is Send with a priority and with parts that are not copied. Each
 	// priority has its own send buffer.
 	SendPriority(priority Priority, body []byte, shared ...Shared) error
+
 	// Call queues a request and calls done exactly once, with the reply or with an error.
 	// It copies the body. The reply is valid only until done returns, unless it is longer than OwnedBodySize.
 	//
@@ -35,13 +37,17 @@ type Conn interface {
 	// done may run before Call returns, on the caller's goroutine or on another. done must not block, and must
 	// not take a lock that the caller of Call holds. timeout must be positive.
 	Call(body []byte, timeout time.Duration, done func(reply []byte, err error))
+
 	// CallShared is Call with parts that are not copied.
 	CallShared(body []byte, shared []Shared, timeout time.Duration, done func(reply []byte, err error))
+
 	// Identity returns what Options.Verify returned for the peer, or nil while a Link has
 	// no connection.
 	Identity() any
+
 	// RemoteAddr returns the address of the peer. For a Link, it is the dialed address.
 	RemoteAddr() string
+
 	// Close closes the connection. Queued data is still written if the peer accepts it
 	// within 500 ms. Close of a Link waits until Handler.Down has returned, so a callback must not
 	// close a Link. Close of another Conn does not wait.
@@ -58,10 +64,10 @@ type Conn interface {
 // before Down of the old one. Until then, both may call the handler at the same time.
 type Handler interface {
 	// Up is called when both sides have verified each other. c is this one connection, even
-	// if a Link opened it. The calls up to Down get the same value.
+	// if a Link opened it. All calls up to and including Down receive the same value.
 	Up(c Conn)
 	// Down is called when the connection has closed. err is the reason, and wraps ErrClosed
-	// if this side closed the connection. All calls on c have ended before.
+	// if this side closed the connection. By then, every Call on c has completed.
 	Down(c Conn, err error)
 	// Message is called for a message that the peer sent with Send or SendPriority.
 	Message(c Conn, body []byte)
@@ -72,19 +78,22 @@ type Handler interface {
 	Request(c Conn, body []byte, reply func(body []byte))
 }
 
-// Network opens connections: TCP() over TCP, New over package memnet in tests.
+// Network opens connections. Use TCP in production, and New with a host of package memnet in tests.
 type Network interface {
 	// Listen accepts connections on addr, "host:port", until the Listener is closed. Port 0
 	// selects a free port.
 	Listen(addr string, o Options) (Listener, error)
+
 	// Dial returns a Link to addr. It returns at once; the Link connects in the background,
 	// with a backoff between attempts, until the Link is closed.
 	Dial(addr string, o Options) Link
-	// DialStream connects to a Listener for another protocol: the one that the Listener's
-	// Options.Streams has for kind. With certificates, verify checks who the other side is
-	// before anything is sent. The connection is closed shortly before a certificate
-	// expires.
-	DialStream(ctx context.Context, addr string, kind byte, certificates *certs.Store, verify func(*certs.Peer) error) (net.Conn, error)
+
+	// DialStream connects to the protocol that a Listener has registered for kind in
+	// Options.Streams. With certificates, verify checks who the other side is before anything
+	// is sent, and the connection is closed shortly before a certificate expires.
+	DialStream(
+		ctx context.Context, addr string, kind byte, certificates *certs.Store, verify func(*certs.Peer) error,
+	) (net.Conn, error)
 }
 
 // Link is a Conn that reconnects whenever its connection breaks.
@@ -128,8 +137,8 @@ var (
 	// ErrRejected means that one side rejected the other's handshake. The error is a
 	// *RejectedError with the reason.
 	ErrRejected = errors.New("handshake rejected")
-	// ErrNotJoined is for Options.Verify: this process cannot verify a peer yet. The rejection is not an error, and
-	// the peer retries, so it is logged only at debug level.
+	// ErrNotJoined is returned by Options.Verify if this process cannot verify peers yet. Because that is normal
+	// and the peer retries, the rejection is logged only at debug level.
 	ErrNotJoined = errors.New("has not joined its cluster yet")
 	// ErrProtocol means that the peer violated the protocol.
 	ErrProtocol = errors.New("protocol violation")
@@ -139,11 +148,11 @@ var (
 	ErrClosed = errors.New("connection closed")
 )
 
-// RejectedError says why a handshake was rejected, and by which side.
+// RejectedError describes why a handshake was rejected, and by which side.
 type RejectedError struct {
 	// Code is the code of the error that Verify returned: see WithRejectCode.
 	Code RejectCode
-	// Reason is the text of that error, for people.
+	// Reason is the human-readable text of that error.
 	Reason string
 	// ByPeer is true if the peer rejected our handshake, false if we rejected the peer's.
 	ByPeer bool

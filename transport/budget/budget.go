@@ -16,8 +16,8 @@ import (
 
 const (
 	// SmallBodySize is the largest body, in bytes, whose memory is reserved and allocated at
-	// once. For a larger body, memory is reserved as the bytes arrive. So a stalled upload does
-	// not hold all the memory that its header declares.
+	// once. For a larger body, memory is reserved as the bytes arrive, so that a stalled upload
+	// does not hold all the memory that its header declares.
 	SmallBodySize = 16 << 10
 	// MemoryTimeout is how long a request waits for memory. The Go client tries another
 	// node after the same time.
@@ -50,10 +50,10 @@ type Budget struct {
 	used      int64
 	usedLarge int64     // a part of used
 	transfers list.List // *Transfer values, the oldest first
-	waiting   int       // this many transfers wait for memory
+	waiting   int       // the number of transfers waiting for memory
 }
 
-// New returns a budget of size units, such as operations. It has no room for large transfers.
+// New returns a budget of size units, such as operations. It does not support large transfers.
 func New(size int64, used prometheus.Gauge, rejected prometheus.Counter) *Budget {
 	return &Budget{size: size, usedGauge: used, rejected: rejected}
 }
@@ -87,16 +87,19 @@ func largeBytes(n int64) int64 { return max(0, n-SmallBodySize) }
 // fits reports whether n more bytes are free. large is how many of them count as large. The
 // caller holds mu.
 func (b *Budget) fits(n, large int64, mayExceed bool) bool {
-	if small := n - large; small > 0 && b.used+small > b.size && b.used-b.usedLarge+small > b.size-b.largeLimit {
+	// Small bytes fit if there is room in the budget as a whole, or in the part that is kept for them.
+	small := n - large
+	if small > 0 && b.used+small > b.size && b.used-b.usedLarge+small > b.size-b.largeLimit {
 		return false
 	}
+
 	if mayExceed && b.oldestExtra > 0 {
 		return b.usedLarge+large <= b.largeLimit+b.oldestExtra
 	}
 	return large == 0 || (b.usedLarge+large <= b.largeLimit && b.used+n <= b.size)
 }
 
-// TryReserve reserves n bytes for a small body, and does not wait.
+// TryReserve reserves n bytes for a small body without waiting, and reports whether it succeeded.
 func (b *Budget) TryReserve(n int64) bool {
 	b.mu.Lock()
 	ok := b.fits(n, 0, false)
@@ -104,6 +107,7 @@ func (b *Budget) TryReserve(n int64) bool {
 		b.used += n
 	}
 	b.mu.Unlock()
+
 	if ok {
 		b.usedGauge.Add(float64(n))
 	}
@@ -134,6 +138,7 @@ func (b *Budget) Release(n int64) {
 	if n == 0 {
 		return
 	}
+
 	b.mu.Lock()
 	b.used -= n
 	b.usedLarge -= largeBytes(n)
@@ -158,7 +163,7 @@ func (b *Budget) Shrink(t *Transfer, size int64) {
 // stop is nil, the transfer is not stopped before RestartClock.
 func (b *Budget) Add(stop func()) *Transfer { return b.addHolding(0, stop) }
 
-// addHolding is Add for a transfer that has got some bytes from TryReserve.
+// addHolding is like Add, for a transfer that already holds some bytes from TryReserve.
 func (b *Budget) addHolding(reserved int64, stop func()) *Transfer {
 	t := &Transfer{reserved: reserved, stop: stop, startedAt: time.Now()}
 	b.mu.Lock()
@@ -177,8 +182,8 @@ func (b *Budget) Remove(t *Transfer) (stopped bool) {
 	return t.isStopped()
 }
 
-// Reserve reserves n more bytes for a transfer. The call waits up to MemoryTimeout, and stops slow
-// transfers meanwhile.
+// Reserve reserves n more bytes for a transfer, and reports whether it succeeded. It waits for up to
+// MemoryTimeout, stopping slow transfers in the meantime.
 func (b *Budget) Reserve(ctx context.Context, t *Transfer, n int64) bool {
 	if !b.tryGrant(t, n) && !b.awaitGrant(ctx, t) {
 		b.rejected.Inc()
@@ -193,13 +198,15 @@ func (b *Budget) Reserve(ctx context.Context, t *Transfer, n int64) bool {
 func (b *Budget) tryGrant(t *Transfer, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if t.granted == nil { // a transfer that never asks saves the allocation
+
+	if t.granted == nil { // allocated lazily, because many transfers never request memory
 		t.granted = make(chan struct{}, 1)
 	}
 	t.requested = n
 	t.requestedAt = time.Now()
 	b.waiting++
 	b.grantWaiting()
+
 	if t.requested != notWaiting {
 		return false
 	}
@@ -213,6 +220,7 @@ func (b *Budget) awaitGrant(ctx context.Context, t *Transfer) bool {
 	defer cancel()
 	ticker := time.NewTicker(StopSlowInterval)
 	defer ticker.Stop()
+
 	for {
 		b.stopSlowTransfers()
 		select {
@@ -234,6 +242,7 @@ func (b *Budget) cancelRequest(t *Transfer) (granted bool) {
 		<-t.granted
 		return true
 	}
+
 	t.requested = notWaiting
 	b.waiting--
 	b.grantWaiting() // smaller requests behind this one may fit
@@ -249,12 +258,14 @@ func (b *Budget) grantWaiting() {
 		if t.requested == notWaiting {
 			continue
 		}
+
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
 		mayExceed := element == b.transfers.Front() && t.reserved > 0
 		if (large > 0 && largeFull) || !b.fits(t.requested, large, mayExceed) {
 			largeFull = largeFull || large > 0
 			continue
 		}
+
 		b.used += t.requested
 		b.usedLarge += large
 		b.waiting--

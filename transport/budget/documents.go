@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// minBuilders is how many requests of one route may always build their response at a time. A larger limit has a
-	// builder for each bytesPerBuilder.
+	// minBuilders is the number of requests per route that may always build their responses concurrently. With a
+	// larger budget, there is one builder for every bytesPerBuilder.
 	minBuilders     = 4
 	bytesPerBuilder = 2 << 20
 	// builderTimeout is how long a request waits for its turn. A builder may itself wait 1.5 s for other servers.
@@ -24,16 +24,19 @@ const (
 	documentChunk = 32 << 10
 )
 
-var overloaded = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "overloaded",
-	Detail: "this server is sending too many large responses; retry after Retry-After. Nothing was applied"}
+var overloaded = httpguard.ErrorResponse{
+	Status: http.StatusTooManyRequests,
+	Code:   "overloaded",
+	Detail: "this server is sending too many large responses; retry after Retry-After. Nothing was applied",
+}
 
 // Documents bounds the memory of HTTP responses whose size is known only after they are built, such as the events or
 // the RBAC policy. A few requests of each route build their response at a time, and each keeps its turn until the
-// result has a reservation. It is safe for concurrent use.
+// memory for the result is reserved. It is safe for concurrent use.
 type Documents struct{ budget *Budget }
 
-// NewDocuments returns a limit of size bytes for the responses that clients are reading. A larger response is sent alone.
-// isCongested is Budget.IsCongested, and may be nil.
+// NewDocuments limits the responses that clients are reading to size bytes in total. A response that is larger than
+// that is sent alone. isCongested may be nil; see Budget.IsCongested.
 func NewDocuments(size int64, isCongested func() bool) *Documents {
 	unregistered := prometheus.NewGauge(prometheus.GaugeOpts{Name: "unregistered"})
 	memory := NewMemory(size, 0, 0, unregistered, unregistered)
@@ -76,7 +79,7 @@ func (w *documentWriter) Write(b []byte) (written int, err error) {
 	defer memory.Release()
 	for len(b) > SmallBodySize && !memory.Grow(w.ctx, len(b), MemoryTimeout) {
 		if w.ctx.Err() != nil {
-			panic(http.ErrAbortHandler) // the client must not take a part for the whole response
+			panic(http.ErrAbortHandler) // the client must not mistake a partial response for a complete one
 		}
 	}
 	w.endTurn()
@@ -90,8 +93,8 @@ func (w *documentWriter) Write(b []byte) (written int, err error) {
 	return written, err
 }
 
-// Buffered returns a handler that writes the response of next in one piece. Limit requires that of a handler which keeps
-// its data while it writes, as that of Prometheus does, because the turn ends with the first write.
+// Buffered returns a handler that writes the response of next in one piece. Because Limit ends a turn at the first
+// write, use it for handlers that hold on to their data while they write, such as the one for Prometheus.
 func Buffered(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		buffered := &bufferedWriter{ResponseWriter: w}

@@ -11,7 +11,7 @@ type Reservation struct {
 	budget   *Budget
 	bytes    int64
 	stop     func()
-	transfer *Transfer // nil while the reservation is small, and has not waited
+	transfer *Transfer // nil until the reservation becomes large or must wait
 }
 
 // NewReservation returns an empty reservation.
@@ -25,12 +25,14 @@ func (r *Reservation) Bytes() int {
 	return int(r.bytes)
 }
 
-// Grow makes sure that this many bytes are reserved, at most the whole budget. It waits up to the timeout.
+// Grow raises the reservation to the given size, capped at the whole budget. It returns false if the memory does
+// not become available within the timeout.
 func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration) bool {
 	more := min(int64(bytes), r.budget.size) - r.bytes
 	if more <= 0 {
 		return true
 	}
+
 	if r.transfer == nil && (r.bytes+more > SmallBodySize || !r.budget.TryReserve(more)) {
 		r.transfer = r.budget.addHolding(r.bytes, r.stop)
 	}
@@ -41,12 +43,13 @@ func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration
 			return false
 		}
 	}
+
 	r.bytes += more
 	return true
 }
 
-// TryGrow is Grow for memory that the caller can do without. It takes only memory that is free at once, never exceeds
-// the budget, and stops no slow transfer.
+// TryGrow is like Grow, for memory that the caller can do without. It takes only memory that is free right now, never
+// exceeds the budget, and does not stop slow transfers.
 func (r *Reservation) TryGrow(bytes int) bool {
 	size := int64(bytes)
 	if size <= r.bytes {
@@ -55,6 +58,7 @@ func (r *Reservation) TryGrow(bytes int) bool {
 	if !r.budget.tryGrow(r.transfer, r.bytes, size) {
 		return false
 	}
+
 	if r.transfer == nil && size > SmallBodySize {
 		r.transfer = r.budget.addHolding(size, r.stop)
 	}
@@ -62,7 +66,7 @@ func (r *Reservation) TryGrow(bytes int) bool {
 	return true
 }
 
-// Shrink releases what is reserved beyond this many bytes.
+// Shrink lowers the reservation to at most the given size.
 func (r *Reservation) Shrink(bytes int) {
 	size := min(int64(bytes), r.bytes)
 	if r.transfer == nil {
@@ -70,8 +74,10 @@ func (r *Reservation) Shrink(bytes int) {
 	} else {
 		r.budget.Shrink(r.transfer, size)
 	}
+
 	// A small reservation needs its transfer only to remember how slow the client has been.
-	if r.transfer != nil && (size == 0 || (size <= SmallBodySize && r.transfer.clientTime == 0)) {
+	isTransferNeeded := r.transfer != nil && (size > SmallBodySize || r.transfer.clientTime != 0)
+	if r.transfer != nil && (size == 0 || !isTransferNeeded) {
 		r.budget.Remove(r.transfer)
 		r.transfer = nil
 	}

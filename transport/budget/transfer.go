@@ -12,29 +12,29 @@ import (
 // SlowTransferGrace and minRate define a slow transfer.
 // When memory runs short, a transfer may be stopped if it is older than SlowTransferGrace, and has moved
 // fewer than minRate bytes per second on average.
-// Pauses prove nothing: the kernel accepts a steady download in bursts.
+// A pause alone does not make a transfer slow, because the kernel accepts even a steady download in bursts.
 const (
 	SlowTransferGrace = time.Second
-	congestedGrace    = 5 * time.Second // this replaces SlowTransferGrace: see Budget.IsCongested
+	congestedGrace    = 5 * time.Second // replaces SlowTransferGrace while Budget.IsCongested reports true
 	minRate           = 64 << 10
 )
 
-// notWaiting is Transfer.requested while the transfer waits for no memory.
+// notWaiting is the value of Transfer.requested while the transfer is not waiting for memory.
 const notWaiting = 0
 
-// Transfer is a large request body or response. Only the request that has added it may call its methods.
+// Transfer is a large request body or response. Only the request that added it may call its methods.
 type Transfer struct {
 	stop        func() // ends the transfer early, with mu held; nil while the transfer must not be stopped
 	startedAt   time.Time
-	transferred atomic.Int64 // counts bytes
+	transferred atomic.Int64 // the bytes sent or received so far
 
 	// The budget's lock guards these fields, which change only while the transfer waits for memory.
 	element     *list.Element
-	reserved    int64 // the transfer holds these bytes of the budget
+	reserved    int64 // the bytes of the budget that the transfer holds
 	requested   int64 // how many more bytes the transfer waits for, or notWaiting
 	requestedAt time.Time
-	waitTime    time.Duration // the transfer has waited this long for memory
-	clientTime  time.Duration // the reading of the clock at the last pauseClock
+	waitTime    time.Duration // the total time spent waiting for memory
+	clientTime  time.Duration // the time spent waiting for the client, as of the last pauseClock
 	granted     chan struct{} // receives when the request is granted
 
 	mu      sync.Mutex
@@ -44,7 +44,7 @@ type Transfer struct {
 // Reserved returns how many bytes of the budget the transfer holds.
 func (t *Transfer) Reserved() int64 { return t.reserved }
 
-// Transferred returns the sum of the arguments of AddProgress.
+// Transferred returns the total number of bytes passed to AddProgress.
 func (t *Transfer) Transferred() int64 { return t.transferred.Load() }
 
 // ActiveSince returns the start of the transfer, plus the time that it has waited for memory.
@@ -53,7 +53,7 @@ func (t *Transfer) ActiveSince() time.Time { return t.startedAt.Add(t.waitTime) 
 // AddProgress notes that n bytes were transferred.
 func (t *Transfer) AddProgress(n int) { t.transferred.Add(int64(n)) }
 
-// RestartClock starts the time of a response when the client can begin to read. From then
+// RestartClock starts timing a response at the moment when the client can begin to read it. From then
 // on the transfer may be stopped.
 func (b *Budget) RestartClock(t *Transfer, stop func()) {
 	b.mu.Lock()
@@ -71,6 +71,7 @@ func (b *Budget) pauseClock(t *Transfer) {
 	t.clientTime = time.Since(t.ActiveSince())
 }
 
+// resumeClock undoes pauseClock.
 func (b *Budget) resumeClock(t *Transfer, stop func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -119,7 +120,7 @@ func (b *Budget) stopSlowTransfers() {
 		*Transfer
 		rate float64
 	}
-	var list []slow
+	var candidates []slow
 	missing := int64(0)
 	now := time.Now()
 	grace := SlowTransferGrace
@@ -137,11 +138,12 @@ func (b *Budget) stopSlowTransfers() {
 		case t.isStopped():
 			missing -= t.reserved // the transfer releases its memory soon
 		case isSlow && t.reserved > 0 && t.stop != nil:
-			list = append(list, slow{t, rate})
+			candidates = append(candidates, slow{t, rate})
 		}
 	}
-	slices.SortFunc(list, func(a, b slow) int { return cmp.Compare(a.rate, b.rate) })
-	for _, t := range list {
+
+	slices.SortFunc(candidates, func(a, b slow) int { return cmp.Compare(a.rate, b.rate) })
+	for _, t := range candidates {
 		if missing <= 0 {
 			return
 		}

@@ -18,19 +18,19 @@ const (
 	// renewSpread is the time over which the connections of a process are renewed after its
 	// certificate has changed. Including the wait for the next check, renewal takes at most 5 s.
 	renewSpread = 3 * time.Second
-	// renewBefore is how long before the expiry of a certificate its connections are renewed. If the
-	// certificate has less than ten times as long left, the time is a tenth of what is left.
+	// renewBefore is how long before a certificate expires its connections are renewed. For a
+	// short-lived certificate, it is capped at a tenth of the remaining lifetime.
 	renewBefore = time.Minute
-	// untrustedTimeout is how long a connection stays open after the CA of its peer has left
-	// ca.crt. Meanwhile the peer may open another one with its new certificate.
+	// untrustedTimeout is how long a connection stays open after its peer's CA is removed from
+	// ca.crt. This gives the peer time to open another connection with its new certificate.
 	untrustedTimeout = 40 * time.Second
 )
 
-// FirstByte is the first byte of every TLS connection. The protocols of Holdfast and HTTP requests begin with
-// others, so a server recognizes a peer that does not use TLS, or that does.
+// FirstByte is the first byte of every TLS connection. Neither Holdfast's protocols nor HTTP requests start with
+// it, so a server can tell whether a peer uses TLS.
 const FirstByte = 0x16
 
-// Peer is the other side of a connection, as its certificate proves.
+// Peer is the other side of a connection, as identified by its certificate.
 type Peer struct {
 	Identity  Identity
 	Subject   string    // role and name, as in "client/ci"
@@ -43,9 +43,13 @@ type Peer struct {
 // Check returns an error unless the peer has this role and this name. An empty name means any.
 // Without certificates, p is nil, and every peer is accepted.
 func (p *Peer) Check(role Role, name string) error {
-	if p == nil || (p.Identity.Role == role && (name == "" || p.Identity.Name == name)) {
+	if p == nil {
 		return nil
 	}
+	if p.Identity.Role == role && (name == "" || p.Identity.Name == name) {
+		return nil
+	}
+
 	want := string(role)
 	if name != "" {
 		want += " " + name
@@ -64,25 +68,28 @@ type Conn struct {
 	undelivered atomic.Int64 // bytes received since the last application data
 
 	chain []*x509.Certificate // the peer's chain; empty for an HTTP client without a certificate
-	peer  *Peer               // nil if the certificate has no identity of this cluster
+	peer  *Peer               // nil if the certificate names no identity in this cluster
 
-	mu        sync.Mutex // mu guards the fields below
+	mu        sync.Mutex // guards the fields below
 	verified  *set       // the set that last verified the chain
 	expires   time.Time  // when the chain expires
 	invalid   error      // why the chain is not valid
 	untrusted time.Time  // when the chain's CA was first found missing
 	renewAt   time.Time  // zero if the connection needs no renewal
-	renew     func()     // renew may be nil
+	renew     func()     // may be nil
 	end       func(error)
 }
 
 // Server runs the TLS handshake of the accepting side of a connection between processes. The other
-// side must have a certificate of this cluster. The caller checks its role and name.
+// side must present a certificate of this cluster. The caller must check its role and name.
 func (s *Store) Server(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(meteredConn{raw, c}, &tls.Config{
-		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
-		ClientAuth: tls.RequestClientCert, VerifyConnection: c.verifyProcess, // verifyProcess requires a certificate
+		MinVersion:             tls.VersionTLS13,
+		SessionTicketsDisabled: true,
+		Certificates:           []tls.Certificate{*c.set.own},
+		ClientAuth:             tls.RequestClientCert, // verifyProcess requires a certificate
+		VerifyConnection:       c.verifyProcess,
 	}))
 }
 
@@ -91,8 +98,10 @@ func (s *Store) Server(ctx context.Context, raw net.Conn) (*Conn, error) {
 func (s *Store) Client(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageServerAuth)
 	return c.handshake(ctx, tls.Client(raw, &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*c.set.own},
-		InsecureSkipVerify: true, VerifyConnection: c.verifyProcess, //nolint:gosec // verifyProcess checks the chain
+		MinVersion:         tls.VersionTLS13,
+		Certificates:       []tls.Certificate{*c.set.own},
+		InsecureSkipVerify: true, //nolint:gosec // verifyProcess checks the chain
+		VerifyConnection:   c.verifyProcess,
 	}))
 }
 
@@ -111,14 +120,17 @@ func (c *Conn) handshake(ctx context.Context, secured *tls.Conn) (*Conn, error) 
 
 // verifyProcess checks the certificate of another process. Package tls calls the method before the handshake ends.
 func (c *Conn) verifyProcess(state tls.ConnectionState) error {
-	err := c.verifyChain(state.PeerCertificates)
-	if err == nil {
-		err = c.identify()
+	if err := c.verifyChain(state.PeerCertificates); err != nil {
+		return c.logRejection(err)
 	}
-	if err == nil && c.peer.Identity.Cluster != c.set.identity.Cluster {
-		err = fmt.Errorf("the certificate belongs to another cluster, %q", c.peer.Identity.Cluster)
+	if err := c.identify(); err != nil {
+		return c.logRejection(err)
 	}
-	return c.logRejection(err)
+
+	if cluster := c.peer.Identity.Cluster; cluster != c.set.identity.Cluster {
+		return c.logRejection(fmt.Errorf("the certificate belongs to another cluster, %q", cluster))
+	}
+	return nil
 }
 
 // verifyChain checks the peer's certificates.
@@ -126,6 +138,7 @@ func (c *Conn) verifyChain(chain []*x509.Certificate) (err error) {
 	if len(chain) == 0 {
 		return errors.New("the other side has no certificate: start both processes with --certs-dir")
 	}
+
 	c.chain = chain
 	c.verified = c.store.current.Load()
 	c.expires, err = c.verified.verifyChain(chain, c.usage, time.Now())
@@ -138,9 +151,13 @@ func (c *Conn) identify() error {
 	if err != nil {
 		return err
 	}
+
 	c.peer = &Peer{
-		Identity: identity, Subject: identity.Subject(), Serial: serialOf(c.chain[0]),
-		ValidFrom: c.chain[0].NotBefore, ExpiresAt: c.chain[0].NotAfter,
+		Identity:  identity,
+		Subject:   identity.Subject(),
+		Serial:    serialOf(c.chain[0]),
+		ValidFrom: c.chain[0].NotBefore,
+		ExpiresAt: c.chain[0].NotAfter,
 	}
 	for _, issuer := range c.chain[1:] {
 		c.peer.issuers = append(c.peer.issuers, &Peer{Serial: serialOf(issuer)})
@@ -158,17 +175,19 @@ func ownerOf(c *x509.Certificate) string {
 	return c.Subject.String()
 }
 
-// logRejection logs why a peer's certificate is rejected. The peer learns only that the certificate is rejected.
+// logRejection logs why a peer's certificate was rejected, and returns err. The peer is not told the reason.
 func (c *Conn) logRejection(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	c.store.rejected.Add(1)
 	r := Rejection{Addr: c.remote, Err: err}
 	if len(c.chain) > 0 {
 		r.Identity = ownerOf(c.chain[0])
 		r.Serial = serialOf(c.chain[0])
 	}
+
 	if report := c.store.onRejection.Load(); report == nil || (*report)(r) {
 		c.store.log.Warn("TLS handshake rejected because of the other side's certificate",
 			"addr", r.Addr, "identity", r.Identity, "serial", r.Serial, "reason", err.Error())
@@ -179,7 +198,7 @@ func (c *Conn) logRejection(err error) error {
 // Peer returns the other side, or nil for an HTTP client that has not proved an identity.
 func (c *Conn) Peer() *Peer { return c.peer }
 
-// Err returns why the peer's certificate is not valid any more, or nil.
+// Err returns an error if the peer's certificate is no longer valid.
 func (c *Conn) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -196,12 +215,14 @@ func (c *Conn) check(now time.Time) error {
 			return err
 		}
 	}
+
 	if latest := c.store.current.Load(); latest != c.verified {
 		c.verified = latest
 		c.expires, c.invalid = latest.verifyChain(c.chain, c.usage, now)
 	}
 	if c.invalid == nil && now.After(c.expires) {
-		c.invalid = fmt.Errorf("the certificate, or that of its CA, expired at %s", c.expires.UTC().Format(time.RFC3339))
+		expiry := c.expires.UTC().Format(time.RFC3339)
+		c.invalid = fmt.Errorf("the certificate, or that of its CA, expired at %s", expiry)
 	}
 	return c.invalid
 }
@@ -217,6 +238,7 @@ func (c *Conn) Watch(renew func(), end func(reason error)) (stop func()) {
 		c.renewAt = expires.Add(-min(renewBefore, time.Until(expires)/10))
 	}
 	c.mu.Unlock()
+
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
 	c.store.conns[c] = struct{}{}
@@ -237,7 +259,7 @@ func (c *Conn) earliestExpiry() time.Time {
 	return c.set.expires
 }
 
-// recheck calls end or renew if that is necessary.
+// recheck calls end if a certificate is no longer valid, or renew if a renewal is due.
 func (c *Conn) recheck(now time.Time) {
 	c.mu.Lock()
 	err := c.check(now)
@@ -253,17 +275,22 @@ func (c *Conn) recheck(now time.Time) {
 	case err == nil && c.set.own != nil && now.After(c.set.expires):
 		err = errors.New("the certificate of this process expired")
 	}
-	if latest := c.store.current.Load(); latest != c.set && !bytes.Equal(latest.files.certificate, c.set.files.certificate) {
+
+	latest := c.store.current.Load()
+	isOwnReplaced := latest != c.set && !bytes.Equal(latest.files.certificate, c.set.files.certificate)
+	if isOwnReplaced {
 		c.renewSoon(now)
 	}
+
 	renew := c.renew
 	end := c.end
 	if c.renewAt.IsZero() || now.Before(c.renewAt) {
 		renew = nil
 	} else {
-		c.renewAt = now.Add(c.renewWithin(now)) // the renewal may fail
+		c.renewAt = now.Add(c.renewWithin(now)) // schedule another attempt in case this one fails
 	}
 	c.mu.Unlock()
+
 	switch {
 	case err != nil:
 		end(err)
@@ -285,8 +312,8 @@ func (c *Conn) renewWithin(now time.Time) time.Duration {
 	return max(min(renewSpread, c.earliestExpiry().Sub(now)/2), time.Millisecond)
 }
 
-// Abort closes the connection below TLS, and does not block. The connection no longer counts, even if its
-// owner calls Close much later.
+// Abort closes the underlying connection without blocking. The Store stops tracking the connection at once, even
+// if its owner calls Close much later.
 func (c *Conn) Abort() {
 	c.unwatch()
 	_ = c.NetConn().Close()

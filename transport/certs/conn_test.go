@@ -355,7 +355,12 @@ func TestNoSessionTickets(t *testing.T) {
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, certs.NodeFile), filepath.Join(dir, certs.NodeKeyFile))
 	must(t, err)
 	for name, accept := range map[string]func(context.Context, net.Conn) (*certs.Conn, error){"peer": server.Server, "HTTP": server.ServerHTTP} {
-		config := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{pair}, ClientSessionCache: tls.NewLRUClientSessionCache(4), ServerName: "n1"}
+		config := &tls.Config{
+			InsecureSkipVerify: true,
+			Certificates:       []tls.Certificate{pair},
+			ClientSessionCache: tls.NewLRUClientSessionCache(4),
+			ServerName:         "n1",
+		}
 		for range 2 {
 			atServer, _ := connect(t, accept, func(ctx context.Context, raw net.Conn) (*certs.Conn, error) {
 				c := tls.Client(raw, config)

@@ -8,17 +8,19 @@ import (
 	"syscall"
 )
 
-// CheckKeyMode returns an error if other users can read a key. As for PostgreSQL and CockroachDB,
-// a group may read a key owned by root. A container that does not run as root gets its key that way.
+// CheckKeyMode returns an error if other users can read a key file. Like PostgreSQL and CockroachDB, it lets the
+// group read a key that root owns, because that is how a non-root container receives its key.
 func CheckKeyMode(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
+
 	others := os.FileMode(0o077)
 	if owner, ok := info.Sys().(*syscall.Stat_t); ok && owner.Uid == 0 && os.Geteuid() != 0 {
 		others = 0o037
 	}
+
 	if mode := info.Mode().Perm(); mode&others != 0 {
 		return fmt.Errorf("%s has mode %04o, so other users can read the key: run chmod 600 %s", path, mode, path)
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 // Names of the files in a directory of certificates. Servers read NodeFile and NodeKeyFile.
-// Clients read ClientFile and ClientKeyFile, which may be missing. So a machine needs one
-// directory for its server and the commands of its operators.
+// Clients read ClientFile and ClientKeyFile, which are optional. A server and its operators'
+// commands can therefore share one directory.
 const (
 	CAFile        = "ca.crt"
 	NodeFile      = "node.crt"
@@ -43,19 +43,24 @@ func readFiles(dir string, role Role) (f files, err error) {
 	if role != Client {
 		path := filepath.Join(dir, CAKeyFile)
 		if _, err := os.Lstat(path); err == nil {
-			return f, fmt.Errorf("%s is in the directory of a server: whoever has it can add nodes to the cluster. Move it to a safe place", path)
+			return f, fmt.Errorf("%s is in the directory of a server: whoever has it can add nodes to the cluster. "+
+				"Move it to a safe place", path)
 		}
 	}
+
 	certificate, key := Files(role)
 	if f.caCerts, err = readFile(dir, CAFile); err != nil {
 		return f, err
 	}
+
 	f.certificate, err = readFile(dir, certificate)
 	if role == Client && errors.Is(err, fs.ErrNotExist) {
 		return f, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return f, err
 	}
+
 	if f.key, err = readFile(dir, key); err != nil {
 		return f, err
 	}
@@ -92,6 +97,7 @@ var (
 // that begin with #.
 func parseCertificates(text []byte) (all []*x509.Certificate, err error) {
 	for {
+		// Check the text before the next block.
 		begin := bytes.Index(text, beginMark)
 		between := text
 		if begin >= 0 {
@@ -99,12 +105,15 @@ func parseCertificates(text []byte) (all []*x509.Certificate, err error) {
 		}
 		for line := range bytes.Lines(between) {
 			if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
-				return nil, fmt.Errorf("%.40q is not part of a certificate: the file is damaged, or this needs a # in front", line)
+				return nil, fmt.Errorf(
+					"%.40q is not part of a certificate: the file is damaged, or this needs a # in front", line)
 			}
 		}
 		if begin < 0 {
 			return all, nil
 		}
+
+		// Find the end of the block. pem.Decode would silently skip a truncated one.
 		text = text[begin:]
 		end := bytes.Index(text, endMark)
 		if next := bytes.Index(text[1:], beginMark); end < 0 || (next >= 0 && next+1 < end) {
@@ -115,6 +124,7 @@ func parseCertificates(text []byte) (all []*x509.Certificate, err error) {
 		} else {
 			end = len(text)
 		}
+
 		block, rest := pem.Decode(text[:end])
 		if block == nil || block.Type != "CERTIFICATE" || len(bytes.TrimSpace(rest)) > 0 {
 			return nil, fmt.Errorf("part %d is not a certificate in PEM format", len(all)+1)

@@ -18,15 +18,19 @@ func (s *Store) ServerHTTP(ctx context.Context, raw net.Conn) (*Conn, error) {
 	return s.ServerForClient(ctx, raw, "h2", "http/1.1")
 }
 
-// ServerForClient runs the TLS handshake with a client, and offers the protocols by ALPN. The client may have a
-// certificate. That certificate must be valid, but need not name an identity: see Conn.Peer. There are no
-// session tickets, because a resumed session skips these checks.
+// ServerForClient runs the TLS handshake with a client, offering the given protocols by ALPN. A client certificate
+// is optional. If there is one, it must be valid, but need not name an identity; see Conn.Peer. Session tickets are
+// disabled, because a resumed session would skip these checks.
 func (s *Store) ServerForClient(ctx context.Context, raw net.Conn, protocols ...string) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(meteredConn{raw, c}, &tls.Config{
-		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
-		NextProtos: protocols,
-		ClientAuth: tls.RequestClientCert, ClientCAs: c.set.pool, VerifyConnection: c.verifyHTTPClient, // checks the chain
+		MinVersion:             tls.VersionTLS12,
+		SessionTicketsDisabled: true,
+		Certificates:           []tls.Certificate{*c.set.own},
+		NextProtos:             protocols,
+		ClientAuth:             tls.RequestClientCert, // verifyHTTPClient checks the chain
+		ClientCAs:              c.set.pool,
+		VerifyConnection:       c.verifyHTTPClient,
 	}))
 }
 
@@ -38,6 +42,7 @@ func (c *Conn) verifyHTTPClient(state tls.ConnectionState) error {
 	if err := c.verifyChain(state.PeerCertificates); err != nil {
 		return c.logRejection(err)
 	}
+
 	err := c.identify()
 	if c.peer == nil || c.peer.Identity.Cluster != c.set.identity.Cluster {
 		c.peer = nil // a browser may offer any certificate of the same CA
@@ -57,8 +62,8 @@ func (s *Store) DialHTTP(ctx context.Context, network, addr string) (net.Conn, e
 
 type serverRoleKey struct{}
 
-// WithServerRole returns a context for requests to servers with a role. ClientHTTP then rejects the
-// certificates of other processes of the cluster. So a node cannot respond in a coordinator's place. A
+// WithServerRole returns a context for requests that must reach a server of the given role. ClientHTTP then
+// rejects the cluster's other processes, so that a node cannot respond in a coordinator's place. A
 // certificate without an identity, such as that of a proxy, is accepted.
 func WithServerRole(ctx context.Context, role Role) context.Context {
 	return context.WithValue(ctx, serverRoleKey{}, role)
@@ -73,6 +78,7 @@ func checkServerRole(ctx context.Context, c *tls.Conn) error {
 	if !ok {
 		return nil
 	}
+
 	identity, err := IdentityOf(c.ConnectionState().PeerCertificates[0])
 	if err != nil {
 		return nil //nolint:nilerr // the server's certificate has no identity
@@ -83,40 +89,47 @@ func checkServerRole(ctx context.Context, c *tls.Conn) error {
 	return nil
 }
 
-// ClientHTTP runs the TLS handshake with an HTTP server. The server's certificate must have the host
-// of addr, which is HOST:PORT. After an error, the connection is closed. See also WithServerRole.
+// ClientHTTP runs the TLS handshake with an HTTP server. The server's certificate must be valid for the host
+// in addr, which is HOST:PORT. On failure, ClientHTTP closes raw. See also WithServerRole.
 func (s *Store) ClientHTTP(ctx context.Context, raw net.Conn, addr string) (net.Conn, error) {
-	host, _, err := net.SplitHostPort(addr)
-	if err == nil {
-		secured := tls.Client(raw, s.clientHTTP(host))
-		if err = secured.HandshakeContext(ctx); err == nil {
-			err = checkServerRole(ctx, secured)
-		}
-		if err == nil {
-			return secured, nil
-		}
+	secured, err := s.handshakeWithServer(ctx, raw, addr)
+	if err != nil {
+		_ = raw.Close()
+		return nil, err // not wrapped, because net/http recognizes TLS errors by their types
 	}
-	_ = raw.Close()
-	return nil, err // the error stays unwrapped: net/http recognizes the errors of tls by their types
+	return secured, nil
+}
+
+func (s *Store) handshakeWithServer(ctx context.Context, raw net.Conn, addr string) (*tls.Conn, error) {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+
+	secured := tls.Client(raw, s.clientHTTP(host))
+	if err := secured.HandshakeContext(ctx); err != nil {
+		return nil, err
+	}
+	return secured, checkServerRole(ctx, secured)
 }
 
 // clientHTTP returns the configuration for one connection to an HTTP server.
 func (s *Store) clientHTTP(host string) *tls.Config {
-	now := s.current.Load()
-	c := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: now.pool, ServerName: host}
-	if now.own != nil {
-		c.Certificates = []tls.Certificate{*now.own}
+	current := s.current.Load()
+	c := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: current.pool, ServerName: host}
+	if current.own != nil {
+		c.Certificates = []tls.Certificate{*current.own}
 	}
 	return c
 }
 
-// ErrRejected means that the other side rejected this process's certificate. It has read nothing else.
+// ErrRejected means that the other side rejected this process's certificate without reading any data.
 var ErrRejected = errors.New("the other side rejected this process's certificate, and its log says why")
 
 // Explain adds ErrRejected to an alert about this process's certificate. In TLS 1.3, a client may get the
 // alert only after the handshake, when the client has already sent something.
 //
-// Explain matches a text, because crypto/tls does not export the type of an alert that it receives over TCP.
+// Explain must match the error's text, because crypto/tls does not export the type of alerts received over TCP.
 func Explain(err error) error {
 	var alert *net.OpError
 	if errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Error(), "certificate") {
@@ -125,18 +138,19 @@ func Explain(err error) error {
 	return err
 }
 
-// ExplainHTTP adds to an error of an HTTP client what is wrong with the certificates, or with their
-// absence.
+// ExplainHTTP adds advice to an HTTP client's error if it was caused by a wrong or missing certificate.
 func ExplainHTTP(err error) error {
 	var unknown x509.UnknownAuthorityError
 	var otherHost x509.HostnameError
 	switch {
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return fmt.Errorf("the server has no certificates: use http://, without --certs-dir; or start the server with --certs-dir: %w", err)
+		return fmt.Errorf("the server has no certificates: use http://, without --certs-dir; "+
+			"or start the server with --certs-dir: %w", err)
 	case errors.As(err, &unknown):
 		return fmt.Errorf("%w; set --certs-dir to a directory with the cluster's %s", err, CAFile)
 	case errors.As(err, &otherHost):
-		return fmt.Errorf("%w; call the server by a host in its certificate, or create a certificate that also has %s", err, otherHost.Host)
+		return fmt.Errorf("%w; call the server by a host in its certificate, or create a certificate that also has %s",
+			err, otherHost.Host)
 	}
 	return Explain(err)
 }

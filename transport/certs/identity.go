@@ -8,25 +8,25 @@ import (
 	"strings"
 )
 
-// Role is what the owner of a certificate is.
+// Role is the kind of process that a certificate belongs to.
 type Role string
 
 // A certificate is valid for one of these roles.
 const (
 	Node        Role = "node" // a data node, or a server that joins with the cluster library
 	Coordinator Role = "coordinator"
-	Client      Role = "client"   // a client uses the HTTP interface
-	Follower    Role = "follower" // a follower only follows the partition map
+	Client      Role = "client"   // a user of the HTTP interface
+	Follower    Role = "follower" // a process that only follows the partition map
 )
 
-// Identity says whom a certificate belongs to.
+// Identity names the owner of a certificate.
 type Identity struct {
 	Cluster string // the cluster's name
 	Role    Role
 	Name    string // the ID of the node or the coordinator, or a name that the operator has chosen
 }
 
-// String returns the URI that the certificate of this identity has, such as
+// String returns the URI that represents the identity in a certificate, such as
 // "holdfast://shop/node/n1".
 func (i Identity) String() string {
 	return uriPrefix + i.Cluster + "/" + string(i.Role) + "/" + i.Name
@@ -37,7 +37,7 @@ func (i Identity) Subject() string { return string(i.Role) + "/" + i.Name }
 
 const (
 	uriPrefix   = "holdfast://"
-	maxNameSize = 255 // a name in a URI has at most this many bytes
+	maxNameSize = 255 // the maximum length of a name in a URI, in bytes
 )
 
 // ParseIdentity returns the identity of a URI. The URI must be exactly the one that
@@ -48,6 +48,7 @@ func ParseIdentity(uri string) (Identity, error) {
 	if !isOurs || len(parts) != 3 {
 		return Identity{}, fmt.Errorf("%q: want a URI such as holdfast://CLUSTER/node/n1", uri)
 	}
+
 	i := Identity{Cluster: parts[0], Role: Role(parts[1]), Name: parts[2]}
 	if err := i.Validate(); err != nil {
 		return Identity{}, fmt.Errorf("%q: %w", uri, err)
@@ -55,27 +56,30 @@ func ParseIdentity(uri string) (Identity, error) {
 	return i, nil
 }
 
-// Validate returns an error if no certificate can have this identity.
+// Validate returns an error if the identity cannot be represented in a certificate.
 func (i Identity) Validate() error {
 	if err := ValidateCluster(i.Cluster); err != nil {
 		return err
 	}
+
 	switch i.Role {
 	case Node, Coordinator, Client, Follower:
 	default:
 		return fmt.Errorf("role %q: want node, coordinator, client or follower", string(i.Role))
 	}
+
 	if !isName(i.Name) {
 		return fmt.Errorf("name %q: want 1 to %d letters, digits, '.', '_' and '-'", i.Name, maxNameSize)
 	}
 	return nil
 }
 
-// ValidateCluster returns an error if a cluster cannot have this name in certificates. The name
-// is the host of a URI, so it must look like the name of a host.
+// ValidateCluster returns an error if a cluster's name cannot be used in certificates. The name
+// becomes the host of a URI, so it must look like a host name.
 func ValidateCluster(name string) error {
 	if !IsHostName(name) {
-		return fmt.Errorf("cluster name %q: want 1 to %d letters, digits, '.', '_' and '-', as in a host name", name, maxNameSize)
+		return fmt.Errorf("cluster name %q: want 1 to %d letters, digits, '.', '_' and '-', as in a host name",
+			name, maxNameSize)
 	}
 	return nil
 }
@@ -84,16 +88,23 @@ func ValidateCluster(name string) error {
 func IsHostName(s string) bool { return isName(s) && !strings.Contains("."+s+".", "..") }
 
 func isName(s string) bool {
-	return s != "" && len(s) <= maxNameSize && !strings.ContainsFunc(s, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '.' && r != '_' && r != '-'
-	})
+	return s != "" && len(s) <= maxNameSize && !strings.ContainsFunc(s, isInvalidInName)
+}
+
+func isInvalidInName(r rune) bool {
+	switch {
+	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
+		return false
+	default:
+		return !strings.ContainsRune("._-", r)
+	}
 }
 
 // errNoIdentity means that a certificate has no identity in a Holdfast cluster.
 var errNoIdentity = errors.New("the certificate has no URI; want exactly one, such as holdfast://CLUSTER/node/n1")
 
-// IdentityOf returns the identity of a certificate: its only URI. It reads the bytes of the
-// certificate, because a parsed URI may differ from these bytes.
+// IdentityOf returns the identity in a certificate's only URI. It reads the raw extension, because
+// the URIs that crypto/x509 parses may differ from the bytes that were signed.
 func IdentityOf(certificate *x509.Certificate) (Identity, error) {
 	var uris []string
 	for _, e := range certificate.Extensions {
@@ -106,6 +117,7 @@ func IdentityOf(certificate *x509.Certificate) (Identity, error) {
 		}
 		uris = append(uris, found...)
 	}
+
 	switch len(uris) {
 	case 0:
 		return Identity{}, errNoIdentity
@@ -115,10 +127,10 @@ func IdentityOf(certificate *x509.Certificate) (Identity, error) {
 	return Identity{}, fmt.Errorf("the certificate has %d URIs, want exactly one: %q", len(uris), uris)
 }
 
-// subjectAltName is the extension that has the names of a certificate (RFC 5280, 4.2.1.6).
+// subjectAltName is the extension that lists a certificate's names (RFC 5280, 4.2.1.6).
 var subjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
-// uriTag marks a URI among these names.
+// uriTag is the ASN.1 tag of a URI in that extension.
 const uriTag = 6
 
 // urisOf returns the URIs in the value of a subjectAltName extension.
@@ -127,6 +139,7 @@ func urisOf(value []byte) (uris []string, err error) {
 	if rest, err := asn1.Unmarshal(value, &names); err != nil || len(rest) > 0 {
 		return nil, errors.New("the certificate's names are malformed")
 	}
+
 	for _, name := range names {
 		if name.Class == asn1.ClassContextSpecific && name.Tag == uriTag {
 			uris = append(uris, string(name.Bytes))

@@ -21,9 +21,12 @@ func TestIdentityIsComparedByteByByte(t *testing.T) {
 		}
 	}
 	for _, uri := range []string{
-		"", "holdfast://", "HOLDFAST://shop/node/n1", "holdfast://shop/Node/n1", "holdfast://shop/node/n%31", "holdfast://shop/node/n1/", "holdfast://shop/node/",
-		"holdfast://shop/node/n1#", "holdfast://shop/node/n1?", "holdfast:///node/n1", "holdfast://shop//n1", "holdfast://shop./node/n1", "holdfast://a..b/node/n1",
-		"spiffe://shop/node/n1", "holdfast://shop:1/node/n1", "holdfast://u@shop/node/n1", "holdfast://shop/node/" + strings.Repeat("n", 256), "holdfast://shop/node/n\u00e9",
+		"", "holdfast://", "HOLDFAST://shop/node/n1", "holdfast://shop/Node/n1",
+		"holdfast://shop/node/n%31", "holdfast://shop/node/n1/", "holdfast://shop/node/",
+		"holdfast://shop/node/n1#", "holdfast://shop/node/n1?", "holdfast:///node/n1",
+		"holdfast://shop//n1", "holdfast://shop./node/n1", "holdfast://a..b/node/n1",
+		"spiffe://shop/node/n1", "holdfast://shop:1/node/n1", "holdfast://u@shop/node/n1",
+		"holdfast://shop/node/" + strings.Repeat("n", 256), "holdfast://shop/node/n\u00e9",
 	} {
 		if i, err := certs.ParseIdentity(uri); err == nil {
 			t.Errorf("%q: got %+v, want an error", uri, i)

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -26,9 +27,11 @@ func List(dir string) ([]Certificate, error) {
 		text, err := readFile(dir, name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
+
 		found, err := parseCertificates(text)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
@@ -37,15 +40,28 @@ func List(dir string) ([]Certificate, error) {
 			if i > 0 && name != CAFile {
 				break
 			}
-			one := Certificate{File: name, Owner: ownerOf(c), Serial: serialOf(c), NotBefore: c.NotBefore, NotAfter: c.NotAfter, Hosts: append([]string{}, c.DNSNames...)}
-			for _, ip := range c.IPAddresses {
-				one.Hosts = append(one.Hosts, ip.String())
-			}
-			all = append(all, one)
+			all = append(all, describe(name, c))
 		}
 	}
+
 	if len(all) == 0 {
 		return nil, fmt.Errorf("%s has no certificates: want %s, %s or %s", dir, CAFile, NodeFile, ClientFile)
 	}
 	return all, nil
+}
+
+func describe(file string, c *x509.Certificate) Certificate {
+	hosts := append([]string{}, c.DNSNames...)
+	for _, ip := range c.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+
+	return Certificate{
+		File:      file,
+		Owner:     ownerOf(c),
+		Serial:    serialOf(c),
+		NotBefore: c.NotBefore,
+		NotAfter:  c.NotAfter,
+		Hosts:     hosts,
+	}
 }

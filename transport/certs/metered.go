@@ -5,8 +5,8 @@ import (
 	"net"
 )
 
-// maxControlBytes is how many bytes the other side may send in a row that are not application data: a handshake, or
-// messages after it. Package tls would buffer 256 KiB for anyone who announces a certificate of that size.
+// maxControlBytes limits how much the other side may send without any application data, whether during the handshake
+// or after it. Package tls would otherwise buffer 256 KiB for anyone who announces a certificate of that size.
 const maxControlBytes = 32 << 10
 
 var errControlBytes = errors.New("the other side has sent more than 32 KiB of handshake messages")

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// set is the content of the files, after all checks. It is immutable.
+// A set is the parsed and validated content of the certificate files. It is immutable.
 type set struct {
 	files    files
 	pool     *x509.CertPool // the CAs of ca.crt
@@ -35,8 +35,8 @@ func newSet(c *Config, f files, now time.Time) (*set, error) {
 	return s, nil
 }
 
-// addCAs loads ca.crt. While a CA is being replaced, the file has the old
-// and the new CA. A CA that has expired does no harm, but one CA must be valid.
+// addCAs loads ca.crt. While a CA is being replaced, the file contains both the old
+// and the new one. An expired CA does no harm as long as another one is valid.
 func (s *set) addCAs(now time.Time) (err error) {
 	if s.caCerts, err = parseCertificates(s.files.caCerts); err != nil {
 		return fmt.Errorf("%s: %w", CAFile, err)
@@ -44,12 +44,15 @@ func (s *set) addCAs(now time.Time) (err error) {
 	if len(s.caCerts) == 0 {
 		return fmt.Errorf("%s has no certificate", CAFile)
 	}
-	for i, a := range s.caCerts {
-		if !a.IsCA || !a.BasicConstraintsValid || (a.KeyUsage != 0 && a.KeyUsage&x509.KeyUsageCertSign == 0) {
-			return fmt.Errorf("%s: certificate %d, %s, is not the certificate of a CA", CAFile, i+1, a.Subject)
+
+	for i, ca := range s.caCerts {
+		maySign := ca.KeyUsage == 0 || ca.KeyUsage&x509.KeyUsageCertSign != 0
+		if !ca.IsCA || !ca.BasicConstraintsValid || !maySign {
+			return fmt.Errorf("%s: certificate %d, %s, is not the certificate of a CA", CAFile, i+1, ca.Subject)
 		}
-		s.pool.AddCert(a)
+		s.pool.AddCert(ca)
 	}
+
 	if !slices.ContainsFunc(s.caCerts, func(a *x509.Certificate) bool { return checkDates(a, now) == nil }) {
 		return fmt.Errorf("%s: %w", CAFile, checkDates(s.caCerts[0], now))
 	}
@@ -60,6 +63,7 @@ func (s *set) addCAs(now time.Time) (err error) {
 func (s *set) addOwn(c *Config, now time.Time) error {
 	name, keyName := Files(c.Role)
 	errorf := func(format string, args ...any) error { return fmt.Errorf(name+": "+format, args...) }
+
 	chain, err := parseCertificates(s.files.certificate)
 	if err != nil {
 		return errorf("%w", err)
@@ -67,6 +71,7 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 	if len(chain) == 0 {
 		return errorf("there is no certificate")
 	}
+
 	pair, err := tls.X509KeyPair(s.files.certificate, s.files.key)
 	if err != nil {
 		return errorf("%s does not belong to it: %w", keyName, err)
@@ -75,6 +80,8 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 	s.own = &pair
 	s.chain = chain
 	s.serial = serialOf(chain[0])
+
+	// Collect the remaining errors, so that the operator can fix them all at once.
 	errs := []error{checkDates(chain[0], now)}
 	if errs[0] == nil {
 		for _, usage := range usages(c.Role) {
@@ -84,23 +91,26 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 			}
 		}
 	}
-	if s.identity, err = IdentityOf(chain[0]); err != nil {
-		errs = append(errs, err)
-	} else if err := c.checkIdentity(s.identity); err != nil {
-		errs = append(errs, err)
+
+	s.identity, err = IdentityOf(chain[0])
+	if err == nil {
+		err = c.checkIdentity(s.identity)
 	}
+	errs = append(errs, err)
+
 	for _, host := range c.Hosts {
 		if err := chain[0].VerifyHostname(host); err != nil {
 			errs = append(errs, fmt.Errorf("clients use the host %s, which is not in the certificate: %w", host, err))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return errorf("%w", err)
 	}
 	return nil
 }
 
-// checkIdentity returns an error if a certificate of this process has another owner.
+// checkIdentity returns an error if this process's certificate was issued to someone else.
 func (c *Config) checkIdentity(got Identity) error {
 	want := Identity{Cluster: cmp.Or(c.Cluster, got.Cluster), Role: c.Role, Name: cmp.Or(c.Name, got.Name)}
 	if got != want {
@@ -118,20 +128,32 @@ func usages(role Role) []x509.ExtKeyUsage {
 	return []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 }
 
-// usageNames are the names of usages as OpenSSL and certificate authorities have them.
-var usageNames = map[x509.ExtKeyUsage]string{x509.ExtKeyUsageServerAuth: "serverAuth", x509.ExtKeyUsageClientAuth: "clientAuth"}
+// usageNames spells the usages as OpenSSL and certificate authorities do.
+var usageNames = map[x509.ExtKeyUsage]string{
+	x509.ExtKeyUsageServerAuth: "serverAuth",
+	x509.ExtKeyUsageClientAuth: "clientAuth",
+}
 
-// verifyChain checks a certificate, the first of chain, with the CAs of this set. expires is
-// when the certificate or one of its CAs expires.
-func (s *set) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) (expires time.Time, err error) {
-	options := x509.VerifyOptions{Roots: s.pool, Intermediates: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}}
+// verifyChain verifies the first certificate of chain against the set's CAs. It returns the time
+// at which that certificate or one of its issuers expires.
+func (s *set) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) (time.Time, error) {
+	options := x509.VerifyOptions{
+		Roots:         s.pool,
+		Intermediates: x509.NewCertPool(),
+		CurrentTime:   now,
+		KeyUsages:     []x509.ExtKeyUsage{usage},
+	}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}
+
 	verified, err := chain[0].Verify(options)
 	if err != nil {
-		return expires, explainInvalid(chain[0], err, usage, now)
+		return time.Time{}, explainInvalid(chain[0], err, usage, now)
 	}
+
+	// The certificate remains valid for as long as any path to a CA does.
+	var expires time.Time
 	for _, path := range verified {
 		earliest := slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 		if earliest.NotAfter.After(expires) {
@@ -144,27 +166,30 @@ func (s *set) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now
 // errUnknownCA means that ca.crt lacks the CA that has signed a certificate.
 var errUnknownCA = errors.New("no CA in " + CAFile + " has signed the certificate")
 
-// explainInvalid says in an operator's words why a certificate is not valid.
+// explainInvalid translates a verification error into terms that an operator can act on.
 func explainInvalid(c *x509.Certificate, err error, usage x509.ExtKeyUsage, now time.Time) error {
 	if err := checkDates(c, now); err != nil {
 		return err
 	}
+
 	var unknown x509.UnknownAuthorityError
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.As(err, &unknown):
 		return fmt.Errorf("%w: it comes from %q", errUnknownCA, c.Issuer)
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
-		return fmt.Errorf("the certificate lacks the extended key usage %s: create it with serverAuth and clientAuth", usageNames[usage])
+		return fmt.Errorf("the certificate lacks the extended key usage %s: create it with serverAuth and clientAuth",
+			usageNames[usage])
 	}
 	return err
 }
 
-// checkDates returns an error if a certificate is not valid yet, or not any more.
+// checkDates returns an error if a certificate is not valid yet or has expired.
 func checkDates(c *x509.Certificate, now time.Time) error {
 	switch {
 	case now.Before(c.NotBefore):
-		return fmt.Errorf("the certificate of %s is valid only from %s on", c.Subject, c.NotBefore.UTC().Format(time.RFC3339))
+		from := c.NotBefore.UTC().Format(time.RFC3339)
+		return fmt.Errorf("the certificate of %s is valid only from %s on", c.Subject, from)
 	case now.After(c.NotAfter):
 		return fmt.Errorf("the certificate of %s expired at %s", c.Subject, c.NotAfter.UTC().Format(time.RFC3339))
 	}

@@ -1,6 +1,6 @@
 // Package certs secures connections with TLS, and identifies the processes at both ends. A Store
-// has the certificates of one process, and reads them again when their files change. Package transport
-// uses a Store between processes, package httpguard for HTTP. The package creates no certificates: see
+// holds the certificates of one process and reloads them when their files change. Package transport
+// uses a Store between processes, and package httpguard uses it for HTTP. To create certificates, see
 // package ca.
 package certs
 
@@ -24,27 +24,27 @@ const (
 	checkInterval = time.Second
 )
 
-// Config says whose certificates a Store has. Dir and Role are required. Servers also need
+// Config describes whose certificates a Store holds. Dir and Role are required. Servers also require
 // Cluster and Name.
 type Config struct {
 	Dir     string // the directory with the files that Files and CAFile name
 	Cluster string // the cluster name in all certificates; for a client, "" means the one in its certificate
 	Role    Role
-	Name    string // the process name that the certificate must have; "" accepts any
+	Name    string // the process name that the certificate must contain; "" accepts any
 	// Hosts are the host names and IP addresses that HTTP clients use to reach this process. The
-	// certificate must have all hosts.
+	// certificate must be valid for all of them.
 	Hosts  []string
 	Logger *slog.Logger // without a Logger, nothing is logged
 }
 
-// Revocations says which certificates are revoked. Its method must not block: the Store calls the method at each
+// Revocations tells a Store which certificates are revoked. Revoked must not block, because it is called for each
 // handshake and HTTP request, and every second for each connection.
 type Revocations interface {
 	// Revoked reports whether a peer's certificate is revoked, by its subject or its serial number.
 	Revoked(p *Peer) bool
 }
 
-// Store has the certificates of a process. It reads the files again every 10 seconds. New
+// Store holds the certificates of a process. It reloads the files every 10 seconds. New
 // certificates are used only if they pass all startup checks. Its methods are safe for
 // concurrent use.
 type Store struct {
@@ -62,7 +62,7 @@ type Store struct {
 		sync.Mutex
 		failure string // the error of the last attempt, or "" if the files are in use
 	}
-	mu       sync.Mutex // mu guards the fields below
+	mu       sync.Mutex // guards the fields below
 	conns    map[*Conn]struct{}
 	replaced map[string]time.Time // when each old certificate that conns may still use was replaced, by serial number
 
@@ -81,12 +81,15 @@ func Open(c Config) (*Store, error) {
 			return nil, fmt.Errorf("certificates: %w", err)
 		}
 	}
+
 	first, err := load(&c, time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("certificates in %s: %w", c.Dir, err)
 	}
+
 	s := &Store{config: c, log: c.Logger, conns: map[*Conn]struct{}{}, replaced: map[string]time.Time{}}
 	s.current.Store(first)
+
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.running.Go(func() { s.run(ctx) })
@@ -112,6 +115,7 @@ func (s *Store) run(ctx context.Context) {
 	check := time.NewTicker(checkInterval)
 	defer poll.Stop()
 	defer check.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -125,25 +129,29 @@ func (s *Store) run(ctx context.Context) {
 }
 
 // Reload reads the files now. If their contents have changed and pass all checks, new connections use the
-// new contents. Otherwise the Store keeps the certificates that it has, and logs and returns the error.
+// new contents. If a check fails, the Store keeps its current certificates, and both logs and returns the error.
 func (s *Store) Reload() error {
 	s.reload.Lock()
 	defer s.reload.Unlock()
+
 	now := time.Now()
 	old := s.current.Load()
 	next, err := load(&s.config, now)
-	switch {
-	case err != nil:
+	if err != nil {
 		s.reloadFailed.Store(true)
 		if text := err.Error(); text != s.reload.failure { // files often change one after another
 			s.reload.failure = text
 			s.log.Error("new certificates rejected; the old ones stay in use", "dir", s.config.Dir, "err", err)
 		}
 		return fmt.Errorf("reload the certificates in %s: %w", s.config.Dir, err)
-	case !next.files.equal(old.files):
-		s.replace(old, next, now)
-		s.log.Info("certificates reloaded", "dir", s.config.Dir, "serial", next.serial, "expires", next.expires.UTC().Format(time.RFC3339))
 	}
+
+	if !next.files.equal(old.files) {
+		s.replace(old, next, now)
+		s.log.Info("certificates reloaded",
+			"dir", s.config.Dir, "serial", next.serial, "expires", next.expires.UTC().Format(time.RFC3339))
+	}
+
 	s.reload.failure = ""
 	s.reloadFailed.Store(false)
 	return nil
@@ -165,13 +173,14 @@ func (s *Store) Identity() Identity { return s.current.Load().identity }
 
 // Expires returns the earliest expiry of the process's own certificate and of the CAs that it trusts.
 func (s *Store) Expires() (earliest time.Time) {
-	now := s.current.Load()
-	if now.own != nil {
-		earliest = now.own.Leaf.NotAfter
+	current := s.current.Load()
+	if current.own != nil {
+		earliest = current.own.Leaf.NotAfter
 	}
-	for _, a := range now.caCerts {
-		if earliest.IsZero() || a.NotAfter.Before(earliest) {
-			earliest = a.NotAfter
+
+	for _, ca := range current.caCerts {
+		if earliest.IsZero() || ca.NotAfter.Before(earliest) {
+			earliest = ca.NotAfter
 		}
 	}
 	return earliest
@@ -187,7 +196,8 @@ func (s *Store) CheckOwner(role Role, name string) error {
 func (s *Store) Generation() any { return s.current.Load() }
 
 // ErrInUse means that another server of this process has reserved the Store.
-var ErrInUse = errors.New("the certificates are in use: another server of this process uses them, or has not stopped yet")
+var ErrInUse = errors.New(
+	"the certificates are in use: another server of this process uses them, or has not stopped yet")
 
 // Reserve gives the Store to one server, until the server calls release. A server reserves the Store before it
 // calls SetRevocations and OnRejection. Otherwise a second server could replace the revocations of a running one.
@@ -198,7 +208,7 @@ func (s *Store) Reserve() (release func(), err error) {
 	return sync.OnceFunc(func() { s.isReserved.Store(false) }), nil
 }
 
-// SetRevocations sets what is revoked. Until the first call, nothing is.
+// SetRevocations sets the source of revocations. Until it is called, no certificate counts as revoked.
 func (s *Store) SetRevocations(r Revocations) { s.revocations.Store(&r) }
 
 // Rejection is a TLS handshake that was rejected because of the other side's certificate.
@@ -208,8 +218,8 @@ type Rejection struct {
 	Err              error
 }
 
-// OnRejection sets a function that is called for each Rejection. It must not block. It returns whether the
-// Store logs the rejection. Until the first call, the Store logs all.
+// OnRejection registers a function that is called for each Rejection. The function must not block, and its result
+// decides whether the Store logs the rejection. By default, the Store logs every rejection.
 func (s *Store) OnRejection(report func(Rejection) (mayLog bool)) { s.onRejection.Store(&report) }
 
 var errRevoked = errors.New("the certificate is revoked")
@@ -225,10 +235,11 @@ func (s *Store) checkRevoked(p *Peer) error {
 
 // IsCA reports whether a serial number is that of a certificate in ca.crt.
 func (s *Store) IsCA(serial string) bool {
-	return slices.ContainsFunc(s.current.Load().caCerts, func(c *x509.Certificate) bool { return serialOf(c) == serial })
+	hasSerial := func(c *x509.Certificate) bool { return serialOf(c) == serial }
+	return slices.ContainsFunc(s.current.Load().caCerts, hasSerial)
 }
 
-// HasIssuer reports whether a serial number is that of an intermediate certificate that this process presents with its own.
+// HasIssuer reports whether a serial number belongs to an intermediate certificate in this process's own chain.
 func (s *Store) HasIssuer(serial string) bool {
 	own := s.current.Load().own
 	return own != nil && slices.ContainsFunc(own.Certificate[1:], func(raw []byte) bool {
@@ -251,9 +262,12 @@ func (s *Store) checkConns(now time.Time) {
 		delete(s.replaced, serial)
 	}
 	s.mu.Unlock()
+
 	for serial, at := range unused {
-		s.log.Info("the last connection with a replaced certificate has closed", "serial", serial, "after", time.Since(at).Round(time.Millisecond))
+		s.log.Info("the last connection with a replaced certificate has closed",
+			"serial", serial, "after", time.Since(at).Round(time.Millisecond))
 	}
+
 	for _, c := range all {
 		c.recheck(now)
 	}
@@ -272,14 +286,20 @@ type FileSerial struct{ File, Serial string }
 
 // Stats returns the Store's stats.
 func (s *Store) Stats() Stats {
-	now := s.current.Load()
-	out := Stats{ReloadFailed: s.reloadFailed.Load(), Rejected: s.rejected.Load(), Expiries: map[FileSerial]time.Time{}, Connections: map[string]int{now.serial: 0}}
+	out := Stats{
+		ReloadFailed: s.reloadFailed.Load(),
+		Rejected:     s.rejected.Load(),
+		Expiries:     map[FileSerial]time.Time{},
+		Connections:  map[string]int{s.current.Load().serial: 0},
+	}
+
 	s.mu.Lock()
 	for c := range s.conns {
 		out.Connections[c.set.serial]++
 	}
 	s.mu.Unlock()
 	delete(out.Connections, "") // a client may have no certificate
+
 	for certificate, validity := range s.Validities() {
 		out.Expiries[certificate] = validity.Until
 	}

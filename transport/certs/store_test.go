@@ -75,11 +75,17 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 		"of a client":        {custom(func(c *x509.Certificate) { c.URIs[0].Path = "/client/n1" }), "belongs to holdfast://shop/client/n1"},
 		"of another cluster": {custom(func(c *x509.Certificate) { c.URIs[0].Host = "mall" }), "belongs to holdfast://mall/node/n1"},
 		"without the host":   {custom(func(c *x509.Certificate) { c.DNSNames = []string{"n2.example"} }), "n1.example"},
-		"for servers only":   {custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }), "lacks the extended key usage clientAuth"},
-		"for clients only":   {custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }), "lacks the extended key usage serverAuth"},
-		"no CA":              {write(certs.CAFile, func([]byte) []byte { return nil }), "ca.crt has no certificate"},
-		"CA truncated":       {write(certs.CAFile, func(b []byte) []byte { return b[:len(b)/2] }), "truncated"},
-		"CA damaged":         {write(certs.CAFile, func(b []byte) []byte { return append(b, "garbage"...) }), "not part of a certificate"},
+		"for servers only": {
+			custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }),
+			"lacks the extended key usage clientAuth",
+		},
+		"for clients only": {
+			custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }),
+			"lacks the extended key usage serverAuth",
+		},
+		"no CA":        {write(certs.CAFile, func([]byte) []byte { return nil }), "ca.crt has no certificate"},
+		"CA truncated": {write(certs.CAFile, func(b []byte) []byte { return b[:len(b)/2] }), "truncated"},
+		"CA damaged":   {write(certs.CAFile, func(b []byte) []byte { return append(b, "garbage"...) }), "not part of a certificate"},
 		"CA is a leaf": {write(certs.CAFile, func([]byte) []byte {
 			text, err := os.ReadFile(filepath.Join(newDir(t, a, identity(certs.Node, "n1")), certs.NodeFile))
 			must(t, err)
@@ -107,7 +113,10 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 			dir := newDir(t, a, identity(certs.Node, "n1"))
 			registry := prometheus.NewRegistry()
 			log := new(bytes.Buffer)
-			config := certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Name: "n1", Hosts: []string{"n1.example"}, Logger: slog.New(slog.NewTextHandler(log, nil))}
+			config := certs.Config{
+				Dir: dir, Cluster: "shop", Role: certs.Node, Name: "n1", Hosts: []string{"n1.example"},
+				Logger: slog.New(slog.NewTextHandler(log, nil)),
+			}
 			s, err := certs.Open(config)
 			must(t, err)
 			defer s.Close()
@@ -119,7 +128,8 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 					t.Errorf("reload: got %v, want %q", err, c.want)
 				}
 			}
-			if s.Generation() != before || gauge(t, registry, "holdfast_certificate_reload_failed") != 1 || strings.Count(log.String(), "the old ones stay in use") != 1 {
+			if s.Generation() != before || gauge(t, registry, "holdfast_certificate_reload_failed") != 1 ||
+				strings.Count(log.String(), "the old ones stay in use") != 1 {
 				t.Errorf("want the old certificates, a metric and one line in the log; got %s", log)
 			}
 			if s, err := certs.Open(config); err == nil {

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Stage says how close a certificate or a token is to its expiry. A higher stage is more urgent.
+// Stage describes how close a certificate or a token is to its expiry. A higher stage is more urgent.
 type Stage int
 
-// These are the stages. They begin well after two thirds of the lifetime, when tools such as cert-manager renew.
+// The stages. StageSoon begins well after two thirds of the lifetime, which is when tools such as cert-manager renew.
 const (
 	StageValid    Stage = iota
 	StageSoon           // the last fifth of the lifetime, but at most 30 days
@@ -17,7 +17,7 @@ const (
 	StageExpired
 )
 
-// String returns the stage as a label of metrics.
+// String returns the stage's name, as used in metric labels.
 func (s Stage) String() string { return [...]string{"valid", "soon", "imminent", "expired"}[s] }
 
 // Validity is the period in which a certificate or a token is valid.

@@ -100,6 +100,7 @@ func (c *Clock) read() (local, cluster time.Time) {
 	if median == nil || now.Sub(median.at) >= refreshInterval {
 		median = c.refresh()
 	}
+
 	age := now.Sub(median.at)
 	switch then := local.Add(-age); {
 	case then.Before(median.earliest):

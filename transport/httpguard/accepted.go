@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Conn is what this package knows of an accepted connection. A server whose protocol is not HTTP checks its commands
-// with a Conn. It is safe for concurrent use.
+// Conn describes an accepted connection. Servers for protocols other than HTTP use it to apply this package's checks
+// to their commands. It is safe for concurrent use.
 type Conn struct {
 	limited *limitedConn // nil if no Listener has accepted the connection
 	client  *clientConn  // nil without TLS
@@ -24,7 +24,7 @@ func ConnOf(c net.Conn) (out Conn) {
 	return out
 }
 
-// IsOverLimit reports whether the connection is beyond the limit. The server should say so, and close the connection.
+// IsOverLimit reports whether the connection exceeds the limit. If so, the server should send an error and close it.
 func (c Conn) IsOverLimit() bool { return c.limited != nil && c.limited.isOverLimit }
 
 // MarkAuthenticated notes that the client has presented a valid credential, so its connection keeps its slot.
@@ -32,22 +32,24 @@ func (c Conn) MarkAuthenticated() {
 	if c.limited == nil || c.limited.isAuthenticated.Swap(true) {
 		return
 	}
+
 	l := c.limited.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.removeAnonymous(c.limited)
 }
 
-// WasPaused reports whether the process has been paused since the connection was accepted. The connection is closed
-// then, and its commands must not run. Ask after a command's deadline is set, as with AbortIfPaused.
+// WasPaused reports whether the process has been paused since the connection was accepted. In that case the connection
+// is closed and its commands must not run. As with AbortIfPaused, call it after setting a command's deadline.
 func (c Conn) WasPaused() bool { return c.limited != nil && c.limited.wasPaused() }
 
-// PlainSocket returns the system's socket, for writes that must not block. It returns nil if the connection has TLS,
-// or no such socket. A read from it would bypass the check for pauses.
+// PlainSocket returns the underlying socket for non-blocking writes, or nil if the connection uses TLS or is not
+// backed by a socket. Do not read from the socket, because that would bypass the check for pauses.
 func (c Conn) PlainSocket() syscall.RawConn {
 	if c.limited == nil || c.client != nil {
 		return nil
 	}
+
 	socket, ok := c.limited.Conn.(syscall.Conn)
 	if !ok {
 		return nil
@@ -56,7 +58,7 @@ func (c Conn) PlainSocket() syscall.RawConn {
 	return raw
 }
 
-// Certificate returns the client's certificate, or nil if the client has presented none of this cluster.
+// Certificate returns the client's certificate, or nil unless the client presented one that belongs to this cluster.
 func (c Conn) Certificate() *certs.Peer {
 	if c.client == nil {
 		return nil
@@ -64,7 +66,7 @@ func (c Conn) Certificate() *certs.Peer {
 	return c.client.secured.Peer()
 }
 
-// Err returns why the client's certificate is not valid any more, or nil. A connection whose certificate has expired
+// Err returns an error if the client's certificate is no longer valid. A connection whose certificate has expired
 // or was revoked is closed within a second, even if it is idle.
 func (c Conn) Err() error {
 	if c.client == nil {

@@ -52,7 +52,8 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 		network := memnet.New()
 		monotonic := monotonicClock()
 		rejected := 0
-		first := NewListener(listenAt(t, network, "server:80"), ConnLimits{MaxConns: 2}, func() time.Duration { return monotonic() + time.Duration(paused.Load()) }, slog.New(slog.DiscardHandler))
+		first := NewListener(listenAt(t, network, "server:80"), ConnLimits{MaxConns: 2},
+			func() time.Duration { return monotonic() + time.Duration(paused.Load()) }, slog.New(slog.DiscardHandler))
 		defer first.Close()
 		first.OnRejected = func() { rejected++ }
 		second := first.Share(listenAt(t, network, "server:6379"), "Redis", time.Second/2)
@@ -113,7 +114,9 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		if got, _ := io.ReadAll(plain); string(got) != "-ERR TLS\r\n" {
 			t.Errorf("without TLS: got %q", got)
 		}
-		client := tls.Client(dialFrom(t, network, "a", l), &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{own}, NextProtos: []string{"h2"}})
+		client := tls.Client(dialFrom(t, network, "a", l), &tls.Config{
+			InsecureSkipVerify: true, Certificates: []tls.Certificate{own}, NextProtos: []string{"h2"},
+		})
 		noError(t, client.Handshake())
 		c := ConnOf(acceptFrom(t, l))
 		if got := client.ConnectionState().NegotiatedProtocol; got != "" || c.Certificate().Subject != "client/ci" || c.Err() != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// limitedConn is a connection of a Listener. The connection counts until it is closed.
+// limitedConn is a connection accepted by a Listener. It counts towards the limit until it is closed.
 type limitedConn struct {
 	net.Conn
 	l           *Listener
@@ -22,7 +22,7 @@ type limitedConn struct {
 	isOverLimit bool         // the connection is beyond the limit, and has no slot
 	hasData     bool         // the client has sent something; only the reading goroutine uses this field
 	isStale     atomic.Bool  // the process was paused while the connection was open
-	requests    atomic.Int32 // Admit counts the requests here
+	requests    atomic.Int32 // maintained by Admit
 	acceptedAt  time.Duration
 
 	isAuthenticated atomic.Bool
@@ -35,25 +35,31 @@ type limitedConn struct {
 // errNoResponse is an error of Read after which net/http closes the connection without a response.
 var errNoResponse = &net.OpError{Op: "read", Err: net.ErrClosed}
 
-// Read implements net.Conn. Read warns if the client uses TLS and the server does not: the client sees
-// only that the response makes no sense.
+// Read implements net.Conn. It logs a warning if the client uses TLS and the server does not, because all
+// that the client sees is a malformed response.
 func (c *limitedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if n > 0 {
-		c.l.pacer.pace(c.l.pacer.now())
+	if n == 0 {
+		return 0, err
 	}
-	if n > 0 && c.wasPaused() {
+
+	c.l.pacer.pace(c.l.pacer.now())
+	if c.wasPaused() {
 		return 0, errNoResponse
 	}
-	if n > 0 && !c.hasData {
+
+	if !c.hasData {
 		c.hasData = true
 		if b[0] == certs.FirstByte && !c.l.isSecure {
-			c.l.wrongTLS.Do(func() {
-				c.l.log.Warn("a client uses TLS, but this server has no certificates: set --certs-dir, or connect without TLS", slog.String("protocol", c.l.protocol), slog.String("addr", c.from))
-			})
+			c.l.wrongTLS.Do(c.warnAboutTLS)
 		}
 	}
 	return n, err
+}
+
+func (c *limitedConn) warnAboutTLS() {
+	c.l.log.Warn("a client uses TLS, but this server has no certificates: set --certs-dir, or connect without TLS",
+		slog.String("protocol", c.l.protocol), slog.String("addr", c.from))
 }
 
 // Write implements net.Conn.
@@ -65,7 +71,7 @@ func (c *limitedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// pacedWrite is the size in bytes from which a write takes a turn. A shorter response belongs to the turn of its read.
+// pacedWrite is the smallest write, in bytes, that goes through the pacer. Pacing the read suffices for smaller ones.
 const pacedWrite = 4 << 10
 
 // Close implements net.Conn.
@@ -84,8 +90,8 @@ func closeWrite(c net.Conn) error {
 	return errors.ErrUnsupported
 }
 
-// wasPaused reports whether the process has been paused since the connection was accepted. wasPaused does not wait
-// for the next tick: after a pause, goroutines continue in any order.
+// wasPaused reports whether the process has been paused since the connection was accepted. It cannot rely on the
+// next tick to notice, because goroutines resume in any order after a pause.
 func (c *limitedConn) wasPaused() bool {
 	l := c.l
 	if l.clock()-time.Duration(l.pauses.ranAt.Load()) >= l.pauses.limit {
@@ -105,7 +111,7 @@ func AbortIfPaused(ctx context.Context) {
 	}
 }
 
-// probes are the paths that a client reaches at the limit of connections. Otherwise an orchestrator would
+// probes are the paths that remain available at the connection limit. Otherwise an orchestrator would
 // restart a process for being busy, and no console would learn why the process rejects clients.
 var probes = []string{"/livez", "/readyz", "/startupz", "/syncz", "/metrics", "/v1/report"}
 
@@ -113,7 +119,7 @@ var tooManyConnections = ErrorResponse{http.StatusTooManyRequests, "too-many-con
 	"this server has as many connections as it may have, or your address has as many as are still free; " +
 		"use fewer, or retry after Retry-After. Nothing was applied"}
 
-// Admit calls serve unless the request is beyond the limit of its Listener. Then Admit responds with 429.
+// Admit calls serve, or responds with 429 if the request exceeds the limit of its Listener.
 // Over HTTP/2, a connection's slot covers one request. Each further request in progress takes a slot
 // of its own, because a request takes as much memory as a connection.
 func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
@@ -138,6 +144,7 @@ func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 		serveStream(r, serve)
 		return
 	}
+
 	w.Header().Set("Retry-After", "1")
 	if isHTTP2 {
 		w = withoutBody{w}
@@ -145,7 +152,7 @@ func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 	tooManyConnections.Write(w)
 }
 
-// serveStream serves an HTTP/2 request whose memory a slot covers from now on.
+// serveStream serves an HTTP/2 request that has obtained a slot, which covers its memory from now on.
 func serveStream(r *http.Request, serve func()) {
 	if settle, ok := r.Context().Value(admittedKey{}).(func()); ok {
 		settle()
@@ -153,8 +160,8 @@ func serveStream(r *http.Request, serve func()) {
 	serve()
 }
 
-// withoutBody sends only the header of a response. Over HTTP/2, a body waits in memory until the client asks
-// for the body, and a header does not.
+// withoutBody sends only the header of a response. HTTP/2's flow control would let a client keep a body
+// waiting in memory, but it does not apply to headers.
 type withoutBody struct{ http.ResponseWriter }
 
 func (w withoutBody) WriteHeader(status int) {

@@ -1,7 +1,7 @@
 // Package httpguard protects an HTTP port: from web pages of other origins, from clients that open too
 // many connections, from requests that waited while the process was paused, and from handlers that panic.
 // Input and DecodeJSON reject the parts of a request that a handler would ignore.
-// With certificates the package adds TLS, and says who sent a request.
+// Given certificates, the package adds TLS and identifies the sender of each request.
 // A port with another protocol may share the guard: see ConnLimiter.Share and ConnOf.
 // Data nodes and coordinators use the package, which defines their error format and serves no routes.
 //
@@ -22,7 +22,8 @@ import (
 var (
 	badHost = ErrorResponse{http.StatusMisdirectedRequest, "host-not-allowed",
 		"the Host header must be an IP address, localhost or the server's advertised host; " +
-			"allow other names with --allowed-hosts. A proxy must pass on the client's header; in nginx: proxy_set_header Host $http_host. Nothing was applied"}
+			"allow other names with --allowed-hosts. A proxy must pass on the client's header; " +
+			"in nginx: proxy_set_header Host $http_host. Nothing was applied"}
 	badExpectation = ErrorResponse{http.StatusExpectationFailed, "expectation-failed",
 		"the Expect header is not supported; use 100-continue or leave it out. Nothing was applied"}
 )
@@ -53,13 +54,14 @@ func hostName(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// CheckHost returns an ErrorResponse if the Host header names another server, else nil. This
+// CheckHost returns an ErrorResponse if the Host header names another server. This
 // prevents DNS rebinding: a web page whose name resolves to this server's address sends its
 // own name.
 func (g *Guard) CheckHost(host string) *ErrorResponse {
 	if host == "" || g.allowAll { // browsers always send the header
 		return nil
 	}
+
 	name := hostName(host)
 	if g.hosts[name] {
 		return nil
@@ -70,15 +72,15 @@ func (g *Guard) CheckHost(host string) *ErrorResponse {
 	return &badHost
 }
 
-// IsBrowser reports whether a request may come from a web page. All browsers begin their User-Agent like this, and a
-// page cannot change that header in the requests that need no permission of the server.
+// IsBrowser reports whether a request may come from a web page. Every browser's User-Agent starts with "Mozilla/",
+// and a page cannot change that header without the server's permission.
 func IsBrowser(r *http.Request) bool {
 	agent := r.Header["User-Agent"]
 	return len(agent) > 0 && strings.HasPrefix(agent[0], "Mozilla/")
 }
 
-// CheckExpectation returns an ErrorResponse if a request over HTTP/2 expects anything other than 100-continue, else
-// nil. Over HTTP/1.1, net/http rejects such requests itself.
+// CheckExpectation returns an ErrorResponse if an HTTP/2 request expects anything other than 100-continue.
+// Over HTTP/1.1, net/http rejects such requests itself.
 func CheckExpectation(r *http.Request) *ErrorResponse {
 	if r.ProtoMajor < 2 || r.Header.Get("Expect") == "" { // net/http has removed 100-continue
 		return nil
@@ -93,6 +95,7 @@ func CheckCertificate(w http.ResponseWriter, r *http.Request) *ErrorResponse {
 	if r.TLS == nil {
 		return nil
 	}
+
 	c := RequestConn(r.Context()).client
 	if c != nil && c.outdated.Load() {
 		w.Header().Set("Connection", "close")
@@ -100,6 +103,7 @@ func CheckCertificate(w http.ResponseWriter, r *http.Request) *ErrorResponse {
 	if len(r.TLS.PeerCertificates) == 0 {
 		return nil
 	}
+
 	err := errors.New("the certificate cannot be checked")
 	if c != nil {
 		err = c.secured.Err()
@@ -107,8 +111,13 @@ func CheckCertificate(w http.ResponseWriter, r *http.Request) *ErrorResponse {
 	if err == nil {
 		return nil
 	}
+
 	w.Header().Set("Connection", "close")
-	return &ErrorResponse{http.StatusUnauthorized, "certificate-rejected", "your certificate is not valid any more: " + err.Error() + ". Nothing was applied"}
+	return &ErrorResponse{
+		Status: http.StatusUnauthorized,
+		Code:   "certificate-rejected",
+		Detail: "your certificate is not valid any more: " + err.Error() + ". Nothing was applied",
+	}
 }
 
 // IsLocal reports whether a request comes from the server's own machine: its source is a loopback address,
@@ -117,6 +126,7 @@ func IsLocal(r *http.Request) bool {
 	if r.Header["Forwarded"] != nil || r.Header["X-Forwarded-For"] != nil || r.Header["Via"] != nil {
 		return false
 	}
+
 	remote, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil {
 		return false
@@ -125,6 +135,7 @@ func IsLocal(r *http.Request) bool {
 	if caller.IsLoopback() {
 		return true
 	}
+
 	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	if !ok {
 		return false
@@ -140,6 +151,7 @@ func LogPanic(log *slog.Logger, r *http.Request) {
 	if reason == nil {
 		return
 	}
+
 	if reason != http.ErrAbortHandler { //nolint:errorlint // the value of a panic is never a wrapped error
 		log.Error("HTTP handler panicked; connection closed", slog.String("method", r.Method),
 			slog.String("panic", fmt.Sprint(reason)), slog.String("stack", string(debug.Stack())))

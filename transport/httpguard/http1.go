@@ -67,7 +67,7 @@ func (c *http1Conn) Read(b []byte) (n int, err error) {
 	return size, err
 }
 
-// firstLines returns the size of the text up to the end of line number limit, and the number of line ends in that part.
+// firstLines returns the length of the first limit lines of text, and the number of newlines in them.
 func firstLines(text []byte, limit int) (size, lines int) {
 	if lines = bytes.Count(text, []byte{'\n'}); lines <= limit {
 		return len(text), lines
@@ -78,7 +78,7 @@ func firstLines(text []byte, limit int) (size, lines int) {
 	return size, limit
 }
 
-// rejectHeader responds like net/http does to a header with too many bytes.
+// rejectHeader sends the same response that net/http sends for an oversized header, and closes the connection.
 func (c *http1Conn) rejectHeader() error {
 	_ = c.SetDeadline(time.Now().Add(time.Second))
 	_, _ = io.WriteString(c.Conn, "HTTP/1.1 431 Request Header Fields Too Large\r\n"+

@@ -10,7 +10,7 @@ import (
 // MaxConcurrentStreams is the number of requests that a client may have in progress on one HTTP/2 connection.
 const MaxConcurrentStreams = 250
 
-// http2Config limits what a connection has received and no handler has read, because no budget counts it.
+// http2Config limits the data that a connection buffers for its handlers, because no budget accounts for it.
 func http2Config(limits ConnLimits, writeTimeout time.Duration) *http.HTTP2Config {
 	frame := 64 << 10
 	window := 256 << 10
@@ -18,9 +18,13 @@ func http2Config(limits ConnLimits, writeTimeout time.Duration) *http.HTTP2Confi
 		frame = 16 << 10
 		window = 64 << 10
 	}
+
 	return &http.HTTP2Config{
-		MaxConcurrentStreams: MaxConcurrentStreams, WriteByteTimeout: writeTimeout,
-		MaxReadFrameSize: frame, MaxReceiveBufferPerConnection: window, MaxReceiveBufferPerStream: window,
+		MaxConcurrentStreams:          MaxConcurrentStreams,
+		WriteByteTimeout:              writeTimeout,
+		MaxReadFrameSize:              frame,
+		MaxReceiveBufferPerConnection: window,
+		MaxReceiveBufferPerStream:     window,
 	}
 }
 
@@ -30,12 +34,12 @@ type http2Conn struct {
 	net.Conn
 	*httpState
 	headers    *headerReader
-	isRejected bool          // a header was invalid, or got no memory
-	writing    chan struct{} // the channel holds a token during a write
-	reads      atomic.Int32  // the reads since the last write has ended
+	isRejected bool          // a header was invalid, or there was no memory for it
+	writing    chan struct{} // holds a token during a write
+	reads      atomic.Int32  // the number of reads since the last write finished
 }
 
-// maxReadsPerWrite is how many reads may pass one write. net/http needs two for a frame.
+// maxReadsPerWrite is how many reads may proceed while a write is blocked. net/http reads twice per frame.
 const maxReadsPerWrite = 256
 
 func newHTTP2Conn(c net.Conn, state *httpState, maxHeaderBytes int) *http2Conn {
@@ -51,6 +55,7 @@ func newHTTP2Conn(c net.Conn, state *httpState, maxHeaderBytes int) *http2Conn {
 // Read implements net.Conn.
 func (c *http2Conn) Read(b []byte) (int, error) {
 	if c.reads.Add(1) > maxReadsPerWrite {
+		// Wait for the write in progress, if there is one.
 		c.writing <- struct{}{}
 		<-c.writing
 	}

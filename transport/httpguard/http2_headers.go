@@ -28,7 +28,7 @@ type headerReader struct {
 	decoder   *hpack.Decoder
 
 	preface string // the part of the preface that has not arrived yet
-	frame   []byte // the header of the current frame, and the payload too if it has header fields
+	frame   []byte // the current frame's header, followed by its payload if that contains header fields
 	skip    int    // the bytes that remain of any other frame
 
 	request headerCounts
@@ -37,7 +37,7 @@ type headerReader struct {
 // headerCounts describe the header that is being decoded.
 type headerCounts struct {
 	bytes, trailers int
-	isRequest       bool // the header has a method, so it is no trailer
+	isRequest       bool // the header contains a method, so it is not a trailer
 }
 
 func newHeaderReader(maxBytes int, onRequest func(headerBytes int) bool) *headerReader {
@@ -73,11 +73,11 @@ func (c *headerReader) read(b []byte) bool {
 	return true
 }
 
-// missing returns how many bytes the current frame still lacks, or its header while that is incomplete.
+// missing returns the number of bytes needed to complete the current frame's header or, after that, its payload.
 func (c *headerReader) missing() int {
 	size := frameHeaderSize
 	if len(c.frame) >= frameHeaderSize {
-		size += int(binary.BigEndian.Uint32(c.frame) >> 8)
+		size += int(binary.BigEndian.Uint32(c.frame) >> 8) // the length occupies the first three bytes
 	}
 	return size - len(c.frame)
 }
@@ -97,7 +97,10 @@ func (c *headerReader) readFrame() bool {
 
 	fields, ok := fieldsOf(kind, flags, c.frame[frameHeaderSize:])
 	c.frame = c.frame[:0]
-	if _, err := c.decoder.Write(fields); err != nil || !ok {
+	if !ok {
+		return false
+	}
+	if _, err := c.decoder.Write(fields); err != nil {
 		return false
 	}
 	return flags&flagEndHeaders == 0 || c.endHeader()
@@ -113,6 +116,7 @@ func fieldsOf(kind, flags byte, payload []byte) (fields []byte, ok bool) {
 	if kind == frameHeaders && flags&flagPriority != 0 {
 		start += prioritySize
 	}
+
 	if start > end {
 		return nil, false
 	}

@@ -9,20 +9,20 @@ import (
 
 // All sizes are in bytes.
 const (
-	// newStreamMemory is what a stream holds besides its header until its handler has a slot.
+	// newStreamMemory is the memory of a stream, apart from its header, until its handler obtains a slot.
 	newStreamMemory = 8 << 10
-	// unsentResponseMemory is what it holds after the handler has returned: stacks and a buffer.
+	// unsentResponseMemory is the memory of a stream after its handler has returned: stacks and a buffer.
 	unsentResponseMemory = 24 << 10
-	// fieldMemory is what a header field takes besides its text.
+	// fieldMemory is the overhead of a header field beyond its text.
 	fieldMemory = 100
 
 	// handlerWait is how long a connection waits for its handlers to catch up, before it reads the next request.
 	handlerWait = 100 * time.Millisecond
 )
 
-// streamLimit bounds the memory of the HTTP/2 streams that have no slot. A stream has none before Admit, and none
-// between the end of its handler and the last byte of its response. A client can keep 250 streams of each connection in
-// these states. Beyond the limit, the connection that holds the most is closed, but an anonymous one first.
+// streamLimit bounds the memory of HTTP/2 streams that no slot covers, which is the case before Admit and again
+// between the end of the handler and the last byte of the response. A client can keep 250 streams per connection in
+// these states. When the limit is exceeded, the connection that holds the most is closed, starting with anonymous ones.
 type streamLimit struct {
 	limit int
 
@@ -40,10 +40,10 @@ func newStreamLimit(maxConns int) *streamLimit {
 type streamAccount struct {
 	shared   *streamLimit
 	conn     *limitedConn
-	progress chan struct{} // the channel receives a token when a stream leaves pending
+	progress chan struct{} // receives a token when a stream leaves pending
 
 	bytes int
-	// pending has the sizes of the streams before Admit, in ascending order. net/http responds to a malformed request
+	// pending holds the sizes of the streams before Admit, in ascending order. net/http responds to a malformed request
 	// without a handler, so such a stream stays here until the connection closes.
 	pending []int
 }
@@ -100,6 +100,7 @@ func (a *streamAccount) chargeUntilSent(w http.ResponseWriter, r *http.Request) 
 	if !ok || !a.charge(size) {
 		return
 	}
+
 	closed := notifier.CloseNotify()
 	go func() {
 		<-closed
@@ -140,13 +141,13 @@ func (l *streamLimit) remove(a *streamAccount) {
 	delete(l.accounts, a)
 }
 
-// worstAccount returns the account whose connection to close. The caller holds mu.
+// worstAccount returns the account whose connection should be closed first. The caller holds mu.
 func (l *streamLimit) worstAccount() (worst *streamAccount) {
 	most := 0
 	for a := range l.accounts {
 		bytes := a.bytes
 		if bytes > 0 && !a.conn.isAuthenticated.Load() {
-			bytes += l.bytes
+			bytes += l.bytes // rank it above every authenticated connection
 		}
 		if bytes > most {
 			worst = a

@@ -10,13 +10,13 @@ import (
 	"strings"
 )
 
-// Input is what the handler of a route reads. The zero value is a handler that reads only the path.
+// Input declares which parts of a request a handler reads. The zero value describes a handler that reads only the path.
 type Input struct {
 	Parameters  []string // query parameters; only a name that ends with [] may be repeated
 	ParsesQuery bool     // the handler itself rejects unknown and repeated parameters
-	Headers     []string // the handler honours these of the fields in checkField, in their canonical form
+	Headers     []string // the fields checked by checkField that the handler honours, in canonical form
 	HasBody     bool
-	// Reject sends the response to other input. If it is nil, the response is sent as it is.
+	// Reject, if set, sends the rejection of any other input. The default is ErrorResponse.Write.
 	Reject func(http.ResponseWriter, *http.Request, *ErrorResponse)
 }
 
@@ -40,6 +40,7 @@ func (in Input) check(r *http.Request) *ErrorResponse {
 			return rejection
 		}
 	}
+
 	if !in.HasBody && hasBody(r) {
 		return badBody.withDetail("a " + r.Method + " of this path takes no body; leave it out")
 	}
@@ -68,12 +69,15 @@ func (in Input) checkQuery(text string) *ErrorResponse {
 	if err != nil {
 		return badParameter.withDetail("the query is not valid: " + err.Error())
 	}
+
 	for name, values := range query {
 		switch {
 		case len(in.Parameters) == 0:
 			return badParameter.withDetail(fmt.Sprintf("unknown query parameter %.40q; this path takes none", name))
 		case !slices.Contains(in.Parameters, name):
-			return badParameter.withDetail(fmt.Sprintf("unknown query parameter %.40q; this path takes %s", name, strings.Join(in.Parameters, ", ")))
+			known := strings.Join(in.Parameters, ", ")
+			detail := fmt.Sprintf("unknown query parameter %.40q; this path takes %s", name, known)
+			return badParameter.withDetail(detail)
 		case len(values) > 1 && !strings.HasSuffix(name, "[]"):
 			return badParameter.withDetail(fmt.Sprintf("the query has %q more than once; send it once", name))
 		}
@@ -81,8 +85,8 @@ func (in Input) checkQuery(text string) *ErrorResponse {
 	return nil
 }
 
-// hasBody reads a byte of a body without a length, because some clients and proxies send an empty one.
-// The server's ReadTimeout limits the wait.
+// hasBody reports whether a request's body is non-empty. If the length is unknown, it reads one byte, because some
+// clients and proxies send an empty body that way. The server's ReadTimeout limits the wait.
 func hasBody(r *http.Request) bool {
 	if r.ContentLength >= 0 {
 		return r.ContentLength > 0
@@ -92,8 +96,11 @@ func hasBody(r *http.Request) bool {
 }
 
 const (
-	conditionAdvice = "send If-Match or If-None-Match with a request for one key, or conditions in the body of a batch or a transaction"
-	retryAdvice     = "a write of one key and a transaction take Idempotency-Key, and an admin command takes Holdfast-Operation-Id"
+	conditionAdvice = "send If-Match or If-None-Match with a request for one key, " +
+		"or conditions in the body of a batch or a transaction"
+	retryAdvice = "a write of one key and a transaction take Idempotency-Key, " +
+		"and an admin command takes Holdfast-Operation-Id"
+	cursorAdvice = "only a GET of a watch takes it, and a POST has its cursor in the body"
 )
 
 // checkField rejects a header field that asks for something that the handler does not do. Other fields pass, because
@@ -103,14 +110,15 @@ func (in Input) checkField(r *http.Request, name string, lines []string) *ErrorR
 	case "If-Match":
 		return in.requireHonoured(name, badCondition, conditionAdvice)
 	case "Last-Event-Id":
-		return in.requireHonoured(name, badCursor, "only a GET of a watch takes it, and a POST has its cursor in the body")
+		return in.requireHonoured(name, badCursor, cursorAdvice)
 	case "Holdfast-Operation-Id", "Holdfast-Restore":
 		if len(lines) > 1 || lines[0] == "" {
 			return badHeader.withDetail(name + " is repeated or empty; send one ID")
 		}
 	}
+
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
-		return nil // a read is safe to retry, and status 200 says that the response is whole and current
+		return nil // a read is safe to retry, and status 200 shows that the response is complete and current
 	}
 	return in.checkWriteField(r.Header, name, lines)
 }
@@ -145,7 +153,8 @@ func (in Input) requireHonoured(name string, rejection ErrorResponse, advice str
 }
 
 func rejectPart(field string) *ErrorResponse {
-	return partialValue.withDetail(field + " is not supported, because a write replaces or deletes the whole value; send the whole value without it")
+	return partialValue.withDetail(field + " is not supported, because a write replaces or deletes the whole value; " +
+		"send the whole value without it")
 }
 
 func isOnly(lines []string, value string) bool {

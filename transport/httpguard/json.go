@@ -18,6 +18,7 @@ func DecodeJSON(body []byte, into any, options ...json.Options) error {
 	if err == nil {
 		return nil
 	}
+
 	semantic, ok := errors.AsType[*json.SemanticError](err)
 	if !ok {
 		return errors.New("the body is not valid JSON: " + strings.TrimPrefix(err.Error(), "jsontext: "))
@@ -25,6 +26,7 @@ func DecodeJSON(body []byte, into any, options ...json.Options) error {
 	if semantic.JSONPointer == "" {
 		return errors.New("the body is not valid: want a JSON object")
 	}
+
 	cause := "want " + describeType(semantic.GoType)
 	if semantic.Err != nil {
 		cause = semantic.Err.Error()
@@ -32,7 +34,7 @@ func DecodeJSON(body []byte, into any, options ...json.Options) error {
 	return fmt.Errorf("the body is not valid at %.64q: %s", semantic.JSONPointer, cause)
 }
 
-// describeType returns the JSON that the decoder takes for a type.
+// describeType describes the JSON value that the decoder expects for a Go type.
 func describeType(t reflect.Type) string {
 	if t == nil {
 		return "another type"
@@ -40,6 +42,7 @@ func describeType(t reflect.Type) string {
 	if reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
 		return "a string"
 	}
+
 	switch t.Kind() {
 	case reflect.Pointer:
 		return describeType(t.Elem())
@@ -52,10 +55,11 @@ func describeType(t reflect.Type) string {
 	case reflect.Struct:
 		return "an object"
 	case reflect.Slice:
-		if t.Elem().Kind() != reflect.Uint8 {
-			return "a list"
+		if t.Elem().Kind() == reflect.Uint8 {
+			return "a string" // in base64
 		}
+		return "a list"
 	default:
+		return "a string"
 	}
-	return "a string"
 }

@@ -9,7 +9,7 @@ const (
 	// buffersPerSocket counts the send buffer twice, because the kernel lets the last packet exceed it.
 	buffersPerSocket = 3
 
-	// ConnShare divides the memory limit of a process into the part that its client connections may take.
+	// ConnShare means that client connections may use 1/ConnShare of a process's memory limit.
 	ConnShare = 4
 	// MinConnMemory is the fixed cost of a connection with the smallest socket buffers, in bytes.
 	MinConnMemory = connHeap + buffersPerSocket*minSocketBuffer
@@ -17,7 +17,7 @@ const (
 
 // ConnLimits bound the memory that the client connections of a process take.
 type ConnLimits struct {
-	// MaxConns is the number of connections.
+	// MaxConns is the maximum number of connections.
 	MaxConns int
 	// SocketBuffer is the size in bytes to pass to transport.LimitSocketBuffers. It is 0 if the process has no memory
 	// limit.
@@ -30,6 +30,7 @@ func FitConns(memory int64, maxConns int) ConnLimits {
 	if memory == 0 {
 		return ConnLimits{MaxConns: maxConns}
 	}
+
 	conns := max(1, min(int64(maxConns), memory/MinConnMemory))
 	buffer := max(minSocketBuffer, (memory/conns-connHeap)/buffersPerSocket)
 	return ConnLimits{MaxConns: int(conns), SocketBuffer: int(buffer)}

@@ -14,16 +14,16 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// maxExcess limits the connections beyond the limit. At maxExcess, the oldest one is closed.
+// maxExcess is how many connections are tolerated beyond the limit. Any further one evicts the oldest of them.
 const maxExcess = 128
 
 // authenticationGrace is how long a connection without credentials is sure to keep its slot.
 const authenticationGrace = 2 * time.Second
 
-// ConnLimiter is the limit of connections that the ports of a process share. It is safe for concurrent use.
+// ConnLimiter enforces a connection limit that all ports of a process share. It is safe for concurrent use.
 //
 // ConnLimiter limits connections as transport.Limiter does. A connection beyond the limit may send one
-// request, and Admit lets only a probe pass.
+// request, which Admit rejects unless it is a probe.
 type ConnLimiter struct {
 	limits    ConnLimits
 	maxExcess int
@@ -54,8 +54,8 @@ type Listener struct {
 	*ConnLimiter
 	protocol string // the protocol's name in the log
 	pauses   pauseDetector
-	conns    map[*limitedConn]struct{} // mu guards the field
-	closed   bool                      // mu guards the field
+	conns    map[*limitedConn]struct{} // guarded by mu
+	closed   bool                      // guarded by mu
 
 	rejected, wrongTLS rate.Sometimes // limit the warnings
 
@@ -65,8 +65,8 @@ type Listener struct {
 // onceAMinute rate-limits identical warnings.
 func onceAMinute() rate.Sometimes { return rate.Sometimes{Interval: time.Minute} }
 
-// NewConnLimiter returns a limit of connections. At least half of the files that the process may open are
-// left for other uses, even if the limit is higher. clock is monotonic, and should run while the machine sleeps.
+// NewConnLimiter returns a ConnLimiter. It lowers the limit if necessary to leave at least half of the process's
+// file descriptors for other uses. clock must be monotonic, and should keep running while the machine sleeps.
 func NewConnLimiter(limits ConnLimits, clock func() time.Duration, log *slog.Logger) *ConnLimiter {
 	files := transport.OpenFileLimit()
 	excess := min(maxExcess, files/16)
@@ -83,18 +83,25 @@ func NewListener(l net.Listener, limits ConnLimits, clock func() time.Duration, 
 // HTTP guards an HTTP port, whose connections count towards this limit.
 func (s *ConnLimiter) HTTP(l net.Listener) *Listener { return s.Share(l, "HTTP", maxPause) }
 
-// Share guards a port whose connections count towards this limit. protocol names the port's clients in the log. The port
-// loses its connections if the process does not run for maxPause.
+// Share guards a port whose connections count towards this limit. protocol names the port's clients in the log.
+// The port's connections are closed if the process does not run for maxPause.
 func (s *ConnLimiter) Share(other net.Listener, protocol string, maxPause time.Duration) *Listener {
-	l := &Listener{Listener: other, ConnLimiter: s, protocol: protocol, conns: map[*limitedConn]struct{}{}, rejected: onceAMinute(), wrongTLS: onceAMinute()}
+	l := &Listener{
+		Listener:    other,
+		ConnLimiter: s,
+		protocol:    protocol,
+		conns:       map[*limitedConn]struct{}{},
+		rejected:    onceAMinute(),
+		wrongTLS:    onceAMinute(),
+	}
 	l.startTicks(maxPause)
 	return l
 }
 
-// Limit returns how many connections there may be.
+// Limit returns the maximum number of connections.
 func (s *ConnLimiter) Limit() int { return s.limits.MaxConns }
 
-// Open returns how many connections are open at all ports, without those beyond the limit. Under a memory limit,
+// Open returns how many connections are open on all ports, excluding those beyond the limit. Under a memory limit,
 // an HTTP/2 connection counts twice.
 func (s *ConnLimiter) Open() int { return int(s.open.Load()) }
 
@@ -103,6 +110,7 @@ func (s *ConnLimiter) unlock() {
 	evicted := s.evicted
 	s.evicted = nil
 	s.mu.Unlock()
+
 	for _, c := range evicted {
 		_ = c.Conn.Close() // the connection's goroutine then calls Close
 	}
@@ -115,6 +123,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		c := &limitedConn{Conn: accepted, l: l, from: transport.SourceNetwork(accepted.RemoteAddr().String())}
 		if l.add(c) {
 			return c, nil
@@ -123,7 +132,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// add counts a connection. add returns false if the connection may have arrived during a pause.
+// add counts a connection. It returns false if the connection may have arrived during a pause.
 func (l *Listener) add(c *limitedConn) bool {
 	l.mu.Lock()
 	defer l.unlock()
@@ -186,19 +195,21 @@ func (l *Listener) acquire(c *limitedConn) bool {
 			l.OnRejected()
 		}
 		l.rejected.Do(func() {
-			l.log.Warn("too many connections; new ones are rejected, except for probes", "protocol", l.protocol, "err", err)
+			l.log.Warn("too many connections; new ones are rejected, except for probes",
+				"protocol", l.protocol, "err", err)
 		})
 	}
 	return err == nil
 }
 
-// remove stops counting a connection. remove may be called more than once.
+// remove stops counting a connection. It may be called more than once.
 func (l *Listener) remove(c *limitedConn) {
 	l.mu.Lock()
 	defer l.unlock()
 	if _, isOpen := l.conns[c]; !isOpen {
 		return
 	}
+
 	delete(l.conns, c)
 	if c.isOverLimit {
 		l.excess = slices.DeleteFunc(l.excess, func(other *limitedConn) bool { return other == c })
@@ -240,7 +251,7 @@ func (s *ConnLimiter) removeAnonymous(c *limitedConn) {
 	}
 }
 
-// Close implements net.Listener. Open connections stay, and are still closed after a pause.
+// Close implements net.Listener. Open connections remain open, but a later pause still closes them.
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	l.closed = true

@@ -41,7 +41,8 @@ func newTestServer(t *testing.T, limit int) *testServer {
 		t.Fatal(err)
 	}
 	monotonic := monotonicClock()
-	l := NewListener(raw, ConnLimits{MaxConns: limit}, func() time.Duration { return monotonic() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
+	l := NewListener(raw, ConnLimits{MaxConns: limit},
+		func() time.Duration { return monotonic() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		Admit(w, r, func() {
 			s.onHandle()

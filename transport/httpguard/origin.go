@@ -13,23 +13,25 @@ import (
 )
 
 var badOrigin = ErrorResponse{http.StatusForbidden, "cross-origin",
-	"a web page of another origin may use only keys, and only at a node that has the page's origin in --allowed-origins. Nothing was applied"}
+	"a web page of another origin may use only keys, " +
+		"and only at a node that has the page's origin in --allowed-origins. Nothing was applied"}
 
 var crossOrigin = http.NewCrossOriginProtection()
 
 // IsCrossOrigin reports whether a browser has sent a request for a web page of another origin. A page can neither
-// set nor remove the headers that say so.
+// set nor remove the headers that reveal this.
 func IsCrossOrigin(r *http.Request) bool {
 	if r.Header["Origin"] == nil && r.Header["Sec-Fetch-Site"] == nil {
 		return false
 	}
+
 	asWrite := *r
-	asWrite.Method = http.MethodPost // Check passes every read
+	asWrite.Method = http.MethodPost // Check would accept any GET
 	return crossOrigin.Check(&asWrite) != nil
 }
 
-// CheckOrigin returns an ErrorResponse if a request comes from a web page of another origin, else nil. Such a page
-// may only link to the server, as to its console.
+// CheckOrigin returns an ErrorResponse if a request comes from a web page of another origin. Such a page may only
+// link to the server, for example to its console.
 func CheckOrigin(r *http.Request) *ErrorResponse {
 	if !IsCrossOrigin(r) {
 		return nil
@@ -67,24 +69,30 @@ func canonicalOrigin(page string) (string, error) {
 		return "", errors.New("wildcards are not supported; list each origin, such as https://app.example.com")
 	}
 	if page == "null" || strings.HasPrefix(page, "file:") {
-		return "", errors.New("files have the origin null, which any site can send too; serve the page over HTTP, such as at http://localhost:5173")
+		return "", errors.New("files have the origin null, which any site can send too; " +
+			"serve the page over HTTP, such as at http://localhost:5173")
 	}
+
 	u, err := url.Parse(page)
 	if err != nil || defaultPorts[u.Scheme] == 0 || u.Hostname() == "" {
 		return "", errors.New("want http:// or https://, a host and an optional port, such as http://localhost:5173")
 	}
+
 	host := strings.ToLower(u.Hostname())
 	if ip, err := netip.ParseAddr(host); err == nil {
 		host = ip.WithZone("").String()
 	} else if !dnsName.MatchString(host) {
 		return "", errors.New("want an IP address or a DNS name in ASCII; write an international name in Punycode")
 	}
+
 	port := defaultPorts[u.Scheme]
 	if u.Port() != "" {
 		if port, err = strconv.ParseUint(u.Port(), 10, 16); err != nil || port == 0 {
 			return "", errors.New("want a port from 1 to 65535")
 		}
 	}
+
+	// Browsers omit the default port.
 	address := net.JoinHostPort(host, strconv.FormatUint(port, 10))
 	return u.Scheme + "://" + strings.TrimSuffix(address, fmt.Sprintf(":%d", defaultPorts[u.Scheme])), nil
 }

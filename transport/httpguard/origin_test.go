@@ -40,7 +40,10 @@ func TestCheckOrigin(t *testing.T) {
 
 func TestValidateOrigins(t *testing.T) {
 	t.Parallel()
-	valid := []string{"http://localhost:5173", "https://app.example.com", "https://app.example.com:80", "http://10.0.0.7:8080", "http://[::1]", "http://[::1]:5173"}
+	valid := []string{
+		"http://localhost:5173", "https://app.example.com", "https://app.example.com:80",
+		"http://10.0.0.7:8080", "http://[::1]", "http://[::1]:5173",
+	}
 	if err := ValidateOrigins(valid); err != nil {
 		t.Error(err)
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// maxSchedulingDelay is the wait for a CPU from which the process counts as congested.
+	// maxSchedulingDelay is how long a goroutine may wait for a CPU before the process counts as congested.
 	maxSchedulingDelay = 20 * time.Millisecond
 	// probeInterval is the shortest time between two measurements of that wait.
 	probeInterval = 10 * time.Millisecond
@@ -40,7 +40,7 @@ func (p *pacer) now() time.Duration { return time.Since(p.created) }
 
 // pace returns when the caller's connection may continue.
 func (p *pacer) pace(now time.Duration) {
-	// While connections take turns, the run queue is short only because they do.
+	// A punctual probe proves nothing while all turns are taken, because pacing itself keeps the run queue short.
 	if !p.isProbeLate(now) && len(p.turns) < cap(p.turns) {
 		return
 	}

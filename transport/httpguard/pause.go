@@ -6,24 +6,27 @@ import (
 )
 
 // The kernel queues the requests that arrive while a process is paused. The clients retry those requests at other
-// nodes, and the replicas forget an Idempotency-Key after 10 minutes. So a process that resumes must not serve the
-// queued requests: an old write would replace a newer one.
+// nodes, and the replicas forget an Idempotency-Key after 10 minutes. A process that resumes must therefore not serve
+// the queued requests, or an old write could replace a newer one.
 const (
 	// maxPause is how long a process may be paused without losing its HTTP connections.
 	maxPause = 10 * time.Second
-	// tickInterval is how often a Listener notes that the process runs, or five times within its limit if that is
-	// more often.
+	// tickInterval is how often a Listener records that the process is running. A Listener with a short
+	// limit ticks more often, so that there are at least five ticks within the limit.
 	tickInterval = 500 * time.Millisecond
-	// drainTime is how long after a pause new connections are closed: such connections have waited in the
-	// kernel's accept queue. Ticks are counted, not seconds, because the process may be paused again.
+	// drainTime is how long new connections are still closed after a pause, because they may have waited in the
+	// kernel's accept queue. It is counted in ticks rather than seconds, since the process may be paused again.
 	drainTime = 3 * tickInterval
 )
 
 // pauseDetector is the part of a Listener that notices pauses.
 type pauseDetector struct {
 	limit, interval time.Duration // see maxPause and tickInterval
-	ranAt           atomic.Int64  // ConnLimiter.clock time; set only under Listener.mu, after old connections are marked
-	drainTicks      int           // ticks left; Listener.mu guards the field
+	drainTicks      int           // the ticks left of drainTime; guarded by Listener.mu
+
+	// ranAt is when the process last ran, by ConnLimiter.clock. It is written only under Listener.mu, and only after
+	// the connections from before a pause are marked as stale.
+	ranAt atomic.Int64
 }
 
 func (l *Listener) startTicks(limit time.Duration) {
@@ -33,7 +36,7 @@ func (l *Listener) startTicks(limit time.Duration) {
 	time.AfterFunc(l.pauses.interval, l.tick)
 }
 
-// tick notes that the process runs. Ticks stop when the listener and all its connections are closed.
+// tick records that the process is running. Ticks stop when the listener and all its connections are closed.
 func (l *Listener) tick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

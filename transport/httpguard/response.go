@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// ErrorResponse says why a request failed.
+// ErrorResponse describes why a request failed.
 type ErrorResponse struct {
 	Status int    // an HTTP status code
 	Code   string // machine-readable; never changes
@@ -18,7 +18,8 @@ type ErrorResponse struct {
 
 // WrongPort rejects an HTTP request at a peer port: see transport.Options.HTTPResponse.
 var WrongPort = ErrorResponse{http.StatusBadRequest, "wrong-port",
-	"this is a peer port, which only nodes and coordinators use; use the HTTP port of the same process: by default 7070 for a node, and 7080 for a coordinator. Nothing was applied"}
+	"this is a peer port, which only nodes and coordinators use; use the HTTP port of the same process: " +
+		"by default 7070 for a node, and 7080 for a coordinator. Nothing was applied"}
 
 // Problem is the body of an error response (RFC 9457).
 type Problem struct {
@@ -31,10 +32,16 @@ type Problem struct {
 
 // Problem returns the error as the body of a response.
 func (r ErrorResponse) Problem() *Problem {
-	return &Problem{"about:blank", http.StatusText(r.Status), r.Status, r.Code, r.Detail}
+	return &Problem{
+		Type:   "about:blank",
+		Title:  http.StatusText(r.Status),
+		Status: r.Status,
+		Code:   r.Code,
+		Detail: r.Detail,
+	}
 }
 
-// Write responds with the error. All errors of nodes and coordinators have this format.
+// Write responds with the error. Nodes and coordinators use this format for all errors.
 func (r ErrorResponse) Write(w http.ResponseWriter) {
 	body := MarshalJSON(r.Problem())
 	h := w.Header()
@@ -44,6 +51,7 @@ func (r ErrorResponse) Write(w http.ResponseWriter) {
 	if r.Status == http.StatusUnauthorized {
 		h["Www-Authenticate"] = []string{`Bearer realm="holdfast"`}
 	}
+
 	w.WriteHeader(r.Status)
 	_, _ = w.Write(body) // if the write fails, the client has disconnected
 }
@@ -51,9 +59,10 @@ func (r ErrorResponse) Write(w http.ResponseWriter) {
 // Response returns the error as an HTTP/1.1 response (RFC 9112), for a connection without an
 // http.Server. header is one more header field, as in "Holdfast-Node: n1".
 func (r ErrorResponse) Response(header string) []byte {
+	const format = "HTTP/1.1 %d %s\r\n%s\r\n" +
+		"Content-Type: application/problem+json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s"
 	body := MarshalJSON(r.Problem())
-	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\n%s\r\nContent-Type: application/problem+json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s",
-		r.Status, http.StatusText(r.Status), header, len(body), body)
+	return fmt.Appendf(nil, format, r.Status, http.StatusText(r.Status), header, len(body), body)
 }
 
 // MarshalJSON returns the body of a response: a line of JSON. It panics if the value's type cannot be encoded.
@@ -75,7 +84,7 @@ type ResponseCache[State comparable] struct {
 	body  []byte
 }
 
-// Get returns the body for a state. Get calls encode if the cached body is of another state.
+// Get returns the body for a state, calling encode if the cached body belongs to a different one.
 // The caller must not modify the body.
 func (c *ResponseCache[State]) Get(state State, encode func() []byte) []byte {
 	c.mu.Lock()

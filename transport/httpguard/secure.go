@@ -19,21 +19,21 @@ import (
 
 // SecureOptions configure Secure.
 type SecureOptions struct {
-	Certificates *certs.Store  // if this is nil, there is no TLS
-	Timeout      time.Duration // Timeout limits a TLS handshake
-	Header       string        // a header field of the reply to a client that does not use TLS
-	// PlainReply, if set, says that the port's protocol is not HTTP. These bytes are the reply to a client that
-	// does not use TLS.
+	Certificates *certs.Store  // nil disables TLS
+	Timeout      time.Duration // limits a TLS handshake
+	Header       string        // an extra header field in the response to a client that does not use TLS
+	// PlainReply is sent to a client that does not use TLS. Set it if and only if the port's protocol is not HTTP.
 	PlainReply []byte
 	Logger     *slog.Logger
 }
 
-// Secure returns l with TLS. Accept then returns a connection whose handshake has finished. The
-// listener of an HTTP port supports HTTP/2. A client may have a certificate. Without certificates, Secure returns l.
+// Secure wraps l in TLS, or returns it unchanged if there are no certificates. Accept returns only connections whose
+// handshake has finished. Client certificates are optional, and an HTTP port also offers HTTP/2.
 func Secure(l *Listener, o SecureOptions) net.Listener {
 	if o.Certificates == nil {
 		return l
 	}
+
 	l.isSecure = true
 	s := &secureListener{Listener: l, SecureOptions: o, accepted: make(chan acceptResult), plain: onceAMinute()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -47,7 +47,7 @@ type secureListener struct {
 	*Listener
 	SecureOptions
 	accepted   chan acceptResult
-	plain      rate.Sometimes  // plain limits the warnings about clients without TLS
+	plain      rate.Sometimes  // limits the warnings about clients without TLS
 	ctx        context.Context // cancelled by Close
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
@@ -58,7 +58,7 @@ type acceptResult struct {
 	err  error
 }
 
-// accept passes on connections, and errors of the listener.
+// accept starts a handshake for each new connection, and passes the listener's errors on to Accept.
 func (s *secureListener) accept() {
 	for {
 		raw, err := s.Listener.Accept()
@@ -72,7 +72,7 @@ func (s *secureListener) accept() {
 	}
 }
 
-// deliver returns false if the listener was closed first.
+// deliver hands a result to Accept. It returns false if the listener was closed first.
 func (s *secureListener) deliver(r acceptResult) bool {
 	select {
 	case s.accepted <- r:
@@ -86,7 +86,8 @@ func (s *secureListener) deliver(r acceptResult) bool {
 func (s *secureListener) serve(raw net.Conn) {
 	c := &clientConn{Conn: raw, raw: raw}
 	if err := s.handshake(c); err != nil {
-		s.Logger.Debug("connection closed: the TLS handshake failed", "protocol", s.protocol, "addr", raw.RemoteAddr().String(), "err", err)
+		s.Logger.Debug("connection closed: the TLS handshake failed",
+			"protocol", s.protocol, "addr", raw.RemoteAddr().String(), "err", err)
 		_ = c.Close()
 		return
 	}
@@ -105,6 +106,7 @@ func (s *secureListener) handshake(c *clientConn) error {
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = c.raw.Close() })
 	defer stop()
+
 	var first [1]byte
 	if _, err := io.ReadFull(c.raw, first[:]); err != nil {
 		return err
@@ -113,6 +115,7 @@ func (s *secureListener) handshake(c *clientConn) error {
 		return s.rejectPlain(c.raw)
 	}
 	c.Conn = transport.Unread(c.raw, first[0])
+
 	var err error
 	if s.PlainReply == nil {
 		c.secured, err = s.Certificates.ServerHTTP(ctx, c)
@@ -122,19 +125,23 @@ func (s *secureListener) handshake(c *clientConn) error {
 	if err != nil {
 		return err
 	}
+
 	c.stop = c.secured.Watch(c.markOutdated, func(error) { _ = c.Conn.Close() })
 	return nil
 }
 
 var needsTLS = ErrorResponse{http.StatusBadRequest, "tls-required",
-	"this server has certificates and accepts only TLS: use https://, and --certs-dir with holdfast commands. Nothing was applied"}
+	"this server has certificates and accepts only TLS: use https://, and --certs-dir with holdfast commands. " +
+		"Nothing was applied"}
 
 // rejectPlain responds to a client that does not use TLS.
 func (s *secureListener) rejectPlain(raw net.Conn) error {
 	s.plain.Do(func() {
-		s.Logger.Warn("a client does not use TLS: it needs https:// or rediss://, and --certs-dir with holdfast commands",
+		s.Logger.Warn(
+			"a client does not use TLS: it needs https:// or rediss://, and --certs-dir with holdfast commands",
 			slog.String("protocol", s.protocol), slog.String("addr", raw.RemoteAddr().String()))
 	})
+
 	reply := s.PlainReply
 	if reply == nil {
 		reply = needsTLS.Response(s.Header)
@@ -154,7 +161,7 @@ func (s *secureListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. Close ends handshakes in progress.
+// Close implements net.Listener. It aborts the handshakes in progress.
 func (s *secureListener) Close() error {
 	s.cancel()
 	err := s.Listener.Close()
@@ -194,8 +201,8 @@ func (c *clientConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Client returns who a request comes from, as the certificate of the connection proves. The result is
-// nil without a certificate of this cluster.
+// Client returns the sender of a request, as identified by the connection's certificate. It returns nil
+// unless the client presented a certificate of this cluster.
 func Client(r *http.Request) *certs.Peer {
 	return RequestConn(r.Context()).Certificate()
 }

@@ -53,7 +53,7 @@ type httpConn interface {
 	state() *httpState
 }
 
-// httpState is what the requests of a connection share.
+// httpState is the state that all requests on a connection share.
 type httpState struct {
 	guard   Conn
 	tls     *tls.ConnectionState // nil without TLS
@@ -95,6 +95,7 @@ func (l httpListener) Accept() (net.Conn, error) {
 	if state.guard.client == nil {
 		return &http1Conn{Conn: c, httpState: state}, nil
 	}
+
 	state.tls = new(state.guard.client.secured.ConnectionState())
 	if state.isHTTP2() {
 		state.streams = l.streams.newAccount(state.guard.limited)
@@ -121,6 +122,7 @@ func (h guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer state.streams.chargeUntilSent(w, r)
 		r = r.WithContext(context.WithValue(r.Context(), admittedKey{}, settle))
 	}
+
 	if len(r.Header)+len(r.Trailer) > maxHeaderFields {
 		// A single Trailer field can name thousands of fields, which must not stay while net/http waits for the client.
 		if !state.isHTTP2() {
@@ -131,5 +133,6 @@ func (h guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, tooManyFields, http.StatusRequestHeaderFieldsTooLarge)
 		return
 	}
+
 	h.next.ServeHTTP(w, r)
 }

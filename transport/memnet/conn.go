@@ -28,7 +28,7 @@ type flow struct {
 	err           error     // set if the connection is broken
 	readDeadline  deadline
 	writeDeadline deadline
-	arrivalTimer  *time.Timer // the timer wakes the reader when the first segment arrives
+	arrivalTimer  *time.Timer // wakes the reader when the first segment arrives
 }
 
 // segment is the data of one write, or the end of the stream.
@@ -54,6 +54,7 @@ func (n *Network) connect(from, to string, listener hostAddr) (client, server *c
 		f.cond.L = &n.mu
 		n.flows[f] = struct{}{}
 	}
+
 	n.lastPort++
 	local := hostAddr(fmt.Sprintf("%s:%d", from, n.lastPort))
 	return &conn{in: back, out: there, local: local, remote: listener},
@@ -80,6 +81,7 @@ func (f *flow) send(data []byte, end bool) {
 	if fault.rate > 0 {
 		at = at.Add(time.Duration(len(data)) * time.Second / time.Duration(fault.rate))
 	}
+
 	f.lastArrival = at
 	f.segments = append(f.segments, segment{arrival: at, data: append([]byte(nil), data...), end: end})
 	f.size += len(data)
@@ -92,10 +94,12 @@ func (f *flow) hasArrived() bool {
 	if len(f.segments) == 0 || f.network.isBlocked(f.route) {
 		return false
 	}
+
 	wait := time.Until(f.segments[0].arrival)
 	if wait <= 0 {
 		return true
 	}
+
 	if f.arrivalTimer != nil {
 		f.arrivalTimer.Stop()
 	}
@@ -121,6 +125,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	f := c.in
 	f.network.mu.Lock()
 	defer f.network.mu.Unlock()
+
 	for {
 		switch {
 		case c.closed:
@@ -135,6 +140,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		case f.segments[0].end:
 			return 0, io.EOF
 		}
+
 		first := &f.segments[0]
 		n := copy(b, first.data)
 		first.data = first.data[n:]
@@ -152,6 +158,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 	f := c.out
 	f.network.mu.Lock()
 	defer f.network.mu.Unlock()
+
 	for written < len(b) {
 		switch {
 		case c.closed || f.writeClosed:
@@ -170,6 +177,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 			f.cond.Wait()
 			continue
 		}
+
 		n := min(len(b)-written, Window-f.size)
 		f.send(b[written:written+n], false)
 		written += n
@@ -185,6 +193,7 @@ func (c *conn) Close() error {
 	if c.closed {
 		return net.ErrClosed
 	}
+
 	c.closed = true
 	c.endStream()
 	c.in.readerClosed = true
@@ -193,6 +202,7 @@ func (c *conn) Close() error {
 		delete(n.flows, c.in)
 		delete(n.flows, c.out)
 	}
+
 	if c.in.arrivalTimer != nil {
 		c.in.arrivalTimer.Stop()
 	}
@@ -260,6 +270,7 @@ func (d *deadline) set(t time.Time, f *flow) {
 	if d.timer != nil {
 		d.timer.Stop()
 	}
+
 	*d = deadline{at: t}
 	if !t.IsZero() {
 		d.timer = time.AfterFunc(time.Until(t), f.wake)

@@ -25,7 +25,7 @@ var (
 func FreeHTTPAddr() string { return fmt.Sprintf("%s:%d", loopback, 10000+lastPort.Add(1)) }
 
 // ListenHTTP accepts connections on an address. "" and port 0 select a free one. It returns EADDRINUSE if the
-// address has a listener.
+// address is already in use.
 //
 // Addresses look like those of the loopback interface, but only DialHTTP reaches them. No port is given out
 // twice in a process, so parallel tests never collide. A port belongs to the synctest bubble that has opened it.
@@ -34,17 +34,22 @@ func ListenHTTP(addr string) (net.Listener, error) {
 		addr = FreeHTTPAddr()
 	}
 	h, _ := httpHosts.LoadOrStore(addr, New().Host(loopback))
-	return h.(*Host).Listen(addr) //nolint:forcetypeassert // httpHosts has only this type
+	return h.(*Host).Listen(addr) //nolint:forcetypeassert // httpHosts contains only this type
 }
 
 // DialHTTP connects to a listener, like net.Dialer.DialContext. Its errors are *net.OpError.
-func DialHTTP(ctx context.Context, network, addr string) (c net.Conn, err error) {
-	err = syscall.ECONNREFUSED
-	if h, ok := httpHosts.Load(addr); ok {
-		c, err = h.(*Host).Dial(ctx, addr) //nolint:forcetypeassert // httpHosts has only this type
+func DialHTTP(ctx context.Context, network, addr string) (net.Conn, error) {
+	dialError := func(cause error) error {
+		return &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("%s: %w", addr, cause)}
 	}
+
+	h, ok := httpHosts.Load(addr)
+	if !ok {
+		return nil, dialError(syscall.ECONNREFUSED)
+	}
+	c, err := h.(*Host).Dial(ctx, addr) //nolint:forcetypeassert // httpHosts contains only this type
 	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("%s: %w", addr, err)}
+		return nil, dialError(err)
 	}
 	return c, nil
 }
@@ -73,13 +78,14 @@ func NewHTTPTransport() *http.Transport {
 // redirect, and times out after a minute.
 func NewHTTPClient() *http.Client {
 	return &http.Client{
-		Transport: &http.Transport{DialContext: DialHTTP, DisableKeepAlives: true}, Timeout: time.Minute,
+		Transport:     &http.Transport{DialContext: DialHTTP, DisableKeepAlives: true},
+		Timeout:       time.Minute,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }
 
-// Hang is the handler of a server that never responds. A handler that only waits for its request's context
-// responds with 200 afterwards, and a client that is just giving up may still read that.
+// Hang is a handler that never responds. Merely waiting for the request's context is not enough, because the
+// server would then send 200, which a client that is just giving up might still read.
 func Hang(_ http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body) // net/http watches the connection only after the body
 	<-r.Context().Done()

@@ -3,7 +3,7 @@
 // cut delays arrives once the cut is healed, unless one side has closed the connection. All
 // timers come from package time, so the network works in a testing/synctest bubble.
 //
-// The package also has HTTP servers and clients in memory. They need no Network: see ListenHTTP.
+// The package also provides in-memory HTTP servers and clients, which need no Network; see ListenHTTP.
 package memnet
 
 import (
@@ -29,7 +29,7 @@ type Network struct {
 // route is one direction between two hosts.
 type route struct{ from, to string }
 
-// fault has the faults of a route.
+// fault describes the faults that are injected on a route.
 type fault struct {
 	cut   bool
 	delay time.Duration
@@ -39,7 +39,10 @@ type fault struct {
 // New returns an empty network without faults.
 func New() *Network {
 	n := &Network{
-		listeners: map[string]*listener{}, faults: map[route]fault{}, paused: map[string]struct{}{}, flows: map[*flow]struct{}{},
+		listeners: map[string]*listener{},
+		faults:    map[route]fault{},
+		paused:    map[string]struct{}{},
+		flows:     map[*flow]struct{}{},
 	}
 	n.changed.L = &n.mu
 	return n
@@ -61,6 +64,7 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 	n := h.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	name, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
@@ -72,10 +76,12 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 		n.lastPort++
 		port = strconv.Itoa(n.lastPort)
 	}
+
 	addr = net.JoinHostPort(name, port)
 	if n.listeners[addr] != nil {
 		return nil, syscall.EADDRINUSE
 	}
+
 	l := &listener{network: n, host: h.name, addr: hostAddr(addr)}
 	l.ready.L = &n.mu
 	n.listeners[addr] = l
@@ -93,6 +99,7 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		n.changed.Broadcast()
 	})
 	defer stop()
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for {
@@ -107,6 +114,7 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 			n.changed.Wait()
 			continue
 		}
+
 		client, server := n.connect(h.name, l.host, l.addr)
 		l.queue = append(l.queue, server)
 		l.ready.Signal()
@@ -128,12 +136,14 @@ type listener struct {
 func (l *listener) Accept() (net.Conn, error) {
 	l.network.mu.Lock()
 	defer l.network.mu.Unlock()
+
 	for len(l.queue) == 0 && !l.closed {
 		l.ready.Wait()
 	}
 	if l.closed {
 		return nil, net.ErrClosed
 	}
+
 	c := l.queue[0]
 	l.queue = l.queue[1:]
 	return c, nil
@@ -146,6 +156,7 @@ func (l *listener) Close() error {
 		l.network.mu.Unlock()
 		return net.ErrClosed
 	}
+
 	l.closed = true
 	delete(l.network.listeners, string(l.addr))
 	l.ready.Broadcast()
@@ -153,6 +164,7 @@ func (l *listener) Close() error {
 	queue := l.queue
 	l.queue = nil
 	l.network.mu.Unlock()
+
 	for _, c := range queue {
 		_ = c.Close() // Close fails only if the connection is closed already
 	}

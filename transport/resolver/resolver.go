@@ -1,5 +1,5 @@
-// Package resolver dials host names, and remembers their last addresses. So processes that have reached
-// each other once do so again while the DNS server is silent. Coordinators, data nodes and the Go client
+// Package resolver dials host names and remembers their last known addresses, so that processes that have reached
+// each other once can do so again while the DNS server is down. Coordinators, data nodes and the Go client
 // dial with this package. Addresses are remembered in memory only.
 //
 // This package is not a supported API: it may change in any release.
@@ -36,7 +36,7 @@ type resolver struct {
 type name struct {
 	addrs     []netip.Addr  // result of the last successful lookup
 	err       error         // error of the last lookup
-	done      chan struct{} // the running lookup closes done when it ends; the field is nil while none runs
+	done      chan struct{} // closed when the running lookup ends; nil if none is running
 	startedAt time.Time     // when the running lookup began
 }
 
@@ -44,7 +44,7 @@ type name struct {
 var system = &resolver{lookUp: net.DefaultResolver.LookupNetIP, names: map[string]*name{}}
 
 // Dial connects to "host:port" like net.Dialer.DialContext. If the host's name does not resolve within
-// 100 ms, Dial uses the addresses that the name had last. Errors are of type *net.OpError.
+// 100 ms, Dial falls back to its last known addresses. Errors are of type *net.OpError.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return system.dial(ctx, network, address)
 }
@@ -52,28 +52,35 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 func (r *resolver) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	var d net.Dialer
 	host, port, err := net.SplitHostPort(address)
-	if _, notIP := netip.ParseAddr(host); err != nil || notIP == nil || host == "" {
+	if err != nil || host == "" || isIP(host) {
 		return d.DialContext(ctx, network, address)
 	}
+
 	addrs, err := r.resolve(ctx, host)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
-	var first error
+
+	var firstErr error
 	for i, addr := range addrs {
-		if deadline, ok := ctx.Deadline(); ok { // an address that does not respond leaves time for the others
+		if deadline, ok := ctx.Deadline(); ok { // a silent address must leave time for the others
 			d.Timeout = time.Until(deadline) / time.Duration(len(addrs)-i)
 		}
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(addr.Unmap().String(), port))
 		if err == nil {
 			return conn, nil
 		}
-		first = cmp.Or(first, err)
+		firstErr = cmp.Or(firstErr, err)
 	}
-	return nil, first
+	return nil, firstErr
 }
 
-// resolve returns the host's current addresses, or else its last ones.
+func isIP(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil
+}
+
+// resolve returns the host's current addresses, or its last known ones if the lookup is slow or fails.
 func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	r.mu.Lock()
 	n := r.startLookup(ctx, host)
@@ -83,12 +90,19 @@ func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, erro
 		fallback = time.After(fallbackDelay - time.Since(n.startedAt))
 	}
 	r.mu.Unlock()
+
 	select {
 	case <-done:
 	case <-fallback:
 	case <-ctx.Done():
-		return nil, &net.DNSError{Name: host, Err: "the DNS server has not responded: " + ctx.Err().Error(), UnwrapErr: ctx.Err(), IsTimeout: true}
+		return nil, &net.DNSError{
+			Name:      host,
+			Err:       "the DNS server has not responded: " + ctx.Err().Error(),
+			UnwrapErr: ctx.Err(),
+			IsTimeout: true,
+		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if n.addrs == nil {
@@ -113,12 +127,14 @@ func (r *resolver) startLookup(ctx context.Context, host string) *name {
 	if n.done != nil {
 		return n
 	}
+
 	n.done = make(chan struct{})
 	n.startedAt = time.Now()
 	go func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookupTimeout)
 		defer cancel()
 		addrs, err := r.lookUp(ctx, "ip", host)
+
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		n.err = err

@@ -1,4 +1,4 @@
-// Package wait waits with a context: for a time, or for a condition. Only tests and scripts poll
+// Package wait provides cancellable waits for a duration or a condition. Only tests and scripts poll
 // for conditions. The package imports only the standard library, because the Go client uses it.
 //
 // This package is not a supported API: it may change in any release.
@@ -10,10 +10,11 @@ import (
 	"time"
 )
 
-// Sleep waits for a time. It returns false if ctx was done first.
+// Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+
 	select {
 	case <-ctx.Done():
 		return false
@@ -22,8 +23,8 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Until calls check every 20 ms until check returns nil. When ctx is done first, the error says
-// what was expected, and wraps the last error of check and the cause of ctx.
+// Until calls check every 20 ms until it returns nil. If ctx is done first, Until returns an error that
+// mentions what, and wraps both the last error of check and the cause of ctx.
 func Until(ctx context.Context, what string, check func(context.Context) error) error {
 	for {
 		err := check(ctx)

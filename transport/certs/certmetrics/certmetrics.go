@@ -1,5 +1,5 @@
-// Package certmetrics has the Prometheus metrics of a process's certificates. It is not part of package
-// certs, because applications with the Go client import certs, and should not get Prometheus too.
+// Package certmetrics exports Prometheus metrics about a process's certificates. It is separate from package
+// certs so that applications that use the Go client, which imports certs, do not depend on Prometheus.
 //
 // This package is not a supported API: it may change in any release.
 package certmetrics
@@ -18,7 +18,8 @@ var (
 	rejected = prometheus.NewDesc("holdfast_certificate_rejected_total",
 		"TLS handshakes that this process rejected because of the other side's certificate.", nil, nil)
 	expiry = prometheus.NewDesc("holdfast_certificate_expiry_seconds",
-		"Time until a certificate in use expires; negative if it has expired.", []string{"file", "serial", "stage"}, nil)
+		"Time until a certificate in use expires; negative if it has expired.",
+		[]string{"file", "serial", "stage"}, nil)
 	connections = prometheus.NewDesc("holdfast_certificate_connections",
 		"Open TLS connections, by the certificate of this process that they use.", []string{"serial"}, nil)
 )
@@ -44,10 +45,12 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	out <- prometheus.MustNewConstMetric(reloadFailed, prometheus.GaugeValue, failed)
 	out <- prometheus.MustNewConstMetric(rejected, prometheus.CounterValue, float64(stats.Rejected))
+
 	for certificate, validity := range c.store.Validities() {
 		out <- prometheus.MustNewConstMetric(expiry, prometheus.GaugeValue, time.Until(validity.Until).Seconds(),
 			certificate.File, certificate.Serial, validity.StageAt(time.Now()).String())
 	}
+
 	for serial, n := range stats.Connections {
 		out <- prometheus.MustNewConstMetric(connections, prometheus.GaugeValue, float64(n), serial)
 	}
