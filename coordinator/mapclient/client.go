@@ -35,7 +35,7 @@ type Client struct {
 	ctx    context.Context // Close cancels the context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	// closing starts the goroutine that drops the connections and closes closed.
+	// closing ensures that only one goroutine drops the connections and then closes closed.
 	closing sync.Once
 	closed  chan struct{}
 
@@ -46,7 +46,7 @@ type Client struct {
 	groupChanged chan struct{}                      // a signal wakes storeGroups
 	keepalive    atomic.Pointer[protocol.Keepalive] // the last one from the followed coordinator
 	stream       mapStream
-	mapUpdate    sync.Mutex // a stream holds the lock while it compares its map with newest, and replaces newest
+	mapUpdate    sync.Mutex // held while a received map is compared with newest and replaces it
 	newest       atomic.Pointer[partition.Map]
 	delivered    atomic.Pointer[partition.Map] // the last map that Config.OnMap handled
 	changed      atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
@@ -56,11 +56,11 @@ type Client struct {
 
 // Layer is a library on top of the client that must act in step with it. Its methods must not block.
 type Layer interface {
-	// TakeMap receives each map before Map returns it. If the map fences the node, OnFenced has run before.
+	// TakeMap receives each map before Map returns it. If the map fences the node, OnFenced has already run.
 	TakeMap(next *partition.Map)
 	// AppliedMap returns the newest map that the application has acted on. Heartbeats report it.
 	AppliedMap() partition.Stamp
-	// HealthChanged is called when a keepalive names another leader, or other suspected nodes.
+	// HealthChanged is called when a keepalive reports a change of the leader or of the suspected nodes.
 	HealthChanged()
 	// TakeHints receives the hints of another node. It returns the hints to send in reply.
 	TakeHints(hints protocol.CopyHints) protocol.CopyHints
@@ -76,26 +76,37 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("join the cluster: %w", err)
 	}
+
 	c := New(context.Background(), config, nil)
 	c.Start()
 	if err := c.WaitAccepted(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err), c.Close(context.WithoutCancel(ctx)))
+		err = fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err)
+		return nil, errors.Join(err, c.Close(context.WithoutCancel(ctx)))
 	}
 	return c, nil
 }
 
-// New returns a client with a valid configuration and an empty map. Its goroutines exit when ctx is done. layer may be nil.
+// New returns a client with an empty map. config must be valid, and layer may be nil. The client's goroutines exit
+// when ctx is done.
 func New(ctx context.Context, config Config, layer Layer) *Client {
 	config = config.withDefaults()
-	c := &Client{config: config, layer: layer, log: config.Logger, closed: make(chan struct{}), groupChanged: make(chan struct{}, 1)}
+	c := &Client{
+		config:       config,
+		layer:        layer,
+		log:          config.Logger,
+		closed:       make(chan struct{}),
+		groupChanged: make(chan struct{}, 1),
+	}
 	if layer == nil {
 		c.layer = noLayer{c}
 	}
+
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.connections.Store(&[]*coordinator{})
 	c.newest.Store(&partition.Map{})
 	c.delivered.Store(c.Map())
 	c.changed.Store(new(make(chan struct{})))
+
 	c.stream.check = make(chan struct{}, 1)
 	c.stream.mu.connections = map[*coordinator]transport.Conn{}
 	c.proposals.init()
@@ -109,6 +120,7 @@ func (c *Client) Start() {
 		c.loadGroup()
 		c.wg.Go(c.storeGroups)
 	}
+
 	c.connect()
 	c.wg.Go(c.supervise)
 	if c.config.OnMap != nil {
@@ -117,6 +129,7 @@ func (c *Client) Start() {
 	if c.config.IsFollower {
 		return
 	}
+
 	c.wg.Go(c.sendHeartbeats)
 	c.wg.Go(c.registerLoop)
 	c.wg.Go(c.sendProposals)
@@ -139,6 +152,7 @@ func (c *Client) Close(ctx context.Context) error {
 			close(c.closed)
 		}()
 	})
+
 	select {
 	case <-c.closed:
 		return nil
@@ -151,7 +165,7 @@ func (c *Client) Close(ctx context.Context) error {
 // arrives, Map returns an empty one.
 func (c *Client) Map() *partition.Map { return c.newest.Load() }
 
-// ClusterID returns the random ID that the cluster got when it was created. Before the first map, ClusterID
+// ClusterID returns the random ID that the cluster was given when it was created. Before the first map, ClusterID
 // returns Config.ClusterID.
 func (c *Client) ClusterID() string { return cmp.Or(c.Map().ClusterID, c.config.ClusterID) }
 
@@ -169,6 +183,7 @@ func (c *Client) WaitMap(ctx context.Context, after uint64) error {
 		if c.Map().Version > after {
 			return nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -192,8 +207,8 @@ func (c *Client) WaitAccepted(ctx context.Context) error {
 }
 
 // WaitFor waits until isMet returns true for the newest map. If the coordinators reject the process permanently,
-// WaitFor returns a [*RejectedError]. If ctx is done first, the error wraps ctx's error, and says what is wrong with
-// the connections or the registration.
+// WaitFor returns a [*RejectedError]. If ctx is done first, the error wraps ctx's error and describes what is wrong
+// with the connections or the registration.
 func (c *Client) WaitFor(ctx context.Context, isMet func(m *partition.Map) bool) error {
 	for {
 		changed := c.Changed()
@@ -203,22 +218,29 @@ func (c *Client) WaitFor(ctx context.Context, isMet func(m *partition.Map) bool)
 		if reason := c.permanentRejection(); reason != nil {
 			return reason
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			errs := []error{ctx.Err(), c.Status().ConnectErrors()}
-			if reason := c.permanentRejection(); reason != nil { // Config.OnFenced may have cancelled ctx
-				errs = append(errs, reason)
-			} else if rejected := c.rejected.Load(); rejected != nil {
-				errs = append(errs, rejected)
-			} else if err := c.registerError.Load(); err != nil {
-				errs = append(errs, *err)
-			}
-			return errors.Join(errs...)
+			return errors.Join(ctx.Err(), c.Status().ConnectErrors(), c.registrationError())
 		case <-c.ctx.Done():
 			return ErrClosed
 		}
 	}
+}
+
+// registrationError returns the most significant reason why the process is not registered, or nil.
+func (c *Client) registrationError() error {
+	if reason := c.permanentRejection(); reason != nil { // Config.OnFenced may have cancelled the caller's wait
+		return reason
+	}
+	if rejected := c.rejected.Load(); rejected != nil {
+		return rejected
+	}
+	if err := c.registerError.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // publish makes a map the newest one. The caller holds mapUpdate.
@@ -229,6 +251,7 @@ func (c *Client) publish(m *partition.Map) {
 	} else {
 		c.fenceIfSuperseded(m)
 	}
+
 	c.layer.TakeMap(m)
 	c.newest.Store(m)
 	c.Notify()
@@ -242,6 +265,7 @@ func (c *Client) deliverMaps() {
 			c.config.OnMap(m)
 			c.delivered.Store(m)
 		}
+
 		select {
 		case <-c.ctx.Done():
 			return

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
-// Config is the configuration of a client. The fields that cluster.Config has too are explained there.
+// Config is the configuration of a client. The fields that it shares with cluster.Config are documented there.
 //
 // The functions in a Config run on goroutines of the client. They must not block, and must not call Close.
 type Config struct {
@@ -31,13 +31,13 @@ type Config struct {
 	PeerAddr         string
 	// Services are further addresses of this process, by name: see partition.Node.
 	Services map[string]string
-	// ServesAddressChecks says that this application calls ServeAddressCheck for connections
-	// to PeerAddr, and sends its node ID in the header Holdfast-Node from HTTPAddr. The
-	// coordinators then check new addresses. So they do not accept a node that other nodes
-	// cannot reach, or that has another node's address by mistake.
+	// ServesAddressChecks declares that this application calls ServeAddressCheck for connections
+	// to PeerAddr, and that HTTPAddr sends the node ID in the Holdfast-Node header. The
+	// coordinators then check new addresses, and reject a node that is unreachable or that
+	// advertises another node's address by mistake.
 	ServesAddressChecks bool
 
-	// The fields below describe the node's store. A node must have a Store and an Incarnation.
+	// The fields below describe the node's store. Store and Incarnation are required for a node.
 	Store                partition.StoreID
 	Incarnation          partition.Incarnation
 	AcceptedIncarnation  partition.Incarnation
@@ -48,12 +48,12 @@ type Config struct {
 	Settings             partition.Settings
 	StoredClusterVersion func() partition.ClusterVersion // optional: the cluster version that the store needs
 	StoredReplicas       []partition.StoredReplica
-	// CurrentReplicas, if set, returns the node's replicas when the client registers again. Unless frozenUpTo
-	// is NotFrozen, the coordinators went back to an old map. From then on, the application must ignore maps up
-	// to version frozenUpTo.
+	// CurrentReplicas, if set, returns the node's replicas when the client registers again. A frozenUpTo other than
+	// NotFrozen means that the coordinators went back to an old map. From then on, the application must ignore maps
+	// up to that version.
 	CurrentReplicas func(frozenUpTo uint64) []partition.StoredReplica
 
-	// Report, if set, returns the content of each heartbeat. The client fills in a MapVersion that is zero.
+	// Report, if set, returns the content of each heartbeat. If its MapVersion is zero, the client fills it in.
 	Report func() Report
 	// OnMap, if set, is called with new maps, in order and on one goroutine. If several maps arrive during a
 	// call, only the newest one follows. The coordinators suspect the node if a call takes longer than a second.
@@ -88,23 +88,28 @@ func (c Config) Validate() error {
 	if c.IsFollower {
 		return errors.Join(checkCoordinators(c.Coordinators), c.checkSecurity(certs.Follower))
 	}
+
 	var errs []error
 	if c.NodeID == "" {
 		errs = append(errs, errors.New("no NodeID"))
 	} else if !c.NodeID.IsValid() {
-		errs = append(errs, fmt.Errorf("NodeID %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize))
+		errs = append(errs, fmt.Errorf("NodeID %q: want at most %d letters, digits, '.', '_' and '-'",
+			c.NodeID, partition.MaxNameSize))
 	}
+
 	if len(c.Zone) > partition.MaxNameSize {
 		errs = append(errs, fmt.Errorf("zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize))
 	}
 	if len(c.Machine) > partition.MaxNameSize {
 		errs = append(errs, fmt.Errorf("machine: got %d bytes, want at most %d", len(c.Machine), partition.MaxNameSize))
 	}
+
 	if c.Store == 0 {
 		errs = append(errs, errors.New("no Store"))
 	} else if c.Incarnation.Number == 0 || c.Incarnation.ID == 0 {
 		errs = append(errs, errors.New("no Incarnation: with a Store, its Number and ID must not be zero"))
 	}
+
 	errs = append(errs, checkCoordinators(c.Coordinators), c.checkSecurity(certs.Node))
 	return errors.Join(errs...)
 }
@@ -117,10 +122,12 @@ func (c *Config) checkSecurity(role certs.Role) error {
 			return fmt.Errorf("certificates: %w", err)
 		}
 	}
+
 	if c.Network != nil && !transport.ReachesOtherMachines(c.Network) {
 		return nil
 	}
-	return transport.CheckExposure(c.Certificates, c.Insecure, append(Addresses(c.Coordinators), c.HTTPAddr, c.PeerAddr)...)
+	addrs := append(Addresses(c.Coordinators), c.HTTPAddr, c.PeerAddr)
+	return transport.CheckExposure(c.Certificates, c.Insecure, addrs...)
 }
 
 func checkCoordinators(addrs []string) error {
@@ -128,6 +135,7 @@ func checkCoordinators(addrs []string) error {
 	if len(addrs) == 0 {
 		return errors.New("no Coordinators: want the peer address of at least one")
 	}
+
 	var errs []error
 	for _, addr := range addrs {
 		if _, _, err := net.SplitHostPort(addr); err != nil {

@@ -17,7 +17,7 @@ import (
 // coordinator is the connection to one coordinator.
 type coordinator struct {
 	addr       string
-	configured bool // Config.Coordinators has the address; otherwise another coordinator has named it
+	configured bool // the address comes from Config.Coordinators, not from another coordinator
 	conn       transport.Link
 
 	// The fields below belong to the goroutine of supervise.
@@ -51,10 +51,15 @@ func (c *Client) connect() {
 func (c *Client) dial(addr string, configured bool) *coordinator {
 	l := &coordinator{addr: addr, configured: configured}
 	l.conn = c.config.Network.Dial(addr, transport.Options{
-		Certificates: c.config.Certificates, Handshake: c.handshake, Verify: c.verify, Handler: streamHandler{c: c, from: l}, Logger: c.log,
-		OnDialError: func(error) { signal(c.stream.check) },
-		NoYield:     true, // a heartbeat must not wait for the goroutines of all requests
-		Clock:       c.config.ClusterClock, ClockOwner: c.clockOwner,
+		Certificates: c.config.Certificates,
+		Handshake:    c.handshake,
+		Verify:       c.verify,
+		Handler:      streamHandler{c: c, from: l},
+		Logger:       c.log,
+		OnDialError:  func(error) { signal(c.stream.check) },
+		NoYield:      true, // a heartbeat must not wait for the goroutines of all requests
+		Clock:        c.config.ClusterClock,
+		ClockOwner:   c.clockOwner,
 	})
 	return l
 }
@@ -83,9 +88,16 @@ func (c *Client) handshake() []byte {
 	if c.config.IsFollower {
 		role = protocol.RoleFollower
 	}
+
 	return protocol.Handshake{
-		Role: role, Name: string(c.config.NodeID), ClusterID: c.ClusterID(), Application: c.config.Application,
-		Store: c.config.Store, Incarnation: c.config.Incarnation, ClusterVersions: partition.OwnClusterVersions(c.clusterVersion()), Generation: c.generation.Load(),
+		Role:            role,
+		Name:            string(c.config.NodeID),
+		ClusterID:       c.ClusterID(),
+		Application:     c.config.Application,
+		Store:           c.config.Store,
+		Incarnation:     c.config.Incarnation,
+		ClusterVersions: partition.OwnClusterVersions(c.clusterVersion()),
+		Generation:      c.generation.Load(),
 	}.Encode()
 }
 
@@ -97,6 +109,7 @@ func (c *Client) clusterVersion() partition.ClusterVersion {
 	return max(c.config.StoredClusterVersion(), c.Map().ClusterVersion)
 }
 
+// verify implements transport.Options.Verify.
 func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	h, err := protocol.DecodeHandshake(theirs)
 	if err != nil {
@@ -108,17 +121,21 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	if err := peer.Check(certs.Coordinator, h.Name); err != nil {
 		return nil, err
 	}
+
 	if own := c.ClusterID(); own != "" && h.ClusterID != "" && own != h.ClusterID {
-		return nil, fmt.Errorf("this process belongs to cluster %s, coordinator %s to cluster %s", own, h.Name, h.ClusterID)
+		return nil, fmt.Errorf("this process belongs to cluster %s, coordinator %s to cluster %s",
+			own, h.Name, h.ClusterID)
 	}
 	if own := c.config.Application; own != "" && h.Application != "" && own != h.Application {
 		return nil, fmt.Errorf("this process is for application %q, the cluster serves %q", own, h.Application)
 	}
+
 	if err := h.ClusterVersions.Check(c.clusterVersion()); err != nil && !c.config.IsFollower {
 		return nil, err
 	}
 	if h.ClusterID != "" && h.Generation < c.generation.Load() {
-		err := fmt.Errorf("coordinator %s lacks the last change or restore of the coordinators: it lags, or has an old data directory", h.Name)
+		err := fmt.Errorf("coordinator %s lacks the last change or restore of the coordinators: "+
+			"it lags, or has an old data directory", h.Name)
 		return nil, transport.WithRejectCode(transport.RejectStale, err)
 	}
 	return &session{theirs: h}, nil
@@ -129,8 +146,8 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 func (c *Client) allRejected() (string, bool) {
 	reason := ""
 	for _, l := range c.members() {
-		var rejection *transport.RejectedError
-		if err := l.conn.Err(); err == nil || !errors.As(err, &rejection) || rejection.Code == transport.RejectStale {
+		rejection, isRejected := errors.AsType[*transport.RejectedError](l.conn.Err())
+		if !isRejected || rejection.Code == transport.RejectStale {
 			return "", false
 		}
 		reason = rejection.Reason
@@ -138,22 +155,25 @@ func (c *Client) allRejected() (string, bool) {
 	return reason, true
 }
 
-// wasRemoved reports whether the node was removed with its certificate revoked, before the node could ask the
-// coordinators: the map does not have the node any more, and every coordinator rejects its certificate.
+// wasRemoved reports whether the node was removed and its certificate revoked before it could ask the
+// coordinators. In that case the map no longer contains the node, and every coordinator rejects its certificate.
 func (c *Client) wasRemoved() bool {
 	if _, known := c.Map().Node(c.config.NodeID); known || !c.accepted.Load() {
 		return false
 	}
-	return !slices.ContainsFunc(c.members(), func(l *coordinator) bool { return !errors.Is(l.conn.Err(), certs.ErrRejected) })
+
+	mayAccept := func(l *coordinator) bool { return !errors.Is(l.conn.Err(), certs.ErrRejected) }
+	return !slices.ContainsFunc(c.members(), mayAccept)
 }
 
-// BestCoordinator returns the link for a request: that of the leader if the client knows the leader, else
-// that of the followed coordinator, else any connected one. It returns nil if none is connected.
+// BestCoordinator returns the link on which to send a request. It prefers the leader, then the followed
+// coordinator, then any other connected one. It returns nil if none is connected.
 func (c *Client) BestCoordinator() transport.Link {
 	leader := ""
-	if b := c.keepalive.Load(); b != nil {
-		leader = b.Leader
+	if keepalive := c.keepalive.Load(); keepalive != nil {
+		leader = keepalive.Leader
 	}
+
 	followed := c.stream.coordinator()
 	var fallback transport.Link
 	for _, l := range c.coordinators() {
@@ -183,9 +203,10 @@ func (c *Client) updateCoordinators() {
 			removed = append(removed, l)
 		}
 	}
+
 	dialed := false
 	for _, m := range group {
-		if !slices.ContainsFunc(links, func(l *coordinator) bool { return l.addr == m.PeerAddr || l.hasName(m.ID) }) {
+		if !slices.ContainsFunc(links, func(l *coordinator) bool { return l.leadsTo(m) }) {
 			links = append(links, c.dial(m.PeerAddr, false))
 			dialed = true
 		}
@@ -193,6 +214,7 @@ func (c *Client) updateCoordinators() {
 	if len(removed) == 0 && !dialed {
 		return
 	}
+
 	c.connections.Store(&links)
 	for _, l := range removed {
 		_ = l.conn.Close()
@@ -201,13 +223,19 @@ func (c *Client) updateCoordinators() {
 
 // isIn reports whether the connection leads to a member of a group. While the group is unknown, all do.
 func (l *coordinator) isIn(group []knownCoordinator) bool {
-	return group == nil || slices.ContainsFunc(group, func(m knownCoordinator) bool { return m.PeerAddr == l.addr || l.hasName(m.ID) })
+	return group == nil || slices.ContainsFunc(group, l.leadsTo)
 }
 
-// members returns the connections without those to configured addresses that the group has left.
+// leadsTo reports whether the connection matches a member's address or name.
+func (l *coordinator) leadsTo(member knownCoordinator) bool {
+	return l.addr == member.PeerAddr || l.hasName(member.ID)
+}
+
+// members returns the connections to members of the group, omitting configured addresses that it no longer uses.
 func (c *Client) members() []*coordinator {
 	group := c.group()
-	if links := slices.DeleteFunc(slices.Clone(c.coordinators()), func(l *coordinator) bool { return !l.isIn(group) }); len(links) > 0 {
+	links := slices.DeleteFunc(slices.Clone(c.coordinators()), func(l *coordinator) bool { return !l.isIn(group) })
+	if len(links) > 0 {
 		return links
 	}
 	return c.coordinators() // the new members are about to be dialed
@@ -217,7 +245,9 @@ func (c *Client) members() []*coordinator {
 // under another address.
 func (c *Client) isDuplicate(l *coordinator) bool {
 	h, connected := l.identity()
-	return connected && slices.ContainsFunc(c.coordinators(), func(o *coordinator) bool { return o.configured && o.hasName(h.Name) })
+	return connected && slices.ContainsFunc(c.coordinators(), func(other *coordinator) bool {
+		return other.configured && other.hasName(h.Name)
+	})
 }
 
 // hasName reports whether the connection is up and leads to the coordinator with that ID.
@@ -231,19 +261,28 @@ const requestTimeout = 2 * time.Second
 
 // Request sends a request to a coordinator, and calls done with the reply. done must not block.
 func Request(to transport.Link, m protocol.Message, done func(protocol.Reply, error)) {
-	// The coordinator replies a little earlier, so that its reason arrives.
+	// The coordinator gives up a little earlier, so that its explanation arrives before our own timeout.
 	request := protocol.TimedRequest{Timeout: requestTimeout - requestTimeout/10, Request: encodeRequest(to, m)}
 	to.Call(protocol.Encode(request), requestTimeout, func(raw []byte, err error) {
-		var decoded protocol.Message
-		if err == nil {
-			decoded, err = protocol.Decode(raw)
+		if err != nil {
+			done(protocol.Reply{}, err)
+			return
 		}
-		reply, isReply := decoded.(protocol.Reply)
-		if err == nil && !isReply {
-			err = protocol.ErrMalformed
-		}
-		done(reply, err)
+		done(decodeReply(raw))
 	})
+}
+
+func decodeReply(raw []byte) (protocol.Reply, error) {
+	decoded, err := protocol.Decode(raw)
+	if err != nil {
+		return protocol.Reply{}, err
+	}
+
+	reply, isReply := decoded.(protocol.Reply)
+	if !isReply {
+		return protocol.Reply{}, protocol.ErrMalformed
+	}
+	return reply, nil
 }
 
 // encodeRequest encodes a registration in the newest format that both sides know, because a new node has no map
@@ -262,12 +301,14 @@ func (c *Client) Call(ctx context.Context, m protocol.Message) (protocol.Reply, 
 	if to == nil {
 		return protocol.Reply{}, errNotConnected
 	}
+
 	type outcome struct {
 		reply protocol.Reply
 		err   error
 	}
 	replied := make(chan outcome, 1)
 	Request(to, m, func(reply protocol.Reply, err error) { replied <- outcome{reply, err} })
+
 	select {
 	case o := <-replied:
 		return o.reply, o.err

@@ -41,6 +41,7 @@ func (e *RejectedError) Error() string {
 	if e.Node == "" {
 		process = "this follower"
 	}
+
 	if e.Cause != nil {
 		return fmt.Sprintf("%s is fenced: %v", process, e.Cause)
 	}
@@ -55,13 +56,13 @@ func (e *RejectedError) Is(target error) bool {
 	return target == ErrFenced && !e.Temporary && e.Node != ""
 }
 
-// acceptance says whether this incarnation may act as its node.
+// acceptance tracks whether this incarnation may act as its node.
 type acceptance struct {
 	rejected atomic.Pointer[RejectedError] // the coordinators' last rejection, or nil if they accept the process
-	fenced   atomic.Pointer[RejectedError] // fenced says why the process must not act as its node, or is nil if it may
+	fenced   atomic.Pointer[RejectedError] // why the process must not act as its node, or nil if it may
 	accepted atomic.Bool                   // a map has named this incarnation
 	isFinal  atomic.Bool                   // Fence was called, so the client never registers again
-	// registerError says why the last registration failed, or is nil.
+	// registerError is the error of the last registration, or nil.
 	registerError atomic.Pointer[error]
 	// supersededAt is the version of the map that replaced this incarnation by another, or notSuperseded.
 	supersededAt atomic.Uint64
@@ -92,7 +93,7 @@ func (c *Client) Err() error {
 // map at first, and from the coordinators once they have replied.
 func (c *Client) Fenced() *RejectedError { return c.fenced.Load() }
 
-// Fence fences the process permanently, because a Layer has found a reason.
+// Fence fences the process permanently. It is for reasons that only a Layer can detect.
 func (c *Client) Fence(reason *RejectedError) {
 	c.isFinal.Store(true)
 	c.fence(reason)
@@ -113,15 +114,24 @@ func (c *Client) permanentRejection() *RejectedError {
 // node. publish calls fenceIfSuperseded before the map becomes current, so the process stops acting as the
 // node before the client asks the coordinators.
 func (c *Client) fenceIfSuperseded(next *partition.Map) {
-	self := partition.Node{ID: c.config.NodeID, Store: c.config.Store, IncarnationNumber: c.config.Incarnation.Number, IncarnationID: c.config.Incarnation.ID}
+	self := partition.Node{
+		ID:                c.config.NodeID,
+		Store:             c.config.Store,
+		IncarnationNumber: c.config.Incarnation.Number,
+		IncarnationID:     c.config.Incarnation.ID,
+	}
+
 	switch {
 	case c.accepted.Load() && partition.IsSuperseded(c.Map(), next, &self):
 		other, _ := next.Node(self.ID)
 		c.supersededAt.Store(next.Version)
 		c.log.Warn("fenced: the map names another incarnation of this node; asking the coordinators",
-			"node", self.ID, "store", other.Store.String(), "incarnation", other.Incarnation().String(), "addr", other.PeerAddr)
-		c.fence(&RejectedError{Node: self.ID, Reason: fmt.Sprintf(
-			"map version %d names another incarnation of the node: %v on store %v at %s", next.Version, other.Incarnation(), other.Store, other.Address())})
+			"node", self.ID, "store", other.Store.String(), "incarnation", other.Incarnation().String(),
+			"addr", other.PeerAddr)
+		reason := fmt.Sprintf("map version %d names another incarnation of the node: %v on store %v at %s",
+			next.Version, other.Incarnation(), other.Store, other.Address())
+		c.fence(&RejectedError{Node: self.ID, Reason: reason})
+
 	case c.namesSelf(next):
 		c.accepted.Store(true)
 		c.supersededAt.Store(notSuperseded)
@@ -146,8 +156,10 @@ func (c *Client) handleRejection(reason *RejectedError) {
 	case reason.Temporary:
 		c.log.Error("coordinators do not accept this process yet; retrying", "node", c.config.NodeID, "err", reason)
 	default:
-		c.log.Error("coordinators rejected this process permanently; not retrying", "node", c.config.NodeID, "err", reason)
+		c.log.Error("coordinators rejected this process permanently; not retrying",
+			"node", c.config.NodeID, "err", reason)
 	}
+
 	if !c.config.IsFollower && !reason.Temporary {
 		c.fence(reason)
 	}

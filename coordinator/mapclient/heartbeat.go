@@ -30,7 +30,7 @@ const MaxLargestReplicas = liveness.MaxLargestReplicas
 // NotServing is a partition that a heartbeat reports as not served yet.
 type NotServing = liveness.NotServing
 
-// Notice is a finding that only the node knows. A heartbeat has at most MaxNotices.
+// Notice is a finding that only the node knows. A heartbeat carries at most MaxNotices.
 type Notice = liveness.Notice
 
 // MaxNotices limits the notices of a heartbeat.
@@ -54,6 +54,7 @@ const heartbeatInterval = 250 * time.Millisecond
 func (c *Client) sendHeartbeats() {
 	ticks := time.NewTicker(heartbeatInterval)
 	defer ticks.Stop()
+
 	var pending undeliveredMap
 	var gap leaderGap
 	for {
@@ -81,6 +82,7 @@ func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
 	r.Load.LargestReplicas = keepLargest(r.Load.LargestReplicas)
 	r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
 	r.Leaderless = gap.length(time.Now(), c.stream.leaderAt())
+
 	body := protocol.EncodeAt(c.Map().ClusterVersion, protocol.Heartbeat{Report: r})
 	for _, l := range c.coordinators() {
 		_ = l.conn.Send(body) // a disconnected coordinator gets the next heartbeat
@@ -92,7 +94,9 @@ func keepLargest(sizes []ReplicaSize) []ReplicaSize {
 	if len(sizes) <= MaxLargestReplicas {
 		return sizes
 	}
-	return slices.SortedFunc(slices.Values(sizes), func(a, b ReplicaSize) int { return cmp.Compare(b.Bytes, a.Bytes) })[:MaxLargestReplicas]
+
+	largestFirst := func(a, b ReplicaSize) int { return cmp.Compare(b.Bytes, a.Bytes) }
+	return slices.SortedFunc(slices.Values(sizes), largestFirst)[:MaxLargestReplicas]
 }
 
 // undeliveredMap is the oldest known map that the application has not acted on yet.
@@ -101,8 +105,8 @@ type undeliveredMap struct {
 	seen    time.Time
 }
 
-// pendingFor returns for how long the application has known a newer map than the last map that it
-// has acted on. acted and newest are the versions of the two maps.
+// pendingFor returns how long a newer map has been waiting for the application. acted is the version of the
+// last map that the application acted on, and newest is that of the newest known map.
 func (u *undeliveredMap) pendingFor(now time.Time, acted, newest uint64) time.Duration {
 	if acted >= u.version {
 		u.version = newest
@@ -115,10 +119,10 @@ func (u *undeliveredMap) pendingFor(now time.Time, acted, newest uint64) time.Du
 }
 
 const (
-	// minLeaderGap is the shortest time without a report of a leader that counts: two keepalives.
+	// minLeaderGap is how long reports of a leader must be absent to count as a gap. It equals two keepalives.
 	minLeaderGap = 500 * time.Millisecond
-	// reportGapFor is how long heartbeats still report a gap after its end. The node may connect to the new
-	// leader only then.
+	// reportGapFor is how long heartbeats keep reporting a gap after it ends, because the node may not be
+	// connected to the new leader yet.
 	reportGapFor = 5 * time.Second
 )
 
@@ -135,6 +139,7 @@ func (g *leaderGap) length(now, leaderAt time.Time) time.Duration {
 	if leaderAt.IsZero() {
 		return 0
 	}
+
 	if ended := leaderAt.Sub(g.leaderAt); !g.leaderAt.IsZero() && ended > minLeaderGap+heartbeatInterval {
 		g.last = ended
 		g.endedAt = now
@@ -143,6 +148,7 @@ func (g *leaderGap) length(now, leaderAt time.Time) time.Duration {
 	if now.Sub(g.endedAt) > reportGapFor {
 		g.last = 0
 	}
+
 	if silent := now.Sub(leaderAt); silent > minLeaderGap {
 		return max(silent, g.last)
 	}

@@ -29,14 +29,14 @@ type mapStream struct {
 		sync.Mutex
 		connections map[*coordinator]transport.Conn // each connected coordinator has an entry
 		coordinator *coordinator
-		conn        transport.Conn // the stream uses this connection; conn is nil while the stream is down
+		conn        transport.Conn // the stream's connection; nil while the stream is down
 		streamCount uint64         // the number of streams started
 		freeze      freeze         // the freeze that the stream currently reports
 		recovered   freeze         // the freeze that a new map has ended
-		lastMessage time.Time
-		lastLeader  time.Time // when a keepalive last named a leader, or the stream began
-		leaderAt    time.Time // when a keepalive last named a leader
-		lastCurrent time.Time // when a keepalive last had a map at least as new as the client's
+		lastMessage time.Time      // when the stream last delivered anything
+		lastLeader  time.Time      // when a keepalive last named a leader, or the stream began
+		leaderAt    time.Time      // when a keepalive last named a leader
+		lastCurrent time.Time      // when a keepalive last had a map at least as new as the client's
 		newer       newerMap
 	}
 }
@@ -53,7 +53,7 @@ type newerMap struct {
 // restores apart, because each restore ends the stream.
 type freeze struct {
 	stream  uint64
-	id      uint64 // id is Keepalive.FrozenSince
+	id      uint64 // the value of Keepalive.FrozenSince
 	version uint64 // the version of the coordinators' map
 }
 
@@ -75,19 +75,27 @@ func (s *mapStream) coordinator() *coordinator {
 	return s.mu.coordinator
 }
 
-// chooseOther returns another coordinator to follow if the stream has a problem. It prefers
-// a coordinator with a newer map than version have, then takes the next connected one in
-// the order of the configuration. The result may be the followed coordinator. chooseOther returns false
-// if the stream is fine or no coordinator is connected.
-func (s *mapStream) chooseOther(links []*coordinator, now time.Time, have uint64) (*coordinator, transport.Conn, bool) {
+// chooseOther returns a coordinator to switch to if the stream is unhealthy. It prefers a
+// coordinator whose map is newer than the client's own version, and otherwise takes the next connected one in
+// the configured order, which may be the followed coordinator again. It returns false if the
+// stream is healthy or no coordinator is connected.
+func (s *mapStream) chooseOther(links []*coordinator, now time.Time, own uint64) (*coordinator, transport.Conn, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if a := s.mu.newer; a.version > have && now.Sub(a.since) >= newerMapTimeout && a.from != s.mu.coordinator && s.mu.connections[a.from] != nil {
-		return a.from, s.mu.connections[a.from], true
+
+	newer := s.mu.newer
+	isOvertaken := newer.version > own && now.Sub(newer.since) >= newerMapTimeout && newer.from != s.mu.coordinator
+	if conn := s.mu.connections[newer.from]; isOvertaken && conn != nil {
+		return newer.from, conn, true
 	}
-	if s.mu.conn != nil && now.Sub(s.mu.lastMessage) < silenceTimeout && now.Sub(s.mu.lastLeader) < silenceTimeout && now.Sub(s.mu.lastCurrent) < lagTimeout {
+
+	isActive := s.mu.conn != nil && now.Sub(s.mu.lastMessage) < silenceTimeout
+	hasLeader := now.Sub(s.mu.lastLeader) < silenceTimeout
+	isCurrent := now.Sub(s.mu.lastCurrent) < lagTimeout
+	if isActive && hasLeader && isCurrent {
 		return nil, nil, false
 	}
+
 	at := slices.Index(links, s.mu.coordinator)
 	for i := range links {
 		l := links[(at+1+i)%len(links)]
@@ -107,19 +115,20 @@ func (c *Client) recordActivity(conn transport.Conn, m protocol.Message) bool {
 	if c.stream.mu.conn != conn {
 		return false
 	}
+
 	c.stream.mu.lastMessage = now
-	if _, is := m.(protocol.Chunk); is {
-		// Keepalives follow after the map.
+	switch m := m.(type) {
+	case protocol.Chunk:
+		// No keepalives arrive while a map is being sent, so a chunk stands in for them.
 		c.stream.mu.lastLeader = now
 		c.stream.mu.lastCurrent = now
 		c.stream.mu.newer.since = now // this chunk may belong to the newer map
-	}
-	if b, is := m.(protocol.Keepalive); is {
-		if b.Leader != "" {
+	case protocol.Keepalive:
+		if m.Leader != "" {
 			c.stream.mu.lastLeader = now
 			c.stream.mu.leaderAt = now
 		}
-		if b.Version >= c.Map().Version || b.FrozenSince != 0 {
+		if m.Version >= c.Map().Version || m.FrozenSince != 0 {
 			c.stream.mu.lastCurrent = now
 		}
 	}
@@ -135,38 +144,44 @@ func (s *mapStream) leaderAt() time.Time {
 
 // recordNewerMap records that a coordinator has a newer map than this client. It ignores
 // coordinators that went back to an old map, and those without a leader.
-func (s *mapStream) recordNewerMap(from *coordinator, b *protocol.Keepalive, have uint64) {
+func (s *mapStream) recordNewerMap(from *coordinator, m *protocol.Keepalive, own uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if b.Version <= have || b.Leader == "" || b.FrozenSince != 0 || from == s.mu.coordinator {
+
+	isNewer := m.Version > own && m.Leader != "" && m.FrozenSince == 0
+	if !isNewer || from == s.mu.coordinator {
 		return
 	}
-	switch a := &s.mu.newer; {
-	case a.version <= have:
-		*a = newerMap{from: from, version: b.Version, since: time.Now()}
+
+	switch newer := &s.mu.newer; {
+	case newer.version <= own:
+		*newer = newerMap{from: from, version: m.Version, since: time.Now()}
 		signal(s.check)
-	case s.mu.connections[a.from] == nil:
-		a.from = from
+	case s.mu.connections[newer.from] == nil:
+		newer.from = from
 	}
 }
 
 // recordFreeze records what a keepalive reports about an old map. It returns false if
 // nothing has changed.
-func (s *mapStream) recordFreeze(b *protocol.Keepalive) bool {
+func (s *mapStream) recordFreeze(m *protocol.Keepalive) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	reported := noFreeze
-	if b.FrozenSince != 0 && (b.FrozenSince != s.mu.recovered.id || s.mu.streamCount != s.mu.recovered.stream) {
-		reported = freeze{stream: s.mu.streamCount, id: b.FrozenSince, version: b.Version}
+	isRecovered := m.FrozenSince == s.mu.recovered.id && s.mu.streamCount == s.mu.recovered.stream
+	if m.FrozenSince != 0 && !isRecovered {
+		reported = freeze{stream: s.mu.streamCount, id: m.FrozenSince, version: m.Version}
 	}
+
 	fresh := reported != s.mu.freeze
 	s.mu.freeze = reported
 	return fresh
 }
 
-// endFreeze is called before a new map becomes current. An old map does not change before an operator has
-// recovered the map. If the node reported its replicas after the recovery, the replicas would wait for yet another
-// map, and serve nothing.
+// endFreeze is called before a new map becomes current. A frozen map changes only when an operator recovers it, so
+// a higher version ends the freeze. The node must not report its replicas after that, because they would then wait
+// for yet another map and serve nothing.
 func (s *mapStream) endFreeze(version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -192,6 +207,7 @@ func (c *Client) startStream(from *coordinator, conn transport.Conn) {
 		c.stream.mu.newer = newerMap{}
 	}
 	c.stream.mu.Unlock()
+
 	if old != nil && old != conn {
 		_ = old.Send(protocol.Encode(protocol.Follow{Stop: true}))
 	}
@@ -213,6 +229,7 @@ const (
 func (c *Client) supervise() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-c.ctx.Done():
@@ -220,43 +237,63 @@ func (c *Client) supervise() {
 		case <-c.stream.check:
 		case <-timer.C:
 		}
+
 		now := time.Now()
 		c.updateCoordinators()
 		c.reportUnreachable(now)
 		if l, conn, change := c.stream.chooseOther(c.coordinators(), now, c.Map().Version); change {
 			c.startStream(l, conn)
 		}
-		reason, all := c.allRejected()
-		switch last := c.rejected.Load(); {
-		case all && last == nil:
-			// A process that was accepted before continues, as during an outage.
-			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: reason, Temporary: c.accepted.Load(), HandshakeRejected: true})
-		case c.wasRemoved() && c.permanentRejection() == nil:
-			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: "the map does not name the node any more, and every coordinator rejects its certificate", Removed: true})
-		case !all && last != nil && last.HandshakeRejected && last.Temporary:
-			c.rejected.CompareAndSwap(last, nil)
-		}
+		c.checkHandshakeRejections()
+
 		timer.Reset(c.stream.nextCheck(time.Now(), c.Map().Version))
 	}
 }
 
-// nextCheck returns how long chooseOther will find no problem, unless an event wakes supervise.
+// checkHandshakeRejections records that all coordinators reject this process's connections, or no longer do.
+func (c *Client) checkHandshakeRejections() {
+	reason, all := c.allRejected()
+	last := c.rejected.Load()
+	wasTemporary := last != nil && last.HandshakeRejected && last.Temporary
+
+	switch {
+	case all && last == nil:
+		c.handleRejection(&RejectedError{
+			Node:              c.config.NodeID,
+			Reason:            reason,
+			Temporary:         c.accepted.Load(), // a process that was accepted before carries on, as in an outage
+			HandshakeRejected: true,
+		})
+	case c.wasRemoved() && c.permanentRejection() == nil:
+		c.handleRejection(&RejectedError{
+			Node:    c.config.NodeID,
+			Reason:  "the map does not name the node any more, and every coordinator rejects its certificate",
+			Removed: true,
+		})
+	case !all && wasTemporary:
+		c.rejected.CompareAndSwap(last, nil)
+	}
+}
+
+// nextCheck returns the time until chooseOther could first find a problem, unless an event wakes supervise.
 // Messages of the followed coordinator only postpone its limits.
-func (s *mapStream) nextCheck(now time.Time, have uint64) time.Duration {
+func (s *mapStream) nextCheck(now time.Time, own uint64) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	next := now.Add(superviseMax)
 	earliest := func(limit time.Time) {
 		if limit.Before(next) {
 			next = limit
 		}
 	}
+
 	if s.mu.conn != nil {
 		earliest(s.mu.lastMessage.Add(silenceTimeout))
 		earliest(s.mu.lastLeader.Add(silenceTimeout))
 		earliest(s.mu.lastCurrent.Add(lagTimeout))
 	}
-	if s.mu.newer.version > have {
+	if s.mu.newer.version > own {
 		earliest(s.mu.newer.since.Add(newerMapTimeout))
 	}
 	return max(next.Sub(now), superviseMin)

@@ -82,7 +82,10 @@ func TestFreezeEndsWithNewMap(t *testing.T) {
 func mapAtVersion(version uint64) *partition.Map {
 	return &partition.Map{
 		Version: version, ClusterID: "c", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1},
-		Nodes: []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1, IncarnationID: 1, Weight: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1, IncarnationID: 1, Weight: 1}},
+		Nodes: []partition.Node{
+			{ID: "n1", Store: 1, IncarnationNumber: 1, IncarnationID: 1, Weight: 1},
+			{ID: "n2", Store: 2, IncarnationNumber: 1, IncarnationID: 1, Weight: 1},
+		},
 	}
 }
 

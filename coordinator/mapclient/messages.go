@@ -23,6 +23,7 @@ func (h streamHandler) Up(conn transport.Conn) {
 	idle := h.c.stream.mu.conn == nil || h.c.stream.mu.conn == h.c.stream.mu.connections[h.from]
 	h.c.stream.mu.connections[h.from] = conn
 	h.c.stream.mu.Unlock()
+
 	if idle {
 		h.c.startStream(h.from, conn)
 	}
@@ -50,6 +51,8 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 		h.closeMalformed(conn, err)
 		return
 	}
+
+	// These messages count no matter which coordinator the client follows.
 	switch m := m.(type) {
 	case protocol.CopyHints:
 		if reply := h.c.layer.TakeHints(m); len(reply.List) > 0 {
@@ -62,24 +65,24 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 	case protocol.RBACPolicyVersion:
 		h.c.returnRBACPolicy(conn, m.Version)
 		return
-	}
-	if b, is := m.(protocol.Keepalive); is {
-		if !h.c.observeGeneration(h.from, &b) {
-			_ = conn.Close() // the next handshake says why
+	case protocol.Keepalive:
+		if !h.c.observeGeneration(h.from, &m) {
+			_ = conn.Close() // the next handshake will explain why
 			return
 		}
-		h.c.stream.recordNewerMap(h.from, &b, h.c.Map().Version)
+		h.c.stream.recordNewerMap(h.from, &m, h.c.Map().Version)
 	}
+
 	if h.c.recordActivity(conn, m) { // otherwise the client follows another stream now
 		h.handleStream(conn, m)
 	}
 }
 
-// closeMalformed closes the connection of a message that cannot be decoded. If the binary is too old for the
-// message, it is permanently rejected.
+// closeMalformed closes a connection that delivered an undecodable message. If the reason is that this binary is too
+// old, the process counts as permanently rejected.
 func (h streamHandler) closeMalformed(conn transport.Conn, err error) {
-	if old, is := errors.AsType[*partition.ClusterVersionError](err); is {
-		h.c.handleRejection(&RejectedError{Node: h.c.config.NodeID, Reason: old.Error()})
+	if tooOld, ok := errors.AsType[*partition.ClusterVersionError](err); ok {
+		h.c.handleRejection(&RejectedError{Node: h.c.config.NodeID, Reason: tooOld.Error()})
 	} else {
 		h.c.log.Warn("coordinator sent an invalid message; reconnecting", "addr", h.from.addr, "err", err)
 	}
@@ -88,9 +91,9 @@ func (h streamHandler) closeMalformed(conn transport.Conn, err error) {
 
 // handleStream handles a message of the followed stream.
 func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
-	if chunk, is := m.(protocol.Chunk); is {
-		s, is := conn.Identity().(*session)
-		if !is {
+	if chunk, isChunk := m.(protocol.Chunk); isChunk {
+		s, ok := conn.Identity().(*session)
+		if !ok {
 			return
 		}
 		var err error
@@ -99,10 +102,12 @@ func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 			return
 		}
 	}
+
 	switch m := m.(type) {
 	case protocol.MapSnapshot:
 		if id := h.c.ClusterID(); id != "" && id != m.Map.ClusterID {
-			h.c.log.Error("coordinator sent the map of another cluster; reconnecting", "addr", h.from.addr, "cluster", m.Map.ClusterID)
+			h.c.log.Error("coordinator sent the map of another cluster; reconnecting",
+				"addr", h.from.addr, "cluster", m.Map.ClusterID)
 			_ = conn.Close()
 			return
 		}
@@ -135,14 +140,16 @@ func (h streamHandler) Request(_ transport.Conn, _ []byte, reply func([]byte)) {
 func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
 	c.mapUpdate.Lock()
 	defer c.mapUpdate.Unlock()
+
 	cur := c.Map()
 	if own := c.config.Application; own != "" && own != s.Map.Application {
 		if c.rejected.Load() == nil {
-			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
-				"this process is for application %q, the cluster serves %q", own, s.Map.Application), Temporary: c.accepted.Load()})
+			reason := fmt.Sprintf("this process is for application %q, the cluster serves %q", own, s.Map.Application)
+			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: reason, Temporary: c.accepted.Load()})
 		}
 		return
 	}
+
 	if s.Map.Version <= cur.Version {
 		return
 	}
@@ -153,16 +160,19 @@ func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
 func (c *Client) takeDelta(conn transport.Conn, d partition.Delta) {
 	c.mapUpdate.Lock()
 	defer c.mapUpdate.Unlock()
+
 	cur := c.Map()
 	if d.Version <= cur.Version {
 		return
 	}
+
 	next, err := cur.Apply(d)
 	if err != nil {
 		if !errors.Is(err, partition.ErrGap) {
 			c.log.Warn("map delta does not fit; requesting a snapshot", "err", err)
 		}
-		_ = conn.Send(protocol.Encode(protocol.Follow{Stamp: cur.Stamp(), WantSnapshot: true, ClusterID: c.ClusterID()}))
+		request := protocol.Follow{Stamp: cur.Stamp(), WantSnapshot: true, ClusterID: c.ClusterID()}
+		_ = conn.Send(protocol.Encode(request))
 		return
 	}
 	c.publish(next)

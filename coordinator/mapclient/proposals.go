@@ -21,7 +21,7 @@ const batchInterval = 250 * time.Millisecond
 // changes arrive faster than a busy coordinator decodes them, and heartbeats wait behind them.
 const timePerChange = 500 * time.Microsecond
 
-// proposalQueue has the changes that wait to be sent, at most one for each partition.
+// proposalQueue holds the changes that are waiting to be sent, at most one per partition.
 type proposalQueue struct {
 	wake chan struct{}
 	mu   struct {
@@ -55,6 +55,7 @@ func (p *proposalQueue) add(proposals ...Proposal) {
 		p.mu.pending[next.Change.Partition] = next
 	}
 	p.mu.Unlock()
+
 	dropAll(replaced)
 	signal(p.wake)
 }
@@ -68,8 +69,8 @@ func (p *proposalQueue) take() []Proposal {
 }
 
 // Propose sends proposals to the coordinators, in one request. It returns at once. A proposal may be lost, so the
-// caller resends it until the map shows a higher epoch. The coordinators take this node as the Proposer, whatever
-// the change says. Only the primary of a partition can add a learner to the in-sync replicas.
+// caller resends it until the map shows a higher epoch. The coordinators treat this node as the Proposer regardless
+// of that field. Only the primary of a partition can add a learner to the in-sync replicas.
 func (c *Client) Propose(proposals ...Proposal) { c.proposals.add(proposals...) }
 
 // ProposeNotify is Propose for one change.
@@ -100,6 +101,7 @@ func (c *Client) sendWaiting() {
 	if len(waiting) == 0 {
 		return
 	}
+
 	longest := batchInterval + time.Duration(len(waiting))*timePerChange
 	c.pause(longest, c.sendTogether(l, waiting))
 }
@@ -120,6 +122,7 @@ func (c *Client) sendTogether(l transport.Link, proposals []Proposal) <-chan str
 		changes[i] = proposals[i].Change
 		changes[i].Proposer = c.config.NodeID
 	}
+
 	Request(l, protocol.ProposeChanges{Changes: changes}, func(reply protocol.Reply, err error) {
 		defer close(ended)
 		if neverSent(err) {
@@ -135,7 +138,9 @@ func (c *Client) sendTogether(l transport.Link, proposals []Proposal) <-chan str
 // neverSent reports whether an error of transport.Conn.Call means that no coordinator has
 // seen the request.
 func neverSent(err error) bool {
-	return errors.Is(err, transport.ErrDown) || errors.Is(err, transport.ErrBacklog) || errors.Is(err, transport.ErrTooLarge)
+	return errors.Is(err, transport.ErrDown) ||
+		errors.Is(err, transport.ErrBacklog) ||
+		errors.Is(err, transport.ErrTooLarge)
 }
 
 // RecordBackup tells the coordinators of an attempt at a scheduled backup. It returns false if the caller should retry.
@@ -145,7 +150,7 @@ func (c *Client) RecordBackup(ctx context.Context, r partition.BackupReport) (is
 
 // RecordDeletions tells the coordinators who has deleted ranges of keys. It returns false if the caller should retry.
 // Below cluster version 3, which has no such events, it sends nothing.
-func (c *Client) RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) (isSettled bool) {
+func (c *Client) RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) bool {
 	if c.Map().ClusterVersion < partition.ClusterVersion3 {
 		return true
 	}

@@ -12,7 +12,7 @@ import (
 // storePolicyRetry is the pause after Config.OnRBACPolicy has failed.
 const storePolicyRetry = time.Second
 
-// rbacPolicies has the newest RBAC policy, for an application with Config.OnRBACPolicy. It never goes back
+// rbacPolicies holds the newest RBAC policy for an application that sets Config.OnRBACPolicy. It never goes back
 // to an older one.
 type rbacPolicies struct {
 	newest atomic.Pointer[access.Policy] // nil before the first policy
@@ -32,16 +32,17 @@ func (a *rbacPolicies) init(stored *access.Policy) {
 // sends each newer policy.
 func (c *Client) reportRBACPolicyVersion(conn transport.Conn) {
 	if c.config.OnRBACPolicy != nil {
-		// The next connection reports the version again.
+		// If this fails, the next connection reports the version again.
 		_ = conn.Send(protocol.Encode(protocol.RBACPolicyVersion{Version: c.policies.stored.Load()}))
 	}
 }
 
-// takeRBACPolicy takes a policy that a coordinator has sent, unless the client has a later one.
+// takeRBACPolicy adopts a policy from a coordinator, unless the client already knows a later one.
 func (c *Client) takeRBACPolicy(p *access.Policy) {
 	if c.config.OnRBACPolicy == nil {
 		return
 	}
+
 	for {
 		newest := c.policies.newest.Load()
 		if newest != nil && p.Version <= newest.Version {
@@ -71,6 +72,7 @@ func (c *Client) storeRBACPolicies() {
 			return
 		case <-c.policies.wake:
 		}
+
 		p := c.policies.newest.Load()
 		if err := c.config.OnRBACPolicy(p); err != nil {
 			c.log.Error("RBAC policy not stored; retrying", "version", p.Version, "err", err)
@@ -78,6 +80,7 @@ func (c *Client) storeRBACPolicies() {
 			signal(c.policies.wake)
 			continue
 		}
+
 		c.policies.stored.Store(p.Version)
 		for _, l := range c.coordinators() {
 			c.reportRBACPolicyVersion(l.conn)

@@ -26,7 +26,8 @@ const (
 func (c *Client) registerLoop() {
 	first := true
 	reported := noFreeze
-	logged := "" // the last reason of a coordinator that was logged as a warning
+	logged := "" // the last reply that was logged as a warning
+
 	for c.ctx.Err() == nil && c.permanentRejection() == nil {
 		changed := c.Changed()
 		m := c.Map()
@@ -36,6 +37,7 @@ func (c *Client) registerLoop() {
 		if frozen != noFreeze {
 			isDone = c.namesSelf(m) && reported == frozen
 		}
+
 		// The first registration does not wait for a map.
 		if isDone || (!first && m.Version == 0) {
 			select {
@@ -44,24 +46,28 @@ func (c *Client) registerLoop() {
 			}
 			continue
 		}
+
 		reply, err := c.register(first, frozen)
 		var rejection *RejectedError
 		switch {
 		case errors.As(err, &rejection) && rejection.Temporary && c.namesSelf(m):
-			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map", "node", c.config.NodeID, "err", rejection)
+			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map",
+				"node", c.config.NodeID, "err", rejection)
 			reported = frozen
 			c.pause(rejectedRetry, changed)
+
 		case errors.As(err, &rejection):
 			c.handleRejection(rejection)
 			if !rejection.Temporary {
 				return // this incarnation will never be accepted
 			}
 			reported = frozen
-			// handleRejection has closed changed.
+			// Fetch a new channel, because handleRejection has closed the previous one.
 			changed = c.Changed()
 			if c.Map() == m {
 				c.pause(rejectedRetry, changed)
 			}
+
 		case err != nil:
 			level := slog.LevelDebug
 			if reply.Text != "" && reply.Text != logged {
@@ -71,6 +77,7 @@ func (c *Client) registerLoop() {
 			c.log.Log(c.ctx, level, "registration failed; retrying", "node", c.config.NodeID, "err", err)
 			c.registerError.Store(&err)
 			c.pause(registerRetry, nil)
+
 		default:
 			first = false
 			reported = frozen
@@ -97,22 +104,26 @@ func (c *Client) register(first bool, frozen freeze) (protocol.Reply, error) {
 	if c.BestCoordinator() == nil {
 		return protocol.Reply{}, errNotConnected
 	}
+
 	current := c.Map()
 	replicas := c.config.StoredReplicas
 	frozenUpTo := NotFrozen
 	if c.stream.freeze() != frozen {
 		return protocol.Reply{}, errors.New("the coordinators' map was recovered, or is another one")
 	}
+
 	if frozen != noFreeze {
 		// The next map to adopt is the recovered one, which has a higher version than both.
 		frozenUpTo = max(current.Version, frozen.version)
 	}
+
 	if !first && c.config.CurrentReplicas != nil {
 		replicas = c.config.CurrentReplicas(frozenUpTo)
 		if frozenUpTo != NotFrozen && c.Map().Version > frozenUpTo {
 			return protocol.Reply{}, errors.New("the map changed while CurrentReplicas ran")
 		}
 	}
+
 	request := c.registration(current, replicas)
 	c.layer.AmendRegistration(&request, frozenUpTo)
 	reply, err := c.Call(c.ctx, request)
@@ -125,9 +136,13 @@ func (c *Client) register(first bool, frozen freeze) (protocol.Reply, error) {
 	case reply.Code == protocol.Retry, reply.Code == protocol.OutcomeUnknown:
 		return reply, errors.New(reply.Text)
 	}
+
 	return reply, &RejectedError{
-		Node: c.config.NodeID, Reason: reply.Text, HighestIncarnation: reply.HighestIncarnation,
-		Removed: reply.Code == protocol.NodeRemoved, Temporary: reply.Code == protocol.Wait,
+		Node:               c.config.NodeID,
+		Reason:             reply.Text,
+		HighestIncarnation: reply.HighestIncarnation,
+		Removed:            reply.Code == protocol.NodeRemoved,
+		Temporary:          reply.Code == protocol.Wait,
 	}
 }
 
@@ -136,26 +151,44 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 	o := &c.config
 	m := protocol.Register{
 		Node: partition.Node{
-			ID: o.NodeID, Store: o.Store, IncarnationNumber: o.Incarnation.Number, IncarnationID: o.Incarnation.ID,
-			Zone: o.Zone, Machine: o.Machine, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr, Services: o.Services, HighestClusterVersion: partition.HighestClusterVersion(),
+			ID:                    o.NodeID,
+			Store:                 o.Store,
+			IncarnationNumber:     o.Incarnation.Number,
+			IncarnationID:         o.Incarnation.ID,
+			Zone:                  o.Zone,
+			Machine:               o.Machine,
+			HTTPAddr:              o.HTTPAddr,
+			PeerAddr:              o.PeerAddr,
+			Services:              o.Services,
+			HighestClusterVersion: partition.HighestClusterVersion(),
 		},
-		ClusterID: c.ClusterID(), Application: o.Application, Replicas: replicas, Settings: o.Settings,
-		AcceptedIncarnation: o.AcceptedIncarnation, AcceptedMapVersion: o.AcceptedMapVersion, LaterIncarnations: o.LaterIncarnations,
-		SupersededMapVersion: c.supersededAt.Load(), MapStamp: current.Stamp(), ClusterVersion: c.clusterVersion(),
-		Stateless: o.CurrentReplicas == nil, ServesAddressChecks: o.ServesAddressChecks,
+		ClusterID:            c.ClusterID(),
+		Application:          o.Application,
+		Replicas:             replicas,
+		Settings:             o.Settings,
+		AcceptedIncarnation:  o.AcceptedIncarnation,
+		AcceptedMapVersion:   o.AcceptedMapVersion,
+		LaterIncarnations:    o.LaterIncarnations,
+		SupersededMapVersion: c.supersededAt.Load(),
+		MapStamp:             current.Stamp(),
+		ClusterVersion:       c.clusterVersion(),
+		Stateless:            o.CurrentReplicas == nil,
+		ServesAddressChecks:  o.ServesAddressChecks,
 	}
+
 	if current.Placed() { // the empty map of recreated coordinators only echoes their flags, which may be wrong
 		m.Settings = current.Settings
 	}
 	return m
 }
 
-// waitRegistered waits until the map names this incarnation, until a later map than version does not, or
-// until registeredTimeout.
+// waitRegistered waits until the map names this incarnation or advances beyond version, but at most for
+// registeredTimeout.
 func (c *Client) waitRegistered(version uint64) {
 	ctx, cancel := context.WithTimeout(c.ctx, registeredTimeout)
 	defer cancel()
-	// registerLoop looks at the map again.
+
+	// The result does not matter, because registerLoop looks at the map again.
 	_ = c.WaitFor(ctx, func(m *partition.Map) bool { return c.isRegistered(m) || m.Version > version })
 }
 

@@ -17,7 +17,7 @@ type Status struct {
 	Leader       string              // the ID of the leading coordinator, or "" if there is none
 	LeaderAt     time.Time           // when a coordinator last reported a leader
 	Coordinators []CoordinatorStatus // the list begins with Config.Coordinators, in their order
-	Suspected    []partition.NodeID  // the followed coordinator suspects these nodes
+	Suspected    []partition.NodeID  // the nodes that the followed coordinator suspects
 }
 
 // CoordinatorStatus is the state of the connection to one coordinator.
@@ -27,7 +27,7 @@ type CoordinatorStatus struct {
 	HTTPAddr  string
 	Connected bool
 	Unlisted  bool  // the address is configured, but the group has no coordinator there
-	Err       error // Err says why the coordinator is disconnected; it is nil before the first attempt has ended
+	Err       error // why the coordinator is disconnected; nil until the first attempt has ended
 }
 
 // Status returns the state of the connections to the coordinators, and what the coordinators last
@@ -35,16 +35,23 @@ type CoordinatorStatus struct {
 func (c *Client) Status() Status {
 	out := Status{LeaderAt: c.stream.leaderAt()}
 	known := map[string]protocol.CoordinatorAddrs{}
-	if b := c.keepalive.Load(); b != nil {
-		for _, m := range b.Coordinators {
+	if keepalive := c.keepalive.Load(); keepalive != nil {
+		for _, m := range keepalive.Coordinators {
 			known[m.PeerAddr] = m
 		}
-		out.Suspected = b.SuspectedNodes
-		out.Leader = b.Leader
+		out.Suspected = keepalive.SuspectedNodes
+		out.Leader = keepalive.Leader
 	}
+
 	live := false
 	for _, l := range c.coordinators() {
-		s := CoordinatorStatus{ID: known[l.addr].ID, PeerAddr: l.addr, HTTPAddr: known[l.addr].HTTPAddr, Err: l.conn.Err(), Unlisted: !l.isIn(c.group())}
+		s := CoordinatorStatus{
+			ID:       known[l.addr].ID,
+			PeerAddr: l.addr,
+			HTTPAddr: known[l.addr].HTTPAddr,
+			Err:      l.conn.Err(),
+			Unlisted: !l.isIn(c.group()),
+		}
 		if h, connected := l.identity(); connected {
 			s.ID = h.Name
 			s.HTTPAddr = h.HTTPAddr
@@ -53,6 +60,7 @@ func (c *Client) Status() Status {
 		}
 		out.Coordinators = append(out.Coordinators, s)
 	}
+
 	if !live {
 		out.Leader = ""
 	}
@@ -79,18 +87,20 @@ func (c *Client) reportUnreachable(now time.Time) {
 	changed := false
 	for _, l := range c.coordinators() {
 		err := l.conn.Err()
+		isWarningDue := l.warned.IsZero() || (now.Sub(l.warned) >= warnInterval && l.isIn(c.group()))
 		switch {
 		case l.conn.Connected():
 			changed = changed || !l.wasConnected
 			l.wasConnected = true
 			l.warned = time.Time{}
-		case err != nil && (l.warned.IsZero() || (now.Sub(l.warned) >= warnInterval && l.isIn(c.group()))):
+		case err != nil && isWarningDue:
 			changed = changed || l.wasConnected || l.warned.IsZero()
 			l.wasConnected = false
 			l.warned = now
 			c.log.Warn("coordinator unreachable; retrying", "addr", l.addr, "err", err)
 		}
 	}
+
 	if changed && c.config.OnCoordinatorStatus != nil {
 		c.config.OnCoordinatorStatus(c.Status().Coordinators)
 	}
