@@ -1,8 +1,8 @@
-// Package console serves the web page that shows a cluster. The files of the page are in the binary, and need no
-// credential: all that the page shows comes from the HTTP API, with the user's permissions. So the page loads whatever
-// state its server is in.
+// Package console serves the web page that shows a cluster. The page's files are embedded in the binary and require
+// no credentials, so the page loads no matter what state its server is in. Everything that it shows comes from the
+// HTTP API, with the user's permissions.
 //
-// Nodes and coordinators call Handler for the paths that their API does not have.
+// Nodes and coordinators call Handler for the paths outside their API.
 //
 // This package is not a supported API: it may change in any release.
 package console
@@ -29,13 +29,16 @@ import (
 //go:embed page
 var embedded embed.FS
 
-// filesPrefix begins the path of each file but the index. No stored value has such a path, so the
+// filesPrefix starts the path of every file except the index. No stored value is served under it, so the
 // Content-Security-Policy can allow these scripts and no others.
 const filesPrefix = "/console/"
 
 // contentTypes replaces package mime, whose results depend on the machine's files.
 var contentTypes = map[string]string{
-	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".txt": "text/plain; charset=utf-8",
+	".html": "text/html; charset=utf-8",
+	".js":   "text/javascript; charset=utf-8",
+	".css":  "text/css; charset=utf-8",
+	".txt":  "text/plain; charset=utf-8",
 }
 
 // file is a file of the page.
@@ -46,18 +49,24 @@ type file struct {
 }
 
 func newFile(name string, content []byte) *file {
-	return &file{cmp.Or(contentTypes[path.Ext(name)], "application/octet-stream"), content, sync.OnceValue(func() []byte {
-		var out bytes.Buffer
-		w := gzip.NewWriter(&out)
-		_, _ = w.Write(content) // a write to a buffer cannot fail
-		_ = w.Close()
-		return out.Bytes()
-	})}
+	return &file{
+		contentType: cmp.Or(contentTypes[path.Ext(name)], "application/octet-stream"),
+		plain:       content,
+		compressed:  sync.OnceValue(func() []byte { return compress(content) }),
+	}
 }
 
-// site has all files of the page. It is immutable.
+func compress(content []byte) []byte {
+	var out bytes.Buffer
+	w := gzip.NewWriter(&out)
+	_, _ = w.Write(content) // a write to a buffer cannot fail
+	_ = w.Close()
+	return out.Bytes()
+}
+
+// site holds all files of the page. It is immutable.
 type site struct {
-	hash  string // hash covers the names and contents of all files
+	hash  string // covers the names and contents of all files
 	index *file
 	files map[string]*file
 }
@@ -74,22 +83,30 @@ func loadSite(source fs.FS) (*site, error) {
 			return err
 		}
 		content, err := fs.ReadFile(source, name)
+		if err != nil {
+			return err
+		}
+
 		fmt.Fprintf(sum, "%s %d %s", name, len(content), content)
 		s.files[strings.TrimPrefix(name, "page/")] = newFile(name, content)
-		return err
+		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
 	s.hash = fmt.Sprintf("%.8x", sum.Sum(nil))
 	delete(s.files, "index.html")
-	var index bytes.Buffer
+
 	t, err := template.ParseFS(source, "page/index.html")
-	if err == nil {
-		err = t.Execute(&index, map[string]string{"Base": filesPrefix + s.hash})
+	if err != nil {
+		return nil, err
+	}
+	var index bytes.Buffer
+	if err := t.Execute(&index, map[string]string{"Base": filesPrefix + s.hash}); err != nil {
+		return nil, err
 	}
 	s.index = newFile("index.html", index.Bytes())
-	return s, err
+	return s, nil
 }
 
 // URL returns the address of the console at a server's HTTP address.
@@ -100,24 +117,30 @@ func URL(addr string, hasTLS bool) string {
 	return "http://" + addr + "/"
 }
 
-// Handler serves "/" and the files below "/console/", and calls next for all other paths. The caller has checked the
-// Host header. Only the files of the page lose the Content-Security-Policy that the caller has set.
+// Handler serves "/" and the files below "/console/", and calls next for all other paths. The caller must check the
+// Host header. Handler replaces the caller's Content-Security-Policy only for the page's own files.
 func Handler(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/" && !strings.HasPrefix(r.URL.Path, filesPrefix) {
 			next(w, r)
 			return
 		}
+
 		s, err := embeddedSite()
 		if err != nil {
-			panic(err) // a test loads the embedded files
+			panic(err) // a test ensures that the embedded files load
 		}
+
 		switch f, caching := s.find(r.URL.Path); {
 		case f == nil:
 			next(w, r)
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:
 			w.Header().Set("Allow", "GET, HEAD")
-			httpguard.ErrorResponse{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path is the console; keys are at /v1/kv/{key}"}.Write(w)
+			httpguard.ErrorResponse{
+				Status: http.StatusMethodNotAllowed,
+				Code:   "method-not-allowed",
+				Detail: "this path is the console; keys are at /v1/kv/{key}",
+			}.Write(w)
 		default:
 			w.Header().Set("Cache-Control", caching)
 			w.Header()["Content-Security-Policy"] = policies(r)
@@ -131,8 +154,9 @@ func (s *site) find(urlPath string) (f *file, caching string) {
 	if urlPath == "/" {
 		return s.index, "no-cache"
 	}
+
 	hash, name, _ := strings.Cut(strings.TrimPrefix(urlPath, filesPrefix), "/")
-	if hash != s.hash { // during an upgrade, a load balancer may have got the index from another version
+	if hash != s.hash { // during an upgrade, a load balancer may have fetched the index from another version
 		return s.files[name], "no-store"
 	}
 	return s.files[name], "public, max-age=31536000, immutable"
@@ -145,6 +169,7 @@ func (f *file) write(w http.ResponseWriter, r *http.Request) {
 		body = f.compressed()
 		h.Set("Content-Encoding", "gzip")
 	}
+
 	h.Set("Vary", "Accept-Encoding")
 	h.Set("Content-Type", f.contentType)
 	h.Set("Content-Length", strconv.Itoa(len(body)))

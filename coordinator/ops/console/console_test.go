@@ -73,7 +73,8 @@ func TestPolicy(t *testing.T) {
 		sources      []string
 	}{
 		{"http", "127.0.0.1:7070", []string{"http://127.0.0.1:7070/console/"}}, {"https", "n1.example", []string{"https://n1.example/console/"}},
-		{"http", "[::1]:7070", unnamed}, {"http", "shop_n1:7070", unnamed}, {"http", "localhost:1;script-src*", unnamed}, {"http", "*", unnamed}, {"http", "", unnamed},
+		{"http", "[::1]:7070", unnamed}, {"http", "shop_n1:7070", unnamed},
+		{"http", "localhost:1;script-src*", unnamed}, {"http", "*", unnamed}, {"http", "", unnamed},
 	} {
 		var want []string
 		for _, source := range test.sources {

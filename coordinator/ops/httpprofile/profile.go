@@ -30,29 +30,46 @@ var Parameters = []string{"seconds", "debug", "gc"}
 const maxSeconds = 30
 
 var (
-	notLocal = httpguard.ErrorResponse{Status: http.StatusForbidden, Code: "local-only",
-		Detail: "without authorization, a server returns profiles only to its own machine; send the request there"}
-	unknown = httpguard.ErrorResponse{Status: http.StatusNotFound, Code: "no-such-route",
-		Detail: "there is no such profile; use allocs, block, goroutine, heap, mutex, profile, threadcreate or trace"}
-	badSeconds = httpguard.ErrorResponse{Status: http.StatusBadRequest, Code: "bad-parameter",
-		Detail: fmt.Sprintf("seconds is not valid; use a whole number from 1 to %d, without debug", maxSeconds)}
-	badOption = httpguard.ErrorResponse{Status: http.StatusBadRequest, Code: "bad-parameter",
-		Detail: "debug or gc is not valid; use debug=0, 1 or 2 except for profile and trace, and gc=0 or 1 only for heap and allocs without seconds"}
-	inProgress = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "profile-in-progress",
-		Detail: fmt.Sprintf("another profile is in progress; it ends within %d s", maxSeconds)}
+	notLocal = httpguard.ErrorResponse{
+		Status: http.StatusForbidden,
+		Code:   "local-only",
+		Detail: "without authorization, a server returns profiles only to its own machine; send the request there",
+	}
+	unknown = httpguard.ErrorResponse{
+		Status: http.StatusNotFound,
+		Code:   "no-such-route",
+		Detail: "there is no such profile; use allocs, block, goroutine, heap, mutex, profile, threadcreate or trace",
+	}
+	badSeconds = httpguard.ErrorResponse{
+		Status: http.StatusBadRequest,
+		Code:   "bad-parameter",
+		Detail: fmt.Sprintf("seconds is not valid; use a whole number from 1 to %d, without debug", maxSeconds),
+	}
+	badOption = httpguard.ErrorResponse{
+		Status: http.StatusBadRequest,
+		Code:   "bad-parameter",
+		Detail: "debug or gc is not valid; use debug=0, 1 or 2 except for profile and trace, " +
+			"and gc=0 or 1 only for heap and allocs without seconds",
+	}
+	inProgress = httpguard.ErrorResponse{
+		Status: http.StatusTooManyRequests,
+		Code:   "profile-in-progress",
+		Detail: fmt.Sprintf("another profile is in progress; it ends within %d s", maxSeconds),
+	}
 )
 
-// busy has an element while the process takes a profile. The runtime has one CPU profile and one trace, also if
-// several servers run in the process.
+// busy holds a token while a profile is being taken. It is global because the runtime supports only one CPU profile
+// and one trace at a time, even if several servers run in the process.
 var busy = make(chan struct{}, 1)
 
 // busyTimeout is how long a request waits for another one. Most profiles take milliseconds.
 const busyTimeout = 500 * time.Millisecond
 
-// begin waits until the process takes no other profile, or returns false.
+// begin waits until no other profile is in progress. It returns false after busyTimeout.
 func begin(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, busyTimeout)
 	defer cancel()
+
 	select {
 	case busy <- struct{}{}:
 		return true
@@ -61,12 +78,13 @@ func begin(ctx context.Context) bool {
 	}
 }
 
-// Handler returns the handler of Route. If isOpen is set, the server does not authenticate callers, and only those on its
-// own machine get a profile.
+// Handler returns the handler of Route. Set isOpen if the server does not authenticate callers, in which case
+// profiles are served only to its own machine.
 func Handler(isOpen bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		serve := handlerOf(chi.URLParam(r, "profile"))
 		_ = r.ParseForm() // after this call, the handler takes no parameters from a body
+
 		switch {
 		case isOpen && !httpguard.IsLocal(r):
 			notLocal.Write(w)
@@ -87,24 +105,37 @@ func Handler(isOpen bool) http.HandlerFunc {
 	}
 }
 
-// hasValidSeconds checks the duration. Only a profile without one has a text format, with debug.
+// hasValidSeconds checks the duration. It cannot be combined with debug, which selects a text format.
 func hasValidSeconds(r *http.Request) bool {
 	if !r.Form.Has("seconds") {
 		return true
 	}
+
 	seconds, err := strconv.Atoi(r.Form.Get("seconds"))
-	return err == nil && seconds >= 1 && seconds <= maxSeconds && !r.Form.Has("debug")
+	if r.Form.Has("debug") {
+		return false
+	}
+	return err == nil && seconds >= 1 && seconds <= maxSeconds
 }
 
 // hasValidOptions reports whether the profile honours debug and gc.
 func hasValidOptions(r *http.Request) bool {
 	profile := chi.URLParam(r, "profile")
-	isDebugValid := profile != "profile" && profile != "trace" && slices.Contains([]string{"0", "1", "2"}, r.Form.Get("debug"))
-	isGCValid := (profile == "heap" || profile == "allocs") && !r.Form.Has("seconds") && slices.Contains([]string{"0", "1"}, r.Form.Get("gc"))
-	return (isDebugValid || !r.Form.Has("debug")) && (isGCValid || !r.Form.Has("gc"))
+	if r.Form.Has("debug") {
+		hasTextFormat := profile != "profile" && profile != "trace"
+		if !hasTextFormat || !slices.Contains([]string{"0", "1", "2"}, r.Form.Get("debug")) {
+			return false
+		}
+	}
+
+	if r.Form.Has("gc") {
+		isMemorySnapshot := (profile == "heap" || profile == "allocs") && !r.Form.Has("seconds")
+		return isMemorySnapshot && slices.Contains([]string{"0", "1"}, r.Form.Get("gc"))
+	}
+	return true
 }
 
-// handlerOf returns nil if there is no such profile.
+// handlerOf returns the handler of a profile, or nil if there is no such profile.
 func handlerOf(profile string) http.HandlerFunc {
 	switch {
 	case profile == "profile":

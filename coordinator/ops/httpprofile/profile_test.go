@@ -72,7 +72,8 @@ func TestProfiles(t *testing.T) {
 			results <- result{r, body, time.Since(began)}
 		}()
 	}
-	if first := <-results; first.response.StatusCode != http.StatusTooManyRequests || !strings.Contains(first.body, "profile-in-progress") || first.response.Header.Get("Retry-After") != "1" {
+	if first := <-results; first.response.StatusCode != http.StatusTooManyRequests ||
+		!strings.Contains(first.body, "profile-in-progress") || first.response.Header.Get("Retry-After") != "1" {
 		t.Errorf("second profile: got %d %.100q, want 429 with Retry-After", first.response.StatusCode, first.body)
 	}
 	if last := <-results; last.response.StatusCode != http.StatusOK || !strings.Contains(last.body, "cpu") || last.after < 3*time.Second {
@@ -124,7 +125,8 @@ func TestRejections(t *testing.T) {
 		isOpen                   bool
 	}{
 		{"profile?seconds=31", "127.0.0.1:9", "bad-parameter", "from 1 to 30", true}, {"heap?seconds=31", "127.0.0.1:9", "bad-parameter", "from 1 to 30", true},
-		{"profile?seconds=0", "127.0.0.1:9", "bad-parameter", "from 1 to 30", true}, {"trace?seconds=NaN", "127.0.0.1:9", "bad-parameter", "from 1 to 30", true},
+		{"profile?seconds=0", "127.0.0.1:9", "bad-parameter", "from 1 to 30", true},
+		{"trace?seconds=NaN", "127.0.0.1:9", "bad-parameter", "from 1 to 30", true},
 		{"heap?seconds=1&debug=1", "127.0.0.1:9", "bad-parameter", "without debug", true},
 		{"cmdline", "127.0.0.1:9", "no-such-route", "heap", true},
 		{"heap", "10.0.0.7:9", "local-only", "own machine", true},

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,8 +14,8 @@ import (
 // SettingsRoute is the route of SettingsHandler.
 const SettingsRoute = "/v1/debug/settings"
 
-// SettingsHandler responds with a server's configuration, a struct that has its defaults. It leaves out pointers,
-// interfaces and functions. So the response never has certificates or their keys.
+// SettingsHandler responds with a server's configuration, a struct with its defaults filled in. It omits pointers,
+// interfaces and functions, so the response never contains certificates or their keys.
 func SettingsHandler(config any) http.HandlerFunc {
 	body := httpguard.MarshalJSON(settingsOf(reflect.ValueOf(config)))
 	return func(w http.ResponseWriter, _ *http.Request) {
@@ -27,15 +28,20 @@ func SettingsHandler(config any) http.HandlerFunc {
 // wordStart matches where a word begins within a name such as AdvertiseHTTPAddr.
 var wordStart = regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
 
+var omittedKinds = []reflect.Kind{reflect.Pointer, reflect.Interface, reflect.Func, reflect.Chan}
+
+// settingsOf converts a struct to a map whose keys are the field names in snake case.
 func settingsOf(config reflect.Value) map[string]any {
 	out := map[string]any{}
 	if !config.IsValid() {
 		return out
 	}
+
 	for field, value := range config.Fields() {
 		name := strings.ToLower(wordStart.ReplaceAllString(field.Name, "${1}${3}_${2}${4}"))
 		switch kind := value.Kind(); {
-		case !field.IsExported(), kind == reflect.Pointer, kind == reflect.Interface, kind == reflect.Func, kind == reflect.Chan:
+		case !field.IsExported(), slices.Contains(omittedKinds, kind):
+			continue
 		case kind == reflect.Struct:
 			out[name] = settingsOf(value)
 		case field.Type == reflect.TypeFor[time.Duration]():

@@ -27,7 +27,8 @@ const (
 	connectTimeout = 3 * time.Second
 	// idleTimeout is how long a connection stays open without a request.
 	idleTimeout = 30 * time.Second
-	// silenceTimeout is the longest wait for a response to begin. A GET may wait 50 s for a change, and 60 s for a primary.
+	// silenceTimeout is the longest wait for a response to begin. A GET may wait 50 s for a change, plus 60 s for
+	// a primary.
 	silenceTimeout = 2 * time.Minute
 	// maxJSONBytes limits the response that GetJSON reads.
 	maxJSONBytes = 64 << 20
@@ -67,11 +68,15 @@ func NewClient(certificates *certs.Store, dial DialFunc) *Client {
 	if dial == nil {
 		dial = resolver.Dial
 	}
+
 	c := &Client{certificates: certificates, dial: dial}
 	c.transport = &http.Transport{
-		DialContext: c.connect, IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: 16,
-		ResponseHeaderTimeout: silenceTimeout, MaxResponseHeaderBytes: 1 << 20,
-		DisableCompression: true, // otherwise net/http would decode a value that was stored with gzip
+		DialContext:            c.connect,
+		IdleConnTimeout:        idleTimeout,
+		MaxIdleConnsPerHost:    16,
+		ResponseHeaderTimeout:  silenceTimeout,
+		MaxResponseHeaderBytes: 1 << 20,
+		DisableCompression:     true, // otherwise net/http would decode a value that was stored with gzip
 	}
 	return c
 }
@@ -81,16 +86,18 @@ func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
 type serverKey struct{}
 
-// connect opens a connection to the server of a request. The certificate must belong to this server. As
-// between peer ports, its host names do not matter.
+// connect opens a connection to a request's server. The certificate must belong to that server, but its host
+// names do not matter, just as between peer ports.
 func (c *Client) connect(ctx context.Context, network, _ string) (net.Conn, error) {
 	to, _ := ctx.Value(serverKey{}).(Server)
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
+
 	raw, err := c.dial(ctx, network, to.Addr)
 	if err != nil || c.certificates == nil {
 		return raw, err
 	}
+
 	secured, err := c.certificates.Client(ctx, raw)
 	if err == nil {
 		err = secured.Peer().Check(to.Role, to.ID)
@@ -99,13 +106,15 @@ func (c *Client) connect(ctx context.Context, network, _ string) (net.Conn, erro
 		_ = raw.Close()
 		return nil, err
 	}
+
 	secured.Watch(func() { go c.Close() }, func(error) { secured.Abort() }) // the watch ends with the connection
 	return secured, nil
 }
 
-// send sends a request to a server, whatever host its URL has. A response comes from this server.
+// send sends a request to a server, ignoring the host in its URL, and checks that the response comes from that server.
 func (c *Client) send(to Server, r *http.Request) (*http.Response, error) {
 	r = r.WithContext(context.WithValue(r.Context(), serverKey{}, to))
+
 	// net/http pools connections by the URL's host. With the identity in the host, a connection that was verified
 	// for one server is not used for its successor at the same address. connect adds TLS.
 	pooled := *r.URL
@@ -113,6 +122,7 @@ func (c *Client) send(to Server, r *http.Request) (*http.Response, error) {
 	pooled.Host = fmt.Sprintf("%x", to.String())
 	r.URL = &pooled
 	r.Host = to.Addr
+
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {
 		return nil, certs.Explain(err)
@@ -133,8 +143,8 @@ type StatusError struct{ httpguard.Problem }
 func (e *StatusError) Error() string { return fmt.Sprintf("%d %s: %s", e.Status, e.Code, e.Detail) }
 
 // GetJSON decodes the response to a GET of a path with its query, such as "/v1/report?with=load". If into is nil,
-// the body is ignored. The caller is the server itself, which has the capability view. ctx limits the whole call.
-// After a status other than 200, the error wraps a *StatusError.
+// the body is ignored. The request uses the server's own identity, which carries the view capability. ctx limits the
+// whole call. For a status other than 200, the error wraps a *StatusError.
 func (c *Client) GetJSON(ctx context.Context, from Server, path string, into any) error {
 	if err := c.getJSON(ctx, from, path, into); err != nil {
 		return fmt.Errorf("%s: %w", from, err)
@@ -147,18 +157,21 @@ func (c *Client) getJSON(ctx context.Context, from Server, path string, into any
 	if err != nil {
 		return err
 	}
-	response, err := c.send(from, (&http.Request{Method: http.MethodGet, URL: address, Header: http.Header{}}).WithContext(ctx))
+
+	request := &http.Request{Method: http.MethodGet, URL: address, Header: http.Header{}}
+	response, err := c.send(from, request.WithContext(ctx))
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+
 	body, err := io.ReadAll(http.MaxBytesReader(nil, response.Body, maxJSONBytes))
 	switch {
 	case err != nil:
 		return err
 	case response.StatusCode != http.StatusOK:
 		statusErr := &StatusError{}
-		_ = json.Unmarshal(body, statusErr) // without a valid body, the status says enough
+		_ = json.Unmarshal(body, statusErr) // without a valid body, the status code is enough
 		statusErr.Status = response.StatusCode
 		return statusErr
 	case into == nil:

@@ -86,19 +86,25 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 	t.Helper()
 	raw, err := memnet.ListenHTTP("")
 	must(t, err)
-	s := &testServer{Server: Server{role, id, raw.Addr().String()}, mux: http.NewServeMux(), client: NewClient(store, memnet.DialHTTP), auditLog: filepath.Join(t.TempDir(), "audit")}
+	s := &testServer{
+		Server:   Server{role, id, raw.Addr().String()},
+		mux:      http.NewServeMux(),
+		client:   NewClient(store, memnet.DialHTTP),
+		auditLog: filepath.Join(t.TempDir(), "audit"),
+	}
 	s.authorizer, err = httpaccess.New(httpaccess.Settings{Enabled: true, AuditLog: s.auditLog}, httpaccess.Server{Certificates: store})
 	must(t, err)
 	s.authorizer.SetPolicy(c.policy)
-	s.http = &http.Server{ReadTimeout: 10 * time.Second, WriteTimeout: 65 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set(s.idHeader(), id)
-		w.Header().Set("Content-Security-Policy", "sandbox")
-		if rejection := httpguard.CheckOrigin(r); rejection != nil {
-			rejection.Write(w)
-			return
-		}
-		s.mux.ServeHTTP(w, r)
-	})}
+	s.http = &http.Server{ReadTimeout: 10 * time.Second, WriteTimeout: 65 * time.Second,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set(s.idHeader(), id)
+			w.Header().Set("Content-Security-Policy", "sandbox")
+			if rejection := httpguard.CheckOrigin(r); rejection != nil {
+				rejection.Write(w)
+				return
+			}
+			s.mux.ServeHTTP(w, r)
+		})}
 	began := time.Now()
 	l := httpguard.NewListener(raw, httpguard.ConnLimits{MaxConns: 1000}, func() time.Duration { return time.Since(began) }, log)
 	o := httpguard.SecureOptions{Certificates: store, Timeout: time.Minute, Logger: log}

@@ -26,41 +26,51 @@ const (
 	// MaxCommands is Relay.MaxRequests for a data node. It is low because all nodes share the connections of one
 	// coordinator, and a command whose connection is refused too late has an unknown outcome.
 	MaxCommands = 16
-	// slotTimeout is how long a further request waits.
+	// slotTimeout is how long a request waits when the limit is reached.
 	slotTimeout = 2 * time.Second
 	// maxProbes limits the servers that are tried for one request, and probeTimeout the wait for each.
 	maxProbes    = 5
 	probeTimeout = time.Second
-	// clientTimeout is the time in which a caller must send its body, and take each part of the response.
+	// clientTimeout is how long a caller may take to send its body, and to read each part of the response.
 	clientTimeout = time.Minute
-	// exchangeTimeout limits the time until the response begins. It ends a body that the receiver does not take: the
-	// relay then reads nothing from the caller, and so does not even notice that the caller has gone.
+	// exchangeTimeout limits the time until the response begins. It matters if the receiver stops reading the body,
+	// because the relay then stops reading from the caller and would not even notice that the caller has gone.
 	exchangeTimeout = clientTimeout + silenceTimeout
 )
 
-// These are the paths that only one kind of server has. Each stands for the paths below it too.
+// These paths, including everything below them, are served by only one kind of server.
 var (
 	CoordinatorPaths = []string{
-		"/v1/nodes", "/v1/rebalance", "/v1/moves", "/v1/plan", "/v1/coordinators", "/v1/overrides", "/v1/owners", "/v1/new-lineage", "/v1/upgrade", "/v1/settings",
-		"/v1/restore", "/v1/recover", "/v1/recover-map", "/v1/unsafe-recover", "/v1/users", "/v1/tokens", "/v1/roles", "/v1/certificates",
+		"/v1/nodes", "/v1/rebalance", "/v1/moves", "/v1/plan", "/v1/coordinators", "/v1/overrides", "/v1/owners",
+		"/v1/new-lineage", "/v1/upgrade", "/v1/settings",
+		"/v1/restore", "/v1/recover", "/v1/recover-map", "/v1/unsafe-recover",
+		"/v1/users", "/v1/tokens", "/v1/roles", "/v1/certificates",
 	}
 	NodePaths = []string{"/v1/kv", "/v1/batch", "/v1/txn", "/v1/watch", "/v1/capture", "/v1/rbac-policy"}
 )
 
 var (
-	overloaded = httpguard.ErrorResponse{Status: http.StatusTooManyRequests, Code: "overloaded",
-		Detail: "this server relays too many requests already; send commands to a coordinator, and requests for keys to a data node. Nothing was applied"}
-	lengthRequired = httpguard.ErrorResponse{Status: http.StatusLengthRequired, Code: "length-required",
-		Detail: "the value has no length; send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. Nothing was applied"}
+	overloaded = httpguard.ErrorResponse{
+		Status: http.StatusTooManyRequests,
+		Code:   "overloaded",
+		Detail: "this server relays too many requests already; " +
+			"send commands to a coordinator, and requests for keys to a data node. Nothing was applied",
+	}
+	lengthRequired = httpguard.ErrorResponse{
+		Status: http.StatusLengthRequired,
+		Code:   "length-required",
+		Detail: "the value has no length; " +
+			"send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. Nothing was applied",
+	}
 )
 
-// Relay forwards the requests that its server cannot serve. It sends a request once, to one server, and keeps
-// neither the request nor the response in memory. So the receiver's status code holds for the caller too.
+// Relay forwards the requests that its server cannot serve, buffering neither requests nor responses. Because it
+// sends each request once and to a single server, the receiver's status code is valid for the caller too.
 type Relay struct {
 	Client     *Client
 	Authorizer *httpaccess.Authorizer // nil if authorization is off
 	Paths      []string               // CoordinatorPaths or NodePaths
-	// Receivers returns the servers that have these paths, the most promising one first. It must not block.
+	// Receivers returns the servers that serve these paths, the most promising one first. It must not block.
 	Receivers func() []Server
 	Logger    *slog.Logger
 	// MaxRequests limits the requests that are relayed at a time. 0 means 256.
@@ -81,9 +91,11 @@ func (y *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
 			overloaded.Write(w)
 		}
 	})
+
 	return func(w http.ResponseWriter, r *http.Request) {
 		path := r.URL.EscapedPath() + "/"
-		if httpaccess.IsRelayed(r) || !slices.ContainsFunc(y.Paths, func(p string) bool { return strings.HasPrefix(path, p+"/") }) {
+		coversPath := func(prefix string) bool { return strings.HasPrefix(path, prefix+"/") }
+		if httpaccess.IsRelayed(r) || !slices.ContainsFunc(y.Paths, coversPath) {
 			next(w, r)
 			return
 		}
@@ -96,6 +108,7 @@ func (y *Relay) serve(w http.ResponseWriter, r *http.Request) {
 		lengthRequired.Write(w) // net/http would add the length 0, and the node would store an empty value
 		return
 	}
+
 	out := newPacedWriter(w, r)
 	defer out.finish()
 	to, err := y.choose(r.Context())
@@ -103,16 +116,21 @@ func (y *Relay) serve(w http.ResponseWriter, r *http.Request) {
 		writeUnavailable(out, err)
 		return
 	}
+
 	httpguard.AbortIfPaused(r.Context())
 	x := &exchange{relay: y, to: to, header: w.Header()}
 	proxy := httputil.ReverseProxy{
-		Rewrite: x.rewrite, Transport: x, ErrorHandler: x.fail, ErrorLog: slog.NewLogLogger(y.Logger.Handler(), slog.LevelDebug),
+		Rewrite:      x.rewrite,
+		Transport:    x,
+		ErrorHandler: x.fail,
+		ErrorLog:     slog.NewLogLogger(y.Logger.Handler(), slog.LevelDebug),
 	}
 	proxy.ServeHTTP(out, r)
 }
 
-// choose returns the first receiver that is ready, or else the first that responds: its error has the reason. A dead
-// or stuck server gets only this probe. The request itself could be applied when the server continues.
+// choose returns the first receiver that is ready. Failing that, it returns the first that responds at all, whose
+// error will tell the caller what is wrong. Probing keeps the actual request away from a dead or stuck server, which
+// could apply it much later.
 func (y *Relay) choose(ctx context.Context) (Server, error) {
 	var notReady []Server
 	var failures []string
@@ -124,11 +142,13 @@ func (y *Relay) choose(ctx context.Context) (Server, error) {
 		if err == nil {
 			return s, nil
 		}
+
 		if statusErr, ok := errors.AsType[*StatusError](err); ok && statusErr.Code == "not-ready" {
 			notReady = append(notReady, s)
 		}
 		failures = append(failures, err.Error())
 	}
+
 	switch {
 	case len(notReady) > 0:
 		return notReady[0], nil
@@ -140,27 +160,32 @@ func (y *Relay) choose(ctx context.Context) (Server, error) {
 
 func writeUnavailable(w http.ResponseWriter, err error) {
 	w.Header().Set("Retry-After", "1")
-	httpguard.ErrorResponse{Status: http.StatusServiceUnavailable, Code: "unavailable",
-		Detail: fmt.Sprintf("another server must serve this request, and none responds: %v. Nothing was applied", err)}.Write(w)
+	httpguard.ErrorResponse{
+		Status: http.StatusServiceUnavailable,
+		Code:   "unavailable",
+		Detail: fmt.Sprintf("another server must serve this request, and none responds: %v. Nothing was applied", err),
+	}.Write(w)
 }
 
 // exchange is one request to its receiver.
 type exchange struct {
 	relay  *Relay
 	to     Server
-	header http.Header // the relaying server has set these fields of the response
-	isSent atomic.Bool // the receiver may have got the request
+	header http.Header // the response fields that the relaying server has already set
+	isSent atomic.Bool // the request may have reached the receiver
 }
 
 func (x *exchange) rewrite(r *httputil.ProxyRequest) {
 	x.relay.Authorizer.MarkRelayed(r.In, r.Out)
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // ReverseProxy drops a malformed parameter, such as the prefix of a deletion
+
+	// These fields concern only the relaying server.
 	h := r.Out.Header
-	// These concern the first server.
 	for _, name := range []string{"Origin", "Sec-Fetch-Site", "Expect", "Upgrade", "Connection"} {
 		h.Del(name)
 	}
-	// net/http retries a request that has this field in its usual form. A 503 to the second attempt would
+
+	// net/http retries requests that carry these fields in canonical form. A 503 to the second attempt would
 	// hide that the first one was applied.
 	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
 		if values, ok := h[name]; ok {
@@ -177,12 +202,16 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context()) // the caller's request cancels the context at the latest
 	giveUp := func() { cancel(errStuck) }
 	defer time.AfterFunc(exchangeTimeout, giveUp).Stop()
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { x.isSent.Store(true) }})
+
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { x.isSent.Store(true) },
+	})
 	response, err := x.relay.Client.send(x.to, r.WithContext(ctx))
 	if err != nil {
 		cancel(err)
 		return nil, err
 	}
+
 	for name := range response.Header {
 		delete(x.header, name) // ReverseProxy would add a second value
 	}
@@ -197,11 +226,16 @@ func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
 		writeUnavailable(w, err)
 		return
 	}
-	httpguard.ErrorResponse{Status: http.StatusGatewayTimeout, Code: "outcome-unknown", Detail: fmt.Sprintf(
-		"the request was relayed, and may have been applied, or may yet be: %v. Retry it with the same Idempotency-Key or operation ID to get its result", err)}.Write(w)
+
+	httpguard.ErrorResponse{
+		Status: http.StatusGatewayTimeout,
+		Code:   "outcome-unknown",
+		Detail: fmt.Sprintf("the request was relayed, and may have been applied, or may yet be: %v. "+
+			"Retry it with the same Idempotency-Key or operation ID to get its result", err),
+	}.Write(w)
 }
 
-// watchedBody ends a response whose sender is stuck. A watch without changes has bookmarks.
+// watchedBody ends a response whose sender is stuck. An idle watch is not affected, because it sends bookmarks.
 type watchedBody struct {
 	io.ReadCloser
 	cancel context.CancelFunc
@@ -220,7 +254,7 @@ type pacedWriter struct {
 	isHTTP2    bool
 }
 
-// newPacedWriter ignores errors of deadlines: an application's own server may have none.
+// newPacedWriter ignores errors from setting deadlines, which an application's own server may not support.
 func newPacedWriter(w http.ResponseWriter, r *http.Request) pacedWriter {
 	out := pacedWriter{w, http.NewResponseController(w), r.ProtoMajor >= 2}
 	if r.ContentLength != 0 { // net/http clears this deadline at the end of the body
@@ -251,7 +285,8 @@ func (w pacedWriter) limitWrite() (end func()) {
 	return func() { _ = w.controller.SetWriteDeadline(time.Time{}) }
 }
 
-// finish limits the time for what net/http sends after the handler's end. Over HTTP/2, a deadline would outlive the stream.
+// finish limits the time for whatever net/http sends after the handler returns. It does nothing for HTTP/2, where
+// the deadline would outlive the stream.
 func (w pacedWriter) finish() {
 	if !w.isHTTP2 {
 		w.limitWrite()

@@ -138,7 +138,8 @@ func TestAuditLogHasAddressOfCaller(t *testing.T) {
 		b.want(404, "", c1, "POST", "/v1/txn", "Holdfast-Relayed-For", "198.51.100.3:1")
 		log := n1.audited(t)
 		first, _, _ := strings.Cut(log, "\n")
-		if !strings.Contains(first, `"addr":"192.0.2.7"`) || !strings.Contains(first, `"via":"coordinator/c1"`) || !strings.Contains(first, `"caller":"token/`) {
+		if !strings.Contains(first, `"addr":"192.0.2.7"`) || !strings.Contains(first, `"via":"coordinator/c1"`) ||
+			!strings.Contains(first, `"caller":"token/`) {
 			t.Errorf("got %s, want the caller, its address and the relaying server", first)
 		}
 		if strings.Contains(log, "198.51.100.") {

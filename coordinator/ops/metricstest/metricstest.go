@@ -1,5 +1,5 @@
-// Package metricstest reads the tables of docs/reference/metrics.md. Tests compare them with running servers, and with the
-// alerts and the dashboard. Only tests use the package.
+// Package metricstest reads the tables in docs/reference/metrics.md, so that tests can compare them with running
+// servers, the alerts and the dashboard.
 //
 // This package is not a supported API: it may change in any release.
 package metricstest
@@ -14,14 +14,15 @@ import (
 // Metric is a row of the document.
 type Metric struct {
 	Name, Type string
-	// Labels has the values of each label, or nil for a label without fixed values.
+	// Labels lists the values of each label. The list is nil for a label without fixed values.
 	Labels map[string][]string
-	// OnNodes and OnCoordinators say which servers have the metric.
+	// OnNodes and OnCoordinators tell which servers export the metric.
 	OnNodes, OnCoordinators bool
-	// AppearsLater says that a server which has just started may lack some or all of the metric's series.
+	// AppearsLater means that a freshly started server may lack some or all of the metric's series.
 	AppearsLater bool
 }
 
+// row captures the name, type, labels and meaning of a metric.
 var row = regexp.MustCompile("^\\| `(\\w+)` \\| (counter|gauge|histogram|summary) \\|([^|]*)\\| ([^|]+) \\|$")
 
 // Read returns the metrics of the document at path, by name. It fails the test for a malformed row.
@@ -31,6 +32,7 @@ func Read(t testing.TB, path string) map[string]Metric {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	metrics := map[string]Metric{}
 	section := ""
 	for line := range strings.SplitSeq(string(text), "\n") {
@@ -40,6 +42,7 @@ func Read(t testing.TB, path string) map[string]Metric {
 		if !strings.HasPrefix(line, "| `") {
 			continue
 		}
+
 		cells := row.FindStringSubmatch(line)
 		if cells == nil {
 			t.Fatalf("%s: want name, type, labels and meaning, got %s", path, line)
@@ -47,9 +50,14 @@ func Read(t testing.TB, path string) map[string]Metric {
 		if _, exists := metrics[cells[1]]; exists {
 			t.Fatalf("%s lists %s twice", path, cells[1])
 		}
+
 		metrics[cells[1]] = Metric{
-			Name: cells[1], Type: cells[2], Labels: parseLabels(cells[3]), AppearsLater: strings.Contains(cells[4], "Appears "),
-			OnNodes: strings.Contains(section, "nodes"), OnCoordinators: strings.Contains(section, "coordinators"),
+			Name:           cells[1],
+			Type:           cells[2],
+			Labels:         parseLabels(cells[3]),
+			AppearsLater:   strings.Contains(cells[4], "Appears "),
+			OnNodes:        strings.Contains(section, "nodes"),
+			OnCoordinators: strings.Contains(section, "coordinators"),
 		}
 	}
 	return metrics

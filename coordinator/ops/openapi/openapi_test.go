@@ -91,9 +91,22 @@ func sentProblems(t *testing.T) map[string]bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	definition := regexp.MustCompile(`(?:problem\{|ErrorResponse\{|problem\(w, )(?:Status: )?(\d+|http\.Status\w+), (?:Code: )?"([a-z-]+)"`)
+	definition := regexp.MustCompile(
+		`(?:problem\{|ErrorResponse\{|problem\(w,)\s*(?:Status:\s*)?(\d+|http\.Status\w+),\s*(?:Code:\s*)?"([a-z-]+)"`)
 	problems := map[string]bool{}
-	for _, path := range append(sources, "../../../dataplane/internal/api/gateway/problem.go", "../../../transport/httpguard/guard.go", "../../../transport/httpguard/origin.go", "../../../transport/httpguard/input.go", "../../access/httpaccess/routes.go", "../../access/httpaccess/relayed.go", "../httprelay/relay.go", "../../../transport/httpguard/response.go", "../../../transport/httpguard/secure.go", "../httpprofile/profile.go") {
+	sources = append(sources,
+		"../../../dataplane/internal/api/gateway/problem.go",
+		"../../../transport/httpguard/guard.go",
+		"../../../transport/httpguard/origin.go",
+		"../../../transport/httpguard/input.go",
+		"../../../transport/httpguard/response.go",
+		"../../../transport/httpguard/secure.go",
+		"../../access/httpaccess/routes.go",
+		"../../access/httpaccess/relayed.go",
+		"../httprelay/relay.go",
+		"../httpprofile/profile.go",
+	)
+	for _, path := range sources {
 		source, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

@@ -11,12 +11,18 @@ import (
 func (d *diagnosis) checkBackups() {
 	if r := d.local.Map.Restore; r.IsRunning() {
 		d.add(Finding{
-			Code: "restoring", Severity: Critical, Title: "The cluster serves no clients, because a restore is not complete.", Runbook: "A restore is not complete",
-			Detail: fmt.Sprintf("So far it has the keys of %s of backup %s.", plural(r.Partitions, "partition", "partitions"), r.Backup),
-			ToDo:   "Nothing, while `holdfast backup restore` runs. If the command has exited, rerun it: the restore continues, or the command says why it cannot.",
-			Wait:   "Requests for keys get status 503.",
+			Code:     "restoring",
+			Severity: Critical,
+			Title:    "The cluster serves no clients, because a restore is not complete.",
+			Runbook:  "A restore is not complete",
+			Detail: fmt.Sprintf("So far it has the keys of %s of backup %s.",
+				plural(r.Partitions, "partition", "partitions"), r.Backup),
+			ToDo: "Nothing, while `holdfast backup restore` runs. If the command has exited, rerun it: " +
+				"the restore continues, or the command says why it cannot.",
+			Wait: "Requests for keys get status 503.",
 		})
 	}
+
 	if d.local.Map.Settings.Backup.IsSet() {
 		d.out.Backups = backupsOf(d.local.Map, d.now)
 		d.checkSchedule(d.out.Backups)
@@ -46,17 +52,21 @@ func backupsOf(m *partition.Map, now time.Time) *Backups {
 	return b
 }
 
-// checkSchedule adds at most one finding. Its Nodes are empty, because a lasting failure goes from node to node.
+// checkSchedule adds at most one finding. The finding names no node, because a lasting failure moves from node to node.
 func (d *diagnosis) checkSchedule(b *Backups) {
 	f := Finding{
-		Severity: Warning, Runbook: "Backups fail",
-		Detail: "The schedule has made no backup yet.",
-		ToDo:   fmt.Sprintf("Read the log of node %s, and check its clock. If a backup takes longer than the interval, raise `--rate` or `--every` with `holdfast backup schedule set`.", b.Node),
-		Risk:   "If the cluster is lost, so are the writes since the last backup.",
+		Severity: Warning,
+		Runbook:  "Backups fail",
+		Detail:   "The schedule has made no backup yet.",
+		ToDo: fmt.Sprintf("Read the log of node %s, and check its clock. "+
+			"If a backup takes longer than the interval, "+
+			"raise `--rate` or `--every` with `holdfast backup schedule set`.", b.Node),
+		Risk: "If the cluster is lost, so are the writes since the last backup.",
 	}
 	if b.Last != nil {
 		f.Detail = fmt.Sprintf("The last backup is %s, from %s.", b.Last.Name, d.ago(b.Last.Time))
 	}
+
 	if attempt := d.local.Map.Backups; attempt.Failure != "" {
 		f.Code = "backup-failed"
 		f.Title = "The scheduled backup fails."
@@ -64,11 +74,13 @@ func (d *diagnosis) checkSchedule(b *Backups) {
 		f.ToDo = fmt.Sprintf("Check that the nodes can write to %s, and that there is free space.", b.Schedule.URL)
 		f.Wait = "The nodes retry in turn."
 	}
+
 	if b.IsOverdue {
 		d.out.superseded = append(d.out.superseded, f.Code)
 		f.Code = "backup-overdue"
 		f.Title = "The scheduled backup is overdue."
 	}
+
 	if f.Code != "" {
 		d.add(f)
 	}

@@ -12,18 +12,18 @@ import (
 )
 
 // CertificateExpiry contains the validity of a server's most urgent certificates. All times are zero without TLS.
-// Releases up to 0.3.0 report only the ends.
+// Releases up to 0.3.0 report only the expiry times.
 type CertificateExpiry struct {
-	Own     time.Time `json:"own,omitzero"` // the end of the server's certificate, or of an intermediate one
+	Own     time.Time `json:"own,omitzero"` // when the server's certificate, or an intermediate one, expires
 	OwnFrom time.Time `json:"own_from,omitzero"`
-	CA      time.Time `json:"ca,omitzero"` // the end of a certificate in ca.crt
+	CA      time.Time `json:"ca,omitzero"` // when a certificate in ca.crt expires
 	CAFrom  time.Time `json:"ca_from,omitzero"`
 }
 
 func (e CertificateExpiry) own() certs.Validity { return certs.Validity{From: e.OwnFrom, Until: e.Own} }
 func (e CertificateExpiry) ca() certs.Validity  { return certs.Validity{From: e.CAFrom, Until: e.CA} }
 
-// Near returns the end of the most urgent certificate if that certificate is a finding, or else zero.
+// Near returns when the most urgent certificate expires, or zero if that is too far away to warrant a finding.
 func (e CertificateExpiry) Near(now time.Time) time.Time {
 	if v := certs.MostUrgent(now, e.own(), e.ca()); v.StageAt(now) != certs.StageValid {
 		return v.Until
@@ -65,10 +65,12 @@ func (d *diagnosis) reportedCertificates() (servers []serverCertificate, authori
 			servers = append(servers, serverCertificate{certs.Coordinator, c.ID, c.HTTPAddr, r.Certificates.own()})
 		}
 	}
+
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
 		if r := d.nodes[string(n.ID)].value; r != nil {
-			expiry := cmp.Or(r.Certificates, CertificateExpiry{Own: r.Stats.CertificateExpires}) // 0.3.0 reports only the latter
+			// Release 0.3.0 reports only Stats.CertificateExpires.
+			expiry := cmp.Or(r.Certificates, CertificateExpiry{Own: r.Stats.CertificateExpires})
 			authorities = append(authorities, expiry.ca())
 			servers = append(servers, serverCertificate{certs.Node, string(n.ID), n.HTTPAddr, expiry.own()})
 		}
@@ -87,10 +89,12 @@ func (d *diagnosis) checkCertificates() {
 	if ca := certs.MostUrgent(d.now, authorities...); ca.StageAt(d.now) != certs.StageValid {
 		f := d.certificateFinding("The certificate authority", ca)
 		f.Detail = "It is in `ca.crt`. `holdfast cert list --certs-dir DIR` shows the certificates of a server."
-		f.ToDo = "Create the next one: `holdfast cert create-ca --certs-dir ca2 --cluster-name NAME`. Add it to every `ca.crt`, replace all certificates, and then take the old one out."
+		f.ToDo = "Create the next one: `holdfast cert create-ca --certs-dir ca2 --cluster-name NAME`. " +
+			"Add it to every `ca.crt`, replace all certificates, and then take the old one out."
 		f.Risk = "When it expires, no server and no client with one of its certificates can connect."
 		d.add(f)
 	}
+
 	if len(expiring) > 0 {
 		slices.SortStableFunc(expiring, func(a, b serverCertificate) int {
 			return certs.CompareUrgency(a.Validity, b.Validity, d.now)
@@ -105,12 +109,17 @@ func (d *diagnosis) serverCertificatesFinding(expiring []serverCertificate) Find
 	host, _, _ := net.SplitHostPort(first.addr)
 	f := d.certificateFinding(fmt.Sprintf("The certificate of %s %s", first.role, first.id), first.Validity)
 	f.Detail = each(expiring, func(c serverCertificate) string {
-		return fmt.Sprintf("The certificate of %s %s is valid until %s.", c.role, c.id, c.Until.UTC().Format("2006-01-02 15:04 UTC"))
+		return fmt.Sprintf("The certificate of %s %s is valid until %s.",
+			c.role, c.id, c.Until.UTC().Format("2006-01-02 15:04 UTC"))
 	})
-	f.ToDo = fmt.Sprintf("Create new ones, on the computer with the CA's key: `holdfast bundle create NAME --renew`, and install them as it says. "+
-		"For a server without a bundle, run `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`, and copy the files into its `--certs-dir`. "+
+	f.ToDo = fmt.Sprintf("Create new ones, on the computer with the CA's key: `holdfast bundle create NAME --renew`, "+
+		"and install them as it says. "+
+		"For a server without a bundle, "+
+		"run `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`, "+
+		"and copy the files into its `--certs-dir`. "+
 		"A server reads them within 10 s, without a restart.", first.role, first.id, host)
 	f.Risk = "When a certificate expires, its server loses all connections."
+
 	for _, c := range expiring {
 		if c.role == certs.Node {
 			f.Nodes = append(f.Nodes, partition.NodeID(c.id))
@@ -121,8 +130,11 @@ func (d *diagnosis) serverCertificatesFinding(expiring []serverCertificate) Find
 
 func (d *diagnosis) certificateFinding(subject string, validity certs.Validity) Finding {
 	f := Finding{
-		Code: "certificate-expiring", Severity: Info, Title: fmt.Sprintf("%s %s.", subject, expiryText(validity.Until, d.now)),
-		Wait: "Holdfast does not renew certificates by itself.", Runbook: "A certificate expires soon",
+		Code:     "certificate-expiring",
+		Severity: Info,
+		Title:    fmt.Sprintf("%s %s.", subject, expiryText(validity.Until, d.now)),
+		Wait:     "Holdfast does not renew certificates by itself.",
+		Runbook:  "A certificate expires soon",
 	}
 	if validity.StageAt(d.now) >= certs.StageImminent {
 		f.Severity = Warning

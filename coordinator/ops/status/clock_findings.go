@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A clock's offset is a note from skewNote on, which NTP stays well below, and a warning from skewWarning on.
+// These are the clock offsets that cause a note and a warning. NTP stays well below both.
 const (
 	skewNote    = 100 * time.Millisecond
 	skewWarning = time.Second
@@ -29,10 +29,12 @@ func (c skewedClock) describe() string {
 	if c.machine != "" {
 		owner += " on machine " + c.machine
 	}
+
 	amount := duration(c.offset.Abs().Round(time.Second))
 	if c.offset.Abs() < 10*time.Second {
 		amount = fmt.Sprintf("%.2f s", c.offset.Abs().Seconds())
 	}
+
 	direction := "ahead"
 	if c.offset < 0 {
 		direction = "behind"
@@ -40,7 +42,7 @@ func (c skewedClock) describe() string {
 	return fmt.Sprintf("The clock of %s is %s %s.", owner, amount, direction)
 }
 
-// skewedClocks returns the clocks that are a finding, the worst first, and the nodes among their owners.
+// skewedClocks returns the clocks that warrant a finding, worst first, and the nodes that they belong to.
 func (d *diagnosis) skewedClocks() (clocks []skewedClock, nodes []partition.NodeID) {
 	toDuration := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
 	for i := range d.out.Nodes {
@@ -50,6 +52,7 @@ func (d *diagnosis) skewedClocks() (clocks []skewedClock, nodes []partition.Node
 			nodes = append(nodes, n.ID)
 		}
 	}
+
 	for _, r := range d.reports() {
 		if offset := toDuration(r.ClockOffset); offset.Abs() >= skewNote {
 			clocks = append(clocks, skewedClock{"coordinator " + r.ID, r.Machine, offset})
@@ -67,12 +70,16 @@ func (d *diagnosis) checkClocks() {
 	}
 
 	f := Finding{
-		Code: "clock-skew", Severity: Info, Nodes: nodes, Runbook: "A clock is wrong",
-		Title:  clocks[0].describe(),
-		Detail: sentences(each(clocks[1:], skewedClock.describe), "The reference is the median of all servers' clocks."),
-		ToDo:   "Check the machine's time synchronization with `timedatectl`. No restart is needed.",
-		Wait:   "The server keeps working, and uses the median for TIME, absolute expiries and tokens.",
-		Risk:   "If other servers stop, the wrong clock may become the median. TLS, logs and backups use it already.",
+		Code:     "clock-skew",
+		Severity: Info,
+		Nodes:    nodes,
+		Runbook:  "A clock is wrong",
+		Title:    clocks[0].describe(),
+		Detail: sentences(each(clocks[1:], skewedClock.describe),
+			"The reference is the median of all servers' clocks."),
+		ToDo: "Check the machine's time synchronization with `timedatectl`. No restart is needed.",
+		Wait: "The server keeps working, and uses the median for TIME, absolute expiries and tokens.",
+		Risk: "If other servers stop, the wrong clock may become the median. TLS, logs and backups use it already.",
 	}
 	if clocks[0].offset.Abs() >= skewWarning {
 		f.Severity = Warning

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// coordinatorsIn returns the names of the coordinators that have a state.
+// coordinatorsIn returns the names of the coordinators that are in the given state.
 func (d *diagnosis) coordinatorsIn(state string) (names []string) {
 	for _, c := range d.out.Cluster.Coordinators {
 		if c.State == state {
@@ -40,38 +40,31 @@ func (d *diagnosis) emptyCoordinators() (ids []string) {
 // checkLeader reports a group without a leader in one finding, with the coordinators that are missing.
 func (d *diagnosis) checkLeader() {
 	c := &d.out.Cluster
-	if c.BootstrapBlocked != "" && len(c.ForeignNodes) == 0 {
-		d.add(Finding{
-			Code: "no-leader", Severity: Critical, Title: "The coordinators have empty data directories, and create no cluster.",
-			Detail: "Reason: " + c.BootstrapBlocked, Runbook: "A coordinator waits with an empty directory",
-			ToDo: "Find out whether the cluster exists on other machines. Run `holdfast coordinators bootstrap` only for a new cluster. If nodes have data and all coordinators are lost, set `--cluster-id` first, as the runbook says.",
-			Wait: "Nothing changes.",
-		})
-		return
-	}
 	if c.BootstrapBlocked != "" {
-		d.add(Finding{
-			Code: "no-leader", Severity: Critical, Title: "The coordinators have empty data directories, but nodes of a cluster call them.",
-			Detail: sentence("No cluster was created: " + c.BootstrapBlocked), Runbook: "Most or all coordinators are down",
-			ToDo: "Stop the coordinators, and start them with their old `--data-dir`. Do not restart nodes before that.",
-			Wait: "Nothing changes.",
-		})
+		d.add(blockedBootstrapFinding(c))
 		return
 	}
 	if c.Leader != "" {
 		return
 	}
+
 	var missing []string
 	for _, one := range c.Coordinators {
 		if err := d.coordinators[one.ID].err; one.State == "unreachable" || errors.Is(err, context.DeadlineExceeded) {
 			missing = append(missing, cmp.Or(one.ID, one.PeerAddr))
 		}
 	}
+
 	majority := len(c.Coordinators)/2 + 1
 	f := Finding{
-		Code: "no-leader", Severity: Warning, Title: "No coordinator leads.", Runbook: "Most or all coordinators are down",
-		Detail: "The partition map cannot change.", Wait: "Reads and writes continue.",
-		ToDo: "Wait a few seconds for the election. If it lasts, read the coordinators' logs, and check the network between them.",
+		Code:     "no-leader",
+		Severity: Warning,
+		Title:    "No coordinator leads.",
+		Runbook:  "Most or all coordinators are down",
+		Detail:   "The partition map cannot change.",
+		Wait:     "Reads and writes continue.",
+		ToDo: "Wait a few seconds for the election. If it lasts, read the coordinators' logs, " +
+			"and check the network between them.",
 		Risk: "If a node fails or restarts now, its partitions serve nothing until a coordinator leads.",
 	}
 	if !d.out.MapTime.IsZero() {
@@ -81,18 +74,25 @@ func (d *diagnosis) checkLeader() {
 	if len(missing) > 0 {
 		f.Detail += fmt.Sprintf(" %s cannot reach %s.", d.self, list(missing))
 	}
+
 	if lacking := majority - (len(c.Coordinators) - len(missing)); lacking > 0 {
-		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. Do not restart nodes until one leads.",
+		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. "+
+			"Do not restart nodes until one leads.",
 			list(missing), english.PluralWord(len(missing), "directory", "directories"), majority, len(c.Coordinators))
 	}
+
 	if empty := d.emptyCoordinators(); len(empty) > 0 {
-		f.Detail += fmt.Sprintf(english.PluralWord(len(empty), " %s has an empty data directory, and no vote.", " %s have empty data directories, and no votes."), list(empty))
+		f.Detail += listInto(empty,
+			" %s has an empty data directory, and no vote.",
+			" %s have empty data directories, and no votes.")
 		f.ToDo = "Start the other coordinators, with the same data directories. Do not restart nodes until one leads."
 		if len(c.Coordinators)-len(empty) < majority {
-			f.ToDo = fmt.Sprintf("Restart %s with the old data. If that is lost, rebuild the map from the nodes, as the runbook says. Do not restart nodes before that.", list(empty))
+			f.ToDo = fmt.Sprintf("Restart %s with the old data. If that is lost, rebuild the map from the nodes, "+
+				"as the runbook says. Do not restart nodes before that.", list(empty))
 			f.Runbook = "Most coordinators are lost"
 		}
 	}
+
 	switch {
 	case d.report.ID != "" && d.report.isFromLeader():
 		f.Title = fmt.Sprintf("%s does not hear the leading coordinator, %s.", d.self, d.report.ID)
@@ -100,11 +100,12 @@ func (d *diagnosis) checkLeader() {
 		f.Wait = d.self + " keeps retrying."
 		f.ToDo = fmt.Sprintf("If it lasts, check the network from %s to the coordinators' peer addresses.", d.self)
 		f.Risk = ""
-	case c.ID == "": // a coordinator that starts without a leader applies nothing of its log
+	case c.ID == "": // a coordinator that starts without a leader does not apply its log
 		f.Severity = Critical
 		f.Wait = "Running nodes keep serving, but a node that starts serves nothing."
 		f.Risk = ""
-		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. A node that runs knows more.", d.self)
+		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. A node that runs knows more.",
+			d.self)
 	case d.isAllServed():
 		f.Title += " All requests are served."
 	default:
@@ -113,17 +114,44 @@ func (d *diagnosis) checkLeader() {
 	d.add(f)
 }
 
+// blockedBootstrapFinding explains why coordinators with empty data directories do not create a cluster.
+func blockedBootstrapFinding(c *mapjson.Cluster) Finding {
+	f := Finding{Code: "no-leader", Severity: Critical, Wait: "Nothing changes."}
+	if len(c.ForeignNodes) > 0 {
+		f.Title = "The coordinators have empty data directories, but nodes of a cluster call them."
+		f.Detail = sentence("No cluster was created: " + c.BootstrapBlocked)
+		f.Runbook = "Most or all coordinators are down"
+		f.ToDo = "Stop the coordinators, and start them with their old `--data-dir`. Do not restart nodes before that."
+		return f
+	}
+
+	f.Title = "The coordinators have empty data directories, and create no cluster."
+	f.Detail = "Reason: " + c.BootstrapBlocked
+	f.Runbook = "A coordinator waits with an empty directory"
+	f.ToDo = "Find out whether the cluster exists on other machines. " +
+		"Run `holdfast coordinators bootstrap` only for a new cluster. " +
+		"If nodes have data and all coordinators are lost, set `--cluster-id` first, as the runbook says."
+	return f
+}
+
 // checkOwnMap finds a server that knows of a leader, but lacks its map. A coordinator is in that state after each
 // start, until it has applied the log. Its status must not say that the cluster is healthy.
 func (d *diagnosis) checkOwnMap() {
 	c := &d.out.Cluster
-	if c.Leader == "" || c.BootstrapBlocked != "" || (c.ID != "" && !d.isBehind) {
+	isCurrent := c.ID != "" && !d.isBehind
+	if isCurrent || c.Leader == "" || c.BootstrapBlocked != "" {
 		return
 	}
+
 	f := Finding{
-		Code: "old-map", Severity: Warning, Title: d.self + " does not have the current partition map.", Runbook: "One coordinator lags or fails",
-		Detail: "So this status may lack findings.", Wait: "A server that has just started gets the map within seconds.",
-		ToDo: fmt.Sprintf("Ask another server: `holdfast status --server ADDRESS`. If it lasts, check the disk and the network of %s.", d.self),
+		Code:     "old-map",
+		Severity: Warning,
+		Title:    d.self + " does not have the current partition map.",
+		Runbook:  "One coordinator lags or fails",
+		Detail:   "So this status may lack findings.",
+		Wait:     "A server that has just started gets the map within seconds.",
+		ToDo: fmt.Sprintf("Ask another server: `holdfast status --server ADDRESS`. "+
+			"If it lasts, check the disk and the network of %s.", d.self),
 	}
 	if d.byID[partition.NodeID(d.self)] != nil {
 		f.Runbook = "A node is slow"
@@ -131,61 +159,90 @@ func (d *diagnosis) checkOwnMap() {
 	d.add(f)
 }
 
-// checkCoordinators adds the findings about single coordinators in a group that has a leader.
+// checkCoordinators adds the findings about individual coordinators, provided that the group has a leader.
 func (d *diagnosis) checkCoordinators() {
 	if d.out.Cluster.Leader == "" {
 		return
 	}
+
 	add := func(code, state, title string, todo func(name string) string) {
-		names := slices.DeleteFunc(d.coordinatorsIn(state), func(name string) bool { // checkRejections has better advice
-			return state == "unreachable" && slices.ContainsFunc(d.out.Cluster.Rejected, func(p mapjson.RejectedProcess) bool { return p.Name == name })
-		})
+		names := d.coordinatorsIn(state)
+		if state == "unreachable" {
+			names = slices.DeleteFunc(names, d.isRejected) // checkRejections gives better advice for these
+		}
 		if len(names) > 0 {
 			d.add(Finding{
-				Code: code, Severity: Warning, Runbook: "One coordinator lags or fails", ToDo: each(names, todo),
-				Title: fmt.Sprintf(english.PluralWord(len(names), "Coordinator %s is ", "Coordinators %s are "), list(names)) + title,
-				Wait:  "The other coordinators keep running, and no request waits for them.",
-				Risk:  "Without a majority of the coordinators, no node takes over from one that fails.",
+				Code:     code,
+				Severity: Warning,
+				Runbook:  "One coordinator lags or fails",
+				ToDo:     each(names, todo),
+				Title:    listInto(names, "Coordinator %s is ", "Coordinators %s are ") + title,
+				Wait:     "The other coordinators keep running, and no request waits for them.",
+				Risk:     "Without a majority of the coordinators, no node takes over from one that fails.",
 			})
 		}
 	}
+
 	add("coordinator-down", "unreachable", "unreachable.", func(name string) string {
-		return fmt.Sprintf("Start %s again, with the same data directory. If it exits or runs already, check its log and its network. If the directory is lost, start it with an empty one.", name)
+		return fmt.Sprintf("Start %s again, with the same data directory. "+
+			"If it exits or runs already, check its log and its network. "+
+			"If the directory is lost, start it with an empty one.", name)
 	})
-	add("coordinator-empty", "empty", "running with an empty data directory, and without a vote.", func(name string) string {
+	const emptyTitle = "running with an empty data directory, and without a vote."
+	add("coordinator-empty", "empty", emptyTitle, func(name string) string {
 		i := slices.IndexFunc(d.out.Cluster.Coordinators, func(c mapjson.Coordinator) bool { return c.ID == name })
-		return fmt.Sprintf("If the directory of %s is lost: `holdfast coordinators replace %[1]s %s`. Otherwise restart it with that directory.", name, d.out.Cluster.Coordinators[i].PeerAddr)
+		return fmt.Sprintf("If the directory of %s is lost: `holdfast coordinators replace %[1]s %s`. "+
+			"Otherwise restart it with that directory.", name, d.out.Cluster.Coordinators[i].PeerAddr)
 	})
 	add("coordinator-lags", "lagging", "seconds behind the leader.", func(name string) string {
 		return fmt.Sprintf("Check the disk and the network of %s.", name)
 	})
 	add("coordinator-joins", "joining", "being added, without a vote so far.", func(name string) string {
-		return fmt.Sprintf("If it lasts, rerun `holdfast coordinators add` or `replace` to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
+		return fmt.Sprintf("If it lasts, rerun `holdfast coordinators add` or `replace` to see what %s waits for, "+
+			"or run `holdfast coordinators remove %[1]s`.", name)
 	})
+
 	if n := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn("joining")); n > 0 && n%2 == 0 {
 		d.add(Finding{
-			Code: "coordinators-even", Severity: Warning, Runbook: "One coordinator lags or fails", Title: fmt.Sprintf("The group has %d coordinators.", n),
-			ToDo: "Complete the change with `holdfast coordinators add` or `holdfast coordinators remove`.", Wait: "The group works.",
-			Risk: fmt.Sprintf("A leader needs %d of them, so the group survives no more failures than with one coordinator fewer.", n/2+1),
+			Code:     "coordinators-even",
+			Severity: Warning,
+			Runbook:  "One coordinator lags or fails",
+			Title:    fmt.Sprintf("The group has %d coordinators.", n),
+			ToDo:     "Complete the change with `holdfast coordinators add` or `holdfast coordinators remove`.",
+			Wait:     "The group works.",
+			Risk: fmt.Sprintf("A leader needs %d of them, so the group survives no more failures than with one "+
+				"coordinator fewer.", n/2+1),
 		})
 	}
 }
 
-// checkReports finds that the status lacks all that only coordinators know.
+// isRejected reports whether the leader rejects the process with the given name.
+func (d *diagnosis) isRejected(name string) bool {
+	return slices.ContainsFunc(d.out.Cluster.Rejected, func(p mapjson.RejectedProcess) bool { return p.Name == name })
+}
+
+// checkReports warns if no coordinator has responded, because the status then lacks everything that only they know.
 func (d *diagnosis) checkReports() {
 	if d.out.Cluster.Leader == "" || d.report.ID != "" || len(d.coordinators) == 0 {
 		return
 	}
+
 	var errs []string
 	for _, id := range slices.Sorted(maps.Keys(d.coordinators)) {
 		if err := d.coordinators[id].err; err != nil {
 			errs = append(errs, "It cannot ask "+err.Error())
 		}
 	}
+
 	f := Finding{
-		Code: "no-report", Severity: Warning, Title: "No coordinator responds over HTTP.", Runbook: silentRunbook,
-		Detail: sentences(d.self+" does not know whether the partition map is frozen, a disk is full, or a move is stuck.", each(errs, sentence)),
-		ToDo:   "Ask a coordinator: `holdfast status --server ADDRESS`. Check the coordinators' `--advertise-http-addr`, and the firewall.",
+		Code:     "no-report",
+		Severity: Warning,
+		Title:    "No coordinator responds over HTTP.",
+		Runbook:  silentRunbook,
+		Detail: sentences(d.self+" does not know whether the partition map is frozen, a disk is full, "+
+			"or a move is stuck.", each(errs, sentence)),
+		ToDo: "Ask a coordinator: `holdfast status --server ADDRESS`. " +
+			"Check the coordinators' `--advertise-http-addr`, and the firewall.",
 	}
 	if d.isShortWait && len(errs) < len(d.coordinators) {
 		f.Severity = Info
@@ -202,55 +259,78 @@ func (d *diagnosis) checkFrozenMap() {
 	if frozen == nil {
 		return
 	}
+
 	f := Finding{
-		Code: "map-frozen", Severity: Warning, Nodes: frozen.Waiting, Title: "The partition map is frozen.", Runbook: "Most coordinators are lost",
-		Detail: "The coordinators were started with `--cluster-id`, or have an older map than the nodes.",
-		ToDo:   "Start all nodes. To see what is missing: `holdfast recover map --dry-run`. To continue: `holdfast recover map`.",
-		Wait:   "The map stays frozen.", Risk: "No node takes over from one that fails, and a node that restarts serves nothing.",
+		Code:     "map-frozen",
+		Severity: Warning,
+		Nodes:    frozen.Waiting,
+		Title:    "The partition map is frozen.",
+		Runbook:  "Most coordinators are lost",
+		Detail:   "The coordinators were started with `--cluster-id`, or have an older map than the nodes.",
+		ToDo: "Start all nodes. To see what is missing: `holdfast recover map --dry-run`. " +
+			"To continue: `holdfast recover map`.",
+		Wait: "The map stays frozen.",
+		Risk: "No node takes over from one that fails, and a node that restarts serves nothing.",
 	}
+
 	if n := len(frozen.FrozenPartitions); n > 0 {
-		f.Detail += fmt.Sprintf(" %s frozen, because nodes have a newer configuration than the map: %s.", plural(n, "partition is", "partitions are"), list(frozen.FrozenPartitions))
+		f.Detail += fmt.Sprintf(" %s frozen, because nodes have a newer configuration than the map: %s.",
+			plural(n, "partition is", "partitions are"), list(frozen.FrozenPartitions))
 	}
 	if n := len(frozen.Waiting); n > 0 {
 		f.Severity = Critical
-		f.Detail += fmt.Sprintf(" %s newer than the map: %s. Such a node keeps serving if it has served since its start. Otherwise it waits for the recovery.",
+		f.Detail += fmt.Sprintf(" %s newer than the map: %s. "+
+			"Such a node keeps serving if it has served since its start. Otherwise it waits for the recovery.",
 			plural(n, "node is", "nodes are"), list(frozen.Waiting))
 	}
 	if n := len(frozen.Missing); n > 0 {
-		f.Detail += fmt.Sprintf(" %s: %s.", plural(n, "node has not reported its replicas", "nodes have not reported their replicas"), list(frozen.Missing))
+		count := plural(n, "node has not reported its replicas", "nodes have not reported their replicas")
+		f.Detail += fmt.Sprintf(" %s: %s.", count, list(frozen.Missing))
 	}
 	d.addCause(f)
 }
 
-// checkWaitingStarts finds the starts of nodes that wait for the operator.
+// checkWaitingStarts finds the nodes that have started and are waiting for the operator's approval.
 func (d *diagnosis) checkWaitingStarts() {
 	f := Finding{
-		Code: "start-waits", Severity: Warning, Runbook: "Restored, copied and moved directories", Wait: "A node that waits serves nothing.",
-		Risk: "If you approve a copy while the original runs, acknowledged writes can be lost.",
+		Code:     "start-waits",
+		Severity: Warning,
+		Runbook:  "Restored, copied and moved directories",
+		Wait:     "A node that waits serves nothing.",
+		Risk:     "If you approve a copy while the original runs, acknowledged writes can be lost.",
 	}
+
 	var moved []partition.NodeID
 	for _, start := range d.out.WaitingStarts {
 		if !start.Conflicting {
 			moved = append(moved, start.Node)
 		}
 	}
+
+	// If several nodes have merely moved, they share one finding.
 	single := d.out.WaitingStarts
 	if len(moved) > 1 {
-		single = slices.DeleteFunc(slices.Clone(single), func(start state.UnsettledIncarnation) bool { return !start.Conflicting })
+		hasMoved := func(start state.UnsettledIncarnation) bool { return !start.Conflicting }
+		single = slices.DeleteFunc(slices.Clone(single), hasMoved)
 		f.Nodes = moved
 		f.Title = fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
 		f.Detail = fmt.Sprintf("They are %s. A copy of a cluster looks the same.", list(moved))
-		f.ToDo = d.approvalOf(moved, "If this is the original, and the earlier processes are stopped: `holdfast recover node --all`.")
+		f.ToDo = d.approvalOf(moved, "If this is the original, and the earlier processes are stopped: "+
+			"`holdfast recover node --all`.")
 		d.addCause(f)
 	}
+
 	for _, start := range single {
 		f.Nodes = []partition.NodeID{start.Node}
 		f.Title = fmt.Sprintf("Node %s waits for approval.", start.Node)
-		f.Detail = fmt.Sprintf("It runs at a new address, %s, and no other live node has an in-sync replica of some of its partitions.", start.PeerAddr)
+		f.Detail = fmt.Sprintf("It runs at a new address, %s, and no other live node has an in-sync replica of some "+
+			"of its partitions.", start.PeerAddr)
 		if start.Conflicting {
 			f.Detail = "Its data directory and the partition map have different histories."
 		}
-		f.ToDo = d.approvalOf(f.Nodes, fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: `holdfast recover node %s --store %v`.", start.Node, start.Store))
+		advice := fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: "+
+			"`holdfast recover node %s --store %v`.", start.Node, start.Store)
+		f.ToDo = d.approvalOf(f.Nodes, advice)
 		d.addCause(f)
 	}
 }
@@ -258,7 +338,8 @@ func (d *diagnosis) checkWaitingStarts() {
 // approvalOf returns the advice to approve the starts of nodes, unless the coordinators may still hear from an earlier
 // process. ifSettled would be too strict: a frozen map needs approvals too.
 func (d *diagnosis) approvalOf(nodes []partition.NodeID, advice string) string {
-	if slices.ContainsFunc(nodes, func(id partition.NodeID) bool { return d.byID[id] != nil && d.byID[id].State == unknown }) {
+	isUnknown := func(id partition.NodeID) bool { return d.byID[id] != nil && d.byID[id].State == unknown }
+	if slices.ContainsFunc(nodes, isUnknown) {
 		return "Wait a few seconds: the coordinators do not know yet whether an earlier process runs."
 	}
 	return advice

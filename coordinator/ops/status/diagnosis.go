@@ -13,13 +13,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// facts are all that a status is made of.
+// facts are the inputs from which a status is computed.
 type facts struct {
 	now          time.Time
-	clockOffset  time.Duration // now is this far ahead of the cluster time
+	clockOffset  time.Duration // how far now is ahead of the cluster time
 	self         string
 	local        Local
-	coordinators map[string]response[CoordinatorReport] // the keys are IDs
+	coordinators map[string]response[CoordinatorReport] // by ID
 	nodes        map[string]response[Report]
 	events       mapjson.Events
 	certificates CertificateExpiry // the expiry times of this server's certificates
@@ -33,18 +33,29 @@ type diagnosis struct {
 	out             *Status
 	report          *CoordinatorReport // the best coordinator's report, or an empty one
 	byID            map[partition.NodeID]*Node
-	underReplicated []underReplicatedPartition // no finding has explained these yet
+	underReplicated []underReplicatedPartition // the partitions that no finding has explained yet
 	needsFullDisk   bool                       // a partition cannot take writes without a full node
-	// explained are the absent nodes for which a finding has better advice than to start them.
+	// explained holds the absent nodes for which a finding gives better advice than to start them.
 	explained map[partition.NodeID]bool
 }
 
 // diagnose returns the status that follows from the facts. It is a pure function.
 func diagnose(f *facts) *Status {
-	d := &diagnosis{facts: f, report: f.bestReport(), byID: map[partition.NodeID]*Node{}, explained: map[partition.NodeID]bool{}}
-	d.out = &Status{
-		Time: f.now, Via: f.self, Source: d.report.ID, Findings: []Finding{}, Rebalance: f.local.Map.Rebalance, LastEvent: f.events.LastEvent,
+	d := &diagnosis{
+		facts:     f,
+		report:    f.bestReport(),
+		byID:      map[partition.NodeID]*Node{},
+		explained: map[partition.NodeID]bool{},
 	}
+	d.out = &Status{
+		Time:      f.now,
+		Via:       f.self,
+		Source:    d.report.ID,
+		Findings:  []Finding{},
+		Rebalance: f.local.Map.Rebalance,
+		LastEvent: f.events.LastEvent,
+	}
+
 	d.describeCluster()
 	d.describeNodes()
 	d.describeMoves()
@@ -54,17 +65,53 @@ func diagnose(f *facts) *Status {
 	// Causes come before their effects: the first finding that explains an absent node or an under-replicated
 	// partition reports it.
 	for _, check := range []func(){
-		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkPreservedReplicas,
-		d.checkWaitingStarts, d.checkRejections, d.checkCertificates, d.checkSlowNodes, d.checkUnknownNodes, d.checkAbsentNodes,
-		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkSpace, d.checkCorruptReplicas,
-		d.checkConnections, d.checkOtherPartitions, d.checkOldLocks, d.checkDiskSaturation, d.checkSlowerDisks, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
-		d.checkFailingRequests, d.checkMachines, d.checkZones, d.checkLoadBalance, d.checkEqualSettings, d.checkUnsupportedCommands,
-		d.checkLargeCollections, d.checkRBACPolicy, d.checkCredentials, d.checkClocks,
+		d.checkFrozenMap,
+		d.checkUnverifiedReplicas,
+		d.checkPreservedReplicas,
+		d.checkWaitingStarts,
+		d.checkRejections,
+		d.checkCertificates,
+		d.checkSlowNodes,
+		d.checkUnknownNodes,
+		d.checkAbsentNodes,
+		d.checkLeader,
+		d.checkOwnMap,
+		d.checkCoordinators,
+		d.checkReports,
+		d.checkPlacement,
+		d.checkPeerAddresses,
+		d.checkDisks,
+		d.checkSpace,
+		d.checkCorruptReplicas,
+		d.checkConnections,
+		d.checkOtherPartitions,
+		d.checkOldLocks,
+		d.checkDiskSaturation,
+		d.checkSlowerDisks,
+		d.checkMoves,
+		d.checkHotKeys,
+		d.checkBackups,
+		d.checkHTTPAddresses,
+		d.checkSettings,
+		d.checkUpgrade,
+		d.checkFailingRequests,
+		d.checkMachines,
+		d.checkZones,
+		d.checkLoadBalance,
+		d.checkEqualSettings,
+		d.checkUnsupportedCommands,
+		d.checkLargeCollections,
+		d.checkRBACPolicy,
+		d.checkCredentials,
+		d.checkClocks,
 	} {
 		check()
 	}
+
 	order := []Severity{Critical, Warning, Info}
-	slices.SortStableFunc(d.out.Findings, func(a, b Finding) int { return slices.Index(order, a.Severity) - slices.Index(order, b.Severity) })
+	slices.SortStableFunc(d.out.Findings, func(a, b Finding) int {
+		return slices.Index(order, a.Severity) - slices.Index(order, b.Severity)
+	})
 	if !d.out.IsDegraded() {
 		d.out.Summary = "Healthy: every partition has a primary, and all replicas are in sync."
 	}
@@ -89,23 +136,30 @@ func (f *facts) reports() (all []*CoordinatorReport) {
 	return all
 }
 
-// bestReport returns the report with the newest map, and among these the leader's, or else the server's own.
+// bestReport prefers the leader's report, then the one with the newest map, and then the server's own.
 func (f *facts) bestReport() *CoordinatorReport {
+	const isOther, isOwn, isLeader = 0, 1, 2
 	rank := func(r *CoordinatorReport) int {
 		switch {
 		case r.isFromLeader() && r.ID == f.local.Cluster.Leader:
-			return 2
+			return isLeader
 		case r.ID == f.self:
-			return 1
+			return isOwn
 		}
-		return 0
+		return isOther
 	}
+
 	reports := f.reports()
 	if len(reports) == 0 {
 		return &CoordinatorReport{}
 	}
 	return slices.MaxFunc(reports, func(a, b *CoordinatorReport) int {
-		return cmp.Or(cmp.Compare(rank(a)/2, rank(b)/2), cmp.Compare(a.Cluster.MapVersion, b.Cluster.MapVersion), cmp.Compare(rank(a), rank(b)))
+		byRank := cmp.Compare(rank(a), rank(b))
+		byVersion := cmp.Compare(a.Cluster.MapVersion, b.Cluster.MapVersion)
+		if rank(a) == isLeader || rank(b) == isLeader {
+			return cmp.Or(byRank, byVersion)
+		}
+		return cmp.Or(byVersion, byRank)
 	})
 }
 
@@ -119,6 +173,7 @@ func (d *diagnosis) describeCluster() {
 		c.ClusterVersion = d.report.Cluster.ClusterVersion
 		c.Upgrade = d.report.Cluster.Upgrade
 	}
+
 	for _, r := range d.reports() {
 		c.BootstrapBlocked = cmp.Or(c.BootstrapBlocked, r.Cluster.BootstrapBlocked)
 		if r.Cluster.ID == "" && r.Cluster.BootstrapBlocked == "" {
@@ -130,6 +185,7 @@ func (d *diagnosis) describeCluster() {
 			}
 		}
 	}
+
 	d.out.MapTime = d.local.LeaderAt.UTC().Truncate(time.Millisecond)
 	if c.Leader != "" {
 		d.out.MapTime = d.now
@@ -138,14 +194,17 @@ func (d *diagnosis) describeCluster() {
 			d.out.PlannedMoves = d.report.PlannedMoves
 		}
 	}
+
 	c.Coordinators = slices.Clone(c.Coordinators) // the reports are shared
-	slices.SortStableFunc(c.Coordinators, func(a, b mapjson.Coordinator) int { return sortorder.NaturalCompare(a.ID, b.ID) })
+	slices.SortStableFunc(c.Coordinators, func(a, b mapjson.Coordinator) int {
+		return sortorder.NaturalCompare(a.ID, b.ID)
+	})
 	d.out.Cluster = c
 }
 
-// describeNodes adds to the server's own view of the nodes what the coordinators know from heartbeats, and what
-// the nodes say themselves. A node that the coordinators suspect gets their state. The state of another node says
-// whether this server reaches the node.
+// describeNodes combines the server's own view of the nodes with what the coordinators know from heartbeats and what
+// the nodes report themselves. If the coordinators suspect a node, their view of its state wins. Otherwise the state
+// tells whether this server can reach the node.
 func (d *diagnosis) describeNodes() {
 	own := mapjson.NodesOf(d.local.Map, d.local.NodeState).Nodes
 	slices.SortFunc(own, func(a, b mapjson.Node) int { return compareNodes(a.ID, b.ID) })
@@ -159,6 +218,7 @@ func (d *diagnosis) describeNodes() {
 			n.Stats = &report.Stats
 		}
 	}
+
 	for i := range d.report.Nodes {
 		known := &d.report.Nodes[i]
 		if n := d.byID[known.ID]; n != nil {
@@ -176,9 +236,12 @@ func (d *diagnosis) describeNodes() {
 			}
 		}
 	}
+
+	// The events are ordered newest first, so the first match is the latest change of a node's state.
 	for i := range d.events.Events {
 		e := &d.events.Events[i]
-		if n := d.byID[partition.NodeID(e.Subject)]; n != nil && n.Since.IsZero() && (e.Kind == "node" || e.Kind == "restart") {
+		changesState := e.Kind == "node" || e.Kind == "restart"
+		if n := d.byID[partition.NodeID(e.Subject)]; changesState && n != nil && n.Since.IsZero() {
 			n.Since = e.Time
 		}
 	}
@@ -190,20 +253,22 @@ const live = "live"
 // unknown is the state of a node that has sent no heartbeat to a coordinator that has just started or become leader.
 const unknown = "unknown"
 
-// ifSettled returns advice that gives up a node or data, or "" unless the leader has determined the state of every
-// node. A node may run although one server cannot reach it, or although a new leader has not heard it yet.
+// ifSettled guards advice to give up a node or data. It returns "" unless the leader has determined the state of every
+// node, because a node may be running although this server cannot reach it or a new leader has not heard from it yet.
 func (d *diagnosis) ifSettled(advice string) string {
 	isUndecided := func(n *Node) bool { return n.State == unknown || n.State == "unreachable" }
 	hasLeaderReport := d.report.ID != "" && d.report.isFromLeader()
-	if !hasLeaderReport || !d.canChangeMap() || d.isBehind || len(d.nodesWhere(isUndecided)) > 0 {
+	isCurrent := hasLeaderReport && d.canChangeMap() && !d.isBehind
+	if !isCurrent || len(d.nodesWhere(isUndecided)) > 0 {
 		return ""
 	}
 	return advice
 }
 
-// ifSilent is ifSettled for advice that gives up these nodes. A node that sends heartbeats has not lost its machine.
+// ifSilent is like ifSettled, but also requires the nodes to be silent. A node that sends heartbeats is not lost.
 func (d *diagnosis) ifSilent(nodes []partition.NodeID, advice string) string {
-	if slices.ContainsFunc(nodes, func(id partition.NodeID) bool { return d.byID[id].Reason.Code != mapjson.ReasonNoHeartbeat }) {
+	maySendHeartbeats := func(id partition.NodeID) bool { return d.byID[id].Reason.Code != mapjson.ReasonNoHeartbeat }
+	if slices.ContainsFunc(nodes, maySendHeartbeats) {
 		return ""
 	}
 	return d.ifSettled(advice)
@@ -224,17 +289,19 @@ func (d *diagnosis) nodesWhere(meets func(*Node) bool) (ids []partition.NodeID) 
 	return ids
 }
 
-// eachNode returns the sentences about the first nodes.
+// eachNode joins the descriptions of up to maxListed nodes.
 func (d *diagnosis) eachNode(ids []partition.NodeID, describe func(*Node) string) string {
 	return each(ids, func(id partition.NodeID) string { return describe(d.byID[id]) })
 }
 
-// describeMoves takes the moves from a coordinator. The map has them too, but without their progress.
+// describeMoves takes the moves from a coordinator if possible, because the map does not record their progress.
 func (d *diagnosis) describeMoves() {
 	moves := d.report.Moves.Moves
 	if d.report.Cluster.ID == "" {
-		moves = mapjson.MovesOf(d.local.Map, func(partition.ID, partition.NodeID) mapjson.Progress { return mapjson.Progress{} }).Moves
+		noProgress := func(partition.ID, partition.NodeID) mapjson.Progress { return mapjson.Progress{} }
+		moves = mapjson.MovesOf(d.local.Map, noProgress).Moves
 	}
+
 	d.out.Moves = make([]Move, len(moves))
 	for i := range moves {
 		d.out.Moves[i].Move = moves[i]
@@ -242,22 +309,26 @@ func (d *diagnosis) describeMoves() {
 }
 
 // findWaitingStarts finds the starts that wait for the operator. A start needs no decision if another
-// incarnation of its node is live. While the map is frozen, only holdfast recover map knows which starts at a new address
-// need approval.
+// incarnation of its node is live. While the map is frozen, only holdfast recover map knows which starts at a new
+// address need approval.
 func (d *diagnosis) findWaitingStarts() {
 	d.out.WaitingStarts = []state.UnsettledIncarnation{}
 	for _, start := range d.report.Unsettled {
 		n := d.byID[start.Node]
 		frozen := d.report.FrozenMap
 		moved := start.AddressChanged && (frozen == nil || slices.Contains(frozen.UnapprovedNodes, start.Node))
-		if (start.Conflicting || moved) && !start.Approved && (n == nil || n.State != live) {
+		needsApproval := (start.Conflicting || moved) && !start.Approved
+		if needsApproval && (n == nil || n.State != live) {
 			d.out.WaitingStarts = append(d.out.WaitingStarts, start)
 		}
 	}
-	slices.SortStableFunc(d.out.WaitingStarts, func(a, b state.UnsettledIncarnation) int { return compareNodes(a.Node, b.Node) })
+
+	slices.SortStableFunc(d.out.WaitingStarts, func(a, b state.UnsettledIncarnation) int {
+		return compareNodes(a.Node, b.Node)
+	})
 }
 
-// recentEvents returns the events with a finding's code that are younger than an age, the newest first.
+// recentEvents returns the events that carry a finding's code and are younger than age, newest first.
 func (d *diagnosis) recentEvents(code string, age time.Duration) (found []*mapjson.Event) {
 	for i := range d.events.Events {
 		if e := &d.events.Events[i]; e.Code == code && d.now.Sub(e.Time) < age {

@@ -161,9 +161,11 @@ var findingCases = map[string]struct {
 		s.node(2).DiskFull = true
 		s.node(3).DiskFull = true
 	}, "critical disk-full", []string{"status 507"}},
-	"no space":            {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"} }, "info no-space", []string{"would wait for free space", "fits on n3"}},
-	"no space for repair": {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-space", []string{"Repairs may wait"}},
-	"disk at 84 %":        {func(s *scene) { s.useDisk(3, 84, 1) }, "", nil},
+	"no space": {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"} },
+		"info no-space", []string{"would wait for free space", "fits on n3"}},
+	"no space for repair": {func(s *scene) { s.leader.Moves.NoSpace = []partition.NodeID{"n3"}; s.kill(4) },
+		"warning node-down, warning no-space", []string{"Repairs may wait"}},
+	"disk at 84 %": {func(s *scene) { s.useDisk(3, 84, 1) }, "", nil},
 	"disk at 85 %": {func(s *scene) { s.useDisk(3, 85, 1) },
 		"info disk-nearly-full", []string{"node n3 is nearly full", "85 % of 100 GiB", "30 GiB by this node, and 55 GiB by other files"}},
 	"disk with less than 1 GiB": {func(s *scene) { s.useDisk(3, 99, 1); s.stats(3).DiskUsed++ }, "warning disk-nearly-full", []string{"99 % of 100 GiB"}},
@@ -180,7 +182,8 @@ var findingCases = map[string]struct {
 		s.leader.Moves.Unplaced = []partition.Unplaced{{Partition: 2, Bytes: 120 << 20, Reason: "n3 is short of disk space"}}
 	}, "warning partition-unplaced", []string{"partition-2 needs 120 MiB, because n3 is short"}},
 	"slow disk": {func(s *scene) { s.node(3).ReportedSlowBy = []partition.NodeID{"n1", "n2"}; s.leaveSync(3) },
-		"warning slow-node", []string{"Node n3 is slow. All requests are served.", "n1 and n2 report that n3 delays writes", "3 partitions have fewer than 3", "`holdfast drain n3`"}},
+		"warning slow-node", []string{"Node n3 is slow. All requests are served.", "n1 and n2 report that n3 delays writes",
+			"3 partitions have fewer than 3", "`holdfast drain n3`"}},
 	"slow disk, and no node to drain to": {func(s *scene) {
 		s.node(3).ReportedSlowBy = []partition.NodeID{"n1"}
 		s.m.Nodes[3].Membership = partition.Draining
@@ -208,7 +211,8 @@ var findingCases = map[string]struct {
 		"3 partitions have fewer than 3 replicas in sync: partition-0, partition-1 and partition-2.", "Start n4 on 10.0.0.4 again",
 		"`holdfast remove n4 --lost`", "In 4 min, other nodes get copies", "partition-2. If another node fails, up to 2 of them will reject writes",
 	}},
-	"node gone, before the coordinators notice": {func(s *scene) { s.unreachable = []partition.NodeID{"n4"} }, "warning node-down", []string{"n1 cannot connect to n4", "3 partitions"}},
+	"node gone, before the coordinators notice": {func(s *scene) { s.unreachable = []partition.NodeID{"n4"} },
+		"warning node-down", []string{"n1 cannot connect to n4", "3 partitions"}},
 	"two nodes gone": {func(s *scene) {
 		s.kill(3, 4)
 		s.forecast(partition.OutcomeLargeLoss, partition.WriteRepairs{Planned: 1, NoTarget: 1}, "n3", "n4")
@@ -225,7 +229,8 @@ var findingCases = map[string]struct {
 		s.forecast(partition.OutcomeReplaced, partition.WriteRepairs{}, "n4")
 		s.m.Rebalance.Paused = true
 	}, "warning node-down, info moves-paused", []string{"No other node gets copies while moves are paused."}},
-	"all replicas gone": {func(s *scene) { s.kill(2, 3, 4) }, "critical node-down", []string{"1 partition serves nothing", "cannot be read or written: partition-0"}},
+	"all replicas gone": {func(s *scene) { s.kill(2, 3, 4) },
+		"critical node-down", []string{"1 partition serves nothing", "cannot be read or written: partition-0"}},
 	"node replaced": {func(s *scene) {
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced})
 		s.leader.Nodes = append(s.leader.Nodes, mapjson.Node{ID: "n5"})
@@ -257,27 +262,33 @@ var findingCases = map[string]struct {
 		s.leader.Conditions = []Condition{{Code: "node-silent", Since: s.now}}
 	}, "info node-silent", nil},
 
-	"failing requests":                  {(*scene).failRequests, "critical requests-fail", []string{"at n2 fail with status 503 and 504", "9 requests have failed in 12 s"}},
-	"failing requests beside a warning": {func(s *scene) { s.failRequests(); s.kill(4) }, "critical requests-fail, warning node-down", []string{"Node n4 is down.\n"}},
-	"failing requests with a cause":     {func(s *scene) { s.failRequests(); s.kill(3, 4) }, "critical node-down", nil},
+	"failing requests": {(*scene).failRequests,
+		"critical requests-fail", []string{"at n2 fail with status 503 and 504", "9 requests have failed in 12 s"}},
+	"failing requests beside a warning": {func(s *scene) { s.failRequests(); s.kill(4) },
+		"critical requests-fail, warning node-down", []string{"Node n4 is down.\n"}},
+	"failing requests with a cause": {func(s *scene) { s.failRequests(); s.kill(3, 4) }, "critical node-down", nil},
 
 	"nodes share a machine": {func(s *scene) {
 		s.m.Nodes[0].Machine = "m1"
 		s.m.Nodes[1].Machine = "m1"
 	},
 		"warning machine-risk", []string{"if machine m1 fails", "n1 and n2 share machine m1. Without it, 2 of 4 partitions"}},
-	"coordinators share a machine": {func(s *scene) { s.setCoordinatorMachines("m1", "m1") }, "warning machine-risk", []string{"Coordinators c1 and c2 share machine m1"}},
+	"coordinators share a machine": {func(s *scene) { s.setCoordinatorMachines("m1", "m1") },
+		"warning machine-risk", []string{"Coordinators c1 and c2 share machine m1"}},
 	"coordinators on two machines": {func(s *scene) { s.setCoordinatorMachines("m1", "m2") }, "", nil},
-	"two zones":                    {func(s *scene) { s.setZones("a", "a", "b", "b") }, "info zone-risk", []string{"zones a and b", "zone a, 2 of 4", "at least 3 zones"}},
-	"zone and no zone":             {func(s *scene) { s.setZones("a", "a") }, "info zone-risk", []string{"if zone a fails"}},
-	"one zone":                     {func(s *scene) { s.setZones("a", "a", "a", "a") }, "", nil},
-	"two zones are enough":         {func(s *scene) { s.setZones("a", "a", "b", "b"); s.setMinInSync(1) }, "", nil},
-	"zones and a dead node":        {func(s *scene) { s.setZones("a", "b", "c", "d"); s.kill(4) }, "warning node-down", nil},
-	"single replica":               {func(s *scene) { s.m.Settings.ReplicationFactor = 1; s.setMinInSync(1) }, "info single-replica", []string{"only one copy"}},
-	"most requests":                {func(s *scene) { s.setRequests(100, 900, 100, 100) }, "info uneven-load", []string{"n2 gets most", "900 of 1200"}},
-	"most of few requests":         {func(s *scene) { s.setRequests(0, 400, 0, 0) }, "", nil},
-	"requests by weight":           {func(s *scene) { s.setRequests(100, 900, 100, 100); s.m.Nodes[1].Weight *= 9 }, "", nil},
-	"most work":                    {func(s *scene) { s.setRequests(200, 200, 200, 200); s.stats(3).CPUUsed = 2 }, "info uneven-load", []string{"n3 does most"}},
+	"two zones": {func(s *scene) { s.setZones("a", "a", "b", "b") },
+		"info zone-risk", []string{"zones a and b", "zone a, 2 of 4", "at least 3 zones"}},
+	"zone and no zone":      {func(s *scene) { s.setZones("a", "a") }, "info zone-risk", []string{"if zone a fails"}},
+	"one zone":              {func(s *scene) { s.setZones("a", "a", "a", "a") }, "", nil},
+	"two zones are enough":  {func(s *scene) { s.setZones("a", "a", "b", "b"); s.setMinInSync(1) }, "", nil},
+	"zones and a dead node": {func(s *scene) { s.setZones("a", "b", "c", "d"); s.kill(4) }, "warning node-down", nil},
+	"single replica": {func(s *scene) { s.m.Settings.ReplicationFactor = 1; s.setMinInSync(1) },
+		"info single-replica", []string{"only one copy"}},
+	"most requests":        {func(s *scene) { s.setRequests(100, 900, 100, 100) }, "info uneven-load", []string{"n2 gets most", "900 of 1200"}},
+	"most of few requests": {func(s *scene) { s.setRequests(0, 400, 0, 0) }, "", nil},
+	"requests by weight":   {func(s *scene) { s.setRequests(100, 900, 100, 100); s.m.Nodes[1].Weight *= 9 }, "", nil},
+	"most work": {func(s *scene) { s.setRequests(200, 200, 200, 200); s.stats(3).CPUUsed = 2 },
+		"info uneven-load", []string{"n3 does most"}},
 	"settings differ": {func(s *scene) {
 		for id, timeout := range map[string]string{"n1": "1s", "n2": "5s", "n3": "1s"} {
 			s.nodes[id].value.Settings = map[string]string{"redis-timeout": timeout, "zone": "set"}
@@ -302,14 +313,19 @@ var findingCases = map[string]struct {
 	}, "critical no-leader", []string{"c1 waits.", "`holdfast coordinators bootstrap`"}},
 	"emptied coordinators": {func(s *scene) {
 		s.local.Cluster.Leader = ""
-		*s.leader = CoordinatorReport{ID: "c1", Cluster: mapjson.Cluster{BootstrapBlocked: "Put the directories back", ForeignNodes: []mapjson.ForeignNode{{Node: "n1"}}}}
+		*s.leader = CoordinatorReport{
+			ID:      "c1",
+			Cluster: mapjson.Cluster{BootstrapBlocked: "Put the directories back", ForeignNodes: []mapjson.ForeignNode{{Node: "n1"}}},
+		}
 	}, "critical no-leader", []string{"Put the directories back."}},
-	"coordinator gone": {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "unreachable" }, "warning coordinator-down", []string{"Coordinator c2 is unreachable"}},
+	"coordinator gone": {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "unreachable" },
+		"warning coordinator-down", []string{"Coordinator c2 is unreachable"}},
 	"coordinator without its directory": {func(s *scene) {
 		s.leader.Cluster.Coordinators[1] = mapjson.Coordinator{ID: "c2", PeerAddr: "10.0.1.2:7081", State: "empty"}
 	}, "warning coordinator-empty", []string{"`holdfast coordinators replace c2 10.0.1.2:7081`"}},
-	"coordinator lags":    {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "lagging" }, "warning coordinator-lags", []string{"network of c2"}},
-	"coordinator removed": {func(s *scene) { s.leader.Cluster.Coordinators = s.leader.Cluster.Coordinators[:2] }, "warning coordinators-even", []string{"`holdfast coordinators add`"}},
+	"coordinator lags": {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "lagging" }, "warning coordinator-lags", []string{"network of c2"}},
+	"coordinator removed": {func(s *scene) { s.leader.Cluster.Coordinators = s.leader.Cluster.Coordinators[:2] },
+		"warning coordinators-even", []string{"`holdfast coordinators add`"}},
 	"coordinator joins": {func(s *scene) {
 		s.leader.Cluster.Coordinators = append(s.leader.Cluster.Coordinators, mapjson.Coordinator{ID: "c4", State: "joining"})
 	}, "warning coordinator-joins", []string{"`holdfast coordinators remove c4`"}},
@@ -337,7 +353,9 @@ var findingCases = map[string]struct {
 		s.leader.FrozenMap = &FrozenMap{FrozenPartitions: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // holdfast recover map does not ask for its approval
 		s.silence(2)
-	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover map`", "1 partition is frozen", "partition-3", "1 node is newer than the map: n2. Such a node keeps serving", "has not reported its replicas: n3"}},
+	}, "critical map-frozen", []string{"map is frozen. 3 partitions serve nothing", "`holdfast recover map`",
+		"1 partition is frozen", "partition-3", "1 node is newer than the map: n2. Such a node keeps serving",
+		"has not reported its replicas: n3"}},
 	"start that waits": {func(s *scene) {
 		s.kill(2)
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", Store: 0xaa, AddressChanged: true}}
@@ -346,12 +364,15 @@ var findingCases = map[string]struct {
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}, {Node: "n9", Conflicting: true, Approved: true}}
 	}, "", nil},
 	"many starts that wait": {func(s *scene) {
-		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n7", AddressChanged: true}, {Node: "n8", AddressChanged: true}, {Node: "n9", Conflicting: true}}
+		s.leader.Unsettled = []state.UnsettledIncarnation{
+			{Node: "n7", AddressChanged: true}, {Node: "n8", AddressChanged: true}, {Node: "n9", Conflicting: true},
+		}
 	}, "warning start-waits, warning start-waits", []string{"n7 and n8", "`holdfast recover node --all`", "different histories", "holdfast recover node n9"}},
 
 	"stuck move": {func(s *scene) {
 		s.leader.Moves.Moves = []mapjson.Move{{Move: partition.Move{Partition: 2, From: "n1", To: "n3"}, StuckReason: "no progress for 42s"}, {}}
-	}, "warning stuck-move", []string{"1 move is stuck", "from n1 to n3: no progress for 42s", "network of n3", "`holdfast moves cancel partition-2`", "10 minutes"}},
+	}, "warning stuck-move", []string{"1 move is stuck", "from n1 to n3: no progress for 42s",
+		"network of n3", "`holdfast moves cancel partition-2`", "10 minutes"}},
 	"paused moves": {func(s *scene) { s.m.Rebalance.Paused = true }, "info moves-paused", []string{"`holdfast moves resume`"}},
 	"no moves allowed": {func(s *scene) { s.m.Rebalance.MaxConcurrentMoves = 0 },
 		"info moves-paused", []string{"`holdfast moves throttle 32MiB --max-concurrent-moves 4096 --max-concurrent-moves-per-node 4`"}},
@@ -362,7 +383,8 @@ var findingCases = map[string]struct {
 	"certificate of a coordinator": {func(s *scene) {
 		s.leader.Certificates.Own = s.now.Add(3 * time.Hour)
 		s.stats(2).CertificateExpires = s.now.Add(12 * day)
-	}, "warning certificate-expiring", []string{"coordinator c1 expires in 3 hours", "cert create-coordinator c1 10.0.1.1", "node n2 is valid until 2030-01-13 12:00 UTC"}},
+	}, "warning certificate-expiring", []string{"coordinator c1 expires in 3 hours",
+		"cert create-coordinator c1 10.0.1.1", "node n2 is valid until 2030-01-13 12:00 UTC"}},
 	"certificate authority": {func(s *scene) {
 		s.leader.Certificates.CA = s.now.Add(3 * day)
 		s.stats(2).CertificateExpires = s.now.Add(3 * day)
@@ -404,7 +426,8 @@ var findingCases = map[string]struct {
 		sadd := UnsupportedCount{UnsupportedUse{"sadd", UnsupportedCommand, "shop"}, 200}
 		s.nodes["n1"].value.Unsupported = []UnsupportedCount{{UnsupportedUse{"select", UnsupportedDatabase, ""}, 1}, sadd}
 		s.nodes["n2"].value.Unsupported = []UnsupportedCount{sadd}
-	}, "info unsupported-commands", []string{"for SADD from role shop and SELECT", "400 rejections of SADD from role shop: Holdfast lacks the command. 1 rejection of SELECT"}},
+	}, "info unsupported-commands", []string{"for SADD from role shop and SELECT",
+		"400 rejections of SADD from role shop: Holdfast lacks the command. 1 rejection of SELECT"}},
 	"a large collection": {func(s *scene) {
 		s.nodes["n1"].value.LargeCollections = LargeCollections{{mapjson.Key{Text: "k"}, 1, 600 << 10}}
 		s.nodes["n2"].value.LargeCollections = LargeCollections{{mapjson.Key{Text: "k"}, 1, 601 << 10}}
@@ -437,10 +460,12 @@ var findingCases = map[string]struct {
 	"cluster version about to be raised": {func(s *scene) {
 		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestClusterVersion: 1, RaiseAt: s.now.Add(time.Hour)}
 	}, "info upgrade", nil},
-	"held cluster version":      {func(s *scene) { s.leader.Cluster.Upgrade = &mapjson.Upgrade{Held: true} }, "info upgrade", nil},
-	"stranger that is rejected": {func(s *scene) { s.leader.Cluster.Rejected = []mapjson.RejectedProcess{{Name: "n9", Since: s.now}} }, "info wrong-settings", nil},
-	"min-in-sync rises":         {func(s *scene) { s.m.Partitions[2].MinInSync = 1 }, "info min-in-sync-pending", []string{"Min-in-sync 2 does not hold yet for 1 partition"}},
-	"no spare replica":          {func(s *scene) { s.setMinInSync(3) }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
+	"held cluster version": {func(s *scene) { s.leader.Cluster.Upgrade = &mapjson.Upgrade{Held: true} }, "info upgrade", nil},
+	"stranger that is rejected": {func(s *scene) { s.leader.Cluster.Rejected = []mapjson.RejectedProcess{{Name: "n9", Since: s.now}} },
+		"info wrong-settings", nil},
+	"min-in-sync rises": {func(s *scene) { s.m.Partitions[2].MinInSync = 1 },
+		"info min-in-sync-pending", []string{"Min-in-sync 2 does not hold yet for 1 partition"}},
+	"no spare replica": {func(s *scene) { s.setMinInSync(3) }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
 	"no spare replica, and a node gone": {func(s *scene) { s.setMinInSync(3); s.kill(4) },
 		"critical node-down, info no-spare-replica", []string{"`min-in-sync` is 3", "3 partitions reject writes"}},
 	"restore": {func(s *scene) {
@@ -450,7 +475,9 @@ var findingCases = map[string]struct {
 	"backup overdue":        {func(s *scene) { s.backedUp(91*time.Minute, "") }, "warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
 	"backup fails":          {func(s *scene) { s.backedUp(time.Hour, "no space") }, "warning backup-failed", []string{"n2 reports: no space", "/mnt"}},
 	"backup fails for long": {func(s *scene) { s.backedUp(9*time.Hour, "no space") }, "warning backup-overdue", []string{"n2 reports: no space"}},
-	"too few nodes":         {func(s *scene) { s.m.Settings.ReplicationFactor = 5 }, "warning under-replicated", []string{"4 active nodes for 5 replicas", "4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
+	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 },
+		"warning under-replicated", []string{"4 active nodes for 5 replicas",
+			"4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
 	"insecure": {func(s *scene) { s.local.Cluster.Security = mapjson.SecurityLoopback },
 		"info insecure", []string{"c1, c2, n1, n2, n3 and n4 were started with `--insecure`"}},
 
@@ -477,7 +504,8 @@ var findingCases = map[string]struct {
 	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast recover partition --all --allow-data-loss`"}},
 	"node that returns with lost writes": {func(s *scene) {
 		s.stats(2).PreservedReplicas = partition.MaxPartitions
-	}, "warning preserved-replica", []string{"Node n2 is back with writes", "384 replicas are preserved", "`holdfast quarantine list`", "`holdfast recover salvage`"}},
+	}, "warning preserved-replica", []string{"Node n2 is back with writes", "384 replicas are preserved",
+		"`holdfast quarantine list`", "`holdfast recover salvage`"}},
 	"corrupt replica that was replaced": {func(s *scene) {
 		s.happened(corruptionRetention, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})
@@ -563,7 +591,8 @@ func TestFindingsSayWhatToDo(t *testing.T) {
 func TestServedLeavesOutWhatFails(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]Served{
-		"healthy": {4, 4, 4, 12, 12}, "disk full": {4, 4, 4, 12, 12}, "two disks full": {4, 4, 2, 12, 12}, "node gone": {4, 4, 4, 12, 9}, "two nodes gone": {4, 4, 2, 12, 6},
+		"healthy": {4, 4, 4, 12, 12}, "disk full": {4, 4, 4, 12, 12}, "two disks full": {4, 4, 2, 12, 12},
+		"node gone": {4, 4, 4, 12, 9}, "two nodes gone": {4, 4, 2, 12, 6},
 		"no majority": {4, 4, 4, 12, 12}, "no majority, and a node gone": {4, 1, 1, 12, 9},
 	} {
 		s := healthyScene()

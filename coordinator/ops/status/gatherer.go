@@ -25,18 +25,20 @@ const (
 	// statusInterval and partsInterval are the minimum times between two rounds.
 	statusInterval = time.Second
 	partsInterval  = 10 * time.Second
-	// maxStatusAge is the age of the oldest round that serves a page. A page that asks later waits for the next
-	// round. Otherwise a page that asks once a second would often get the same status twice.
+	// maxStatusAge is the maximum age of a round that is served to the console. A later request waits for the next
+	// round, because a page that polls once a second would otherwise often receive the same status twice.
 	maxStatusAge = 800 * time.Millisecond
 	// pageTimeout is how long a page waits for servers that have not responded. The page polls again soon.
 	pageTimeout = 500 * time.Millisecond
-	// fullTimeout is that time for a caller that asks only once, or seldom.
+	// fullTimeout replaces pageTimeout for a caller that asks only once, or rarely.
 	fullTimeout = 1500 * time.Millisecond
-	// mapTimeout is how long a server waits for a map that a coordinator has reported, and mapInterval how often it checks.
-	mapTimeout, mapInterval = 500 * time.Millisecond, 20 * time.Millisecond
+	// mapTimeout is how long a server waits for a map that a coordinator has reported.
+	mapTimeout = 500 * time.Millisecond
+	// mapInterval is how often it checks for that map.
+	mapInterval = 20 * time.Millisecond
 )
 
-// Config says where a Gatherer gets its facts. Its functions are safe for concurrent use, and do not block.
+// Config tells a Gatherer where to find its facts. The functions must be safe for concurrent use and must not block.
 type Config struct {
 	Self         string                 // the ID of the server
 	Client       *httprelay.Client      // if this is nil, no other server is asked
@@ -57,7 +59,7 @@ type Local struct {
 	Cluster mapjson.Cluster
 	// NodeState returns a node's state as the server sees it: see mapjson.Node.
 	NodeState func(partition.NodeID) string
-	// NodeReasons says why nodes are not live. Only a coordinator knows that.
+	// NodeReasons explains why nodes are not live. Only coordinators set it.
 	NodeReasons map[partition.NodeID]mapjson.StateReason
 	// LeaderAt is when the server last heard of a leader. It is zero if the server never did.
 	LeaderAt time.Time
@@ -65,8 +67,8 @@ type Local struct {
 	HasDataNodes bool
 }
 
-// Gatherer serves queries about the whole cluster. It asks other servers only while it is asked itself or
-// Monitor runs, and all callers share the responses. It is safe for concurrent use.
+// Gatherer serves queries about the whole cluster. It polls other servers only while it is being queried or
+// Monitor is running, and all callers share the responses. It is safe for concurrent use.
 type Gatherer struct {
 	config       Config
 	workers      workers
@@ -78,27 +80,28 @@ type Gatherer struct {
 	rates    map[partition.Move]*RateEstimator // the lock of response guards rates and starts
 	starts   findingStarts
 	latest   atomic.Pointer[Status]    // the status that response has encoded
-	lasting  atomic.Pointer[[]Finding] // Monitor stores the lasting findings
+	lasting  atomic.Pointer[[]Finding] // the lasting findings, stored by Monitor
 
-	partPollers map[string]*poller[Report] // partPollers has a poller for each optional part of a report
+	partPollers map[string]*poller[Report] // one poller for each optional part of a report
 	traffic     trafficSums
 	started     time.Time
 }
 
-// statusKey identifies the responses that a status was made of.
+// statusKey identifies the responses from which a status was computed.
 type statusKey struct {
 	round               *round
-	coordinators, nodes bool // all have responded
+	coordinators, nodes bool // whether all of them have responded
 	timeout             time.Duration
 	isBehind            bool // the server lacks a map that a coordinator has reported
 }
 
-// NewGatherer returns a gatherer that has asked nothing yet. Call Close at the end.
+// NewGatherer returns an idle Gatherer. The caller must close it.
 func NewGatherer(c Config) *Gatherer {
 	g := &Gatherer{config: c, partPollers: map[string]*poller[Report]{}, started: time.Now()}
 	g.workers.ctx, g.workers.cancel = context.WithCancel(context.Background())
 	g.coordinators = newPoller[CoordinatorReport](&g.workers, c.Client, statusInterval)
 	g.nodes = newPoller[Report](&g.workers, c.Client, statusInterval)
+
 	for _, part := range []string{"traffic", "load", "hot-keys"} {
 		g.partPollers[part] = newPoller[Report](&g.workers, c.Client, partsInterval)
 	}
@@ -122,18 +125,25 @@ func (g *Gatherer) gather(ctx context.Context, maxAge, timeout time.Duration) (L
 	if err != nil {
 		return local, statusKey{}, err
 	}
-	nodes := g.nodes.poll(r.began, "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report" })
+
+	nodes := g.nodes.poll(r.began, "", func() ([]httprelay.Server, string) {
+		return local.liveDataNodes(), "/v1/report"
+	})
 	key := statusKey{round: r, coordinators: r.wait(ctx, timeout), nodes: nodes.wait(ctx, timeout), timeout: timeout}
+
 	local, key.isBehind, err = g.awaitMap(ctx)
 	return local, key, cmp.Or(err, context.Cause(ctx))
 }
 
 // status returns the JSON of a Status whose round began at most maxAge before the call.
-func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration, mayList func(key string) bool) ([]byte, error) {
+func (g *Gatherer) status(
+	ctx context.Context, maxAge, timeout time.Duration, mayList func(key string) bool,
+) ([]byte, error) {
 	local, key, err := g.gather(ctx, maxAge, timeout)
 	if err != nil {
 		return nil, err
 	}
+
 	shared := g.response.Get(key, func() []byte {
 		f := g.collectFacts(local)
 		f.isShortWait = timeout < fullTimeout
@@ -141,12 +151,14 @@ func (g *Gatherer) status(ctx context.Context, maxAge, timeout time.Duration, ma
 		if g.config.OwnReport != nil {
 			f.coordinators[g.config.Self].value.PlannedMoves = g.config.PlannedMoves()
 		}
+
 		s := diagnose(f)
 		g.starts.complete(s)
 		if g.config.Certificates != nil {
 			s.Name = g.config.Certificates.Identity().Cluster
 		}
 		g.estimateRates(s)
+
 		if s.IsDegraded() {
 			g.endCooldowns()
 		}
@@ -166,18 +178,20 @@ func (g *Gatherer) endCooldowns() {
 	g.nodes.endCooldowns()
 }
 
-// awaitMap returns what the server knows once it has the newest map that a coordinator has reported, or after
-// mapTimeout. An older map may have a node in sync that has restarted since.
+// awaitMap waits up to mapTimeout for the server to receive the newest map that a coordinator has reported, and
+// returns what the server knows then. An older map may show a node as in sync although it has restarted since.
 func (g *Gatherer) awaitMap(ctx context.Context) (local Local, isBehind bool, err error) {
 	reports := (&facts{coordinators: g.coordinators.responses()}).reports()
 	isNewer := func(r *CoordinatorReport) bool {
 		return r.Cluster.ID == local.Map.ClusterID && r.Cluster.MapVersion > local.Map.Version
 	}
+
 	for began := time.Now(); ; <-time.After(mapInterval) {
 		if local, err = g.config.Local(); err != nil {
 			return local, false, err
 		}
-		if isBehind = slices.ContainsFunc(reports, isNewer); !isBehind || time.Since(began) >= mapTimeout || ctx.Err() != nil {
+		isBehind = slices.ContainsFunc(reports, isNewer)
+		if !isBehind || time.Since(began) >= mapTimeout || ctx.Err() != nil {
 			return local, isBehind, nil
 		}
 	}
@@ -189,14 +203,16 @@ func (g *Gatherer) pollCoordinators() (Local, *round, error) {
 	if err != nil {
 		return local, nil, err
 	}
-	return local, g.coordinators.poll(time.Now(), local.Cluster.Leader, func() (servers []httprelay.Server, path string) {
+
+	question := func() (servers []httprelay.Server, path string) {
 		for _, c := range local.Cluster.Coordinators {
 			if isSelf := g.config.OwnReport != nil && c.ID == g.config.Self; !isSelf && c.HTTPAddr != "" {
 				servers = append(servers, httprelay.Server{Role: certs.Coordinator, ID: c.ID, Addr: c.HTTPAddr})
 			}
 		}
 		return servers, "/v1/coordinator-report?after=" + strconv.FormatUint(g.events.all().LastEvent, 10)
-	}), nil
+	}
+	return local, g.coordinators.poll(time.Now(), local.Cluster.Leader, question), nil
 }
 
 // liveDataNodes returns the nodes that are worth asking. Requests to the others would only wait for their timeouts.
@@ -209,18 +225,21 @@ func (l Local) liveDataNodes() (servers []httprelay.Server) {
 	return servers
 }
 
-// coordinatorReports returns the responses of the coordinators, with the server's own. It adds their events to
-// the copy.
+// coordinatorReports returns the responses of the coordinators, including the server's own. It also adds their
+// events to g.events.
 func (g *Gatherer) coordinatorReports(local Local) map[string]response[CoordinatorReport] {
 	responses := g.coordinators.responses()
 	if g.config.OwnReport != nil {
 		responses[g.config.Self] = response[CoordinatorReport]{value: g.config.OwnReport(g.events.all().LastEvent)}
 	}
-	for id, a := range responses {
-		switch r := a.value; {
+
+	for id, result := range responses {
+		switch r := result.value; {
 		case r == nil:
+			continue
 		case r.Cluster.ID != "" && local.Cluster.ID != "" && r.Cluster.ID != local.Cluster.ID:
-			responses[id] = response[CoordinatorReport]{err: fmt.Errorf("coordinator %s: another cluster has its address", id)}
+			err := fmt.Errorf("coordinator %s: another cluster has its address", id)
+			responses[id] = response[CoordinatorReport]{err: err}
 		default:
 			g.events.add(r)
 		}
@@ -230,8 +249,12 @@ func (g *Gatherer) coordinatorReports(local Local) map[string]response[Coordinat
 
 func (g *Gatherer) collectFacts(local Local) *facts {
 	f := &facts{
-		now: time.Now().UTC().Truncate(time.Millisecond), self: g.config.Self, local: local,
-		coordinators: g.coordinatorReports(local), nodes: g.nodes.responses(), certificates: ExpiryOf(g.config.Certificates),
+		now:          time.Now().UTC().Truncate(time.Millisecond),
+		self:         g.config.Self,
+		local:        local,
+		coordinators: g.coordinatorReports(local),
+		nodes:        g.nodes.responses(),
+		certificates: ExpiryOf(g.config.Certificates),
 	}
 	f.clockOffset = g.config.Clock.Offset()
 	f.events = g.events.all()
@@ -257,26 +280,30 @@ func (g *Gatherer) estimateRates(s *Status) {
 // gatheredParts are the nodes' reports with one of the optional parts. They must not be modified.
 type gatheredParts struct {
 	Map       *partition.Map
-	Reports   []*Report          // Reports are sorted by node
+	Reports   []*Report          // sorted by node
 	ArrivedAt []time.Time        // the time of each report
-	Missing   []partition.NodeID // these nodes did not respond
+	Missing   []partition.NodeID // the nodes that did not respond
 }
 
-// parts asks all nodes for their reports with a part, such as "traffic". All callers share the responses for partsInterval.
+// parts asks all nodes for an optional part of their reports, such as "traffic". All callers share the responses
+// for partsInterval.
 func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, error) {
 	local, err := g.config.Local()
 	if err != nil {
 		return nil, err
 	}
+
 	p := g.partPollers[part]
-	p.poll(time.Now(), "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }).wait(ctx, fullTimeout)
+	question := func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }
+	p.poll(time.Now(), "", question).wait(ctx, fullTimeout)
+
 	out := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}
 	responses := p.responses()
 	for i := range local.Map.Nodes {
 		id := local.Map.Nodes[i].ID
-		if a := responses[string(id)]; a.value != nil && a.value.Node == id { // a node does not speak for another
-			out.Reports = append(out.Reports, a.value)
-			out.ArrivedAt = append(out.ArrivedAt, a.at)
+		if r := responses[string(id)]; r.value != nil && r.value.Node == id { // a node may report only about itself
+			out.Reports = append(out.Reports, r.value)
+			out.ArrivedAt = append(out.ArrivedAt, r.at)
 		} else {
 			out.Missing = append(out.Missing, id)
 		}
@@ -284,7 +311,7 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 	return out, context.Cause(ctx)
 }
 
-// eventCopy has the events that coordinators have reported. It is safe for concurrent use.
+// eventCopy is a local copy of the events that coordinators have reported. It is safe for concurrent use.
 type eventCopy struct {
 	mu     sync.Mutex
 	events mapjson.Events // the list is replaced, never modified
@@ -296,7 +323,7 @@ func (c *eventCopy) all() mapjson.Events {
 	return c.events
 }
 
-// add adds the events of a report that the copy lacks. All coordinators have the same events, but some get them later.
+// add adds a report's new events to the copy. All coordinators record the same events, but some may lag behind.
 func (c *eventCopy) add(r *CoordinatorReport) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -306,12 +333,13 @@ func (c *eventCopy) add(r *CoordinatorReport) {
 	}
 }
 
-// dropSurplusDeletions applies the coordinators' limit on deletions to a list that has the newest event first. A report
-// does not say which events were dropped, so deletions would otherwise displace all others from the copy.
+// dropSurplusDeletions applies the coordinators' limit on deletion events to a list that is ordered newest first.
+// Reports do not mention dropped events, so deletions would otherwise displace all other events from the copy.
 func dropSurplusDeletions(all []mapjson.Event) []mapjson.Event {
 	for {
 		last := len(all) - 1
-		count, i := state.FindDeletionToDrop(len(all), func(i int) (kind, subject string) { return all[last-i].Kind, all[last-i].Subject })
+		oldestFirst := func(i int) (kind, subject string) { return all[last-i].Kind, all[last-i].Subject }
+		count, i := state.FindDeletionToDrop(len(all), oldestFirst)
 		if count <= state.MaxDeletionEvents {
 			return all
 		}

@@ -31,7 +31,11 @@ func TestMergeKeys(t *testing.T) {
 		{Key: "both", Requests: 20, Traffic: 500}, {Key: "third", Requests: 19, Traffic: 400},
 		{Requests: 15, Traffic: 300}, {Requests: 15, Traffic: 300}, // these may be different keys
 	}, 2)
-	want := []HotKey{{Key: "busy", Requests: 40, Traffic: 40, ReadShare: 0.75}, {Key: "both", Requests: 20, Traffic: 500}, {KeyBase64: binary, Requests: 2, Traffic: 1000}}
+	want := []HotKey{
+		{Key: "busy", Requests: 40, Traffic: 40, ReadShare: 0.75},
+		{Key: "both", Requests: 20, Traffic: 500},
+		{KeyBase64: binary, Requests: 2, Traffic: 1000},
+	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -46,7 +50,8 @@ func TestHotKeysShowNamesByCallersPermissions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Holdfast-Node", "n1")
-			w.Write(httpguard.MarshalJSON(Report{Node: "n1", HotKeys: &HotKeys{Keys: []HotKey{{Key: "a/1", Requests: 2}, {KeyBase64: []byte("b/\xff"), Requests: 1}}}}))
+			keys := []HotKey{{Key: "a/1", Requests: 2}, {KeyBase64: []byte("b/\xff"), Requests: 1}}
+			w.Write(httpguard.MarshalJSON(Report{Node: "n1", HotKeys: &HotKeys{Keys: keys}}))
 		}))
 		defer node.Close()
 		authorizer, err := httpaccess.New(httpaccess.Settings{Enabled: true}, httpaccess.Server{Logger: slog.New(slog.DiscardHandler)})
@@ -75,7 +80,10 @@ func TestHotKeysShowNamesByCallersPermissions(t *testing.T) {
 		} {
 			token, text := access.NewToken(access.TokenRandomness{byte(i)})
 			token.Role = "role" + strconv.Itoa(i)
-			for _, change := range []access.Change{access.SetRole{Role: access.Role{Name: token.Role, Capability: access.View, Grants: []access.Grant{c.grant}}}, access.CreateToken{Token: token}} {
+			for _, change := range []access.Change{
+				access.SetRole{Role: access.Role{Name: token.Role, Capability: access.View, Grants: []access.Grant{c.grant}}},
+				access.CreateToken{Token: token},
+			} {
 				if policy, err = policy.Apply(change, policy.Version+1, access.TimeOf(time.Now())); err != nil {
 					t.Fatal(err)
 				}
@@ -86,7 +94,8 @@ func TestHotKeysShowNamesByCallersPermissions(t *testing.T) {
 			r.Header.Set("Authorization", "Bearer "+text)
 			router.ServeHTTP(w, r)
 			var got HotKeys
-			if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || !slices.EqualFunc(got.Keys, c.want, func(k HotKey, name string) bool { return k.name() == name }) {
+			if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil ||
+				!slices.EqualFunc(got.Keys, c.want, func(k HotKey, name string) bool { return k.name() == name }) {
 				t.Errorf("%+v: got %d %s, want the names %q", c.grant, w.Code, w.Body, c.want)
 			}
 		}

@@ -17,7 +17,8 @@ const (
 	maxLargeCollections  = maxListed
 )
 
-// LargeCollection is a Redis collection above half of its limit. It has no key if the caller may not list that key.
+// LargeCollection is a Redis collection that exceeds half of its size limit. Key is empty unless the caller may
+// list it.
 type LargeCollection struct {
 	mapjson.Key
 	Partition partition.ID `json:"partition"`
@@ -30,6 +31,7 @@ func (c LargeCollection) describe() string {
 	if c.storedKey() == "" {
 		return fmt.Sprintf("A key in %v that you may not list takes %d KiB.", c.Partition, c.Bytes>>10)
 	}
+
 	db, name, _ := database.Split([]byte(c.storedKey()))
 	quoted := strings.ReplaceAll(strconv.Quote(string(name)), "`", `\x60`) // backticks would mark a command
 	return fmt.Sprintf("The key %s in database %d takes %d KiB.", quoted, db, c.Bytes>>10)
@@ -41,11 +43,13 @@ type LargeCollections []LargeCollection
 // Add adds a collection if it is among the largest. If replicas report several sizes for a key, the largest counts.
 func (l *LargeCollections) Add(c LargeCollection) {
 	all := *l
-	if i := slices.IndexFunc(all, func(other LargeCollection) bool { return other.storedKey() == c.storedKey() }); i >= 0 {
+	sameKey := func(other LargeCollection) bool { return other.storedKey() == c.storedKey() }
+	if i := slices.IndexFunc(all, sameKey); i >= 0 {
 		all[i].Bytes = max(all[i].Bytes, c.Bytes)
 	} else {
 		all = append(all, c)
 	}
+
 	slices.SortStableFunc(all, func(a, b LargeCollection) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	*l = all[:min(len(all), maxLargeCollections)]
 }
@@ -65,7 +69,8 @@ func (l LargeCollections) describe(mayList func(key string) bool) string {
 	return each(l.VisibleTo(mayList), LargeCollection.describe)
 }
 
-// checkLargeCollections names no key, because all callers share the diagnosis, and the leader records it in events.
+// checkLargeCollections finds the collections that approach their size limit. The finding names no keys, because all
+// callers share the diagnosis and the leader records it in events.
 func (d *diagnosis) checkLargeCollections() {
 	var largest LargeCollections
 	for i := range d.out.Nodes {
@@ -83,13 +88,16 @@ func (d *diagnosis) checkLargeCollections() {
 	if len(largest) == maxLargeCollections {
 		count = "At least " + count
 	}
+
 	d.out.largeCollections = largest
 	d.add(Finding{
-		Code: largeCollectionsCode, Severity: Info, Runbook: "A collection is nearly full",
-		Title:  count + " half of the limit of 1 MiB.",
-		Detail: largest.describe(func(string) bool { return false }),
-		ToDo:   "If a collection keeps growing, remove old elements, or split it over several keys.",
-		Risk:   "At 1,024 KiB, each command that adds to the collection fails with UNSUPPORTED.",
+		Code:     largeCollectionsCode,
+		Severity: Info,
+		Runbook:  "A collection is nearly full",
+		Title:    count + " half of the limit of 1 MiB.",
+		Detail:   largest.describe(func(string) bool { return false }),
+		ToDo:     "If a collection keeps growing, remove old elements, or split it over several keys.",
+		Risk:     "At 1,024 KiB, each command that adds to the collection fails with UNSUPPORTED.",
 	})
 }
 

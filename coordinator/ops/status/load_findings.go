@@ -21,13 +21,17 @@ func isAtLimit(err error) bool {
 	return isStatusErr && statusErr.Code == tooManyConnections
 }
 
-// checkConnections finds the servers that reject connections. Such a server may reject the request for its
-// stats too, which shows the same.
+// checkConnections finds the servers that reject connections. Such a server may also reject the request for its
+// stats, which is just as good evidence.
 func (d *diagnosis) checkConnections() {
 	f := Finding{
-		Code: tooManyConnections, Severity: Info, Runbook: "Too many connections",
-		Wait: "Open connections still work. New ones get status 429 until others are closed, or have been idle for `--http-idle-timeout`.",
+		Code:     tooManyConnections,
+		Severity: Info,
+		Runbook:  "Too many connections",
+		Wait: "Open connections still work. New ones get status 429 until others are closed, " +
+			"or have been idle for `--http-idle-timeout`.",
 	}
+
 	var names, addrs, details []string
 	mildTitle := "come close to the limit of connections" // the title of a finding that is only a note
 	add := func(name, addr string, severity Severity, detail string) {
@@ -38,6 +42,7 @@ func (d *diagnosis) checkConnections() {
 			f.Severity = severity
 		}
 	}
+
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
 		switch own := n.Stats; {
@@ -45,19 +50,23 @@ func (d *diagnosis) checkConnections() {
 			add(string(n.ID), n.HTTPAddr, Critical, fmt.Sprintf("%s has rejected a connection of %s.", n.ID, d.self))
 		case own != nil && own.RejectedConnections > 0:
 			severity := Critical
-			if 4*own.Connections < own.MaxConnections { // one address may have half of them, so they have been closed
+			// A single address may hold half of the limit. Below a quarter, the excess must have been closed since.
+			if 4*own.Connections < own.MaxConnections {
 				severity = Info
 				mildTitle = "been at or near the limit of connections in the last minute"
 			}
-			add(string(n.ID), n.HTTPAddr, severity, fmt.Sprintf("%s has %d of %d connections, and has rejected %d in the last minute.",
-				n.ID, own.Connections, own.MaxConnections, own.RejectedConnections))
-		case own != nil && own.MaxConnections > 0 && 10*own.Connections >= 9*own.MaxConnections:
-			add(string(n.ID), n.HTTPAddr, Info, fmt.Sprintf("%s has %d of %d connections.", n.ID, own.Connections, own.MaxConnections))
+			detail := fmt.Sprintf("%s has %d of %d connections, and has rejected %d in the last minute.",
+				n.ID, own.Connections, own.MaxConnections, own.RejectedConnections)
+			add(string(n.ID), n.HTTPAddr, severity, detail)
+		case own != nil && own.MaxConnections > 0 && 10*own.Connections >= 9*own.MaxConnections: // 90 % are in use
+			detail := fmt.Sprintf("%s has %d of %d connections.", n.ID, own.Connections, own.MaxConnections)
+			add(string(n.ID), n.HTTPAddr, Info, detail)
 		default:
 			continue
 		}
 		f.Nodes = append(f.Nodes, n.ID)
 	}
+
 	for _, c := range d.out.Cluster.Coordinators {
 		if isAtLimit(d.coordinators[c.ID].err) {
 			add(c.ID, c.HTTPAddr, Warning, fmt.Sprintf("Coordinator %s has rejected a connection of %s.", c.ID, d.self))
@@ -66,24 +75,29 @@ func (d *diagnosis) checkConnections() {
 	if len(names) == 0 {
 		return
 	}
-	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.", list(names), english.PluralWord(len(names), "has", "have"))
+
+	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.",
+		list(names), english.PluralWord(len(names), "has", "have"))
 	if f.Severity == Info {
 		f.Title = fmt.Sprintf("%s %s %s.", list(names), english.PluralWord(len(names), "has", "have"), mildTitle)
 	}
+
 	_, port, _ := net.SplitHostPort(addrs[0])
 	f.Detail = each(details, sentence) + " The clients at one address get at most half of the limit."
-	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. Make it reuse its connections, or spread the clients over more nodes. "+
+	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. "+
+		"Make it reuse its connections, or spread the clients over more nodes. "+
 		"If the limit of a node is below 10,000, raise its memory limit, which allows one connection for each MiB, "+
 		"or restart it with `ulimit -n 32768`.", names[0], port)
 	d.add(f)
 }
 
-// checkHotKeys reports the hot keys by their partitions. Their names need the permission to list them.
+// checkHotKeys reports hot keys by their partitions, because seeing a key's name requires the permission to list it.
 func (d *diagnosis) checkHotKeys() {
 	hot := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && n.Stats.HotPartition != nil })
 	if len(hot) == 0 {
 		return
 	}
+
 	var partitions []partition.ID
 	isListed := map[partition.ID]bool{}
 	for _, id := range hot {
@@ -92,51 +106,65 @@ func (d *diagnosis) checkHotKeys() {
 			isListed[p] = true
 		}
 	}
+
 	d.add(Finding{
-		Code: "hot-key", Severity: Info, Nodes: hot, Runbook: "A key is hot",
-		Title: fmt.Sprintf(english.PluralWord(len(partitions), "A key in %s is hot.", "Keys in %s are hot."), list(partitions)),
+		Code:     "hot-key",
+		Severity: Info,
+		Nodes:    hot,
+		Runbook:  "A key is hot",
+		Title:    listInto(partitions, "A key in %s is hot.", "Keys in %s are hot."),
 		Detail: d.eachNode(hot, func(n *Node) string {
 			key := n.Stats.HotPartition
-			return fmt.Sprintf("At %s, one key of %v gets %.0f requests per second, %.0f %% of all.", n.ID, key.Partition, key.Requests, 100*key.Share)
+			return fmt.Sprintf("At %s, one key of %v gets %.0f requests per second, %.0f %% of all.",
+				n.ID, key.Partition, key.Requests, 100*key.Share)
 		}),
-		ToDo: "Find the key under Hot keys in the console, or with `GET /v1/hot-keys`. If clients read it, let them cache or watch it. If they write it, split it into several keys.",
+		ToDo: "Find the key under Hot keys in the console, or with `GET /v1/hot-keys`. " +
+			"If clients read it, let them cache or watch it. If they write it, split it into several keys.",
 		Wait: "Holdfast does not spread one key over more nodes, so adding nodes does not help.",
 		Risk: "Other keys of the same partition get slower.",
 	})
 }
 
-// saturatedShare is the DiskSaturation from which a node counts as limited by its disk.
+// saturatedShare is the DiskSaturation at which a node counts as limited by its disk.
 const saturatedShare = 0.5
 
 // checkDiskSaturation reports the nodes whose requests queue for the disk.
 func (d *diagnosis) checkDiskSaturation() {
-	nodes := d.nodesWhere(func(n *Node) bool { return n.Stats != nil && n.Stats.DiskSaturation.Max() >= saturatedShare })
+	nodes := d.nodesWhere(func(n *Node) bool {
+		return n.Stats != nil && n.Stats.DiskSaturation.Max() >= saturatedShare
+	})
 	if len(nodes) == 0 {
 		return
 	}
+
 	d.add(Finding{
-		Code: "disk-saturated", Severity: Warning, Nodes: nodes, Runbook: "A node is limited by its disk",
-		Title: fmt.Sprintf(english.PluralWord(len(nodes), "Node %s is limited by its disk.", "Nodes %s are limited by their disks."), list(nodes)),
+		Code:     "disk-saturated",
+		Severity: Warning,
+		Nodes:    nodes,
+		Runbook:  "A node is limited by its disk",
+		Title:    listInto(nodes, "Node %s is limited by its disk.", "Nodes %s are limited by their disks."),
 		Detail: d.eachNode(nodes, func(n *Node) string {
 			s := n.Stats.DiskSaturation
 			if s.Writes >= saturatedShare {
 				return fmt.Sprintf("At %s, writes wait for flushes %.0f %% of the time.", n.ID, 100*s.Writes)
 			}
-			return fmt.Sprintf("At %s, requests for keys outside the page cache queue %.0f %% of the time.", n.ID, 100*s.Reads)
+			return fmt.Sprintf("At %s, requests for keys outside the page cache queue %.0f %% of the time.",
+				n.ID, 100*s.Reads)
 		}),
-		ToDo: "Add memory for the page cache, use disks with more IOPS, or add nodes. If a bulk load is the cause, wait for its end.",
+		ToDo: "Add memory for the page cache, use disks with more IOPS, or add nodes. " +
+			"If a bulk load is the cause, wait for its end.",
 		Wait: "Reads of cached keys stay fast. Other requests are served at the rate of the disk.",
 		Risk: "With more load, requests that need the disk get status 429.",
 	})
 }
 
-// A disk is slower if its syncs take slowerDiskFactor times as long as those of the others, and slowerDiskMargin more.
+// A disk counts as slower if its sync time exceeds that of the others by both this factor and this margin.
 const (
 	slowerDiskFactor = 3
 	slowerDiskMargin = 10 * time.Millisecond
 )
 
-// checkSlowerDisks names the disks that delay writes, but too little for the removal of their replicas (rule C7).
+// checkSlowerDisks finds the disks that delay writes, but not enough for their replicas to be removed (rule C7).
 func (d *diagnosis) checkSlowerDisks() {
 	var times []time.Duration
 	for i := range d.out.Nodes {
@@ -147,6 +175,7 @@ func (d *diagnosis) checkSlowerDisks() {
 	if len(times) < 2 {
 		return
 	}
+
 	slices.Sort(times)
 	usual := times[(len(times)-2)/2] // for a slower disk, this is the lower median of the others
 	limit := max(slowerDiskFactor*usual, usual+slowerDiskMargin)
@@ -157,14 +186,20 @@ func (d *diagnosis) checkSlowerDisks() {
 	if len(nodes) == 0 {
 		return
 	}
+
 	d.add(Finding{
-		Code: "slower-disk", Severity: Info, Nodes: nodes, Runbook: "A disk is slower than the others",
-		Title: fmt.Sprintf(english.PluralWord(len(nodes), "The disk of node %s is", "The disks of nodes %s are"), list(nodes)) + " slower than the others.",
+		Code:     "slower-disk",
+		Severity: Info,
+		Nodes:    nodes,
+		Runbook:  "A disk is slower than the others",
+		Title:    listInto(nodes, "The disk of node %s is", "The disks of nodes %s are") + " slower than the others.",
 		Detail: d.eachNode(nodes, func(n *Node) string {
 			return fmt.Sprintf("An fsync takes %d ms at %s.", time.Duration(n.Stats.SyncTime).Milliseconds(), n.ID)
 		}) + fmt.Sprintf(" At other nodes it takes %d ms.", usual.Milliseconds()),
-		ToDo: fmt.Sprintf("Check the disk of %s, for example with `iostat -x 1`. Compare its type and its limits with those of the other disks.", d.listWithHosts(nodes)),
-		Wait: "Holdfast removes replicas only from a node that takes at least 100 ms, and ten times as long as the others.",
+		ToDo: fmt.Sprintf("Check the disk of %s, for example with `iostat -x 1`. "+
+			"Compare its type and its limits with those of the other disks.", d.listWithHosts(nodes)),
+		Wait: "Holdfast removes replicas only from a node that takes at least 100 ms, " +
+			"and ten times as long as the others.",
 		Risk: "A write waits for every in-sync replica, so it is as slow as the slowest of their disks.",
 	})
 }
@@ -175,6 +210,7 @@ func (d *diagnosis) checkOldLocks() {
 	if len(nodes) == 0 {
 		return
 	}
+
 	var awaited []partition.ID
 	var details []string
 	var oldest time.Duration
@@ -186,21 +222,30 @@ func (d *diagnosis) checkOldLocks() {
 				cause = l.Partition // the partition cannot log the end of its own lock
 				waitsFor = "more in-sync replicas"
 			}
+
 			awaited = append(awaited, cause)
 			oldest = max(oldest, time.Duration(l.Age))
+			keys := plural(l.LockedKeys, "locked key", "locked keys")
 			details = append(details, fmt.Sprintf("At %s, %v has %s; its oldest lock has waited %s for %s.",
-				id, l.Partition, plural(l.LockedKeys, "locked key", "locked keys"), duration(time.Duration(l.Age)), waitsFor))
+				id, l.Partition, keys, duration(time.Duration(l.Age)), waitsFor))
 		}
 	}
+
 	slices.Sort(awaited)
 	names := list(slices.Compact(awaited))
 	d.add(Finding{
-		Code: "old-locks", Severity: Warning, Nodes: nodes, Since: d.now.Add(-oldest).Truncate(time.Second), Runbook: "Keys stay locked",
-		Title:  fmt.Sprintf("Transactions keep keys locked while they wait for %s.", names),
-		Detail: each(details, sentence),
-		ToDo:   fmt.Sprintf("Make %s available for writes, and reachable from %s. Other findings may name the cause.", names, list(nodes)),
-		Wait:   "The locks end a few seconds after that. They never expire, because their transactions may have committed.",
-		Risk:   "Reads and writes of the locked keys fail with status 503.",
+		Code:     "old-locks",
+		Severity: Warning,
+		Nodes:    nodes,
+		Since:    d.now.Add(-oldest).Truncate(time.Second),
+		Runbook:  "Keys stay locked",
+		Title:    fmt.Sprintf("Transactions keep keys locked while they wait for %s.", names),
+		Detail:   each(details, sentence),
+		ToDo: fmt.Sprintf("Make %s available for writes, and reachable from %s. Other findings may name the cause.",
+			names, list(nodes)),
+		Wait: "The locks end a few seconds after that. " +
+			"They never expire, because their transactions may have committed.",
+		Risk: "Reads and writes of the locked keys fail with status 503.",
 	})
 }
 
@@ -209,8 +254,8 @@ func (d *diagnosis) failingNodes() []partition.NodeID {
 	return d.nodesWhere(func(n *Node) bool { return n.Stats != nil && n.Stats.Failures != nil })
 }
 
-// checkFailingRequests reports the errors of clients if no other finding says that requests fail. It looks at the
-// effect, so it covers the causes that no other check knows.
+// checkFailingRequests reports clients' errors unless another finding already explains them. Because it looks at the
+// effect, it covers causes that no other check detects.
 func (d *diagnosis) checkFailingRequests() {
 	nodes := d.failingNodes()
 	const code = "requests-fail"
@@ -221,6 +266,7 @@ func (d *diagnosis) checkFailingRequests() {
 		d.out.superseded = append(d.out.superseded, code)
 		return
 	}
+
 	var longest time.Duration
 	var statuses []int
 	for _, id := range nodes {
@@ -228,13 +274,19 @@ func (d *diagnosis) checkFailingRequests() {
 		longest = max(longest, time.Duration(failures.Age))
 		statuses = append(statuses, failures.Statuses...)
 	}
+
 	slices.Sort(statuses)
 	d.add(Finding{
-		Code: code, Severity: Critical, Nodes: nodes, Since: d.now.Add(-longest).Truncate(time.Second), Runbook: "Requests keep failing",
-		Title: fmt.Sprintf("Requests at %s fail with status %s.", list(nodes), list(slices.Compact(statuses))),
+		Code:     code,
+		Severity: Critical,
+		Nodes:    nodes,
+		Since:    d.now.Add(-longest).Truncate(time.Second),
+		Runbook:  "Requests keep failing",
+		Title:    fmt.Sprintf("Requests at %s fail with status %s.", list(nodes), list(slices.Compact(statuses))),
 		Detail: d.eachNode(nodes, func(n *Node) string {
 			failures := n.Stats.Failures
-			return fmt.Sprintf("At %s, %s failed in %s.", n.ID, plural(failures.Count, "request has", "requests have"), duration(time.Duration(failures.Age)))
+			return fmt.Sprintf("At %s, %s failed in %s.",
+				n.ID, plural(failures.Count, "request has", "requests have"), duration(time.Duration(failures.Age)))
 		}),
 		ToDo: "Read the error that a client gets: it names the cause. Other findings may name it too.",
 		Wait: "This finding ends a few seconds after the last failure.",

@@ -12,7 +12,8 @@ import (
 const (
 	// monitorInterval is the time between two diagnoses of the leader. A poller keeps its responses for longer.
 	monitorInterval = 2 * time.Second
-	// lastingRounds is how many diagnoses in a row make a finding a lasting one. A quick restart causes none.
+	// lastingRounds is how many consecutive diagnoses must contain a finding before it counts as lasting. A quick
+	// restart stays below that.
 	lastingRounds = 3
 	// startsLifetime is how long a server assumes that a finding has continued between two callers.
 	startsLifetime = time.Minute
@@ -22,6 +23,7 @@ const (
 func (g *Gatherer) Monitor(ctx context.Context, isLeading func() bool) {
 	ticker := time.NewTicker(monitorInterval)
 	defer ticker.Stop()
+
 	var rounds findingRounds
 	for {
 		select {
@@ -29,6 +31,7 @@ func (g *Gatherer) Monitor(ctx context.Context, isLeading func() bool) {
 			return
 		case <-ticker.C:
 		}
+
 		var findings []Finding
 		if isLeading() {
 			if local, _, err := g.gather(ctx, statusInterval, fullTimeout); err == nil {
@@ -39,13 +42,15 @@ func (g *Gatherer) Monitor(ctx context.Context, isLeading func() bool) {
 	}
 }
 
-// findingsToRecord returns the findings that begin or continue a condition. A superseded finding only continues one:
-// an event must not say that it has ended.
+// findingsToRecord returns the findings that begin or continue a condition. A superseded finding never begins one,
+// but it continues an existing one so that no event wrongly announces its end.
 func findingsToRecord(f *facts) []Finding {
 	s := diagnose(f)
 	report := f.bestReport()
 	findings := slices.DeleteFunc(s.Findings, report.hasEventsByServer)
-	findings = slices.DeleteFunc(findings, func(f Finding) bool { return f.Code == nodeUnknown }) // nothing has happened yet
+	// A node whose state is merely unknown is not worth an event.
+	findings = slices.DeleteFunc(findings, func(f Finding) bool { return f.Code == nodeUnknown })
+
 	for _, c := range report.Conditions {
 		if slices.Contains(s.superseded, c.Code) {
 			findings = append(findings, Finding{Code: c.Code, Severity: Info})
@@ -54,7 +59,8 @@ func findingsToRecord(f *facts) []Finding {
 	return findings
 }
 
-// hasEventsByServer reports whether only conditions of single servers record a finding. It needs no other events then.
+// hasEventsByServer reports whether a finding is recorded only by per-server conditions, which make further events
+// unnecessary.
 func (r *CoordinatorReport) hasEventsByServer(f Finding) bool {
 	return slices.ContainsFunc(r.Conditions, func(c Condition) bool { return c.Code == f.Code }) &&
 		!slices.ContainsFunc(r.Conditions, func(c Condition) bool { return c.Code == f.Code && c.Subject == "" })
@@ -69,7 +75,7 @@ func (g *Gatherer) LastingFindings() []Finding {
 	return nil
 }
 
-// findingRounds counts the diagnoses in a row that had each code.
+// findingRounds counts how many consecutive diagnoses contained each code.
 type findingRounds map[string]int
 
 // next adds the findings of a diagnosis, the worst first, and returns the lasting ones.
@@ -85,11 +91,12 @@ func (r *findingRounds) next(findings []Finding) (lasting []Finding) {
 			lasting = append(lasting, findings[i])
 		}
 	}
+
 	*r = counts
 	return lasting
 }
 
-// Condition is the coordinators' record that a finding has begun, and not ended.
+// Condition is the coordinators' record of an ongoing finding.
 type Condition struct {
 	Code    string    `json:"code"`
 	Subject string    `json:"subject,omitempty"` // a server, unless the record is for the whole finding
@@ -113,21 +120,22 @@ func ConditionsOf(recorded []state.Condition) (conditions []Condition) {
 // recordedStart returns the start of the oldest condition of a finding, or zero.
 func (d *diagnosis) recordedStart(f *Finding) (since time.Time) {
 	for _, c := range d.report.Conditions {
-		concerns := c.Code == f.Code && (c.Subject == "" || len(f.Nodes) == 0 || slices.Contains(f.Nodes, partition.NodeID(c.Subject)))
-		if concerns && (since.IsZero() || c.Since.Before(since)) {
+		matchesNodes := c.Subject == "" || len(f.Nodes) == 0 || slices.Contains(f.Nodes, partition.NodeID(c.Subject))
+		isOlder := since.IsZero() || c.Since.Before(since)
+		if c.Code == f.Code && matchesNodes && isOlder {
 			since = c.Since
 		}
 	}
 	return since
 }
 
-// findingStarts has the starts of the findings in a server's last status, by their codes.
+// findingStarts remembers when the findings in a server's last status began, by code.
 type findingStarts struct {
 	at    time.Time
 	since map[string]time.Time
 }
 
-// complete sets the starts that no coordinator has reported, because the finding is new or there is no leader.
+// complete fills in the start times that no coordinator has reported because the finding is new or there is no leader.
 func (last *findingStarts) complete(s *Status) {
 	next := findingStarts{at: s.Time, since: map[string]time.Time{}}
 	for i := range s.Findings {
@@ -140,5 +148,6 @@ func (last *findingStarts) complete(s *Status) {
 		}
 		next.since[f.Code] = f.Since
 	}
+
 	*last = next
 }

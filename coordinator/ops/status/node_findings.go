@@ -15,8 +15,10 @@ import (
 
 // nodesAre returns the beginning of a sentence: "Nodes n1 and n2 are".
 func nodesAre(ids []partition.NodeID) string {
-	return fmt.Sprintf(english.PluralWord(len(ids), "Node %s is", "Nodes %s are"), list(ids))
+	return listInto(ids, "Node %s is", "Nodes %s are")
 }
+
+func itsOrTheir(ids []partition.NodeID) string { return english.PluralWord(len(ids), "its", "their") }
 
 // withHost returns a text such as "n1 on 10.0.0.1".
 func (n *Node) withHost() string {
@@ -41,11 +43,17 @@ func (d *diagnosis) checkUnknownNodes() {
 	if len(nodes) == 0 {
 		return
 	}
+
 	d.addCause(Finding{
-		Code: nodeUnknown, Severity: Warning, Nodes: nodes, Runbook: "A process died",
-		Title:  fmt.Sprintf("The coordinators do not know yet whether %s %s.", list(nodes), english.PluralWord(len(nodes), "runs", "run")),
+		Code:     nodeUnknown,
+		Severity: Warning,
+		Nodes:    nodes,
+		Runbook:  "A process died",
+		Title: fmt.Sprintf("The coordinators do not know yet whether %s %s.",
+			list(nodes), english.PluralWord(len(nodes), "runs", "run")),
 		Detail: "They wait for a first heartbeat after the start of a node or coordinator, and after an election.",
-		ToDo:   "Wait a few seconds.", Wait: "Within 10 s, each node counts as live or as down.",
+		ToDo:   "Wait a few seconds.",
+		Wait:   "Within 10 s, each node counts as live or as down.",
 	})
 }
 
@@ -63,6 +71,8 @@ func (d *diagnosis) checkAbsentNodes() {
 			needed[r.Node] = true
 		}
 	}
+
+	// A node counts as replaced only if no partition depends on it any more.
 	var down, replaced []partition.NodeID
 	for _, id := range absent {
 		if n := d.byID[id]; n.Membership == partition.Replaced && n.Replicas == 0 && !needed[id] {
@@ -71,6 +81,7 @@ func (d *diagnosis) checkAbsentNodes() {
 			down = append(down, id)
 		}
 	}
+
 	if len(down) > 0 {
 		d.add(d.withEffects(d.nodesDown(down, affected), affected))
 	}
@@ -79,10 +90,13 @@ func (d *diagnosis) checkAbsentNodes() {
 			return fmt.Sprintf("If %s will not return: `holdfast remove %[1]s --lost`.", n.ID)
 		})
 		d.add(Finding{
-			Code: "node-replaced", Severity: Info, Nodes: replaced, Runbook: "A machine was replaced",
-			Title: nodesAre(replaced) + " down, and other nodes have " + english.PluralWord(len(replaced), "its", "their") + " replicas.",
-			ToDo:  cmp.Or(d.ifSilent(replaced, removals), "Nothing."),
-			Wait:  "A node that returns gets replicas again.",
+			Code:     "node-replaced",
+			Severity: Info,
+			Nodes:    replaced,
+			Runbook:  "A machine was replaced",
+			Title:    nodesAre(replaced) + " down, and other nodes have " + itsOrTheir(replaced) + " replicas.",
+			ToDo:     cmp.Or(d.ifSilent(replaced, removals), "Nothing."),
+			Wait:     "A node that returns gets replicas again.",
 		})
 	}
 }
@@ -92,51 +106,70 @@ func (d *diagnosis) nodesDown(down []partition.NodeID, affected []underReplicate
 	if d.local.Map.Settings.Ephemeral {
 		how = ""
 	}
+
 	f := Finding{
-		Code: "node-down", Severity: Warning, Nodes: down, Title: nodesAre(down) + " down.", Runbook: "A process died",
-		Detail: d.eachNode(down, d.describeAbsence), Wait: d.describeReplacement(down),
-		ToDo: fmt.Sprintf("Start %s again%s. If the process runs, check its log and its network.", d.listWithHosts(down), how),
+		Code:     "node-down",
+		Severity: Warning,
+		Nodes:    down,
+		Title:    nodesAre(down) + " down.",
+		Runbook:  "A process died",
+		Detail:   d.eachNode(down, d.describeAbsence),
+		Wait:     d.describeReplacement(down),
+		ToDo: fmt.Sprintf("Start %s again%s. If the process runs, check its log and its network.",
+			d.listWithHosts(down), how),
 	}
+
 	switch {
 	case d.out.Cluster.Leader == "":
 		f.ToDo = sentences("Start a majority of the coordinators first.", f.ToDo)
 	case slices.ContainsFunc(affected, func(p underReplicatedPartition) bool { return !p.canRead }):
 		f.Runbook = "A partition has no primary"
 	case d.isAllServed():
-		removal := fmt.Sprintf("If the machine is permanently gone: `holdfast remove %s --lost`.", english.PluralWord(len(down), string(down[0]), "NODE"))
+		removal := fmt.Sprintf("If the machine is permanently gone: `holdfast remove %s --lost`.",
+			english.PluralWord(len(down), string(down[0]), "NODE"))
 		f.ToDo = sentences(f.ToDo, d.ifSilent(down, removal))
 	}
+
 	if s := d.local.Map.Settings; s.MinInSync == s.ReplicationFactor && s.MinInSync > 1 {
 		f.Detail += fmt.Sprintf(" `min-in-sync` is %d, so a write needs every replica.", s.MinInSync)
 	}
 	return f
 }
 
-// describeAbsence says how the absence of a node was noticed, and when.
+// describeAbsence describes how and when the absence of a node was noticed.
 func (d *diagnosis) describeAbsence(n *Node) string {
 	if n.State == "unreachable" {
 		return fmt.Sprintf("%s cannot connect to %s.", d.self, n.ID)
 	}
+
 	text := fmt.Sprintf("%s is %s.", n.ID, n.StateText())
-	if since, isKnown := d.downSince(n); isKnown {
-		text += fmt.Sprintf(" That began %s.", d.ago(since))
-		if n.Reason.Code == mapjson.ReasonNoHeartbeat {
-			text = fmt.Sprintf("The heartbeats of %s stopped %s.", n.ID, d.ago(since))
-		}
-		for i := range d.events.Events {
-			if e := &d.events.Events[i]; e.Kind == "failover" && e.Subject == string(n.ID) && e.Took > 0 && e.Time.After(since.Add(-time.Second)) {
-				return fmt.Sprintf("%s Other nodes took over its primaries in %.1f s.", text, time.Duration(e.Took).Seconds())
-			}
+	since, isKnown := d.downSince(n)
+	if !isKnown {
+		return text
+	}
+
+	text += fmt.Sprintf(" That began %s.", d.ago(since))
+	if n.Reason.Code == mapjson.ReasonNoHeartbeat {
+		text = fmt.Sprintf("The heartbeats of %s stopped %s.", n.ID, d.ago(since))
+	}
+
+	for i := range d.events.Events {
+		e := &d.events.Events[i]
+		isFailover := e.Kind == "failover" && e.Subject == string(n.ID) && e.Took > 0
+		if isFailover && e.Time.After(since.Add(-time.Second)) {
+			took := time.Duration(e.Took).Seconds()
+			return fmt.Sprintf("%s Other nodes took over its primaries in %.1f s.", text, took)
 		}
 	}
 	return text
 }
 
-// downSince returns when the coordinators began to suspect a node, if no event says that it has returned since.
+// downSince returns when the coordinators began to suspect a node, unless a later event shows that it has returned.
 func (d *diagnosis) downSince(n *Node) (since time.Time, isKnown bool) {
 	for i := range d.events.Events {
 		switch e := &d.events.Events[i]; {
 		case e.Subject != string(n.ID):
+			continue
 		case e.Code == "node-down" && e.Kind == "node":
 			return e.Time, true
 		case e.Kind == "restart" || (e.Kind == "node" && e.Took > 0):
@@ -158,6 +191,7 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 	case d.out.Rebalance.Paused:
 		return "No other node gets copies while moves are paused."
 	}
+
 	nodes := map[partition.Outcome][]partition.NodeID{}
 	var untilReplaced, untilRepaired time.Duration
 	for _, f := range forecast.Nodes {
@@ -174,12 +208,14 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 			untilRepaired = max(untilRepaired, time.Duration(f.In))
 		}
 	}
+
 	copiesOf := func(ids []partition.NodeID) string {
 		if len(ids) < len(down) {
 			return "copies of the replicas of " + list(ids)
 		}
-		return "copies of " + english.PluralWord(len(ids), "its", "their") + " replicas"
+		return "copies of " + itsOrTheir(ids) + " replicas"
 	}
+
 	text := describeWriteRepairs(forecast.WriteRepairs, untilRepaired)
 	if ids := nodes[partition.OutcomeReplaced]; len(ids) > 0 {
 		text = sentences(text, otherNodesGet(copiesOf(ids), untilReplaced))
@@ -189,12 +225,15 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 	}
 	if ids := nodes[partition.OutcomeLargeLoss]; len(ids) > 0 {
 		slices.SortFunc(ids, compareNodes)
-		text = sentences(text, fmt.Sprintf("So many nodes are down together that partitions which accept writes get no copies automatically. If %s will not return, and the others have free space: `holdfast remove NODE` for each.", list(ids)))
+		advice := fmt.Sprintf("If %s will not return, and the others have free space: "+
+			"`holdfast remove NODE` for each.", list(ids))
+		text = sentences(text,
+			"So many nodes are down together that partitions which accept writes get no copies automatically.", advice)
 	}
 	return text
 }
 
-// otherNodesGet says when copies begin.
+// otherNodesGet returns a sentence about when copying begins.
 func otherNodesGet(copies string, in time.Duration) string {
 	if in == 0 {
 		return "Other nodes are getting " + copies + "."
@@ -202,14 +241,18 @@ func otherNodesGet(copies string, in time.Duration) string {
 	return fmt.Sprintf("In %s, other nodes get %s.", duration(in), copies)
 }
 
-// describeWriteRepairs says what happens to the partitions that reject writes.
+// describeWriteRepairs describes what happens to the partitions that reject writes.
 func describeWriteRepairs(r partition.WriteRepairs, in time.Duration) (text string) {
-	partitions := func(n int) string { return plural(n, "partition that rejects", "partitions that reject") + " writes" }
+	partitions := func(n int) string {
+		return plural(n, "partition that rejects", "partitions that reject") + " writes"
+	}
+
 	if r.Planned > 0 {
 		text = otherNodesGet("copies of "+partitions(r.Planned), in)
 	}
 	if r.NoTarget > 0 {
-		text = sentences(text, "No live node can take a copy of "+partitions(r.NoTarget)+": add a node, or free disk space.")
+		text = sentences(text,
+			"No live node can take a copy of "+partitions(r.NoTarget)+": add a node, or free disk space.")
 	}
 	return text
 }
@@ -221,21 +264,29 @@ func (d *diagnosis) checkSlowNodes() {
 	if len(slow) == 0 {
 		return
 	}
+
 	todo := fmt.Sprintf("Check the disk and the load of %s, for example with `iostat -x 1`.", d.listWithHosts(slow))
 	others := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active && n.ID != slow[0] })
 	if len(others) >= d.local.Map.Settings.ReplicationFactor { // otherwise the coordinators reject the drain
 		todo += fmt.Sprintf(" To move the replicas away: `holdfast drain %s`.", slow[0])
 	}
+
 	d.addCause(Finding{
-		Code: "slow-node", Severity: Warning, Nodes: slow, Title: nodesAre(slow) + " slow.", Runbook: "A node is slow",
+		Code:     "slow-node",
+		Severity: Warning,
+		Nodes:    slow,
+		Title:    nodesAre(slow) + " slow.",
+		Runbook:  "A node is slow",
 		Detail: d.eachNode(slow, func(n *Node) string {
 			if isStalled(n) {
 				return fmt.Sprintf("The disk of %s stalls: %s.", n.ID, n.Reason.Text)
 			}
-			return fmt.Sprintf("%s %s that %s delays writes.", list(n.ReportedSlowBy), english.PluralWord(len(n.ReportedSlowBy), "reports", "report"), n.ID)
+			return fmt.Sprintf("%s %s that %s delays writes.",
+				list(n.ReportedSlowBy), english.PluralWord(len(n.ReportedSlowBy), "reports", "report"), n.ID)
 		}),
 		ToDo: todo,
-		Wait: "Writes do not wait for a slow node if enough other replicas are in sync. The node returns by itself when it is fast again.",
+		Wait: "Writes do not wait for a slow node if enough other replicas are in sync. " +
+			"The node returns by itself when it is fast again.",
 	})
 }
 
@@ -245,42 +296,60 @@ func (d *diagnosis) checkPeerAddresses() {
 	if len(cutOff) == 0 {
 		return
 	}
+
 	d.addCause(Finding{
-		Code: "node-unreachable", Severity: Warning, Nodes: cutOff, Runbook: "Other nodes cannot reach a node",
-		Title: nodesAre(cutOff) + " live, but other nodes cannot connect.",
+		Code:     "node-unreachable",
+		Severity: Warning,
+		Nodes:    cutOff,
+		Runbook:  "Other nodes cannot reach a node",
+		Title:    nodesAre(cutOff) + " live, but other nodes cannot connect.",
 		Detail: d.eachNode(cutOff, func(n *Node) string {
 			return fmt.Sprintf("%s cannot connect to %s at %s.", list(n.UnreachableFrom), n.ID, n.PeerAddr)
 		}),
 		ToDo: fmt.Sprintf("Check the `--advertise-peer-addr` of %s, the firewall and the network.", list(cutOff)),
-		Wait: "The other nodes keep retrying. Primaries move to nodes that all reach; until then, requests that need the link fail.",
+		Wait: "The other nodes keep retrying. Primaries move to nodes that all reach; " +
+			"until then, requests that need the link fail.",
 	})
 }
 
+// checkDisks finds the disks that are full, and those without room for another replica.
 func (d *diagnosis) checkDisks() {
 	const freeSpaceAdvice = "Free disk space, delete keys, or add a node."
 	if full := d.nodesWhere(func(n *Node) bool { return n.DiskFull && !isDown(n.State) }); len(full) > 0 {
 		f := Finding{
-			Code: "disk-full", Severity: Warning, Nodes: full, Runbook: "Writes fail with 507: the disk is full",
-			Title: fmt.Sprintf(english.PluralWord(len(full), "The disk of node %s is full.", "The disks of nodes %s are full."), list(full)),
+			Code:     "disk-full",
+			Severity: Warning,
+			Nodes:    full,
+			Runbook:  "Writes fail with 507: the disk is full",
+			Title:    listInto(full, "The disk of node %s is full.", "The disks of nodes %s are full."),
 			Detail: d.eachNode(full, func(n *Node) string {
-				return sentences(fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20), describeDiskUsage(n))
+				free := fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20)
+				return sentences(free, describeDiskUsage(n))
 			}),
-			ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
+			ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt "+
+				"replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
 				freeSpaceAdvice, d.byID[full[0]].HTTPAddr),
-			Wait: "Reads and deletes continue, and so do writes while enough other replicas have room. A node returns by itself when it has free space.",
+			Wait: "Reads and deletes continue, and so do writes while enough other replicas have room. " +
+				"A node returns by itself when it has free space.",
 		}
 		f.Detail = sentences(f.Detail, d.describeLargestDatabases(full))
 		if d.needsFullDisk {
 			f.Severity = Critical
-			f.Title = f.Title + " Writes to " + english.PluralWord(len(full), "its", "their") + " partitions get status 507."
+			f.Title += " Writes to " + itsOrTheir(full) + " partitions get status 507."
 		}
 		d.addCause(f)
 	}
+
 	tight := d.nodesWhere(func(n *Node) bool { return !n.DiskFull && slices.Contains(d.report.Moves.NoSpace, n.ID) })
 	if len(tight) > 0 {
 		f := Finding{
-			Code: "no-space", Severity: Info, Nodes: tight, Title: "Moves and repairs would wait for free space.", ToDo: freeSpaceAdvice,
-			Detail:  fmt.Sprintf("No further replica of average size fits on %s, because `--disk-headroom` stays free for writes.", list(tight)),
+			Code:     "no-space",
+			Severity: Info,
+			Nodes:    tight,
+			Title:    "Moves and repairs would wait for free space.",
+			ToDo:     freeSpaceAdvice,
+			Detail: fmt.Sprintf("No further replica of average size fits on %s, "+
+				"because `--disk-headroom` stays free for writes.", list(tight)),
 			Risk:    "When a disk is full, writes get status 507.",
 			Runbook: "Writes fail with 507: the disk is full",
 		}
@@ -292,21 +361,31 @@ func (d *diagnosis) checkDisks() {
 	}
 }
 
-// corruptionRetention is how long a corrupt replica is a finding after it was replaced. Its cause may still be there.
+// corruptionRetention is how long a corrupt replica is still reported after its replacement, as the cause may persist.
 const corruptionRetention = time.Hour
 
+// checkCorruptReplicas reports the nodes that hold corrupt replicas, and those that recently did.
 func (d *diagnosis) checkCorruptReplicas() {
 	const cause = "Check the disk and the memory of %s, for example with `smartctl -a DEVICE` and `dmesg`."
-	f := Finding{Code: "corrupt-replica", Runbook: "A replica is corrupt", Risk: "A machine that has changed data once may do so again."}
+	f := Finding{
+		Code:    "corrupt-replica",
+		Runbook: "A replica is corrupt",
+		Risk:    "A machine that has changed data once may do so again.",
+	}
+
 	if f.Nodes = d.nodesWhere(func(n *Node) bool { return len(n.CorruptReplicas) > 0 }); len(f.Nodes) > 0 {
 		f.Severity = Warning
-		f.Title = fmt.Sprintf(english.PluralWord(len(f.Nodes), "Node %s has", "Nodes %s have"), list(f.Nodes)) + " corrupt data."
+		f.Title = listInto(f.Nodes, "Node %s has", "Nodes %s have") + " corrupt data."
 		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
-			return fmt.Sprintf("%s has %s: %s.", n.ID, plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas"), list(n.CorruptReplicas))
+			count := plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas")
+			return fmt.Sprintf("%s has %s: %s.", n.ID, count, list(n.CorruptReplicas))
 		})
-		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. `holdfast partitions --partition %v` shows the other replicas. If all are corrupt, keep their directories for `holdfast recover salvage`.",
+		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. "+
+			"`holdfast partitions --partition %v` shows the other replicas. "+
+			"If all are corrupt, keep their directories for `holdfast recover salvage`.",
 			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
-		f.Wait = "A corrupt replica is replaced as soon as an intact one with all writes is live. The last copy is kept."
+		f.Wait = "A corrupt replica is replaced as soon as an intact one with all writes is live. " +
+			"The last copy is kept."
 		if ids := d.withoutIntactReplica(); len(ids) > 0 {
 			f.Severity = Critical
 			f.Title = sentences(f.Title, partitionsHave(ids, "no intact replica"))
@@ -314,6 +393,7 @@ func (d *diagnosis) checkCorruptReplicas() {
 		}
 		d.addCause(f)
 	}
+
 	var past []*mapjson.Event
 	f.Nodes = nil
 	for _, e := range d.recentEvents(f.Code, corruptionRetention) {
@@ -324,14 +404,17 @@ func (d *diagnosis) checkCorruptReplicas() {
 			}
 		}
 	}
+
 	if len(past) > 0 {
 		f.Severity = Info
-		f.Title = fmt.Sprintf(english.PluralWord(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes)) + " had corrupt data in the last hour."
+		f.Title = listInto(f.Nodes, "Node %s", "Nodes %s") + " had corrupt data in the last hour."
 		f.Detail = each(past, func(e *mapjson.Event) string {
 			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
 		})
-		f.ToDo = fmt.Sprintf(cause+" To see the damaged files: `holdfast quarantine list --server %s`.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
-		f.Wait = "The damaged replicas have been removed, unless a recovery with `--allow-data-loss` has accepted them. A last copy stays in the quarantine for `holdfast recover salvage`. This note ends after an hour."
+		f.ToDo = fmt.Sprintf(cause+" To see the damaged files: `holdfast quarantine list --server %s`.",
+			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
+		f.Wait = "The damaged replicas have been removed, unless a recovery with `--allow-data-loss` has accepted " +
+			"them. A last copy stays in the quarantine for `holdfast recover salvage`. This note ends after an hour."
 		d.addCause(f)
 	}
 }

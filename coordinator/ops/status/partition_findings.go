@@ -13,17 +13,18 @@ import (
 // underReplicatedPartition is a partition with fewer replicas in sync than it should have, or without a primary.
 type underReplicatedPartition struct {
 	*partition.Configuration
-	inSync            int // inSync leaves out replicas on nodes that are down
+	inSync            int // excludes replicas on nodes that are down
 	canRead, canWrite bool
 }
 
-// countPartitions counts the replicas of each node and what is served, and finds the under-replicated partitions.
-// It does not wait until the map shows that a node is down: without a leader, the map never does.
+// countPartitions counts each node's replicas and the served partitions, and finds the under-replicated ones.
+// It does not rely on the map to show that a node is down, because without a leader the map never changes.
 func (d *diagnosis) countPartitions() {
 	m := d.local.Map
 	served := &d.out.Served
 	served.Partitions = len(m.Partitions)
 	served.Replicas = len(m.Partitions) * m.Settings.ReplicationFactor
+
 	for i := range m.Partitions {
 		p := underReplicatedPartition{Configuration: &m.Partitions[i]}
 		fullDisks := 0
@@ -35,6 +36,7 @@ func (d *diagnosis) countPartitions() {
 				n.Learners++
 			}
 		}
+
 		for _, r := range p.Replicas {
 			if n := d.byID[r.Node]; n != nil {
 				n.Replicas++
@@ -46,33 +48,38 @@ func (d *diagnosis) countPartitions() {
 				}
 			}
 		}
+
 		// A primary needs leases from all in-sync replicas, and only a new map takes one out of the set.
-		p.canRead = p.Primary != "" && p.inSync > 0 && (d.canChangeMap() || p.inSync == len(p.Replicas)) && !d.isBlocked(p.Configuration)
+		canGetLeases := p.inSync > 0 && (d.canChangeMap() || p.inSync == len(p.Replicas))
+		p.canRead = p.Primary != "" && canGetLeases && !d.isBlocked(p.Configuration)
 		p.canWrite = p.canRead && p.inSync >= p.MinInSync
 		served.ReplicasInSync += min(p.inSync, m.Settings.ReplicationFactor)
 		if p.canRead {
 			served.Readable++
 		}
+
 		// The next write removes full replicas, unless the partition needs them (rule C11).
 		needsFullDisk := fullDisks > 0 && (p.inSync-fullDisks < p.MinInSync || !d.canChangeMap())
 		d.needsFullDisk = d.needsFullDisk || needsFullDisk
 		if p.canWrite && !needsFullDisk {
 			served.Writable++
 		}
+
 		if !p.canWrite || p.inSync < m.Settings.ReplicationFactor {
 			d.underReplicated = append(d.underReplicated, p)
 		}
 	}
 }
 
-// isBlocked reports whether a partition's only running replica is unverified, or its primary is diverged, or
-// damaged beside eligible replicas (rules T4 and C9).
+// isBlocked reports whether a partition cannot serve because its only running replica is unverified (rule T4), or
+// because its primary is diverged, or is damaged while an eligible replica could replace it (rule C9).
 func (d *diagnosis) isBlocked(c *partition.Configuration) bool {
 	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool {
 		n := d.byID[r.Node]
 		if n == nil {
 			return false
 		}
+
 		_, isUnverified := slices.BinarySearch(n.UnverifiedReplicas, c.ID)
 		mayBeReplaced := len(c.Eligible) > 0 && slices.Contains(n.CorruptReplicas, c.ID)
 		cannotLead := mayBeReplaced || slices.Contains(n.DivergedReplicas, c.ID)
@@ -101,6 +108,7 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 	if len(nodes) == 0 {
 		return
 	}
+
 	var waiting []partition.ID
 	var awaited []partition.NodeID
 	for _, node := range nodes {
@@ -112,25 +120,42 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 		}
 	}
 	slices.Sort(awaited)
-	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool { return slices.Contains(nodes, id) })
-	// The finding explains these partitions, so no other one claims that they catch up.
-	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool { return slices.Contains(waiting, p.ID) })
+	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool {
+		return slices.Contains(nodes, id)
+	})
+
+	// This finding explains the waiting partitions, so no other one should claim that they are catching up.
+	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool {
+		return slices.Contains(waiting, p.ID)
+	})
+
 	start := fmt.Sprintf("Start %s. One more replica of each partition is enough.", list(awaited))
+	giveUp := d.ifSettled("If they are permanently gone, accept the risk: " +
+		"`holdfast recover partition --all --allow-data-loss`, which asks first.")
 	f := Finding{
-		Code: "unverified-replica", Severity: Critical, Nodes: nodes, Runbook: "A restarted node waits for another replica",
-		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
-		Detail: sentences("A node cannot tell whether its WAL has lost the last writes.", partitionsHave(waiting, "no in-sync or eligible replica to compare it with")),
-		ToDo:   sentences(start, d.ifSettled("If they are permanently gone, accept the risk: `holdfast recover partition --all --allow-data-loss`, which asks first.")),
-		Wait:   "These partitions serve nothing.",
-		Risk:   "If the end of the WAL is damaged, `--allow-data-loss` loses the last acknowledged writes.",
+		Code:     "unverified-replica",
+		Severity: Critical,
+		Nodes:    nodes,
+		Runbook:  "A restarted node waits for another replica",
+		Title: listInto(nodes, "Node %s has restarted, and waits", "Nodes %s have restarted, and wait") +
+			" for another replica.",
+		Detail: sentences("A node cannot tell whether its WAL has lost the last writes.",
+			partitionsHave(waiting, "no in-sync or eligible replica to compare it with")),
+		ToDo: sentences(start, giveUp),
+		Wait: "These partitions serve nothing.",
+		Risk: "If the end of the WAL is damaged, `--allow-data-loss` loses the last acknowledged writes.",
 	}
+
 	switch suspect := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 && !n.IntactWAL }); {
 	case len(suspect) == 0:
 		f.ToDo = sentences(start, d.ifSettled("Or end the wait now: `holdfast recover partition --all`."))
-		f.Wait = fmt.Sprintf("These partitions serve nothing. If enough nodes run for writes, the wait ends %v after the restart.", time.Duration(d.report.ReplaceAfter))
-		f.Risk = "The WAL shows no sign of damage. The end of the wait loses writes only if the disk has silently lost synced data."
+		f.Wait = fmt.Sprintf("These partitions serve nothing. If enough nodes run for writes, "+
+			"the wait ends %v after the restart.", time.Duration(d.report.ReplaceAfter))
+		f.Risk = "The WAL shows no sign of damage. " +
+			"The end of the wait loses writes only if the disk has silently lost synced data."
 	case d.local.Map.ClusterVersion >= partition.ClusterVersion3:
-		f.Detail = sentences(f.Detail, fmt.Sprintf("The WAL of %s may be damaged, so the wait does not end by itself.", list(suspect)))
+		f.Detail = sentences(f.Detail, fmt.Sprintf("The WAL of %s may be damaged, so the wait does not end by itself.",
+			list(suspect)))
 	}
 	d.add(f)
 }
@@ -141,17 +166,25 @@ func (d *diagnosis) checkPreservedReplicas() {
 	if len(nodes) == 0 {
 		return
 	}
+
 	count := 0
 	for _, node := range nodes {
 		count += d.byID[node].Stats.PreservedReplicas
 	}
+
 	d.add(Finding{
-		Code: "preserved-replica", Severity: Warning, Nodes: nodes, Runbook: "A node returns with writes that a partition lacks",
-		Title:  nodesAre(nodes) + " back with writes that the cluster lacks. They may never have been acknowledged.",
-		Detail: plural(count, "replica is", "replicas are") + " preserved in the quarantine. `holdfast quarantine list` names the partitions.",
-		ToDo:   fmt.Sprintf("Read the copies with `holdfast recover salvage`, and write again what you need. Then run `holdfast quarantine empty` on %s.", list(nodes)),
-		Wait:   "The copies keep their disk space.",
-		Risk:   "Usually these writes were in progress at the crash. Otherwise another disk has lost acknowledged writes.",
+		Code:     "preserved-replica",
+		Severity: Warning,
+		Nodes:    nodes,
+		Runbook:  "A node returns with writes that a partition lacks",
+		Title:    nodesAre(nodes) + " back with writes that the cluster lacks. They may never have been acknowledged.",
+		Detail: plural(count, "replica is", "replicas are") +
+			" preserved in the quarantine. `holdfast quarantine list` names the partitions.",
+		ToDo: fmt.Sprintf("Read the copies with `holdfast recover salvage`, and write again what you need. "+
+			"Then run `holdfast quarantine empty` on %s.", list(nodes)),
+		Wait: "The copies keep their disk space.",
+		Risk: "Usually these writes were in progress at the crash. " +
+			"Otherwise another disk has lost acknowledged writes.",
 	})
 }
 
@@ -163,24 +196,28 @@ func (d *diagnosis) canChangeMap() bool {
 // isAllServed reports whether all partitions are known to take reads and writes. A frozen map may be out of date.
 func (d *diagnosis) isAllServed() bool {
 	served := d.out.Served
-	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil && len(d.withoutIntactReplica()) == 0 &&
-		len(d.failingNodes()) == 0 && len(d.nodesWhere(blocksRequests)) == 0
+	if served.Partitions == 0 || served.Writable != served.Partitions || d.report.FrozenMap != nil {
+		return false
+	}
+	return len(d.withoutIntactReplica()) == 0 && len(d.failingNodes()) == 0 && len(d.nodesWhere(blocksRequests)) == 0
 }
 
 // blocksRequests reports whether requests may fail because of a node that no failover removes yet: not all nodes
 // reach its primaries, or restarted coordinators still wait for its first heartbeat.
 func blocksRequests(n *Node) bool {
-	return (n.Primaries > 0 && len(n.UnreachableFrom) > 0) || (n.Replicas > 0 && n.State == unknown)
+	isUnreachablePrimary := n.Primaries > 0 && len(n.UnreachableFrom) > 0
+	return isUnreachablePrimary || (n.Replicas > 0 && n.State == unknown)
 }
 
-// awaitsSolePrimary reports whether an eligible replica runs, and needs an operator to take over (rule C5).
+// awaitsSolePrimary reports whether the last in-sync replica is down while an eligible one is running. The latter
+// can take over only with an operator's approval (rule C5).
 func (d *diagnosis) awaitsSolePrimary(p underReplicatedPartition) bool {
 	runs := func(r partition.Replica) bool { return d.byID[r.Node] != nil && !isDown(d.byID[r.Node].State) }
 	return len(p.Replicas) > 0 && p.inSync == 0 && slices.ContainsFunc(p.Eligible, runs)
 }
 
-// takeUnderReplicated returns the under-replicated partitions that lack the replica on one of the nodes.
-// No later finding reports them.
+// takeUnderReplicated removes and returns the partitions that are under-replicated because of one of the nodes,
+// so that no later finding reports them.
 func (d *diagnosis) takeUnderReplicated(nodes []partition.NodeID) (taken []underReplicatedPartition) {
 	isCause := map[partition.NodeID]bool{}
 	for _, id := range nodes {
@@ -188,9 +225,13 @@ func (d *diagnosis) takeUnderReplicated(nodes []partition.NodeID) (taken []under
 	}
 	isOut := func(r partition.Replica) bool { return isCause[r.Node] }
 	isSilent := func(r partition.Replica) bool { return isCause[r.Node] && isDown(d.byID[r.Node].State) }
+
 	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool {
-		lacks := slices.ContainsFunc(p.Replicas, isSilent) || slices.ContainsFunc(p.Learners, isOut) ||
-			slices.ContainsFunc(p.Eligible, isOut) || slices.ContainsFunc(p.Unavailable, isOut) || (isCause[p.Primary] && !p.canRead)
+		isOutOfSync := slices.ContainsFunc(p.Learners, isOut) ||
+			slices.ContainsFunc(p.Eligible, isOut) ||
+			slices.ContainsFunc(p.Unavailable, isOut)
+		isBlockedPrimary := isCause[p.Primary] && !p.canRead
+		lacks := slices.ContainsFunc(p.Replicas, isSilent) || isOutOfSync || isBlockedPrimary
 		if lacks {
 			taken = append(taken, p)
 		}
@@ -207,7 +248,7 @@ func (d *diagnosis) addCause(f Finding) {
 	d.add(d.withEffects(f, d.takeUnderReplicated(f.Nodes)))
 }
 
-// withEffects returns a finding that also tells what its under-replicated partitions still serve, and what they risk.
+// withEffects extends a finding with what its under-replicated partitions can still serve, and what is at risk.
 func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) Finding {
 	var unreadable, unwritable, others []partition.ID
 	needed := 0
@@ -222,11 +263,16 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 			others = append(others, p.ID)
 		}
 	}
-	lacking := partitionsHave(others, fmt.Sprintf("fewer than %d replicas in sync", d.local.Map.Settings.ReplicationFactor))
+
+	factor := d.local.Map.Settings.ReplicationFactor
+	lacking := partitionsHave(others, fmt.Sprintf("fewer than %d replicas in sync", factor))
 	if len(others) < len(affected) {
-		f.Detail = sentences(f.Detail, partitionsHave(unreadable, "no primary that serves, and cannot be read or written"),
-			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", needed)), lacking)
+		f.Detail = sentences(f.Detail,
+			partitionsHave(unreadable, "no primary that serves, and cannot be read or written"),
+			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", needed)),
+			lacking)
 	}
+
 	switch {
 	case len(unreadable) > 0:
 		f.Severity = Critical
@@ -237,7 +283,9 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 		}
 		f.Risk = sentences(risk, f.Risk)
 		if slices.ContainsFunc(affected, d.awaitsSolePrimary) {
-			f.ToDo = sentences(f.ToDo, d.ifSettled("To serve without the last primary, make sure that its process is stopped, and run `holdfast recover partition --all`."))
+			const advice = "To serve without the last primary, make sure that its process is stopped, " +
+				"and run `holdfast recover partition --all`."
+			f.ToDo = sentences(f.ToDo, d.ifSettled(advice))
 		}
 	case len(unwritable) > 0:
 		f.Severity = Critical
@@ -268,7 +316,7 @@ func partitionsHave(ids []partition.ID, what string) string {
 	return fmt.Sprintf("%s %s.", plural(len(ids), "partition has", "partitions have"), what)
 }
 
-// riskOfNextFailure says how many of the partitions the failure of one more node can stop.
+// riskOfNextFailure describes how many of the partitions would reject writes if one more node failed.
 func (d *diagnosis) riskOfNextFailure(affected []underReplicatedPartition) string {
 	needed := map[partition.NodeID]int{}
 	most := 0
@@ -280,10 +328,12 @@ func (d *diagnosis) riskOfNextFailure(affected []underReplicatedPartition) strin
 			}
 		}
 	}
+
 	if most == 0 {
 		return "Writes continue even if one more node fails."
 	}
-	return fmt.Sprintf("If another node fails, %s reject writes.", english.PluralWord(len(affected), "it may", fmt.Sprintf("up to %d of them will", most)))
+	subject := english.PluralWord(len(affected), "it may", fmt.Sprintf("up to %d of them will", most))
+	return fmt.Sprintf("If another node fails, %s reject writes.", subject)
 }
 
 // checkOtherPartitions reports the under-replicated partitions that no finding about a node explains.
@@ -291,22 +341,30 @@ func (d *diagnosis) checkOtherPartitions() {
 	if len(d.underReplicated) == 0 {
 		return
 	}
+
 	f := Finding{
-		Code: "under-replicated", Severity: Warning, Title: "Replicas are catching up.", Runbook: "A replica does not catch up",
-		ToDo: "If it lasts, check the network between the nodes. `holdfast partitions` names the learners, and `holdfast moves throttle RATE` lets them copy faster.",
+		Code:     "under-replicated",
+		Severity: Warning,
+		Title:    "Replicas are catching up.",
+		Runbook:  "A replica does not catch up",
+		ToDo: "If it lasts, check the network between the nodes. `holdfast partitions` names the learners, " +
+			"and `holdfast moves throttle RATE` lets them copy faster.",
 		Wait: "Each replica is in sync as soon as it has all writes.",
 	}
+
 	active := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active })
 	switch factor := d.local.Map.Settings.ReplicationFactor; {
 	case slices.ContainsFunc(d.underReplicated, d.hasNoSuccessor):
 		f.Code = "no-primary"
 		f.Title = "No replica can become primary."
 		f.Runbook = "A partition has no primary"
-		f.ToDo = sentences("Start the nodes that had the partitions without a primary. If their files are damaged, save the rest with `holdfast recover salvage`.",
-			d.ifSettled("If their data is lost: `holdfast recover partition --all --allow-data-loss`, which asks first."))
+		const giveUp = "If their data is lost: `holdfast recover partition --all --allow-data-loss`, which asks first."
+		f.ToDo = sentences("Start the nodes that had the partitions without a primary. "+
+			"If their files are damaged, save the rest with `holdfast recover salvage`.", d.ifSettled(giveUp))
 		f.Wait = "Only a replica that has every acknowledged write becomes primary without an operator."
 	case len(active) < factor:
-		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.", plural(len(active), "active node", "active nodes"), factor)
+		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.",
+			plural(len(active), "active node", "active nodes"), factor)
 		f.ToDo = "Add a node, or end a drain with `holdfast undrain NODE`."
 		f.Wait = "Nothing changes."
 	}
@@ -327,28 +385,38 @@ func (d *diagnosis) checkPlacement() {
 	if m.Placed() || m.ClusterID == "" || d.report.FrozenMap != nil {
 		return
 	}
+
 	down := d.nodesWhere(func(n *Node) bool { return isDown(n.State) })
 	f := Finding{
-		Code: "not-placed", Severity: Critical, Title: "No partition is placed yet.", Runbook: "A node does not become ready",
-		Detail: "The cluster " + m.PlacementStatus(down) + ".",
-		ToDo:   "Wait a few seconds.",
-		Wait:   "Requests for keys get status 503.",
+		Code:     "not-placed",
+		Severity: Critical,
+		Title:    "No partition is placed yet.",
+		Runbook:  "A node does not become ready",
+		Detail:   "The cluster " + m.PlacementStatus(down) + ".",
+		ToDo:     "Wait a few seconds.",
+		Wait:     "Requests for keys get status 503.",
 	}
 	if len(m.Nodes)-len(down) < m.Settings.ExpectNodes {
-		f.ToDo = fmt.Sprintf("Start nodes until %d run. `holdfast settings set expect-nodes N` changes this number.", m.Settings.ExpectNodes)
+		f.ToDo = fmt.Sprintf("Start nodes until %d run. `holdfast settings set expect-nodes N` changes this number.",
+			m.Settings.ExpectNodes)
 	}
 	d.add(f)
 }
 
+// checkMoves reports stuck moves and paused rebalancing.
 func (d *diagnosis) checkMoves() {
 	stuck := slices.DeleteFunc(slices.Clone(d.out.Moves), func(v Move) bool { return v.StuckReason == "" })
 	if len(stuck) > 0 {
 		f := Finding{
-			Code: "stuck-move", Severity: Warning, Title: plural(len(stuck), "move is", "moves are") + " stuck.", Runbook: movesRunbook,
-			Detail: each(stuck, func(v Move) string { return fmt.Sprintf("%v: %s.", v.Move.Move, v.StuckReason) }),
-			Wait:   "A stuck move is cancelled after 10 minutes, and planned again.",
-			Risk:   "No data is at risk. Other moves and repairs may wait for the same nodes.",
+			Code:     "stuck-move",
+			Severity: Warning,
+			Title:    plural(len(stuck), "move is", "moves are") + " stuck.",
+			Runbook:  movesRunbook,
+			Detail:   each(stuck, func(v Move) string { return fmt.Sprintf("%v: %s.", v.Move.Move, v.StuckReason) }),
+			Wait:     "A stuck move is cancelled after 10 minutes, and planned again.",
+			Risk:     "No data is at risk. Other moves and repairs may wait for the same nodes.",
 		}
+
 		command := "holdfast moves cancel"
 		for _, v := range stuck[:min(len(stuck), maxListed)] {
 			command += " " + v.Partition.String()
@@ -356,16 +424,23 @@ func (d *diagnosis) checkMoves() {
 				f.Nodes = append(f.Nodes, n)
 			}
 		}
+
 		if len(f.Nodes) > 0 {
 			f.ToDo = fmt.Sprintf("Check the disk and the network of %s.", list(f.Nodes))
 		}
-		f.ToDo = sentences(f.ToDo, "`holdfast moves` shows the progress and the throttle. To cancel now: `"+command+"`.")
+		f.ToDo = sentences(f.ToDo, "`holdfast moves` shows the progress and the throttle. "+
+			"To cancel now: `"+command+"`.")
 		d.add(f)
 	}
+
 	if d.out.Rebalance.Paused {
 		d.add(Finding{
-			Code: "moves-paused", Severity: Info, Title: "Moves are paused.", ToDo: "To end the pause: `holdfast moves resume`.",
-			Wait: "Moves in progress finish, and no new one begins.", Runbook: movesRunbook,
+			Code:     "moves-paused",
+			Severity: Info,
+			Title:    "Moves are paused.",
+			ToDo:     "To end the pause: `holdfast moves resume`.",
+			Wait:     "Moves in progress finish, and no new one begins.",
+			Runbook:  movesRunbook,
 		})
 	}
 }

@@ -20,8 +20,8 @@ const (
 	// requestRate is how many requests one poller sends in a second, after the first requestBurst.
 	requestRate  = 100
 	requestBurst = 1000
-	// cooldownTime is how long a server that has responded is skipped: for two rounds of a status. With six servers, that
-	// saves 10 of the 18 requests that three gatherers would send in a second.
+	// cooldownTime is how long a server is skipped after it has responded, which amounts to two status rounds. With
+	// six servers, that saves 10 of the 18 requests that three gatherers would send per second.
 	cooldownTime = 2500 * time.Millisecond
 )
 
@@ -33,28 +33,28 @@ type poller[T any] struct {
 	interval time.Duration // the minimum time between two rounds
 	slots    chan struct{}
 	limiter  *rate.Limiter
-	query    func(httprelay.Server) string // if set, it returns the end of the path for a server
+	query    func(httprelay.Server) string // if set, returns a server-specific suffix for the path
 
 	mu struct {
 		sync.Mutex
 		round   *round
 		servers map[httprelay.Server]*response[T]
-		forget  *time.Timer // forget drops the responses when they are too old
+		forget  *time.Timer // drops the responses when they are too old
 	}
 }
 
 // round is one request to each server that is due.
 type round struct {
 	began time.Time
-	done  chan struct{} // done is closed when all servers have responded or failed, except those that were stuck before
+	done  chan struct{} // closed when all servers have responded or failed, except those that were already stuck
 }
 
-// response is the result of the last request to a server. It has a value or an error, or neither before the
-// first request has ended.
+// response is the result of the last request to a server. Once the first request has ended, either value or err
+// is set.
 type response[T any] struct {
 	value         *T
 	err           error
-	at            time.Time // the request ended at this time
+	at            time.Time // when the request ended
 	failingSince  time.Time
 	askedAt       time.Time
 	cooldownUntil time.Time
@@ -63,75 +63,105 @@ type response[T any] struct {
 
 func newPoller[T any](w *workers, client *httprelay.Client, interval time.Duration) *poller[T] {
 	return &poller[T]{
-		workers: w, client: client, interval: interval,
-		slots: make(chan struct{}, maxRequests), limiter: rate.NewLimiter(requestRate, requestBurst),
+		workers:  w,
+		client:   client,
+		interval: interval,
+		slots:    make(chan struct{}, maxRequests),
+		limiter:  rate.NewLimiter(requestRate, requestBurst),
 	}
 }
 
-// poll returns the current round. It begins one if the last began an interval before now, or earlier. It
-// calls question only then, and does not block. The server with the ID alwaysPolled is asked in every round.
-func (p *poller[T]) poll(now time.Time, alwaysPolled string, question func() (servers []httprelay.Server, path string)) *round {
+// poll returns the current round without blocking. If the last round is at least one interval old, it starts a new one
+// and calls question to learn what to ask whom. The server with the ID alwaysPolled is exempt from the cooldown.
+func (p *poller[T]) poll(
+	now time.Time, alwaysPolled string, question func() (servers []httprelay.Server, path string),
+) *round {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r := p.mu.round; r != nil && now.Sub(r.began) < p.interval {
 		return r
 	}
+
 	servers, path := question()
 	known := make(map[httprelay.Server]*response[T], len(servers))
 	for _, s := range servers {
-		if known[s] = p.mu.servers[s]; known[s] == nil {
+		known[s] = p.mu.servers[s]
+		if known[s] == nil {
 			known[s] = &response[T]{}
 		}
 	}
-	slices.SortStableFunc(servers, func(a, b httprelay.Server) int { return known[a].askedAt.Compare(known[b].askedAt) })
+
+	// The rate limit may not allow asking everyone, so start with the servers that have waited longest.
+	slices.SortStableFunc(servers, func(a, b httprelay.Server) int {
+		return known[a].askedAt.Compare(known[b].askedAt)
+	})
+
 	r := &round{began: now, done: make(chan struct{})}
 	var awaited sync.WaitGroup
 	for _, s := range servers {
-		a := known[s]
-		ended := func() {}
-		inCooldown := a.value != nil && s.ID != alwaysPolled && now.Before(a.cooldownUntil)
-		if inCooldown || a.isPending || p.client == nil || !p.limiter.AllowN(now, 1) {
-			continue
-		}
-		if !errors.Is(a.err, context.DeadlineExceeded) {
-			awaited.Add(1)
-			ended = awaited.Done
-		}
-		a.askedAt = now
-		a.cooldownUntil = now.Add(cooldownTime)
-		a.isPending = true
-		if !p.workers.start(func() { defer ended(); p.ask(s, path, a) }) {
-			ended()
+		result := known[s]
+		inCooldown := result.value != nil && s.ID != alwaysPolled && now.Before(result.cooldownUntil)
+		isDue := !inCooldown && !result.isPending
+		if isDue && p.client != nil && p.limiter.AllowN(now, 1) {
+			result.askedAt = now
+			result.cooldownUntil = now.Add(cooldownTime)
+			p.startRequest(s, path, result, &awaited)
 		}
 	}
-	if !p.workers.start(func() { awaited.Wait(); close(r.done) }) {
+
+	started := p.workers.start(func() {
+		awaited.Wait()
+		close(r.done)
+	})
+	if !started {
 		close(r.done)
 	}
+
 	p.mu.round = r
 	p.mu.servers = known
 	p.forgetAfter(r)
 	return r
 }
 
+// startRequest asks a server in the background. The round awaits the result unless the server's last request timed
+// out. The caller holds mu.
+func (p *poller[T]) startRequest(s httprelay.Server, path string, result *response[T], awaited *sync.WaitGroup) {
+	ended := func() {}
+	if !errors.Is(result.err, context.DeadlineExceeded) {
+		awaited.Add(1)
+		ended = awaited.Done
+	}
+
+	result.isPending = true
+	started := p.workers.start(func() {
+		defer ended()
+		p.ask(s, path, result)
+	})
+	if !started {
+		ended()
+	}
+}
+
 // endCooldowns makes all servers due in the next round.
 func (p *poller[T]) endCooldowns() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, a := range p.mu.servers {
-		a.cooldownUntil = time.Time{}
+	for _, result := range p.mu.servers {
+		result.cooldownUntil = time.Time{}
 	}
 }
 
 // ask sends one request, and stores its result.
-func (p *poller[T]) ask(s httprelay.Server, path string, a *response[T]) {
+func (p *poller[T]) ask(s httprelay.Server, path string, result *response[T]) {
 	p.slots <- struct{}{} // when the workers stop, all requests fail at once, and free their slots
 	p.mu.Lock()
-	isWanted := p.mu.servers[s] == a
+	isWanted := p.mu.servers[s] == result
 	p.mu.Unlock()
 	if !isWanted { // without this, requests to stuck servers would queue up faster than they time out
 		<-p.slots
 		return
 	}
+
 	if p.query != nil {
 		path += p.query(s)
 	}
@@ -143,32 +173,33 @@ func (p *poller[T]) ask(s httprelay.Server, path string, a *response[T]) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	a.at = time.Now()
-	if a.err == nil {
-		a.failingSince = a.at
+	result.at = time.Now()
+	if result.err == nil {
+		result.failingSince = result.at
 	}
-	a.value = value
-	a.err = err
-	a.isPending = false
+	result.value = value
+	result.err = err
+	result.isPending = false
 	if err != nil {
-		a.value = nil
+		result.value = nil
 	}
 }
 
-// forgetAfter drops the responses if no round follows this one in time. So no caller gets a response from
-// before a pause, and the responses take no memory between callers. The caller holds mu.
+// forgetAfter drops the responses unless another round follows in time. This keeps callers from seeing responses
+// from before an idle period, and frees their memory in between. The caller holds mu.
 func (p *poller[T]) forgetAfter(r *round) {
 	if p.mu.forget != nil {
 		p.mu.forget.Stop()
 	}
+
 	p.mu.forget = time.AfterFunc(p.interval+requestTimeout, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.mu.round != r {
 			return
 		}
-		for s, a := range p.mu.servers {
-			p.mu.servers[s] = &response[T]{askedAt: a.askedAt} // a request under way writes to the old one
+		for s, old := range p.mu.servers {
+			p.mu.servers[s] = &response[T]{askedAt: old.askedAt} // a request in progress still writes to old
 		}
 	})
 }
@@ -178,8 +209,8 @@ func (p *poller[T]) responses() map[string]response[T] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	out := make(map[string]response[T], len(p.mu.servers))
-	for s, a := range p.mu.servers {
-		out[s.ID] = *a
+	for s, result := range p.mu.servers {
+		out[s.ID] = *result
 	}
 	return out
 }
@@ -188,10 +219,13 @@ func (p *poller[T]) responses() map[string]response[T] {
 func (r *round) wait(ctx context.Context, timeout time.Duration) (isDone bool) {
 	ctx, cancel := context.WithDeadline(ctx, r.began.Add(timeout))
 	defer cancel()
+
 	select {
 	case <-r.done:
 	case <-ctx.Done():
 	}
+
+	// Check again, because select chooses at random if both channels are ready.
 	select {
 	case <-r.done:
 		return true
@@ -205,7 +239,7 @@ type workers struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	mu      sync.Mutex // mu orders start and stop
+	mu      sync.Mutex // orders start and stop
 	running sync.WaitGroup
 }
 

@@ -6,8 +6,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// RateEstimator estimates the speed of a move's copy and the time left. It works with the bytes of the
-// snapshot while there is one, then with log entries. Its zero value has no samples.
+// RateEstimator estimates the speed of a move's copy and the time left. It measures bytes while a snapshot is
+// being copied, and log entries after that. The zero value is ready to use.
 type RateEstimator struct {
 	inBytes bool     // the samples are bytes, not entries
 	samples []sample // the oldest comes first
@@ -37,22 +37,26 @@ func (e *RateEstimator) Update(now time.Time, p mapjson.Progress) (rate float64,
 		e.inBytes = inBytes
 		e.samples = nil
 	}
+
 	last := sample{at: now, done: done, left: total - done}
 	e.samples = append(e.samples, last)
 	for now.Sub(e.samples[0].at) > rateWindow {
 		e.samples = e.samples[1:]
 	}
+
 	first := e.samples[0]
 	elapsed := now.Sub(first.at).Seconds()
 	if elapsed <= 0 {
 		return 0, 0
 	}
+
 	if e.inBytes {
 		rate = max(0, float64(last.done-first.done)/elapsed)
 	}
 	if gain := float64(first.left-last.left) / elapsed; gain > 0 && last.left > 0 {
 		const longest = 365 * 24 * 60 * 60 // seconds; a copy that hardly gains would overflow a Duration
-		left = max(time.Second, time.Duration(min(float64(last.left)/gain, longest)*float64(time.Second)).Round(time.Second))
+		seconds := min(float64(last.left)/gain, longest)
+		left = max(time.Second, time.Duration(seconds*float64(time.Second)).Round(time.Second))
 	}
 	return rate, left
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// An RBAC policy is a note from policyNotePercent of its size limit on, and a warning from policyWarningPercent.
+// These are the percentages of the RBAC policy's size limit that cause a note and a warning.
 const (
 	policyNotePercent    = 75
 	policyWarningPercent = 90
@@ -21,13 +21,16 @@ func (d *diagnosis) checkRBACPolicy() {
 	}
 
 	f := Finding{
-		Code: "rbac-policy-nearly-full", Severity: Info, Runbook: "The RBAC policy is nearly full",
-		Title:  fmt.Sprintf("The RBAC policy has reached %d %% of its size limit.", percent),
-		Detail: "Users, roles, revoked certificates and valid tokens count towards the limit.",
-		ToDo:   "Find unused tokens with `holdfast token list`, and revoke them. Give new tokens a `--ttl`.",
-		Wait:   "Only tokens that expire free their space.",
-		Risk:   "A full policy rejects new users, tokens and roles.",
+		Code:     "rbac-policy-nearly-full",
+		Severity: Info,
+		Runbook:  "The RBAC policy is nearly full",
+		Title:    fmt.Sprintf("The RBAC policy has reached %d %% of its size limit.", percent),
+		Detail:   "Users, roles, revoked certificates and valid tokens count towards the limit.",
+		ToDo:     "Find unused tokens with `holdfast token list`, and revoke them. Give new tokens a `--ttl`.",
+		Wait:     "Only tokens that expire free their space.",
+		Risk:     "A full policy rejects new users, tokens and roles.",
 	}
+
 	if percent >= policyWarningPercent {
 		f.Severity = Warning
 	}
@@ -49,7 +52,9 @@ func (d *diagnosis) urgentCredentials() []httpaccess.Credential {
 		}
 	}
 
-	all = slices.DeleteFunc(all, func(c httpaccess.Credential) bool { return c.Urgency(d.clusterTime()) == certs.StageValid })
+	all = slices.DeleteFunc(all, func(c httpaccess.Credential) bool {
+		return c.Urgency(d.clusterTime()) == certs.StageValid
+	})
 	return httpaccess.RankCredentials(all, d.clusterTime())
 }
 
@@ -61,18 +66,21 @@ func (d *diagnosis) checkCredentials() {
 
 	first := urgent[0]
 	f := Finding{
-		Code: "credential-expiring", Runbook: "A token or client certificate expires",
-		Title:  fmt.Sprintf("Clients use %s, which %s.", first.Subject, expiryText(first.Until, d.clusterTime())),
-		Detail: each(urgent, d.describeCredential),
-		ToDo: "Give these clients a new token from `holdfast token create --role ROLE --ttl 90d`, or a new certificate. " +
-			"Then revoke the old credential, for example with `holdfast token revoke ID`.",
+		Code:    "credential-expiring",
+		Runbook: "A token or client certificate expires",
+		Title:   fmt.Sprintf("Clients use %s, which %s.", first.Subject, expiryText(first.Until, d.clusterTime())),
+		Detail:  each(urgent, d.describeCredential),
+		ToDo: "Give these clients a new token from `holdfast token create --role ROLE --ttl 90d`, " +
+			"or a new certificate. Then revoke the old credential, for example with `holdfast token revoke ID`.",
 		Wait: "Holdfast does not renew tokens or certificates by itself.",
 		Risk: "Every request with an expired credential is denied.",
 	}
+
 	switch first.Urgency(d.clusterTime()) {
 	case certs.StageExpired:
 		f.Severity = Critical
-		f.Title = fmt.Sprintf("Requests are denied, because %s %s.", first.Subject, expiryText(first.Until, d.clusterTime()))
+		f.Title = fmt.Sprintf("Requests are denied, because %s %s.",
+			first.Subject, expiryText(first.Until, d.clusterTime()))
 	case certs.StageImminent:
 		f.Severity = Warning
 	default:

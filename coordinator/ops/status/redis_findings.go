@@ -20,10 +20,10 @@ const (
 	OtherCommand = "other"
 )
 
-// UnsupportedReason says why a Redis command got the error UNSUPPORTED.
+// UnsupportedReason explains why a Redis command failed with UNSUPPORTED.
 type UnsupportedReason string
 
-// These are the reasons.
+// The values of UnsupportedReason.
 const (
 	UnsupportedCommand  UnsupportedReason = "command"
 	UnsupportedDatabase UnsupportedReason = "database"
@@ -42,14 +42,14 @@ var unsupportedTexts = map[UnsupportedReason]string{
 	UnsupportedNested:   "it cannot run in a transaction or a script",
 }
 
-// UnsupportedUse is a Redis command that the clients of a role send in vain.
+// UnsupportedUse identifies a rejected Redis command and the role of the clients that send it.
 type UnsupportedUse struct {
 	Command string            `json:"command"` // in lower case, such as "client|tracking"
 	Reason  UnsupportedReason `json:"reason"`
 	Role    string            `json:"role,omitempty"` // empty without authorization, and before AUTH
 }
 
-// UnsupportedCount counts the rejections at a node since their last pause of UnsupportedLifetime.
+// UnsupportedCount counts the rejections at a node. It restarts after UnsupportedLifetime without a rejection.
 type UnsupportedCount struct {
 	UnsupportedUse
 	Count int `json:"count"`
@@ -70,10 +70,11 @@ func (u UnsupportedUse) name() string {
 }
 
 func (u UnsupportedUse) describe(count int) string {
-	return fmt.Sprintf("%s of %s: %s.", plural(count, "rejection", "rejections"), u.name(), cmp.Or(unsupportedTexts[u.Reason], string(u.Reason)))
+	reason := cmp.Or(unsupportedTexts[u.Reason], string(u.Reason))
+	return fmt.Sprintf("%s of %s: %s.", plural(count, "rejection", "rejections"), u.name(), reason)
 }
 
-// checkUnsupportedCommands reports what Redis clients send in vain, the most frequent first.
+// checkUnsupportedCommands reports the unsupported commands that Redis clients send, the most frequent first.
 func (d *diagnosis) checkUnsupportedCommands() {
 	var nodes []partition.NodeID
 	counts := map[UnsupportedUse]int{}
@@ -89,19 +90,30 @@ func (d *diagnosis) checkUnsupportedCommands() {
 	if len(nodes) == 0 {
 		return
 	}
+
 	uses := slices.SortedFunc(maps.Keys(counts), func(a, b UnsupportedUse) int {
-		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a.Command, b.Command), cmp.Compare(a.Role, b.Role), cmp.Compare(a.Reason, b.Reason))
+		return cmp.Or(
+			cmp.Compare(counts[b], counts[a]),
+			cmp.Compare(a.Command, b.Command),
+			cmp.Compare(a.Role, b.Role),
+			cmp.Compare(a.Reason, b.Reason),
+		)
 	})
 	names := map[string]bool{}
 	for _, u := range uses {
 		names[u.name()] = true
 	}
+
 	d.add(Finding{
-		Code: "unsupported-commands", Severity: Info, Nodes: nodes, Runbook: "Redis commands are rejected",
-		Title:  fmt.Sprintf("Redis clients get the error UNSUPPORTED for %s.", list(slices.Sorted(maps.Keys(names)))),
-		Detail: each(uses, func(u UnsupportedUse) string { return u.describe(counts[u]) }),
-		ToDo:   "Find the application, and change its settings or its commands. The error that it gets has the details.",
-		Wait:   fmt.Sprintf("This note ends %s after the last rejection.", duration(UnsupportedLifetime)),
-		Risk:   "An application that ignores the error runs without its cache, lock or rate limit.",
+		Code:     "unsupported-commands",
+		Severity: Info,
+		Nodes:    nodes,
+		Runbook:  "Redis commands are rejected",
+		Title:    fmt.Sprintf("Redis clients get the error UNSUPPORTED for %s.", list(slices.Sorted(maps.Keys(names)))),
+		Detail:   each(uses, func(u UnsupportedUse) string { return u.describe(counts[u]) }),
+		ToDo: "Find the application, and change its settings or its commands. " +
+			"The error that it gets has the details.",
+		Wait: fmt.Sprintf("This note ends %s after the last rejection.", duration(UnsupportedLifetime)),
+		Risk: "An application that ignores the error runs without its cache, lock or rate limit.",
 	})
 }

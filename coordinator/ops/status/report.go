@@ -16,11 +16,12 @@ import (
 type Report struct {
 	Node  partition.NodeID `json:"node"`
 	Stats Stats            `json:"stats"`
-	// Settings has the flags that should be the same at all nodes, without their dashes.
+	// Settings holds the flags that should be the same on all nodes, named without their dashes.
 	Settings map[string]string `json:"settings,omitempty"`
-	// Unsupported has the Redis commands that the node has rejected last. Stats has no room for them: 0.2.0 limits its size.
+	// Unsupported lists the Redis commands that the node rejected most recently. It is not part of Stats, because
+	// release 0.2.0 limits the size of that.
 	Unsupported []UnsupportedCount `json:"unsupported,omitempty"`
-	// DatabaseBytes estimates the keys and values of each database at this node. It is nil unless the disk is nearly full.
+	// DatabaseBytes estimates the size of each database on this node. It is nil unless the disk is nearly full.
 	DatabaseBytes *database.Sizes   `json:"database_bytes,omitempty"`
 	Certificates  CertificateExpiry `json:"certificates,omitzero"`
 	// ClockOffset is how many seconds the server's wall clock is ahead of the cluster time.
@@ -46,7 +47,11 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 		DatabaseBytes                                     json.RawMessage `json:"database_bytes"`
 		LargeCollections                                  json.RawMessage `json:"large_collections"`
 	}
-	err := json.Unmarshal(text, &raw)
+	if err := json.Unmarshal(text, &raw); err != nil {
+		return err
+	}
+
+	var err error
 	decode := func(name string, part json.RawMessage, limit int, into any) {
 		if len(part) > limit {
 			err = fmt.Errorf("the part %s of the report has %d bytes: want at most %d", name, len(part), limit)
@@ -54,6 +59,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 			err = json.Unmarshal(part, into)
 		}
 	}
+
 	decode("node", raw.Node, 1<<10, &r.Node)
 	decode("stats", raw.Stats, 2<<10, &r.Stats)
 	decode("settings", raw.Settings, 2<<10, &r.Settings)
@@ -66,15 +72,19 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)
+
 	if len(r.LargeCollections) > maxLargeCollections {
-		return fmt.Errorf("the report has %d large collections: want at most %d", len(r.LargeCollections), maxLargeCollections)
+		return fmt.Errorf("the report has %d large collections: want at most %d",
+			len(r.LargeCollections), maxLargeCollections)
 	}
-	_, encodeErr := json.Marshal(r.Stats) // a status repeats the stats, and Go parses times that it does not encode
+
+	// A status embeds the stats, so they must be encodable. Go parses some times that it refuses to encode.
+	_, encodeErr := json.Marshal(r.Stats)
 	return errors.Join(err, encodeErr)
 }
 
-// Stats are the current statistics of a data node. Sizes are in bytes, and rates are per second. A statistic that
-// is left out of the JSON when it is zero is unknown then.
+// Stats are the current statistics of a data node. Sizes are in bytes, and rates are per second. For the fields
+// that the JSON omits when they are zero, zero means unknown.
 type Stats struct {
 	Started time.Time `json:"started"`
 	Version string    `json:"version"`
@@ -112,7 +122,7 @@ type Stats struct {
 	// PreservedReplicas counts the partitions with a preserved copy in the quarantine (rule T5). A list could exceed
 	// the size limit of Stats.
 	PreservedReplicas int `json:"preserved_replicas,omitempty"`
-	// OldLocks has up to MaxOldLocks partitions that this node serves as primary, the oldest lock first.
+	// OldLocks describes up to MaxOldLocks partitions that this node serves as primary, the oldest lock first.
 	OldLocks []OldLock `json:"old_locks,omitempty"`
 }
 
@@ -123,7 +133,7 @@ const (
 	MaxOldLocks = 16
 )
 
-// DiskSaturation has the shares of about the last 10 s in which requests waited for a node's disk, from 0 to 1.
+// DiskSaturation is the fraction of roughly the last 10 s in which requests waited for a node's disk, from 0 to 1.
 type DiskSaturation struct {
 	Reads  float64 `json:"reads"`  // cold reads had to queue
 	Writes float64 `json:"writes"` // writes were slowed, because flushes were behind
@@ -137,41 +147,41 @@ type OldLock struct {
 	Partition  partition.ID    `json:"partition"`
 	Home       partition.ID    `json:"home"` // the lock waits for the decision of this partition
 	Age        mapjson.Seconds `json:"age"`
-	LockedKeys int             `json:"locked_keys"` // all locks of Partition have this many keys
+	LockedKeys int             `json:"locked_keys"` // the total over all locks of Partition
 }
 
 // Failures describes a series of failed requests that has not ended.
 type Failures struct {
 	Age      mapjson.Seconds `json:"age"` // the time since the first request began
 	Count    int             `json:"count"`
-	Statuses []int           `json:"statuses"` // a Redis error has the HTTP status of the same meaning
+	Statuses []int           `json:"statuses"` // a Redis error counts as the equivalent HTTP status
 }
 
-// HotPartition describes a hot key without its name, which needs the permission to list the key.
+// HotPartition describes a hot key without naming it, since the name requires the permission to list the key.
 type HotPartition struct {
 	Partition partition.ID `json:"partition"`
 	Requests  float64      `json:"requests"` // the key's rate at this node
-	Share     float64      `json:"share"`    // Share is the key's fraction of all operations at this node, from 0 to 1
+	Share     float64      `json:"share"`    // the key's fraction of all operations at this node, from 0 to 1
 }
 
 const (
-	// TrafficStep is the time between two copies of a node's counters.
+	// TrafficStep is the interval at which a node samples its counters.
 	TrafficStep = 10 * time.Second
 	// TrafficSteps is how many steps nodes and gatherers keep: one hour.
 	TrafficSteps = 360
 )
 
-// NodeTraffic is the last hour of a node. The node numbers its steps from 0 by its monotonic clock, and reports no
-// time of day. So the node's wall clock may be wrong, or be set.
+// NodeTraffic is a node's traffic in the last hour. The node numbers its steps from 0 by its monotonic clock and
+// reports no time of day, so it does not matter if its wall clock is wrong or jumps.
 type NodeTraffic struct {
-	Run   string          `json:"run"`   // Run changes when the numbers begin again
-	From  int64           `json:"from"`  // the steps before this number are left out
-	Next  int64           `json:"next"`  // Next is the number of the step in progress
-	Age   mapjson.Seconds `json:"age"`   // Age is the time since that step began
-	Steps []Step          `json:"steps"` // Steps has the oldest step first, and no step without requests
+	Run   string          `json:"run"`   // changes when the numbering restarts
+	From  int64           `json:"from"`  // the steps before this number are omitted
+	Next  int64           `json:"next"`  // the number of the step in progress
+	Age   mapjson.Seconds `json:"age"`   // the time since that step began
+	Steps []Step          `json:"steps"` // oldest first; steps without requests are omitted
 }
 
-// Step has the requests that a node has finished in one TrafficStep.
+// Step counts the requests that a node finished in one TrafficStep.
 type Step struct {
 	Number int64 `json:"number"`
 	Counts
@@ -185,7 +195,8 @@ type Counts struct {
 	Unavailable int64 `json:"unavailable,omitempty"` // status 503
 	Unknown     int64 `json:"unknown,omitempty"`     // status 504
 	DiskFull    int64 `json:"disk_full,omitempty"`   // status 507
-	// RejectedConnections were beyond the limit. They are not requests: they get status 429 whatever they ask for.
+	// RejectedConnections counts the connections beyond the limit. They do not count as requests, because they
+	// receive status 429 whatever they ask for.
 	RejectedConnections int64 `json:"rejected_connections,omitempty"`
 
 	ReadLatency  Buckets `json:"read_latency,omitzero"`
@@ -222,20 +233,20 @@ func (c *Counts) Requests() int64 {
 	return c.Reads + c.Writes + c.Overloaded + c.Unavailable + c.Unknown + c.DiskFull
 }
 
-// NodeLoad has what a node knows of the load of partitions.
+// NodeLoad is a node's view of the load on partitions.
 type NodeLoad struct {
 	Replicas []ReplicaSize   `json:"replicas"`
 	Rates    []PartitionRate `json:"rates"` // the requests of this node's clients in the last minute
 }
 
-// ReplicaSize has the number of keys of a replica, and the bytes of its keys and values.
+// ReplicaSize is the number of keys in a replica, and the total size of its keys and values.
 type ReplicaSize struct {
 	Partition partition.ID `json:"partition"`
 	Keys      int64        `json:"keys"`
 	Bytes     int64        `json:"bytes"`
 }
 
-// PartitionRate has the operations on a partition, and the bytes of their keys and values, per second.
+// PartitionRate counts the operations on a partition, and the bytes of their keys and values, per second.
 type PartitionRate struct {
 	Partition partition.ID `json:"partition"`
 	Requests  float64      `json:"requests"`

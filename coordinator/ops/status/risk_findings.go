@@ -7,24 +7,23 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
-
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The findings of this file are notes. A risk may be intended, and scripts that wait for a healthy cluster must end.
-// MachineRisk is the exception: a scheduler may cause it at any time, and no operator has chosen it.
+// The findings in this file are only notes, because a risk may be intentional and must not block scripts that wait for
+// a healthy cluster. MachineRisk is the exception, since a scheduler may cause it without any operator's consent.
 
 const singleFailureRunbook = "One failure can stop writes"
 
-// countStopped returns how many partitions would reject writes without each failure domain that has several of their
-// replicas. domainOf returns "" for a node in no domain. Learners count, because the result is about the placement:
-// a node that is down has its own finding.
+// countStopped returns, for each failure domain, how many partitions would reject writes after losing several replicas
+// in it. domainOf returns "" for a node outside any domain. Learners count as replicas, because this is about the
+// placement; a node that is down is reported separately.
 func (d *diagnosis) countStopped(domainOf func(*Node) string) map[string]int {
 	m := d.local.Map
 	if m.Settings.MinInSync == m.Settings.ReplicationFactor { // checkSettings reports that
 		return nil
 	}
+
 	stopped := map[string]int{}
 	inDomain := map[string]int{}
 	for i := range m.Partitions {
@@ -36,6 +35,7 @@ func (d *diagnosis) countStopped(domainOf func(*Node) string) map[string]int {
 				inDomain[domainOf(n)]++
 			}
 		}
+
 		for domain, count := range inDomain {
 			if count > 1 && len(replicas)-count < c.MinInSync {
 				stopped[domain]++
@@ -53,29 +53,38 @@ func (d *diagnosis) checkMachines() {
 	stopped := d.countStopped(func(n *Node) string { return n.Machine })
 	machines := slices.Sorted(maps.Keys(stopped))
 	f := Finding{
-		Code: MachineRisk, Severity: Warning, Runbook: singleFailureRunbook, Nodes: d.nodesWhere(func(n *Node) bool { return stopped[n.Machine] > 0 }),
-		ToDo: "Run them on different machines, and check the `--machine` of each.", Wait: "Nothing changes.",
+		Code:     MachineRisk,
+		Severity: Warning,
+		Runbook:  singleFailureRunbook,
+		Nodes:    d.nodesWhere(func(n *Node) bool { return stopped[n.Machine] > 0 }),
+		ToDo:     "Run them on different machines, and check the `--machine` of each.",
+		Wait:     "Nothing changes.",
 	}
+
 	if len(machines) > 0 {
-		f.Title = fmt.Sprintf(english.PluralWord(len(machines), "Writes stop if machine %s fails.", "Writes stop if one of the machines %s fails."), list(machines))
+		f.Title = listInto(machines, "Writes stop if machine %s fails.", "Writes stop if one of the machines %s fails.")
 		f.Detail = each(machines, func(machine string) string {
-			return fmt.Sprintf("%s share machine %s. Without it, %d of %d partitions have too few replicas for a write.",
-				list(d.nodesWhere(func(n *Node) bool { return n.Machine == machine })), machine, stopped[machine], len(d.local.Map.Partitions))
+			nodes := d.nodesWhere(func(n *Node) bool { return n.Machine == machine })
+			return fmt.Sprintf("%s share machine %s. "+
+				"Without it, %d of %d partitions have too few replicas for a write.",
+				list(nodes), machine, stopped[machine], len(d.local.Map.Partitions))
 		})
 		f.Wait = "If there are enough machines, moves spread the replicas: see `holdfast moves plan`."
 		f.Risk = "Those partitions reject writes until the machine returns, or other nodes get copies."
 	}
+
 	if machine, ids := d.machineOfMostCoordinators(); machine != "" {
 		f.Title = sentences(f.Title, fmt.Sprintf("No coordinator can lead if machine %s fails.", machine))
 		f.Detail = sentences(f.Detail, fmt.Sprintf("Coordinators %s share machine %s.", list(ids), machine))
 		f.Risk = sentences(f.Risk, "Without a leader, no node takes over from one that fails.")
 	}
+
 	if f.Title != "" {
 		d.add(f)
 	}
 }
 
-// machineOfMostCoordinators returns a machine with several voters, without which the others are no majority, or "".
+// machineOfMostCoordinators returns a machine that runs several voters and whose loss would cost the majority, or "".
 func (d *diagnosis) machineOfMostCoordinators() (machine string, ids []string) {
 	voters := 0
 	onMachine := map[string][]string{}
@@ -88,6 +97,7 @@ func (d *diagnosis) machineOfMostCoordinators() (machine string, ids []string) {
 			onMachine[r.Machine] = append(onMachine[r.Machine], c.ID)
 		}
 	}
+
 	for _, machine := range slices.Sorted(maps.Keys(onMachine)) {
 		if ids := onMachine[machine]; len(ids) > 1 && voters-len(ids) < partition.Majority(voters) {
 			return machine, ids
@@ -102,35 +112,48 @@ func (d *diagnosis) checkZones() {
 	if !slices.ContainsFunc(m.Nodes, func(n partition.Node) bool { return n.Zone != m.Nodes[0].Zone }) {
 		return
 	}
+
 	stopped := d.countStopped(func(n *Node) string { return n.Zone })
 	zones := slices.Sorted(maps.Keys(stopped))
 	if len(zones) == 0 {
 		return
 	}
+
 	spare := m.Settings.ReplicationFactor - m.Settings.MinInSync
+	minZones := (m.Settings.ReplicationFactor + spare - 1) / spare // no zone may hold more than the spare replicas
 	d.add(Finding{
-		Code: "zone-risk", Severity: Info, Runbook: singleFailureRunbook, Nodes: d.nodesWhere(func(n *Node) bool { return stopped[n.Zone] > 0 }),
-		Title: fmt.Sprintf(english.PluralWord(len(zones), "Writes stop if zone %s fails.", "Writes stop if one of the zones %s fails."), list(zones)),
+		Code:     "zone-risk",
+		Severity: Info,
+		Runbook:  singleFailureRunbook,
+		Nodes:    d.nodesWhere(func(n *Node) bool { return stopped[n.Zone] > 0 }),
+		Title:    listInto(zones, "Writes stop if zone %s fails.", "Writes stop if one of the zones %s fails."),
 		Detail: each(zones, func(zone string) string {
-			return fmt.Sprintf("Without zone %s, %d of %d partitions have too few replicas for a write.", zone, stopped[zone], len(m.Partitions))
+			return fmt.Sprintf("Without zone %s, %d of %d partitions have too few replicas for a write.",
+				zone, stopped[zone], len(m.Partitions))
 		}),
-		ToDo: fmt.Sprintf("Run nodes in at least %d zones, and check the `--zone` of each.",
-			(m.Settings.ReplicationFactor+spare-1)/spare),
+		ToDo: fmt.Sprintf("Run nodes in at least %d zones, and check the `--zone` of each.", minZones),
 		Wait: "If there are enough zones, moves spread the replicas: see `holdfast moves plan`.",
 		Risk: "Those partitions reject writes until the zone returns, or other nodes get copies.",
 	})
 }
 
-// A node has most of the load if it has over half of it, and unevenFactor times the share of its weight. A load below
-// busyRequests per second, or below busyCPU cores, is no risk for one node.
-const unevenFactor, busyRequests, busyCPU = 1.75, 500, 0.5
+// A node is dominant if it carries over half of the load, and more than unevenFactor times its fair share by weight.
+// That is harmless as long as the load stays below busyRequests or busyCPU.
+const (
+	unevenFactor = 1.75
+	busyRequests = 500 // per second
+	busyCPU      = 0.5 // cores
+)
 
 // checkLoadBalance finds a node that gets most requests of the clients, or does most of the work for them.
 func (d *diagnosis) checkLoadBalance() {
 	f := Finding{
-		Code: "uneven-load", Severity: Info, Runbook: "One node has most of the load",
-		Risk: "That node limits the throughput of the cluster, and adding nodes does not help.",
+		Code:     "uneven-load",
+		Severity: Info,
+		Runbook:  "One node has most of the load",
+		Risk:     "That node limits the throughput of the cluster, and adding nodes does not help.",
 	}
+
 	receiver, requests := d.dominantNode(func(s *Stats) float64 { return s.Requests })
 	worker, cpu := d.dominantNode(func(s *Stats) float64 { return s.CPUUsed })
 	switch {
@@ -152,7 +175,7 @@ func (d *diagnosis) checkLoadBalance() {
 	d.add(f)
 }
 
-// dominantNode returns the node that has most of a load, or nil, and the sum of the nodes that have responded.
+// dominantNode returns the node that carries most of a load, or nil, and the total load of the responding nodes.
 func (d *diagnosis) dominantNode(load func(*Stats) float64) (dominant *Node, total float64) {
 	weights := 0.0
 	for i := range d.out.Nodes {
@@ -164,13 +187,14 @@ func (d *diagnosis) dominantNode(load func(*Stats) float64) (dominant *Node, tot
 			}
 		}
 	}
+
 	if weights == 0 || load(dominant.Stats) <= total*max(0.5, unevenFactor*float64(dominant.Weight)/weights) {
 		return nil, total
 	}
 	return dominant, total
 }
 
-// settingValues has the servers with each value of each setting.
+// settingValues lists servers by the name and then by the value of a setting.
 type settingValues map[string]map[string][]string
 
 func (v settingValues) add(server, name, value string) {
@@ -189,7 +213,7 @@ func (v settingValues) describe(name string) string {
 	return fmt.Sprintf("%s is %s.", name, strings.Join(parts[:min(len(parts), maxListed)], "; "))
 }
 
-// checkEqualSettings finds the settings that should be the same at all servers, and are not.
+// checkEqualSettings finds the settings that differ between servers although they should not.
 func (d *diagnosis) checkEqualSettings() {
 	values := settingValues{}
 	for i := range d.out.Nodes {
@@ -203,13 +227,18 @@ func (d *diagnosis) checkEqualSettings() {
 	for _, r := range d.reports() {
 		values.add(r.ID, "`--replace-after`", time.Duration(r.ReplaceAfter).String())
 	}
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), func(name string) bool { return len(values[name]) == 1 })
+
+	isUniform := func(name string) bool { return len(values[name]) == 1 }
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), isUniform)
 	if len(names) > 0 {
 		d.add(Finding{
-			Code: "settings-differ", Severity: Info, Runbook: "Settings differ between servers",
-			Title: fmt.Sprintf("The servers differ in %s.", list(names)), Detail: each(names, values.describe),
-			ToDo: "Give all servers the same value, and restart the changed ones in turn.",
-			Risk: "The cluster's behaviour depends on which server gets a request, or leads.",
+			Code:     "settings-differ",
+			Severity: Info,
+			Runbook:  "Settings differ between servers",
+			Title:    fmt.Sprintf("The servers differ in %s.", list(names)),
+			Detail:   each(names, values.describe),
+			ToDo:     "Give all servers the same value, and restart the changed ones in turn.",
+			Risk:     "The cluster's behaviour depends on which server gets a request, or leads.",
 		})
 	}
 }

@@ -23,14 +23,18 @@ func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
 		now := time.Now()
 		return g.traffic.merge(parts, now, now.Sub(g.started))
 	}))
-	r.Add("GET /v1/load", httpaccess.CanView, g.merged("load", func(parts *gatheredParts, _ *http.Request) any { return mergeLoad(parts) }))
+	r.Add("GET /v1/load", httpaccess.CanView, g.merged("load", func(parts *gatheredParts, _ *http.Request) any {
+		return mergeLoad(parts)
+	}))
 	r.Add("GET /v1/hot-keys", httpaccess.CanView, g.merged("hot-keys", func(parts *gatheredParts, r *http.Request) any {
 		keys := mergeHotKeys(parts)
 		keys.HideNames(g.config.Authorizer.Session(r).MayList)
 		return keys
 	}))
+
 	if g.config.OwnReport == nil {
-		r.WithParameters(EventParameters...).Add("GET /v1/events", httpaccess.CanView, g.getEvents) // a coordinator has the events itself
+		// Only nodes need this route, because a coordinator serves the events from its own state.
+		r.WithParameters(EventParameters...).Add("GET /v1/events", httpaccess.CanView, g.getEvents)
 	} else {
 		r.WithParameters("after").Add("GET /v1/coordinator-report", httpaccess.CanView, g.getCoordinatorReport)
 	}
@@ -49,6 +53,7 @@ func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
 		writeBadQuery(w, "fresh: want true or false")
 		return
 	}
+
 	body, err := g.status(r.Context(), maxAge, timeout, g.config.Authorizer.Session(r).MayList)
 	if err != nil {
 		writeUnavailable(w, err)
@@ -69,20 +74,22 @@ func (g *Gatherer) merged(part string, merge func(*gatheredParts, *http.Request)
 	}
 }
 
-// getEvents responds from the copy, which stays while all coordinators are down.
+// getEvents responds from the local copy of the events, which remains available while all coordinators are down.
 func (g *Gatherer) getEvents(w http.ResponseWriter, r *http.Request) {
 	filter, err := mapjson.ParseEventFilter(r.URL.Query())
 	if err != nil {
 		writeBadQuery(w, err.Error())
 		return
 	}
+
 	local, current, err := g.pollCoordinators()
 	if err != nil {
 		writeUnavailable(w, err)
 		return
 	}
+
 	current.wait(r.Context(), fullTimeout)
-	g.coordinatorReports(local)
+	g.coordinatorReports(local) // this updates g.events
 	writeJSON(w, r, g.events.all().Filter(filter).HidePrefixes(g.config.Authorizer.Session(r).MayList))
 }
 
@@ -92,6 +99,7 @@ func (g *Gatherer) getCoordinatorReport(w http.ResponseWriter, r *http.Request) 
 		writeBadQuery(w, err.Error())
 		return
 	}
+
 	report := g.config.OwnReport(filter.After)
 	report.Events = report.Events.HidePrefixes(g.config.Authorizer.Session(r).MayList)
 	report.PlannedMoves = g.config.PlannedMoves()
@@ -102,12 +110,12 @@ func writeBadQuery(w http.ResponseWriter, detail string) {
 	httpguard.ErrorResponse{Status: http.StatusBadRequest, Code: "bad-request", Detail: detail}.Write(w)
 }
 
-// writeUnavailable says why the server cannot describe the cluster.
+// writeUnavailable responds with the reason why the server cannot describe the cluster.
 func writeUnavailable(w http.ResponseWriter, err error) {
 	httpguard.ErrorResponse{Status: http.StatusServiceUnavailable, Code: "unavailable", Detail: err.Error()}.Write(w)
 }
 
-// writeJSON responds with a value and its ETag, or with 304 if the caller has the value.
+// writeJSON responds with a value and its ETag, or with 304 if the caller's copy is current.
 func writeJSON(w http.ResponseWriter, r *http.Request, value any) {
 	writeBody(w, r, httpguard.MarshalJSON(value))
 }
@@ -117,11 +125,15 @@ func writeBody(w http.ResponseWriter, r *http.Request, body []byte) {
 	etag := `"` + strconv.FormatUint(xxhash.Sum64(body), 16) + `"`
 	h.Set("Cache-Control", "no-store")
 	h.Set("ETag", etag)
-	if strings.Contains(r.Header.Get("If-None-Match"), etag) { // also in a list, and after a proxy has made it weak
+
+	// A substring match also finds the ETag in a list, or after a proxy has made it weak.
+	if strings.Contains(r.Header.Get("If-None-Match"), etag) {
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}
+
 	h.Set("Content-Type", "application/json")
 	h.Set("Content-Length", strconv.Itoa(len(body)))
-	_, _ = w.Write(body) //nolint:gosec // the body is JSON, and has that type. If the write fails, the client has disconnected
+	// The write fails only if the client has disconnected.
+	_, _ = w.Write(body) //nolint:gosec // the body is JSON, and is declared as such
 }

@@ -23,25 +23,33 @@ const (
 // checkRejections finds the processes that the coordinators reject.
 func (d *diagnosis) checkRejections() {
 	if d.out.Cluster.BootstrapBlocked != "" {
-		return // the nodes are right, and checkLeader reports the coordinators
+		return // the fault lies with the coordinators, which checkLeader reports
 	}
+
 	isForeign := map[string]bool{}
 	for _, n := range d.out.Cluster.ForeignNodes {
 		isForeign[n.Node] = true
 		d.addRejection(n.Node, Finding{
-			Severity: Warning, Title: fmt.Sprintf("Node %s belongs to another cluster, and is rejected.", cmp.Or(n.Node, "without a name")),
-			Detail: fmt.Sprintf("Its data directory belongs to cluster %s. This cluster is %s.", n.ClusterID, d.out.Cluster.ID),
-			ToDo:   "Correct its `--coordinators` or its `--data-dir`, and start it again.",
+			Severity: Warning,
+			Title: fmt.Sprintf("Node %s belongs to another cluster, and is rejected.",
+				cmp.Or(n.Node, "without a name")),
+			Detail: fmt.Sprintf("Its data directory belongs to cluster %s. This cluster is %s.",
+				n.ClusterID, d.out.Cluster.ID),
+			ToDo: "Correct its `--coordinators` or its `--data-dir`, and start it again.",
 		})
 	}
+
 	for _, p := range d.out.Cluster.Rejected {
 		if isForeign[p.Name] || d.explained[partition.NodeID(p.Name)] {
 			continue
 		}
+
 		f := Finding{
-			Severity: Info, Title: fmt.Sprintf("The coordinators reject %s, because its settings do not match.", p.Name),
-			Detail: fmt.Sprintf("%s That began %s.", sentence(p.Reason), d.ago(p.Since)),
-			ToDo:   fmt.Sprintf("Correct the flags or the data directory of %s, and start it again. Its log has the reason too.", p.Name),
+			Severity: Info,
+			Title:    fmt.Sprintf("The coordinators reject %s, because its settings do not match.", p.Name),
+			Detail:   fmt.Sprintf("%s That began %s.", sentence(p.Reason), d.ago(p.Since)),
+			ToDo: fmt.Sprintf("Correct the flags or the data directory of %s, and start it again. "+
+				"Its log has the reason too.", p.Name),
 		}
 		if slices.Contains(d.coordinatorsIn("unreachable"), p.Name) {
 			f.Severity = Warning
@@ -55,7 +63,9 @@ func (d *diagnosis) checkRejections() {
 func (d *diagnosis) addRejection(name string, f Finding) {
 	f.Code = wrongSettings
 	f.Runbook = settingsRunbook
-	f.Wait = "The process stays outside the cluster, and changes no data. This message ends ten minutes after its last attempt to join."
+	f.Wait = "The process stays outside the cluster, and changes no data. " +
+		"This message ends ten minutes after its last attempt to join."
+
 	if n := d.byID[partition.NodeID(name)]; n != nil && n.State != live {
 		f.Nodes = []partition.NodeID{n.ID}
 		f.Severity = Warning
@@ -71,14 +81,21 @@ const silenceLimit = 5 * time.Second
 // checkHTTPAddresses finds the live nodes that do not respond at their advertised addresses.
 func (d *diagnosis) checkHTTPAddresses() {
 	const code = "node-silent"
-	isRecorded := !d.recordedStart(&Finding{Code: code}).IsZero() // a caller that asks once sees only one failure
+	// A caller that asks only once sees a single failure, so it relies on the leader's record of the condition.
+	isRecorded := !d.recordedStart(&Finding{Code: code}).IsZero()
 	silent := d.nodesWhere(func(n *Node) bool {
-		a := d.nodes[string(n.ID)]
-		return n.State == live && a.err != nil && !isAtLimit(a.err) && (isRecorded || a.at.Sub(a.failingSince) >= silenceLimit)
+		r := d.nodes[string(n.ID)]
+		isFailing := n.State == live && r.err != nil && !isAtLimit(r.err)
+		return isFailing && (isRecorded || r.at.Sub(r.failingSince) >= silenceLimit)
 	})
+
 	if len(silent) > 0 {
 		d.add(Finding{
-			Code: code, Severity: Info, Nodes: silent, Title: nodesAre(silent) + " live, but silent over HTTP.", Runbook: silentRunbook,
+			Code:     code,
+			Severity: Info,
+			Nodes:    silent,
+			Title:    nodesAre(silent) + " live, but silent over HTTP.",
+			Runbook:  silentRunbook,
 			Detail: d.eachNode(silent, func(n *Node) string {
 				return sentence(fmt.Sprintf("%s cannot ask %v", d.self, d.nodes[string(n.ID)].err))
 			}),
@@ -91,67 +108,102 @@ func (d *diagnosis) checkHTTPAddresses() {
 // checkSettings finds the settings that are allowed, but seldom intended.
 func (d *diagnosis) checkSettings() {
 	m := d.local.Map
-	if s := m.Settings; s.ReplicationFactor == 1 {
+	switch s := m.Settings; {
+	case s.ReplicationFactor == 1:
 		d.add(Finding{
-			Code: "single-replica", Severity: Info, Title: "Each key has only one copy.", Runbook: singleFailureRunbook,
-			Detail: "The replication factor is 1.",
-			ToDo:   "Nothing, if the data may be lost. Otherwise run three nodes, then `holdfast settings set replication-factor 3` and `holdfast settings set min-in-sync 2`.",
-			Risk:   "While a node is down, its partitions serve nothing. If its disk is lost, so are its keys.",
+			Code:     "single-replica",
+			Severity: Info,
+			Title:    "Each key has only one copy.",
+			Runbook:  singleFailureRunbook,
+			Detail:   "The replication factor is 1.",
+			ToDo: "Nothing, if the data may be lost. " +
+				"Otherwise run three nodes, then `holdfast settings set replication-factor 3` and " +
+				"`holdfast settings set min-in-sync 2`.",
+			Risk: "While a node is down, its partitions serve nothing. If its disk is lost, so are its keys.",
 		})
-	} else if m.ClusterID != "" && s.MinInSync == s.ReplicationFactor {
+	case m.ClusterID != "" && s.MinInSync == s.ReplicationFactor:
 		d.add(Finding{
-			Code: "no-spare-replica", Severity: Info, Title: "Writes stop when a node fails.", Runbook: singleFailureRunbook,
-			Detail: fmt.Sprintf("Each partition has %s, and a write needs %d in sync.", plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync),
-			ToDo:   "Nothing, if that is intended. Otherwise start enough nodes, and raise the replication factor above min-in-sync: `holdfast settings set replication-factor N`.",
+			Code:     "no-spare-replica",
+			Severity: Info,
+			Title:    "Writes stop when a node fails.",
+			Runbook:  singleFailureRunbook,
+			Detail: fmt.Sprintf("Each partition has %s, and a write needs %d in sync.",
+				plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync),
+			ToDo: "Nothing, if that is intended. " +
+				"Otherwise start enough nodes, and raise the replication factor above min-in-sync: " +
+				"`holdfast settings set replication-factor N`.",
 		})
 	}
+
 	if n := mapjson.SettingsOf(m, func(*partition.Node) uint64 { return 0 }).OtherMinInSync; n > 0 {
 		d.add(Finding{
-			Code: "min-in-sync-pending", Severity: Info, Runbook: movesRunbook,
-			Title: fmt.Sprintf("Min-in-sync %d does not hold yet for %s.", m.Settings.MinInSync, plural(n, "partition", "partitions")),
-			ToDo:  "Nothing, unless it lasts. `holdfast settings` shows what is left, and `holdfast moves` the copies.",
-			Wait:  "A partition gets a higher min-in-sync when its replicas are copied, and enough of them are in sync.",
+			Code:     "min-in-sync-pending",
+			Severity: Info,
+			Runbook:  movesRunbook,
+			Title: fmt.Sprintf("Min-in-sync %d does not hold yet for %s.",
+				m.Settings.MinInSync, plural(n, "partition", "partitions")),
+			ToDo: "Nothing, unless it lasts. `holdfast settings` shows what is left, and `holdfast moves` the copies.",
+			Wait: "A partition gets a higher min-in-sync when its replicas are copied, " +
+				"and enough of them are in sync.",
 		})
 	}
+
 	if r := m.Rebalance; m.Placed() && (r.MaxConcurrentMoves == 0 || r.MaxConcurrentMovesPerNode == 0) {
 		usual := partition.DefaultRebalance
 		d.add(Finding{
-			Code: "moves-paused", Severity: Info, Title: "No move can begin, because a limit of moves is 0.", Runbook: movesRunbook,
-			ToDo: fmt.Sprintf("To allow moves again: `holdfast moves throttle %s --max-concurrent-moves %d --max-concurrent-moves-per-node %d`.",
+			Code:     "moves-paused",
+			Severity: Info,
+			Title:    "No move can begin, because a limit of moves is 0.",
+			Runbook:  movesRunbook,
+			ToDo: fmt.Sprintf("To allow moves again: "+
+				"`holdfast moves throttle %s --max-concurrent-moves %d --max-concurrent-moves-per-node %d`.",
 				sizeArgument(r.Throttle), usual.MaxConcurrentMoves, usual.MaxConcurrentMovesPerNode),
 		})
 	}
+
 	if servers := d.insecureServers(); len(servers) > 0 {
 		d.add(Finding{
-			Code: "insecure", Severity: Info, Title: "Servers run without TLS and authorization.",
-			Detail: fmt.Sprintf("%s %s started with `--insecure`.", list(servers), english.PluralWord(len(servers), "was", "were")),
-			ToDo:   "Create certificates with `holdfast cert`, and start all servers with `--certs-dir`.",
-			Risk:   "Every machine that reaches their ports can read and change all data.",
+			Code:     "insecure",
+			Severity: Info,
+			Title:    "Servers run without TLS and authorization.",
+			Detail: fmt.Sprintf("%s %s started with `--insecure`.",
+				list(servers), english.PluralWord(len(servers), "was", "were")),
+			ToDo: "Create certificates with `holdfast cert`, and start all servers with `--certs-dir`.",
+			Risk: "Every machine that reaches their ports can read and change all data.",
 		})
 	}
 }
 
-// checkUpgrade says which processes are behind, and until when a rollback is possible.
+// checkUpgrade reports which processes are behind, and until when a rollback is possible.
 func (d *diagnosis) checkUpgrade() {
 	clusterVersion := d.out.Cluster.ClusterVersion
 	u := d.out.Cluster.Upgrade
 	if u == nil || d.report.FrozenMap != nil { // the recovery takes the cluster version from the nodes
 		return
 	}
+
 	f := Finding{
-		Code: "upgrade", Severity: Info, Title: fmt.Sprintf("An upgrade from cluster version %d to %d is under way.", clusterVersion, u.HighestClusterVersion),
-		Detail: fmt.Sprintf("All processes know cluster version %d.", u.HighestClusterVersion), ToDo: "To raise the cluster version now: `holdfast upgrade finish`.",
-		Risk: "Once the cluster version is raised, a rollback needs a backup.",
+		Code:     "upgrade",
+		Severity: Info,
+		Title: fmt.Sprintf("An upgrade from cluster version %d to %d is under way.",
+			clusterVersion, u.HighestClusterVersion),
+		Detail: fmt.Sprintf("All processes know cluster version %d.", u.HighestClusterVersion),
+		ToDo:   "To raise the cluster version now: `holdfast upgrade finish`.",
+		Risk:   "Once the cluster version is raised, a rollback needs a backup.",
 	}
 	if n := len(u.Behind); n > 0 {
 		f.Detail = fmt.Sprintf("%s %s behind.", list(u.Behind), english.PluralWord(n, "is", "are"))
-		f.ToDo = fmt.Sprintf("Restart %s with the new release, one process after another. A process that is gone counts until it is removed.", list(u.Behind))
+		f.ToDo = fmt.Sprintf("Restart %s with the new release, one process after another. "+
+			"A process that is gone counts until it is removed.", list(u.Behind))
 	}
+
 	switch {
 	case u.HighestClusterVersion == clusterVersion:
 		f = Finding{
-			Code: f.Code, Severity: Info, Title: fmt.Sprintf("The cluster version is held at %d.", clusterVersion),
-			ToDo: "Nothing, if you finish upgrades by hand. `holdfast upgrade finish` ends the hold.",
+			Code:     f.Code,
+			Severity: Info,
+			Title:    fmt.Sprintf("The cluster version is held at %d.", clusterVersion),
+			ToDo:     "Nothing, if you finish upgrades by hand. `holdfast upgrade finish` ends the hold.",
 		}
 	case u.Held:
 		f.Wait = "The cluster version is held, so a rollback stays possible until `holdfast upgrade finish`."
@@ -159,21 +211,24 @@ func (d *diagnosis) checkUpgrade() {
 		f.Wait = "A rollback stays possible until a day after the last process has the new release."
 	default:
 		f.ToDo += " To keep it: `holdfast upgrade hold`."
-		f.Wait = fmt.Sprintf("A rollback is possible until %s, for %s. Then the cluster version is raised.", u.RaiseAt.Format("2006-01-02 15:04 UTC"), duration(u.RaiseAt.Sub(d.now)))
+		f.Wait = fmt.Sprintf("A rollback is possible until %s, for %s. Then the cluster version is raised.",
+			u.RaiseAt.Format("2006-01-02 15:04 UTC"), duration(u.RaiseAt.Sub(d.now)))
 	}
 	d.add(f)
 }
 
 // insecureServers returns the servers without TLS that other machines can reach. Only --insecure allows that. If
-// this server has TLS, all have it: otherwise they could not connect to each other.
+// this server uses TLS, so do all others, because they could not connect to each other otherwise.
 func (d *diagnosis) insecureServers() (names []string) {
 	security := d.out.Cluster.Security
+	isPublic := func(addr string) bool { return addr != "" && !transport.IsLoopback(addr) }
 	add := func(name string, addrs ...string) {
-		isOpen := slices.ContainsFunc(addrs, func(addr string) bool { return addr != "" && !transport.IsLoopback(addr) })
-		if (security != mapjson.SecurityTLS && isOpen) || (security == mapjson.SecurityNone && name == d.self) {
+		isExposed := security != mapjson.SecurityTLS && slices.ContainsFunc(addrs, isPublic)
+		if isExposed || (security == mapjson.SecurityNone && name == d.self) {
 			names = append(names, name)
 		}
 	}
+
 	for _, c := range d.out.Cluster.Coordinators {
 		add(cmp.Or(c.ID, c.PeerAddr), c.HTTPAddr, c.PeerAddr)
 	}

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	// DiskWarningPercent is the usage from which a disk is a finding. The alert HoldfastDiskNearlyFull has the same number.
+	// DiskWarningPercent is the disk usage that causes a finding. The alert HoldfastDiskNearlyFull uses the same value.
 	DiskWarningPercent = 85
-	// scarceDiskBytes is the free space below which that finding is a warning: twice the default reserve. Above it,
-	// scripts that wait for a healthy cluster must end. A laptop, or a node with a small disk, may stay at 90 %.
+	// scarceDiskBytes, twice the default reserve, is the free space below which that finding becomes a warning. A
+	// laptop or a small disk may stay at 90 % for good, which must not block scripts that wait for a healthy cluster.
 	scarceDiskBytes = 1 << 30
 	// largePartitionBytes is the most data that docs/operate/capacity.md recommends for a partition.
 	largePartitionBytes = 1 << 30
-	// largePartitionPercent is the share of a disk from which a partition is a risk. Its file may have twice the size
+	// largePartitionPercent is the share of a disk at which a partition becomes a risk. Its file may be twice the size
 	// of its data, and a compaction or a snapshot writes a second file.
 	largePartitionPercent = 25
 )
 
 func byteSize(n int64) string { return humanize.IBytes(uint64(max(0, n))) }
 
-// percentOfDisk returns the share of the node's disk that some bytes take, or 0 if it is unknown.
+// percentOfDisk returns bytes as a percentage of the node's disk, or 0 if the disk's size is unknown.
 func (s *Stats) percentOfDisk(bytes int64) int64 {
 	if s.DiskTotal <= 0 {
 		return 0
@@ -34,7 +34,7 @@ func (s *Stats) percentOfDisk(bytes int64) int64 {
 	return 100 * bytes / s.DiskTotal
 }
 
-// describeDiskUsage says how much of a node's disk is used, and by what. It returns "" if that is unknown.
+// describeDiskUsage describes how much of a node's disk is used, and by what. It returns "" if that is unknown.
 func describeDiskUsage(n *Node) string {
 	s := n.Stats
 	if s == nil || s.DiskTotal <= 0 {
@@ -44,7 +44,8 @@ func describeDiskUsage(n *Node) string {
 		n.ID, s.percentOfDisk(s.DiskUsed), byteSize(s.DiskTotal), byteSize(s.DiskOwn), byteSize(s.DiskUsed-s.DiskOwn))
 }
 
-// describeLargestDatabases names the databases with the most data on some nodes. It returns "" if no node has an estimate.
+// describeLargestDatabases names the databases with the most data on the given nodes. It returns "" if none of them
+// has reported an estimate.
 func (d *diagnosis) describeLargestDatabases(nodes []partition.NodeID) string {
 	const maxNamed = 3
 	var sizes database.Sizes
@@ -63,6 +64,7 @@ func (d *diagnosis) describeLargestDatabases(nodes []partition.NodeID) string {
 		}
 		sizes[n] = 0
 	}
+
 	if len(largest) == 0 {
 		return ""
 	}
@@ -78,24 +80,33 @@ func (d *diagnosis) checkSpace() {
 
 func (d *diagnosis) checkNearlyFullDisks() {
 	nodes := d.nodesWhere(func(n *Node) bool {
-		return n.Stats != nil && !n.DiskFull && !isDown(n.State) && n.Stats.percentOfDisk(n.Stats.DiskUsed) >= DiskWarningPercent
+		if n.Stats == nil || n.DiskFull || isDown(n.State) {
+			return false
+		}
+		return n.Stats.percentOfDisk(n.Stats.DiskUsed) >= DiskWarningPercent
 	})
 	if len(nodes) == 0 {
 		return
 	}
+
 	severity := Info
 	for _, id := range nodes {
 		if s := d.byID[id].Stats; s.DiskTotal-s.DiskUsed < scarceDiskBytes {
 			severity = Warning
 		}
 	}
+
 	d.add(Finding{
-		Code: "disk-nearly-full", Severity: severity, Nodes: nodes, Runbook: "A disk is nearly full",
-		Title:  fmt.Sprintf(english.PluralWord(len(nodes), "The disk of node %s is nearly full.", "The disks of nodes %s are nearly full."), list(nodes)),
-		Detail: sentences(d.eachNode(nodes, describeDiskUsage), d.describeLargestDatabases(nodes)),
-		ToDo:   "Remove other files, delete keys, enlarge the disk, or add a node. If other nodes have free space, lower the node's weight.",
-		Wait:   "A node that has used half of its `--disk-headroom` gives replicas to nodes with free space.",
-		Risk:   "When disks are full, writes get status 507.",
+		Code:     "disk-nearly-full",
+		Severity: severity,
+		Nodes:    nodes,
+		Runbook:  "A disk is nearly full",
+		Title:    listInto(nodes, "The disk of node %s is nearly full.", "The disks of nodes %s are nearly full."),
+		Detail:   sentences(d.eachNode(nodes, describeDiskUsage), d.describeLargestDatabases(nodes)),
+		ToDo: "Remove other files, delete keys, enlarge the disk, or add a node. If other nodes have free space, " +
+			"lower the node's weight.",
+		Wait: "A node that has used half of its `--disk-headroom` gives replicas to nodes with free space.",
+		Risk: "When disks are full, writes get status 507.",
 	})
 }
 
@@ -104,13 +115,18 @@ func (d *diagnosis) checkUnplacedPartitions() {
 	if len(unplaced) == 0 {
 		return
 	}
+
 	d.add(Finding{
-		Code: "partition-unplaced", Severity: Warning, Runbook: "A partition is too large",
-		Title: plural(len(unplaced), "partition fits", "partitions fit") + " on no other node.",
+		Code:     "partition-unplaced",
+		Severity: Warning,
+		Runbook:  "A partition is too large",
+		Title:    plural(len(unplaced), "partition fits", "partitions fit") + " on no other node.",
 		Detail: each(unplaced, func(u partition.Unplaced) string {
 			return fmt.Sprintf("%v needs %s, because %s.", u.Partition, byteSize(u.Bytes), u.Reason)
 		}),
-		ToDo: "Add a node, enlarge a disk, or delete keys. If nodes have zones, add the space in the zone that lacks it. `holdfast moves plan` names the nodes without space.",
+		ToDo: "Add a node, enlarge a disk, or delete keys. " +
+			"If nodes have zones, add the space in the zone that lacks it. " +
+			"`holdfast moves plan` names the nodes without space.",
 		Wait: "The copy begins as soon as it fits above a node's `--disk-headroom`.",
 		Risk: "Repairs and drains do not end. When disks are full, writes get status 507.",
 	})
@@ -119,24 +135,35 @@ func (d *diagnosis) checkUnplacedPartitions() {
 // checkLargePartitions looks at the largest replica of each node.
 func (d *diagnosis) checkLargePartitions() {
 	f := Finding{
-		Code: "large-partition", Severity: Info, Runbook: "A partition is too large",
-		ToDo: "If a few partitions are large, spread their keys over more hash tags. If all are, restore a backup into a cluster with more partitions.",
-		Risk: "A partition cannot be split. Its repair takes long, and its compaction or repair needs disk space for a whole copy.",
+		Code:     "large-partition",
+		Severity: Info,
+		Runbook:  "A partition is too large",
+		ToDo: "If a few partitions are large, spread their keys over more hash tags. " +
+			"If all are, restore a backup into a cluster with more partitions.",
+		Risk: "A partition cannot be split. " +
+			"Its repair takes long, and its compaction or repair needs disk space for a whole copy.",
 	}
+
 	share := func(id partition.NodeID) int64 {
 		s := d.byID[id].Stats
 		return s.percentOfDisk(s.LargestReplica.Bytes)
 	}
 	nodes := d.nodesWhere(func(n *Node) bool {
-		return n.Stats != nil && (n.Stats.LargestReplica.Bytes > largePartitionBytes || share(n.ID) >= largePartitionPercent)
+		if n.Stats == nil {
+			return false
+		}
+		return n.Stats.LargestReplica.Bytes > largePartitionBytes || share(n.ID) >= largePartitionPercent
 	})
 	if len(nodes) == 0 {
 		return
 	}
+
 	slices.SortStableFunc(nodes, func(a, b partition.NodeID) int { return int(share(b) - share(a)) })
 	if share(nodes[0]) >= largePartitionPercent {
 		f.Severity = Warning
 	}
+
+	// Mention each partition only once, with the node on which it takes the largest share.
 	var ids []partition.ID
 	for _, node := range nodes {
 		if id := d.byID[node].Stats.LargestReplica.Partition; !slices.Contains(ids, id) {
@@ -144,10 +171,12 @@ func (d *diagnosis) checkLargePartitions() {
 			f.Nodes = append(f.Nodes, node)
 		}
 	}
+
 	f.Title = english.PluralWord(len(ids), "A partition has", "Partitions have") + " grown too large."
 	f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
 		largest := n.Stats.LargestReplica
-		return fmt.Sprintf("%v has %s of keys and values, %d %% of the disk of %s.", largest.Partition, byteSize(largest.Bytes), share(n.ID), n.ID)
+		return fmt.Sprintf("%v has %s of keys and values, %d %% of the disk of %s.",
+			largest.Partition, byteSize(largest.Bytes), share(n.ID), n.ID)
 	})
 	d.add(f)
 }

@@ -1,6 +1,6 @@
 // Package status reports the cluster's health, what is wrong with it, and what an operator should do. Nodes and
-// coordinators each have a Gatherer, which asks the other servers while a console or holdfast status polls it.
-// Both show its texts unchanged. The leader also polls by itself, so that findings have events.
+// coordinators each run a Gatherer, which queries the other servers while the console or holdfast status polls it.
+// Both display its texts unchanged. The leader also polls on its own, in order to record findings as events.
 //
 // The package changes nothing in the cluster, and no request for a key depends on it. See DESIGN.md.
 //
@@ -25,11 +25,11 @@ type Status struct {
 	Name string `json:"name,omitempty"`
 	// MapTime is when that server last knew that its map was the leader's. It is zero if the server never did.
 	MapTime time.Time `json:"map_time,omitzero"`
-	// Source is the coordinator whose report the status has used. It is "" if none responded.
+	// Source is the coordinator on whose report the status is based. It is "" if none responded.
 	Source   string          `json:"source,omitempty"`
 	Cluster  mapjson.Cluster `json:"cluster"`
 	Findings []Finding       `json:"findings"` // the worst comes first
-	Summary  string          `json:"summary"`  // Summary is "" if the cluster is degraded
+	Summary  string          `json:"summary"`  // empty if the cluster is degraded
 	Served   Served          `json:"served"`
 	Backups  *Backups        `json:"backups,omitempty"` // nil without a schedule
 	Nodes    []Node          `json:"nodes"`
@@ -40,8 +40,8 @@ type Status struct {
 	PlannedMoves  *int                         `json:"planned_moves,omitempty"` // only the leader knows them
 	LastEvent     uint64                       `json:"last_event"`
 
-	superseded       []string         // these codes still apply, but another finding says more
-	largeCollections LargeCollections // these have all names, unlike their finding
+	superseded       []string         // the codes that still apply but were replaced by a more specific finding
+	largeCollections LargeCollections // includes the key names that the finding omits
 }
 
 // IsDegraded reports whether a finding is critical or a warning.
@@ -49,26 +49,26 @@ func (s *Status) IsDegraded() bool {
 	return slices.ContainsFunc(s.Findings, func(f Finding) bool { return f.Severity != Info })
 }
 
-// Severity says how urgent a finding is.
+// Severity is the urgency of a finding.
 type Severity string
 
 // The severities of findings.
 const (
 	Critical Severity = "critical" // requests fail
 	Warning  Severity = "warning"  // requests are served, but the cluster has lost some of its safety
-	Info     Severity = "info"     // there is time
+	Info     Severity = "info"     // nothing needs immediate attention
 )
 
 // Finding is one cause with its effects. Its texts are whole sentences, and commands are in backticks.
 type Finding struct {
-	Code     string             `json:"code"` // clients decide by the code; the texts may change
+	Code     string             `json:"code"` // stable, unlike the texts
 	Severity Severity           `json:"severity"`
 	Nodes    []partition.NodeID `json:"nodes"`
 	Since    time.Time          `json:"since"` // when the finding began
 	Title    string             `json:"title"`
 	Detail   string             `json:"detail,omitempty"`
 	ToDo     string             `json:"todo"`
-	Wait     string             `json:"wait,omitempty"` // Wait says what happens if the operator does nothing
+	Wait     string             `json:"wait,omitempty"` // what happens if the operator does nothing
 	Risk     string             `json:"risk,omitempty"`
 	Runbook  string             `json:"runbook,omitempty"` // a heading of docs/operate/runbooks.md
 }
@@ -79,7 +79,7 @@ type Served struct {
 	Readable       int `json:"readable"`
 	Writable       int `json:"writable"`
 	Replicas       int `json:"replicas"`         // the number that the partitions should have
-	ReplicasInSync int `json:"replicas_in_sync"` // ReplicasInSync leaves out replicas on nodes that are down
+	ReplicasInSync int `json:"replicas_in_sync"` // excludes replicas on nodes that are down
 }
 
 // Node is a node with the numbers of its replicas, and with its own stats.
@@ -87,7 +87,7 @@ type Node struct {
 	mapjson.Node
 	Since     time.Time `json:"since,omitzero"` // the time of the last event about the node's state
 	Primaries int       `json:"primaries"`
-	Replicas  int       `json:"replicas"` // Replicas counts the replicas that the map has in sync
+	Replicas  int       `json:"replicas"` // the replicas that are in sync according to the map
 	Learners  int       `json:"learners"`
 	Stats     *Stats    `json:"stats,omitempty"` // nil if the node did not respond
 }
@@ -122,10 +122,10 @@ type CoordinatorReport struct {
 	RBACPolicyPercent int `json:"rbac_policy_percent,omitempty"`
 }
 
-// isFromLeader reports whether the leader has made the report.
+// isFromLeader reports whether the report comes from the leader.
 func (r *CoordinatorReport) isFromLeader() bool { return r.ID == r.Cluster.Leader }
 
-// FrozenMap says what a map that waits for holdfast recover map lacks. admin.MapRecovery explains the fields.
+// FrozenMap describes a map that is waiting for holdfast recover map. admin.MapRecovery explains the fields.
 type FrozenMap struct {
 	FrozenPartitions []partition.ID     `json:"frozen_partitions"`
 	Waiting          []partition.NodeID `json:"waiting"`

@@ -16,13 +16,14 @@ import (
 // maxListed is how many partitions, moves or servers a sentence lists.
 const maxListed = 8
 
-// list returns the first items in natural order for a sentence, and the number of the others: "n1, n2 and n10".
+// list formats items in natural order, as in "n1, n2 and n10". Items beyond maxListed are only counted.
 func list[T any](items []T) string {
 	names := make([]string, len(items))
 	for i, item := range items {
 		names[i] = fmt.Sprint(item)
 	}
 	slices.SortFunc(names, sortorder.NaturalCompare)
+
 	names = names[:min(len(names), maxListed)]
 	if more := len(items) - maxListed; more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
@@ -30,10 +31,15 @@ func list[T any](items []T) string {
 	return english.WordSeries(names, "and")
 }
 
+// listInto inserts a list of items into the format one or many, depending on their number.
+func listInto[T any](items []T, one, many string) string {
+	return fmt.Sprintf(english.PluralWord(len(items), one, many), list(items))
+}
+
 // compareNodes is the natural order of nodes: n2 comes before n10.
 func compareNodes(a, b partition.NodeID) int { return sortorder.NaturalCompare(string(a), string(b)) }
 
-// each returns the sentences about the first items, and says how many are left out.
+// each joins the descriptions of up to maxListed items, and mentions how many more there are.
 func each[T any](items []T, describe func(T) string) string {
 	var texts []string
 	for _, item := range items[:min(len(items), maxListed)] {
@@ -50,7 +56,7 @@ func sentences(texts ...string) string {
 	return strings.Join(slices.DeleteFunc(texts, func(text string) bool { return text == "" }), " ")
 }
 
-// sentence makes a sentence of a text such as an error's.
+// sentence ends a non-empty text, such as an error message, with a full stop.
 func sentence(text string) string {
 	if text == "" {
 		return ""

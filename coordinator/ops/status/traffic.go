@@ -13,7 +13,8 @@ import (
 )
 
 // Traffic is the response to GET /v1/traffic: the last hour of all nodes, with the oldest step first. Rates are per
-// second, and latencies are seconds. A value is nil if no known node ran then, and so is a latency without requests.
+// second, and latencies are in seconds. A value is nil if no known node was running at the time. A latency is also
+// nil if there were no requests.
 type Traffic struct {
 	Time        []int64    `json:"time"` // the end of each step, in Unix seconds
 	Reads       []*float64 `json:"reads"`
@@ -35,11 +36,14 @@ const (
 	stepSeconds = int64(TrafficStep / time.Second)
 	// maxLateSlots is how many of the newest slots may be held back, because a node has not reported them yet.
 	maxLateSlots = 2
+	// maxSlotDrift is how far, in slots, a node's steps may drift before they are realigned. It exceeds one half so
+	// that steps that end in the middle of a slot do not flip between two slots with each report.
+	maxSlotDrift = 0.75
 )
 
-// trafficSums has the last hour of the cluster. It adds each step of a node once, to the slot in which the step lies on
-// this server's wall clock. Slot n begins at the Unix time n*stepSeconds. So the memory does not grow with the nodes'
-// histories, and the history of a dead node stays. It is safe for concurrent use.
+// trafficSums accumulates the cluster's traffic in the last hour. Each step of a node is added once, to the slot that
+// it falls into on this server's wall clock, where slot n begins at Unix time n*stepSeconds. Keeping only sums bounds
+// the memory and preserves the history of dead nodes. It is safe for concurrent use.
 type trafficSums struct {
 	mu      sync.Mutex
 	origin  time.Time // the wall clock's time at which the monotonic clock was 0
@@ -48,15 +52,15 @@ type trafficSums struct {
 	cursors map[partition.NodeID]trafficCursor
 }
 
-// trafficCursor says which steps of a node the sums have.
+// trafficCursor tracks which of a node's steps the sums include.
 type trafficCursor struct {
 	run   string
-	next  int64     // the sums have the steps before this number
+	next  int64     // the first step that is not included yet
 	shift int64     // a step's slot is its number plus shift
-	at    time.Time // the last added report arrived at this time
+	at    time.Time // when the last added report arrived
 }
 
-// query returns the parameter that makes a node leave out the steps that the sums have.
+// query returns the parameter that makes a node omit the steps that are already included.
 func (s *trafficSums) query(node partition.NodeID) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,13 +72,16 @@ func (s *trafficSums) query(node partition.NodeID) string {
 func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.Duration) *Traffic {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// If the wall clock was set, or the machine slept, the slots are in the wrong places. The nodes resend their histories.
+
+	// If the wall clock was set or the machine slept, the slots are misplaced. Start over, which makes the nodes
+	// resend their histories.
 	if origin := now.Round(0).Add(-monotonic); s.slots == nil || origin.Sub(s.origin).Abs() > TrafficStep/2 {
 		s.origin = origin
 		s.slots = map[int64]*Counts{}
 		s.first = math.MaxInt64
 		s.cursors = map[partition.NodeID]trafficCursor{}
 	}
+
 	current := now.Unix() / stepSeconds
 	end := current
 	missing := slices.Clone(parts.Missing)
@@ -87,8 +94,13 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 		end = max(current-maxLateSlots, min(end, c.next+c.shift)) // a slot that lacks a node would look like a drop
 	}
 	slices.Sort(missing)
-	maps.DeleteFunc(s.slots, func(slot int64, _ *Counts) bool { return slot < current-maxLateSlots-TrafficSteps || slot > current+1 })
-	maps.DeleteFunc(s.cursors, func(_ partition.NodeID, c trafficCursor) bool { return now.Sub(c.at) > 2*TrafficSteps*TrafficStep })
+
+	maps.DeleteFunc(s.slots, func(slot int64, _ *Counts) bool {
+		return slot < current-maxLateSlots-TrafficSteps || slot > current+1
+	})
+	maps.DeleteFunc(s.cursors, func(_ partition.NodeID, c trafficCursor) bool {
+		return now.Sub(c.at) > 2*TrafficSteps*TrafficStep
+	})
 
 	out := &Traffic{MissingNodes: missing}
 	for slot := end - TrafficSteps; slot < end; slot++ {
@@ -101,9 +113,10 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 // holds mu.
 func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now time.Time) bool {
 	c, isKnown := s.cursors[node]
-	if isKnown && !arrivedAt.After(c.at) { // callers share the reports
+	if isKnown && !arrivedAt.After(c.at) { // another caller has already added this report
 		return true
 	}
+
 	began := now.Add(-now.Sub(arrivedAt) - time.Duration(t.Age)) // the wall clock may have been set since the arrival
 	slot := float64(began.UnixMilli()) / float64(TrafficStep.Milliseconds())
 	if c.run != t.Run {
@@ -113,10 +126,11 @@ func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now 
 	if t.From > c.next {
 		return false
 	}
-	// A node whose steps end in the middle of a slot must not change between two slots with each report.
-	if !isKnown || math.Abs(slot-float64(t.Next+c.shift)) > 0.75 {
+
+	if !isKnown || math.Abs(slot-float64(t.Next+c.shift)) > maxSlotDrift {
 		c.shift = int64(math.Round(slot)) - t.Next
 	}
+
 	for i := range t.Steps {
 		if step := &t.Steps[i]; step.Number >= max(c.next, t.Next-TrafficSteps) && step.Number < t.Next {
 			if s.slots[step.Number+c.shift] == nil {
@@ -125,6 +139,7 @@ func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now 
 			s.slots[step.Number+c.shift].Add(&step.Counts, 1)
 		}
 	}
+
 	c.next = max(c.next, t.Next)
 	c.at = arrivedAt
 	s.cursors[node] = c
@@ -143,6 +158,7 @@ func (t *Traffic) append(slot int64, c *Counts, isKnown bool) {
 		}
 		return new(float64(count) / float64(stepSeconds))
 	}
+
 	t.Time = append(t.Time, (slot+1)*stepSeconds)
 	t.Reads = append(t.Reads, rate(c.Reads))
 	t.Writes = append(t.Writes, rate(c.Writes))
@@ -151,14 +167,15 @@ func (t *Traffic) append(slot int64, c *Counts, isKnown bool) {
 	t.Unknown = append(t.Unknown, rate(c.Unknown))
 	t.DiskFull = append(t.DiskFull, rate(c.DiskFull))
 	t.Rejected = append(t.Rejected, rate(c.RejectedConnections))
+
 	t.ReadP50 = append(t.ReadP50, c.ReadLatency.quantile(0.5))
 	t.ReadP99 = append(t.ReadP99, c.ReadLatency.quantile(0.99))
 	t.WriteP50 = append(t.WriteP50, c.WriteLatency.quantile(0.5))
 	t.WriteP99 = append(t.WriteP99, c.WriteLatency.quantile(0.99))
 }
 
-// quantile returns a quantile in seconds, or nil without requests. Like histogram_quantile of Prometheus, it interpolates
-// linearly in a bucket, and returns the highest bound for the last bucket. The result is at least a microsecond.
+// quantile returns a quantile in seconds, or nil if there are no requests. Like Prometheus's histogram_quantile, it
+// interpolates linearly within a bucket and returns the highest bound for the last one. The result is at least 1 µs.
 func (b *Buckets) quantile(q float64) *float64 {
 	total := 0.0
 	for _, count := range b {
@@ -167,6 +184,7 @@ func (b *Buckets) quantile(q float64) *float64 {
 	if total <= 0 {
 		return nil
 	}
+
 	rank := q * total
 	lower := 0.0
 	upper := FirstLatencyBound
@@ -177,7 +195,7 @@ func (b *Buckets) quantile(q float64) *float64 {
 		}
 		rank -= float64(count)
 		lower = upper
-		upper = upper * LatencyFactor
+		upper *= LatencyFactor
 	}
 	return new(max(1, math.Round(lower*1e6)) / 1e6)
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 )
 
-// probe is a request with one part that its operation does not take.
+// A probe is a request with one part that its operation does not accept.
 type probe struct {
 	query, body string
 	header      http.Header
 	isChunked   bool
-	want        string // the error names the part, so no other mistake in the request can pass for it
+	want        string // a text that the error must contain, so that a rejection for another reason does not pass
 }
 
-// CheckInput sends each operation with a tag the input that the document does not list for it, to the server at a URL.
-// It fails the test unless each request gets status 400. CheckRoutes ensures that the document has every route.
+// CheckInput sends undocumented input to every operation with the given tag on the server at url. It fails the test
+// unless each request is rejected with status 400. CheckRoutes ensures that the document lists every route.
 func CheckInput(t testing.TB, tag string, client *http.Client, url string) {
 	t.Helper()
 	for path, item := range Load(t).Paths.Map() {
@@ -29,8 +29,11 @@ func CheckInput(t testing.TB, tag string, client *http.Client, url string) {
 			if method == http.MethodHead || !slices.Contains(operation.Tags, tag) {
 				continue
 			}
+
 			parameters := slices.Concat(item.Parameters, operation.Parameters)
-			for _, p := range slices.Concat(queryProbes(parameters), headerProbes(method, path, parameters), bodyProbes(operation, parameters)) {
+			probes := slices.Concat(
+				queryProbes(parameters), headerProbes(method, path, parameters), bodyProbes(operation, parameters))
+			for _, p := range probes {
 				p.check(t, client, method, target)
 			}
 		}
@@ -50,14 +53,16 @@ func queryProbes(parameters openapi3.Parameters) []probe {
 func headerProbes(method, path string, parameters openapi3.Parameters) (probes []probe) {
 	names := []string{"If-Match", "Last-Event-ID"}
 	if method != http.MethodGet && path != "/v1/watch" {
-		names = append(names, "If-None-Match", "If-Unmodified-Since", "If-Modified-Since", "If-Range", "Range", "Content-Range",
-			"Content-Encoding", "Idempotency-Key", "Holdfast-Operation-Id")
+		names = append(names, "If-None-Match", "If-Unmodified-Since", "If-Modified-Since", "If-Range", "Range",
+			"Content-Range", "Content-Encoding", "Idempotency-Key", "Holdfast-Operation-Id")
 	}
+
 	for _, name := range names {
 		if parameters.GetByInAndName(openapi3.ParameterInHeader, name) == nil {
 			probes = append(probes, probe{header: http.Header{name: {"*"}}, want: http.CanonicalHeaderKey(name)})
 		}
 	}
+
 	for _, name := range []string{"Holdfast-Operation-Id", "Holdfast-Restore"} {
 		probes = append(probes, probe{header: http.Header{name: {"a", "b"}}, want: name})
 	}
@@ -66,7 +71,8 @@ func headerProbes(method, path string, parameters openapi3.Parameters) (probes [
 
 func bodyProbes(operation *openapi3.Operation, parameters openapi3.Parameters) []probe {
 	fields := map[string]bool{}
-	isCommand := parameters.GetByInAndName(openapi3.ParameterInHeader, "Holdfast-Operation-Id") != nil // each takes {}
+	// Every admin command accepts an empty JSON object, even if it documents no body.
+	isCommand := parameters.GetByInAndName(openapi3.ParameterInHeader, "Holdfast-Operation-Id") != nil
 	if operation.RequestBody != nil {
 		content := operation.RequestBody.Value.Content["application/json"]
 		if content == nil {
@@ -76,7 +82,12 @@ func bodyProbes(operation *openapi3.Operation, parameters openapi3.Parameters) [
 	} else if !isCommand {
 		return []probe{{body: "x", want: "no body"}, {body: "x", isChunked: true, want: "no body"}}
 	}
-	probes := []probe{{body: "{}{}", want: "after top-level value"}, {body: "{}]", want: "not valid JSON"}, {body: "null", want: "object"}}
+
+	probes := []probe{
+		{body: "{}{}", want: "after top-level value"},
+		{body: "{}]", want: "not valid JSON"},
+		{body: "null", want: "object"},
+	}
 	foreign := []string{"unknown", "lost", "confirm", "weight", "incarnation", "store_id"}
 	for name := range fields {
 		foreign = append(foreign, strings.ToUpper(name))
@@ -84,6 +95,7 @@ func bodyProbes(operation *openapi3.Operation, parameters openapi3.Parameters) [
 			probes = append(probes, probe{body: fmt.Sprintf(`{%q:null}`, name), want: "null"})
 		}
 	}
+
 	for _, name := range foreign {
 		if _, isField := fields[name]; !isField {
 			probes = append(probes, probe{body: fmt.Sprintf(`{%q:1}`, name), want: "unknown object member"})
@@ -105,11 +117,13 @@ func (p probe) check(t testing.TB, client *http.Client, method, url string) {
 	if p.isChunked {
 		r.TransferEncoding = []string{"chunked"}
 	}
+
 	response, err := client.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
+
 	var problem struct{ Detail string }
 	err = json.NewDecoder(response.Body).Decode(&problem)
 	if err != nil || response.StatusCode != http.StatusBadRequest || !strings.Contains(problem.Detail, p.want) {

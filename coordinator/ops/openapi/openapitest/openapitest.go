@@ -55,6 +55,7 @@ func CheckRoutes(t testing.TB, tag string, routes chi.Routes) {
 			}
 		}
 	}
+
 	err := chi.Walk(routes, func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
 		if method != http.MethodHead {
 			served[method+" "+strings.Replace(route, "*", "{key}", 1)] = true
@@ -64,20 +65,23 @@ func CheckRoutes(t testing.TB, tag string, routes chi.Routes) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	checkSame(t, "operations with tag "+tag, documented, served)
 }
 
-// PermissionOf returns the permission that a route requires of its callers. The document has the table of all permissions.
+// PermissionOf returns the permission that a route requires of its callers, according to the document.
 func PermissionOf(t testing.TB, method, route string) string {
 	t.Helper()
 	if method == http.MethodHead {
 		method = http.MethodGet
 	}
+
 	path := strings.Replace(route, "*", "{key}", 1)
 	item := Load(t).Paths.Value(path)
 	if item == nil || item.GetOperation(method) == nil {
 		t.Fatalf("coordinator/ops/openapi/openapi.yaml has no %s %s", method, path)
 	}
+
 	permission, _ := item.GetOperation(method).Extensions["x-permission"].(string)
 	if !slices.Contains([]string{"none", "any", "keys", "view", "operate", "backup", "admin"}, permission) {
 		t.Fatalf("coordinator/ops/openapi/openapi.yaml, %s %s: got x-permission %q", method, path, permission)
@@ -94,6 +98,7 @@ func CheckSchema(t testing.TB, name string, value any) {
 		t.Errorf("coordinator/ops/openapi/openapi.yaml has no schema %s", name)
 		return
 	}
+
 	documented := map[string]bool{}
 	served := map[string]bool{}
 	addProperties(schema.Value, documented)
@@ -101,7 +106,7 @@ func CheckSchema(t testing.TB, name string, value any) {
 	checkSame(t, "fields of schema "+name+" (true: required)", documented, served)
 }
 
-// addProperties adds the properties of a schema and of its parts. The values say which are required.
+// addProperties adds the properties of a schema and of its parts to all. Required properties map to true.
 func addProperties(schema *openapi3.Schema, all map[string]bool) {
 	for name := range schema.Properties {
 		all[name] = all[name] || slices.Contains(schema.Required, name)
@@ -114,7 +119,7 @@ func addProperties(schema *openapi3.Schema, all map[string]bool) {
 	}
 }
 
-// addFields adds the JSON fields of a struct. The values say which are always present.
+// addFields adds the JSON fields of a struct to all. Fields that are never omitted map to true.
 func addFields(structure reflect.Type, all map[string]bool) {
 	for field := range structure.Fields() {
 		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
@@ -132,6 +137,7 @@ func checkSame(t testing.TB, what string, documented, served map[string]bool) {
 	if maps.Equal(documented, served) {
 		return
 	}
+
 	differences := map[string]string{}
 	for name, want := range served {
 		if got, ok := documented[name]; !ok || got != want {
@@ -143,6 +149,7 @@ func checkSame(t testing.TB, what string, documented, served map[string]bool) {
 			differences[name] = "does not exist"
 		}
 	}
+
 	text, err := json.MarshalIndent(differences, "", "  ")
 	if err != nil {
 		t.Fatal(err)
