@@ -43,7 +43,7 @@ func readFiles(dir string, role Role) (f files, err error) {
 	if role != Client {
 		path := filepath.Join(dir, CAKeyFile)
 		if _, err := os.Lstat(path); err == nil {
-			return f, fmt.Errorf("%s is in the directory of a server: whoever has it can add nodes to the cluster. "+
+			return f, fmt.Errorf("%s is in the directory of a server: anyone with it can add nodes to the cluster. "+
 				"Move it to a safe place", path)
 		}
 	}

@@ -116,7 +116,7 @@ func AbortIfPaused(ctx context.Context) {
 var probes = []string{"/livez", "/readyz", "/startupz", "/syncz", "/metrics", "/v1/report"}
 
 var tooManyConnections = ErrorResponse{http.StatusTooManyRequests, "too-many-connections",
-	"this server has as many connections as it may have, or your address has as many as are still free; " +
+	"this server has reached its connection limit, or your address has used up its share; " +
 		"use fewer, or retry after Retry-After. Nothing was applied"}
 
 // Admit calls serve, or responds with 429 if the request exceeds the limit of its Listener.

@@ -100,7 +100,7 @@ const (
 		"or conditions in the body of a batch or a transaction"
 	retryAdvice = "a write of one key and a transaction take Idempotency-Key, " +
 		"and an admin command takes Holdfast-Operation-Id"
-	cursorAdvice = "only a GET of a watch takes it, and a POST has its cursor in the body"
+	cursorAdvice = "it applies only to the GET of a watch; with POST, send the cursor in the body"
 )
 
 // checkField rejects a header field that asks for something that the handler does not do. Other fields pass, because

@@ -15,7 +15,7 @@ func (d *diagnosis) checkBackups() {
 			Severity: Critical,
 			Title:    "The cluster serves no clients, because a restore is not complete.",
 			Runbook:  "A restore is not complete",
-			Detail: fmt.Sprintf("So far it has the keys of %s of backup %s.",
+			Detail: fmt.Sprintf("So far it has restored %s of backup %s.",
 				plural(r.Partitions, "partition", "partitions"), r.Backup),
 			ToDo: "Nothing, while `holdfast backup restore` runs. If the command has exited, rerun it: " +
 				"the restore continues, or the command says why it cannot.",

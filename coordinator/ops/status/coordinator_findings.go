@@ -63,7 +63,7 @@ func (d *diagnosis) checkLeader() {
 		Runbook:  "Most or all coordinators are down",
 		Detail:   "The partition map cannot change.",
 		Wait:     "Reads and writes continue.",
-		ToDo: "Wait a few seconds for the election. If it lasts, read the coordinators' logs, " +
+		ToDo: "Wait a few seconds for the election. If this persists, read the coordinators' logs, " +
 			"and check the network between them.",
 		Risk: "If a node fails or restarts now, its partitions serve nothing until a coordinator leads.",
 	}
@@ -98,13 +98,13 @@ func (d *diagnosis) checkLeader() {
 		f.Title = fmt.Sprintf("%s does not hear the leading coordinator, %s.", d.self, d.report.ID)
 		f.Detail = "The leader responds over HTTP, so this status may have an old partition map."
 		f.Wait = d.self + " keeps retrying."
-		f.ToDo = fmt.Sprintf("If it lasts, check the network from %s to the coordinators' peer addresses.", d.self)
+		f.ToDo = fmt.Sprintf("If this persists, check the network from %s to the coordinators' peer addresses.", d.self)
 		f.Risk = ""
 	case c.ID == "": // a coordinator that starts without a leader does not apply its log
 		f.Severity = Critical
 		f.Wait = "Running nodes keep serving, but a node that starts serves nothing."
 		f.Risk = ""
-		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. A node that runs knows more.",
+		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. Ask a running node instead.",
 			d.self)
 	case d.isAllServed():
 		f.Title += " All requests are served."
@@ -148,10 +148,10 @@ func (d *diagnosis) checkOwnMap() {
 		Severity: Warning,
 		Title:    d.self + " does not have the current partition map.",
 		Runbook:  "One coordinator lags or fails",
-		Detail:   "So this status may lack findings.",
+		Detail:   "This status may therefore be incomplete.",
 		Wait:     "A server that has just started gets the map within seconds.",
 		ToDo: fmt.Sprintf("Ask another server: `holdfast status --server ADDRESS`. "+
-			"If it lasts, check the disk and the network of %s.", d.self),
+			"If this persists, check the disk and the network of %s.", d.self),
 	}
 	if d.byID[partition.NodeID(d.self)] != nil {
 		f.Runbook = "A node is slow"
@@ -198,8 +198,8 @@ func (d *diagnosis) checkCoordinators() {
 		return fmt.Sprintf("Check the disk and the network of %s.", name)
 	})
 	add("coordinator-joins", "joining", "being added, without a vote so far.", func(name string) string {
-		return fmt.Sprintf("If it lasts, rerun `holdfast coordinators add` or `replace` to see what %s waits for, "+
-			"or run `holdfast coordinators remove %[1]s`.", name)
+		return fmt.Sprintf("If this persists, rerun `holdfast coordinators add` or `replace` "+
+			"to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
 	})
 
 	if n := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn("joining")); n > 0 && n%2 == 0 {

@@ -152,7 +152,7 @@ func (d *diagnosis) checkDiskSaturation() {
 				n.ID, 100*s.Reads)
 		}),
 		ToDo: "Add memory for the page cache, use disks with more IOPS, or add nodes. " +
-			"If a bulk load is the cause, wait for its end.",
+			"If a bulk load is the cause, wait for it to finish.",
 		Wait: "Reads of cached keys stay fast. Other requests are served at the rate of the disk.",
 		Risk: "With more load, requests that need the disk get status 429.",
 	})

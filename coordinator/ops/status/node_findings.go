@@ -307,7 +307,7 @@ func (d *diagnosis) checkPeerAddresses() {
 			return fmt.Sprintf("%s cannot connect to %s at %s.", list(n.UnreachableFrom), n.ID, n.PeerAddr)
 		}),
 		ToDo: fmt.Sprintf("Check the `--advertise-peer-addr` of %s, the firewall and the network.", list(cutOff)),
-		Wait: "The other nodes keep retrying. Primaries move to nodes that all reach; " +
+		Wait: "The other nodes keep retrying. Primaries move to nodes that everyone can reach; " +
 			"until then, requests that need the link fail.",
 	})
 }

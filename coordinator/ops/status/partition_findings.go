@@ -347,7 +347,7 @@ func (d *diagnosis) checkOtherPartitions() {
 		Severity: Warning,
 		Title:    "Replicas are catching up.",
 		Runbook:  "A replica does not catch up",
-		ToDo: "If it lasts, check the network between the nodes. `holdfast partitions` names the learners, " +
+		ToDo: "If this persists, check the network between the nodes. `holdfast partitions` names the learners, " +
 			"and `holdfast moves throttle RATE` lets them copy faster.",
 		Wait: "Each replica is in sync as soon as it has all writes.",
 	}

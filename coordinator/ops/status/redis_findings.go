@@ -112,7 +112,7 @@ func (d *diagnosis) checkUnsupportedCommands() {
 		Title:    fmt.Sprintf("Redis clients get the error UNSUPPORTED for %s.", list(slices.Sorted(maps.Keys(names)))),
 		Detail:   each(uses, func(u UnsupportedUse) string { return u.describe(counts[u]) }),
 		ToDo: "Find the application, and change its settings or its commands. " +
-			"The error that it gets has the details.",
+			"The error message that it receives explains the details.",
 		Wait: fmt.Sprintf("This note ends %s after the last rejection.", duration(UnsupportedLifetime)),
 		Risk: "An application that ignores the error runs without its cache, lock or rate limit.",
 	})

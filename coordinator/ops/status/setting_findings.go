@@ -49,7 +49,7 @@ func (d *diagnosis) checkRejections() {
 			Title:    fmt.Sprintf("The coordinators reject %s, because its settings do not match.", p.Name),
 			Detail:   fmt.Sprintf("%s That began %s.", sentence(p.Reason), d.ago(p.Since)),
 			ToDo: fmt.Sprintf("Correct the flags or the data directory of %s, and start it again. "+
-				"Its log has the reason too.", p.Name),
+				"Its log also explains the rejection.", p.Name),
 		}
 		if slices.Contains(d.coordinatorsIn("unreachable"), p.Name) {
 			f.Severity = Warning
@@ -142,7 +142,7 @@ func (d *diagnosis) checkSettings() {
 			Runbook:  movesRunbook,
 			Title: fmt.Sprintf("Min-in-sync %d does not hold yet for %s.",
 				m.Settings.MinInSync, plural(n, "partition", "partitions")),
-			ToDo: "Nothing, unless it lasts. `holdfast settings` shows what is left, and `holdfast moves` the copies.",
+			ToDo: "Nothing, unless this persists. `holdfast settings` and `holdfast moves` show the progress.",
 			Wait: "A partition gets a higher min-in-sync when its replicas are copied, " +
 				"and enough of them are in sync.",
 		})

@@ -128,7 +128,7 @@ func (d *diagnosis) checkUnplacedPartitions() {
 			"If nodes have zones, add the space in the zone that lacks it. " +
 			"`holdfast moves plan` names the nodes without space.",
 		Wait: "The copy begins as soon as it fits above a node's `--disk-headroom`.",
-		Risk: "Repairs and drains do not end. When disks are full, writes get status 507.",
+		Risk: "Repairs and drains cannot finish. When disks are full, writes get status 507.",
 	})
 }
 
