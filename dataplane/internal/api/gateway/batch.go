@@ -16,13 +16,14 @@ import (
 )
 
 const (
-	// firstReadSize is the largest value that a batch reads at once, in bytes. The batch learns the sizes of
-	// larger values, reserves memory for them, and reads them again.
+	// firstReadSize is the size in bytes of the largest value that a batch reads in its first round. For a larger
+	// value, the batch learns the size, reserves memory, and reads the value again.
 	firstReadSize = 4 << 10
-	// maxLargeValues limits these larger values together, in bytes.
+	// maxLargeValues limits the total size of those larger values, in bytes.
 	maxLargeValues = 16 << 20
-	// abandonedTime is how long the operations of a batch still count after its client has left. They are in the
-	// executors' inboxes, and impatient clients would otherwise fill those. Their end may never be reported.
+	// abandonedTime is how long the operations of a batch still count as running after its client has left. They
+	// remain in the executors' inboxes, which impatient clients could otherwise fill. A fixed time is used because
+	// their completion may never be reported.
 	abandonedTime = 2 * time.Second
 )
 
@@ -32,8 +33,8 @@ type batchRequest struct {
 	operations    []replica.Operation
 	conditions    []replica.Condition // the conditions of reads: replicas ignore them, so the gateway applies them
 	results       []batchResult
-	pending       []int  // these operations have no result yet
-	partitions    int    // the cluster has this many partitions
+	pending       []int  // the indices of the operations that still lack a result
+	partitions    int    // the number of partitions in the cluster
 	restore       string // the ID of the restore that sends the batch, or ""
 	reads         int
 	largeBytes    int  // the size of the response's values above firstReadSize
@@ -46,7 +47,7 @@ func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
 	req.fail(req.serve())
 }
 
-// serve responds, or returns a problem.
+// serve sends the response, or returns the problem that prevented it.
 func (req *batchRequest) serve() *problem {
 	if p := req.read(); p != nil {
 		return p
@@ -72,18 +73,22 @@ func (req *batchRequest) read() *problem {
 	return req.readBody(request.MaxBatchBytes)
 }
 
-// execute waits until the node may run more operations. Then it decodes the batch, and gets its results.
+// execute waits until the node may run more operations, and then decodes and runs the batch.
 func (req *batchRequest) execute() (p *problem) {
-	// Decoding is too costly for a batch that is rejected. Each operation has at least one opening brace.
+	// Decoding is too expensive to waste on a batch that is rejected, so the number of opening braces serves as an
+	// upper bound on the number of operations.
 	count := int64(min(max(1, bytes.Count(req.body.bytes, []byte("{"))), maxBatchOperations))
 	running := req.gateway.requests.RunningOperations
+
 	req.w.expectLongWait()
 	t := running.Add(nil)
 	isAdmitted := running.Reserve(req.r.Context(), t, count)
 	running.Remove(t)
 	if !isAdmitted {
-		return overloaded.with("this node runs too many operations of batches; retry after Retry-After. Nothing was applied")
+		return overloaded.with("this node runs too many operations of batches; " +
+			"retry after Retry-After. Nothing was applied")
 	}
+
 	defer func() {
 		if req.r.Context().Err() != nil {
 			time.AfterFunc(abandonedTime, func() { running.Release(count) })
@@ -103,15 +108,18 @@ func (req *batchRequest) execute() (p *problem) {
 	if !slices.ContainsFunc(req.operations, func(op replica.Operation) bool { return op.Action != replica.Get }) {
 		req.method = request.MethodReadBatch
 	}
+
 	req.results = make([]batchResult, len(req.operations))
 	if len(req.operations) == 0 {
 		return nil
 	}
-	if p = req.prepare(); p == nil {
-		req.run()
-		req.countResults()
+	if p = req.prepare(); p != nil {
+		return p
 	}
-	return p
+
+	req.run()
+	req.countResults()
+	return nil
 }
 
 // prepare finds the partitions of the operations, authorizes each operation, and reserves memory for the response.
@@ -120,28 +128,33 @@ func (req *batchRequest) prepare() *problem {
 	if p != nil {
 		return p
 	}
+
 	req.partitions = len(m.Partitions)
 	req.restore = req.r.Header.Get(headerRestore)
 	deadline := req.newDeadline(req.gateway.backend.Now())
 	s := req.session()
+
 	req.conditions = make([]replica.Condition, len(req.operations))
 	req.pending = make([]int, 0, len(req.operations))
 	for i := range req.operations {
 		op := &req.operations[i]
 		op.Partition = partition.Of(op.Key, len(m.Partitions))
 		op.Deadline = deadline
+
 		if p := denied(s.CheckKey(verbsFor(op.Action, isConditional(&op.Condition)), string(op.Key))); p != nil {
 			req.results[i] = problemResult(p)
 			continue
 		}
 		if op.Action == replica.Remember && req.restore == "" {
-			req.results[i] = problemResult(badOperation.with("only a restore may send the op remember. Nothing was applied"))
+			p := badOperation.with("only a restore may send the op remember. Nothing was applied")
+			req.results[i] = problemResult(p)
 			continue
 		}
 		if int64(len(op.Value)) > req.gateway.limits.MaxValueBytes {
 			req.results[i] = problemResult(valueTooLarge)
 			continue
 		}
+
 		if op.Action == replica.Get {
 			req.reads++
 			op.MaxValueSize = firstReadSize
@@ -152,6 +165,7 @@ func (req *batchRequest) prepare() *problem {
 		}
 		req.pending = append(req.pending, i)
 	}
+
 	if !req.reserveResponse(req.responseBytes()) {
 		return overloaded
 	}
@@ -171,7 +185,8 @@ func (req *batchRequest) run() {
 		req.pending = nil
 		req.runRound(running)
 
-		// The first round has released the memory of the body, so a slow client must not keep its contents.
+		// The first round has released the body's reservation, so drop the references to its contents. Otherwise a
+		// slow client would keep them in memory.
 		for i := range req.operations {
 			req.operations[i].Value = nil
 			req.operations[i].Condition = replica.Condition{}
@@ -185,8 +200,11 @@ func (req *batchRequest) runRound(indices []int) {
 	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
 	defer f.Finish()
 	f.Restore = req.restore
+
+	// Serve reads locally where possible. Those of large values are set aside until the end, so that the writes
+	// do not wait for their memory.
 	sent := make([]int, 0, len(indices))
-	large := map[int]replica.Response{} // these local reads need memory, for which the writes must not wait
+	large := map[int]replica.Response{}
 	for n, i := range indices {
 		op := &req.operations[i]
 		if op.Action == replica.Get {
@@ -199,10 +217,12 @@ func (req *batchRequest) runRound(indices []int) {
 				continue
 			}
 		}
+
 		f.Operations = slices.Grow(f.Operations, len(indices)-n)
 		f.Add(*op)
 		sent = append(sent, i)
 	}
+
 	f.Run(req.r.Context(), req.gateway.backend.Now())
 	for n, i := range sent {
 		req.take(i, &f.Operations[n].Decision)
@@ -239,29 +259,46 @@ func (req *batchRequest) valuesPermission(c *access.Caller) (err error) {
 	return err
 }
 
-// take notes the result of an operation, or reserves memory to read its value.
+// take records the result of operation i. If the replica omitted a large value that the client needs, take
+// schedules another read instead.
 func (req *batchRequest) take(i int, d *routing.Decision) {
 	op := &req.operations[i]
 	condition := &req.conditions[i]
-	if d.Verdict != routing.Responded || d.Response.OmittedSize == 0 || readStatus(condition, etagOf(&d.Response)) != http.StatusOK {
-		req.results[i] = newBatchResult(op, condition, d)
-		size := len(op.Value)
-		if op.Action == replica.Get && req.results[i].Status == http.StatusOK {
-			size = len(d.Response.Value)
-		}
-		activity.Count(req.gateway.requests.Activity, op.Key, activity.Operation{
-			Partition: op.Partition, Partitions: req.partitions, IsRead: op.Action == replica.Get, ValueBytes: size, From: req.r.RemoteAddr,
-		})
-		if op.Action != replica.Get && !req.session().MayRead(string(op.Key)) {
-			req.results[i].Existed = nil
-		}
+	isOmitted := d.Verdict == routing.Responded && d.Response.OmittedSize != 0
+	if isOmitted && readStatus(condition, etagOf(&d.Response)) == http.StatusOK {
+		req.readAgain(i, d.Response.OmittedSize)
 		return
 	}
-	before := req.largeBytes
-	req.largeBytes += d.Response.OmittedSize
-	if op.MaxValueSize > firstReadSize {
-		req.largeBytes -= op.MaxValueSize // the value has grown since
+
+	req.results[i] = newBatchResult(op, condition, d)
+	isRead := op.Action == replica.Get
+	if !isRead && !req.session().MayRead(string(op.Key)) {
+		req.results[i].Existed = nil
 	}
+
+	size := len(op.Value)
+	if isRead && req.results[i].Status == http.StatusOK {
+		size = len(d.Response.Value)
+	}
+	activity.Count(req.gateway.requests.Activity, op.Key, activity.Operation{
+		Partition:  op.Partition,
+		Partitions: req.partitions,
+		IsRead:     isRead,
+		ValueBytes: size,
+		From:       req.r.RemoteAddr,
+	})
+}
+
+// readAgain reserves memory for a value of the given size and adds operation i to the next round. The operation
+// fails if there is no room for the value.
+func (req *batchRequest) readAgain(i, size int) {
+	op := &req.operations[i]
+	before := req.largeBytes
+	req.largeBytes += size
+	if op.MaxValueSize > firstReadSize {
+		req.largeBytes -= op.MaxValueSize // the value has grown since an earlier round counted it
+	}
+
 	switch {
 	case req.largeBytes > maxLargeValues:
 		req.results[i] = problemResult(responseTooLarge)
@@ -271,7 +308,7 @@ func (req *batchRequest) take(i int, d *routing.Decision) {
 		req.results[i] = problemResult(overloaded)
 		req.largeBytes = before
 	default:
-		op.MaxValueSize = d.Response.OmittedSize
+		op.MaxValueSize = size
 		req.pending = append(req.pending, i)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"strconv"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -32,11 +31,11 @@ var errBodyTooLarge = errors.New("the body is larger than the limit")
 // body is a request body in memory.
 type body struct {
 	bytes    []byte
-	reserved int64 // the body holds these bytes of RequestMemory
+	reserved int64 // the body's share of RequestMemory, in bytes
 }
 
-// readBody reads a request body of up to limit bytes. The caller may lose its permissions during a slow body. So
-// readBody renews them, and the handler authorizes the keys afterwards.
+// readBody reads a request body of up to limit bytes. The caller may lose its permissions while a slow body
+// arrives, so readBody renews the session before the handler authorizes the keys.
 func (e *exchange) readBody(limit int64) *problem {
 	if err := (bodyReader{e, limit}).read(); err != nil {
 		return bodyProblem(err, limit)
@@ -56,8 +55,9 @@ func (e *exchange) handOverBody() (reserved int64) {
 
 func (e *exchange) releaseBody() { e.gateway.requests.RequestMemory.Release(e.handOverBody()) }
 
-// discardBody sends the response, and reads the rest of a body that got no memory. Many clients read the response only
-// after their last byte, so closing the connection earlier would turn a 429 into an unknown outcome.
+// discardBody flushes the response, and drains a body that was rejected for lack of memory. Many clients read the
+// response only after sending their last byte, so closing the connection earlier would turn a 429 into an unknown
+// outcome.
 func (e *exchange) discardBody() {
 	if e.hasUnreadBody && e.w.FlushError() == nil {
 		_ = http.NewResponseController(e.w).SetReadDeadline(time.Now().Add(discardTime))
@@ -68,10 +68,10 @@ func (e *exchange) discardBody() {
 // bodyReader reads the body of an exchange.
 type bodyReader struct {
 	*exchange
-	limit int64 // the body may have this many bytes
+	limit int64 // the maximum size of the body, in bytes
 }
 
-// read reads the body. The exchange holds the body's memory, also after an error.
+// read reads the body. The exchange keeps the body's reservation even if read fails.
 func (b bodyReader) read() error {
 	size := b.r.ContentLength
 	switch {
@@ -83,6 +83,7 @@ func (b bodyReader) read() error {
 		b.w.expectLongWait()
 		return b.readLarge()
 	}
+
 	b.w.expectWait(budget.MemoryTimeout + b.gateway.bodyTime(size))
 	if !b.reserveSmall(size) {
 		return overloaded
@@ -111,11 +112,13 @@ func (b bodyReader) readSmall() error {
 	startedAt := time.Now()
 	for rest := b.body.bytes; len(rest) > 0; {
 		arrived := int64(len(b.body.bytes) - len(rest))
-		_ = conn.SetReadDeadline(b.gateway.bodyDeadline(startedAt, arrived)) // if this fails, the server's ReadTimeout applies
+		// If the deadline cannot be set, the server's ReadTimeout applies.
+		_ = conn.SetReadDeadline(b.gateway.bodyDeadline(startedAt, arrived))
+
 		n, err := b.readPart(rest)
 		rest = rest[n:]
 		if err != nil && len(rest) > 0 {
-			return err // the deadline stays: net/http reads the rest of the body
+			return err // keep the deadline, because net/http drains the rest of the body
 		}
 	}
 	return nil
@@ -127,10 +130,11 @@ func (b bodyReader) readPart(part []byte) (n int, err error) {
 	if len(b.r.Header["Expect"]) == 0 {
 		return b.r.Body.Read(part)
 	}
+
 	limits := &b.gateway.limits
 	writeErr := b.w.within(limits.BodyStallTimeout+limits.WriteStallTimeout, func() error {
 		n, err = b.r.Body.Read(part)
-		return nil // the client still gets the response to an error of the read
+		return nil // a read error must not fail the writer, which still has to send the response
 	})
 	return n, cmp.Or(writeErr, err)
 }
@@ -138,11 +142,14 @@ func (b bodyReader) readPart(part []byte) (n int, err error) {
 // readLarge reads a large body, or one of unknown length.
 func (b bodyReader) readLarge() error {
 	conn := http.NewResponseController(b.w)
-	t := b.gateway.requests.RequestMemory.Add(func() { _ = conn.SetReadDeadline(aLongTimeAgo) }) // if this fails, the body's own deadline ends the read
+	t := b.gateway.requests.RequestMemory.Add(func() {
+		_ = conn.SetReadDeadline(aLongTimeAgo) // if this fails, the body's own deadline ends the read
+	})
+
 	err := b.readGrowing(t, conn)
 	if stopped := b.gateway.requests.RequestMemory.Remove(t); stopped {
-		// The whole body may have arrived just before. Even then the deadline may have failed a read of the
-		// connection, and net/http cancels this request and all later ones on such a connection.
+		// Even if the whole body arrived just in time, the expired deadline may have failed a read on the
+		// connection. net/http then cancels this request and all later ones, so the connection must be closed.
 		if !b.w.isHTTP2 {
 			b.w.Header()[headerConnection] = closeConnection
 		}
@@ -154,7 +161,7 @@ func (b bodyReader) readLarge() error {
 		b.w.Header()[headerConnection] = closeConnection
 		b.hasUnreadBody = true
 	}
-	return err // after an error the deadline stays: net/http reads the rest of the body
+	return err // an error keeps the deadline in place, because net/http drains the rest of the body
 }
 
 // readGrowing reads the body into a buffer that grows as the body arrives.
@@ -163,21 +170,25 @@ func (b bodyReader) readGrowing(t *budget.Transfer, conn *http.ResponseControlle
 	if b.r.ContentLength > 0 {
 		limit = b.r.ContentLength
 	}
+
 	for {
 		hasRoom := len(b.body.bytes) < cap(b.body.bytes)
 		if !hasRoom {
 			if int64(len(b.body.bytes)) == limit {
 				return expectEOF(b.r.Body)
 			}
-			t.IfNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) }) // the deadline must not pass while the body waits for memory
+			// The deadline must not expire while the body waits for memory.
+			t.IfNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) })
 			hasRoom = b.grow(t, limit)
 		}
 		t.IfNotStopped(func() {
-			_ = conn.SetReadDeadline(b.gateway.bodyDeadline(t.ActiveSince(), t.Transferred())) // if this fails, the server's ReadTimeout applies
+			// If the deadline cannot be set, the server's ReadTimeout applies.
+			_ = conn.SetReadDeadline(b.gateway.bodyDeadline(t.ActiveSince(), t.Transferred()))
 		})
 		if !hasRoom {
 			return overloaded
 		}
+
 		n, err := b.readPart(b.body.bytes[len(b.body.bytes):cap(b.body.bytes)])
 		b.body.bytes = b.body.bytes[:len(b.body.bytes)+n]
 		t.AddProgress(n)
@@ -190,18 +201,20 @@ func (b bodyReader) readGrowing(t *budget.Transfer, conn *http.ResponseControlle
 	}
 }
 
-// grow makes the buffer four times as large. After preallocateAfter bytes it makes the
-// buffer as large as the declared length.
+// grow quadruples the buffer, or extends it to the declared length once preallocateAfter bytes have arrived. It
+// reports whether the memory could be reserved.
 func (b bodyReader) grow(t *budget.Transfer, limit int64) bool {
 	size := max(4*int64(cap(b.body.bytes)), budget.SmallBodySize)
 	if size > limit || (b.r.ContentLength > 0 && len(b.body.bytes) >= preallocateAfter) {
 		size = limit
 	}
+
 	more := size - int64(cap(b.body.bytes))
 	if !b.gateway.requests.RequestMemory.Reserve(b.r.Context(), t, more) {
 		return false
 	}
 	b.body.reserved += more
+
 	grown := make([]byte, len(b.body.bytes), size)
 	copy(grown, b.body.bytes)
 	b.body.bytes = grown
@@ -221,9 +234,8 @@ func expectEOF(r io.Reader) error {
 	}
 }
 
-// bodyDeadline returns the deadline for the next bytes of a body that began at startedAt.
-// arrived is the number of its bytes so far. The next bytes must arrive within BodyStallTimeout,
-// and earlier if the body as a whole is slower than MinBodyRate.
+// bodyDeadline returns the deadline for the next bytes of a body, given when it began and how many bytes have
+// arrived. The deadline is BodyStallTimeout from now, or earlier if the body as a whole is slower than MinBodyRate.
 func (g *Gateway) bodyDeadline(startedAt time.Time, arrived int64) time.Time {
 	stall := time.Now().Add(g.limits.BodyStallTimeout)
 	if slowest := startedAt.Add(g.bodyTime(arrived)); slowest.Before(stall) {
@@ -232,7 +244,7 @@ func (g *Gateway) bodyDeadline(startedAt time.Time, arrived int64) time.Time {
 	return stall
 }
 
-// bodyTime returns how long a body of a size may take.
+// bodyTime returns how long a body of the given size may take to arrive.
 func (g *Gateway) bodyTime(size int64) time.Duration {
 	return g.limits.BodyStallTimeout + time.Duration(float64(size)/float64(g.limits.MinBodyRate)*float64(time.Second))
 }
@@ -251,7 +263,7 @@ func bodyProblem(err error, limit int64) *problem {
 	var network net.Error
 	switch {
 	case errors.Is(err, errBodyTooLarge):
-		return valueTooLarge.with("the body is too large; the limit is " + strconv.FormatInt(limit, 10) + " bytes. Nothing was applied")
+		return valueTooLarge.withf("the body is too large; the limit is %d bytes. Nothing was applied", limit)
 	case errors.Is(err, overloaded):
 		return overloaded
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &network) && network.Timeout():

@@ -8,16 +8,18 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 )
 
-// captureHandler returns the handler of the requests of backups. They do not count as requests for keys.
+// captureHandler returns the handler for the requests that backups send. These do not count as requests for keys.
 func (g *Gateway) captureHandler(call capture.Call) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		e := exchange{gateway: g, w: ownWriter(w), r: r, startedAt: time.Now()}
 		defer e.releaseBody()
+
 		e.setConnection()
 		if p := e.readBody(capture.MaxRequestBytes); p != nil {
 			p.write(w)
 			return
 		}
+
 		switch reply, err := call(r.Context(), e.body.bytes); {
 		case errors.Is(err, capture.ErrRejected):
 			badBody.with(err.Error()).write(w)
@@ -29,8 +31,8 @@ func (g *Gateway) captureHandler(call capture.Call) http.HandlerFunc {
 	}
 }
 
-// ownWriter returns the gateway's writer below those of the audit log and the memory limit. The response itself must
-// pass through them.
+// ownWriter unwraps the writers of the audit log and the memory limit, and returns the gateway's own. The response
+// must still be written to the outermost writer.
 func ownWriter(w http.ResponseWriter) *responseWriter {
 	for {
 		if own, ok := w.(*responseWriter); ok {

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"net/http"
-	"strconv"
 	"weak"
 
 	"github.com/go-chi/chi/v5"
@@ -13,9 +12,13 @@ import (
 )
 
 func (g *Gateway) getPartitions(w http.ResponseWriter, _ *http.Request) {
-	if m := g.requireMap(w); m != nil {
-		writeBody(w, jsonType, g.partitionsJSON.Get(weak.Make(m), func() []byte { return httpguard.MarshalJSON(mapjson.PartitionsOf(m)) }))
+	m := g.requireMap(w)
+	if m == nil {
+		return
 	}
+
+	encode := func() []byte { return httpguard.MarshalJSON(mapjson.PartitionsOf(m)) }
+	writeBody(w, jsonType, g.partitionsJSON.Get(weak.Make(m), encode))
 }
 
 func (g *Gateway) getPartition(w http.ResponseWriter, r *http.Request) {
@@ -23,6 +26,7 @@ func (g *Gateway) getPartition(w http.ResponseWriter, r *http.Request) {
 	if m == nil {
 		return
 	}
+
 	id, err := partition.ParseID(chi.URLParam(r, "id"))
 	switch {
 	case err != nil:
@@ -30,7 +34,7 @@ func (g *Gateway) getPartition(w http.ResponseWriter, r *http.Request) {
 	case len(m.Partitions) == 0:
 		unavailable.with(g.requests.NotPlacedReason()).write(w)
 	case int(id) >= len(m.Partitions):
-		noSuchPartition.with("the cluster has no " + id.String() + "; use 0 to " + strconv.Itoa(len(m.Partitions)-1)).write(w)
+		noSuchPartition.withf("the cluster has no %s; use 0 to %d", id, len(m.Partitions)-1).write(w)
 	default:
 		writeJSON(w, mapjson.PartitionOf(&m.Partitions[id]))
 	}
@@ -61,10 +65,12 @@ func (g *Gateway) getLocation(w http.ResponseWriter, r *http.Request) {
 		p.write(w)
 		return
 	}
+
 	m := g.requireMap(w)
 	if m == nil {
 		return
 	}
+
 	location, ok := mapjson.Locate(m, []byte(key))
 	if !ok {
 		unavailable.with(g.requests.NotPlacedReason()).write(w)

@@ -12,25 +12,30 @@ import (
 // foreignETag stands for ETags of other servers. No value has this ETag, because sequences start at 1.
 var foreignETag entry.ETag
 
+// maxForeignTags is the length beyond which a list of tags accepts no more copies of foreignETag.
+const maxForeignTags = 16
+
 // These are the two comparisons of RFC 9110, section 8.8.3.2.
 const (
 	compareStrong = false
 	compareWeak   = true
 )
 
-// parseETags parses the header lines of a condition: `*`, or a list of entity tags. Tags of
-// other servers become foreignETag. So do weak tags with strong comparison.
+// parseETags parses the header lines of a condition, which is either `*` or a list of entity tags. A tag that can
+// never match becomes foreignETag: one from another server, or a weak one under strong comparison.
 func parseETags(lines []string, weak bool) (tags []entry.ETag, star, ok bool) {
 	if len(lines) == 1 && strings.Trim(lines[0], " \t") == "*" {
 		return nil, true, true
 	}
+
 	for _, line := range lines {
 		rest := line
 		for {
-			rest = strings.TrimLeft(rest, " \t,") // lists may have empty elements
+			rest = strings.TrimLeft(rest, " \t,") // a list may contain empty elements
 			if rest == "" {
 				break
 			}
+
 			tag, isWeak, after, ok := cutETag(rest)
 			if !ok {
 				return nil, false, false
@@ -67,7 +72,7 @@ func hasWeakTag(lines []string) bool {
 	return false
 }
 
-// cutETag splits the first entity tag from a list. after begins with the comma.
+// cutETag splits the first entity tag from a list. The remainder is either empty or begins with a comma.
 func cutETag(s string) (tag string, weak bool, after string, ok bool) {
 	if after, found := strings.CutPrefix(s, "W/"); found {
 		weak = true
@@ -76,9 +81,10 @@ func cutETag(s string) (tag string, weak bool, after string, ok bool) {
 	if s == "" || s[0] != '"' {
 		return "", false, "", false
 	}
+
 	end := 1
 	for end < len(s) && s[end] != '"' {
-		if c := s[end]; c < 0x21 || c == 0x7f { // etagc of RFC 9110
+		if c := s[end]; c < 0x21 || c == 0x7f { // RFC 9110 allows neither spaces nor control characters
 			return "", false, "", false
 		}
 		end++
@@ -86,6 +92,7 @@ func cutETag(s string) (tag string, weak bool, after string, ok bool) {
 	if end == len(s) {
 		return "", false, "", false
 	}
+
 	tag = s[:end+1]
 	after = strings.TrimLeft(s[end+1:], " \t")
 	if after != "" && after[0] != ',' {
@@ -95,7 +102,9 @@ func cutETag(s string) (tag string, weak bool, after string, ok bool) {
 }
 
 func isConditional(c *replica.Condition) bool {
-	return c.IfMatchAny || c.IfNoneMatchAny || c.IfMatch != nil || c.IfNoneMatch != nil
+	hasIfMatch := c.IfMatchAny || c.IfMatch != nil
+	hasIfNoneMatch := c.IfNoneMatchAny || c.IfNoneMatch != nil
+	return hasIfMatch || hasIfNoneMatch
 }
 
 // readStatus evaluates the conditions of a GET for an existing value: 200, 304 or 412. RFC 9110
@@ -111,6 +120,3 @@ func readStatus(c *replica.Condition, tag entry.ETag) int {
 	}
 	return http.StatusOK
 }
-
-// maxForeignTags limits the tags in a condition that no value can have.
-const maxForeignTags = 16

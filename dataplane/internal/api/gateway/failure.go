@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
-// kindProblems has the problem, and so the status, for each kind of error.
+// kindProblems maps each kind of error to its problem, and thus to an HTTP status.
 var kindProblems = map[request.Kind]*problem{
 	request.KindUnavailable:      unavailable,
 	request.KindOutcomeUnknown:   outcomeUnknown,
@@ -22,7 +22,7 @@ func problemOf(err *request.Error) *problem {
 		return nil
 	}
 	p := kindProblems[err.Kind]
-	if p == overloaded { // the problem's own detail names Retry-After
+	if p == overloaded { // keep the default detail, which mentions Retry-After
 		return p
 	}
 	return p.with(err.Detail)
@@ -53,12 +53,14 @@ func (req *keyRequest) responseProblem(resp *replica.Response) *problem {
 	p := responseProblem(resp)
 	switch p {
 	case overloaded:
-		return p.with("a node with a replica of " + req.partition.id.String() + " is short of memory, or its disk is overloaded; retry after Retry-After. Nothing was applied")
+		return p.withf("a node with a replica of %s is short of memory, or its disk is overloaded; "+
+			"retry after Retry-After. Nothing was applied", req.partition.id)
 	case diskFull:
 		return p
 	case preconditionFailed:
 		p = req.conditionProblem(resp)
 	}
+
 	req.countServed()
 	return p
 }
@@ -69,7 +71,8 @@ func (req *keyRequest) conditionProblem(resp *replica.Response) *problem {
 		req.w.Header()[headerETag] = []string{etagOf(resp).String()}
 	}
 	if hasWeakTag(req.r.Header[headerIfMatch]) {
-		return preconditionFailed.with(`If-Match has a weak ETag (W/"..."), which never matches (RFC 9110, section 13.1.1); send the ETag without W/. Nothing was applied`)
+		return preconditionFailed.with(`If-Match has a weak ETag (W/"..."), which never matches ` +
+			"(RFC 9110, section 13.1.1); send the ETag without W/. Nothing was applied")
 	}
 	return preconditionFailed
 }
@@ -86,6 +89,7 @@ func (req *keyRequest) verdictProblem(o *request.Forwarded) *problem {
 		}
 		return unavailable.with(detail)
 	}
+
 	detail := o.Blame(outcomeUnknown.detail)
 	if len(req.r.Header[headerIdempotencyKey]) > 0 {
 		detail += ", or retry the request with its Idempotency-Key"

@@ -5,9 +5,9 @@
 // The gateway stores no data, and opens connections only to relay commands to a coordinator. Everything that goes
 // to other nodes passes through package request. DESIGN.md follows a request through the files.
 //
-// With authorization, addRoutes gives each route its permission. A handler authorizes each key that it has decoded
-// before it does anything else: denied(req.session().CheckKey(access.Write, key)) is the problem, or nil. A long
-// request calls exchange.follow, so that its context is cancelled when the caller loses the permission.
+// When authorization is on, addRoutes assigns each route its permission. A handler authorizes each key as soon as it
+// has decoded it, with a call such as denied(req.session().CheckKey(access.Write, key)). A long-running request
+// calls exchange.follow, so that its context is cancelled when the caller loses the permission.
 package gateway
 
 import (
@@ -75,7 +75,7 @@ type Gateway struct {
 	metrics      *gatewayMetrics
 	router       *chi.Mux
 	status       *status.Gatherer
-	keyRoutes    map[string]http.HandlerFunc // a handler for each method; the router has these routes too
+	keyRoutes    map[string]http.HandlerFunc // handlers by method, for requests that bypass the router
 	server       *server
 	initialReads *budget.Budget // counts reads, not bytes
 	watches      watches
@@ -86,7 +86,7 @@ type Gateway struct {
 	diskSaturation     func() status.DiskSaturation // nil without Options.DiskSaturation
 	keepAlivesDisabled atomic.Bool
 	partitionHeaders   atomic.Pointer[[][]string] // the values of Holdfast-Partition
-	// partitionsJSON caches the response of /v1/partitions: some MB for 16,384 partitions.
+	// partitionsJSON caches the response of /v1/partitions, which takes several MB with 16,384 partitions.
 	partitionsJSON httpguard.ResponseCache[weak.Pointer[partition.Map]]
 }
 
@@ -99,30 +99,41 @@ func New(o Options) (*Gateway, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	g := &Gateway{
-		backend: o.Backend, storage: o.StorageAdmin, version: o.Version, log: o.Logger, insecure: o.Insecure,
-		requests: o.Requests, limits: limits, certificates: o.Requests.Certificates, authorizer: o.Requests.Authorizer,
-		nodeHeader: []string{string(o.Backend.Self())},
-		guard:      httpguard.New(o.Hosts...),
-		origins:    newAllowedOrigins(o.Origins, o.Logger),
+		backend:        o.Backend,
+		requests:       o.Requests,
+		storage:        o.StorageAdmin,
+		version:        o.Version,
+		limits:         limits,
+		log:            o.Logger,
+		certificates:   o.Requests.Certificates,
+		insecure:       o.Insecure,
+		authorizer:     o.Requests.Authorizer,
+		sharedSettings: o.SharedSettings,
+		oldLocks:       o.OldLocks,
+		diskSaturation: o.DiskSaturation,
+		nodeHeader:     []string{string(o.Backend.Self())},
+		guard:          httpguard.New(o.Hosts...),
+		origins:        newAllowedOrigins(o.Origins, o.Logger),
 	}
+
 	var err error
 	if g.metrics, err = newMetrics(o.Registerer); err != nil {
 		return nil, fmt.Errorf("gateway metrics: %w", err)
 	}
+
 	g.initialReads = budget.New(int64(limits.MaxInitialReads), g.metrics.initialReads, g.metrics.readsRejected)
 	g.initialReads.IsCongested = g.requests.ConnLimiter.IsCongested
 	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
 	g.watches.setLimit(limits.MaxWatches)
-	g.sharedSettings = o.SharedSettings
-	g.oldLocks = o.OldLocks
-	g.diskSaturation = o.DiskSaturation
+
 	g.status = g.newGatherer(o)
 	g.addRoutes(o)
 	g.server = newServer(g)
 	return g, nil
 }
 
-// DisableKeepAlives closes each connection after its next response for a key. So clients move to
-// other nodes before this one stops.
+// DisableKeepAlives closes each connection after its next response for a key, so that clients move to other nodes
+// before this one stops.
 func (g *Gateway) DisableKeepAlives() { g.keepAlivesDisabled.Store(true) }

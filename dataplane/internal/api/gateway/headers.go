@@ -59,22 +59,24 @@ var (
 	noStoreNoTransform = []string{"no-store, no-transform"}
 	bufferingOff       = []string{"no"}
 
-	oneSecond     = []string{"1"}
-	valueTrue     = []string{"true"}
-	valueFalse    = []string{"false"}
-	valueUnknown  = []string{"unknown"}
-	rolePrimary   = []string{"primary"}
-	roleReplica   = []string{"replica"}
-	roleNone      = []string{"none"}
-	lengthStrings = func() (out [1024]string) {
-		for i := range out {
-			out[i] = strconv.Itoa(i)
-		}
-		return out
-	}()
+	oneSecond    = []string{"1"}
+	valueTrue    = []string{"true"}
+	valueFalse   = []string{"false"}
+	valueUnknown = []string{"unknown"}
+	rolePrimary  = []string{"primary"}
+	roleReplica  = []string{"replica"}
+	roleNone     = []string{"none"}
 )
 
-// formatLength formats a Content-Length. Small ones need no allocation.
+// lengthStrings contains the decimal forms of small lengths.
+var lengthStrings = func() (out [1024]string) {
+	for i := range out {
+		out[i] = strconv.Itoa(i)
+	}
+	return out
+}()
+
+// formatLength formats a Content-Length, without allocating if it is small.
 func formatLength(n int) string {
 	if n < len(lengthStrings) {
 		return lengthStrings[n]

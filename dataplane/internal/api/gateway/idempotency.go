@@ -12,12 +12,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// newIdempotency returns the two hashes by which replicas recognise a retried write (rule Q2).
-// They have 112 and 128 bits of SHA-256, because clients must not be able to make two
+// newIdempotency returns the two hashes by which replicas recognise a retried write (rule Q2): an ID, and a
+// fingerprint of the request. They use 112 and 128 bits of SHA-256, because clients must not be able to make two
 // different requests look the same.
 //
-// Callers with different roles get different IDs. The role, unlike the token, stays the same when a client
-// renews its token and retries the write.
+// The ID includes the caller's role, so that callers with different roles never share a result. Unlike the token,
+// the role stays the same when a client renews its token and retries the write.
 func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency {
 	var out entry.Idempotency
 	b := make([]byte, 0, 256) // the buffer stays on the stack; a write to the hash for each field would allocate
@@ -31,6 +31,7 @@ func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency 
 	b = appendField(append(b[:0], byte(op.Action)), op.Key)
 	h.Write(appendNumber(b, uint64(len(op.Value))))
 	h.Write(op.Value)
+
 	b = appendField(b[:0], op.Format)
 	b = appendNumber(b, uint64(op.TTL))
 	c := &op.Condition
@@ -43,14 +44,15 @@ func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency 
 			b = appendNumber(b, t.Sequence)
 		}
 	}
+
 	h.Write(b)
 	copy(out.Fingerprint[:], h.Sum(b[:0]))
 	return &out
 }
 
-// idempotencyScope returns what an Idempotency-Key belongs to: the key of a write, or the hash tag of a
-// transaction's home key. Without the tag, transactions of different users with equal Idempotency-Keys would get 422
-// if the transactions happen to be in one partition.
+// idempotencyScope returns the scope within which an Idempotency-Key must be unique: the key of a write, or the hash
+// tag of a transaction's home key. Without the tag, unrelated transactions with the same Idempotency-Key would fail
+// with 422 whenever they happened to share a partition.
 func idempotencyScope(op *replica.Operation) []byte {
 	if op.Transaction != nil {
 		return partition.HashTag(op.Transaction.HomeKey())
@@ -58,8 +60,8 @@ func idempotencyScope(op *replica.Operation) []byte {
 	return op.Key
 }
 
-// sortedETags returns the tags sorted and without duplicates. Their order in the header has no
-// meaning, so a retried request may have another order.
+// sortedETags returns the tags sorted and without duplicates. Their order in the header is irrelevant, and may
+// differ in a retry.
 func sortedETags(list []entry.ETag) []entry.ETag {
 	list = slices.Clone(list)
 	slices.SortFunc(list, func(a, b entry.ETag) int {
@@ -86,6 +88,6 @@ func b2i(b bool) int {
 // DELETE takes, and the ETags of later writes, would tell the caller whether the key had a value.
 func hideAbsence(op *replica.Operation) {
 	if op.Action == replica.Delete {
-		op.Idempotency = newIdempotency("", rand.Text(), op) // the results of such writes are remembered
+		op.Idempotency = newIdempotency("", rand.Text(), op) // an idempotent write is always logged
 	}
 }

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"fmt"
 	"net/http"
 	"strconv"
 
@@ -11,7 +10,7 @@ import (
 
 const maxBatchOperations = 1000
 
-// batchBody is the body of a request for several operations, which have no order.
+// batchBody is the body of a batch request. Its operations run in no particular order.
 type batchBody struct {
 	Operations []jsonOperation `json:"operations"`
 }
@@ -43,13 +42,22 @@ func writeResults(w *jsonWriter, results []batchResult) {
 	w.text("]}\n")
 }
 
-// batchMembers has the members that the operations of a batch may have.
+// batchMembers lists the optional members that each operation of a batch accepts.
 var batchMembers = map[string]members{
-	"get": conditionMembers, "put": valueMembers | ttlMembers | formatMembers | conditionMembers,
-	"delete": conditionMembers, "touch": memberTTL | conditionMembers, "remember": memberValueBase64 | memberTTL,
+	"get":      conditionMembers,
+	"put":      valueMembers | ttlMembers | formatMembers | conditionMembers,
+	"delete":   conditionMembers,
+	"touch":    memberTTL | conditionMembers,
+	"remember": memberValueBase64 | memberTTL,
 }
 
-var batchActions = map[string]replica.Action{"get": replica.Get, "put": replica.Put, "delete": replica.Delete, "touch": replica.Touch, "remember": replica.Remember}
+var batchActions = map[string]replica.Action{
+	"get":      replica.Get,
+	"put":      replica.Put,
+	"delete":   replica.Delete,
+	"touch":    replica.Touch,
+	"remember": replica.Remember,
+}
 
 // parseBatch returns the operations of a batch, without their partitions.
 func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
@@ -63,25 +71,29 @@ func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
 	if len(b.Operations) > maxBatchOperations {
 		return nil, tooManyOperations
 	}
+
 	operations = make([]replica.Operation, len(b.Operations))
 	seen := make(map[string]int, len(operations))
 	for i := range b.Operations {
 		if err := b.Operations[i].fill(&operations[i]); err != nil {
-			return nil, badOperation.with(fmt.Sprintf("operation %d is not valid: %v. Nothing was applied", i, err))
+			return nil, badOperation.withf("operation %d is not valid: %v. Nothing was applied", i, err)
 		}
+
 		if first, twice := seen[string(operations[i].Key)]; twice {
-			return nil, duplicateKey.with(fmt.Sprintf("operations %d and %d have the same key, and a batch has no order. Nothing was applied", first, i))
+			return nil, duplicateKey.withf("operations %d and %d have the same key, and a batch has no order. "+
+				"Nothing was applied", first, i)
 		}
 		seen[string(operations[i].Key)] = i
 	}
 	return operations, nil
 }
 
-// fill sets an operation of a batch.
+// fill validates o as an operation of a batch, and stores it in op.
 func (o *jsonOperation) fill(op *replica.Operation) (err error) {
 	if err = o.checkMembers(batchMembers); err != nil {
 		return err
 	}
+
 	op.Action = batchActions[o.Op]
 	if op.Key, err = o.jsonKey.bytes(); err != nil {
 		return err
@@ -91,12 +103,14 @@ func (o *jsonOperation) fill(op *replica.Operation) (err error) {
 			return err
 		}
 	}
+
 	if op.TTL, err = o.ttl(); err != nil {
 		return err
 	}
 	if op.Action == replica.Remember {
 		return splitResult(op)
 	}
+
 	op.KeepTTL = o.KeepTTL != nil
 	if op.Format, err = o.format(); err != nil {
 		return err
@@ -114,6 +128,7 @@ func newBatchResult(op *replica.Operation, condition *replica.Condition, d *rout
 	default:
 		return problemResult(unavailable)
 	}
+
 	resp := &d.Response
 	switch resp.Outcome {
 	case replica.Found:
@@ -140,8 +155,10 @@ func newBatchResult(op *replica.Operation, condition *replica.Condition, d *rout
 // foundResult returns the result of a read that found a value. status is the result of its conditions.
 func foundResult(resp *replica.Response, status int) batchResult {
 	if status == http.StatusOK {
-		return batchResult{Status: status, operationResult: valueResult(etagOf(resp), resp.Format, resp.ExpiresIn, resp.Value)}
+		value := valueResult(etagOf(resp), resp.Format, resp.ExpiresIn, resp.Value)
+		return batchResult{Status: status, operationResult: value}
 	}
+
 	out := batchResult{Status: status}
 	if status == http.StatusPreconditionFailed {
 		out = problemResult(preconditionFailed)

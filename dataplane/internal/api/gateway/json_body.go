@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// maxJSONElements limits each list while it is decoded. The real limits are lower: a list that is only a
-// little too long gets a better error afterwards.
+// maxJSONElements limits the length of each list during decoding. The real limits are lower, and are checked
+// afterwards with a more helpful error.
 const maxJSONElements = 10 * maxBatchOperations
 
 // parseJSONHeader parses the query and the header of a batch or a transaction.
@@ -25,10 +25,13 @@ func (e *exchange) parseJSONHeader() (idempotencyKey string, p *problem) {
 		return noIdempotencyKey, p
 	}
 	e.timeout = q.timeout
+
 	if idempotencyKey, p = parseIdempotencyKey(e.r.Header); p != nil {
 		return noIdempotencyKey, p
 	}
-	if p = denied(e.session().Check((*access.Caller).CheckAnyKey)); p != nil { // a caller without permissions gets no memory for a body
+
+	// A caller without any permissions must not be able to reserve memory for a body.
+	if p = denied(e.session().Check((*access.Caller).CheckAnyKey)); p != nil {
 		return noIdempotencyKey, p
 	}
 	return idempotencyKey, checkJSONType(e.r)
@@ -43,16 +46,16 @@ func checkJSONType(r *http.Request) *problem {
 }
 
 // rejectNull rejects null, and lists longer than maxJSONElements. A client that sends "if_match":null
-// has lost an ETag, and does not mean an unconditional write. rejectNull takes half the time of a large body, so
-// decodeJSON uses it only for bodies in which it may find something.
+// has lost an ETag, and does not mean an unconditional write. Because the check accounts for half the time of
+// decoding a large body, decodeJSON skips it for bodies that cannot fail it.
 var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
 	if d.PeekKind() == 'n' {
 		return errNull
 	}
 	if kind, n := d.StackIndex(d.StackDepth()); kind == '[' && n > maxJSONElements {
-		return errLongList // the list must not take memory first: "{}" is an operation of 112 bytes
+		return errLongList // fail early, because each "{}" decodes to an operation of 112 bytes
 	}
-	return errors.ErrUnsupported // the default applies
+	return errors.ErrUnsupported // fall back to the default decoding
 }))
 
 // decodeJSON decodes a body strictly.

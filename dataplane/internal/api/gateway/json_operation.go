@@ -28,6 +28,7 @@ func (k *jsonKey) bytes() (key []byte, err error) {
 	if k.Key != nil {
 		key = *k.Key
 	}
+
 	switch {
 	case k.Key != nil && k.KeyBase64 != nil:
 		return nil, errors.New("it has both key and key_base64; send one")
@@ -58,8 +59,8 @@ func (v *jsonValue) bytes() (value []byte, err error) {
 	return nil, errors.New("it has no value; add one, which may be empty")
 }
 
-// jsonOperation is an operation of a batch or a transaction. Its members have the names and formats of the
-// headers and parameters of a request for one key.
+// jsonOperation is an operation of a batch or a transaction. Its members mirror the names and formats of the
+// headers and parameters in a request for a single key.
 type jsonOperation struct {
 	Op string `json:"op"`
 	jsonKey
@@ -93,30 +94,45 @@ const (
 	conditionMembers = memberIfMatch | memberIfNoneMatch
 )
 
-// memberNames has the names in the order of the bits.
-var memberNames = [...]string{"value", "value_base64", "ttl", "keep_ttl", "content_type", "content_encoding", "if_match", "if_none_match", "delta"}
+// memberNames lists the names of the members in the order of their bits.
+var memberNames = [...]string{
+	"value", "value_base64",
+	"ttl", "keep_ttl",
+	"content_type", "content_encoding",
+	"if_match", "if_none_match",
+	"delta",
+}
 
-// members returns the optional members that the operation has.
+// members returns the optional members that are present in the operation.
 func (o *jsonOperation) members() (m members) {
-	for i, given := range [len(memberNames)]bool{
-		o.Value != nil, o.ValueBase64 != nil, o.TTL != nil, o.KeepTTL != nil, o.ContentType != nil, o.ContentEncoding != nil, o.IfMatch != nil, o.IfNoneMatch != nil, o.Delta != nil,
-	} {
-		if given {
+	present := [len(memberNames)]bool{
+		o.Value != nil, o.ValueBase64 != nil,
+		o.TTL != nil, o.KeepTTL != nil,
+		o.ContentType != nil, o.ContentEncoding != nil,
+		o.IfMatch != nil, o.IfNoneMatch != nil,
+		o.Delta != nil,
+	}
+
+	for i, isPresent := range present {
+		if isPresent {
 			m |= 1 << i
 		}
 	}
 	return m
 }
 
-// checkMembers rejects members that have no meaning for the operation. allowed has the meaningful members
-// of each operation that is allowed here.
+// checkMembers rejects an unknown operation, and members that do not apply to the operation. allowed maps each
+// valid operation to the members that it accepts.
 func (o *jsonOperation) checkMembers(allowed map[string]members) error {
 	meaningful, ok := allowed[o.Op]
 	if !ok {
-		return fmt.Errorf("op %s does not exist here; use one of %s", quoteInput(o.Op), strings.Join(slices.Sorted(maps.Keys(allowed)), ", "))
+		names := strings.Join(slices.Sorted(maps.Keys(allowed)), ", ")
+		return fmt.Errorf("op %s does not exist here; use one of %s", quoteInput(o.Op), names)
 	}
+
 	if other := o.members() &^ meaningful; other != 0 {
-		return fmt.Errorf("%s has no meaning for %s; leave it out", memberNames[bits.TrailingZeros16(uint16(other))], o.Op)
+		name := memberNames[bits.TrailingZeros16(uint16(other))]
+		return fmt.Errorf("%s has no meaning for %s; leave it out", name, o.Op)
 	}
 	return nil
 }
@@ -126,6 +142,7 @@ func (o *jsonOperation) ttl() (time.Duration, error) {
 	if o.KeepTTL != nil && (!*o.KeepTTL || o.TTL != nil) {
 		return 0, errors.New("keep_ttl can only be true, in a put without ttl")
 	}
+
 	if o.TTL == nil {
 		if o.Op == "touch" {
 			return 0, errors.New("a touch needs a ttl, such as 30s or none")
@@ -145,17 +162,17 @@ func (o *jsonOperation) format() (entry.Format, error) {
 	return newFormat(text(o.ContentType), text(o.ContentEncoding))
 }
 
-// condition returns the conditions, which have the format of the headers.
+// condition parses if_match and if_none_match, which use the same syntax as the headers.
 func (o *jsonOperation) condition() (c replica.Condition, err error) {
 	var ok bool
 	if o.IfMatch != nil {
 		if c.IfMatch, c.IfMatchAny, ok = parseETags([]string{*o.IfMatch}, compareStrong); !ok {
-			return c, errors.New("if_match " + quoteInput(*o.IfMatch) + " is not valid; use * or ETags in quotes")
+			return c, fmt.Errorf("if_match %s is not valid; use * or ETags in quotes", quoteInput(*o.IfMatch))
 		}
 	}
 	if o.IfNoneMatch != nil {
 		if c.IfNoneMatch, c.IfNoneMatchAny, ok = parseETags([]string{*o.IfNoneMatch}, compareWeak); !ok {
-			return c, errors.New("if_none_match " + quoteInput(*o.IfNoneMatch) + " is not valid; use * or ETags in quotes")
+			return c, fmt.Errorf("if_none_match %s is not valid; use * or ETags in quotes", quoteInput(*o.IfNoneMatch))
 		}
 	}
 	return c, nil
@@ -163,7 +180,7 @@ func (o *jsonOperation) condition() (c replica.Condition, err error) {
 
 // operationResult is the result of an operation of a batch or a transaction.
 type operationResult struct {
-	Existed         *bool  // the key had a value before
+	Existed         *bool  // whether the key existed before the operation
 	ETag            string // the ETag of the current value
 	ContentType     string
 	ContentEncoding string

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -18,7 +17,7 @@ type transactionBody struct {
 	ReturnCurrent bool            `json:"return_current,omitempty"`
 }
 
-// jsonCheck is a check of a transaction. It has one of etag, absent, exists and value.
+// jsonCheck is a check of a transaction. Exactly one of etag, absent, exists and value must be set.
 type jsonCheck struct {
 	jsonKey
 	ETag   *string `json:"etag,omitempty"`
@@ -27,13 +26,21 @@ type jsonCheck struct {
 	jsonValue
 }
 
-// transactionMembers has the members that the operations of a transaction may have.
+// transactionMembers lists the optional members that each operation of a transaction accepts.
 var transactionMembers = map[string]members{
-	"get": 0, "put": valueMembers | ttlMembers | formatMembers, "delete": 0, "touch": memberTTL, "increment": memberDelta | memberTTL | formatMembers,
+	"get":       0,
+	"put":       valueMembers | ttlMembers | formatMembers,
+	"delete":    0,
+	"touch":     memberTTL,
+	"increment": memberDelta | memberTTL | formatMembers,
 }
 
 var transactionActions = map[string]transaction.Action{
-	"get": transaction.Get, "put": transaction.Put, "delete": transaction.Delete, "touch": transaction.Touch, "increment": transaction.Increment,
+	"get":       transaction.Get,
+	"put":       transaction.Put,
+	"delete":    transaction.Delete,
+	"touch":     transaction.Touch,
+	"increment": transaction.Increment,
 }
 
 // parseTransaction parses and checks the body of a request for a transaction.
@@ -45,38 +52,23 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
 	if max(len(j.Checks), len(j.Then), len(j.Else)) > transaction.MaxKeys {
 		return nil, tooManyOperations
 	}
+
 	t = &transaction.Transaction{ReturnCurrent: j.ReturnCurrent, Checks: make([]transaction.Check, len(j.Checks))}
-	invalid := func(name string, i int, err error) (*transaction.Transaction, *problem) {
-		return nil, badOperation.with(fmt.Sprintf("%s[%d] is not valid: %v. Nothing was applied", name, i, err))
-	}
 	for i := range j.Checks {
 		if err := j.Checks[i].fill(&t.Checks[i]); err != nil {
-			return invalid("checks", i, err)
+			return nil, invalidItem("checks", i, err)
 		}
 	}
-	for _, b := range []struct {
-		name string
-		from []jsonOperation
-		to   *[]transaction.Op
-	}{{"then", j.Then, &t.Then}, {"else", j.Else, &t.Else}} {
-		branch := make([]transaction.Op, len(b.from))
-		writes := map[string]int{}
-		for i := range branch {
-			if err := b.from[i].fillTransaction(&branch[i]); err != nil {
-				return invalid(b.name, i, err)
-			}
-			if branch[i].Writes() != branch[0].Writes() {
-				return nil, getInWritingBranch
-			}
-			if first, twice := writes[string(branch[i].Key)]; twice && branch[i].Writes() {
-				return nil, duplicateKey.with(fmt.Sprintf("%s[%d] and %s[%d] write the same key; write it once. Nothing was applied", b.name, first, b.name, i))
-			}
-			writes[string(branch[i].Key)] = i
-		}
-		*b.to = branch
+	if t.Then, p = parseBranch("then", j.Then); p != nil {
+		return nil, p
 	}
+	if t.Else, p = parseBranch("else", j.Else); p != nil {
+		return nil, p
+	}
+
 	if t.ReturnCurrent && transaction.Writes(t.Else) {
-		return nil, getInWritingBranch.with("return_current returns a value, and else writes; remembered results must be small. Nothing was applied")
+		return nil, getInWritingBranch.with("return_current returns a value, and else writes; " +
+			"remembered results must be small. Nothing was applied")
 	}
 	if t.ItemCount() == 0 {
 		return nil, badOperation.with("the transaction has no keys; add checks or operations")
@@ -84,39 +76,69 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
 	return t, nil
 }
 
-// checkKeys checks that the transaction has not too many keys for a cluster version.
+// parseBranch converts the operations of the named branch. A branch either only reads or only writes, and it
+// writes each key at most once.
+func parseBranch(name string, operations []jsonOperation) ([]transaction.Op, *problem) {
+	branch := make([]transaction.Op, len(operations))
+	seen := map[string]int{}
+	for i := range branch {
+		op := &branch[i]
+		if err := operations[i].fillTransaction(op); err != nil {
+			return nil, invalidItem(name, i, err)
+		}
+
+		if op.Writes() != branch[0].Writes() {
+			return nil, getInWritingBranch
+		}
+		if first, twice := seen[string(op.Key)]; twice && op.Writes() {
+			return nil, duplicateKey.withf("%s[%d] and %s[%d] write the same key; write it once. Nothing was applied",
+				name, first, name, i)
+		}
+		seen[string(op.Key)] = i
+	}
+	return branch, nil
+}
+
+func invalidItem(list string, index int, err error) *problem {
+	return badOperation.withf("%s[%d] is not valid: %v. Nothing was applied", list, index, err)
+}
+
+// checkKeys rejects a transaction with more keys than cluster version v allows.
 func checkKeys(t *transaction.Transaction, v partition.ClusterVersion) *problem {
 	limit := transaction.MaxKeysAt(v)
 	if t.ItemCount() <= limit {
 		return nil
 	}
+
 	distinct := map[string]struct{}{}
 	for key := range t.Keys {
 		distinct[string(key)] = struct{}{}
 	}
 	if count := max(len(distinct), len(t.Checks), len(t.Then), len(t.Else)); count > limit {
-		return tooManyOperations.with(fmt.Sprintf("the transaction has %d keys; it may have %s. Nothing was applied", count, request.DescribeMaxKeys(limit)))
+		return tooManyOperations.withf("the transaction has %d keys; it may have %s. Nothing was applied",
+			count, request.DescribeMaxKeys(limit))
 	}
 	return nil
 }
 
+// fill validates the check, and stores it in c.
 func (j *jsonCheck) fill(c *transaction.Check) (err error) {
 	if c.Key, err = j.jsonKey.bytes(); err != nil {
 		return err
 	}
+
 	conditions := 0
-	for _, condition := range []struct {
-		given bool
-		is    transaction.Condition
-	}{
-		{j.ETag != nil, transaction.HasETag}, {j.Absent != nil, transaction.Absent}, {j.Exists != nil, transaction.Exists},
-		{j.Value != nil || j.ValueBase64 != nil, transaction.HasValue},
-	} {
-		if condition.given {
+	setIf := func(isPresent bool, condition transaction.Condition) {
+		if isPresent {
 			conditions++
-			c.Condition = condition.is
+			c.Condition = condition
 		}
 	}
+	setIf(j.ETag != nil, transaction.HasETag)
+	setIf(j.Absent != nil, transaction.Absent)
+	setIf(j.Exists != nil, transaction.Exists)
+	setIf(j.Value != nil || j.ValueBase64 != nil, transaction.HasValue)
+
 	switch {
 	case conditions != 1:
 		return errors.New("use one of etag, absent, exists and value")
@@ -130,15 +152,17 @@ func (j *jsonCheck) fill(c *transaction.Check) (err error) {
 	return err
 }
 
-// fillTransaction sets an operation of a transaction.
+// fillTransaction validates o as an operation of a transaction, and stores it in to.
 func (o *jsonOperation) fillTransaction(to *transaction.Op) (err error) {
 	if err = o.checkMembers(transactionMembers); err != nil {
 		return err
 	}
+
 	to.Action = transactionActions[o.Op]
 	if to.Key, err = o.jsonKey.bytes(); err != nil {
 		return err
 	}
+
 	switch to.Action {
 	case transaction.Put:
 		if to.Value, err = o.jsonValue.bytes(); err != nil {
@@ -151,6 +175,7 @@ func (o *jsonOperation) fillTransaction(to *transaction.Op) (err error) {
 		to.Delta = *o.Delta
 	default:
 	}
+
 	if to.TTL, err = o.ttl(); err != nil {
 		return err
 	}

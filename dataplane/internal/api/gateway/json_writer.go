@@ -15,7 +15,7 @@ const (
 	// minJSONBuffer is how many bytes of JSON a response may collect without reserved memory.
 	minJSONBuffer = 8 << 10
 	// valuePiece is how many bytes of a value are encoded at a time. It is a multiple of 3, so that pieces in base64
-	// have no padding.
+	// need no padding.
 	valuePiece = 3 << 10
 )
 
@@ -23,7 +23,7 @@ const (
 // of values, so a whole response would need far more memory than was reserved for its data.
 type jsonWriter struct {
 	buffer  []byte // the text that has not been sent
-	flushAt int    // the buffer is sent when it has this many bytes
+	flushAt int    // the length at which the buffer is sent
 	send    func([]byte) error
 	err     error // the first error of send
 }
@@ -114,7 +114,7 @@ func appendOptional(to []byte, name, text string) []byte {
 	return appendString(append(to, ','), name, []byte(text), true)
 }
 
-// appendEncoded appends what stands between the quotes of a JSON string.
+// appendEncoded appends s as the contents of a JSON string, without the quotes.
 func appendEncoded(to, s []byte, asText bool) []byte {
 	start := len(to)
 	switch {
@@ -127,27 +127,31 @@ func appendEncoded(to, s []byte, asText bool) []byte {
 	default:
 		to, _ = jsontext.AppendQuote(to, s) // AppendQuote fails only if s is not UTF-8
 	}
+
+	// Remove the quotes that both encoders add.
 	return append(to[:start], to[start+1:len(to)-1]...)
 }
 
-// isText reports whether a value is text in JSON. Base64 is for values that are not UTF-8, and for those
-// with so many control characters that base64 is shorter: JSON needs six bytes for most of them.
+// isText reports whether a value should be sent as a JSON string rather than in base64. The value must be UTF-8, and
+// its control characters, most of which take five extra bytes each, must cost no more than the third that base64 adds.
 func isText(value []byte) bool {
 	controls := 0
 	for _, c := range value {
-		if c < ' ' && c != '\n' && c != '\t' && c != '\r' {
+		hasShortEscape := c == '\n' || c == '\t' || c == '\r'
+		if c < ' ' && !hasShortEscape {
 			controls++
 		}
 	}
 	return 5*controls <= len(value)/3 && utf8.Valid(value)
 }
 
-// isPlain reports whether a text is ASCII, and the same in JSON. It looks at 8 bytes at a time.
+// isPlain reports whether s is ASCII that needs no escaping in JSON. It examines 8 bytes at a time.
 func isPlain(s []byte) bool {
 	const (
 		ones = 0x0101010101010101
 		high = 0x80 * ones // the highest bit of each byte
 	)
+
 	for ; len(s) >= 8; s = s[8:] {
 		// A subtraction sets the highest bit of the first byte that is smaller than the subtrahend.
 		eight := binary.LittleEndian.Uint64(s)
@@ -158,8 +162,10 @@ func isPlain(s []byte) bool {
 			return false
 		}
 	}
+
 	for _, c := range s {
-		if c < ' ' || c == '"' || c == '\\' || c >= utf8.RuneSelf {
+		needsEscape := c < ' ' || c == '"' || c == '\\'
+		if needsEscape || c >= utf8.RuneSelf {
 			return false
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,12 +31,13 @@ func (g *Gateway) list(w http.ResponseWriter, r *http.Request) {
 	req.fail(req.serve())
 }
 
-// serve responds, or returns a problem. It authorizes the whole prefix, and follows the caller's permissions while the list
-// is sent.
+// serve sends the list, or returns the problem that prevented it. It authorizes the whole prefix, and stops if the
+// caller loses the permission while the list is being sent.
 func (req *listRequest) serve() (p *problem) {
 	if req.query, p = req.gateway.parseListQuery(req.r); p != nil {
 		return p
 	}
+
 	needed := listPermission(&req.query.Query)
 	if p = denied(req.session().Check(needed)); p != nil {
 		return p
@@ -45,6 +47,7 @@ func (req *listRequest) serve() (p *problem) {
 		w := req.w
 		defer context.AfterFunc(req.r.Context(), func() { w.endWithin(lastLineTimeout) })()
 	}
+
 	if acceptsLines(req.r) {
 		return req.stream()
 	}
@@ -56,21 +59,25 @@ func (req *listRequest) serve() (p *problem) {
 	return nil
 }
 
-// stream sends all keys, one on each line, page by page. Only a problem of the first page has a status. Later
-// ones are reported in the last line.
+// stream sends all keys, one per line, page by page. Only a problem with the first page can be reported as an HTTP
+// status. Later ones are reported in the last line.
 func (req *listRequest) stream() *problem {
 	if req.r.URL.Query().Has("limit") {
-		return badLimit.with("a response in application/x-ndjson has all keys; leave out limit, or ask for a page in application/json")
+		return badLimit.with("a response in application/x-ndjson has all keys; " +
+			"leave out limit, or ask for a page in application/json")
 	}
-	req.query.Limit = maxListLimit // each page begins with a search in every partition
+
+	req.query.Limit = maxListLimit // large pages are cheaper, because each one searches every partition
 	page, p := req.next()
 	if p != nil {
 		return p
 	}
+
 	req.setConnection()
 	h := req.w.Header()
 	h[headerCacheControl] = noStore
 	h[headerContentType] = linesType
+
 	req.outcome = request.OutcomeTruncated
 	for ; p == nil; page, p = req.next() {
 		if req.write(&page) != nil {
@@ -82,7 +89,9 @@ func (req *listRequest) stream() *problem {
 			return nil
 		}
 	}
-	_, _ = req.w.Write(httpguard.MarshalJSON(endLine{Error: p.errorResponse().Problem(), listNext: newListNext(req.query.After)})) // if the write fails, the client has gone
+
+	last := endLine{Error: p.errorResponse().Problem(), listNext: newListNext(req.query.After)}
+	_, _ = req.w.Write(httpguard.MarshalJSON(last)) // if the write fails, the client has gone
 	return nil
 }
 
@@ -92,11 +101,17 @@ func (req *listRequest) next() (page listing.Page, p *problem) {
 	if p = lostPermission(req.r.Context()); p != nil {
 		return page, p
 	}
+
 	page, p = req.readPage()
-	if p = cmp.Or(lostPermission(req.r.Context()), p); p == nil && len(page.Items) > 0 {
-		req.query.After = bytes.Clone(page.Items[len(page.Items)-1].Name) // the name would keep its page in memory
+	if p = cmp.Or(lostPermission(req.r.Context()), p); p != nil {
+		return page, p
 	}
-	return page, p
+
+	if len(page.Items) > 0 {
+		// Copy the name, which would otherwise keep its whole page in memory.
+		req.query.After = bytes.Clone(page.Items[len(page.Items)-1].Name)
+	}
+	return page, nil
 }
 
 func (req *listRequest) readPage() (page listing.Page, p *problem) {
@@ -104,6 +119,7 @@ func (req *listRequest) readPage() (page listing.Page, p *problem) {
 	if _, p = req.servingMap(); p != nil {
 		return page, p
 	}
+
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
 	defer cancel()
 	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.hold)
@@ -121,7 +137,8 @@ func (req *listRequest) hold(bytes int) bool {
 // write sends the current page. If the budget stops the response, the client gets a truncated list and a closed
 // connection.
 func (req *listRequest) write(page *listing.Page) error {
-	defer req.gateway.requests.ResponseMemory.RestartClock(req.memory, nil) // the read of the next page does not count
+	// The time that the node takes to read the next page must not count against the client.
+	defer req.gateway.requests.ResponseMemory.RestartClock(req.memory, nil)
 	req.beginSending()
 
 	w := newJSONWriter(page.Bytes(), req.send)
@@ -143,7 +160,7 @@ const (
 type listQuery struct {
 	listing.Query
 	timeout   time.Duration
-	confirmed bool // the query has confirm=all
+	confirmed bool // the query contains confirm=all
 }
 
 // parseListQuery parses the query of a request for many keys. It rejects unknown parameters: if it ignored a
@@ -153,10 +170,13 @@ func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 	q.timeout = g.limits.DefaultTimeout
 	q.Limit = defaultListLimit
 	q.MaxBytes = request.MaxNodePage
+
 	values, p := queryValues(r)
 	if p != nil {
 		return q, p
 	}
+
+	isDeletion := r.Method == http.MethodDelete
 	texts := map[string]*[]byte{"prefix": &q.Prefix, "after": &q.After, "delimiter": &q.Delimiter}
 	for name, list := range values {
 		var err error
@@ -178,19 +198,22 @@ func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 			if q.Limit, err = strconv.Atoi(value); err != nil || q.Limit < 1 || q.Limit > maxListLimit {
 				return q, badLimit
 			}
-		case name == "values" && r.Method != http.MethodDelete && (value == "true" || value == "false"):
+		case name == "values" && !isDeletion && slices.Contains([]string{"true", "false"}, value):
 			q.Values = value == "true"
-		case name == "consistency" && r.Method != http.MethodDelete && (value == "stale" || value == "linearizable"):
+		case name == "consistency" && !isDeletion && slices.Contains([]string{"stale", "linearizable"}, value):
 			q.Stale = value == "stale"
-		case name == "confirm" && r.Method == http.MethodDelete && value == "all":
+		case name == "confirm" && isDeletion && value == "all":
 			q.confirmed = true
 		default:
-			return q, badParameter.with("unknown query parameter " + quoteInput(name) + ", or bad value " + quoteInput(value) +
-				"; use prefix, after, delimiter, limit, values=true, consistency=stale or timeout; for DELETE only prefix, after, limit, confirm=all or timeout")
+			return q, badParameter.withf("unknown query parameter %s, or bad value %s; "+
+				"use prefix, after, delimiter, limit, values=true, consistency=stale or timeout; "+
+				"for DELETE only prefix, after, limit, confirm=all or timeout", quoteInput(name), quoteInput(value))
 		}
 	}
+
 	if q.confirmed && (values.Has("prefix") || values.Has("prefix_base64")) {
-		return q, badParameter.with("confirm=all deletes all keys, and takes no prefix. Leave out one of them. Nothing was applied")
+		return q, badParameter.with("confirm=all deletes all keys, and takes no prefix. " +
+			"Leave out one of them. Nothing was applied")
 	}
 	return q, nil
 }

@@ -18,20 +18,19 @@ import (
 
 // deletedKeys is the response to a deletion of many keys.
 type deletedKeys struct {
-	Deleted int64 `json:"deleted"` // this many keys had a value
+	Deleted int64 `json:"deleted"` // the number of keys that existed
 	listNext
 }
 
-// deletePrefix deletes the next keys with a prefix: as many as the limit says. The client sends the
-// next request with the returned position, until there is none. After an error some keys may be
-// deleted, and the client can retry the request.
+// deletePrefix deletes one page of the keys with a prefix. The client repeats the request with the returned position
+// until none is returned. After an error, some of the keys may have been deleted, and the request is safe to retry.
 func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
 	req := listRequest{exchange: g.newExchange(w, r, request.MethodDeletePrefix)}
 	defer req.finish()
 	req.fail(req.serveDeletion())
 }
 
-// serveDeletion responds, or returns a problem.
+// serveDeletion deletes the keys and sends the response, or returns the problem that prevented it.
 func (req *listRequest) serveDeletion() (p *problem) {
 	if p = req.parseDeletion(); p != nil {
 		return p
@@ -39,15 +38,19 @@ func (req *listRequest) serveDeletion() (p *problem) {
 	if p = req.authorizeDeletion(); p != nil {
 		return p
 	}
+
 	var counts deletionCounts
 	defer func() { req.noteDeletion(counts.deleted, p != nil) }()
+
 	page, p := req.next()
 	if p != nil {
 		return p
 	}
-	if p = req.authorizeDeletion(); p != nil { // the list may have waited for partitions
+	// Authorize again, because the list may have waited a long time for its partitions.
+	if p = req.authorizeDeletion(); p != nil {
 		return p
 	}
+
 	if !req.reserveResponse(page.Bytes() + itemBytesOf(len(page.Items))) {
 		return overloaded
 	}
@@ -55,6 +58,7 @@ func (req *listRequest) serveDeletion() (p *problem) {
 	if p = counts.problem(len(page.Items)); p != nil {
 		return p
 	}
+
 	out := deletedKeys{Deleted: counts.deleted}
 	if page.More {
 		out.listNext = newListNext(req.query.After)
@@ -65,12 +69,16 @@ func (req *listRequest) serveDeletion() (p *problem) {
 	return nil
 }
 
-// noteDeletion notes the request for the cluster's events.
+// noteDeletion records the deletion, so that it appears among the cluster's events.
 func (req *listRequest) noteDeletion(keys int64, hasFailed bool) {
 	g := req.gateway
 	g.requests.Deletions.Add(request.DeletedRange{
-		Caller: req.session().Name(), Address: g.authorizer.ClientAddress(req.r), Prefix: string(req.query.Prefix), Keys: keys, HasFailed: hasFailed,
-		Took: time.Since(req.startedAt),
+		Caller:    req.session().Name(),
+		Address:   g.authorizer.ClientAddress(req.r),
+		Prefix:    string(req.query.Prefix),
+		Keys:      keys,
+		HasFailed: hasFailed,
+		Took:      time.Since(req.startedAt),
 	})
 }
 
@@ -98,7 +106,7 @@ func (req *listRequest) authorizeDeletion() *problem {
 
 // deletionCounts count the keys of a deletion by their outcomes.
 type deletionCounts struct {
-	deleted                          int64 // this many keys had a value
+	deleted                          int64 // the number of keys that existed
 	unknown, unavailable, overloaded int
 }
 
@@ -109,9 +117,11 @@ func (c *deletionCounts) problem(keys int) *problem {
 	case c.unknown > 0:
 		return outcomeUnknown.with(failed + " may not be deleted; retry the request")
 	case c.unavailable > 0:
-		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; retry the request")
+		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; " +
+			"retry the request")
 	case c.overloaded > 0:
-		return overloaded.with(failed + " were not deleted, because a node is short of memory or its disk is overloaded; retry the request after Retry-After")
+		return overloaded.with(failed + " were not deleted, because a node is short of memory " +
+			"or its disk is overloaded; retry the request after Retry-After")
 	}
 	return nil
 }
@@ -122,16 +132,24 @@ func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout t
 	if m == nil { // the node was fenced after the list
 		return deletionCounts{unavailable: len(items)}
 	}
+
 	f := g.requests.AcquireForwarder(0)
 	now := g.backend.Now()
 	defer f.Finish()
 	httpguard.AbortIfPaused(ctx)
+
 	f.Operations = slices.Grow(f.Operations, len(items))
 	for i := range items {
 		key := items[i].Name
-		f.Add(replica.Operation{Action: replica.Delete, Partition: partition.Of(key, len(m.Partitions)), Key: key, Deadline: now.Add(timeout)})
+		f.Add(replica.Operation{
+			Action:    replica.Delete,
+			Partition: partition.Of(key, len(m.Partitions)),
+			Key:       key,
+			Deadline:  now.Add(timeout),
+		})
 	}
 	f.Run(ctx, now)
+
 	for i := range f.Operations {
 		switch d := &f.Operations[i].Decision; {
 		case d.Verdict == routing.OutcomeUnknown:

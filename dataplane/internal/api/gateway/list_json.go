@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// listNext is where the next page begins. The last page has the zero listNext.
+// listNext is the position at which the next page begins. It is zero for the last page.
 type listNext struct {
 	Next       string `json:"next,omitempty"`
 	NextBase64 []byte `json:"next_base64,omitempty"`
@@ -20,7 +20,7 @@ func newListNext(after []byte) listNext {
 	return listNext{Next: k.Text, NextBase64: k.Base64}
 }
 
-// writePage writes a page that ends with the key after.
+// writePage writes a page as one JSON object. after is the page's last key.
 func writePage(w *jsonWriter, page *listing.Page, after []byte) {
 	var textPrefixes, binaryPrefixes [][]byte
 	keys := 0
@@ -55,6 +55,7 @@ func writePrefixes(w *jsonWriter, name string, prefixes [][]byte, asText bool) {
 	if len(prefixes) == 0 {
 		return
 	}
+
 	w.text(`,"` + name + `":[`)
 	for i, prefix := range prefixes {
 		w.separate(i)
@@ -93,10 +94,12 @@ func writeLines(w *jsonWriter, page *listing.Page) {
 	}
 }
 
-// writeItem writes the members that describe a key, without braces. A page has up to 10,000 items, and encoding/json
-// takes at least three times as long.
+// writeItem writes the members that describe a key, without braces. It encodes them by hand, because a page contains
+// up to 10,000 items and encoding/json takes at least three times as long.
 func writeItem(w *jsonWriter, i *listing.Item) {
 	to := appendString(w.buffer, "key", i.Name, isPlain(i.Name) || utf8.Valid(i.Name))
+
+	// An ETag brings its own quotes, each of which needs a backslash in front.
 	to = i.ETag.AppendTo(append(to, `,"etag":"\`...))
 	to = append(to[:len(to)-1], `\"","size":`...)
 	to = strconv.AppendInt(to, int64(i.Size), 10)

@@ -14,16 +14,17 @@ import (
 // Options configure a Gateway. Only Backend and Requests are required.
 type Options struct {
 	Backend      Backend
-	Requests     *request.Service      // the service must have the same backend
-	StorageAdmin StorageAdmin          // if this is nil, the gateway has no routes for storage commands
-	HTTPClient   *httprelay.Client     // calls other servers; if this is nil, the paths of coordinators get 404
-	Capture      capture.Call          // serves the requests of backups; if this is nil, there is no such route
+	Requests     *request.Service      // must use the same backend
+	StorageAdmin StorageAdmin          // runs storage commands; nil disables their routes
+	HTTPClient   *httprelay.Client     // calls other servers; if nil, the coordinators' paths respond with 404
+	Capture      capture.Call          // serves the requests of backups; nil disables the route
 	NodeConfig   any                   // the struct that /v1/debug/settings shows, or nil
-	Registerer   prometheus.Registerer // gets the gateway's metrics, and may be nil
-	Gatherer     prometheus.Gatherer   // serves /metrics; if this is nil, there is no such route
-	Logger       *slog.Logger          // if this is nil, the gateway does not log
+	Registerer   prometheus.Registerer // receives the gateway's metrics; may be nil
+	Gatherer     prometheus.Gatherer   // serves /metrics; nil disables the route
+	Logger       *slog.Logger          // nil disables logging
 	Insecure     bool                  // the operator has accepted that there is no TLS
 	Version      string                // the binary's version, for /v1/report
+
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost
 	// are always allowed. "*" allows all names.
 	Hosts []string

@@ -3,6 +3,7 @@ package gateway
 import (
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -22,7 +23,7 @@ const (
 
 // parseKey returns the key in the path of a request. The gateway routes by the escaped path, so the
 // prefix is not escaped. The key is the rest of the decoded path: %2F is a slash, + is a plus
-// sign, and parts like ".." stay.
+// sign, and segments such as ".." are preserved.
 func parseKey(r *http.Request, prefix string) (string, *problem) {
 	path := r.URL.Path
 	switch {
@@ -56,6 +57,7 @@ func queryValues(r *http.Request) (url.Values, *problem) {
 	if err != nil {
 		return nil, badParameter.with("the query is not valid: " + err.Error())
 	}
+
 	for name, list := range values {
 		text, isBase64 := strings.CutSuffix(name, "_base64")
 		if len(list) > 1 || (isBase64 && values.Has(text)) {
@@ -65,7 +67,7 @@ func queryValues(r *http.Request) (url.Values, *problem) {
 	return values, nil
 }
 
-// parameterBytes returns the value of a parameter that has the formats NAME and NAME_base64.
+// parameterBytes returns the value of a parameter that can be sent as either NAME or NAME_base64.
 func parameterBytes(name, value string) ([]byte, *problem) {
 	if !strings.HasSuffix(name, "_base64") {
 		return []byte(value), nil
@@ -84,10 +86,12 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 	if r.URL.RawQuery == "" && method != request.MethodPatch {
 		return q, nil
 	}
+
 	values, p := queryValues(r)
 	if p != nil {
 		return q, p
 	}
+
 	for name, list := range values {
 		var err error
 		switch name {
@@ -97,7 +101,8 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 			}
 		case "consistency":
 			q.stale = list[0] == "stale"
-			if (!q.stale && list[0] != "linearizable") || (q.stale && method != request.MethodGet) {
+			isValid := list[0] == "linearizable" || (q.stale && method == request.MethodGet)
+			if !isValid {
 				return q, badConsistency
 			}
 		case "ttl":
@@ -122,9 +127,11 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 				return q, badParameter.with("ignore " + quoteInput(list[0]) + " is not supported; use ttl")
 			}
 		default:
-			return q, badParameter.with("unknown query parameter " + quoteInput(name) + "; use timeout, consistency, ttl, keep_ttl, wait or ignore")
+			return q, badParameter.withf("unknown query parameter %s; "+
+				"use timeout, consistency, ttl, keep_ttl, wait or ignore", quoteInput(name))
 		}
 	}
+
 	if p = checkWait(values, method); p != nil {
 		return q, p
 	}
@@ -134,15 +141,17 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 	return q, nil
 }
 
-// parseTTL returns noTTL for "none".
+// parseTTL parses a duration, or "none" for noTTL.
 func parseTTL(s string) (time.Duration, error) {
 	if s == "none" {
 		return noTTL, nil
 	}
+
 	d, err := httpguard.ParseDuration(s)
 	switch {
 	case err != nil:
-		return 0, errors.New("ttl " + quoteInput(s) + " is not a duration; use one such as 500ms or 24h, whole days such as 7d, or none")
+		return 0, errors.New("ttl " + quoteInput(s) + " is not a duration; " +
+			"use one such as 500ms or 24h, whole days such as 7d, or none")
 	case d < minTTL || d > request.MaxTTL:
 		return 0, errors.New("ttl " + quoteInput(s) + " is out of range; use 1ms to 3660d")
 	case d%time.Millisecond != 0:
@@ -200,7 +209,7 @@ func acceptsLines(r *http.Request) bool {
 	return strings.Contains(strings.Join(r.Header["Accept"], ","), linesType[0])
 }
 
-// hasConditionFields reports whether a request has If-Match or If-None-Match.
+// hasConditionFields reports whether a request carries If-Match or If-None-Match.
 func hasConditionFields(r *http.Request) bool {
 	return len(r.Header[headerIfMatch])+len(r.Header[headerIfNoneMatch]) > 0
 }
@@ -221,7 +230,7 @@ func parseConditions(r *http.Request) (c replica.Condition, p *problem) {
 	return c, nil
 }
 
-// hasLength reports whether a request says where its body ends. Otherwise net/http takes the body as empty.
+// hasLength reports whether a request declares where its body ends. If it does not, net/http treats the body as empty.
 func hasLength(r *http.Request) bool {
 	return r.ContentLength != 0 || r.ProtoMajor != 1 || r.Header[headerContentLength] != nil
 }
@@ -236,6 +245,7 @@ func parseFormat(h http.Header) (f entry.Format, p *problem) {
 	if len(types) > 1 {
 		return f, badFormat.with("the value has several Content-Types; send one. Nothing was applied")
 	}
+
 	f, err := newFormat(strings.Join(types, ""), strings.Join(encodings, ", "))
 	if err != nil {
 		return f, badFormat.with(err.Error() + ". Nothing was applied")
@@ -248,9 +258,11 @@ func newFormat(contentType, contentEncoding string) (f entry.Format, err error) 
 	if strings.EqualFold(contentEncoding, "identity") {
 		contentEncoding = ""
 	}
+
 	for name, value := range map[string]string{headerContentType: contentType, headerContentEncoding: contentEncoding} {
 		if len(value) > entry.MaxFormatField || !isPrintable(value) {
-			return f, errors.New(name + " " + quoteInput(value) + " is not valid; use up to 255 printable ASCII characters")
+			return f, fmt.Errorf("%s %s is not valid; use up to 255 printable ASCII characters",
+				name, quoteInput(value))
 		}
 	}
 	return entry.NewFormat(contentType, contentEncoding), nil
@@ -265,17 +277,20 @@ const (
 
 // parseIdempotencyKey returns the Idempotency-Key of a request.
 func parseIdempotencyKey(h http.Header) (string, *problem) {
-	switch lines := h[headerIdempotencyKey]; {
-	case len(lines) == 0:
+	lines := h[headerIdempotencyKey]
+	if len(lines) == 0 {
 		return noIdempotencyKey, nil
-	case len(lines) > 1 || lines[0] == "" || len(lines[0]) > maxIdempotencyKey || !isPrintable(lines[0]):
-		return noIdempotencyKey, badIdempotencyKey
-	default:
-		return lines[0], nil
 	}
+
+	key := lines[0]
+	isValid := key != "" && len(key) <= maxIdempotencyKey && isPrintable(key)
+	if len(lines) > 1 || !isValid {
+		return noIdempotencyKey, badIdempotencyKey
+	}
+	return key, nil
 }
 
-// isPrintable reports whether a text has only printable ASCII characters.
+// isPrintable reports whether s consists only of printable ASCII characters.
 func isPrintable(s string) bool {
 	return !strings.ContainsFunc(s, func(c rune) bool { return c < ' ' || c > '~' })
 }

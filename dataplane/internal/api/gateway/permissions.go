@@ -12,14 +12,15 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// session returns the caller of a request, which authorizes each decoded key. Without authorization, the session is nil
-// and allows everything.
+// session returns the caller's session, which handlers use to authorize each key. When authorization is off, the
+// session is nil and allows everything.
 func (e *exchange) session() *httpaccess.Session { return e.gateway.authorizer.Session(e.r) }
 
 // denied returns the problem for an error of a session, or nil if err is nil.
 func denied(err error) *problem { return problemOf(request.AccessError(err)) }
 
-// permission returns an error unless a caller is authorized. A long request asks again when the RBAC policy changes.
+// A permission returns an error unless the caller is authorized. A long-running request evaluates its permission
+// again whenever the RBAC policy changes.
 type permission func(*access.Caller) error
 
 // follow cancels the request's context when the caller loses a permission. Call end at the end of the request.
@@ -32,11 +33,11 @@ func (e *exchange) follow(needed permission) (end func()) {
 	return end
 }
 
-// lostPermission returns the problem if a context of follow was cancelled because its caller has lost the permission.
+// lostPermission returns a problem if follow cancelled ctx because the caller lost its permission.
 func lostPermission(ctx context.Context) *problem { return denied(httpaccess.LostPermission(ctx)) }
 
-// verbsFor returns what an operation on one key needs. A condition tells whether the key exists, so a
-// condition needs the permission to read the key.
+// verbsFor returns the verbs that an operation on a single key requires. A condition reveals whether the key
+// exists, so it requires permission to read the key.
 func verbsFor(action replica.Action, isConditional bool) access.Verbs {
 	switch {
 	case action == replica.Get:
@@ -47,40 +48,45 @@ func verbsFor(action replica.Action, isConditional bool) access.Verbs {
 	return access.Write
 }
 
-// stopWhenDenied stops a large response when the caller loses the permission to read its values, until end is
-// called. A client may read such a response slowly.
+// stopWhenDenied aborts a large response, which a client may read slowly, if the caller loses the permission to read
+// its values before end is called.
 func (e *exchange) stopWhenDenied(needed permission) (end func()) {
 	if e.gateway.authorizer == nil || e.memory == nil {
 		return func() {}
 	}
+
 	unfollow := e.follow(needed)
 	ctx := e.r.Context()
 	w := e.w
 	cancel := context.AfterFunc(ctx, func() {
-		if lostPermission(ctx) != nil { // after Close, the client still gets its results
+		if lostPermission(ctx) != nil { // Close also cancels ctx, but must not cut off the results
 			w.stop()
 		}
 	})
+
 	return func() {
 		cancel()
 		unfollow()
 	}
 }
 
-// readPermission returns what a read of a key needs.
+// readPermission returns the permission required to read a key.
 func readPermission(key string) permission {
 	return func(c *access.Caller) error { return c.CheckKey(access.Read, key) }
 }
 
-// transactionVerbs has what the operations of a transaction need.
+// transactionVerbs lists the verbs that each operation of a transaction requires.
 var transactionVerbs = map[transaction.Action]access.Verbs{
-	transaction.Get: access.Read, transaction.Put: access.Write, transaction.Delete: access.Write,
-	transaction.Touch: access.Write | access.Read, transaction.Increment: access.Write | access.Read,
+	transaction.Get:       access.Read,
+	transaction.Put:       access.Write,
+	transaction.Delete:    access.Write,
+	transaction.Touch:     access.Write | access.Read,
+	transaction.Increment: access.Write | access.Read,
 }
 
-// transactionPermission returns what a transaction needs: permissions for the checks and for both branches.
-// A caller could learn from a branch that does not run whether the checks hold. ReturnCurrent returns the value of a
-// check's key.
+// transactionPermission returns the permission that a transaction requires. It covers both branches, because a
+// caller could otherwise learn from the branch that does not run whether the checks hold. The keys of the checks must
+// be readable, not least because ReturnCurrent returns their values.
 func transactionPermission(t *transaction.Transaction) permission {
 	return func(c *access.Caller) error {
 		for i := range t.Checks {
@@ -88,6 +94,7 @@ func transactionPermission(t *transaction.Transaction) permission {
 				return err
 			}
 		}
+
 		for _, branch := range [2][]transaction.Op{t.Then, t.Else} {
 			for i := range branch {
 				if err := c.CheckKey(transactionVerbs[branch[i].Action], string(branch[i].Key)); err != nil {
@@ -99,7 +106,7 @@ func transactionPermission(t *transaction.Transaction) permission {
 	}
 }
 
-// watchPermission returns what a watch needs.
+// watchPermission returns the permission that a watch requires.
 func watchPermission(q *watch.Request) permission {
 	verbs := access.Watch
 	if q.Values {
@@ -108,6 +115,7 @@ func watchPermission(q *watch.Request) permission {
 	if q.Initial {
 		verbs |= access.List
 	}
+
 	return func(c *access.Caller) error {
 		if q.Target.IsKey {
 			return c.CheckKey(verbs, q.Target.Text)
@@ -116,7 +124,7 @@ func watchPermission(q *watch.Request) permission {
 	}
 }
 
-// listPermission returns what a list needs for its whole prefix.
+// listPermission returns the permission that a list requires for its whole prefix.
 func listPermission(q *listing.Query) permission {
 	verbs := access.List
 	prefix := string(q.Prefix)

@@ -19,17 +19,22 @@ const (
 type port struct {
 	net.Listener
 	closeSocket func() error
-	draining    chan struct{} // drain closes the channel
-	closed      chan struct{} // Close closes the channel
+	draining    chan struct{} // closed by drain
+	closed      chan struct{} // closed by Close
 
 	drainOnce, closeOnce sync.Once
 }
 
 func newPort(l net.Listener) *port {
-	return &port{Listener: l, closeSocket: sync.OnceValue(l.Close), draining: make(chan struct{}), closed: make(chan struct{})}
+	return &port{
+		Listener:    l,
+		closeSocket: sync.OnceValue(l.Close),
+		draining:    make(chan struct{}),
+		closed:      make(chan struct{}),
+	}
 }
 
-// Accept implements net.Listener. After drain, Accept fails only at Close: an earlier error would end the TLS
+// Accept implements net.Listener. After drain, it blocks until Close, because an earlier error would abort the TLS
 // handshakes in progress.
 func (p *port) Accept() (net.Conn, error) {
 	c, err := p.Listener.Accept()
@@ -49,16 +54,19 @@ func (p *port) Close() error {
 	return p.closeSocket()
 }
 
-// drain refuses new connections. It returns when open returns 0, after drainTime, or when ctx is done.
+// drain refuses new connections, and waits until open reports none left, drainTime has passed, or ctx is done.
 func (p *port) drain(ctx context.Context, open func() int) {
 	p.drainOnce.Do(func() { close(p.draining) })
 	_ = p.closeSocket() // Close returns the error
+
 	ctx, cancel := context.WithTimeout(ctx, drainTime)
 	defer cancel()
 	ticks := time.NewTicker(drainPoll)
 	defer ticks.Stop()
+
 	for {
-		select { // the wait comes first, because the last connection may not be counted yet
+		// Wait before counting, because the most recent connection may not be registered yet.
+		select {
 		case <-ctx.Done():
 			return
 		case <-ticks.C:

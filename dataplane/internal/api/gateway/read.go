@@ -29,6 +29,7 @@ func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
 		serveWait(req, q)
 		return
 	}
+
 	defer req.finish()
 	if p == nil {
 		p = req.awaitPartition(req.key)
@@ -44,10 +45,11 @@ func (req *readRequest) parseHeader() (q query, p *problem) {
 	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
 		return q, p
 	}
-	req.findPartition(req.gateway.backend.Map(), req.key) // the headers of a problem have the partition too
+	req.findPartition(req.gateway.backend.Map(), req.key) // even an error response names the partition
 	if p = denied(req.session().CheckKey(access.Read, req.key)); p != nil {
 		return q, p
 	}
+
 	if q, p = req.gateway.parseQuery(req.r, request.MethodGet); p != nil {
 		return q, p
 	}
@@ -68,7 +70,7 @@ func (req *readRequest) read() *problem {
 	return p
 }
 
-// count counts the read for the load of its key, after the response.
+// count adds the read to the load statistics of its key. Call it after responding.
 func (req *readRequest) count(resp *replica.Response) {
 	size := 0
 	if req.outcome == request.OutcomeOK && req.r.Method != http.MethodHead {
@@ -77,11 +79,12 @@ func (req *readRequest) count(resp *replica.Response) {
 	activity.Count(req.gateway.requests.Activity, req.key, req.operation(true, size))
 }
 
-// fetch gets the response of a replica. It reads a large value in two steps: the first step returns only the size.
-// After memory is reserved for the value, the second step returns the value.
+// fetch reads the key from a replica. A large value takes two reads: the first returns only the size, and the second
+// returns the value once memory has been reserved for it.
 func (req *readRequest) fetch(resp *replica.Response) *problem {
 	f := req.gateway.requests.AcquireForwarder(0)
 	defer f.Finish()
+
 	f.KeyBuffer = append(f.KeyBuffer[:0], req.key...)
 	op := &f.AddEmpty().Op
 	op.Action = replica.Get
@@ -89,6 +92,7 @@ func (req *readRequest) fetch(resp *replica.Response) *problem {
 	op.Epoch = req.partition.epoch
 	op.Key = f.KeyBuffer
 	op.MaxValueSize = req.unreservedSize()
+
 	req.trace.endPhase(phaseBody)
 	for {
 		if p := req.fetchOnce(f, resp); p != nil || !req.needsValue(resp) {
@@ -115,32 +119,40 @@ func (req *readRequest) fetchOnce(f *request.Forwarder, resp *replica.Response) 
 		req.route = request.RouteLocal
 		return nil
 	}
+
 	forwarded, p := req.forward(f)
-	if p = cmp.Or(lostPermission(req.r.Context()), p); p == nil {
-		*resp = *forwarded
+	if p = cmp.Or(lostPermission(req.r.Context()), p); p != nil {
+		return p
 	}
-	return p
+	*resp = *forwarded
+	return nil
 }
 
-// needsValue reports whether the response needs a value that the replica has omitted for its size.
+// needsValue reports whether the response needs a value that the replica omitted because of its size.
 func (req *readRequest) needsValue(resp *replica.Response) bool {
-	return resp.OmittedSize > 0 && req.r.Method != http.MethodHead && readStatus(&req.condition, etagOf(resp)) == http.StatusOK
+	if resp.OmittedSize <= 0 || req.r.Method == http.MethodHead {
+		return false
+	}
+	return readStatus(&req.condition, etagOf(resp)) == http.StatusOK
 }
 
-// respond responds with the value from the replica, or with the result of the request's conditions.
+// respond sends the value from the replica, or the result of the request's conditions.
 func (req *readRequest) respond(resp *replica.Response) *problem {
 	if resp.Outcome != replica.Found {
 		return req.responseProblem(resp)
 	}
 	req.countServed()
+
 	tag := etagOf(resp)
 	status := readStatus(&req.condition, tag)
 	if status == http.StatusPreconditionFailed {
 		return req.conditionProblem(resp)
 	}
+
 	h := req.setHeaders(resp)
 	h[headerETag] = []string{tag.String()}
-	if req.method != request.MethodWait { // a cache may keep a value and ask whether its ETag holds, but must not serve a wait
+	// A cache may store a value and revalidate it by its ETag, but must never answer a GET that waits.
+	if req.method != request.MethodWait {
 		h[headerCacheControl] = noCache
 	}
 	if status == http.StatusNotModified {
@@ -148,12 +160,14 @@ func (req *readRequest) respond(resp *replica.Response) *problem {
 		req.w.WriteHeader(status)
 		return nil
 	}
+
 	req.setValueHeaders(h, resp)
 	req.w.WriteHeader(status)
 	if req.r.Method == http.MethodHead {
 		req.outcome = request.OutcomeOK
 		return nil
 	}
+
 	if req.memory != nil {
 		defer req.stopWhenDenied(readPermission(req.key))()
 	}
@@ -164,13 +178,15 @@ func (req *readRequest) respond(resp *replica.Response) *problem {
 // setValueHeaders sets the headers that describe a value. Holdfast-Content-Encoding tells clients that the value
 // was stored encoded, and that no proxy has encoded it.
 func (req *readRequest) setValueHeaders(h http.Header, resp *replica.Response) {
-	// For short responses net/http sets the length. A ninth header would make the map grow.
-	if size := max(len(resp.Value), resp.OmittedSize); size > autoLengthSize || req.r.Method == http.MethodHead || req.w.isHTTP2 {
+	// Leave the length of a short response to net/http, because a ninth header would make the header map grow.
+	size := max(len(resp.Value), resp.OmittedSize)
+	if size > autoLengthSize || req.r.Method == http.MethodHead || req.w.isHTTP2 {
 		h[headerContentLength] = []string{formatLength(size)}
 	}
 	if resp.ExpiresIn > 0 {
 		h[headerExpiresIn] = []string{strconv.FormatFloat(resp.ExpiresIn.Seconds(), 'f', 3, 64)}
 	}
+
 	h[headerContentType] = bytesType
 	if contentType := resp.Format.ContentType(); contentType != "" {
 		h[headerContentType] = []string{contentType}

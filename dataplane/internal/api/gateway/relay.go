@@ -9,15 +9,20 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// otherPaths returns the handler of the paths without a route: those of the console, and those of coordinators.
+// otherPaths returns the handler for paths without a route, which belong to the console or to the coordinators.
 func (g *Gateway) otherPaths(client *httprelay.Client) http.HandlerFunc {
 	handler := console.Handler(func(w http.ResponseWriter, _ *http.Request) { routeNotFound.write(w) })
 	if client == nil {
 		return handler
 	}
+
 	relay := &httprelay.Relay{
-		Client: client, Authorizer: g.authorizer, Paths: httprelay.CoordinatorPaths,
-		Receivers: g.coordinators, Logger: g.log, MaxRequests: httprelay.MaxCommands,
+		Client:      client,
+		Authorizer:  g.authorizer,
+		Paths:       httprelay.CoordinatorPaths,
+		Receivers:   g.coordinators,
+		Logger:      g.log,
+		MaxRequests: httprelay.MaxCommands,
 	}
 	return relay.Handler(handler)
 }
@@ -27,7 +32,8 @@ func (g *Gateway) coordinators() []httprelay.Server {
 	_, all := g.backend.Coordinators()
 	byState := map[string][]httprelay.Server{}
 	for _, c := range all {
-		byState[c.State] = append(byState[c.State], httprelay.Server{Role: certs.Coordinator, ID: c.ID, Addr: c.HTTPAddr})
+		server := httprelay.Server{Role: certs.Coordinator, ID: c.ID, Addr: c.HTTPAddr}
+		byState[c.State] = append(byState[c.State], server)
 	}
 	return slices.Concat(byState["leader"], byState["follower"], byState["unreachable"])
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// exchange has what all kinds of requests for keys have in common: the request, its response, and the memory
-// that both hold. The handler's goroutine owns an exchange.
+// exchange is the state common to all kinds of requests for keys: the request, its response, and the memory
+// reserved for both. It is owned by the handler's goroutine.
 type exchange struct {
 	gateway   *Gateway
 	w         *responseWriter
@@ -25,8 +25,8 @@ type exchange struct {
 	startedAt time.Time
 	outcome   request.Outcome
 
-	timeout time.Duration // the request may wait this long for the cluster
-	mapWait time.Duration // the request has waited this long for the node's first map
+	timeout time.Duration // how long the request may wait for the cluster
+	mapWait time.Duration // how long the request has waited for the node's first map
 
 	body   body             // the exchange holds the body's memory until a forwarder takes it
 	memory *budget.Transfer // reserved for a large response; nil if the response is small
@@ -34,9 +34,16 @@ type exchange struct {
 	hasUnreadBody bool // a long body was rejected for lack of memory
 }
 
-// newExchange begins a request. Defer finish. w comes from serveHTTP.
+// newExchange begins a request. The caller must defer finish, and w must be the writer that serveHTTP received.
 func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, method request.Method) exchange {
-	return exchange{gateway: g, w: w.(*responseWriter), r: r, method: method, startedAt: time.Now(), timeout: g.limits.DefaultTimeout}
+	return exchange{
+		gateway:   g,
+		w:         w.(*responseWriter),
+		r:         r,
+		method:    method,
+		startedAt: time.Now(),
+		timeout:   g.limits.DefaultTimeout,
+	}
 }
 
 // finish counts the request and releases its memory. If the handler has panicked, the outcome is
@@ -45,6 +52,7 @@ func (e *exchange) finish() {
 	defer e.discardBody()
 	e.releaseBody()
 	e.releaseResponse()
+
 	if e.outcome.IsFailure() && e.isCancelled() {
 		e.gateway.requests.Metrics.CountCancelled(e.method, e.outcome, time.Since(e.startedAt))
 		return
@@ -82,8 +90,8 @@ func (e *exchange) setConnection() {
 	}
 }
 
-// respondJSON responds with the JSON that write produces from about size bytes of data. Only a short response has a
-// Content-Length, because a long one is sent while it is encoded.
+// respondJSON responds with the JSON that write produces from about size bytes of data. Only a short response
+// carries a Content-Length, because a long one is sent while it is being encoded.
 func (e *exchange) respondJSON(size int, write func(*jsonWriter)) {
 	e.setConnection()
 	h := e.w.Header()
@@ -110,8 +118,8 @@ func (e *exchange) writeBody(body []byte) {
 	e.setOutcome(e.send(body))
 }
 
-// setOutcome notes the result of writing a successful response. After an error, the client gets a truncated body and a
-// closed connection.
+// setOutcome records the result of writing a successful response. After an error, the client sees a truncated body
+// and a closed connection.
 func (e *exchange) setOutcome(err error) {
 	e.outcome = request.OutcomeOK
 	if err != nil {
@@ -119,14 +127,15 @@ func (e *exchange) setOutcome(err error) {
 	}
 }
 
-// awaitMap returns the newest map, which has partitions. A node that has just started usually gets its first
-// map within a moment, so awaitMap waits for that map until the request's timeout.
+// awaitMap returns the newest map, provided that its partitions have been placed. A node that has just started
+// usually receives its first map within a moment, so awaitMap waits for it until the request times out.
 func (e *exchange) awaitMap() (*partition.Map, *problem) {
 	backend := e.gateway.backend
 	if backend.Map() == nil && backend.Fenced() == nil {
 		e.w.expectLongWait()
 		ctx, cancel := context.WithTimeout(e.r.Context(), e.timeout)
 		defer cancel()
+
 		began := time.Now()
 		_ = backend.WaitMap(ctx, 0) // a map may arrive in the same moment as an error
 		e.mapWait = time.Since(began)
@@ -137,8 +146,8 @@ func (e *exchange) awaitMap() (*partition.Map, *problem) {
 	return e.servingMap()
 }
 
-// newDeadline returns the deadline of the request's operations, which begin now. If the process has been paused,
-// newDeadline ends the handler: the request may be old.
+// newDeadline returns the deadline for operations that begin now. It aborts the handler if the process has been
+// paused, because the request may then be arbitrarily old.
 func (e *exchange) newDeadline(now replica.Time) replica.Time {
 	httpguard.AbortIfPaused(e.r.Context())
 	return now.Add(e.timeout - e.mapWait)
@@ -156,11 +165,11 @@ type keyRequest struct {
 // deadlineNotSet is the zero value of keyRequest.deadline.
 const deadlineNotSet replica.Time = 0
 
-// keyPartition describes a key's partition when the request arrived. A request does not keep the whole
-// map, because a slow client may take long.
+// keyPartition describes a key's partition at the time the request arrived. The request does not refer to the map
+// itself, which a slow client would keep in memory for a long time.
 type keyPartition struct {
 	id    partition.ID
-	count int // the cluster has this many partitions
+	count int // the number of partitions in the cluster
 	epoch partition.Epoch
 	role  []string // this node's role, as a header value
 }
@@ -172,14 +181,24 @@ func (g *Gateway) newKeyRequest(w http.ResponseWriter, r *http.Request, method r
 	return keyRequest{exchange: g.newExchange(w, r, method), trace: newTrace(r)}
 }
 
-// findPartition sets a key's partition if the map has partitions, and no restore blocks the request. m may be nil.
+// findPartition looks up the key's partition in m. It leaves the partition unknown if m is nil or empty, or if a
+// restore blocks the request.
 func (req *keyRequest) findPartition(m *partition.Map, key string) {
-	if m == nil || len(m.Partitions) == 0 || (m.Restore.IsRunning() && req.checkRestore(m) != nil) {
+	if m == nil || len(m.Partitions) == 0 {
 		return
 	}
+	if m.Restore.IsRunning() && req.checkRestore(m) != nil {
+		return
+	}
+
 	id := partition.OfString(key, len(m.Partitions))
-	c := &m.Partitions[id]
-	req.partition = keyPartition{id: id, count: len(m.Partitions), epoch: c.Epoch, role: roleOf(c, req.gateway.backend.Self())}
+	config := &m.Partitions[id]
+	req.partition = keyPartition{
+		id:    id,
+		count: len(m.Partitions),
+		epoch: config.Epoch,
+		role:  roleOf(config, req.gateway.backend.Self()),
+	}
 }
 
 // awaitPartition finds a key's partition, unless the request knows it already. A fenced node serves nothing.
@@ -187,10 +206,14 @@ func (req *keyRequest) awaitPartition(key string) *problem {
 	if req.partition.isKnown() && req.gateway.backend.Fenced() == nil {
 		return nil
 	}
+
 	req.partition = keyPartition{} // a fenced node has no role
 	m, p := req.awaitMap()
+	if p != nil {
+		return p
+	}
 	req.findPartition(m, key)
-	return p
+	return nil
 }
 
 // forward sends the forwarder's only operation to the nodes that can serve it, until there is a verdict. The
@@ -204,12 +227,14 @@ func (req *keyRequest) forward(f *request.Forwarder) (*replica.Response, *proble
 	if req.trace != nil {
 		f.Tracer = req.trace
 	}
+
 	f.Run(ctx, now)
 	g.requests.Metrics.CountRetries(o)
 	req.route = g.requests.RouteOf(o)
 	if ctx.Err() != nil && lostPermission(ctx) == nil {
 		g.metrics.disconnects.Inc()
 	}
+
 	if o.Decision.Verdict != routing.Responded {
 		return nil, req.verdictProblem(o)
 	}
@@ -225,9 +250,15 @@ func (req *keyRequest) expectWait(now replica.Time) replica.Time {
 	return req.deadline
 }
 
-// operation describes an operation of the request, for the load of its key.
+// operation describes an operation of the request for the load statistics.
 func (req *keyRequest) operation(isRead bool, valueBytes int) activity.Operation {
-	return activity.Operation{Partition: req.partition.id, Partitions: req.partition.count, IsRead: isRead, ValueBytes: valueBytes, From: req.r.RemoteAddr}
+	return activity.Operation{
+		Partition:  req.partition.id,
+		Partitions: req.partition.count,
+		IsRead:     isRead,
+		ValueBytes: valueBytes,
+		From:       req.r.RemoteAddr,
+	}
 }
 
 // countServed counts a request that a replica has responded to.
@@ -250,6 +281,7 @@ func (req *keyRequest) setHeaders(resp *replica.Response) http.Header {
 		h[headerRole] = roleNone
 		return h
 	}
+
 	h[headerRole] = req.partition.role
 	h[headerPartition] = req.gateway.partitionHeader(req.partition.id, req.partition.count)
 	req.trace.setHeaders(h, req.gateway.backend.Self(), req.partition.role, resp)
@@ -277,6 +309,7 @@ func (g *Gateway) partitionHeader(id partition.ID, partitions int) []string {
 	if names := g.partitionHeaders.Load(); names != nil && int(id) < len(*names) {
 		return (*names)[id]
 	}
+
 	names := make([][]string, partitions)
 	for i := range names {
 		names[i] = []string{partition.ID(i).String()}

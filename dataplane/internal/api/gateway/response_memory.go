@@ -9,31 +9,35 @@ import (
 // socket's send buffer, so a slow client does not hold the value in the gateway's memory.
 const smallValueSize = 64 << 10
 
-// unreservedSize returns the largest value that the response may have without reserved memory. Over HTTP/2, a
-// response waits in memory until the client asks for it, so the size is that of net/http's own buffer.
+// http2BufferSize is the size of net/http's own buffer for a response over HTTP/2.
+const http2BufferSize = 4 << 10
+
+// unreservedSize returns the size of the largest value that can be sent without reserving memory. It is smaller over
+// HTTP/2, where a response stays in memory until the client asks for it.
 func (e *exchange) unreservedSize() int {
 	switch {
 	case e.w.isHTTP2:
-		return 4 << 10
+		return http2BufferSize
 	case e.gateway.limits.ConnMemory > 0: // the socket's buffer is small
 		return budget.SmallBodySize
 	}
 	return smallValueSize
 }
 
-// reserveResponse reserves memory for a large response before a replica reads the values. The reservation never
-// shrinks.
+// reserveResponse grows the response's reservation to size bytes, and reports whether that succeeded. Call it before
+// a replica reads large values.
 func (e *exchange) reserveResponse(size int) bool {
 	e.w.expectLongWait()
 	memory := e.gateway.requests.ResponseMemory
 	if e.memory == nil {
 		e.memory = memory.Add(nil)
 	}
+
 	more := min(int64(size), e.gateway.limits.ResponseMemory) - e.memory.Reserved()
 	return more <= 0 || memory.Reserve(e.r.Context(), e.memory, more)
 }
 
-// shrinkResponse releases the memory of reserveResponse beyond size bytes.
+// shrinkResponse reduces the response's reservation to at most size bytes.
 func (e *exchange) shrinkResponse(size int) {
 	if size == 0 {
 		e.releaseResponse()
@@ -42,7 +46,7 @@ func (e *exchange) shrinkResponse(size int) {
 	}
 }
 
-// releaseResponse releases the memory of reserveResponse, if there is any.
+// releaseResponse releases the response's reservation, if there is one.
 func (e *exchange) releaseResponse() {
 	if e.memory != nil {
 		e.gateway.requests.ResponseMemory.Remove(e.memory)
@@ -51,7 +55,7 @@ func (e *exchange) releaseResponse() {
 	}
 }
 
-// reserveForDecoding reserves memory for the decoded form of a JSON body with up to this many operations.
+// reserveForDecoding reserves memory for the decoded form of a JSON body with at most the given number of items.
 func (e *exchange) reserveForDecoding(items int) bool {
 	size := itemBytesOf(items)
 	if len(e.body.bytes) > budget.SmallBodySize {
@@ -71,22 +75,27 @@ func itemBytesOf(items int) int {
 	return items * request.ItemBytes
 }
 
-// beginSending lets the budget stop the response if the client is slow from now on, while others wait for memory.
+// beginSending allows the budget to abort the response from now on, if the client is slow while others wait for memory.
 func (e *exchange) beginSending() {
 	if e.memory != nil {
 		e.gateway.requests.ResponseMemory.RestartClock(e.memory, e.w.stop)
 	}
 }
 
-// send writes a part of the response, and tells the budget of the progress.
-func (e *exchange) send(data []byte) (err error) {
+// send writes a part of the response, and reports the progress to the budget.
+func (e *exchange) send(data []byte) error {
 	if e.memory == nil {
-		_, err = e.w.Write(data)
+		_, err := e.w.Write(data)
 		return err
 	}
-	for n := 0; err == nil && len(data) > 0; data = data[n:] {
-		n, err = e.w.Write(data[:min(len(data), writeChunkSize)])
+
+	for len(data) > 0 {
+		n, err := e.w.Write(data[:min(len(data), writeChunkSize)])
 		e.memory.AddProgress(n)
+		if err != nil {
+			return err
+		}
+		data = data[n:]
 	}
-	return err
+	return nil
 }

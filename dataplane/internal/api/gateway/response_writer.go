@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// writeChunkSize is how many bytes of a response are written at a time. The client must read
-// each chunk within the write timeout. So a slow client may take as long as it needs for a
-// large response, and a client that stops reading is disconnected.
+// writeChunkSize is how many bytes of a response are written at a time. The write timeout applies to each chunk, so
+// a slow client may take as long as it needs for a large response, but one that stops reading is disconnected.
 const writeChunkSize = 64 << 10
 
 var (
@@ -19,11 +18,11 @@ var (
 	noDeadline time.Time
 )
 
-// responseWriter owns the write deadline of a response. net/http does not extend a deadline that has passed.
-// So there is no deadline between writes, and a deadline that has passed fails the response permanently.
+// responseWriter owns the write deadline of a response. Because net/http cannot extend a deadline that has passed,
+// no deadline is set between writes, and a missed deadline fails the response permanently.
 //
-// A short request keeps the deadline of http.Server.WriteTimeout instead: to clear that deadline and to set
-// others takes 6 % of the instructions of a GET. So a handler for keys calls expectWait before it waits.
+// A short request keeps the deadline of http.Server.WriteTimeout instead, since clearing it and setting others costs
+// 6 % of the instructions of a GET. A handler for keys must therefore call expectWait before it waits.
 //
 // Only the handler's goroutine uses a responseWriter, except for stop and endWithin.
 type responseWriter struct {
@@ -31,15 +30,15 @@ type responseWriter struct {
 	timeout time.Duration // the client must read a chunk within this time
 	isHTTP2 bool
 
-	status            int           // the handler has passed this status to WriteHeader
+	status            int           // the status that was passed to WriteHeader
 	mayBuffer         bool          // the handler has written since the last flush
 	hasServerDeadline bool          // the deadline of http.Server.WriteTimeout still runs
 	expectedWaits     time.Duration // the sum of the arguments of expectWait
-	err               error         // a write has failed, so all later writes fail
+	err               error         // the first write error, which all later writes return
 
 	mu       sync.Mutex
 	deadline time.Time     // ends the write in progress; noDeadline between writes
-	timeLeft time.Duration // endWithin has left this time for the rest, and no write has begun since
+	timeLeft time.Duration // the time granted by endWithin, which starts to run with the next write
 	endsAt   time.Time     // limits all writes; noDeadline until stop or endWithin
 }
 
@@ -50,8 +49,8 @@ func newResponseWriter(w http.ResponseWriter, r *http.Request, timeout time.Dura
 // Unwrap makes the other methods of the response available to http.ResponseController.
 func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// expectWait says that the handler may now wait for up to d. The server's deadline stays while it leaves
-// the client half of the timeout.
+// expectWait announces that the handler may now wait for up to d. The server's deadline is kept as long as it leaves
+// the client at least half of the timeout.
 func (w *responseWriter) expectWait(d time.Duration) {
 	w.expectedWaits += d
 	if w.expectedWaits > w.timeout/2 {
@@ -59,7 +58,7 @@ func (w *responseWriter) expectWait(d time.Duration) {
 	}
 }
 
-// expectLongWait says that the handler may now wait indefinitely.
+// expectLongWait announces that the handler may now wait indefinitely.
 func (w *responseWriter) expectLongWait() {
 	if w.hasServerDeadline {
 		w.hasServerDeadline = false
@@ -79,6 +78,7 @@ func (w *responseWriter) Write(b []byte) (n int, err error) {
 	if w.hasServerDeadline && len(b) <= writeChunkSize {
 		return w.ResponseWriter.Write(b)
 	}
+
 	for {
 		err = w.within(w.timeout, func() error {
 			m, err := w.ResponseWriter.Write(b[n:min(len(b), n+writeChunkSize)])
@@ -102,12 +102,13 @@ func (w *responseWriter) FlushError() error {
 
 func (w *responseWriter) flush() error { return http.NewResponseController(w.ResponseWriter).Flush() }
 
-// within calls write, which uses the embedded ResponseWriter, with a deadline. If the deadline passes, the
-// response has failed, even if write has not.
+// within runs write under a deadline. write must use the embedded ResponseWriter. If the deadline passes, the
+// response fails even if write succeeds.
 func (w *responseWriter) within(timeout time.Duration, write func() error) error {
 	if w.err != nil {
 		return w.err
 	}
+
 	w.hasServerDeadline = false
 	if w.beginWrite(timeout) {
 		w.err = write()
@@ -122,11 +123,13 @@ func (w *responseWriter) within(timeout time.Duration, write func() error) error
 func (w *responseWriter) beginWrite(timeout time.Duration) (isInTime bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	now := time.Now()
 	if w.timeLeft > 0 {
 		w.endsAt = earlier(w.endsAt, now.Add(w.timeLeft))
 		w.timeLeft = 0
 	}
+
 	w.deadline = earlier(w.endsAt, now.Add(timeout))
 	w.setDeadline(w.deadline)
 	return now.Before(w.deadline)
@@ -136,6 +139,7 @@ func (w *responseWriter) beginWrite(timeout time.Duration) (isInTime bool) {
 func (w *responseWriter) endWrite() (isInTime bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	isInTime = time.Now().Before(w.deadline)
 	w.deadline = noDeadline
 	if isInTime {
@@ -144,7 +148,7 @@ func (w *responseWriter) endWrite() (isInTime bool) {
 	return isInTime
 }
 
-// stop fails the write in progress, and all later writes. Any goroutine may call stop, also after the request.
+// stop fails the write in progress, and all later writes. Any goroutine may call it, even after the request has ended.
 func (w *responseWriter) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -152,7 +156,7 @@ func (w *responseWriter) stop() {
 }
 
 // endWithin gives the client d to read the rest of the response. If no write is in progress, the time
-// begins with the next write. Any goroutine may call endWithin, also after the request.
+// begins with the next write. Any goroutine may call endWithin, even after the request has ended.
 func (w *responseWriter) endWithin(d time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -180,7 +184,7 @@ func earlier(deadline, t time.Time) time.Time {
 	return deadline
 }
 
-// finish limits the time for the rest of the response, which net/http sends after the handler's end.
+// finish limits the time for the rest of the response, which net/http sends after the handler returns.
 // Over HTTP/2 no body is left, and a deadline would outlive the stream.
 func (w *responseWriter) finish() {
 	if !w.isHTTP2 && !w.hasServerDeadline && w.err == nil {

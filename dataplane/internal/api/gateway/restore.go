@@ -16,10 +16,11 @@ const headerRestore = "Holdfast-Restore"
 
 var (
 	restoring    = problemOf(request.ErrRestoring)
-	notRestoring = unavailable.with("this node knows no running restore with the ID in " + headerRestore + ". Nothing was applied")
+	notRestoring = unavailable.withf("this node knows no running restore with the ID in %s. Nothing was applied",
+		headerRestore)
 )
 
-// servingMap is PlacedMap for a request for keys.
+// servingMap returns the newest map, unless its partitions are not placed yet or a restore blocks the request.
 func (e *exchange) servingMap() (*partition.Map, *problem) {
 	m, err := e.gateway.requests.PlacedMap()
 	if err != nil {
@@ -31,8 +32,7 @@ func (e *exchange) servingMap() (*partition.Map, *problem) {
 	return m, nil
 }
 
-// checkRestore admits only the requests of a restore while it runs. At other times it rejects a restore's
-// batches and lists.
+// checkRestore rejects ordinary requests while a restore is running, and the requests of any restore that is not.
 func (e *exchange) checkRestore(m *partition.Map) *problem {
 	switch id := e.r.Header.Get(headerRestore); {
 	case id == "" && m.Restore.IsRunning():
@@ -45,20 +45,22 @@ func (e *exchange) checkRestore(m *partition.Map) *problem {
 	return denied(e.session().Check(func(c *access.Caller) error { return c.CheckCapability(access.Admin) }))
 }
 
-// EndWatchesForRestore ends the open watches. Their clients must not see a part of a backup.
+// EndWatchesForRestore ends the open watches, whose clients must not see a partially restored backup.
 func (g *Gateway) EndWatchesForRestore() { g.watches.endOpen(endOf(restoring)) }
 
-// splitResult completes a Remember. Its value has the ID of an Idempotency-Key, the fingerprint, and then the
-// value that the replica takes.
+// splitResult unpacks the value of a Remember operation, which consists of an idempotency ID, a fingerprint, and the
+// result for the replica to store.
 func splitResult(op *replica.Operation) error {
-	var i entry.Idempotency
-	size := len(i.ID) + len(i.Fingerprint)
-	if len(op.Value) <= size || op.TTL <= 0 || op.TTL > time.Duration(entry.IdempotencyRetention)*time.Millisecond {
+	var record entry.Idempotency
+	size := len(record.ID) + len(record.Fingerprint)
+	maxTTL := time.Duration(entry.IdempotencyRetention) * time.Millisecond
+	if len(op.Value) <= size || op.TTL <= 0 || op.TTL > maxTTL {
 		return errors.New("a remember needs a result from a backup, and a ttl of at most 10m")
 	}
-	copy(i.ID[:], op.Value)
-	copy(i.Fingerprint[:], op.Value[len(i.ID):])
-	op.Idempotency = &i
+
+	copy(record.ID[:], op.Value)
+	copy(record.Fingerprint[:], op.Value[len(record.ID):])
+	op.Idempotency = &record
 	op.Value = op.Value[size:]
 	return nil
 }

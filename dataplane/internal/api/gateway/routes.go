@@ -24,47 +24,58 @@ func (g *Gateway) addRoutes(o Options) {
 	routes = routes.WithMemory(g.limits.ResponseMemory/2, g.requests.ConnLimiter.IsCongested)
 
 	g.addKeyRoutes(routes)
-	routes.Add("GET /v1/partitions", httpaccess.Identified, g.getPartitions) // clients find nodes with these routes
+
+	// Descriptions of the cluster. Clients need the first ones to find nodes.
+	routes.Add("GET /v1/partitions", httpaccess.Identified, g.getPartitions)
 	routes.Add("GET /v1/partitions/{id}", httpaccess.Identified, g.getPartition)
 	routes.Add("GET /v1/nodes", httpaccess.Identified, g.getNodes)
 	routes.Add("GET /v1/cluster", httpaccess.Identified, g.getCluster)
 	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
 	routes.Add("GET /v1/caller", httpaccess.Identified, g.authorizer.ServeCaller)
 	routes.WithParameters("with", "from").Add("GET /v1/report", httpaccess.CanView, g.getReport)
-	routes.Add("GET /v1/rbac-policy", httpaccess.CanBackUp, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, g.requests.RBACPolicy()) })
+	routes.Add("GET /v1/rbac-policy", httpaccess.CanBackUp, g.getRBACPolicy)
 
+	// Health checks are public, but only callers with the view capability learn why one fails.
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
 	routes.Add("GET /startupz", httpaccess.Public, g.startupz)
-	routes.Add("GET /readyz", httpaccess.Public, g.readyz) // the reason needs the view capability
-	routes.Add("GET /syncz", httpaccess.Public, g.syncz)   // the reason needs the view capability
+	routes.Add("GET /readyz", httpaccess.Public, g.readyz)
+	routes.Add("GET /syncz", httpaccess.Public, g.syncz)
+
 	routes.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
-	routes.WithParameters(httpprofile.Parameters...).Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
+	routes.WithParameters(httpprofile.Parameters...).
+		Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
 	routes.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(o.NodeConfig))
 	if o.Gatherer != nil {
 		scrape := budget.Buffered(promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{}))
 		routes.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, scrape)
 	}
 	g.status.AddRoutes(routes)
+
 	if o.Capture != nil {
-		routes.WithInput(httpguard.Input{HasBody: true}).Add("POST "+capture.Path, httpaccess.CanBackUp, g.captureHandler(o.Capture))
+		routes.WithInput(httpguard.Input{HasBody: true}).
+			Add("POST "+capture.Path, httpaccess.CanBackUp, g.captureHandler(o.Capture))
 	}
 	if o.StorageAdmin != nil {
 		addStorageRoutes(routes, o.StorageAdmin)
 	}
 }
 
-// addKeyRoutes adds the routes for keys, each with the header fields that it honours. isForKeys has their paths too.
+// addKeyRoutes adds the routes for keys, each with the header fields that it honours. Keep isForKeys in step with it.
 func (g *Gateway) addKeyRoutes(routes httpaccess.Routes) {
 	add := func(route string, method request.Method, handler http.HandlerFunc, headers ...string) http.HandlerFunc {
 		input := httpguard.Input{
-			ParsesQuery: true, Headers: headers, Reject: g.rejectInput(method),
-			HasBody: strings.HasPrefix(route, http.MethodPut) || strings.HasPrefix(route, http.MethodPost),
+			ParsesQuery: true,
+			Headers:     headers,
+			Reject:      g.rejectInput(method),
+			HasBody:     strings.HasPrefix(route, http.MethodPut) || strings.HasPrefix(route, http.MethodPost),
 		}
 		return routes.WithInput(input).Add(route, httpaccess.PerKey, handler)
 	}
 	addWrite := func(route string, method request.Method, action replica.Action, headers ...string) http.HandlerFunc {
-		return add(route, method, g.write(method, action), append(headers, headerIfMatch, headerIfNoneMatch, headerIdempotencyKey)...)
+		headers = append(headers, headerIfMatch, headerIfNoneMatch, headerIdempotencyKey)
+		return add(route, method, g.write(method, action), headers...)
 	}
+
 	get := add("GET /v1/kv/*", request.MethodGet, g.get, headerIfMatch, headerIfNoneMatch)
 	g.keyRoutes = map[string]http.HandlerFunc{
 		http.MethodGet:    get,
@@ -73,21 +84,26 @@ func (g *Gateway) addKeyRoutes(routes httpaccess.Routes) {
 		http.MethodPatch:  addWrite("PATCH /v1/kv/*", request.MethodPatch, replica.Touch),
 		http.MethodDelete: addWrite("DELETE /v1/kv/*", request.MethodDelete, replica.Delete),
 	}
+
 	add("GET /v1/kv", request.MethodList, g.list)
 	add("DELETE /v1/kv", request.MethodDeletePrefix, g.deletePrefix)
 	add("POST /v1/batch", request.MethodBatch, g.batch)
 	add("POST /v1/txn", request.MethodTransaction, g.transact, headerIdempotencyKey)
 	add("GET /v1/watch", request.MethodWatch, g.watch, headerLastEventID)
-	add("POST /v1/watch", request.MethodWatch, g.watch, headerIdempotencyKey) // a watch only reads, so it is safe to retry
+	add("POST /v1/watch", request.MethodWatch, g.watch, headerIdempotencyKey) // a watch is always safe to retry
 }
 
 // rejectInput returns a function that sends a rejection, and counts it like any other invalid request.
-func (g *Gateway) rejectInput(method request.Method) func(http.ResponseWriter, *http.Request, *httpguard.ErrorResponse) {
+func (g *Gateway) rejectInput(m request.Method) func(http.ResponseWriter, *http.Request, *httpguard.ErrorResponse) {
 	return func(w http.ResponseWriter, r *http.Request, rejection *httpguard.ErrorResponse) {
-		e := g.newExchange(w, r, method)
+		e := g.newExchange(w, r, m)
 		defer e.finish()
-		e.fail(&problem{status: rejection.Status, code: rejection.Code, detail: rejection.Detail})
+		e.fail(newProblem(rejection.Status, rejection.Code, rejection.Detail))
 	}
+}
+
+func (g *Gateway) getRBACPolicy(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, g.requests.RBACPolicy())
 }
 
 // getOpenAPI returns the description of the HTTP interface.
@@ -102,9 +118,8 @@ func (g *Gateway) livez(w http.ResponseWriter, r *http.Request) {
 	writeText(w, "ok\n")
 }
 
-// startupz succeeds when other processes may be started. The node listens only after it has
-// opened its data directory, so startupz always succeeds. startupz must not depend on other processes, which
-// may not have been started yet.
+// startupz reports that other processes may be started, so it must not depend on any of them. It always succeeds,
+// because the node listens only after it has opened its data directory.
 func (g *Gateway) startupz(w http.ResponseWriter, _ *http.Request) { writeText(w, "started\n") }
 
 // readyz succeeds while this node should receive requests. Its text also names unreachable
@@ -115,11 +130,13 @@ func (g *Gateway) readyz(w http.ResponseWriter, r *http.Request) {
 		withReason(notReady, mayView, err).write(w)
 		return
 	}
+
 	text := "ready\n"
 	if !mayView {
 		writeText(w, text)
 		return
 	}
+
 	_, all := g.backend.Coordinators()
 	for _, c := range all {
 		if c.State == "unreachable" {

@@ -28,7 +28,7 @@ type server struct {
 	handlers       context.Context // the parent of all requests' contexts
 	cancelHandlers context.CancelFunc
 	openConns      sync.WaitGroup
-	unusedConns    sync.Map // the keys are the connections that have had no request yet
+	unusedConns    sync.Map // the set of connections that have not sent a request yet
 	port           atomic.Pointer[port]
 }
 
@@ -59,10 +59,12 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	response := newResponseWriter(w, r, s.gateway.limits.WriteStallTimeout)
 	defer response.finish() // a response after a panic needs a deadline too
 	s.gateway.serveHTTP(response, r)
-	// A client that has closed only its sending side could still read what the cancelled handler has written.
-	// A rejection is sent anyway, because a body that arrives too slowly also cancels its request.
+
+	// Abort the response of a cancelled request, because a client that has closed only its sending side could still
+	// read it. A rejection is sent anyway, since a body that arrives too slowly also cancels its request.
 	isCancelled := r.Context().Err() != nil && s.handlers.Err() == nil
-	if isCancelled && !response.isHTTP2 && response.status/100 != 4 {
+	isRejection := response.status/100 == 4
+	if isCancelled && !response.isHTTP2 && !isRejection {
 		panic(http.ErrAbortHandler)
 	}
 }
@@ -88,8 +90,7 @@ func (s *server) connState(c net.Conn, state http.ConnState) {
 	}
 }
 
-// closeUnusedConns closes the connections that have had no request. http.Server.Shutdown would wait 5 s
-// for a request on them.
+// closeUnusedConns closes the connections that never sent a request, for which http.Server.Shutdown would wait 5 s.
 func (s *server) closeUnusedConns() {
 	for c := range s.unusedConns.Range {
 		_ = c.(net.Conn).Close() // the connection is of no use any more
@@ -107,14 +108,21 @@ func (g *Gateway) Serve(l net.Listener) error {
 	p := newPort(l)
 	g.server.port.Store(p)
 	limited := g.requests.ConnLimiter.HTTP(p)
+
 	recording, stopRecording := context.WithCancel(context.Background())
 	var recorder sync.WaitGroup
 	recorder.Go(func() { g.requests.Activity.Run(recording) })
 	defer recorder.Wait()
 	defer stopRecording()
-	g.watches.setLimit(min(g.limits.MaxWatches, limited.Limit()*4/5)) // other requests need connections too
+
+	// Leave a fifth of the connections for requests other than watches.
+	g.watches.setLimit(min(g.limits.MaxWatches, limited.Limit()*4/5))
+
 	err := httpguard.Serve(&g.server.http, limited, httpguard.SecureOptions{
-		Certificates: g.certificates, Timeout: g.limits.ReadHeaderTimeout, Header: headerNode + ": " + g.nodeHeader[0], Logger: g.log,
+		Certificates: g.certificates,
+		Timeout:      g.limits.ReadHeaderTimeout,
+		Header:       headerNode + ": " + g.nodeHeader[0],
+		Logger:       g.log,
 	})
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
@@ -141,17 +149,20 @@ func (g *Gateway) Close() error {
 	defer g.metrics.registry.Close()
 	g.watches.endAll(endLeaving)
 	g.status.Close()
+
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
 	err := g.server.http.Shutdown(ctx)
 	g.server.cancelHandlers()
 	if errors.Is(err, context.DeadlineExceeded) {
+		// Give the cancelled handlers time to send their responses.
 		ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 		defer cancel()
 		if err = g.server.http.Shutdown(ctx); errors.Is(err, context.DeadlineExceeded) {
 			err = g.server.http.Close() // the remaining clients do not read their responses
 		}
 	}
+
 	g.server.openConns.Wait()
 	if err != nil {
 		return fmt.Errorf("gateway: close: %w", err)
@@ -159,11 +170,13 @@ func (g *Gateway) Close() error {
 	return nil
 }
 
-// serveHTTP checks and serves a request. For a page of an allowed origin, CORS comes before all checks, so the page can
-// read each rejection. A preflight then passes whatever its Host and the load: its response has no data.
+// serveHTTP checks and serves a request. For a page from an allowed origin, CORS runs before all other checks, so
+// that the page can read any rejection. A preflight thus succeeds regardless of its Host and the node's load, which is
+// harmless because its response contains no data.
 func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
 	defer httpguard.LogPanic(g.log, r)
 	g.setCommonHeaders(w, r)
+
 	crossOrigin := httpguard.CheckOrigin(r)
 	switch {
 	case crossOrigin == nil:
@@ -187,16 +200,18 @@ func (g *Gateway) checkAndRoute(w *responseWriter, r *http.Request, crossOrigin 
 		rejection.Write(w)
 		return
 	}
+
 	httpguard.Admit(w, r, func() {
 		g.route(w, r)
-		w.awaitClient() // afterwards the request counts against no limit
+		w.awaitClient() // wait here, while the request still counts against the limits
 	})
 }
 
 // route calls the handler of a request. A request for a key bypasses the router, which would take
-// 5 % of the instructions of a GET. Like the router, route decides by the escaped path.
+// 5 % of the instructions of a GET. Like the router, route matches the escaped path.
 func (g *Gateway) route(w *responseWriter, r *http.Request) {
-	if handler := g.keyRoutes[r.Method]; handler != nil && strings.HasPrefix(cmp.Or(r.URL.RawPath, r.URL.Path), kvPrefix) {
+	handler := g.keyRoutes[r.Method]
+	if handler != nil && strings.HasPrefix(cmp.Or(r.URL.RawPath, r.URL.Path), kvPrefix) {
 		handler(w, r)
 		return
 	}
@@ -204,15 +219,16 @@ func (g *Gateway) route(w *responseWriter, r *http.Request) {
 	g.router.ServeHTTP(w, r)
 }
 
-// setCommonHeaders sets the headers of every response, errors included. Clients do not trust a
-// response without a node. The other headers keep browsers from running a stored value as a page of
-// this origin, and from loading the value into pages of other origins, also as a script. Only browsers get
-// the last header: net/http's map of headers grows with the ninth, and a GET would take 9 % longer.
+// setCommonHeaders sets the headers of every response, errors included. Clients do not trust a response that does
+// not name a node. The other headers keep browsers from running a stored value as a page of this origin, and from
+// loading it into pages of other origins, even as a script.
 func (g *Gateway) setCommonHeaders(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h[headerNode] = g.nodeHeader
 	h[headerContentTypeOptions] = noSniff
 	h[headerContentSecurityPolicy] = sandbox
+
+	// Other clients are spared this header: a ninth one makes the header map grow, which slows a GET by 9 %.
 	if httpguard.IsBrowser(r) {
 		h[headerResourcePolicy] = sameOrigin
 	}

@@ -10,20 +10,32 @@ import (
 // leaderSilence is how long a node still reports a leader without a keepalive. Keepalives come four times a second.
 const leaderSilence = 2 * time.Second
 
-// newGatherer returns the part that serves /v1/status.
+// newGatherer returns the status.Gatherer that serves /v1/status.
 func (g *Gateway) newGatherer(o Options) *status.Gatherer {
 	return status.NewGatherer(status.Config{
-		Self: string(g.backend.Self()), Client: o.HTTPClient, Certificates: g.certificates, Authorizer: g.authorizer,
-		Local: g.localStatus, Clock: g.requests.ClusterClock,
+		Self:         string(g.backend.Self()),
+		Client:       o.HTTPClient,
+		Certificates: g.certificates,
+		Authorizer:   g.authorizer,
+		Local:        g.localStatus,
+		Clock:        g.requests.ClusterClock,
 	})
 }
 
 func (g *Gateway) localStatus() (status.Local, error) {
 	m := g.backend.Map()
 	if m == nil {
-		return status.Local{}, errors.Join(errors.New("this node has no partition map; ask another server"), g.backend.Ready())
+		err := errors.New("this node has no partition map; ask another server")
+		return status.Local{}, errors.Join(err, g.backend.Ready())
 	}
-	local := status.Local{Map: m, Cluster: g.cluster(m), NodeState: g.backend.NodeState, LeaderAt: g.backend.LeaderAt(), HasDataNodes: true}
+
+	local := status.Local{
+		Map:          m,
+		Cluster:      g.cluster(m),
+		NodeState:    g.backend.NodeState,
+		LeaderAt:     g.backend.LeaderAt(),
+		HasDataNodes: true,
+	}
 	if time.Since(local.LeaderAt) > leaderSilence {
 		local.Cluster.Leader = ""
 	}

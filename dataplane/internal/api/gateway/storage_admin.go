@@ -11,14 +11,15 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// StorageAdmin says what takes disk space, and has the commands that free it. Its methods return at once.
+// StorageAdmin reports what uses disk space, and runs the commands that free it. Its methods return promptly.
 type StorageAdmin interface {
-	// Disk returns the bytes of the node's files, and the used and total bytes of their file system. Zero means unknown.
+	// Disk returns the size of the node's files, and the used and total bytes of their file system. Zero means
+	// unknown.
 	Disk() (own, used, total int64)
 	// ReplicaSizes returns the sizes of all replicas.
 	ReplicaSizes() []status.ReplicaSize
-	// DatabaseBytes returns an estimate of the bytes in each database, or nil. Because that costs disk reads, it
-	// exists only while the disk is nearly full.
+	// DatabaseBytes estimates the size of each database. Because that costs disk reads, it returns nil unless the
+	// disk is nearly full.
 	DatabaseBytes() *database.Sizes
 	// LargeCollections returns the collections that are nearest to their limit, with their names.
 	LargeCollections() status.LargeCollections
@@ -32,7 +33,7 @@ type StorageAdmin interface {
 	SyncTime() (time.Duration, bool)
 	// QuarantinedFiles returns the files of corrupt replicas, the oldest first.
 	QuarantinedFiles() ([]QuarantinedFile, error)
-	// EmptyQuarantine deletes these files and returns them.
+	// EmptyQuarantine deletes the quarantined files and returns them.
 	EmptyQuarantine() ([]QuarantinedFile, error)
 }
 
@@ -43,9 +44,9 @@ type CompactionStatus struct {
 	Files       int    `json:"files"`        // counts the files that are compacted so far
 	Candidates  int    `json:"candidates"`   // counts the files with enough free space to be compacted
 	Skipped     int    `json:"skipped"`      // counts the files that failed, or for which the disk had no space
-	BytesBefore int64  `json:"bytes_before"` // the compacted files had this size before
-	BytesAfter  int64  `json:"bytes_after"`  // the compacted files have this size now
-	Reclaimable int64  `json:"reclaimable"`  // a compaction would free about this many bytes now
+	BytesBefore int64  `json:"bytes_before"` // the size of the compacted files before the compaction
+	BytesAfter  int64  `json:"bytes_after"`  // the size of the compacted files now
+	Reclaimable int64  `json:"reclaimable"`  // an estimate of the bytes that a compaction would free now
 }
 
 // QuarantinedFile is a file of a corrupt replica.
@@ -63,9 +64,12 @@ type quarantineResponse struct {
 }
 
 func addStorageRoutes(routes httpaccess.Routes, s StorageAdmin) {
+	getCompaction := func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.CompactionStatus()) }
+	compact := func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.Compact()) }
+
 	routes = routes.WithLargeResponses()
-	routes.Add("GET /v1/compact", httpaccess.CanView, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.CompactionStatus()) })
-	routes.Add("POST /v1/compact", httpaccess.CanOperate, localOnly(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.Compact()) }))
+	routes.Add("GET /v1/compact", httpaccess.CanView, getCompaction)
+	routes.Add("POST /v1/compact", httpaccess.CanOperate, localOnly(compact))
 	routes.Add("GET /v1/quarantine", httpaccess.CanView, quarantineHandler(s.QuarantinedFiles))
 	routes.Add("POST /v1/quarantine/empty", httpaccess.CanOperate, localOnly(quarantineHandler(s.EmptyQuarantine)))
 }
@@ -77,6 +81,7 @@ func quarantineHandler(list func() ([]QuarantinedFile, error)) http.HandlerFunc 
 			diskFailed.with(err.Error()).write(w)
 			return
 		}
+
 		response := quarantineResponse{Files: append([]QuarantinedFile{}, files...)} // JSON: [], not null
 		for _, f := range files {
 			response.Bytes += f.Bytes

@@ -15,9 +15,9 @@ import (
 // trace records the route and the timing of a request with the header Holdfast-Explain. endPhase
 // and setHeaders may be called on nil and then do nothing.
 type trace struct {
-	lastMark  time.Time // the last phase ended at this time
+	lastMark  time.Time // when the previous phase ended
 	durations [phaseCount]time.Duration
-	target    partition.NodeID    // the last attempt went to this node
+	target    partition.NodeID    // the node to which the last attempt was sent
 	replicas  []partition.Replica // the in-sync replicas at the last attempt, as far as this node knew
 	attempts  int
 
@@ -37,7 +37,7 @@ const (
 // newTrace returns a trace if the request asks for one, and nil otherwise.
 func newTrace(r *http.Request) *trace {
 	lines := r.Header[headerExplain]
-	if len(lines) == 0 || lines[0] == "" || lines[0] == "0" || lines[0] == "false" {
+	if len(lines) == 0 || slices.Contains([]string{"", "0", "false"}, lines[0]) {
 		return nil
 	}
 	return &trace{lastMark: time.Now()}
@@ -78,6 +78,7 @@ func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, 
 	if t == nil {
 		return
 	}
+
 	t.endPhase(phaseWait)
 	h[headerRoute] = []string{t.routeText(self, role, resp)}
 	ms := func(p phase) float64 { return float64(t.durations[p]) / float64(time.Millisecond) }
@@ -91,10 +92,12 @@ func (t *trace) routeText(self partition.NodeID, role []string, resp *replica.Re
 	if len(t.targets) > 0 {
 		return t.transactionRoute(self)
 	}
+
 	text := fmt.Sprintf("%s > %s (primary)", self, t.target)
 	if t.attempts == 0 || t.target == self {
 		text = fmt.Sprintf("%s (%s)", self, role[0])
 	}
+
 	separator := " > "
 	isStored := resp.Outcome == replica.Done && resp.Result.Sequence != 0
 	for _, r := range t.replicas {
@@ -116,6 +119,7 @@ func (t *trace) transactionRoute(self partition.NodeID) string {
 	for _, id := range slices.Sorted(maps.Keys(t.targets)) {
 		parts = append(parts, fmt.Sprintf("%s (%s)", t.targets[id], id))
 	}
+
 	if more := len(parts) - maxRoutePartitions; more > 0 {
 		parts = slices.Replace(parts, maxRoutePartitions-1, len(parts)-1, fmt.Sprintf("%d more", more))
 	}

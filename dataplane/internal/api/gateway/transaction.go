@@ -18,7 +18,7 @@ import (
 type transactionResponse struct {
 	Succeeded   bool              // all checks held, so the "then" branch has run
 	FailedCheck *int              // the index of the first check that did not hold
-	Current     *operationResult  // what that check's key has, with return_current
+	Current     *operationResult  // the current value of that check's key, if return_current was set
 	Results     []operationResult // one for each operation that has run
 }
 
@@ -45,7 +45,7 @@ type transactionRequest struct {
 	keyRequest
 	transaction    *transaction.Transaction
 	idempotencyKey string // noIdempotencyKey if the client has sent none
-	itemBytes      int    // this much response memory covers the checks and operations
+	itemBytes      int    // the response memory reserved for the checks and operations
 }
 
 func (g *Gateway) transact(w http.ResponseWriter, r *http.Request) {
@@ -54,7 +54,7 @@ func (g *Gateway) transact(w http.ResponseWriter, r *http.Request) {
 	req.fail(req.serve())
 }
 
-// serve responds, or returns a problem.
+// serve sends the response, or returns the problem that prevented it.
 func (req *transactionRequest) serve() (p *problem) {
 	if req.idempotencyKey, p = req.parseJSONHeader(); p != nil {
 		return p
@@ -65,12 +65,14 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p = req.parse(); p != nil {
 		return p
 	}
+
 	if req.transaction.IsReadOnly() {
 		req.method = request.MethodReadTransaction
 	}
 	if p = req.authorize(); p != nil {
 		return p
 	}
+
 	if p = req.awaitPartition(string(req.transaction.HomeKey())); p != nil {
 		return p
 	}
@@ -84,17 +86,20 @@ func (req *transactionRequest) serve() (p *problem) {
 	return req.run()
 }
 
-// parse decodes the body. A short one can have thousands of checks and operations, so parse first reserves memory for
-// each opening brace. Most braces may belong to values, so it keeps only what the transaction needs.
+// parse decodes the body. Even a short body can contain thousands of checks and operations, so parse first reserves
+// memory for every opening brace. Because most braces may be part of values, it releases the excess afterwards.
 func (req *transactionRequest) parse() (p *problem) {
-	braces := min(bytes.Count(req.body.bytes, []byte("{")), 3*transaction.MaxKeys)
+	const maxItems = 3 * transaction.MaxKeys // the checks and both branches
+	braces := min(bytes.Count(req.body.bytes, []byte("{")), maxItems)
 	if !req.reserveForDecoding(braces) {
 		return overloaded
 	}
+
 	if req.transaction, p = parseTransaction(req.body.bytes); p != nil {
 		return p
 	}
 	req.body.bytes = nil // the transaction takes over the reservation of the body
+
 	req.itemBytes = itemBytesOf(req.transaction.ItemCount())
 	req.shrinkResponse(req.itemBytes)
 	return nil
@@ -105,30 +110,35 @@ func (req *transactionRequest) authorize() *problem {
 	if req.gateway.authorizer == nil {
 		return nil
 	}
+
 	s := req.session()
 	if p := denied(s.Check(transactionPermission(req.transaction))); p != nil {
 		return p
 	}
+
 	for key := range req.transaction.Keys {
 		if !s.MayRead(string(key)) {
-			req.trace = nil // the route shows whether a deletion was stored
+			req.trace = nil // the route would reveal whether a deleted key existed
 		}
 	}
 	return nil
 }
 
-// run forwards the transaction. If the result is large, run reserves memory and sends the
-// transaction again: a transaction with such a result has changed nothing.
+// run forwards the transaction. If the result was omitted because of its size, run reserves memory and sends the
+// transaction again. That is safe, because a transaction with such a result has changed nothing.
 func (req *transactionRequest) run() *problem {
 	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
 	defer f.Finish()
+
 	op := &f.AddEmpty().Op
 	if p := req.fill(op); p != nil {
 		return p
 	}
+
 	req.trace.endPhase(phaseBody)
 	for {
-		resp, p := req.forward(f) // each round has a new ID: the primary may reject first attempts of the last ID (Q4)
+		// Each round uses a new request ID, because the primary may reject a first attempt with the previous one (Q4).
+		resp, p := req.forward(f)
 		switch {
 		case p != nil:
 			req.countOperations(req.transaction.Then, nil)
@@ -142,49 +152,67 @@ func (req *transactionRequest) run() *problem {
 	}
 }
 
-// fill sets the operation that carries the transaction.
+// fill checks the transaction's size, and encodes it into op.
 func (req *transactionRequest) fill(op *replica.Operation) *problem {
 	if limit := req.gateway.limits.MaxValueBytes; int64(req.transaction.LargestValue()) > limit {
-		return valueTooLarge.with("a value of the transaction is too large; the limit is " + strconv.FormatInt(limit, 10) + " bytes. Nothing was applied")
+		return valueTooLarge.withf("a value of the transaction is too large; the limit is %d bytes. "+
+			"Nothing was applied", limit)
 	}
 	if req.transaction.IsTooLarge() {
-		return valueTooLarge.with("the transaction is too large; the limit is " + strconv.Itoa(transaction.MaxBytes) + " bytes. Nothing was applied")
+		return valueTooLarge.withf("the transaction is too large; the limit is %d bytes. Nothing was applied",
+			transaction.MaxBytes)
 	}
-	*op = replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: req.transaction.Encode(), MaxValueSize: req.unreservedSize()}
-	var err error
-	if op.Transaction, err = transaction.Decode(op.Value); err != nil { // parseTransaction has checked the transaction
-		panic(err)
+
+	*op = replica.Operation{
+		Action:       replica.Transact,
+		Partition:    req.partition.id,
+		Value:        req.transaction.Encode(),
+		MaxValueSize: req.unreservedSize(),
 	}
-	req.transaction = op.Transaction // the decoded one shares the memory of the operation
+
+	// Replace the parsed transaction with one that shares the operation's memory.
+	decoded, err := transaction.Decode(op.Value)
+	if err != nil {
+		panic(err) // parseTransaction has validated the transaction
+	}
+	op.Transaction = decoded
+	req.transaction = decoded
+
 	if req.idempotencyKey != noIdempotencyKey {
 		op.Idempotency = newIdempotency(req.session().Role(), req.idempotencyKey, op)
 	}
 	return nil
 }
 
-// respond responds with the result of the transaction, or returns a problem.
+// respond sends the result of the transaction, or returns a problem.
 func (req *transactionRequest) respond(o *request.Forwarded) *problem {
 	resp := &o.Decision.Response
-	encoded := resp.Value
-	if resp.Outcome == replica.Done {
+	var encoded []byte
+	switch resp.Outcome {
+	case replica.Done:
 		encoded = []byte(resp.Result.Details)
-	} else if resp.Outcome != replica.Decided {
+	case replica.Decided:
+		encoded = resp.Value
+	case replica.Overloaded, replica.DiskFull:
 		req.countOperations(req.transaction.Then, nil)
-		if resp.Outcome == replica.Overloaded || resp.Outcome == replica.DiskFull {
-			p := responseProblem(resp)
-			return p.with(o.Op.Partition.String() + ": " + p.detail)
-		}
+		p := responseProblem(resp)
+		return p.with(o.Op.Partition.String() + ": " + p.detail)
+	default:
+		req.countOperations(req.transaction.Then, nil)
 		return req.responseProblem(resp)
 	}
 	req.countServed()
+
 	result, err := transaction.DecodeResult(encoded)
 	if err != nil {
 		p := unavailable
 		if resp.Outcome == replica.Done { // the transaction has written, so the client must not simply retry it
 			p = outcomeUnknown
 		}
-		return p.with("the primary sent a result that this node does not understand; run the same version of holdfast everywhere")
+		return p.with("the primary sent a result that this node does not understand; " +
+			"run the same version of holdfast everywhere")
 	}
+
 	name := "then"
 	branch := req.transaction.Then
 	if result.FailedCheck >= 0 {
@@ -192,12 +220,16 @@ func (req *transactionRequest) respond(o *request.Forwarded) *problem {
 		branch = req.transaction.Else
 	}
 	req.countOperations(branch, result.Operations)
-	if len(branch) == 0 && result.FailedCheck >= 0 && result.FailedCheck < len(req.transaction.Checks) { // clients may compete for the check's key
+
+	// If no operation ran, count the key of the failed check instead, because clients may be competing for it.
+	hasFailedCheck := result.FailedCheck >= 0 && result.FailedCheck < len(req.transaction.Checks)
+	if len(branch) == 0 && hasFailedCheck {
 		req.countKey(req.transaction.Checks[result.FailedCheck].Key, true, 0)
 	}
 	if result.Rejection != transaction.NotRejected {
 		return rejectionProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Rejected))
 	}
+
 	req.setHeaders(resp)
 	defer req.stopWhenDenied(transactionPermission(req.transaction))()
 	response := req.response(resp, result, branch)
@@ -205,7 +237,7 @@ func (req *transactionRequest) respond(o *request.Forwarded) *problem {
 	return nil
 }
 
-// countOperations counts the operations of a branch for the load of their keys. A branch that has not run has no results.
+// countOperations adds the operations of a branch to the load statistics. results is nil if the branch did not run.
 func (req *transactionRequest) countOperations(branch []transaction.Op, results []transaction.OperationResult) {
 	for i := range branch {
 		size := len(branch[i].Value)
@@ -222,8 +254,10 @@ func (req *transactionRequest) countKey(key []byte, isRead bool, valueBytes int)
 	activity.Count(req.gateway.requests.Activity, key, o)
 }
 
-// response returns the JSON of a result. branch has the operations that have run.
-func (req *transactionRequest) response(resp *replica.Response, result *transaction.Result, branch []transaction.Op) transactionResponse {
+// response converts a result into its JSON form. branch contains the operations that ran.
+func (req *transactionRequest) response(
+	resp *replica.Response, result *transaction.Result, branch []transaction.Op,
+) transactionResponse {
 	succeeded := result.FailedCheck < 0
 	out := transactionResponse{Succeeded: succeeded, Results: make([]operationResult, len(result.Operations))}
 	if !succeeded {
@@ -237,10 +271,14 @@ func (req *transactionRequest) response(resp *replica.Response, result *transact
 		}
 		out.Current.Existed = &existed
 	}
+
+	// Report an ETag only if all keys share a hash slot, so that the response does not depend on the number of
+	// partitions.
 	etag := ""
-	if !req.transaction.Spans(partition.Slots) { // a response must not depend on the number of partitions
+	if !req.transaction.Spans(partition.Slots) {
 		etag = etagOf(resp).String()
 	}
+
 	s := req.session()
 	for i := range out.Results {
 		out.Results[i] = transactionResult(etag, &branch[i], &result.Operations[i])
@@ -251,17 +289,21 @@ func (req *transactionRequest) response(resp *replica.Response, result *transact
 	return out
 }
 
-// rejectionProblem returns the problem for the operation that the primary has rejected. name is its position.
+// rejectionProblem returns the problem for an operation that the primary rejected. name identifies the operation, as
+// in "then[2]".
 func rejectionProblem(result *transaction.Result, branch []transaction.Op, name string) *problem {
 	switch {
 	case result.Rejection == transaction.NotAnInteger, result.Rejection == transaction.WrongType:
-		return notAnInteger.with(name + " increments a value that is not a decimal number of 64 bits. Nothing was applied")
+		return notAnInteger.with(name + " increments a value that is not a decimal number of 64 bits. " +
+			"Nothing was applied")
 	case result.Rejection == transaction.Overflow:
 		return integerOverflow.with(name + " has a sum that does not fit into 64 bits. Nothing was applied")
 	case transaction.Writes(branch):
-		return valueTooLarge.with(name + " makes the transaction too large: a touch writes the value again, and all values together may have " + strconv.Itoa(transaction.MaxBytes) + " bytes. Nothing was applied")
+		return valueTooLarge.withf("%s makes the transaction too large: a touch writes the value again, "+
+			"and all values together may have %d bytes. Nothing was applied", name, transaction.MaxBytes)
 	default:
-		return responseTooLarge.with(name + " makes the response too large; all values together may have " + strconv.Itoa(transaction.MaxBytes) + " bytes")
+		return responseTooLarge.withf("%s makes the response too large; all values together may have %d bytes",
+			name, transaction.MaxBytes)
 	}
 }
 
@@ -284,6 +326,7 @@ func transactionResult(etag string, o *transaction.Op, r *transaction.OperationR
 		}
 	case transaction.Delete:
 	}
+
 	if o.Action == transaction.Increment {
 		out.Value = strconv.AppendInt(nil, r.Sum, 10)
 	}

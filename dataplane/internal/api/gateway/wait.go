@@ -16,8 +16,8 @@ import (
 // errHasResponse ends the watch of a GET that has found what its client waits for.
 var errHasResponse = errors.New("the request has its response")
 
-// waitRequest is a GET or a HEAD that waits for a change of its key. A watch says when to read the key
-// again. So the response is always that of an ordinary read.
+// waitRequest is a GET or a HEAD that waits for its key to change. It uses a watch only to learn when to read the
+// key again, so its response is always that of an ordinary read.
 type waitRequest struct {
 	readRequest
 	wait      time.Duration
@@ -31,22 +31,25 @@ func serveWait(read readRequest, q query) {
 	req := waitRequest{readRequest: read, wait: q.wait, ignoreTTL: q.ignoreTTL}
 	req.method = request.MethodWait
 	defer req.finish()
+
 	req.w.expectLongWait()
 	defer req.follow(readPermission(req.key))()
 	req.fail(req.serve())
 }
 
-// serve responds, or returns a problem.
+// serve sends the response, or returns the problem that prevented it.
 func (req *waitRequest) serve() *problem {
 	if p := req.awaitPartition(req.key); p != nil {
 		return p
 	}
 	defer req.count(&req.response)
-	req.timeout += req.wait // a read at the end of the wait has the default timeout
+
+	req.timeout += req.wait // this leaves the default timeout for a read at the end of the wait
 	req.deadline = req.gateway.backend.Now().Add(req.timeout - req.mapWait)
 	if !req.readAwaited() { // often there is no need to wait
 		req.awaitChange()
 	}
+
 	if req.problem != nil {
 		return req.problem
 	}
@@ -62,9 +65,10 @@ func (req *waitRequest) awaitChange() {
 		return
 	}
 	defer remove()
+
 	waiting, cancel := context.WithDeadline(ctx, req.startedAt.Add(req.wait))
 	defer cancel()
-	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
+
 	backlog := g.requests.ResponseMemory.NewReservation()
 	defer backlog.Release()
 	memory := watch.NewMemory(func(bytes int) bool {
@@ -72,8 +76,9 @@ func (req *waitRequest) awaitChange() {
 		return backlog.Grow(waiting, bytes, budget.MemoryTimeout)
 	})
 
+	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
 	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, func(c *watch.Content) error {
-		// Synced follows the backlog, whose memory the read could otherwise have to wait for.
+		// Read only once the watch is past its backlog, whose memory the read might otherwise have to wait for.
 		if kind := c.Events[0].Kind; c.More || (kind != watch.Synced && kind != watch.Changed) {
 			return nil
 		}
@@ -83,6 +88,7 @@ func (req *waitRequest) awaitChange() {
 		}
 		return nil
 	})
+
 	why = endOfContext(ctx)
 	switch {
 	case errors.Is(err, errHasResponse):
@@ -105,8 +111,8 @@ func (req *waitRequest) endEarly(why *watchEnd) {
 	}
 }
 
-// readAwaited reads the key, and reports whether the wait is over. With If-None-Match, the client waits for another
-// value, or for none. Otherwise the client waits for any value.
+// readAwaited reads the key, and reports whether the wait is over. With If-None-Match, the client waits for the value
+// to change or disappear. Otherwise it waits for the key to exist.
 func (req *waitRequest) readAwaited() (isOver bool) {
 	req.problem = req.fetch(&req.response)
 	switch {
@@ -119,8 +125,9 @@ func (req *waitRequest) readAwaited() (isOver bool) {
 	default:
 		isOver = true
 	}
+
 	if !isOver {
-		req.response = replica.Response{} // no budget counts a small value, and the wait may be long
+		req.response = replica.Response{} // no budget covers a small value, so do not hold it during the wait
 		req.releaseResponse()
 	}
 	return isOver

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
-// watch serves a stream of changes. If the request is valid, its status is always 200, and the last
-// message says why the stream ends: a browser gives up after any other status.
+// watch serves a stream of changes. A valid request always receives status 200, because a browser does not reconnect
+// after any other. Failures are reported in the last message instead.
 func (g *Gateway) watch(w http.ResponseWriter, r *http.Request) {
 	s := &stream{exchange: g.newExchange(w, r, request.MethodWatch), isLines: acceptsLines(r)}
 	defer s.finish()
@@ -27,17 +27,20 @@ func (s *stream) serve() *problem {
 	if p != nil {
 		return p
 	}
+
 	needed := watchPermission(&q)
 	if p = denied(s.session().Check(needed)); p != nil {
 		return p
 	}
 	defer s.follow(needed)()
+
 	m, mapErr := s.awaitMap()
 	if mapErr == nil {
 		if p = s.setStart(&q, len(m.Partitions)); p != nil {
 			return p
 		}
 	}
+
 	switch {
 	case s.r.Method == http.MethodHead:
 		s.outcome = request.OutcomeOK
@@ -50,12 +53,13 @@ func (s *stream) serve() *problem {
 	return nil
 }
 
-// setStart sets where the watch begins. A cursor depends on the number of partitions.
+// setStart sets the position at which the watch begins. Parsing a cursor requires the number of partitions.
 func (s *stream) setStart(q *watch.Request, partitions int) *problem {
 	q.Resync = s.position == noCursor
 	if q.Resync || s.position == noPosition {
 		return nil
 	}
+
 	var err error
 	if q.Cursor, err = watch.ParseCursor(s.position, q.Partitions(partitions)); err != nil {
 		return badCursor
@@ -77,10 +81,12 @@ func (s *stream) run(q watch.Request) request.Outcome {
 		return s.reject(why)
 	}
 	defer remove()
+
 	s.ctx = ctx
 	s.backlog = s.gateway.requests.ResponseMemory.NewReservation()
 	s.lifetime = request.NewLifetime(s.gateway.limits.MaxConnectionAge)
 	defer context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })()
+
 	s.begin()
 	defer s.endRead()
 	defer s.reserveBacklog(0)
@@ -91,9 +97,10 @@ func (s *stream) run(q watch.Request) request.Outcome {
 		err = s.beginRead()
 	}
 	if err == nil {
-		initial := q.Initial // the function must not keep the cursor, which can be long
+		initial := q.Initial // capturing q would keep its cursor, which can be long, in memory
 		err = s.gateway.backend.Watch(ctx, q, func(c *watch.Content) error { return s.take(c, initial) })
 	}
+
 	why = s.whyEnded(err)
 	s.end(why)
 	if errors.Is(s.err, os.ErrDeadlineExceeded) {
@@ -104,7 +111,8 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	return s.gateway.outcomeOf(why)
 }
 
-// reserveBacklog sets how much response memory the watch holds. It waits with the lock, which delays only a bookmark.
+// reserveBacklog sets how much response memory the watch holds. It holds mu while it waits, which can only delay a
+// bookmark.
 func (s *stream) reserveBacklog(bytes int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,6 +137,7 @@ func (s *stream) take(c *watch.Content, readsContents bool) error {
 	if err := s.send(c); err != nil {
 		return err
 	}
+
 	if c.Offsets != nil && !c.More {
 		s.endRead()
 		if s.lifetime.IsOver() && s.isResumable() { // the cursor is new, so the next node has little to replay
@@ -151,22 +160,26 @@ func (s *stream) beginRead() error {
 	if s.read != nil {
 		return nil
 	}
+
 	reads := s.gateway.initialReads
 	t := reads.Add(nil)
 	if reads.WaitingTransfers() >= maxWaitingReads || !reads.Reserve(s.ctx, t, 1) {
 		reads.Remove(t)
 		return endTooBusy
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.read = t
 	return nil
 }
 
+// endRead passes the turn that beginRead acquired, if any, to another watch.
 func (s *stream) endRead() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopQuiet() // after a panic, nothing else ends the stream's bookmarks
+
 	if s.read != nil {
 		s.gateway.initialReads.Remove(s.read)
 		s.gateway.initialReads.Release(s.read.Reserved())
@@ -192,7 +205,7 @@ func (s *stream) whyEnded(err error) *watchEnd {
 	return endOf(unavailable.with("this node cannot continue the watch: " + err.Error()))
 }
 
-// outcomeOf returns the end of a watch as a label of the metrics.
+// outcomeOf returns the metric label for the end of a watch, and counts the watch if it was too slow.
 func (g *Gateway) outcomeOf(why *watchEnd) request.Outcome {
 	switch {
 	case why == endSlow:

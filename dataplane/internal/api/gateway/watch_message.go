@@ -10,11 +10,11 @@ import (
 
 // watchMessage is a message of a watch.
 type watchMessage struct {
-	Events []any  `json:"events"`           // the events have the types below
+	Events []any  `json:"events"`           // each element is one of the event types below
 	Cursor string `json:"cursor,omitempty"` // the client has seen everything up to the cursor
 }
 
-// markEvent is an event that has only a type: resync or synced.
+// markEvent is an event that consists only of its type: resync or synced.
 type markEvent struct {
 	Type string `json:"type"`
 }
@@ -28,7 +28,7 @@ type deleteEvent struct {
 	Sequence  uint64       `json:"sequence"`
 }
 
-// bookmarkEvent says that nothing else has happened.
+// bookmarkEvent tells the client that nothing else has happened.
 type bookmarkEvent struct {
 	Type   string         `json:"type"`
 	Behind []partition.ID `json:"behind,omitempty"` // the node may not know the newest changes of these partitions
@@ -60,9 +60,9 @@ func writeMessage(w *jsonWriter, c *watch.Content, withValues bool) {
 func writeEvent(w *jsonWriter, e *watch.Event, withValues bool) {
 	switch {
 	case e.Kind == watch.Resync:
-		w.marshal(markEvent{"resync"})
+		w.marshal(markEvent{Type: "resync"})
 	case e.Kind == watch.Synced:
-		w.marshal(markEvent{"synced"})
+		w.marshal(markEvent{Type: "synced"})
 	case e.Kind == watch.Item:
 		item := *e.Item
 		if !withValues {
@@ -75,8 +75,8 @@ func writeEvent(w *jsonWriter, e *watch.Event, withValues bool) {
 		w.marshal(newDeleteEvent(e))
 	case e.Kind == watch.Changed:
 		writePut(w, e, withValues)
-	default: // the gateway itself ends watches
-		w.marshal(bookmarkEvent{"bookmark", e.Behind})
+	default: // only bookmarks remain, because the gateway creates the end event itself
+		w.marshal(bookmarkEvent{Type: "bookmark", Behind: e.Behind})
 	}
 }
 
@@ -85,7 +85,14 @@ func newDeleteEvent(e *watch.Event) deleteEvent {
 	if e.Write.Request.IsZero() { // the primary itself has deleted the value
 		reason = "expired"
 	}
-	return deleteEvent{"delete", mapjson.KeyOf(e.Write.Key), reason, e.Partition, e.Write.Sequence}
+
+	return deleteEvent{
+		Type:      "delete",
+		Key:       mapjson.KeyOf(e.Write.Key),
+		Reason:    reason,
+		Partition: e.Partition,
+		Sequence:  e.Write.Sequence,
+	}
 }
 
 // putMembers follow the key and the value in the event of a put.
@@ -99,8 +106,13 @@ type putMembers struct {
 func writePut(w *jsonWriter, e *watch.Event, withValues bool) {
 	put := e.Write
 	item := listing.Item{
-		Name: put.Key, ETag: entry.ETag{Lineage: e.Lineage, Sequence: put.Sequence}, Format: put.Format,
-		Size: len(put.Value), Value: put.Value, HasTTL: put.Expires != 0, ExpiresIn: put.Version().TimeLeft(put.LoggedAt),
+		Name:      put.Key,
+		ETag:      entry.ETag{Lineage: e.Lineage, Sequence: put.Sequence},
+		Format:    put.Format,
+		Size:      len(put.Value),
+		Value:     put.Value,
+		HasTTL:    put.Expires != 0,
+		ExpiresIn: put.Version().TimeLeft(put.LoggedAt),
 	}
 	if !withValues || put.Refreshed {
 		item.Value = nil
@@ -110,6 +122,11 @@ func writePut(w *jsonWriter, e *watch.Event, withValues bool) {
 
 	w.text(`{"type":"put",`)
 	writeItem(w, &item)
-	w.members(putMembers{!put.Existed, put.Refreshed, e.Partition, put.Sequence})
+	w.members(putMembers{
+		Created:   !put.Existed,
+		Refreshed: put.Refreshed,
+		Partition: e.Partition,
+		Sequence:  put.Sequence,
+	})
 	w.text("}")
 }

@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// messageOutput writes one message of a stream within the time limits. Its user holds stream.mu, and calls finish.
+// messageOutput writes one message of a stream within the time limits. The caller holds stream.mu, and ends the
+// message with finish.
 type messageOutput struct {
 	stream   *stream
-	fields   []string  // these precede the data, and have not been written yet
+	fields   []string  // the fields that are still to be written before the data
 	deadline time.Time // the client must have read the current timedPart by then
 	written  int       // bytes of the current timedPart
 }
@@ -18,7 +19,8 @@ func (s *stream) newOutput(fields ...string) *messageOutput {
 	return &messageOutput{stream: s, fields: fields, deadline: time.Now().Add(messageTimeout)}
 }
 
-// stopIfSlow says whether the budget of reads may stop the stream. It does so for a slow client, but not for a slow cluster.
+// stopIfSlow sets whether the budget of initial reads may stop the stream. That is allowed only during a write, so
+// that a slow client is stopped but a slow cluster is not held against it.
 func (s *stream) stopIfSlow(isWriting bool) {
 	if s.read == nil {
 		return
@@ -30,7 +32,7 @@ func (s *stream) stopIfSlow(isWriting bool) {
 	s.gateway.initialReads.RestartClock(s.read, stop)
 }
 
-// write writes a part of the data. After an error of the stream, it only returns that error.
+// write writes a part of the data. If the stream has already failed, write returns that error instead.
 func (m *messageOutput) write(data []byte) error {
 	m.send(len(data), func() error { return m.writePart(data) })
 	return m.stream.err

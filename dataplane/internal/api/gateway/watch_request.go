@@ -9,18 +9,17 @@ import (
 )
 
 const (
-	// maxWatchBytes is the largest body of a request for a watch, in bytes. Such a body has room for a cursor of
-	// 16,384 partitions.
+	// maxWatchBytes limits the body of a watch request. It leaves room for a cursor of 16,384 partitions.
 	maxWatchBytes = 256 << 10
-	// noCursor is the ID of events without a cursor. A browser sends back the last ID that it got. This
-	// ID means that the client must replace all that it has.
+	// noCursor is the ID of events without a cursor. When a browser reconnects with this ID as its last one, it must
+	// discard its state and start over.
 	noCursor = "none"
 	// noPosition is the position of a client that has received nothing yet.
 	noPosition = ""
 )
 
-// watchBody is the JSON body of a request for a watch. GET takes the same as query parameters, and the
-// cursor as Last-Event-ID.
+// watchBody is the JSON body of a watch request. A GET passes the same members as query parameters, except for the
+// cursor, which it sends as Last-Event-ID.
 type watchBody struct {
 	Prefix       *jsonText `json:"prefix,omitempty"`
 	PrefixBase64 *[]byte   `json:"prefix_base64,omitempty"`
@@ -45,12 +44,14 @@ func (s *stream) parse() (q watch.Request, p *problem) {
 	if p != nil {
 		return q, p
 	}
+
 	if q.Target, p = w.target(invalid); p != nil {
 		return q, p
 	}
 	if !isCursorText(w.Cursor) { // the stream may send the cursor back before the node can parse it
 		return q, badCursor
 	}
+
 	q.Values = w.Values
 	q.Initial = w.Initial
 	s.values = w.Values
@@ -64,6 +65,7 @@ func parseWatchQuery(r *http.Request) (w watchBody, p *problem) {
 	if p != nil {
 		return w, p
 	}
+
 	for name, list := range values {
 		switch value := list[0]; {
 		case name == "prefix":
@@ -87,9 +89,11 @@ func parseWatchQuery(r *http.Request) (w watchBody, p *problem) {
 		case name == "ignore":
 			w.Ignore = &value
 		default:
-			return w, badParameter.with("the query has no " + quoteInput(name+"="+value) + "; use prefix, key, values=true, initial=true and ignore=ttl, and send a cursor as Last-Event-ID")
+			return w, badParameter.withf("the query has no %s; use prefix, key, values=true, initial=true "+
+				"and ignore=ttl, and send a cursor as Last-Event-ID", quoteInput(name+"="+value))
 		}
 	}
+
 	switch ids := r.Header[headerLastEventID]; {
 	case len(ids) > 1:
 		return w, badCursor.with("the request has several Last-Event-ID; send one")
@@ -107,6 +111,7 @@ func (s *stream) parseBody() (w watchBody, p *problem) {
 	if p = checkJSONType(s.r); p != nil {
 		return w, p
 	}
+
 	defer s.releaseBody()
 	if p = s.readBody(maxWatchBytes); p != nil {
 		return w, p
@@ -115,29 +120,31 @@ func (s *stream) parseBody() (w watchBody, p *problem) {
 	return w, p
 }
 
-// isCursorText reports whether a text has only characters of cursors.
+// isCursorText reports whether text consists only of characters that can occur in a cursor.
 func isCursorText(text string) bool {
-	return !strings.ContainsFunc(text, func(c rune) bool {
-		return (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '-' && c != '_'
-	})
+	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+	return strings.TrimLeft(text, alphabet) == ""
 }
 
 // target returns what to watch. invalid is the problem for a wrong parameter or member.
 func (w *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
 	given := 0
-	for _, text := range []struct {
-		isKey bool
-		value *[]byte
-	}{{false, (*[]byte)(w.Prefix)}, {false, w.PrefixBase64}, {true, (*[]byte)(w.Key)}, {true, w.KeyBase64}} {
-		if text.value != nil {
+	set := func(text *[]byte, isKey bool) {
+		if text != nil {
 			given++
-			t.Text = string(*text.value)
-			t.IsKey = text.isKey
+			t.Text = string(*text)
+			t.IsKey = isKey
 		}
 	}
+	set((*[]byte)(w.Prefix), false)
+	set(w.PrefixBase64, false)
+	set((*[]byte)(w.Key), true)
+	set(w.KeyBase64, true)
+
 	switch {
 	case given != 1:
-		return t, invalid.with("a watch has one of prefix, prefix_base64, key and key_base64; an empty prefix means all keys")
+		return t, invalid.with("a watch has one of prefix, prefix_base64, key and key_base64; " +
+			"an empty prefix means all keys")
 	case t.IsKey && t.Text == "":
 		return t, emptyKey.with("the key is empty; use 1 to 1024 bytes")
 	case len(t.Text) > request.MaxKeySize:
@@ -145,6 +152,7 @@ func (w *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
 	case w.Ignore != nil && *w.Ignore != "ttl":
 		return t, invalid.with("ignore " + quoteInput(*w.Ignore) + " is not supported; use ttl")
 	}
+
 	t.IgnoreTTL = w.Ignore != nil
 	return t, nil
 }

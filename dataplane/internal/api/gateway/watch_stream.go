@@ -31,6 +31,10 @@ const (
 	timedPart = 1 << 20
 	// messagePart is how much of a message is written at a time, in bytes.
 	messagePart = 256 << 10
+	// minReconnect and reconnectJitter determine how long a browser waits before it reconnects after a broken
+	// connection. The jitter keeps the clients of a failed node from returning all at once.
+	minReconnect    = time.Second
+	reconnectJitter = 2 * time.Second
 )
 
 // stream is a request for a watch, with its response: server-sent events, or lines of JSON.
@@ -47,7 +51,7 @@ type stream struct {
 	quiet    *time.Timer         // sends bookmarks until there is a cursor, and is nil afterwards
 	read     *budget.Transfer    // set while the watch reads initial contents, or many missed changes
 	backlog  *budget.Reservation // the memory of what the watch has read for itself
-	err      error               // a write has failed, so the client has gone
+	err      error               // the error of a failed write, which means that the client has gone
 }
 
 func (s *stream) setHeaders() {
@@ -56,6 +60,7 @@ func (s *stream) setHeaders() {
 	if s.gateway.limits.MaxConnectionAge > 0 && !s.w.isHTTP2 {
 		h[headerConnection] = closeConnection // behind a TCP load balancer, the next stream needs a new connection
 	}
+
 	h[headerCacheControl] = noStoreNoTransform
 	h[headerAccelBuffering] = bufferingOff
 	h[headerContentType] = eventsType
@@ -64,12 +69,11 @@ func (s *stream) setHeaders() {
 	}
 }
 
-// begin sends the header. A browser uses the retry time if the node dies. That time is random, so that clients do
-// not come back all at once. The client gets its ID back, because some clients forget the ID at the first empty line of a
-// connection, as the standard says.
+// begin sends the header, and starts the timer for bookmarks.
 func (s *stream) begin() {
 	s.setHeaders()
 	s.w.WriteHeader(http.StatusOK)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
@@ -77,10 +81,19 @@ func (s *stream) begin() {
 		s.newOutput().finish(nil)
 		return
 	}
-	s.newOutput(append([]string{"retry: ", strconv.Itoa(1000 + rand.IntN(2000)), "\n"}, s.newID()...)...).finish(nil)
+
+	// Echo the client's ID, because clients that follow the standard strictly forget it at the first empty line of
+	// a connection.
+	retry := retryField(minReconnect + rand.N(reconnectJitter))
+	s.newOutput(append(retry, s.newID()...)...).finish(nil)
 }
 
-// sendBookmark sends a bookmark, because there was nothing else to send.
+// retryField returns the field of a server-sent event that sets the client's reconnection delay.
+func retryField(delay time.Duration) []string {
+	return []string{"retry: ", strconv.FormatInt(delay.Milliseconds(), 10), "\n"}
+}
+
+// sendBookmark sends a bookmark after quietInterval without a message.
 func (s *stream) sendBookmark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,6 +109,7 @@ func (s *stream) send(c *watch.Content) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	isResync := c.Events[0].Kind == watch.Resync
 	switch {
 	case c.Offsets != nil:
@@ -104,11 +118,13 @@ func (s *stream) send(c *watch.Content) error {
 	case isResync || s.position == noPosition:
 		s.position = noCursor
 	}
+
 	if isResync && s.quiet == nil {
 		s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
 	} else if s.quiet != nil {
 		s.quiet.Reset(quietInterval)
 	}
+
 	if c.IsDropped() {
 		s.w.stop()
 	}
@@ -134,6 +150,7 @@ func (s *stream) sharedJSON(c *watch.Content) []byte {
 	if s.values {
 		variant = 1
 	}
+
 	return c.Encoded(variant, func(room int) (data []byte) {
 		w := newJSONWriter(c.Size(), func(part []byte) error {
 			if len(data)+len(part) > room {
@@ -149,14 +166,14 @@ func (s *stream) sharedJSON(c *watch.Content) []byte {
 	})
 }
 
-// isResumable reports whether the client has got its cursor in the form that it sends back.
+// isResumable reports whether the client has received its current cursor in a form that it can send back.
 func (s *stream) isResumable() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.isLines || s.sentID == s.position
 }
 
-// stopQuiet ends the bookmarks of the stream itself. The caller holds mu.
+// stopQuiet stops the timer that sends bookmarks. The caller holds mu.
 func (s *stream) stopQuiet() {
 	if s.quiet != nil {
 		s.quiet.Stop()
@@ -168,14 +185,16 @@ func (s *stream) stopQuiet() {
 func (s *stream) end(why *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.stopQuiet()
 	if why != nil {
 		retry := why.retry()
-		s.sendEvent(endEvent{"end", why.reason, why.detail, mapjson.Seconds(retry)}, "retry: ", strconv.FormatInt(retry.Milliseconds(), 10), "\n")
+		event := endEvent{Type: "end", Reason: why.reason, Detail: why.detail, RetryAfter: mapjson.Seconds(retry)}
+		s.sendEvent(event, retryField(retry)...)
 	}
 }
 
-// sendEvent sends an event of the stream itself, with the client's position. The caller holds mu.
+// sendEvent sends an event that originates in the gateway, along with the client's position. The caller holds mu.
 func (s *stream) sendEvent(event any, fields ...string) {
 	m := watchMessage{Events: []any{event}}
 	if s.position != noCursor {
@@ -193,7 +212,7 @@ func (s *stream) beginMessage(fields ...string) *messageOutput {
 	return s.newOutput(append(append(fields, s.newID()...), "data: ")...)
 }
 
-// newID returns the field with the client's position, unless the client has that position. The caller holds mu.
+// newID returns the ID field for the current position, or nil if that ID was already sent. The caller holds mu.
 func (s *stream) newID() (field []string) {
 	id := s.position
 	if len(id) > maxEventID {
@@ -202,6 +221,7 @@ func (s *stream) newID() (field []string) {
 	if id == s.sentID {
 		return nil
 	}
+
 	s.sentID = id
 	return []string{"id: ", id, "\n"}
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// watchEnd says why a watch ends. As an error, it is the cause of the context's cancellation.
+// watchEnd describes why a watch ends. It is also the error with which the watch's context is cancelled.
 type watchEnd struct {
-	reason string // clients decide by the reason, which never changes
+	reason string // a stable code on which clients rely
 	detail string
 	// The client should wait between minRetry and maxRetry. The jitter spreads out reconnects.
 	minRetry, maxRetry time.Duration
-	// A GET that waits for a change gets the problem. Without a problem, that GET gets the current state of the key.
+	// problem is the response to a GET that waits for a change. If it is nil, the GET returns the key's current state.
 	problem *problem
 }
 
@@ -26,16 +26,38 @@ type watchEnd struct {
 func (e *watchEnd) Error() string { return e.reason + ": " + e.detail }
 
 var (
-	endLeaving = &watchEnd{reason: "leaving", detail: "this node is shutting down; continue at another one", minRetry: 500 * time.Millisecond, maxRetry: 5 * time.Second}
-	endMaxAge  = &watchEnd{reason: "max-age", detail: "the stream has reached its maximum age; resume it at any node", minRetry: 10 * time.Millisecond, maxRetry: 100 * time.Millisecond}
-	endSlow    = &watchEnd{reason: "too-slow", detail: "the client reads more slowly than keys change; watch fewer keys, or leave out the values", minRetry: 30 * time.Second, maxRetry: 30 * time.Second}
+	endLeaving = &watchEnd{
+		reason:   "leaving",
+		detail:   "this node is shutting down; continue at another one",
+		minRetry: 500 * time.Millisecond,
+		maxRetry: 5 * time.Second,
+	}
+	endMaxAge = &watchEnd{
+		reason:   "max-age",
+		detail:   "the stream has reached its maximum age; resume it at any node",
+		minRetry: 10 * time.Millisecond,
+		maxRetry: 100 * time.Millisecond,
+	}
+	endSlow = &watchEnd{
+		reason:   "too-slow",
+		detail:   "the client reads more slowly than keys change; watch fewer keys, or leave out the values",
+		minRetry: 30 * time.Second,
+		maxRetry: 30 * time.Second,
+	}
 	endTooMany = endOf(tooManyWatchers)
-	endTooBusy = endOf(overloaded.with("too many watches read their initial contents or missed changes now; retry later, or at another node"))
+	endTooBusy = endOf(overloaded.with("too many watches read their initial contents or missed changes now; " +
+		"retry later, or at another node"))
 )
 
 // endOf returns the end of a watch that cannot continue because of a problem.
 func endOf(p *problem) *watchEnd {
-	return &watchEnd{reason: p.code, detail: p.detail, minRetry: 2 * time.Second, maxRetry: 10 * time.Second, problem: p}
+	return &watchEnd{
+		reason:   p.code,
+		detail:   p.detail,
+		minRetry: 2 * time.Second,
+		maxRetry: 10 * time.Second,
+		problem:  p,
+	}
 }
 
 // endOfContext returns why the context of a watch is done. The result is nil if the client has
@@ -55,7 +77,7 @@ func (e *watchEnd) retry() time.Duration {
 	return (e.minRetry + rand.N(e.maxRetry-e.minRetry+1)).Round(time.Millisecond)
 }
 
-// watches has the open watches of a gateway: streams, and GETs that wait for a change. It is safe for
+// watches tracks the open watches of a gateway: streams, and GETs that wait for a change. It is safe for
 // concurrent use.
 type watches struct {
 	gauge prometheus.Gauge
@@ -66,11 +88,12 @@ type watches struct {
 	ended *watchEnd // why new watches are rejected; nil until endAll
 }
 
-// begin adds a watch of the client at addr. The watch's context is cancelled with ctx, or with a *watchEnd as its cause.
-// Call remove when the watch has ended. If there can be no new watch, begin returns the reason.
+// begin registers a watch for the client at addr, or returns the reason why it cannot. The returned context is
+// cancelled along with ctx, or with a *watchEnd as its cause. Call remove when the watch has ended.
 func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, remove func(), why *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	slots := s.slots
 	source := transport.SourceNetwork(addr)
 	switch {
@@ -79,9 +102,11 @@ func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, re
 	case slots.Acquire(source) != nil:
 		return nil, nil, endTooMany
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	s.open[ctx] = cancel
 	s.gauge.Inc()
+
 	return ctx, func() {
 		cancel(nil)
 		slots.Release(source)
@@ -92,7 +117,7 @@ func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, re
 	}, nil
 }
 
-// endAll ends all watches, and those that clients begin later. The clients learn the reason.
+// endAll ends all open watches and rejects new ones, telling their clients why.
 func (s *watches) endAll(why *watchEnd) {
 	s.mu.Lock()
 	s.ended = why

@@ -27,7 +27,7 @@ func (g *Gateway) write(method request.Method, action replica.Action) http.Handl
 	}
 }
 
-// serve responds, or returns a problem.
+// serve sends the response, or returns the problem that prevented it.
 func (req *writeRequest) serve() *problem {
 	if p := req.parseHeader(); p != nil {
 		return p
@@ -39,6 +39,7 @@ func (req *writeRequest) serve() *problem {
 		return p
 	}
 	activity.Count(req.gateway.requests.Activity, req.key, req.operation(false, len(req.op.Value)))
+
 	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
 	defer f.Finish()
 	op := &f.Add(req.op).Op
@@ -50,6 +51,7 @@ func (req *writeRequest) serve() *problem {
 	case req.hidesExistence:
 		hideAbsence(op)
 	}
+
 	req.trace.endPhase(phaseBody)
 	resp, p := req.forward(f)
 	if p != nil {
@@ -58,6 +60,7 @@ func (req *writeRequest) serve() *problem {
 	if resp.Outcome != replica.Done {
 		return req.responseProblem(resp)
 	}
+
 	req.respond(resp)
 	return nil
 }
@@ -67,10 +70,11 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
 		return p
 	}
-	req.findPartition(req.gateway.backend.Map(), req.key) // the headers of a problem have the partition too
+	req.findPartition(req.gateway.backend.Map(), req.key) // even an error response names the partition
 	if p = req.authorize(); p != nil {
 		return p
 	}
+
 	q, p := req.gateway.parseQuery(req.r, req.method)
 	if p != nil {
 		return p
@@ -78,6 +82,7 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	req.timeout = q.timeout
 	req.op.TTL = q.ttl
 	req.op.KeepTTL = q.keepTTL
+
 	if req.op.Condition, p = parseConditions(req.r); p != nil {
 		return p
 	}
@@ -89,28 +94,31 @@ func (req *writeRequest) parseHeader() (p *problem) {
 			return p
 		}
 	}
+
 	req.idempotencyKey, p = parseIdempotencyKey(req.r.Header)
 	return p
 }
 
-// authorize checks the caller's permissions. If the caller may not read the key, the response does not tell whether the
-// key exists.
+// authorize checks the caller's permissions. If the caller may not read the key, the response must not reveal
+// whether the key exists.
 func (req *writeRequest) authorize() *problem {
 	if req.gateway.authorizer == nil {
 		return nil
 	}
+
 	s := req.session()
 	if p := denied(s.CheckKey(verbsFor(req.op.Action, hasConditionFields(req.r)), req.key)); p != nil {
 		return p
 	}
+
 	if !s.MayRead(req.key) {
 		req.hidesExistence = true
-		req.trace = nil // the route shows whether a DELETE was stored
+		req.trace = nil // the route would reveal whether a DELETE was stored
 	}
 	return nil
 }
 
-// awaitPartition finds the key's partition. The wait for the first map does not count against the body.
+// awaitPartition finds the key's partition. Waiting for the first map does not count against the body's deadline.
 func (req *writeRequest) awaitPartition() *problem {
 	if !req.partition.isKnown() && req.r.ContentLength != 0 {
 		defer req.pauseBody()()
@@ -130,11 +138,12 @@ func (req *writeRequest) readValue() *problem {
 	return req.authorize() // readBody has renewed the permissions if the body was slow
 }
 
-// respond responds to an applied write.
+// respond sends the response to a write that was applied.
 func (req *writeRequest) respond(resp *replica.Response) {
 	req.countServed()
 	req.outcome = request.OutcomeOK
 	h := req.setHeaders(resp)
+
 	if req.method == request.MethodDelete {
 		h[headerExisted] = valueFalse
 		switch {
@@ -146,6 +155,7 @@ func (req *writeRequest) respond(resp *replica.Response) {
 		req.w.WriteHeader(http.StatusNoContent)
 		return
 	}
+
 	h[headerETag] = []string{etagOf(resp).String()}
 	if resp.Result.Existed || req.hidesExistence {
 		req.w.WriteHeader(http.StatusOK)
