@@ -18,7 +18,7 @@ const (
 	maxFailureWait = 11 * time.Second
 )
 
-// failureSeries has the newest failed requests that followed each other closely.
+// failureSeries describes the most recent run of requests that failed in close succession.
 type failureSeries struct {
 	sync.Mutex
 	began, last, expires time.Duration
@@ -26,17 +26,19 @@ type failureSeries struct {
 	statuses             []int
 }
 
-// CountFailures counts requests that have just failed with an HTTP status. Their clients have waited for took.
+// CountFailures counts requests that have just failed with an HTTP status. took is how long their clients waited.
 func (r *Recorder) CountFailures(httpStatus, count int, took time.Duration) {
 	s := &r.failures
 	s.Lock()
 	defer s.Unlock()
+
 	now := r.config.Now()
 	if s.count == 0 || now-took > s.expires {
 		s.began = now - took
 		s.count = 0
 		s.statuses = nil
 	}
+
 	s.began = min(s.began, now-took)
 	s.last = now
 	s.expires = max(s.expires, now+min(failureGap+took, maxFailureWait))
@@ -46,11 +48,12 @@ func (r *Recorder) CountFailures(httpStatus, count int, took time.Duration) {
 	}
 }
 
-// Failures describes the failed requests if they keep coming, or returns nil.
+// Failures describes the current series of failures, or returns nil if it has ended or is still too short.
 func (r *Recorder) Failures() *status.Failures {
 	s := &r.failures
 	s.Lock()
 	defer s.Unlock()
+
 	now := r.config.Now()
 	if now > s.expires || s.last-s.began < failingAfter {
 		return nil

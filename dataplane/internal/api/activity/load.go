@@ -13,15 +13,16 @@ import (
 )
 
 const (
-	// A key is hot if it has hotRate operations per second in a step, and hotShare of all. It stays hot while it has
-	// half of both, so that a key near the limits does not cause an event in each step.
-	hotRate, hotShare = 200, 0.25
-	// loneHotRate takes the place of hotRate for one connection that is not known to pipeline. A node cannot tell
-	// that for HTTP.
+	// A key is hot if it receives hotRate operations per second during a step, and hotShare of all operations. It
+	// stays hot down to half of both, so that a key near the thresholds does not cause an event in every step.
+	hotRate  = 200
+	hotShare = 0.25
+	// loneHotRate replaces hotRate for a key used by a single connection that is not known to pipeline. Over HTTP, a
+	// node cannot tell whether it does.
 	loneHotRate = 5000
-	// keptKeys is how many keys a step keeps and a report has: by requests, and as many by bytes.
+	// keptKeys is the number of top keys in a step or a report, once by requests and once by bytes.
 	keptKeys = 32
-	// minSamples is how many samples an estimate needs. One sample of many requests says nothing of its key.
+	// minSamples is how many samples an estimate requires. A single sample out of many requests may be mere chance.
 	minSamples = 3
 	// maxClusterRates is about how many rates of partitions all nodes report together.
 	maxClusterRates = 1 << 18
@@ -30,14 +31,14 @@ const (
 // Operation is a read or a write of one key.
 type Operation struct {
 	Partition   partition.ID
-	Partitions  int // the cluster has this many partitions
+	Partitions  int // the number of partitions in the cluster
 	IsRead      bool
-	ValueBytes  int    // the request or the response has this many bytes of the value
+	ValueBytes  int    // the size of the value in the request or the response
 	From        string // the client's address, with its port
 	IsPipelined bool   // the client has sent the operation together with others
 }
 
-// amount has operations, and the bytes of their keys and values.
+// amount is a number of operations, together with the bytes of their keys and values.
 type amount struct{ requests, bytes float64 }
 
 func (a *amount) add(other amount) {
@@ -55,16 +56,20 @@ func Count[Key string | []byte](r *Recorder, key Key, o Operation) {
 		r.partitions.CompareAndSwap(counters, new(make([]partitionCounter, max(o.Partitions, int(o.Partition)+1))))
 		counters = r.partitions.Load()
 	}
+
 	bytes := len(key) + o.ValueBytes
 	c := &(*counters)[o.Partition]
 	c.requests.Add(1)
 	c.bytes.Add(int64(bytes))
 
-	// A large value is more likely to be a sample, because few of them can be most of the traffic.
+	// Sample with a probability of chances/interval. Large values are favoured, because a few of them can account
+	// for most of the traffic.
 	chances := uint64(1 + bytes/bytesPerChance)
 	interval := uint64(1) << r.sampler.level.Load()
-	if rand.Uint64()>>bits.LeadingZeros64(interval-1) < chances {
-		r.sampler.add(string(key), &o, float64(bytes), float64(interval)/float64(min(chances, interval)))
+	draw := rand.Uint64() >> bits.LeadingZeros64(interval-1) // uniform in [0, interval)
+	if draw < chances {
+		scale := float64(interval) / float64(min(chances, interval))
+		r.sampler.add(string(key), &o, float64(bytes), scale)
 	}
 }
 
@@ -74,6 +79,7 @@ func (r *Recorder) takePartitions() (taken []amount) {
 	if counters == nil {
 		return nil
 	}
+
 	for i := range *counters {
 		if c := &(*counters)[i]; c.requests.Load() > 0 {
 			if taken == nil {
@@ -91,10 +97,12 @@ func (r *Recorder) recentPartitions() []amount {
 	if counters == nil {
 		return nil
 	}
+
 	all := make([]amount, len(*counters))
 	for i := range all {
 		all[i] = amount{float64((*counters)[i].requests.Load()), float64((*counters)[i].bytes.Load())}
 	}
+
 	for _, step := range r.recent {
 		for i, a := range step.partitions {
 			all[i].add(a)
@@ -114,7 +122,7 @@ func sum(amounts []amount) (total amount) {
 // of the cluster.
 //
 // The clients of each node may use all partitions, so the reports of a large cluster would have millions of rates.
-// Beyond its share of maxClusterRates, a node reports the large rates, and a sample of the small ones that has about
+// Beyond its share of maxClusterRates, a node reports the large rates, and a sample of the small ones with about
 // the same sum (threshold sampling: Duffield, Lund and Thorup, "Learn more, sample less", 2005).
 func (r *Recorder) PartitionRates(nodes int) []status.PartitionRate {
 	r.mu.Lock()
@@ -128,11 +136,14 @@ func (r *Recorder) PartitionRates(nodes int) []status.PartitionRate {
 	for id, a := range all {
 		chance := 1.0
 		if len(all) > limit {
-			chance = min(1, float64(limit)/2*(a.requests/max(1, total.requests)+a.bytes/max(1, total.bytes)))
+			share := (a.requests/max(1, total.requests) + a.bytes/max(1, total.bytes)) / 2
+			chance = min(1, float64(limit)*share)
 		}
 		if a.requests > 0 && rand.Float64() < chance {
 			rates = append(rates, status.PartitionRate{
-				Partition: partition.ID(id), Requests: status.Round(a.requests / chance / window), Traffic: status.Round(a.bytes / chance / window),
+				Partition: partition.ID(id),
+				Requests:  status.Round(a.requests / chance / window),
+				Traffic:   status.Round(a.bytes / chance / window),
 			})
 		}
 	}
@@ -151,9 +162,18 @@ func (r *Recorder) HotKeys() *status.HotKeys {
 	r.mu.Unlock()
 
 	seconds := window.Seconds()
-	out := &status.HotKeys{Window: mapjson.Seconds(window), Requests: status.Round(total.requests / seconds), Traffic: status.Round(total.bytes / seconds)}
+	out := &status.HotKeys{
+		Window:   mapjson.Seconds(window),
+		Requests: status.Round(total.requests / seconds),
+		Traffic:  status.Round(total.bytes / seconds),
+	}
 	for _, c := range counts {
-		key := status.HotKey{Partition: c.partition, Requests: c.requests / seconds, Traffic: c.bytes / seconds, ReadShare: c.reads / c.requests}
+		key := status.HotKey{
+			Partition: c.partition,
+			Requests:  c.requests / seconds,
+			Traffic:   c.bytes / seconds,
+			ReadShare: c.reads / c.requests,
+		}
 		key.SetName(c.key)
 		out.Keys = append(out.Keys, key)
 	}
@@ -168,17 +188,20 @@ func (r *Recorder) HotPartition() *status.HotPartition { return r.hot.Load() }
 // findHot returns the hot key of a step, or nil. before is the result for the previous step. One client that waits
 // for each response cannot overload a node, so its key needs loneHotRate.
 func findHot(step *recentStep, took time.Duration, before *status.HotPartition) *status.HotPartition {
-	i := slices.IndexFunc(step.keys, func(c keyCount) bool { // the keys are in order
+	// The keys are sorted by their requests, so the first candidate is the busiest.
+	i := slices.IndexFunc(step.keys, func(c keyCount) bool {
 		return c.clients.areSeveral || c.isPipelined || c.requests >= loneHotRate*took.Seconds()
 	})
 	if i < 0 {
 		return nil
 	}
+
 	c := &step.keys[i]
 	factor := 1.0
 	if before != nil && before.Partition == c.partition {
 		factor = 0.5
 	}
+
 	rate := c.requests / took.Seconds()
 	share := c.requests / max(c.requests, sum(step.partitions).requests)
 	if rate < factor*hotRate || share < factor*hotShare {

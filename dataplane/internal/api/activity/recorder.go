@@ -42,7 +42,7 @@ type Recorder struct {
 	startedAt time.Duration // the value of started on the monotonic clock
 	origin    time.Duration // step 0 began at this time of the monotonic clock
 
-	partitions atomic.Pointer[[]partitionCounter] // the counters of the step in progress; nil before the first operation
+	partitions atomic.Pointer[[]partitionCounter] // for the step in progress; nil before the first operation
 	sampler    sampler
 	failures   failureSeries
 	hot        atomic.Pointer[status.HotPartition]
@@ -52,11 +52,11 @@ type Recorder struct {
 	began   reading       // the reading at the start of that step
 	marks   [2]reading    // Rates measures from the older, first mark
 	hour    []status.Step // the finished steps with requests
-	earlier []status.Step // the steps of earlier processes; the step of a restart has a part from each
+	earlier []status.Step // the steps of earlier processes; the step of a restart appears once per process
 	recent  []recentStep  // the finished steps of the last minute
 }
 
-// reading has the totals at a time of the monotonic clock.
+// reading is a snapshot of the totals at one time of the monotonic clock.
 type reading struct {
 	status.Counts
 	at  time.Duration
@@ -66,10 +66,11 @@ type reading struct {
 func (r *Recorder) read(now time.Duration) reading {
 	var usage syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // only wrong arguments make it fail
-	return reading{r.config.Totals(), now, time.Duration(usage.Utime.Nano() + usage.Stime.Nano())}
+	cpu := time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+	return reading{Counts: r.config.Totals(), at: now, cpu: cpu}
 }
 
-// recentStep has the details of a step, which are kept for a minute.
+// recentStep contains the details of a step, which are kept for a minute.
 type recentStep struct {
 	number     int64
 	partitions []amount // nil for a step without operations
@@ -79,7 +80,9 @@ type recentStep struct {
 // NewRecorder returns a recorder whose first step is in progress. Call Run.
 func NewRecorder(c Config) *Recorder {
 	r := &Recorder{config: c, run: rand.Text(), started: time.Now(), startedAt: c.Now()}
-	// The steps of all nodes end together if the wall clocks agree now. Later changes of that clock move no step.
+
+	// Align the steps with the wall clock, so that those of all nodes end together. Later changes of that clock do
+	// not move them.
 	r.origin = r.startedAt - r.started.Sub(r.started.Truncate(status.TrafficStep))
 	r.resume(c.Saved)
 	r.began = r.read(r.startedAt)
@@ -94,12 +97,14 @@ func (r *Recorder) Started() time.Time { return r.started }
 func (r *Recorder) Run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
 		}
+
 		r.mu.Lock()
 		now := r.advance()
 		timer.Reset(r.startOf(r.next+1) - now)
@@ -111,14 +116,15 @@ func (r *Recorder) startOf(step int64) time.Duration {
 	return r.origin + time.Duration(step)*status.TrafficStep
 }
 
-// advance ends the step in progress if its time is over, and returns the time. After a pause of the process, that
-// step has all requests, and the steps of the pause have none. The caller holds mu.
+// advance ends the step in progress if its time is over, and returns the current time. After a pause of the process,
+// all requests are attributed to that step, and the steps of the pause stay empty. The caller holds mu.
 func (r *Recorder) advance() (now time.Duration) {
 	now = r.config.Now()
 	next := int64((now - r.origin) / status.TrafficStep)
 	if next <= r.next {
 		return now
 	}
+
 	ended := r.read(now)
 	if step := r.stepUntil(ended.Counts); step.Counts != (status.Counts{}) {
 		r.hour = append(r.hour, step)
@@ -130,7 +136,9 @@ func (r *Recorder) advance() (now time.Duration) {
 	isOld := func(s status.Step) bool { return s.Number < next-status.TrafficSteps }
 	r.hour = slices.DeleteFunc(r.hour, isOld)
 	r.earlier = slices.DeleteFunc(r.earlier, isOld)
-	r.recent = slices.DeleteFunc(append(r.recent, details), func(s recentStep) bool { return s.number < next-recentSteps })
+	r.recent = append(r.recent, details)
+	r.recent = slices.DeleteFunc(r.recent, func(s recentStep) bool { return s.number < next-recentSteps })
+
 	r.next = next
 	r.began = ended
 	r.mark(ended)
@@ -143,29 +151,35 @@ func (r *Recorder) stepUntil(totals status.Counts) status.Step {
 	return status.Step{Number: r.next, Counts: totals}
 }
 
+// mark adds a reading to the marks if the newer one is at least rateWindow old. The caller holds mu.
 func (r *Recorder) mark(now reading) {
 	if now.at-r.marks[1].at >= rateWindow {
 		r.marks = [2]reading{r.marks[1], now}
 	}
 }
 
-// Rates returns the requests per second, and the CPU cores in use: of the last 2 to 6 s while a server polls, and of
-// at most two steps otherwise.
+// Rates returns the requests per second and the CPU cores in use. They are averaged over the last 2 to 6 s while a
+// server polls, and over at most two steps otherwise.
 func (r *Recorder) Rates() (requests, cores float64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	at := r.advance()
 	now := r.read(at)
 	r.mark(now)
-	seconds := max(rateWindow, at-r.marks[0].at).Seconds()
-	return float64(now.Requests()-r.marks[0].Requests()) / seconds, (now.cpu - r.marks[0].cpu).Seconds() / seconds
+
+	since := &r.marks[0]
+	seconds := max(rateWindow, at-since.at).Seconds()
+	requests = float64(now.Requests()-since.Requests()) / seconds
+	cores = (now.cpu - since.cpu).Seconds() / seconds
+	return requests, cores
 }
 
-// RejectedConnections returns how many connections were rejected in the last minute. total is the value that
-// the counter has now.
+// RejectedConnections returns how many connections were rejected in the last minute, given the counter's current total.
 func (r *Recorder) RejectedConnections(total int64) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.advance()
 	rejected := max(0, total-r.began.RejectedConnections)
 	for i := len(r.hour) - 1; i >= 0 && r.hour[i].Number >= r.next-recentSteps; i-- {
@@ -174,16 +188,24 @@ func (r *Recorder) RejectedConnections(total int64) int {
 	return int(rejected)
 }
 
-// Traffic returns the finished steps of the last hour. If run is this recorder's, the steps before from are left
-// out: the caller has them from an earlier result, whose Run and Next it passes.
+// Traffic returns the finished steps of the last hour. A caller that passes the Run and Next of an earlier result
+// from this recorder receives only the steps that have finished since.
 func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	now := r.advance()
 	if run != r.run {
 		from = 0
 	}
-	out := &status.NodeTraffic{Run: r.run, From: from, Next: r.next, Age: mapjson.Seconds(now - r.startOf(r.next)), Steps: []status.Step{}}
+
+	out := &status.NodeTraffic{
+		Run:   r.run,
+		From:  from,
+		Next:  r.next,
+		Age:   mapjson.Seconds(now - r.startOf(r.next)),
+		Steps: []status.Step{},
+	}
 	for _, step := range slices.Concat(r.earlier, r.hour) {
 		if step.Number >= from && step.Number < r.next {
 			out.Steps = append(out.Steps, step)

@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// samplesPerLevel is the number of samples after which the sampler halves its rate. So the first operations of a
-	// step are all counted, and the number of samples grows with the logarithm of the traffic.
+	// samplesPerLevel is the number of samples after which the sampler halves its rate. The first operations of a
+	// step are therefore all counted, and the number of samples grows only with the logarithm of the traffic.
 	samplesPerLevel = 512
-	// bytesPerChance is the size for which an operation gets another chance to be a sample.
+	// bytesPerChance is the number of bytes that earn an operation one more chance of being sampled.
 	bytesPerChance = 4 << 10
-	// summarySize is how many keys a summary counts. It has every key with more than 1/summarySize of the weight.
+	// summarySize is how many keys a summary counts. Any key with more than 1/summarySize of the weight is included.
 	summarySize = 128
 )
 
@@ -30,7 +30,8 @@ type sampler struct {
 	byRequests, byBytes summary
 }
 
-// keyCount has the samples of a key since it entered a summary. So the count never includes another key's samples.
+// keyCount accumulates the samples of a key since it entered a summary. Unlike the key's weight, it never includes
+// the samples of an evicted key.
 type keyCount struct {
 	amount
 	key         string
@@ -45,6 +46,7 @@ type keyCount struct {
 func (s *sampler) add(key string, o *Operation, bytes, scale float64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, c := range [2]*keyCount{s.byRequests.add(key, scale), s.byBytes.add(key, scale*bytes)} {
 		c.add(amount{scale, scale * bytes})
 		c.partition = o.Partition
@@ -55,6 +57,7 @@ func (s *sampler) add(key string, o *Operation, bytes, scale float64) {
 			c.reads += scale
 		}
 	}
+
 	s.samples++
 	if s.samples%samplesPerLevel == 0 {
 		s.level.Add(1)
@@ -68,10 +71,11 @@ func (s *sampler) peek() []keyCount {
 	return s.top()
 }
 
-// take is peek, and begins the next step.
+// take is like peek, but also resets the sampler for the next step.
 func (s *sampler) take() []keyCount {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	top := s.top()
 	s.samples = 0
 	s.byRequests.reset()
@@ -98,8 +102,8 @@ func (s *sampler) top() []keyCount {
 type summary struct {
 	indices map[string]int
 	counts  []keyCount
-	// weights decide which key is evicted. Each includes the weight of the key that this one has replaced. A scan of
-	// them is faster than a heap, whose pointers are not in the CPU's cache between two samples.
+	// weights decide which key is evicted. Each includes the weight of the key that it replaced. Scanning them is
+	// faster than maintaining a heap, whose pointers drop out of the CPU cache between two samples.
 	weights []float64
 }
 
@@ -126,6 +130,7 @@ func (s *summary) makeRoom() (index int) {
 		s.weights = append(s.weights, 0)
 		return len(s.counts) - 1
 	}
+
 	least := s.weights[0]
 	for i, w := range s.weights {
 		if w < least {
@@ -148,10 +153,13 @@ func (s *summary) reset() {
 func (s *summary) top(size func(*amount) float64) (top []keyCount) {
 	var counts []*keyCount
 	for i := range s.counts {
-		if c := &s.counts[i]; c.samples >= minSamples || c.requests == float64(c.samples) { // or the count is exact
+		c := &s.counts[i]
+		isExact := c.requests == float64(c.samples)
+		if isExact || c.samples >= minSamples {
 			counts = append(counts, c)
 		}
 	}
+
 	slices.SortFunc(counts, func(a, b *keyCount) int { return cmp.Compare(size(&b.amount), size(&a.amount)) })
 	for _, c := range counts[:min(len(counts), keptKeys)] {
 		top = append(top, *c)
@@ -159,8 +167,8 @@ func (s *summary) top(size func(*amount) float64) (top []keyCount) {
 	return top
 }
 
-// clients notices whether several clients use a key: from two hosts, or on two connections in turn. A
-// new port alone proves nothing, because a client may open a connection for each request.
+// clients detects whether several clients use a key, either from two hosts or alternately on two connections. A new
+// port alone proves nothing, because a client may open a connection for each request.
 type clients struct {
 	last, before string // the last two different addresses
 	areSeveral   bool

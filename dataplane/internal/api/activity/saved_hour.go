@@ -19,7 +19,7 @@ const (
 	maxRunTime = 100 * 365 * 24 * time.Hour
 )
 
-// SavedHour is what a node needs to continue its last hour after a restart. Its zero value has no steps.
+// SavedHour carries a node's history of the last hour across a restart. The zero value is an empty history.
 type SavedHour struct {
 	Run     string        `json:"run"`
 	At      time.Time     `json:"at"`      // only the wall clock tells how long the node was down
@@ -27,7 +27,7 @@ type SavedHour struct {
 	Steps   []status.Step `json:"steps"`   // the last step may be unfinished
 }
 
-// Encode writes the hour as JSON with gzip, which has a checksum.
+// Encode writes the hour as gzipped JSON, and relies on gzip for a checksum.
 func (h *SavedHour) Encode(w io.Writer) error {
 	compressed := gzip.NewWriter(w)
 	return errors.Join(json.NewEncoder(compressed).Encode(h), compressed.Close())
@@ -39,11 +39,12 @@ func DecodeHour(r io.Reader) (h SavedHour, err error) {
 	if err != nil {
 		return h, fmt.Errorf("decompress: %w", err)
 	}
+
 	text, err := io.ReadAll(io.LimitReader(compressed, maxSavedBytes))
-	if err == nil {
-		err = json.Unmarshal(text, &h)
-	}
 	if err != nil {
+		return SavedHour{}, fmt.Errorf("decode: %w", err)
+	}
+	if err := json.Unmarshal(text, &h); err != nil {
 		return SavedHour{}, fmt.Errorf("decode: %w", err)
 	}
 	return h, nil
@@ -53,6 +54,7 @@ func DecodeHour(r io.Reader) (h SavedHour, err error) {
 func (r *Recorder) SavedHour() SavedHour {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	now := r.advance()
 	steps := slices.Concat(r.earlier, r.hour)
 	if step := r.stepUntil(r.config.Totals()); step.Counts != (status.Counts{}) {
@@ -61,13 +63,16 @@ func (r *Recorder) SavedHour() SavedHour {
 	return SavedHour{Run: r.run, At: time.Now(), Elapsed: now - r.origin, Steps: steps}
 }
 
-// resume continues the run and the numbers of a saved hour, so a gatherer that has some steps adds none twice. It
-// ignores an hour that is over, or lies in the future.
+// resume adopts the run ID and the step numbers of a saved hour, so that a gatherer that already knows some of the
+// steps does not add them twice. It ignores an hour that has expired or lies in the future.
 func (r *Recorder) resume(h SavedHour) {
 	pause := r.started.Sub(h.At)
-	if pause < 0 || pause > status.TrafficSteps*status.TrafficStep || h.Elapsed < 0 || h.Elapsed > maxRunTime {
+	isRecent := pause >= 0 && pause <= status.TrafficSteps*status.TrafficStep
+	isPlausible := h.Elapsed >= 0 && h.Elapsed <= maxRunTime
+	if !isRecent || !isPlausible {
 		return
 	}
+
 	r.run = h.Run
 	r.origin = r.startedAt - pause - h.Elapsed
 	r.next = int64((r.startedAt - r.origin) / status.TrafficStep)

@@ -14,12 +14,12 @@ func CheckMaxAge(setting string, maxAge time.Duration) error {
 	return nil
 }
 
-// Lifetime is the time for which a client may stay at this node. Clients then choose a node again, so a node that
-// has returned gets its share of them. The zero value never ends.
+// Lifetime limits how long a client stays connected to this node. Because clients then choose a node again, a node
+// that has restarted regains its share of them. The zero value never ends.
 type Lifetime struct{ end time.Time }
 
-// NewLifetime begins a lifetime between half of maxAge and all of it, so that clients do not reconnect all at once.
-// 0 means no limit.
+// NewLifetime begins a lifetime of between half and all of maxAge, chosen at random so that clients do not reconnect
+// all at once. A maxAge of 0 means no limit.
 func NewLifetime(maxAge time.Duration) Lifetime {
 	if maxAge == 0 {
 		return Lifetime{}

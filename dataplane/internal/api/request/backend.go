@@ -32,14 +32,16 @@ type Backend interface {
 	// The backend may keep a write's key and value. The backend does not use a read's key after done.
 	Send(to partition.NodeID, op replica.Operation, done func(resp replica.Response, delivery routing.Delivery))
 
-	// List returns a page of the partitions that a node can serve now, and the other partitions. The
-	// node may be this one. List blocks until ctx is done.
-	List(ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID)
+	// List asks a node, which may be this one, for a page from those of the partitions that it can serve now. It
+	// also returns the remaining partitions. List may block until ctx is done.
+	List(
+		ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID,
+	) (listing.Page, []partition.ID)
 
 	// OpenRequest returns a new request ID and the lowest counter of this incarnation that is
 	// still open. The ID is open until CloseRequest (rule Q3).
 	OpenRequest() (id entry.RequestID, lowestOpen uint64)
-	// CloseRequest says that no more attempts will be made with the ID.
+	// CloseRequest declares that no more attempts will be made with the ID.
 	CloseRequest(id entry.RequestID)
 
 	// Fenced returns why this node must not serve requests any more, or nil.

@@ -23,7 +23,7 @@ type Call struct {
 	timeout  time.Duration
 	deadline replica.Time
 
-	// IsPipelined says that the client has sent several commands without waiting for their replies.
+	// IsPipelined is set if the client has sent several commands without waiting for their replies.
 	IsPipelined bool
 }
 
@@ -35,7 +35,7 @@ type Result struct {
 	local localRead
 }
 
-// localRead says what this node's replica has done with a read.
+// localRead records what this node's replica did with a read.
 type localRead uint8
 
 const (
@@ -44,18 +44,20 @@ const (
 	needsPrimary
 )
 
-// ReadLocal serves a read of the client at an address from this node's replica, if it needs no disk.
-// It needs no deadline, and does not keep the key. If the result has no outcome, or omits the value, the caller
-// passes the result on to Call.Do.
+// ReadLocal serves a read from this node's replica, provided that it needs no disk access. from is the client's
+// address. ReadLocal requires no deadline, and does not retain the key. If the result lacks an outcome or omits the
+// value, the caller passes it on to Call.Do.
 func (s *Service) ReadLocal(from string, isPipelined bool, op *replica.Operation, r *Result) {
 	m := s.Backend.Map()
 	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() {
 		return
 	}
-	began := time.Since(s.created) // time.Now would read the wall clock too
+
+	began := time.Since(s.created) // cheaper than time.Now, which also reads the wall clock
 	op.Partition = partition.Of(op.Key, len(m.Partitions))
 	c := Call{service: s, from: from, IsPipelined: isPipelined}
 	c.readLocal(op, r, len(m.Partitions))
+
 	if r.local == servedLocally && r.Response.OmittedSize == 0 {
 		s.Metrics.CountRequest(MethodGet, r.outcome(), time.Since(s.created)-began)
 	}
@@ -67,13 +69,14 @@ func (c *Call) readLocal(op *replica.Operation, r *Result, partitions int) {
 		r.local = needsPrimary
 		return
 	}
+
 	r.local = servedLocally
 	r.Response = resp
 	c.countServed(op, &resp, RouteLocal, partitions)
 }
 
-// NewCall begins a request of the client at an address. All methods of the call return within the timeout, counted
-// from now, or when ctx is done.
+// NewCall begins a request for the client at the address from. All methods of the call return within the timeout,
+// counted from now, or when ctx is done.
 func (s *Service) NewCall(ctx context.Context, from string, timeout time.Duration) Call {
 	return Call{service: s, ctx: ctx, from: from, timeout: timeout, deadline: s.Backend.Now().Add(timeout)}
 }
@@ -86,8 +89,8 @@ func (c *Call) Within(timeout time.Duration) Call {
 	return shorter
 }
 
-// Renewed returns the same call with its whole timeout, counted from now. A call that has timed out stays so: the
-// process may have been paused, and the client may have retried elsewhere.
+// Renewed returns the same call with its full timeout, counted from now. A call that has already timed out is not
+// renewed, because the process may have been paused while the client retried elsewhere.
 func (c *Call) Renewed() Call {
 	renewed := *c
 	if c.TimeLeft() > 0 {
@@ -115,6 +118,7 @@ func (c *Call) Map() (*partition.Map, *Error) {
 		defer cancel()
 		_ = backend.WaitMap(ctx, 0) // a map may arrive in the same moment as an error
 	}
+
 	m, err := c.service.PlacedMap()
 	if err == nil && m.Restore.IsRunning() {
 		return nil, ErrRestoring
@@ -123,19 +127,23 @@ func (c *Call) Map() (*partition.Map, *Error) {
 }
 
 // Do runs operations concurrently and independently, and sets their results. It sets the partitions and the
-// deadlines of the operations. The node may keep their keys and values. Each result is zero, or comes from ReadLocal.
+// deadlines of the operations, and the node may retain their keys and values. On entry, each result must either be
+// zero or come from ReadLocal.
 func (c *Call) Do(ops []replica.Operation, results []Result) {
 	began := time.Now()
 	m, err := c.Map()
 	if err == nil {
 		err = c.run(len(m.Partitions), ops, results)
 	}
+
 	took := time.Since(began)
 	for i := range ops {
 		if err != nil {
 			results[i] = Result{Failure: err}
 		}
-		if results[i].Response.OmittedSize == 0 || ops[i].MaxValueSize == SizeOnly { // otherwise the caller sends the operation again
+
+		// If the value was omitted, the caller sends the operation again, and that attempt is counted instead.
+		if results[i].Response.OmittedSize == 0 || ops[i].MaxValueSize == SizeOnly {
 			c.service.Metrics.CountRequest(methodOf(&ops[i]), results[i].outcome(), took)
 		}
 	}
@@ -144,8 +152,8 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 // SizeOnly is the MaxValueSize of a read that needs no value.
 const SizeOnly = 1
 
-// run serves reads from this node's replicas if possible, and forwards the other operations. Only those count as
-// running, so a local read never waits for the operations of others.
+// run serves reads from this node's replicas if possible, and forwards the other operations. Only forwarded ones
+// count against RunningOperations, so a local read never waits for other clients.
 func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *Error {
 	s := c.service
 	sent := make([]int, 0, 16)
@@ -163,11 +171,13 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *E
 	if len(sent) == 0 {
 		return nil
 	}
+
 	running := s.RunningOperations.NewReservation()
 	defer running.Release()
 	if len(sent) > 1 && !running.Grow(c.ctx, len(sent), c.TimeLeft()) {
 		return ErrOverloaded
 	}
+
 	sent = c.rejectLate(ops, results, sent)
 	if len(sent) == 0 {
 		return nil
@@ -181,6 +191,7 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *E
 	}
 	f.abandonAt = c.deadline
 	f.Run(c.ctx, s.Backend.Now())
+
 	for n, i := range sent {
 		o := &f.Operations[n]
 		results[i] = c.result(o)
@@ -192,7 +203,7 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *E
 	return nil
 }
 
-// rejectLate sets the results of the large writes that have too little time left, and returns the other indexes.
+// rejectLate fails the large writes for which too little time is left, and returns the remaining indexes.
 func (c *Call) rejectLate(ops []replica.Operation, results []Result, indexes []int) []int {
 	left := c.TimeLeft()
 	timely := indexes[:0]
@@ -226,7 +237,9 @@ func (c *Call) result(o *Forwarded) Result {
 
 // List returns a page of the keys of some partitions. The given reservation covers the page, in addition to the
 // bytes that the caller keeps.
-func (c *Call) List(q listing.Query, partitions []partition.ID, memory *budget.Reservation, kept int) (page listing.Page, failure *Error) {
+func (c *Call) List(
+	q listing.Query, partitions []partition.ID, memory *budget.Reservation, kept int,
+) (page listing.Page, failure *Error) {
 	q.MaxBytes = MaxNodePage
 	failure = c.query(func(ctx context.Context) (err error) {
 		page, err = listing.GatherFrom(ctx, c.service.Backend, &q, partitions, func(bytes int) bool {
@@ -239,7 +252,9 @@ func (c *Call) List(q listing.Query, partitions []partition.ID, memory *budget.R
 }
 
 // Count returns the number of keys of each database in some partitions, as listing.Count does.
-func (c *Call) Count(partitions []partition.ID, withExpiring bool) (keys database.Sizes, expiring *database.Sizes, failure *Error) {
+func (c *Call) Count(
+	partitions []partition.ID, withExpiring bool,
+) (keys database.Sizes, expiring *database.Sizes, failure *Error) {
 	failure = c.query(func(ctx context.Context) (err error) {
 		keys, expiring, err = listing.Count(ctx, c.service.Backend, partitions, withExpiring)
 		return err
@@ -256,16 +271,21 @@ func (c *Call) query(read func(context.Context) error) *Error {
 		defer cancel()
 		err = ListError(read(ctx))
 	}
+
 	r := Result{Failure: err}
 	c.service.Metrics.CountRequest(MethodList, r.outcome(), time.Since(began))
 	return r.Failure
 }
 
-// countServed counts an operation that got a response, also for the load of its key.
+// countServed adds an operation that received a response to the metrics, and to the load statistics of its key.
 func (c *Call) countServed(op *replica.Operation, resp *replica.Response, route Route, partitions int) {
 	c.service.Metrics.CountServed(route)
 	activity.Count(c.service.Activity, homeKey(op), activity.Operation{
-		Partition: op.Partition, Partitions: partitions, IsRead: IsRead(op), ValueBytes: len(op.Value) + len(resp.Value), From: c.from,
+		Partition:   op.Partition,
+		Partitions:  partitions,
+		IsRead:      IsRead(op),
+		ValueBytes:  len(op.Value) + len(resp.Value),
+		From:        c.from,
 		IsPipelined: c.IsPipelined,
 	})
 }
@@ -282,11 +302,19 @@ func (r *Result) outcome() Outcome {
 	return OutcomeOK
 }
 
+var actionMethods = [...]Method{
+	replica.Get:      MethodGet,
+	replica.Put:      MethodPut,
+	replica.Delete:   MethodDelete,
+	replica.Touch:    MethodPatch,
+	replica.Transact: MethodTransaction,
+}
+
 func methodOf(op *replica.Operation) Method {
 	if op.Transaction != nil && op.Transaction.IsReadOnly() {
 		return MethodReadTransaction
 	}
-	return [...]Method{replica.Get: MethodGet, replica.Put: MethodPut, replica.Delete: MethodDelete, replica.Touch: MethodPatch, replica.Transact: MethodTransaction}[op.Action]
+	return actionMethods[op.Action]
 }
 
 // homeKey returns the key of an operation. The home key of a transaction stands for all its keys.

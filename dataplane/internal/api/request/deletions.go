@@ -13,18 +13,22 @@ import (
 )
 
 const (
-	// firstDeletionDelay lets the pages of one deletion become one event. Each further event of the same deletion waits
-	// deletionBackoff times as long, up to maxDeletionDelay. A deletion is forgotten after maxDeletionDelay without a request.
+	// firstDeletionDelay lets the pages of one deletion merge into one event. Each further event of the same deletion
+	// waits deletionBackoff times as long, up to maxDeletionDelay. A deletion is forgotten once it has seen no
+	// request for maxDeletionDelay.
 	firstDeletionDelay = 2 * time.Second
 	deletionBackoff    = 4
 	maxDeletionDelay   = time.Hour
-	// maxRangesPerCaller and maxRanges limit the deletions that a node tells apart. It adds up the others.
+
+	// maxRangesPerCaller and maxRanges limit how many deletions a node tracks separately. The rest share one sum.
 	maxRangesPerCaller = 16
 	maxRanges          = 1024
+
 	// deletionInterval is the time between two reports. It also limits the last attempt, which delays a shutdown.
 	deletionInterval = time.Second
 	// deletionTimeout limits the other attempts. A retry after an unknown outcome may repeat an event.
 	deletionTimeout = 10 * time.Second
+
 	// severalRanges and severalCallers name the sums beyond the limits.
 	severalRanges  = "several prefixes or commands"
 	severalCallers = "several callers"
@@ -36,13 +40,15 @@ type DeletedRange struct {
 	Address   string // the client's address, without the port
 	Command   string // see partition.Deletion
 	Prefix    string
-	Keys      int64 // this many keys had a value, and were deleted
+	Keys      int64 // the number of keys that existed and were deleted
 	HasFailed bool
-	Took      time.Duration // an event has the time at which its first request began, so that an earlier backup has all keys
+	// Took is how long the request ran. An event is dated to the start of its first request, so that any earlier
+	// backup contains all the keys.
+	Took time.Duration
 }
 
 // Deletions collects the requests that delete a prefix or clear a Redis database, for the cluster's events. No request
-// waits for the coordinators. The zero value is ready, and is safe for concurrent use.
+// waits for the coordinators. The zero value is ready to use, and is safe for concurrent use.
 type Deletions struct {
 	mu       sync.Mutex
 	sums     map[deletionKey]*deletionSum
@@ -51,11 +57,11 @@ type Deletions struct {
 
 type deletionKey struct{ caller, command, prefix string }
 
-// deletionSum has the requests of a deletion since its last report.
+// deletionSum accumulates the requests of a deletion since its last report.
 type deletionSum struct {
 	partition.Deletion
 	first, last time.Time
-	delay       time.Duration // the least time from the last report to the next
+	delay       time.Duration // the minimum time between the last report and the next
 	due         time.Time
 }
 
@@ -63,21 +69,28 @@ func truncate(text string) string {
 	return strings.Clone(text[:min(len(text), partition.MaxDeletionText)])
 }
 
-// Add notes a request that has ended. A request that has found no key is not noted.
+// Add records a request that has ended, unless it succeeded without finding any key.
 func (d *Deletions) Add(r DeletedRange) {
 	if r.Keys == 0 && !r.HasFailed {
 		return
 	}
+
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s := d.sumOf(deletionKey{truncate(cmp.Or(r.Caller, r.Address)), truncate(r.Command), truncate(r.Prefix)})
+
+	s := d.sumOf(deletionKey{
+		caller:  truncate(cmp.Or(r.Caller, r.Address)),
+		command: truncate(r.Command),
+		prefix:  truncate(r.Prefix),
+	})
 	if s.Requests == 0 {
 		s.first = now.Add(-r.Took)
 		if earliest := now.Add(firstDeletionDelay); s.due.Before(earliest) {
 			s.due = earliest
 		}
 	}
+
 	s.last = now
 	s.Address = truncate(r.Address)
 	s.Keys += r.Keys
@@ -87,29 +100,37 @@ func (d *Deletions) Add(r DeletedRange) {
 	}
 }
 
+// sumOf finds or creates the sum for a key, falling back to a shared one beyond the limits. The caller holds mu.
 func (d *Deletions) sumOf(key deletionKey) *deletionSum {
 	if d.sums == nil {
 		d.sums = map[deletionKey]*deletionSum{}
 		d.byCaller = map[string]int{}
 	}
+
 	if d.sums[key] == nil && d.byCaller[key.caller] >= maxRangesPerCaller {
 		key = deletionKey{caller: key.caller, command: severalRanges}
 	}
 	if d.sums[key] == nil && len(d.sums) >= maxRanges {
 		key = deletionKey{caller: severalCallers, command: severalRanges}
 	}
+
 	if d.sums[key] == nil {
-		d.sums[key] = &deletionSum{Deletion: partition.Deletion{Caller: key.caller, Command: key.command, Prefix: []byte(key.prefix)}, delay: firstDeletionDelay}
+		d.sums[key] = &deletionSum{
+			Deletion: partition.Deletion{Caller: key.caller, Command: key.command, Prefix: []byte(key.prefix)},
+			delay:    firstDeletionDelay,
+		}
 		d.byCaller[key.caller]++
 	}
 	return d.sums[key]
 }
 
-// take removes and returns the oldest sums that are due at a time. It also forgets idle deletions.
+// take returns and resets up to limit of the oldest sums that are due at the given time. It also forgets idle
+// deletions.
 func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	var due []*deletionSum
 	for key, s := range d.sums {
 		switch {
@@ -123,6 +144,7 @@ func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
 			}
 		}
 	}
+
 	slices.SortFunc(due, func(a, b *deletionSum) int { return a.first.Compare(b.first) })
 	for _, s := range due[:min(len(due), limit)] {
 		taken = append(taken, *s)
@@ -145,11 +167,14 @@ func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partit
 		unsent = nil
 		return true
 	}
+
 	for wait.Sleep(ctx, deletionInterval) {
 		attempt, cancel := context.WithTimeout(ctx, deletionTimeout)
 		report(attempt, time.Now())
 		cancel()
 	}
+
+	// The node is shutting down, so report everything that is left, whether it is due or not.
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), deletionInterval)
 	defer cancel()
 	for isSent := true; isSent; {

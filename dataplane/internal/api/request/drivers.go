@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// driverGroup has the goroutines of drivers, which may outlast their requests. It is safe for concurrent use.
+// driverGroup tracks the goroutines of drivers, which may outlive their requests. It is safe for concurrent use.
 type driverGroup struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -39,11 +39,12 @@ func (g *driverGroup) start(run func()) bool {
 	return !g.isClosed
 }
 
-// close waits for the goroutines, and cancels them after the grace.
+// close waits for the goroutines, and cancels them after the grace period.
 func (g *driverGroup) close(grace time.Duration) {
 	g.mu.Lock()
 	g.isClosed = true
 	g.mu.Unlock()
+
 	timer := time.AfterFunc(grace, g.cancel)
 	g.running.Wait()
 	timer.Stop()
@@ -63,8 +64,8 @@ func (n driverNode) HotKey(t *transaction.Transaction) []byte {
 	return n.popularity.hotKey(n.Now(), t.Keys)
 }
 
-// wideTransaction is the number of partitions from which a transaction begins with a turn. That costs it one round
-// trip. After a conflict, it would need a commit for each partition, one after the other.
+// wideTransaction is the number of partitions from which a transaction begins by taking a turn. The turn costs one
+// round trip, whereas a conflict would cost one sequential commit per partition.
 const wideTransaction = 9
 
 // IsWide implements twophase.Node.
@@ -80,23 +81,27 @@ func (n driverNode) NewTransactionID() entry.TransactionID {
 	return entry.TransactionID(id)
 }
 
-// MayTryTurn reports whether a turn for the keys can be tried now: the primaries know replica.TryTurn, and this node
-// knows of no outage in the keys' partitions.
+// MayTryTurn reports whether a turn for the keys can be tried now. That requires a cluster version that supports
+// replica.TryTurn, and no known outage in the keys' partitions.
 func (s *Service) MayTryTurn(keys [][]byte) bool {
 	m := s.Backend.Map()
 	if m == nil || len(m.Partitions) == 0 || m.ClusterVersion < partition.ClusterVersion3 {
 		return false
 	}
+
 	return !slices.ContainsFunc(keys, func(key []byte) bool {
 		return !twophase.AcceptsWrites(s.driverNode(), &m.Partitions[partition.Of(key, len(m.Partitions))])
 	})
 }
 
-// routeRound forwards the operations of a driver's round, and returns their verdicts. It records the node that got each
-// partition's last attempt, unless targets is nil.
-func (s *Service) routeRound(ctx context.Context, round []replica.Operation, abandonAt replica.Time, targets map[partition.ID]partition.NodeID) []routing.Decision {
+// routeRound forwards the operations of a driver's round, and returns their verdicts. Unless targets is nil, it
+// records there which node received each partition's last attempt.
+func (s *Service) routeRound(
+	ctx context.Context, round []replica.Operation, abandonAt replica.Time, targets map[partition.ID]partition.NodeID,
+) []routing.Decision {
 	f := s.AcquireForwarder(0)
 	defer f.Finish()
+
 	now := s.Backend.Now()
 	for _, op := range round {
 		if op.Action == replica.Finish { // a client's short timeout must not leave the lock to recovery
@@ -106,6 +111,7 @@ func (s *Service) routeRound(ctx context.Context, round []replica.Operation, aba
 	}
 	f.abandonAt = abandonAt
 	f.Run(ctx, now)
+
 	verdicts := make([]routing.Decision, len(round))
 	for i := range verdicts {
 		o := &f.Operations[i]

@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 )
 
-// Kind says why a request has failed. Only after KindOutcomeUnknown may a write have been applied.
+// Kind classifies the failure of a request. A failed write can have been applied only with KindOutcomeUnknown.
 type Kind uint8
 
 // These are the kinds. Each protocol must map all of them.
@@ -33,10 +33,20 @@ func (e *Error) Error() string { return e.Detail }
 
 // These errors always have the same detail.
 var (
-	ErrOutcomeUnknown = &Error{KindOutcomeUnknown, "the write may have been applied, or may yet be; read the key to find out"}
-	ErrOverloaded     = &Error{KindOverloaded, "a node is short of memory, or its disk is overloaded; nothing was applied"}
-	ErrDiskFull       = &Error{KindDiskFull, "the disk of a replica is nearly full; nothing was applied. Reads and deletes still work"}
-	ErrRestoring      = NewUnavailable("a backup is being restored; the cluster serves requests when holdfast backup restore is complete. Nothing was applied")
+	ErrOutcomeUnknown = &Error{
+		Kind:   KindOutcomeUnknown,
+		Detail: "the write may have been applied, or may yet be; read the key to find out",
+	}
+	ErrOverloaded = &Error{
+		Kind:   KindOverloaded,
+		Detail: "a node is short of memory, or its disk is overloaded; nothing was applied",
+	}
+	ErrDiskFull = &Error{
+		Kind:   KindDiskFull,
+		Detail: "the disk of a replica is nearly full; nothing was applied. Reads and deletes still work",
+	}
+	ErrRestoring = NewUnavailable("a backup is being restored; " +
+		"the cluster serves requests when holdfast backup restore is complete. Nothing was applied")
 )
 
 // NewUnavailable returns an error of KindUnavailable.
@@ -55,6 +65,7 @@ func AccessError(err error) *Error {
 	if err == nil {
 		return nil
 	}
+
 	denial := httpaccess.ErrorResponseOf(err)
 	switch denial.Code {
 	case "unauthenticated":
@@ -76,7 +87,7 @@ func ListError(err error) *Error {
 	return NewUnavailable(err.Error())
 }
 
-// kindOutcomes has the label of the metrics for each kind.
+// kindOutcomes maps each kind to its metric label.
 var kindOutcomes = map[Kind]Outcome{
 	KindUnavailable:      OutcomeUnavailable,
 	KindOutcomeUnknown:   OutcomeUnknown,

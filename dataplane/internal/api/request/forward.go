@@ -20,12 +20,12 @@ const (
 	noMapAwaited = math.MaxUint64
 	// MapCheckInterval is how often a forwarder looks for a newer map while it also waits for responses.
 	MapCheckInterval = 20 * time.Millisecond
-	// maxPooledOperations limits the lists that an idle forwarder keeps. A usual pipeline fits, a large batch does not.
+	// maxPooledOperations limits the capacity of a pooled forwarder. A typical pipeline fits, a large batch does not.
 	maxPooledOperations = 40
 )
 
-// Forwarder sends the operations of a client request to the nodes that routing chooses, until each has a
-// verdict. The handler's goroutine drives all operations: a goroutine for each would take 3 µs and some KiB.
+// Forwarder sends the operations of a client request to the nodes that routing chooses, until each reaches a verdict.
+// The handler's goroutine drives all of them, because a goroutine per operation would cost 3 µs and several KiB.
 //
 // A forwarder goes back to the service's pool when no attempt can call back any more.
 type Forwarder struct {
@@ -37,22 +37,22 @@ type Forwarder struct {
 	service *Service
 	timer   *time.Timer
 
-	abandonAt  replica.Time // Run ends then, as if ctx were done; a context with a timeout would need a second timer
-	pending    int          // this many operations have no verdict
+	abandonAt  replica.Time // when Run gives up; a context with a timeout would need a second timer
+	pending    int          // the number of operations without a verdict
 	wakeAt     replica.Time // no operation is due before this time
-	mapVersion uint64       // the operations that wait for a newer map have seen this version
+	mapVersion uint64       // the lowest map version seen by an operation that waits for a newer one
 	isSending  bool         // a call of Backend.Send has not returned
 
 	// refs counts the handler and the attempts that have not ended: the backend may still use the
 	// request's body. The last of them releases the body's memory.
 	refs     atomic.Int32
-	reserved atomic.Int64 // the body holds these bytes of RequestMemory
+	reserved atomic.Int64 // the body's share of RequestMemory, in bytes
 
-	wake    chan struct{} // the channel has a token if there may be results
+	wake    chan struct{} // signals that results may be available
 	taken   []attemptEnd  // takeEnds swaps this list with ends
 	mu      sync.Mutex
 	ends    []attemptEnd
-	awaited int // the handler wakes when ends has this length; zero while it does not wait
+	awaited int // the length of ends at which the handler wakes; zero while it is not waiting
 }
 
 // Tracer observes the attempts of a Forwarder.
@@ -61,20 +61,20 @@ type Tracer interface {
 	StartAttempt(to partition.NodeID, c *partition.Configuration)
 	// EndAttemptWait is called after each wait for an attempt.
 	EndAttemptWait()
-	// EndTransaction replaces both for a transaction across partitions. targets has the node of each partition that
-	// got an attempt. tries is zero if the transaction took no locks.
+	// EndTransaction is called instead of the other two for a transaction across partitions. targets maps each
+	// partition to the node that received its last attempt. tries is zero if the transaction took no locks.
 	EndTransaction(targets map[partition.ID]partition.NodeID, tries int)
 }
 
 // Forwarded is an operation with the state of its attempts.
 type Forwarded struct {
 	Op       replica.Operation
-	Decision routing.Decision // the latest decision; after Run, it has the verdict
+	Decision routing.Decision // the latest decision, which contains the verdict after Run
 
 	request routing.Request
-	isOpen  bool             // the operation has a request ID that is open
-	attempt int              // the number of the latest attempt; the ends of earlier ones are ignored
-	target  partition.NodeID // the latest attempt went to this node
+	isOpen  bool             // the operation's request ID is still open
+	attempt int              // the number of the latest attempt; the results of earlier ones are ignored
+	target  partition.NodeID // the node to which the latest attempt was sent
 
 	driven *drivenTransaction // nil unless the operation is a transaction across partitions
 }
@@ -86,8 +86,8 @@ type attemptEnd struct {
 	delivery       routing.Delivery
 }
 
-// isFinal reports whether the operation needs no further attempt. Routing decides that; a wrong guess only delays a
-// retry until the operation is due.
+// isFinal guesses whether the operation needs no further attempt. Routing makes the real decision, so a wrong guess
+// only delays a retry until the operation is due.
 func (e *attemptEnd) isFinal() bool {
 	switch e.response.Outcome {
 	case replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.Decided, replica.Voted:
@@ -103,8 +103,8 @@ func newForwarder(s *Service) *Forwarder {
 	return f
 }
 
-// AcquireForwarder returns a forwarder without operations. The forwarder releases the reserved bytes of
-// RequestMemory. Call Finish at the end.
+// AcquireForwarder returns an empty forwarder, which takes over the duty to release the reserved bytes of
+// RequestMemory. The caller must call Finish.
 func (s *Service) AcquireForwarder(reserved int64) *Forwarder {
 	f := s.forwarders.Get().(*Forwarder)
 	f.reserved.Store(reserved)
@@ -137,14 +137,17 @@ func (f *Forwarder) Finish() {
 	f.unref()
 }
 
+// unref drops a reference. The last one releases the body's memory, and returns the forwarder to the pool.
 func (f *Forwarder) unref() {
 	if f.refs.Add(-1) > 0 {
 		return
 	}
 	f.service.RequestMemory.Release(f.reserved.Load())
+
 	if cap(f.Operations) > maxPooledOperations || f.isSending {
 		return
 	}
+
 	clear(f.Operations)
 	clear(f.ends)
 	clear(f.taken)
@@ -155,8 +158,9 @@ func (f *Forwarder) unref() {
 	f.service.forwarders.Put(f)
 }
 
-// Run makes attempts until each operation has a verdict. Each call gives the writes new request IDs.
-// A transaction may have keys of any partitions. Its Op.Partition then becomes the home, or the cause of the failure.
+// Run makes attempts until each operation reaches a verdict. Each call assigns new request IDs to the writes.
+// A transaction may span any partitions, in which case Run sets its Op.Partition to the home, or to the partition
+// that caused the failure.
 func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 	backend := f.service.Backend
 	f.pending = 0
@@ -166,6 +170,7 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 		if o.Op.Action == replica.Transact && f.startDriver(ctx, o) {
 			continue
 		}
+
 		f.pending++
 		action := replica.Get
 		if !IsRead(&o.Op) {
@@ -176,6 +181,7 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 		o.request.Reset(o.Op.Partition, action, o.Op.Deadline)
 		o.Decision = routing.Decision{}
 	}
+
 	f.makeAttempts(ctx, now)
 	for i := range f.Operations {
 		if o := &f.Operations[i]; o.driven != nil {
@@ -193,6 +199,7 @@ func (f *Forwarder) makeAttempts(ctx context.Context, now replica.Time) {
 		if f.pending == 0 {
 			return
 		}
+
 		f.wait(ctx, now)
 		now = backend.Now()
 		if ctx.Err() != nil || now >= f.abandonAt {
@@ -202,7 +209,7 @@ func (f *Forwarder) makeAttempts(ctx context.Context, now replica.Time) {
 	f.abandon(now)
 }
 
-// abandon ends the operations that have no verdict, with what is known of them.
+// abandon gives each unfinished operation a verdict based on what is known so far.
 func (f *Forwarder) abandon(now replica.Time) {
 	f.takeEnds(now)
 	for i := range f.Operations {
@@ -228,12 +235,14 @@ func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
 	if f.mapVersion != noMapAwaited {
 		timeout = min(timeout, MapCheckInterval)
 	}
+
 	f.mu.Lock()
 	f.awaited = f.pending
 	if len(f.ends) >= f.awaited {
 		f.signal()
 	}
 	f.mu.Unlock()
+
 	f.timer.Reset(timeout)
 	select {
 	case <-f.wake:
@@ -241,6 +250,7 @@ func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
 	case <-ctx.Done():
 	}
 	f.timer.Stop()
+
 	if f.Tracer != nil {
 		f.Tracer.EndAttemptWait()
 	}
@@ -285,10 +295,11 @@ func (f *Forwarder) takeEnds(now replica.Time) {
 	f.taken, f.ends = f.ends, f.taken
 	f.awaited = 0
 	f.mu.Unlock()
+
 	for i := range f.taken {
 		end := &f.taken[i]
 		switch o := &f.Operations[end.index]; {
-		case o.attempt != end.attempt:
+		case o.attempt != end.attempt: // a later attempt has superseded this one
 		case end.delivery == routing.Replied:
 			o.request.Responded(now, end.response)
 		default:
@@ -321,12 +332,14 @@ func (f *Forwarder) advance(now replica.Time, index int) {
 	if o.Decision.Step == routing.Finish {
 		return
 	}
+
 	m := f.service.Backend.Map()
 	if m != nil && !m.Restore.Admits(f.Restore) && !o.Op.Action.EndsTransaction() {
 		o.Decision = o.request.Abandon(now) // a restore has begun or ended since the request arrived
 	} else {
 		o.Decision = o.request.Next(now, m)
 	}
+
 	switch d := &o.Decision; d.Step {
 	case routing.Send:
 		if f.Tracer != nil {
@@ -351,11 +364,12 @@ func (f *Forwarder) send(index int) {
 	o.Op.Epoch = o.Decision.Epoch
 	o.Op.Attempt = o.Decision.Attempt
 	o.target = o.Decision.To
+
 	attempt := o.attempt
 	f.refs.Add(1)
 	f.isSending = true
 	f.service.Backend.Send(o.target, o.Op, func(resp replica.Response, d routing.Delivery) {
-		f.addEnd(&attemptEnd{index, attempt, resp, d})
+		f.addEnd(&attemptEnd{index: index, attempt: attempt, response: resp, delivery: d})
 		f.unref()
 	})
 	f.isSending = false
@@ -376,11 +390,11 @@ func (f *Forwarder) addEnd(end *attemptEnd) {
 func (f *Forwarder) signal() {
 	select {
 	case f.wake <- struct{}{}:
-	default: // the channel has a token already
+	default: // a signal is already pending
 	}
 }
 
-// closeRequest says that an operation gets no more attempts with its request ID.
+// closeRequest declares that no more attempts will be made with the operation's request ID.
 func (f *Forwarder) closeRequest(o *Forwarded) {
 	if o.isOpen {
 		o.isOpen = false
@@ -388,7 +402,7 @@ func (f *Forwarder) closeRequest(o *Forwarded) {
 	}
 }
 
-// RouteOf says which node got the last attempt at an operation.
+// RouteOf reports whether this node or another one received the last attempt at an operation.
 func (s *Service) RouteOf(o *Forwarded) Route {
 	if o.target == s.Backend.Self() {
 		return RoutePrimary

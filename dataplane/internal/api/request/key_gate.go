@@ -9,9 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// keyGate lets only one of this node's wide transactions at a time ask for a key. The others wait here, where they hold
-// no turn and send no message. So many clients cost the primaries no more than a few (X14). The gate only delays
-// transactions. It is safe for concurrent use.
+// keyGate lets only one of this node's wide transactions at a time ask for a given key. The others wait here, where
+// they hold no turn and send no messages, so that many competing clients cost the primaries no more than a few (X14).
+// The gate affects only the timing of transactions, not their results. It is safe for concurrent use.
 type keyGate struct {
 	mu      sync.Mutex
 	held    map[string]bool
@@ -19,6 +19,10 @@ type keyGate struct {
 	usual   time.Duration // a moving average of the time for which entries have held their keys
 }
 
+// usualSmoothing is the inverse of the weight that a new sample has in keyGate.usual.
+const usualSmoothing = 8
+
+// gateEntry is a transaction that waits at the gate, or has passed it and holds its keys.
 type gateEntry struct {
 	keys       [][]byte
 	deadline   time.Time
@@ -31,11 +35,13 @@ type gateEntry struct {
 func (g *keyGate) enter(ctx context.Context, keys [][]byte, timeout time.Duration) (leave func()) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	e := &gateEntry{keys: keys, deadline: time.Now().Add(timeout), admitted: make(chan struct{})}
 	g.mu.Lock()
 	g.waiting = append(g.waiting, e)
 	g.admit()
 	g.mu.Unlock()
+
 	remove := sync.OnceFunc(func() { g.remove(e) })
 	select {
 	case <-ctx.Done():
@@ -43,6 +49,7 @@ func (g *keyGate) enter(ctx context.Context, keys [][]byte, timeout time.Duratio
 		return nil
 	case <-e.admitted:
 	}
+
 	timer := time.AfterFunc(replica.MaxTurn, remove)
 	return func() {
 		timer.Stop()
@@ -54,33 +61,37 @@ func (g *keyGate) enter(ctx context.Context, keys [][]byte, timeout time.Duratio
 func (g *keyGate) remove(e *gateEntry) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if at := slices.Index(g.waiting, e); at >= 0 {
 		g.waiting = slices.Delete(g.waiting, at, at+1)
 	} else {
 		for _, key := range e.keys {
 			delete(g.held, string(key))
 		}
-		g.usual += (time.Since(e.admittedAt) - g.usual) / 8
+		g.usual += (time.Since(e.admittedAt) - g.usual) / usualSmoothing
 	}
 	g.admit()
 }
 
-// admit admits the entries whose keys are free. An entry is late if it has little more than the usual time left. It
-// might time out before it commits, so it takes no key that a timely one waits for. The caller holds mu.
+// admit admits the entries whose keys are free. An entry counts as late when its remaining time barely exceeds the
+// usual holding time. Because it might time out before it commits, a late entry may not take a key that a timely one
+// is waiting for. The caller holds mu.
 func (g *keyGate) admit() {
 	limit := time.Now().Add(g.usual * 3 / 2)
 	var timely, late []*gateEntry
 	for _, e := range g.waiting {
 		if e.deadline.After(limit) {
 			timely = append(timely, e)
-		} else if !slices.ContainsFunc(e.keys, g.isHeld) { // usually none remains, which saves the set below
+		} else if !slices.ContainsFunc(e.keys, g.isHeld) { // this usually leaves late empty, so wanted is not built
 			late = append(late, e)
 		}
 	}
+
 	g.admitFrom(timely, nil)
 	if len(late) == 0 {
 		return
 	}
+
 	var wanted map[string]bool
 	for _, e := range timely {
 		wanted = withKeys(wanted, e.keys)
@@ -89,8 +100,8 @@ func (g *keyGate) admit() {
 	g.admitFrom(late, wanted)
 }
 
-// admitFrom admits some entries in their order, without taking a reserved key. It reserves the keys of the first one
-// that must wait, so none starves. The caller holds mu.
+// admitFrom admits, in order, the entries whose keys are neither held nor reserved. It reserves the keys of the first
+// entry that must wait, so that no entry starves. The caller holds mu.
 func (g *keyGate) admitFrom(entries []*gateEntry, reserved map[string]bool) {
 	isTaken := func(key []byte) bool { return g.isHeld(key) || reserved[string(key)] }
 	isFirst := true

@@ -32,12 +32,22 @@ const (
 	outcomeCount
 )
 
-// outcomeNames are the labels. If a problem has the same meaning, the label is its code.
+// outcomeNames are the label values. Where an HTTP problem means the same, the label equals its code.
 var outcomeNames = [outcomeCount]string{
-	"failed", "ok", "key-not-found", "not-modified", "precondition-failed", "rejected", "overloaded", "disk-full", "unavailable", "outcome-unknown", "truncated",
+	OutcomeFailed:       "failed",
+	OutcomeOK:           "ok",
+	OutcomeNotFound:     "key-not-found",
+	OutcomeNotModified:  "not-modified",
+	OutcomePrecondition: "precondition-failed",
+	OutcomeRejected:     "rejected",
+	OutcomeOverloaded:   "overloaded",
+	OutcomeDiskFull:     "disk-full",
+	OutcomeUnavailable:  "unavailable",
+	OutcomeUnknown:      "outcome-unknown",
+	OutcomeTruncated:    "truncated",
 }
 
-// Method is what a client asks for. The metrics have it as the label "method".
+// Method is the kind of a request. It appears in the metrics as the label "method".
 type Method uint8
 
 // These are the methods.
@@ -57,9 +67,22 @@ const (
 	methodCount
 )
 
-var methodNames = [methodCount]string{"get", "wait", "put", "patch", "delete", "txn", "read-txn", "batch", "read-batch", "list", "delete-prefix", "watch"}
+var methodNames = [methodCount]string{
+	MethodGet:             "get",
+	MethodWait:            "wait",
+	MethodPut:             "put",
+	MethodPatch:           "patch",
+	MethodDelete:          "delete",
+	MethodTransaction:     "txn",
+	MethodReadTransaction: "read-txn",
+	MethodBatch:           "batch",
+	MethodReadBatch:       "read-batch",
+	MethodList:            "list",
+	MethodDeletePrefix:    "delete-prefix",
+	MethodWatch:           "watch",
+}
 
-// Route says which node served a request.
+// Route identifies which node served a request, and how.
 type Route uint8
 
 // These are the routes.
@@ -72,10 +95,10 @@ const (
 
 var routeNames = [routeCount]string{"local", "primary", "forwarded"}
 
-// Metrics has a counter for each combination of labels. Finding the counter for each request would
-// cost more than counting.
+// Metrics counts the requests of all protocols. It resolves each combination of labels in advance, because looking
+// up a counter costs more than incrementing it.
 type Metrics struct {
-	activity *activity.Recorder // the recorder gets the failures
+	activity *activity.Recorder // receives the failures
 	scripts  scriptMetrics
 
 	unsupported       *prometheus.CounterVec
@@ -105,51 +128,72 @@ type Metrics struct {
 
 func newMetrics(r *metrics.Registry) *Metrics {
 	m := &Metrics{
-		scripts:             newScriptMetrics(r),
-		unsupported:         r.CounterVec("redis_unsupported_commands_total", "Redis commands that got the error UNSUPPORTED, by command and reason.", "command", "reason"),
-		retries:             r.Counter("gateway_retries_total", "Retries of client requests."),
-		denied:              r.CounterVec("gateway_requests_denied_total", "Requests denied because of their caller's permissions, by error code.", "code"),
-		connectionsRejected: r.Counter("gateway_connections_rejected_total", "HTTP connections that were beyond the limit."),
-		auditErrors:         r.Counter("gateway_audit_errors_total", "Lines that could not be written to the audit log."),
-		requestMemory:       r.Gauge("gateway_request_memory_bytes", "Memory of request bodies."),
-		bodiesRejected:      r.Counter("gateway_requests_rejected_total", "Requests rejected because there was no memory for their bodies."),
-		responseMemory:      r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),
-		responsesRejected:   r.Counter("gateway_responses_rejected_total", "Reads rejected because there was no memory for their large values."),
-		runningOperations:   r.Gauge("gateway_batch_operations_running", "Operations of the batches and large transactions that this node runs."),
-		batchesRejected:     r.Counter("gateway_batches_rejected_total", "Batches and large transactions rejected because too many operations were running."),
+		scripts: newScriptMetrics(r),
+		unsupported: r.CounterVec("redis_unsupported_commands_total",
+			"Redis commands that got the error UNSUPPORTED, by command and reason.", "command", "reason"),
+		retries: r.Counter("gateway_retries_total", "Retries of client requests."),
+		denied: r.CounterVec("gateway_requests_denied_total",
+			"Requests denied because of their caller's permissions, by error code.", "code"),
+		connectionsRejected: r.Counter("gateway_connections_rejected_total",
+			"HTTP connections that were beyond the limit."),
+		auditErrors: r.Counter("gateway_audit_errors_total", "Lines that could not be written to the audit log."),
+
+		requestMemory: r.Gauge("gateway_request_memory_bytes", "Memory of request bodies."),
+		bodiesRejected: r.Counter("gateway_requests_rejected_total",
+			"Requests rejected because there was no memory for their bodies."),
+		responseMemory: r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),
+		responsesRejected: r.Counter("gateway_responses_rejected_total",
+			"Reads rejected because there was no memory for their large values."),
+		runningOperations: r.Gauge("gateway_batch_operations_running",
+			"Operations of the batches and large transactions that this node runs."),
+		batchesRejected: r.Counter("gateway_batches_rejected_total",
+			"Batches and large transactions rejected because too many operations were running."),
 	}
-	requests := r.CounterVec("gateway_requests_total", "Client requests for keys, by method and outcome.", "method", "outcome")
-	duration := r.HistogramVec("gateway_request_duration_seconds", "Time from a request's header to its response, body included.",
+
+	requests := r.CounterVec("gateway_requests_total",
+		"Client requests for keys, by method and outcome.", "method", "outcome")
+	duration := r.HistogramVec("gateway_request_duration_seconds",
+		"Time from a request's header to its response, body included.",
 		prometheus.ExponentialBuckets(status.FirstLatencyBound, status.LatencyFactor, status.LatencyBounds), "method")
-	served := r.CounterVec("gateway_served_total", "Client requests that got a response, by the node that served them.", "route")
 	for method, name := range methodNames {
 		for o, label := range outcomeNames {
 			m.requests[method][o] = requests.WithLabelValues(name, label)
 		}
 		m.duration[method] = duration.WithLabelValues(name).(prometheus.Histogram)
 	}
-	operations := r.CounterVec("gateway_batch_operations_total", "Operations of batches that got a result, by access (read, write) and outcome.", "access", "outcome")
+
+	operations := r.CounterVec("gateway_batch_operations_total",
+		"Operations of batches that got a result, by access (read, write) and outcome.", "access", "outcome")
 	for o, label := range outcomeNames {
 		m.batchReads[o] = operations.WithLabelValues("read", label)
 		m.batchWrites[o] = operations.WithLabelValues("write", label)
 	}
+
+	served := r.CounterVec("gateway_served_total",
+		"Client requests that got a response, by the node that served them.", "route")
 	for route, label := range routeNames {
 		m.served[route] = served.WithLabelValues(label)
 	}
+
 	m.registerTransactions(r)
 	return m
 }
 
 func (m *Metrics) registerTransactions(r *metrics.Registry) {
-	results := r.CounterVec("transactions_total", "Transactions across partitions that this node has driven, by outcome.", "outcome")
+	results := r.CounterVec("transactions_total",
+		"Transactions across partitions that this node has driven, by outcome.", "outcome")
 	m.committed = results.WithLabelValues("committed")
 	m.unwritten = results.WithLabelValues("no-write")
 	m.failed = results.WithLabelValues("failed")
 	m.inDoubt = results.WithLabelValues("outcome-unknown")
-	m.transactionRetries = r.Counter("transaction_retries_total", "Aborted tries of transactions across partitions that this node has repeated.")
-	m.transactionsRejected = r.Counter("transactions_rejected_total", "Transactions across partitions rejected because too many others were running.")
+
+	m.transactionRetries = r.Counter("transaction_retries_total",
+		"Aborted tries of transactions across partitions that this node has repeated.")
+	m.transactionsRejected = r.Counter("transactions_rejected_total",
+		"Transactions across partitions rejected because too many others were running.")
 	m.recoveries = r.Counter("transaction_recoveries_total", "Attempts to end an overdue lock or commit record.")
-	m.transactionParts = r.Gauge("transaction_parts_running", "Partitions of the transactions that this node drives, summed over the transactions.")
+	m.transactionParts = r.Gauge("transaction_parts_running",
+		"Partitions of the transactions that this node drives, summed over the transactions.")
 }
 
 // countTransaction counts the result of a driver.
@@ -167,8 +211,14 @@ func (m *Metrics) countTransaction(r *twophase.Result) {
 	}
 }
 
-// failureStatuses has the HTTP status of each outcome that is the cluster's failure, not the client's.
-var failureStatuses = [outcomeCount]int{OutcomeFailed: 500, OutcomeOverloaded: 429, OutcomeUnavailable: 503, OutcomeUnknown: 504, OutcomeDiskFull: 507}
+// failureStatuses lists the HTTP status of each outcome for which the cluster, rather than the client, is at fault.
+var failureStatuses = [outcomeCount]int{
+	OutcomeFailed:      500,
+	OutcomeOverloaded:  429,
+	OutcomeUnavailable: 503,
+	OutcomeUnknown:     504,
+	OutcomeDiskFull:    507,
+}
 
 // IsFailure reports whether the cluster could not serve a valid request.
 func (o Outcome) IsFailure() bool { return failureStatuses[o] != 0 }
@@ -184,7 +234,7 @@ func (m *Metrics) CountRequest(method Method, o Outcome, took time.Duration) {
 	}
 }
 
-// CountCancelled is CountRequest for a request that its client has cancelled. Its outcome causes no finding.
+// CountCancelled counts a request that its client has cancelled. Unlike CountRequest, it never leads to a finding.
 func (m *Metrics) CountCancelled(method Method, o Outcome, took time.Duration) {
 	m.requests[method][o].Inc()
 	if method != MethodWatch { // the client chooses the duration of a watch
@@ -192,7 +242,7 @@ func (m *Metrics) CountCancelled(method Method, o Outcome, took time.Duration) {
 	}
 }
 
-// OutcomeCounts has a number of operations for each Outcome.
+// OutcomeCounts counts operations by Outcome.
 type OutcomeCounts [outcomeCount]float64
 
 // CountBatch counts the operations of a batch.
@@ -205,7 +255,7 @@ func (m *Metrics) CountBatch(reads, writes *OutcomeCounts) {
 	}
 }
 
-// CountBatchFailures lets the failed operations of a batch cause a finding.
+// CountBatchFailures records the failed operations of a batch, so that they can lead to a finding.
 func (m *Metrics) CountBatchFailures(reads, writes *OutcomeCounts, took time.Duration) {
 	for o := range outcomeCount {
 		if count := int(reads[o] + writes[o]); count > 0 && o.IsFailure() {

@@ -12,7 +12,7 @@ import (
 const (
 	// popularityHalfLife is the time after which a use counts half.
 	popularityHalfLife = time.Second
-	// hotFactor is how many times as popular as each other slot of its transaction a hot slot is.
+	// A slot is hot if it is at least hotFactor times as popular as every other slot of its transaction.
 	hotFactor = 4
 )
 
@@ -24,11 +24,12 @@ type popularity struct {
 	counts [partition.Slots]uint32
 }
 
-// hotKey counts a transaction, and returns a key of its hot slot; nil if it has none.
+// hotKey counts a transaction once for each of its slots. It returns a key in the hot slot, or nil if no slot is hot.
 func (p *popularity) hotKey(now replica.Time, keys iter.Seq[[]byte]) (hot []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.decay(int64(time.Duration(now) / popularityHalfLife))
+
 	var highest, second uint32
 	var isCounted [partition.Slots / 64]uint64 // a bit for each slot
 	slots := 0
@@ -40,6 +41,7 @@ func (p *popularity) hotKey(now replica.Time, keys iter.Seq[[]byte]) (hot []byte
 		}
 		isCounted[slot/64] |= bit
 		slots++
+
 		p.counts[slot]++
 		count := p.counts[slot]
 		second = max(second, min(count, highest))
@@ -48,6 +50,7 @@ func (p *popularity) hotKey(now replica.Time, keys iter.Seq[[]byte]) (hot []byte
 			hot = key
 		}
 	}
+
 	if slots < 2 || highest < hotFactor*second {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// UnavailableReason says why an operation was not served.
+// UnavailableReason explains why an operation was not served.
 func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
 	name := o.Op.Partition.String()
 	timeout := waited.Round(time.Millisecond).String()
@@ -29,9 +29,11 @@ func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
 		return s.AbandonReason()
 	default: // the primary is reachable
 	}
+
 	if m := s.Backend.Map(); m != nil && !IsRead(&o.Op) && int(o.Op.Partition) < len(m.Partitions) {
 		if c := &m.Partitions[o.Op.Partition]; len(c.Replicas) < c.MinInSync {
-			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d", name, len(c.Replicas), c.MinInSync)
+			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d",
+				name, len(c.Replicas), c.MinInSync)
 		}
 	}
 	if o.Decision.Reason == routing.KeyLocked {
@@ -40,7 +42,7 @@ func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
 	return "the primary of " + name + " could not serve the request within " + timeout
 }
 
-// AbandonReason says why this node gave up a request.
+// AbandonReason explains why this node gave up on a request.
 func (s *Service) AbandonReason() string {
 	if err := s.Backend.Fenced(); err != nil {
 		return err.Error()
@@ -51,7 +53,8 @@ func (s *Service) AbandonReason() string {
 	return "this node is shutting down"
 }
 
-const noMapReason = "this node has not received the partition map from the coordinators yet; to see why, run holdfast status with --server at a coordinator"
+const noMapReason = "this node has not received the partition map from the coordinators yet; " +
+	"to see why, run holdfast status with --server at a coordinator"
 
 // NewestMap returns the newest map, unless the node has none or is fenced.
 func (s *Service) NewestMap() (*partition.Map, *Error) {
@@ -65,7 +68,7 @@ func (s *Service) NewestMap() (*partition.Map, *Error) {
 	return m, nil
 }
 
-// PlacedMap is NewestMap for a request that needs partitions.
+// PlacedMap is like NewestMap, but also fails if the partitions have not been placed yet.
 func (s *Service) PlacedMap() (*partition.Map, *Error) {
 	m, err := s.NewestMap()
 	if err == nil && len(m.Partitions) == 0 {
@@ -74,7 +77,7 @@ func (s *Service) PlacedMap() (*partition.Map, *Error) {
 	return m, err
 }
 
-// NotPlacedReason says why the cluster has no partitions yet.
+// NotPlacedReason explains why the partitions have not been placed yet.
 func (s *Service) NotPlacedReason() string {
 	m := s.Backend.Map()
 	if m == nil {

@@ -12,16 +12,18 @@ import (
 // maxRecoveryWorkers limits the running recoveries of one recoveryQueue.
 const maxRecoveryWorkers = 16
 
-// recoveries has the overdue locks and commit records that this node works on (X9). It is safe for concurrent use.
+// recoveries tracks the overdue locks and commit records that this node is trying to resolve (X9). It is safe for
+// concurrent use.
 type recoveries struct {
 	workers *driverGroup
 
 	mu      sync.Mutex
 	queues  map[recoveryClass]*recoveryQueue // only queues with workers
-	pending map[recoveryID]bool              // these recoveries wait or run
+	pending map[recoveryID]bool              // the recoveries that are queued or running
 }
 
-// recoveryClass selects a queue. So an unavailable home delays only its own locks, and commit records delay no lock.
+// recoveryClass selects a queue. Separate queues ensure that an unavailable home delays only its own locks, and that
+// commit records never delay a lock.
 type recoveryClass struct {
 	home   partition.ID
 	isLock bool
@@ -38,10 +40,15 @@ type recoveryQueue struct {
 }
 
 func newRecoveries() *recoveries {
-	return &recoveries{workers: newDriverGroup(), queues: map[recoveryClass]*recoveryQueue{}, pending: map[recoveryID]bool{}}
+	return &recoveries{
+		workers: newDriverGroup(),
+		queues:  map[recoveryClass]*recoveryQueue{},
+		pending: map[recoveryID]bool{},
+	}
 }
 
-// Recover tries to end a lock or a commit record in the background, unless it does so already. It does not block.
+// Recover tries to resolve a lock or a commit record in the background, unless that is already under way. It does not
+// block.
 func (s *Service) Recover(o replica.Overdue) {
 	class := recoveryClass{home: o.Step.Home, isLock: o.Partition != o.Step.Home}
 	if s.recoveries.add(class, o) {
@@ -53,7 +60,12 @@ func (s *Service) Recover(o replica.Overdue) {
 func (s *Service) recoverAll(class recoveryClass) {
 	r := s.recoveries
 	ctx := r.workers.ctx
-	for o, ok := r.take(class); ok && ctx.Err() == nil; o, ok = r.take(class) {
+	for {
+		o, ok := r.take(class)
+		if !ok || ctx.Err() != nil {
+			return
+		}
+
 		if !o.IsPreempted {
 			s.Metrics.recoveries.Inc()
 		}
@@ -64,20 +76,23 @@ func (s *Service) recoverAll(class recoveryClass) {
 	}
 }
 
-// add queues a recovery that is not pending, and reports whether the caller must start a worker.
+// add queues a recovery unless it is already pending, and reports whether the caller must start a worker.
 func (r *recoveries) add(class recoveryClass, o replica.Overdue) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	id := recoveryID{o.Partition, o.Step.ID}
 	if r.pending[id] {
 		return false
 	}
 	r.pending[id] = true
+
 	if r.queues[class] == nil {
 		r.queues[class] = &recoveryQueue{}
 	}
 	q := r.queues[class]
 	q.waiting = append(q.waiting, o)
+
 	if q.workers == maxRecoveryWorkers {
 		return false
 	}
@@ -89,12 +104,14 @@ func (r *recoveries) add(class recoveryClass, o replica.Overdue) bool {
 func (r *recoveries) take(class recoveryClass) (o replica.Overdue, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	q := r.queues[class]
 	if len(q.waiting) > 0 {
 		o = q.waiting[0]
 		q.waiting = q.waiting[1:]
 		return o, true
 	}
+
 	q.workers--
 	if q.workers == 0 {
 		delete(r.queues, class)

@@ -22,7 +22,14 @@ const (
 	scriptOutcomeCount
 )
 
-var scriptOutcomeNames = [scriptOutcomeCount]string{"ok", "error", "time-limit", "memory-limit", "deadline", "worker-failed"}
+var scriptOutcomeNames = [scriptOutcomeCount]string{
+	ScriptOK:           "ok",
+	ScriptError:        "error",
+	ScriptTimeLimit:    "time-limit",
+	ScriptMemoryLimit:  "memory-limit",
+	ScriptDeadline:     "deadline",
+	ScriptWorkerFailed: "worker-failed",
+}
 
 type scriptMetrics struct {
 	runs     [scriptOutcomeCount]prometheus.Counter
@@ -34,7 +41,9 @@ func newScriptMetrics(r *metrics.Registry) (m scriptMetrics) {
 	for o, label := range scriptOutcomeNames {
 		m.runs[o] = runs.WithLabelValues(label)
 	}
-	m.duration = r.Histogram("redis_script_duration_seconds", "Time of a script, with its wait for a worker.", prometheus.ExponentialBuckets(0.00025, 4, 7))
+
+	buckets := prometheus.ExponentialBuckets(0.00025, 4, 7) // from 0.25 ms to about 1 s
+	m.duration = r.Histogram("redis_script_duration_seconds", "Time of a script, with its wait for a worker.", buckets)
 	return m
 }
 

@@ -1,8 +1,8 @@
-// Package request takes a client's request to the replicas, whatever its protocol. It has what the HTTP gateway and
-// the Redis server share: forwarding and retries, memory budgets, the connection limit, the authorizer and the
-// request metrics. The package dataplane creates one Service for each node, and passes it to both.
+// Package request takes a client's request to the replicas, whatever its protocol. It contains what the HTTP gateway
+// and the Redis server share: forwarding and retries, memory budgets, the connection limit, the authorizer and the
+// request metrics. Package dataplane creates one Service for each node, and passes it to both.
 //
-// The package parses no request and writes no response. Its errors have a Kind, which each protocol maps in one
+// The package neither parses requests nor writes responses. Its errors carry a Kind, which each protocol maps in one
 // table. DESIGN.md describes the parts.
 package request
 
@@ -39,7 +39,7 @@ type Options struct {
 	ClusterClock *clusterclock.Clock   // if this is nil, the local wall clock applies
 	// Authorization limits clients to the permissions of their role. The zero value switches authorization off.
 	Authorization httpaccess.Settings
-	// SavedHour has the requests of the node's previous process.
+	// SavedHour contains the request history of the node's previous process.
 	SavedHour activity.SavedHour
 }
 
@@ -81,12 +81,21 @@ func New(o Options) (*Service, error) {
 	if err := limits.Validate(); err != nil {
 		return nil, fmt.Errorf("request limits: %w", err)
 	}
+
 	s := &Service{
-		Backend: o.Backend, Limits: limits, Certificates: o.Certificates, created: time.Now(),
-		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), registry: metrics.NewRegistry(o.Registerer),
-		Deletions: &Deletions{}, drivers: newDriverGroup(), recoveries: newRecoveries(), ClusterClock: o.ClusterClock,
+		Backend:      o.Backend,
+		Limits:       limits,
+		Certificates: o.Certificates,
+		ClusterClock: o.ClusterClock,
+		Deletions:    &Deletions{},
+		drivers:      newDriverGroup(),
+		recoveries:   newRecoveries(),
+		created:      time.Now(),
+		log:          cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
+		registry:     metrics.NewRegistry(o.Registerer),
 	}
 	s.forwarders.New = func() any { return newForwarder(s) }
+
 	s.Metrics = newMetrics(s.registry)
 	now := func() time.Duration { return time.Duration(s.Backend.Now()) }
 	s.Activity = activity.NewRecorder(activity.Config{Now: now, Totals: s.Metrics.totals, Saved: o.SavedHour})
@@ -98,8 +107,11 @@ func New(o Options) (*Service, error) {
 
 	var err error
 	s.Authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
-		Certificates: o.Certificates, Logger: s.log, OnAuditError: s.Metrics.auditErrors.Inc, Clock: o.ClusterClock,
-		OnDenied: func(code string) { s.Metrics.denied.WithLabelValues(code).Inc() },
+		Certificates: o.Certificates,
+		Logger:       s.log,
+		Clock:        o.ClusterClock,
+		OnAuditError: s.Metrics.auditErrors.Inc,
+		OnDenied:     func(code string) { s.Metrics.denied.WithLabelValues(code).Inc() },
 	})
 	if err != nil {
 		s.registry.Close()
@@ -119,18 +131,20 @@ func New(o Options) (*Service, error) {
 	return s, nil
 }
 
-// responseGrowth is enough bytes to decode and change a Redis collection, after its read has reserved memory. A list of
-// empty strings needs the most.
+// responseGrowth is the extra memory needed to decode and change a Redis collection whose read already holds a
+// reservation. The worst case is a list of empty strings.
 const responseGrowth = 20 << 20
 
 func (s *Service) createBudgets() {
 	m := s.Metrics
 	l := &s.Limits
 	largestBody := max(l.MaxValueBytes, MaxTransactionBytes)
-	s.RequestMemory = budget.NewMemory(l.RequestMemory, l.RequestMemory/8, largestBody, m.requestMemory, m.bodiesRejected)
+	forSmallBodies := l.RequestMemory / 8
+	s.RequestMemory = budget.NewMemory(l.RequestMemory, forSmallBodies, largestBody, m.requestMemory, m.bodiesRejected)
 	s.ResponseMemory = budget.NewMemory(l.ResponseMemory, 0, responseGrowth, m.responseMemory, m.responsesRejected)
 	s.RequestMemory.IsCongested = s.ConnLimiter.IsCongested
 	s.ResponseMemory.IsCongested = s.ConnLimiter.IsCongested
+
 	s.RunningOperations = budget.New(MaxRunningOperations, m.runningOperations, m.batchesRejected)
 	s.TransactionParts = budget.New(MaxTransactionParts, m.transactionParts, m.transactionsRejected)
 }
@@ -138,10 +152,16 @@ func (s *Service) createBudgets() {
 func (s *Service) registerGauges() {
 	hot := func() *status.HotPartition { return cmp.Or(s.Activity.HotPartition(), &status.HotPartition{}) }
 	r := s.registry
-	r.GaugeFunc("hot_key_requests_per_second", "Requests of this node's clients for a hot key; 0 while no key is hot.", func() float64 { return hot().Requests })
-	r.GaugeFunc("hot_key_share", "Part of the operations of this node's clients that a hot key gets; 0 while no key is hot.", func() float64 { return hot().Share })
-	r.GaugeFunc("gateway_connections", "Open connections of clients, HTTP and Redis.", func() float64 { return float64(s.ConnLimiter.Open()) })
-	r.GaugeFunc("gateway_max_connections", "Maximum number of open client connections.", func() float64 { return float64(s.ConnLimiter.Limit()) })
+	r.GaugeFunc("hot_key_requests_per_second", "Requests of this node's clients for a hot key; 0 while no key is hot.",
+		func() float64 { return hot().Requests })
+	r.GaugeFunc("hot_key_share",
+		"Part of the operations of this node's clients that a hot key gets; 0 while no key is hot.",
+		func() float64 { return hot().Share })
+
+	r.GaugeFunc("gateway_connections", "Open connections of clients, HTTP and Redis.",
+		func() float64 { return float64(s.ConnLimiter.Open()) })
+	r.GaugeFunc("gateway_max_connections", "Maximum number of open client connections.",
+		func() float64 { return float64(s.ConnLimiter.Limit()) })
 }
 
 // Close lets the drivers of transactions remove their locks, so the backend must still work. Then it closes the
@@ -153,17 +173,20 @@ func (s *Service) Close() {
 	s.registry.Close()
 }
 
-// Guard protects a port whose protocol is not HTTP. The port gets the node's certificates, and its connections count
-// against Limits.MaxConnections. httpguard.ConnOf describes them. They are closed if the process is paused for maxPause.
-// plainReply is sent to a client that should use TLS and does not. The caller closes the result.
+// Guard protects a port whose protocol is not HTTP. The port uses the node's certificates, and sends plainReply to a
+// client that should use TLS but does not. Its connections, which httpguard.ConnOf describes, count against
+// Limits.MaxConnections and are closed if the process is paused for maxPause. The caller closes the returned listener.
 func (s *Service) Guard(l net.Listener, protocol string, maxPause time.Duration, plainReply []byte) net.Listener {
 	return httpguard.Secure(s.ConnLimiter.Share(l, protocol, maxPause), httpguard.SecureOptions{
-		Certificates: s.Certificates, Timeout: s.Limits.ReadHeaderTimeout, PlainReply: plainReply, Logger: s.log,
+		Certificates: s.Certificates,
+		Timeout:      s.Limits.ReadHeaderTimeout,
+		PlainReply:   plainReply,
+		Logger:       s.log,
 	})
 }
 
-// RBACPolicy returns the current users, tokens, roles and revoked certificates, for a backup. The policy has no
-// signature. Without authorization, it is empty.
+// RBACPolicy returns the current users, tokens, roles and revoked certificates, for a backup. The policy is
+// unsigned, and it is empty if authorization is off.
 func (s *Service) RBACPolicy() (p access.Policy) {
 	if current := s.Authorizer.Policy(); current != nil {
 		p = *current

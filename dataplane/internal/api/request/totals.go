@@ -7,12 +7,18 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
 
-// methodTraits says how each method counts for the last hour. The latency of a method without isTimed depends on
-// what the client asks for: how long to wait, or how many keys.
+// methodTraits describes how each method counts in the history of the last hour. A method is not timed if its latency
+// depends on what the client asks for, such as how long to wait or how many keys to list.
 var methodTraits = [methodCount]struct{ isWrite, isTimed bool }{
-	MethodGet: {false, true}, MethodReadTransaction: {false, true}, MethodReadBatch: {false, true},
-	MethodPut: {true, true}, MethodPatch: {true, true}, MethodDelete: {true, true}, MethodTransaction: {true, true}, MethodBatch: {true, true},
-	MethodDeletePrefix: {true, false},
+	MethodGet:             {isTimed: true},
+	MethodReadTransaction: {isTimed: true},
+	MethodReadBatch:       {isTimed: true},
+	MethodPut:             {isWrite: true, isTimed: true},
+	MethodPatch:           {isWrite: true, isTimed: true},
+	MethodDelete:          {isWrite: true, isTimed: true},
+	MethodTransaction:     {isWrite: true, isTimed: true},
+	MethodBatch:           {isWrite: true, isTimed: true},
+	MethodDeletePrefix:    {isWrite: true},
 }
 
 // totals reads the counters and histograms of requests. Only the node that has received a request counts it.
@@ -26,30 +32,42 @@ func (m *Metrics) totals() status.Counts {
 			latency = &t.WriteLatency
 		}
 		if method == MethodBatch || method == MethodReadBatch {
-			served = new(int64) // the operations of a served batch count instead
+			served = new(int64) // discard the count, because the batch's operations are counted below
 		}
+
 		addOutcomes(&t, served, &m.requests[method])
 		if methodTraits[method].isTimed {
 			addBuckets(latency, m.duration[method])
 		}
 	}
+
 	addOutcomes(&t, &t.Reads, &m.batchReads)
 	addOutcomes(&t, &t.Writes, &m.batchWrites)
 	return t
 }
 
-// addOutcomes adds counters to c, and the requests that got a response to served. Invalid requests do not count.
+// addOutcomes adds the failed requests to c, and the answered ones to served. Invalid requests do not count.
 func addOutcomes(c *status.Counts, served *int64, counters *[outcomeCount]prometheus.Counter) {
-	for o, sum := range [outcomeCount]*int64{
-		OutcomeOK: served, OutcomeNotFound: served, OutcomeNotModified: served, OutcomePrecondition: served, OutcomeTruncated: served,
-		OutcomeOverloaded: &c.Overloaded, OutcomeUnavailable: &c.Unavailable, OutcomeUnknown: &c.Unknown, OutcomeDiskFull: &c.DiskFull,
-	} {
+	sums := [outcomeCount]*int64{
+		OutcomeOK:           served,
+		OutcomeNotFound:     served,
+		OutcomeNotModified:  served,
+		OutcomePrecondition: served,
+		OutcomeTruncated:    served,
+		OutcomeOverloaded:   &c.Overloaded,
+		OutcomeUnavailable:  &c.Unavailable,
+		OutcomeUnknown:      &c.Unknown,
+		OutcomeDiskFull:     &c.DiskFull,
+	}
+
+	for o, sum := range sums {
 		if sum != nil {
 			*sum += valueOf(counters[o])
 		}
 	}
 }
 
+// addBuckets adds a histogram to sum, converting its cumulative counts into counts per bucket.
 func addBuckets(sum *status.Buckets, h prometheus.Histogram) {
 	histogram := readMetric(h).GetHistogram()
 	below := uint64(0)

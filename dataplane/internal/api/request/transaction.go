@@ -16,18 +16,19 @@ import (
 // resultOverhead is roughly what the encoding of a result adds to each value, in bytes.
 const resultOverhead = 128
 
-// operationsPerPart is how many operations a partition of a large transaction counts: its turn, Prepare and Finish.
+// operationsPerPart is the number of operations charged for each partition of a large transaction: its turn, its
+// Prepare and its Finish.
 const operationsPerPart = 3
 
 // notSent is the verdict of an operation that this node has given up before its first attempt.
 var notSent = routing.Decision{Step: routing.Finish, Verdict: routing.Unavailable, Reason: routing.Abandoned}
 
-// drivenTransaction is a transaction across partitions. Its driver has a goroutine of its own, so that it removes its
-// locks also when the client has disconnected.
+// drivenTransaction is a transaction across partitions. Its driver runs on a separate goroutine, so that it removes
+// its locks even if the client disconnects.
 type drivenTransaction struct {
 	service    *Service
 	op         replica.Operation
-	partitions int          // the cluster has this many partitions
+	partitions int          // the number of partitions in the cluster
 	abandonAt  replica.Time // the result is due at this time
 	isLate     bool         // the transaction has spent most of its time at the gate
 
@@ -50,17 +51,23 @@ func (f *Forwarder) startDriver(ctx context.Context, o *Forwarded) bool {
 	if isPlaced && !o.Op.Transaction.Spans(len(m.Partitions)) {
 		return false
 	}
+
 	o.Decision = notSent
 	if !isPlaced { // the node was fenced after the request had arrived
 		return true
 	}
+
 	t := &drivenTransaction{
-		service: s, op: o.Op, partitions: len(m.Partitions), done: make(chan struct{}),
-		abandonAt: min(f.abandonAt, o.Op.Deadline.Add(routing.DeadlineGrace)),
+		service:    s,
+		op:         o.Op,
+		partitions: len(m.Partitions),
+		done:       make(chan struct{}),
+		abandonAt:  min(f.abandonAt, o.Op.Deadline.Add(routing.DeadlineGrace)),
 	}
 	if f.Tracer != nil {
 		t.targets = map[partition.ID]partition.NodeID{}
 	}
+
 	f.refs.Add(1) // the driver keeps the request's body
 	run := func() {
 		defer f.unref()
@@ -81,6 +88,8 @@ func (f *Forwarder) awaitDriver(ctx context.Context, o *Forwarded) {
 	case <-t.done:
 	case <-ctx.Done():
 	}
+
+	// Prefer the driver's result, even if the request has been cancelled as well.
 	select {
 	case <-t.done:
 		o.Decision = t.result.Decision
@@ -103,31 +112,38 @@ func (t *drivenTransaction) run(ctx context.Context) {
 		return
 	}
 	defer leaveGate()
+
 	running := s.RunningOperations.NewReservation()
 	defer running.Release()
 	parts := s.TransactionParts.NewReservation()
 	defer parts.Release()
+
 	partCount := countParts(t.op.Transaction, t.partitions)
-	// A transaction that begins just before its deadline would do most of its work in vain.
+	// Wait only for a quarter of the time, because a large transaction that begins just before its deadline would
+	// do most of its work in vain.
 	isAdmitted := running.Grow(ctx, t.runningOperations(partCount), t.timeLeft()/4) &&
 		parts.Grow(ctx, min(partCount, MaxTransactionParts/2), t.timeLeft())
 	if !isAdmitted {
-		t.reject(routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: replica.Response{Outcome: replica.Overloaded}})
+		overloaded := replica.Response{Outcome: replica.Overloaded}
+		t.reject(routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: overloaded})
 		return
 	}
+
 	for d.Result() == nil {
 		d.Advance(t.route(ctx, d.Round()))
 	}
 	t.publish(*d.Result())
 	leaveGate()
+
+	// The remaining rounds only clean up, so the client does not wait for them.
 	for len(d.Round()) > 0 {
 		d.Advance(s.routeRound(s.drivers.ctx, d.Round(), never, nil))
 	}
 }
 
-// runningOperations returns the transaction's share of MaxRunningOperations. Many large transactions at once would
-// share the CPUs until all time out. The largest one leaves room for pipelines. An operation in a turn does not wait,
-// because the admitted transactions may wait for that turn.
+// runningOperations returns the transaction's share of MaxRunningOperations, without which many large transactions
+// would compete for the CPUs until all timed out. The share is capped to leave room for pipelines. A transaction that
+// already holds a turn is exempt, because the admitted ones may be waiting for that turn.
 func (t *drivenTransaction) runningOperations(parts int) int {
 	items := t.op.Transaction.ItemCount()
 	if items <= SmallTransaction || t.op.Turn.ID != 0 {
@@ -141,6 +157,7 @@ func (t *drivenTransaction) passGate(ctx context.Context, first []replica.Operat
 	if len(first) < wideTransaction || !first[0].Turn.Begins() {
 		return func() {}
 	}
+
 	var keys [][]byte
 	for i := range first {
 		keys = slices.AppendSeq(keys, first[i].Transaction.Keys)
@@ -161,7 +178,7 @@ func (t *drivenTransaction) reject(verdict routing.Decision) {
 	t.publish(twophase.Result{Decision: verdict, Partition: t.op.Partition})
 }
 
-// countParts returns how many partitions have keys of a transaction.
+// countParts returns the number of partitions that a transaction spans.
 func countParts(t *transaction.Transaction, partitions int) int {
 	seen := map[partition.ID]bool{}
 	for key := range t.Keys {
@@ -170,13 +187,14 @@ func countParts(t *transaction.Transaction, partitions int) int {
 	return len(seen)
 }
 
-// route returns the verdicts of a round before the result. Only rounds without locks end with the request: a Prepare
-// that was given up could lock its keys after the abort.
+// route runs a round that precedes the result, and returns its verdicts. Only rounds that involve no locks are
+// cancelled with the request, because an abandoned Prepare could lock its keys after the abort.
 func (t *drivenTransaction) route(ctx context.Context, round []replica.Operation) []routing.Decision {
 	action := round[0].Action
 	if action != replica.Finish && !t.mayContinue(action) {
 		return slices.Repeat([]routing.Decision{notSent}, len(round))
 	}
+
 	if action == replica.Prepare || action == replica.Decide || action == replica.Finish {
 		ctx = t.service.drivers.ctx
 	}
@@ -186,20 +204,21 @@ func (t *drivenTransaction) route(ctx context.Context, round []replica.Operation
 	return t.service.routeRound(ctx, round, t.abandonAt, t.targets)
 }
 
-// readLocally returns the verdicts of a round of Gets. It forwards none: the driver then needs only one operation for
-// each partition.
+// readLocally serves a round of Gets from this node's replicas. It never forwards them, because the driver's
+// fallback is cheaper: it needs only one operation per partition.
 func (t *drivenTransaction) readLocally(round []replica.Operation) []routing.Decision {
 	backend := t.service.Backend
 	verdicts := slices.Repeat([]routing.Decision{notSent}, len(round))
 	if m := backend.Map(); m == nil || m.Restore.IsRunning() {
 		return verdicts
 	}
+
 	for i := range round {
-		a, isServed := backend.Read(&round[i])
+		resp, isServed := backend.Read(&round[i])
 		if !isServed {
 			break
 		}
-		verdicts[i] = routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: a}
+		verdicts[i] = routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: resp}
 		if t.targets != nil {
 			t.targets[round[i].Partition] = backend.Self()
 		}
@@ -236,11 +255,12 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 		r.Decision.Reason = routing.Contended
 	}
 
-	a := &r.Decision.Response
-	if a.OmittedSize > 0 { // votes count only values, but MaxValueSize limits the encoding
-		a.OmittedSize += resultOverhead * (1 + max(len(t.op.Transaction.Then), len(t.op.Transaction.Else)))
+	resp := &r.Decision.Response
+	if resp.OmittedSize > 0 { // votes count only values, but MaxValueSize limits the encoding
+		resp.OmittedSize += resultOverhead * (1 + max(len(t.op.Transaction.Then), len(t.op.Transaction.Else)))
 	}
-	a.OmitLongValue(t.op.MaxValueSize)
+	resp.OmitLongValue(t.op.MaxValueSize)
+
 	if !t.op.Turn.Begins() {
 		t.service.Metrics.countTransaction(&r)
 	}
@@ -273,7 +293,7 @@ func (o *Forwarded) Blame(detail string) string {
 	return o.Op.Partition.String() + ": " + detail
 }
 
-// failure is Blame for an Error.
+// failure applies Blame to the detail of an Error.
 func (o *Forwarded) failure(e *Error) *Error {
 	if o.driven == nil {
 		return e

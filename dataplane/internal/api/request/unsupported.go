@@ -8,10 +8,10 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
 
-// recentUnsupported has the Redis commands that the node has rejected last. It is safe for concurrent use.
+// recentUnsupported tracks the Redis commands that the node rejected most recently. It is safe for concurrent use.
 type recentUnsupported struct {
 	mu     sync.Mutex
-	series []unsupportedSeries // the one with the newest rejection is the last
+	series []unsupportedSeries // ordered by lastAt, oldest first
 }
 
 type unsupportedSeries struct {
@@ -21,13 +21,20 @@ type unsupportedSeries struct {
 
 func (s unsupportedSeries) hasEnded() bool { return time.Since(s.lastAt) >= status.UnsupportedLifetime }
 
-// CountUnsupported counts a Redis command that got the error UNSUPPORTED. Its name must come from a fixed list.
+// CountUnsupported counts a Redis command that failed with UNSUPPORTED. Its name becomes a metric label, so it must
+// come from a fixed list.
 func (m *Metrics) CountUnsupported(use status.UnsupportedUse) {
 	m.unsupported.WithLabelValues(use.Command, string(use.Reason)).Inc()
-	next := unsupportedSeries{status.UnsupportedCount{UnsupportedUse: use, Count: 1}, time.Now()}
+	next := unsupportedSeries{
+		UnsupportedCount: status.UnsupportedCount{UnsupportedUse: use, Count: 1},
+		lastAt:           time.Now(),
+	}
+
 	r := &m.recentUnsupported
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	// Move the command's series to the end. A new series evicts the oldest one if the list is full.
 	r.series = slices.DeleteFunc(r.series, unsupportedSeries.hasEnded)
 	if i := slices.IndexFunc(r.series, func(s unsupportedSeries) bool { return s.UnsupportedUse == use }); i >= 0 {
 		next.Count += r.series[i].Count
@@ -43,6 +50,7 @@ func (m *Metrics) Unsupported() (counts []status.UnsupportedCount) {
 	r := &m.recentUnsupported
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for _, s := range r.series {
 		if !s.hasEnded() {
 			counts = append(counts, s.UnsupportedCount)
