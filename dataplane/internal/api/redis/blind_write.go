@@ -14,7 +14,8 @@ type blindWrite struct {
 	replies []resp.Reply // the replies of the commands that have no plan
 }
 
-// newBlindWrite returns nil unless the plans of a transaction are a blindWrite. keys has the keys of all plans.
+// newBlindWrite returns nil unless the plans of a transaction qualify as a blindWrite. keys lists the keys of all
+// plans.
 func newBlindWrite(plans []plan, replies []resp.Reply, keys [][]byte) *blindWrite {
 	needsCopies := func(p plan) bool { return p.onCopies != nil || (p.write != nil && len(p.write.Checks) > 0) }
 	if len(keys) == 0 || slices.ContainsFunc(plans, needsCopies) {
@@ -26,8 +27,9 @@ func newBlindWrite(plans []plan, replies []resp.Reply, keys [][]byte) *blindWrit
 	return &blindWrite{plans: plans, replies: replies}
 }
 
-// run ends the job, unless an increment or the size is rejected. Then nothing is written, and the job must run on
-// copies, because Redis commits the other commands.
+// run sends the writes as one transaction, and ends the job. If the transaction is too large or an increment is
+// rejected, nothing is written and the job stays unfinished. It must then run on copies, because Redis would commit
+// the other commands.
 func (b *blindWrite) run(j *job) {
 	t := new(transaction.Transaction)
 	for i := range b.plans {
@@ -39,6 +41,7 @@ func (b *blindWrite) run(j *job) {
 	if err != nil {
 		return
 	}
+
 	result, err := j.resultOf(&op, j.do(op))
 	if result.Rejection != transaction.NotRejected {
 		return

@@ -16,10 +16,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// maxName is the length of the longest name of a client or of its library, in bytes.
+// maxName limits the name of a client or of its library, in bytes.
 const maxName = 256
 
-// maxClientLine is more than the length of a line of CLIENT LIST, in bytes.
+// maxClientLine is an upper bound for a line of CLIENT LIST, in bytes.
 const maxClientLine = 3*maxName + 512
 
 const errNoAuth replyError = "NOAUTH Authentication required."
@@ -50,7 +50,8 @@ func (cl *client) init(c *conn) {
 
 // isTrusted reports whether the client may send large commands, and stay idle.
 func (cl *client) isTrusted() bool {
-	return (cl.session != nil && !cl.isRevoked) || cl.conn.server.requests.Authorizer == nil || cl.conn.guard.Certificate() != nil
+	hasSession := cl.session != nil && !cl.isRevoked
+	return hasSession || cl.conn.server.requests.Authorizer == nil || cl.conn.guard.Certificate() != nil
 }
 
 // begin authorizes the caller of a command against the newest RBAC policy.
@@ -60,6 +61,7 @@ func (cl *client) begin(cmd *command) error {
 		cl.conn.isClosing = true
 		return replyError("NOAUTH your certificate is not valid any more: " + err.Error())
 	}
+
 	if cmd.flags&noAuth != 0 || cl.conn.server.requests.Authorizer == nil {
 		return nil
 	}
@@ -74,6 +76,7 @@ func (cl *client) identify(command string) error {
 		cl.isRevoked = request.KindOf(err) == request.KindUnauthenticated
 		return err
 	}
+
 	err := cl.open(httpaccess.Client{})
 	if errors.Is(err, httpaccess.ErrNoCredential) {
 		return errNoAuth
@@ -82,23 +85,25 @@ func (cl *client) identify(command string) error {
 	return denied(err)
 }
 
-// open authenticates the caller by a token, or by the certificate. After an error, the caller stays the same.
+// open authenticates the caller by token or certificate. After an error, the previous session remains in effect.
 func (cl *client) open(who httpaccess.Client) error {
 	s := cl.conn.server
 	who.Addr = cl.addr
 	who.Protocol = "redis"
 	who.Certificate = cl.conn.guard.Certificate()
 	session, err := s.requests.Authorizer.Open(s.ctx, who)
-	if err == nil {
-		cl.conn.guard.MarkAuthenticated()
-		cl.session = session
-		cl.isRevoked = false
-		cl.update(func() { cl.user = session.Name() })
+	if err != nil {
+		return err
 	}
-	return err
+
+	cl.conn.guard.MarkAuthenticated()
+	cl.session = session
+	cl.isRevoked = false
+	cl.update(func() { cl.user = session.Name() })
+	return nil
 }
 
-// authenticate takes a password as a token. Without authorization, every password is accepted.
+// authenticate treats a password as a token. When authorization is off, every password is accepted.
 func (cl *client) authenticate(password []byte) error {
 	err := cl.open(httpaccess.Client{Token: string(password), HasToken: true})
 	if request.KindOf(denied(err)) == request.KindUnauthenticated {
@@ -107,6 +112,7 @@ func (cl *client) authenticate(password []byte) error {
 	return denied(err)
 }
 
+// update changes the fields that other connections read in describe.
 func (cl *client) update(change func()) {
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
@@ -124,10 +130,15 @@ func (cl *client) describe() string {
 	if cmd := cl.lastCommand.Load(); cmd != nil {
 		last = cmd.name
 	}
+	age := int(time.Since(cl.connectedAt).Seconds())
+
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
-	return fmt.Sprintf("id=%d addr=%s laddr=%s name=%s age=%d flags=N db=%d sub=0 psub=0 cmd=%s user=%s resp=%d lib-name=%s lib-ver=%s\n", cl.id, cl.addr,
-		cl.conn.socket.LocalAddr(), cl.name, int(time.Since(cl.connectedAt).Seconds()), cl.database, last, cmp.Or(cl.user, "default"), cl.version, cl.library, cl.libraryVersion)
+	return fmt.Sprintf(
+		"id=%d addr=%s laddr=%s name=%s age=%d flags=N db=%d sub=0 psub=0 "+
+			"cmd=%s user=%s resp=%d lib-name=%s lib-ver=%s\n",
+		cl.id, cl.addr, cl.conn.socket.LocalAddr(), cl.name, age, cl.database,
+		last, cmp.Or(cl.user, "default"), cl.version, cl.library, cl.libraryVersion)
 }
 
 // checkName rejects a name that would break the lines of CLIENT LIST.
@@ -160,24 +171,32 @@ func (c *conn) hello(args [][]byte) resp.Reply {
 	if err := c.client.greet(args[1:]); err != nil {
 		return c.errorReply(err, severalSlots)
 	}
-	return resp.Map(resp.Text("server"), resp.Text("redis"), resp.Text("version"), resp.Text(redisVersion), resp.Text("proto"), resp.Int(int(c.output.Version)),
-		resp.Text("id"), resp.Int(c.client.id), resp.Text("mode"), resp.Text(c.mode()), resp.Text("role"), resp.Text("master"), resp.Text("modules"), resp.Array())
+
+	return resp.Map(
+		resp.Text("server"), resp.Text("redis"),
+		resp.Text("version"), resp.Text(redisVersion),
+		resp.Text("proto"), resp.Int(int(c.output.Version)),
+		resp.Text("id"), resp.Int(c.client.id),
+		resp.Text("mode"), resp.Text(c.mode()),
+		resp.Text("role"), resp.Text("master"),
+		resp.Text("modules"), resp.Array(),
+	)
 }
 
 // greet applies the arguments of HELLO. After an error nothing has changed.
 func (cl *client) greet(args [][]byte) (err error) {
 	version := int64(cl.conn.output.Version)
-	ok := true
 	if len(args) > 0 {
-		version, ok = resp.ParseInt(args[0])
+		var ok bool
+		if version, ok = resp.ParseInt(args[0]); !ok {
+			return replyError("ERR Protocol version is not an integer or out of range")
+		}
 		args = args[1:]
-	}
-	if !ok {
-		return replyError("ERR Protocol version is not an integer or out of range")
 	}
 	if version != 2 && version != 3 {
 		return replyError("NOPROTO unsupported protocol version")
 	}
+
 	var password, name []byte
 	for len(args) > 0 {
 		switch {
@@ -191,14 +210,20 @@ func (cl *client) greet(args [][]byte) (err error) {
 			return replyError(fmt.Sprintf("ERR Syntax error in HELLO option '%.128s'", args[0]))
 		}
 	}
-	if err = checkName("Client names", name); err == nil && password != nil {
+	if err = checkName("Client names", name); err != nil {
+		return err
+	}
+
+	switch {
+	case password != nil:
 		err = cl.authenticate(password)
-	} else if err == nil && cl.conn.server.requests.Authorizer != nil {
+	case cl.conn.server.requests.Authorizer != nil:
 		err = cl.identify("hello")
 	}
 	if err != nil {
 		return err
 	}
+
 	cl.setVersion(resp.Version(version))
 	if name != nil {
 		cl.update(func() { cl.name = string(name) })
@@ -240,12 +265,16 @@ func (c *conn) clientGetName([][]byte) resp.Reply {
 }
 
 func (c *conn) clientSetInfo(args [][]byte) resp.Reply {
-	field := &c.client.library
-	if is(args[2], "lib-ver") {
+	var field *string
+	switch {
+	case is(args[2], "lib-name"):
+		field = &c.client.library
+	case is(args[2], "lib-ver"):
 		field = &c.client.libraryVersion
-	} else if !is(args[2], "lib-name") {
+	default:
 		return resp.Error(fmt.Sprintf("ERR Unrecognized option '%.128s'", args[2]))
 	}
+
 	err := checkName(string(args[2]), args[3])
 	if err == nil {
 		c.client.update(func() { *field = string(args[3]) })
@@ -266,9 +295,11 @@ func (c *conn) clientList(args [][]byte) resp.Reply {
 		}
 		conns = c.server.openConns()
 	}
+
 	switch options := args[2:]; {
 	case len(options) == 2 && is(options[0], "type"):
-		if !slices.Contains([]string{"normal", "master", "replica", "slave", "pubsub"}, strings.ToLower(string(options[1]))) {
+		types := []string{"normal", "master", "replica", "slave", "pubsub"}
+		if !slices.Contains(types, strings.ToLower(string(options[1]))) {
 			return resp.Error(fmt.Sprintf("ERR Unknown client type '%.128s'", options[1]))
 		}
 		if !is(options[1], "normal") {
@@ -278,15 +309,16 @@ func (c *conn) clientList(args [][]byte) resp.Reply {
 		isNamed := map[int64]bool{}
 		for _, arg := range options[1:] {
 			id, ok := resp.ParseInt(arg)
-			isNamed[id] = true
 			if !ok {
 				return resp.Error("ERR Invalid client ID")
 			}
+			isNamed[id] = true
 		}
 		conns = slices.DeleteFunc(conns, func(other *conn) bool { return !isNamed[other.client.id] })
 	case len(options) > 0:
 		return errSyntax.reply()
 	}
+
 	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(a.client.id, b.client.id) })
 	var lines strings.Builder
 	for _, other := range conns {

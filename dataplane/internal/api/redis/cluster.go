@@ -16,8 +16,8 @@ const (
 	bytesPerNode      = 32 * resp.ItemBytes
 )
 
-// forClusterPort returns a command that the StandalonePort rejects as a standalone Redis does. Software that got a reply
-// would move to the ClusterPort, which has only one database, and some would also change the names of its keys.
+// forClusterPort returns a command that the StandalonePort rejects, as a standalone Redis does. If it succeeded,
+// clients would move to the ClusterPort, which offers only one database, and some would also rename their keys.
 func forClusterPort(name string, arity int, run func(*conn, [][]byte) resp.Reply, summary string) *command {
 	return withoutKeys(name, arity, 0, func(c *conn, args [][]byte) resp.Reply {
 		if c.port != ClusterPort {
@@ -36,7 +36,8 @@ func (s *Server) clusterDisabled() resp.Reply {
 			addr = cmp.Or(self.Services[ClusterService], addr)
 		}
 	}
-	return resp.Error("ERR This instance has cluster support disabled on this port; connect cluster clients to the cluster port, " + addr)
+	return resp.Error("ERR This instance has cluster support disabled on this port; " +
+		"connect cluster clients to the cluster port, " + addr)
 }
 
 // withMap returns a command that describes the cluster.
@@ -47,6 +48,7 @@ func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]
 		if failure != nil {
 			return c.errorReply(failure, severalSlots)
 		}
+
 		if err := c.replyMemory.hold(len(m.Partitions)*bytesPerPartition + len(m.Nodes)*bytesPerNode); err != nil {
 			return c.errorReply(err, severalSlots)
 		}
@@ -58,12 +60,15 @@ func (s *Server) clusterSlots(m *partition.Map) resp.Reply {
 	var items []resp.Reply
 	t := s.slotTable(m)
 	width := partition.Slots / len(m.Partitions)
+
+	// Consecutive partitions with the same owner form one range.
 	for first, end := 0, 0; first < len(t.owners); first = end {
 		e := t.owners[first]
 		for end < len(t.owners) && t.owners[end] == e {
 			end++
 		}
-		items = append(items, resp.Array(resp.Int(first*width), resp.Int(end*width-1), resp.Array(resp.Text(e.host), resp.Int(e.port), resp.Text(e.id), resp.Map())))
+		node := resp.Array(resp.Text(e.host), resp.Int(e.port), resp.Text(e.id), resp.Map())
+		items = append(items, resp.Array(resp.Int(first*width), resp.Int(end*width-1), node))
 	}
 	return resp.Array(items...)
 }
@@ -75,11 +80,18 @@ func (s *Server) clusterShards(m *partition.Map) resp.Reply {
 		for _, r := range e.ranges {
 			slots = append(slots, resp.Int(r[0]), resp.Int(r[1]))
 		}
+
 		node := resp.Map(
-			resp.Text("id"), resp.Text(e.id), resp.Text("port"), resp.Int(e.port), resp.Text("ip"), resp.Text(e.host), resp.Text("endpoint"), resp.Text(e.host),
-			resp.Text("role"), resp.Text("master"), resp.Text("replication-offset"), resp.Int(0), resp.Text("health"), resp.Text("online"),
+			resp.Text("id"), resp.Text(e.id),
+			resp.Text("port"), resp.Int(e.port),
+			resp.Text("ip"), resp.Text(e.host),
+			resp.Text("endpoint"), resp.Text(e.host),
+			resp.Text("role"), resp.Text("master"),
+			resp.Text("replication-offset"), resp.Int(0),
+			resp.Text("health"), resp.Text("online"),
 		)
-		shards = append(shards, resp.Map(resp.Text("slots"), resp.Array(slots...), resp.Text("nodes"), resp.Array(node)))
+		shard := resp.Map(resp.Text("slots"), resp.Array(slots...), resp.Text("nodes"), resp.Array(node))
+		shards = append(shards, shard)
 	}
 	return resp.Array(shards...)
 }
@@ -91,6 +103,7 @@ func (s *Server) clusterNodes(m *partition.Map) resp.Reply {
 		if e.isSelf {
 			flags = "myself,master"
 		}
+
 		fmt.Fprintf(&text, "%s %s@0 %s - 0 0 %d connected", e.id, e.addr(), flags, m.Version)
 		for _, r := range e.ranges {
 			fmt.Fprintf(&text, " %d", r[0])
@@ -112,6 +125,7 @@ func (c *conn) clusterInfo([][]byte) resp.Reply {
 	state := "fail"
 	var slots, unreachable, withoutPrimary int
 	epoch := uint64(0)
+
 	call := c.newCall()
 	if m, failure := call.Map(); failure == nil {
 		t = c.server.slotTable(m)
@@ -129,29 +143,40 @@ func (c *conn) clusterInfo([][]byte) resp.Reply {
 	if c.server.backend.Isolated() != nil {
 		state = "fail"
 	}
+
 	known := len(t.endpoints)
 	size := len(slices.DeleteFunc(t.endpoints, func(e *endpoint) bool { return len(e.ranges) == 0 }))
-	return resp.Verbatim(fields("cluster_state", state, "cluster_slots_assigned", slots, "cluster_slots_ok", slots-unreachable-withoutPrimary,
-		"cluster_slots_pfail", unreachable, "cluster_slots_fail", withoutPrimary,
-		"cluster_known_nodes", known, "cluster_size", size, "cluster_current_epoch", epoch, "cluster_my_epoch", epoch))
+	return resp.Verbatim(fields(
+		"cluster_state", state,
+		"cluster_slots_assigned", slots,
+		"cluster_slots_ok", slots-unreachable-withoutPrimary,
+		"cluster_slots_pfail", unreachable,
+		"cluster_slots_fail", withoutPrimary,
+		"cluster_known_nodes", known,
+		"cluster_size", size,
+		"cluster_current_epoch", epoch,
+		"cluster_my_epoch", epoch,
+	))
 }
 
 func clusterKeySlot(_ *conn, args [][]byte) resp.Reply {
 	return resp.Int(int(partition.SlotOf(args[2])))
 }
 
-// wait is WAIT. A write is acknowledged only when all in-sync replicas have it, so there is nothing to wait for.
+// wait implements WAIT. It never blocks, because a write is acknowledged only once all in-sync replicas store it.
 func (c *conn) wait(args [][]byte) resp.Reply {
 	for i, arg := range args[1:] {
+		isTimeout := i == len(args)-2
 		switch n, ok := resp.ParseInt(arg); {
-		case !ok && i == len(args)-2:
+		case !ok && isTimeout:
 			return resp.Error("ERR timeout is not an integer or out of range")
 		case !ok:
 			return errNotAnInteger.reply()
-		case n < 0 && i == len(args)-2:
+		case n < 0 && isTimeout:
 			return resp.Error("ERR timeout is negative")
 		}
 	}
+
 	m := c.server.backend.Map()
 	if c.pipeline.lastWrite == notWritten && m != nil { // no replica lacks a write of this connection
 		return resp.Int(m.Settings.ReplicationFactor - 1)
@@ -159,7 +184,7 @@ func (c *conn) wait(args [][]byte) resp.Reply {
 	return resp.Int(max(0, int(c.pipeline.lastWrite)-1))
 }
 
-// waitAOF is WAITAOF. The primary and the other replicas have synced a write before its reply.
+// waitAOF implements WAITAOF. It never blocks either, because all replicas sync a write before it is acknowledged.
 func (c *conn) waitAOF(args [][]byte) resp.Reply {
 	replicas := c.wait(args)
 	if replicas.IsError() {

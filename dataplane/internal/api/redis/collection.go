@@ -17,11 +17,13 @@ const needsUpgrade = " need cluster version 3; upgrade all nodes and coordinator
 
 var (
 	errSetsNeedUpgrade    = unsupported(status.UnsupportedDisabled, "sets and sorted sets"+needsUpgrade)
-	errLengthNeedsUpgrade = overLimit(fmt.Sprint("hashes and lists with more than ", collection.MaxLenBeforeVersion3, " elements", needsUpgrade))
+	errLengthNeedsUpgrade = overLimit(fmt.Sprintf("hashes and lists with more than %d elements%s",
+		collection.MaxLenBeforeVersion3, needsUpgrade))
 )
 
-// errorBeforeVersion3 returns an error if a node of 0.2.0 cannot use a collection. It takes sets for strings, which APPEND
-// would corrupt. It rejects all commands for a longer hash or list, even those that would shorten it.
+// errorBeforeVersion3 returns an error if a node of release 0.2.0 could not handle the collection. Such a node mistakes
+// sets for strings, which APPEND would corrupt. It also rejects every command for an overlong hash or list, even one
+// that would shorten it.
 func errorBeforeVersion3(c *collection.Collection) error {
 	switch {
 	case c.Type() == collection.Set, c.Type() == collection.SortedSet:
@@ -40,18 +42,19 @@ func typeName(f entry.Format) string {
 	return "string"
 }
 
-// decode returns the collection in a value, which must have one of some types. A key without a value has an empty
-// collection of the first type. The value keeps the collection for later commands, so a caller that changes it must
-// store it.
+// decode returns the collection in a value, which must be of one of the given types. A missing key yields an empty
+// collection of the first type. The value caches the collection for later commands, so a caller that changes it must
+// call store.
 func (v *value) decode(types ...collection.Type) (*collection.Collection, error) {
 	c, err := v.decodeUnsorted(types...)
-	if err == nil {
-		c.Sort()
+	if err != nil {
+		return nil, err
 	}
-	return c, err
+	c.Sort()
+	return c, nil
 }
 
-// decodeUnsorted is decode for a command that does not depend on the order of a sorted set.
+// decodeUnsorted is like decode, for a command that does not depend on the order of a sorted set.
 func (v *value) decodeUnsorted(types ...collection.Type) (c *collection.Collection, err error) {
 	if !v.exists {
 		return collection.New(types[0]), nil
@@ -60,6 +63,7 @@ func (v *value) decodeUnsorted(types ...collection.Type) (c *collection.Collecti
 	if !ok || !slices.Contains(types, t) {
 		return nil, errWrongType
 	}
+
 	if v.decoded == nil {
 		if v.decoded, err = collection.Decode(t, v.data); err != nil {
 			return nil, v.collectionError(err)
@@ -68,7 +72,8 @@ func (v *value) decodeUnsorted(types ...collection.Type) (c *collection.Collecti
 	return v.decoded, nil
 }
 
-// collectionError adds the key to an error of package collection. The client has named that key in its own command.
+// collectionError adds the key to an error from package collection. That reveals nothing, because the client named
+// the key in its own command.
 func (v *value) collectionError(err error) error {
 	db, name, _ := database.Split(v.key)
 	return overLimit(fmt.Sprintf("%v (key %q in database %d)", err, name, db))
@@ -112,6 +117,7 @@ func (r invocation) store(v *value, c *collection.Collection) error {
 		}
 		return nil
 	}
+
 	if err := errorBeforeVersion3(c); err != nil {
 		if m := r.backend.Map(); m == nil || m.ClusterVersion < partition.ClusterVersion3 {
 			return err
@@ -138,13 +144,17 @@ func (r invocation) store(v *value, c *collection.Collection) error {
 func (r invocation) storeResult(v *value, c *collection.Collection) (resp.Reply, error) {
 	err := r.store(v, c)
 	v.encode() // later commands must see a score of -0 as it is stored
-	if err == nil && v.exists {
+	if err != nil {
+		return resp.Null, err
+	}
+
+	if v.exists {
 		v.setTTL(noTTL)
 	}
-	return resp.Int(c.Len()), err
+	return resp.Int(c.Len()), nil
 }
 
-// form is reading or modifying.
+// A form turns a function on copies into a plan. It is reading, modifying, or a result of storing.
 type form func(func([]*value) resp.Reply) plan
 
 // storing is the form of a command that changes only the key at an index, and reads the others.
@@ -165,6 +175,7 @@ func (r invocation) onCollections(f form, run func([]*value) (resp.Reply, error)
 		}
 		return reply
 	})
+
 	p.decodes = true
 	for _, arg := range r.args {
 		p.growth = min(p.growth+len(arg), collection.MaxBytes)
@@ -180,13 +191,14 @@ func (r invocation) on(t collection.Type, f form, run func(*collection.Collectio
 	})
 }
 
-// onUnsorted is on for a command that does not depend on the order, so that a run of ZADDs sorts only once.
+// onUnsorted is like on, for a command that does not depend on the order. A run of ZADDs thus sorts only once.
 func (r invocation) onUnsorted(t collection.Type, f form, run func(*collection.Collection) resp.Reply) plan {
 	return r.onCollections(f, func(v []*value) (resp.Reply, error) {
 		c, err := v[0].decodeUnsorted(t)
 		if err != nil {
 			return resp.Null, err
 		}
+
 		before := c.Changes()
 		reply := run(c)
 		if c.Changes() != before {
@@ -202,12 +214,14 @@ func (p plan) combining() plan {
 	return p
 }
 
-// decodingBytes estimates the memory that a plan needs for the elements of its collections, beside their bytes. Most
-// commands decode one at a time. A reservation is twice as large, which leaves room for the reply or a second one.
+// decodingBytes estimates the memory that a plan needs for the elements of its collections, in addition to their
+// bytes. Most commands decode one collection at a time. Since jobs reserve twice what they hold, there is room for the
+// reply or for a second collection.
 func (p *plan) decodingBytes(values []*value) int {
 	if p.growth == 0 {
 		return 0
 	}
+
 	largest := 0
 	sum := 0
 	seen := map[*value]bool{}
@@ -222,20 +236,21 @@ func (p *plan) decodingBytes(values []*value) int {
 			sum += size
 		}
 	}
+
 	if p.combines {
-		return 2 * sum // the result may have all elements again
+		return 2 * sum // the result may contain every element again
 	}
 	return largest
 }
 
-// copyOf returns a bulk string. A short reply must not keep a whole value in memory.
+// copyOf returns a bulk string with a copy of data, so that a short reply does not keep a whole value in memory.
 func copyOf(data []byte) resp.Reply { return resp.Bytes(bytes.Clone(data)) }
 
 func scoreReply(score float64) resp.Reply {
 	return resp.Double(string(collection.AppendScore(make([]byte, 0, 32), score)))
 }
 
-// columns says which parts of an element a reply has.
+// columns selects the parts of an element that appear in a reply.
 type columns uint8
 
 const (
@@ -246,7 +261,8 @@ const (
 	nested          // two columns are an array in RESP2 too
 )
 
-// pack returns parts of the elements at some positions. shape is resp.Array, resp.Set, resp.Map or resp.Pairs.
+// pack returns a reply with the selected parts of the elements at the given positions. shape is resp.Array, resp.Set,
+// resp.Map or resp.Pairs.
 func pack(c *collection.Collection, at positions, parts columns, shape func(...resp.Reply) resp.Reply) resp.Reply {
 	var p resp.Packer
 	var score []byte
@@ -257,6 +273,7 @@ func pack(c *collection.Collection, at positions, parts columns, shape func(...r
 		if parts&nameColumn != 0 {
 			p.AddBytes(c.Name(i))
 		}
+
 		switch {
 		case parts&valueColumn != 0:
 			p.AddBytes(c.Value(i))

@@ -11,12 +11,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
-// This file has the commands that several types of collections have in common.
+// This file contains the commands that are common to several types of collections.
 
 const (
 	// maxMatchSteps limits the length of a scan's pattern times the length of all names.
 	maxMatchSteps = 32 << 20
-	// maxRepeats limits a reply of random elements that may repeat. Even a collection with one element has such a reply.
+	// maxRepeats limits a reply of random elements that may repeat, which the size of the collection does not.
 	maxRepeats = 1 << 14
 )
 
@@ -33,19 +33,24 @@ func planLen(t collection.Type) parser {
 // planAll returns the parser of HGETALL, HKEYS, HVALS or SMEMBERS.
 func planAll(t collection.Type, parts columns, shape func(...resp.Reply) resp.Reply) parser {
 	return func(r invocation) (plan, error) {
-		return r.on(t, reading, func(c *collection.Collection) resp.Reply { return pack(c, whole(c).of(c), parts, shape) }), nil
+		return r.on(t, reading, func(c *collection.Collection) resp.Reply {
+			return pack(c, whole(c).of(c), parts, shape)
+		}), nil
 	}
 }
 
-// lookup returns a reply for the element at a position, or for a name that a collection lacks.
+// lookup describes how a command replies for a name that a collection contains, and for one that it lacks.
 type lookup struct {
 	found   func(c *collection.Collection, i int) resp.Reply
 	missing resp.Reply
 }
 
-var isMember = lookup{func(*collection.Collection, int) resp.Reply { return resp.Int(1) }, resp.Int(0)}
+var isMember = lookup{
+	found:   func(*collection.Collection, int) resp.Reply { return resp.Int(1) },
+	missing: resp.Int(0),
+}
 
-// each returns a reply for each name. A name may repeat, so its replies share their bytes.
+// each returns a reply for each name. The replies for a repeated name share their bytes.
 func (l lookup) each(c *collection.Collection, names [][]byte) []resp.Reply {
 	items := make([]resp.Reply, len(names))
 	first := map[int]*resp.Reply{}
@@ -73,7 +78,9 @@ func (l lookup) planOne(t collection.Type) parser {
 // planMany returns the parser of a command for several names, such as HMGET.
 func (l lookup) planMany(t collection.Type) parser {
 	return func(r invocation) (plan, error) {
-		return r.on(t, reading, func(c *collection.Collection) resp.Reply { return resp.Array(l.each(c, r.args[2:])...) }), nil
+		return r.on(t, reading, func(c *collection.Collection) resp.Reply {
+			return resp.Array(l.each(c, r.args[2:])...)
+		}), nil
 	}
 }
 
@@ -96,24 +103,28 @@ func planRemove(t collection.Type) parser {
 // collection.
 func planScan(t collection.Type, parts columns) parser {
 	return func(r invocation) (plan, error) {
+		// Redis always checks the cursor, but checks the options only if the collection exists.
 		if _, err := parseScan(r.name, r.args[1:3]); err != nil {
 			return plan{}, err
 		}
-		o, err := parseScan(r.name, r.args[1:])
+		o, optionErr := parseScan(r.name, r.args[1:])
 		parts := parts
 		if o.onlyNames {
 			parts = nameColumn
 		}
+
 		return r.on(t, reading, func(c *collection.Collection) resp.Reply {
-			if err != nil && c.Len() > 0 { // Redis checks the options only if there is a collection
-				return replyFor(err)
+			if optionErr != nil && c.Len() > 0 {
+				return replyFor(optionErr)
 			}
+
 			var found []int
 			steps := int64(0)
 			for i := range c.Len() {
 				steps += int64(len(o.pattern)) * int64(1+len(c.Name(i)))
 				if steps > maxMatchSteps {
-					return overLimit("the pattern is too long for a " + t.Noun() + " of this size; scan without MATCH").reply()
+					text := "the pattern is too long for a " + t.Noun() + " of this size; scan without MATCH"
+					return overLimit(text).reply()
 				}
 				if matches(o.pattern, c.Name(i)) {
 					found = append(found, i)
@@ -135,6 +146,7 @@ func planRandom(t collection.Type, option string, second columns) parser {
 				return copyOf(c.Name(rand.IntN(c.Len())))
 			}), nil
 		}
+
 		count, err := parseSigned(r.args[2])
 		parts := nameColumn
 		switch {
@@ -151,8 +163,10 @@ func planRandom(t collection.Type, option string, second columns) parser {
 			parts |= second
 		}
 		if count < -maxRepeats {
-			return plan{}, overLimit(fmt.Sprintf("value is out of range: a negative count may ask for %d elements", maxRepeats))
+			text := fmt.Sprintf("value is out of range: a negative count may ask for %d elements", maxRepeats)
+			return plan{}, overLimit(text)
 		}
+
 		p := r.on(t, reading, func(c *collection.Collection) resp.Reply {
 			if count < 0 {
 				return repeatRandomly(c, int(-count), parts)
@@ -191,17 +205,24 @@ func repeatRandomly(c *collection.Collection, count int, parts columns) resp.Rep
 
 const errNoKeys replyError = "ERR numkeys should be greater than 0"
 
-// planMultiPop returns the parser of LMPOP or ZMPOP, which pop from the first of their keys that has elements.
-func planMultiPop(t collection.Type, leftWord, rightWord string, reply func(*collection.Collection, positions) resp.Reply) parser {
+// planMultiPop returns the parser of LMPOP or ZMPOP, which pop from the first of their keys that is not empty.
+func planMultiPop(
+	t collection.Type, leftWord, rightWord string, reply func(*collection.Collection, positions) resp.Reply,
+) parser {
 	return func(r invocation) (plan, error) {
 		if n, ok := resp.ParseInt(r.args[1]); !ok || n < 1 {
 			return plan{}, errNoKeys
 		}
+
 		options := r.args[2+len(r.keys):]
 		if len(r.keys) == 0 || len(options) == 0 {
 			return plan{}, errSyntax
 		}
 		from, count, err := parseMultiPop(options, leftWord, rightWord)
+		if err != nil {
+			return plan{}, err
+		}
+
 		return r.onCollections(modifying, func(values []*value) (resp.Reply, error) {
 			for i, v := range values {
 				c, err := v.decode(t)
@@ -216,7 +237,7 @@ func planMultiPop(t collection.Type, leftWord, rightWord string, reply func(*col
 				}
 			}
 			return resp.NullArray, nil
-		}), err
+		}), nil
 	}
 }
 
@@ -224,6 +245,7 @@ func parseMultiPop(options [][]byte, leftWord, rightWord string) (from side, cou
 	if from, err = parseSide(options[0], leftWord, rightWord); err != nil || len(options) == 1 {
 		return from, 1, err
 	}
+
 	if len(options) < 3 || !is(options[1], "count") {
 		return from, 0, errSyntax
 	}

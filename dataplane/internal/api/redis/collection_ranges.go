@@ -34,7 +34,7 @@ func parseSide(arg []byte, leftWord, rightWord string) (side, error) {
 	return side(is(arg, rightWord)), nil
 }
 
-// interval has the elements that are at least start, and less than end, steps away from a side.
+// interval contains the elements that are at least start, and fewer than end, steps away from a side.
 type interval struct {
 	from       side
 	start, end int
@@ -56,6 +56,7 @@ func ranks(c *collection.Collection, from side, first, last int64) interval {
 	if last < 0 {
 		last += n
 	}
+
 	last = min(last, n-1)
 	if first > last {
 		return interval{}
@@ -81,6 +82,7 @@ func (in interval) limit(offset, count int64) interval {
 	if offset < 0 || offset >= int64(in.len()) {
 		return interval{}
 	}
+
 	in.start += int(offset)
 	if 0 <= count && count < int64(in.len()) {
 		in.end = in.start + int(count)
@@ -108,10 +110,12 @@ func (in interval) keepIn(c *collection.Collection) {
 	c.Delete(0, in.start)
 }
 
+// parseSpan parses the first and the last index of a range.
 func parseSpan(args [][]byte) (first, last int64, err error) {
-	if first, err = parseInt(args[0]); err == nil {
-		last, err = parseInt(args[1])
+	if first, err = parseInt(args[0]); err != nil {
+		return 0, 0, err
 	}
+	last, err = parseInt(args[1])
 	return first, last, err
 }
 
@@ -125,16 +129,20 @@ func parseCount(arg []byte, otherwise replyError) (int64, error) {
 	return 0, otherwise
 }
 
-// parseSigned parses a number that can be negated.
+// parseSigned parses a number whose negation does not overflow.
 func parseSigned(arg []byte) (int64, error) {
 	n, err := parseInt(arg)
-	if n == math.MinInt64 {
-		return 0, replyError("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")
+	if err != nil {
+		return 0, err
 	}
-	return n, err
+	if n == math.MinInt64 {
+		return 0, replyError("ERR value is out of range, " +
+			"value must between -9223372036854775807 and 9223372036854775807")
+	}
+	return n, nil
 }
 
-// rangeKind says how a command selects members of a sorted set.
+// rangeKind is the way in which a command selects members of a sorted set.
 type rangeKind uint8
 
 const (
@@ -146,19 +154,26 @@ const (
 // selector finds a range in a sorted set.
 type selector func(*collection.Collection) interval
 
-// parse parses the two bounds of a range. The first is that at the side from which the command counts.
+// parse parses the two bounds of a range. The first bound is the one nearer to the side from which the command counts.
 func (k rangeKind) parse(args [][]byte, from side) (selector, error) {
 	if k == byRank {
 		first, last, err := parseSpan(args)
-		return func(c *collection.Collection) interval { return ranks(c, from, first, last) }, err
+		if err != nil {
+			return nil, err
+		}
+		return func(c *collection.Collection) interval { return ranks(c, from, first, last) }, nil
 	}
+
 	parseBound := parseScoreBound
 	if k == byName {
 		parseBound = parseNameBound
 	}
 	near, nearErr := parseBound(args[0])
 	far, farErr := parseBound(args[1])
-	return func(c *collection.Collection) interval { return between(c, from, near, far) }, cmp.Or(nearErr, farErr)
+	if err := cmp.Or(nearErr, farErr); err != nil {
+		return nil, err
+	}
+	return func(c *collection.Collection) interval { return between(c, from, near, far) }, nil
 }
 
 // bound is an end of a range.
@@ -177,12 +192,13 @@ func (b bound) admits(c *collection.Collection, i int, at side) bool {
 }
 
 // between returns the elements between two bounds. Names are in order only if all scores are equal. Otherwise the
-// result for names is that of Redis for a small sorted set.
+// result for a range of names matches what Redis returns for a small sorted set.
 func between(c *collection.Collection, from side, near, far bound) interval {
 	n := c.Len()
 	if n == 0 || !near.admits(c, from.position(c, n-1), from) || !far.admits(c, from.position(c, 0), !from) {
 		return interval{}
 	}
+
 	start := 0
 	for !near.admits(c, from.position(c, start), from) {
 		start++
@@ -200,7 +216,9 @@ func parseScoreBound(arg []byte) (bound, error) {
 	if !ok && len(text) > 0 { // as in Redis, an empty bound is 0
 		return bound{}, replyError("ERR min or max is not a float")
 	}
-	return bound{func(c *collection.Collection, i int) int { return cmp.Compare(c.Score(i), score) }, isExclusive}, nil
+
+	compare := func(c *collection.Collection, i int) int { return cmp.Compare(c.Score(i), score) }
+	return bound{compare: compare, isExclusive: isExclusive}, nil
 }
 
 func parseNameBound(arg []byte) (bound, error) {
@@ -212,5 +230,7 @@ func parseNameBound(arg []byte) (bound, error) {
 	case len(arg) == 0 || (arg[0] != '(' && arg[0] != '['):
 		return bound{}, replyError("ERR min or max not valid string range item")
 	}
-	return bound{func(c *collection.Collection, i int) int { return bytes.Compare(c.Name(i), arg[1:]) }, arg[0] == '('}, nil
+
+	compare := func(c *collection.Collection, i int) int { return bytes.Compare(c.Name(i), arg[1:]) }
+	return bound{compare: compare, isExclusive: arg[0] == '('}, nil
 }

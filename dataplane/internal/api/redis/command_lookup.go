@@ -9,10 +9,10 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
-// maxCommandName is more than the length of the longest name, with that of a subcommand.
+// maxCommandName exceeds the length of every command's name, including its subcommand.
 const maxCommandName = 40
 
-// commandTable has all commands and subcommands by their names. It is immutable.
+// commandTable maps names to commands and subcommands. It is immutable.
 type commandTable map[string]*command
 
 func newCommandTable() commandTable {
@@ -29,7 +29,7 @@ func newCommandTable() commandTable {
 	return t
 }
 
-// appendLower appends an argument in lower case. It shortens one that is too long for a name.
+// appendLower appends an argument in lower case, truncating it if it is too long to be a name.
 func appendLower(name, arg []byte) []byte {
 	for _, c := range arg[:min(len(arg), maxCommandName/2)] {
 		name = append(name, lower(c))
@@ -56,6 +56,7 @@ func (t commandTable) lookUp(args [][]byte) (*command, error) {
 	if cmd == nil || slices.Contains(name, '|') {
 		return nil, unknownCommand(args[:1], string(name))
 	}
+
 	if cmd.subcommands != nil && len(args) > 1 {
 		name = appendLower(append(name, '|'), args[1])
 		if cmd = t[string(name)]; cmd == nil {
@@ -73,7 +74,7 @@ func (cmd *command) acceptsArity(n int) bool {
 	return n >= -cmd.arity
 }
 
-// nameOf returns the name of a command for the metrics. args has what is known of the command.
+// nameOf returns the name of a command for the metrics. args may be incomplete.
 func (t commandTable) nameOf(args [][]byte) string {
 	if len(args) > 0 {
 		if cmd, err := t.lookUp(args); err == nil {
@@ -87,8 +88,8 @@ func wrongArity(name string) replyError {
 	return replyError("ERR wrong number of arguments for '" + name + "' command")
 }
 
-// keysOf returns the keys among the arguments of a command that has keys. If their number is wrong, it returns none,
-// and the parser reports the error.
+// keysOf returns the keys among a command's arguments. If their declared number is wrong, it returns none and leaves
+// the error to the parser.
 func (cmd *command) keysOf(args [][]byte) [][]byte {
 	step := max(1, cmd.keys.step)
 	if at := cmd.keys.countAt; at > 0 {
@@ -99,11 +100,13 @@ func (cmd *command) keysOf(args [][]byte) [][]byte {
 		}
 		return slices.Concat(args[1:1+cmd.keys.last], everyNth(rest[:int(count)*step], step))
 	}
+
 	if cmd.keys.hasStore {
 		if q, _ := parseSort(args, true); q.targetAt > 0 {
 			return [][]byte{args[1], args[q.targetAt]}
 		}
 	}
+
 	keys := args[cmd.keys.first:]
 	if cmd.keys.last > 0 {
 		keys = args[cmd.keys.first : cmd.keys.last+1]
@@ -133,6 +136,7 @@ func (t commandTable) describe() *descriptions {
 	d := &descriptions{info: map[string]resp.Reply{}, docs: map[string]resp.Reply{}}
 	d.allInfo = resp.Array()
 	d.allDocs = resp.Map()
+
 	for _, name := range slices.Sorted(maps.Keys(t)) {
 		d.info[name] = infoOf([]*command{t[name]}).Items[0]
 		d.docs[name] = docsOf([]*command{t[name]})
@@ -158,9 +162,10 @@ func (c *conn) commandInfo(args [][]byte) resp.Reply {
 	if len(args) <= 2 {
 		return d.allInfo
 	}
+
 	items := make([]resp.Reply, len(args[2:]))
 	for i, name := range args[2:] {
-		items[i] = d.info[describedName(name)] // an unknown name gets null
+		items[i] = d.info[describedName(name)] // an unknown name yields null
 	}
 	return resp.Array(items...)
 }
@@ -182,12 +187,22 @@ func infoOf(commands []*command) resp.Reply {
 		case cmd.flags&noAuth != 0:
 			flags = append(flags, resp.Status("no_auth"))
 		}
+
 		keys := cmd.keys
 		if keys.countAt > 0 || keys.hasStore {
 			flags = append(flags, resp.Status("movablekeys"))
 		}
-		items[i] = resp.Array(resp.Text(cmd.name), resp.Int(cmd.arity), resp.Set(flags...), resp.Int(keys.first), resp.Int(keys.last), resp.Int(keys.step),
-			resp.Set(categories...), resp.Set(tips[cmd.name]...), resp.Set(keys.specs(access)...), infoOf(cmd.subcommands))
+
+		items[i] = resp.Array(
+			resp.Text(cmd.name),
+			resp.Int(cmd.arity),
+			resp.Set(flags...),
+			resp.Int(keys.first), resp.Int(keys.last), resp.Int(keys.step),
+			resp.Set(categories...),
+			resp.Set(tips[cmd.name]...),
+			resp.Set(keys.specs(access)...),
+			infoOf(cmd.subcommands),
+		)
 	}
 	return resp.Array(items...)
 }
@@ -207,19 +222,30 @@ func (k keyRange) specs(access string) (specs []resp.Reply) {
 		return resp.Map(resp.Text("type"), resp.Text(name), resp.Text("spec"), resp.Map(fields...))
 	}
 	add := func(begin, find resp.Reply) {
-		specs = append(specs, resp.Map(resp.Text("flags"), resp.Set(resp.Status(access)), resp.Text("begin_search"), begin, resp.Text("find_keys"), find))
+		specs = append(specs, resp.Map(
+			resp.Text("flags"), resp.Set(resp.Status(access)),
+			resp.Text("begin_search"), begin,
+			resp.Text("find_keys"), find,
+		))
 	}
+
 	if k.first > 0 {
 		last := k.last
 		if last > 0 {
 			last -= k.first
 		}
-		add(step("index", resp.Text("index"), resp.Int(k.first)),
-			step("range", resp.Text("lastkey"), resp.Int(last), resp.Text("keystep"), resp.Int(k.step), resp.Text("limit"), resp.Int(0)))
+		add(step("index", resp.Text("index"), resp.Int(k.first)), step("range",
+			resp.Text("lastkey"), resp.Int(last),
+			resp.Text("keystep"), resp.Int(k.step),
+			resp.Text("limit"), resp.Int(0),
+		))
 	}
 	if k.countAt > 0 {
-		add(step("index", resp.Text("index"), resp.Int(k.countAt)),
-			step("keynum", resp.Text("keynumidx"), resp.Int(0), resp.Text("firstkey"), resp.Int(1), resp.Text("keystep"), resp.Int(max(1, k.step))))
+		add(step("index", resp.Text("index"), resp.Int(k.countAt)), step("keynum",
+			resp.Text("keynumidx"), resp.Int(0),
+			resp.Text("firstkey"), resp.Int(1),
+			resp.Text("keystep"), resp.Int(max(1, k.step)),
+		))
 	}
 	if k.hasStore {
 		add(step("unknown"), step("unknown"))
@@ -232,6 +258,7 @@ func (c *conn) commandDocs(args [][]byte) resp.Reply {
 	if len(args) <= 2 {
 		return d.allDocs
 	}
+
 	items := make([]resp.Reply, 0, 2*len(args[2:]))
 	for _, name := range args[2:] {
 		items = append(items, d.docs[describedName(name)].Items...)
@@ -242,7 +269,11 @@ func (c *conn) commandDocs(args [][]byte) resp.Reply {
 func docsOf(commands []*command) resp.Reply {
 	var items []resp.Reply
 	for _, cmd := range commands {
-		docs := []resp.Reply{resp.Text("summary"), resp.Text(cmd.summary), resp.Text("since"), resp.Text("0.2.0"), resp.Text("group"), resp.Text(cmd.group)}
+		docs := []resp.Reply{
+			resp.Text("summary"), resp.Text(cmd.summary),
+			resp.Text("since"), resp.Text("0.2.0"),
+			resp.Text("group"), resp.Text(cmd.group),
+		}
 		if cmd.subcommands != nil {
 			docs = append(docs, resp.Text("subcommands"), docsOf(cmd.subcommands))
 		}
@@ -261,6 +292,7 @@ func (c *conn) commandGetKeys(args [][]byte) resp.Reply {
 	case cmd.keys == keyRange{}:
 		return resp.Error("ERR The command has no key arguments")
 	}
+
 	var keys []resp.Reply
 	for _, key := range cmd.keysOf(args[2:]) {
 		keys = append(keys, resp.Bytes(key))

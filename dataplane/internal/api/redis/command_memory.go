@@ -13,8 +13,8 @@ const (
 	// freeCommandBytes is the size of the commands that a connection may hold without a reservation. A small command
 	// therefore runs even when other clients have exhausted the budget.
 	freeCommandBytes = 8 << 10
-	// maxBareCommand is the size of a command that is read even beyond that. If MULTI or EXEC were skipped, the client
-	// would be wrong about which of its later commands are queued.
+	// maxBareCommand is the size up to which a command is read even when no memory is left. If MULTI or EXEC were
+	// skipped, the client would be wrong about which of its later commands are queued.
 	maxBareCommand = resp.ArgumentOverhead + len("discard")
 	// memoryStep is the unit in which a connection reserves memory for commands.
 	memoryStep = 4 << 10
@@ -37,10 +37,10 @@ type commandMemory struct {
 	command     int // the size of the command that is being read
 	buffer      int // the size of the reader's large buffer, or 0
 	values      int // the memory behind maxShare, or 0
-	wideLeft    int // this many more pipelines ask for maxShare
+	wideLeft    int // how many more pipelines will ask for maxShare
 }
 
-// needed returns the size that the reservation must have.
+// needed returns the required size of the reservation.
 func (m *commandMemory) needed() int {
 	c := m.conn
 	commands := m.command + c.pipeline.bytes + len(c.pipeline.moved)*movedBytes + c.multi.bytes
@@ -48,7 +48,7 @@ func (m *commandMemory) needed() int {
 	return (bytes + memoryStep - 1) / memoryStep * memoryStep
 }
 
-// tryAdd raises one of the counts that needed sums up, if the memory is free.
+// tryAdd adds bytes to count, which is one of the terms of needed, provided that the memory is free.
 func (m *commandMemory) tryAdd(count *int, bytes int) bool {
 	*count += bytes
 	if m.tryCover() {
@@ -69,6 +69,7 @@ func (m *commandMemory) cover() bool {
 	if m.tryCover() {
 		return true
 	}
+
 	c := m.conn
 	c.pipeline.run()
 	c.output.flush()
@@ -115,8 +116,8 @@ func (m *commandMemory) addToCommand(bytes int) error {
 	return nil
 }
 
-// share returns the size of the values that each of some concurrent commands may read without response memory. A value
-// above the share costs a second read, so a connection that has met such values reserves more in advance.
+// share returns how many bytes of values each of the given number of concurrent commands may read without response
+// memory. A larger value costs a second read, so a connection that has recently seen one reserves more in advance.
 func (m *commandMemory) share(commands int) int {
 	if m.values == 0 && m.wideLeft > 0 {
 		m.wideLeft--
@@ -125,7 +126,7 @@ func (m *commandMemory) share(commands int) int {
 	return max(minShare, m.values/2/commands)
 }
 
-// noteValues notes the size of the values that a command has held.
+// noteValues records the size of the values that a command held, in order to adapt the share.
 func (m *commandMemory) noteValues(bytes int) {
 	if minShare < bytes && bytes <= maxShare {
 		m.wideLeft = widePipelines

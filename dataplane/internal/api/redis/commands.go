@@ -4,11 +4,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
-// command is a command, or a subcommand such as "client|id". It has a plan, a run or subcommands. COMMAND
-// has two of them, and EXEC none.
+// command describes a command, or a subcommand such as "client|id". Exactly one of plan, run and subcommands is set,
+// except for COMMAND, which sets the last two, and EXEC, which dispatch handles itself.
 type command struct {
 	name        string
-	arity       int // counts the name too; -n means at least n
+	arity       int // the number of arguments, including the name; -n means at least n
 	flags       flags
 	keys        keyRange
 	summary     string
@@ -18,7 +18,7 @@ type command struct {
 	subcommands []*command
 }
 
-// keyRange says which arguments are keys. A last of -1 is the last argument.
+// keyRange describes which arguments are keys. A last of -1 stands for the last argument.
 type keyRange struct {
 	first, last, step int
 	countAt           int  // if set, this argument is the number of further keys, which follow it
@@ -34,7 +34,7 @@ var (
 	numberedKeysAndValues = keyRange{countAt: 1, step: 2}
 	targetAndNumberedKeys = keyRange{first: 1, last: 1, step: 1, countAt: 2}
 	sortKeys              = keyRange{first: 1, last: 1, step: 1, hasStore: true}
-	// countedKeys stands for the keys of a script. No other command has them.
+	// countedKeys describes the keys of a script, and identifies the forms of EVAL because no other command uses it.
 	countedKeys = keyRange{countAt: 2}
 )
 
@@ -44,7 +44,7 @@ const (
 	reads       flags = 1 << iota
 	writes            // the command may change keys
 	noAuth            // the command needs no authentication
-	neverQueued       // the command runs at once, also after MULTI
+	neverQueued       // the command runs immediately, even after MULTI
 	notInMulti        // the command is rejected after MULTI
 	deferred          // the command only replies, so later commands need not wait for those before it
 	splittable        // outside a transaction, the command need not be atomic
@@ -58,7 +58,7 @@ const (
 // usesData reports whether the command reads, changes or watches keys.
 func (cmd *command) usesData() bool { return cmd.flags&(reads|writes) != 0 || cmd.keys != keyRange{} }
 
-func forKeys(name string, arity int, f flags, keys keyRange, parse func(invocation) (plan, error), summary string) *command {
+func forKeys(name string, arity int, f flags, keys keyRange, parse parser, summary string) *command {
 	return &command{name: name, arity: arity, flags: f, keys: keys, plan: parse, summary: summary}
 }
 
@@ -66,8 +66,8 @@ func withoutKeys(name string, arity int, f flags, run func(*conn, [][]byte) resp
 	return &command{name: name, arity: arity, flags: f, run: run, summary: summary}
 }
 
-// commandGroups returns all commands by the groups of Redis. A subcommand follows its command. docs/use/redis.md has a
-// row for each.
+// commandGroups returns all commands, grouped as in Redis. A subcommand must follow its parent, and every command needs
+// a row in docs/use/redis.md.
 func commandGroups() map[string][]*command {
 	return map[string][]*command{
 		"string": {
@@ -82,8 +82,10 @@ func commandGroups() map[string][]*command {
 			forKeys("setex", 4, writes, oneKey, planSetEx("ex"), "Sets a value that expires after seconds."),
 			forKeys("psetex", 4, writes, oneKey, planSetEx("px"), "Sets a value that expires after milliseconds."),
 			forKeys("mset", -3, writes, keysAndValues, planMSet, "Sets the values of keys."),
-			forKeys("msetnx", -3, writes|acquires, keysAndValues, planMSet, "Sets the values of keys if none has a value."),
-			forKeys("msetex", -4, writes, numberedKeysAndValues, planMSetEx, "Sets the values of keys, with a condition and an expiry."),
+			forKeys("msetnx", -3, writes|acquires, keysAndValues, planMSet,
+				"Sets the values of keys if none has a value."),
+			forKeys("msetex", -4, writes, numberedKeysAndValues, planMSetEx,
+				"Sets the values of keys, with a condition and an expiry."),
 			forKeys("getset", 3, writes, oneKey, planGetSet, "Sets a value, and returns the old one."),
 			forKeys("getdel", 2, writes|releases, oneKey, planGetDel, "Deletes a key, and returns its value."),
 			forKeys("getex", -2, writes, oneKey, planGetEx, "Returns a value, and changes its expiry."),
@@ -106,29 +108,44 @@ func commandGroups() map[string][]*command {
 			forKeys("type", 2, reads, oneKey, planType, "Returns string, hash, list, set, zset or none."),
 			forKeys("ttl", 2, reads, oneKey, seconds.planTTL, "Returns the seconds until a value expires."),
 			forKeys("pttl", 2, reads, oneKey, milliseconds.planTTL, "Returns the milliseconds until a value expires."),
-			forKeys("expiretime", 2, reads, oneKey, unixSeconds.planTTL, "Returns when a value expires, in seconds since 1970."),
-			forKeys("pexpiretime", 2, reads, oneKey, unixMilliseconds.planTTL, "Returns when a value expires, in milliseconds since 1970."),
+			forKeys("expiretime", 2, reads, oneKey, unixSeconds.planTTL,
+				"Returns when a value expires, in seconds since 1970."),
+			forKeys("pexpiretime", 2, reads, oneKey, unixMilliseconds.planTTL,
+				"Returns when a value expires, in milliseconds since 1970."),
 			forKeys("del", -2, writes|splittable|releases, onlyKeys, planDel, "Deletes keys."),
 			forKeys("unlink", -2, writes|splittable|releases, onlyKeys, planDel, "Deletes keys."),
 			forKeys("expire", -3, writes, oneKey, seconds.planExpire, "Lets a value expire after seconds."),
 			forKeys("pexpire", -3, writes, oneKey, milliseconds.planExpire, "Lets a value expire after milliseconds."),
-			forKeys("expireat", -3, writes, oneKey, unixSeconds.planExpire, "Lets a value expire at a time in seconds since 1970."),
-			forKeys("pexpireat", -3, writes, oneKey, unixMilliseconds.planExpire, "Lets a value expire at a time in milliseconds since 1970."),
+			forKeys("expireat", -3, writes, oneKey, unixSeconds.planExpire,
+				"Lets a value expire at a time in seconds since 1970."),
+			forKeys("pexpireat", -3, writes, oneKey, unixMilliseconds.planExpire,
+				"Lets a value expire at a time in milliseconds since 1970."),
 			forKeys("persist", 2, writes, oneKey, planPersist, "Removes the expiry of a value."),
 			forKeys("rename", 3, writes|locking, twoKeys, planRename, "Moves a value to another key."),
 			forKeys("renamenx", 3, writes|locking, twoKeys, planRename, "Moves a value to a key that has none."),
 			forKeys("move", 3, writes|locking, oneKey, planCopy, "Moves a value to another database."),
 			forKeys("copy", -3, writes|locking, twoKeys, planCopy, "Copies a value to another key, in any database."),
-			forKeys("sort", -2, writes, sortKeys, planSort, "Returns or stores the sorted elements of a list, a set or a sorted set."),
-			forKeys("sort_ro", -2, reads, oneKey, planSort, "Returns the sorted elements of a list, a set or a sorted set."),
+			forKeys("sort", -2, writes, sortKeys, planSort,
+				"Returns or stores the sorted elements of a list, a set or a sorted set."),
+			forKeys("sort_ro", -2, reads, oneKey, planSort,
+				"Returns the sorted elements of a list, a set or a sorted set."),
 			withoutKeys("scan", -2, reads|notInMulti, (*conn).scan, "Returns the next keys."),
-			withoutKeys("keys", 2, reads|notInMulti, (*conn).allKeys, "Returns the keys that match a pattern, up to a limit."),
+			withoutKeys("keys", 2, reads|notInMulti, (*conn).allKeys,
+				"Returns the keys that match a pattern, up to a limit."),
 			withoutKeys("randomkey", 1, reads|notInMulti, (*conn).randomKey, "Returns some key."),
 			withoutKeys("wait", 3, deferred, (*conn).wait, "Returns how many other replicas had the last write."),
-			withoutKeys("waitaof", 4, deferred, (*conn).waitAOF, "Returns how many replicas had synced the last write."),
+			withoutKeys("waitaof", 4, deferred, (*conn).waitAOF,
+				"Returns how many replicas had synced the last write."),
 		},
 		"transactions": {
-			{name: "watch", arity: -2, flags: neverQueued, keys: onlyKeys, run: (*conn).watch, summary: "Lets the next EXEC fail if keys change."},
+			{
+				name:    "watch",
+				arity:   -2,
+				flags:   neverQueued,
+				keys:    onlyKeys,
+				run:     (*conn).watch,
+				summary: "Lets the next EXEC fail if keys change.",
+			},
 			withoutKeys("unwatch", 1, 0, (*conn).unwatch, "Forgets the watched keys."),
 			withoutKeys("multi", 1, neverQueued, (*conn).beginMulti, "Begins a transaction."),
 			withoutKeys("exec", 1, neverQueued, nil, "Runs the transaction."),
@@ -136,7 +153,8 @@ func commandGroups() map[string][]*command {
 		},
 		"cluster": {
 			withoutKeys("cluster", -2, 0, nil, "Describes the cluster."),
-			forClusterPort("cluster|slots", 2, withMap((*Server).clusterSlots), "Returns the node of each range of slots."),
+			forClusterPort("cluster|slots", 2, withMap((*Server).clusterSlots),
+				"Returns the node of each range of slots."),
 			forClusterPort("cluster|shards", 2, withMap((*Server).clusterShards), "Returns the slots of each node."),
 			forClusterPort("cluster|nodes", 2, withMap((*Server).clusterNodes), "Returns a line for each node."),
 			forClusterPort("cluster|myid", 2, withMap((*Server).clusterMyID), "Returns the ID of this node."),
@@ -147,7 +165,8 @@ func commandGroups() map[string][]*command {
 			withoutKeys("readwrite", 1, 0, replyOK, "Changes nothing."),
 		},
 		"connection": {
-			withoutKeys("hello", -1, noAuth|notInMulti, (*conn).hello, "Chooses the version of the protocol, and authenticates."),
+			withoutKeys("hello", -1, noAuth|notInMulti, (*conn).hello,
+				"Chooses the version of the protocol, and authenticates."),
 			withoutKeys("auth", -2, noAuth|notInMulti, (*conn).auth, "Authenticates with a token."),
 			withoutKeys("quit", -1, noAuth|neverQueued, (*conn).quit, "Closes the connection."),
 			withoutKeys("reset", 1, noAuth|neverQueued, (*conn).reset, "Makes the connection like a new one."),
@@ -165,12 +184,15 @@ func commandGroups() map[string][]*command {
 		},
 		"server": {
 			withoutKeys("dbsize", 1, reads|notInMulti, (*conn).dbSize, "Returns the number of keys in the database."),
-			withoutKeys("flushdb", -1, writes|notInMulti, (*conn).flush, "Deletes the keys of the database, one after the other."),
-			withoutKeys("flushall", -1, writes|notInMulti, (*conn).flush, "Deletes the keys of all databases, one after the other."),
+			withoutKeys("flushdb", -1, writes|notInMulti, (*conn).flush,
+				"Deletes the keys of the database, one after the other."),
+			withoutKeys("flushall", -1, writes|notInMulti, (*conn).flush,
+				"Deletes the keys of all databases, one after the other."),
 			withoutKeys("info", -1, 0, (*conn).info, "Describes this node."),
 			withoutKeys("time", 1, 0, clusterTime, "Returns the cluster time."),
 			withoutKeys("memory", -2, 0, nil, "Describes sizes."),
-			forKeys("memory|usage", -3, reads, keyRange{first: 2, last: 2, step: 1}, planMemoryUsage, "Returns the size of a key and its value."),
+			forKeys("memory|usage", -3, reads, keyRange{first: 2, last: 2, step: 1}, planMemoryUsage,
+				"Returns the size of a key and its value."),
 			withoutKeys("config", -2, 0, nil, "Describes settings."),
 			withoutKeys("config|get", -3, 0, (*conn).configGet, "Returns the parameters that match patterns."),
 			withoutKeys("command", -1, notInMulti, (*conn).commandInfo, "Describes all commands."),
@@ -180,7 +202,8 @@ func commandGroups() map[string][]*command {
 			withoutKeys("command|getkeys", -3, 0, (*conn).commandGetKeys, "Returns the keys of a command."),
 		},
 		"scripting": {
-			forKeys("eval", -3, writes|acquires, countedKeys, planEval, "Runs a Lua script atomically on the keys that it declares."),
+			forKeys("eval", -3, writes|acquires, countedKeys, planEval,
+				"Runs a Lua script atomically on the keys that it declares."),
 			forKeys("evalsha", -3, writes|acquires, countedKeys, planEval, "Runs the script with a digest."),
 			forKeys("eval_ro", -3, reads, countedKeys, planEval, "Runs a script that only reads."),
 			forKeys("evalsha_ro", -3, reads, countedKeys, planEval, "Runs the script with a digest, which only reads."),

@@ -30,7 +30,7 @@ const (
 	maxWindowWait = 5 * time.Millisecond
 )
 
-// The deadline aLongTimeAgo ends a read or a write at once.
+// aLongTimeAgo is a deadline that ends a read or a write immediately.
 var aLongTimeAgo = time.Unix(1, 0)
 
 // conn is a connection of a client. One goroutine reads its commands, runs them, and owns all fields. Other
@@ -50,7 +50,7 @@ type conn struct {
 	multi     multi
 	isAsking  bool      // the last command was ASKING
 	isClosing bool      // the connection closes after the replies so far
-	flushedAt time.Time // no unsent reply is older
+	flushedAt time.Time // every unsent reply is newer than this
 
 	get replica.Operation // getAtOnce reuses this operation
 
@@ -58,9 +58,9 @@ type conn struct {
 
 	memory       commandMemory
 	replyMemory  replyMemory
-	stop         func()        // the method stopReading; a method value for each read would be an allocation
-	memoryWait   time.Duration // time spent waiting for request memory, or for a script's text; the next call has less time
-	execDeadline time.Time     // zero unless the commands without keys of a committed transaction run
+	stop         func()        // stopReading as a method value, which would otherwise be allocated for each read
+	memoryWait   time.Duration // time spent waiting for memory or a script's text, deducted from the next call
+	execDeadline time.Time     // set only while a committed transaction runs its commands without keys
 	isStopped    atomic.Bool   // nothing more is read from the socket
 }
 
@@ -72,6 +72,7 @@ func newConn(s *Server, socket net.Conn, port Port) *conn {
 	if port == StandalonePort { // cluster clients follow the primaries
 		c.lifetime = request.NewLifetime(s.limits.MaxConnectionAge)
 	}
+
 	c.get = replica.Operation{Action: replica.Get}
 	c.output.init(c)
 	c.client.init(c)
@@ -88,9 +89,15 @@ func (c *conn) serve() {
 		c.pipeline.addReply(resp.Error("ERR max number of clients reached"))
 		c.isClosing = true
 	}
+
 	for !c.isClosing && !c.output.hasFailed.Load() {
-		limits := resp.Limits{ArgumentBytes: int(c.server.requests.Limits.MaxValueBytes), IsUntrusted: !c.client.isTrusted()}
+		limits := resp.Limits{
+			ArgumentBytes: int(c.server.requests.Limits.MaxValueBytes),
+			IsUntrusted:   !c.client.isTrusted(),
+		}
+		// A SET of the largest value must always fit, along with its options.
 		limits.CommandBytes = max(c.commandLimit(), limits.ArgumentBytes+request.MaxKeySize+8*resp.ArgumentOverhead)
+
 		args, err := c.readCommand(limits)
 		if err == nil {
 			c.dispatch(args)
@@ -111,7 +118,8 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	var malformed resp.ProtocolError
 	switch {
 	case errors.Is(err, resp.ErrTooLarge):
-		c.reject(args, overLimit(fmt.Sprintf("the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
+		c.reject(args, overLimit(fmt.Sprintf("the command is too large; a value may have %d bytes, and a command %d",
+			limits.ArgumentBytes, limits.CommandBytes)))
 	case errors.Is(err, resp.ErrNoMemory) && limits.IsUntrusted:
 		c.reject(args, errNoAuth)
 	case errors.Is(err, resp.ErrNoMemory):
@@ -124,12 +132,13 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	}
 }
 
-// Read implements io.Reader for the parser, which has no whole command left. So the commands that have arrived
-// together run together, before the connection waits for more.
+// Read implements io.Reader for the parser, which calls it when no complete command is left in its buffer. Read runs
+// the pipeline before it waits for more input, so that commands that arrived together run together.
 func (c *conn) Read(b []byte) (n int, err error) {
 	if n = c.readMore(b); n > 0 {
 		return n, nil
 	}
+
 	c.pipeline.run()
 	c.output.flush()
 	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline continues
@@ -141,16 +150,22 @@ func (c *conn) Read(b []byte) (n int, err error) {
 		}
 	}
 	c.memory.shrink()
-	var deadline time.Time // pools keep idle connections
+
+	var deadline time.Time // a trusted client may stay idle, as connections in a pool do
 	switch limits := &c.server.requests.Limits; {
 	case c.reader.IsInsideCommand():
 		deadline = time.Now().Add(limits.BodyStallTimeout)
 	case !c.client.isTrusted():
 		deadline = time.Now().Add(limits.IdleTimeout)
 	}
-	if err := c.socket.SetReadDeadline(deadline); err != nil || c.isStopped.Load() || c.isClosing || c.output.hasFailed.Load() {
+	if c.socket.SetReadDeadline(deadline) != nil {
 		return 0, io.EOF
 	}
+	// Check for a stop only now, because the new deadline may have replaced the one that stopReading set.
+	if c.isStopped.Load() || c.isClosing || c.output.hasFailed.Load() {
+		return 0, io.EOF
+	}
+
 	c.awaitClient(c.stop, func() int {
 		n, err = c.socket.Read(b)
 		return n
@@ -160,10 +175,11 @@ func (c *conn) Read(b []byte) (n int, err error) {
 }
 
 // readMore reads the rest of a pipeline that is longer than the read buffer, so that its commands share their commits.
-// It returns 0 if the commands should run now. That includes a busy node, where other connections fill the commits.
+// It returns 0 if the commands should run now, as they should on a busy node, where other connections fill the commits.
 func (c *conn) readMore(b []byte) int {
 	p := &c.pipeline
-	if p.round == nil || p.waves == 0 || !c.reader.IsInsideCommand() || p.waited >= maxWindowWait {
+	hasJobs := p.round != nil && p.waves != 0
+	if !hasJobs || !c.reader.IsInsideCommand() || p.waited >= maxWindowWait {
 		return 0
 	}
 	requests := c.server.requests
@@ -178,7 +194,7 @@ func (c *conn) readMore(b []byte) int {
 	}
 	n := 0
 	c.awaitClient(c.stop, func() int {
-		n, _ = c.socket.Read(b) // unless it is a timeout, the next read fails too
+		n, _ = c.socket.Read(b) // any error other than a timeout recurs in the next read
 		return n
 	})
 	p.waited += time.Since(began)
@@ -222,8 +238,8 @@ func (c *conn) timeLeft() time.Duration {
 }
 
 // newCall begins a request to the cluster. It first sends the replies that have waited, because a client that hears
-// nothing retries its commands. After a pause of the process, the call has no time: the client may have sent its
-// commands to another node.
+// nothing retries its commands. If the process has been paused, the call times out immediately, because the client
+// may have sent its commands to another node in the meantime.
 func (c *conn) newCall() request.Call {
 	s := c.server
 	if time.Since(c.flushedAt) >= maxReplyDelay {
@@ -231,6 +247,7 @@ func (c *conn) newCall() request.Call {
 		c.output.flush()
 	}
 	c.output.flushLarge()
+
 	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, c.timeLeft()))
 	c.memoryWait = 0
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
@@ -240,8 +257,7 @@ func (c *conn) newCall() request.Call {
 	return call
 }
 
-// close waits for the replies, and then reads until the client closes too. A socket that is closed with unread
-// bytes resets the connection, and the client's system then discards replies.
+// close releases the connection's memory, sends the remaining replies, and closes the socket.
 func (c *conn) close() {
 	c.logPanic(recover())
 	c.multi = multi{}
@@ -252,15 +268,26 @@ func (c *conn) close() {
 
 	c.output.flush()
 	c.output.wait()
-	if half, ok := c.socket.(interface{ CloseWrite() error }); ok && !c.output.hasFailed.Load() && half.CloseWrite() == nil {
-		for end := time.Now().Add(lingerTime); time.Now().Before(end) && c.socket.SetReadDeadline(end) == nil; { // stopReading may interrupt
-			if _, err := io.Copy(io.Discard, c.socket); !isTimeout(err) {
-				break
-			}
-		}
-	}
+	c.linger()
 	_ = c.socket.Close() // all replies are sent
 	close(c.closed)
+}
+
+// linger closes the sending side, and discards input until the client closes too. Closing a socket with unread bytes
+// would reset the connection, and the client's system would then discard replies.
+func (c *conn) linger() {
+	half, ok := c.socket.(interface{ CloseWrite() error })
+	if !ok || c.output.hasFailed.Load() || half.CloseWrite() != nil {
+		return
+	}
+
+	// stopReading may cause an early timeout, so keep reading until the time is really up.
+	end := time.Now().Add(lingerTime)
+	for time.Now().Before(end) && c.socket.SetReadDeadline(end) == nil {
+		if _, err := io.Copy(io.Discard, c.socket); !isTimeout(err) {
+			return
+		}
+	}
 }
 
 func isTimeout(err error) bool {
@@ -272,7 +299,8 @@ func isTimeout(err error) bool {
 // client knows that the outcome is unknown.
 func (c *conn) logPanic(reason any) {
 	if reason != nil {
-		c.server.log.Error("Redis command panicked; connection closed", slog.String("panic", fmt.Sprint(reason)), slog.String("stack", string(debug.Stack())))
+		c.server.log.Error("Redis command panicked; connection closed",
+			slog.String("panic", fmt.Sprint(reason)), slog.String("stack", string(debug.Stack())))
 		c.output.abort()
 	}
 }

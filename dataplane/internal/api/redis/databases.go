@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -13,11 +12,16 @@ import (
 )
 
 var (
-	errDatabaseRange = unsupported(status.UnsupportedDatabase, "DB index is out of range: Holdfast has the databases 0 to 15")
-	errClusterPort   = unsupported(status.UnsupportedDatabase, "the cluster port has only database 0, like Redis Cluster; use a standalone client for the others")
-	errOldCluster    = unsupported(status.UnsupportedDatabase, "databases other than 0 need cluster version 3; upgrade all processes, and run holdfast upgrade finish")
-	errNoDatabase    = unsupported(status.UnsupportedDatabase, "no database is selected, because a SELECT has failed; send it again to see why")
-	errReservedKey   = overLimit("keys that begin with " + database.Reserved + " belong to the databases 1 to 15; use SELECT, or another name")
+	errDatabaseRange = unsupported(status.UnsupportedDatabase,
+		"DB index is out of range: Holdfast has the databases 0 to 15")
+	errClusterPort = unsupported(status.UnsupportedDatabase,
+		"the cluster port has only database 0, like Redis Cluster; use a standalone client for the others")
+	errOldCluster = unsupported(status.UnsupportedDatabase,
+		"databases other than 0 need cluster version 3; upgrade all processes, and run holdfast upgrade finish")
+	errNoDatabase = unsupported(status.UnsupportedDatabase,
+		"no database is selected, because a SELECT has failed; send it again to see why")
+	errReservedKey = overLimit("keys that begin with " + database.Reserved +
+		" belong to the databases 1 to 15; use SELECT, or another name")
 )
 
 const errSameObject replyError = "ERR source and destination objects are the same"
@@ -33,7 +37,7 @@ func parseDatabase(arg []byte) (database.Number, error) {
 	return database.Number(n), nil
 }
 
-// hasDatabases reports whether all nodes know the databases. Release 0.2.0 would show their keys in database 0.
+// hasDatabases reports whether all nodes support databases. Release 0.2.0 would show their keys in database 0.
 func hasDatabases(m *partition.Map) bool {
 	return m != nil && m.ClusterVersion >= partition.ClusterVersion3
 }
@@ -48,12 +52,16 @@ func (c *conn) checkAvailable(db database.Number) error {
 	case hasDatabases(c.server.backend.Map()):
 		return nil
 	}
-	call := c.newCall() // a node that starts waits for its first map
+
+	call := c.newCall() // a node that has just started must wait for its first map
 	m, failure := call.Map()
-	if failure == nil && !hasDatabases(m) {
+	if failure != nil {
+		return failure
+	}
+	if !hasDatabases(m) {
 		return errOldCluster
 	}
-	return failed(failure)
+	return nil
 }
 
 // checkDatabase rejects a SELECT that cannot succeed, and commands for data after a failed SELECT. Many clients
@@ -65,6 +73,7 @@ func (c *conn) checkDatabase(cmd *command, args [][]byte) error {
 	if cmd.name != "select" {
 		return nil
 	}
+
 	db, err := parseDatabase(args[1])
 	if err != nil {
 		return err
@@ -80,7 +89,8 @@ func (c *conn) selectDatabase(args [][]byte) resp.Reply {
 	return resp.OK
 }
 
-// nextDatabase returns the database of the next command. A SELECT after MULTI changes the connection's only with EXEC.
+// nextDatabase returns the database of the next command. Inside MULTI that may differ from the connection's database,
+// which a queued SELECT changes only at EXEC.
 func (c *conn) nextDatabase() database.Number {
 	if c.multi.isOpen {
 		return c.multi.database
@@ -98,6 +108,7 @@ func (cmd *command) storedKeys(db database.Number, args [][]byte) ([][]byte, err
 		names = [][]byte{names[0], o.name}
 		target = o.database
 	}
+
 	keys := names
 	if db != 0 || target != 0 {
 		keys = slices.Clone(names) // names may be a part of args
@@ -122,6 +133,10 @@ func (cmd *command) parse(r invocation, keys [][]byte) (plan, error) {
 	r.name = cmd.name
 	r.keys = cmd.keysOf(r.args)
 	p, err := cmd.plan(r)
+	if err != nil {
+		return plan{}, err
+	}
+
 	p.name = cmd.name
 	p.keys = keys
 	if t := p.write; t != nil && r.database != 0 {
@@ -132,7 +147,7 @@ func (cmd *command) parse(r invocation, keys [][]byte) (plan, error) {
 			t.Then[i].Key = r.database.Key(t.Then[i].Key)
 		}
 	}
-	return p, err
+	return p, nil
 }
 
 // copyOptions are the arguments of COPY or MOVE after the source.
@@ -142,7 +157,7 @@ type copyOptions struct {
 	mayReplace bool
 }
 
-// parseCopy parses COPY or MOVE in a database. After an error, the destination is in that database.
+// parseCopy parses COPY or MOVE, sent in database db. Even after an error it returns a destination, which is in db.
 func parseCopy(command string, args [][]byte, db database.Number) (copyOptions, error) {
 	o := copyOptions{name: args[2], database: db}
 	options := args[3:]
@@ -150,6 +165,7 @@ func parseCopy(command string, args [][]byte, db database.Number) (copyOptions, 
 		o.name = args[1]
 		options = [][]byte{[]byte("db"), args[2]}
 	}
+
 	for ; len(options) > 0; options = options[1:] {
 		var err error
 		switch {
@@ -171,29 +187,37 @@ func parseCopy(command string, args [][]byte, db database.Number) (copyOptions, 
 // planCopy parses COPY and MOVE. Their values are the source and the destination.
 func planCopy(r invocation) (plan, error) {
 	o, err := parseCopy(r.name, r.args, r.database)
-	if o.database == r.database && slices.Equal(o.name, r.keys[0]) {
-		err = cmp.Or[error](err, errSameObject)
+	if err != nil {
+		return plan{}, err
 	}
-	var limits *jobLimits // a script counts its own copies
+	if o.database == r.database && slices.Equal(o.name, r.keys[0]) {
+		return plan{}, errSameObject
+	}
+
+	var limits *jobLimits // stays nil in a script, which accounts for its own copies
 	p := modifying(func(v []*value) resp.Reply {
 		from, to := v[0], v[1]
 		if !from.exists || (to.exists && !o.mayReplace) {
 			return resp.Int(0)
 		}
-		if limits != nil { // many copies of one value share its memory only until they are written
+
+		// Each copy needs memory of its own once it is written, although it shares the bytes until then.
+		if limits != nil {
 			if limits.err = limits.hold(from.size()); limits.err != nil {
 				return replyFor(limits.err)
 			}
 		}
+
 		to.copyFrom(from)
 		if r.name == "move" {
 			from.remove()
 		}
 		return resp.Int(1)
 	})
+
 	p.bind = func(l *jobLimits) { limits = l }
 	if r.name == "copy" {
 		p.isSource = func(i int) bool { return i == 0 }
 	}
-	return p, err
+	return p, nil
 }

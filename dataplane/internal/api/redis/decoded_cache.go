@@ -10,12 +10,12 @@ const maxDecodedBytes = 16 << 20
 // shortage makes the commands slower, but never makes them wait.
 type decodedCache struct {
 	server      *Server
-	reservation *budget.Reservation // nil up to minShare
+	reservation *budget.Reservation // nil until the size exceeds minShare
 	sizes       map[*value]int
 	bytes       int // the sum of sizes
 }
 
-// update follows a command for these values. It encodes the collections for which there is no memory.
+// update accounts for the values that a command has just used, and encodes those for which there is no memory.
 func (c *decodedCache) update(values []*value) {
 	for _, v := range values {
 		c.bytes -= c.sizes[v]
@@ -55,7 +55,7 @@ func (c *decodedCache) flush() {
 	c.release()
 }
 
-// release is flush for a job that discards its values.
+// release frees the memory without encoding the collections, for a job that discards its values.
 func (c *decodedCache) release() {
 	c.reservation.Release()
 	*c = decodedCache{server: c.server}

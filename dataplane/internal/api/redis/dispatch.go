@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
-// severalSlots is the slot of keys that have no common one.
+// severalSlots stands in for the slot of keys that do not all share one.
 const severalSlots = -1
 
 // dispatch checks a command, and adds it to the transaction or the pipeline. A command without keys runs at once,
@@ -25,17 +25,21 @@ func (c *conn) dispatch(args [][]byte) {
 	cmd, err := c.server.commands.find(args)
 	if err != nil && (is(args[0], "post") || is(args[0], "host:")) {
 		c.server.attacks.Do(func() {
-			c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it", slog.String("addr", c.client.addr))
+			c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it",
+				slog.String("addr", c.client.addr))
 		})
 		c.isClosing = true
 		return
 	}
+
 	isExec := cmd != nil && cmd.name == "exec" && c.multi.isOpen
 	isWatchedExec := isExec && c.multi.isConditional()
 	if isExec && c.multi.database != c.client.database && len(c.multi.watched) == 0 {
-		// The client may have sent more commands for the database that the transaction selects. Its SELECT clears the mark.
+		// The client may already have sent further commands for the database that the transaction selects, so assume
+		// the worst. The queued SELECT clears the mark when it runs.
 		c.hasFailedSelect = true
 	}
+
 	if err == nil {
 		err = c.client.begin(cmd)
 	}
@@ -46,11 +50,12 @@ func (c *conn) dispatch(args [][]byte) {
 	if err == nil {
 		cmd, args, err = c.withScript(cmd, args)
 	}
+
 	switch {
 	case cmd == nil && is(args[0], "exec"): // as in Redis, an EXEC with arguments ends the transaction
 		c.multi = multi{}
 		err = replyError("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(err.Error(), "ERR "))
-	case err != nil:
+	case err != nil: // the command is rejected below
 	case c.multi.isOpen && cmd.flags&neverQueued == 0:
 		err = c.queue(cmd, args)
 	case cmd.name == "exec":
@@ -67,6 +72,7 @@ func (c *conn) dispatch(args [][]byte) {
 	if err == nil {
 		c.cacheScript(sent, args)
 	}
+
 	if isExec { // even after an error, the client considers the transaction finished
 		c.multi = multi{}
 	}
@@ -75,7 +81,10 @@ func (c *conn) dispatch(args [][]byte) {
 	} else if err != nil {
 		c.reject(args, err)
 	}
-	c.isAsking = (err == nil && cmd.name == "asking") || (c.isAsking && c.multi.isOpen)
+
+	// ASKING applies to the next command, or to the whole transaction that it begins.
+	hasJustAsked := err == nil && cmd.name == "asking"
+	c.isAsking = hasJustAsked || (c.isAsking && c.multi.isOpen)
 }
 
 // runWithoutKeys runs a command after all earlier ones.
@@ -88,47 +97,54 @@ func (c *conn) runWithoutKeys(cmd *command, args [][]byte) {
 	}
 }
 
-// reject replies with an error. An open transaction will not run. args has what is known of the command.
+// reject replies with an error, which also dooms an open transaction. args may be incomplete.
 func (c *conn) reject(args [][]byte, err error) {
 	isSelect := len(args) > 0 && is(args[0], "select")
 	isForSame := len(args) == 2 && is(args[1], strconv.Itoa(int(c.client.database)))
 	if isSelect && !isForSame {
 		c.hasFailedSelect = true
 	}
+
 	isWatch := len(args) > 0 && is(args[0], "watch")
 	if c.multi.isOpen {
 		c.multi.rejection = err
 	} else if isWatch && !errors.Is(err, wrongArity("watch")) { // a WATCH without keys has no condition to lose
 		c.multi.watchErr = err
 	}
+
 	if isUnsupported(err) {
 		err = withCommand(err, c.server.commands.nameOf(args))
 	}
 	c.pipeline.addReply(c.errorReply(err, severalSlots))
 }
 
+// addForKeys adds a command for keys to the pipeline, or serves it immediately if it is an independent GET.
 func (c *conn) addForKeys(cmd *command, args [][]byte) error {
 	keys, slot, err := c.locate(cmd, args)
 	if err != nil {
 		return err
 	}
 	p, err := c.plan(cmd, c.client.database, args, keys)
-	switch {
-	case err != nil:
-	case cmd.name == "get" && c.canGetAtOnce():
-		c.getAtOnce(&p, slot)
-	default:
-		var j job
-		if j, err = c.newJob(cmd, p, slot); err == nil {
-			c.multi.observe(&j.plan)
-			c.pipeline.add(j)
-		}
+	if err != nil {
+		return err
 	}
-	return err
+
+	if cmd.name == "get" && c.canGetAtOnce() {
+		c.getAtOnce(&p, slot)
+		return nil
+	}
+
+	j, err := c.newJob(cmd, p, slot)
+	if err != nil {
+		return err
+	}
+	c.multi.observe(&j.plan)
+	c.pipeline.add(j)
+	return nil
 }
 
-// locate returns the stored keys of a command and their slot. It returns an error if a key is not valid, or if another node
-// serves the slot.
+// locate returns the stored keys of a command and their slot. It fails if a key is not valid, or if another node serves
+// the slot.
 func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err error) {
 	if keys, err = cmd.storedKeys(c.nextDatabase(), args); err != nil {
 		return nil, 0, err
@@ -136,18 +152,25 @@ func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err
 	if len(keys) == 0 { // the number of keys is wrong, which the parser reports
 		return nil, severalSlots, nil
 	}
+
 	if target, _, _ := database.Split(keys[len(keys)-1]); target != c.nextDatabase() { // the command is MOVE or COPY
 		if err = c.checkAvailable(target); err != nil {
 			return nil, 0, err
 		}
 	}
+
 	slot = slotOf(keys)
-	if c.port == ClusterPort && slot != severalSlots && !c.isAsking && c.multi.allowsMoved() {
-		err = c.redirect(slot)
-	} else if moved := c.pipeline.moved; moved != nil && slices.ContainsFunc(keys, func(key []byte) bool { return moved[int(partition.SlotOf(key))] != nil }) {
-		err = errEarlierFailure
+	isClusterCommand := c.port == ClusterPort && slot != severalSlots
+	if isClusterCommand && !c.isAsking && c.multi.allowsMoved() {
+		return keys, slot, c.redirect(slot)
 	}
-	return keys, slot, err
+
+	// The command must not overtake an earlier one that the client will resend to another node.
+	wasMoved := func(key []byte) bool { return c.pipeline.moved[int(partition.SlotOf(key))] != nil }
+	if c.pipeline.moved != nil && slices.ContainsFunc(keys, wasMoved) {
+		return keys, slot, errEarlierFailure
+	}
+	return keys, slot, nil
 }
 
 // redirect returns MOVED if another node serves a slot, or did so for an earlier command of the pipeline.
@@ -157,11 +180,14 @@ func (c *conn) redirect(slot int) error {
 		return err
 	}
 	err := c.server.redirect(slot)
-	if err != nil && p.moved == nil {
-		p.moved = map[int]error{slot: err}
-	} else if err != nil {
-		p.moved[slot] = err
+	if err == nil {
+		return nil
 	}
+
+	if p.moved == nil {
+		p.moved = map[int]error{}
+	}
+	p.moved[slot] = err
 	return err
 }
 
@@ -178,23 +204,34 @@ func slotOf(keys [][]byte) int {
 
 // plan parses a command for stored keys, and authorizes the caller.
 func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan, error) {
-	s := c.client.session
+	session := c.client.session
 	p, err := cmd.parse(invocation{
-		args: args, database: db, session: s, backend: c.server.backend, clock: c.server.requests.ClusterClock,
-		port: c.port, maxValue: int(c.server.requests.Limits.MaxValueBytes),
+		args:     args,
+		database: db,
+		session:  session,
+		backend:  c.server.backend,
+		clock:    c.server.requests.ClusterClock,
+		port:     c.port,
+		maxValue: int(c.server.requests.Limits.MaxValueBytes),
 	}, keys)
 	if err != nil {
 		return p, err
 	}
+
 	if p.isRead() {
 		p.order |= observes
 	} else {
 		p.order |= cmd.flags & locking
 	}
-	for i := 0; s != nil && err == nil && i < len(keys); i++ {
-		err = denied(s.CheckKey(p.verbsFor(i), string(keys[i])))
+
+	if session != nil {
+		for i, key := range keys {
+			if err := session.CheckKey(p.verbsFor(i), string(key)); err != nil {
+				return p, denied(err)
+			}
+		}
 	}
-	return p, err
+	return p, nil
 }
 
 // invocation is a command for keys, before it is parsed.
@@ -210,12 +247,12 @@ type invocation struct {
 	maxValue   int // the size of the largest value, in bytes
 }
 
-// mayRead reports whether the reply may show if the key with a name exists.
+// mayRead reports whether the reply may reveal that the named key exists.
 func (r *invocation) mayRead(name []byte) bool {
 	return r.session == nil || r.session.MayRead(string(r.database.Key(name)))
 }
 
-// is reports whether an argument is a word, which is in lower case. Only ASCII letters have a case.
+// is reports whether arg equals word, ignoring the case of ASCII letters. word must be in lower case.
 func is(arg []byte, word string) bool {
 	if len(arg) != len(word) {
 		return false

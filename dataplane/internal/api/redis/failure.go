@@ -5,11 +5,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
-// page is the document that errors name.
+// page is the documentation page to which error messages refer.
 const page = "docs/use/redis.md"
 
-// replyError is an error with the text of its reply. Clients compare such texts, so they are those of Redis.
-// An error that Redis does not have is an unsupportedError.
+// replyError is an error whose text is sent as the reply. Clients compare these texts, so they match those of Redis.
+// For a condition that does not exist in Redis, use an unsupportedError.
 type replyError string
 
 // Error implements error.
@@ -24,18 +24,26 @@ const (
 	errNotAFloat    replyError = "ERR value is not a valid float"
 	errTooFewKeys   replyError = "ERR Number of keys can't be greater than number of args"
 	errWrongType    replyError = "WRONGTYPE Operation against a key holding the wrong kind of value"
-	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; give them one {hash tag}, or use a standalone client"
+	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; " +
+		"give them one {hash tag}, or use a standalone client"
 )
 
 var (
 	errEncoded  = overLimit("the value has a Content-Encoding, so it can only be replaced as a whole")
-	errTooLarge = overLimit("the values are too large for one command or transaction; use fewer keys. Nothing was applied")
+	errTooLarge = overLimit("the values are too large for one command or transaction; " +
+		"use fewer keys. Nothing was applied")
 
-	errEarlierFailure = request.NewUnavailable("an earlier command of the pipeline has failed; this one was not applied")
-	errConflict       = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")
-	errQueueTimeout   = request.NewUnavailable("earlier commands for the same keys took too long; nothing was applied")
-	errSlowCommands   = request.NewUnavailable("the commands of the transaction have not finished in time; nothing was applied")
-	errPartial        = &request.Error{Kind: request.KindOutcomeUnknown, Detail: "some keys may have been changed, and others not; read them to find out"}
+	errEarlierFailure = request.NewUnavailable(
+		"an earlier command of the pipeline has failed; this one was not applied")
+	errConflict     = request.NewUnavailable("other clients changed the keys repeatedly; nothing was applied")
+	errQueueTimeout = request.NewUnavailable("earlier commands for the same keys took too long; nothing was applied")
+	errSlowCommands = request.NewUnavailable(
+		"the commands of the transaction have not finished in time; nothing was applied")
+
+	errPartial = &request.Error{
+		Kind:   request.KindOutcomeUnknown,
+		Detail: "some keys may have been changed, and others not; read them to find out",
+	}
 )
 
 // failed converts e to an error that is nil if e is nil.
@@ -46,7 +54,7 @@ func failed(e *request.Error) error {
 	return e
 }
 
-// denied returns the error for an error of a session, or nil.
+// denied converts a session's error into a request error. It returns nil for nil.
 func denied(err error) error { return failed(request.AccessError(err)) }
 
 // isRetryable reports whether a command was not applied, and may succeed soon.
@@ -55,7 +63,7 @@ func isRetryable(err error) bool {
 	return kind == request.KindOverloaded || kind == request.KindUnavailable
 }
 
-// errorCodes has the first word of the reply for each kind of error.
+// errorCodes maps each kind of error to the first word of its reply.
 var errorCodes = map[request.Kind]string{
 	request.KindUnauthenticated:  "NOAUTH ",
 	request.KindPermissionDenied: "NOPERM ",
@@ -65,25 +73,37 @@ var errorCodes = map[request.Kind]string{
 	request.KindDiskFull:         "OOM ",
 }
 
-// errorReply returns the reply for the error of a command for a slot. Not all clients of a cluster retry a command
-// after TRYAGAIN, but all follow MOVED.
+// errorReply returns the reply for a failed command, whose keys are in slot. For a retryable error, it chooses the
+// reply that makes clients retry safely.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
 	c.countUnsupported(err)
-	if isRetryable(err) && !c.execDeadline.IsZero() { // a retry would apply the transaction again
-		return resp.Error("ERR the transaction is committed, but the node could not run this command; send it outside MULTI")
+	if !isRetryable(err) {
+		return codedReply(err)
 	}
-	c.pipeline.hasFailed = c.pipeline.hasFailed || isRetryable(err)
-	if isRetryable(err) && c.server.backend.Isolated() != nil {
+	if !c.execDeadline.IsZero() { // a retry would apply the transaction again
+		return resp.Error("ERR the transaction is committed, but the node could not run this command; " +
+			"send it outside MULTI")
+	}
+
+	c.pipeline.hasFailed = true
+	if c.server.backend.Isolated() != nil {
 		c.stopReading() // a retry on this connection would fail too
 	}
-	if c.port == ClusterPort && slot != severalSlots && isRetryable(err) && c.multi.allowsMoved() {
+
+	// Not all cluster clients retry after TRYAGAIN, but all of them follow MOVED.
+	if c.port == ClusterPort && slot != severalSlots && c.multi.allowsMoved() {
 		if addr := c.server.otherAddr(slot); addr != "" {
 			return moved(slot, addr).reply()
 		}
 	}
-	text := err.Error()
-	if isRetryable(err) && c.pipeline.isFirstOfWrites() { // after TRYAGAIN, go-redis would retry the whole pipeline
-		return resp.Error("NOTAPPLIED " + text)
+
+	if c.pipeline.isFirstOfWrites() { // after TRYAGAIN, go-redis would retry the whole pipeline
+		return resp.Error("NOTAPPLIED " + err.Error())
 	}
-	return resp.Error(errorCodes[request.KindOf(err)] + text)
+	return codedReply(err)
+}
+
+// codedReply returns the text of an error, preceded by the code for its kind if it has one.
+func codedReply(err error) resp.Reply {
+	return resp.Error(errorCodes[request.KindOf(err)] + err.Error())
 }

@@ -14,10 +14,11 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// flushVerbs are what a flush needs for its scope, like a deletion by prefix over HTTP.
+// flushVerbs are the permissions that a flush requires for its scope, the same as for a deletion by prefix over HTTP.
 const flushVerbs = access.List | access.Write
 
-var errFlushDisabled = unsupported(status.UnsupportedDisabled, "FLUSHDB and FLUSHALL are disabled by the node's flag --redis-disable-flush")
+var errFlushDisabled = unsupported(status.UnsupportedDisabled,
+	"FLUSHDB and FLUSHALL are disabled by the node's flag --redis-disable-flush")
 
 // flush runs FLUSHDB and FLUSHALL.
 func (c *conn) flush(args [][]byte) resp.Reply {
@@ -30,14 +31,18 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 	if c.pipeline.hasFailed || c.pipeline.moved != nil {
 		return c.errorReply(errEarlierFailure, severalSlots)
 	}
+
 	s := c.matching(everyKey)
 	noted := request.DeletedRange{
-		Caller: c.client.session.Name(), Address: transport.SourceNetwork(c.client.addr), Command: fmt.Sprint("FLUSHDB in database ", c.client.database),
+		Caller:  c.client.session.Name(),
+		Address: transport.SourceNetwork(c.client.addr),
+		Command: fmt.Sprint("FLUSHDB in database ", c.client.database),
 	}
 	if is(args[0], "flushall") {
 		s = scope{hasAll: true}
 		noted.Command = "FLUSHALL"
 	}
+
 	return c.forKeyspace(flushVerbs, s, func(k *keyspace) (resp.Reply, error) {
 		j := job{server: c.server, slot: severalSlots}
 		began := time.Now()
@@ -45,6 +50,7 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 		noted.Took = time.Since(began)
 		noted.HasFailed = err != nil
 		c.server.requests.Deletions.Add(noted)
+
 		if err != nil && j.written != notWritten {
 			j.written = inDoubt
 			err = errPartial
@@ -54,25 +60,31 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 	})
 }
 
-// deleteAll deletes the keys page by page. Each page has the timeout of a command, and is authorized against the
-// newest RBAC policy. deleted counts the keys that had a value.
+// deleteAll deletes the keys page by page, and counts those that existed in deleted. Each page is allowed the full
+// timeout of a command, and is authorized against the newest RBAC policy.
 func (c *conn) deleteAll(k *keyspace, j *job, deleted *int64) error {
 	session := c.client.session
-	for after := []byte(nil); ; k.call = c.newCall() {
+	var after []byte
+	for {
 		page, err := k.list(k.partitions, after, maxOperations)
-		if err == nil {
-			err = k.memory.reserve(page.Bytes() + len(page.Items)*placeBytes)
-		}
-		if err == nil {
-			err = c.deleteKeys(k.deletionsOf(&page), j, deleted)
-		}
-		if err != nil || !page.More {
+		if err != nil {
 			return err
 		}
+		if err = k.memory.reserve(page.Bytes() + len(page.Items)*placeBytes); err != nil {
+			return err
+		}
+		if err = c.deleteKeys(k.deletionsOf(&page), j, deleted); err != nil {
+			return err
+		}
+		if !page.More {
+			return nil
+		}
+
 		if err = cmp.Or(session.Renew(), session.Check(k.permission(flushVerbs))); err != nil {
 			return denied(err)
 		}
 		after = lastKey(&page)
+		k.call = c.newCall()
 	}
 }
 
@@ -86,24 +98,28 @@ func (k *keyspace) deletionsOf(page *listing.Page) (ops []replica.Operation) {
 }
 
 // deleteKeys runs deletions. It retries those that were not applied as long as others succeed, because a long flush
-// is likely to meet an overload. It stops at an unknown outcome: that deletion could follow the reply.
+// is likely to meet an overload. It stops at an unknown outcome, since that deletion could take effect after the reply.
 func (c *conn) deleteKeys(ops []replica.Operation, j *job, deleted *int64) error {
 	for len(ops) > 0 {
 		results := make([]request.Result, len(ops))
 		call := c.newCall()
 		call.Do(ops, results)
+
 		var again []replica.Operation
 		var retryable, final error
 		for i := range ops {
-			if _, err := j.resultOf(&ops[i], &results[i]); isRetryable(err) {
+			_, err := j.resultOf(&ops[i], &results[i])
+			switch {
+			case isRetryable(err):
 				again = append(again, replica.Operation{Action: replica.Delete, Key: ops[i].Key})
 				retryable = err
-			} else if err != nil {
+			case err != nil:
 				final = err
-			} else if results[i].Response.Result.Existed {
+			case results[i].Response.Result.Existed:
 				*deleted++
 			}
 		}
+
 		if final != nil || len(again) == len(ops) {
 			return cmp.Or(final, retryable)
 		}
@@ -112,6 +128,10 @@ func (c *conn) deleteKeys(ops []replica.Operation, j *job, deleted *int64) error
 	return nil
 }
 
+// isFlushMode reports whether args is empty, SYNC or ASYNC.
 func isFlushMode(args [][]byte) bool {
-	return len(args) == 0 || (len(args) == 1 && (is(args[0], "sync") || is(args[0], "async")))
+	if len(args) == 0 {
+		return true
+	}
+	return len(args) == 1 && (is(args[0], "sync") || is(args[0], "async"))
 }

@@ -14,10 +14,11 @@ import (
 
 // canGetAtOnce reports whether a GET would be independent of all earlier commands.
 func (c *conn) canGetAtOnce() bool {
-	return c.pipeline.round == nil && !c.pipeline.hasFailed && !c.multi.isOpen && len(c.multi.watched) == 0
+	isInTransaction := c.multi.isOpen || len(c.multi.watched) > 0
+	return c.pipeline.round == nil && !c.pipeline.hasFailed && !isInTransaction
 }
 
-// readCommand returns the next command. The arguments of a GET for getAtOnce may be a part of the read buffer.
+// readCommand returns the next command. The arguments of a GET for getAtOnce may point into the read buffer.
 func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
 	if err := c.reader.Await(); err != nil {
 		return nil, err
@@ -30,14 +31,15 @@ func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
 	return c.reader.Read(limits)
 }
 
-// getAtOnce replies to a GET from this node's replica. If the value is large or no string, or the primary must serve it, the GET
-// begins a pipeline.
+// getAtOnce replies to a GET from this node's replica. If the value is large or not a string, or if the primary must
+// serve it, the GET begins a pipeline instead.
 func (c *conn) getAtOnce(p *plan, slot int) {
 	var result request.Result
 	c.get.Key = p.keys[0]
 	c.get.MaxValueSize = c.memory.share(1)
 	c.server.requests.ReadLocal(c.client.addr, c.reader.IsInsideCommand(), &c.get, &result)
 	c.get.Key = nil
+
 	switch response := &result.Response; {
 	case response.Outcome == replica.NotFound:
 		c.output.WriteReply(&resp.Null)

@@ -1,12 +1,13 @@
 package redis
 
-// matches reports whether a key matches a pattern of Redis: * for any bytes, ? for one, [a-c] or [^a-c] for one of a
-// set, and \ before a byte that stands for itself. It takes at most the product of both lengths in steps.
+// matches reports whether a key matches a Redis glob pattern. In a pattern, * matches any bytes, ? matches one byte,
+// [a-c] and [^a-c] match one byte of a set, and \ escapes the next byte. The running time is at most proportional to
+// the product of both lengths.
 func matches(pattern, key []byte) bool {
-	p := 0
-	k := 0
-	afterStar := -1
-	starEnd := 0 // the last * stands for the key up to starEnd
+	var p, k int    // the positions in pattern and key
+	afterStar := -1 // the position in pattern after the last *
+	starEnd := 0    // the position in key up to which that * matches
+
 	for k < len(key) {
 		if p < len(pattern) && pattern[p] == '*' {
 			p++
@@ -18,10 +19,12 @@ func matches(pattern, key []byte) bool {
 			continue
 		}
 		if n := matchByte(pattern[p:], key[k]); n > 0 {
-			p = p + n
-			k = k + 1
+			p += n
+			k++
 			continue
 		}
+
+		// After a mismatch, let the last * match one more byte, and retry from there.
 		if afterStar < 0 {
 			return false
 		}
@@ -29,6 +32,7 @@ func matches(pattern, key []byte) bool {
 		p = afterStar
 		k = starEnd
 	}
+
 	for p < len(pattern) && pattern[p] == '*' {
 		p++
 	}
@@ -52,7 +56,7 @@ func matchByte(pattern []byte, c byte) int {
 	return 0
 }
 
-// matchSet is matchByte for a set. The end of the pattern ends the set too.
+// matchSet is like matchByte, for a pattern that begins with a set. An unclosed set extends to the end of the pattern.
 func matchSet(pattern []byte, c byte) int {
 	i := 1
 	isNegated := len(pattern) > 1 && pattern[1] == '^'
@@ -60,6 +64,7 @@ func matchSet(pattern []byte, c byte) int {
 	if isNegated {
 		i++
 	}
+
 	for ; i < len(pattern) && pattern[i] != ']'; i++ {
 		low, high := pattern[i], pattern[i]
 		if low == '\\' && i+1 < len(pattern) {
@@ -71,6 +76,7 @@ func matchSet(pattern []byte, c byte) int {
 		}
 		isMember = isMember || (min(low, high) <= c && c <= max(low, high))
 	}
+
 	if isMember == isNegated {
 		return 0
 	}
@@ -79,7 +85,10 @@ func matchSet(pattern []byte, c byte) int {
 
 // literalPrefix returns the bytes with which all keys that match a pattern begin.
 func literalPrefix(pattern []byte) (prefix []byte) {
-	for i := 0; i < len(pattern) && pattern[i] != '*' && pattern[i] != '?' && pattern[i] != '['; i++ {
+	for i := 0; i < len(pattern); i++ {
+		if c := pattern[i]; c == '*' || c == '?' || c == '[' {
+			break
+		}
 		if pattern[i] == '\\' && i+1 < len(pattern) {
 			i++
 		}

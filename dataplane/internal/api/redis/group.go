@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// A group takes no more jobs when they have computed for maxGroupTime, or when those after the leader hold
+// A group accepts no more jobs once they have computed for maxGroupTime, or once those after the leader hold
 // maxGroupBytes.
 const (
 	maxGroupTime  = 20 * time.Millisecond
@@ -26,18 +26,18 @@ const maxGroupKeys = 128
 // uncommitted is the ETag of a copy that an earlier job of the group has changed. No WATCH has read it.
 var uncommitted = entry.ETag{Sequence: math.MaxUint64}
 
-// group has jobs of one queue that share one read and one commit. They run one after the other on the same copies.
-// Only the leader can fail alone: after an error, any other job waits for the next group.
+// A group is a batch of jobs from the same queue that share one read and one commit. They run one after the other on
+// the same copies. Only the leader can fail on its own: any other job that meets an error waits for the next group.
 type group struct {
 	leader  *job // the first job; its call and its memory serve the read and the write
 	isAlone bool // only the leader runs
-	room    int  // the group may have this many keys that the leader lacks
+	room    int  // how many keys the group may use in addition to the leader's
 
 	// These fields belong to the current attempt.
-	chains    []*chain // the leader's chain is the first, and stays
-	copies    []*value // each key once
+	chains    []*chain // the first is the leader's, which is kept across attempts
+	copies    []*value // one copy for each distinct key
 	byKey     map[string]*value
-	otherKeys int // the group has asked for this many keys that the leader lacks
+	otherKeys int // how many keys the group has asked for in addition to the leader's
 	members   []member
 	isWriting bool // the write may be applied, and the members have not ended yet
 }
@@ -48,21 +48,26 @@ type member struct {
 	hasChanges bool
 }
 
-// run ends the leader and any number of the other jobs, in their order. But if a conflict shows that the leader belongs
-// into another queue, run returns at once.
+// run completes the leader and any number of the other jobs, in order. It returns early, with the leader unfinished,
+// if a conflict shows that the leader belongs in another queue.
 func (g *group) run() {
 	j := g.leader
 	if j.overlaps {
 		g.runMerged()
 		return
 	}
+
+	// A blind write can skip the read. That pays off only when no other job wants the same keys, because competing
+	// jobs are faster when they share a commit.
 	own := g.chains[0]
-	if j.blind != nil && len(own.jobs) == 1 && !j.server.queues.hasWaiting(own.queue) { // jobs for the same keys are faster as a group
+	if j.blind != nil && len(own.jobs) == 1 && !j.server.queues.hasWaiting(own.queue) {
 		j.blind.run(j)
 	}
+
 	if own.sharedKey != nil {
 		g.room = maxGroupKeys - len(j.keys)
 	}
+
 	for conflicts := 0; !j.isDone; {
 		err := g.attempt(g.room > 0 || j.needsTurn(conflicts))
 		kind := request.KindOf(err)
@@ -76,7 +81,9 @@ func (g *group) run() {
 		case errors.Is(err, errConflict):
 			conflicts++
 		case g.otherKeys > 0:
-			g.room = g.otherKeys / 4 // their values may be too large, or one of their partitions has rejected the write
+			// The other keys may be the cause: their values may be too large, or one of their partitions may have
+			// rejected the write.
+			g.room = g.otherKeys / 4
 		case len(g.members) > 1 && (kind == request.KindDiskFull || errors.Is(err, errTooLarge)):
 			g.isAlone = true // another job may have caused the error
 		default:
@@ -92,6 +99,7 @@ func (g *group) attempt(needsTurn bool) error {
 	j := g.leader
 	_, own := newCopies(j.keys)
 	g.addCopies(own)
+
 	defer j.cancelTurn()
 	if needsTurn {
 		if err := j.takeTurn(own); err != nil {
@@ -101,6 +109,7 @@ func (g *group) attempt(needsTurn bool) error {
 	if !g.isAlone {
 		g.gather()
 	}
+
 	if err := j.load(j.readable(g.copies)); err != nil {
 		return err
 	}
@@ -120,14 +129,15 @@ func (g *group) addCopies(values []*value) {
 	}
 }
 
-// gather takes waiting chains, and adds their keys to the turn. It must come before the read: if nothing is written, the
-// jobs take effect at the read.
+// gather takes waiting chains from the queue, and adds their keys to the turn. It must precede the read, because the
+// jobs take effect at the read if nothing is written.
 func (g *group) gather() {
 	j := g.leader
 	own := g.chains[0]
 	mayJoin := own.admission()
 	wanted := map[string]*value{}
 	isKnown := func(key []byte) bool { return g.byKey[string(key)] != nil || wanted[string(key)] != nil }
+
 	taken := j.server.queues.take(own.queue, func(c *chain) bool {
 		if !mayJoin(c) {
 			return false
@@ -135,6 +145,7 @@ func (g *group) gather() {
 		if c.keys == own.keys {
 			return true
 		}
+
 		_, missing := newCopies(slices.DeleteFunc(slices.Clone(c.jobs[0].keys), isKnown))
 		if len(wanted)+len(missing) > g.room || !j.server.requests.MayTryTurn(c.jobs[0].keys) {
 			return false
@@ -144,6 +155,7 @@ func (g *group) gather() {
 		}
 		return true
 	})
+
 	g.chains = append(g.chains, taken...)
 	if len(wanted) > 0 {
 		g.otherKeys = len(wanted)
@@ -151,18 +163,20 @@ func (g *group) gather() {
 	}
 }
 
-// evaluateAll runs jobs until the group is full. It leaves out the chains with a key that is not in the turn. It returns
-// only an error of the leader.
+// evaluateAll runs jobs until the group is full, skipping chains with a key outside the turn. Only the leader's error
+// is returned.
 func (g *group) evaluateAll() error {
 	began := time.Now()
 	if err := g.evaluate(g.leader, g.leader.ownTime(), valid); err != nil || g.isAlone {
 		return err
 	}
+
 	held := 0
 	for _, c := range g.chains {
 		if g.lacksCopies(c.jobs[0]) {
 			continue
 		}
+
 		previous := valid
 		for _, j := range c.jobs {
 			if j == g.leader {
@@ -175,6 +189,7 @@ func (g *group) evaluateAll() error {
 			if held >= maxGroupBytes || time.Since(began) >= maxGroupTime {
 				return nil
 			}
+
 			if g.evaluate(j, g.leader.followerTime(), previous) != nil {
 				j.reset()
 				return nil
@@ -190,8 +205,8 @@ func (g *group) lacksCopies(j *job) bool {
 	return slices.ContainsFunc(j.keys, func(key []byte) bool { return g.byKey[string(key)] == nil })
 }
 
-// evaluate runs a job on copies of the copies, and keeps its changes unless it fails or breaks the lock order.
-// previous is the validity of the job before it in its chain.
+// evaluate runs a job on private copies, and merges its changes into the group's copies unless it fails or breaks the
+// lock order. previous is the validity of the preceding job in its chain.
 func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
 	values, private := newCopies(j.keys)
 	for _, v := range private {
@@ -202,6 +217,7 @@ func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
 		v.hasNewData = false
 		v.hasNewTTL = false
 	}
+
 	if err := j.evaluate(values, limit); err != nil {
 		return err
 	}
@@ -223,12 +239,14 @@ func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
 	return nil
 }
 
+// commit writes back the changed copies. It returns errConflict if a key has changed since it was read.
 func (g *group) commit() error {
 	j := g.leader
 	t := writeBack(g.copies)
 	if len(t.Then) == 0 {
 		return nil
 	}
+
 	// If one job sets a missing key and the next one deletes it, WAIT must still count a write.
 	op, err := operationFor(t, j.hidesAbsence || len(g.members) > 1)
 	if err != nil {
@@ -237,25 +255,29 @@ func (g *group) commit() error {
 	if j.turn != nil {
 		op.Turn = replica.Turn{ID: j.turn.id, Step: replica.EndTurn}
 	}
+
 	g.isWriting = true
 	result, err := j.resultOf(&op, j.do(op))
 	g.isWriting = err == nil && result.FailedCheck == transaction.NoFailedCheck
 	if err != nil {
 		return err
 	}
+
 	j.turn = nil
 	if result.FailedCheck != transaction.NoFailedCheck {
 		j.server.conflicts.note(t.Checks[result.FailedCheck].Key, j.server.backend.Now())
 		return errConflict
 	}
+
+	// Keep the shared key marked as contended, because the jobs would have conflicted without their common queue.
 	shared := g.byKey[string(g.chains[0].sharedKey)]
-	if g.otherKeys > 0 && shared != nil && shared.isChanged() { // without their queue, the jobs would have conflicted
+	if g.otherKeys > 0 && shared != nil && shared.isChanged() {
 		j.server.conflicts.note(shared.key, j.server.backend.Now())
 	}
 	return nil
 }
 
-// endMembers ends the jobs that have run. err is nil, or says that the outcome of the write is unknown.
+// endMembers ends the jobs that have run. err is either nil or an unknown outcome of the write.
 func (g *group) endMembers(err error) {
 	g.isWriting = false
 	written := g.leader.written
@@ -279,6 +301,7 @@ func (g *group) abandon() {
 	if g.isWriting {
 		g.endMembers(request.ErrOutcomeUnknown)
 	}
+
 	for _, m := range append(g.members, member{job: g.leader}) {
 		if !m.isDone {
 			m.reset()

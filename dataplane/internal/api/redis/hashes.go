@@ -17,18 +17,21 @@ func hashCommands() []*command {
 	return []*command{
 		forKeys("hget", 3, reads, oneKey, fieldValue.planOne(t), "Returns the value of a field."),
 		forKeys("hmget", -3, reads, oneKey, fieldValue.planMany(t), "Returns the values of fields."),
-		forKeys("hgetall", 2, reads, oneKey, planAll(t, nameColumn|valueColumn, resp.Map), "Returns all fields and values."),
+		forKeys("hgetall", 2, reads, oneKey, planAll(t, nameColumn|valueColumn, resp.Map),
+			"Returns all fields and values."),
 		forKeys("hkeys", 2, reads, oneKey, planAll(t, nameColumn, resp.Array), "Returns all fields."),
 		forKeys("hvals", 2, reads, oneKey, planAll(t, valueColumn, resp.Array), "Returns all values."),
 		forKeys("hlen", 2, reads, oneKey, planLen(t), "Returns the number of fields."),
 		forKeys("hexists", 3, reads, oneKey, isMember.planOne(t), "Returns whether a field exists."),
 		forKeys("hstrlen", 3, reads, oneKey, fieldLength.planOne(t), "Returns the length of a field's value."),
-		forKeys("hscan", -3, reads, oneKey, planScan(t, nameColumn|valueColumn), "Returns the fields that match a pattern, in one page."),
+		forKeys("hscan", -3, reads, oneKey, planScan(t, nameColumn|valueColumn),
+			"Returns the fields that match a pattern, in one page."),
 		forKeys("hrandfield", -2, reads, oneKey, planRandom(t, "withvalues", valueColumn), "Returns random fields."),
 		forKeys("hset", -4, writes, oneKey, planHSet, "Sets the values of fields."),
 		forKeys("hmset", -4, writes, oneKey, planHSet, "Sets the values of fields."),
 		forKeys("hsetnx", 4, writes|acquires, oneKey, planHSetNX, "Sets a field if it does not exist."),
-		forKeys("hsetex", -6, writes, oneKey, planHSetEx, "Sets the values of fields if conditions hold. Fields cannot expire."),
+		forKeys("hsetex", -6, writes, oneKey, planHSetEx,
+			"Sets the values of fields if conditions hold. Fields cannot expire."),
 		forKeys("hgetex", -5, writes, oneKey, planHGetEx, "Returns the values of fields. Fields cannot expire."),
 		forKeys("hdel", -3, writes|releases, oneKey, planRemove(t), "Deletes fields."),
 		forKeys("hgetdel", -5, writes|releases, oneKey, planHGetDel, "Deletes fields, and returns their values."),
@@ -38,8 +41,14 @@ func hashCommands() []*command {
 }
 
 var (
-	fieldValue  = lookup{func(h *collection.Collection, i int) resp.Reply { return copyOf(h.Value(i)) }, resp.Null}
-	fieldLength = lookup{func(h *collection.Collection, i int) resp.Reply { return resp.Int(len(h.Value(i))) }, resp.Int(0)}
+	fieldValue = lookup{
+		found:   func(h *collection.Collection, i int) resp.Reply { return copyOf(h.Value(i)) },
+		missing: resp.Null,
+	}
+	fieldLength = lookup{
+		found:   func(h *collection.Collection, i int) resp.Reply { return resp.Int(len(h.Value(i))) },
+		missing: resp.Int(0),
+	}
 )
 
 // setFields sets alternating fields and values, and returns how many fields are new.
@@ -56,6 +65,7 @@ func planHSet(r invocation) (plan, error) {
 	if len(r.args)%2 == 1 {
 		return plan{}, wrongArity(r.name)
 	}
+
 	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		added := setFields(h, r.args[2:])
 		if r.name == "hmset" {
@@ -77,14 +87,19 @@ func planHSetNX(r invocation) (plan, error) {
 
 const errFieldCount replyError = "ERR numfields should be greater than 0 and match the provided number of fields"
 
-// countedFields returns the arguments after their number. Each field has width arguments.
+// countedFields checks the number of fields in args[0], and returns the remaining arguments, of which each field takes
+// width.
 func countedFields(args [][]byte, width int) ([][]byte, error) {
 	count, err := parseInt(args[0])
-	fields := args[1:]
-	if err == nil && (count == 0 || len(fields)%width != 0 || count != int64(len(fields)/width)) {
-		err = errFieldCount
+	if err != nil {
+		return nil, err
 	}
-	return fields, err
+
+	fields := args[1:]
+	if count == 0 || len(fields)%width != 0 || count != int64(len(fields)/width) {
+		return nil, errFieldCount
+	}
+	return fields, nil
 }
 
 // parseFieldOptions parses HGETEX and HSETEX. It returns which of the known options precede FIELDS, and the fields.
@@ -93,6 +108,7 @@ func parseFieldOptions(args [][]byte, known string, width int) (has map[string]b
 	if at < 0 {
 		return nil, nil, errFieldCount
 	}
+
 	has = map[string]bool{}
 	for i, arg := range args[:at] {
 		option := string(appendLower(nil, arg))
@@ -104,46 +120,72 @@ func parseFieldOptions(args [][]byte, known string, width int) (has map[string]b
 		}
 		has[option] = true
 	}
-	if (has["nx"] && has["xx"]) || (has["fnx"] && has["fxx"]) {
+	if has["nx"] && has["xx"] {
 		return nil, nil, errSyntax
 	}
+	if has["fnx"] && has["fxx"] {
+		return nil, nil, errSyntax
+	}
+
 	fields, err = countedFields(args[at+1:], width)
 	return has, fields, err
 }
 
+// meetsExistence reports whether a key or a field satisfies a pair of options such as NX and XX.
+func meetsExistence(exists, mustBeAbsent, mustExist bool) bool {
+	if exists {
+		return !mustBeAbsent
+	}
+	return !mustExist
+}
+
 func planHSetEx(r invocation) (plan, error) {
 	has, pairs, err := parseFieldOptions(r.args[2:], "nx xx fnx fxx keepttl", 2)
+	if err != nil {
+		return plan{}, err
+	}
+
 	p := r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
-		if (has["nx"] && h.Len() > 0) || (has["xx"] && h.Len() == 0) {
+		if !meetsExistence(h.Len() > 0, has["nx"], has["xx"]) {
 			return resp.Int(0)
 		}
 		for pair := range slices.Chunk(pairs, 2) {
-			if _, exists := h.Find(pair[0]); (has["fnx"] && exists) || (has["fxx"] && !exists) {
+			if _, exists := h.Find(pair[0]); !meetsExistence(exists, has["fnx"], has["fxx"]) {
 				return resp.Int(0)
 			}
 		}
+
 		setFields(h, pairs)
 		return resp.Int(1)
 	})
+
 	if has["nx"] || has["fnx"] {
 		p.order |= acquires
 	}
 	if has["xx"] || has["fxx"] {
 		p.order |= locking
 	}
-	return p, err
+	return p, nil
 }
 
 func planHGetEx(r invocation) (plan, error) {
 	_, fields, err := parseFieldOptions(r.args[2:], "persist", 1)
+	if err != nil {
+		return plan{}, err
+	}
+
 	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		return resp.Array(fieldValue.each(h, fields)...)
-	}).ordered(observes), err
+	}).ordered(observes), nil
 }
 
 // planHGetDel ignores the word FIELDS, as Valkey does.
 func planHGetDel(r invocation) (plan, error) {
 	fields, err := countedFields(r.args[3:], 1)
+	if err != nil {
+		return plan{}, err
+	}
+
 	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		items := make([]resp.Reply, len(fields))
 		isDeleted := map[int]bool{}
@@ -155,7 +197,7 @@ func planHGetDel(r invocation) (plan, error) {
 		}
 		h.DeleteAt(slices.Collect(maps.Keys(isDeleted))...)
 		return resp.Array(items...)
-	}), err
+	}), nil
 }
 
 // numberIn returns the value of a field, or "0" if the hash lacks the field.
@@ -168,6 +210,10 @@ func numberIn(h *collection.Collection, field []byte) []byte {
 
 func planHIncrBy(r invocation) (plan, error) {
 	delta, err := parseInt(r.args[3])
+	if err != nil {
+		return plan{}, err
+	}
+
 	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		old, ok := resp.ParseInt(numberIn(h, r.args[2]))
 		switch {
@@ -176,13 +222,18 @@ func planHIncrBy(r invocation) (plan, error) {
 		case overflows(old, delta):
 			return errOverflow.reply()
 		}
+
 		h.SetField(r.args[2], strconv.AppendInt(nil, old+delta, 10))
 		return resp.Int(old + delta)
-	}), err
+	}), nil
 }
 
+// overflows reports whether a+b is outside the range of an int64.
 func overflows(a, b int64) bool {
-	return (b > 0 && a > math.MaxInt64-b) || (b < 0 && a < math.MinInt64-b)
+	if b > 0 {
+		return a > math.MaxInt64-b
+	}
+	return a < math.MinInt64-b
 }
 
 func planHIncrByFloat(r invocation) (plan, error) {
@@ -193,6 +244,7 @@ func planHIncrByFloat(r invocation) (plan, error) {
 	if delta.IsInf() {
 		return plan{}, replyError("ERR value is NaN or Infinity")
 	}
+
 	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		old, ok := parseFloat(numberIn(h, r.args[2]))
 		if !ok {

@@ -16,17 +16,18 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// redisVersion is the version of Redis whose replies the server gives. Clients choose their commands by it.
+// redisVersion is the version of Redis that the server imitates. Clients choose their commands by it.
 const redisVersion = "7.2.0"
 
 func replyOK(*conn, [][]byte) resp.Reply { return resp.OK }
 
-// ping fails while the node can serve no key, because load balancers use it as their health check. A node that shuts
-// down still serves, and a failed PING would make connection pools fail their commands.
+// ping fails while the node can serve no key, because load balancers use it as their health check. It succeeds during a
+// shutdown, when the node still serves and a failed PING would make connection pools fail their commands.
 func ping(c *conn, args [][]byte) resp.Reply {
 	if len(args) > 2 {
 		return wrongArity("ping").reply()
 	}
+
 	backend := c.server.backend
 	if backend.Fenced() != nil || backend.Isolated() != nil {
 		c.stopReading() // a load balancer sends the next connection to another node
@@ -35,6 +36,7 @@ func ping(c *conn, args [][]byte) resp.Reply {
 	if m := backend.Map(); m == nil || !m.Placed() {
 		return resp.Error("LOADING this node has no partitions yet; /readyz has the reason")
 	}
+
 	if len(args) == 2 {
 		return resp.Bytes(args[1])
 	}
@@ -51,7 +53,7 @@ func timeReply(now time.Time) resp.Reply {
 	return resp.Array(resp.Text(strconv.FormatInt(now.Unix(), 10)), resp.Text(strconv.Itoa(now.Nanosecond()/1000)))
 }
 
-// functionFlush has nothing to delete. Test suites begin with it.
+// functionFlush does nothing, because there are no functions. It exists for the test suites that begin with it.
 func functionFlush(_ *conn, args [][]byte) resp.Reply {
 	if !isFlushMode(args[2:]) {
 		return resp.Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
@@ -76,51 +78,79 @@ func fields(pairs ...any) string {
 	return text.String()
 }
 
-// info is INFO. It counts the keys only if that section or all are named: clients send INFO on each connection,
-// and a count waits for all partitions.
+// info implements INFO. It counts the keys only when asked for that section or for all, because clients send INFO on
+// every new connection and a count waits for all partitions.
 func (c *conn) info(args [][]byte) resp.Reply {
-	s := c.server
 	isNamed := func(names ...string) bool {
 		return slices.ContainsFunc(args[1:], func(arg []byte) bool {
 			return slices.ContainsFunc(names, func(name string) bool { return is(arg, strings.ToLower(name)) })
 		})
 	}
-	_, port, _ := net.SplitHostPort(c.socket.LocalAddr().String()) // only a network in memory has no port
-	loading := 0
-	if m := s.backend.Map(); m == nil || !m.Placed() {
-		loading = 1
-	}
-	ready := 0
-	if s.backend.Ready() == nil {
-		ready = 1
-	}
-	clusterEnabled := 0
-	if c.port == ClusterPort {
-		clusterEnabled = 1
-	}
+
 	var sections []string
-	for _, section := range [][2]string{
-		{"Server", fields("redis_version", redisVersion, "server_name", "holdfast", "holdfast_version", s.version, "holdfast_node", s.backend.Self(), "redis_mode", c.mode(),
-			"arch_bits", strconv.IntSize, "tcp_port", port, "uptime_in_seconds", int(time.Since(s.startedAt).Seconds()), "holdfast_ready", ready)},
-		{"Clients", fields("connected_clients", s.connCount(), "maxclients", s.requests.ConnLimiter.Limit(), "blocked_clients", 0)},
-		{"Memory", fields("used_memory", heapBytes(), "maxmemory", 0, "maxmemory_policy", "noeviction")},
-		{"Persistence", fields("loading", loading, "aof_enabled", 1)},
-		{"Stats", fields("total_connections_received", s.acceptedCount(), "total_commands_processed", s.received.Load(), "evicted_keys", 0)},
-		{"Replication", fields("role", "master")},
-		{"Cluster", fields("cluster_enabled", clusterEnabled)},
-	} {
-		if len(args) == 1 || isNamed(section[0], "all", "default", "everything") {
-			sections = append(sections, "# "+section[0]+"\r\n"+section[1])
+	for _, section := range c.infoSections() {
+		if len(args) == 1 || isNamed(section.name, "all", "default", "everything") {
+			sections = append(sections, "# "+section.name+"\r\n"+section.text)
 		}
 	}
+
 	if isNamed("keyspace", "all", "everything") {
-		if section, err := c.keyspaceSection(); err == nil {
+		// If the count fails, still return the other sections, which an exporter needs most during an outage.
+		section, err := c.keyspaceSection()
+		switch {
+		case err == nil:
 			sections = append(sections, section)
-		} else if isNamed("keyspace") { // an exporter needs the other sections most while a partition is unavailable
+		case isNamed("keyspace"):
 			return c.errorReply(err, severalSlots)
 		}
 	}
 	return resp.Verbatim(strings.Join(sections, "\r\n"))
+}
+
+// namedText is a section of INFO, or a parameter of CONFIG GET.
+type namedText struct{ name, text string }
+
+// infoSections returns the sections of INFO that the node can fill in by itself.
+func (c *conn) infoSections() []namedText {
+	s := c.server
+	_, port, _ := net.SplitHostPort(c.socket.LocalAddr().String()) // only an in-memory network lacks a port
+	m := s.backend.Map()
+	isLoading := m == nil || !m.Placed()
+
+	return []namedText{
+		{"Server", fields(
+			"redis_version", redisVersion,
+			"server_name", "holdfast",
+			"holdfast_version", s.version,
+			"holdfast_node", s.backend.Self(),
+			"redis_mode", c.mode(),
+			"arch_bits", strconv.IntSize,
+			"tcp_port", port,
+			"uptime_in_seconds", int(time.Since(s.startedAt).Seconds()),
+			"holdfast_ready", oneIf(s.backend.Ready() == nil),
+		)},
+		{"Clients", fields(
+			"connected_clients", s.connCount(),
+			"maxclients", s.requests.ConnLimiter.Limit(),
+			"blocked_clients", 0,
+		)},
+		{"Memory", fields("used_memory", heapBytes(), "maxmemory", 0, "maxmemory_policy", "noeviction")},
+		{"Persistence", fields("loading", oneIf(isLoading), "aof_enabled", 1)},
+		{"Stats", fields(
+			"total_connections_received", s.acceptedCount(),
+			"total_commands_processed", s.received.Load(),
+			"evicted_keys", 0,
+		)},
+		{"Replication", fields("role", "master")},
+		{"Cluster", fields("cluster_enabled", oneIf(c.port == ClusterPort))},
+	}
+}
+
+func oneIf(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
 }
 
 // keyspaceSection counts the keys of the databases that the caller may list. It omits avg_ttl, which Holdfast
@@ -141,7 +171,12 @@ func (c *conn) keyspaceSection() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	keys, expiring, failure := k.call.Count(k.partitions, true)
+	if failure != nil {
+		return "", failure
+	}
+
 	section := "# Keyspace\r\n"
 	for db := range isHidden {
 		switch {
@@ -152,12 +187,14 @@ func (c *conn) keyspaceSection() (string, error) {
 			section += fmt.Sprintf("db%d:keys=%d,expires=%d\r\n", db, keys[db], expiring[db])
 		}
 	}
-	return section, failed(failure)
+	return section, nil
 }
 
 // databaseCount returns how many databases the connection can select.
 func (c *conn) databaseCount() int {
-	if m := c.server.backend.Map(); c.port == ClusterPort || (m != nil && m.Placed() && !hasDatabases(m)) {
+	m := c.server.backend.Map()
+	isOldCluster := m != nil && m.Placed() && !hasDatabases(m)
+	if c.port == ClusterPort || isOldCluster {
 		return 1
 	}
 	return database.Count
@@ -181,14 +218,27 @@ func (c *conn) configGet(args [][]byte) resp.Reply {
 	if c.port == ClusterPort {
 		clusterEnabled = "yes"
 	}
+
+	parameters := []namedText{
+		{"appendfsync", "always"},
+		{"appendonly", "yes"},
+		{"cluster-enabled", clusterEnabled},
+		{"cluster-require-full-coverage", "no"},
+		{"databases", strconv.Itoa(c.databaseCount())},
+		{"maxclients", strconv.Itoa(c.server.requests.ConnLimiter.Limit())},
+		{"maxmemory", "0"},
+		{"maxmemory-policy", "noeviction"},
+		{"notify-keyspace-events", ""},
+		{"proto-max-bulk-len", strconv.FormatInt(c.server.requests.Limits.MaxValueBytes, 10)},
+		{"save", ""},
+		{"timeout", "0"},
+	}
+
 	var items []resp.Reply
-	for _, parameter := range [][2]string{
-		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", clusterEnabled}, {"cluster-require-full-coverage", "no"}, {"databases", strconv.Itoa(c.databaseCount())},
-		{"maxclients", strconv.Itoa(c.server.requests.ConnLimiter.Limit())}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"}, {"notify-keyspace-events", ""},
-		{"proto-max-bulk-len", strconv.FormatInt(c.server.requests.Limits.MaxValueBytes, 10)}, {"save", ""}, {"timeout", "0"},
-	} {
-		if slices.ContainsFunc(args[2:], func(pattern []byte) bool { return matches(bytes.ToLower(pattern), []byte(parameter[0])) }) {
-			items = append(items, resp.Text(parameter[0]), resp.Text(parameter[1]))
+	for _, parameter := range parameters {
+		selects := func(pattern []byte) bool { return matches(bytes.ToLower(pattern), []byte(parameter.name)) }
+		if slices.ContainsFunc(args[2:], selects) {
+			items = append(items, resp.Text(parameter.name), resp.Text(parameter.text))
 		}
 	}
 	return resp.Map(items...)

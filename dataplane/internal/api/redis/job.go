@@ -14,9 +14,9 @@ import (
 const (
 	// maxOperations is how many operations of one command run at a time.
 	maxOperations = 1000
-	// maxBundle is how many keys of a split command may share an operation. Each cluster version allows that many.
+	// maxBundle is how many keys of a split command may share an operation. Every cluster version allows that many.
 	maxBundle = transaction.MaxKeysBeforeVersion3
-	// maxBundledKeys is how many keys the bundles have that run at a time. They fit into the smallest inbox.
+	// maxBundledKeys limits the keys of all bundles that run at a time, so that they fit into the smallest inbox.
 	maxBundledKeys = 8 << 10
 )
 
@@ -26,7 +26,7 @@ type job struct {
 	slot      int
 	isWatched bool            // the job is an EXEC after WATCH
 	isSplit   bool            // each key is read or written separately
-	overlaps  bool            // the job is an MSET that has a key of another one: see mergeQueue
+	overlaps  bool            // the job is an MSET that shares a key with another one: see mergeQueue
 	blind     *blindWrite     // set if the job is an EXEC that needs no copies
 	writeOnly map[string]bool // the job must not read these keys: see write_only.go
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
@@ -36,7 +36,7 @@ type job struct {
 	wave     int  // 0 for a command without keys
 	chain    int  // the index in the pipeline of the first job of the chain
 	next     int  // the index in the pipeline of the next job of the chain, or 0
-	behind   int  // the previous job of the chain is this many jobs earlier, or 0
+	behind   int  // the distance back to the previous job of the chain, or 0
 	hasStack bool // the pipeline has reserved memory for a goroutine
 	isLate   bool // the job had to wait for an earlier one when it was added
 	speculation
@@ -112,7 +112,7 @@ func (j *job) run(followers []*job) {
 		j.end(err)
 	case j.isMSetAcrossSlots():
 		j.runMSetAcrossSlots()
-	default: // onlyOperation has rejected it
+	default: // onlyOperation has found the write too large
 		j.end(errTooLarge)
 	}
 }
@@ -120,16 +120,18 @@ func (j *job) run(followers []*job) {
 // isModifying reports whether the job is a function that may change its copies.
 func (j *job) isModifying() bool { return j.write == nil && !j.isRead() }
 
-// canLead reports whether later jobs for the same keys should share this job's commit. That costs a write an extra
-// read, so the first write of a key in a pipeline runs alone. The old values of several keys might be too large.
+// canLead reports whether later jobs for the same keys should share this job's commit. Leading costs a plain write an
+// extra read, so the first write of a key in a pipeline runs alone. So does a write of several keys, whose old values
+// might be too large to read.
 func (j *job) canLead() bool {
 	if j.writeOnly != nil {
 		return false
 	}
-	return j.isModifying() || (j.write != nil && len(j.keys) == 1 && j.isLate)
+	isSingleWrite := j.write != nil && len(j.keys) == 1
+	return j.isModifying() || (isSingleWrite && j.isLate)
 }
 
-// end ends a job that has its reply, or has failed.
+// end marks the job as done, either with the reply that is already set or with an error.
 func (j *job) end(err error) {
 	j.err = err
 	j.isDone = true
@@ -149,35 +151,26 @@ func (j *job) reset() {
 func (j *job) writeEach() (resp.Reply, error) {
 	writes := j.write.Then
 	size := 1
-	if len(writes) > maxOperations && writes[0].Action == transaction.Delete { // an entry for each key would miss the timeout
+	if len(writes) > maxOperations && writes[0].Action == transaction.Delete {
+		// One log entry per key would take longer than the timeout.
 		size = maxBundle
 	}
-	all := transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: make([]transaction.OperationResult, len(writes))}
+
+	all := transaction.Result{
+		FailedCheck: transaction.NoFailedCheck,
+		Operations:  make([]transaction.OperationResult, len(writes)),
+	}
 	for rest := j.bundle(writes, size); len(rest) > 0; {
 		bundles := firstRound(rest)
 		rest = rest[len(bundles):]
-		ops := make([]replica.Operation, len(bundles))
-		results := make([]request.Result, len(bundles))
-		for i, b := range bundles {
-			ops[i], _ = operationFor(b.of(writes), j.hidesAbsence) // one write, or a bundle of deletes, is never too large
-		}
-		j.call.Do(ops, results)
-		var failure error
-		for i := range ops {
-			result, err := j.resultOf(&ops[i], &results[i])
-			for n, r := range result.Operations {
-				all.Operations[bundles[i][n]] = r
+		if err := j.writeBundles(bundles, all.Operations); err != nil {
+			if j.written == notWritten {
+				return resp.Null, err
 			}
-			if err != nil {
-				failure = err
-			}
-		}
-		if failure != nil && j.written != notWritten {
 			j.written = inDoubt
 			return resp.Null, errPartial
-		} else if failure != nil {
-			return resp.Null, failure
 		}
+
 		if size > 1 { // a cache's clear() must not fail because of its size
 			j.call = j.call.Renewed()
 		}
@@ -185,7 +178,31 @@ func (j *job) writeEach() (resp.Reply, error) {
 	return j.replyTo(&all), nil
 }
 
-// bundle has the indexes of some operations whose keys are in one partition.
+// writeBundles sends bundles concurrently, and stores the result of each write at its index in out. If any bundles
+// fail, it returns the last error.
+func (j *job) writeBundles(bundles []bundle, out []transaction.OperationResult) (failure error) {
+	ops := make([]replica.Operation, len(bundles))
+	results := make([]request.Result, len(bundles))
+	for i, b := range bundles {
+		// Neither a single write nor a bundle of deletes can be too large.
+		ops[i], _ = operationFor(b.of(j.write.Then), j.hidesAbsence)
+	}
+	j.call.Do(ops, results)
+
+	for i := range ops {
+		result, err := j.resultOf(&ops[i], &results[i])
+		if err != nil {
+			failure = err
+			continue
+		}
+		for n, r := range result.Operations {
+			out[bundles[i][n]] = r
+		}
+	}
+	return failure
+}
+
+// A bundle lists the indexes of operations whose keys are in the same partition.
 type bundle []int
 
 func (b bundle) of(ops []transaction.Op) *transaction.Transaction {
@@ -196,7 +213,7 @@ func (b bundle) of(ops []transaction.Op) *transaction.Transaction {
 	return t
 }
 
-// firstRound returns the bundles from the front that run at the same time.
+// firstRound returns as many of the first bundles as may run at the same time.
 func firstRound(bundles []bundle) []bundle {
 	keys := 0
 	for i, b := range bundles {
@@ -208,13 +225,14 @@ func firstRound(bundles []bundle) []bundle {
 	return bundles
 }
 
-// bundle divides operations into bundles of at most a size. Without a map, it bundles only keys of one slot.
+// bundle divides operations into bundles of up to size. Without a map, only keys of the same slot share a bundle.
 func (j *job) bundle(ops []transaction.Op, size int) (bundles []bundle) {
 	partitions := partition.Slots
 	if m := j.server.backend.Map(); m != nil && m.Placed() {
 		partitions = len(m.Partitions)
 	}
-	newest := map[partition.ID]int{} // the index in bundles
+
+	newest := map[partition.ID]int{} // the index of each partition's newest bundle
 	for i := range ops {
 		id := partition.Of(ops[i].Key, partitions)
 		at, ok := newest[id]
@@ -242,12 +260,14 @@ func (j *job) evaluate(values []*value, limit timeLimit) error {
 	if err := j.memory.hold(j.growth+j.decodingBytes(values), limit); err != nil {
 		return err
 	}
+
 	var limits *jobLimits
 	if j.bind != nil {
 		limits = j.newLimits(limit)
 		defer limits.cache.release()
 		j.bind(limits)
 	}
+
 	j.reply = j.apply(values)
 	if limits != nil {
 		if limits.err != nil {
@@ -256,11 +276,12 @@ func (j *job) evaluate(values []*value, limit timeLimit) error {
 		j.shown = limits.order
 		limits.cache.flush()
 	}
+
 	encodeAll(values)
 	return j.memory.holdReply(j.reply.Weight(), limit)
 }
 
-// jobLimits is what a job lends to its scripts, and to its transaction.
+// jobLimits gives scripts and transactions access to the time and the memory of their job.
 type jobLimits struct {
 	server    *Server
 	timeLeft  func() time.Duration
@@ -271,7 +292,8 @@ type jobLimits struct {
 	cache     decodedCache
 }
 
-// newLimits returns limits that give up their cache before they wait for memory, or they might wait for themselves.
+// newLimits returns the job's limits. They flush their cache before waiting for memory, because the job might otherwise
+// wait for itself.
 func (j *job) newLimits(limit timeLimit) *jobLimits {
 	l := &jobLimits{server: j.server, timeLeft: limit.left, cache: decodedCache{server: j.server}}
 	l.hold = func(bytes int) error {
@@ -285,6 +307,7 @@ func (j *job) newLimits(limit timeLimit) *jobLimits {
 	return l
 }
 
+// do runs a single operation.
 func (j *job) do(op replica.Operation) *request.Result {
 	results := make([]request.Result, 1)
 	j.call.Do([]replica.Operation{op}, results)
@@ -295,11 +318,20 @@ func (j *job) do(op replica.Operation) *request.Result {
 // With logsDelete, the deletion of a missing key is logged too.
 func operationFor(t *transaction.Transaction, logsDelete bool) (replica.Operation, error) {
 	w := &t.Then[0]
-	op := replica.Operation{Action: plainActions[w.Action], Key: w.Key, Value: w.Value, Format: w.Format, TTL: w.TTL, KeepTTL: w.KeepTTL}
-	isPlain := op.Action != 0 && len(t.Then) == 1 && len(t.Checks) <= 1 && (!logsDelete || op.Action != replica.Delete)
+	op := replica.Operation{
+		Action:  plainActions[w.Action],
+		Key:     w.Key,
+		Value:   w.Value,
+		Format:  w.Format,
+		TTL:     w.TTL,
+		KeepTTL: w.KeepTTL,
+	}
+
+	needsTransaction := op.Action == 0 || (logsDelete && op.Action == replica.Delete)
+	isPlain := !needsTransaction && len(t.Then) == 1 && len(t.Checks) <= 1
 	if isPlain && len(t.Checks) == 1 {
 		c := &t.Checks[0]
-		isPlain = bytes.Equal(c.Key, w.Key) // a write-only key has no check
+		isPlain = bytes.Equal(c.Key, w.Key) // the keys can differ, because a write-only key is never checked
 		switch c.Condition {
 		case transaction.Absent:
 			op.Condition.IfNoneMatchAny = true
@@ -314,6 +346,7 @@ func operationFor(t *transaction.Transaction, logsDelete bool) (replica.Operatio
 	if isPlain {
 		return op, nil
 	}
+
 	if t.IsTooLarge() {
 		return op, errTooLarge
 	}
@@ -324,18 +357,27 @@ func transactOperation(t *transaction.Transaction) replica.Operation {
 	return replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}
 }
 
-// plainActions has the actions that need no transaction.
-var plainActions = [...]replica.Action{transaction.Put: replica.Put, transaction.Delete: replica.Delete, transaction.Touch: replica.Touch, transaction.Increment: 0}
+// plainActions maps the actions of a transaction to plain operations, or to 0 if there is none.
+var plainActions = [...]replica.Action{
+	transaction.Put:       replica.Put,
+	transaction.Delete:    replica.Delete,
+	transaction.Touch:     replica.Touch,
+	transaction.Increment: 0,
+}
 
-// resultOf returns the result of an operation in the form of a transaction's, and notes a write.
+// resultOf converts the result of any operation into that of a transaction. It also updates j.written, which tracks the
+// least durable of the job's writes.
 func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Result, error) {
 	response := &r.Response
 	d := durability(1 + response.Replicas)
-	if r.Failure != nil && r.Failure.Kind == request.KindOutcomeUnknown {
+	hasWritten := response.Outcome == replica.Done && response.Result.Sequence != 0
+	switch {
+	case r.Failure != nil && r.Failure.Kind == request.KindOutcomeUnknown:
 		j.written = inDoubt
-	} else if response.Outcome == replica.Done && response.Result.Sequence != 0 && (j.written == notWritten || d < j.written) {
+	case hasWritten && (j.written == notWritten || d < j.written):
 		j.written = d
 	}
+
 	encoded := response.Value
 	switch {
 	case r.Failure != nil:
@@ -343,10 +385,12 @@ func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Re
 	case response.Outcome == replica.PreconditionFailed:
 		return transaction.Result{FailedCheck: 0}, nil
 	case op.Transaction == nil:
-		return transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: []transaction.OperationResult{{Existed: response.Result.Existed}}}, nil
+		operations := []transaction.OperationResult{{Existed: response.Result.Existed}}
+		return transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: operations}, nil
 	case response.Outcome == replica.Done:
 		encoded = []byte(response.Result.Details)
 	}
+
 	result, err := transaction.DecodeResult(encoded)
 	if err != nil {
 		return transaction.Result{}, errPartial

@@ -12,13 +12,13 @@ import (
 type jobMemory struct {
 	server      *Server
 	share       int                 // the job may hold this many bytes without a reservation
-	held        int                 // counts the bytes of its values
+	held        int                 // the size of the job's values
 	peak        int                 // the largest value of held
-	reservation *budget.Reservation // nil within the share
+	reservation *budget.Reservation // nil while the job stays within its share
 }
 
-// reserve makes room for more bytes of values, and for one copy of them. It does not count them: hold does, once the job
-// has them.
+// reserve makes room for more bytes of values, and for one copy of them. The bytes are not counted until the job
+// receives them and calls hold.
 func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
 	limits := &m.server.requests.Limits
 	needed := m.held + bytes
@@ -30,6 +30,7 @@ func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
 	case m.reservation == nil:
 		m.reservation = m.server.requests.ResponseMemory.NewReservation()
 	}
+
 	if m.reservation.TryGrow(2*needed) || (limit.mayWait && m.reservation.Grow(m.server.ctx, 2*needed, limit.left())) {
 		return nil
 	}
@@ -58,8 +59,8 @@ func (m *jobMemory) hold(bytes int, limit timeLimit) error {
 	return nil
 }
 
-// holdReply counts a reply of this size, which may have one value many times. The few bytes around a value do not
-// count: readers that have filled the budget would wait for each other.
+// holdReply counts a reply of the given size, which may contain the same value many times. The few bytes of framing
+// around a value are free, because readers that had filled the budget would otherwise wait for each other.
 func (m *jobMemory) holdReply(size int, limit timeLimit) error {
 	return m.hold(m.missingForReply(size), limit)
 }
@@ -85,21 +86,21 @@ func (m *jobMemory) release() {
 	m.held = 0
 }
 
-// timeLimit is the time for one step of a job. The job's own call never changes, also when a leader runs the job.
+// timeLimit is the time available for one step of a job. It lets a leader run a job without changing the job's call.
 type timeLimit struct {
 	call    *request.Call
-	kept    time.Duration // this much of the call's time is not for the step
+	kept    time.Duration // the part of the call's time that is kept for later steps
 	mayWait bool          // the step may wait for memory
 }
 
-// noWait gets only memory that is free.
+// noWait is the limit of a step that takes memory only if it is free.
 var noWait timeLimit
 
 // ownTime returns the limit of a job that runs for itself.
 func (j *job) ownTime() timeLimit { return timeLimit{call: &j.call, mayWait: true} }
 
-// followerTime returns the limit of a job that this one runs as its leader. Other jobs hold memory and wait for it, so
-// it waits for no memory, and leaves most of the time for their commit.
+// followerTime returns the limit for a follower in the group that j leads. Because the other jobs hold memory while
+// they wait for it, a follower never waits for memory, and leaves most of the time for the commit.
 func (j *job) followerTime() timeLimit {
 	return timeLimit{call: &j.call, kept: j.call.TimeLeft() * 3 / 4}
 }

@@ -17,11 +17,12 @@ func (c *conn) newJob(cmd *command, p plan, slot int) (j job, err error) {
 		j.isSplit = true
 	default:
 		err = c.admitKeys(p.keys)
-		if isUnsupported(err) { // a cache's clear() sends one DEL with all its keys
+		if isUnsupported(err) { // split rather than fail, because a cache's clear() sends one DEL with all its keys
 			j.isSplit = true
 			err = nil
 		}
 	}
+
 	if err == nil && j.isSplit {
 		err = c.reserveSplit(p.keys)
 	}
@@ -32,7 +33,7 @@ func (c *conn) hasAtomicMultiKey() bool {
 	return c.port == StandalonePort && c.server.limits.AtomicMultiKey
 }
 
-// admitMSet returns an error unless an MSET fits into one transaction. It may have several slots on either port.
+// admitMSet returns an error unless an MSET fits into one transaction. An MSET may span several slots on either port.
 // Until the cluster version is 3, the limits are lower, so an MSET beyond them is split as in 0.2.0.
 func (c *conn) admitMSet(j *job) error {
 	count := len(j.write.Then)
@@ -40,11 +41,14 @@ func (c *conn) admitMSet(j *job) error {
 	if count <= transaction.MaxKeysBeforeVersion3 && !isTooLarge {
 		return c.admitKeys(j.keys)
 	}
+
 	limit, err := c.maxKeys()
+	if err != nil {
+		return err
+	}
+
 	wasSplit := !c.hasAtomicMultiKey() && (j.slot == severalSlots || count > limit)
 	switch {
-	case err != nil:
-		return err
 	case limit < transaction.MaxKeys && wasSplit:
 		j.isSplit = true
 		return nil
@@ -54,7 +58,7 @@ func (c *conn) admitMSet(j *job) error {
 	return c.admitKeys(j.keys)
 }
 
-// admitAtomic is admitKeys for a command that the cluster port takes only for one slot.
+// admitAtomic is like admitKeys, for a command whose keys must share a slot on the cluster port.
 func (c *conn) admitAtomic(keys [][]byte, slot int) error {
 	if err := c.checkSlot(slot); err != nil {
 		return err
@@ -86,8 +90,8 @@ func (c *conn) reserveSplit(keys [][]byte) error {
 	return c.reserveKeys(keys, (min(len(keys), maxOperations)-1)*placeBytes)
 }
 
-// reserveKeys reserves some bytes for a command's operations, and more for the copies of its keys. The place of the job
-// covers a single key.
+// reserveKeys reserves the given bytes for a command's operations, plus room for copies of its keys. A single key is
+// already covered by the job's place in the pipeline.
 func (c *conn) reserveKeys(keys [][]byte, bytes int) error {
 	if len(keys) <= 1 {
 		return nil
@@ -107,19 +111,24 @@ func countDistinct(keys [][]byte, limit int) int {
 	return len(seen)
 }
 
-// checkKeyCount returns an error if a transaction may not have this many different keys.
+// checkKeyCount returns an error if count distinct keys are too many for a transaction.
 func (c *conn) checkKeyCount(count int) error {
 	if count <= transaction.MaxKeysBeforeVersion3 {
 		return nil
 	}
+
 	limit, err := c.maxKeys()
-	if err == nil && count > limit {
+	if err != nil {
+		return err
+	}
+	if count > limit {
 		return tooManyKeys(limit)
 	}
-	return err
+	return nil
 }
 
-// maxKeys returns the limit of the cluster version. A node without a map does not guess: it might split an MSET.
+// maxKeys returns how many keys the cluster version allows in a transaction. A node without a map waits for one,
+// because a wrong guess could split an MSET that should be atomic.
 func (c *conn) maxKeys() (int, error) {
 	call := c.server.requests.NewCall(c.server.ctx, c.client.addr, max(0, c.timeLeft()))
 	m, err := call.Map()
@@ -130,5 +139,6 @@ func (c *conn) maxKeys() (int, error) {
 }
 
 func tooManyKeys(limit int) error {
-	return overLimit("an atomic command or a transaction may have " + request.DescribeMaxKeys(limit) + "; nothing was applied")
+	return overLimit("an atomic command or a transaction may have " + request.DescribeMaxKeys(limit) +
+		"; nothing was applied")
 }

@@ -20,6 +20,7 @@ func planDel(r invocation) (plan, error) {
 		ops[i] = transaction.Op{Action: transaction.Delete, Key: v.key}
 		isHidden[i] = !r.mayRead(v.key)
 	}
+
 	p := writing(nil, ops, func(result *transaction.Result) resp.Reply {
 		deleted := 0
 		for i := range result.Operations {
@@ -33,7 +34,7 @@ func planDel(r invocation) (plan, error) {
 	return p, nil
 }
 
-// planExists parses EXISTS and TOUCH: Holdfast evicts nothing, so it has no time of last access.
+// planExists parses EXISTS and TOUCH. They are the same, because Holdfast never evicts keys and so keeps no access times.
 func planExists(invocation) (plan, error) {
 	return inspecting(func(values []*value) resp.Reply {
 		found := 0
@@ -65,6 +66,7 @@ func planMemoryUsage(r invocation) (plan, error) {
 			return plan{}, err
 		}
 	}
+
 	return inspecting(func(v []*value) resp.Reply {
 		if !v[0].exists {
 			return resp.Null
@@ -85,6 +87,7 @@ func planRename(r invocation) (plan, error) {
 		if to.exists && !mayReplace {
 			return resp.Int(0)
 		}
+
 		if from != to {
 			to.copyFrom(from)
 			from.remove()
@@ -96,17 +99,19 @@ func planRename(r invocation) (plan, error) {
 	}), nil
 }
 
-// timeUnit says how a command counts time.
+// timeUnit describes how a command counts time.
 type timeUnit struct {
 	milliseconds int64
 	isAbsolute   bool // the time counts from 1970, by the cluster time
 }
 
 var (
-	seconds, milliseconds = timeUnit{1000, false}, timeUnit{1, false}
-	unixSeconds           = timeUnit{1000, true}
-	unixMilliseconds      = timeUnit{1, true}
-	// timeUnits has the units of the options of SET.
+	seconds          = timeUnit{milliseconds: 1000}
+	milliseconds     = timeUnit{milliseconds: 1}
+	unixSeconds      = timeUnit{milliseconds: 1000, isAbsolute: true}
+	unixMilliseconds = timeUnit{milliseconds: 1, isAbsolute: true}
+
+	// timeUnits maps the options of SET to their units.
 	timeUnits = map[string]timeUnit{"ex": seconds, "px": milliseconds, "exat": unixSeconds, "pxat": unixMilliseconds}
 )
 
@@ -119,10 +124,12 @@ func (u timeUnit) parse(arg []byte, r *invocation) (time.Duration, error) {
 	if n > math.MaxInt64/u.milliseconds || n < math.MinInt64/u.milliseconds {
 		return 0, invalidExpiry(r.name)
 	}
+
 	n = max(0, n*u.milliseconds)
 	if u.isAbsolute {
 		n = max(0, n-r.clock.Now().UnixMilli())
 	}
+
 	if n > request.MaxTTL.Milliseconds() {
 		if !u.isAbsolute && n > math.MaxInt64-r.clock.Now().UnixMilli() {
 			return 0, invalidExpiry(r.name)
@@ -132,7 +139,7 @@ func (u timeUnit) parse(arg []byte, r *invocation) (time.Duration, error) {
 	return time.Duration(n) * time.Millisecond, nil
 }
 
-// parsePositive is parse for the commands that reject a number below 1.
+// parsePositive is like parse, but rejects a number below 1.
 func (u timeUnit) parsePositive(arg []byte, r *invocation) (time.Duration, error) {
 	if n, ok := resp.ParseInt(arg); ok && n <= 0 {
 		return 0, invalidExpiry(r.name)
@@ -144,6 +151,12 @@ func invalidExpiry(command string) replyError {
 	return replyError("ERR invalid expire time in '" + command + "' command")
 }
 
+// TTL and its relatives reply with these numbers when there is no expiry to report.
+const (
+	ttlOfPersistentKey = -1
+	ttlOfMissingKey    = -2
+)
+
 // planTTL parses the commands that return an expiry.
 func (u timeUnit) planTTL(r invocation) (plan, error) {
 	clock := r.clock
@@ -151,9 +164,9 @@ func (u timeUnit) planTTL(r invocation) (plan, error) {
 		n := v[0].ttl.Milliseconds()
 		switch {
 		case !v[0].exists:
-			return resp.Int(-2)
+			return resp.Int(ttlOfMissingKey)
 		case v[0].ttl == noTTL:
-			return resp.Int(-1)
+			return resp.Int(ttlOfPersistentKey)
 		case u.isAbsolute:
 			n += clock.Now().UnixMilli()
 		}
@@ -162,53 +175,86 @@ func (u timeUnit) planTTL(r invocation) (plan, error) {
 }
 
 // releasingTTL is the TTL below which EXPIRE counts as the release of a lock, because the key may expire before the
-// earlier writes commit. A longer TTL outlasts a failover. If all counted, pipelines of rate limiters would take up to
-// five times as long.
+// earlier writes commit. A longer TTL outlasts a failover. If every EXPIRE counted, the pipelines of rate limiters would
+// take up to five times as long.
 const releasingTTL = 10 * time.Second
+
+// expireOptions are the conditions of EXPIRE and its relatives.
+type expireOptions struct{ nx, xx, gt, lt bool }
+
+func parseExpireOptions(args [][]byte) (o expireOptions, err error) {
+	for _, option := range args {
+		switch {
+		case is(option, "nx"):
+			o.nx = true
+		case is(option, "xx"):
+			o.xx = true
+		case is(option, "gt"):
+			o.gt = true
+		case is(option, "lt"):
+			o.lt = true
+		default:
+			return o, replyError(fmt.Sprintf("ERR Unsupported option %.128s", option))
+		}
+	}
+
+	compares := o.gt || o.lt
+	switch {
+	case o.nx && (o.xx || compares):
+		return o, replyError("ERR NX and XX, GT or LT options at the same time are not compatible")
+	case o.gt && o.lt:
+		return o, replyError("ERR GT and LT options at the same time are not compatible")
+	}
+	return o, nil
+}
+
+// allow reports whether the current TTL may be replaced by the next one. A missing TTL counts as infinite.
+func (o expireOptions) allow(current, next time.Duration) bool {
+	switch {
+	case current == noTTL:
+		return !o.xx && !o.gt
+	case o.gt:
+		return next > current
+	case o.lt:
+		return next < current
+	}
+	return !o.nx
+}
 
 // planExpire parses the commands that set an expiry.
 func (u timeUnit) planExpire(r invocation) (plan, error) {
-	var nx, xx, gt, lt bool
-	for _, option := range r.args[3:] {
-		switch {
-		case is(option, "nx"):
-			nx = true
-		case is(option, "xx"):
-			xx = true
-		case is(option, "gt"):
-			gt = true
-		case is(option, "lt"):
-			lt = true
-		default:
-			return plan{}, replyError(fmt.Sprintf("ERR Unsupported option %.128s", option))
-		}
+	options, err := parseExpireOptions(r.args[3:])
+	if err != nil {
+		return plan{}, err
 	}
 	ttl, err := u.parse(r.args[2], &r)
+	if err != nil {
+		return plan{}, err
+	}
+
 	var order flags
-	if !gt && ttl < releasingTTL {
+	if !options.gt && ttl < releasingTTL {
 		order = releases
 	}
-	switch {
-	case nx && (xx || gt || lt):
-		return plan{}, replyError("ERR NX and XX, GT or LT options at the same time are not compatible")
-	case gt && lt:
-		return plan{}, replyError("ERR GT and LT options at the same time are not compatible")
-	case len(r.args) == 3:
+
+	// Without options, the primary can evaluate the command by itself.
+	if len(r.args) == 3 {
 		op := transaction.Op{Action: transaction.Touch, Key: r.keys[0], TTL: ttl}
 		if ttl == 0 {
 			op.Action = transaction.Delete
 		}
-		return writing([]transaction.Check{{Key: op.Key, Condition: transaction.Exists}}, []transaction.Op{op}, oneIfApplied).ordered(order), err
+		checks := []transaction.Check{{Key: op.Key, Condition: transaction.Exists}}
+		return writing(checks, []transaction.Op{op}, oneIfApplied).ordered(order), nil
 	}
+
 	return modifying(func(values []*value) resp.Reply {
 		v := values[0]
-		expires := v.ttl != noTTL
-		if !v.exists || (nx && expires) || (xx && !expires) || (gt && (!expires || ttl <= v.ttl)) || (lt && expires && ttl >= v.ttl) {
+		if !v.exists || !options.allow(v.ttl, ttl) {
 			return resp.Int(0)
 		}
 		v.expireIn(ttl)
 		return resp.Int(1)
-	}).ordered(order), err
+	}).ordered(order), nil
 }
 
 func planPersist(invocation) (plan, error) {

@@ -22,13 +22,15 @@ func listCommands() []*command {
 		forKeys("rpushx", -3, writes, oneKey, right.planPush, "Appends elements if the list exists."),
 		forKeys("lpop", -2, writes, oneKey, left.planPop, "Removes and returns the first elements."),
 		forKeys("rpop", -2, writes, oneKey, right.planPop, "Removes and returns the last elements."),
-		forKeys("lmpop", -4, writes, numberedKeys, planMultiPop(collection.List, "left", "right", elementsAt), "Pops elements from the first list that has any."),
+		forKeys("lmpop", -4, writes, numberedKeys, planMultiPop(collection.List, "left", "right", elementsAt),
+			"Pops elements from the first list that has any."),
 		forKeys("lset", 4, writes, oneKey, planLSet, "Replaces the element at an index."),
 		forKeys("linsert", 5, writes, oneKey, planLInsert, "Inserts an element before or after another."),
 		forKeys("lrem", 4, writes, oneKey, planLRem, "Removes equal elements."),
 		forKeys("ltrim", 4, writes, oneKey, planLTrim, "Keeps only a range of elements."),
 		forKeys("lmove", 5, writes, twoKeys, planLMove, "Moves an element from one list to another."),
-		forKeys("rpoplpush", 3, writes, twoKeys, planRPopLPush, "Moves the last element of a list to the front of another."),
+		forKeys("rpoplpush", 3, writes, twoKeys, planRPopLPush,
+			"Moves the last element of a list to the front of another."),
 	}
 }
 
@@ -47,15 +49,15 @@ func (s side) push(l *collection.Collection, elements ...[]byte) {
 	l.Insert(0, elements...)
 }
 
-// pop removes an element from a list that has one, and returns a copy.
+// pop removes an element from a list, which must not be empty, and returns a copy of it.
 func (s side) pop(l *collection.Collection) []byte {
 	element := bytes.Clone(l.Value(s.position(l, 0)))
 	outermost(l, s, 1).deleteFrom(l)
 	return element
 }
 
-// findElement returns up to count positions of an element within an interval, the nearest first. It leaves out
-// the first skipped ones.
+// findElement returns the positions of up to count occurrences of an element within an interval, the nearest first.
+// skipped is the number of occurrences to pass over first.
 func findElement(l *collection.Collection, element []byte, within interval, skipped, count int64) (found []int) {
 	for i := range within.of(l) {
 		switch {
@@ -99,6 +101,7 @@ func planLSet(r invocation) (plan, error) {
 		case found.len() == 0:
 			return resp.Error("ERR index out of range")
 		}
+
 		found.deleteFrom(l)
 		l.Insert(found.start, r.args[3])
 		return resp.OK
@@ -107,16 +110,29 @@ func planLSet(r invocation) (plan, error) {
 
 func planLRange(r invocation) (plan, error) {
 	first, last, err := parseSpan(r.args[2:])
-	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply { return elementsAt(l, ranks(l, left, first, last).of(l)) }), err
+	if err != nil {
+		return plan{}, err
+	}
+
+	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply {
+		return elementsAt(l, ranks(l, left, first, last).of(l))
+	}), nil
 }
 
 func planLTrim(r invocation) (plan, error) {
 	first, last, err := parseSpan(r.args[2:])
+	if err != nil {
+		return plan{}, err
+	}
+
 	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 		ranks(l, left, first, last).keepIn(l)
 		return resp.OK
-	}), err
+	}), nil
 }
+
+const errZeroRank replyError = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... " +
+	"or use negative to start from the end of the list"
 
 func planLPos(r invocation) (p plan, err error) {
 	var count, depth int64 // 0 means no limit
@@ -128,7 +144,7 @@ func planLPos(r invocation) (p plan, err error) {
 			err = errSyntax
 		case is(option[0], "rank"):
 			if rank, err = parseSigned(option[1]); err == nil && rank == 0 {
-				err = replyError("ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list")
+				err = errZeroRank
 			}
 		case is(option[0], "count"):
 			hasCount = true
@@ -142,20 +158,25 @@ func planLPos(r invocation) (p plan, err error) {
 			return p, err
 		}
 	}
+
 	if !hasCount {
 		count = 1
 	}
 	from, rank := splitSign(rank)
+
 	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply {
-		var indexes resp.Packer
-		for _, i := range findElement(l, r.args[2], outermost(l, from, cmp.Or(depth, math.MaxInt64)), rank-1, cmp.Or(count, math.MaxInt64)) {
-			if !hasCount {
-				return resp.Int(i)
-			}
-			indexes.AddInt(i)
-		}
+		within := outermost(l, from, cmp.Or(depth, math.MaxInt64))
+		found := findElement(l, r.args[2], within, rank-1, cmp.Or(count, math.MaxInt64))
 		if !hasCount {
-			return resp.Null
+			if len(found) == 0 {
+				return resp.Null
+			}
+			return resp.Int(found[0])
+		}
+
+		var indexes resp.Packer
+		for _, i := range found {
+			indexes.AddInt(i)
 		}
 		return indexes.As(resp.Array)
 	}), nil
@@ -183,7 +204,11 @@ func (s side) planPop(r invocation) (plan, error) {
 			return resp.Bytes(s.pop(l))
 		}), nil
 	}
+
 	count, err := parseCount(r.args[2], errNegativeCount)
+	if err != nil {
+		return plan{}, err
+	}
 	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 		if l.Len() == 0 {
 			return resp.NullArray
@@ -192,11 +217,15 @@ func (s side) planPop(r invocation) (plan, error) {
 		reply := elementsAt(l, popped.of(l))
 		popped.deleteFrom(l)
 		return reply
-	}), err
+	}), nil
 }
 
 func planLInsert(r invocation) (plan, error) {
 	at, err := parseSide(r.args[2], "before", "after")
+	if err != nil {
+		return plan{}, err
+	}
+
 	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 		pivot := findElement(l, r.args[3], whole(l), 0, 1)
 		switch {
@@ -209,21 +238,29 @@ func planLInsert(r invocation) (plan, error) {
 			l.Insert(pivot[0]+1, r.args[4])
 		}
 		return resp.Int(l.Len())
-	}), err
+	}), nil
 }
 
 func planLRem(r invocation) (plan, error) {
 	count, err := parseSigned(r.args[2])
+	if err != nil {
+		return plan{}, err
+	}
+
 	from, count := splitSign(cmp.Or(count, math.MaxInt64))
 	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
-		return resp.Int(l.DeleteAt(findElement(l, r.args[3], interval{from: from, end: l.Len()}, 0, count)...))
-	}), err
+		found := findElement(l, r.args[3], interval{from: from, end: l.Len()}, 0, count)
+		return resp.Int(l.DeleteAt(found...))
+	}), nil
 }
 
 func planLMove(r invocation) (plan, error) {
 	from, fromErr := parseSide(r.args[3], "left", "right")
 	to, toErr := parseSide(r.args[4], "left", "right")
-	return r.moving(from, to), cmp.Or(fromErr, toErr)
+	if err := cmp.Or(fromErr, toErr); err != nil {
+		return plan{}, err
+	}
+	return r.moving(from, to), nil
 }
 
 func planRPopLPush(r invocation) (plan, error) { return r.moving(right, left), nil }
@@ -239,8 +276,11 @@ func (r invocation) moving(from, to side) plan {
 		if err != nil {
 			return resp.Null, err
 		}
+
 		element := from.pop(source)
 		to.push(target, element)
-		return resp.Bytes(element), cmp.Or(r.store(v[1], target), r.store(v[0], source)) // a limit aborts the whole job
+
+		// An error from either store aborts the whole job, so the element is neither lost nor duplicated.
+		return resp.Bytes(element), cmp.Or(r.store(v[1], target), r.store(v[0], source))
 	})
 }

@@ -13,7 +13,7 @@ import (
 // of another node.
 const maxReadTogether = 1 << 20
 
-// newCopies returns an empty copy for each key, and each copy once. Equal keys share a copy.
+// newCopies returns an empty copy for each key, where equal keys share a copy. distinct lists each copy once.
 func newCopies(keys [][]byte) (values, distinct []*value) {
 	byKey := make(map[string]*value, len(keys))
 	for _, key := range keys {
@@ -28,8 +28,8 @@ func newCopies(keys [][]byte) (values, distinct []*value) {
 	return values, distinct
 }
 
-// load reads keys into their copies: atomically, unless the job is split. In a turn, only a transaction will do: it
-// also sees the writes that the primary has logged, and not yet committed.
+// load reads keys into their copies. The read is atomic unless the job is split. During a turn it always uses a
+// transaction, which also sees the writes that the primary has logged but not yet committed.
 func (j *job) load(values []*value) error {
 	if len(values) == 0 {
 		return nil
@@ -37,6 +37,7 @@ func (j *job) load(values []*value) error {
 	if j.turn != nil || (len(values) > 1 && !j.isSplit) {
 		return j.loadTogether(values)
 	}
+
 	for chunk := range slices.Chunk(values, maxOperations) {
 		ops := make([]replica.Operation, len(chunk))
 		results := make([]request.Result, len(chunk))
@@ -48,10 +49,12 @@ func (j *job) load(values []*value) error {
 			ops[i] = j.get(v.key)
 			ops[i].MaxValueSize = min(ops[i].MaxValueSize, each)
 		}
+
 		j.call.Do(ops, results)
 		if err := j.readOmitted(ops, results); err != nil {
 			return err
 		}
+
 		for i, v := range chunk {
 			if err := j.fill(v, &ops[i], &results[i]); err != nil {
 				return err
@@ -73,6 +76,7 @@ func (j *job) readOmitted(ops []replica.Operation, results []request.Result) err
 	if err := j.memory.reserve(bytes, j.ownTime()); err != nil {
 		return err
 	}
+
 	for len(ops) > 0 {
 		n := countWithin(ops, results, maxReadTogether)
 		readAgain(&j.call, ops[:n], results[:n])
@@ -82,7 +86,7 @@ func (j *job) readOmitted(ops []replica.Operation, results []request.Result) err
 	return nil
 }
 
-// missingBytes returns the size of a value that a read needs, and has not got.
+// missingBytes returns the size of the value that a read needs but did not receive, or 0.
 func missingBytes(op *replica.Operation, r *request.Result) int {
 	if op.MaxValueSize == request.SizeOnly {
 		return 0
@@ -90,7 +94,8 @@ func missingBytes(op *replica.Operation, r *request.Result) int {
 	return r.Response.OmittedSize
 }
 
-// countWithin returns how many operations from the front miss at most this many bytes together, but at least one.
+// countWithin returns how many of the first operations have missing values that together fit into bytes. It always
+// admits the first one.
 func countWithin(ops []replica.Operation, results []request.Result, bytes int) int {
 	for i := range ops {
 		bytes -= missingBytes(&ops[i], &results[i])
@@ -101,7 +106,8 @@ func countWithin(ops []replica.Operation, results []request.Result, bytes int) i
 	return len(ops)
 }
 
-// readAgain replaces the results that miss their values. The caller has reserved the memory.
+// readAgain repeats the reads whose values were omitted, and replaces their results. The caller has reserved the
+// memory.
 func readAgain(call *request.Call, ops []replica.Operation, results []request.Result) {
 	var again []replica.Operation
 	var indexes []int
@@ -115,6 +121,7 @@ func readAgain(call *request.Call, ops []replica.Operation, results []request.Re
 	if len(again) == 0 {
 		return
 	}
+
 	found := make([]request.Result, len(again))
 	call.Do(again, found)
 	for n, i := range indexes {
@@ -135,21 +142,25 @@ func getsOf(values []*value) []transaction.Op {
 	return gets
 }
 
+// loadTogether reads keys into their copies with one transaction.
 func (j *job) loadTogether(values []*value) error {
 	op := readOf(values)
 	op.MaxValueSize = j.memory.share
 	if j.turn != nil {
 		op.Turn.ID = j.turn.id
 	}
+
 	r, err := j.readLarge(&op, j.do(op))
 	if err != nil {
 		return err
 	}
 	result, err := j.resultOf(&op, r)
-	for i := 0; err == nil && i < len(values); i++ {
-		found := result.Operations[i].Value
-		v := values[i]
-		if found != nil {
+	if err != nil {
+		return err
+	}
+
+	for i, v := range values {
+		if found := result.Operations[i].Value; found != nil {
 			v.exists = true
 			v.data = slices.Clip(found.Data)
 			v.format = found.Format
@@ -157,10 +168,10 @@ func (j *job) loadTogether(values []*value) error {
 			v.etag = entry.ETag{Lineage: found.Lineage, Sequence: found.Sequence}
 		}
 	}
-	return err
+	return nil
 }
 
-// get returns the first read of a key.
+// get returns the operation for the first read of a key, which omits a value beyond the job's share.
 func (j *job) get(key []byte) replica.Operation {
 	if j.needsNoData {
 		return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: request.SizeOnly}
@@ -199,6 +210,7 @@ func (j *job) readLarge(op *replica.Operation, r *request.Result) (*request.Resu
 		}
 		r = j.do(*op)
 	}
+
 	if r.Failure != nil {
 		return nil, r.Failure
 	}

@@ -6,21 +6,21 @@ import (
 	"strconv"
 )
 
-// A lock protects other keys, and the node cannot tell which key is a lock. So a pipeline keeps two rules across keys:
-// a release follows all earlier commands, and a read follows all earlier acquisitions.
+// A lock protects other keys, but the node cannot tell which key is a lock. A pipeline therefore keeps two rules across
+// all keys: a release follows all earlier commands, and a read follows all earlier acquisitions.
 //
 // Only a run shows whether a script is a release or a read. The pipeline therefore schedules it as a write that may
 // acquire a lock, and discards the run if it has broken a rule. That is safe because a script runs on copies.
 
 // speculation is the state of a job that may run earlier than the lock order turns out to allow.
 type speculation struct {
-	tooEarlyFor flags // releases and observes, if they would make the job wait for another chain
-	shown       flags // releases and observes, if the scripts of the last run have done so
+	tooEarlyFor flags // which of releases and observes would have made the job wait for another chain
+	shown       flags // which of releases and observes the scripts of the last run turned out to do
 	hasOnlyRead bool  // the last run was that of a script, and has changed nothing
 	validity    validity
 }
 
-// validity says whether the result of a job's run counts.
+// validity indicates whether the result of a job's run counts.
 type validity uint8
 
 const (
@@ -51,6 +51,7 @@ func (r *round) lockWave(j *job) (wave int) {
 	case j.order&observes != 0:
 		return r.acquired
 	}
+
 	for i := 0; j.hasOnlyRead && i < j.index; i++ {
 		if j.mustFollow(&r.jobs[i]) {
 			wave = max(wave, r.jobs[i].wave)
@@ -81,6 +82,7 @@ func (r *round) markEarlyJobs() {
 		if j.isDone {
 			continue
 		}
+
 		j.tooEarlyFor = 0
 		if unfinished.hasOtherThan(j.chain) {
 			j.tooEarlyFor |= releases
@@ -96,7 +98,7 @@ func (r *round) markEarlyJobs() {
 	}
 }
 
-// chainSet keeps as much of a set of chains as hasOtherThan needs.
+// chainSet summarises a set of chains, keeping just enough to answer hasOtherThan.
 type chainSet struct {
 	last               int
 	hasAny, hasSeveral bool
@@ -122,7 +124,7 @@ func (j *job) validate(hasChanges bool, previous validity) {
 	}
 }
 
-// repeatEarlyJobs takes back the results that came too early in a wave, and reports whether there were any.
+// repeatEarlyJobs discards the results of the jobs that ran too early in a wave, and reports whether there were any.
 func (r *round) repeatEarlyJobs(wave int) (hasAny bool) {
 	mayHaveAcquired := false // an earlier job may have acquired a lock during this wave, or may still do so
 	for i := r.replied; i < len(r.jobs); i++ {
@@ -157,6 +159,7 @@ func transactionOrder(plans []plan) (order flags) {
 		if p.order&observes != 0 && slices.ContainsFunc(p.keys, isUnwritten) {
 			order |= observes
 		}
+
 		if !p.isRead() && len(p.keys) == 1 { // a command with several keys may only read some of them
 			written[string(p.keys[0])] = true
 		}
@@ -164,8 +167,9 @@ func transactionOrder(plans []plan) (order flags) {
 	return order
 }
 
-// takesAway reports whether a call of a script can remove something from a collection. A client can wait for its
-// replies before it sends such a command, but a library hides its scripts. So lists and counters count here too.
+// takesAway reports whether a command that a script calls can remove something from a collection. Lists and counters
+// are included here, unlike outside scripts: a client can wait for its replies before it sends such a command itself,
+// but not when a library hides the command in a script.
 func takesAway(order flags, name string, args [][]byte) bool {
 	switch name {
 	case "lrem", "lpop", "rpop", "ltrim", "lmove", "rpoplpush", "lmpop":
@@ -176,8 +180,8 @@ func takesAway(order flags, name string, args [][]byte) bool {
 	return order&releases != 0
 }
 
-// isRelease reports whether a call of a script may have released a lock by changing a value. A number that grows and a
-// TTL that gets longer release nothing, which is all that most rate limiters do.
+// isRelease reports whether a script's change of a value may have released a lock. Raising a number or extending a TTL
+// releases nothing, and most rate limiters do no more than that.
 func isRelease(before, after *value, takesAway bool) bool {
 	expiresSooner := after.ttl != noTTL && (before.ttl == noTTL || after.ttl < before.ttl)
 	switch {
@@ -199,6 +203,7 @@ func hasGrown(before, after []byte) bool {
 	if len(before) > maxDigits || len(after) > maxDigits {
 		return false
 	}
+
 	from, err := strconv.ParseFloat(string(before), 64)
 	if err != nil {
 		return false

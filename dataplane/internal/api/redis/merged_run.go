@@ -15,7 +15,8 @@ import (
 // Merging is only an attempt: it waits for no key, and leaves to the waves whatever it has not committed.
 
 const (
-	// minMergedWaves is the number of waves that take longer than a turn and a transaction across partitions.
+	// minMergedWaves is the number of waves from which merging is faster, despite its turn and its transaction across
+	// partitions.
 	minMergedWaves = 6
 	// independentWaves is the number of waves for the jobs that follow no release: one for the writes, and one for the
 	// reads after acquisitions. In a merged run they would only lock more keys.
@@ -27,9 +28,10 @@ const (
 // mergeBackoff keeps a connection from spending its time on merges that fail.
 type mergeBackoff struct {
 	length int // the number of opportunities that the connection skips after a failure
-	left   int
+	left   int // how many of those are still to be skipped
 }
 
+// skips reports whether to pass up the current opportunity to merge, and counts it if so.
 func (b *mergeBackoff) skips() bool {
 	if b.left == 0 {
 		return false
@@ -38,6 +40,7 @@ func (b *mergeBackoff) skips() bool {
 	return true
 }
 
+// note adapts the backoff to the result of an attempt.
 func (b *mergeBackoff) note(hasMerged bool) {
 	if hasMerged {
 		b.length /= 2
@@ -56,6 +59,7 @@ func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
 	if p.wavesRun < independentWaves && p.hasSeveralChains(wave) {
 		return false
 	}
+
 	jobs, keys := p.mergeableJobs()
 	if len(jobs) == 0 || p.backoff.skips() {
 		return false
@@ -63,7 +67,7 @@ func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
 
 	bytes := len(keys) * placeBytes
 	for _, key := range keys {
-		bytes += 4 * len(key) // the turn, the index, the check and the write each have a copy
+		bytes += 4 * len(key) // the turn, the index, the check and the write each keep a copy
 	}
 	if !p.conn.memory.tryAdd(&p.bytes, bytes) {
 		return false
@@ -75,6 +79,7 @@ func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
 		j.begin(p.conn.server, *call, share)
 		j.tooEarlyFor = 0
 	}
+
 	leader := jobs[0]
 	m := mergedRun{group: group{leader: leader, chains: []*chain{{}}}, jobs: jobs}
 	m.run(keys)
@@ -101,6 +106,7 @@ func (p *pipeline) mergeableJobs() (jobs []*job, keys [][]byte) {
 		if j.isDone {
 			continue
 		}
+
 		count += len(j.keys)
 		if count > maxOperations || p.followsFailure(j) || !p.conn.server.isMergeable(j) {
 			break
@@ -121,6 +127,7 @@ func (s *Server) isMergeable(j *job) bool {
 	if len(j.keys) > maxSharingKeys || (j.writeOnly != nil && j.usesValues()) {
 		return false
 	}
+
 	now := s.backend.Now()
 	isPopular := s.conflicts.firstOf(j.keys, now) != nil || s.busyKeys.firstOf(j.keys, now) != nil
 	return !isPopular && s.requests.MayTryTurn(j.keys)
@@ -136,13 +143,14 @@ func worthMerging(jobs []*job) []*job {
 			end = i + 1
 		}
 	}
+
 	if waves < minMergedWaves {
 		return nil
 	}
 	return jobs[:end]
 }
 
-// usesValues reports whether apply needs the bytes of the values. That of a caller who may only write never does.
+// usesValues reports whether apply needs the bytes of the values. It never does for a caller who may only write.
 func (p *plan) usesValues() bool {
 	if p.write == nil {
 		return true
@@ -157,11 +165,12 @@ type mergedRun struct {
 	jobs []*job
 }
 
-// run ends some jobs from the front, or none. It stops before the first key that is busy, unavailable or too large.
+// run completes a prefix of the jobs, which may be empty. It stops before the first key that is busy, unavailable or
+// too large.
 func (m *mergedRun) run(keys [][]byte) {
 	j := m.leader
 	defer m.abandon()
-	j.turn = &turn{id: rand.Uint64() | 1}
+	j.turn = &turn{id: rand.Uint64() | 1} // an ID of 0 would mean no turn
 	defer j.cancelTurn()
 
 	_, wanted := newCopies(keys)
@@ -211,8 +220,11 @@ func (m *mergedRun) limitTo(copies []*value) bool {
 func (m *mergedRun) load(copies []*value) []*value {
 	isUsed := map[string]bool{}
 	for _, j := range m.jobs {
-		for i := 0; i < len(j.keys) && j.usesValues(); i++ {
-			isUsed[string(j.keys[i])] = true
+		if !j.usesValues() {
+			continue
+		}
+		for _, key := range j.keys {
+			isUsed[string(key)] = true
 		}
 	}
 
@@ -261,6 +273,7 @@ func (m *mergedRun) evaluateJobs() bool {
 			m.members = append(m.members, member{job: j})
 			continue
 		}
+
 		before := j.memory.held
 		if m.evaluate(j, m.leader.followerTime(), valid) != nil {
 			j.reset()

@@ -7,14 +7,15 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// MSETs across partitions that have a key in common would lock it one after the other, and many clients would time out.
-// So an MSET that overlaps with another one of its node waits in one queue, and the leader merges all that wait into one
-// transaction. They are concurrent and read nothing, so they may take effect at one moment, in the order of the queue.
+// MSETs across partitions that share a key would lock it one after the other, and many clients would time out. An MSET
+// that overlaps with another one on its node therefore waits in a common queue, whose leader merges all waiting MSETs
+// into one transaction. Because they are concurrent and read nothing, they may all take effect at one moment, in the
+// order of the queue.
 
 // mergeQueue is the name of that queue. No keySet equals it, because no key is empty.
 const mergeQueue keySet = "\x00"
 
-// keysInUse counts the MSETs that run or wait, for each key. It is safe for concurrent use.
+// keysInUse counts the running and waiting MSETs for each key. It is safe for concurrent use.
 type keysInUse struct {
 	mu     sync.Mutex
 	counts map[string]int
@@ -24,6 +25,7 @@ type keysInUse struct {
 func (k *keysInUse) add(writes []transaction.Op) (overlaps bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if k.counts == nil {
 		k.counts = map[string]int{}
 	}
@@ -38,6 +40,7 @@ func (k *keysInUse) add(writes []transaction.Op) (overlaps bool) {
 func (k *keysInUse) remove(writes []transaction.Op) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	for i := range writes {
 		if key := string(writes[i].Key); k.counts[key] > 1 {
 			k.counts[key]--
@@ -45,6 +48,7 @@ func (k *keysInUse) remove(writes []transaction.Op) {
 			delete(k.counts, key)
 		}
 	}
+
 	if len(k.counts) == 0 { // a map keeps the memory of its largest size
 		k.counts = nil
 	}
@@ -65,10 +69,11 @@ func (j *job) runMSetAcrossSlots() {
 	}
 }
 
-// mayMerge reports whether the job belongs into the mergeQueue. One with an unavailable key would fail the others.
+// mayMerge reports whether the job belongs in the mergeQueue. A job with an unavailable key stays out, because it would
+// make the others fail.
 func (j *job) mayMerge() bool { return j.overlaps && j.server.requests.MayTryTurn(j.keys) }
 
-// writeAlone ends a write with an operation of its own.
+// writeAlone sends the job's write as an operation of its own, and ends the job.
 func (j *job) writeAlone() {
 	op, err := operationFor(j.write, j.hidesAbsence)
 	if err != nil {
@@ -78,8 +83,8 @@ func (j *job) writeAlone() {
 	j.finish(&op, j.do(op))
 }
 
-// runMerged ends the leader, which is an MSET, and those that share its commit. If nothing is written, the leader retries
-// alone, because another job may be the cause.
+// runMerged commits the leader's MSET together with the waiting ones. If nothing is written, the leader retries alone,
+// because another job may have been the cause.
 func (g *group) runMerged() {
 	j := g.leader
 	op, err := operationFor(g.gatherWrites(), false)
@@ -87,6 +92,7 @@ func (g *group) runMerged() {
 		g.isWriting = true
 		_, err = j.resultOf(&op, j.do(op))
 	}
+
 	if err == nil || request.KindOf(err) == request.KindOutcomeUnknown {
 		for _, m := range g.members {
 			m.reply = m.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck})
@@ -94,6 +100,7 @@ func (g *group) runMerged() {
 		g.endMembers(err)
 		return
 	}
+
 	g.isWriting = false
 	mayRetry := len(g.members) > 1 && j.call.TimeLeft() > 0
 	g.abandon()
@@ -104,12 +111,14 @@ func (g *group) runMerged() {
 	}
 }
 
-// gatherWrites makes the leader and waiting MSETs the members, and returns the last write of each key.
+// gatherWrites makes the leader and the waiting MSETs members of the group, and returns a transaction with the last
+// write of each key.
 func (g *group) gatherWrites() *transaction.Transaction {
 	j := g.leader
 	own := g.chains[0]
 	merged := mergedWrites{indexes: map[string]int{}}
 	merged.add(j.write.Then)
+
 	if own.queue == mergeQueue {
 		mayJoin := own.admission()
 		g.chains = append(g.chains, j.server.queues.take(mergeQueue, func(c *chain) bool {
@@ -121,20 +130,21 @@ func (g *group) gatherWrites() *transaction.Transaction {
 			return true
 		})...)
 	}
+
 	for _, c := range g.chains {
 		g.members = append(g.members, member{job: c.jobs[0], hasChanges: true})
 	}
 	return &transaction.Transaction{Then: merged.writes}
 }
 
-// mergedWrites has the last write of each key.
+// mergedWrites keeps the last write of each key.
 type mergedWrites struct {
 	writes  []transaction.Op
 	indexes map[string]int // the index in writes of each key
 	bytes   int            // the size of their keys and values
 }
 
-// hasRoomFor reports whether one transaction can have more writes too. Each key is in them once.
+// hasRoomFor reports whether further writes, whose keys must be distinct, still fit into the transaction.
 func (m *mergedWrites) hasRoomFor(writes []transaction.Op) bool {
 	count := len(m.writes)
 	bytes := m.bytes

@@ -39,8 +39,8 @@ type multi struct {
 type watchedKey struct {
 	key  []byte
 	etag entry.ETag
-	// hasChanged means that a later command of the connection has seen another ETag. Only the command that runs for
-	// the key may use the field.
+	// hasChanged is set when a later command of the connection sees a different ETag. Only the command that is
+	// currently running for the key may access it.
 	hasChanged bool
 }
 
@@ -85,39 +85,46 @@ func (c *conn) watch(args [][]byte) resp.Reply {
 	return resp.OK
 }
 
+// addWatched reads the keys that are not watched yet, and adds them to the transaction. After an error, slot is the
+// argument for errorReply.
 func (c *conn) addWatched(args [][]byte) (slot int, err error) {
 	keys, _, err := c.locate(c.server.commands["watch"], args)
 	if err != nil {
 		return severalSlots, err
 	}
+
 	_, distinct := newCopies(keys)
 	added := slices.DeleteFunc(distinct, func(v *value) bool { return c.multi.findWatched(v.key) != nil })
 	j := job{plan: inspecting(nil), slot: slotOf(keys), isSplit: true}
 	if len(c.multi.watched) > 0 && slotOf([][]byte{c.multi.watched[0].key}) != j.slot {
 		j.slot = severalSlots
 	}
-	err = cmp.Or(c.checkSlot(j.slot), c.checkKeyCount(len(c.multi.watched)+len(added)))
-	for i := 0; err == nil && i < len(keys); i++ {
-		err = denied(c.client.session.CheckKey(access.Read, string(keys[i])))
-	}
-	if err == nil {
-		err = c.reserveSplit(keys)
-	}
-	if err == nil {
-		j.begin(c.server, c.newCall(), minShare)
-		defer j.memory.release()
-		err = j.load(added)
-	}
-	if err != nil {
+
+	if err = cmp.Or(c.checkSlot(j.slot), c.checkKeyCount(len(c.multi.watched)+len(added))); err != nil {
 		return j.slot, err
 	}
+	for _, key := range keys {
+		if err = c.client.session.CheckKey(access.Read, string(key)); err != nil {
+			return j.slot, denied(err)
+		}
+	}
+	if err = c.reserveSplit(keys); err != nil {
+		return j.slot, err
+	}
+
+	j.begin(c.server, c.newCall(), minShare)
+	defer j.memory.release()
+	if err = j.load(added); err != nil {
+		return j.slot, err
+	}
+
 	if c.multi.watchedAt == nil {
 		c.multi.watchedAt = map[string]int{}
 	}
 	for _, v := range added {
 		c.multi.watchedAt[string(v.key)] = len(c.multi.watched)
 		c.multi.watched = append(c.multi.watched, watchedKey{key: v.key, etag: v.etag})
-		c.multi.bytes += resp.ArgumentOverhead + cap(v.key) + len(v.key) // the index has a copy
+		c.multi.bytes += resp.ArgumentOverhead + cap(v.key) + len(v.key) // watchedAt keeps a second copy
 	}
 	return j.slot, nil
 }
@@ -125,8 +132,8 @@ func (c *conn) addWatched(args [][]byte) (slot int, err error) {
 // isConditional reports whether the client has sent WATCH, with or without success.
 func (m *multi) isConditional() bool { return len(m.watched) > 0 || m.watchErr != nil }
 
-// allowsMoved reports whether a command may get MOVED. A client would retry its transaction at the other node
-// without the WATCH.
+// allowsMoved reports whether a command may be redirected with MOVED. After WATCH it may not, because the client would
+// retry its transaction at the other node without the WATCH.
 func (m *multi) allowsMoved() bool {
 	if m.isOpen {
 		return !m.isConditional()
@@ -134,8 +141,9 @@ func (m *multi) allowsMoved() bool {
 	return len(m.watched) == 0
 }
 
-// checkComplete returns the error of EXEC if the transaction lacks a command or a condition. A retryable error becomes
-// null. Only a client whose WATCH has succeeded expects null: a pool may have passed the connection to another caller.
+// checkComplete returns the error for EXEC if the transaction lacks a command or a condition. A retryable error reaches
+// the client as null, so it is returned only after a successful WATCH. Otherwise a pool may have passed the connection
+// to a caller that does not expect null.
 func (m *multi) checkComplete() error {
 	switch cause := cmp.Or(m.rejection, m.watchErr); {
 	case cause == nil:
@@ -147,7 +155,8 @@ func (m *multi) checkComplete() error {
 	case len(m.watched) > 0 && isMoved(cause):
 		return errEarlierFailure
 	}
-	return replyError("EXECABORT Transaction discarded because a WATCH of this connection has failed; begin again with WATCH")
+	return replyError("EXECABORT Transaction discarded because a WATCH of this connection has failed; " +
+		"begin again with WATCH")
 }
 
 // findWatched returns nil if the key is not watched.
@@ -165,14 +174,16 @@ func (m *multi) watchedKeys() (keys [][]byte) {
 	return keys
 }
 
-// observe makes a plan note changes of watched keys. A missing key has no ETag: if it is set and deleted again, EXEC
-// sees no change. But the client may have read the value in between, and acted on it.
+// observe makes a plan record any change that it sees in a watched key. EXEC alone would not notice that a missing key
+// was set and deleted again, although the client may have read the value in between and acted on it.
 func (m *multi) observe(p *plan) {
 	run := p.onCopies
 	if len(m.watched) == 0 || run == nil {
 		return
 	}
-	current := multi{watched: m.watched, watchedAt: m.watchedAt} // the connection may begin its next transaction meanwhile
+
+	// Capture the current watches, because the connection may begin its next transaction before the plan runs.
+	current := multi{watched: m.watched, watchedAt: m.watchedAt}
 	p.onCopies = func(values []*value) resp.Reply {
 		for _, v := range values {
 			if w := current.findWatched(v.key); w != nil && v.etag != w.etag {
@@ -201,18 +212,19 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 			return err
 		}
 	}
+
 	c.multi.queued = append(c.multi.queued, queuedCommand{cmd, args, c.multi.database})
 	if cmd.name == "select" {
 		c.multi.database, _ = parseDatabase(args[1]) // checkDatabase has accepted it
 	}
-	c.multi.bytes = c.multi.bytes + c.memory.command
+	c.multi.bytes += c.memory.command
 	c.memory.command = 0
 	c.pipeline.addReply(resp.Status("QUEUED"))
 	return nil
 }
 
-// abortsTransaction reports whether the error of a plan fails all commands: a missing permission, or a limit that only
-// Holdfast has. As in Redis, another error is the reply of its command, and the other commands commit.
+// abortsTransaction reports whether a plan's error fails the whole transaction, as a missing permission or a limit of
+// Holdfast does. Any other error becomes the reply of its command while the others commit, as in Redis.
 func abortsTransaction(err error) bool {
 	return request.KindOf(err) != request.KindNone || isUnsupported(err)
 }
@@ -223,51 +235,64 @@ func (c *conn) exec() error {
 	if !m.isOpen {
 		return replyError("ERR EXEC without MULTI")
 	}
+
 	c.multi = multi{}
-	c.memory.command = c.memory.command + m.bytes
+	c.memory.command += m.bytes
 	j, err := c.transactionJob(&m)
 	if err != nil {
 		return err
 	}
+
 	c.pipeline.add(j)
-	if slices.ContainsFunc(m.queued, func(q queuedCommand) bool { return q.plan == nil && q.flags&deferred == 0 }) {
-		c.pipeline.run() // such a command may change the connection, so it runs before the next command
+
+	// A command without keys may change the connection's state, so it must run before the next command is read.
+	mayChangeConn := func(q queuedCommand) bool { return q.plan == nil && q.flags&deferred == 0 }
+	if slices.ContainsFunc(m.queued, mayChangeConn) {
+		c.pipeline.run()
 	}
 	return nil
 }
 
+// transactionJob plans the queued commands, and combines them into one job.
 func (c *conn) transactionJob(m *multi) (job, error) {
 	if err := m.checkComplete(); err != nil {
 		return job{}, err
 	}
+
 	plans := make([]plan, len(m.queued))
 	replies := make([]resp.Reply, len(m.queued))
-	j := job{plan: modifying(func(values []*value) resp.Reply { return m.run(plans, replies, values) }), isWatched: len(m.watched) > 0}
+	run := func(values []*value) resp.Reply { return m.run(plans, replies, values) }
+	j := job{plan: modifying(run), isWatched: len(m.watched) > 0}
 	j.name = "exec"
 	j.verbs = access.Read
 	j.keys = m.watchedKeys()
+
 	for i, q := range m.queued {
 		// A script without keys runs before the commit too, because it may use an undeclared key.
 		cmd := c.server.commands[q.name]
 		if cmd.plan == nil {
 			continue
 		}
+
 		keys, _ := cmd.storedKeys(q.database, q.args) // queue has checked them
 		p, err := c.plan(cmd, q.database, q.args, keys)
-		if abortsTransaction(err) || errors.Is(err, errNoScript) { // the cache may have evicted a script that Redis would keep
+		// A missing script aborts too, because the cache may have evicted one that Redis would have kept.
+		if abortsTransaction(err) || errors.Is(err, errNoScript) {
 			return job{}, withCommand(err, q.name)
 		}
 		if err != nil {
 			replies[i] = replyFor(err)
 			continue
 		}
+
 		plans[i] = p
 		j.verbs |= p.verbs
 		j.keys = append(j.keys, p.keys...)
-		j.growth = j.growth + p.growth
+		j.growth += p.growth
 		j.combines = j.combines || p.combines
 		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
 	}
+
 	if j.isWatched { // a conditional write can change the state of a lock
 		j.order = locking
 	} else {
@@ -276,6 +301,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	}
 	j.bind = m.bindAll(plans)
 	j.writeOnly = c.writeOnlyKeys(m, plans)
+
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
 	} else {
@@ -294,18 +320,20 @@ func (c *conn) completeTransaction(m *multi, j *job) {
 		j.reply = c.errorReply(fmt.Errorf("%w. The whole transaction is discarded", m.exceeded), j.slot)
 		return
 	}
+
 	timeLeft := c.timeLeft()
 	if len(j.keys) > 0 {
 		timeLeft = j.call.TimeLeft()
 	}
 	c.execDeadline = time.Now().Add(timeLeft)
 	defer func() { c.execDeadline = time.Time{} }()
+
 	covered := m.bytes                // the memory of the commands is enough for most replies
 	room := m.bytes + maxKeylessReply // a short command such as CLUSTER SLOTS may have a very long reply
 	replies := j.reply.Items          // there are none if the transaction has not run
 	for i := range replies {
 		switch q := m.queued[i]; {
-		case q.plan != nil:
+		case q.plan != nil: // the job has run this command
 		case len(j.keys) > 0 && c.server.commands[q.name].plan != nil: // the job has run this script
 		case room < 0 && q.name != "select":
 			replies[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
@@ -362,8 +390,8 @@ func dataBytes(values []*value) (size int) {
 	return size
 }
 
-// run runs the commands that have plans, and returns all replies. values has the watched keys, and then the keys of
-// each plan.
+// run runs the commands that have plans, and returns all replies. values contains the watched keys, followed by the
+// keys of each plan.
 func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Reply {
 	m.exceeded = nil
 	for i, w := range m.watched {
@@ -371,6 +399,7 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 			return resp.NullArray
 		}
 	}
+
 	replies = slices.Clone(replies) // after a failure, the job has no memory to keep them
 	work := 0
 	replied := 0
@@ -380,6 +409,7 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 		if p.write == nil && p.onCopies == nil {
 			continue
 		}
+
 		own := rest[:len(p.keys)]
 		rest = rest[len(p.keys):]
 		before := dataBytes(own)
@@ -404,7 +434,8 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 
 		m.exceeded = withCommand(limitIn(&replies[i]), p.name)
 		if p.script != nil && p.script.hasDroppedWrites {
-			m.exceeded = withCommand(overLimit("a script has failed after a write: "+strings.TrimSuffix(replies[i].Content(), ".")), p.name)
+			cause := strings.TrimSuffix(replies[i].Content(), ".")
+			m.exceeded = withCommand(overLimit("a script has failed after a write: "+cause), p.name)
 		}
 		if work > maxTransactionWork {
 			m.exceeded = withCommand(errTooLarge, "exec")

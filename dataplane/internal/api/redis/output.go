@@ -17,6 +17,9 @@ const (
 	// each large one takes response memory.
 	smallBuffer = 8 << 10
 	largeBuffer = 64 << 10
+
+	// maxIdleQueue is the largest capacity that an empty queue of buffers keeps.
+	maxIdleQueue = 4
 )
 
 var (
@@ -25,8 +28,8 @@ var (
 )
 
 // output sends the replies of a connection. Many clients send a whole pipeline before they read, so the connection
-// should keep reading while a write blocks. Therefore another goroutine writes what the socket does not take at once. It
-// exists only while replies wait.
+// must keep reading while a write blocks. Whatever the socket does not accept immediately is therefore left to a second
+// goroutine, the writer, which exists only while replies are waiting.
 //
 // A lack of memory never loses a reply, whose command may have committed. The reply then passes through the small
 // buffer piece by piece, at the client's pace.
@@ -41,8 +44,8 @@ type output struct {
 	hasFailed atomic.Bool   // nothing more is written
 
 	plain     syscall.RawConn  // nil with TLS, whose writes cannot be tried without blocking
-	writeNext func(fd uintptr) // the method tryWrite; a method value for each write would be an allocation
-	stop      func()           // the method abort, for the same reason
+	writeNext func(fd uintptr) // tryWrite as a method value, which would otherwise be allocated for each write
+	stop      func()           // abort as a method value, for the same reason
 
 	mu        sync.Mutex
 	queue     [][]byte            // these buffers wait for the writer
@@ -83,6 +86,7 @@ func (o *output) makeRoom() {
 func (o *output) takeBuffer(isUrgent bool) []byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if !o.usesSmall {
 		o.usesSmall = true
 		return smallBuffers.Get().(*[smallBuffer]byte)[:0]
@@ -102,6 +106,7 @@ func (o *output) takeBuffer(isUrgent bool) []byte {
 func (o *output) release(buffer []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if cap(buffer) == smallBuffer {
 		smallBuffers.Put((*[smallBuffer]byte)(buffer[:smallBuffer]))
 		o.usesSmall = false
@@ -145,12 +150,13 @@ func (o *output) flushLarge() {
 	}
 }
 
-// writeInline writes what the socket takes at once, unless earlier replies wait. Most replies then need no goroutine and
-// no deadline, which saves 12 % of the CPU time of a single GET.
+// writeInline writes what the socket accepts immediately, unless earlier replies are waiting. Most replies then need
+// neither a goroutine nor a deadline, which saves 12 % of the CPU time of a single GET.
 func (o *output) writeInline() {
 	if o.plain == nil {
 		return
 	}
+
 	o.mu.Lock()
 	isWriting := o.isWriting
 	o.mu.Unlock()
@@ -170,6 +176,7 @@ func (o *output) tryWrite(fd uintptr) {
 func (o *output) enqueue(buffer []byte) (isKept bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if last := len(o.queue) - 1; last >= 0 && len(o.queue[last])+len(buffer) <= cap(o.queue[last]) {
 		o.queue[last] = append(o.queue[last], buffer...)
 		return false
@@ -190,6 +197,7 @@ func (o *output) writeAll() {
 			o.abort()
 			_ = o.socket.Close() // this also stops the reading goroutine
 		}
+
 		o.release(buffer)
 		select {
 		case o.freed <- struct{}{}:
@@ -202,13 +210,15 @@ func (o *output) writeAll() {
 func (o *output) dequeue() []byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if len(o.queue) == 0 {
 		o.isWriting = false
-		if cap(o.queue) > 4 { // the array of a long queue would outlast its reservation
+		if cap(o.queue) > maxIdleQueue { // the array of a long queue would outlast its reservation
 			o.queue = nil
 		}
 		return nil
 	}
+
 	buffer := o.queue[0]
 	o.queue = slices.Delete(o.queue, 0, 1)
 	return buffer

@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// maxPipeline is how many commands of a connection run together at most.
+	// maxPipeline is the maximum number of commands of a connection that run together.
 	maxPipeline = 128
 	// maxReadAhead limits the large values that several commands read together, in bytes.
 	maxReadAhead = 256 << 10
 )
 
-// pipeline has the commands of a connection that are read and not replied to. They run in waves: a command is in the
-// wave after the last earlier command with one of its keys. The commands of a wave run concurrently. But a command
-// may join the chain of the last one with exactly its keys. A chain is in one wave, and runs in order.
+// pipeline contains the commands that a connection has read but not yet replied to. They run in waves, and the commands
+// of a wave run concurrently. Each command goes into the wave after the last earlier command that shares a key with it.
+// If the two use exactly the same keys, they may instead form a chain, which runs in order within a single wave.
 //
 // Commands for different keys keep their order around locks: see lock_order.go and merged_run.go.
 type pipeline struct {
@@ -31,32 +31,37 @@ type pipeline struct {
 	lastLength int        // the number of commands in the previous round
 	lastWrite  durability // the durability of the last command that wrote
 	backoff    mergeBackoff
+
 	// These fields keep commands from overtaking one that the client will retry. They last until the
 	// connection has replied to all that has arrived, and no command is partly received.
 	hasFailed bool          // a command has failed, so later ones are rejected; they would also miss the timeout
 	moved     map[int]error // these slots were redirected with MOVED
 }
 
-// round has the lists of a pipeline. They are reused, and an idle connection has none.
+// round is the state of one batch of commands. Rounds are pooled, so an idle connection holds none.
 type round struct {
 	jobs       []job
-	places     int            // memory is reserved for this many jobs; a power of two
-	unreserved int            // the workingBytes of the only job for keys
-	replied    int            // this many jobs have their replies in the output
-	waves      int            // this many waves have jobs
-	spared     int            // this many jobs come before the first one that has failed, so they still run
-	wavesRun   int            // this many waves have run, in all schedules
-	waited     time.Duration  // the jobs have waited this long for further commands
-	acquired   int            // the last wave with a job that can acquire a lock
-	lastJob    map[uint64]int // the index of the last job for the hash of a key; keys with equal hashes only wait for each other
-	singles    []*job         // these jobs of the current wave begin with one operation
-	ops        []replica.Operation
-	results    []request.Result
+	places     int           // the number of jobs for which memory is reserved; a power of two
+	unreserved int           // the workingBytes of the only job for keys
+	replied    int           // the number of jobs whose replies are in the output
+	waves      int           // the number of waves in the current schedule
+	spared     int           // the number of jobs before the first failed one; these still run
+	wavesRun   int           // the number of waves that have run, across all schedules
+	waited     time.Duration // how long the jobs have waited for further commands
+	acquired   int           // the last wave with a job that can acquire a lock
+
+	// lastJob maps the hash of a key to the index of its last job. A collision only causes a needless wait.
+	lastJob map[uint64]int
+
+	// singles lists the jobs of the current wave that begin with a single operation. ops and results are parallel to it.
+	singles []*job
+	ops     []replica.Operation
+	results []request.Result
 }
 
 var keySeed = maphash.MakeSeed()
 
-// addReply adds a command that has its reply already.
+// addReply adds a command whose reply is already known.
 func (p *pipeline) addReply(reply resp.Reply) { p.add(job{reply: reply}) }
 
 // add adds the command that the connection has just read. If memory is short, the earlier commands run first.
@@ -78,8 +83,9 @@ func (p *pipeline) add(j job) {
 	if j.write != nil && j.canLead() && !p.conn.mayRead(j.keys[0]) { // a leader would read the key
 		j.writeOnly = map[string]bool{string(j.keys[0]): true}
 	}
+
 	p.jobs = append(p.jobs, j)
-	p.bytes = p.bytes + p.conn.memory.command
+	p.bytes += p.conn.memory.command
 	p.conn.memory.command = 0
 	if len(p.jobs) == maxPipeline {
 		p.run()
@@ -96,6 +102,7 @@ func (r *round) schedule(j *job) {
 	if j.wave > 1 {
 		r.joinChain(j)
 	}
+
 	for _, key := range j.keys {
 		r.lastJob[maphash.Bytes(keySeed, key)] = j.index
 	}
@@ -110,6 +117,7 @@ func (r *round) reschedule() {
 	clear(r.lastJob)
 	r.waves = 0
 	r.acquired = 0
+
 	for i := range r.jobs {
 		j := &r.jobs[i]
 		j.wave = 0
@@ -135,6 +143,7 @@ func (r *round) joinChain(j *job) {
 	if !ok {
 		return
 	}
+
 	last := &r.jobs[i]
 	isOpen := last.wave == j.wave-1 && (last.behind > 0 || last.canLead())
 	if isOpen && keySetOf(last.keys) == keySetOf(j.keys) && !r.wouldOvertake(j, last) {
@@ -168,6 +177,7 @@ func (p *pipeline) run() {
 	if p.round == nil {
 		return
 	}
+
 	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); {
 		call := p.conn.newCall()
 		call.IsPipelined = len(p.jobs) > 1
@@ -184,6 +194,7 @@ func (p *pipeline) run() {
 			wave++
 		}
 	}
+
 	p.addReplies()
 	p.release()
 }
@@ -196,11 +207,12 @@ func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
 		if j.wave != wave || j.isDone {
 			continue
 		}
+
 		j.begin(p.conn.server, *call, share)
 		switch {
 		case p.followsFailure(j):
 			j.end(errEarlierFailure)
-		case j.behind > 0 && !p.jobs[i-j.behind].isDone:
+		case j.behind > 0 && !p.jobs[i-j.behind].isDone: // the job runs as a follower in its chain
 		case j.next != 0 && j.canLead() && !p.followsFailure(&p.jobs[j.next]):
 			others = append(others, j)
 		default:
@@ -223,14 +235,17 @@ func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 	if len(others) > 0 {
 		p.markEarlyJobs()
 	}
+
 	waitForOthers := p.start(others)
-	defer waitForOthers()             // after a panic too, they must exit before their memory is released
-	for len(p.results) < len(p.ops) { // getAtOnce may have left the first one
+	defer waitForOthers() // even after a panic, the jobs must exit before their memory is released
+
+	for len(p.results) < len(p.ops) { // getAtOnce may have left the first result
 		p.results = append(p.results, request.Result{})
 	}
 	if len(p.ops) > 0 {
 		call.Do(p.ops, p.results)
 	}
+
 	waitForOthers()
 	if len(others) > 0 {
 		wasEarly = p.repeatEarlyJobs(wave)
@@ -238,7 +253,8 @@ func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 
 	for i, j := range p.singles {
 		if p.results[i].Response.OmittedSize > 0 && !j.needsNoData && !p.hasFailed {
-			p.addReplies()     // large values are read a few at a time, so that the client's pace limits their memory
+			// Read large values a few at a time, so that the client's pace limits their memory.
+			p.addReplies()
 			if p.replied > 0 { // the client's timeout begins again with each reply
 				j.call = p.conn.newCall()
 			}
@@ -251,6 +267,7 @@ func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 	for _, j := range others {
 		p.noteFailure(j)
 	}
+
 	clear(p.ops)
 	p.singles = p.singles[:0]
 	p.ops = p.ops[:0]
@@ -263,6 +280,7 @@ func (p *pipeline) readAhead(from int) {
 	ops := p.ops[from:]
 	results := p.results[from:]
 	jobs := p.singles[from:][:countWithin(ops, results, maxReadAhead)]
+
 	n := 0
 	for ; n < len(jobs) && len(jobs) > 1; n++ {
 		j := jobs[n]
@@ -285,6 +303,7 @@ func (p *pipeline) start(jobs []*job) (wait func()) {
 	if len(jobs) == 0 {
 		return func() {}
 	}
+
 	var running sync.WaitGroup
 	for _, j := range jobs {
 		followers := p.followers(j)
@@ -298,6 +317,7 @@ func (p *pipeline) runJob(j *job, followers []*job) {
 	j.run(followers)
 }
 
+// noteFailure marks the pipeline as failed from j onwards, if the client may retry j.
 func (p *pipeline) noteFailure(j *job) {
 	if (isRetryable(j.err) || j.written == inDoubt) && !p.followsFailure(j) {
 		p.hasFailed = true
@@ -305,11 +325,12 @@ func (p *pipeline) noteFailure(j *job) {
 	}
 }
 
-// followsFailure reports whether a job must be rejected. A command may fail in an earlier wave than the releases that
-// were sent before it. Those overtake nothing, and their locks would otherwise stay held.
+// followsFailure reports whether a job must be rejected because an earlier command has failed. Jobs that were sent
+// before that command still run, even in a later wave. They overtake nothing, and may be releasing locks that would
+// otherwise stay held.
 func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.spared }
 
-// addReplies adds the replies up to the first command that has none.
+// addReplies writes the replies to the output, up to the first unfinished command.
 func (p *pipeline) addReplies() {
 	for ; p.replied < len(p.jobs) && p.jobs[p.replied].isDone; p.replied++ {
 		j := &p.jobs[p.replied]
@@ -338,5 +359,7 @@ func (p *pipeline) isFirstOfWrites() bool {
 	if p.round == nil {
 		return p.conn.reader.IsInsideCommand()
 	}
-	return p.replied == 0 && (p.conn.reader.IsInsideCommand() || slices.ContainsFunc(p.jobs[1:], func(j job) bool { return len(j.keys) > 0 && !j.isRead() }))
+
+	isWrite := func(j job) bool { return len(j.keys) > 0 && !j.isRead() }
+	return p.replied == 0 && (p.conn.reader.IsInsideCommand() || slices.ContainsFunc(p.jobs[1:], isWrite))
 }

@@ -8,20 +8,22 @@ import (
 )
 
 const (
-	// minPlaces is the number of jobs for which a connection has room without reserved memory.
+	// minPlaces is the number of jobs that a connection may hold without reserving memory.
 	minPlaces = 4
 	// placeBytes is the memory for each further job: its plan, its operation, and their places in the lists.
 	placeBytes = 2 << 10
 	// stackBytes is the memory of a goroutine that runs a job.
 	stackBytes = 16 << 10
+	// maxPooledKeys is the number of keys per place beyond which a round's lastJob is not reused.
+	maxPooledKeys = 16
 )
 
-// rounds has a pool for each number of places, so that a short pipeline never holds the lists of a long one.
+// rounds contains a pool for each number of places, so that a short pipeline never holds the lists of a long one.
 var rounds [8]sync.Pool
 
 func poolFor(places int) *sync.Pool { return &rounds[bits.Len(uint(places-1))] }
 
-// begin takes a round with the places that the connection's last pipeline has needed, if the memory is free.
+// begin takes a round from a pool. If memory is free, the round is large enough for the connection's previous pipeline.
 func (p *pipeline) begin() {
 	places := minPlaces
 	for places < p.lastLength {
@@ -67,7 +69,8 @@ func (p *pipeline) tryAdmit(j *job) bool {
 func (r *round) workingBytes(j *job) (size int) {
 	at, follows := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
 	mayLead := j.write != nil && (follows || r.lockWave(j) > 0)
-	j.hasStack = mayLead || j.isModifying() || len(j.keys) > 1 || j.bind != nil
+	isComplex := j.isModifying() || len(j.keys) > 1 || j.bind != nil
+	j.hasStack = mayLead || isComplex
 
 	// Jobs with the same first key never run at the same time.
 	reusesStack := follows && r.jobs[at].hasStack && bytes.Equal(r.jobs[at].keys[0], j.keys[0])
@@ -83,12 +86,13 @@ func (r *round) workingBytes(j *job) (size int) {
 	return size
 }
 
-// release forgets the commands.
+// release drops the commands and frees their memory. The round is reused only if all of them were replied to.
 func (p *pipeline) release() {
 	r := p.round
 	if r == nil {
 		return
 	}
+
 	for i := range r.jobs {
 		r.jobs[i].memory.release()
 	}
@@ -99,9 +103,10 @@ func (p *pipeline) release() {
 	if r.replied < len(r.jobs) {
 		return
 	}
-	if len(r.lastJob) > 16*r.places { // a map keeps the memory of its largest size
+	if len(r.lastJob) > maxPooledKeys*r.places { // a map keeps the memory of its largest size
 		r.lastJob = map[uint64]int{}
 	}
+
 	clear(r.jobs)
 	clear(r.lastJob)
 	r.jobs = r.jobs[:0]

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// plan is a parsed command for keys. It has one of two forms. A write is an operation that the primary can evaluate.
-// Every other command is a function on copies of its keys.
+// plan is a parsed command for keys. It takes one of two forms: a write that the primary can evaluate by itself, or a
+// function that this node runs on copies of the keys.
 type plan struct {
 	name  string       // the name of the command
 	keys  [][]byte     // the stored keys, in the order of the command; a key may repeat
@@ -23,17 +23,19 @@ type plan struct {
 	isSource func(i int) bool
 	order    flags // acquires, releases and observes, from the command or from its options
 
-	write   *transaction.Transaction // the transaction has each key once, and no Else
+	write   *transaction.Transaction // contains each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
 	// hidesAbsence means that a deletion is logged even if the key has no value. Otherwise its latency, or WAIT,
 	// would tell a caller without read permission whether the key existed.
 	hidesAbsence bool
 
-	onCopies    func(values []*value) resp.Reply // gets a value for each key; after an error, nothing is written
-	needsNoData bool                             // onCopies does not look at the bytes of a value
-	growth      int                              // onCopies may allocate this many bytes, and passes over its whole values
-	decodes     bool                             // onCopies works on collections, so it need not pass over one that is decoded already
-	combines    bool                             // onCopies decodes all its collections at once, and builds another
+	// onCopies receives a value for each key. If it replies with an error, nothing is written.
+	onCopies func(values []*value) resp.Reply
+
+	needsNoData bool // onCopies does not look at the bytes of a value
+	growth      int  // the bytes that onCopies may allocate; if not 0, it also scans its values in full
+	decodes     bool // onCopies works on collections, so it need not scan one that is already decoded
+	combines    bool // onCopies decodes all its collections at once, and builds another
 
 	// bind is set if onCopies may need much time or memory, as scripts do. The job calls it first.
 	bind func(*jobLimits)
@@ -44,7 +46,7 @@ type plan struct {
 // reading returns the plan of a command that changes nothing.
 func reading(f func([]*value) resp.Reply) plan { return plan{verbs: access.Read, onCopies: f} }
 
-// inspecting is reading for a command that needs only the existence, the size or the expiry of values.
+// inspecting is like reading, for a command that needs only the existence, the size or the expiry of values.
 func inspecting(f func([]*value) resp.Reply) plan {
 	return plan{verbs: access.Read, onCopies: f, needsNoData: true}
 }
@@ -54,7 +56,7 @@ func modifying(f func([]*value) resp.Reply) plan {
 	return plan{verbs: access.Read | access.Write, onCopies: f}
 }
 
-// writing returns the plan of a write. A condition tells whether a key exists, and so needs the permission to read.
+// writing returns the plan of a write. A condition reveals whether a key exists, so it requires permission to read.
 func writing(checks []transaction.Check, ops []transaction.Op, replyTo func(*transaction.Result) resp.Reply) plan {
 	p := plan{verbs: access.Write, write: &transaction.Transaction{Checks: checks, Then: ops}, replyTo: replyTo}
 	if len(checks) > 0 || ops[0].Action == transaction.Touch || ops[0].Action == transaction.Increment {
@@ -84,14 +86,17 @@ func (p *plan) apply(values []*value) resp.Reply {
 	if p.write == nil {
 		return p.onCopies(values)
 	}
+
 	byKey := copiesByKey(values)
 	find := func(key []byte) *value {
-		if len(values) == 1 { // a write that another plan wraps has one key, and still has the client's name for it
+		if len(values) == 1 { // a write wrapped in another plan still uses the client's name for its only key
 			return values[0]
 		}
 		return byKey[string(key)]
 	}
-	result := transaction.Result{FailedCheck: slices.IndexFunc(p.write.Checks, func(c transaction.Check) bool { return !find(c.Key).meets(&c) })}
+
+	fails := func(c transaction.Check) bool { return !find(c.Key).meets(&c) }
+	result := transaction.Result{FailedCheck: slices.IndexFunc(p.write.Checks, fails)}
 	for i := 0; result.FailedCheck == transaction.NoFailedCheck && i < len(p.write.Then); i++ {
 		op := &p.write.Then[i]
 		var r transaction.OperationResult
@@ -112,7 +117,7 @@ func copiesByKey(values []*value) map[string]*value {
 // noTTL is the ttl of a value that does not expire.
 const noTTL time.Duration = 0
 
-// value is the copy of a key, with the changes of commands.
+// value is the local copy of a key, including the changes that commands have made to it.
 type value struct {
 	key         []byte     // the stored key; a reply takes the client's name from invocation.keys
 	etag        entry.ETag // the ETag that was read; zero if the key had no value
@@ -126,7 +131,7 @@ type value struct {
 	changes uint32 // the Changes of decoded when it was last stored; 0 while data is valid
 
 	exists                bool
-	isUnread              bool // the copy began empty, whatever the key had, so the write-back has no check for it
+	isUnread              bool // the copy began empty without a read, so the write-back does not check it
 	hasNewData, hasNewTTL bool
 }
 
@@ -141,7 +146,8 @@ func (v *value) reply() resp.Reply {
 }
 
 func (v *value) equals(other *value) bool {
-	return v.exists == other.exists && v.ttl == other.ttl && v.format == other.format && v.hasSameData(other)
+	hasSameMetadata := v.exists == other.exists && v.ttl == other.ttl && v.format == other.format
+	return hasSameMetadata && v.hasSameData(other)
 }
 
 // hasSameData compares two states of a value. Comparing only their data would miss the changes of a decoded collection.
@@ -151,7 +157,7 @@ func (v *value) hasSameData(other *value) bool {
 
 func (v *value) isChanged() bool { return v.hasNewData || v.hasNewTTL }
 
-// setData keeps the expiry and the format.
+// setData replaces the data, and keeps the expiry and the format.
 func (v *value) setData(data []byte) {
 	v.exists = true
 	v.data = data
@@ -173,7 +179,7 @@ func (v *value) copyFrom(other *value) {
 	v.format = other.format
 }
 
-// expireIn removes the value if its time has passed.
+// expireIn sets the TTL, or removes the value if the TTL is not positive.
 func (v *value) expireIn(ttl time.Duration) {
 	v.setTTL(ttl)
 	if ttl <= 0 {
@@ -217,6 +223,7 @@ func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transact
 		if overflows(old, op.Delta) {
 			return r, transaction.Overflow
 		}
+
 		r.Sum = old + op.Delta
 		v.setData(strconv.AppendInt(nil, r.Sum, 10))
 	default:
@@ -225,8 +232,8 @@ func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transact
 	return r, transaction.NotRejected
 }
 
-// writeBack returns the transaction that writes the changed copies, if no key has changed since it was read. Each key
-// is in values once.
+// writeBack returns a transaction that writes the changed copies, provided that no key has changed since it was read.
+// values must contain each key only once.
 func writeBack(values []*value) *transaction.Transaction {
 	t := &transaction.Transaction{}
 	for _, v := range values {
@@ -237,6 +244,7 @@ func writeBack(values []*value) *transaction.Transaction {
 		if !v.isUnread {
 			t.Checks = append(t.Checks, check)
 		}
+
 		op := transaction.Op{Key: v.key}
 		switch {
 		case !v.isChanged():

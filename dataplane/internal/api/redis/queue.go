@@ -20,17 +20,21 @@ func keySetOf(keys [][]byte) keySet {
 	return keySet(encoded)
 }
 
-// maxSharingKeys is how many keys a job may have to share a commit with jobs for other keys. With more, a group would
-// have few jobs, and the turn for all their keys would seldom be free.
+// maxSharingKeys limits the keys of a job that shares a commit with jobs for other keys. With more, few jobs would fit
+// into a group, and the turn for all their keys would seldom be free.
 const maxSharingKeys = 16
 
-// sharedKey returns the contended key whose queue the job waits in, together with jobs that have other keys beside it.
-// It returns nil if the job waits only with jobs for exactly its keys. A blind write is faster without a turn, and an
-// EXEC after WATCH would only get older in that queue. A job with an unavailable key would block it.
+// sharedKey returns the contended key in whose queue the job should wait, together with jobs whose other keys differ.
+// It returns nil if the job should wait only with jobs for exactly the same keys.
 func (j *job) sharedKey() []byte {
-	if j.blind != nil || j.overlaps || j.isWatched || j.writeOnly != nil || len(j.keys) > maxSharingKeys {
+	// A blind write is faster without a turn, an MSET has a queue of its own, and the ETags of a WATCH would only
+	// grow stale during the wait.
+	gainsNothing := j.blind != nil || j.overlaps || j.isWatched
+	if gainsNothing || j.writeOnly != nil || len(j.keys) > maxSharingKeys {
 		return nil
 	}
+
+	// A job with an unavailable key would block the shared queue.
 	key := j.server.conflicts.firstOf(j.keys, j.server.backend.Now())
 	if key == nil || !j.server.requests.MayTryTurn(j.keys) {
 		return nil
@@ -38,12 +42,12 @@ func (j *job) sharedKey() []byte {
 	return key
 }
 
-// chain has consecutive jobs of one connection for one keySet. They have the same deadline.
+// A chain is a sequence of consecutive jobs from one connection, with the same keys and the same deadline.
 type chain struct {
 	jobs     []*job
 	keys     keySet
 	deadline time.Time
-	wake     chan struct{} // the channel gets a token when the first job is done, or when the chain is the leader
+	wake     chan struct{} // signals that the first job is done, or that the chain has become the leader
 
 	sharedKey []byte // see job.sharedKey
 	queue     keySet // the name of the chain's queue: its shared key, mergeQueue, or else all its keys
@@ -69,22 +73,28 @@ func (c *chain) admission() func(*chain) bool {
 	return func(other *chain) bool { return !other.deadline.Before(c.deadline) && !other.deadline.After(latest) }
 }
 
-// queue has the chains that wait for a leader: a chain whose goroutine runs a group.
+// A queue contains the chains that wait behind a leader, which is the chain whose goroutine runs a group.
 type queue struct {
 	leader  *chain
 	waiting []*chain // in the order of their deadlines
 }
 
-// queues has each queue that has a leader. The type is safe for concurrent use.
+// queues tracks the node's queues, each of which exists only while it has a leader. It is safe for concurrent use.
 type queues struct {
 	mu     sync.Mutex
 	byName map[keySet]*queue
 }
 
-// run runs at least the first of some consecutive jobs with the same keys.
+// run runs consecutive jobs with the same keys, and returns when at least the first one is done.
 func (q *queues) run(jobs []*job) {
 	first := jobs[0]
-	c := &chain{jobs: jobs, keys: keySetOf(first.keys), deadline: time.Now().Add(first.call.TimeLeft()), wake: make(chan struct{}, 1)}
+	c := &chain{
+		jobs:     jobs,
+		keys:     keySetOf(first.keys),
+		deadline: time.Now().Add(first.call.TimeLeft()),
+		wake:     make(chan struct{}, 1),
+	}
+
 	for !first.isDone {
 		c.chooseQueue()
 		if isLeader := q.enter(c); !isLeader {
@@ -96,17 +106,20 @@ func (q *queues) run(jobs []*job) {
 	}
 }
 
-// lead runs a group. A leader may be stuck on a key that the other jobs do not have, so it leaves them half of the time.
+// lead runs a group. In a shared queue, the leader may be stuck on a key that the other jobs do not need, so it passes
+// the queue on after half of the timeout.
 func (q *queues) lead(c *chain) {
 	name := c.queue
-	defer q.passOn(name, c) // after a panic too
+	defer q.passOn(name, c) // the queue must move on even after a panic
+
 	if name != c.keys {
-		if c.chooseQueue() { // an outage may have begun while the chain has waited
+		if c.chooseQueue() { // an outage may have begun while the chain was waiting
 			return
 		}
 		timer := time.AfterFunc(c.jobs[0].server.limits.Timeout/2, func() { q.passOn(name, c) })
 		defer timer.Stop()
 	}
+
 	g := group{leader: c.jobs[0], chains: []*chain{c}}
 	g.isAlone = g.leader.writeOnly != nil // other jobs would need the values that the leader does not read
 	defer g.abandon()
@@ -117,6 +130,7 @@ func (q *queues) lead(c *chain) {
 func (q *queues) enter(c *chain) (isLeader bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.byName == nil {
 		q.byName = map[keySet]*queue{}
 	}
@@ -125,6 +139,7 @@ func (q *queues) enter(c *chain) (isLeader bool) {
 		q.byName[c.queue] = &queue{leader: c}
 		return true
 	}
+
 	at := len(own.waiting)
 	for at > 0 && own.waiting[at-1].deadline.After(c.deadline) {
 		at--
@@ -142,7 +157,7 @@ func (q *queues) await(c *chain) {
 			c.jobs[0].end(errQueueTimeout)
 			return
 		}
-		<-c.wake // a leader has taken the chain, and its deadline is not later
+		<-c.wake // a leader has taken the chain, and the leader's deadline is no later than ours
 	}
 }
 
@@ -153,10 +168,11 @@ func (q *queues) hasWaiting(name keySet) bool {
 	return own != nil && len(own.waiting) > 0
 }
 
-// take removes and returns some waiting chains. It asks about them in their order.
+// take removes and returns the waiting chains that isWanted accepts. It offers them in the order of the queue.
 func (q *queues) take(name keySet, isWanted func(*chain) bool) (taken []*chain) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if own := q.byName[name]; own != nil {
 		own.waiting = slices.DeleteFunc(own.waiting, func(c *chain) bool {
 			if !isWanted(c) {
@@ -180,10 +196,11 @@ func (q *queues) giveBack(c *chain) {
 	}
 }
 
-// passOn makes the first waiting chain the leader, if c still is.
+// passOn hands the queue to the first waiting chain, unless c has already done so.
 func (q *queues) passOn(name keySet, c *chain) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	switch own := q.byName[name]; {
 	case own == nil || own.leader != c:
 	case len(own.waiting) == 0:

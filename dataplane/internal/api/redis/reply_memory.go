@@ -23,13 +23,14 @@ func (m *replyMemory) hold(bytes int) error {
 	return nil
 }
 
-// reserve makes room for temporary bytes beside the reply.
+// reserve makes room for temporary bytes in addition to the reply.
 func (m *replyMemory) reserve(bytes int) error {
 	c := m.conn
 	needed := m.held + bytes
 	if needed <= minShare {
 		return nil
 	}
+
 	c.output.flushLarge()
 	if !m.reservation.Grow(c.server.ctx, needed, c.timeLeft()) {
 		return request.ErrOverloaded

@@ -20,24 +20,26 @@ import (
 )
 
 const (
-	// hashBits is the size of a key's hash in a cursor. The partition takes 14 more bits. Some clients read a cursor
-	// as a float, which has 53.
+	// hashBits is the size of a key's hash in a cursor. With 14 more bits for the partition, a cursor fits into the 53
+	// bits of a float, which is how some clients read it.
 	hashBits = 39
-	// maxPage is the most keys that one page has.
+	// maxPage is the maximum number of keys in a page.
 	maxPage = 10_000
+	// defaultScanCount is the default of the option COUNT.
+	defaultScanCount = 10
 	// scanGrowth limits the partitions of a SCAN's next page, as a multiple of those that it has read.
 	scanGrowth = 16
-	// scanSlack is how many keys a page of several partitions may have beyond COUNT, which is only a hint in Redis too.
+	// scanSlack is how far a page of several partitions may exceed COUNT, which is only a hint in Redis too.
 	scanSlack = 20
 	// listedKeyBytes is the memory for a key of a reply beside its name, with room for the array to grow.
 	listedKeyBytes = 2 * resp.ItemBytes
 	// partitionListBytes is the memory for a partition in the lists of a query.
 	partitionListBytes = 16
-	// rememberedCursors is the least number of cursors whose keys a node remembers.
+	// rememberedCursors is the minimum number of recent cursors whose keys a node remembers.
 	rememberedCursors = 2048
 )
 
-// cursorAt returns the cursor after a key of a partition. Without a key it is that of the partition's beginning.
+// cursorAt returns the cursor that follows a key in a partition. A nil key stands for the partition's beginning.
 func cursorAt(id partition.ID, key []byte) uint64 {
 	if key == nil {
 		return uint64(id) << hashBits
@@ -54,6 +56,7 @@ type cursors struct {
 func (c *cursors) remember(cursor uint64, key []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.newer == nil || len(c.newer) == rememberedCursors {
 		c.older = c.newer
 		c.newer = map[uint64][]byte{}
@@ -71,7 +74,7 @@ func (c *cursors) key(cursor uint64) []byte {
 	return c.older[cursor]
 }
 
-// scope is the keys that a command names without listing them.
+// scope describes the keys that a command addresses without listing them.
 type scope struct {
 	database database.Number
 	hasAll   bool   // the scope is all keys of all databases
@@ -99,7 +102,7 @@ type keyspace struct {
 	call       request.Call
 	partitions []partition.ID // sorted
 	types      typeFilter
-	query      listing.Query // all stored keys of the scope have its prefix
+	query      listing.Query // its prefix is common to all stored keys of the scope
 	memory     *replyMemory  // covers the current page, and the keys of the reply
 }
 
@@ -111,11 +114,13 @@ func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*ke
 	if err := denied(c.client.session.Check(permission)); err != nil {
 		return nil, err
 	}
+
 	k := &keyspace{scope: s, call: c.newCall(), memory: &c.replyMemory}
 	k.query.Prefix = s.database.Key(literalPrefix(s.pattern))
 	if s.database == 0 && database.IsReserved(k.query.Prefix) {
 		return nil, errReservedKey
 	}
+
 	m, failure := k.call.Map()
 	if failure != nil {
 		return nil, failure
@@ -124,25 +129,29 @@ func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*ke
 		return nil, err
 	}
 	k.query.ByDatabase = !s.hasAll && hasDatabases(m)
+
 	var slots slotTable
 	if c.port == ClusterPort {
 		slots = c.server.slotTable(m)
 	}
 	only, hasTag := partition.OfPrefix(k.query.Prefix, len(m.Partitions))
 	for id := range partition.ID(len(m.Partitions)) {
-		if (!hasTag || id == only) && (c.port == StandalonePort || slots.isOwn(id)) {
+		mayMatch := !hasTag || id == only
+		if mayMatch && (c.port == StandalonePort || slots.isOwn(id)) {
 			k.partitions = append(k.partitions, id)
 		}
 	}
 	return k, nil
 }
 
-// forKeyspace runs a command for all keys.
-func (c *conn) forKeyspace(verbs access.Verbs, s scope, run func(*keyspace) (resp.Reply, error)) (reply resp.Reply) {
+// forKeyspace runs a command on the keys of a scope, and turns an error into its reply.
+func (c *conn) forKeyspace(verbs access.Verbs, s scope, run func(*keyspace) (resp.Reply, error)) resp.Reply {
 	k, err := c.openKeyspace(s, s.permission(verbs))
-	if err == nil {
-		reply, err = run(k)
+	if err != nil {
+		return c.errorReply(err, severalSlots)
 	}
+
+	reply, err := run(k)
 	if err != nil {
 		return c.errorReply(err, severalSlots)
 	}
@@ -158,6 +167,7 @@ func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (lis
 	if failure != nil {
 		return listing.Page{}, failure
 	}
+
 	if err := k.memory.reserve(2*page.Bytes() + len(page.Items)*listedKeyBytes); err != nil {
 		return listing.Page{}, err
 	}
@@ -165,26 +175,30 @@ func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (lis
 	return page, nil
 }
 
-// match returns the name of a stored key, and whether the scope has the key. A page has keys of other databases if this
-// node's map is from before cluster version 3.
+// match returns the client's name for a stored key, and whether the scope includes the key. A page can contain keys of
+// other databases if this node's map predates cluster version 3.
 func (s *scope) match(key []byte) (name []byte, ok bool) {
 	db, name, ok := database.Split(key)
-	return name, s.hasAll || (ok && db == s.database && matches(s.pattern, name))
+	if s.hasAll {
+		return name, true
+	}
+	return name, ok && db == s.database && matches(s.pattern, name)
 }
 
 // appendMatches appends the keys of a page that match the pattern, and have not expired.
 func (k *keyspace) appendMatches(keys []resp.Reply, page *listing.Page) []resp.Reply {
 	for i := range page.Items {
 		item := &page.Items[i]
-		if name, ok := k.match(item.Name); ok && (!item.HasTTL || item.ExpiresIn > 0) && k.types.admits(item) {
-			keys = append(keys, resp.Text(string(name))) // the copy frees the page
+		hasExpired := item.HasTTL && item.ExpiresIn <= 0
+		if name, ok := k.match(item.Name); ok && !hasExpired && k.types.admits(item) {
+			keys = append(keys, resp.Text(string(name))) // copy the name, so that the page can be freed
 			k.memory.held += len(name) + listedKeyBytes
 		}
 	}
 	return keys
 }
 
-// lastKey returns a copy, which does not keep the page in memory.
+// lastKey returns a copy of a page's last key, which does not keep the page in memory.
 func lastKey(page *listing.Page) []byte { return bytes.Clone(page.Items[len(page.Items)-1].Name) }
 
 var everyKey = []byte("*")
@@ -199,7 +213,7 @@ func (f typeFilter) admits(item *listing.Item) bool {
 	return !f.hasType || is(f.name, typeName(item.Format))
 }
 
-// redisTypes has the names that SCAN accepts after TYPE. No key is a stream.
+// redisTypes lists the names that SCAN accepts after TYPE, although no key is ever a stream.
 var redisTypes = strings.Fields("string hash list set zset stream")
 
 // scanOptions are the arguments of SCAN.
@@ -213,10 +227,11 @@ type scanOptions struct {
 
 // parseScan parses the cursor, which is args[1], and the options of SCAN or one of its relatives.
 func parseScan(command string, args [][]byte) (o scanOptions, err error) {
-	o = scanOptions{pattern: everyKey, count: 10}
+	o = scanOptions{pattern: everyKey, count: defaultScanCount}
 	if o.cursor, err = strconv.ParseUint(strings.TrimPrefix(string(args[1]), "+"), 10, 64); err != nil {
 		return o, replyError("ERR invalid cursor")
 	}
+
 	for i := 2; i < len(args); i++ {
 		switch word := args[i]; {
 		case is(word, "novalues") && command != "hscan":
@@ -242,10 +257,10 @@ func parseScan(command string, args [][]byte) (o scanOptions, err error) {
 			if err != nil {
 				return o, err
 			}
-			o.count = int(min(count, maxPage))
 			if count < 1 {
 				return o, errSyntax
 			}
+			o.count = int(min(count, maxPage))
 		default:
 			return o, errSyntax
 		}
@@ -258,10 +273,14 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 	if err != nil {
 		return c.errorReply(err, severalSlots)
 	}
+
 	return c.forKeyspace(access.List, c.matching(o.pattern), func(k *keyspace) (resp.Reply, error) {
 		k.types = o.typeFilter
 		cursor, keys, err := c.server.scan(k, o.cursor, o.count)
-		return resp.Array(resp.Text(strconv.FormatUint(cursor, 10)), resp.Array(keys...)), err
+		if err != nil {
+			return resp.Null, err
+		}
+		return resp.Array(resp.Text(strconv.FormatUint(cursor, 10)), resp.Array(keys...)), nil
 	})
 }
 
@@ -287,6 +306,7 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 			limit += scanSlack
 		}
 		page, err := k.list(rest[:width], after, min(limit, maxPage))
+
 		switch {
 		case err != nil:
 			return 0, nil, err
@@ -305,6 +325,8 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 			}
 			after = nil
 		}
+
+		// Stop after enough keys, or after a quarter of the timeout.
 		if len(rest) > 0 && (count <= 0 || k.call.TimeLeft() < s.limits.Timeout*3/4) {
 			return cursorAt(rest[0], nil), keys, nil
 		}
@@ -316,7 +338,7 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 // contain none, and each would cost a round trip.
 type scanStride struct {
 	width, maxWidth  int
-	partitions, keys int // the SCAN has read this many so far
+	partitions, keys int // how many the SCAN has read so far
 }
 
 // advance counts a page, and chooses the width that will probably yield the wanted number of keys.
@@ -329,7 +351,7 @@ func (s *scanStride) advance(partitions, keys, wanted int) {
 	}
 }
 
-// narrow notes that this many partitions had too many keys for one page.
+// narrow reduces the stride after width partitions contained too many keys for one page.
 func (s *scanStride) narrow(width int) {
 	s.maxWidth = max(1, width/4)
 	s.width = s.maxWidth
@@ -338,13 +360,19 @@ func (s *scanStride) narrow(width int) {
 // findCursor looks for the key of a cursor that this node does not remember. It returns nil if the key is gone, or
 // after half of the time. The scan then restarts the partition.
 func (s *Server) findCursor(k *keyspace, one []partition.ID, cursor uint64) ([]byte, error) {
-	for after := []byte(nil); k.call.TimeLeft() > s.limits.Timeout/2; {
+	isAtCursor := func(item listing.Item) bool { return cursorAt(one[0], item.Name) == cursor }
+	var after []byte
+	for k.call.TimeLeft() > s.limits.Timeout/2 {
 		page, err := k.list(one, after, maxPage)
-		if at := slices.IndexFunc(page.Items, func(i listing.Item) bool { return cursorAt(one[0], i.Name) == cursor }); at >= 0 {
+		if err != nil {
+			return nil, err
+		}
+
+		if at := slices.IndexFunc(page.Items, isAtCursor); at >= 0 {
 			return bytes.Clone(page.Items[at].Name), nil
 		}
 		if !page.More {
-			return nil, err
+			return nil, nil
 		}
 		after = lastKey(&page)
 	}
@@ -354,16 +382,23 @@ func (s *Server) findCursor(k *keyspace, one []partition.ID, cursor uint64) ([]b
 func (c *conn) allKeys(args [][]byte) resp.Reply {
 	return c.forKeyspace(access.List, c.matching(args[1]), func(k *keyspace) (resp.Reply, error) {
 		var keys []resp.Reply
-		for after := []byte(nil); ; {
+		var after []byte
+		for {
 			page, err := k.list(k.partitions, after, maxPage)
+			if err != nil {
+				return resp.Null, err
+			}
+
 			keys = k.appendMatches(keys, &page)
 			switch {
 			case len(keys) > c.server.limits.MaxKeys:
-				return resp.Null, overLimit("more than " + strconv.Itoa(c.server.limits.MaxKeys) + " keys match; use SCAN, or raise --redis-max-keys")
+				return resp.Null, overLimit(fmt.Sprintf("more than %d keys match; use SCAN, or raise --redis-max-keys",
+					c.server.limits.MaxKeys))
 			case !page.More:
-				return resp.Array(keys...), err
+				return resp.Array(keys...), nil
 			case k.call.TimeLeft() < c.server.limits.Timeout/4:
-				return resp.Null, overLimit("there are too many keys to look at in time; use SCAN, or a pattern that begins with a prefix")
+				return resp.Null, overLimit("there are too many keys to look at in time; " +
+					"use SCAN, or a pattern that begins with a prefix")
 			}
 			after = lastKey(&page)
 		}
@@ -373,12 +408,13 @@ func (c *conn) allKeys(args [][]byte) resp.Reply {
 // randomKeyChoices is the number of keys among which RANDOMKEY chooses.
 const randomKeyChoices = 100
 
-// randomKey returns one of the first keys of a random partition. If that has none, all partitions count.
+// randomKey returns one of the first keys of a random partition, or of all partitions if that one is empty.
 func (c *conn) randomKey([][]byte) resp.Reply {
 	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
 		if len(k.partitions) == 0 {
 			return resp.Null, nil
 		}
+
 		one := k.partitions[rand.IntN(len(k.partitions)):][:1]
 		for _, partitions := range [][]partition.ID{one, k.partitions} {
 			keys, err := k.firstKeys(partitions)
@@ -393,12 +429,17 @@ func (c *conn) randomKey([][]byte) resp.Reply {
 	})
 }
 
-// firstKeys returns the keys of the first page that has any. A page may have only expired ones.
+// firstKeys returns the keys of the first page in which not all have expired.
 func (k *keyspace) firstKeys(partitions []partition.ID) ([]resp.Reply, error) {
-	for after := []byte(nil); ; {
+	var after []byte
+	for {
 		page, err := k.list(partitions, after, randomKeyChoices)
+		if err != nil {
+			return nil, err
+		}
+
 		if keys := k.appendMatches(nil, &page); len(keys) > 0 || !page.More {
-			return keys, err
+			return keys, nil
 		}
 		after = lastKey(&page)
 	}
@@ -407,6 +448,9 @@ func (k *keyspace) firstKeys(partitions []partition.ID) ([]resp.Reply, error) {
 func (c *conn) dbSize([][]byte) resp.Reply {
 	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
 		keys, _, failure := k.call.Count(k.partitions, false)
-		return resp.Int(keys[k.database]), failed(failure)
+		if failure != nil {
+			return resp.Null, failure
+		}
+		return resp.Int(keys[k.database]), nil
 	})
 }

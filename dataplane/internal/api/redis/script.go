@@ -26,19 +26,26 @@ const (
 	maxScriptBytes = 256 << 10
 	// maxKeylessReply limits the reply of a script without keys, and those of a transaction's commands without keys.
 	maxKeylessReply = 64 << 10
-	// maxScriptWork limits the bytes that its commands parse or copy in the node, where its CPU time does not count.
+	// maxScriptWork limits the bytes that a script's commands parse or copy. They run in the node, where the worker's
+	// limit on CPU time does not apply.
 	maxScriptWork = 256 << 20
 )
 
 const errNoScript replyError = "NOSCRIPT No matching script. Please use EVAL."
 
 var (
-	errNoScriptMemory  = unsupported(status.UnsupportedDisabled, "scripts are disabled, because the node's memory limit is below 512 MiB; raise the limit, or set --redis-script-workers 1")
-	errScriptsDisabled = unsupported(status.UnsupportedDisabled, "scripts are disabled by the node's flag --redis-disable-scripts")
-	errOtherDatabase   = unsupported(status.UnsupportedDatabase, "Script attempted to access another database; use MULTI for that")
-	errScriptTooLarge  = overLimit("a script may have 256 KiB; pass data as arguments")
-	errScriptDeadline  = request.NewUnavailable("the script has not finished in time, or all workers were busy; nothing was applied")
-	errScriptWorker    = request.NewUnavailable("the worker process for scripts has failed; nothing was applied. The node's log has the reason")
+	errNoScriptMemory = unsupported(status.UnsupportedDisabled,
+		"scripts are disabled, because the node's memory limit is below 512 MiB; "+
+			"raise the limit, or set --redis-script-workers 1")
+	errScriptsDisabled = unsupported(status.UnsupportedDisabled,
+		"scripts are disabled by the node's flag --redis-disable-scripts")
+	errOtherDatabase = unsupported(status.UnsupportedDatabase,
+		"Script attempted to access another database; use MULTI for that")
+	errScriptTooLarge = overLimit("a script may have 256 KiB; pass data as arguments")
+	errScriptDeadline = request.NewUnavailable(
+		"the script has not finished in time, or all workers were busy; nothing was applied")
+	errScriptWorker = request.NewUnavailable(
+		"the worker process for scripts has failed; nothing was applied. The node's log has the reason")
 )
 
 // script is a parsed EVAL.
@@ -48,13 +55,16 @@ type script struct {
 	keys, args [][]byte
 	database   database.Number
 	port       Port
-	verbs      access.Verbs // the caller has these permissions for each key, and no command may need more
+	verbs      access.Verbs // the caller's permissions for every key, which no command may exceed
 	maxValue   int
 	limits     *jobLimits
 	work       int // counts toward maxScriptWork
-	newBytes   int // the size of the changed values, of all drafts
-	reserved   int // the run holds this many bytes for decoded collections
-	// rejection is the first unsupportedError of a command, or a lack of memory. It fails the run, even if the script catches it.
+	newBytes   int // the total size of the changed drafts
+	reserved   int // the memory that the run holds for decoded collections
+
+	// rejection is the first unsupportedError of a command, or a lack of memory. It fails the run even if the script
+	// catches it.
+
 	rejection error
 	// failedProbe is the unsupportedError of the last command, if the script may catch it.
 	failedProbe error
@@ -64,8 +74,8 @@ type script struct {
 	released map[*value]bool
 }
 
-// checkScripting rejects a command for scripts before it can use a worker, the cache or another node. A script without
-// keys passes the checks of keys, so the caller needs a grant for any key.
+// checkScripting authorizes a scripting command before it can use a worker, the cache or another node. A script without
+// keys would pass every check of keys, so the caller must hold a permission for at least one key.
 func (c *conn) checkScripting(cmd *command) error {
 	switch {
 	case cmd.keys != countedKeys && !strings.HasPrefix(cmd.name, "script|"):
@@ -93,7 +103,8 @@ func scriptKeys(args [][]byte) ([][]byte, error) {
 // planEval plans all forms of EVAL. withScript has replaced each EVALSHA whose script is known.
 func planEval(r invocation) (plan, error) {
 	keys, err := scriptKeys(r.args)
-	if strings.HasPrefix(r.name, "evalsha") && (err == nil || len(r.args[1]) != digestLength) { // Redis checks the length first
+	// Redis checks the length of a digest first, then the keys, and then whether it knows the script.
+	if strings.HasPrefix(r.name, "evalsha") && (err == nil || len(r.args[1]) != digestLength) {
 		return plan{}, errNoScript
 	}
 	if err != nil {
@@ -102,15 +113,28 @@ func planEval(r invocation) (plan, error) {
 	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
 		return plan{}, tooManyKeys(transaction.MaxKeys)
 	}
-	s := &script{role: r.session.Role(), text: r.args[1], database: r.database, port: r.port, keys: keys, args: r.args[3+len(keys):], verbs: access.Read, maxValue: r.maxValue}
-	isReadOnly, err := parseHeader(s.text)
+	isReadOnly, err := parseHeader(r.args[1])
+	if err != nil {
+		return plan{}, err
+	}
+
+	s := &script{
+		role:     r.session.Role(),
+		text:     r.args[1],
+		keys:     keys,
+		args:     r.args[3+len(keys):],
+		database: r.database,
+		port:     r.port,
+		verbs:    access.Read,
+		maxValue: r.maxValue,
+	}
 	if !isReadOnly && r.name == "eval" {
 		s.verbs |= access.Write
 	}
-	return plan{verbs: s.verbs, script: s, onCopies: s.run, bind: func(l *jobLimits) { s.limits = l }}, err
+	return plan{verbs: s.verbs, script: s, onCopies: s.run, bind: func(l *jobLimits) { s.limits = l }}, nil
 }
 
-// parseHeader checks the size of a script, and its first line if that is like "#!lua flags=no-writes".
+// parseHeader checks the size of a script, and parses an optional first line such as "#!lua flags=no-writes".
 func parseHeader(text []byte) (isReadOnly bool, err error) {
 	if len(text) > maxScriptBytes {
 		return false, errScriptTooLarge
@@ -118,11 +142,13 @@ func parseHeader(text []byte) (isReadOnly bool, err error) {
 	if !bytes.HasPrefix(text, []byte("#!")) {
 		return false, nil
 	}
+
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	words := strings.Fields(string(line))
 	if words[0] != "#!lua" {
 		return false, replyError(fmt.Sprintf("ERR Unexpected engine in script shebang: %.64s", words[0]))
 	}
+
 	for _, word := range words[1:] {
 		list, ok := strings.CutPrefix(word, "flags=")
 		if !ok {
@@ -141,7 +167,7 @@ func parseHeader(text []byte) (isReadOnly bool, err error) {
 	return isReadOnly, nil
 }
 
-// drafts has a script's own copies, by key. They replace those of the job only if the script succeeds.
+// drafts contains a script's private copies, by key. They replace those of the job only if the script succeeds.
 type drafts map[string]*value
 
 // newBytes returns the size of the changed values.
@@ -154,6 +180,7 @@ func (d drafts) newBytes() (size int) {
 	return size
 }
 
+// run runs the script on drafts of the values, and copies the drafts back if it succeeds.
 func (s *script) run(values []*value) resp.Reply {
 	l := s.limits
 	s.work = 0
@@ -161,6 +188,7 @@ func (s *script) run(values []*value) resp.Reply {
 	s.rejection = nil
 	s.failedProbe = nil
 	s.hasDroppedWrites = false
+
 	l.cache.flush()                     // a draft must not share a collection that the script may change
 	defer func() { s.released = nil }() // the job holds no memory for the drafts after the run
 	own := drafts{}
@@ -177,7 +205,10 @@ func (s *script) run(values []*value) resp.Reply {
 		return l.hold(more)
 	}
 	reply, err := l.server.runScript(l.timeLeft(), &sandbox.Script{
-		Role: s.role, Text: s.text, Keys: s.keys, Args: s.args,
+		Role: s.role,
+		Text: s.text,
+		Keys: s.keys,
+		Args: s.args,
 		Call: func(args [][]byte) (resp.Reply, error) {
 			reply := s.call(args, own)
 			if s.work > maxScriptWork || s.newBytes+reply.Size() > maxTransactionWork {
@@ -191,6 +222,7 @@ func (s *script) run(values []*value) resp.Reply {
 		Reserve: func(weight int) error { return holdUpTo(weight - minShare) },
 	})
 	l.cache.flush()
+
 	if reply.IsUnsupported() {
 		err = cmp.Or(err, s.failedProbe)
 	}
@@ -201,6 +233,7 @@ func (s *script) run(values []*value) resp.Reply {
 	if err != nil {
 		return replyFor(err)
 	}
+
 	l.order |= s.shownOrder(values, own, &reply)
 	if reply.IsError() {
 		s.hasDroppedWrites = slices.ContainsFunc(values, func(v *value) bool { return !v.equals(own[string(v.key)]) })
@@ -212,7 +245,7 @@ func (s *script) run(values []*value) resp.Reply {
 	return reply
 }
 
-// shownOrder returns what a run has been for the lock order. A key that the run itself has created was not a held lock.
+// shownOrder classifies a run for the lock order. A key that the run itself created cannot have been a held lock.
 func (s *script) shownOrder(values []*value, own drafts, reply *resp.Reply) flags {
 	isUnwritten := func(v *value) bool { return !own[string(v.key)].isChanged() }
 	isWrittenByRun := func(v *value) bool {
@@ -240,10 +273,12 @@ func (s *script) apply(p *plan, values []*value, takesAway bool) resp.Reply {
 	if p.isRead() {
 		return p.apply(values)
 	}
+
 	before := map[*value]value{}
 	for _, v := range values {
 		before[v] = *v
 	}
+
 	reply := p.apply(values)
 	for v, old := range before {
 		if isRelease(&old, v, takesAway) {
@@ -256,11 +291,13 @@ func (s *script) apply(p *plan, values []*value, takesAway bool) resp.Reply {
 	return reply
 }
 
-// call runs a command of the script. After a rejection the script continues, because only killing its worker would stop it.
+// call runs a command for the script. The script continues after a rejection, because the only way to stop it would be
+// to kill its worker.
 func (s *script) call(args [][]byte, own drafts) resp.Reply {
 	if s.rejection != nil {
 		return replyFor(s.rejection)
 	}
+
 	s.failedProbe = nil
 	reply := s.runCommand(args, own)
 	if err := cmp.Or(s.rejection, limitIn(&reply)); err != nil && s.failedProbe == nil {
@@ -274,6 +311,7 @@ func (s *script) reject(e unsupportedError) resp.Reply {
 	return e.reply()
 }
 
+// runCommand checks a command, and replies to it directly if it uses no keys.
 func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	cmd, err := s.limits.server.commands.lookUp(args)
 	switch {
@@ -300,6 +338,12 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
 		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
 	}
+
+	return s.runForKeys(cmd, args, own)
+}
+
+// runForKeys runs a command on the drafts of its keys, and accounts for its work and memory.
+func (s *script) runForKeys(cmd *command, args [][]byte, own drafts) resp.Reply {
 	keys, err := cmd.storedKeys(s.database, args)
 	if err != nil {
 		return replyFor(err)
@@ -310,9 +354,14 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 			return s.reject(s.undeclared(key))
 		}
 	}
+
 	p, err := cmd.parse(invocation{
-		args: args, database: s.database, backend: s.limits.server.backend, clock: s.limits.server.requests.ClusterClock,
-		isInScript: true, maxValue: s.maxValue,
+		args:       args,
+		database:   s.database,
+		backend:    s.limits.server.backend,
+		clock:      s.limits.server.requests.ClusterClock,
+		isInScript: true,
+		maxValue:   s.maxValue,
 	}, keys)
 	if e, ok := errors.AsType[unsupportedError](err); ok {
 		return s.reject(e)
@@ -320,13 +369,17 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	if err != nil {
 		return replyFor(err)
 	}
+
 	if err := s.reserveFor(&p, values); err != nil {
 		s.rejection = err
 		return replyFor(err)
 	}
-	for i := 0; p.growth > 0 && i < len(values); i++ {
-		s.work += p.workOn(values[i])
+	if p.growth > 0 {
+		for _, v := range values {
+			s.work += p.workOn(v)
+		}
 	}
+
 	used := drafts(copiesByKey(values))
 	before := used.newBytes()
 	reply := s.apply(&p, values, takesAway(p.order|cmd.flags, cmd.name, args))
@@ -338,7 +391,7 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	return reply
 }
 
-// workOn estimates the cost of a command with a growth for one of its values, in the unit of maxScriptWork.
+// workOn estimates the work, in the unit of maxScriptWork, that a plan with a growth spends on one of its values.
 func (p *plan) workOn(v *value) int {
 	const searchSpeedup = 16 // at worst, a command searches or moves all elements, which is faster than parsing them
 	if v.decoded == nil || p.combines {
@@ -353,7 +406,8 @@ func (s *script) undeclared(key []byte) unsupportedError {
 	if db != s.database {
 		return errOtherDatabase
 	}
-	return unsupported(status.UnsupportedKey, fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", name))
+	return unsupported(status.UnsupportedKey,
+		fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", name))
 }
 
 // reserveFor reserves memory for a command that combines collections. The others decode at most two at a time, and the
@@ -367,7 +421,7 @@ func (s *script) reserveFor(p *plan, values []*value) error {
 	return s.limits.hold(more)
 }
 
-// scriptTime returns the CPU time of a script. The rest of the timeout is for the queue, the read and the commit.
+// scriptTime returns a script's limit on CPU time. The rest of the timeout is for the queue, the read and the commit.
 func (l Limits) scriptTime() time.Duration { return l.Timeout / 3 }
 
 // runScript runs a script in a worker, counts it, and translates the errors.
@@ -375,15 +429,18 @@ func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Rep
 	if s.limits.LacksScriptMemory {
 		return resp.Null, errNoScriptMemory
 	}
+
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
 	began := time.Now()
 	reply, err := s.workers.Run(ctx, run)
+
 	outcome := request.ScriptOK
 	switch {
 	case errors.Is(err, sandbox.ErrTimeLimit):
 		outcome = request.ScriptTimeLimit
-		err = overLimit(fmt.Sprintf("%v of %v; nothing was applied", err, s.limits.scriptTime().Round(time.Millisecond)))
+		limit := s.limits.scriptTime().Round(time.Millisecond)
+		err = overLimit(fmt.Sprintf("%v of %v; nothing was applied", err, limit))
 	case errors.Is(err, sandbox.ErrMemoryLimit):
 		outcome = request.ScriptMemoryLimit
 		err = overLimit(fmt.Sprintf("%v of %d MiB; nothing was applied", err, sandbox.MaxMemory>>20))
@@ -391,12 +448,15 @@ func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Rep
 		outcome = request.ScriptDeadline
 		err = errScriptDeadline
 	case errors.Is(err, sandbox.ErrWorker):
-		s.workerFailures.Do(func() { s.log.Warn("script worker failed; the next script starts a new one", slog.Any("err", err)) })
+		s.workerFailures.Do(func() {
+			s.log.Warn("script worker failed; the next script starts a new one", slog.Any("err", err))
+		})
 		outcome = request.ScriptWorkerFailed
 		err = errScriptWorker
 	case err != nil || reply.IsError():
 		outcome = request.ScriptError
 	}
+
 	s.requests.Metrics.CountScript(outcome, time.Since(began))
 	return reply, err
 }
@@ -407,6 +467,7 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 	if err != nil {
 		return c.errorReply(err, severalSlots)
 	}
+
 	call := c.newCall()
 	limits := jobLimits{server: c.server, timeLeft: call.TimeLeft, hold: func(bytes int) error {
 		if bytes > maxKeylessReply-minShare {
@@ -414,6 +475,7 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 		}
 		return c.replyMemory.hold(2 * bytes) // twice, as in jobMemory.reserve
 	}}
+
 	p.bind(&limits)
 	reply := p.onCopies(nil)
 	if limits.err != nil {

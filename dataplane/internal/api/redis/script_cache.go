@@ -13,12 +13,14 @@ import (
 )
 
 const (
-	// maxCachedBytes limits one generation of a scriptCache. Each script counts resp.ArgumentOverhead more.
+	// maxCachedBytes limits one generation of a scriptCache. Each script is charged resp.ArgumentOverhead extra.
 	maxCachedBytes = 8 << 20
-	digestLength   = 40
+	// digestLength is the length of a SHA-1 in hexadecimal.
+	digestLength = 40
 )
 
-// scriptCache has the texts of the scripts that were used last, by digest. It is safe for concurrent use.
+// scriptCache stores the texts of recently used scripts by digest. It keeps two generations, and drops the older one
+// when the newer one is full. It is safe for concurrent use.
 type scriptCache struct {
 	mu           sync.Mutex
 	newer, older map[string][]byte
@@ -45,14 +47,17 @@ func (sc *scriptCache) addLocked(digest string, text []byte) {
 	sc.bytes += len(text) + resp.ArgumentOverhead
 }
 
+// get returns a script, and moves it into the newer generation.
 func (sc *scriptCache) get(digest string) ([]byte, bool) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	text, ok := sc.newer[digest]
-	if !ok {
-		if text, ok = sc.older[digest]; ok {
-			sc.addLocked(digest, text)
-		}
+
+	if text, ok := sc.newer[digest]; ok {
+		return text, true
+	}
+	text, ok := sc.older[digest]
+	if ok {
+		sc.addLocked(digest, text)
 	}
 	return text, ok
 }
@@ -64,8 +69,8 @@ func (sc *scriptCache) flush() {
 	sc.older = nil
 }
 
-// withScript turns EVALSHA into EVAL, so that a queued command keeps its script. For a script without keys, it returns a command
-// that has no plan.
+// withScript turns EVALSHA into EVAL, so that a queued command keeps its script even if the cache evicts it. For a
+// script without keys, it returns a command that runs without a plan.
 func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, error) {
 	if err := c.checkScripting(cmd); err != nil {
 		return cmd, args, err
@@ -76,6 +81,7 @@ func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, erro
 	if cmd.keys != countedKeys {
 		return cmd, args, nil
 	}
+
 	if suffix, hasDigest := strings.CutPrefix(cmd.name, "evalsha"); hasDigest {
 		if text, ok := c.findScript(args[1]); ok {
 			cmd = c.server.commands["eval"+suffix]
@@ -85,6 +91,7 @@ func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, erro
 			}
 		}
 	}
+
 	if len(cmd.keysOf(args)) == 0 {
 		cmd = withoutKeys(cmd.name, cmd.arity, cmd.flags, (*conn).evalWithoutKeys, cmd.summary)
 	}
@@ -110,6 +117,7 @@ func (c *conn) scriptLoad(args [][]byte) resp.Reply {
 	if _, err := parseHeader(args[2]); err != nil {
 		return c.errorReply(err, severalSlots)
 	}
+
 	call := c.newCall()
 	reply, err := c.server.runScript(call.TimeLeft(), &sandbox.Script{Role: c.client.session.Role(), Text: args[2]})
 	switch {
@@ -138,6 +146,7 @@ func (c *conn) scriptFlush(args [][]byte) resp.Reply {
 	if err := denied(c.client.session.CheckPrefix(access.Write, "")); err != nil {
 		return c.errorReply(err, severalSlots)
 	}
+
 	c.askOtherNodes(flushRequest)
 	c.server.scripts.flush()
 	return resp.OK

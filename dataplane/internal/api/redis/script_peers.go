@@ -25,11 +25,13 @@ func (s *Server) HandleScriptRequest(request string) []byte {
 	return text
 }
 
-// findScript returns the script with a digest. Behind a load balancer, the client may have sent it to another node.
+// findScript returns the script with the given digest. It also asks the other nodes, because a client behind a load
+// balancer may have sent the script to one of them.
 func (c *conn) findScript(name []byte) ([]byte, bool) {
 	if len(name) != digestLength {
 		return nil, false
 	}
+
 	digest := strings.ToLower(string(name))
 	if text, ok := c.server.scripts.get(digest); ok {
 		return text, true
@@ -38,8 +40,8 @@ func (c *conn) findScript(name []byte) ([]byte, bool) {
 	return c.server.scripts.get(digest)
 }
 
-// askOtherNodes sends a request to all nodes that are connected, and caches the first reply that has the digest.
-// A node may be paused. So the commands that run together wait for at most a third of their timeout in all.
+// askOtherNodes sends a request to all connected nodes, and caches the first reply that matches the digest. Because a
+// node may be paused, the commands that run together spend at most a third of their timeout on such waits.
 func (c *conn) askOtherNodes(request string) {
 	s := c.server
 	m := s.backend.Map()
@@ -47,6 +49,7 @@ func (c *conn) askOtherNodes(request string) {
 	if m == nil || s.callNode == nil || timeout <= 0 {
 		return
 	}
+
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()

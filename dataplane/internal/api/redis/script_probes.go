@@ -10,10 +10,10 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
-// Portable scripts try a command with pcall, and continue without it. That is safe unless Redis would have read or
-// changed data with the command: the script would then commit only a part of its work, so it fails as a whole.
+// Portable scripts probe for a command with pcall, and continue without it if it fails. That is safe unless the command
+// would have read or changed data in Redis. Such a script would commit only part of its work, so it fails as a whole.
 
-// onlyInRedisScripts has the commands without data that the scripts of Redis may call, and those of Holdfast may not.
+// onlyInRedisScripts lists the commands without data that a script may call in Redis, but not in Holdfast.
 var onlyInRedisScripts = strings.Fields("asking cluster command info readonly readwrite wait waitaof")
 
 // usesDataInScripts reports whether Redis would read or change data if a script called a command that Holdfast lacks.
@@ -89,7 +89,8 @@ func (s *script) checkPermission(args [][]byte, own drafts) resp.Reply {
 		isPermitted = err == nil && !slices.ContainsFunc(keys, func(key []byte) bool { return own[string(key)] == nil })
 	}
 	if !isPermitted {
-		return s.failProbe(args, unsupported(status.UnsupportedKey, "acl_check_cmd knows only what the script may do with its declared keys"))
+		const text = "acl_check_cmd knows only what the script may do with its declared keys"
+		return s.failProbe(args, unsupported(status.UnsupportedKey, text))
 	}
 	return resp.OK
 }

@@ -1,8 +1,8 @@
 // Package redis serves the protocol of Redis and Redis Cluster on the ports of a data node. It translates commands
-// into the operations that HTTP has too, and hands them to package request. The package dataplane creates the Server.
+// into the same operations that HTTP uses, and hands them to package request. Package dataplane creates the Server.
 //
-// The package stores nothing, and asks other nodes only for scripts. docs/use/redis.md describes the commands for users, and
-// DESIGN.md follows a command through the files.
+// The package stores no data, and contacts other nodes directly only for scripts. docs/use/redis.md describes the
+// commands for users, and DESIGN.md follows a command through the files.
 package redis
 
 import (
@@ -25,7 +25,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// Port says what the clients of a listener know.
+// Port is the kind of a listener, which depends on whether its clients know about slots.
 type Port uint8
 
 const (
@@ -51,18 +51,21 @@ const (
 	acceptBackoff = 100 * time.Millisecond
 )
 
-// Limits are the limits for Redis clients, besides request.Limits. A zero field gets the default at the end of
-// its comment.
-type Limits struct {
-	Timeout          time.Duration // a command gets its reply within this time: 2.9 s
-	MaxKeys          int           // limits the keys that KEYS returns: 10,000
-	DisableFlush     bool          // FLUSHDB and FLUSHALL get an error: false
-	AtomicMultiKey   bool          // MGET, DEL and their relatives are atomic across slots on the StandalonePort: false
-	MaxConnectionAge time.Duration // a client of the StandalonePort must reconnect within this time: no limit
-	ScriptWorkers    int           // limits the processes that run scripts: 4
-	DisableScripts   bool          // EVAL, SCRIPT and their relatives get an error: false
+// tlsRequired is the reply to a client that connects without TLS although the node has certificates.
+const tlsRequired = "-ERR this server has certificates and accepts only TLS: use rediss://, or redis-cli --tls\r\n"
 
-	LacksScriptMemory bool // a worker might cause an OOM kill, so scripts get an error: false
+// Limits are the limits for Redis clients, in addition to request.Limits. WithDefaults lists the values that replace
+// zero fields.
+type Limits struct {
+	Timeout          time.Duration // the time within which every command is answered
+	MaxKeys          int           // the most keys that KEYS may return
+	DisableFlush     bool          // rejects FLUSHDB and FLUSHALL
+	AtomicMultiKey   bool          // makes MGET, DEL and their relatives atomic across slots on the StandalonePort
+	MaxConnectionAge time.Duration // how soon a client of the StandalonePort must reconnect; 0 means never
+	ScriptWorkers    int           // the most processes that may run scripts
+	DisableScripts   bool          // rejects EVAL, SCRIPT and their relatives
+
+	LacksScriptMemory bool // rejects scripts, because a worker might cause an OOM kill
 }
 
 // WithDefaults returns the limits with defaults for the zero fields.
@@ -120,7 +123,7 @@ type Server struct {
 	scripts        scriptCache
 	workers        *sandbox.Pool
 	callNode       ScriptCall
-	workerFailures rate.Sometimes // limits their warnings
+	workerFailures rate.Sometimes // limits the warnings about failed workers
 
 	ctx     context.Context // cancels the commands in progress
 	cancel  context.CancelFunc
@@ -129,38 +132,46 @@ type Server struct {
 	mu        sync.Mutex
 	isClosing bool
 	listeners []net.Listener
-	conns     map[int64]*conn // the keys are those of CLIENT ID
+	conns     map[int64]*conn // indexed by CLIENT ID
 	lastID    int64
 }
 
 // NewServer returns a server. Call Serve for each port, and Close before closing Options.Requests.
 func NewServer(o Options) *Server {
 	s := &Server{
-		requests: o.Requests, backend: o.Requests.Backend, limits: o.Limits.WithDefaults(), version: o.Version,
-		log: cmp.Or(o.Logger, slog.New(slog.DiscardHandler)), startedAt: time.Now(), commands: newCommandTable(),
-		attacks: rate.Sometimes{Interval: time.Minute}, conns: map[int64]*conn{},
+		requests:       o.Requests,
+		backend:        o.Requests.Backend,
+		limits:         o.Limits.WithDefaults(),
+		version:        o.Version,
+		log:            cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
+		startedAt:      time.Now(),
+		commands:       newCommandTable(),
+		attacks:        rate.Sometimes{Interval: time.Minute},
+		callNode:       o.CallNode,
+		workerFailures: rate.Sometimes{Interval: time.Minute},
+		conns:          map[int64]*conn{},
 	}
+
 	s.workers = sandbox.NewPool(s.limits.ScriptWorkers, s.limits.scriptTime())
 	s.descriptions = sync.OnceValue(s.commands.describe)
-	s.callNode = o.CallNode
-	s.workerFailures.Interval = time.Minute
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
 // Serve accepts connections and serves them. It closes l, and returns nil, after Shutdown or Close.
 func (s *Server) Serve(l net.Listener, port Port) error {
-	l = s.requests.Guard(l, "Redis", maxPause, []byte("-ERR this server has certificates and accepts only TLS: use rediss://, or redis-cli --tls\r\n"))
+	l = s.requests.Guard(l, "Redis", maxPause, []byte(tlsRequired))
 	defer l.Close()
 	if !s.unlessClosing(func() { s.listeners = append(s.listeners, l) }) {
 		return nil
 	}
+
 	for {
 		socket, err := l.Accept()
 		switch {
 		case err == nil:
 			s.start(socket, port)
-		case !s.unlessClosing(func() {}):
+		case !s.isAccepting():
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("redis: serve on %s: %w", l.Addr(), err)
@@ -190,7 +201,13 @@ func (s *Server) start(socket net.Conn, port Port) {
 	}
 }
 
-// unlessClosing calls f with the lock, and returns true, unless the server accepts no connections any more.
+func (s *Server) isAccepting() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.isClosing
+}
+
+// unlessClosing calls f under the lock if the server still accepts connections, and reports whether it did.
 func (s *Server) unlessClosing(f func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -217,6 +234,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	for _, l := range listeners {
 		_ = l.Close() // Serve closes it too
 	}
+
 	conns := s.openConns()
 	for _, c := range conns {
 		c.stopReading()
@@ -233,12 +251,14 @@ func (s *Server) Shutdown(ctx context.Context) error {
 
 // Close calls Shutdown with a timeout of 2 s. Then it abandons the commands in progress, and closes all connections.
 func (s *Server) Close() {
-	for _, grace := range []time.Duration{closeGrace, lingerTime} { // the second round is for the replies to abandoned commands
+	// The second round gives the abandoned commands time to send their replies.
+	for _, grace := range []time.Duration{closeGrace, lingerTime} {
 		ctx, cancel := context.WithTimeout(context.Background(), grace)
 		_ = s.Shutdown(ctx) // the next step ends what is left
 		cancel()
 		s.cancel()
 	}
+
 	for _, c := range s.openConns() {
 		c.output.abort()
 	}

@@ -36,19 +36,20 @@ func decodeOperands(values []*value, types ...collection.Type) ([]operand, error
 		if err != nil {
 			return nil, err
 		}
+
 		work += v.size()
 		if work > maxTransactionWork {
 			return nil, errTooLarge
 		}
-		operands[i] = operand{c, 1}
+		operands[i] = operand{Collection: c, weight: 1}
 	}
 	return operands, nil
 }
 
-// aggregate joins the score that a member has so far with its next one.
+// An aggregate combines a member's score so far with its next one. As in Redis, infinity minus infinity is 0, and MIN
+// and MAX ignore a NaN.
 type aggregate func(total, next float64) float64
 
-// These are the aggregates of Redis. As there, infinity minus infinity is 0, and MIN and MAX ignore a NaN.
 func sumOfScores(total, next float64) float64 { return zeroIfNaN(total + next) }
 
 func leastScore(total, next float64) float64 {
@@ -67,12 +68,13 @@ func zeroIfNaN(score float64) float64 {
 	return score
 }
 
-// apply returns the result as a collection of a type. It may reorder the operands.
+// apply returns the result as a collection of type t. It may reorder the operands.
 func (op setOperation) apply(t collection.Type, operands []operand, join aggregate) *collection.Collection {
 	result := collection.New(t)
 	if op != difference { // Redis adds the scores in this order, which decides the rounding
 		slices.SortStableFunc(operands, func(a, b operand) int { return cmp.Compare(a.Len(), b.Len()) })
 	}
+
 	switch op {
 	case union:
 		unite(result, operands, join)
@@ -129,6 +131,7 @@ func subtract(result *collection.Collection, first operand, others []operand) {
 			}
 		}
 	}
+
 	for i := range first.Len() {
 		if !isRemoved[i] {
 			addMember(result, first.Name(i), first.Score(i))
@@ -175,13 +178,17 @@ func planSInterCard(r invocation) (plan, error) {
 		return plan{}, errTooFewKeys
 	}
 	limit, err := parseCardinalityLimit(r.args[2+len(r.keys):])
+	if err != nil {
+		return plan{}, err
+	}
+
 	return r.onCollections(reading, func(v []*value) (resp.Reply, error) {
 		result, err := intersection.onSets(v)
 		if err != nil {
 			return resp.Null, err
 		}
 		return resp.Int(min(int64(result.Len()), limit)), nil
-	}).combining(), err
+	}).combining(), nil
 }
 
 // parseCardinalityLimit parses the options of SINTERCARD and ZINTERCARD.
@@ -197,7 +204,7 @@ func parseCardinalityLimit(options [][]byte) (limit int64, err error) {
 	return cmp.Or(limit, math.MaxInt64), nil
 }
 
-// optionsAfterKeys checks the number of keys at a position of ZUNION or a relative, and returns what follows the keys.
+// optionsAfterKeys checks the number of keys in args[countAt], and returns the arguments that follow the keys.
 func (r invocation) optionsAfterKeys(countAt int) ([][]byte, error) {
 	count, err := parseInt(r.args[countAt])
 	switch {
@@ -216,7 +223,7 @@ type scoreOptions struct {
 	weights []float64 // nil means 1 for each key
 	join    aggregate
 	parts   columns
-	err     error // Redis reports a wrong type before a wrong option
+	err     error // deferred, because Redis reports a wrong type before a wrong option
 }
 
 var aggregates = map[string]aggregate{"sum": sumOfScores, "min": leastScore, "max": greatestScore}
@@ -256,6 +263,7 @@ func (op setOperation) onSortedSets(values []*value, o scoreOptions) (*collectio
 	if err = cmp.Or(err, o.err); err != nil {
 		return nil, err
 	}
+
 	for i, weight := range o.weights {
 		operands[i].weight = weight
 	}
@@ -265,6 +273,10 @@ func (op setOperation) onSortedSets(values []*value, o scoreOptions) (*collectio
 // planSortedSets parses ZUNION, ZINTER and ZDIFF.
 func (op setOperation) planSortedSets(r invocation) (plan, error) {
 	options, err := r.optionsAfterKeys(1)
+	if err != nil {
+		return plan{}, err
+	}
+
 	o := op.parseOptions(options, len(r.keys), true)
 	return r.onCollections(reading, func(v []*value) (resp.Reply, error) {
 		result, err := op.onSortedSets(v, o)
@@ -273,12 +285,16 @@ func (op setOperation) planSortedSets(r invocation) (plan, error) {
 		}
 		result.Sort()
 		return pack(result, whole(result).of(result), o.parts, o.parts.shape()), nil
-	}).combining(), err
+	}).combining(), nil
 }
 
 // planSortedSetsStore parses ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
 func (op setOperation) planSortedSetsStore(r invocation) (plan, error) {
 	options, err := r.optionsAfterKeys(2)
+	if err != nil {
+		return plan{}, err
+	}
+
 	o := op.parseOptions(options, len(r.keys)-1, false)
 	return r.onCollections(storing(0), func(v []*value) (resp.Reply, error) {
 		result, err := op.onSortedSets(v[1:], o)
@@ -286,11 +302,15 @@ func (op setOperation) planSortedSetsStore(r invocation) (plan, error) {
 			return resp.Null, err
 		}
 		return r.storeResult(v[0], result)
-	}).combining(), err
+	}).combining(), nil
 }
 
 func planZInterCard(r invocation) (plan, error) {
 	options, err := r.optionsAfterKeys(1)
+	if err != nil {
+		return plan{}, err
+	}
+
 	limit, limitErr := parseCardinalityLimit(options)
 	return r.onCollections(reading, func(v []*value) (resp.Reply, error) {
 		result, err := intersection.onSortedSets(v, scoreOptions{join: sumOfScores, err: limitErr})
@@ -298,5 +318,5 @@ func planZInterCard(r invocation) (plan, error) {
 			return resp.Null, err
 		}
 		return resp.Int(min(int64(result.Len()), limit)), nil
-	}).combining(), err
+	}).combining(), nil
 }

@@ -14,9 +14,11 @@ func setCommands() []*command {
 	return []*command{
 		forKeys("scard", 2, reads, oneKey, planLen(t), "Returns the number of members."),
 		forKeys("sismember", 3, reads, oneKey, isMember.planOne(t), "Returns whether a set has a member."),
-		forKeys("smismember", -3, reads, oneKey, isMember.planMany(t), "Returns whether a set has each of some members."),
+		forKeys("smismember", -3, reads, oneKey, isMember.planMany(t),
+			"Returns whether a set has each of some members."),
 		forKeys("smembers", 2, reads, oneKey, planAll(t, nameColumn, resp.Set), "Returns all members."),
-		forKeys("sscan", -3, reads, oneKey, planScan(t, nameColumn), "Returns the members that match a pattern, in one page."),
+		forKeys("sscan", -3, reads, oneKey, planScan(t, nameColumn),
+			"Returns the members that match a pattern, in one page."),
 		forKeys("srandmember", -2, reads, oneKey, planRandom(t, "", 0), "Returns random members."),
 		forKeys("sadd", -3, writes|acquires, oneKey, planSAdd, "Adds members."),
 		forKeys("srem", -3, writes|releases, oneKey, planRemove(t), "Removes members."),
@@ -26,9 +28,12 @@ func setCommands() []*command {
 		forKeys("sinter", -2, reads, onlyKeys, intersection.planSets, "Returns the members that all sets have."),
 		forKeys("sdiff", -2, reads, onlyKeys, difference.planSets, "Returns the members that only the first set has."),
 		forKeys("sintercard", -3, reads, numberedKeys, planSInterCard, "Counts the members that all sets have."),
-		forKeys("sunionstore", -3, writes|releases, onlyKeys, union.planSetsStore, "Stores the members of any of some sets."),
-		forKeys("sinterstore", -3, writes|releases, onlyKeys, intersection.planSetsStore, "Stores the members that all sets have."),
-		forKeys("sdiffstore", -3, writes|releases, onlyKeys, difference.planSetsStore, "Stores the members that only the first set has."),
+		forKeys("sunionstore", -3, writes|releases, onlyKeys, union.planSetsStore,
+			"Stores the members of any of some sets."),
+		forKeys("sinterstore", -3, writes|releases, onlyKeys, intersection.planSetsStore,
+			"Stores the members that all sets have."),
+		forKeys("sdiffstore", -3, writes|releases, onlyKeys, difference.planSetsStore,
+			"Stores the members that only the first set has."),
 	}
 }
 
@@ -57,13 +62,17 @@ func planSPop(r invocation) (plan, error) {
 			return reply
 		}), nil
 	}
+
 	count, err := parseCount(r.args[2], errNegativeCount)
+	if err != nil {
+		return plan{}, err
+	}
 	return r.on(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
 		popped := sample(s, count)
 		reply := pack(s, slices.Values(popped), nameColumn, resp.Set)
 		s.DeleteAt(popped...)
 		return reply
-	}), err
+	}), nil
 }
 
 func planSMove(r invocation) (plan, error) {
@@ -73,15 +82,21 @@ func planSMove(r invocation) (plan, error) {
 			return resp.Int(0), err
 		}
 		target, err := v[1].decode(collection.Set)
-		i, isFound := source.Find(r.args[3])
-		if err != nil || !isFound || v[0] == v[1] {
-			return resp.Bool(isFound), err
+		if err != nil {
+			return resp.Null, err
 		}
+
+		i, isFound := source.Find(r.args[3])
+		if !isFound || v[0] == v[1] {
+			return resp.Bool(isFound), nil
+		}
+
+		// An error from either store aborts the whole job, so the member is neither lost nor duplicated.
 		source.DeleteAt(i)
 		target.Add(r.args[3])
 		if target.IsChanged() {
 			err = r.store(v[1], target)
 		}
-		return resp.Int(1), cmp.Or(err, r.store(v[0], source)) // a limit aborts the whole job
+		return resp.Int(1), cmp.Or(err, r.store(v[0], source))
 	}), nil
 }

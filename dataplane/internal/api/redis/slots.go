@@ -26,20 +26,22 @@ type endpoint struct {
 	ranges [][2]int // the first and the last slot of each range
 }
 
-// addr returns the address as Redis writes it: without brackets, also for IPv6.
+// addr returns the address as Redis writes it, which is without brackets even for IPv6.
 func (e *endpoint) addr() string { return e.host + ":" + strconv.Itoa(e.port) }
 
+// nodeName derives the ID by which Redis clients know a node.
 func nodeName(m *partition.Map, node partition.NodeID) string {
 	sum := sha256.Sum256([]byte(m.ClusterID + "/" + string(node)))
 	return hex.EncodeToString(sum[:20])
 }
 
-// endpointOf returns nil if a node has no cluster port, or if this node cannot reach it.
+// endpointOf returns the endpoint of a node, or nil if the node lacks a cluster port or is unreachable from here.
 func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
 	node, ok := m.Node(id)
 	if !ok || s.backend.NodeState(id) != "live" {
 		return nil
 	}
+
 	host, portText, _ := net.SplitHostPort(node.Services[ClusterService]) // after an error, the port is empty
 	port, err := strconv.Atoi(portText)
 	if err != nil {
@@ -48,13 +50,13 @@ func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
 	return &endpoint{node: id, id: nodeName(m, id), host: host, port: port, isSelf: id == s.backend.Self()}
 }
 
-// slotTable says which node the clients of a cluster should ask for each slot.
+// slotTable assigns each slot to the node that cluster clients should ask for it.
 type slotTable struct {
 	endpoints []*endpoint
-	owners    []*endpoint // an element for each partition, or none if there are no endpoints
+	owners    []*endpoint // indexed by partition; empty if there are no endpoints
 }
 
-// slotTable names the primary of each partition. If that is down, it names another replica, or else any node.
+// slotTable assigns each partition to its primary. If the primary is down, it uses another replica, or else any node.
 func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 	byNode := map[partition.NodeID]*endpoint{}
 	for i := range m.Nodes {
@@ -63,7 +65,11 @@ func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 			t.endpoints = append(t.endpoints, e)
 		}
 	}
-	for id := 0; len(t.endpoints) > 0 && id < len(m.Partitions); id++ {
+	if len(t.endpoints) == 0 {
+		return t
+	}
+
+	for id := range m.Partitions {
 		c := &m.Partitions[id]
 		e := byNode[c.Primary]
 		for i := 0; e == nil && i < len(c.Replicas); i++ {
@@ -72,6 +78,8 @@ func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 		if e == nil {
 			e = t.endpoints[id%len(t.endpoints)]
 		}
+
+		// Begin a new range, or extend the owner's last one.
 		width := partition.Slots / len(m.Partitions)
 		if id == 0 || t.owners[id-1] != e {
 			e.ranges = append(e.ranges, [2]int{id * width, 0})
@@ -86,7 +94,7 @@ func (t *slotTable) isOwn(id partition.ID) bool {
 	return int(id) < len(t.owners) && t.owners[id].isSelf
 }
 
-// configurationOf returns the configuration of a slot's partition, in a map that has partitions.
+// configurationOf returns the configuration of a slot's partition. The partitions of m must be placed.
 func configurationOf(m *partition.Map, slot int) *partition.Configuration {
 	return &m.Partitions[slot*len(m.Partitions)/partition.Slots]
 }
@@ -100,7 +108,8 @@ func moved(slot int, addr string) movedError {
 
 func isMoved(err error) bool { return errors.As(err, new(movedError)) }
 
-// redirect returns MOVED if another node is the primary of a slot. If that node is down, this one forwards.
+// redirect returns MOVED if another node is the primary of a slot. If that node is down, redirect returns nil, and
+// this node forwards the command itself.
 func (s *Server) redirect(slot int) error {
 	for hasWaited := false; ; hasWaited = true {
 		m := s.backend.Map()
@@ -111,7 +120,9 @@ func (s *Server) redirect(slot int) error {
 		if primary == nil {
 			return nil
 		}
-		// A primary without this map would send the client back, and clients give up after a few redirections.
+
+		// Give a new map time to spread. A primary without it would send the client back, and clients give up after a
+		// few redirections.
 		left := mapSpreadTime - s.newestMap.age(m.Version)
 		if left <= 0 || hasWaited {
 			return moved(slot, primary.addr())
@@ -121,17 +132,22 @@ func (s *Server) redirect(slot int) error {
 }
 
 // otherAddr returns the address of another live node for a slot, or "". It prefers the slot's primary, and then
-// other primaries: a node that is stuck, or about to stop, may look live, but soon is primary of nothing.
+// other primaries, because a node that is stuck or about to stop may look live but soon leads no partition.
 func (s *Server) otherAddr(slot int) string {
 	m := s.backend.Map()
 	if m == nil || !m.Placed() {
 		return ""
 	}
+
+	first := int(configurationOf(m, slot).ID)
 	for i := range len(m.Partitions) + len(m.Nodes) {
-		id := m.Partitions[(int(configurationOf(m, slot).ID)+i)%len(m.Partitions)].Primary
-		if i >= len(m.Partitions) {
+		var id partition.NodeID
+		if i < len(m.Partitions) {
+			id = m.Partitions[(first+i)%len(m.Partitions)].Primary
+		} else {
 			id = m.Nodes[i-len(m.Partitions)].ID
 		}
+
 		if id == s.backend.Self() {
 			continue
 		}
@@ -142,7 +158,7 @@ func (s *Server) otherAddr(slot int) string {
 	return ""
 }
 
-// mapAge knows when the server has first seen the newest map. It is safe for concurrent use.
+// mapAge records when the server first saw the newest map. It is safe for concurrent use.
 type mapAge struct {
 	mu      sync.Mutex
 	version uint64
@@ -152,6 +168,7 @@ type mapAge struct {
 func (a *mapAge) age(version uint64) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if version > a.version {
 		a.version = version
 		a.seenAt = time.Now()

@@ -15,7 +15,7 @@ import (
 type sortQuery struct {
 	offset, count                     int64
 	isAlpha, isDescending, keepsOrder bool
-	repeats                           int // counts the options GET #
+	repeats                           int // how often the option GET # occurs
 	targetAt                          int // the position of the argument after STORE, or 0
 }
 
@@ -49,9 +49,13 @@ func parseSort(args [][]byte, mayStore bool) (q sortQuery, err error) {
 			q.repeats++
 			i++
 		case is(word, "get") && !bytes.Contains(rest[0], []byte("*")):
-			err = unsupported(status.UnsupportedKey, fmt.Sprintf("SORT takes only # after GET, not the constant '%.64s'; Redis returns nil for it, so omit that GET", rest[0]))
+			const format = "SORT takes only # after GET, not the constant '%.64s'; " +
+				"Redis returns nil for it, so omit that GET"
+			err = unsupported(status.UnsupportedKey, fmt.Sprintf(format, rest[0]))
 		case is(word, "by"), is(word, "get"):
-			err = unsupported(status.UnsupportedKey, fmt.Sprintf("the pattern '%.64s' of SORT names undeclared keys; read them with MGET, and sort in the client", rest[0]))
+			const format = "the pattern '%.64s' of SORT names undeclared keys; " +
+				"read them with MGET, and sort in the client"
+			err = unsupported(status.UnsupportedKey, fmt.Sprintf(format, rest[0]))
 		default:
 			err = errSyntax
 		}
@@ -61,11 +65,16 @@ func parseSort(args [][]byte, mayStore bool) (q sortQuery, err error) {
 
 func planSort(r invocation) (plan, error) {
 	q, err := parseSort(r.args, r.name == "sort")
+	if err != nil {
+		return plan{}, err
+	}
+
 	f := form(reading)
 	if q.targetAt > 0 {
 		f = storing(1)
 	}
 	isRepeatable := q.targetAt > 0 || r.isInScript
+
 	return r.onCollections(f, func(v []*value) (resp.Reply, error) {
 		c, err := v[0].decode(collection.List, collection.Set, collection.SortedSet)
 		if err != nil {
@@ -78,6 +87,7 @@ func planSort(r invocation) (plan, error) {
 		if err != nil {
 			return resp.Null, err
 		}
+
 		var reply resp.Packer
 		result := collection.New(collection.List)
 		kept := whole(c).limit(max(0, q.offset), q.count)
@@ -90,17 +100,20 @@ func planSort(r invocation) (plan, error) {
 				}
 			}
 		}
+
 		if q.targetAt > 0 {
 			return r.storeResult(v[1], result)
 		}
 		return reply.As(resp.Array), nil
-	}).combining(), err
+	}).combining(), nil
 }
 
-// sort returns all elements in order. With isRepeatable, Redis sorts a set as text even if the query keeps the order.
+// sort returns all elements in order. If the result must be repeatable, a set is sorted as text even when the query
+// asks to keep the order, as in Redis.
 func (q sortQuery) sort(c *collection.Collection, isRepeatable bool) ([]sortItem, error) {
 	isSet := c.Type() == collection.Set
 	sorts := !q.keepsOrder || (isSet && isRepeatable)
+
 	items := make([]sortItem, c.Len())
 	for i := range items {
 		if c.Type() == collection.List {
@@ -116,8 +129,11 @@ func (q sortQuery) sort(c *collection.Collection, isRepeatable bool) ([]sortItem
 			items[i].number = number
 		}
 	}
+
 	if sorts {
-		slices.SortFunc(items, func(a, b sortItem) int { return cmp.Or(cmp.Compare(a.number, b.number), bytes.Compare(a.text, b.text)) })
+		slices.SortFunc(items, func(a, b sortItem) int {
+			return cmp.Or(cmp.Compare(a.number, b.number), bytes.Compare(a.text, b.text))
+		})
 	}
 	if q.isDescending && (sorts || !isSet) {
 		slices.Reverse(items)

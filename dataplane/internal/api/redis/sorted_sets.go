@@ -16,38 +16,60 @@ func sortedSetCommands() []*command {
 		forKeys("zscore", 3, reads, oneKey, memberScore.planOne(t), "Returns the score of a member."),
 		forKeys("zmscore", -3, reads, oneKey, memberScore.planMany(t), "Returns the scores of members."),
 		forKeys("zrank", -3, reads, oneKey, left.planZRank, "Returns the index of a member."),
-		forKeys("zrevrank", -3, reads, oneKey, right.planZRank, "Returns the index of a member, from the highest score."),
+		forKeys("zrevrank", -3, reads, oneKey, right.planZRank,
+			"Returns the index of a member, from the highest score."),
 		forKeys("zcount", 4, reads, oneKey, byScore.planCount, "Counts the members in a range of scores."),
 		forKeys("zlexcount", 4, reads, oneKey, byName.planCount, "Counts the members in a lexicographical range."),
 		forKeys("zrange", -4, reads, oneKey, rangeQuery{}.planRange, "Returns a range of members."),
-		forKeys("zrevrange", -4, reads, oneKey, rangeQuery{from: right}.planRange, "Returns a range of members, from the highest score."),
-		forKeys("zrangebyscore", -4, reads, oneKey, rangeQuery{kind: byScore}.planRange, "Returns the members in a range of scores."),
-		forKeys("zrevrangebyscore", -4, reads, oneKey, rangeQuery{kind: byScore, from: right}.planRange, "Returns the members in a range of scores, from the highest."),
-		forKeys("zrangebylex", -4, reads, oneKey, rangeQuery{kind: byName}.planRange, "Returns the members in a lexicographical range."),
-		forKeys("zrevrangebylex", -4, reads, oneKey, rangeQuery{kind: byName, from: right}.planRange, "Returns the members in a lexicographical range, from the last."),
-		forKeys("zscan", -3, reads, oneKey, planScan(t, nameColumn|scoreTextColumn), "Returns the members that match a pattern, in one page."),
+		forKeys("zrevrange", -4, reads, oneKey, rangeQuery{from: right}.planRange,
+			"Returns a range of members, from the highest score."),
+		forKeys("zrangebyscore", -4, reads, oneKey, rangeQuery{kind: byScore}.planRange,
+			"Returns the members in a range of scores."),
+		forKeys("zrevrangebyscore", -4, reads, oneKey, rangeQuery{kind: byScore, from: right}.planRange,
+			"Returns the members in a range of scores, from the highest."),
+		forKeys("zrangebylex", -4, reads, oneKey, rangeQuery{kind: byName}.planRange,
+			"Returns the members in a lexicographical range."),
+		forKeys("zrevrangebylex", -4, reads, oneKey, rangeQuery{kind: byName, from: right}.planRange,
+			"Returns the members in a lexicographical range, from the last."),
+		forKeys("zscan", -3, reads, oneKey, planScan(t, nameColumn|scoreTextColumn),
+			"Returns the members that match a pattern, in one page."),
 		forKeys("zrandmember", -2, reads, oneKey, planRandom(t, "withscores", scoreColumn), "Returns random members."),
 		forKeys("zadd", -4, writes, oneKey, planZAdd, "Adds members, or changes their scores."),
 		forKeys("zincrby", 4, writes, oneKey, planZAdd, "Adds to the score of a member."),
 		forKeys("zrem", -3, writes|releases, oneKey, planRemove(t), "Removes members."),
-		forKeys("zremrangebyrank", 4, writes|releases, oneKey, byRank.planRemove, "Removes the members in a range of indexes."),
-		forKeys("zremrangebyscore", 4, writes|releases, oneKey, byScore.planRemove, "Removes the members in a range of scores."),
-		forKeys("zremrangebylex", 4, writes|releases, oneKey, byName.planRemove, "Removes the members in a lexicographical range."),
-		forKeys("zpopmin", -2, writes|locking, oneKey, left.planZPop, "Removes and returns the members with the lowest scores."),
-		forKeys("zpopmax", -2, writes|locking, oneKey, right.planZPop, "Removes and returns the members with the highest scores."),
-		forKeys("zmpop", -4, writes|locking, numberedKeys, planMultiPop(t, "min", "max", nestedMembersAt), "Pops members from the first sorted set that has any."),
+		forKeys("zremrangebyrank", 4, writes|releases, oneKey, byRank.planRemove,
+			"Removes the members in a range of indexes."),
+		forKeys("zremrangebyscore", 4, writes|releases, oneKey, byScore.planRemove,
+			"Removes the members in a range of scores."),
+		forKeys("zremrangebylex", 4, writes|releases, oneKey, byName.planRemove,
+			"Removes the members in a lexicographical range."),
+		forKeys("zpopmin", -2, writes|locking, oneKey, left.planZPop,
+			"Removes and returns the members with the lowest scores."),
+		forKeys("zpopmax", -2, writes|locking, oneKey, right.planZPop,
+			"Removes and returns the members with the highest scores."),
+		forKeys("zmpop", -4, writes|locking, numberedKeys, planMultiPop(t, "min", "max", nestedMembersAt),
+			"Pops members from the first sorted set that has any."),
 		forKeys("zrangestore", -5, writes|releases, twoKeys, planZRangeStore, "Stores a range of members."),
-		forKeys("zunion", -3, reads, numberedKeys, union.planSortedSets, "Returns the members of any of some sorted sets."),
-		forKeys("zinter", -3, reads, numberedKeys, intersection.planSortedSets, "Returns the members that all sorted sets have."),
-		forKeys("zdiff", -3, reads, numberedKeys, difference.planSortedSets, "Returns the members that only the first sorted set has."),
+		forKeys("zunion", -3, reads, numberedKeys, union.planSortedSets,
+			"Returns the members of any of some sorted sets."),
+		forKeys("zinter", -3, reads, numberedKeys, intersection.planSortedSets,
+			"Returns the members that all sorted sets have."),
+		forKeys("zdiff", -3, reads, numberedKeys, difference.planSortedSets,
+			"Returns the members that only the first sorted set has."),
 		forKeys("zintercard", -3, reads, numberedKeys, planZInterCard, "Counts the members that all sorted sets have."),
-		forKeys("zunionstore", -4, writes|releases, targetAndNumberedKeys, union.planSortedSetsStore, "Stores the members of any of some sorted sets."),
-		forKeys("zinterstore", -4, writes|releases, targetAndNumberedKeys, intersection.planSortedSetsStore, "Stores the members that all sorted sets have."),
-		forKeys("zdiffstore", -4, writes|releases, targetAndNumberedKeys, difference.planSortedSetsStore, "Stores the members that only the first sorted set has."),
+		forKeys("zunionstore", -4, writes|releases, targetAndNumberedKeys, union.planSortedSetsStore,
+			"Stores the members of any of some sorted sets."),
+		forKeys("zinterstore", -4, writes|releases, targetAndNumberedKeys, intersection.planSortedSetsStore,
+			"Stores the members that all sorted sets have."),
+		forKeys("zdiffstore", -4, writes|releases, targetAndNumberedKeys, difference.planSortedSetsStore,
+			"Stores the members that only the first sorted set has."),
 	}
 }
 
-var memberScore = lookup{func(z *collection.Collection, i int) resp.Reply { return scoreReply(z.Score(i)) }, resp.Null}
+var memberScore = lookup{
+	found:   func(z *collection.Collection, i int) resp.Reply { return scoreReply(z.Score(i)) },
+	missing: resp.Null,
+}
 
 // nestedMembersAt returns a pair for each member and its score, in RESP2 too.
 func nestedMembersAt(z *collection.Collection, at positions) resp.Reply {
@@ -62,6 +84,7 @@ func (s side) planZRank(r invocation) (plan, error) {
 	case withScore && !is(r.args[3], "withscore"):
 		return plan{}, errSyntax
 	}
+
 	return r.on(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
 		switch i, ok := z.Find(r.args[2]); {
 		case ok && withScore:
@@ -82,7 +105,7 @@ type zadd struct {
 	scores                   []float64
 }
 
-// takeOption notes an option, and reports whether the argument is one.
+// takeOption records arg if it is an option, and reports whether it is.
 func (a *zadd) takeOption(arg []byte) bool {
 	switch {
 	case is(arg, "nx"):
@@ -109,16 +132,18 @@ func planZAdd(r invocation) (plan, error) {
 	for len(a.pairs) > 0 && a.takeOption(a.pairs[0]) {
 		a.pairs = a.pairs[1:]
 	}
+
 	switch {
 	case len(a.pairs) == 0 || len(a.pairs)%2 == 1:
 		return plan{}, errSyntax
 	case a.nx && a.xx:
 		return plan{}, replyError("ERR XX and NX options at the same time are not compatible")
-	case (a.gt && a.lt) || (a.nx && (a.gt || a.lt)):
+	case a.gt && a.lt, a.nx && (a.gt || a.lt):
 		return plan{}, replyError("ERR GT, LT, and/or NX options at the same time are not compatible")
 	case a.incr && len(a.pairs) > 2:
 		return plan{}, replyError("ERR INCR option supports a single increment-element pair")
 	}
+
 	for pair := range slices.Chunk(a.pairs, 2) {
 		score, ok := collection.ParseScore(pair[0])
 		if !ok {
@@ -126,6 +151,7 @@ func planZAdd(r invocation) (plan, error) {
 		}
 		a.scores = append(a.scores, score)
 	}
+
 	p := r.onUnsorted(collection.SortedSet, modifying, a.run)
 	switch {
 	case a.nx:
@@ -141,9 +167,10 @@ func (a *zadd) run(z *collection.Collection) resp.Reply {
 	for n, score := range a.scores {
 		member := a.pairs[2*n+1]
 		i, exists := z.Find(member)
-		if (a.nx && exists) || (a.xx && !exists) {
+		if !meetsExistence(exists, a.nx, a.xx) {
 			continue
 		}
+
 		isChange := !exists
 		if exists {
 			old := z.Score(i)
@@ -153,11 +180,14 @@ func (a *zadd) run(z *collection.Collection) resp.Reply {
 			if math.IsNaN(score) {
 				return resp.Error("ERR resulting score is not a number (NaN)")
 			}
-			if (a.gt && score <= old) || (a.lt && score >= old) {
+			failsGT := a.gt && score <= old
+			failsLT := a.lt && score >= old
+			if failsGT || failsLT {
 				continue
 			}
 			isChange = score != old
 		}
+
 		if isChange {
 			z.SetScore(member, cmp.Or(score, 0)) // -0 is stored as 0
 		}
@@ -168,6 +198,7 @@ func (a *zadd) run(z *collection.Collection) resp.Reply {
 			counted++
 		}
 	}
+
 	if a.incr {
 		return resp.Null
 	}
@@ -181,34 +212,47 @@ func (s side) planZPop(r invocation) (p plan, err error) {
 	case len(r.args) > 3:
 		return p, errSyntax
 	case len(r.args) == 3:
-		count, err = parseCount(r.args[2], errNegativeCount)
+		if count, err = parseCount(r.args[2], errNegativeCount); err != nil {
+			return p, err
+		}
 		shape = resp.Pairs
 	}
+
 	return r.on(collection.SortedSet, modifying, func(z *collection.Collection) resp.Reply {
 		popped := outermost(z, s, count)
 		reply := pack(z, popped.of(z), nameColumn|scoreColumn, shape)
 		popped.deleteFrom(z)
 		return reply
-	}), err
+	}), nil
 }
 
 // planCount parses ZCOUNT and ZLEXCOUNT.
 func (k rangeKind) planCount(r invocation) (plan, error) {
 	find, err := k.parse(r.args[2:], left)
-	return r.on(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply { return resp.Int(find(z).len()) }), err
+	if err != nil {
+		return plan{}, err
+	}
+
+	return r.on(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
+		return resp.Int(find(z).len())
+	}), nil
 }
 
 // planRemove parses the commands that remove a range.
 func (k rangeKind) planRemove(r invocation) (plan, error) {
 	find, err := k.parse(r.args[2:], left)
+	if err != nil {
+		return plan{}, err
+	}
+
 	return r.on(collection.SortedSet, modifying, func(z *collection.Collection) resp.Reply {
 		found := find(z)
 		found.deleteFrom(z)
 		return resp.Int(found.len())
-	}), err
+	}), nil
 }
 
-// rangeQuery has the options of ZRANGE and its relatives. The names of the older commands imply kind and from.
+// rangeQuery contains the options of ZRANGE and its relatives. The names of the older commands imply kind and from.
 type rangeQuery struct {
 	kind       rangeKind
 	from       side
@@ -239,6 +283,7 @@ func (q *rangeQuery) parse(name string, args [][]byte) (find selector, err error
 			return nil, errSyntax
 		}
 	}
+
 	switch {
 	case q.kind == byRank && count != -1:
 		return nil, errSyntax + ", LIMIT is only supported in combination with either BYSCORE or BYLEX"
@@ -247,29 +292,45 @@ func (q *rangeQuery) parse(name string, args [][]byte) (find selector, err error
 	case q.kind == byName && q.withScores:
 		return nil, errSyntax + ", WITHSCORES not supported in combination with BYLEX"
 	}
+
 	unlimited, err := q.kind.parse(args, q.from)
-	return func(z *collection.Collection) interval { return unlimited(z).limit(offset, count) }, err
+	if err != nil {
+		return nil, err
+	}
+	return func(z *collection.Collection) interval { return unlimited(z).limit(offset, count) }, nil
 }
 
 func (q rangeQuery) planRange(r invocation) (plan, error) {
 	find, err := q.parse(r.name, r.args[2:])
+	if err != nil {
+		return plan{}, err
+	}
+
 	parts := nameColumn
 	if q.withScores {
 		parts |= scoreColumn
 	}
-	return r.on(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply { return pack(z, find(z).of(z), parts, parts.shape()) }), err
+	return r.on(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
+		return pack(z, find(z).of(z), parts, parts.shape())
+	}), nil
 }
 
 func planZRangeStore(r invocation) (plan, error) {
 	find, err := new(rangeQuery).parse(r.name, r.args[3:])
+	if err != nil {
+		return plan{}, err
+	}
+
 	return r.onCollections(storing(0), func(v []*value) (resp.Reply, error) {
+		// Decode a private copy of the source, which is then trimmed to the range.
 		v[1].encode()
-		source := *v[1] // the command cuts down a collection of its own
+		source := *v[1]
 		z, err := source.decode(collection.SortedSet)
 		if err != nil {
 			return resp.Null, err
 		}
+
 		find(z).keepIn(z)
 		return r.storeResult(v[0], z)
-	}), err
+	}), nil
 }

@@ -40,11 +40,16 @@ func planMGet(invocation) (plan, error) {
 }
 
 func planStrLen(invocation) (plan, error) {
-	return inspecting(func(v []*value) resp.Reply { return resp.Int(len(v[0].data) + v[0].omittedSize) }).forString(), nil
+	length := func(v []*value) resp.Reply { return resp.Int(len(v[0].data) + v[0].omittedSize) }
+	return inspecting(length).forString(), nil
 }
 
 func planGetRange(r invocation) (plan, error) {
 	start, end, err := parseSpan(r.args[2:])
+	if err != nil {
+		return plan{}, err
+	}
+
 	return reading(func(v []*value) resp.Reply {
 		size := int64(len(v[0].data))
 		position := func(n int64) int64 {
@@ -53,12 +58,14 @@ func planGetRange(r invocation) (plan, error) {
 			}
 			return n
 		}
+
 		first, last := position(start), min(position(end), size-1)
-		if first > last || (start < 0 && end < 0 && start > end) {
+		isReversed := end < start && start < 0 // clamping both to 0 would hide that
+		if first > last || isReversed {
 			return resp.Bytes(nil)
 		}
 		return copyOf(v[0].data[first : last+1])
-	}).forString(), err
+	}).forString(), nil
 }
 
 func okOrNull(r *transaction.Result) resp.Reply {
@@ -74,20 +81,21 @@ func oneIfApplied(r *transaction.Result) resp.Reply {
 
 // setOptions are the options of SET and GETEX.
 type setOptions struct {
-	check      transaction.Check // without a condition if the command has none
+	check      transaction.Check // its Condition is zero for an unconditional command
 	returnsOld bool
 	expiry     string // the option that decides the expiry, or ""
 	time       []byte
 }
 
-// parseSetOptions parses the options of a command that allows some of them. As in Redis, an option may repeat.
-// As in Valkey, IFEQ may not.
+// parseSetOptions parses options, accepting only the allowed ones. An option may repeat, as in Redis, except for IFEQ,
+// as in Valkey.
 func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error) {
 	for i := 0; i < len(args); i++ {
 		at := slices.IndexFunc(allowed, func(name string) bool { return is(args[i], name) })
 		if at < 0 {
 			return o, errSyntax
 		}
+
 		name := allowed[at]
 		var argument []byte
 		if _, isTime := timeUnits[name]; isTime || name == "ifeq" {
@@ -97,10 +105,13 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 			}
 			argument = args[i]
 		}
-		switch condition, isCondition := setConditions[name]; {
+
+		condition, isCondition := setConditions[name]
+		isAllowedRepeat := o.check.Condition == condition && name != "ifeq"
+		switch {
 		case name == "get":
 			o.returnsOld = true
-		case isCondition && (o.check.Condition == 0 || (o.check.Condition == condition && name != "ifeq")):
+		case isCondition && (o.check.Condition == 0 || isAllowedRepeat):
 			o.check = transaction.Check{Condition: condition, Value: argument}
 		case !isCondition && (o.expiry == "" || o.expiry == name):
 			o.expiry = name
@@ -112,7 +123,11 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 	return o, nil
 }
 
-var setConditions = map[string]transaction.Condition{"nx": transaction.Absent, "xx": transaction.Exists, "ifeq": transaction.HasValue}
+var setConditions = map[string]transaction.Condition{
+	"nx":   transaction.Absent,
+	"xx":   transaction.Exists,
+	"ifeq": transaction.HasValue,
+}
 
 func planSet(r invocation) (plan, error) {
 	o, err := parseSetOptions(r.args[3:], "nx", "xx", "ifeq", "get", "keepttl", "ex", "px", "exat", "pxat")
@@ -147,14 +162,17 @@ func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Re
 	if op.Action == transaction.Put {
 		op.Value = data
 	}
+
 	var checks []transaction.Check
 	o.check.Key = op.Key
 	if o.check.Condition != 0 {
 		checks = append(checks, o.check)
 	}
+
 	write := writing(checks, []transaction.Op{op}, replyTo)
 	write.hidesAbsence = op.Action == transaction.Delete && !r.mayRead(op.Key)
 	write.order = o.order(op.Action)
+
 	if o.returnsOld {
 		return withOldValue(write).ordered(write.order), nil
 	}
@@ -170,9 +188,13 @@ func (o setOptions) operation(r *invocation) (transaction.Op, error) {
 	if !ok {
 		return transaction.Op{Action: transaction.Put, KeepTTL: o.expiry == "keepttl"}, nil
 	}
+
 	ttl, err := unit.parsePositive(o.time, r)
+	if err != nil {
+		return transaction.Op{}, err
+	}
 	if ttl <= 0 { // the value has expired already
-		return transaction.Op{Action: transaction.Delete}, err
+		return transaction.Op{Action: transaction.Delete}, nil
 	}
 	return transaction.Op{Action: transaction.Put, TTL: ttl}, nil
 }
@@ -190,7 +212,7 @@ func (o setOptions) order(action transaction.Action) flags {
 	return 0
 }
 
-// withOldValue returns a plan that does a write, and replies with the value before it.
+// withOldValue returns a plan that applies a write, and replies with the previous value.
 func withOldValue(write plan) plan {
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()
@@ -204,16 +226,19 @@ func planMSet(r invocation) (plan, error) {
 	if len(r.args)%2 == 0 {
 		return plan{}, wrongArity(r.name)
 	}
+
 	put := transaction.Op{Action: transaction.Put}
 	if r.name == "mset" {
 		return setOptions{}.planAll(r, r.args[1:], put, okOrNull), nil
 	}
-	return setOptions{check: transaction.Check{Condition: transaction.Absent}}.planAll(r, r.args[1:], put, oneIfApplied), nil
+	ifAbsent := setOptions{check: transaction.Check{Condition: transaction.Absent}}
+	return ifAbsent.planAll(r, r.args[1:], put, oneIfApplied), nil
 }
 
-// planAll returns the plan that applies an operation to pairs of keys and values. The last value of a duplicate key
-// counts.
-func (o setOptions) planAll(r invocation, pairs [][]byte, op transaction.Op, replyTo func(*transaction.Result) resp.Reply) plan {
+// planAll returns the plan that applies an operation to pairs of keys and values. If a key repeats, its last value wins.
+func (o setOptions) planAll(
+	r invocation, pairs [][]byte, op transaction.Op, replyTo func(*transaction.Result) resp.Reply,
+) plan {
 	var checks []transaction.Check
 	ops := make([]transaction.Op, 0, len(r.keys))
 	isSet := make(map[string]bool, len(r.keys))
@@ -222,6 +247,7 @@ func (o setOptions) planAll(r invocation, pairs [][]byte, op transaction.Op, rep
 			continue
 		}
 		isSet[string(key)] = true
+
 		op.Key = key
 		if op.Action == transaction.Put {
 			op.Value = pairs[2*i+1]
@@ -231,8 +257,10 @@ func (o setOptions) planAll(r invocation, pairs [][]byte, op transaction.Op, rep
 			checks = append(checks, transaction.Check{Key: key, Condition: o.check.Condition})
 		}
 	}
+
 	p := writing(checks, ops, replyTo).ordered(o.order(op.Action))
-	p.hidesAbsence = op.Action == transaction.Delete && slices.ContainsFunc(r.keys, func(key []byte) bool { return !r.mayRead(key) })
+	isHidden := func(key []byte) bool { return !r.mayRead(key) }
+	p.hidesAbsence = op.Action == transaction.Delete && slices.ContainsFunc(r.keys, isHidden)
 	return p
 }
 
@@ -243,18 +271,23 @@ func planMSetEx(r invocation) (plan, error) {
 	if len(r.keys) == 0 {
 		return plan{}, errSyntax
 	}
+
 	pairs := r.args[2:][:2*len(r.keys)]
 	o, err := parseSetOptions(r.args[2+len(pairs):], "nx", "xx", "keepttl", "ex", "px", "exat", "pxat")
 	if err != nil {
 		return plan{}, err
 	}
 	op, err := o.operation(&r)
-	return o.planAll(r, pairs, op, oneIfApplied), err
+	if err != nil {
+		return plan{}, err
+	}
+	return o.planAll(r, pairs, op, oneIfApplied), nil
 }
 
 func planDelIfEq(r invocation) (plan, error) {
 	check := transaction.Check{Key: r.keys[0], Condition: transaction.HasValue, Value: r.args[2]}
-	return writing([]transaction.Check{check}, []transaction.Op{{Action: transaction.Delete, Key: r.keys[0]}}, oneIfApplied).forString(), nil
+	op := transaction.Op{Action: transaction.Delete, Key: r.keys[0]}
+	return writing([]transaction.Check{check}, []transaction.Op{op}, oneIfApplied).forString(), nil
 }
 
 func planGetDel(invocation) (plan, error) {
@@ -275,13 +308,17 @@ func planGetEx(r invocation) (plan, error) {
 	if o.expiry == "" {
 		return planGet(r)
 	}
+
 	order := observes
 	var ttl time.Duration
 	unit, expires := timeUnits[o.expiry]
 	if expires {
 		order = releases // a shorter TTL may end before the earlier writes commit
-		ttl, err = unit.parsePositive(o.time, &r)
+		if ttl, err = unit.parsePositive(o.time, &r); err != nil {
+			return plan{}, err
+		}
 	}
+
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()
 		if expires && v[0].exists {
@@ -290,7 +327,7 @@ func planGetEx(r invocation) (plan, error) {
 			v[0].setTTL(noTTL)
 		}
 		return old
-	}).forString().ordered(order), err
+	}).forString().ordered(order), nil
 }
 
 // planIncrement returns the parser of INCR and INCRBY, or of DECR and DECRBY.
@@ -298,14 +335,20 @@ func planIncrement(sign int64) func(invocation) (plan, error) {
 	return func(r invocation) (p plan, err error) {
 		delta := int64(1)
 		if len(r.args) > 2 {
-			if delta, err = parseInt(r.args[2]); err == nil && sign < 0 && delta == math.MinInt64 {
-				err = replyError("ERR decrement would overflow")
+			if delta, err = parseInt(r.args[2]); err != nil {
+				return plan{}, err
 			}
 		}
-		return writing(nil, []transaction.Op{{Action: transaction.Increment, Key: r.keys[0], Delta: sign * delta, KeepTTL: true}}, sum), err
+		if sign < 0 && delta == math.MinInt64 {
+			return plan{}, replyError("ERR decrement would overflow")
+		}
+
+		op := transaction.Op{Action: transaction.Increment, Key: r.keys[0], Delta: sign * delta, KeepTTL: true}
+		return writing(nil, []transaction.Op{op}, sum), nil
 	}
 }
 
+// sum returns the reply to an increment.
 func sum(r *transaction.Result) resp.Reply {
 	switch r.Rejection {
 	case transaction.NotRejected:
@@ -361,6 +404,7 @@ func planSetRange(r invocation) (plan, error) {
 	case offset > int64(r.maxValue-len(part)):
 		return changingPart(func(*value) resp.Reply { return valueTooLarge(r.maxValue).reply() }), nil
 	}
+
 	end := int(offset) + len(part)
 	p := changingPart(func(v *value) resp.Reply {
 		data := make([]byte, max(len(v.data), end))
@@ -373,25 +417,39 @@ func planSetRange(r invocation) (plan, error) {
 	return p, nil
 }
 
-// Redis computes with the long double of x86-64: its mantissa has 64 bits, and its exponent lies between these.
-const floatBits, minFloatExponent, maxFloatExponent = 64, -16444, 16384
+// Redis computes with the long double of x86-64, which these constants describe.
+const (
+	floatBits        = 64 // the size of the mantissa
+	minFloatExponent = -16444
+	maxFloatExponent = 16384
+	floatDecimals    = 17      // Redis formats a result with this many decimals, and trims trailing zeros
+	floatTextLimit   = 5 << 10 // Redis parses only texts that are shorter than this
+)
 
+// parseFloat parses a long double as Redis does. It drops the sign of an infinity, which all callers reject.
 func parseFloat(text []byte) (f *big.Float, ok bool) {
-	if len(text) >= 5<<10 { // as in Redis
+	if len(text) >= floatTextLimit {
 		return nil, false
 	}
+
 	unsigned := bytes.TrimLeft(text, "+-")
-	base := 10
 	if len(text)-len(unsigned) <= 1 && (is(unsigned, "inf") || is(unsigned, "infinity")) {
 		return new(big.Float).SetInf(false), true
 	}
+
+	base := 10
 	if len(unsigned) > 2 && is(unsigned[:2], "0x") && !bytes.Contains(text, []byte("_")) {
 		base = 0 // the prefix decides
-	} else if bytes.ContainsAny(text, "pP") { // package big takes a binary exponent also after a decimal number
+	} else if bytes.ContainsAny(text, "pP") { // package big would accept a binary exponent after a decimal number
 		return nil, false
 	}
+
 	f, _, err := big.ParseFloat(string(text), base, floatBits, big.ToNearestEven)
-	return f, err == nil && !f.IsInf() && f.MantExp(nil) >= minFloatExponent && f.MantExp(nil) <= maxFloatExponent
+	if err != nil || f.IsInf() {
+		return nil, false
+	}
+	exponent := f.MantExp(nil)
+	return f, minFloatExponent <= exponent && exponent <= maxFloatExponent
 }
 
 func planIncrByFloat(r invocation) (plan, error) {
@@ -409,12 +467,14 @@ func planIncrByFloat(r invocation) (plan, error) {
 	}), nil
 }
 
-// addFloats stores and returns a sum, if that is finite. It changes old.
+// addFloats stores and returns the sum of old and delta, provided that it is finite. It overwrites old.
 func addFloats(old, delta *big.Float, store func(text []byte)) resp.Reply {
 	if old.IsInf() || delta.IsInf() || old.Add(old, delta).MantExp(nil) > maxFloatExponent {
 		return resp.Error("ERR increment would produce NaN or Infinity")
 	}
-	text := bytes.TrimSuffix(bytes.TrimRight(old.Append(nil, 'f', 17), "0"), []byte("."))
+
+	text := old.Append(nil, 'f', floatDecimals)
+	text = bytes.TrimSuffix(bytes.TrimRight(text, "0"), []byte("."))
 	if string(text) == "-0" {
 		text = text[1:]
 	}

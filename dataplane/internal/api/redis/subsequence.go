@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
-// maxSubsequenceCells limits the product of the two lengths in LCS, which its time and memory follow.
+// maxSubsequenceCells limits the product of the two lengths in LCS, to which its time and memory are proportional.
 const maxSubsequenceCells = 1 << 20
 
 // subsequenceOptions are the options of LCS.
@@ -33,6 +33,7 @@ func parseSubsequenceOptions(args [][]byte) (o subsequenceOptions, err error) {
 			err = errSyntax
 		}
 	}
+
 	if err == nil && o.wantsLength && o.wantsRanges {
 		err = replyError("ERR If you want both the length and indexes, please just use IDX.")
 	}
@@ -40,29 +41,33 @@ func parseSubsequenceOptions(args [][]byte) (o subsequenceOptions, err error) {
 }
 
 func planLCS(r invocation) (plan, error) {
-	o, err := parseSubsequenceOptions(r.args[3:])
+	o, optionErr := parseSubsequenceOptions(r.args[3:])
 	p := reading(func(v []*value) resp.Reply {
 		a, b := v[0].data, v[1].data
 		switch {
 		case v[0].format.IsCollection() || v[1].format.IsCollection():
 			return resp.Error("ERR The specified keys must contain string values")
-		case err != nil: // Redis checks the types first
-			return replyFor(err)
+		case optionErr != nil: // Redis checks the types first
+			return replyFor(optionErr)
 		case int64(len(a))*int64(len(b)) > maxSubsequenceCells:
-			return overLimit(fmt.Sprintf("the product of the two lengths may be %d; compare longer values in the client", maxSubsequenceCells)).reply()
+			const format = "the product of the two lengths may be %d; compare longer values in the client"
+			return overLimit(fmt.Sprintf(format, maxSubsequenceCells)).reply()
 		}
 		return o.reply(a, commonRanges(a, b))
 	})
-	p.growth = 2 * maxSubsequenceCells
+
+	p.growth = 2 * maxSubsequenceCells // each cell is a uint16
 	return p, nil
 }
 
-// commonRange is a part of two strings that has the same bytes.
+// commonRange is a run of bytes that occurs in both strings.
 type commonRange struct{ inA, inB, length int }
 
-// commonRanges returns a longest common subsequence, from its end. Of several, it returns the one that Redis does.
+// commonRanges returns a longest common subsequence, last range first. If there are several, it picks the same one as
+// Redis.
 // See Wagner and Fischer, "The String-to-String Correction Problem", 1974.
 func commonRanges(a, b []byte) (ranges []commonRange) {
+	// Compute the length of the longest common subsequence for each pair of prefixes.
 	lengths := make([]uint16, len(a)*len(b))
 	lengthUpTo := func(i, j int) uint16 {
 		if i < 0 || j < 0 {
@@ -79,6 +84,8 @@ func commonRanges(a, b []byte) (ranges []commonRange) {
 			lengths[i*len(b)+j] = length
 		}
 	}
+
+	// Walk back from the ends of both strings, and collect the runs of equal bytes.
 	for i, j := len(a)-1, len(b)-1; i >= 0 && j >= 0; {
 		length := 0
 		for i >= 0 && j >= 0 && a[i] == b[j] {
@@ -109,9 +116,13 @@ func (o subsequenceOptions) reply(a []byte, ranges []commonRange) resp.Reply {
 	if !o.wantsRanges {
 		return resp.Bytes(common)
 	}
+
 	var matches []resp.Reply
 	for _, r := range ranges {
-		match := []resp.Reply{resp.Array(resp.Int(r.inA), resp.Int(r.inA+r.length-1)), resp.Array(resp.Int(r.inB), resp.Int(r.inB+r.length-1))}
+		match := []resp.Reply{
+			resp.Array(resp.Int(r.inA), resp.Int(r.inA+r.length-1)),
+			resp.Array(resp.Int(r.inB), resp.Int(r.inB+r.length-1)),
+		}
 		if o.wantsRangeLengths {
 			match = append(match, resp.Int(r.length))
 		}

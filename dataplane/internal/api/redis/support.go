@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Support says what a node does with a command.
+// Support describes whether a node can run a command.
 type Support struct {
 	IsSupported bool
 	IsProbe     bool   // the command is missing, and its callers continue without it
@@ -16,7 +16,7 @@ type Support struct {
 
 var allCommands = sync.OnceValue(newCommandTable)
 
-// SupportOf looks up a name as INFO commandstats of Redis has it, such as "get" or "client|tracking".
+// SupportOf looks up a command by the name that Redis uses in INFO commandstats, such as "get" or "client|tracking".
 func SupportOf(name string) Support {
 	var args [][]byte
 	for word := range strings.SplitSeq(name, "|") {
@@ -25,6 +25,7 @@ func SupportOf(name string) Support {
 	if _, err := allCommands().lookUp(args); err == nil {
 		return Support{IsSupported: true}
 	}
+
 	parent := string(args[0])
 	feature := cmp.Or(featureOf[name], featureOf[parent])
 	return Support{IsProbe: feature == "" && slices.Contains(probes, parent), Feature: feature}

@@ -15,8 +15,8 @@ import (
 // contendedTime is how long after a conflict the jobs for a key begin with a turn.
 const contendedTime = time.Second
 
-// conflicts has the time until which a key is contended, by the key's hash. A collision costs a needless turn. The
-// type is safe for concurrent use.
+// conflicts records until when each key counts as contended. It is indexed by the key's hash, and a collision only costs
+// a needless turn. It is safe for concurrent use.
 type conflicts [4096]atomic.Int64
 
 func (c *conflicts) of(key []byte) *atomic.Int64 {
@@ -27,7 +27,7 @@ func (c *conflicts) note(key []byte, now replica.Time) {
 	c.of(key).Store(int64(now.Add(contendedTime)))
 }
 
-// firstOf returns the lowest of the keys that is contended; nil if none is.
+// firstOf returns the lowest of the keys that is contended, or nil if none is.
 func (c *conflicts) firstOf(keys [][]byte, now replica.Time) (first []byte) {
 	for _, key := range keys {
 		isLower := first == nil || bytes.Compare(key, first) < 0
@@ -44,7 +44,8 @@ type turn struct {
 	keys []*value // the primaries may hold back the writes of these keys
 }
 
-// needsTurn reports whether a job would probably lose against other writers, after it has lost this many attempts.
+// needsTurn reports whether the job should take a turn, because it would probably lose against other writers. lost is
+// the number of attempts that it has already lost.
 func (j *job) needsTurn(lost int) bool {
 	if j.isWatched { // after one conflict, EXEC usually returns null, and writes nothing
 		return lost > 1
@@ -54,14 +55,14 @@ func (j *job) needsTurn(lost int) bool {
 
 // takeTurn waits until the primaries hold back other writes of the keys.
 func (j *job) takeTurn(values []*value) error {
-	j.turn = &turn{id: rand.Uint64() | 1, keys: slices.Clip(values)}
+	j.turn = &turn{id: rand.Uint64() | 1, keys: slices.Clip(values)} // an ID of 0 would mean no turn
 	op := readOf(values)
 	op.Turn = replica.Turn{ID: j.turn.id, Step: replica.TakeTurn}
 	return failed(j.do(op).Failure)
 }
 
-// extendTurn adds those keys to the turn that are free now, and returns them. It waits for none: the job holds other
-// keys already, so it could deadlock. If a reply is too late, that key's turn expires unused.
+// extendTurn adds the keys that are free now to the turn, and returns them. It never waits for a key, which could
+// deadlock because the job already holds others. If a reply comes too late, that key's turn expires unused.
 func (j *job) extendTurn(values []*value) (added []*value) {
 	for i, r := range j.stepTurn(replica.TryTurn, values, 1) {
 		if r.Response.Outcome == replica.Decided {
@@ -92,6 +93,7 @@ func (j *job) stepTurn(step replica.TurnStep, values []*value, size int) []reque
 		ops[i] = transactOperation(b.of(gets))
 		ops[i].Turn = replica.Turn{ID: j.turn.id, Step: step}
 	}
+
 	results := make([]request.Result, len(ops))
 	call := j.briefCall()
 	call.Do(ops, results)

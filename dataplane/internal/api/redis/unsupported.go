@@ -11,10 +11,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
-// unsupportedError rejects what Redis would run. No application expects it, so it aborts the whole transaction or script.
+// unsupportedError rejects something that Redis would run. Because no application expects it, it aborts the whole
+// transaction or script.
 type unsupportedError struct {
 	reason  status.UnsupportedReason
-	text    string // follows the code
+	text    string // the message after resp.UnsupportedCode
 	command string // a name from this package's tables, never a client's bytes; "" until withCommand sets it
 }
 
@@ -29,7 +30,7 @@ func (e unsupportedError) Error() string { return resp.UnsupportedCode + e.text 
 
 func (e unsupportedError) reply() resp.Reply { return resp.Unsupported(e.text) }
 
-// replyFor returns an error as a reply, in which limitIn finds an unsupportedError again.
+// replyFor converts an error into a reply. limitIn can recover an unsupportedError from the result.
 func replyFor(err error) resp.Reply {
 	if e, ok := errors.AsType[unsupportedError](err); ok {
 		return e.reply()
@@ -51,7 +52,8 @@ func limitIn(reply *resp.Reply) error {
 	return overLimit(strings.TrimPrefix(reply.Content(), resp.UnsupportedCode))
 }
 
-// withCommand names the command of an unsupportedError. The first name stays: that inside a script or a transaction.
+// withCommand names the command of an unsupportedError, unless it is named already. The innermost command of a script
+// or a transaction therefore wins.
 func withCommand(err error, name string) error {
 	if e, ok := errors.AsType[unsupportedError](err); ok {
 		e.command = cmp.Or(e.command, name)
@@ -60,35 +62,43 @@ func withCommand(err error, name string) error {
 	return err
 }
 
-// countUnsupported counts an unsupportedError that the client gets. Without a name, it belongs to the last command.
+// countUnsupported counts an unsupportedError that is sent to the client. An error without a command's name is
+// attributed to the connection's last command.
 func (c *conn) countUnsupported(err error) {
 	e, ok := errors.AsType[unsupportedError](err)
 	if !ok {
 		return
 	}
+
 	if last := c.client.lastCommand.Load(); e.command == "" && last != nil {
 		e.command = last.name
 	}
-	c.server.requests.Metrics.CountUnsupported(status.UnsupportedUse{Command: e.command, Reason: e.reason, Role: c.client.session.Role()})
+	use := status.UnsupportedUse{Command: e.command, Reason: e.reason, Role: c.client.session.Role()}
+	c.server.requests.Metrics.CountUnsupported(use)
 }
 
 // probes are the commands with which clients and tools ask what a server can do. Their callers expect "ERR unknown
 // command" from an old or a managed Redis, and continue. None of them reads or writes a key.
-var probes = strings.Fields("acl client cluster command config debug lastsave latency memory module role sentinel slowlog")
+var probes = strings.Fields("acl client cluster command config debug lastsave latency memory module role " +
+	"sentinel slowlog")
 
-// unknownCommand returns an error with the words that client libraries look for. name is like that of a command.
+// unknownCommand returns an error with the wording that client libraries look for. words is the command as the client
+// sent it, and name is its normal form, such as "client|tracking".
 func unknownCommand(words [][]byte, name string) error {
 	text := fmt.Sprintf("%.64s", words[0])
 	if len(words) > 1 {
 		text += fmt.Sprintf(" %.64s", words[1])
 	}
 	text = "unknown command '" + text + "'"
+
 	parent, _, _ := strings.Cut(name, "|")
 	for _, known := range []string{name, parent} {
 		if feature, ok := featureOf[known]; ok {
-			return withCommand(unsupported(status.UnsupportedCommand, text+": Holdfast has no "+feature+"; see "+page), known)
+			text += ": Holdfast has no " + feature + "; see " + page
+			return withCommand(unsupported(status.UnsupportedCommand, text), known)
 		}
 	}
+
 	text += "; " + page + " lists the commands of Holdfast"
 	if slices.Contains(probes, parent) {
 		return replyError("ERR " + text)
@@ -99,7 +109,7 @@ func unknownCommand(words [][]byte, name string) error {
 	return withCommand(unsupported(status.UnsupportedCommand, text), parent)
 }
 
-// featureOf has the key of missingFeatures for each of its commands.
+// featureOf maps each command in missingFeatures to its feature.
 var featureOf = func() map[string]string {
 	features := map[string]string{}
 	for feature, names := range missingFeatures {
@@ -110,20 +120,23 @@ var featureOf = func() map[string]string {
 	return features
 }()
 
-// otherMissingCommands has the further commands of Redis that the metrics and the status know by name.
+// otherMissingCommands lists further commands of Redis that the metrics and the status report by name.
 var otherMissingCommands = strings.Fields("bgrewriteaof bgsave delex dump failover migrate monitor object psync " +
 	"replconf replicaof restore save script shutdown slaveof sync")
 
-// missingFeatures has the commands of Redis that Holdfast rejects with a reason.
+// missingFeatures lists the features of Redis that Holdfast lacks, each with its commands.
 var missingFeatures = map[string]string{
 	"expiry of hash fields": "hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat hpexpiretime hpttl httl",
 	"blocking commands":     "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin",
-	"streams":               "xack xackdel xadd xautoclaim xclaim xdel xdelex xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
-	"pub/sub":               "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
 	"bitmaps":               "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
 	"HyperLogLog":           "pfadd pfcount pfmerge",
-	"geospatial indexes":    "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
 	"swap of databases":     "swapdb",
 	"functions":             "fcall fcall_ro function",
 	"client-side caching":   "client|tracking client|caching",
+
+	"streams": "xack xackdel xadd xautoclaim xclaim xdel xdelex xgroup xinfo xlen xpending xrange xread xreadgroup " +
+		"xrevrange xsetid xtrim",
+	"pub/sub": "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+	"geospatial indexes": "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember " +
+		"georadiusbymember_ro geosearch geosearchstore",
 }

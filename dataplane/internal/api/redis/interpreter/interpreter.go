@@ -1,5 +1,5 @@
 // Package interpreter runs Lua 5.1 scripts as Redis does. It adds the table redis to packages lua and lualib, and
-// converts replies. A script has no files and no network, and leaves no state.
+// converts replies. A script can access neither files nor the network, and leaves no state behind.
 //
 // The package limits neither time nor memory, so only the worker processes of package sandbox may use it.
 package interpreter
@@ -16,7 +16,8 @@ import (
 const (
 	// chunkName is the name of a script in errors.
 	chunkName = "user_script"
-	// maxCompiledBytes limits the texts whose compiled forms are kept. Each counts compiledOverhead more.
+	// maxCompiledBytes limits the total size of the texts whose compiled forms are cached. Each is charged
+	// compiledOverhead extra.
 	maxCompiledBytes = 128 << 10
 	compiledOverhead = 256
 	// maxErrorBytes limits the text of an error.
@@ -46,18 +47,21 @@ func (in *Interpreter) Check(text string) resp.Reply {
 	if in.compiled[text] != nil {
 		return resp.OK
 	}
+
 	if in.compiledBytes+len(text) > maxCompiledBytes { // a large script must not keep its memory while others run
 		clear(in.compiled)
 		in.compiledBytes = 0
 	}
+
 	source := text
-	if strings.HasPrefix(text, "#!") { // the node has read the flags
+	if strings.HasPrefix(text, "#!") { // the node has parsed this line already, so make it a comment
 		source = "--" + text
 	}
 	compiled, err := lua.Compile(source, chunkName)
 	if err != nil {
 		return resp.Error("ERR Error compiling script (new function): " + shorten(err.Error()))
 	}
+
 	in.compiled[text] = compiled
 	in.compiledBytes += len(text) + compiledOverhead
 	return resp.OK
@@ -68,6 +72,7 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 	if reply = in.Check(text); reply.IsError() {
 		return reply
 	}
+
 	state := in.environment.NewState()
 	defer state.Close()
 	in.version = 2
@@ -75,14 +80,17 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 	defer state.Globals.Set("KEYS", false)
 	state.Globals.Set("ARGV", in.toLua(args))
 	defer state.Globals.Set("ARGV", false)
+
 	results, err := state.Run(in.compiled[text])
 	if err != nil {
-		message := fmt.Sprintf("%s script: %s, on @%s:%d.", shorten(errorText(err)), Digest([]byte(text)), chunkName, err.Line)
+		message := fmt.Sprintf("%s script: %s, on @%s:%d.",
+			shorten(errorText(err)), Digest([]byte(text)), chunkName, err.Line)
 		if err.IsFatal || err.IsUnsupported {
 			return resp.Unsupported(message)
 		}
 		return resp.Error(message)
 	}
+
 	c := converter{version: in.version}
 	reply = c.toReply(lua.At(results, 0), 0)
 	if c.isTooLarge {

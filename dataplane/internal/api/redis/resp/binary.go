@@ -13,8 +13,8 @@ const maxDepth = 64
 // ErrMalformed means that bytes are not the result of Encode.
 var ErrMalformed = errors.New("malformed reply")
 
-// Encode appends the form in which a reply goes to another process of Holdfast. Unlike either version of the
-// protocol, it keeps all types apart.
+// Encode appends the binary form in which a reply is passed to another Holdfast process. Unlike either version of
+// RESP, this form preserves every type.
 func (r *Reply) Encode(out []byte) []byte {
 	out = append(out, byte(r.kind))
 	switch r.kind {
@@ -45,6 +45,7 @@ func decode(in *codec.Reader, depth int) Reply {
 	if depth > maxDepth {
 		in.Fail("depth")
 	}
+
 	switch r.kind {
 	case kindNull, kindNullArray:
 	case kindInteger, kindBoolean:

@@ -10,14 +10,15 @@ func (r *Reader) Await() error {
 	return r.fill()
 }
 
-// BorrowPair returns the next command without a copy, if the buffer has all of it, and it consists of this name and
-// one argument. Otherwise it returns nil, and leaves the command to Read. The result is valid until the next call of
-// any method. No memory is reserved for it.
+// BorrowPair returns the next command without copying it, provided that it is completely buffered and consists of the
+// given name and one argument. Otherwise it returns nil and leaves the command to Read. No memory is reserved for the
+// result, which is valid only until the next call of any method.
 func (r *Reader) BorrowPair(name string, l Limits) [][]byte {
 	rest, ok := bytes.CutPrefix(r.buffer[r.start:r.end], []byte("*2\r\n"))
 	if !ok || l.IsUntrusted {
 		return nil
 	}
+
 	first, rest := cutArgument(rest, l.ArgumentBytes)
 	if len(first) != len(name) || !bytes.EqualFold(first, []byte(name)) {
 		return nil
@@ -26,6 +27,7 @@ func (r *Reader) BorrowPair(name string, l Limits) [][]byte {
 	if second == nil || len(first)+len(second)+2*ArgumentOverhead > l.CommandBytes {
 		return nil
 	}
+
 	r.start = r.end - len(rest)
 	r.borrowed = [2][]byte{first, second}
 	return r.borrowed[:]
@@ -38,9 +40,11 @@ func cutArgument(b []byte, limit int) (arg, rest []byte) {
 	if end < 2 || b[0] != '$' || b[end-1] != '\r' {
 		return nil, nil
 	}
+
 	rest = b[end+1:]
 	size, ok := ParseInt(b[1 : end-1])
-	if !ok || size < 0 || size > int64(min(limit, len(rest)-2)) || string(rest[size:size+2]) != "\r\n" {
+	isComplete := ok && size >= 0 && size <= int64(len(rest)-2)
+	if !isComplete || size > int64(limit) || string(rest[size:size+2]) != "\r\n" {
 		return nil, nil
 	}
 	return rest[:size:size], rest[size+2:]

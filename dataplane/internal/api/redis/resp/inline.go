@@ -8,7 +8,7 @@ import (
 
 const spaces = " \t\r\n\v\f"
 
-// inline parses a command in the format that people type: words on one line, with quotes around spaces.
+// inline parses a command in the format that people type: one line of words, which are quoted if they contain spaces.
 func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 	total := 0
 	for line = bytes.TrimLeft(line, spaces); len(line) > 0; line = bytes.TrimLeft(line, spaces) {
@@ -17,7 +17,8 @@ func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 			return nil, err
 		}
 		args = append(args, word)
-		total = total + ArgumentOverhead + len(word)
+		total += ArgumentOverhead + len(word)
+
 		switch {
 		case l.IsUntrusted && (len(args) > untrustedArguments || len(word) > untrustedBytes):
 			return nil, ProtocolError("unauthenticated inline request")
@@ -46,19 +47,23 @@ func cutWord(line []byte) (word, rest []byte, err error) {
 				return nil, nil, unbalanced
 			}
 			return word, line[i+1:], nil
-		case c == '\\' && i+1 < len(line) && (quote == '"' || (quote == '\'' && line[i+1] == quote)):
+		case c == '\\' && i+1 < len(line) && canEscape(quote, line[i+1]):
 			escaped, n := unescape(line[i+1:])
 			word = append(word, escaped)
-			i = i + n
+			i += n
 		default:
 			word = append(word, c)
 		}
 	}
+
 	if quote != 0 {
 		return nil, nil, unbalanced
 	}
 	return word, nil, nil
 }
+
+// canEscape reports whether a backslash escapes c within the given quotes. Single quotes allow only \'.
+func canEscape(quote, c byte) bool { return quote == '"' || (quote == '\'' && c == quote) }
 
 func isSpace(c byte) bool { return strings.IndexByte(spaces, c) >= 0 }
 

@@ -1,5 +1,5 @@
 // Package resp reads the commands and writes the replies of the Redis serialization protocol, versions 2 and 3
-// (https://redis.io/docs/latest/develop/reference/protocol-spec/). Package redis uses it. It knows no command.
+// (https://redis.io/docs/latest/develop/reference/protocol-spec/), for package redis. It does not interpret commands.
 package resp
 
 import (
@@ -13,9 +13,12 @@ import (
 )
 
 const (
-	// A Reader owns a small buffer, and borrows a large one while more arrives. A line must fit into the large one.
+	// A Reader owns a small buffer, and borrows a large one while the client sends more than fits. A line must fit
+	// into the large one.
 	minBuffer = 4 << 10
 	maxBuffer = 32 << 10
+	// firstArgumentStep is the most that is allocated for an argument before any of it has arrived.
+	firstArgumentStep = 16 << 10
 	// maxAnnounced is the longest argument that a client may announce, in bytes, as in Redis.
 	maxAnnounced = 512 << 20
 	// A client that is not authenticated may send this many arguments of this many bytes, as in Redis.
@@ -27,8 +30,8 @@ const (
 	ArgumentOverhead = 256
 )
 
-// After these errors, a Reader has skipped the command, and can read the next one. Read returns the command's name
-// with them, if it has read a short one.
+// After these errors, the Reader has skipped the command and can read the next one. Read returns the command's name
+// along with the error, provided that the name is short.
 var (
 	ErrTooLarge = errors.New("the command is too large")
 	ErrNoMemory = errors.New("no memory for the command")
@@ -65,7 +68,7 @@ type Reader struct {
 	memory     Memory
 	small      []byte
 	buffer     []byte    // either small or one of largeBuffers
-	start, end int       // these bytes of the buffer are not parsed yet
+	start, end int       // the range of the buffer that is not parsed yet
 	isBusy     bool      // the small buffer was not enough for the latest commands
 	isInside   bool      // a part of a command has been read
 	borrowed   [2][]byte // the result of BorrowPair
@@ -89,6 +92,7 @@ func (r *Reader) Read(l Limits) (args [][]byte, err error) {
 		if line, err = r.line(); err != nil {
 			return nil, err
 		}
+
 		r.isInside = true
 		if len(line) > 0 && line[0] == '*' {
 			args, err = r.array(line[1:], l)
@@ -96,6 +100,7 @@ func (r *Reader) Read(l Limits) (args [][]byte, err error) {
 			args, err = r.inline(line, l)
 		}
 	}
+
 	r.isInside = false
 	return args, err
 }
@@ -109,9 +114,10 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 	case l.IsUntrusted && count > untrustedArguments:
 		return nil, ProtocolError("unauthenticated multibulk length")
 	}
+
 	args := make([][]byte, 0, max(0, min(count, 8)))
 	total := 0
-	var skipped error
+	var skipped error // once this is set, the remaining arguments are read and dropped
 	for range count {
 		size, err := r.argumentSize(l)
 		if err != nil {
@@ -120,17 +126,19 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 		if skipped == nil && (size > l.ArgumentBytes || total+ArgumentOverhead+size > l.CommandBytes) {
 			skipped = ErrTooLarge
 		}
+
 		var arg []byte
 		if skipped == nil {
 			if arg, err = r.argument(size, total+ArgumentOverhead); err != nil {
 				return nil, err
 			}
 			args = append(args, arg)
-			total = total + ArgumentOverhead + size
+			total += ArgumentOverhead + size
 			if arg == nil || len(arg) < size {
 				skipped = ErrNoMemory
 			}
 		}
+
 		rest := size - len(arg)
 		if skipped != nil {
 			args = onlyName(args)
@@ -159,6 +167,7 @@ func (r *Reader) argumentSize(l Limits) (int, error) {
 	if len(line) == 0 || line[0] != '$' {
 		return 0, ProtocolError(fmt.Sprintf("expected '$', got '%.1s'", line))
 	}
+
 	switch size, ok := ParseInt(line[1:]); {
 	case !ok || size < 0 || size > maxAnnounced:
 		return 0, ProtocolError("invalid bulk length")
@@ -169,24 +178,25 @@ func (r *Reader) argumentSize(l Limits) (int, error) {
 	}
 }
 
-// argument reads an argument of a command that holds some bytes already. If no memory is available, argument returns the
-// part that it has read, or nil.
+// argument reads an argument, growing its buffer as the bytes arrive. held is the memory that the command already uses.
+// If memory runs out, argument returns the part that it has read, or nil.
 func (r *Reader) argument(size, held int) (arg []byte, err error) {
 	for arg == nil || len(arg) < size {
 		if len(arg) == cap(arg) {
-			room := min(size, max(4*len(arg), 16<<10))
+			room := min(size, max(4*len(arg), firstArgumentStep))
 			if !r.memory.ReserveCommand(held + room) {
 				return arg, nil
 			}
 			arg = append(make([]byte, 0, room), arg...)
 		}
+
 		free := arg[len(arg):cap(arg)]
 		n := 0
 		switch {
 		case r.start < r.end || len(free) == 0:
 			n = copy(free, r.buffer[r.start:r.end])
 			r.start += n
-		case len(free) >= len(r.buffer):
+		case len(free) >= len(r.buffer): // a long argument bypasses the buffer
 			n, err = r.source.Read(free)
 		default:
 			err = r.fill()
@@ -203,8 +213,8 @@ func (r *Reader) argument(size, held int) (arg []byte, err error) {
 func (r *Reader) endArgument(rest int) error {
 	for {
 		n := min(rest, r.end-r.start)
-		r.start = r.start + n
-		rest = rest - n
+		r.start += n
+		rest -= n
 		if r.end-r.start >= 2 {
 			break
 		}
@@ -212,6 +222,7 @@ func (r *Reader) endArgument(rest int) error {
 			return err
 		}
 	}
+
 	r.start += 2
 	if r.buffer[r.start-2] != '\r' || r.buffer[r.start-1] != '\n' {
 		return ProtocolError("an argument is longer than its length says")
@@ -227,6 +238,7 @@ func (r *Reader) line() ([]byte, error) {
 			r.start += searched + n + 1
 			return bytes.TrimSuffix(unread[:searched+n], []byte{'\r'}), nil
 		}
+
 		searched = len(unread)
 		if searched == maxBuffer {
 			return nil, ProtocolError("too big inline request")
@@ -239,13 +251,13 @@ func (r *Reader) line() ([]byte, error) {
 
 // fill reads more bytes from the source.
 func (r *Reader) fill() error {
-	r.borrowed = [2][]byte{} // it must not keep an earlier buffer alive
+	r.borrowed = [2][]byte{} // the borrowed arguments must not keep an earlier buffer alive
 	wasBusy := r.isBusy
 	if !r.IsInsideCommand() {
 		r.isBusy = false
 		r.Discard()
-		// An idle client must hold no large buffer, but its next long pipeline should still be read in one piece.
-		// So the Reader waits for the first byte alone.
+		// Wait for the first byte alone, so that an idle client holds no large buffer but its next long pipeline is
+		// still read in one piece.
 		if wasBusy {
 			if err := r.readUpTo(1); err != nil || r.buffer[0] == '\n' {
 				return err
@@ -262,12 +274,13 @@ func (r *Reader) fill() error {
 			return ProtocolError("no memory for a big inline request")
 		}
 	}
+
 	r.start = 0
 	r.end = copy(r.buffer, unread)
 	return r.readUpTo(len(r.buffer))
 }
 
-// Discard drops the unread bytes, and returns the large buffer.
+// Discard drops the unread bytes, and returns the large buffer to its pool.
 func (r *Reader) Discard() {
 	r.start = 0
 	r.end = 0
@@ -278,7 +291,7 @@ func (r *Reader) Discard() {
 	}
 }
 
-// readUpTo reads from the source once, into the buffer before an index.
+// readUpTo reads from the source once, filling the buffer no further than limit.
 func (r *Reader) readUpTo(limit int) error {
 	n, err := r.source.Read(r.buffer[r.end:limit])
 	r.end += n
@@ -291,10 +304,15 @@ func (r *Reader) readUpTo(limit int) error {
 
 // ParseInt parses a decimal number of 64 bits as Redis does: without a plus sign, spaces or leading zeros.
 func ParseInt(b []byte) (n int64, ok bool) {
+	const maxLength = len("-9223372036854775808")
 	digits := bytes.TrimPrefix(b, []byte{'-'})
-	if len(digits) == 0 || len(b) > 20 || digits[0] == '+' || (digits[0] == '0' && len(b) > 1) {
+	if len(digits) == 0 || len(b) > maxLength {
 		return 0, false
 	}
+	if digits[0] == '+' || (digits[0] == '0' && len(b) > 1) {
+		return 0, false
+	}
+
 	n, err := strconv.ParseInt(string(b), 10, 64)
 	return n, err == nil
 }

@@ -36,7 +36,26 @@ const (
 	kindUnsupported
 )
 
-// These replies have no arguments. Null stands for a missing value, and NullArray for a transaction that has not run.
+// typeBytes lists the first byte of each kind's encoding in both versions of the protocol.
+var typeBytes = [...]struct{ v2, v3 byte }{
+	kindNull:        {'_', '_'},
+	kindNullArray:   {'_', '_'},
+	kindStatus:      {'+', '+'},
+	kindError:       {'-', '-'},
+	kindInteger:     {':', ':'},
+	kindBulk:        {'$', '$'},
+	kindVerbatim:    {'$', '='},
+	kindArray:       {'*', '*'},
+	kindPairs:       {'*', '*'},
+	kindSet:         {'*', '~'},
+	kindMap:         {'*', '%'},
+	kindBoolean:     {':', '#'},
+	kindDouble:      {'$', ','},
+	kindBigNumber:   {'$', '('},
+	kindUnsupported: {'-', '-'},
+}
+
+// These replies are constant. Null stands for a missing value, and NullArray for a transaction that has not run.
 var (
 	OK        = Status("OK")
 	Null      = Reply{}
@@ -46,13 +65,14 @@ var (
 // Status returns a simple string.
 func Status(text string) Reply { return Reply{kind: kindStatus, text: text} }
 
-// Error returns an error. Clients decide by the first word of the text.
+// Error returns an error. Clients treat the first word of the text as its code.
 func Error(text string) Reply { return Reply{kind: kindError, text: text} }
 
-// UnsupportedCode begins the errors that only Holdfast has. phpredis returns false for ERR, and throws for this code.
+// UnsupportedCode begins the errors that are specific to Holdfast. With the usual ERR, phpredis would silently return
+// false instead of throwing an exception.
 const UnsupportedCode = "UNSUPPORTED "
 
-// Unsupported returns an error with UnsupportedCode. Its type tells it from a script's own error with that code.
+// Unsupported returns an error with UnsupportedCode. It is a separate kind, so that a script cannot forge one.
 func Unsupported(text string) Reply {
 	return Reply{kind: kindUnsupported, text: UnsupportedCode + text}
 }
@@ -80,27 +100,27 @@ func Verbatim(text string) Reply { return Reply{kind: kindVerbatim, text: text} 
 // Array returns an array.
 func Array(items ...Reply) Reply { return Reply{kind: kindArray, Items: items} }
 
-// Set returns a set. Version 2 has an array for it.
+// Set returns a set. Version 2 sends it as an array.
 func Set(items ...Reply) Reply { return Reply{kind: kindSet, Items: items} }
 
-// Map returns a map of alternating names and values. Version 2 has an array for it.
+// Map returns a map of alternating names and values. Version 2 sends it as an array.
 func Map(items ...Reply) Reply { return Reply{kind: kindMap, Items: items} }
 
-// Boolean returns a boolean. Version 2 has an integer for it.
+// Boolean returns a boolean. Version 2 sends it as an integer.
 func Boolean(b bool) Reply { return Reply{kind: kindBoolean, integer: Bool(b).integer} }
 
-// Double returns a floating-point number. Version 2 has a bulk string for it.
+// Double returns a floating-point number. Version 2 sends it as a bulk string.
 func Double(text string) Reply { return Reply{kind: kindDouble, text: text} }
 
-// BigNumber returns an integer of any size. Version 2 has a bulk string for it.
+// BigNumber returns an integer of any size. Version 2 sends it as a bulk string.
 func BigNumber(text string) Reply { return Reply{kind: kindBigNumber, text: text} }
 
 // Type returns the first byte of the reply's encoding. For null it is '_' in both versions.
 func (r *Reply) Type(v Version) byte {
 	if v == 3 {
-		return "__+-:$=**~%#,(-"[r.kind]
+		return typeBytes[r.kind].v3
 	}
-	return "__+-:$$****:$$-"[r.kind]
+	return typeBytes[r.kind].v2
 }
 
 // Integer returns the value of an integer.
@@ -109,14 +129,15 @@ func (r *Reply) Integer() int64 { return r.integer }
 // Content returns the text of a string or an error.
 func (r *Reply) Content() string { return r.text + string(r.bytes) }
 
-// Pairs returns an array of pairs, from alternating items. Version 2 has a flat array for it.
+// Pairs returns an array of pairs, made from alternating items. Version 2 sends it as a flat array.
 func Pairs(items ...Reply) Reply { return Reply{kind: kindPairs, Items: items} }
 
-// In returns the reply with the items that it has in a version. Only Pairs differ.
+// In returns the reply as a client of version v sees it. This affects only Pairs, which version 3 nests.
 func (r *Reply) In(v Version) Reply {
 	if r.kind != kindPairs || v != 3 {
 		return *r
 	}
+
 	nested := Array()
 	for i := 0; i < len(r.Items); i += 2 {
 		nested.Items = append(nested.Items, Array(r.Items[i:i+2]...))
@@ -140,9 +161,10 @@ func (r *Reply) IsError() bool { return r.kind == kindError || r.IsUnsupported()
 // IsUnsupported reports whether the reply is a result of Unsupported.
 func (r *Reply) IsUnsupported() bool { return r.kind == kindUnsupported }
 
-// Size returns at least the length of the reply's encoding, in bytes.
+// Size returns an upper bound for the length of the reply's encoding, in bytes.
 func (r *Reply) Size() int {
-	size := 32 + len(r.text) + len(r.bytes)
+	const maxFraming = 32 // the type, a length or a number, and the line endings
+	size := maxFraming + len(r.text) + len(r.bytes)
 	if r.IsAggregate() {
 		size += packedOverhead * int(r.integer)
 	}
@@ -155,7 +177,8 @@ func (r *Reply) Size() int {
 // ItemBytes is the size of a Reply itself, and so of each element of Items.
 const ItemBytes = 80
 
-// Weight returns the size of a value that takes as much memory as the reply, if the value is copied once.
+// Weight returns the size that a job must hold for the reply. Because a job reserves twice what it holds, half of the
+// footprint suffices.
 func (r *Reply) Weight() int { return max(r.Size(), r.Footprint()/2) }
 
 // Footprint returns the memory that the reply refers to, in bytes. Shared bytes count each time.

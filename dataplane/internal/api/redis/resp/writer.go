@@ -29,7 +29,7 @@ func (r *Reply) Append(out []byte, v Version) []byte {
 // WriteReply encodes a reply.
 func (w *Writer) WriteReply(r *Reply) {
 	switch v := w.Version; {
-	case r.kind <= kindNullArray && v == 3:
+	case (r.kind == kindNull || r.kind == kindNullArray) && v == 3:
 		write(w, "_\r\n")
 	case r.kind == kindNull:
 		write(w, "$-1\r\n")
@@ -38,11 +38,11 @@ func (w *Writer) WriteReply(r *Reply) {
 	case r.kind == kindStatus, r.IsError(), (r.kind == kindDouble || r.kind == kindBigNumber) && v == 3:
 		w.writeLine(r)
 	case r.kind == kindBoolean && v == 3:
-		write(w, [...]string{"#f\r\n", "#t\r\n"}[r.integer&1])
+		w.writeBoolean(r.integer != 0)
 	case r.Type(v) == ':':
 		w.writeNumber(':', r.integer)
 	case r.kind == kindVerbatim && v == 3:
-		w.writeNumber('=', int64(4+len(r.text)))
+		w.writeNumber('=', int64(len("txt:")+len(r.text)))
 		write(w, "txt:")
 		w.writeContent(r)
 	case r.Type(v) == '$':
@@ -78,6 +78,14 @@ func (w *Writer) writeByte(c byte) {
 	w.Buffer = append(w.Buffer, c)
 }
 
+func (w *Writer) writeBoolean(b bool) {
+	if b {
+		write(w, "#t\r\n")
+	} else {
+		write(w, "#f\r\n")
+	}
+}
+
 func (w *Writer) writeNumber(prefix byte, n int64) {
 	w.writeByte(prefix)
 	w.Buffer = append(strconv.AppendInt(w.Buffer, n, 10), "\r\n"...)
@@ -89,10 +97,11 @@ func (w *Writer) writeContent(r *Reply) {
 	write(w, "\r\n")
 }
 
-// writeLine replaces control characters. An error may quote a client's input, which must not forge another reply.
+// writeLine writes a reply that consists of one line. It replaces control characters with spaces, because an error may
+// quote a client's input, which must not be able to forge another reply.
 func (w *Writer) writeLine(r *Reply) {
 	w.writeByte(r.Type(w.Version))
-	write(w, r.bytes) // only a packed number has bytes
+	write(w, r.bytes) // this is set only for a packed number
 	for i := range len(r.text) {
 		w.writeByte(max(r.text[i], ' '))
 	}
@@ -113,7 +122,7 @@ func (w *Writer) writeItems(r *Reply) {
 	}
 }
 
-// writePacked writes the first of some packed items, and returns the others.
+// writePacked writes the first of the packed items, and returns the rest.
 func (w *Writer) writePacked(packed []byte) (rest []byte) {
 	n, size := binary.Uvarint(packed[1:])
 	rest = packed[1+size:]

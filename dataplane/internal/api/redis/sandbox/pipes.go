@@ -10,16 +10,22 @@ import (
 
 const (
 	protocolVersion = 2
-	// A message has a header with its kind, its length and its weight, and then an encoded resp.Reply.
-	headerBytes     = 9
 	maxMessageBytes = 64 << 20
+)
+
+// A message consists of a header and an encoded resp.Reply. The header contains one byte for the kind, followed by the
+// length and the weight as big-endian uint32s.
+const (
+	sizeOffset   = 1
+	weightOffset = 5
+	headerBytes  = 9
 )
 
 // These are the kinds of messages.
 const (
 	kindGreeting byte = iota // the worker sends protocolVersion when its limits are in effect
 	kindRun                  // the node sends the CPU time, the text, the keys and the arguments
-	kindCompile              // the node sends the same
+	kindCompile              // like kindRun, but the worker only compiles the script
 	kindCommand              // the worker sends the arguments of redis.call
 	kindReply                // the node replies to a command, or the worker to a script
 )
@@ -35,8 +41,9 @@ func newPipes(in io.Reader, out io.Writer) pipes { return pipes{in: bufio.NewRea
 func (p pipes) send(kind byte, m resp.Reply) error {
 	b := m.Encode(make([]byte, headerBytes, headerBytes+m.Size()))
 	b[0] = kind
-	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-headerBytes))
-	binary.BigEndian.PutUint32(b[5:], uint32(m.Weight()))
+	binary.BigEndian.PutUint32(b[sizeOffset:], uint32(len(b)-headerBytes))
+	binary.BigEndian.PutUint32(b[weightOffset:], uint32(m.Weight()))
+
 	_, err := p.out.Write(b)
 	return err
 }
@@ -53,11 +60,13 @@ func (p pipes) readHeader() (header, error) {
 	if _, err := io.ReadFull(p.in, b[:]); err != nil {
 		return header{}, err
 	}
-	size := binary.BigEndian.Uint32(b[1:])
+
+	size := binary.BigEndian.Uint32(b[sizeOffset:])
 	if size > maxMessageBytes {
 		return header{}, resp.ErrMalformed
 	}
-	return header{kind: b[0], size: int(size), weight: int(binary.BigEndian.Uint32(b[5:]))}, nil
+	weight := binary.BigEndian.Uint32(b[weightOffset:])
+	return header{kind: b[0], size: int(size), weight: int(weight)}, nil
 }
 
 func (p pipes) readBody(h header) (resp.Reply, error) {
@@ -70,8 +79,9 @@ func (p pipes) readBody(h header) (resp.Reply, error) {
 
 func (p pipes) receive() (kind byte, m resp.Reply, err error) {
 	h, err := p.readHeader()
-	if err == nil {
-		m, err = p.readBody(h)
+	if err != nil {
+		return 0, resp.Null, err
 	}
+	m, err = p.readBody(h)
 	return h.kind, m, err
 }

@@ -1,7 +1,7 @@
 // Package sandbox runs the scripts of Redis clients in worker processes, so that no script can harm the node. A worker
 // is the node's own binary. Package redis uses a Pool, and runs the commands that a script sends back.
 //
-// The package knows no command and no key. DESIGN.md has the reasons for it, and the measurements.
+// The package does not interpret commands or keys. DESIGN.md explains why scripts run in separate processes.
 package sandbox
 
 import (
@@ -27,14 +27,15 @@ type Script struct {
 	Role       string // the caller's role, or "" if authorization is off
 	Text       []byte
 	Keys, Args [][]byte
-	// Call runs a command, and may keep its arguments. An error ends the script. Without Call, the script is only compiled.
+	// Call runs a command, and may keep its arguments. An error ends the script. If Call is nil, the script is only
+	// compiled.
 	Call func(args [][]byte) (resp.Reply, error)
-	// Reserve, if set, gets the resp.Reply.Weight of each command and of the reply before the node reads them. An error
-	// ends the script.
+	// Reserve, if set, is called with the resp.Reply.Weight of each command and of the final reply, before the node
+	// reads them. An error ends the script.
 	Reserve func(weight int) error
 }
 
-// Pool has the workers of a node. It starts them when they are needed, and has no goroutine. It is safe for
+// Pool manages the workers of a node. It starts them on demand, and runs no goroutine of its own. It is safe for
 // concurrent use.
 type Pool struct {
 	cpuTime   time.Duration
@@ -45,15 +46,15 @@ type Pool struct {
 	isClosed bool
 }
 
-// NewPool returns a pool that gives each script this much CPU time.
+// NewPool returns a pool of up to the given number of workers, which allows each script cpuTime.
 func NewPool(workers int, cpuTime time.Duration) *Pool {
 	return &Pool{cpuTime: cpuTime, scheduler: scheduler{workers: workers, roles: map[string]*role{}}}
 }
 
-// Run returns the reply of a script, which may be an error reply. The error is one of this package, or that of Call
-// or Reserve.
+// Run returns the reply of a script, which may be an error reply. A returned error is either one of this package's, or
+// comes from Call or Reserve.
 func (p *Pool) Run(ctx context.Context, s *Script) (reply resp.Reply, err error) {
-	err = ErrDeadline
+	err = ErrDeadline // this remains if no worker becomes free in time
 	p.scheduler.withWorker(ctx, s, func() { reply, err = p.runWithRetries(ctx, s) })
 	return reply, err
 }
@@ -75,13 +76,16 @@ func (p *Pool) runOnce(ctx context.Context, s *Script) (reply resp.Reply, err er
 			return reply, fmt.Errorf("%w: %w", ErrWorker, err)
 		}
 	}
+
+	// Reuse the worker only if it finished the script and was not killed. The check is deferred because Call may panic.
 	isFinished := false
 	cancelKill := context.AfterFunc(ctx, w.kill)
-	defer func() { // Call may panic
+	defer func() {
 		if !cancelKill() || !isFinished || !p.addIdle(w) {
 			w.close()
 		}
 	}()
+
 	reply, err = w.run(s, p.cpuTime)
 	isFinished = err == nil
 	if errors.Is(err, ErrWorker) && ctx.Err() != nil {
@@ -110,11 +114,12 @@ func (p *Pool) addIdle(w *process) bool {
 	return !p.isClosed
 }
 
-// Close ends the idle workers. Each other one ends before its Run returns.
+// Close stops the idle workers. A busy worker is stopped before its Run returns.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	p.isClosed = true
 	p.mu.Unlock()
+
 	for w := p.takeIdle(); w != nil; w = p.takeIdle() {
 		w.close()
 	}

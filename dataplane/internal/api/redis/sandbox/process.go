@@ -12,11 +12,14 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
+// maxOutputBytes limits how much of a failed worker's output is quoted in the error.
+const maxOutputBytes = 512
+
 // errExitedWhileIdle means that the worker has not received the script, so another one may run it.
 var errExitedWhileIdle = errors.New("the worker has exited while it was idle")
 
-// workerEnvironment replaces the node's, which may have secrets. In a binary with cgo, each arena of malloc would
-// take 64 MiB of the address space.
+// workerEnvironment replaces the node's environment, which may contain secrets. It limits malloc to one arena, because
+// each would take 64 MiB of address space in a binary with cgo.
 var workerEnvironment = []string{"GOMAXPROCS=1", "GOTRACEBACK=none", "MALLOC_ARENA_MAX=1"}
 
 // process is the node's side of a worker.
@@ -31,23 +34,38 @@ type process struct {
 
 func startProcess() (*process, error) {
 	path, err := executable()
+	if err != nil {
+		return nil, err
+	}
+
 	requestsIn, requestsOut, requestsErr := os.Pipe()
 	repliesIn, repliesOut, repliesErr := os.Pipe()
 	outputIn, outputOut, outputErr := os.Pipe()
-	defer closeAll(requestsIn, repliesOut, outputOut)
-	w := &process{pipes: newPipes(repliesIn, requestsOut), output: outputIn, files: []*os.File{requestsOut, repliesIn, outputIn}}
-	if err = errors.Join(err, requestsErr, repliesErr, outputErr); err == nil {
-		w.process, err = os.StartProcess(path, []string{workerName}, &os.ProcAttr{
-			Env: workerEnvironment, Files: []*os.File{requestsIn, outputOut, outputOut, repliesFile: repliesOut},
-			Sys: &syscall.SysProcAttr{Setpgid: true}, // Ctrl-C is for the node, which finishes its commands
-		})
-	}
-	if err != nil {
-		closeAll(w.files...)
+	defer closeAll(requestsIn, repliesOut, outputOut) // these ends belong to the worker
+	ownEnds := []*os.File{requestsOut, repliesIn, outputIn}
+	if err = errors.Join(requestsErr, repliesErr, outputErr); err != nil {
+		closeAll(ownEnds...)
 		return nil, err
 	}
-	w.wait = sync.OnceValues(w.process.Wait)
-	return w, nil
+
+	child, err := os.StartProcess(path, []string{workerName}, &os.ProcAttr{
+		Env:   workerEnvironment,
+		Files: []*os.File{requestsIn, outputOut, outputOut, repliesFile: repliesOut},
+		// A separate process group keeps Ctrl-C from the worker, so that the node can finish its commands.
+		Sys: &syscall.SysProcAttr{Setpgid: true},
+	})
+	if err != nil {
+		closeAll(ownEnds...)
+		return nil, err
+	}
+
+	return &process{
+		pipes:   newPipes(repliesIn, requestsOut),
+		process: child,
+		wait:    sync.OnceValues(child.Wait),
+		output:  outputIn,
+		files:   ownEnds,
+	}, nil
 }
 
 func closeAll(files ...*os.File) {
@@ -60,26 +78,31 @@ func closeAll(files ...*os.File) {
 func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
 	wasIdle := w.hasGreeted
 	if !w.hasGreeted {
-		if kind, m, err := w.receive(); err != nil {
+		kind, m, err := w.receive()
+		if err != nil {
 			return resp.Null, w.failure(err)
-		} else if kind != kindGreeting || m.Integer() != protocolVersion {
+		}
+		if kind != kindGreeting || m.Integer() != protocolVersion {
 			return resp.Null, fmt.Errorf("%w: the binary was replaced by another version; restart the node", ErrWorker)
 		}
 		w.hasGreeted = true
 	}
+
 	kind := kindRun
 	if s.Call == nil {
 		kind = kindCompile
 	}
-	err := w.send(kind, resp.Array(resp.Int(int64(cpuTime)), resp.Bytes(s.Text), arrayOf(s.Keys), arrayOf(s.Args)))
-	if err != nil && wasIdle {
-		return resp.Null, errExitedWhileIdle
-	} else if err != nil {
+	message := resp.Array(resp.Int(int64(cpuTime)), resp.Bytes(s.Text), arrayOf(s.Keys), arrayOf(s.Args))
+	if err := w.send(kind, message); err != nil {
+		if wasIdle {
+			return resp.Null, errExitedWhileIdle
+		}
 		return resp.Null, w.failure(err)
 	}
 	return w.serveCommands(s)
 }
 
+// serveCommands runs the commands that the worker sends, until it sends the script's reply.
 func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 	for {
 		h, err := w.readHeader()
@@ -101,6 +124,7 @@ func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 		case h.kind != kindCommand || len(m.Items) == 0 || s.Call == nil:
 			return resp.Null, w.failure(resp.ErrMalformed)
 		}
+
 		args := make([][]byte, len(m.Items))
 		for i := range args {
 			args[i] = []byte(m.Items[i].Content())
@@ -123,17 +147,18 @@ func arrayOf(list [][]byte) resp.Reply {
 	return resp.Array(items...)
 }
 
-// failure ends the worker, and returns why its pipe has failed.
+// failure kills the worker, and uses its exit code to explain why the pipe failed.
 func (w *process) failure(cause error) error {
 	w.kill()
-	state, _ := w.wait() // a nil state has the code -1
+	state, _ := w.wait() // after an error the state is nil, and its exit code is -1
 	switch code := state.ExitCode(); {
 	case code == exitTime:
 		return ErrTimeLimit
 	case code == exitMemory && w.hasGreeted:
 		return ErrMemoryLimit
 	}
-	output, _ := io.ReadAll(io.LimitReader(w.output, 512)) // the output only adds detail
+
+	output, _ := io.ReadAll(io.LimitReader(w.output, maxOutputBytes)) // the output only adds detail
 	return fmt.Errorf("%w: %w; %v; output %q", ErrWorker, cause, state, output)
 }
 

@@ -9,17 +9,17 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// scheduler decides which script gets the next worker. DESIGN.md has its rules. It is safe for concurrent use.
+// scheduler decides which script receives the next worker, by the rules in DESIGN.md. It is safe for concurrent use.
 type scheduler struct {
 	workers int
 
 	mu      sync.Mutex
-	roles   map[string]*role // the roles that have scripts
+	roles   map[string]*role // the roles with running or waiting scripts
 	running int
-	turns   uint64
+	turns   uint64 // a logical clock for role.lastTurn
 }
 
-// role has the scripts of one role. The scheduler's lock guards it.
+// role tracks the scripts of one role. The scheduler's lock guards it.
 type role struct {
 	scripts  int // counts the scripts that run or wait
 	running  int
@@ -30,16 +30,18 @@ type role struct {
 	shares map[uint8]chan struct{}
 }
 
-// withWorker calls run when the script may have a worker. If ctx ends first, it does nothing.
+// withWorker calls run once the script may use a worker. If ctx ends first, it does nothing.
 func (s *scheduler) withWorker(ctx context.Context, script *Script, run func()) {
 	r, share := s.enter(script.Role, uint8(xxhash.Sum64(script.Text)))
 	defer s.leave(script.Role)
+
 	select {
 	case share <- struct{}{}:
 		defer func() { <-share }()
 	case <-ctx.Done():
 		return
 	}
+
 	turn := s.enqueue(r)
 	defer s.release(r, turn)
 	select {
@@ -49,9 +51,11 @@ func (s *scheduler) withWorker(ctx context.Context, script *Script, run func()) 
 	}
 }
 
+// enter counts a script of the named role, and returns the role and the semaphore for the script's text.
 func (s *scheduler) enter(name string, hash uint8) (r *role, share chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if r = s.roles[name]; r == nil {
 		s.turns++
 		r = &role{lastTurn: s.turns, shares: map[uint8]chan struct{}{}}
@@ -73,9 +77,11 @@ func (s *scheduler) leave(name string) {
 	}
 }
 
+// enqueue returns a channel that is closed when the script may use a worker.
 func (s *scheduler) enqueue(r *role) chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	turn := make(chan struct{})
 	r.waiting = append(r.waiting, turn)
 	s.assignLocked()
@@ -86,10 +92,12 @@ func (s *scheduler) enqueue(r *role) chan struct{} {
 func (s *scheduler) release(r *role, turn chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if i := slices.Index(r.waiting, turn); i >= 0 {
 		r.waiting = slices.Delete(r.waiting, i, i+1)
 		return
 	}
+
 	s.turns++
 	r.lastTurn = s.turns
 	r.running--
@@ -106,7 +114,8 @@ func (s *scheduler) assignLocked() {
 	}
 }
 
-// nextLocked returns the role that gets a worker now, or nil.
+// nextLocked returns the role that should receive a worker now, or nil. It prefers the role with the fewest workers,
+// and then the one whose last turn is the oldest.
 func (s *scheduler) nextLocked() (next *role) {
 	for name, r := range s.roles {
 		free := s.workers - s.running

@@ -9,27 +9,37 @@ import (
 // executable returns a path of the running binary, even if an upgrade has replaced its file.
 func executable() (string, error) { return "/proc/self/exe", nil }
 
-// confineMemory makes the kernel reject an allocation that is too large to wait for the watchdog. RLIMIT_DATA would
-// not: it does not count the mapping with which Go begins to use addresses that it has reserved.
+// threadAddressSpace is the address space that a worker may use beyond MaxMemory. It is less than the 64 MiB by which
+// Go grows its heap, so it remains available for threads.
+const threadAddressSpace = 56 << 20
+
+// confineMemory makes the kernel reject an allocation so large that the watchdog would come too late. It uses RLIMIT_AS,
+// because RLIMIT_DATA does not count the mapping with which Go begins to use addresses that it has reserved.
 func confineMemory() error {
-	// Neither of these is a limit, so errors do not matter: top shows the name, and the OOM killer prefers a worker.
+	// Name the process for top, and make it the OOM killer's first choice. Neither is a limit, so errors do not matter.
 	_ = os.WriteFile("/proc/self/comm", []byte(workerName), 0)
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
 
+	if hasRaceDetector { // the detector maps several times the heap, and crashes if it cannot
+		return nil
+	}
+
+	// The first field is the size of the address space that the process already uses.
 	statm, err := os.ReadFile("/proc/self/statm")
-	if err != nil || hasRaceDetector { // the detector maps several times the heap, and crashes if it cannot
+	if err != nil {
 		return err
 	}
 	var pages uint64
 	if _, err = fmt.Sscan(string(statm), &pages); err != nil {
 		return err
 	}
+
 	var limit syscall.Rlimit
 	if err = syscall.Getrlimit(syscall.RLIMIT_AS, &limit); err != nil {
 		return err
 	}
-	// Go reserves its heap in steps of 64 MiB. The extra 56 MiB are less than a step, so they remain for threads.
-	limit.Cur = min(limit.Cur, pages*uint64(os.Getpagesize())+MaxMemory+(56<<20))
+
+	limit.Cur = min(limit.Cur, pages*uint64(os.Getpagesize())+MaxMemory+threadAddressSpace)
 	limit.Max = limit.Cur
 	return syscall.Setrlimit(syscall.RLIMIT_AS, &limit)
 }

@@ -18,7 +18,8 @@ import (
 const (
 	// workerName is the whole command line of a worker.
 	workerName = "holdfast-script"
-	// repliesFile is the descriptor on which a worker sends. Another package's init may write to standard output.
+	// repliesFile is the descriptor on which a worker sends. Standard output would not do, because another package's
+	// init may write to it.
 	repliesFile = 3
 	// MaxMemory limits the memory of a worker, in bytes.
 	MaxMemory = 128 << 20
@@ -29,16 +30,17 @@ const (
 // These are the exit codes of a worker.
 const (
 	exitFailed = 1
-	exitMemory = 2 // Go's runtime uses this code too, if it gets no memory or no stack
+	exitMemory = 2 // the Go runtime also uses this code when it runs out of memory or stack
 	exitTime   = 3
 )
 
-// init turns the process into a worker before main runs. So every binary that contains a node can be its worker,
-// also a test or an application that embeds it.
+// init turns the process into a worker before main runs. Any binary that contains a node can thus serve as its own
+// worker, including a test or an application that embeds the node.
 func init() {
 	if len(os.Args) == 1 && os.Args[0] == workerName {
+		// Serve on a new goroutine, because the one that runs init is locked to its thread, which slows scheduling.
 		failed := make(chan error)
-		go func() { failed <- serve() }() // this goroutine is locked to its thread, which makes scheduling slow
+		go func() { failed <- serve() }()
 		fmt.Fprintln(os.Stderr, <-failed)
 		syscall.Exit(exitFailed)
 	}
@@ -51,14 +53,17 @@ func serve() error {
 		sendErr := node.send(kindCommand, resp.Array(args...))
 		_, reply, err := node.receive()
 		if sendErr != nil || err != nil {
-			syscall.Exit(exitFailed) // the script could catch an error
+			syscall.Exit(exitFailed) // an error reply would not do, because the script could catch it
 		}
 		return reply
 	})
-	w := newWatchdog() // the runtime opens files for its first timer
+
+	// Create the watchdog before files are forbidden, because the runtime opens some for its first timer.
+	w := newWatchdog()
 	if err := confine(); err != nil {
 		return fmt.Errorf("set resource limits: %w", err)
 	}
+
 	err := node.send(kindGreeting, resp.Int(protocolVersion))
 	for err == nil {
 		err = serveScript(node, in, w)
@@ -71,12 +76,18 @@ func serveScript(node pipes, in *interpreter.Interpreter, w *watchdog) error {
 	if err != nil {
 		return err
 	}
-	w.start(time.Duration(m.Items[0].Integer()))
-	reply := in.Check(m.Items[1].Content())
+	cpuTime := time.Duration(m.Items[0].Integer())
+	text := m.Items[1].Content()
+	keys := &m.Items[2]
+	args := &m.Items[3]
+
+	w.start(cpuTime)
+	reply := in.Check(text)
 	if kind == kindRun && !reply.IsError() {
-		reply = in.Run(m.Items[1].Content(), &m.Items[2], &m.Items[3])
+		reply = in.Run(text, keys, args)
 	}
 	wasLarge := w.stop()
+
 	err = node.send(kindReply, reply)
 	if wasLarge {
 		debug.FreeOSMemory()
@@ -90,6 +101,7 @@ func confine() error {
 	debug.SetGCPercent(400)
 	debug.SetMemoryLimit(MaxMemory * 3 / 4)
 	debug.SetMaxStack(MaxMemory / 4)
+
 	err := confineMemory()
 	for _, resource := range []int{syscall.RLIMIT_NOFILE, syscall.RLIMIT_FSIZE, syscall.RLIMIT_CORE} {
 		err = errors.Join(err, syscall.Setrlimit(resource, &syscall.Rlimit{}))
@@ -97,12 +109,13 @@ func confine() error {
 	return err
 }
 
-// watchdog exits the worker if a script exceeds a limit. Go preempts the script, also inside a library function.
+// watchdog exits the worker if a script exceeds a limit. It can always run, because Go preempts the script even inside
+// a library function.
 type watchdog struct {
 	mu       sync.Mutex
 	timer    *time.Timer
 	cpuLimit time.Duration // 0 between scripts
-	memory   uint64        // the bytes at the script's last check
+	memory   uint64        // the bytes in use at the script's last check
 }
 
 func newWatchdog() *watchdog {
@@ -119,7 +132,7 @@ func (w *watchdog) start(cpuTime time.Duration) {
 	w.timer.Reset(checkInterval)
 }
 
-// stop reports whether the script has left so much garbage that the next one might lack memory.
+// stop ends the checks, and reports whether the script left so much garbage that the next one might lack memory.
 func (w *watchdog) stop() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -134,9 +147,11 @@ func (w *watchdog) check() {
 	if w.cpuLimit == 0 {
 		return
 	}
+
 	samples := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(samples)
 	w.memory = samples[0].Value.Uint64() - samples[1].Value.Uint64()
+
 	switch {
 	case w.memory > MaxMemory:
 		syscall.Exit(exitMemory)
