@@ -1,7 +1,7 @@
-// Package capture reads all partitions of a cluster as they were at one point in time, while the cluster serves.
+// Package capture reads all partitions of a running cluster as they were at one point in time.
 // Run copies the partitions in pieces, and Decode turns the pieces of one partition into keys and results.
 // Server is the part of a node that serves the requests of Run. The package stores nothing: its caller
-// keeps the pieces. DESIGN.md has the steps.
+// keeps the pieces. DESIGN.md describes the steps.
 package capture
 
 import (
@@ -17,10 +17,10 @@ import (
 )
 
 // Path is the HTTP route of a Call. The method is POST, both bodies are application/octet-stream, and the
-// caller needs the capability backup.
+// caller needs the "backup" capability.
 const Path = "/v1/capture"
 
-// MaxReplyBytes limits the reply to a Call, and the data of a Piece. Both may have the largest log entry.
+// MaxReplyBytes limits the reply to a Call, and the data of a Piece. Both must fit the largest log entry.
 const MaxReplyBytes = transaction.MaxEncodedBytes + 4<<20
 
 // Call sends a request to any node of the cluster, and returns the reply. That node asks the others. Each call
@@ -38,31 +38,31 @@ var ErrCorrupt = errors.New("corrupt copy of a partition")
 // Point is the state of a partition at the point in time.
 type Point = replica.Point
 
-// Piece is a part of a partition's copy. A copy is two lists of pieces: its snapshot, and the entries that
-// follow the snapshot. The caller of Run keeps the order in each list, and the bounds of each piece.
+// Piece is a part of a partition's copy. A copy consists of two lists of pieces: its snapshot, and the entries that
+// follow the snapshot. The caller of Run must preserve the order within each list, and the boundaries between pieces.
 type Piece struct {
 	Partition partition.ID
 	IsEntries bool   // the piece belongs to the list of entries
 	IsFirst   bool   // the copy starts over: all earlier pieces of the partition, in both lists, are void
-	Data      []byte // mostly up to 1 MiB; the receiver may keep it
+	Data      []byte // usually at most 1 MiB; the receiver may keep it
 }
 
 // Options are the settings of Run. The zero value is valid.
 type Options struct {
-	// Previous is the result of an earlier Run whose pieces the caller still has, or nil. A partition that still
-	// has the same lineage, position and hash is not copied again. Run ignores the result of another cluster.
+	// Previous is the result of an earlier Run whose pieces the caller still stores, or nil. A partition whose lineage,
+	// position and hash are unchanged is not copied again. Run ignores a result from another cluster.
 	Previous *Result
 	// Rate limits the snapshots, in bytes per second; 0 means no limit. Entries come as fast as clients write.
 	Rate   int64
 	Logger *slog.Logger // Logger may be nil
 	// IsPartial makes Run skip the partitions that are unavailable, unless all are.
 	IsPartial bool
-	// BufferBytes limits the entries that Run collects, and determines how many requests it has in flight. Zero means
+	// BufferBytes limits the entries that Run buffers, and determines how many requests it keeps in flight. Zero means
 	// MaxBufferBytes.
 	BufferBytes int
 }
 
-// The range of Options.BufferBytes. Without collecting entries, each partition would have thousands of tiny pieces.
+// These constants bound Options.BufferBytes. Without a buffer, each partition would yield thousands of tiny pieces.
 const (
 	MinBufferBytes = 4 << 20
 	MaxBufferBytes = 32 << 20
@@ -81,11 +81,11 @@ type Result struct {
 	ClusterID string
 	Time      time.Time // the point in time, by the wall clock of the caller
 	Points    []Point   // by partition
-	// Decisions has the commit records at the point in time. Decode needs them for each partition.
+	// Decisions contains the commit records at the point in time. Decode needs them for each partition.
 	Decisions entry.Decisions
-	// Continues says, by partition, that both lists of pieces begin with those of Options.Previous. Run has then
-	// written no piece, or only entries that clients wrote while it ran.
+	// Continues reports for each partition whether both lists of pieces begin with those of Options.Previous. In that
+	// case, Run wrote at most the entries that clients logged while it ran.
 	Continues []bool
-	// Skipped has the partitions that a partial capture lacks, sorted. Their pieces are void, and their points zero.
+	// Skipped lists the partitions missing from a partial capture, sorted. Their pieces are void and their points zero.
 	Skipped []partition.ID
 }

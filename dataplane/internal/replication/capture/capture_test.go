@@ -34,7 +34,12 @@ func (*fakeNode) IsIsolated(*partition.Map) bool { return false }
 func (*fakeNode) Self() partition.NodeID { return "n1" }
 
 func (n *fakeNode) Map() *partition.Map {
-	return &partition.Map{ClusterID: "one", ClusterVersion: n.clusterVersion, Nodes: []partition.Node{{ID: "n1"}}, Partitions: []partition.Configuration{{Primary: "n1"}}}
+	return &partition.Map{
+		ClusterID:      "one",
+		ClusterVersion: n.clusterVersion,
+		Nodes:          []partition.Node{{ID: "n1"}},
+		Partitions:     []partition.Configuration{{Primary: "n1"}},
+	}
 }
 
 func (n *fakeNode) Snapshot(partition.ID) (Snapshot, error) {
@@ -193,7 +198,11 @@ func FuzzDecode(f *testing.F) {
 	for k := kindLayout; k <= kindHold; k++ {
 		f.Add((&request{kind: k, cluster: "one", to: "n1", sessions: []uint64{1}, hold: hold.Request{Partitions: []partition.ID{1}}}).encode())
 	}
-	f.Add((&reply{layout: layoutOf((&fakeNode{}).Map()), data: []byte{1}, holds: []hold.Reply{{Result: replica.Held, Decisions: []entry.Decision{{Branch: entry.Then}}}}}).encode())
+	f.Add((&reply{
+		layout: layoutOf((&fakeNode{}).Map()),
+		data:   []byte{1},
+		holds:  []hold.Reply{{Result: replica.Held, Decisions: []entry.Decision{{Branch: entry.Then}}}},
+	}).encode())
 	f.Add((&entry.Entry{Position: entry.Position{Sequence: 1, Epoch: 1}, Kind: entry.Put, Key: []byte("k")}).AppendTo(beginEntries(1)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, err := decodeRequest(b); err == nil {
@@ -220,13 +229,19 @@ func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
 	encode := func(k kind) []byte {
 		return (&request{
-			kind: k, cluster: "one", to: "n1", highest: 7, acceptsIsolated: true, skipped: []partition.ID{16}, session: 8, partition: 9, index: 10, maxBytes: 11,
+			kind: k, cluster: "one", to: "n1", highest: 7, acceptsIsolated: true, skipped: []partition.ID{16},
+			session: 8, partition: 9, index: 10, maxBytes: 11,
 			poll: []byte{12}, sessions: []uint64{13}, hold: hold.Request{ID: 14, IsResume: true, Partitions: []partition.ID{15}},
 		}).encode()
 	}
 	handle := hold.Reply{Result: replica.Held, Point: Point{Lineage: 6, Position: entry.Position{Sequence: 7, Epoch: 8}, Hash: 9, Now: 10}}
 	handle.Decisions = []entry.Decision{{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Branch: entry.Else}}
-	full := reply{failure: "no", layout: layout{cluster: "one", nodes: []partition.NodeID{"n1", "n2"}, replicas: [][]uint32{{1, 0}}}, data: []byte{5}, holds: []hold.Reply{handle}}
+	full := reply{
+		failure: "no",
+		layout:  layout{cluster: "one", nodes: []partition.NodeID{"n1", "n2"}, replicas: [][]uint32{{1, 0}}},
+		data:    []byte{5},
+		holds:   []hold.Reply{handle},
+	}
 	for i, test := range []struct {
 		got  []byte
 		want string

@@ -11,12 +11,14 @@ import (
 )
 
 const (
-	// partitionTimeout is how long all requests for a partition may fail. It covers a failover, and the restart of a node.
+	// partitionTimeout is how long the requests for a partition may keep failing. It covers a failover or a restart.
 	partitionTimeout = 2 * time.Minute
 	// skipAfter is how long a partial capture waits for a partition that no replica serves. It covers a failover.
 	skipAfter = 15 * time.Second
 	// maxCopies is how many times a partition's copy may start.
 	maxCopies = 10
+	// maxRetryDoublings caps the growth of the pause before a copy starts over.
+	maxRetryDoublings = 4
 	// avoidFor is how long Run prefers other replicas to those of a node that has failed.
 	avoidFor = 30 * time.Second
 )
@@ -25,8 +27,8 @@ const (
 type stage uint8
 
 const (
-	unread    stage = iota // the partition needs a snapshot, and has no piece of it
-	comparing              // no replica has said yet whether the previous copy is still up to date
+	unread    stage = iota // the partition needs a snapshot, and no piece has arrived yet
+	comparing              // it is not known yet whether the previous copy is still up to date
 	copying                // the snapshot has begun, and entries follow it
 	copied                 // only entries follow
 	skipped                // a partial capture has given the partition up
@@ -37,26 +39,26 @@ type partitionCopy struct {
 	id        partition.ID
 	stage     stage
 	continues bool   // the copy begins with the previous one
-	restarts  int    // replies from before a restart are void
+	restarts  int    // how often the copy started over; replies from before a restart are ignored
 	at        Point  // the state after the last entry that was taken, without the time
 	entries   []byte // a piece that is not written yet
 
 	source        *source
 	turn          int       // the index of source among the partition's replicas
 	misses        int       // how many replicas in a row have lacked the next entries
-	behindSince   time.Time // since then no reply has had all entries; zero: the last one had
-	failingSince  time.Time // since then all requests have failed; zero: the last one has not
-	retryAt       time.Time // no snapshot begins before then
-	unservedSince time.Time // like failingSince, without the failures of the connection to the cluster
+	behindSince   time.Time // when the copy fell behind its replica, or zero if it is up to date
+	failingSince  time.Time // when requests began to fail, or zero if the last one succeeded
+	retryAt       time.Time // the earliest start of the next snapshot
+	unservedSince time.Time // like failingSince, but ignoring failures of the connection to the cluster
 }
 
-// source is a node that has replicas.
+// source is a node whose replicas the capture can read.
 type source struct {
 	node        partition.NodeID
 	failedAt    time.Time
 	inFlight    bool      // a request for entries is in flight
-	askedAt     time.Time // when the last one ended, or there was nothing to ask
-	announcedAt time.Time // when the last one began
+	askedAt     time.Time // when the last such request ended, or was skipped as unnecessary
+	announcedAt time.Time // when the last such request began
 	hasMore     bool      // the last reply had no room for all entries
 }
 
@@ -67,14 +69,15 @@ func (r *run) source(node partition.NodeID) *source {
 	return r.sources[node]
 }
 
-// choose gives a copy the next in-sync replica whose node has not failed lately, or else just the next. The
-// primary comes last. Without an in-sync replica, the node that gets the request fails it.
+// choose sets a copy's source to the next in-sync replica, preferring nodes that have not failed recently. The primary
+// comes last. If no replica is in sync, the request names no node, and fails at whichever node receives it.
 func (r *run) choose(c *partitionCopy) {
 	replicas := r.layout.replicas[c.id]
 	if len(replicas) == 0 {
 		c.source = r.source("")
 		return
 	}
+
 	at := func(turn int) *source { return r.source(r.layout.nodes[replicas[turn%len(replicas)]]) }
 	for i := range replicas {
 		if time.Since(at(c.turn+i).failedAt) >= avoidFor {
@@ -85,14 +88,14 @@ func (r *run) choose(c *partitionCopy) {
 	c.source = at(c.turn)
 }
 
-// chooseNext gives a copy another replica, if there is one.
+// chooseNext switches a copy to another replica, if there is one.
 func (r *run) chooseNext(c *partitionCopy) {
 	r.isLayoutStale = true
 	c.turn++
 	r.choose(c)
 }
 
-// isNodeError reports whether the target node has failed, and not the connection to the cluster.
+// isNodeError reports whether the target node failed, as opposed to the connection to the cluster.
 func isNodeError(err error) bool {
 	_, ok := errors.AsType[nodeError](err)
 	return ok
@@ -105,12 +108,13 @@ func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err 
 		*since = time.Now()
 	}
 	if time.Since(*since) >= partitionTimeout {
-		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w; --partial skips such partitions", c.id, partitionTimeout, from.node, err))
+		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w; "+
+			"--partial skips such partitions", c.id, partitionTimeout, from.node, err))
 	}
 }
 
-// restart makes a partition wait for a new snapshot, from another replica. The point in time is void then, because the
-// snapshot may be later.
+// restart queues a partition for a new snapshot from another replica. This invalidates the point in time, because the
+// snapshot may be newer.
 func (r *run) restart(c *partitionCopy, reason error) {
 	if c.stage != unread || r.IsPartial {
 		c.restarts++
@@ -118,11 +122,14 @@ func (r *run) restart(c *partitionCopy, reason error) {
 			r.giveUp(c, fmt.Errorf("%s was copied %d times without success: %w", c.id, c.restarts, reason))
 			return
 		}
-		r.Logger.Info("copy for the backup interrupted; copying the partition again", slog.String("partition", c.id.String()), slog.Any("err", reason))
+		r.Logger.Info("copy for the backup interrupted; copying the partition again",
+			slog.String("partition", c.id.String()), slog.Any("err", reason))
 	}
+
 	r.discard(c)
-	c.retryAt = time.Now().Add(retryPause << min(c.restarts, 4))
+	c.retryAt = time.Now().Add(retryPause << min(c.restarts, maxRetryDoublings))
 	r.chooseNext(c)
+
 	switch {
 	case r.IsPartial:
 		c.probe()
@@ -134,20 +141,22 @@ func (r *run) restart(c *partitionCopy, reason error) {
 	}
 }
 
-// probe makes the snapshot wait until a replica serves, by a comparison that cannot match. So all unavailable
-// partitions use up skipAfter at the same time, and not in turns of maxTransfers.
+// probe delays the snapshot until a replica is serving, by starting a comparison that cannot match. That way, all
+// unavailable partitions wait out skipAfter concurrently, rather than maxTransfers at a time.
 func (c *partitionCopy) probe() {
 	c.stage = comparing
 	c.at = Point{}
 }
 
-// giveUp skips a partition if the capture is partial, and otherwise ends the run. A capture needs one partition.
+// giveUp skips a partition if the capture is partial and another partition remains. Otherwise it ends the run.
 func (r *run) giveUp(c *partitionCopy, reason error) {
 	if !r.IsPartial || len(r.skipped)+1 == len(r.copies) {
 		r.stop(reason)
 		return
 	}
-	r.Logger.Warn("partition skipped; the backup continues without it", slog.String("partition", c.id.String()), slog.Any("err", reason))
+
+	r.Logger.Warn("partition skipped; the backup continues without it",
+		slog.String("partition", c.id.String()), slog.Any("err", reason))
 	r.discard(c)
 	c.stage = skipped
 	c.at = Point{}
@@ -155,12 +164,13 @@ func (r *run) giveUp(c *partitionCopy, reason error) {
 	r.skipped = slices.Insert(r.skipped, at, c.id)
 }
 
-// discard makes a copy and the point in time void.
+// discard drops a copy's progress, and with it the point in time.
 func (r *run) discard(c *partitionCopy) {
 	if i := slices.IndexFunc(r.transfers, func(t *transfer) bool { return t.copy == c }); i >= 0 {
 		r.release(r.transfers[i])
 		r.transfers = slices.Delete(r.transfers, i, i+1)
 	}
+
 	r.unwritten -= len(c.entries)
 	c.stage = unread
 	c.continues = false

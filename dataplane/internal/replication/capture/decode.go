@@ -16,11 +16,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Value is a key with its value at the point in time. Its bytes are valid only during the call that gets it.
+// Value is a key with its value at the point in time. Its bytes are valid only until the visitor returns.
 type Value struct {
 	Key, Value []byte
 	Format     entry.Format
-	TTL        time.Duration // the time that was left at the point in time; 0: the value never expires
+	TTL        time.Duration // the remaining TTL at the point in time, or 0 if the value never expires
 }
 
 // Remembered is the result of a request with an Idempotency-Key. Result.Sequence, and the ETags in
@@ -29,31 +29,43 @@ type Remembered struct {
 	ID          entry.IdempotencyID
 	Fingerprint entry.Fingerprint
 	Result      entry.Result
-	TTL         time.Duration // how much longer the partition would have remembered the result; above 0
+	TTL         time.Duration // how much longer the partition would have remembered the result; always positive
 }
 
-// Visitor gets the contents of a partition. A function may be nil. An error of a function ends Decode.
+// Visitor receives the contents of a partition. Any of its functions may be nil. If one returns an error, Decode stops.
 type Visitor struct {
-	Value      func(Value) error      // Value gets the keys in their order, without expired values
-	Remembered func(Remembered) error // Remembered is called after the last value
-	// Undecided gets each key that a transaction without a commit record would write, with the transaction's home.
-	// The key keeps its value.
+	// Value is called for each unexpired value, in key order.
+	Value func(Value) error
+	// Remembered is called for each stored result, after the last value.
+	Remembered func(Remembered) error
+	// Undecided is called for each key that a transaction without a commit record would write, with the transaction's
+	// home. The key keeps its old value.
 	Undecided func(key []byte, home partition.ID)
 }
 
 // Decode reads the copy of a partition: first all pieces of entries, then all pieces of the snapshot, each list
 // once. Decode keeps the newest entry of each key in memory, but not the snapshot. It verifies all checksums, and
 // that the snapshot's rolling hash, continued over the entries, is that of the point. The visitor may have received
-// a part of the contents before an error. decisions is Result.Decisions: a key that a committed transaction still locks
-// has its new value (B5).
-func Decode(id partition.ID, at Point, decisions entry.Decisions, snapshot, entries iter.Seq2[[]byte, error], v Visitor) error {
-	d := &decoder{at: at, decisions: decisions, visitor: v, writes: map[string]*entry.Entry{}, ended: map[entry.TransactionID]bool{}}
+// a part of the contents before an error.
+//
+// decisions is Result.Decisions. A key that is still locked by a committed transaction receives its new value (B5).
+func Decode(
+	id partition.ID, at Point, decisions entry.Decisions, snapshot, entries iter.Seq2[[]byte, error], v Visitor,
+) error {
+	d := &decoder{
+		at:        at,
+		decisions: decisions,
+		visitor:   v,
+		writes:    map[string]*entry.Entry{},
+		ended:     map[entry.TransactionID]bool{},
+	}
 	corrupt := func(err error) error {
 		if d.visitorErr != nil {
 			return d.visitorErr
 		}
 		return fmt.Errorf("%s: %w: %w", id, ErrCorrupt, err)
 	}
+
 	for piece, err := range entries {
 		if err != nil {
 			return err
@@ -62,6 +74,7 @@ func Decode(id partition.ID, at Point, decisions entry.Decisions, snapshot, entr
 			return corrupt(err)
 		}
 	}
+
 	chunks := partitionfile.SnapshotDecoder{OnValue: d.onValue, OnResult: d.onResult, OnUnfinished: d.onUnfinished}
 	for piece, err := range snapshot {
 		if err != nil {
@@ -71,13 +84,14 @@ func Decode(id partition.ID, at Point, decisions entry.Decisions, snapshot, entr
 			return corrupt(err)
 		}
 	}
+
 	if err := d.verify(id, &chunks); err != nil {
 		return corrupt(err)
 	}
 	return d.finish()
 }
 
-// decodeChunks decodes a piece of a snapshot: chunks, each after its length as a uvarint.
+// decodeChunks decodes a piece of a snapshot, which consists of chunks prefixed with their lengths as uvarints.
 func decodeChunks(d *partitionfile.SnapshotDecoder, piece []byte) error {
 	r := codec.NewReader("piece of a snapshot", errMalformed, piece)
 	for {
@@ -91,8 +105,11 @@ func decodeChunks(d *partitionfile.SnapshotDecoder, piece []byte) error {
 	}
 }
 
-// beginEntries returns the start of a piece of entries: the rolling hash before the first entry, 8 bytes. The
-// encoded entries follow. So a reader can verify the entries before it has the snapshot.
+// hashBytes is the size of an encoded rolling hash.
+const hashBytes = 8
+
+// beginEntries returns the header of a piece of entries, which is the rolling hash before its first entry. The header
+// lets a reader verify the entries before it reads the snapshot.
 func beginEntries(hash uint64) []byte { return binary.LittleEndian.AppendUint64(nil, hash) }
 
 // decoder lays the entries of a partition over its snapshot.
@@ -108,29 +125,32 @@ type decoder struct {
 	results     partitionfile.IdempotencyResults
 
 	unfinished entry.Unfinished             // the locks and commit records at the point
-	ended      map[entry.TransactionID]bool // the entries end these locks and commit records of the snapshot
-	isResolved bool                         // writes has the committed writes of the locks, and keys is set
+	ended      map[entry.TransactionID]bool // the snapshot's locks and commit records that later entries remove
+	isResolved bool                         // resolveLocks has run
 }
 
 func (d *decoder) hasEntries() bool { return d.last.Position.Sequence > 0 }
 
 func (d *decoder) addEntries(piece []byte) error {
-	if len(piece) <= 8 {
+	if len(piece) <= hashBytes {
 		return fmt.Errorf("a piece of entries has %d bytes", len(piece))
 	}
 	hash := binary.LittleEndian.Uint64(piece)
-	rest := piece[8:]
+	rest := piece[hashBytes:]
+
 	for len(rest) > 0 {
 		e, left, err := entry.DecodeEntry(rest)
-		rest = left
 		if err != nil {
 			return err
 		}
+		rest = left
+
 		if !d.hasEntries() {
 			d.first = Point{Position: entry.Position{Sequence: e.Sequence - 1}, Hash: hash}
 		} else if e.Sequence != d.last.Position.Sequence+1 || hash != d.last.Hash {
 			return fmt.Errorf("entry %d does not follow entry %d", e.Sequence, d.last.Position.Sequence)
 		}
+
 		hash = partitionfile.NextHash(hash, &e)
 		d.last = Point{Position: e.Position, Hash: hash}
 		d.results.Remember(&e)
@@ -142,7 +162,7 @@ func (d *decoder) addEntries(piece []byte) error {
 	return nil
 }
 
-// addStep takes the next entry, of any kind.
+// addStep tracks an entry's effect on the locks and commit records.
 func (d *decoder) addStep(e *entry.Entry) {
 	switch e.Kind {
 	case entry.Prepare:
@@ -162,13 +182,15 @@ func (d *decoder) onUnfinished(e *entry.Entry) {
 	}
 }
 
-// resolveLocks completes the writes. No entry changes a locked key, so the write of a lock is the newest.
+// resolveLocks adds the pending writes of committed transactions. They are the newest writes of their keys, because no
+// entry changes a locked key.
 func (d *decoder) resolveLocks() {
 	for _, w := range d.unfinished.CommittedWrites(d.decisions) {
 		d.writes[string(w.Key)] = &w
 	}
 	d.keys = slices.Sorted(maps.Keys(d.writes))
 	d.isResolved = true
+
 	for _, e := range d.unfinished.Entries() {
 		if d.visitor.Undecided != nil && e.Kind == entry.Prepare && d.decisions.Of(e.Step()) == entry.Abort {
 			for _, key := range e.Lock().WrittenKeys() {
@@ -188,16 +210,19 @@ func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder)
 		return fmt.Errorf("the snapshot is of %s", of)
 	case !d.hasEntries():
 	case position.Sequence != d.first.Position.Sequence || hash != d.first.Hash:
-		return fmt.Errorf("entry %d does not follow the snapshot, which ends with entry %d", d.first.Position.Sequence+1, position.Sequence)
+		return fmt.Errorf("entry %d does not follow the snapshot, which ends with entry %d",
+			d.first.Position.Sequence+1, position.Sequence)
 	default:
 		position = d.last.Position
 		hash = d.last.Hash
 	}
+
 	if err := verifyPoint(Point{Lineage: lineage, Position: position, Hash: hash}, d.at); err != nil {
 		return err
 	}
 	if own := d.unfinished.Decisions(); !slices.Equal(own, d.decisions[id]) {
-		return fmt.Errorf("the copy's %d commit records are not the %d that the primary had", len(own), len(d.decisions[id]))
+		return fmt.Errorf("the copy's %d commit records are not the %d that the primary had",
+			len(own), len(d.decisions[id]))
 	}
 	return nil
 }
@@ -209,14 +234,18 @@ func verifyPoint(got, want Point) error {
 		return nil
 	}
 	describe := func(p Point) string {
-		return fmt.Sprintf("entry %d of epoch %d and lineage %08x with hash %016x", p.Position.Sequence, p.Position.Epoch, p.Lineage, p.Hash)
+		return fmt.Sprintf("entry %d of epoch %d and lineage %08x with hash %016x",
+			p.Position.Sequence, p.Position.Epoch, p.Lineage, p.Hash)
 	}
 	return fmt.Errorf("the copy ends with %s, and the primary had %s", describe(got), describe(want))
 }
 
 func (d *decoder) onValue(key, value []byte, v entry.Version) error {
-	if err := d.visitWrites(key); err != nil || d.writes[string(key)] != nil {
+	if err := d.visitWrites(key); err != nil {
 		return err
+	}
+	if d.writes[string(key)] != nil {
+		return nil // an entry has replaced the snapshot's value
 	}
 	return d.visitValue(key, value, v)
 }
@@ -226,6 +255,7 @@ func (d *decoder) visitWrites(upTo []byte) error {
 	if !d.isResolved { // a snapshot begins with its locks
 		d.resolveLocks()
 	}
+
 	for ; len(d.keys) > 0 && (upTo == nil || d.keys[0] <= string(upTo)); d.keys = d.keys[1:] {
 		if e := d.writes[d.keys[0]]; e.Kind == entry.Put {
 			if err := d.visitValue(e.Key, e.Value, e.Version()); err != nil {
@@ -255,14 +285,16 @@ func (d *decoder) visitResult(id entry.IdempotencyID, r entry.IdempotencyResult)
 		return err
 	}
 	if end := r.LoggedAt + entry.IdempotencyRetention; d.visitor.Remembered != nil && end > d.at.Now {
-		d.visitorErr = d.visitor.Remembered(Remembered{ID: id, Fingerprint: r.Fingerprint, Result: r.Result, TTL: time.Duration(end-d.at.Now) * time.Millisecond})
+		ttl := time.Duration(end-d.at.Now) * time.Millisecond
+		d.visitorErr = d.visitor.Remembered(Remembered{ID: id, Fingerprint: r.Fingerprint, Result: r.Result, TTL: ttl})
 	}
 	return d.visitorErr
 }
 
-// finish visits what only the entries have.
+// finish visits the results and values that appear only in the entries.
 func (d *decoder) finish() error {
-	for _, id := range slices.SortedFunc(maps.Keys(d.results), func(a, b entry.IdempotencyID) int { return bytes.Compare(a[:], b[:]) }) {
+	compare := func(a, b entry.IdempotencyID) int { return bytes.Compare(a[:], b[:]) }
+	for _, id := range slices.SortedFunc(maps.Keys(d.results), compare) {
 		if err := d.visitResult(id, d.results[id]); err != nil {
 			return err
 		}

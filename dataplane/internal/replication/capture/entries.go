@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// followInterval is the time between two requests for a node's entries. In a large cluster it is followGap
-	// for each node.
+	// followInterval is the time between two requests for a node's entries. In a large cluster, the interval is
+	// followGap times the number of nodes instead.
 	followInterval = 250 * time.Millisecond
 	followGap      = 2 * time.Millisecond
 	// announceInterval is the time between two requests to a node that is no partition's source. Such a request
@@ -28,14 +28,15 @@ var (
 	errNoReplica  = errors.New("the node has no replica")
 	errNotServing = errors.New("the replica has neither a lease nor a read grant, so it may be out of date")
 	errBehind     = errors.New("the replica has not applied the entries up to the point in time")
-	errMissing    = errors.New("the replicas no longer have the entries that follow the snapshot; raise watch-history, or let the backup write faster")
-	errLineage    = errors.New("the partition has a new lineage")
+	errMissing    = errors.New("the replicas no longer have the entries that follow the snapshot; " +
+		"raise watch-history, or let the backup write faster")
+	errLineage = errors.New("the partition has a new lineage")
 )
 
 // following is the part of a run that reads entries.
 type following struct {
 	follows   int // the requests in flight
-	unwritten int // the bytes of partitionCopy.entries
+	unwritten int // the total size of all partitionCopy.entries
 }
 
 // followed is a partition in a request for entries.
@@ -46,15 +47,19 @@ type followed struct {
 
 // needsEntries reports whether a copy may lack entries.
 func (r *run) needsEntries(c *partitionCopy) bool {
-	return c.stage != unread && c.stage != skipped && (r.points == nil || c.at.Position.Sequence < r.points[c.id].Position.Sequence)
+	if c.stage == unread || c.stage == skipped {
+		return false
+	}
+	return r.points == nil || c.at.Position.Sequence < r.points[c.id].Position.Sequence
 }
 
 // requestEntries sends one request to each node that is due.
 func (r *run) requestEntries() {
 	interval := max(followInterval, followGap*time.Duration(len(r.sources)))
 	if r.points != nil {
-		interval = tickInterval // secondaries learn of the last commits in a moment
+		interval = tickInterval // secondaries are about to learn of the last commits
 	}
+
 	now := time.Now()
 	due := map[*source][]followed{}
 	for _, s := range r.sources {
@@ -65,12 +70,14 @@ func (r *run) requestEntries() {
 	if len(due) == 0 || r.follows >= r.Scale(maxFollows) {
 		return
 	}
+
 	for i := range r.copies {
 		c := &r.copies[i]
 		if list, ok := due[c.source]; ok && r.needsEntries(c) {
 			due[c.source] = append(list, followed{c, c.restarts})
 		}
 	}
+
 	for s, list := range due {
 		switch {
 		case len(list) == 0 && now.Sub(s.announcedAt) < announceInterval:
@@ -82,6 +89,7 @@ func (r *run) requestEntries() {
 	}
 }
 
+// follow asks a node for the next entries of some partitions. The request also keeps the node's snapshots open.
 func (r *run) follow(s *source, list []followed) {
 	var poll watch.Poll
 	for _, f := range list {
@@ -93,23 +101,26 @@ func (r *run) follow(s *source, list []followed) {
 		}
 		poll.Partitions = append(poll.Partitions, p)
 	}
+
 	q := &request{kind: kindFollow, to: s.node, poll: wire.AppendPoll(nil, &poll)}
 	for _, t := range r.transfers {
 		if t.source == s {
 			q.sessions = append(q.sessions, t.session)
 		}
 	}
+
 	s.inFlight = true
 	s.announcedAt = time.Now()
 	r.follows++
-	r.start(q, func(a *reply, err error) {
+	r.start(q, func(response *reply, err error) {
 		s.inFlight = false
 		s.askedAt = time.Now()
 		s.hasMore = false
 		r.follows--
+
 		result := new(watch.PollResult)
 		if err == nil {
-			result, err = wire.DecodePollResult(a.data)
+			result, err = wire.DecodePollResult(response.data)
 		}
 		if isNodeError(err) {
 			s.failedAt = time.Now()
@@ -132,22 +143,24 @@ func (r *run) takeResult(s *source, list []followed, result *watch.PollResult, e
 			others[id] = true
 		}
 	}
+
 	for _, f := range list {
 		switch c := f.copy; {
-		case c.restarts != f.restarts || !r.needsEntries(c):
+		case c.restarts != f.restarts || !r.needsEntries(c): // the reply is outdated
 		case err != nil:
 			r.failFollow(c, s, err, isNodeError(err))
 		case batches[c.id] != nil:
 			r.takeBatch(c, s, batches[c.id])
-		case !others[c.id]: // the replica serves, and has nothing new
+		case !others[c.id]: // the replica is serving, and there is nothing new
 			r.takeBatch(c, s, &watch.Batch{Lineage: c.at.Lineage, Last: c.at.Position.Sequence, IsServing: true})
-		case size > maxFollowBytes:
+		case size > maxFollowBytes: // the reply was full
 			s.hasMore = true
 			c.noteBehind()
 		default:
 			r.failFollow(c, s, errNoReplica, true)
 		}
 	}
+
 	if r.unwritten > r.Scale(MaxBufferBytes) {
 		r.writeAllEntries()
 	}
@@ -159,12 +172,14 @@ func (c *partitionCopy) noteBehind() {
 	}
 }
 
+// failFollow handles a failed request for a partition's entries. triesAnother is set if the replica is to blame.
 func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bool) {
 	c.noteBehind()
 	r.noteFailure(c, &c.failingSince, s, err)
 	if c.unservedSince.Before(c.failingSince) || !triesAnother {
 		c.unservedSince = time.Now()
 	}
+
 	if r.IsPartial && time.Since(c.unservedSince) >= skipAfter {
 		r.giveUp(c, fmt.Errorf("no replica has served %s for %v: %w", c.id, skipAfter, err))
 		return
@@ -174,8 +189,8 @@ func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bo
 	}
 }
 
-// takeBatch continues a copy with what a replica knows. Every applied entry is committed, so any replica of the
-// lineage may give entries. Only a serving replica can say that there are no more.
+// takeBatch continues a copy with a replica's batch. Because every applied entry is committed, any replica of the
+// lineage may supply entries. But only a serving replica can confirm that there are no more.
 func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	sameLineage := b.Lineage == c.at.Lineage
 	switch {
@@ -186,7 +201,8 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	case c.stage == comparing:
 		c.failingSince = time.Time{}
 		c.behindSince = time.Time{}
-		if c.continues = sameLineage && b.Last == c.at.Position.Sequence; c.continues {
+		c.continues = sameLineage && b.Last == c.at.Position.Sequence
+		if c.continues {
 			c.stage = copied // the primary reports its hash at the point in time
 		} else {
 			c.stage = unread
@@ -213,16 +229,18 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 func (r *run) takeEntries(c *partitionCopy, s *source, b *watch.Batch) {
 	c.failingSince = time.Time{}
 	c.misses = 0
+
 	for _, e := range b.Entries {
 		if !r.needsEntries(c) {
 			return
 		}
-		if e.Sequence != c.at.Position.Sequence+1 {
-			r.restart(c, fmt.Errorf("node %q sends entry %d after entry %d", s.node, e.Sequence, c.at.Position.Sequence))
+		if last := c.at.Position.Sequence; e.Sequence != last+1 {
+			r.restart(c, fmt.Errorf("node %q sends entry %d after entry %d", s.node, e.Sequence, last))
 			return
 		}
 		r.add(c, e)
 	}
+
 	if c.at.Position.Sequence < b.Last {
 		s.hasMore = true
 		c.noteBehind()
@@ -240,6 +258,7 @@ func (r *run) add(c *partitionCopy, e *entry.Entry) {
 	c.at.Position = e.Position
 	c.at.Hash = partitionfile.NextHash(c.at.Hash, e)
 	r.unwritten += len(c.entries)
+
 	if len(c.entries) >= maxPieceBytes {
 		r.writeEntries(c)
 	}

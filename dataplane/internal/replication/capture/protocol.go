@@ -16,7 +16,7 @@ const MaxRequestBytes = 2 << 20
 
 var errMalformed = errors.New("malformed")
 
-// kind says what a request asks for.
+// kind identifies what a request asks for.
 type kind uint8
 
 const (
@@ -39,12 +39,12 @@ func (k kind) timeout() time.Duration {
 // request is a request to a node. The kind determines which fields are set.
 type request struct {
 	kind    kind
-	cluster string                   // the cluster ID that the caller expects; "" in its first request
-	to      partition.NodeID         // the target node; "": the node that gets the request
-	highest partition.ClusterVersion // the highest that the caller supports
+	cluster string                   // the cluster ID that the caller expects; empty in its first request
+	to      partition.NodeID         // the target node, or empty for the node that receives the request
+	highest partition.ClusterVersion // the highest cluster version that the caller supports
 
-	acceptsIsolated bool           // a node that reaches no other node serves the request too
-	skipped         []partition.ID // kindPointInTime: these partitions are not held; sorted
+	acceptsIsolated bool           // even a node that reaches no other node may serve the request
+	skipped         []partition.ID // kindPointInTime: the partitions that are not held, sorted
 
 	session   uint64 // kindPiece, kindRelease: the caller's random number for the snapshot
 	partition partition.ID
@@ -52,7 +52,7 @@ type request struct {
 	maxBytes  int    // the piece ends with the chunk that reaches this size
 
 	poll     []byte   // kindFollow: an encoded watch.Poll
-	sessions []uint64 // kindFollow: the caller still wants these snapshots
+	sessions []uint64 // kindFollow: the snapshots that the caller still wants
 
 	hold hold.Request
 }
@@ -73,6 +73,7 @@ func decodeRequest(b []byte) (*request, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var w codec.Walker
 	w.Decode("request of a backup", errMalformed, b)
 	q := new(request)
@@ -86,6 +87,7 @@ func (q *request) walk(w *codec.Walker) {
 	codec.String(w, &q.to, "node")
 	codec.Uint(w, &q.highest, "highest cluster version")
 	codec.Bool(w, &q.acceptsIsolated, "accepts isolated")
+
 	switch q.kind {
 	case kindLayout:
 	case kindPointInTime:
@@ -115,17 +117,17 @@ func (q *request) walk(w *codec.Walker) {
 
 // reply is the reply to any request.
 type reply struct {
-	failure string       // why the node could not reply; "": it could
+	failure string       // why the request failed, or empty on success
 	layout  layout       // kindLayout
 	data    []byte       // kindPiece: the piece; kindFollow: an encoded watch.PollResult
 	holds   []hold.Reply // kindHold; kindPointInTime: by partition
 }
 
-// layout is what Run needs of the partition map.
+// layout is the part of the partition map that Run needs.
 type layout struct {
 	cluster string
 	nodes   []partition.NodeID
-	// replicas has, for each partition, its in-sync replicas as indexes of nodes. The primary is the last.
+	// replicas lists each partition's in-sync replicas as indexes into nodes, with the primary last.
 	replicas [][]uint32
 }
 
@@ -133,7 +135,8 @@ type layout struct {
 func failed(err error) *reply { return &reply{failure: err.Error()} }
 
 func (r *reply) encode() []byte {
-	w := codec.Walker{Out: make([]byte, 0, len(r.data)+64)}
+	const roomForOtherFields = 64
+	w := codec.Walker{Out: make([]byte, 0, len(r.data)+roomForOtherFields)}
 	r.walk(&w)
 	return w.Out
 }
@@ -171,16 +174,18 @@ func (r *reply) walk(w *codec.Walker) {
 			w.Check(uint64(*i) < uint64(len(r.layout.nodes)), "replica")
 		}
 	}
+
 	codec.Bytes(w, &r.data, "data")
-	for a := range codec.List(w, &r.holds, "replies") {
-		codec.Uint(w, &a.Result, "result")
-		w.Check(a.Result <= replica.Held, "result")
-		codec.Fixed32(w, &a.Point.Lineage, "lineage")
-		codec.Uint(w, &a.Point.Position.Sequence, "sequence")
-		codec.Uint(w, &a.Point.Position.Epoch, "epoch")
-		codec.Fixed64(w, &a.Point.Hash, "hash")
-		codec.Uint(w, &a.Point.Now, "logged time")
-		for d := range codec.List(w, &a.Decisions, "commit records") {
+
+	for held := range codec.List(w, &r.holds, "replies") {
+		codec.Uint(w, &held.Result, "result")
+		w.Check(held.Result <= replica.Held, "result")
+		codec.Fixed32(w, &held.Point.Lineage, "lineage")
+		codec.Uint(w, &held.Point.Position.Sequence, "sequence")
+		codec.Uint(w, &held.Point.Position.Epoch, "epoch")
+		codec.Fixed64(w, &held.Point.Hash, "hash")
+		codec.Uint(w, &held.Point.Now, "logged time")
+		for d := range codec.List(w, &held.Decisions, "commit records") {
 			d.Walk(w)
 		}
 	}

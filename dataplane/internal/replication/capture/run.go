@@ -44,7 +44,7 @@ type run struct {
 	layout          layout
 	layoutAt        time.Time // when the layout was last requested
 	isLayoutStale   bool      // something has failed since then
-	acceptsIsolated bool      // only begin sets the field
+	acceptsIsolated bool      // see request.acceptsIsolated; it is constant after begin
 
 	copies  []partitionCopy // by partition
 	skipped []partition.ID  // sorted
@@ -52,26 +52,35 @@ type run struct {
 	snapshots
 	following
 
-	points      []Point         // the point in time, by partition; nil: there is none yet, or it is void
+	points      []Point         // the point in time, by partition, or nil while there is no valid one
 	decisions   entry.Decisions // the commit records at points
 	heldAt      time.Time
 	failedHolds int // consecutive failures
 	nextHoldAt  time.Time
 }
 
-// Run copies all partitions, and returns when each copy has reached the point in time and has the primary's rolling
-// hash. Run calls write for each piece, one call at a time. An error of write ends Run. write may block for some
-// seconds; if the nodes forget entries meanwhile, Run copies these partitions again.
+// Run copies all partitions, and returns when each copy has reached the point in time and matches the primary's rolling
+// hash. It calls write for one piece at a time, and stops if write fails. write may block for a few seconds. If the
+// nodes forget entries in the meantime, Run copies the affected partitions again.
 func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*Result, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(ctx)
-	r := &run{Options: o, ctx: ctx, call: call, write: write, replies: make(chan func()), sources: map[partition.NodeID]*source{}}
+	r := &run{
+		Options: o,
+		ctx:     ctx,
+		call:    call,
+		write:   write,
+		replies: make(chan func()),
+		sources: map[partition.NodeID]*source{},
+	}
 	defer r.calls.Wait()
 	defer cancel()
 	defer r.endTransfers()
+
 	if err := r.begin(); err != nil {
 		return nil, err
 	}
+
 	ticks := time.NewTicker(tickInterval)
 	defer ticks.Stop()
 	for !r.step() && r.err == nil {
@@ -87,7 +96,15 @@ func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*R
 	if r.err != nil {
 		return nil, r.err
 	}
-	result := &Result{ClusterID: r.cluster, Time: r.heldAt, Points: r.points, Decisions: r.decisions, Skipped: r.skipped, Continues: make([]bool, len(r.copies))}
+
+	result := &Result{
+		ClusterID: r.cluster,
+		Time:      r.heldAt,
+		Points:    r.points,
+		Decisions: r.decisions,
+		Skipped:   r.skipped,
+		Continues: make([]bool, len(r.copies)),
+	}
 	for i := range r.copies {
 		result.Continues[i] = r.copies[i].continues
 	}
@@ -111,14 +128,15 @@ func (r *run) emit(p Piece) {
 // begin learns the partitions, and plans their copies.
 func (r *run) begin() error {
 	for end := time.Now().Add(startTimeout); ; {
-		a, err := r.ask(r.ctx, &request{kind: kindLayout})
+		response, err := r.ask(r.ctx, &request{kind: kindLayout})
 		if err == nil {
-			r.cluster = a.layout.cluster
-			r.copies = make([]partitionCopy, len(a.layout.replicas))
-			r.setLayout(a.layout)
+			r.cluster = response.layout.cluster
+			r.copies = make([]partitionCopy, len(response.layout.replicas))
+			r.setLayout(response.layout)
 			break
 		}
-		if r.IsPartial && !r.acceptsIsolated && time.Now().After(end) { // the last node that runs is better than none
+
+		if r.IsPartial && !r.acceptsIsolated && time.Now().After(end) { // an isolated node is better than none
 			r.acceptsIsolated = true
 			end = time.Now().Add(startTimeout)
 		}
@@ -129,6 +147,7 @@ func (r *run) begin() error {
 			return context.Cause(r.ctx)
 		}
 	}
+
 	previous := r.Previous
 	for i := range r.copies {
 		c := &r.copies[i]
@@ -162,6 +181,7 @@ func (r *run) setLayout(l layout) {
 func (r *run) ask(ctx context.Context, q *request) (*reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.kind.timeout()+callGrace)
 	defer cancel()
+
 	q.cluster = r.cluster
 	q.acceptsIsolated = r.acceptsIsolated
 	q.highest = partition.HighestClusterVersion()
@@ -175,8 +195,8 @@ func (r *run) ask(ctx context.Context, q *request) (*reply, error) {
 // start makes a call in the background. The run's goroutine calls handle.
 func (r *run) start(q *request, handle func(*reply, error)) {
 	r.calls.Go(func() {
-		a, err := r.ask(r.ctx, q)
-		next := func() { handle(a, err) }
+		response, err := r.ask(r.ctx, q)
+		next := func() { handle(response, err) }
 		if errors.Is(err, ErrRejected) {
 			next = func() { r.stop(err) }
 		}
@@ -192,12 +212,14 @@ func (r *run) step() (isComplete bool) {
 	if r.err != nil {
 		return false
 	}
+
 	if r.points == nil && r.mayHold() {
 		r.hold()
 	}
 	if r.points != nil && r.verifyCopies() {
 		return true
 	}
+
 	r.refreshLayout()
 	r.requestPieces()
 	r.requestEntries()
@@ -210,9 +232,9 @@ func (r *run) refreshLayout() {
 	}
 	r.isLayoutStale = false
 	r.layoutAt = time.Now()
-	r.start(&request{kind: kindLayout}, func(a *reply, err error) {
-		if err == nil { // otherwise the next failure retries
-			r.setLayout(a.layout)
+	r.start(&request{kind: kindLayout}, func(response *reply, err error) {
+		if err == nil { // otherwise the next failure triggers another refresh
+			r.setLayout(response.layout)
 		}
 	})
 }
@@ -220,27 +242,32 @@ func (r *run) refreshLayout() {
 // mayHold reports whether all partitions are copied, and close to their replicas.
 func (r *run) mayHold() bool {
 	now := time.Now()
-	return len(r.waiting)+len(r.transfers) == 0 && !now.Before(r.nextHoldAt) && !slices.ContainsFunc(r.copies, func(c partitionCopy) bool {
+	if len(r.waiting)+len(r.transfers) > 0 || now.Before(r.nextHoldAt) {
+		return false
+	}
+	return !slices.ContainsFunc(r.copies, func(c partitionCopy) bool {
 		return c.stage < copied || (!c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag)
 	})
 }
 
-// hold makes one attempt to find a point in time. The run takes no entries meanwhile, because they may be later.
+// hold makes one attempt to find a point in time. It blocks the run, because entries that arrive in the meantime could
+// lie beyond that point.
 func (r *run) hold() {
-	a, err := r.ask(r.ctx, &request{kind: kindPointInTime, skipped: r.skipped})
-	if err == nil && len(a.holds) != len(r.copies) {
-		err = fmt.Errorf("got %d positions for %d partitions", len(a.holds), len(r.copies))
+	response, err := r.ask(r.ctx, &request{kind: kindPointInTime, skipped: r.skipped})
+	if err == nil && len(response.holds) != len(r.copies) {
+		err = fmt.Errorf("got %d positions for %d partitions", len(response.holds), len(r.copies))
 	}
+
 	r.failedHolds++
 	switch {
 	case err == nil:
-		r.points = make([]Point, len(a.holds))
+		r.points = make([]Point, len(response.holds))
 		r.decisions = entry.Decisions{}
 		r.heldAt = time.Now()
 		r.failedHolds = 0
-		for i := range a.holds {
-			r.points[i] = a.holds[i].Point
-			if records := a.holds[i].Decisions; len(records) > 0 {
+		for i := range response.holds {
+			r.points[i] = response.holds[i].Point
+			if records := response.holds[i].Decisions; len(records) > 0 {
 				r.decisions[partition.ID(i)] = records
 			}
 		}
@@ -251,7 +278,8 @@ func (r *run) hold() {
 	default:
 		pause := hold.RetryAfter(r.failedHolds)
 		r.nextHoldAt = time.Now().Add(pause)
-		r.Logger.Info("primaries not held for the backup; retrying after a pause", slog.Any("err", err), slog.Duration("pause", pause))
+		r.Logger.Info("primaries not held for the backup; retrying after a pause",
+			slog.Any("err", err), slog.Duration("pause", pause))
 	}
 }
 
@@ -263,7 +291,9 @@ func (r *run) verifyCopies() (areComplete bool) {
 		c := &r.copies[i]
 		if c.at.Lineage == want.Lineage && c.at.Position.Sequence < want.Position.Sequence {
 			areComplete = false
-		} else if err := verifyPoint(c.at, want); err != nil {
+			continue
+		}
+		if err := verifyPoint(c.at, want); err != nil {
 			areComplete = false
 			r.restart(c, err)
 		}

@@ -20,14 +20,16 @@ import (
 type Node interface {
 	Self() partition.NodeID
 	// Map returns the newest map, or nil if the node must not serve. The server calls the methods below only after
-	// it has got a map.
+	// it has received a map.
 	Map() *partition.Map
-	// IsIsolated reports whether the node needs other nodes, and reaches none. The caller should use another node then.
+	// IsIsolated reports whether the node depends on other nodes but reaches none, so the caller should try elsewhere.
 	IsIsolated(m *partition.Map) bool
 	// Tail is replica.ExecutorGroup.Tail.
 	Tail(id partition.ID) []*entry.Entry
 	// Forward passes a request to Server.Handle on another node, at most once.
-	Forward(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error)
+	Forward(
+		ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration,
+	) ([]byte, error)
 	// Hold passes a request to this node's replicas.
 	Hold(q *hold.Request) []hold.Reply
 	// Changes replies to a poll at once. The result ends with the batch that exceeds maxBytes.
@@ -36,7 +38,7 @@ type Node interface {
 	Snapshot(id partition.ID) (Snapshot, error)
 }
 
-// maxFollowBytes is the size of the entries in a reply, without its last batch.
+// maxFollowBytes limits the size of the entries in a reply, not counting its last batch.
 const maxFollowBytes = 2 << 20
 
 var (
@@ -59,7 +61,7 @@ func NewServer(n Node) *Server {
 	return &Server{node: n, sessions: sessions{open: map[uint64]*session{}}}
 }
 
-// Close waits for the requests of Call that use the node, and ends all snapshots. No call of Handle may run.
+// Close waits for the local work that Call started, and ends all snapshots. It must not run concurrently with Handle.
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.isClosed = true
@@ -68,24 +70,29 @@ func (s *Server) Close() {
 	s.sessions.close()
 }
 
-// Call is a Call. It replies to a request, or passes the request on to the node that it names.
+// Call implements the Call function type. It replies to a request, or forwards it to the node that it names.
 func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 	q, err := decodeRequest(request)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrRejected, err)
 	}
+
 	m := s.node.Map()
 	switch {
-	case m == nil || !m.Placed() || (!q.acceptsIsolated && s.node.IsIsolated(m)):
+	case m == nil, !m.Placed(), !q.acceptsIsolated && s.node.IsIsolated(m):
 		return nil, errNotReady
 	case q.cluster != "" && q.cluster != m.ClusterID:
-		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; name the nodes of one cluster", ErrRejected, s.node.Self(), m.ClusterID, q.cluster)
-	case q.highest < m.ClusterVersion: // the caller would mistake new entries for damage, and try other replicas for minutes
-		return nil, fmt.Errorf("%w: %w", ErrRejected, &partition.ClusterVersionError{Needed: m.ClusterVersion.Mark(), Highest: q.highest})
+		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; "+
+			"name the nodes of one cluster", ErrRejected, s.node.Self(), m.ClusterID, q.cluster)
+	case q.highest < m.ClusterVersion:
+		// The caller would mistake entries in the new format for damage, and try other replicas for minutes.
+		tooOld := &partition.ClusterVersionError{Needed: m.ClusterVersion.Mark(), Highest: q.highest}
+		return nil, fmt.Errorf("%w: %w", ErrRejected, tooOld)
 	case q.kind == kindHold: // a caller could repeat it, or never resume
 		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRejected)
 	case q.kind == kindPointInTime:
-		return s.findPointInTime(context.WithoutCancel(ctx), m, q.skipped) // the primaries resume even if the caller has left
+		// The primaries must resume even if the caller disconnects.
+		return s.findPointInTime(context.WithoutCancel(ctx), m, q.skipped)
 	}
 	return s.ask(ctx, q, q.kind.timeout()), nil
 }
@@ -102,10 +109,11 @@ func (s *Server) ask(ctx context.Context, q *request, timeout time.Duration) []b
 	return b
 }
 
-// handleWithin is handle with a time limit. So the caller asks another replica if this node's disk stalls.
+// handleWithin is handle with a time limit, so that the caller can try another replica if this node's disk stalls.
 func (s *Server) handleWithin(ctx context.Context, q *request, timeout time.Duration) *reply {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	replies := make(chan *reply, 1)
 	s.mu.Lock()
 	if s.isClosed {
@@ -114,6 +122,7 @@ func (s *Server) handleWithin(ctx context.Context, q *request, timeout time.Dura
 		s.handling.Go(func() { replies <- s.handle(q) })
 	}
 	s.mu.Unlock()
+
 	select {
 	case r := <-replies:
 		return r
@@ -136,6 +145,7 @@ func (s *Server) handle(q *request) *reply {
 	if m == nil || !m.Placed() {
 		return failed(errNotReady)
 	}
+
 	var r reply
 	var err error
 	switch q.kind {
@@ -165,6 +175,7 @@ func layoutOf(m *partition.Map) layout {
 		l.nodes = append(l.nodes, m.Nodes[i].ID)
 		index[m.Nodes[i].ID] = uint32(i)
 	}
+
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		for j := range c.Replicas { // the partitions begin at different secondaries, to spread the load
@@ -197,6 +208,7 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 	for _, f := range p.Partitions {
 		offsets[f.Partition] = f.At
 	}
+
 	size := result.EntryBytes()
 	for i := range result.Batches {
 		b := &result.Batches[i]
@@ -207,6 +219,7 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 		if len(tail) == 0 || tail[0].Sequence != b.Last+1 {
 			continue
 		}
+
 		at := offsets[b.Partition]
 		hasApplied := at.Lineage == b.Lineage && at.Sequence >= b.Last
 		b.IsServing = true
@@ -244,8 +257,10 @@ func (s *Server) findPointInTime(ctx context.Context, m *partition.Map, skipped 
 			})
 		}
 	}
+
 	send(requests)
 	wg.Wait()
+
 	points, err := attempt.Result()
 	if err != nil {
 		return nil, err

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 )
 
-// Snapshot is a snapshot of a replica, as package storage has it. Its methods are safe for concurrent use.
+// Snapshot is a snapshot of a replica, as package storage provides it. Its methods are safe for concurrent use.
 type Snapshot interface {
 	// Next returns the next chunk.
 	Next() ([]byte, error)
@@ -21,10 +21,10 @@ type Snapshot interface {
 }
 
 const (
-	// maxPieceBytes is the size from which a piece gets no more chunks or entries.
+	// maxPieceBytes is the size at which a piece counts as full.
 	maxPieceBytes = 1 << 20
-	// maxPieceTime is the time after which a piece gets no more chunks. A chunk of a cold file may take a second, and
-	// the request for a piece has a timeout.
+	// maxPieceTime limits how long a node spends filling a piece. A chunk of a cold file may take a second to read, and
+	// the request must not time out.
 	maxPieceTime = 2 * time.Second
 	// maxSessions limits the snapshots that a node has open for backups.
 	maxSessions = 4 * maxTransfers
@@ -37,11 +37,11 @@ const (
 
 var errNoSession = errors.New("the snapshot has ended, or the node has restarted")
 
-// sessions has the open snapshots of a node. It is safe for concurrent use.
+// sessions tracks the open snapshots of a node. It is safe for concurrent use.
 type sessions struct {
 	mu    sync.Mutex
 	open  map[uint64]*session
-	large []*session // the last pieces of these sessions are large; the oldest is first
+	large []*session // the sessions whose last piece is large, oldest first
 }
 
 // session is a snapshot that a caller reads piece by piece.
@@ -50,7 +50,7 @@ type session struct {
 	idle     *time.Timer // the timer that ends an idle session
 
 	mu    sync.Mutex // mu is held while a piece is read, because a caller may retry its request meanwhile
-	count uint64     // the pieces so far
+	count uint64     // the number of pieces read so far
 	err   error      // why the snapshot cannot be read
 
 	last atomic.Pointer[[]byte] // the last piece, whose reply may get lost; nil if it was dropped
@@ -59,36 +59,43 @@ type session struct {
 // piece returns a piece of a snapshot: the next one, or the last one again. The first request begins the snapshot.
 // The last piece ends it, so a caller that misses this reply begins again.
 func (s *sessions) piece(n Node, q *request) ([]byte, error) {
-	one := s.get(q.session)
-	if one == nil && q.index == 0 {
+	sess := s.get(q.session)
+	if sess == nil && q.index == 0 {
 		snapshot, err := n.Snapshot(q.partition)
 		if err != nil {
 			return nil, err
 		}
-		if one, err = s.add(q.session, snapshot); err != nil {
+		if sess, err = s.add(q.session, snapshot); err != nil {
 			return nil, errors.Join(err, snapshot.Close())
 		}
 	}
-	if one == nil {
+	if sess == nil {
 		return nil, errNoSession
 	}
-	piece, isLast, err := one.read(q.index, min(q.maxBytes, maxPieceBytes))
-	if isLast || err != nil {
+
+	piece, isLast, err := sess.read(q.index, min(q.maxBytes, maxPieceBytes))
+	if err != nil {
+		s.end(q.session)
+		return nil, err
+	}
+
+	if isLast {
 		s.end(q.session)
 	} else {
-		s.limitLargePieces(one, len(piece))
+		s.limitLargePieces(sess, len(piece))
 	}
-	return piece, err
+	return piece, nil
 }
 
 // limitLargePieces notes the size of a session's last piece, and drops the oldest large piece if there are too many.
 // If the reply with that piece was lost, the caller copies the partition again.
-func (s *sessions) limitLargePieces(one *session, size int) {
+func (s *sessions) limitLargePieces(sess *session, size int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.large = slices.DeleteFunc(s.large, func(other *session) bool { return other == one })
+
+	s.large = slices.DeleteFunc(s.large, func(other *session) bool { return other == sess })
 	if size > 2*maxPieceBytes {
-		s.large = append(s.large, one)
+		s.large = append(s.large, sess)
 	}
 	if len(s.large) > maxLargePieces {
 		s.large[0].last.Store(nil)
@@ -99,6 +106,7 @@ func (s *sessions) limitLargePieces(one *session, size int) {
 func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.err != nil {
 		return nil, false, s.err
 	}
@@ -106,7 +114,8 @@ func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, e
 		return *last, s.snapshot.IsComplete(), nil
 	}
 	if index != s.count {
-		return nil, false, fmt.Errorf("the request is for piece %d of the snapshot, and the next one is %d", index, s.count)
+		return nil, false, fmt.Errorf("the request is for piece %d of the snapshot, and the next one is %d",
+			index, s.count)
 	}
 
 	s.last.Store(nil)
@@ -125,15 +134,15 @@ func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, e
 	return piece, isLast, nil
 }
 
-// get returns a session and restarts its timeout; nil if there is none.
+// get returns a session and restarts its timeout. It returns nil for an unknown ID.
 func (s *sessions) get(id uint64) *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	one := s.open[id]
-	if one != nil {
-		one.idle.Reset(sessionTimeout)
+	sess := s.open[id]
+	if sess != nil {
+		sess.idle.Reset(sessionTimeout)
 	}
-	return one
+	return sess
 }
 
 // keep restarts the timeouts of sessions.
@@ -146,6 +155,7 @@ func (s *sessions) keep(ids []uint64) {
 func (s *sessions) add(id uint64, snapshot Snapshot) (*session, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	switch {
 	case s.open[id] != nil:
 		return nil, errors.New("an earlier request has begun this snapshot meanwhile")
@@ -158,11 +168,11 @@ func (s *sessions) add(id uint64, snapshot Snapshot) (*session, error) {
 
 func (s *sessions) end(id uint64) {
 	s.mu.Lock()
-	one := s.open[id]
+	sess := s.open[id]
 	delete(s.open, id)
 	s.mu.Unlock()
-	if one != nil {
-		one.close()
+	if sess != nil {
+		sess.close()
 	}
 }
 
@@ -171,13 +181,13 @@ func (s *sessions) close() {
 	all := s.open
 	s.open = nil
 	s.mu.Unlock()
-	for _, one := range all {
-		one.close()
+	for _, sess := range all {
+		sess.close()
 	}
 }
 
 func (s *session) close() {
 	s.idle.Stop()
 	s.last.Store(nil)
-	_ = s.snapshot.Close() // a reader has nothing to lose
+	_ = s.snapshot.Close() // the snapshot was only read, so an error loses nothing
 }

@@ -13,14 +13,16 @@ import (
 )
 
 const (
-	// maxTransfers is how many snapshots Run reads at a time, at most.
+	// maxTransfers limits how many snapshots Run reads concurrently.
 	maxTransfers = 8
 	// maxTransfersPerNode is how many of them one node sends. A cold file is read faster if the page cache has room.
 	maxTransfersPerNode = 4
-	// maxBytesInFlight limits the pieces that Run has asked for, by their expected size. A piece ends with a whole value,
-	// and the nodes on its way copy it several times.
+	// maxBytesInFlight limits the expected size of the requested pieces. A piece can be large because it ends with a
+	// whole value, and the nodes on its way copy it several times.
 	maxBytesInFlight = maxLargePieces * largestPiece
 	largestPiece     = maxPieceBytes + transaction.MaxBytes
+	// pieceSizeDecay controls how fast the expected size shrinks: by one part in this many for each smaller piece.
+	pieceSizeDecay = 16
 	// minTransferRate is the share of the rate, in bytes per second, that each snapshot gets if Run reads several.
 	// While a snapshot is open, its file cannot reuse free space.
 	minTransferRate = 4 << 20
@@ -32,10 +34,10 @@ const (
 
 // snapshots is the part of a run that reads snapshots.
 type snapshots struct {
-	waiting        []*partitionCopy // these partitions need a snapshot
-	transfers      []*transfer      // the one that has waited longest is the first
-	throttledUntil time.Time        // the pieces so far take until then, at the rate
-	pieceBytes     int              // about the largest of the recent pieces; zero before the first
+	waiting        []*partitionCopy // the partitions that need a snapshot
+	transfers      []*transfer      // the snapshots being read, least recently served first
+	throttledUntil time.Time        // when the rate limit allows the next request
+	pieceBytes     int              // a decaying maximum of the recent piece sizes; zero before the first piece
 }
 
 // transfer is a snapshot that is being read.
@@ -61,6 +63,7 @@ func (r *run) requestPieces() {
 		transfers = min(transfers, int(max(1, r.Rate/minTransferRate)))
 		maxBytes = int(min(maxPieceBytes, float64(r.Rate)*burst.Seconds()))
 	}
+
 	for len(r.transfers) < transfers && len(r.waiting) > 0 && !now.Before(r.waiting[0].retryAt) {
 		c := r.waiting[0]
 		r.choose(c) // its node may have failed meanwhile
@@ -70,13 +73,23 @@ func (r *run) requestPieces() {
 		r.waiting = r.waiting[1:]
 		r.transfers = append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
 	}
+
 	for _, t := range r.transfers {
-		if t.inFlight || now.Before(t.retryAt) || now.Before(r.throttledUntil) || !r.hasRoomForPiece() {
+		mustWait := now.Before(t.retryAt) || now.Before(r.throttledUntil)
+		if t.inFlight || mustWait || !r.hasRoomForPiece() {
 			continue
 		}
+
 		t.inFlight = true
-		q := &request{kind: kindPiece, to: t.source.node, session: t.session, partition: t.copy.id, index: t.pieces, maxBytes: maxBytes}
-		r.start(q, func(a *reply, err error) { r.takePiece(t, a, err) })
+		q := &request{
+			kind:      kindPiece,
+			to:        t.source.node,
+			session:   t.session,
+			partition: t.copy.id,
+			index:     t.pieces,
+			maxBytes:  maxBytes,
+		}
+		r.start(q, func(response *reply, err error) { r.takePiece(t, response, err) })
 	}
 }
 
@@ -100,33 +113,37 @@ func (s *snapshots) countTransfers(from *source) (count int) {
 	return count
 }
 
-func (r *run) takePiece(t *transfer, a *reply, err error) {
+// takePiece handles the reply to a request for a piece.
+func (r *run) takePiece(t *transfer, response *reply, err error) {
 	at := slices.Index(r.transfers, t)
 	if at < 0 {
 		return // the partition's copy has begun again
 	}
+
 	c := t.copy
 	t.inFlight = false
 	if err == nil {
-		err = t.decode(a.data)
+		err = t.decode(response.data)
 	}
 	if err != nil {
 		r.noteFailure(c, &c.failingSince, t.source, err)
 		r.noteFailure(c, &t.failingSince, t.source, err)
 		t.retryAt = time.Now().Add(retryPause)
-		if isNodeError(err) { // after other errors the node still has the piece
+		if isNodeError(err) { // after any other error, the node can resend the piece
 			t.source.failedAt = time.Now()
 			r.restart(c, fmt.Errorf("snapshot of node %q: %w", t.source.node, err))
 		}
 		return
 	}
-	r.charge(len(a.data))
-	r.pieceBytes = max(len(a.data), r.pieceBytes-r.pieceBytes/16)
-	r.emit(Piece{Partition: c.id, IsFirst: t.pieces == 0, Data: a.data})
+
+	r.charge(len(response.data))
+	r.pieceBytes = max(len(response.data), r.pieceBytes-r.pieceBytes/pieceSizeDecay)
+	r.emit(Piece{Partition: c.id, IsFirst: t.pieces == 0, Data: response.data})
 	t.pieces++
 	if t.pieces == 1 {
 		_, c.at.Lineage, c.at.Position, c.at.Hash = t.chunks.State()
 	}
+
 	c.stage = copied
 	c.failingSince = time.Time{}
 	t.failingSince = time.Time{}
@@ -148,8 +165,8 @@ func (t *transfer) decode(piece []byte) error {
 	return nil
 }
 
-// charge delays the next requests by the time that the bytes take at the rate. The size of a piece is known only
-// when it has arrived.
+// charge enforces the rate limit by delaying the next requests. It works after the fact, because the size of a piece is
+// unknown until the piece arrives.
 func (r *run) charge(bytes int) {
 	if r.Rate <= 0 {
 		return
@@ -160,7 +177,7 @@ func (r *run) charge(bytes int) {
 	r.throttledUntil = r.throttledUntil.Add(time.Duration(float64(bytes) / float64(r.Rate) * float64(time.Second)))
 }
 
-// release ends a snapshot on its node, also after the run's context is done.
+// release ends a snapshot on its node, even if the run's context is done.
 func (r *run) release(t *transfer) {
 	r.calls.Go(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), releaseTimeout)

@@ -124,8 +124,11 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 func startExecutorWithClock(t testing.TB, limit int64, d *testDisk, now func() replica.Time) (e *Executor, stop func()) {
 	t.Helper()
 	e = New(Config{
-		InboxBytes: limit, Now: now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
-		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, WAL: d, Throttle: testHost{},
+		InboxBytes: limit,
+		Now:        now,
+		Metrics:    metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()),
+		Links:      peer.NewLinks(peer.Config{}, nil),
+		Host:       testHost{}, Workers: testHost{reads: make(chan func(), 2)}, WAL: d, Throttle: testHost{},
 	})
 	e.ColdQueues = NewColdQueues(1, e.Metrics)
 	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}

@@ -119,7 +119,13 @@ func TestReadOnSecondary(t *testing.T) {
 		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, StartedAt: now,
 		Driver: driver,
 	})
-	conf := partition.Configuration{Epoch: 3, Lineage: 7, MinInSync: 2, Primary: "n2", Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}}}
+	conf := partition.Configuration{
+		Epoch:     3,
+		Lineage:   7,
+		MinInSync: 2,
+		Primary:   "n2",
+		Replicas:  []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}},
+	}
 	group.SetMap(now, &partition.Map{
 		Settings:   partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2},
 		Nodes:      []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1}},

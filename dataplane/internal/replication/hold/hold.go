@@ -1,6 +1,7 @@
-// Package hold finds one point in time of a whole cluster: a position of each partition, at which all partitions stood
-// at the same time. It is the driver of the rules B1 to B5 in ../replica/RULES.md. Package capture and the
-// simulator carry its requests. The package is pure: it has no goroutine, clock, socket or random source.
+// Package hold finds one point in time for a whole cluster: a set of log positions, one per partition, that were all
+// current at the same moment. It stops the commits of all primaries, collects their positions, and lets them resume
+// (rules B1 to B5 in ../replica/RULES.md). Package capture and the simulator deliver its requests. The package is pure:
+// it uses no goroutine, clock, socket or random source.
 package hold
 
 import (
@@ -12,6 +13,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
+
+// resumeTimeout is how long the caller waits for a node to confirm its holds.
+const resumeTimeout = 2 * time.Second
 
 // Request asks a node to hold or to resume its primaries. The caller delivers each request at most once.
 type Request struct {
@@ -25,23 +29,26 @@ type Request struct {
 // use, because the holds of the other nodes have ended.
 func (q *Request) Timeout() time.Duration {
 	if q.IsResume {
-		return 2 * time.Second
+		return resumeTimeout
 	}
 	return replica.MaxHold
 }
 
-// Reply is what a node says about one partition of a request.
+// Reply is a node's result for one partition of a request.
 type Reply struct {
 	Result    replica.HoldResult
-	Point     replica.Point    // only the reply to a hold has a point
+	Point     replica.Point    // unset in the reply to a resume
 	Decisions []entry.Decision // the commit records at that point
 }
 
 // Reply passes the request to the replica of one of its partitions. nextHash continues a rolling hash.
-func (q *Request) Reply(g *replica.ExecutorGroup, now replica.Time, id partition.ID, nextHash func(uint64, *entry.Entry) uint64) Reply {
+func (q *Request) Reply(
+	g *replica.ExecutorGroup, now replica.Time, id partition.ID, nextHash func(uint64, *entry.Entry) uint64,
+) Reply {
 	if q.IsResume {
 		return Reply{Result: g.Resume(now, q.ID, id)}
 	}
+
 	point, result := g.Hold(now, q.ID, id)
 	for _, e := range g.Tail(id) {
 		point.Position = e.Position
@@ -56,12 +63,12 @@ type Attempt struct {
 	replies   int // each node replies twice: to the hold, and to the resume
 	points    []replica.Point
 	decisions entry.Decisions
-	err       error // the first reason why the points are void
+	err       error // the first failure, which invalidates all points
 }
 
-// Begin returns an attempt and its first requests, one for each node with a primary. id is a random number, and m
-// has partitions. If one of them has no primary, the attempt is done at once. The attempt leaves out the
-// skipped partitions, which are sorted.
+// Begin returns an attempt and its first requests, one for each node with a primary. id must be random, and m must
+// contain partitions. If one of them lacks a primary, the attempt fails immediately. The attempt leaves out the skipped
+// partitions, which must be sorted.
 func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Request) {
 	a := &Attempt{points: make([]replica.Point, len(m.Partitions)), decisions: entry.Decisions{}}
 	index := map[partition.NodeID]int{}
@@ -73,6 +80,7 @@ func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Re
 		if c.Primary == "" {
 			return &Attempt{err: fmt.Errorf("%s has no primary", c.ID)}, nil
 		}
+
 		at, ok := index[c.Primary]
 		if !ok {
 			at = len(a.holds)
@@ -84,7 +92,7 @@ func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Re
 	return a, a.holds
 }
 
-// Reply takes the replies to a request, in the order of its partitions, or the reason why there are none. The
+// Reply records the replies to a request, in the order of its partitions, or the reason why there are none. The
 // caller calls Reply once for each request, and sends the requests that Reply returns.
 func (a *Attempt) Reply(q Request, replies []Reply, err error) []Request {
 	if a.err == nil {
@@ -94,6 +102,7 @@ func (a *Attempt) Reply(q Request, replies []Reply, err error) []Request {
 	if a.replies != len(a.holds) { // no primary may continue before the last one has stopped (B2)
 		return nil
 	}
+
 	resumes := make([]Request, len(a.holds))
 	for i, h := range a.holds {
 		h.IsResume = true
@@ -109,6 +118,7 @@ func (a *Attempt) record(q *Request, replies []Reply, err error) error {
 	if err != nil {
 		return fmt.Errorf("%s on node %s: %w", q.Partitions[0], q.To, err)
 	}
+
 	for i, id := range q.Partitions {
 		if replies[i].Result != replica.Held {
 			return fmt.Errorf("%s on node %s: %s", id, q.To, replies[i].Result)
@@ -123,10 +133,10 @@ func (a *Attempt) record(q *Request, replies []Reply, err error) error {
 	return nil
 }
 
-// IsDone reports whether all requests have their replies.
+// IsDone reports whether Reply was called for every request.
 func (a *Attempt) IsDone() bool { return a.replies == 2*len(a.holds) }
 
-// Result returns the points of a done attempt, by partition. The error names a partition and the reason.
+// Result returns the points of a finished attempt, by partition. The error names a partition and the reason.
 func (a *Attempt) Result() ([]replica.Point, error) {
 	if a.err != nil {
 		return nil, a.err
@@ -140,5 +150,5 @@ func (a *Attempt) Decisions() entry.Decisions { return a.decisions }
 // MaxAttempts is how many attempts in a row may fail before a backup does.
 const MaxAttempts = 10
 
-// RetryAfter returns the pause after a number of failed attempts, from 1: 1 s, 2 s, and then 4 s.
+// RetryAfter returns the pause after one or more failed attempts: 1 s, then 2 s, and 4 s from then on.
 func RetryAfter(failed int) time.Duration { return time.Second << min(failed-1, 2) }

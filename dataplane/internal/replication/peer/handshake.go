@@ -45,11 +45,13 @@ func (h *handshake) walk(w *codec.Walker) {
 	codec.Uint(w, &h.ClusterVersions.Highest, "highest cluster version")
 	codec.Uint(w, &h.ClusterVersions.Cluster.ClusterVersion, "cluster version")
 	codec.String(w, &h.ClusterVersions.Cluster.Release, "release")
+
 	groups := uint8(replica.ExecutorGroups)
 	codec.Uint(w, &groups, "executor groups")
 	w.Check(groups == replica.ExecutorGroups, "executor groups")
 	codec.Uint(w, &h.Class, "class")
 	w.Check(h.Class <= lastClass, "class")
+
 	codec.String(w, &h.Cluster, "cluster")
 	codec.String(w, &h.Self.Node, "node")
 	w.Check(h.Self.Node != "", "node")
@@ -57,6 +59,7 @@ func (h *handshake) walk(w *codec.Walker) {
 	codec.Fixed64(w, &h.Self.Incarnation.Number, "incarnation")
 	codec.Fixed64(w, &h.Self.Incarnation.ID, "incarnation ID")
 	codec.String(w, &h.Addr, "address")
+
 	codec.String(w, &h.Target, "target")
 	codec.Fixed64(w, &h.TargetStore, "target store")
 }
@@ -72,7 +75,7 @@ func decodeHandshake(b []byte) (h handshake, err error) {
 }
 
 // verifyDialer checks the handshake of a node that dialed this one. The incarnation in the map is accepted
-// at any address: its ID is random, so no other cluster has that ID. A newer incarnation may be in the next map, and is
+// at any address, because its ID is random and unique. A newer incarnation may be in the next map, and is
 // accepted at the map's address only. At another address, that incarnation may belong to a copy of the cluster, whose
 // epochs would make the replicas here reject their own primaries.
 func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
@@ -83,12 +86,15 @@ func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	if h.Class == noClass {
 		return errMalformed
 	}
+
 	if err := verifyPeer(h, cluster, m); err != nil {
 		return err
 	}
 	if n, _ := m.Node(h.Self.Node); h.Self.Incarnation != n.Incarnation() && h.Addr != n.PeerAddr {
-		return fmt.Errorf("node %s is %w: got %s, want %s; it has just moved, or belongs to a copy of the cluster", n.ID, errOtherAddr, h.Addr, n.PeerAddr)
+		return fmt.Errorf("node %s is %w: got %s, want %s; it has just moved, or belongs to a copy of the cluster",
+			n.ID, errOtherAddr, h.Addr, n.PeerAddr)
 	}
+
 	if h.Target != self.Node || h.TargetStore != self.Store {
 		return fmt.Errorf("%w: got node %s with store %v, want node %s with store %v",
 			errWrongTarget, self.Node, self.Store, h.Target, h.TargetStore)
@@ -108,7 +114,7 @@ func verifyListener(h *handshake, cluster Cluster, target *partition.Node) error
 	return verifyPeer(h, cluster, cluster.Map())
 }
 
-// verifyPeer makes the checks of both sides. It takes the caller's map, because the cluster's may change meanwhile.
+// verifyPeer runs the checks common to both sides. The caller passes its map, because cluster.Map may have changed.
 func verifyPeer(h *handshake, cluster Cluster, m *partition.Map) error {
 	if err := verifyInMap(h, cluster.ID(), m); err != nil {
 		return err
@@ -122,21 +128,27 @@ func (c *Config) newHandshake() handshake {
 	if m := c.Cluster.Map(); m != nil {
 		clusterVersion = m.ClusterVersion
 	}
-	return handshake{ClusterVersions: partition.OwnClusterVersions(clusterVersion), Cluster: c.Cluster.ID(), Self: c.Self}
+	return handshake{
+		ClusterVersions: partition.OwnClusterVersions(clusterVersion),
+		Cluster:         c.Cluster.ID(),
+		Self:            c.Self,
+	}
 }
 
-// verifyInMap checks that the map has the other node with its store, and no later incarnation of
+// verifyInMap checks that the map contains the other node with its store, and no later incarnation of
 // that node. The error is sent to the other node, so the text must not contain this cluster's ID.
 func verifyInMap(h *handshake, cluster string, m *partition.Map) error {
 	if h.Cluster != cluster {
 		return fmt.Errorf("node %s %w, %q", h.Self.Node, errCluster, h.Cluster)
 	}
+
 	n, ok := m.Node(h.Self.Node)
 	if !ok || n.Store != h.Self.Store {
 		return fmt.Errorf("node %s with store %v is %w", h.Self.Node, h.Self.Store, errUnknown)
 	}
 	if h.Self.Incarnation.SupersededBy(n.Incarnation()) {
-		return fmt.Errorf("incarnation %v of node %s is %w, %v", h.Self.Incarnation, h.Self.Node, errSuperseded, n.Incarnation())
+		return fmt.Errorf("incarnation %v of node %s is %w, %v",
+			h.Self.Incarnation, h.Self.Node, errSuperseded, n.Incarnation())
 	}
 	return nil
 }

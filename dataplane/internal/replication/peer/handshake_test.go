@@ -42,7 +42,15 @@ func TestHandshakeRoundTrip(t *testing.T) {
 func TestVerifyDialer(t *testing.T) {
 	t.Parallel()
 	self := peerOf("n1", 11, 4)
-	good := handshake{ClusterVersions: ownClusterVersions, Cluster: "c", Self: peerOf("n2", 22, 7), Class: Data, Target: "n1", TargetStore: 11, Addr: twoNodes.Nodes[1].PeerAddr}
+	good := handshake{
+		ClusterVersions: ownClusterVersions,
+		Cluster:         "c",
+		Self:            peerOf("n2", 22, 7),
+		Class:           Data,
+		Target:          "n1",
+		TargetStore:     11,
+		Addr:            twoNodes.Nodes[1].PeerAddr,
+	}
 	for _, test := range []struct {
 		name    string
 		change  func(h *handshake)
@@ -128,7 +136,10 @@ func TestVerifyListener(t *testing.T) {
 
 func TestNodeOfUnknownClusterVersionIsRejected(t *testing.T) {
 	t.Parallel()
-	h := handshake{Cluster: "c", Self: peerOf("n2", 22, 7), ClusterVersions: partition.ClusterVersionRange{Highest: 9, Cluster: partition.ClusterVersionMark{ClusterVersion: 8, Release: "3.0.0"}}}
+	h := handshake{Cluster: "c", Self: peerOf("n2", 22, 7), ClusterVersions: partition.ClusterVersionRange{
+		Highest: 9,
+		Cluster: partition.ClusterVersionMark{ClusterVersion: 8, Release: "3.0.0"},
+	}}
 	h, err := decodeHandshake(h.append(nil))
 	if err != nil {
 		t.Fatal(err)

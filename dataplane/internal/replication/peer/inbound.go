@@ -32,24 +32,29 @@ type Listener struct {
 // Listen accepts connections of other nodes at an address, and replies to the address checks of
 // coordinators. Handshakes are rejected until the node has joined its cluster.
 func Listen(addr string, c Config, node Handler) (*Listener, error) {
-	h := &inboundHandler{Config: c, node: node, open: map[transport.Conn]struct{}{}, replies: newReplyMemory(c.bufferBytes())}
+	h := &inboundHandler{
+		Config:  c,
+		node:    node,
+		open:    map[transport.Conn]struct{}{},
+		replies: newReplyMemory(c.bufferBytes()),
+	}
+
 	l, err := c.Network.Listen(addr, transport.Options{
-		Certificates: c.Certificates, Logger: c.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
+		Certificates:        c.Certificates,
+		Logger:              c.Logger,
+		MaxMessage:          maxFrame,
+		SendBuffer:          sendBuffer,
 		SharedSendBuffer:    transport.NewSharedBuffer(c.bufferBytes()),
 		SharedReceiveBuffer: transport.NewSharedBuffer(2 * c.bufferBytes()),
 		Handshake: func() []byte {
-			h := c.newHandshake()
-			return h.append(nil)
+			own := c.newHandshake()
+			return own.append(nil)
 		},
-		Verify: h.verify, Handler: h, HTTPResponse: c.HTTPResponse, Clock: c.ClusterClock,
-		Streams: map[byte]func(net.Conn, *certs.Peer){mapclient.AddressCheckStream: func(conn net.Conn, peer *certs.Peer) {
-			if err := peer.Check(certs.Coordinator, ""); err != nil {
-				c.Logger.Warn("address check rejected", slog.String("addr", conn.RemoteAddr().String()), slog.Any("err", err))
-				_ = conn.Close()
-				return
-			}
-			mapclient.ServeAddressCheck(conn, c.Self.Store, c.Self.Incarnation)
-		}},
+		Verify:       h.verify,
+		Handler:      h,
+		HTTPResponse: c.HTTPResponse,
+		Clock:        c.ClusterClock,
+		Streams:      map[byte]func(net.Conn, *certs.Peer){mapclient.AddressCheckStream: h.serveAddressCheck},
 	})
 	if err != nil {
 		return nil, err
@@ -77,17 +82,29 @@ type inboundHandler struct {
 	open map[transport.Conn]struct{}
 }
 
+// serveAddressCheck tells a coordinator which store and incarnation listens at this address.
+func (h *inboundHandler) serveAddressCheck(conn net.Conn, peer *certs.Peer) {
+	if err := peer.Check(certs.Coordinator, ""); err != nil {
+		h.Logger.Warn("address check rejected", slog.String("addr", conn.RemoteAddr().String()), slog.Any("err", err))
+		_ = conn.Close()
+		return
+	}
+	mapclient.ServeAddressCheck(conn, h.Self.Store, h.Self.Incarnation)
+}
+
 // verify checks the handshake of a node that dialed this one, and returns its Session.
 func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	hs, err := decodeHandshake(theirs)
 	if err == nil {
 		err = peer.Check(certs.Node, string(hs.Self.Node))
 	}
-	if err != nil && mapclient.IsClusterHandshake(theirs) {
-		return nil, fmt.Errorf("this is the peer address of data node %s, not of a coordinator", h.Self.Node)
-	} else if err != nil {
+	if err != nil {
+		if mapclient.IsClusterHandshake(theirs) {
+			return nil, fmt.Errorf("this is the peer address of data node %s, not of a coordinator", h.Self.Node)
+		}
 		return nil, err
 	}
+
 	if err := h.node.Fenced(); err != nil {
 		return nil, fmt.Errorf("node %s: %w", h.Self.Node, err)
 	}
@@ -97,6 +114,7 @@ func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		}
 		return nil, err
 	}
+
 	s := &Session{Peer: hs.Self, class: hs.Class, Number: h.sessions.Add(1)}
 	s.partitions = h.Cluster.Map().Settings.Partitions
 	s.replies = semaphore.NewWeighted(h.bufferBytes() / 2)
@@ -128,17 +146,23 @@ func (h *inboundHandler) Down(c transport.Conn, _ error) {
 // which they were sent.
 func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 	s, ok := c.Identity().(*Session)
-	if !ok || s.class == Bulk || h.node.Fenced() != nil || !h.isInMap(c, s) {
+	if !ok || s.class == Bulk {
 		return
 	}
+	if h.node.Fenced() != nil || !h.isInMap(c, s) {
+		return
+	}
+
 	decode := wire.DecodeMessage
 	if len(body) > transport.OwnedBodySize {
 		decode = func(b []byte) (replica.Message, []byte, error) { return wire.DecodeMessageInPlace(b, len(body)) }
 	}
+
 	for rest := body; len(rest) > 0; {
 		m, left, err := decode(rest)
 		if err != nil {
-			h.Logger.Warn("malformed message from another node; closing the connection, which the other node dials again",
+			h.Logger.Warn(
+				"malformed message from another node; closing the connection, which the other node dials again",
 				slog.String("node", string(s.Peer.Node)), slog.Any("err", err))
 			_ = c.Close() // the connection is of no use in any case
 			break
@@ -148,6 +172,7 @@ func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 		if !h.accepts(s, &m) {
 			continue
 		}
+
 		group := replica.ExecutorGroupOf(m.Partition)
 		b := &s.batches[h.node.Executor(group)]
 		b.messages = append(b.messages, Message{Group: group, From: s.Peer, Message: m})
@@ -212,6 +237,7 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 		return false
 	}
 	h.Metrics.MessagesReceived[m.Kind].Inc()
+
 	if m.Beacon != nil && m.Beacon.Lease > h.Lease {
 		s.leaseWarning.Do(func() {
 			h.Logger.Error("another node has longer leases than this one; its beacons are ignored until all nodes run with the same timings",
@@ -219,6 +245,7 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 		})
 		return false
 	}
+
 	if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
 		return m.Partition < replica.ExecutorGroups
 	}
@@ -229,23 +256,24 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 // node rejected the request, and changed nothing.
 func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body []byte)) {
 	s, ok := c.Identity().(*Session)
+	if h.node.Fenced() != nil || !ok || !h.isInMap(c, s) {
+		reply(nil) // the sender tries another node
+		return
+	}
+
 	switch {
-	case h.node.Fenced() != nil || (ok && !h.isInMap(c, s)): // the sender tries another node
-		reply(nil)
-	case ok && wire.IsCapture(body):
+	case wire.IsCapture(body):
 		h.node.Capture(bytes.Clone(body), reply)
-	case ok && s.class == Large && wire.IsListRequest(body):
+	case s.class == Large && wire.IsListRequest(body):
 		h.list(s, body, reply)
-	case ok && s.class == Large && wire.IsPoll(body):
+	case s.class == Large && wire.IsPoll(body):
 		h.poll(s, body, reply)
-	case ok && s.class == Large && wire.IsScriptRequest(body):
+	case s.class == Large && wire.IsScriptRequest(body):
 		reply(h.node.Script(string(body[1:])))
-	case ok && s.class != Bulk:
-		h.operation(s, body, reply)
-	case ok && s.class == Bulk:
+	case s.class == Bulk:
 		h.node.Snapshots().Request(s, body, reply)
 	default:
-		reply(nil)
+		h.operation(s, body, reply)
 	}
 }
 
@@ -256,26 +284,36 @@ func (h *inboundHandler) list(s *Session, body []byte, reply func(body []byte)) 
 		reply(nil)
 		return
 	}
+
 	h.replies.waiting.Go(func() {
 		reply, ok := h.replies.reserve(s, q.MaxPageBytes(), reply)
 		if !ok {
 			reply(nil)
 			return
 		}
-		h.node.List(q, partitions, func(p listing.Page, others []partition.ID) { reply(wire.AppendPage(nil, &p, others)) })
+		h.node.List(q, partitions, func(p listing.Page, others []partition.ID) {
+			reply(wire.AppendPage(nil, &p, others))
+		})
 	})
 }
 
+// operation passes a forwarded operation to the node.
 func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []byte)) {
 	decode := wire.DecodeOperation
 	if len(body) > transport.OwnedBodySize {
 		decode = wire.DecodeOperationInPlace
 	}
 	op, err := decode(body, h.Now())
-	if err != nil || int(op.Partition) >= s.partitions || (s.class == Beacon && !op.Action.EndsTransaction()) {
+	if err != nil {
 		reply(nil)
 		return
 	}
+	isOnWrongLink := s.class == Beacon && !op.Action.EndsTransaction()
+	if int(op.Partition) >= s.partitions || isOnWrongLink {
+		reply(nil)
+		return
+	}
+
 	h.Metrics.OperationsForwarded.Inc()
 	if waitsForReplyMemory(&op) {
 		h.largeRead(s, op, reply)
@@ -284,7 +322,7 @@ func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []by
 	h.node.Operation(op, reply)
 }
 
-// largeRead passes an operation to the node once its reply has memory.
+// largeRead passes an operation to the node once the memory for its reply is reserved.
 func (h *inboundHandler) largeRead(s *Session, op replica.Operation, reply func(body []byte)) {
 	h.replies.waiting.Go(func() {
 		reply, ok := h.replies.reserve(s, replySize(&op), reply)
@@ -304,6 +342,7 @@ func (h *inboundHandler) poll(s *Session, body []byte, reply func(body []byte)) 
 		reply(nil)
 		return
 	}
+
 	h.node.Poll(p, func(r *watch.PollResult) {
 		// The result shares its values with the history, so only its encoding needs memory.
 		reply, ok := h.replies.reserve(s, r.EntryBytes(), reply)
@@ -329,7 +368,7 @@ type Session struct {
 	partitions   int       // the number of partitions in the cluster
 	mapVersion   uint64    // the other node was last found in the map with this version
 	leaseWarning sync.Once // the warning that the other node has longer leases
-	// batches has the messages of the frame that is being read, by executor.
+	// batches collects the messages of the current frame, by executor.
 	batches [replica.ExecutorGroups]batch
 }
 
@@ -340,7 +379,7 @@ type Message struct {
 	Message replica.Message
 }
 
-// batch has messages of one frame for one executor, with their size in bytes.
+// batch contains the messages of one frame for one executor, with their size in bytes.
 type batch struct {
 	messages []Message
 	bytes    int64

@@ -16,18 +16,31 @@ import (
 func TestInvalidMessagesAreRejected(t *testing.T) {
 	t.Parallel()
 	const partitions, lease = 8, time.Second
-	h := &inboundHandler{Config: Config{Lease: lease, Now: readClock, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Logger: slog.New(slog.DiscardHandler)}}
+	h := &inboundHandler{Config: Config{
+		Lease:   lease,
+		Now:     readClock,
+		Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()),
+		Logger:  slog.New(slog.DiscardHandler),
+	}}
 	s := &Session{partitions: partitions}
 	for name, c := range map[string]struct {
 		m    replica.Message
 		want bool
 	}{
-		"last partition":                         {replica.Message{Kind: replica.Append, Partition: partitions - 1}, true},
-		"partition that does not exist":          {replica.Message{Kind: replica.Append, Partition: partitions}, false},
-		"beacon for the last group":              {replica.Message{Kind: replica.BeaconMessage, Partition: replica.ExecutorGroups - 1, Beacon: &replica.Beacon{Lease: lease}}, true},
-		"beacon for a group that does not exist": {replica.Message{Kind: replica.BeaconMessage, Partition: replica.ExecutorGroups, Beacon: &replica.Beacon{Lease: lease}}, false},
-		"beacon with a longer lease":             {replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{Lease: lease + 1}}, false},
-		"unknown kind":                           {replica.Message{Kind: replica.MessageKind(replica.KindCount)}, false},
+		"last partition":                {replica.Message{Kind: replica.Append, Partition: partitions - 1}, true},
+		"partition that does not exist": {replica.Message{Kind: replica.Append, Partition: partitions}, false},
+		"beacon for the last group": {replica.Message{
+			Kind:      replica.BeaconMessage,
+			Partition: replica.ExecutorGroups - 1,
+			Beacon:    &replica.Beacon{Lease: lease},
+		}, true},
+		"beacon for a group that does not exist": {replica.Message{
+			Kind:      replica.BeaconMessage,
+			Partition: replica.ExecutorGroups,
+			Beacon:    &replica.Beacon{Lease: lease},
+		}, false},
+		"beacon with a longer lease": {replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{Lease: lease + 1}}, false},
+		"unknown kind":               {replica.Message{Kind: replica.MessageKind(replica.KindCount)}, false},
 	} {
 		if got := h.accepts(s, &c.m); got != c.want {
 			t.Errorf("%s: got accepted %t, want %t", name, got, c.want)

@@ -24,7 +24,7 @@ import (
 
 // Links are the connections that this node dials: one of each class to every other node in the map.
 // A node sends all messages and requests over its own links, acknowledgements included. Only the
-// reply to a request takes the connection on which the request came. So two nodes never wait for
+// reply to a request uses the connection on which the request came, so two nodes never wait for
 // each other to read. All methods are safe for concurrent use.
 type Links struct {
 	Config
@@ -52,7 +52,7 @@ type remote struct {
 	downSince   time.Time             // the data link went down at this time; zero while the link is up
 }
 
-// NewLinks returns links to no node: SetMap dials. Links calls onChange when the data link to a
+// NewLinks returns an empty set of links, which SetMap fills. Links calls onChange when the data link to a
 // node goes up or down. onChange must not block, and must not call Links.
 func NewLinks(c Config, onChange func(node partition.NodeID, up bool)) *Links {
 	l := &Links{Config: c, onChange: onChange}
@@ -63,7 +63,7 @@ func NewLinks(c Config, onChange func(node partition.NodeID, up bool)) *Links {
 	return l
 }
 
-// Get returns the link of a class to a node, or nil if the map does not have the node.
+// Get returns the link of a class to a node, or nil if the node is not in the map.
 func (l *Links) Get(node partition.NodeID, c Class) transport.Link {
 	if r := (*l.nodes.Load())[node]; r != nil {
 		return r.links[c]
@@ -75,6 +75,7 @@ func (l *Links) Get(node partition.NodeID, c Class) transport.Link {
 func (l *Links) Unreachable(atLeast time.Duration) []partition.NodeID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var out []partition.NodeID
 	for id, r := range *l.nodes.Load() {
 		if !r.downSince.IsZero() && time.Since(r.downSince) >= atLeast {
@@ -109,15 +110,16 @@ func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(re
 		done(replica.Response{}, routing.NeverSent)
 		return
 	}
+
 	frame := frames.Get().(*[]byte)
 	var detached []wire.DetachedValue
 	*frame = wire.AppendOperationDetached((*frame)[:0], &detached, op, remaining)
 	link.CallShared(*frame, Shared(detached), remaining+replyGrace, func(reply []byte, err error) {
-		a, delivery := decodeResponse(reply, err)
+		response, delivery := decodeResponse(reply, err)
 		if errors.Is(err, transport.ErrBacklog) {
 			l.Metrics.OperationsRejected[metrics.RejectedByLink].Inc()
 		}
-		done(a, delivery)
+		done(response, delivery)
 	})
 	release(frame)
 }
@@ -135,21 +137,22 @@ func decodeResponse(reply []byte, err error) (replica.Response, routing.Delivery
 	case len(reply) == 0: // the other node rejected the request, and did not log the operation
 		return replica.Response{}, routing.NeverSent
 	}
+
 	decode := wire.DecodeResponse
 	if len(reply) > transport.OwnedBodySize {
 		decode = wire.DecodeResponseInPlace
 	}
-	a, err := decode(reply)
+	response, err := decode(reply)
 	if err != nil {
 		return replica.Response{}, routing.MaybeSent
 	}
-	return a, routing.Replied
+	return response, routing.Replied
 }
 
 // Reply responds to a forwarded operation. reply must copy the body.
-func Reply(reply func(body []byte), a *replica.Response) {
+func Reply(reply func(body []byte), response *replica.Response) {
 	frame := frames.Get().(*[]byte)
-	*frame = wire.AppendResponse((*frame)[:0], a)
+	*frame = wire.AppendResponse((*frame)[:0], response)
 	reply(*frame)
 	release(frame)
 }
@@ -167,7 +170,7 @@ func Shared(detached []wire.DetachedValue) []transport.Shared {
 	return out
 }
 
-// frames has buffers for operations and their responses.
+// frames recycles the buffers for operations and their responses.
 var frames = sync.Pool{New: func() any { return new([]byte) }}
 
 // keptFrame is the size of the largest buffer that is reused, in bytes.
@@ -179,18 +182,25 @@ func release(frame *[]byte) {
 	}
 }
 
-// List asks another node for a page of partitions. List also returns the partitions that the page lacks:
-// all of them if there is no reply. List waits for half of the time until the deadline of ctx, so that there
-// is time to ask another node.
-func (l *Links) List(ctx context.Context, to partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
-	if deadline, ok := ctx.Deadline(); ok {
-		if reply, err := l.Call(ctx, to, Large, wire.AppendListRequest(nil, q, partitions), time.Until(deadline)/2); err == nil {
-			if page, others, err := wire.DecodePage(reply); err == nil {
-				return page, others
-			}
-		}
+// List asks another node for a page of keys. It also returns the partitions that the page does not cover, which is all
+// of them if there is no reply. It uses only half of the time until ctx's deadline, to leave time for another node.
+func (l *Links) List(
+	ctx context.Context, to partition.NodeID, q *listing.Query, partitions []partition.ID,
+) (listing.Page, []partition.ID) {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return listing.Page{}, partitions
 	}
-	return listing.Page{}, partitions
+
+	reply, err := l.Call(ctx, to, Large, wire.AppendListRequest(nil, q, partitions), time.Until(deadline)/2)
+	if err != nil {
+		return listing.Page{}, partitions
+	}
+	page, others, err := wire.DecodePage(reply)
+	if err != nil {
+		return listing.Page{}, partitions
+	}
+	return page, others
 }
 
 // pollGrace is how long to wait for the reply to a poll after the poll's own time.
@@ -203,6 +213,7 @@ func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollRe
 		done(nil)
 		return
 	}
+
 	link.Call(wire.AppendPoll(nil, p), p.Wait+pollGrace, func(reply []byte, err error) {
 		if err != nil || len(reply) == 0 {
 			done(nil)
@@ -220,11 +231,14 @@ func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollRe
 var errRejected = errors.New("the node rejects requests")
 
 // Call sends a request to another node, and waits for the reply, which the caller owns.
-func (l *Links) Call(ctx context.Context, to partition.NodeID, c Class, request []byte, timeout time.Duration) ([]byte, error) {
+func (l *Links) Call(
+	ctx context.Context, to partition.NodeID, c Class, request []byte, timeout time.Duration,
+) ([]byte, error) {
 	link := l.Get(to, c)
 	if link == nil {
 		return nil, transport.ErrDown
 	}
+
 	var reply []byte
 	done := make(chan error, 1)
 	link.Call(request, timeout, func(body []byte, err error) {
@@ -237,6 +251,7 @@ func (l *Links) Call(ctx context.Context, to partition.NodeID, c Class, request 
 		}
 		done <- err
 	})
+
 	select {
 	case err := <-done:
 		return reply, err
@@ -245,14 +260,15 @@ func (l *Links) Call(ctx context.Context, to partition.NodeID, c Class, request 
 	}
 }
 
-// SetMap dials the nodes that are new in the map. SetMap closes the links to nodes that are gone, or
-// have another address or store. SetMap does not block.
+// SetMap dials the nodes that are new in the map, and closes the links to nodes that are gone or whose address or store
+// has changed. It does not block.
 func (l *Links) SetMap(m *partition.Map) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
 		return
 	}
+
 	old := maps.Clone(*l.nodes.Load())
 	next := make(remotes, len(m.Nodes))
 	for i := range m.Nodes {
@@ -269,6 +285,7 @@ func (l *Links) SetMap(m *partition.Map) {
 		next[n.ID] = r
 		delete(old, n.ID)
 	}
+
 	l.nodes.Store(&next)
 	for id := range old {
 		l.onChange(id, false)
@@ -291,7 +308,10 @@ func (l *Links) dial(n partition.Node) *remote {
 	r := &remote{node: n, incarnation: n.Incarnation(), downSince: time.Now()}
 	for c := Data; c <= lastClass; c++ {
 		options := transport.Options{
-			Certificates: l.Certificates, Logger: l.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
+			Certificates:     l.Certificates,
+			Logger:           l.Logger,
+			MaxMessage:       maxFrame,
+			SendBuffer:       sendBuffer,
 			SharedSendBuffer: l.sendBuffers[c],
 			Handshake: func() []byte {
 				h := l.newHandshake()
@@ -305,15 +325,16 @@ func (l *Links) dial(n partition.Node) *remote {
 			},
 			Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
 				h, err := decodeHandshake(theirs)
-				if err == nil {
-					err = peer.Check(certs.Node, string(h.Self.Node))
+				if err != nil {
+					return nil, err
 				}
-				if err == nil {
-					err = verifyListener(&h, l.Cluster, &n)
+				if err := peer.Check(certs.Node, string(h.Self.Node)); err != nil {
+					return nil, err
 				}
-				return nil, err
+				return nil, verifyListener(&h, l.Cluster, &n)
 			},
 		}
+
 		if c == Data {
 			options.Handler = linkHandler{links: l, remote: r}
 		}
@@ -369,6 +390,7 @@ func (l *Links) setConnected(r *remote, c transport.Conn, up bool) {
 	if (*l.nodes.Load())[r.node.ID] != r || (!up && r.conn != c) {
 		return
 	}
+
 	r.conn = c
 	r.downSince = time.Time{}
 	if !up {

@@ -32,7 +32,11 @@ type testLinks struct {
 func newTestLinks(t *testing.T, network *memnet.Network, m *partition.Map) *testLinks {
 	t.Helper()
 	l := &testLinks{up: map[partition.NodeID]bool{}}
-	l.Links = NewLinks(Config{Self: peerOf("n1", 11, 4), Network: transport.New(network.Host("n1")), Cluster: testCluster{m}}, func(node partition.NodeID, up bool) {
+	l.Links = NewLinks(Config{
+		Self:    peerOf("n1", 11, 4),
+		Network: transport.New(network.Host("n1")),
+		Cluster: testCluster{m},
+	}, func(node partition.NodeID, up bool) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.up[node] = up

@@ -1,4 +1,4 @@
-// Package peer has the connections between data nodes. Links are the connections that a node dials:
+// Package peer manages the connections between data nodes. Links are the connections that a node dials:
 // one of each class to every other node. Listen accepts the connections of other nodes, and passes
 // their messages and requests to the node. Each connection begins with a handshake, in which both
 // sides verify each other. The package decides nothing about the replication protocol.
@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
-// Class says what a connection between two nodes carries.
+// Class determines what a connection between two nodes carries.
 type Class uint8
 
 const (
@@ -43,14 +43,14 @@ const (
 const (
 	// MaxValue is the size of the largest value that nodes can send each other, in bytes.
 	MaxValue = 8 << 20
-	// maxFrame limits a message, in bytes: the largest log entry, and room for the rest. Before cluster version 3,
-	// no message has more than 12 MiB.
+	// maxFrame limits the size of a message. It fits the largest log entry, with room for the other fields. Before
+	// cluster version 3, no message exceeds 12 MiB.
 	maxFrame = transaction.MaxEncodedBytes + 4<<20
 	// sendBuffer limits the bytes that wait to be sent on one connection, for each priority.
 	sendBuffer = 32 << 20
 )
 
-// Cluster has what a node knows about its cluster.
+// Cluster provides a node's view of its cluster.
 type Cluster interface {
 	// ID returns the cluster's ID, or "" while other nodes must not connect yet.
 	ID() string
@@ -58,7 +58,7 @@ type Cluster interface {
 	Map() *partition.Map
 }
 
-// Config has what all connections of a node need.
+// Config contains the settings that all connections of a node share.
 type Config struct {
 	Self    replica.Peer
 	Cluster Cluster
@@ -66,13 +66,13 @@ type Config struct {
 	// Certificates secure the connections with TLS, and belong to Self. Without them, the connections are plain TCP.
 	Certificates *certs.Store
 	Now          func() replica.Time
-	ClusterClock *clusterclock.Clock // the beacon links measure the clocks of the other nodes for it
+	ClusterClock *clusterclock.Clock // the beacon links feed it with readings of the other nodes' clocks
 	Lease        time.Duration       // the longest lease for which this node gives promises (L2)
 	// BufferBytes is the size of each buffer that the connections to all nodes share: see DESIGN.md.
 	BufferBytes  int64
 	Metrics      *metrics.Counters
 	Logger       *slog.Logger
-	HTTPResponse []byte // what HTTP clients get at the peer address
+	HTTPResponse []byte // the response to HTTP clients that connect to the peer address
 }
 
 // bufferBytes returns BufferBytes, but at least enough for two values of the largest size.
@@ -89,8 +89,8 @@ type Handler interface {
 	Deliver(executor int, c Class, messages []Message, bytes int64) bool
 	// Operation handles a forwarded operation. The handler responds with Reply, once, on any goroutine.
 	Operation(op replica.Operation, reply func(body []byte))
-	// List makes a page of the partitions that the node can serve. The handler calls done once, on another
-	// goroutine, with the other partitions too.
+	// List builds a page from the partitions that the node can serve. The handler calls done once, on another
+	// goroutine, with the page and the partitions that it could not serve.
 	List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID))
 	// Poll waits for changes of followed partitions. The handler calls done once, on another goroutine.
 	Poll(p *watch.Poll, done func(*watch.PollResult))

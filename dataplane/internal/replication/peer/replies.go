@@ -41,7 +41,7 @@ func (m *replyMemory) close() {
 // replyFunc sends the reply to a request.
 type replyFunc = func(body []byte)
 
-// reserve waits for the memory of a reply. It returns a function in place of reply, which releases the memory once the
+// reserve waits until there is memory for a reply. It returns a wrapper for reply that releases the memory once the
 // reply is written.
 func (m *replyMemory) reserve(s *Session, size int, reply replyFunc) (_ replyFunc, ok bool) {
 	if size <= replica.LargeValue {
@@ -77,7 +77,7 @@ func replySize(op *replica.Operation) int {
 }
 
 // waitsForReplyMemory reports whether an operation must reserve its reply. A large operation does not, because it would
-// wait outside the executor's budget. Neither do the steps of a commit, because the operations that have the memory
+// wait outside the executor's budget. Neither do the steps of a commit, because the operations that hold the memory
 // may be waiting for their locks.
 func waitsForReplyMemory(op *replica.Operation) bool {
 	return replySize(op) > replica.LargeValue && op.Action <= replica.Inspect && op.Weight() < replica.LargeValue

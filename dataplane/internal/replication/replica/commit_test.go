@@ -133,7 +133,13 @@ func TestResponseCountsOtherInSyncReplicas(t *testing.T) { // W6
 		c.do("n1", c.keyedPut("same Idempotency-Key", 2, 1, 1))
 		c.do("n1", c.transaction("transaction", transaction.Transaction{Then: []transaction.Op{{Action: transaction.Delete, Key: []byte("k")}}}))
 		c.do("n1", c.operation("nothing to delete", Delete, "k", ""))
-		for tag, want := range map[string]int{"put": others, "same request": others, "same Idempotency-Key": others, "transaction": others, "nothing to delete": 0} {
+		for tag, want := range map[string]int{
+			"put":                  others,
+			"same request":         others,
+			"same Idempotency-Key": others,
+			"transaction":          others,
+			"nothing to delete":    0,
+		} {
 			if got := c.want(tag, Done).Replicas; got != want {
 				t.Errorf("%s with %v in sync: got %d replicas, want %d", tag, inSync, got, want)
 			}

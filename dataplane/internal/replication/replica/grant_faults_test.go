@@ -186,7 +186,8 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	for len(c.proposed) == 0 || c.proposed[len(c.proposed)-1].Primary != "n2" {
 		c.advance(25 * time.Millisecond)
 	}
-	t.Logf("n2 proposes %v; unknown grants last for %v; n3 may read: %t", c.proposed[len(c.proposed)-1].Replicas, r.unknownGrantsUntil.Sub(c.now), c.mayRead("n3"))
+	t.Logf("n2 proposes %v; unknown grants last for %v; n3 may read: %t",
+		c.proposed[len(c.proposed)-1].Replicas, r.unknownGrantsUntil.Sub(c.now), c.mayRead("n3"))
 	set("n2", ids{"n2", "n4"}, ids{"n3"})
 	c.advance(25 * time.Millisecond)
 	set("n4", ids{"n4"}, ids{"n2", "n3"}) // the handover
@@ -225,7 +226,8 @@ func TestSkippedEpochWhileWaitingRenewsUnknownGrants(t *testing.T) { // L6
 	})
 	r := c.nodes["n2"].group.replicas[0]
 	if r.role != Waiting || r.unknownGrantsUntil <= c.now {
-		t.Fatalf("n2 is %v in epoch %d, and unknown grants last for %v; want waiting, and unknown grants", r.role, r.conf.Epoch, r.unknownGrantsUntil.Sub(c.now))
+		t.Fatalf("n2 is %v in epoch %d, and unknown grants last for %v; want waiting, and unknown grants",
+			r.role, r.conf.Epoch, r.unknownGrantsUntil.Sub(c.now))
 	}
 }
 
@@ -281,7 +283,8 @@ func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 		c.advance(25 * time.Millisecond)
 		pr := r.progressOf("n3")
 		if c.mayRead("n3") {
-			t.Fatalf("n3 has a grant in epoch %d with a log up to %d, want %d; n1 knows its incarnation %v", r.conf.Epoch, n3.group.replicas[0].log.last().Sequence, r.committed, pr.incarnation)
+			t.Fatalf("n3 has a grant in epoch %d with a log up to %d, want %d; n1 knows its incarnation %v",
+				r.conf.Epoch, n3.group.replicas[0].log.last().Sequence, r.committed, pr.incarnation)
 		}
 	}
 }

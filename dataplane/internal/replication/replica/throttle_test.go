@@ -53,7 +53,8 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 	pr := n1.group.replicas[0].progressOf("n3")
 	all := n1.group.CatchUpBacklog()
 	if pr.state != stateReplicate || pr.match > missed/2 || all == 0 {
-		t.Fatalf("before AllowCatchUp: got state %d, match %d, backlog %d bytes; want replicating, at most %d, and more than 0", pr.state, pr.match, all, missed/2)
+		t.Fatalf("before AllowCatchUp: got state %d, match %d, backlog %d bytes; want replicating, at most %d, and more than 0",
+			pr.state, pr.match, all, missed/2)
 	}
 	held := c.status("n1").FirstSequence
 	n1.group.AllowCatchUp(c.now, all/2)

@@ -135,7 +135,9 @@ func TestIncrement(t *testing.T) {
 		rejection transaction.Rejection
 	}{
 		{"", 5, "5", 0}, {"41", 1, "42", 0}, {"0", math.MinInt64, "-9223372036854775808", 0}, {"-1", 1, "0", 0}, {"7", 0, "7", 0},
-		{"9223372036854775807", 1, "", transaction.Overflow}, {"-9223372036854775808", -1, "", transaction.Overflow}, {"-1", math.MinInt64, "", transaction.Overflow},
+		{"9223372036854775807", 1, "", transaction.Overflow},
+		{"-9223372036854775808", -1, "", transaction.Overflow},
+		{"-1", math.MinInt64, "", transaction.Overflow},
 		{"007", 1, "", transaction.NotAnInteger}, {"+5", 1, "", transaction.NotAnInteger}, {"-0", 1, "", transaction.NotAnInteger},
 		{" 5", 1, "", transaction.NotAnInteger}, {"5\n", 1, "", transaction.NotAnInteger}, {"1e3", 1, "", transaction.NotAnInteger},
 		{"0x10", 1, "", transaction.NotAnInteger}, {"123456789012345678901234567890", 1, "", transaction.NotAnInteger}, {"٣", 1, "", transaction.NotAnInteger},

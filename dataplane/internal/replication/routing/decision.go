@@ -15,7 +15,7 @@ type Decision struct {
 	Epoch   partition.Epoch
 	Attempt int // the value for replica.Operation.Attempt
 
-	// WaitForMap sets MapVersion. The decision is based on the map with that version.
+	// WaitForMap sets MapVersion, the version of the map on which the decision is based.
 	MapVersion uint64
 
 	// Finish sets these fields.
@@ -28,18 +28,18 @@ type Decision struct {
 type Step uint8
 
 const (
-	// Send means: send the operation to node To, in epoch Epoch. If another attempt is in
-	// flight, that attempt is given up, and its end is no longer reported.
+	// Send tells the caller to send the operation to node To, in epoch Epoch. If another attempt is in flight, the
+	// caller abandons it and must not report its result.
 	Send Step = iota + 1
-	// WaitForMap means: wait for a map that is newer than MapVersion.
+	// WaitForMap tells the caller to wait for a map that is newer than MapVersion.
 	WaitForMap
-	// WaitForResponse means: wait for the attempt in flight.
+	// WaitForResponse tells the caller to keep waiting for the attempt in flight.
 	WaitForResponse
 	// Finish means that the request has ended with Verdict.
 	Finish
 )
 
-// Verdict is what is known of a request that has ended.
+// Verdict is what is known about a finished request.
 type Verdict uint8
 
 const (
@@ -51,7 +51,7 @@ const (
 	OutcomeUnknown
 )
 
-// Reason explains a wait or an end without a response. Only error messages use a Reason.
+// Reason explains why a request is waiting, or why it ended without a response. It is used only in error messages.
 type Reason uint8
 
 const (
@@ -59,7 +59,7 @@ const (
 	NoMap Reason = iota + 1
 	// NotPlaced means that the cluster has not created its partitions yet.
 	NotPlaced
-	// NoSuchPartition means that the map does not have the partition.
+	// NoSuchPartition means that the partition is not in the map.
 	NoSuchPartition
 	// NoPrimary means that the partition has no primary.
 	NoPrimary
@@ -79,11 +79,11 @@ const (
 	Abandoned
 	// KeyLocked means that a transaction had locked a key at the deadline.
 	KeyLocked
-	// Contended means that the transaction has waited in vain for others with the same keys.
+	// Contended means that the transaction timed out behind others that use the same keys.
 	Contended
 )
 
-// Delivery says how an attempt ended at the sending node.
+// Delivery describes how an attempt ended, as seen by the sending node.
 type Delivery uint8
 
 const (

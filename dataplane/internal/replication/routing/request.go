@@ -1,8 +1,8 @@
 // Package routing decides where a client's request goes next: to which node and in which
-// epoch, or whether the request waits for a newer partition map. At the end the package says what is known of
-// the outcome. The gateway and the simulator drive each Request.
+// epoch, or whether the request waits for a newer partition map. When the request ends, the package reports what is
+// known about its outcome. The gateway and the simulator drive each Request.
 //
-// The package is pure: it has no goroutines, no clock and no I/O. The caller passes in the time.
+// The package is pure: it uses no goroutines, no clock and no I/O. The caller passes in the time.
 package routing
 
 import (
@@ -12,19 +12,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The waits between attempts double from minBackoff to maxBackoff and have no jitter,
+// The waits between attempts double from minBackoff to maxBackoff. There is no jitter,
 // because a run of the simulator must be reproducible. A newer epoch ends a wait early.
 const (
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = 200 * time.Millisecond
 	// maxUnsentBackoff limits the wait after an attempt that did not leave this node. Such
-	// an attempt costs little, and no map says when the connection is back.
+	// an attempt costs little, and no map announces that the connection is back.
 	maxUnsentBackoff = 20 * time.Millisecond
 )
 
 // DeadlineGrace is how long after the deadline a request waits for the response to its last
 // attempt. The primary checks the deadline by its own clock and then returns TimedOut, which
-// says more than no response. The grace covers the response's return trip.
+// is more informative than no response. The grace covers the response's return trip.
 const DeadlineGrace = 500 * time.Millisecond
 
 // mapCheckInterval is how often a request checks the map while it waits for a response. The
@@ -61,7 +61,7 @@ type Request struct {
 	result   Decision
 }
 
-// attempt is an attempt at a request.
+// attempt describes where a request was last sent.
 type attempt struct {
 	inFlight     bool
 	epoch        partition.Epoch
@@ -95,6 +95,7 @@ func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
 	case !isPlaced(m): // an operator must act first, so there is nothing to wait for
 		return r.finishWithoutResponse(NotPlaced)
 	}
+
 	c := r.configuration(m)
 	switch {
 	case c == nil:
@@ -108,23 +109,29 @@ func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
 	return r.send(now, c)
 }
 
-// abandonOldPrimary gives up the attempt in flight if the map has another primary now. The
-// old primary may be dead. That node may also have logged the write, so the outcome is in doubt.
+// abandonOldPrimary gives up the attempt in flight if the map now names another primary, because the old one may be
+// dead. Since it may also have logged the write, the outcome is in doubt.
 func (r *Request) abandonOldPrimary(now replica.Time, m *partition.Map) bool {
-	if now < r.last.nextMapCheck || now >= r.deadline || m == nil || !isPlaced(m) {
+	isCheckDue := now >= r.last.nextMapCheck && now < r.deadline
+	if !isCheckDue || m == nil || !isPlaced(m) {
 		return false
 	}
+
 	c := r.configuration(m)
-	if c == nil || c.Epoch <= r.last.epoch || c.Primary == r.last.to || c.Primary == "" {
+	if c == nil || c.Epoch <= r.last.epoch {
 		return false
 	}
+	if c.Primary == r.last.to || c.Primary == "" {
+		return false
+	}
+
 	r.Failed(now, true)
 	return true
 }
 
 // configuration returns the partition's newest known configuration, from the map or from a
-// response. The result is nil if the map does not have the partition. Only the map leads to another
-// lineage: a restore may have begun or ended with it, and the map says which requests are served then.
+// response. It returns nil if the partition is not in the map. A response from another lineage is ignored, because a
+// new lineage may mark the start or the end of a restore, and only the map determines which requests are served then.
 func (r *Request) configuration(m *partition.Map) *partition.Configuration {
 	if int(r.partition) >= len(m.Partitions) {
 		return nil
@@ -143,7 +150,9 @@ func (r *Request) send(now replica.Time, c *partition.Configuration) Decision {
 	r.attempts++
 	r.last = attempt{inFlight: true, epoch: c.Epoch, to: c.Primary, nextMapCheck: r.nextMapCheck(now)}
 	r.retryAt = 0
-	d := Decision{Step: Send, To: c.Primary, Epoch: c.Epoch, Until: min(r.last.nextMapCheck, r.deadline.Add(DeadlineGrace))}
+
+	until := min(r.last.nextMapCheck, r.deadline.Add(DeadlineGrace))
+	d := Decision{Step: Send, To: c.Primary, Epoch: c.Epoch, Until: until}
 	if r.inDoubt == c.Epoch {
 		d.Attempt = r.attempts
 	}
@@ -191,40 +200,44 @@ func (r *Request) finish(d Decision) Decision {
 
 func isPlaced(m *partition.Map) bool { return len(m.Partitions) > 0 }
 
-// Responded takes the response to the attempt in flight. The node that gave the response has
-// checked its lease (replica.Response.CheckLease). Responded ignores responses to attempts that
-// have ended.
-func (r *Request) Responded(now replica.Time, a replica.Response) {
+// Responded handles the response to the attempt in flight, and ignores responses to attempts that have ended. The
+// responding node must have checked its lease (replica.Response.CheckLease).
+func (r *Request) Responded(now replica.Time, response replica.Response) {
 	if r.finished || !r.last.inFlight {
 		return
 	}
 	r.last.inFlight = false
-	if c := a.Configuration; c != nil && c.ID == r.partition && (r.newerConf == nil || c.Epoch > r.newerConf.Epoch) {
-		r.newerConf = c
+
+	if c := response.Configuration; c != nil && c.ID == r.partition {
+		if r.newerConf == nil || c.Epoch > r.newerConf.Epoch {
+			r.newerConf = c
+		}
 	}
-	switch a.Outcome {
+
+	switch response.Outcome {
 	case replica.Done:
-		r.handleDone(now, a)
+		r.handleDone(now, response)
 	case replica.Found, replica.NotFound:
 		switch {
 		case !r.isWrite():
-			r.finishWithResponse(a)
-		case r.action == replica.Touch && a.Outcome == replica.NotFound:
-			r.handleUnlogged(now, a)
+			r.finishWithResponse(response)
+		case r.action == replica.Touch && response.Outcome == replica.NotFound:
+			r.handleUnlogged(now, response)
 		default: // the response does not match the request
 			r.retryLater(now, WrongPrimary)
 		}
-	case replica.PreconditionFailed, replica.InProgress, replica.KeyReused, replica.Decided, replica.Voted, replica.Aborted, replica.Duplicate:
-		r.handleUnlogged(now, a)
+	case replica.PreconditionFailed, replica.InProgress, replica.KeyReused,
+		replica.Decided, replica.Voted, replica.Aborted, replica.Duplicate:
+		r.handleUnlogged(now, response)
 	case replica.Overloaded, replica.DiskFull:
 		// There is no retry here: the waiting request would hold its value in memory, which
 		// is what the nodes are short of. The client gets the response and may retry.
-		r.handleUnlogged(now, a)
+		r.handleUnlogged(now, response)
 	case replica.NotPrimary:
 		r.retryLater(now, WrongPrimary)
 	case replica.TimedOut:
 		r.retryLater(now, NotReady)
-		if a.IsLocked {
+		if response.IsLocked {
 			r.reason = KeyLocked
 		}
 	case replica.LeaseExpired:
@@ -236,22 +249,22 @@ func (r *Request) Responded(now replica.Time, a replica.Response) {
 		// result dropped. No other attempt can find out more.
 		r.markInDoubt()
 		r.finishWithoutResponse(NoResponse)
-	default: // the outcome is Unknown, or one of a later release
+	default: // the outcome is Unknown, or was added by a later release
 		r.markInDoubt()
 		r.retryLater(now, NoResponse)
 	}
 }
 
-// handleDone takes the response to an applied write. A DELETE of a missing key logs nothing
-// (rule W5), so its response has no sequence and proves as little as a failed condition.
-func (r *Request) handleDone(now replica.Time, a replica.Response) {
+// handleDone handles the response to an applied write. A DELETE of a missing key logs nothing
+// (rule W5), so its response carries no sequence and proves as little as a failed condition.
+func (r *Request) handleDone(now replica.Time, response replica.Response) {
 	switch {
 	case !r.isWrite(): // the response does not match the request
 		r.retryLater(now, WrongPrimary)
-	case a.Result.Sequence == 0:
-		r.handleUnlogged(now, a)
+	case response.Result.Sequence == 0:
+		r.handleUnlogged(now, response)
 	default:
-		r.finishWithResponse(a)
+		r.finishWithResponse(response)
 	}
 }
 
@@ -267,6 +280,7 @@ func (r *Request) Failed(now replica.Time, maybeSent bool) {
 		r.retryLater(now, NoResponse)
 		return
 	}
+
 	r.retryLater(now, Unreachable)
 	r.backoff = min(r.backoff, maxUnsentBackoff)
 	r.retryAt = now.Add(r.backoff)
@@ -282,23 +296,23 @@ func (r *Request) Abandon(now replica.Time) Decision {
 	return r.finishWithoutResponse(Abandoned)
 }
 
-// handleUnlogged takes a response which says that the request is not in the log. The primary
+// handleUnlogged handles a response which states that the request is not in the log. The primary
 // looked up the request ID first. That response is final, because the primary rejects all earlier
 // attempts from then on: by their epoch, or by their number (rule Q4). A response without an
 // epoch has not come from the primary, and proves nothing.
-func (r *Request) handleUnlogged(now replica.Time, a replica.Response) {
+func (r *Request) handleUnlogged(now replica.Time, response replica.Response) {
 	if r.isWrite() && r.inDoubt != notInDoubt {
-		if a.Epoch < r.inDoubt {
+		if response.Epoch < r.inDoubt {
 			r.retryLater(now, NoResponse)
 			return
 		}
 		r.inDoubt = notInDoubt
 	}
-	r.finishWithResponse(a)
+	r.finishWithResponse(response)
 }
 
-func (r *Request) finishWithResponse(a replica.Response) {
-	r.finish(Decision{Step: Finish, Verdict: Responded, Response: a})
+func (r *Request) finishWithResponse(response replica.Response) {
+	r.finish(Decision{Step: Finish, Verdict: Responded, Response: response})
 }
 
 func (r *Request) markInDoubt() {

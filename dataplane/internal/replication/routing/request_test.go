@@ -183,7 +183,13 @@ func TestRequest(t *testing.T) {
 			responded(replica.Found, 5), finishesWith(replica.Found)}},
 		{"a write is not in doubt after a lost lease", put, []event{
 			sends("n1", 5), responded(replica.LeaseExpired, 5), atDeadline, finishes(Unavailable, LeaseLost)}},
-		{"a write that was never sent is unavailable", put, []event{sends("n1", 5), neverSent, waitsForMap(5 * ms), atDeadline, finishes(Unavailable, Unreachable)}},
+		{"a write that was never sent is unavailable", put, []event{
+			sends("n1", 5),
+			neverSent,
+			waitsForMap(5 * ms),
+			atDeadline,
+			finishes(Unavailable, Unreachable),
+		}},
 		{"a write that timed out at the primary is unavailable", put, []event{
 			sends("n1", 5), at(1001 * ms), responded(replica.TimedOut, 5), finishes(Unavailable, NotReady)}},
 		{"a write to a replica with a failed disk is unavailable", put, []event{

@@ -27,7 +27,7 @@ const (
 	partBegin partKind = iota + 1 // the metadata
 	partChunk
 	partEnd
-	partResume // the sender asks how many parts the receiver has
+	partResume // the sender asks how many parts have arrived
 	partAbort  // the sender has stopped, and does not wait for a reply
 )
 
@@ -40,8 +40,8 @@ const resumeTimeout = 10 * time.Second
 // hours, and the sender may serve other learners first.
 const idleTimeout = 6 * time.Hour
 
-// The first byte of a reply. After replyFailed comes an error text, after replyResumeAt the
-// number of parts.
+// The first byte of a reply is one of these codes. replyFailed is followed by an error text, and replyResumeAt by the
+// number of parts received.
 const (
 	replyOK       = 1
 	replyUnwanted = 2 // the learner cannot use the snapshot
@@ -58,11 +58,12 @@ var (
 	errFailed    = errors.New("the receiver rejected a part")
 	errMalformed = errors.New("malformed")
 	errUnknown   = errors.New("the receiver has no such transfer")
-	errEnded     = errors.New("the receiver ended the transfer: a newer one began, its connection did not come back, or the node is closing")
-	errTooMany   = errors.New("the node receives too many snapshots already")
-	errNoSpace   = errors.New("the snapshot does not fit on the disk")
-	errNoLink    = errors.New("no connection")
-	errClosing   = errors.New("the node is closing")
+	errEnded     = errors.New("the receiver ended the transfer: " +
+		"a newer one began, its connection did not come back, or the node is closing")
+	errTooMany = errors.New("the node receives too many snapshots already")
+	errNoSpace = errors.New("the snapshot does not fit on the disk")
+	errNoLink  = errors.New("no connection")
+	errClosing = errors.New("the node is closing")
 )
 
 // transferID identifies a transfer among the transfers of one incarnation of a sender.
@@ -146,13 +147,14 @@ func decodeReply(b []byte) error {
 	return fmt.Errorf("snapshot reply: %w", errMalformed)
 }
 
-// encodeResumeReply encodes the reply to a partResume with the number of parts that the receiver has.
+// encodeResumeReply encodes the reply to a partResume.
 func encodeResumeReply(received uint64) []byte {
 	return binary.LittleEndian.AppendUint64([]byte{replyResumeAt}, received)
 }
 
 func decodeResumeReply(b []byte) (received uint64, err error) {
-	if len(b) == 1+8 && b[0] == replyResumeAt {
+	const size = 1 + 8 // the code and a uint64
+	if len(b) == size && b[0] == replyResumeAt {
 		return binary.LittleEndian.Uint64(b[1:]), nil
 	}
 	if err := decodeReply(b); err != nil {
@@ -163,7 +165,7 @@ func decodeResumeReply(b []byte) (received uint64, err error) {
 
 // Counter counts the transfers of a node.
 type Counter interface {
-	// CountSnapshot counts a transfer that has ended or "resumed". The direction is "in" or "out".
+	// CountSnapshot counts a transfer that has ended, or whose outcome is "resumed". The direction is "in" or "out".
 	CountSnapshot(direction, outcome string)
 }
 
@@ -184,7 +186,7 @@ const (
 	chunkZstd  = 1
 )
 
-// maxChunk limits the size of a decompressed chunk, in bytes. The largest chunk has the lock of the largest
+// maxChunk limits the size of a decompressed chunk, in bytes. The largest chunk contains the lock of the largest
 // transaction.
 const maxChunk = 64 << 20
 
@@ -198,11 +200,17 @@ type Compressor struct {
 func NewCompressor() (*Compressor, error) {
 	// The encoder uses the fastest level, because the network or a disk should be the limit, not the
 	// CPU. With the default window, each sender would keep 8 MiB.
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(maxSenders), zstd.WithEncoderCRC(false),
-		zstd.WithWindowSize(largeChunk), zstd.WithLowerEncoderMem(true))
+	encoder, err := zstd.NewWriter(nil,
+		zstd.WithEncoderLevel(zstd.SpeedFastest),
+		zstd.WithEncoderConcurrency(maxSenders),
+		zstd.WithEncoderCRC(false),
+		zstd.WithWindowSize(largeChunk),
+		zstd.WithLowerEncoderMem(true),
+	)
 	if err != nil {
 		return nil, fmt.Errorf("snapshot compression: %w", err)
 	}
+
 	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(maxReceived), zstd.WithDecoderMaxMemory(maxChunk))
 	if err != nil {
 		return nil, fmt.Errorf("snapshot compression: %w", err)
@@ -224,7 +232,7 @@ func (c *Compressor) compress(b, chunk []byte) []byte {
 // largeChunk is the size above which a chunk is not copied needlessly, and its buffers are not kept.
 const largeChunk = 512 << 10
 
-// isLarge reports whether the result of compress may be that of a large chunk.
+// isLarge reports whether b, an output of compress, may contain a large chunk.
 func isLarge(b []byte) bool {
 	var h zstd.Header
 	isCompressed := len(b) > 0 && b[0] == chunkZstd && h.Decode(b[1:]) == nil
@@ -236,6 +244,7 @@ func (c *Compressor) decompress(b []byte) ([]byte, error) {
 	if len(b) == 0 {
 		return nil, fmt.Errorf("snapshot chunk: %w: it is empty", errMalformed)
 	}
+
 	switch b[0] {
 	case chunkPlain:
 		return b[1:], nil

@@ -15,14 +15,14 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// maxReceived is the most snapshots that a node receives at the same time.
+// maxReceived limits how many snapshots a node receives concurrently.
 const maxReceived = 32
 
 // maxWaitingParts is how many parts of one transfer may wait: one from a connection that broke, and
 // a resume from each connection after it.
 const maxWaitingParts = 4
 
-// ReceiverConfig has the parts of a node that a Receiver uses.
+// ReceiverConfig contains the parts of a node that a Receiver uses.
 type ReceiverConfig struct {
 	Partitions int // the number of partitions in the cluster
 	// Memory limits the open transfers, because each may hold a value of the largest size. Zero means maxReceived.
@@ -33,7 +33,7 @@ type ReceiverConfig struct {
 	Compressor  *Compressor
 }
 
-// maxOpen returns how many snapshots the node receives at the same time. Those of two senders always fit.
+// maxOpen returns how many snapshots the node receives concurrently. The limit always suffices for two sending nodes.
 func (c *ReceiverConfig) maxOpen() int {
 	if c.Memory == 0 {
 		return maxReceived
@@ -56,33 +56,32 @@ type Learners interface {
 
 // Destination is the storage that snapshots are written to.
 type Destination interface {
-	// SpaceForSnapshot returns the bytes that a partition's snapshot of that size may take; negative: none.
+	// SpaceForSnapshot returns the disk space available to a partition's snapshot of that size. It may be negative.
 	SpaceForSnapshot(id partition.ID, bytes int64) int64
 	// Receive creates the files of a new replica.
 	Receive(id partition.ID, lineage uint32, applied entry.Position) (*storage.Installer, error)
 }
 
 // Receiver receives the snapshots that primaries send to the learners on this node. Each transfer
-// has a goroutine of its own, which writes the parts to disk. Methods are safe for concurrent use.
+// runs in its own goroutine, which writes the parts to disk. Methods are safe for concurrent use.
 type Receiver struct {
 	ReceiverConfig
 	idleTimeout time.Duration
 	goroutines  sync.WaitGroup
-	largeTurn   chan struct{} // it admits one large chunk at a time, because writing one makes two more copies
+	largeTurn   chan struct{} // a semaphore for one large chunk at a time, because writing one makes two more copies
 
 	mu     sync.Mutex
 	closed bool
 	open   map[incomingKey]*incoming
-	// latest has a channel for each partition. The channel is closed when the partition's latest
-	// transfer has ended.
+	// latest maps each partition to a channel that is closed when the partition's latest transfer ends.
 	latest map[partition.ID]chan struct{}
-	// tooLarge has the latest snapshot of each partition, if it would not even fit without the other transfers.
+	// tooLarge records each partition's latest snapshot if it would not fit even without the other transfers.
 	tooLarge map[partition.ID]replica.SnapshotMeta
 }
 
 var _ peer.SnapshotReceiver = (*Receiver)(nil)
 
-// incomingKey identifies a transfer. The key has the sender's incarnation and not the connection,
+// incomingKey identifies a transfer. It contains the sender's incarnation rather than the connection,
 // because the connection may change.
 type incomingKey struct {
 	peer replica.Peer
@@ -92,8 +91,12 @@ type incomingKey struct {
 // NewReceiver returns a receiver without transfers.
 func NewReceiver(c ReceiverConfig) *Receiver {
 	return &Receiver{
-		ReceiverConfig: c, idleTimeout: idleTimeout, largeTurn: make(chan struct{}, 1),
-		open: map[incomingKey]*incoming{}, latest: map[partition.ID]chan struct{}{}, tooLarge: map[partition.ID]replica.SnapshotMeta{},
+		ReceiverConfig: c,
+		idleTimeout:    idleTimeout,
+		largeTurn:      make(chan struct{}, 1),
+		open:           map[incomingKey]*incoming{},
+		latest:         map[partition.ID]chan struct{}{},
+		tooLarge:       map[partition.ID]replica.SnapshotMeta{},
 	}
 }
 
@@ -105,6 +108,7 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 		return
 	}
 	p := incomingPart{kind: kind, reply: reply}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	key := incomingKey{peer: from.Peer, transferID: id}
@@ -114,11 +118,13 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 		}
 		return
 	}
+
 	in := r.find(key, from, kind, body)
 	if in == nil {
 		reply(encodeReply(errUnknown))
 		return
 	}
+
 	p.body = body
 	if len(request) <= transport.OwnedBodySize { // a shorter request is valid only during this call
 		p.body = bytes.Clone(body)
@@ -138,11 +144,13 @@ func (r *Receiver) find(key incomingKey, from *peer.Session, kind partKind, body
 	if in == nil {
 		return nil
 	}
+
 	if kind == partResume {
 		if meta, err := decodeMeta(key.transferID, body); err != nil || meta != in.meta {
 			return nil // parts of two snapshots must not be mixed
 		}
 	}
+
 	if (kind == partResume || kind == partAbort) && from.Number >= in.session.Number {
 		in.session = from
 	}
@@ -159,10 +167,12 @@ func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, first
 	case err != nil:
 		return err
 	case int(key.partition) >= r.Partitions:
-		return fmt.Errorf("%w: %v does not exist, the cluster has %d partitions", errMalformed, key.partition, r.Partitions)
+		return fmt.Errorf("%w: %v does not exist, the cluster has %d partitions",
+			errMalformed, key.partition, r.Partitions)
 	case r.closed:
 		return errClosing
 	}
+
 	if err := r.endEarlier(key, &meta); err != nil {
 		return err
 	}
@@ -181,6 +191,7 @@ func (r *Receiver) endEarlier(key incomingKey, meta *replica.SnapshotMeta) error
 			return errUnwanted
 		}
 	}
+
 	for other, in := range r.open {
 		if other.partition == key.partition {
 			r.end(other, in)
@@ -196,6 +207,7 @@ func (r *Receiver) start(key incomingKey, in *incoming) {
 	previous := r.latest[key.partition]
 	done := make(chan struct{})
 	r.latest[key.partition] = done
+
 	r.goroutines.Go(func() {
 		if previous != nil {
 			<-previous
@@ -245,6 +257,7 @@ func (r *Receiver) Progress(id partition.ID) (received, size int64) {
 func (r *Receiver) SessionClosed(session *peer.Session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for key, in := range r.open {
 		if in.session != session {
 			continue
@@ -310,8 +323,10 @@ func (r *Receiver) receive(in *incoming) error {
 			in.files.Abort()
 		}
 	}()
+
 	idle := time.NewTimer(r.idleTimeout)
 	defer idle.Stop()
+
 	for {
 		select {
 		case <-idle.C:
@@ -333,19 +348,11 @@ func (r *Receiver) receive(in *incoming) error {
 	}
 }
 
-func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
+// handlePart handles the next part of a transfer. The last one, partEnd, installs the snapshot.
+func (r *Receiver) handlePart(in *incoming, p incomingPart) error {
 	switch {
 	case p.kind == partBegin && in.files == nil:
-		if !r.Learners.WantsSnapshot(in.meta) {
-			return errUnwanted
-		}
-		if err := r.reserveSpace(in); err != nil {
-			return err
-		}
-		if in.files, err = r.Destination.Receive(in.meta.Partition, in.meta.Lineage, in.meta.Applied); err != nil {
-			return fmt.Errorf("receive: %w", err)
-		}
-		return nil
+		return r.createFiles(in)
 	case in.files == nil || p.kind == partBegin:
 		return fmt.Errorf("%w: part of kind %d is out of order", errMalformed, p.kind)
 	case p.kind == partChunk:
@@ -361,11 +368,29 @@ func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
 	return r.install(in)
 }
 
+// createFiles creates the files for a snapshot, if the learner wants it and it fits on the disk.
+func (r *Receiver) createFiles(in *incoming) error {
+	if !r.Learners.WantsSnapshot(in.meta) {
+		return errUnwanted
+	}
+	if err := r.reserveSpace(in); err != nil {
+		return err
+	}
+
+	files, err := r.Destination.Receive(in.meta.Partition, in.meta.Lineage, in.meta.Applied)
+	if err != nil {
+		return fmt.Errorf("receive: %w", err)
+	}
+	in.files = files
+	return nil
+}
+
 func (r *Receiver) write(in *incoming, body []byte) error {
 	if isLarge(body) {
 		r.largeTurn <- struct{}{}
 		defer func() { <-r.largeTurn }()
 	}
+
 	chunk, err := r.Compressor.decompress(body)
 	if err != nil {
 		return err
@@ -382,6 +407,7 @@ func (r *Receiver) install(in *incoming) error {
 	if !r.Learners.StartSnapshotInstall(in.meta) {
 		return errUnwanted
 	}
+
 	state, err := in.files.Commit()
 	in.files = nil
 	if err != nil {

@@ -234,7 +234,9 @@ func TestSnapshotMustFit(t *testing.T) {
 		id := partition.ID(i)
 		meta := replica.SnapshotMeta{Epoch: 3, Applied: entry.Position{Sequence: 9, Epoch: 1}, EstimatedBytes: step.bytes}
 		replies := make(chan error, 1)
-		r.Request(&peer.Session{}, appendMeta(appendPart(nil, partBegin, transferID{partition: id, number: 1}), &meta), func(reply []byte) { replies <- decodeReply(reply) })
+		r.Request(&peer.Session{}, appendMeta(appendPart(nil, partBegin, transferID{partition: id, number: 1}), &meta), func(reply []byte) {
+			replies <- decodeReply(reply)
+		})
 		if err := <-replies; (err == nil) != step.isAccepted || r.LacksSpace(id, 3) != step.lacksSpace {
 			t.Errorf("snapshot %d: got %v, lacks space: %t; want %+v", i, err, r.LacksSpace(id, 3), step)
 		}

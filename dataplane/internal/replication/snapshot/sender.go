@@ -23,7 +23,7 @@ import (
 const (
 	// maxSenders is how many snapshots a node sends at the same time. Other requests wait.
 	maxSenders = 2
-	// maxResumed is how many more snapshots a node may send after a reconnect. So a resumed transfer does
+	// maxResumed is how many more snapshots a node may send after a reconnect, so that a resumed transfer does
 	// not wait for transfers that began in the meantime.
 	maxResumed = 2
 	// partTimeout is how long the reply to a part may take. The receiver writes and syncs the whole
@@ -39,7 +39,7 @@ const (
 	maxStops = 20
 )
 
-// SenderConfig has the parts of a node that a Sender uses.
+// SenderConfig contains the parts of a node that a Sender uses.
 type SenderConfig struct {
 	Primaries  Primaries
 	Source     Source
@@ -69,7 +69,7 @@ type Source interface {
 
 // Links are the connections to other nodes.
 type Links interface {
-	// Get returns nil if the map does not have the node.
+	// Get returns nil if the node is not in the map.
 	Get(node partition.NodeID, c peer.Class) transport.Link
 }
 
@@ -117,7 +117,7 @@ func (s *Sender) startWorker() {
 	}
 }
 
-// work sends snapshots until none waits.
+// work sends snapshots until the queue is empty.
 func (s *Sender) work() {
 	for {
 		s.mu.Lock()
@@ -145,6 +145,7 @@ func (s *Sender) sendParts(t *transfer) error {
 	if link == nil {
 		return errNoLink
 	}
+
 	if t.snapshot == nil {
 		if !s.Primaries.StartSnapshotSend(t.request) {
 			return errUnwanted
@@ -153,19 +154,21 @@ func (s *Sender) sendParts(t *transfer) error {
 			return err
 		}
 	}
+
 	for {
 		if !t.delivered {
 			reply, err := s.call(link, t.part)
-			if err == nil {
-				err = decodeReply(reply)
-			}
 			if err != nil {
+				return err
+			}
+			if err := decodeReply(reply); err != nil {
 				return err
 			}
 		}
 		if t.isLast {
 			return nil
 		}
+
 		if t.parts%partsPerCheck == 0 && !s.Primaries.IsSnapshotSendActive(t.request) {
 			return errUnwanted
 		}
@@ -192,6 +195,7 @@ func (s *Sender) resume(t *transfer) {
 		s.finish(t, err)
 		return
 	}
+
 	s.Counter.CountSnapshot("out", "resumed")
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,10 +208,15 @@ func (s *Sender) resume(t *transfer) {
 }
 
 func newResumeBackOff() backoff.BackOff {
-	return &backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 1.5, MaxInterval: time.Second}
+	return &backoff.ExponentialBackOff{
+		InitialInterval:     50 * time.Millisecond,
+		RandomizationFactor: 0.5,
+		Multiplier:          1.5,
+		MaxInterval:         time.Second,
+	}
 }
 
-// queryReceived asks the receiver how many parts of a transfer it has.
+// queryReceived asks the receiver how many parts of a transfer have arrived.
 func (s *Sender) queryReceived(t *transfer) (uint64, error) {
 	link := s.Links.Get(t.request.To, peer.Bulk)
 	if link == nil {
@@ -230,14 +239,16 @@ func (s *Sender) call(link transport.Link, body []byte) ([]byte, error) {
 	done := func(reply []byte, err error) {
 		replied <- result{bytes.Clone(reply), err} // reply is valid only during this call
 	}
+
 	if len(body) > largeChunk {
 		link.CallShared(nil, []transport.Shared{{Bytes: body}}, partTimeout, done)
 	} else {
 		link.Call(body, partTimeout, done)
 	}
+
 	select {
-	case a := <-replied:
-		return a.reply, a.err
+	case r := <-replied:
+		return r.reply, r.err
 	case <-s.ctx.Done():
 		return nil, fmt.Errorf("%w: %w", errClosing, s.ctx.Err())
 	}
@@ -249,6 +260,7 @@ func (s *Sender) finish(t *transfer, err error) {
 	if link := s.Links.Get(t.request.To, peer.Bulk); err != nil && t.parts > 0 && link != nil {
 		link.Call(appendPart(nil, partAbort, t.id()), partTimeout, func([]byte, error) {})
 	}
+
 	if err != nil {
 		err = fmt.Errorf("snapshot of %v: %w", t.request.Partition, err)
 	}
@@ -280,7 +292,7 @@ type transfer struct {
 	part      []byte // the latest part
 	parts     uint64 // the number of encoded parts, the latest included
 	isLast    bool   // the latest part is partEnd
-	delivered bool   // the receiver has the latest part, although its reply was lost
+	delivered bool   // the latest part arrived, although its reply was lost
 
 	// These fields count the failures since the latest part was encoded.
 	breaks int // the connection broke
@@ -296,9 +308,14 @@ func (t *transfer) open(source Source) (err error) {
 	if t.snapshot, err = source.Snapshot(t.request.Partition); err != nil {
 		return err
 	}
+
 	t.meta = replica.SnapshotMeta{
-		Partition: t.request.Partition, Epoch: t.request.Epoch, ID: t.request.ID,
-		Lineage: t.snapshot.Lineage, Applied: t.snapshot.Applied, EstimatedBytes: t.snapshot.EstimatedBytes,
+		Partition:      t.request.Partition,
+		Epoch:          t.request.Epoch,
+		ID:             t.request.ID,
+		Lineage:        t.snapshot.Lineage,
+		Applied:        t.snapshot.Applied,
+		EstimatedBytes: t.snapshot.EstimatedBytes,
 	}
 	t.part = t.metaPart(partBegin)
 	t.parts = 1
@@ -316,6 +333,7 @@ func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) 
 	if cap(t.part) > largeChunk {
 		t.part = nil // a connection may still share the buffer
 	}
+
 	chunk, err := t.snapshot.Next()
 	switch {
 	case errors.Is(err, io.EOF):
@@ -329,6 +347,7 @@ func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) 
 		}
 		t.part = c.compress(appendPart(t.part[:0], partChunk, t.id()), chunk)
 	}
+
 	t.parts++
 	t.breaks = 0
 	t.stops = 0
@@ -342,17 +361,20 @@ func (t *transfer) countStop(err error) (mayResume bool) {
 		t.breaks++
 	}
 	t.stops++
-	return t.parts > 1 && t.breaks <= maxBreaks && t.stops <= maxStops && (isConnectionError(err) || errors.Is(err, errUnknown))
+
+	isTransient := isConnectionError(err) || errors.Is(err, errUnknown)
+	hasTriesLeft := t.breaks <= maxBreaks && t.stops <= maxStops
+	return t.parts > 1 && hasTriesLeft && isTransient
 }
 
-// isConnectionError reports whether a part failed only because of the connection, which is down or has
-// too many waiting bytes.
+// isConnectionError reports whether a part failed only because the connection is down or congested.
 func isConnectionError(err error) bool {
-	return errors.Is(err, errNoLink) || errors.Is(err, transport.ErrDown) || errors.Is(err, transport.ErrBroken) || errors.Is(err, transport.ErrBacklog)
+	isDown := errors.Is(err, errNoLink) || errors.Is(err, transport.ErrDown) || errors.Is(err, transport.ErrBroken)
+	return isDown || errors.Is(err, transport.ErrBacklog)
 }
 
-// resumeAt prepares the transfer for a receiver that has the given number of parts. The receiver has
-// all parts if only a reply was lost, and otherwise all but the latest.
+// resumeAt prepares the transfer to continue after the given number of received parts. That number covers all parts if
+// only a reply was lost, and otherwise all but the latest.
 func (t *transfer) resumeAt(received uint64) error {
 	switch received {
 	case t.parts:
@@ -365,7 +387,7 @@ func (t *transfer) resumeAt(received uint64) error {
 	return nil
 }
 
-// isComplete reports whether the receiver has the last part.
+// isComplete reports whether the last part was delivered.
 func (t *transfer) isComplete() bool { return t.isLast && t.delivered }
 
 // close closes the snapshot. It may be called more than once.

@@ -2,17 +2,19 @@ package snapshot
 
 import "github.com/holdfast-io/holdfast/partition"
 
-// reserveSpace rejects a snapshot that would fill the disk, together with the rest of the accepted ones. The
-// learner's old file frees nothing until the snapshot is complete. A snapshot may take the headroom, because a
-// replica that the node has already must be able to catch up.
+// reserveSpace rejects a snapshot that would fill the disk, counting what the other accepted snapshots have yet to
+// write. The learner's old file frees nothing until the snapshot is complete. A snapshot may use the headroom, because
+// a replica that is already placed on this node must be able to catch up.
 func (r *Receiver) reserveSpace(in *incoming) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	space := r.Destination.SpaceForSnapshot(in.meta.Partition, in.meta.EstimatedBytes)
 	delete(r.tooLarge, in.meta.Partition)
 	if in.meta.EstimatedBytes > space {
 		r.tooLarge[in.meta.Partition] = in.meta
 	}
+
 	for _, other := range r.open {
 		if other.hasSpace {
 			space -= max(0, other.meta.EstimatedBytes-other.bytes.Load())
@@ -21,6 +23,7 @@ func (r *Receiver) reserveSpace(in *incoming) error {
 	if in.meta.EstimatedBytes > space {
 		return errNoSpace
 	}
+
 	in.hasSpace = true
 	return nil
 }
@@ -29,6 +32,10 @@ func (r *Receiver) reserveSpace(in *incoming) error {
 func (r *Receiver) LacksSpace(id partition.ID, epoch partition.Epoch) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	meta, isRejected := r.tooLarge[id]
-	return isRejected && meta.Epoch == epoch && meta.EstimatedBytes > r.Destination.SpaceForSnapshot(id, meta.EstimatedBytes)
+	if !isRejected || meta.Epoch != epoch {
+		return false
+	}
+	return meta.EstimatedBytes > r.Destination.SpaceForSnapshot(id, meta.EstimatedBytes)
 }

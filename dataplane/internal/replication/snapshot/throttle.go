@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// burst limits what the node sends at once: the bytes of this much time at the current rate.
+	// burst limits what the node sends at once, expressed as a duration at the current rate.
 	// The node sends a burst after a pause, or for entries, which go before snapshots. A burst delays
 	// all other requests on a busy machine: 3 MiB delayed them by 40 ms on two CPUs.
 	burst = 50 * time.Millisecond
-	// maxPiece is the largest number of bytes for which a snapshot waits at once. A new rate applies
+	// maxPiece is the largest number of bytes that a snapshot reserves at once. A new rate applies
 	// from the next piece on.
 	maxPiece = 64 << 10
 )
@@ -23,7 +23,7 @@ const (
 // noLimit is the rate of a throttle that limits nothing.
 const noLimit = 0
 
-// pieceBytes returns for how many bytes a snapshot waits at once. The limiter reserves these bytes.
+// pieceBytes returns how many bytes a snapshot reserves from the limiter at once.
 // All snapshots together must reserve at most half a burst, so that entries always get their share.
 func pieceBytes(rate int64) int {
 	if rate <= noLimit {
@@ -55,6 +55,7 @@ func (t *Throttle) SetRate(bytes int64) {
 	if t.rate.Swap(bytes) == bytes {
 		return
 	}
+
 	limit := rate.Inf
 	if bytes > noLimit {
 		limit = rate.Limit(bytes)
@@ -83,6 +84,7 @@ func (t *Throttle) TakeEntries(bytes int) int {
 	if limit <= noLimit {
 		return replica.Unlimited
 	}
+
 	now := time.Now()
 	n := min(bytes, int(t.limiter.TokensAt(now))+burstBytes(limit), t.limiter.Burst())
 	if n <= 0 || !t.limiter.ReserveN(now, n).OK() {

@@ -17,9 +17,9 @@ import (
 //   - It reports success, and removes the commit record, only when every Finish has committed. Otherwise a list could
 //     lack an acknowledged write, and recovery could abort a lock of a committed transaction (X8).
 
-// awaitPartitions calls next when all partitions accept writes, so that a known outage or a cut link locks no keys
-// elsewhere. A Forget of an unknown ID waits like a write, and changes nothing. The try gets its ID afterwards, so that a
-// late duplicate of that Forget cannot remove the try's commit record.
+// awaitPartitions calls next once all partitions accept writes, so that a known outage or a cut link locks no keys
+// elsewhere. It probes with a Forget of an unknown ID, which waits like a write but changes nothing. The try's ID is
+// assigned afterwards, so that a late duplicate of that Forget cannot remove the try's commit record.
 func (d *Driver) awaitPartitions(next func()) {
 	var awaited []partition.ID
 	for _, m := range d.members {
@@ -28,6 +28,7 @@ func (d *Driver) awaitPartitions(next func()) {
 			d.send(replica.Forget, m.id, transaction.Part{})
 		}
 	}
+
 	d.then(func(verdicts []routing.Decision) {
 		for i := range verdicts {
 			if outcomeOf(&verdicts[i]) != replica.Done {
@@ -53,8 +54,8 @@ func (d *Driver) beginFirstTry() {
 	}
 }
 
-// beginLaterTry takes a turn again if the transaction is wide. In the order of partitions, it would need a commit for
-// each of them, one after the other (X14).
+// beginLaterTry retries after an abort, locking in the order of partitions. A wide transaction takes a turn instead,
+// because locking in order would cost it one sequential commit per partition (X14).
 func (d *Driver) beginLaterTry() {
 	switch {
 	case !d.isWide():
@@ -85,13 +86,14 @@ func (d *Driver) configuration(id partition.ID) *partition.Configuration {
 	return &m.Partitions[id]
 }
 
-// prepare locks the keys of the remaining participants. Prepares that are sent at once never wait for a lock. Only
+// prepare locks the keys of the remaining participants. Prepares that are sent in parallel never wait for a lock. Only
 // Prepares in the order of partitions do, so they cannot wait for each other in a cycle (X10).
 func (d *Driver) prepare(remaining []member) {
 	if len(remaining) == 0 {
 		d.decide()
 		return
 	}
+
 	asked := remaining
 	if d.isOrdered {
 		asked = remaining[:1]
@@ -100,6 +102,7 @@ func (d *Driver) prepare(remaining []member) {
 		m.part.MayWait = d.isOrdered
 		d.send(replica.Prepare, m.id, *m.part)
 	}
+
 	d.then(func(verdicts []routing.Decision) {
 		if d.takeVotes(asked, verdicts) {
 			d.prepare(remaining[len(asked):])
@@ -109,9 +112,9 @@ func (d *Driver) prepare(remaining []member) {
 	})
 }
 
-// takeVotes reports whether all Prepares have locked their keys. If a participant has the result of the
-// Idempotency-Key, it is the next try's home: that try returns the result when the first request has no locks left (X8).
-// A conflict leads to another try too. Any other failure is the result.
+// takeVotes reports whether all Prepares have locked their keys. A conflict leads to another try. So does a participant
+// that already stores the result of the Idempotency-Key: it becomes the home of the next try, which returns that result
+// once the first request's locks are gone (X8). Any other failure becomes the transaction's result.
 func (d *Driver) takeVotes(asked []member, verdicts []routing.Decision) bool {
 	haveAllVoted := true
 	for i := range asked {
@@ -121,6 +124,7 @@ func (d *Driver) takeVotes(asked []member, verdicts []routing.Decision) bool {
 			m.mayHaveTurn = false
 			continue
 		}
+
 		haveAllVoted = false
 		switch outcomeOf(&verdicts[i]) {
 		case replica.Aborted:
@@ -143,8 +147,8 @@ func (d *Driver) decide() {
 	d.then(func(verdicts []routing.Decision) { d.takeDecision(verdicts[0]) })
 }
 
-// takeDecision commits or aborts. Routing's verdicts are proofs (Q4): all but a commit and an unknown outcome say that
-// no attempt at the Decide was logged, or ever will be. An unknown outcome leaves the locks to recovery.
+// takeDecision commits or aborts. Any verdict other than a commit or an unknown outcome proves that no attempt at the
+// Decide was logged, or ever will be (Q4). An unknown outcome leaves the locks to recovery.
 func (d *Driver) takeDecision(verdict routing.Decision) {
 	switch outcome := outcomeOf(&verdict); {
 	case outcome == replica.Done:
@@ -154,7 +158,7 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 		d.conclude(d.step.Home, verdict)
 		return
 	case outcome == replica.Aborted && verdict.Response.Epoch == d.step.HomeEpoch:
-		d.step.Timeout *= 2
+		d.step.Timeout *= 2            // recovery aborted this try, so the next one asks for more time (X9)
 		d.nextHome = d.lastPartition() // a try with a hot home could be preempted again and again (X12)
 		d.hasHotHome = false
 	case outcome == replica.Aborted:
@@ -170,7 +174,8 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 	d.abort()
 }
 
-// abort removes the try's locks, and its turn. Another try follows unless there is a result. Recovery removes what remains.
+// abort removes the try's locks and its turn, and leaves any that it cannot remove to recovery. Another try follows
+// unless there is a result.
 func (d *Driver) abort() {
 	for i := range d.members {
 		if m := &d.members[i]; m.mayHaveLock {
@@ -179,6 +184,7 @@ func (d *Driver) abort() {
 		}
 	}
 	d.cancelTurn(d.members)
+
 	d.then(func([]routing.Decision) {
 		if d.result != nil {
 			return
@@ -195,16 +201,19 @@ func (d *Driver) commit(decided routing.Decision) {
 		d.conclude(d.step.Home, withoutResponse(routing.OutcomeUnknown, decided))
 		return
 	}
+
 	d.finish(result.Branch())
 	d.then(func(verdicts []routing.Decision) {
 		for i, m := range d.participants() {
-			a := &verdicts[i].Response
-			mayBeLost := a.Result.Sequence == 0 && a.Lineage != m.version.Lineage // an unsafe recovery can lose a lock
+			// An unsafe recovery can lose a lock. The Finish then logs nothing, and reports a new lineage.
+			finished := &verdicts[i].Response
+			mayBeLost := finished.Result.Sequence == 0 && finished.Lineage != m.version.Lineage
 			if outcomeOf(&verdicts[i]) != replica.Done || mayBeLost {
 				d.conclude(m.id, withoutResponse(routing.OutcomeUnknown, verdicts[i]))
 			}
-			decided.Response.Replicas = min(decided.Response.Replicas, a.Replicas)
+			decided.Response.Replicas = min(decided.Response.Replicas, finished.Replicas)
 		}
+
 		d.conclude(d.step.Home, decided)
 		d.forget(verdicts)
 	})

@@ -2,7 +2,7 @@
 // Obermarck, 1986), in which one of the transaction's partitions decides. A Driver says which operations to send
 // next. The node's request layer and the simulator route them.
 //
-// The package is pure: it has no goroutines, no clock and no I/O. DESIGN.md has the rules X1 to X14.
+// The package is pure: it uses no goroutines, no clock and no I/O. DESIGN.md explains the rules X1 to X14.
 package twophase
 
 import (
@@ -18,21 +18,22 @@ import (
 )
 
 // A driver holds nothing that the outcome depends on: the locks and the commit record are in the partitions' logs, and
-// each of them has the step that recovery needs. So a driver may stop or pause after any operation (X2, X9).
+// each of them contains the step that recovery needs. A driver may thus stop or pause after any operation (X2, X9).
 //
 // The first result is final. A later failure, for example of an abort, does not change what the client learns. The
-// rounds after the result have deadlines of their own. With the request's deadline, a transaction that has timed out
+// rounds after the result use their own deadlines. With the request's deadline, a transaction that has timed out
 // could not remove its locks, and its keys would wait for recovery.
 
 const (
 	// LockTimeout is the age at which a lock is recovered. It doubles after each try that recovery has aborted, so
 	// that a slow transaction can commit (X9).
 	LockTimeout = time.Second
-	// partitionsPerTimeout is how many partitions a driver can lock within LockTimeout. More get a multiple of it.
+	// partitionsPerTimeout is how many partitions a driver can lock within LockTimeout. Wider transactions ask for a
+	// multiple of that timeout.
 	partitionsPerTimeout = 512
 	// maxUnmeasured is how many partitions may return values before the driver knows their sizes.
 	maxUnmeasured = 128
-	// minUnmeasuredShare is how many bytes of values each of them may return, however many they are.
+	// minUnmeasuredShare is how many bytes of values each of those partitions may return, regardless of their number.
 	minUnmeasuredShare = 4 << 10
 	// cleanupTimeout is the time for a round that no client waits for. Recovery repeats a round that has failed.
 	cleanupTimeout = 2 * replica.RecoveryInterval
@@ -40,19 +41,19 @@ const (
 	noValues = 1
 )
 
-// Node is what a driver needs of the node that runs it.
+// Node is the driver's view of the node that runs it.
 type Node interface {
 	// Self returns the node's ID.
 	Self() partition.NodeID
 	// Now returns the node's clock.
 	Now() replica.Time
-	// Map returns the node's newest map; nil if the node is fenced.
+	// Map returns the node's newest map, or nil if the node is fenced.
 	Map() *partition.Map
-	// Reaches reports whether a node is this one, or has a connection from it.
+	// Reaches reports whether this node is the given node, or is connected to it.
 	Reaches(partition.NodeID) bool
 	// NewTransactionID returns a request ID that is not open, and is never used again.
 	NewTransactionID() entry.TransactionID
-	// HotKey returns a key of the transaction that many other transactions have too, or nil. Any key is safe.
+	// HotKey returns a key that the transaction shares with many others, or nil. Any of its keys is a safe answer.
 	HotKey(*transaction.Transaction) []byte
 	// IsWide reports whether a transaction with this many partitions takes a turn for its next try. Any answer is safe.
 	IsWide(partitions int) bool
@@ -75,11 +76,11 @@ type Driver struct {
 	step       entry.Step // the current try
 	tries      int
 	isOrdered  bool         // the try prepares one participant after the other, so it may wait for locks (X10)
-	hasHotHome bool         // the try has the partition of a hot key as its home (X12)
+	hasHotHome bool         // the try's home is the partition of a hot key (X12)
 	nextHome   partition.ID // the home of the next try
 
 	round  []replica.Operation
-	next   func([]routing.Decision) // this function takes the verdicts of round
+	next   func([]routing.Decision) // the continuation, which receives the verdicts of round
 	result *Result
 }
 
@@ -97,10 +98,10 @@ type member struct {
 
 // Result is what the client of a transaction learns.
 type Result struct {
-	// Decision has the verdict and the response, as for a transaction in one partition. But the response's sequence
-	// and lineage are only the home's.
+	// Decision contains the verdict and the response, as for a transaction in one partition. However, the response's
+	// sequence and lineage describe only the home.
 	Decision routing.Decision
-	// Partition has caused the failure, or is the home.
+	// Partition is the partition that caused the failure, or else the home.
 	Partition partition.ID
 	// Tries counts the tries that took locks. It is zero if a read needed none.
 	Tries int
@@ -115,10 +116,12 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 		parts[id].MaxValueSize = d.unmeasuredShare(len(parts))
 		d.members = append(d.members, member{id: id, part: parts[id]})
 	}
+
 	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout * time.Duration(1+len(d.members)/partitionsPerTimeout)}
 	d.isOrdered = len(d.participants()) == 1
 	d.preferHotHome(partitions)
 	d.nextHome = d.step.Home
+
 	switch {
 	case request.Turn.Step == replica.TakeTurn:
 		d.awaitPartitions(d.takeClientsTurn)
@@ -131,15 +134,17 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	return d
 }
 
-// unmeasuredShare returns the MaxValueSize of each part while the sizes of the values are unknown. The node has memory
-// for the request's MaxValueSize only once, and not once for each partition.
+// unmeasuredShare returns the MaxValueSize of each part while the sizes of the values are unknown. The node reserves
+// the request's MaxValueSize once in total, not once per partition.
 func (d *Driver) unmeasuredShare(parts int) int {
 	whole := d.request.MaxValueSize
 	return min(whole, max(minUnmeasuredShare, 2*whole/parts))
 }
 
+// askPrimaries starts the transaction. If its values could exceed the node's reservation, it measures them first.
 func (d *Driver) askPrimaries() {
-	hasManyValues := len(d.members) > maxUnmeasured && d.request.MaxValueSize > 0 && d.request.Transaction.ReturnsValues()
+	isLimited := d.request.MaxValueSize > 0
+	hasManyValues := len(d.members) > maxUnmeasured && isLimited && d.request.Transaction.ReturnsValues()
 	if d.request.MaxValueSize > replica.LargeValue || hasManyValues {
 		d.measure()
 	} else {
@@ -164,8 +169,8 @@ func (d *Driver) Advance(verdicts []routing.Decision) {
 	d.next(verdicts)
 }
 
-// Result returns the result; nil until the client may learn it. A driver from Begin has one before it ends. The
-// rounds after the result use only the keys of the request.
+// Result returns the result, or nil until the client may learn it. A driver from Begin always produces one before it
+// ends. The rounds after the result use only the keys of the request.
 func (d *Driver) Result() *Result { return d.result }
 
 func (d *Driver) home() *member { return &d.members[len(d.members)-1] }
@@ -175,18 +180,26 @@ func (d *Driver) participants() []member { return d.members[:len(d.members)-1] }
 // send adds an operation to the round.
 func (d *Driver) send(action replica.Action, to partition.ID, part transaction.Part) {
 	part.Step = d.step
-	op := replica.Operation{Action: action, Partition: to, Part: &part, Transaction: &part.Transaction, Deadline: d.deadline()}
+	op := replica.Operation{
+		Action:      action,
+		Partition:   to,
+		Part:        &part,
+		Transaction: &part.Transaction,
+		Deadline:    d.deadline(),
+	}
+
 	if !action.EndsTransaction() {
 		op.Turn = d.request.Turn
 	}
-	if action == replica.Prepare || action == replica.Decide { // any partition may have been the home of an earlier request
-		op.Idempotency = d.request.Idempotency
+	if action == replica.Prepare || action == replica.Decide {
+		op.Idempotency = d.request.Idempotency // any partition may have been the home of an earlier request
 	}
 	if action == replica.Decide {
 		for _, m := range d.participants() {
 			part.Step.Participants = append(part.Step.Participants, m.id)
 		}
 	}
+
 	d.round = append(d.round, op)
 }
 
@@ -198,7 +211,7 @@ func (d *Driver) deadline() replica.Time {
 	return d.request.Deadline
 }
 
-// then names the function that takes the round's verdicts. It calls the function at once if the round is empty.
+// then sets the function that receives the round's verdicts. If the round is empty, it calls the function immediately.
 func (d *Driver) then(next func([]routing.Decision)) {
 	d.next = next
 	if len(d.round) == 0 {
@@ -230,16 +243,23 @@ func (d *Driver) fail(id partition.ID, verdict routing.Decision) {
 func (d *Driver) concludeWithVotes(home routing.Decision) {
 	votes := mergeVotes(d.members)
 	result, _ := votes.Result()
-	a := &home.Response
-	*a = replica.Response{Outcome: replica.Decided, Partition: a.Partition, Epoch: a.Epoch, Lineage: a.Lineage}
-	if result.Rejection == transaction.NotRejected {
-		a.OmittedSize = votes.OmittedSize()
+	response := &home.Response
+	*response = replica.Response{
+		Outcome:   replica.Decided,
+		Partition: response.Partition,
+		Epoch:     response.Epoch,
+		Lineage:   response.Lineage,
 	}
-	if a.OmittedSize == 0 {
-		a.Value = result.Encode()
-	} else if a.OmittedSize > minUnmeasuredShare && len(d.members) > 2 {
+	if result.Rejection == transaction.NotRejected {
+		response.OmittedSize = votes.OmittedSize()
+	}
+
+	switch {
+	case response.OmittedSize == 0:
+		response.Value = result.Encode()
+	case response.OmittedSize > minUnmeasuredShare && len(d.members) > 2:
 		// The retry must measure the parts, because one of them may need more than its unmeasuredShare.
-		a.OmittedSize = max(a.OmittedSize, replica.LargeValue+1)
+		response.OmittedSize = max(response.OmittedSize, replica.LargeValue+1)
 	}
 	d.conclude(d.step.Home, home)
 }
@@ -252,22 +272,26 @@ func mergeVotes(members []member) *transaction.Vote {
 	return transaction.Merge(votes...)
 }
 
-// takeVote stores the vote of a verdict, and reports whether the verdict has one.
+// takeVote stores the vote in a verdict, and reports whether there was a valid one.
 func (m *member) takeVote(verdict *routing.Decision) bool {
 	if outcomeOf(verdict) != replica.Voted {
 		return false
 	}
 	vote, err := transaction.DecodeVote(verdict.Response.Value)
+	if err != nil {
+		return false
+	}
+
 	m.vote = vote
 	m.version = versionOf(verdict)
-	return err == nil
+	return true
 }
 
 func versionOf(verdict *routing.Decision) entry.ETag {
 	return entry.ETag{Lineage: verdict.Response.Lineage, Sequence: verdict.Response.Result.Sequence}
 }
 
-// outcomeOf returns the outcome of a verdict's response; zero if there is no response.
+// outcomeOf returns the outcome of a verdict's response, or zero if there is no response.
 func outcomeOf(verdict *routing.Decision) replica.Outcome {
 	if verdict.Verdict != routing.Responded {
 		return 0

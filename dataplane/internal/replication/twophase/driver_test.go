@@ -311,7 +311,8 @@ func TestRoundsOfWideTransaction(t *testing.T) {
 		"free":     "try 0 1 2: decided decided decided; " + prepared + "decide 2: done; commit 0 1",
 		"conflict": "try 0 1 2: aborted decided decided; take 0 cancel 1 2: decided decided decided; try 1 2: decided aborted; take 2: decided; prepare 0 1",
 		"timeout":  "try 0 1 2: decided 503 503; take 1 cancel 2: 503 503; = 503; cancel 0 1 2: decided decided decided; end",
-		"lost":     "try 0 1 2: decided decided decided; prepare 0 1: voted aborted; abort 0 cancel 1 2: done decided decided; try 0 1 2: decided decided decided; prepare 0 1",
+		"lost": "try 0 1 2: decided decided decided; prepare 0 1: voted aborted; " +
+			"abort 0 cancel 1 2: done decided decided; try 0 1 2: decided decided decided; prepare 0 1",
 	} {
 		t.Run(name, func(t *testing.T) { play(t, begin(n, transaction.Put), script) })
 	}

@@ -12,11 +12,11 @@ import (
 //
 // A home holds no lock, so transactions that share a key of their home do not wait for each other. Any partition may be
 // the home without harm to atomicity. But a hot home may come before a participant, and its Decide could then wait in a
-// cycle. So a home is hot only if the primaries preempt such locks (X12).
+// cycle. The driver therefore chooses a hot home only if the primaries preempt such locks (X12).
 
 // preferHotHome makes the partition of a hot key the home, if the transaction has one.
 func (d *Driver) preferHotHome(partitions int) {
-	if d.request.Transaction.IsReadOnly() || !d.hasClusterVersion3() { // earlier primaries preempt no lock
+	if d.request.Transaction.IsReadOnly() || !d.hasClusterVersion3() { // older primaries do not preempt locks
 		return
 	}
 	if hot := d.node.HotKey(d.request.Transaction); hot != nil {
@@ -33,15 +33,17 @@ func (d *Driver) hasClusterVersion3() bool {
 // lastPartition returns the home that is last in the order of locks.
 func (d *Driver) lastPartition() partition.ID { return slices.MaxFunc(d.members, byPartition).id }
 
-// setHome names the home of the next try.
+// setHome makes a partition the home of the next try, by moving it to the end of the members.
 func (d *Driver) setHome(id partition.ID) {
 	if id == d.home().id {
 		return
 	}
+
 	slices.SortFunc(d.members, byPartition)
 	at := slices.IndexFunc(d.members, func(m member) bool { return m.id == id })
 	home := d.members[at]
 	d.members = append(slices.Delete(d.members, at, at+1), home)
+
 	d.step.Home = id
 	d.step.HomeEpoch = 0
 }

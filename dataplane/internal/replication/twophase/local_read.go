@@ -10,12 +10,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A local read returns only values that were all the newest at one moment. With one read of each key, it could see half
-// of another transaction. So it reads each key twice. A key never gets an old ETag again, so equal ETags show that no
-// value has changed between the rounds (X13).
+// A local read returns only values that were all current at one moment. It reads each key twice, because with a single
+// read it could see half of another transaction. Since ETags are never reused, equal ETags show that no value changed
+// between the rounds (X13).
 //
-// An absent key has no ETag, and may have had a value in between. So only one key may be absent: a read between the
-// rounds finds it so, and that read is the transaction's moment. In any other case the driver asks the primaries.
+// An absent key has no ETag, and may have existed in between. At most one key may therefore be absent. It is read again
+// between the two rounds, and that read is the transaction's linearization point. In any other case, the driver asks
+// the primaries.
 
 // localRead serves a transaction of gets with linearizable reads of single keys, which need no round trip at an in-sync
 // replica.
@@ -25,8 +26,8 @@ type localRead struct {
 	first      []routing.Decision // the first read of each get
 }
 
-// mayReadLocally reports whether the transaction has only gets, and this node has all their replicas. A read in a turn
-// must also see the writes that are not committed yet.
+// mayReadLocally reports whether the transaction consists only of gets, and this node is in sync for all of them. A
+// read within a turn is excluded, because it must also see uncommitted writes.
 func (d *Driver) mayReadLocally() bool {
 	t := d.request.Transaction
 	hasOnlyGets := t.IsReadOnly() && len(t.Checks) == 0 && len(t.Else) == 0
@@ -41,6 +42,7 @@ func (r *localRead) begin() {
 	for i := range gets {
 		r.get(i, max(noValues, size/len(gets)))
 	}
+
 	r.then(func(verdicts []routing.Decision) {
 		r.first = slices.Clone(verdicts)
 		var absent, present []int
@@ -52,6 +54,7 @@ func (r *localRead) begin() {
 				present = append(present, i)
 			}
 		}
+
 		if len(absent) > 1 || len(absent)+len(present) < len(gets) {
 			r.askPrimaries()
 			return
@@ -60,11 +63,12 @@ func (r *localRead) begin() {
 	})
 }
 
-// readAgain continues with next if the keys of some gets have not changed.
+// readAgain repeats the given gets, and continues with next if their keys are unchanged.
 func (r *localRead) readAgain(gets []int, next func()) {
 	for _, i := range gets {
 		r.get(i, noValues)
 	}
+
 	r.then(func(verdicts []routing.Decision) {
 		for n, i := range gets {
 			if outcomeOf(&verdicts[n]) != outcomeOf(&r.first[i]) || versionOf(&verdicts[n]) != versionOf(&r.first[i]) {
@@ -80,18 +84,33 @@ func (r *localRead) readAgain(gets []int, next func()) {
 func (r *localRead) get(index, maxValueSize int) {
 	key := r.request.Transaction.Then[index].Key
 	r.round = append(r.round, replica.Operation{
-		Action: replica.Get, Partition: partition.Of(key, r.partitions), Key: key, MaxValueSize: maxValueSize, Deadline: r.request.Deadline,
+		Action:       replica.Get,
+		Partition:    partition.Of(key, r.partitions),
+		Key:          key,
+		MaxValueSize: maxValueSize,
+		Deadline:     r.request.Deadline,
 	})
 }
 
+// concludeWithValues builds the result from the first round.
 func (r *localRead) concludeWithValues() {
-	result := transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: make([]transaction.OperationResult, len(r.first))}
+	result := transaction.Result{
+		FailedCheck: transaction.NoFailedCheck,
+		Operations:  make([]transaction.OperationResult, len(r.first)),
+	}
 	for i := range r.first {
-		if a := &r.first[i].Response; a.Outcome == replica.Found {
-			value := &transaction.Value{Lineage: a.Lineage, Sequence: a.Result.Sequence, Format: a.Format, ExpiresIn: a.ExpiresIn, Data: a.Value}
+		if response := &r.first[i].Response; response.Outcome == replica.Found {
+			value := &transaction.Value{
+				Lineage:   response.Lineage,
+				Sequence:  response.Result.Sequence,
+				Format:    response.Format,
+				ExpiresIn: response.ExpiresIn,
+				Data:      response.Value,
+			}
 			result.Operations[i] = transaction.OperationResult{Existed: true, Value: value}
 		}
 	}
+
 	decided := replica.Response{Outcome: replica.Decided, Partition: r.step.Home, Value: result.Encode()}
 	r.conclude(r.step.Home, routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: decided})
 }

@@ -5,19 +5,20 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
-// A transaction without writes returns values that were all the newest at one moment, and first tries that without
-// locks. With one read of each partition, it could see half of another transaction. So it reads all partitions twice.
+// A read-only transaction must return values that were all current at one moment, and first tries to do so without
+// locks. It reads all partitions twice, because with a single read it could see half of another transaction.
 // Within a lineage, each change of a key raises the sequence of its partition's vote. If both rounds agree, no key has
 // changed between them. Otherwise the transaction takes locks, because more rounds might never agree (X11).
 
-// measure divides a large MaxValueSize among the partitions. Otherwise each of them could send that much, and the node
-// has reserved it only once. A partition gets what the result needs of it now, and an equal share for growth.
+// measure divides a large MaxValueSize among the partitions. Otherwise each could send that much, although the node
+// reserved it only once. Each partition is allowed the current size of its values, plus an equal share for growth.
 func (d *Driver) measure() {
 	d.sendWithoutValues()
 	d.then(func(verdicts []routing.Decision) {
 		if !d.takeInspections(verdicts) {
 			return
 		}
+
 		all := mergeVotes(d.members)
 		fits := all.ResultSize(all.FailedCheck) <= d.request.MaxValueSize
 		for _, m := range d.members {
@@ -42,7 +43,7 @@ func (d *Driver) inspect() {
 	})
 }
 
-// takeInspections reports whether all partitions have voted. Any failure is the result.
+// takeInspections reports whether all partitions have voted. A failure becomes the transaction's result.
 func (d *Driver) takeInspections(verdicts []routing.Decision) bool {
 	for i := range d.members {
 		if m := &d.members[i]; !m.takeVote(&verdicts[i]) {
@@ -65,6 +66,7 @@ func (d *Driver) validate() {
 			}
 			isUnchanged = isUnchanged && versionOf(&verdicts[i]) == m.version
 		}
+
 		if isUnchanged {
 			d.concludeWithVotes(verdicts[len(verdicts)-1])
 		} else {

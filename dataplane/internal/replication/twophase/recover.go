@@ -11,18 +11,23 @@ import (
 // every participant has finished. If the home does not respond, the lock stays: an abort after a timeout could drop the
 // writes of a committed transaction (X5, X8).
 //
-// So recovery is safe at any time, also beside the first driver or another recovery. A driver that fails does not
-// retry, because the replica reports the lock or the record again (X9).
+// Recovery is therefore safe at any time, even alongside the original driver or another recovery. A recovery that fails
+// does not retry, because the replica reports the lock or the record again (X9).
 
-// Recover returns a driver that ends a lock or a commit record. It has two rounds of about 2 s at most, and no Result.
+// Recover returns a driver that ends a lock or a commit record. The driver runs at most two rounds, each limited by
+// cleanupTimeout, and produces no Result.
 func Recover(node Node, o replica.Overdue) *Driver {
 	d := &Driver{node: node, step: o.Step}
 	d.step.Participants = nil
+
+	// A participant holds a lock, and must first learn the decision.
 	if o.Partition != o.Step.Home {
 		d.members = []member{{id: o.Partition}, {id: o.Step.Home}}
 		d.resolve()
 		return d
 	}
+
+	// The home holds a commit record, so the decision is known.
 	for _, id := range o.Step.Participants {
 		d.members = append(d.members, member{id: id})
 	}

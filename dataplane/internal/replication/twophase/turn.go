@@ -8,9 +8,10 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
-// A driver waits for the turn in a partition only while it has no turn in a later one, so turns and locks form no cycle
-// (X10). It tries many partitions at once, and gives back those after the first rejection. Locks cannot be given back and
-// taken again, because a late Finish could remove the second lock. Turns can: no outcome depends on them (X14).
+// A driver waits for the turn in a partition only while it holds no turn in a later one, so turns and locks form no
+// cycle (X10). It tries many partitions at once, and releases those after the first rejection. This would not work with
+// locks, because a late Finish could remove a lock that was taken again. It is safe with turns, because no outcome
+// depends on them (X14).
 
 // growth is how many partitions a driver tries at once after a wait, and the factor for each later round. A driver
 // that has waited will probably meet another conflict soon.
@@ -20,14 +21,15 @@ const growth = 4
 type acquisition struct {
 	*Driver
 	wanted    []member     // in the order of partitions
-	renewedAt replica.Time // no part of the turn is older
-	next      func()       // runs when all partitions have granted the turn
+	renewedAt replica.Time // when the oldest part of the turn was requested
+	next      func()       // the continuation for when all partitions have granted the turn
 }
 
 // takeClientsTurn takes the request's turn, and leaves it to the client.
 func (d *Driver) takeClientsTurn() {
 	d.takeTurn(d.members, func() {
-		d.conclude(d.step.Home, routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: replica.Response{Outcome: replica.Decided}})
+		granted := replica.Response{Outcome: replica.Decided}
+		d.conclude(d.step.Home, routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: granted})
 	})
 }
 
@@ -35,7 +37,7 @@ func (d *Driver) takeClientsTurn() {
 func (d *Driver) takeOwnTurn() {
 	id := d.node.NewTransactionID()
 	unique := uint64(id.Origin) ^ (uint64(id.IncarnationID) + id.Counter)
-	d.request.Turn = replica.Turn{ID: unique<<1 | 1, Step: replica.EndTurn}
+	d.request.Turn = replica.Turn{ID: unique<<1 | 1, Step: replica.EndTurn} // the low bit keeps the ID from being zero
 	d.takeTurnForTry()
 }
 
@@ -60,38 +62,44 @@ func (a *acquisition) tryAll() {
 	a.try(0, len(a.wanted))
 }
 
-// try asks up to count partitions at once, without waiting. The driver has the turn in those before from.
+// try asks up to count partitions at once, without waiting. The driver already holds the turn in wanted[:from].
 func (a *acquisition) try(from, count int) {
 	asked := a.wanted[from:min(from+count, len(a.wanted))]
 	if len(asked) == 1 || !a.hasClusterVersion3() { // earlier primaries do not know TryTurn
 		a.wait(from)
 		return
 	}
+
 	for i := range asked {
 		a.sendTurn(replica.TryTurn, &asked[i])
 	}
+
 	a.then(func(verdicts []routing.Decision) {
-		rejected := slices.IndexFunc(verdicts, func(v routing.Decision) bool { return outcomeOf(&v) != replica.Decided })
-		if rejected >= 0 {
+		isRejection := func(v routing.Decision) bool { return outcomeOf(&v) != replica.Decided }
+		rejected := slices.IndexFunc(verdicts, isRejection)
+		switch {
+		case rejected >= 0:
 			a.wait(from + rejected)
-		} else if from == 0 {
+		case from == 0: // the first round asks all partitions
 			a.next()
-		} else {
+		default:
 			a.proceed(from+len(asked), growth*count)
 		}
 	})
 }
 
-// wait gives back the turn in the partitions after one, and waits for that one.
+// wait waits for the turn in wanted[at], and releases it in all later partitions.
 func (a *acquisition) wait(at int) {
 	a.sendTurn(replica.TakeTurn, &a.wanted[at])
 	a.cancelTurn(a.wanted[at+1:])
+
 	a.then(func(verdicts []routing.Decision) {
 		if outcomeOf(&verdicts[0]) != replica.Decided {
 			a.fail(a.wanted[at].id, verdicts[0])
 			a.abort()
 			return
 		}
+
 		for i := at + 1; i < len(a.wanted); i++ {
 			a.wanted[i].mayHaveTurn = false
 		}
@@ -99,7 +107,7 @@ func (a *acquisition) wait(at int) {
 	})
 }
 
-// proceed continues after the partitions before from. At the end, it renews a turn that might expire before it is used.
+// proceed continues with wanted[from:]. At the end, it renews a turn that might expire before it is used.
 func (a *acquisition) proceed(from, count int) {
 	isOld := a.node.Now().Sub(a.renewedAt) > replica.MaxTurn/2
 	switch {
@@ -112,7 +120,7 @@ func (a *acquisition) proceed(from, count int) {
 	}
 }
 
-// cancelTurn adds an operation to the round for each of the members in which the driver may have its turn.
+// cancelTurn adds a cancellation to the round for each member in which the driver may hold the turn.
 func (d *Driver) cancelTurn(members []member) {
 	for i := range members {
 		if members[i].mayHaveTurn {
@@ -126,7 +134,11 @@ func (d *Driver) sendTurn(step replica.TurnStep, m *member) {
 	t := transaction.ReadOf(m.part.Transaction.Keys)
 	m.mayHaveTurn = true // a cancellation may fail too
 	d.round = append(d.round, replica.Operation{
-		Action: replica.Transact, Partition: m.id, Transaction: t, Value: t.Encode(),
-		Turn: replica.Turn{ID: d.request.Turn.ID, Step: step}, Deadline: d.deadline(),
+		Action:      replica.Transact,
+		Partition:   m.id,
+		Transaction: t,
+		Value:       t.Encode(),
+		Turn:        replica.Turn{ID: d.request.Turn.ID, Step: step},
+		Deadline:    d.deadline(),
 	})
 }

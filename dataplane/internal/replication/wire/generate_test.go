@@ -143,7 +143,13 @@ func drawMessage(t *rapid.T) replica.Message {
 			SentAt: replica.Time(drawDuration(t)),
 			ID:     rapid.Uint64().Draw(t, "ID"), Lease: drawDuration(t), LastReply: rapid.Uint64().Draw(t, "last reply"),
 			Claims: drawList(t, 5, func(t *rapid.T) replica.Claim {
-				return replica.Claim{Partition: drawPartition(t), Epoch: drawEpoch(t), Configuration: drawOptionalConfiguration(t), Grant: drawDuration(t), LoggedOrigin: replica.Time(drawDuration(t) - time.Second)}
+				return replica.Claim{
+					Partition:     drawPartition(t),
+					Epoch:         drawEpoch(t),
+					Configuration: drawOptionalConfiguration(t),
+					Grant:         drawDuration(t),
+					LoggedOrigin:  replica.Time(drawDuration(t) - time.Second),
+				}
 			}),
 		}
 	case replica.BeaconReplyMessage:

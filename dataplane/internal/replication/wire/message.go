@@ -1,7 +1,7 @@
 // Package wire encodes what data nodes send to each other: replica messages, forwarded
 // operations and their responses. Each encoding is the body of a transport message. The packages peer and
 // executor use package wire, which does no I/O and keeps no state. Decoders check the format of a
-// value, not its meaning. The walk functions are the layouts. DESIGN.md says how to add a field.
+// value, not its meaning. The walk functions define the layouts. DESIGN.md explains how to add a field.
 package wire
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrMalformed is wrapped by all errors of the decoders. The bytes are truncated, changed,
-// or of an unknown cluster version.
+// ErrMalformed is wrapped by all errors of the decoders. It means that the input is truncated, corrupt, or from an
+// unknown cluster version.
 var ErrMalformed = errors.New("malformed")
 
 // minEntrySize is the smallest encoding of an entry, in bytes: kind, flags, position, logged time,
@@ -26,7 +26,7 @@ const minEntrySize = 7 + 4
 // detachedValueSize is the length, in bytes, from which values are detached.
 const detachedValueSize = replica.LargeValue
 
-// kindBits is how many bits of the first number of a message have its kind. The higher bits have its cluster version.
+// kindBits is the number of low bits in a message's first number that hold its kind. The rest is the cluster version.
 const kindBits = 5
 
 // notOwned stands for the size of a frame that the decoder must not keep.
@@ -39,13 +39,13 @@ type DetachedValue struct {
 	Value  []byte
 }
 
-// AppendMessage appends the encoding of a message. A frame may have several messages, one
+// AppendMessage appends the encoding of a message. A frame may contain several messages, one
 // after another. Beacon and Reply are encoded only in messages of their kinds.
 func AppendMessage(dst []byte, m *replica.Message) []byte {
 	return AppendMessageDetached(dst, nil, m)
 }
 
-// AppendMessageDetached is AppendMessage, but leaves out large values and appends them to
+// AppendMessageDetached is like AppendMessage, but leaves out large values and appends them to
 // detached.
 func AppendMessageDetached(dst []byte, detached *[]DetachedValue, m *replica.Message) []byte {
 	w := codec.Walker{Out: dst}
@@ -59,10 +59,9 @@ func DecodeMessage(b []byte) (m replica.Message, rest []byte, err error) {
 	return DecodeMessageInPlace(b, notOwned)
 }
 
-// DecodeMessageInPlace is DecodeMessage for a frame whose ownership the caller transfers. b is the end
-// of the frame, and frameSize is the length of the whole frame. Entries that take at least
-// half of the frame are not copied: they keep its memory. Fewer entries are copied, so that
-// a small entry does not keep a large frame.
+// DecodeMessageInPlace is like DecodeMessage, but takes ownership of the frame. b is the rest of the frame, and
+// frameSize is its whole length. Entries that fill at least half of the frame point into it. Smaller ones are copied,
+// so that they do not keep a large frame alive.
 func DecodeMessageInPlace(b []byte, frameSize int) (m replica.Message, rest []byte, err error) {
 	var w codec.Walker
 	w.Decode("message", ErrMalformed, b)
@@ -84,13 +83,15 @@ func walkMessage(w *codec.Walker, m *replica.Message) {
 	}
 	w.Check(m.Kind >= replica.Probe && int(m.Kind) < replica.KindCount, "kind")
 	w.Check(head>>kindBits <= uint32(partition.HighestClusterVersion()), "cluster version")
+
 	codec.Uint(w, &m.Partition, "partition")
 	codec.Uint(w, &m.Epoch, "epoch")
-	if m.ClusterVersion.IsTrial() {
+	if m.ClusterVersion.IsTrial() { // the trial version changes the layout, so that tests can exercise an upgrade
 		again := m.Epoch
 		codec.Fixed64(w, &again, "trial")
 		w.Check(again == m.Epoch, "trial")
 	}
+
 	walkOptionalConfiguration(w, &m.Configuration)
 	walkPosition(w, &m.Previous, "previous")
 	walkPosition(w, &m.Last, "last")
@@ -98,6 +99,7 @@ func walkMessage(w *codec.Walker, m *replica.Message) {
 	codec.Uint(w, &m.Committed, "committed")
 	codec.Bool(w, &m.Mismatch, "mismatch")
 	codec.Uint(w, &m.Logged, "logged time")
+
 	switch {
 	case m.Kind == replica.HashReply:
 		codec.Fixed64(w, &m.Hash, "hash")
@@ -113,6 +115,7 @@ func walkBeacon(w *codec.Walker, b *replica.Beacon) {
 	codec.Duration(w, &b.Lease, "lease")
 	codec.Uint(w, &b.LastReply, "last reply")
 	codec.Int(w, &b.SentAt, "time of sending")
+
 	for c := range codec.List(w, &b.Claims, "claims") {
 		codec.Uint(w, &c.Partition, "partition")
 		codec.Uint(w, &c.Epoch, "epoch")
@@ -122,13 +125,14 @@ func walkBeacon(w *codec.Walker, b *replica.Beacon) {
 	}
 }
 
-func walkBeaconReply(w *codec.Walker, a *replica.BeaconReply, v partition.ClusterVersion) {
-	codec.Uint(w, &a.ID, "beacon ID")
-	codec.Uint(w, &a.Backpressure, "backpressure")
-	w.Check(a.Backpressure == a.Backpressure.At(v), "backpressure")
-	codec.Bool(w, &a.Starting, "starting")
-	codec.Bool(w, &a.ShuttingDown, "shutting down")
-	for r := range codec.List(w, &a.Rejected, "rejected claims") {
+func walkBeaconReply(w *codec.Walker, reply *replica.BeaconReply, v partition.ClusterVersion) {
+	codec.Uint(w, &reply.ID, "beacon ID")
+	codec.Uint(w, &reply.Backpressure, "backpressure")
+	w.Check(reply.Backpressure == reply.Backpressure.At(v), "backpressure")
+	codec.Bool(w, &reply.Starting, "starting")
+	codec.Bool(w, &reply.ShuttingDown, "shutting down")
+
+	for r := range codec.List(w, &reply.Rejected, "rejected claims") {
 		codec.Uint(w, &r.Partition, "partition")
 		walkOptionalConfiguration(w, &r.Configuration)
 	}
@@ -141,20 +145,23 @@ func appendEntries(dst []byte, detached *[]DetachedValue, entries []*entry.Entry
 	if len(entries) == 0 {
 		return dst
 	}
+
+	lengthAt := len(dst)
+	dst = binary.LittleEndian.AppendUint32(dst, 0) // the length is filled in below
 	start := len(dst)
 	detachedSize := 0
-	dst = append(dst, 0, 0, 0, 0)
 	for _, e := range entries {
 		if detached == nil || len(e.Value) < detachedValueSize {
 			dst = e.AppendTo(dst)
 			continue
 		}
-		a := DetachedValue{Value: e.Value}
-		dst, a.Offset = e.AppendWithoutValue(dst)
-		*detached = append(*detached, a)
+		value := DetachedValue{Value: e.Value}
+		dst, value.Offset = e.AppendWithoutValue(dst)
+		*detached = append(*detached, value)
 		detachedSize += len(e.Value)
 	}
-	binary.LittleEndian.PutUint32(dst[start:], uint32(len(dst)-start-4+detachedSize))
+
+	binary.LittleEndian.PutUint32(dst[lengthAt:], uint32(len(dst)-start+detachedSize))
 	return dst
 }
 
@@ -166,6 +173,7 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 	if n == 0 {
 		return nil
 	}
+
 	b := r.Bytes(uint64(r.Uint32("entries")), "entries")
 	if n > len(b)/minEntrySize {
 		r.Fail("entries")
@@ -174,6 +182,7 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 	if ownedSize == notOwned || len(b) < ownedSize/2 {
 		b = bytes.Clone(b) // make would clear the memory first
 	}
+
 	values := make([]entry.Entry, n)
 	list := make([]*entry.Entry, n)
 	for i := range values {

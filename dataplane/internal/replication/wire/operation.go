@@ -12,15 +12,16 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// AppendOperation appends the encoding of an operation, without its Tag. The encoding has the remaining
+// AppendOperation appends the encoding of an operation, without its Tag. It encodes the remaining
 // time in place of the deadline, because clocks of different nodes are not compared.
 func AppendOperation(dst []byte, op *replica.Operation, remaining time.Duration) []byte {
 	return AppendOperationDetached(dst, nil, op, remaining)
 }
 
-// AppendOperationDetached is AppendOperation, but leaves out a large value and appends it to
-// detached.
-func AppendOperationDetached(dst []byte, detached *[]DetachedValue, op *replica.Operation, remaining time.Duration) []byte {
+// AppendOperationDetached is like AppendOperation, but leaves out a large value and appends it to detached.
+func AppendOperationDetached(
+	dst []byte, detached *[]DetachedValue, op *replica.Operation, remaining time.Duration,
+) []byte {
 	w := codec.Walker{Out: dst}
 	value := op.Value
 	if op.Part != nil && value == nil {
@@ -28,6 +29,7 @@ func AppendOperationDetached(dst []byte, detached *[]DetachedValue, op *replica.
 	}
 	valueSize := len(value)
 	walkOperation(&w, op, &remaining, &valueSize)
+
 	if detached == nil || valueSize < detachedValueSize {
 		return append(w.Out, value...)
 	}
@@ -42,8 +44,8 @@ func DecodeOperation(b []byte, now replica.Time) (replica.Operation, error) {
 	return decodeOperation(b, now, false)
 }
 
-// DecodeOperationInPlace is DecodeOperation for bytes whose ownership the caller transfers. A value
-// that takes at least half of b is not copied: it keeps the memory of b.
+// DecodeOperationInPlace is like DecodeOperation, but takes ownership of b. A value that fills at least half of b is
+// not copied, and points into b.
 func DecodeOperationInPlace(b []byte, now replica.Time) (replica.Operation, error) {
 	return decodeOperation(b, now, true)
 }
@@ -59,20 +61,24 @@ func decodeOperation(b []byte, now replica.Time, isOwned bool) (op replica.Opera
 	if err := w.End(); err != nil {
 		return replica.Operation{}, err
 	}
+
 	if !isOwned || valueSize < len(b)/2 {
 		op.Key, op.Value = copyKeyValue(op.Key, op.Value)
 	} else if len(op.Key) == 0 {
 		op.Key = nil
 	}
+
 	switch {
 	case op.Action == replica.Transact:
 		op.Transaction, err = transaction.Decode(op.Value)
 	case op.Action.IsTwoPhase():
 		op.Part, err = transaction.DecodePart(op.Value)
-		op.Transaction = &op.Part.Transaction
 	}
 	if err != nil {
 		return replica.Operation{}, fmt.Errorf("operation: %w: %w", ErrMalformed, err)
+	}
+	if op.Part != nil {
+		op.Transaction = &op.Part.Transaction
 	}
 	return op, nil
 }
@@ -84,29 +90,36 @@ func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Durat
 	codec.Uint(w, &op.Partition, "partition")
 	codec.Uint(w, &op.Epoch, "epoch")
 	codec.Duration(w, remaining, "remaining time")
+
 	codec.Fixed64(w, &op.Request.Origin, "origin")
 	codec.Uint(w, &op.Request.Incarnation, "incarnation")
 	codec.Fixed64(w, &op.Request.IncarnationID, "incarnation ID")
 	codec.Uint(w, &op.Request.Counter, "counter")
 	codec.Uint(w, &op.LowestOpen, "lowest open")
 	codec.Size(w, &op.Attempt, "attempt")
+
 	codec.Uint(w, &op.Turn.ID, "turn")
 	codec.Uint(w, &op.Turn.Step, "step of the turn")
 	w.Check(op.Turn.Step <= replica.TryTurn, "step of the turn")
+
 	if codec.Optional(w, &op.Idempotency, "idempotency") {
 		codec.Array(w, op.Idempotency.ID[:], "idempotency ID")
 		codec.Array(w, op.Idempotency.Fingerprint[:], "fingerprint")
 	}
+
 	walkETags(w, &op.Condition.IfMatch, &op.Condition.IfMatchAny, "if-match")
 	walkETags(w, &op.Condition.IfNoneMatch, &op.Condition.IfNoneMatchAny, "if-none-match")
 	codec.Duration(w, &op.TTL, "ttl")
 	codec.Bool(w, &op.KeepTTL, "keep ttl")
 	w.Check(!op.KeepTTL || (op.Action == replica.Put && op.TTL == 0), "keep ttl")
+
 	codec.Size(w, &op.MaxValueSize, "max value size")
 	op.Format.Walk(w)
 	codec.Bytes(w, &op.Key, "key")
 	codec.Size(w, valueSize, "value length")
-	w.Check(op.Action != replica.Remember || (op.Idempotency != nil && *valueSize > 0 && op.Format == ""), "result to remember")
+	if op.Action == replica.Remember {
+		w.Check(op.Idempotency != nil && *valueSize > 0 && op.Format == "", "result to remember")
+	}
 }
 
 func walkETags(w *codec.Walker, list *[]entry.ETag, matchesAny *bool, field string) {
@@ -126,49 +139,55 @@ func deadline(now replica.Time, remaining time.Duration) replica.Time {
 
 // AppendResponse appends the encoding of a response, without Tag, Leased and LeaseUntil. The
 // caller checks a leased response (replica.Response.CheckLease) before this call.
-func AppendResponse(dst []byte, a *replica.Response) []byte {
+func AppendResponse(dst []byte, r *replica.Response) []byte {
 	w := codec.Walker{Out: dst}
-	walkResponse(&w, a)
+	walkResponse(&w, r)
 	return w.Out
 }
 
 // DecodeResponse decodes a response that takes all of b. The response shares no memory with b. An
 // empty value is nil.
 func DecodeResponse(b []byte) (replica.Response, error) {
-	a, err := DecodeResponseInPlace(b)
-	_, a.Value = copyKeyValue(nil, a.Value)
-	return a, err
+	r, err := DecodeResponseInPlace(b)
+	if err != nil {
+		return replica.Response{}, err
+	}
+	_, r.Value = copyKeyValue(nil, r.Value)
+	return r, nil
 }
 
-// DecodeResponseInPlace is DecodeResponse for bytes whose ownership the caller transfers. The value keeps the memory of b.
-func DecodeResponseInPlace(b []byte) (a replica.Response, err error) {
+// DecodeResponseInPlace is like DecodeResponse, but takes ownership of b. The value points into b.
+func DecodeResponseInPlace(b []byte) (r replica.Response, err error) {
 	var w codec.Walker
 	w.Decode("response", ErrMalformed, b)
-	walkResponse(&w, &a)
+	walkResponse(&w, &r)
 	if err := w.End(); err != nil {
 		return replica.Response{}, err
 	}
-	return a, nil
+	return r, nil
 }
 
-func walkResponse(w *codec.Walker, a *replica.Response) {
-	codec.Uint(w, &a.Outcome, "outcome")
-	w.Check(a.Outcome >= replica.Done && a.Outcome <= replica.LastOutcome, "outcome")
-	if a.Outcome == replica.TimedOut {
-		codec.Bool(w, &a.IsLocked, "locked")
+func walkResponse(w *codec.Walker, r *replica.Response) {
+	codec.Uint(w, &r.Outcome, "outcome")
+	w.Check(r.Outcome >= replica.Done && r.Outcome <= replica.LastOutcome, "outcome")
+	if r.Outcome == replica.TimedOut {
+		codec.Bool(w, &r.IsLocked, "locked")
 	}
-	codec.Uint(w, &a.Partition, "partition")
-	codec.Uint(w, &a.Epoch, "epoch")
-	codec.Fixed32(w, &a.Lineage, "lineage")
-	walkOptionalConfiguration(w, &a.Configuration)
-	codec.Uint(w, &a.Result.Sequence, "sequence")
-	codec.Bool(w, &a.Result.Existed, "existed")
-	codec.String(w, &a.Result.Details, "details")
-	codec.Size(w, &a.Replicas, "replicas")
-	codec.Size(w, &a.OmittedSize, "omitted size")
-	codec.Duration(w, &a.ExpiresIn, "expires in")
-	a.Format.Walk(w)
-	codec.Bytes(w, &a.Value, "value")
+
+	codec.Uint(w, &r.Partition, "partition")
+	codec.Uint(w, &r.Epoch, "epoch")
+	codec.Fixed32(w, &r.Lineage, "lineage")
+	walkOptionalConfiguration(w, &r.Configuration)
+
+	codec.Uint(w, &r.Result.Sequence, "sequence")
+	codec.Bool(w, &r.Result.Existed, "existed")
+	codec.String(w, &r.Result.Details, "details")
+	codec.Size(w, &r.Replicas, "replicas")
+
+	codec.Size(w, &r.OmittedSize, "omitted size")
+	codec.Duration(w, &r.ExpiresIn, "expires in")
+	r.Format.Walk(w)
+	codec.Bytes(w, &r.Value, "value")
 }
 
 // copyKeyValue copies a key and a value with one allocation. An empty key or value becomes nil.
@@ -176,6 +195,7 @@ func copyKeyValue(key, value []byte) (k, v []byte) {
 	if len(key)+len(value) == 0 {
 		return nil, nil
 	}
+
 	b := bytes.Join([][]byte{key, value}, nil) // make would clear the memory first
 	at := len(key)
 	if at > 0 {

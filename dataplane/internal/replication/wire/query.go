@@ -37,15 +37,18 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	codec.OptionalBytes(w, &q.Prefix, "prefix")
 	codec.OptionalBytes(w, &q.Delimiter, "delimiter")
 	codec.OptionalBytes(w, &q.After, "after")
+
 	codec.Bool(w, &q.IsKey, "is key")
 	codec.Bool(w, &q.Values, "values")
 	codec.Bool(w, &q.Stale, "stale")
 	codec.Bool(w, &q.Offsets, "offsets")
 	codec.Bool(w, &q.Count, "count")
+
 	codec.Size(w, &q.Limit, "limit")
 	codec.Size(w, &q.MaxBytes, "max bytes")
 	w.Check(q.Limit > 0 && q.MaxBytes > 0, "limits")
 	walkPartitions(w, partitions)
+
 	if continues(w, q.ByDatabase) {
 		w.Check(codec.Bool(w, &q.ByDatabase, "by database"), "by database")
 		if continues(w, q.Expiring) {
@@ -54,10 +57,11 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	}
 }
 
-// continues reports whether a message has another of the last fields, which cluster version 3 has added. An encoder writes the
-// field only if it is set.
+// continues reports whether another optional trailing field follows. Cluster version 3 added these fields, and an
+// encoder writes one only if it is set.
 func continues(w *codec.Walker, isSet bool) bool {
-	return isSet || (w.IsDecoding && w.Err() == nil && len(w.Rest()) > 0)
+	hasMoreInput := w.IsDecoding && w.Err() == nil && len(w.Rest()) > 0
+	return isSet || hasMoreInput
 }
 
 // AppendPage appends the encoding of a page, and of the partitions that the page lacks.
@@ -67,7 +71,7 @@ func AppendPage(dst []byte, p *listing.Page, others []partition.ID) []byte {
 	return w.Out
 }
 
-// DecodePage decodes a page that takes all of b. The page's items keep the memory of b.
+// DecodePage decodes a page that takes all of b. The page's items point into b.
 func DecodePage(b []byte) (p listing.Page, others []partition.ID, err error) {
 	var w codec.Walker
 	w.Decode("page", ErrMalformed, b)
@@ -79,6 +83,7 @@ func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
 	walkPartitions(w, others)
 	codec.Bool(w, &p.More, "more")
 	codec.Uint(w, &p.Count, "count")
+
 	for i := range codec.List(w, &p.Items, "items") {
 		walkItem(w, i)
 	}
@@ -87,6 +92,7 @@ func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
 		codec.Fixed32(w, &at.Lineage, "lineage")
 		codec.Uint(w, &at.Sequence, "sequence")
 	}
+
 	if continues(w, p.Databases != nil) {
 		walkSizes(w, &p.Databases)
 		if continues(w, p.Expiring != nil) {
@@ -109,6 +115,7 @@ func walkItem(w *codec.Walker, i *listing.Item) {
 	if codec.Bool(w, &i.IsPrefix, "is prefix") {
 		return
 	}
+
 	i.ETag.Walk(w)
 	codec.Size(w, &i.Size, "size")
 	if codec.Bool(w, &i.HasTTL, "has ttl") {

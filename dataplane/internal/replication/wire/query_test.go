@@ -119,7 +119,14 @@ func FuzzPoll(f *testing.F) {
 }
 
 func FuzzListRequest(f *testing.F) {
-	f.Add(AppendListRequest(nil, &listing.Query{Prefix: []byte("a/"), After: []byte("a/b"), Delimiter: []byte("/"), Limit: 10, MaxBytes: 1000, Values: true}, []partition.ID{1, 300}))
+	f.Add(AppendListRequest(nil, &listing.Query{
+		Prefix:    []byte("a/"),
+		After:     []byte("a/b"),
+		Delimiter: []byte("/"),
+		Limit:     10,
+		MaxBytes:  1000,
+		Values:    true,
+	}, []partition.ID{1, 300}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		q, partitions, err := DecodeListRequest(b)
 		if err == nil && !bytes.Equal(AppendListRequest(nil, q, partitions), b) {
@@ -130,7 +137,16 @@ func FuzzListRequest(f *testing.F) {
 
 func FuzzPage(f *testing.F) {
 	f.Add(AppendPage(nil, &listing.Page{More: true, Items: []listing.Item{
-		{Name: []byte("a/"), IsPrefix: true}, {Name: []byte("b"), ETag: entry.ETag{Lineage: 1, Sequence: 2}, Size: 3, Format: "text/plain", Value: []byte("abc"), HasTTL: true, ExpiresIn: 5},
+		{Name: []byte("a/"), IsPrefix: true},
+		{
+			Name:      []byte("b"),
+			ETag:      entry.ETag{Lineage: 1, Sequence: 2},
+			Size:      3,
+			Format:    "text/plain",
+			Value:     []byte("abc"),
+			HasTTL:    true,
+			ExpiresIn: 5,
+		},
 	}}, []partition.ID{7}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, others, err := DecodePage(b)

@@ -204,9 +204,15 @@ func sample(kind replica.MessageKind) replica.Message {
 	case replica.HashReply:
 		m.Hash = 1 << 60
 	case replica.BeaconMessage:
-		m.Beacon = &replica.Beacon{ID: 4, Lease: time.Second, Claims: []replica.Claim{{Partition: 5, Epoch: 7, Configuration: conf, Grant: time.Second}, {Partition: 6, Epoch: 1}}}
+		m.Beacon = &replica.Beacon{ID: 4, Lease: time.Second, Claims: []replica.Claim{
+			{Partition: 5, Epoch: 7, Configuration: conf, Grant: time.Second},
+			{Partition: 6, Epoch: 1},
+		}}
 	case replica.BeaconReplyMessage:
-		m.Reply = &replica.BeaconReply{ID: 4, Backpressure: replica.DiskPressure, Rejected: []replica.RejectedClaim{{Partition: 5, Configuration: conf}, {Partition: 6}}}
+		m.Reply = &replica.BeaconReply{ID: 4, Backpressure: replica.DiskPressure, Rejected: []replica.RejectedClaim{
+			{Partition: 5, Configuration: conf},
+			{Partition: 6},
+		}}
 	}
 	return m
 }
@@ -287,7 +293,10 @@ func TestMalformedInputIsRejected(t *testing.T) {
 		{"message kind zero", message(replica.Message{}), "bad kind"},
 		{"unknown message kind", message(replica.Message{Kind: 31}), "bad kind"},
 		{"unknown cluster version", message(replica.Message{Kind: replica.Probe, ClusterVersion: 99}), "bad cluster version"},
-		{"unknown backpressure", message(replica.Message{Kind: replica.BeaconReplyMessage, Reply: &replica.BeaconReply{Backpressure: 0x80}}), "bad backpressure"},
+		{"unknown backpressure", message(replica.Message{
+			Kind:  replica.BeaconReplyMessage,
+			Reply: &replica.BeaconReply{Backpressure: 0x80},
+		}), "bad backpressure"},
 		{"more entries than bytes", entries(append([]byte{3, 9, 0, 0, 0}, make([]byte, 30)...)...), "bad entries"},
 		{"corrupt entry", decodeMessage(corrupt), "bad entry"},
 		{"unknown action", operation(replica.Operation{Action: 99}), "bad action"},
