@@ -206,7 +206,7 @@ var nodeRules = []rule{
 	{"10 a replica applies entries, and so shows them to watches, before they are committed", []edit{{replicaDir + "follower.go",
 		"r.applyTo(min(r.leaderCommit, r.matched, r.durable))", "r.applyTo(min(r.matched, r.durable))"}}},
 	{"10 a watch that continues at another node skips to its newest changes", []edit{{watchDir + "catch_up.go",
-		"w.eachChange(upTo.First+partition.ID(i), at.List[i], upTo.List[i], func", "w.eachChange(upTo.First+partition.ID(i), upTo.List[i], upTo.List[i], func"}}},
+		"w.eachChange(id, at.List[i], upTo.List[i], func", "w.eachChange(id, upTo.List[i], upTo.List[i], func"}}},
 	{"10 a watch replays the last change before its cursor", []edit{{watchDir + "offsets.go",
 		"Offset{now.List[i].Lineage, c.sequences[i]}", "Offset{now.List[i].Lineage, max(c.sequences[i], 1) - 1}"}}},
 	{"10 a cursor is sent before changes that wait", []edit{{watchDir + "hub.go",

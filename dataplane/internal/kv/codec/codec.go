@@ -42,7 +42,7 @@ func (r *Reader) Fail(field string) {
 	r.offset = len(r.b)
 }
 
-// FailBecause is Fail with an error that also wraps the cause.
+// FailBecause is like Fail, but the error also wraps the cause.
 func (r *Reader) FailBecause(field string, cause error) {
 	if r.err == nil {
 		r.Fail(field)
@@ -100,12 +100,14 @@ func (r *Reader) Uint64(field string) uint64 {
 
 // Uvarint reads a varint. It rejects encodings that are longer than necessary.
 func (r *Reader) Uvarint(field string) uint64 {
-	if r.offset < len(r.b) && r.b[r.offset] < 0x80 { // most numbers have one byte
+	if r.offset < len(r.b) && r.b[r.offset] < 0x80 { // most numbers fit into one byte
 		r.offset++
 		return uint64(r.b[r.offset-1])
 	}
+
 	v, n := binary.Uvarint(r.b[r.offset:])
-	if n <= 0 || (n > 1 && r.b[r.offset+n-1] == 0) {
+	isPadded := n > 1 && r.b[r.offset+n-1] == 0
+	if n <= 0 || isPadded {
 		r.Fail(field)
 		return 0
 	}

@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// Walker either encodes or decodes. So a format is one function that visits the fields of a value in
-// order. An encoder never writes to the value, and other goroutines may read the value meanwhile. A decoder
-// fills a zero value, and keeps the first error as its Reader does. A Walker is not safe for concurrent use.
+// Walker either encodes or decodes, which lets a single function define a format by visiting a value's fields in order.
+//
+// An encoder never writes to the value, so other goroutines may read it concurrently. A decoder fills a zero value, and
+// keeps the first error as its Reader does. A Walker is not safe for concurrent use.
 type Walker struct {
 	Reader            // a decoder reads from here
 	Out        []byte // what an encoder has written
@@ -118,7 +119,7 @@ func String[T ~string](w *Walker, v *T, field string) {
 	}
 }
 
-// Bytes is String for a slice. A decoded slice shares memory with the input, and is not nil.
+// Bytes is like String, but for a slice. A decoded slice shares memory with the input, and is not nil.
 func Bytes(w *Walker, v *[]byte, field string) {
 	if w.IsDecoding {
 		*v = w.Bytes(w.Uvarint(field), field)
@@ -127,7 +128,7 @@ func Bytes(w *Walker, v *[]byte, field string) {
 	}
 }
 
-// OptionalBytes is Bytes for a slice whose users distinguish nil from empty.
+// OptionalBytes is like Bytes, but distinguishes nil from empty.
 func OptionalBytes(w *Walker, v *[]byte, field string) {
 	if isPresent := *v != nil; Bool(w, &isPresent, field) {
 		Bytes(w, v, field)
@@ -157,16 +158,20 @@ func Optional[T any](w *Walker, v **T, field string) bool {
 const maxReserved = 1024
 
 // List visits the length of a list, and yields its elements for the caller to visit. Each element must take
-// at least one byte. A decoded list grows with the elements that are read, so a false length costs little
-// memory. An empty one is nil.
+// at least one byte. A decoded list grows as its elements are read, so a bogus length costs little memory. An empty
+// list decodes as nil.
 func List[T any](w *Walker, list *[]T, field string) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		n := len(*list)
-		if !w.IsDecoding {
+		if w.IsDecoding {
+			n = w.Count(1, field)
+			if n > 0 {
+				*list = make([]T, 0, min(n, maxReserved))
+			}
+		} else {
 			w.Out = binary.AppendUvarint(w.Out, uint64(n))
-		} else if n = w.Count(1, field); n > 0 {
-			*list = make([]T, 0, min(n, maxReserved))
 		}
+
 		for i := 0; i < n && w.err == nil; i++ {
 			if w.IsDecoding {
 				*list = append(*list, *new(T))

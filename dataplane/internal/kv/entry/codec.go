@@ -10,12 +10,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrCorrupt is wrapped by all errors of DecodeEntry. The bytes are truncated, changed, or
-// of a later format.
+// ErrCorrupt is wrapped by all errors of DecodeEntry. It means that the input is truncated, damaged, or in a newer
+// format.
 var ErrCorrupt = errors.New("corrupt")
 
-// The second byte of an encoded entry has these flags. The first two are the values of
-// Entry.Existed and Entry.Refreshed. Each other flag says that an optional field follows.
+// The second byte of an encoded entry holds these flags. The first two are the values of Entry.Existed and
+// Entry.Refreshed. Each of the others announces an optional field.
 const (
 	flagExisted = 1 << iota
 	flagRefreshed
@@ -26,6 +26,22 @@ const (
 
 	entryFlags = 1<<iota - 1
 )
+
+// allowsFlags reports whether an entry of this kind may be encoded with these flags.
+func (k Kind) allowsFlags(flags byte) bool {
+	switch k {
+	case Put:
+		return flags&^entryFlags == 0
+	case Delete:
+		return flags&^(flagExisted|flagIdempotency|flagRequest) == 0
+	case Noop:
+		return flags&^(flagExisted|flagRequest) == 0
+	case Remember: // the idempotency key is mandatory
+		return flags&^(flagExisted|flagExpires|flagRequest) == flagIdempotency
+	default: // the transactional kinds
+		return flags&^(flagIdempotency|flagRequest) == 0
+	}
+}
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -38,7 +54,7 @@ func (e *Entry) AppendTo(dst []byte) []byte {
 	return binary.LittleEndian.AppendUint32(dst, crc32.Checksum(dst[start:], castagnoli))
 }
 
-// AppendWithoutValue is AppendTo without the value. The caller inserts the value at offset
+// AppendWithoutValue is like AppendTo, but leaves out the value. The caller inserts the value at offset
 // in the result, for example while writing to a connection. The checksum covers the value.
 func (e *Entry) AppendWithoutValue(dst []byte) (out []byte, offset int) {
 	start := len(dst)
@@ -69,10 +85,12 @@ func (e *Entry) appendHead(dst []byte) []byte {
 	if e.Format != "" {
 		flags |= flagFormat
 	}
+
 	dst = append(dst, byte(e.Kind), flags, byte(e.ClusterVersion))
 	dst = binary.AppendUvarint(dst, e.Sequence)
 	dst = binary.AppendUvarint(dst, uint64(e.Epoch))
 	dst = binary.AppendUvarint(dst, uint64(e.LoggedAt))
+
 	if e.Expires != Never {
 		dst = binary.AppendUvarint(dst, uint64(e.Expires))
 	}
@@ -90,6 +108,7 @@ func (e *Entry) appendHead(dst []byte) []byte {
 	if e.Format != "" {
 		dst = append(binary.AppendUvarint(dst, uint64(len(e.Format))), e.Format...)
 	}
+
 	dst = binary.AppendUvarint(dst, uint64(len(e.Key)))
 	dst = binary.AppendUvarint(dst, uint64(len(e.Value)))
 	return append(dst, e.Key...)
@@ -101,17 +120,18 @@ func (e *Entry) appendHead(dst []byte) []byte {
 func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	var r codec.Reader
 	r.Reset("entry", ErrCorrupt, b)
+
 	e.Kind = Kind(r.Byte("kind"))
 	if e.Kind < Noop || e.Kind > lastKind {
 		r.Fail("kind")
 	}
 	flags := r.Byte("flags")
-	if flags&^entryFlags != 0 || (e.Kind != Put && flags&(flagRefreshed|flagFormat) != 0) || (e.Kind != Put && e.Kind != Remember && flags&flagExpires != 0) ||
-		(e.Kind == Noop && flags&flagIdempotency != 0) || (e.Kind == Remember && flags&flagIdempotency == 0) || (e.Kind.isTransactional() && flags&flagExisted != 0) {
+	if !e.Kind.allowsFlags(flags) {
 		r.Fail("flags")
 	}
 	e.Existed = flags&flagExisted != 0
 	e.Refreshed = flags&flagRefreshed != 0
+
 	e.ClusterVersion = partition.ClusterVersion(r.Byte("cluster version"))
 	if e.ClusterVersion > partition.HighestClusterVersion() {
 		r.Fail("cluster version")
@@ -119,6 +139,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	e.Sequence = r.Uvarint("sequence")
 	e.Epoch = partition.Epoch(r.Uvarint("epoch"))
 	e.LoggedAt = LoggedTime(r.Uvarint("logged time"))
+
 	if flags&flagExpires != 0 {
 		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == Never {
 			r.Fail("expiry")
@@ -126,8 +147,8 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	}
 	if flags&flagIdempotency != 0 {
 		e.Idempotency = new(Idempotency)
-		copy(e.Idempotency.ID[:], r.Bytes(16, "idempotency ID"))
-		copy(e.Idempotency.Fingerprint[:], r.Bytes(16, "fingerprint"))
+		copy(e.Idempotency.ID[:], r.Bytes(uint64(len(IdempotencyID{})), "idempotency ID"))
+		copy(e.Idempotency.Fingerprint[:], r.Bytes(uint64(len(Fingerprint{})), "fingerprint"))
 	}
 	if flags&flagRequest != 0 {
 		e.decodeRequest(&r)
@@ -135,6 +156,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	if flags&flagFormat != 0 {
 		e.decodeFormat(&r)
 	}
+
 	keySize := r.Uvarint("key length")
 	valueSize := r.Uvarint("value length")
 	if keySize > 0 {
@@ -143,6 +165,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	if valueSize > 0 {
 		e.Value = r.Bytes(valueSize, "value")
 	}
+
 	size := r.Offset()
 	sum := r.Uint32("checksum")
 	if err := r.Err(); err != nil {
@@ -151,6 +174,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	if sum != crc32.Checksum(b[:size], castagnoli) {
 		return Entry{}, nil, fmt.Errorf("entry: %w: wrong checksum", ErrCorrupt)
 	}
+
 	if e.Kind.isTransactional() {
 		if err := e.decodeTransaction(); err != nil {
 			return Entry{}, nil, err
@@ -205,16 +229,24 @@ func newEntry(kind Kind, t *transaction) *Entry {
 	return e
 }
 
-// encodedSize returns a number of bytes that is enough for the encoding.
+// These are generous estimates of the bytes that the encoding adds to the keys, values and formats.
+const (
+	stepOverhead        = 64
+	participantOverhead = 2
+	lockedKeyOverhead   = 3
+	writeOverhead       = 32
+)
+
+// encodedSize returns a buffer size that is large enough for the encoding.
 func (t *transaction) encodedSize() int {
 	size := len(t.details) + 2*binary.MaxVarintLen64 + sizeOfWrites(t.writes)
 	if t.step != nil {
-		size += 64 + 2*len(t.step.Participants)
+		size += stepOverhead + participantOverhead*len(t.step.Participants)
 	}
 	if t.lock != nil {
 		size += sizeOfWrites(t.lock.Then) + sizeOfWrites(t.lock.Else)
 		for _, key := range t.lock.Keys {
-			size += 3 + len(key)
+			size += lockedKeyOverhead + len(key)
 		}
 	}
 	return size
@@ -222,7 +254,7 @@ func (t *transaction) encodedSize() int {
 
 func sizeOfWrites(writes []Entry) (size int) {
 	for i := range writes {
-		size += 32 + len(writes[i].Format) + len(writes[i].Key) + len(writes[i].Value)
+		size += writeOverhead + len(writes[i].Format) + len(writes[i].Key) + len(writes[i].Value)
 	}
 	return size
 }
@@ -234,6 +266,7 @@ func (t *transaction) walk(w *codec.Walker, kind Kind) {
 		}
 		t.step.Walk(w)
 	}
+
 	switch kind {
 	case Prepare:
 		if w.IsDecoding {
@@ -260,6 +293,7 @@ func walkWrites(w *codec.Walker, writes *[]Entry) {
 	}
 }
 
+// appendWrite appends the short encoding of a Put or a Delete within a transaction.
 func (e *Entry) appendWrite(b []byte) []byte {
 	flags := byte(0)
 	if e.Existed {
@@ -274,6 +308,7 @@ func (e *Entry) appendWrite(b []byte) []byte {
 	if e.Format != "" {
 		flags |= flagFormat
 	}
+
 	b = append(b, byte(e.Kind), flags)
 	if e.Expires != Never {
 		b = binary.AppendUvarint(b, uint64(e.Expires))
@@ -284,14 +319,17 @@ func (e *Entry) appendWrite(b []byte) []byte {
 	return codec.AppendString(codec.AppendString(b, e.Key), e.Value)
 }
 
+// decodeWrite reverses appendWrite.
 func (e *Entry) decodeWrite(r *codec.Reader) {
-	if e.Kind = Kind(r.Byte("kind")); e.Kind != Put && e.Kind != Delete {
+	e.Kind = Kind(r.Byte("kind"))
+	if e.Kind != Put && e.Kind != Delete {
 		r.Fail("kind")
 	}
 	flags := r.Byte("flags")
-	if flags&^(flagExisted|flagRefreshed|flagExpires|flagFormat) != 0 || (e.Kind != Put && flags&^flagExisted != 0) {
+	if !e.Kind.allowsFlags(flags) || flags&(flagIdempotency|flagRequest) != 0 {
 		r.Fail("flags")
 	}
+
 	e.Existed = flags&flagExisted != 0
 	e.Refreshed = flags&flagRefreshed != 0
 	if flags&flagExpires != 0 {
@@ -302,10 +340,13 @@ func (e *Entry) decodeWrite(r *codec.Reader) {
 	if flags&flagFormat != 0 {
 		e.decodeFormat(r)
 	}
-	if e.Key = r.Bytes(r.Uvarint("key length"), "key"); len(e.Key) == 0 {
+
+	e.Key = r.Bytes(r.Uvarint("key length"), "key")
+	if len(e.Key) == 0 {
 		r.Fail("key")
 	}
-	if e.Value = r.Bytes(r.Uvarint("value length"), "value"); len(e.Value) == 0 {
+	e.Value = r.Bytes(r.Uvarint("value length"), "value")
+	if len(e.Value) == 0 {
 		e.Value = nil
 	}
 }

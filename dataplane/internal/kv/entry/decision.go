@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Decision is what a commit record says.
+// Decision is the content of a commit record: which branch of a transaction was committed.
 type Decision struct {
 	ID     TransactionID
 	Branch Branch
@@ -34,16 +34,17 @@ func (d *Decision) UnmarshalText(text []byte) error {
 	if err != nil {
 		return fmt.Errorf("commit record: %w: %w", ErrCorrupt, err)
 	}
+
 	var w codec.Walker
 	w.Decode("commit record", ErrCorrupt, b)
 	d.Walk(&w)
 	return w.End()
 }
 
-// Decisions has the commit records of a cluster at one point in time, by their home.
+// Decisions contains the commit records of a cluster at one point in time, keyed by their home.
 type Decisions map[partition.ID][]Decision
 
-// Of returns the branch of a transaction; Abort if its home has no commit record.
+// Of returns the committed branch of a transaction, or Abort if its home holds no commit record.
 func (d Decisions) Of(s *Step) Branch {
 	for _, record := range d[s.Home] {
 		if record.ID == s.ID {
@@ -53,7 +54,7 @@ func (d Decisions) Of(s *Step) Branch {
 	return Abort
 }
 
-// Decisions returns what the commit records say, in the order of the log.
+// Decisions returns the decisions of all commit records, in log order.
 func (u Unfinished) Decisions() (records []Decision) {
 	for _, e := range u.Entries() {
 		if e.Kind == Decide {
@@ -63,8 +64,8 @@ func (u Unfinished) Decisions() (records []Decision) {
 	return records
 }
 
-// CommittedWrites returns the writes that have taken effect, but are still in locks (rule B5). u and decisions must be of
-// the same point in time. The writes have distinct keys, and no positions.
+// CommittedWrites returns the writes that have taken effect, but are still in locks (rule B5). u and decisions must
+// describe the same point in time. The writes are for distinct keys, and their positions are unset.
 func (u Unfinished) CommittedWrites(decisions Decisions) (writes []Entry) {
 	for _, e := range u.Entries() {
 		if e.Kind == Prepare {

@@ -17,8 +17,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Position identifies an entry of a partition's log. Two different entries never have the
-// same position. Two logs that have the same position are equal up to that position.
+// Position identifies an entry of a partition's log. Two different entries never share a position, and two logs that
+// contain the same position are identical up to there.
 type Position struct {
 	Sequence uint64
 	Epoch    partition.Epoch
@@ -30,7 +30,7 @@ func (p Position) Less(q Position) bool {
 	return p.Epoch < q.Epoch || (p.Epoch == q.Epoch && p.Sequence < q.Sequence)
 }
 
-// Kind says what an entry does to the partition's state.
+// Kind determines what an entry does to the partition's state.
 type Kind uint8
 
 const (
@@ -43,14 +43,14 @@ const (
 	Delete
 	// Transaction changes several keys atomically: see Entry.Write.
 	Transaction
-	// Remember changes no key. It restores the result of an Idempotency-Key from a backup: Existed, the
-	// details in Value, and in Expires the logged time at which the result is forgotten.
+	// Remember changes no key. It restores the result of an Idempotency-Key from a backup. Existed and Value hold the
+	// result, and Expires is the logged time at which the result is forgotten.
 	Remember
 	// Prepare locks keys for a transaction across partitions: see Entry.Lock and Entry.Step.
 	Prepare
-	// Decide commits such a transaction at its home. It has the home's writes, and leaves a commit record.
+	// Decide commits such a transaction at its home. It applies the home's writes, and leaves a commit record.
 	Decide
-	// Finish has a participant's writes, and removes its lock.
+	// Finish applies a participant's writes, and removes its lock.
 	Finish
 	// Forget removes a commit record.
 	Forget
@@ -61,14 +61,13 @@ const (
 func (k Kind) isTransactional() bool { return k == Transaction || k >= Prepare }
 
 // RequestID identifies a client request: the incarnation of the node that received it, and a
-// counter (RIFL, Lee et al. 2015). The ID has the incarnation's random number too, because a copied
-// data directory reuses incarnation numbers. Entries without a client request have the zero
-// value.
+// counter (RIFL, Lee et al. 2015). It includes the incarnation's random ID, because a copied data directory reuses
+// incarnation numbers. The ID is zero in entries that no client requested.
 type RequestID struct {
 	Origin        partition.StoreID // the store of the node that received the request
 	Incarnation   uint64
 	IncarnationID partition.IncarnationID
-	Counter       uint64 // the first request has 1
+	Counter       uint64 // the counter starts at 1
 }
 
 // IsZero reports whether there is no request ID.
@@ -79,10 +78,10 @@ func (id RequestID) IsZero() bool { return id == RequestID{} }
 type Entry struct {
 	Position
 	Kind    Kind
-	Existed bool // the key had a value before; the remembered result says so
-	// Refreshed means that a Put only changes when the value expires. The entry has the value again.
+	Existed bool // the key existed before this entry; this is part of the remembered result
+	// Refreshed means that a Put only changes when the value expires. The entry still repeats the value.
 	Refreshed bool
-	// ClusterVersion is the one that the primary knew. It determines the entry's format, and all that replicas
+	// ClusterVersion is the primary's cluster version. It determines the entry's format, and everything that replicas
 	// compute from the entry, because they learn a new cluster version at different times.
 	ClusterVersion partition.ClusterVersion
 	Request        RequestID
@@ -97,7 +96,7 @@ type Entry struct {
 	Idempotency *Idempotency
 	Format      Format // Put: the format of the value
 	Key         []byte
-	Value       []byte // Transaction, and Prepare to Forget: the encoded transaction
+	Value       []byte // for a Transaction and for two-phase commit, the encoded transaction
 
 	transaction *transaction // the pointer lets other entries take 160 bytes instead of 192
 }
@@ -107,10 +106,10 @@ type transaction struct {
 	writes  []Entry
 	details string // see Result.Details
 	step    *Step  // nil in a Transaction
-	lock    *Lock  // only a Prepare has one
+	lock    *Lock  // nil except in a Prepare
 }
 
-// writes returns the writes of a Transaction, Decide or Finish; nil for other entries.
+// writes returns the writes of a Transaction, Decide or Finish, or nil for other entries.
 func (e *Entry) writes() []Entry {
 	if e.transaction == nil {
 		return nil
@@ -118,12 +117,18 @@ func (e *Entry) writes() []Entry {
 	return e.transaction.writes
 }
 
+// These are the approximate fixed sizes of an entry and of each item in its transaction, in bytes.
+const (
+	entryOverhead = 136
+	itemOverhead  = 192
+)
+
 // Size returns the approximate size of the entry in memory and in messages, in bytes.
 func (e *Entry) Size() int {
-	return 136 + 192*e.ItemCount() + len(e.Format) + len(e.Key) + len(e.Value)
+	return entryOverhead + itemOverhead*e.ItemCount() + len(e.Format) + len(e.Key) + len(e.Value)
 }
 
-// ItemCount returns how many writes and locked keys the entry's value has. Each takes memory beside its encoding.
+// ItemCount returns the number of writes and locked keys in the entry. Each takes memory in addition to its encoding.
 func (e *Entry) ItemCount() int {
 	if l := e.Lock(); l != nil {
 		return len(l.Keys) + len(l.Then) + len(l.Else)
@@ -161,12 +166,13 @@ func (e *Entry) Write(i int) *Entry {
 func (e *Entry) Place(at Position, logged LoggedTime) {
 	e.Position = at
 	e.LoggedAt = logged
+
 	for i := range e.writes() {
 		w := &e.transaction.writes[i]
 		w.Position = at
 		w.LoggedAt = logged
 		w.Request = e.Request
-		if e.Kind == Finish { // it has no request, but a Delete without one would count as an expiry
+		if e.Kind == Finish { // a Finish lacks a request ID, but a Delete without one would count as an expiry
 			w.Request = RequestID(e.Step().ID)
 		}
 		w.ClusterVersion = e.ClusterVersion
@@ -186,6 +192,7 @@ func (e *Entry) Clone() *Entry {
 	if len(c.Value) == 0 {
 		c.Value = nil
 	}
+
 	if e.transaction != nil {
 		_ = c.decodeTransaction() // the same bytes have been decoded before
 	}
@@ -203,7 +210,7 @@ func (e *Entry) Result() Result {
 	return r
 }
 
-// IdempotencyResult returns what a partition remembers of an entry that has an Idempotency.
+// IdempotencyResult returns what a partition remembers about the entry. Idempotency must be set.
 func (e *Entry) IdempotencyResult() IdempotencyResult {
 	r := IdempotencyResult{Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result()}
 	if e.Kind == Remember { // a partition that is younger than the result keeps the result longer
@@ -228,7 +235,7 @@ const IdempotencyRetention LoggedTime = 10 * 60 * 1000
 // so that a restore finds the result's partition in a cluster of any size.
 type IdempotencyID [16]byte
 
-// NewIdempotencyID returns the ID with a hash, for a request with a key or a hash tag.
+// NewIdempotencyID builds an ID from a hash, and from the request's key or hash tag.
 func NewIdempotencyID(hash, key []byte) (id IdempotencyID) {
 	copy(id[:], hash)
 	binary.BigEndian.PutUint16(id[len(id)-2:], partition.SlotOf(key))
@@ -260,7 +267,7 @@ type IdempotencyResult struct {
 
 // Version describes a key's current value.
 type Version struct {
-	Sequence uint64     // the entry that set the value; the ETag has this sequence too
+	Sequence uint64     // the entry that set the value, which is also the sequence in its ETag
 	Expires  LoggedTime // Never if the value has no TTL
 	Format   Format
 }
@@ -336,25 +343,31 @@ func (t ETag) AppendTo(b []byte) []byte {
 // that wrap ErrBadETag.
 func ParseETag(s string) (ETag, error) {
 	bad := func() (ETag, error) { return ETag{}, fmt.Errorf("%w: %q", ErrBadETag, s) }
-	if len(s) < len(`"00000000-0"`) || s[0] != '"' || s[9] != '-' || s[len(s)-1] != '"' {
+	if len(s) < len(`"00000000-0"`) {
 		return bad()
 	}
-	lineage, err := strconv.ParseUint(s[1:9], 16, 32)
+	const dash = len(`"00000000`)
+	if s[0] != '"' || s[dash] != '-' || s[len(s)-1] != '"' {
+		return bad()
+	}
+
+	lineage, err := strconv.ParseUint(s[1:dash], 16, 32)
 	if err != nil {
 		return bad()
 	}
-	sequence, err := strconv.ParseUint(s[10:len(s)-1], 10, 64)
+	sequence, err := strconv.ParseUint(s[dash+1:len(s)-1], 10, 64)
 	if err != nil {
 		return bad()
 	}
+
 	t := ETag{Lineage: uint32(lineage), Sequence: sequence}
-	if t.String() != s { // s has upper case letters, or leading zeros
+	if t.String() != s { // s contains upper case letters, or leading zeros
 		return bad()
 	}
 	return t, nil
 }
 
-// Format says how clients read a value: its Content-Type, and after a line feed its
+// Format tells clients how to read a value. It is the Content-Type, optionally followed by a line feed and the
 // Content-Encoding. The format is empty if the writer sent neither header. Holdfast interprets only
 // the formats of collections.
 type Format string
@@ -381,7 +394,12 @@ func (f Format) IsLargeCollection(size int) bool {
 
 // IsCollection reports whether the value is a hash, a list, a set or a sorted set.
 func (f Format) IsCollection() bool {
-	return f == HashFormat || f == ListFormat || f == SetFormat || f == SortedSetFormat
+	switch f {
+	case HashFormat, ListFormat, SetFormat, SortedSetFormat:
+		return true
+	default:
+		return false
+	}
 }
 
 const (
@@ -398,13 +416,13 @@ func NewFormat(contentType, contentEncoding string) Format {
 	return Format(contentType + "\n" + contentEncoding)
 }
 
-// ContentType returns the Content-Type; "" if there is none.
+// ContentType returns the Content-Type, or "" if there is none.
 func (f Format) ContentType() string {
 	contentType, _, _ := strings.Cut(string(f), "\n")
 	return contentType
 }
 
-// ContentEncoding returns the Content-Encoding; "" if there is none.
+// ContentEncoding returns the Content-Encoding, or "" if there is none.
 func (f Format) ContentEncoding() string {
 	_, contentEncoding, _ := strings.Cut(string(f), "\n")
 	return contentEncoding

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// TransactionID identifies one try of a transaction across partitions. It is a request ID that no request has.
+// TransactionID identifies one try of a transaction across partitions. It is a request ID that no request uses.
 type TransactionID RequestID
 
 // Walk encodes or decodes the ID, as a field of a message.
@@ -22,7 +22,7 @@ func (id *TransactionID) Walk(w *codec.Walker) {
 	codec.Uint(w, &id.Counter, "counter")
 }
 
-// Branch says which writes of a transaction take effect.
+// Branch selects which writes of a transaction take effect.
 type Branch uint8
 
 const (
@@ -34,10 +34,10 @@ const (
 	Else
 )
 
-// Step is what the operations and entries of two-phase commit say about their transaction. It is immutable.
+// Step describes the transaction that an operation or entry of two-phase commit belongs to. It is immutable.
 type Step struct {
 	ID           TransactionID
-	Home         partition.ID    // this partition decides
+	Home         partition.ID    // the partition that decides
 	HomeEpoch    partition.Epoch // the home may commit only in this epoch (rule X4)
 	Timeout      time.Duration   // recovery begins for a lock or a commit record of this age (rule X9)
 	Branch       Branch          // the decision, in a Decide entry and a Finish
@@ -60,11 +60,14 @@ func (s *Step) Walk(w *codec.Walker) {
 // Lock is what a Prepare entry stores until its Finish. It is immutable.
 type Lock struct {
 	Keys       [][]byte // each key is listed once
-	Then, Else []Entry  // the writes have no positions
+	Then, Else []Entry  // the pending writes of each branch, without positions
 }
 
-// Writes returns the writes of a branch; nil for Abort.
-func (l *Lock) Writes(b Branch) []Entry { return [...][]Entry{Then: l.Then, Else: l.Else}[b] }
+// Writes returns the writes of a branch, or nil for Abort.
+func (l *Lock) Writes(b Branch) []Entry {
+	byBranch := [...][]Entry{Abort: nil, Then: l.Then, Else: l.Else}
+	return byBranch[b]
+}
 
 // WrittenKeys returns the keys that either branch writes, sorted.
 func (l *Lock) WrittenKeys() (keys [][]byte) {
@@ -92,7 +95,7 @@ func NewDecide(s Step, details string, writes []Entry) *Entry {
 	return newEntry(Decide, &transaction{step: &s, details: details, writes: writes})
 }
 
-// NewFinish returns an entry that has a participant's writes, and removes its lock.
+// NewFinish returns an entry that applies a participant's writes, and removes its lock.
 func NewFinish(s Step, writes []Entry) *Entry {
 	return newEntry(Finish, &transaction{step: &s, writes: writes})
 }
@@ -100,7 +103,7 @@ func NewFinish(s Step, writes []Entry) *Entry {
 // NewForget returns an entry that removes a commit record.
 func NewForget(s Step) *Entry { return newEntry(Forget, &transaction{step: &s}) }
 
-// Step returns the step of an entry of two-phase commit; nil for other entries.
+// Step returns the step of a two-phase commit entry, or nil for other entries.
 func (e *Entry) Step() *Step {
 	if e.transaction == nil {
 		return nil
@@ -108,7 +111,7 @@ func (e *Entry) Step() *Step {
 	return e.transaction.step
 }
 
-// Lock returns the lock of a Prepare; nil for other entries.
+// Lock returns the lock of a Prepare, or nil for other entries.
 func (e *Entry) Lock() *Lock {
 	if e.transaction == nil {
 		return nil
@@ -116,11 +119,11 @@ func (e *Entry) Lock() *Lock {
 	return e.transaction.lock
 }
 
-// Unfinished has the locks and commit records of a partition's applied state (rule X2). A lock is its Prepare entry.
+// Unfinished holds the locks and commit records of a partition's applied state (rule X2). A lock is its Prepare entry.
 // A commit record is its Decide entry without writes and result. The zero value is empty.
 type Unfinished map[TransactionID]*Entry
 
-// Apply takes the next applied entry, of any kind.
+// Apply updates the set with the next applied entry. It ignores entries that are not part of two-phase commit.
 func (u *Unfinished) Apply(e *Entry) {
 	s := e.Step()
 	if s == nil {
@@ -129,6 +132,7 @@ func (u *Unfinished) Apply(e *Entry) {
 	if *u == nil {
 		*u = Unfinished{}
 	}
+
 	switch e.Kind {
 	case Prepare:
 		(*u)[s.ID] = e

@@ -1,9 +1,8 @@
 // Package history keeps the newest committed entries of a node's replicas in memory, so that watches
 // can follow them and resume after a disconnect. Package storage adds the entries that it applies.
 //
-// The entries are kept in their encoding, in blocks without pointers. A node has up to a million of
-// them, and the garbage collector would follow the pointers of each in every cycle. Only entries with
-// large values are kept as they are.
+// The entries are stored encoded, in blocks without pointers. A node keeps up to a million of them, and the garbage
+// collector would otherwise follow their pointers in every cycle. Only entries with large values stay decoded.
 package history
 
 import (
@@ -15,11 +14,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// Log has the histories of all replicas of a node. Their total size is limited: the
+// Log manages the histories of all replicas of a node. Their total size is limited: the
 // oldest entries are dropped first. It is safe for concurrent use.
 type Log struct {
-	limit   int64       // the most bytes that are kept
-	watched atomic.Bool // the cluster has had a watch, so all of limit is used
+	limit   int64       // the size limit, in bytes
+	watched atomic.Bool // a watch was seen in the cluster, so the whole limit is used
 
 	mu        sync.Mutex
 	bytes     int64
@@ -28,7 +27,7 @@ type Log struct {
 	keepTimer *time.Timer   // the timer that ends KeepAllFor; nil if none is in effect
 }
 
-// chunk is what one call of Add has added.
+// chunk accounts for the entries of one call to Add.
 type chunk struct {
 	history *History
 	last    uint64 // the sequence of the last entry
@@ -52,6 +51,7 @@ func (l *Log) MarkWatched() { l.watched.Store(true) }
 func (l *Log) KeepAllFor(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.keepTimer != nil {
 		l.keepTimer.Reset(d)
 		return
@@ -63,7 +63,7 @@ func (l *Log) KeepAllFor(d time.Duration) {
 	})
 }
 
-// currentLimit returns the most bytes that are kept now. The caller holds mu.
+// currentLimit returns the size limit that applies now. The caller holds mu.
 func (l *Log) currentLimit() int64 {
 	if l.watched.Load() || l.keepTimer != nil {
 		return l.limit
@@ -88,18 +88,17 @@ func (l *Log) Bytes() int64 {
 	return l.bytes
 }
 
-// History has the newest entries of one replica. It is safe for concurrent use.
+// History contains the newest entries of one replica. It is safe for concurrent use.
 type History struct {
-	log  *Log // nil: nothing is kept
+	log  *Log // without a log, no entries are kept
 	last atomic.Uint64
 
 	mu     sync.Mutex
-	first  uint64  // the sequence of the oldest entry; above last: there is none
+	first  uint64  // the sequence of the oldest entry; it exceeds last if the history is empty
 	blocks []block // the blocks reach last without gaps; the oldest may begin before first
 }
 
-// Begin returns the history of a replica whose state has all entries up to a sequence. It has no
-// entries yet.
+// Begin returns an empty history for a replica that has applied all entries up to the given sequence.
 func (l *Log) Begin(applied uint64) *History {
 	h := &History{log: l, first: applied + 1}
 	h.last.Store(applied)
@@ -119,6 +118,7 @@ func (h *History) Add(entries []*entry.Entry) {
 		h.last.Store(last)
 		return
 	}
+
 	size := 0
 	h.mu.Lock()
 	for _, e := range entries {
@@ -135,7 +135,8 @@ func (h *History) Add(entries []*entry.Entry) {
 	}
 	h.last.Store(last)
 	h.mu.Unlock()
-	h.log.add(chunk{h, last, int64(size)})
+
+	h.log.add(chunk{history: h, last: last, bytes: int64(size)})
 }
 
 // add accounts for new entries, drops the oldest ones if there are too many, and wakes the waiters.
@@ -159,6 +160,7 @@ func (l *Log) trimAndUnlock() {
 	oldest := l.chunks[:dropped]
 	l.chunks = l.chunks[dropped:]
 	l.mu.Unlock()
+
 	for i := range oldest {
 		oldest[i].history.dropUpTo(oldest[i].last)
 		oldest[i] = chunk{}
@@ -169,6 +171,7 @@ func (l *Log) trimAndUnlock() {
 func (h *History) dropUpTo(sequence uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.first = max(h.first, sequence+1)
 	n := 0
 	for n < len(h.blocks) && h.blocks[n].end() <= h.first {
@@ -178,17 +181,19 @@ func (h *History) dropUpTo(sequence uint64) {
 	h.blocks = h.blocks[n:]
 }
 
-// After returns the entries after a sequence, up to the last applied one, but at most about maxBytes of
-// them, and at least one if there is any. It returns false if the history no longer has all of them, or
-// if the replica has not applied that sequence yet.
+// After returns the applied entries that follow a sequence. It stops at about maxBytes, but returns at least one entry
+// if there is any. The result is false if some of the entries were already dropped, or if the replica has not applied
+// that sequence yet.
 func (h *History) After(sequence uint64, maxBytes int) ([]*entry.Entry, bool) {
 	kept, ok := h.keptAfter(sequence, maxBytes)
 	if !ok {
 		return nil, false
 	}
+
 	entries := make([]*entry.Entry, len(kept))
 	for i := range kept {
-		if entries[i] = kept[i].large; entries[i] != nil {
+		if kept[i].large != nil {
+			entries[i] = kept[i].large
 			continue
 		}
 		e, _, err := entry.DecodeEntry(kept[i].encoded)
@@ -200,9 +205,11 @@ func (h *History) After(sequence uint64, maxBytes int) ([]*entry.Entry, bool) {
 	return entries, true
 }
 
+// keptAfter is the part of After that needs the lock. It leaves the decoding to its caller.
 func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	last := h.last.Load()
 	if sequence == last {
 		return nil, true
@@ -210,6 +217,7 @@ func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok
 	if sequence > last || sequence+1 < h.first || h.log == nil {
 		return nil, false
 	}
+
 	next := sequence + 1
 	size := 0
 	i := sort.Search(len(h.blocks), func(i int) bool { return h.blocks[i].end() > next })
@@ -217,7 +225,7 @@ func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok
 		if next == h.blocks[i].end() {
 			i++
 		}
-		one := keptEntry{h.blocks[i].get(next), h.blocks[i].large}
+		one := keptEntry{encoded: h.blocks[i].get(next), large: h.blocks[i].large}
 		size += one.size()
 		if size > maxBytes && len(kept) > 0 {
 			break
@@ -240,16 +248,15 @@ func (k keptEntry) size() int {
 	return len(k.encoded)
 }
 
-// largeValue is the size of a value, in bytes, from which the history shares the value with the memtable. Copies of
-// values of 32 KiB were 40 % of a node's allocations. Those of 8 MiB took 16 % of its CPU time, and blocked the executor.
+// largeValue is the size from which the history shares a value with the memtable instead of copying it. Copying values
+// of 32 KiB made up 40 % of a node's allocations. At 8 MiB, it took 16 % of the CPU time and blocked the executor.
 const largeValue = 16 << 10
 
-// fullBlock is the size, in bytes, from which a block gets no more entries. A node with many quiet
-// partitions has a block for each, and the entries that Log has dropped take memory until their whole
-// block is dropped.
+// fullBlock is the size at which a block is full. It is small because even a quiet partition occupies a block, and
+// because dropped entries take memory until their whole block is dropped.
 const fullBlock = 4 << 10
 
-// block has encoded entries with consecutive sequences. Its bytes never change after they were added, so
+// block stores encoded entries with consecutive sequences. Its bytes never change after they were added, so
 // they may be read while others are added.
 type block struct {
 	first uint64   // the sequence of the first entry
@@ -258,13 +265,14 @@ type block struct {
 	large *entry.Entry // the only entry of the block, in place of data; or nil
 }
 
-// newBlock returns an empty block. The block of a busy replica has room from the start, so that it need
-// not grow.
+// newBlock returns an empty block. For a busy replica it preallocates the block, including room for the entry that
+// crosses fullBlock.
 func newBlock(first uint64, busy bool) block {
 	if !busy {
 		return block{first: first}
 	}
-	return block{first: first, data: make([]byte, 0, fullBlock+fullBlock/4), ends: make([]uint32, 0, 32)}
+	const typicalEntries = 32
+	return block{first: first, data: make([]byte, 0, fullBlock+fullBlock/4), ends: make([]uint32, 0, typicalEntries)}
 }
 
 // add adds an entry, and returns how much memory it takes. That includes its share of the block's unused
@@ -273,14 +281,16 @@ func (b *block) add(e *entry.Entry) (bytes int) {
 	before := len(b.data)
 	b.data = e.AppendTo(b.data)
 	b.ends = append(b.ends, uint32(len(b.data)))
+
+	const endBytes = 4 // one element of ends
 	size := len(b.data) - before
-	return size + min(size, fullBlock)/3 + 4
+	return size + min(size, fullBlock)/3 + endBytes
 }
 
 // end returns the sequence after the last entry.
 func (b *block) end() uint64 { return b.first + uint64(len(b.ends)) }
 
-// get returns the encoding of an entry that the block has.
+// get returns the encoding of an entry, which must be in the block.
 func (b *block) get(sequence uint64) []byte {
 	i := sequence - b.first
 	from := uint32(0)

@@ -31,13 +31,13 @@ var (
 	ErrNoMemory = errors.New("no memory for a page")
 )
 
-// Waits between two rounds. They double.
+// The wait between two rounds of requests doubles from minBackoff up to maxBackoff.
 const (
 	minBackoff = 5 * time.Millisecond
 	maxBackoff = 200 * time.Millisecond
 )
 
-// largeItemOverhead is more than an item takes beside its value, in bytes.
+// largeItemOverhead is an upper bound for the size of an item without its value, in bytes.
 const largeItemOverhead = 4096
 
 // Gather returns a page of the whole cluster. It asks this node first, and then the primaries of the
@@ -54,6 +54,7 @@ func Gather(ctx context.Context, c Cluster, q *Query, hold func(bytes int) bool)
 	if id, ok := onlyPartition(q, len(m.Partitions)); ok {
 		return GatherFrom(ctx, c, q, []partition.ID{id}, hold)
 	}
+
 	all := make([]partition.ID, len(m.Partitions))
 	for i := range all {
 		all[i] = partition.ID(i)
@@ -61,9 +62,11 @@ func Gather(ctx context.Context, c Cluster, q *Query, hold func(bytes int) bool)
 	return GatherFrom(ctx, c, q, all, hold)
 }
 
-// GatherFrom is Gather for some of the cluster's partitions. The page is empty if none of them can have keys of
-// the query. GatherFrom does not change partitions.
-func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition.ID, hold func(bytes int) bool) (Page, error) {
+// GatherFrom is like Gather, but lists only the given partitions. The page is empty if none of them can contain keys
+// that match the query. GatherFrom does not modify partitions.
+func GatherFrom(
+	ctx context.Context, c Cluster, q *Query, partitions []partition.ID, hold func(bytes int) bool,
+) (Page, error) {
 	m := c.Map()
 	if m == nil || len(m.Partitions) == 0 {
 		return Page{}, ErrNotPlaced
@@ -72,6 +75,7 @@ func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition
 	if id, ok := onlyPartition(q, count); ok {
 		partitions = slices.DeleteFunc(slices.Clone(partitions), func(other partition.ID) bool { return other != id })
 	}
+
 	for {
 		pages, err := ask(ctx, c, q, partitions, hold)
 		if err != nil {
@@ -81,35 +85,49 @@ func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition
 		if len(page.Items) == 0 || !page.Items[0].IsOmitted {
 			return page, nil // the items share the memory of all pages, which ask has left reserved
 		}
+
+		// The first value was too large for a page, so fetch it alone. Its partition is listed again, because another
+		// key may come first by now.
 		large := &page.Items[0]
-		// The next key of its partition may be another one now.
 		one := *q
 		one.Limit = 1
 		one.MaxBytes = large.Size + largeItemOverhead
 		if pages, err = ask(ctx, c, &one, []partition.ID{partition.Of(large.Name, count)}, hold); err != nil {
 			return Page{}, err
 		}
-		if found := pages[0].Items; len(found) == 1 && !found[0].IsOmitted && bytes.Compare(found[0].Name, large.Name) <= 0 {
+
+		// Start over if the key was deleted, or its value has grown.
+		found := pages[0].Items
+		if len(found) == 1 && !found[0].IsOmitted && bytes.Compare(found[0].Name, large.Name) <= 0 {
 			return Page{Items: found, More: true, Offsets: replaceOffsets(page.Offsets, pages[0].Offsets)}, nil
-		} // otherwise the key was deleted, or its value is larger now
+		}
 	}
 }
 
-// Count returns the number of keys of each database in some of the cluster's partitions. It asks the nodes as Gather does.
-// The numbers of each partition are linearizable, but the partitions are from different points in time. An expired value
-// counts until its deletion is applied. Before cluster version 3, all keys count for database 0.
-// expiring has the keys with a TTL. It is nil without withExpiring, and before cluster version 3.
-func Count(ctx context.Context, c Cluster, partitions []partition.ID, withExpiring bool) (sum database.Sizes, expiring *database.Sizes, _ error) {
+// Count returns the number of keys per database in the given partitions, asking the nodes as Gather does. Each
+// partition's numbers are linearizable, but the partitions are read at different times. An expired value counts until
+// its deletion is applied. Before cluster version 3, all keys count towards database 0.
+//
+// expiring counts the keys with a TTL. It is nil unless withExpiring is set and the cluster version is at least 3.
+func Count(
+	ctx context.Context, c Cluster, partitions []partition.ID, withExpiring bool,
+) (sum database.Sizes, expiring *database.Sizes, _ error) {
 	m := c.Map()
 	if m == nil || len(m.Partitions) == 0 {
 		return sum, nil, ErrNotPlaced
 	}
+
 	q := &Query{Count: true, ByDatabase: m.ClusterVersion >= partition.ClusterVersion3, Limit: 1, MaxBytes: 1}
 	if withExpiring && q.ByDatabase {
 		q.Expiring = true
 		expiring = new(database.Sizes)
 	}
+
 	pages, err := ask(ctx, c, q, partitions, func(int) bool { return true })
+	if err != nil {
+		return sum, expiring, err
+	}
+
 	for i := range pages {
 		sum[0] += int64(pages[i].Count)
 		if sizes := pages[i].Databases; sizes != nil {
@@ -119,17 +137,18 @@ func Count(ctx context.Context, c Cluster, partitions []partition.ID, withExpiri
 			expiring.Add(sizes)
 		}
 	}
-	return sum, expiring, err
+	return sum, expiring, nil
 }
 
 // replaceOffsets returns offsets with newer ones for some partitions.
 func replaceOffsets(old, newer []PartitionOffset) []PartitionOffset {
-	return append(slices.DeleteFunc(old, func(p PartitionOffset) bool {
+	isReplaced := func(p PartitionOffset) bool {
 		return slices.ContainsFunc(newer, func(n PartitionOffset) bool { return n.Partition == p.Partition })
-	}), newer...)
+	}
+	return append(slices.DeleteFunc(old, isReplaced), newer...)
 }
 
-// onlyPartition returns the partition that has all keys of the query; false if any partition may have some.
+// onlyPartition returns the partition that contains all matching keys, or false if they may be anywhere.
 func onlyPartition(q *Query, count int) (partition.ID, bool) {
 	if q.IsKey {
 		return partition.Of(q.Prefix, count), true
@@ -148,7 +167,7 @@ func (q *Query) MaxPageBytes() int {
 // maxRemoteBytes limits the pages of all other nodes together, so that they fit into the smallest response memory.
 const maxRemoteBytes = 12 << 20
 
-// dividedAmong returns the query for each of this many other nodes.
+// dividedAmong returns the query to send to each of that many nodes, so that their pages fit into maxRemoteBytes.
 func (q *Query) dividedAmong(nodes int) *Query {
 	if nodes*q.MaxPageBytes() <= maxRemoteBytes {
 		return q
@@ -165,12 +184,15 @@ func bytesOf(pages []Page) (n int) {
 	return n
 }
 
-// ask returns pages that have all partitions.
-func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold func(int) bool) (pages []Page, err error) {
+// ask returns pages that together cover all the missing partitions. It retries until ctx is done.
+func ask(
+	ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold func(int) bool,
+) (pages []Page, err error) {
 	if len(missing) == 0 {
 		return nil, nil
 	}
 	holdFor := func(nodes int) bool { return hold(bytesOf(pages) + nodes*q.MaxPageBytes()) }
+
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		if !holdFor(1) {
 			return nil, ErrNoMemory
@@ -179,6 +201,7 @@ func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold 
 		if len(others) < len(missing) {
 			pages = append(pages, page)
 		}
+
 		groups, unasked := byPrimary(c, others)
 		divided := q.dividedAmong(len(groups))
 		if !hold(bytesOf(pages) + len(groups)*divided.MaxPageBytes()) {
@@ -188,7 +211,9 @@ func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold 
 		if !holdFor(0) {
 			return nil, ErrNoMemory
 		}
-		if missing = append(unasked, others...); len(missing) == 0 {
+
+		missing = append(unasked, others...)
+		if len(missing) == 0 {
 			return pages, nil
 		}
 		if !wait.Sleep(ctx, backoff) {
@@ -197,16 +222,22 @@ func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold 
 	}
 }
 
-// byPrimary groups partitions by their primaries. missing are those without a primary on another node.
-func byPrimary(c Cluster, partitions []partition.ID) (groups map[partition.NodeID][]partition.ID, missing []partition.ID) {
+// byPrimary groups partitions by their primaries. It returns those without a primary on another node as missing.
+func byPrimary(
+	c Cluster, partitions []partition.ID,
+) (groups map[partition.NodeID][]partition.ID, missing []partition.ID) {
 	groups = map[partition.NodeID][]partition.ID{}
 	m := c.Map()
 	for _, id := range partitions {
-		if m == nil || int(id) >= len(m.Partitions) || m.Partitions[id].Primary == "" || m.Partitions[id].Primary == c.Self() {
-			missing = append(missing, id) // this node has just been asked
+		var primary partition.NodeID
+		if m != nil && int(id) < len(m.Partitions) {
+			primary = m.Partitions[id].Primary
+		}
+
+		if primary == "" || primary == c.Self() { // this node was just asked
+			missing = append(missing, id)
 			continue
 		}
-		primary := m.Partitions[id].Primary
 		groups[primary] = append(groups[primary], id)
 	}
 	return groups, missing
@@ -214,19 +245,23 @@ func byPrimary(c Cluster, partitions []partition.ID) (groups map[partition.NodeI
 
 // askPrimaries asks nodes for their partitions, all at once. It adds their pages, and returns the
 // partitions that are still missing.
-func askPrimaries(ctx context.Context, c Cluster, q *Query, groups map[partition.NodeID][]partition.ID, pages []Page) (_ []Page, missing []partition.ID) {
+func askPrimaries(
+	ctx context.Context, c Cluster, q *Query, groups map[partition.NodeID][]partition.ID, pages []Page,
+) (_ []Page, missing []partition.ID) {
 	type result struct {
 		page      Page
 		hasServed bool
 		others    []partition.ID
 	}
+
 	results := make(chan result, len(groups))
 	for node, ids := range groups {
 		go func() {
 			page, others := c.List(ctx, node, q, ids)
-			results <- result{page, len(others) < len(ids), others}
+			results <- result{page: page, hasServed: len(others) < len(ids), others: others}
 		}()
 	}
+
 	for range groups {
 		r := <-results
 		if r.hasServed {

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// Source has the keys of one partition in order. No other source has any of them.
+// Source iterates over the keys of one partition, in order. No two sources share a key.
 type Source interface {
 	// Seek moves to the first key that is not less than the given one.
 	Seek(key []byte) error
@@ -16,14 +16,14 @@ type Source interface {
 	Next() error
 	// Key returns the current key, or nil at the end. It is valid until the next Seek or Next.
 	Key() []byte
-	// Item returns the current key, with its value if that has at most maxSize bytes.
+	// Item returns the current item. It includes the value unless that exceeds maxSize bytes.
 	Item(maxSize int) (Item, error)
 }
 
 // noValue is the maxSize that no value fits.
 const noValue = -1
 
-// SourceError is an error of a source. The others may still be of use.
+// SourceError identifies the source that failed, so that the caller can continue with the others.
 type SourceError struct {
 	Source Source
 	Err    error
@@ -41,6 +41,7 @@ func Merge(q *Query, sources []Source) (Page, error) {
 	if !ok {
 		return Page{}, nil
 	}
+
 	m := merger{query: q}
 	for _, s := range sources {
 		if err := s.Seek(start); err != nil {
@@ -51,6 +52,7 @@ func Merge(q *Query, sources []Source) (Page, error) {
 		}
 	}
 	heap.Init(&m)
+
 	b := builder{limit: q.Limit, maxBytes: q.MaxBytes}
 	for len(m.sources) > 0 {
 		s := m.sources[0]
@@ -61,6 +63,7 @@ func Merge(q *Query, sources []Source) (Page, error) {
 		if !more {
 			return Page{Items: b.items, More: true}, nil
 		}
+
 		if m.isWanted(s) {
 			heap.Fix(&m, 0)
 		} else {
@@ -91,10 +94,13 @@ func (m *merger) Pop() any {
 	return s
 }
 
-// isWanted reports whether a source's current key has the query's prefix.
+// isWanted reports whether a source's current key matches the query.
 func (m *merger) isWanted(s Source) bool {
 	k := s.Key()
-	return k != nil && bytes.HasPrefix(k, m.query.Prefix) && (!m.query.IsKey || len(k) == len(m.query.Prefix))
+	if k == nil || !bytes.HasPrefix(k, m.query.Prefix) {
+		return false
+	}
+	return !m.query.IsKey || len(k) == len(m.query.Prefix)
 }
 
 // take adds the current key of a source to the page, and moves the source. more is false if the page
@@ -103,17 +109,19 @@ func (m *merger) take(s Source, b *builder) (more bool, err error) {
 	if m.query.ByDatabase && database.IsReserved(s.Key()) && !database.IsReserved(m.query.Prefix) {
 		return true, s.Seek([]byte(database.ReservedEnd))
 	}
+
 	if group := m.query.groupOf(s.Key()); group != nil {
-		i := Item{Name: bytes.Clone(group), IsPrefix: true}
-		if !b.isLast(i.Name) && !b.add(i) {
+		item := Item{Name: bytes.Clone(group), IsPrefix: true}
+		if !b.isLast(item.Name) && !b.add(item) {
 			return false, nil
 		}
-		next, ok := afterPrefix(i.Name)
+		next, ok := afterPrefix(item.Name)
 		if !ok {
 			next = bytes.Repeat([]byte{0xff}, maxKey+1) // no key is greater
 		}
 		return true, s.Seek(next)
 	}
+
 	if b.isFull() {
 		return false, nil
 	}
@@ -122,12 +130,13 @@ func (m *merger) take(s Source, b *builder) (more bool, err error) {
 	if m.query.Values {
 		room = b.maxBytes - b.bytes
 	}
-	i, err := s.Item(room)
+	item, err := s.Item(room)
 	if err != nil {
 		return false, err
 	}
-	i.IsOmitted = m.query.Values && i.Size > room
-	if (i.IsOmitted && len(b.items) > 0) || !b.add(i) {
+	item.IsOmitted = m.query.Values && item.Size > room
+	needsOwnPage := item.IsOmitted && len(b.items) > 0
+	if needsOwnPage || !b.add(item) {
 		return false, nil
 	}
 	return true, s.Next()
@@ -145,71 +154,103 @@ type builder struct {
 
 func (b *builder) isFull() bool { return len(b.items) >= b.limit }
 
+// isLast reports whether the page ends with this common prefix.
 func (b *builder) isLast(name []byte) bool {
 	n := len(b.items)
 	return n > 0 && b.items[n-1].IsPrefix && bytes.Equal(b.items[n-1].Name, name)
 }
 
-// add adds an item, and reports whether the page has room for it. It omits the value of a first item
-// that is too large.
-func (b *builder) add(i Item) bool {
-	switch {
-	case b.isFull():
+// add adds an item if it fits, and reports whether it did. The first item always fits, if necessary without its value.
+func (b *builder) add(item Item) bool {
+	if b.isFull() {
 		return false
-	case b.bytes+i.bytes() <= b.maxBytes:
-	case len(b.items) > 0:
-		return false
-	default:
-		i.Value = nil
-		i.IsOmitted = true
 	}
-	if n := len(b.items); n == cap(b.items) { // append would copy a large page more often
-		b.items = slices.Grow(b.items, min(max(64, 3*n), b.limit-n))
+	if b.bytes+item.bytes() > b.maxBytes {
+		if len(b.items) > 0 {
+			return false
+		}
+		item.Value = nil
+		item.IsOmitted = true
 	}
-	b.items = append(b.items, i)
-	b.bytes += i.bytes()
+
+	// Quadruple the capacity, because append would copy a large page more often.
+	if n := len(b.items); n == cap(b.items) {
+		const minGrowth = 64
+		b.items = slices.Grow(b.items, min(max(minGrowth, 3*n), b.limit-n))
+	}
+	b.items = append(b.items, item)
+	b.bytes += item.bytes()
 	return true
 }
 
 // MaxPageBytes is roughly the size of the largest page of the cluster.
 const MaxPageBytes = 4 << 20
 
-// Combine returns the page that the pages of all nodes make together. Each partition is in one of
-// them. An item whose value was omitted gets its own page.
+// Combine merges the pages of several nodes, which must cover disjoint partitions. An item whose value was omitted is
+// returned on a page of its own.
 func Combine(q *Query, pages []Page) Page {
 	if len(pages) == 1 && (len(pages[0].Items) == 0 || !pages[0].Items[0].IsOmitted) {
 		return pages[0]
 	}
-	// A truncated page says nothing about the keys after its last one.
-	var bound []byte
-	for _, p := range pages {
-		if n := len(p.Items); p.More && n > 0 && (bound == nil || bytes.Compare(p.Items[n-1].Name, bound) < 0) {
-			bound = p.Items[n-1].Name
-		}
-	}
+
+	bound := completeUpTo(pages)
 	var offsets []PartitionOffset
 	for _, p := range pages {
 		offsets = append(offsets, p.Offsets...)
 	}
+
 	b := builder{limit: q.Limit, maxBytes: MaxPageBytes}
 	next := make([]int, len(pages))
 	for {
-		first := -1
-		for i, p := range pages {
-			if next[i] < len(p.Items) && (first < 0 || bytes.Compare(p.Items[next[i]].Name, pages[first].Items[next[first]].Name) < 0) {
-				first = i
-			}
-		}
+		first := smallestNext(pages, next)
 		if first < 0 {
 			return Page{Items: b.items, More: bound != nil, Offsets: offsets}
 		}
-		i := pages[first].Items[next[first]]
+		item := pages[first].Items[next[first]]
 		next[first]++
-		if i.IsPrefix && b.isLast(i.Name) {
+		if item.IsPrefix && b.isLast(item.Name) {
 			continue
 		}
-		if (bound != nil && bytes.Compare(i.Name, bound) > 0) || (i.IsOmitted && len(b.items) > 0) || !b.add(i) || i.IsOmitted {
-			return Page{Items: b.items, More: true, Offsets: offsets}
+
+		isBeyondBound := bound != nil && bytes.Compare(item.Name, bound) > 0
+		needsOwnPage := item.IsOmitted && len(b.items) > 0
+		if isBeyondBound || needsOwnPage {
+			break
+		}
+		if !b.add(item) || item.IsOmitted {
+			break
 		}
 	}
+	return Page{Items: b.items, More: true, Offsets: offsets}
+}
+
+// completeUpTo returns the name up to which the pages are known to be complete, because a truncated page reveals
+// nothing about the keys after its last one. It returns nil if no page is truncated.
+func completeUpTo(pages []Page) (bound []byte) {
+	for _, p := range pages {
+		if !p.More || len(p.Items) == 0 {
+			continue
+		}
+		if last := p.Items[len(p.Items)-1].Name; bound == nil || bytes.Compare(last, bound) < 0 {
+			bound = last
+		}
+	}
+	return bound
+}
+
+// smallestNext returns the index of the page whose next item sorts first, or -1 if all pages are exhausted. next[i] is
+// the index of the next item in pages[i].
+func smallestNext(pages []Page, next []int) int {
+	first := -1
+	var smallest []byte
+	for i := range pages {
+		if next[i] >= len(pages[i].Items) {
+			continue
+		}
+		if name := pages[i].Items[next[i]].Name; first < 0 || bytes.Compare(name, smallest) < 0 {
+			first = i
+			smallest = name
+		}
+	}
+	return first
 }

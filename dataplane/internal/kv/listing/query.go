@@ -12,29 +12,42 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// Query asks for a page of keys.
+// Query asks for a page of keys or, if Count is set, for the number of keys.
 type Query struct {
-	Prefix []byte // all keys begin with Prefix
-	// IsKey means that Prefix is a key, and the only one that the page may have.
+	// These fields select the keys of a list.
+
+	// Prefix restricts the list to keys that begin with it.
+	Prefix []byte
+	// IsKey restricts the list to the one key that equals Prefix.
 	IsKey bool
-	// After is the last key or common prefix of the page before; nil: the first page. Keys under that
-	// common prefix are skipped.
+	// After is the last key or common prefix of the previous page, or nil for the first page. If it is a common prefix,
+	// all keys under it are skipped.
 	After []byte
-	// Delimiter groups the keys that contain it after Prefix: the page has one common prefix in their
-	// place. Empty: no groups.
+	// Delimiter, if not empty, groups the keys that contain it after Prefix. The page lists one common prefix in place
+	// of each group.
 	Delimiter []byte
-	Limit     int  // the largest number of keys and common prefixes
-	MaxBytes  int  // roughly the largest page of one node; larger values are omitted
-	Values    bool // the items have the values
-	Stale     bool // replicas that are out of date may respond
-	Offsets   bool // the page has the offsets of its partitions
-	// Count asks for the number of all keys of the partitions, and for no items. Only Stale, ByDatabase and Expiring apply then.
+
+	// These fields shape the page of a list.
+
+	Limit    int  // the maximum number of keys and common prefixes
+	MaxBytes int  // the approximate size limit of one node's page; larger values are omitted
+	Values   bool // the items include their values
+	Offsets  bool // the page includes the offsets of its partitions
+
+	// These fields ask for a count, which ignores all fields above.
+
+	// Count asks for the total number of keys in the partitions, instead of items.
 	Count bool
-	// ByDatabase keeps the databases of Redis apart: a count is one for each database, and a list whose Prefix is not
-	// reserved has only keys of database 0. It needs cluster version 3.
-	ByDatabase bool
-	// Expiring makes a count that is ByDatabase also count the keys with a TTL.
+	// Expiring additionally counts the keys with a TTL. It requires Count and ByDatabase.
 	Expiring bool
+
+	// These fields apply to both lists and counts.
+
+	// Stale allows replicas that may be out of date to respond.
+	Stale bool
+	// ByDatabase keeps the Redis databases apart. A count is then broken down by database, and a list contains only
+	// keys of database 0 unless its Prefix is reserved. It requires cluster version 3.
+	ByDatabase bool
 }
 
 // Item is a key, or a common prefix of several keys.
@@ -42,33 +55,33 @@ type Item struct {
 	Name     []byte
 	IsPrefix bool
 
-	// The fields below are those of a key.
+	// The remaining fields are set only for a key.
 	ETag      entry.ETag
 	Format    entry.Format
 	Size      int // the size of the value, in bytes
 	Value     []byte
 	IsOmitted bool // the value is larger than the query's MaxBytes, and needs a request of its own
 	HasTTL    bool
-	ExpiresIn time.Duration // the time left if HasTTL is set; 0: the value is about to be deleted
+	ExpiresIn time.Duration // the remaining TTL if HasTTL is set; zero means that deletion is imminent
 }
 
-// itemOverhead is roughly what an item takes beside its name and value, in bytes.
+// itemOverhead is the approximate size of an item without its name and value, in bytes.
 const itemOverhead = 100
 
 func (i *Item) bytes() int { return itemOverhead + len(i.Name) + len(i.Format) + len(i.Value) }
 
-// Page has items in the order of their names.
+// Page is the result of a Query. Its items are sorted by name.
 type Page struct {
 	Items []Item
 	// More means that there may be keys after the last item. An empty page is always the last.
 	More bool
-	// Offsets says for each partition which entries the page shows, if the query asked for that.
+	// Offsets records how far each partition's log was applied when the page was read, if the query asked for that.
 	Offsets []PartitionOffset
 	// Count is the number of keys in the page's partitions, if the query asked for that.
 	Count uint64
-	// Databases replaces Count if the query is ByDatabase.
+	// Databases counts the keys in each database. It replaces Count if the query set ByDatabase.
 	Databases *database.Sizes
-	// Expiring has those keys of Databases that have a TTL, if the query asked for that.
+	// Expiring counts the keys with a TTL in each database, if the query asked for that.
 	Expiring *database.Sizes
 }
 
@@ -80,14 +93,14 @@ func (p *Page) Bytes() (sum int) {
 	return sum
 }
 
-// PartitionOffset says that a page has a partition as it was after an entry of its log.
+// PartitionOffset identifies the last entry of a partition's log that a page reflects.
 type PartitionOffset struct {
 	Partition partition.ID
 	Lineage   uint32
 	Sequence  uint64
 }
 
-// start returns the first key that the page may have. It returns false if there can be none.
+// start returns the smallest key that the page may contain, or false if the page must be empty.
 func (q *Query) start() ([]byte, bool) {
 	if q.After == nil || bytes.Compare(q.After, q.Prefix) < 0 {
 		return q.Prefix, true
@@ -98,7 +111,7 @@ func (q *Query) start() ([]byte, bool) {
 	return append(bytes.Clone(q.After), 0), true
 }
 
-// End returns the smallest key that follows all keys of the query; nil if there is none. A source that stops
+// End returns the smallest key that follows all keys of the query, or nil if there is none. A source that stops
 // there need not skip the deleted keys of other prefixes.
 func (q *Query) End() []byte {
 	if q.IsKey {
@@ -108,7 +121,7 @@ func (q *Query) End() []byte {
 	return end
 }
 
-// groupOf returns the common prefix that stands for a key; nil: the key stands for itself.
+// groupOf returns the common prefix that replaces a key in the page, or nil if the key is listed itself.
 func (q *Query) groupOf(key []byte) []byte {
 	if len(q.Delimiter) == 0 || !bytes.HasPrefix(key, q.Prefix) {
 		return nil

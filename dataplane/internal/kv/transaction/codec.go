@@ -9,6 +9,15 @@ import (
 // ErrMalformed is wrapped by the errors of Decode and DecodeResult.
 var ErrMalformed = errors.New("malformed")
 
+// These are generous estimates of the bytes that an encoding adds to the keys, values and formats.
+const (
+	headerOverhead          = 64 // for a transaction, a part or a vote
+	itemOverhead            = 32 // for each check and operation
+	resultOverhead          = 32
+	operationResultOverhead = 16
+	valueOverhead           = 40
+)
+
 // Encode returns the encoding of a transaction.
 func (t *Transaction) Encode() []byte {
 	w := codec.Walker{Out: make([]byte, 0, t.size())}
@@ -16,11 +25,11 @@ func (t *Transaction) Encode() []byte {
 	return w.Out
 }
 
-// size returns a number of bytes that is enough for the encoding.
+// size returns a buffer size that is large enough for the encoding.
 func (t *Transaction) size() int {
-	size := 64 + t.valueBytes()
+	size := headerOverhead + t.valueBytes()
 	for key := range t.Keys {
-		size += 32 + len(key)
+		size += itemOverhead + len(key)
 	}
 	return size
 }
@@ -61,6 +70,7 @@ func (c *Check) walk(w *codec.Walker) {
 	codec.Uint(w, &c.Condition, "condition")
 	w.Check(c.Condition >= Absent && c.Condition <= lastCondition, "condition")
 	walkKey(w, &c.Key)
+
 	switch c.Condition {
 	case HasETag:
 		c.ETag.Walk(w)
@@ -82,6 +92,7 @@ func (o *Op) walk(w *codec.Walker) {
 	codec.Uint(w, &o.Action, "action")
 	w.Check(o.Action >= Get && o.Action <= lastAction, "action")
 	walkKey(w, &o.Key)
+
 	if codec.Bool(w, &o.KeepTTL, "keep ttl") {
 		w.Check(o.Action == Put || o.Action == Increment, "keep ttl")
 	} else {
@@ -90,6 +101,7 @@ func (o *Op) walk(w *codec.Walker) {
 	if codec.Bool(w, &o.HasFormat, "has format") {
 		o.Format.Walk(w)
 	}
+
 	switch o.Action {
 	case Put:
 		codec.Bytes(w, &o.Value, "value")
@@ -104,19 +116,19 @@ func walkKey(w *codec.Walker, key *[]byte) {
 	w.Check(len(*key) > 0, "key")
 }
 
-// Size returns a number of bytes that is enough for the encoding of a result.
-func (t *Result) Size() int {
-	size := 32 + t.Current.size()
-	for i := range t.Operations {
-		size += 16 + t.Operations[i].Value.size()
+// Size returns a buffer size that is large enough for the encoding of a result.
+func (r *Result) Size() int {
+	size := resultOverhead + r.Current.size()
+	for i := range r.Operations {
+		size += operationResultOverhead + r.Operations[i].Value.size()
 	}
 	return size
 }
 
 // Encode returns the encoding of a result.
-func (t *Result) Encode() []byte {
-	w := codec.Walker{Out: make([]byte, 0, t.Size())}
-	t.walk(&w)
+func (r *Result) Encode() []byte {
+	w := codec.Walker{Out: make([]byte, 0, r.Size())}
+	r.walk(&w)
 	return w.Out
 }
 
@@ -124,30 +136,31 @@ func (v *Value) size() int {
 	if v == nil {
 		return 0
 	}
-	return 40 + len(v.Format) + len(v.Data)
+	return valueOverhead + len(v.Format) + len(v.Data)
 }
 
 // DecodeResult decodes a result that takes all of b. Its values share memory with b.
 func DecodeResult(b []byte) (*Result, error) {
 	var w codec.Walker
 	w.Decode("transaction result", ErrMalformed, b)
-	t := new(Result)
-	t.walk(&w)
-	return t, w.End()
+	r := new(Result)
+	r.walk(&w)
+	return r, w.End()
 }
 
-func (t *Result) walk(w *codec.Walker) {
-	codec.Int(w, &t.FailedCheck, "failed check")
-	w.Check(t.FailedCheck >= NoFailedCheck, "failed check")
-	codec.Uint(w, &t.Rejection, "rejection")
-	w.Check(t.Rejection <= lastRejection, "rejection")
-	if t.Rejection != NotRejected {
-		codec.Size(w, &t.Rejected, "rejected operation")
+func (r *Result) walk(w *codec.Walker) {
+	codec.Int(w, &r.FailedCheck, "failed check")
+	w.Check(r.FailedCheck >= NoFailedCheck, "failed check")
+	codec.Uint(w, &r.Rejection, "rejection")
+	w.Check(r.Rejection <= lastRejection, "rejection")
+	if r.Rejection != NotRejected {
+		codec.Size(w, &r.Rejected, "rejected operation")
 	}
-	for o := range codec.List(w, &t.Operations, "operations") {
+
+	for o := range codec.List(w, &r.Operations, "operations") {
 		o.walk(w)
 	}
-	walkOptionalValue(w, &t.Current)
+	walkOptionalValue(w, &r.Current)
 }
 
 func (o *OperationResult) walk(w *codec.Walker) {

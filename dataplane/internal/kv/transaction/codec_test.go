@@ -31,7 +31,11 @@ func exampleResults() []*Result {
 	return []*Result{
 		{FailedCheck: -1},
 		{FailedCheck: 3, Rejection: Overflow, Rejected: 2},
-		{FailedCheck: -1, Operations: []OperationResult{{Existed: true, Sum: -5}, {}, {Existed: true, Value: &Value{Sequence: 7, Format: "a/b", ExpiresIn: time.Minute, Data: []byte("x")}}}},
+		{FailedCheck: -1, Operations: []OperationResult{
+			{Existed: true, Sum: -5},
+			{},
+			{Existed: true, Value: &Value{Sequence: 7, Format: "a/b", ExpiresIn: time.Minute, Data: []byte("x")}},
+		}},
 		{FailedCheck: 0, Current: &Value{Sequence: 1, Data: []byte{}}},
 	}
 }

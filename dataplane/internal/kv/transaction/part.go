@@ -6,18 +6,18 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Part is what one partition gets of a transaction across partitions. It is immutable once it is sent.
+// Part is one partition's share of a transaction across partitions. It is immutable once it is sent.
 type Part struct {
 	Step entry.Step
-	// Transaction has the checks and operations of this partition's keys.
+	// Transaction contains the checks and operations on this partition's keys.
 	Transaction Transaction
-	// These lists have the index of each check and operation in the whole transaction.
+	// These lists map each check and operation to its index in the whole transaction.
 	CheckIndexes, ThenIndexes, ElseIndexes []int
-	// MaxValueSize limits the values of each branch in the partition's vote, in bytes; zero: any size.
+	// MaxValueSize limits the values of each branch in the partition's vote, in bytes. Zero means no limit.
 	MaxValueSize int
-	// MayWait says that a Prepare waits for locked keys. Otherwise it is rejected (rule X10).
+	// MayWait lets a Prepare wait for locked keys. Otherwise it is rejected, which prevents deadlocks (rule X10).
 	MayWait bool
-	// Votes has the votes of all participants without their values, in a Decide.
+	// Votes is set in a Decide. It combines the votes of all participants, without their values.
 	Votes *Vote
 }
 
@@ -34,7 +34,7 @@ func (t *Transaction) HomeKey() (home []byte) {
 	return home
 }
 
-// Spans reports whether the keys are in several partitions. With partition.Slots, it compares their hash slots.
+// Spans reports whether the keys are in several partitions. Pass partition.Slots to compare hash slots instead.
 func (t *Transaction) Spans(partitions int) bool {
 	previous := -1
 	for key := range t.Keys {
@@ -47,7 +47,7 @@ func (t *Transaction) Spans(partitions int) bool {
 	return false
 }
 
-// Split returns the part of each partition that has keys of the transaction. The parts share memory with t.
+// Split divides the transaction into one part for each partition that it involves. The parts share memory with t.
 func (t *Transaction) Split(partitions int) map[partition.ID]*Part {
 	parts := map[partition.ID]*Part{}
 	partOf := func(key []byte) *Part {
@@ -57,6 +57,7 @@ func (t *Transaction) Split(partitions int) map[partition.ID]*Part {
 		}
 		return parts[id]
 	}
+
 	for i, c := range t.Checks {
 		p := partOf(c.Key)
 		p.Transaction.Checks = append(p.Transaction.Checks, c)
@@ -76,7 +77,7 @@ func (t *Transaction) Split(partitions int) map[partition.ID]*Part {
 }
 
 // Size returns roughly the size of the encoding, in bytes.
-func (p *Part) Size() int { return 64 + p.Transaction.size() }
+func (p *Part) Size() int { return headerOverhead + p.Transaction.size() }
 
 // Encode returns the encoding of a part.
 func (p *Part) Encode() []byte {
@@ -101,6 +102,7 @@ func (p *Part) walk(w *codec.Walker) {
 	if codec.Optional(w, &p.Votes, "votes") {
 		p.Votes.walk(w)
 	}
+
 	p.Transaction.walk(w)
 	walkIndexes(w, &p.CheckIndexes, len(p.Transaction.Checks))
 	walkIndexes(w, &p.ThenIndexes, len(p.Transaction.Then))

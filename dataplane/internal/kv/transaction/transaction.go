@@ -1,5 +1,5 @@
 // Package transaction defines transactions, their parts in each partition, their results, and the
-// encodings. A transaction has checks and two lists of operations. If all checks hold, the
+// encodings. A transaction consists of checks and two lists of operations. If all checks hold, the
 // first list runs, otherwise the second. Package replica evaluates transactions, and package gateway
 // translates them from and to JSON.
 package transaction
@@ -15,17 +15,21 @@ import (
 )
 
 const (
-	// MaxKeys is the largest number of keys in a transaction, of its checks, and of the operations in a branch. They
-	// run on the goroutine that also sends the beacons of many partitions.
+	// MaxKeys limits a transaction's distinct keys, its checks, and the operations in each branch. The limit exists
+	// because a transaction is evaluated on the goroutine that also sends the beacons of many partitions.
 	MaxKeys = 4096
-	// MaxKeysBeforeVersion3 replaces MaxKeys while nodes of 0.2.0 may run. Their messages may have only 12 MiB.
+	// MaxKeysBeforeVersion3 replaces MaxKeys while nodes of 0.2.0 may run, whose messages are limited to 12 MiB.
 	MaxKeysBeforeVersion3 = 128
-	// MaxBytes limits a transaction (see IsTooLarge), the values that a branch returns, and those that
-	// it writes, in bytes each.
+	// MaxBytes applies separately to the size of a transaction (see IsTooLarge), to the values that a branch returns,
+	// and to the values that it writes.
 	MaxBytes = 8 << 20
-	// MaxEncodedBytes is enough for each encoding and each log entry of a transaction. The largest is a Prepare that
-	// touches the longest keys in both branches: it has each key three times, two formats for each, and the values.
-	MaxEncodedBytes = MaxBytes + MaxKeys*(3*1024+2*512+256)
+	// MaxEncodedBytes bounds every encoding and log entry of a transaction. The largest is a Prepare that touches the
+	// longest keys in both branches. It contains each key three times, two formats per key, and the values.
+	MaxEncodedBytes = MaxBytes + MaxKeys*(3*maxKeyBytes+2*maxFormatBytes+maxOverheadPerKey)
+
+	maxKeyBytes       = 1024
+	maxFormatBytes    = 512
+	maxOverheadPerKey = 256
 )
 
 // MaxKeysAt returns the limit of keys in a cluster version.
@@ -36,11 +40,11 @@ func MaxKeysAt(v partition.ClusterVersion) int {
 	return MaxKeys
 }
 
-// Transaction has checks, and a branch for each outcome. It is immutable.
+// Transaction consists of checks, and a branch for each outcome. It is immutable.
 type Transaction struct {
 	Checks     []Check
 	Then, Else []Op
-	// ReturnCurrent asks for the value of the key whose check failed. Else must not write then.
+	// ReturnCurrent asks for the value of the key whose check failed. If it is set, Else must not write.
 	ReturnCurrent bool
 }
 
@@ -48,13 +52,13 @@ type Transaction struct {
 type Condition uint8
 
 const (
-	// Absent means that the key has no value.
+	// Absent requires that the key does not exist.
 	Absent Condition = iota + 1
-	// Exists means that the key has a value.
+	// Exists requires that the key exists.
 	Exists
-	// HasETag means that the key's value has the ETag.
+	// HasETag requires that the key exists, and that its ETag equals Check.ETag.
 	HasETag
-	// HasValue means that the key has this value. An empty value is a value.
+	// HasValue requires that the key exists, and that its value equals Check.Value, which may be empty.
 	HasValue
 	lastCondition = HasValue
 )
@@ -79,7 +83,7 @@ const (
 	Delete
 	// Touch keeps the value and changes when it expires. It does nothing if there is no value.
 	Touch
-	// Increment adds to the value, which is a decimal number of 64 bits. A missing value counts as 0.
+	// Increment adds to the value, which is a 64-bit integer in decimal. A missing value counts as 0.
 	Increment
 	lastAction = Increment
 )
@@ -91,9 +95,9 @@ type Op struct {
 	Value  []byte // the value of a Put
 	// TTL is in whole milliseconds; zero means that the value does not expire.
 	TTL time.Duration
-	// KeepTTL makes a Put or an Increment keep the expiry of the key's value, if there is one. TTL is zero then.
+	// KeepTTL makes a Put or an Increment keep the key's current expiry, if any. TTL must then be zero.
 	KeepTTL bool
-	// Format is that of the new value. Without HasFormat, an Increment keeps the old one.
+	// Format is the format of the new value. Without HasFormat, an Increment keeps the old one.
 	Format    entry.Format
 	HasFormat bool
 	Delta     int64 // what an Increment adds
@@ -108,7 +112,7 @@ func Writes(branch []Op) bool { return len(branch) > 0 && branch[0].Writes() }
 // IsReadOnly reports whether neither branch writes.
 func (t *Transaction) IsReadOnly() bool { return !Writes(t.Then) && !Writes(t.Else) }
 
-// ReturnsValues reports whether the result may have values.
+// ReturnsValues reports whether the result may contain values.
 func (t *Transaction) ReturnsValues() bool {
 	reads := func(branch []Op) bool { return len(branch) > 0 && !Writes(branch) }
 	return t.ReturnCurrent || reads(t.Then) || reads(t.Else)
@@ -123,6 +127,7 @@ func (t *Transaction) IsTooLarge() bool {
 	if t.size() <= MaxBytes {
 		return false
 	}
+
 	size := t.valueBytes()
 	for _, key := range slices.CompactFunc(slices.SortedFunc(t.Keys, bytes.Compare), bytes.Equal) {
 		size += len(key)
@@ -149,18 +154,19 @@ func ReadOf(keys iter.Seq[[]byte]) *Transaction {
 	return t
 }
 
-// Keys calls yield for the key of each check and operation. Keys may come several times.
+// Keys calls yield for the key of each check and operation. A key may be yielded more than once.
 func (t *Transaction) Keys(yield func(key []byte) bool) {
 	t.Reads(func(key []byte, _ bool) bool { return yield(key) })
 }
 
-// Reads is Keys, and also says whether the primary may read the key's value. Otherwise it reads only the version.
+// Reads is like Keys, but also reports whether the primary may need the key's value rather than just its version.
 func (t *Transaction) Reads(yield func(key []byte, readsValue bool) bool) {
 	for i := range t.Checks {
 		if !yield(t.Checks[i].Key, t.ReturnCurrent || t.Checks[i].Condition == HasValue) {
 			return
 		}
 	}
+
 	for _, branch := range [2][]Op{t.Then, t.Else} {
 		for i := range branch {
 			if !yield(branch[i].Key, branch[i].Action != Put && branch[i].Action != Delete) {
@@ -170,7 +176,7 @@ func (t *Transaction) Reads(yield func(key []byte, readsValue bool) bool) {
 	}
 }
 
-// Rejection says why a transaction changed nothing although its branch writes.
+// Rejection is the reason why the chosen branch of a transaction did not run.
 type Rejection uint8
 
 const (
@@ -194,9 +200,9 @@ const NoFailedCheck = -1
 type Result struct {
 	FailedCheck int // the index of the first check that did not hold, or NoFailedCheck
 	Rejection   Rejection
-	Rejected    int               // the index in its branch of the operation that Rejection is about
+	Rejected    int               // the index of the rejected operation in its branch
 	Operations  []OperationResult // the results of the branch that ran
-	Current     *Value            // with ReturnCurrent, the value of the key whose check failed; nil if the key has none
+	Current     *Value            // with ReturnCurrent, the value of the key whose check failed, if it exists
 }
 
 // OperationResult is the result of one operation.
@@ -211,6 +217,6 @@ type Value struct {
 	Lineage   uint32 // the lineage of the key's partition
 	Sequence  uint64 // the sequence of the entry that set the value
 	Format    entry.Format
-	ExpiresIn time.Duration // the time left, in whole milliseconds; 0: the value does not expire
+	ExpiresIn time.Duration // the remaining TTL in whole milliseconds, or 0 if the value does not expire
 	Data      []byte
 }

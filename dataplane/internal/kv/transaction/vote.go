@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// Vote is what some partitions have found for their parts of a transaction. A partition does not know the checks of
-// the others, so it evaluates both branches. Indexes are those of the whole transaction.
+// Vote is the result of evaluating one or more parts of a transaction. Because a partition cannot know whether the
+// checks of the others hold, it evaluates both branches. All indexes refer to the whole transaction.
 type Vote struct {
 	FailedCheck int    // the first check that did not hold, or NoFailedCheck
 	Current     Effect // with ReturnCurrent, a read of that check's key
@@ -22,13 +22,13 @@ type Effect struct {
 	Writes    bool
 	Rejection Rejection // a partition evaluates no operation of the branch after a rejected one
 	Size      int       // the bytes of the value that the operation returns or writes
-	IsOmitted bool      // the operation returns a value, but the vote does not have it
+	IsOmitted bool      // the operation returns a value, but the vote leaves it out
 }
 
-// NewVote returns the vote of no partition.
+// NewVote returns an empty vote.
 func NewVote() *Vote { return &Vote{FailedCheck: NoFailedCheck} }
 
-// Merge returns the vote of the partitions of several votes. It changes none of them, and skips nil.
+// Merge combines several votes into a new one, without modifying them. It skips nil votes.
 func Merge(votes ...*Vote) *Vote {
 	all := NewVote()
 	for _, v := range votes {
@@ -42,17 +42,19 @@ func Merge(votes ...*Vote) *Vote {
 		all.Then = append(all.Then, v.Then...)
 		all.Else = append(all.Else, v.Else...)
 	}
+
 	byIndex := func(a, b Effect) int { return a.Index - b.Index }
 	slices.SortFunc(all.Then, byIndex)
 	slices.SortFunc(all.Else, byIndex)
 	return all
 }
 
-// OmitValues removes the values of each branch that has more than maxSize bytes of them. Zero means no limit.
+// OmitValues removes the values of every branch in which they total more than maxSize bytes. Zero means no limit.
 func (v *Vote) OmitValues(maxSize int) {
 	if maxSize == 0 {
 		return
 	}
+
 	if v.Current.Size > maxSize {
 		v.Current.omit()
 	}
@@ -114,13 +116,14 @@ func (v *Vote) Result() (r *Result, writes bool) {
 		if e.Rejection != NotRejected {
 			return &Result{FailedCheck: v.FailedCheck, Rejection: e.Rejection, Rejected: e.Index}, false
 		}
+
 		r.Operations = append(r.Operations, e.OperationResult)
 		writes = e.Writes
 	}
 	return r, writes
 }
 
-// OmittedSize returns the size of all values of the result, if the vote lacks some of them; otherwise zero.
+// OmittedSize returns the total size of the result's values if any of them was omitted, and zero otherwise.
 func (v *Vote) OmittedSize() int {
 	if !v.Current.IsOmitted && !slices.ContainsFunc(v.chosen(), func(e Effect) bool { return e.IsOmitted }) {
 		return 0
@@ -128,7 +131,8 @@ func (v *Vote) OmittedSize() int {
 	return v.ResultSize(v.FailedCheck)
 }
 
-// ResultSize returns the bytes of values that the vote adds to the result. failedCheck is that of the whole transaction.
+// ResultSize returns the size of the values that the vote contributes to the result. failedCheck is the first failed
+// check of the whole transaction.
 func (v *Vote) ResultSize(failedCheck int) int {
 	switch failedCheck {
 	case NoFailedCheck:
@@ -141,8 +145,8 @@ func (v *Vote) ResultSize(failedCheck int) int {
 }
 
 // Branch returns the branch that has run.
-func (t *Result) Branch() entry.Branch {
-	if t.FailedCheck == NoFailedCheck {
+func (r *Result) Branch() entry.Branch {
+	if r.FailedCheck == NoFailedCheck {
 		return entry.Then
 	}
 	return entry.Else
@@ -150,7 +154,7 @@ func (t *Result) Branch() entry.Branch {
 
 // Encode returns the encoding of a vote.
 func (v *Vote) Encode() []byte {
-	w := codec.Walker{Out: make([]byte, 0, 64+v.ValueBytes())}
+	w := codec.Walker{Out: make([]byte, 0, headerOverhead+v.ValueBytes())}
 	v.walk(&w)
 	return w.Out
 }

@@ -24,19 +24,21 @@ const (
 
 // catchUp sends the changes between the client's offsets and the group's offsets. New changes arrive
 // meanwhile, so catchUp continues until the client is close behind. It returns the group's last message
-// at the client's offsets. Without isNew the client has a cursor, and gets newer cursors.
+// at the client's offsets. Unless isNew is set, the client resumed from a cursor, and is sent newer ones along the way.
 func (w *watch) catchUp(isNew bool) (*message, error) {
 	for {
 		last, now, err := w.awaitHub(w.at)
 		if err != nil {
 			return nil, err
 		}
+
 		startedAt := w.reader.Now()
 		if err := w.sendMissed(now, isNew); err != nil {
 			return nil, err
 		}
 		w.request.Memory.releaseData()
 		w.at = now
+
 		if w.reader.Now().Sub(startedAt) < closeBehind {
 			return last, nil
 		}
@@ -49,11 +51,13 @@ func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 	cursorAt := w.reader.Now()
 	hasSent := false
 	for i := range upTo.List {
-		err := w.eachChange(upTo.First+partition.ID(i), at.List[i], upTo.List[i], func(next Offset, changes []Event) error {
+		id := upTo.First + partition.ID(i)
+		err := w.eachChange(id, at.List[i], upTo.List[i], func(next Offset, changes []Event) error {
 			hasSent = hasSent || len(changes) > 0
 			if err := w.queue(changes); err != nil {
 				return err
 			}
+
 			at.List[i] = next
 			if now := w.reader.Now(); !isNew && hasSent && now.Sub(cursorAt) >= cursorInterval {
 				cursorAt = now
@@ -65,14 +69,15 @@ func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 			return err
 		}
 	}
+
 	if isNew || !hasSent {
 		return w.flush(nil, true)
 	}
 	return w.flush(upTo, false)
 }
 
-// eachChange calls f with the changes of the target in a partition between two offsets: one part after
-// another, each with the offset at the part's end.
+// eachChange reads the target's changes in a partition between two offsets. It passes them to f in batches, each with
+// the offset at the end of that batch.
 func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset, changes []Event) error) error {
 	if from.Lineage != to.Lineage {
 		return ErrNoHistory
@@ -116,7 +121,7 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset,
 	return nil
 }
 
-// queue adds events to the next message. queue sends a full message, without a cursor.
+// queue adds events to the next message. If that fills the message, queue sends it without a cursor.
 func (w *watch) queue(events []Event) error {
 	w.queuedSize += sizeOf(events)
 	w.queued = append(w.queued, events...)
@@ -126,8 +131,8 @@ func (w *watch) queue(events []Event) error {
 	return w.flush(nil, true)
 }
 
-// flush sends what queue has left, in messages of a limited size. The last message has the offsets as
-// its cursor, unless at is nil. more means that the watch has a backlog after these messages.
+// flush sends the queued events, in messages of limited size. The last message carries at as its cursor, unless at is
+// nil. more means that further backlog follows these messages.
 func (w *watch) flush(at *Offsets, more bool) error {
 	events := w.queued
 	w.queued = nil
@@ -138,6 +143,7 @@ func (w *watch) flush(at *Offsets, more bool) error {
 		}
 		events = []Event{{Kind: Bookmark}}
 	}
+
 	parts := split(events)
 	for i, part := range parts {
 		w.backlog += sizeOf(part)
@@ -164,15 +170,17 @@ func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 		last, now := w.group.end(w.reader.Now())
 		interval = hubCheckInterval
 		if now == nil {
-			interval = min(max(interval, unknown/8), maxUnknownInterval)
+			interval = min(max(interval, unknown/8), maxUnknownInterval) // the interval grows with the outage
 			unknown += interval
 		}
+
 		if now != nil && (at == nil || now.covers(at)) {
 			if at != nil && !now.sameLineages(at) {
 				return nil, nil, ErrNoHistory
 			}
 			return last, now, nil
 		}
+
 		if now != nil && waited >= maxHubDelay {
 			if err := w.checkCursor(at); err != nil {
 				return nil, nil, err

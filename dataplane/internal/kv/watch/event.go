@@ -15,11 +15,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Kind says what an Event tells the client.
+// Kind is the type of an Event.
 type Kind uint8
 
 const (
-	// Resync means that the client must replace what it has. The contents follow if the client asked
+	// Resync means that the client must discard its state. The contents follow if the client asked
 	// for initial contents.
 	Resync Kind = iota + 1
 	// Item is a key of the initial contents.
@@ -28,13 +28,13 @@ const (
 	Synced
 	// Changed is a change of a key.
 	Changed
-	// Bookmark only has a cursor: nothing else has happened.
+	// Bookmark carries only a cursor, and means that nothing else happened.
 	Bookmark
 	// End is the last event of a watch.
 	End
 )
 
-// Event is a part of a watch. It is immutable.
+// Event is one notification of a watch. It is immutable. Each field's comment names the kind that uses it.
 type Event struct {
 	Kind      Kind
 	Item      *listing.Item  // Item
@@ -45,8 +45,11 @@ type Event struct {
 	Reason    string         // End
 }
 
-// eventSize is roughly the size of an Event without its data, in bytes.
-const eventSize = 100
+// These are approximate sizes without keys and values, in bytes.
+const (
+	eventSize     = 100
+	itemEventSize = 200 // an Event together with its Item
+)
 
 // size returns roughly the memory of an event, in bytes.
 func (e *Event) size() int {
@@ -54,7 +57,7 @@ func (e *Event) size() int {
 	case e.Write != nil:
 		return eventSize + e.Write.Size()
 	case e.Item != nil:
-		return 200 + len(e.Item.Name) + len(e.Item.Value)
+		return itemEventSize + len(e.Item.Name) + len(e.Item.Value)
 	}
 	return eventSize
 }
@@ -66,11 +69,10 @@ func sizeOf(events []Event) (size int) {
 	return size
 }
 
-// Content is what a message tells all watches of a group. It is immutable.
+// Content is the payload of a message, which all watches of a group share. It is immutable.
 type Content struct {
 	Events []Event
-	// Offsets is how far a client has seen everything after this message; nil: the message has no
-	// cursor.
+	// Offsets is the message's cursor: after this message, the client has seen everything up to there. It may be nil.
 	Offsets *Offsets
 	// Backlog is how many bytes were read for this watch alone, up to this message: initial contents,
 	// or changes that the watch has missed. More means that more such bytes follow.
@@ -78,13 +80,13 @@ type Content struct {
 	More    bool
 
 	isBroken bool // changes are missing: the watches must begin again
-	// dropped is cancelled when the hub drops the message; nil: the message is small, or not the hub's.
+	// dropped is cancelled when the hub drops the message. It is nil if the message is small, or not from the hub.
 	dropped context.Context
 	drop    context.CancelFunc
 
 	encodings struct {
 		sync.Mutex
-		room   int // the hub has counted this many further bytes for encodings
+		room   int // the remaining bytes that the hub has reserved for encodings
 		isDone [2]bool
 		data   [2][]byte
 	}
@@ -105,6 +107,7 @@ func (c *Content) Size() int {
 func (c *Content) Encoded(variant int, encode func(room int) []byte) []byte {
 	c.encodings.Lock()
 	defer c.encodings.Unlock()
+
 	e := &c.encodings
 	if !e.isDone[variant] && e.room > 0 {
 		e.isDone[variant] = true
@@ -129,7 +132,7 @@ func (c *Content) AfterDrop(f func()) (stop func() bool) {
 // message is a link in the list of a group's messages. Each watch points to the last message that it
 // has sent.
 type message struct {
-	content atomic.Pointer[Content] // nil: the hub dropped the message, because too many bytes were waiting
+	content atomic.Pointer[Content] // nil once the hub has dropped the message for lack of memory
 	size    int64
 	ready   chan struct{} // the hub closes the channel when it has set next
 	next    *message
@@ -145,11 +148,11 @@ func newMessage(c *Content) *message {
 type Target struct {
 	Text  string // the key, or the prefix of the keys
 	IsKey bool
-	// IgnoreTTL leaves out changes that only say when a value expires.
+	// IgnoreTTL leaves out changes that only update a value's expiry.
 	IgnoreTTL bool
 }
 
-// Range returns the partitions that may have keys of the target, in a cluster with that many.
+// Range returns the partitions that may contain the target's keys. all is the cluster's number of partitions.
 func (t *Target) Range(all int) (first partition.ID, count int) {
 	if t.IsKey {
 		return partition.Of([]byte(t.Text), all), 1
@@ -160,15 +163,16 @@ func (t *Target) Range(all int) (first partition.ID, count int) {
 	return 0, all
 }
 
-// Partitions returns how many partitions may have keys of the target, in a cluster with that many.
+// Partitions returns the number of partitions in the target's Range.
 func (t *Target) Partitions(all int) int {
 	_, count := t.Range(all)
 	return count
 }
 
-// matches reports whether a watch of the target gets a write.
+// matches reports whether a write is relevant to a watch of the target.
 func (t *Target) matches(w *entry.Entry) bool {
-	if (t.IgnoreTTL && w.Refreshed) || (w.Kind == entry.Delete && !w.Existed) {
+	changesNothing := w.Kind == entry.Delete && !w.Existed
+	if changesNothing || (t.IgnoreTTL && w.Refreshed) {
 		return false
 	}
 	if t.IsKey {
@@ -180,6 +184,14 @@ func (t *Target) matches(w *entry.Entry) bool {
 // maxMessageBytes is the size of the largest message, unless one entry is larger.
 const maxMessageBytes = 1 << 20
 
+// sharesEntryWith reports whether two events are changes from the same log entry.
+func (e *Event) sharesEntryWith(other *Event) bool {
+	if e.Write == nil || other.Write == nil {
+		return false
+	}
+	return e.Partition == other.Partition && e.Write.Sequence == other.Write.Sequence
+}
+
 // split returns the events in parts of at most about maxMessageBytes. The changes of one entry stay
 // together, because a transaction's changes in one partition are atomic.
 func split(events []Event) (parts [][]Event) {
@@ -188,17 +200,15 @@ func split(events []Event) (parts [][]Event) {
 	entryStart := 0
 	for i := range events {
 		e := &events[i]
-		if i == 0 || e.Write == nil || events[i-1].Write == nil || e.Partition != events[i-1].Partition || e.Write.Sequence != events[i-1].Write.Sequence {
+		if i == 0 || !e.sharesEntryWith(&events[i-1]) {
 			entryStart = i
 		}
+
 		size += e.size()
 		if size > maxMessageBytes && entryStart > start {
 			parts = append(parts, events[start:entryStart])
 			start = entryStart
-			size = 0
-			for j := start; j <= i; j++ {
-				size += events[j].size()
-			}
+			size = sizeOf(events[start : i+1])
 		}
 	}
 	return append(parts, events[start:])

@@ -6,16 +6,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A primary deletes expired values at a limited rate, so a deletion may be minutes late. But a read of an expired
-// value deletes it at once. So the driver reads each watched key when its value expires.
+// A primary deletes expired values at a limited rate, so a deletion may be minutes late. Because reading an expired
+// value deletes it immediately, the driver reads ("probes") each watched key when its value is due to expire.
 
 // ProbeTimeout is the time after which a probe without a result is due again.
 const ProbeTimeout = 400 * time.Millisecond
 
-// probeSchedule says when the key of a group must be read. The zero value means at once.
+// probeSchedule determines when the key of a group is probed next. The zero value means immediately.
 type probeSchedule struct {
 	dueAt   time.Time
-	isIdle  bool   // the key has no value that expires
+	isIdle  bool   // the key is absent, or its value never expires
 	changes uint64 // how often the expiry may have changed
 }
 
@@ -36,17 +36,22 @@ type Probe struct {
 func (h *Hub) DueProbes(now time.Time) (probes []Probe) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	for _, g := range h.groups {
-		// Until the hub has an offset, it could miss a write that follows the probe.
-		if s := &g.probes; g.target.IsKey && !s.isIdle && !now.Before(s.dueAt) && h.feeds[g.first].isKnown {
-			s.dueAt = now.Add(ProbeTimeout)
-			probes = append(probes, Probe{Partition: g.first, Key: g.target.Text, group: g, changes: s.changes, began: now})
+		s := &g.probes
+		isDue := g.target.IsKey && !s.isIdle && !now.Before(s.dueAt)
+		// Until the hub knows the partition's offset, it could miss a write that follows the probe.
+		if !isDue || !h.feeds[g.first].isKnown {
+			continue
 		}
+
+		s.dueAt = now.Add(ProbeTimeout)
+		probes = append(probes, Probe{Partition: g.first, Key: g.target.Text, group: g, changes: s.changes, began: now})
 	}
 	return probes
 }
 
-// Finish takes the result of the read: the time until the value expires, or 0 if the key has no value that expires.
+// Finish records the result of the read. expiresIn is the remaining TTL, or 0 if the key is absent or never expires.
 func (p Probe) Finish(expiresIn time.Duration) {
 	p.group.hub.mu.Lock()
 	defer p.group.hub.mu.Unlock()

@@ -12,27 +12,27 @@ import (
 // MaxBatchBytes is roughly the size of the largest Batch. A larger entry gets its own batch.
 const MaxBatchBytes = 1 << 20
 
-// Batch is what one replica knows of a followed partition. All its entries are committed.
+// Batch is one replica's report on a followed partition. All its entries are committed.
 type Batch struct {
 	Partition partition.ID
 	Lineage   uint32
 	Last      uint64         // the last entry that the replica has applied
 	Entries   []*entry.Entry // the entries after the requested offset
-	IsMissing bool           // the replica no longer has the entries after that offset
-	IsServing bool           // the replica may serve reads now, so Last is not old
+	IsMissing bool           // the replica has already dropped the entries after that offset
+	IsServing bool           // the replica may serve reads now, so Last is up to date
 }
 
-// Poll asks a node for what its replicas know of followed partitions.
+// Poll asks a node for the new entries of followed partitions.
 type Poll struct {
 	Partitions []Followed
 	// Wait is how long the node may wait for a change.
 	Wait time.Duration
 }
 
-// PollResult is the reply to a Poll. Partitions in neither list have serving replicas without changes.
+// PollResult is the reply to a Poll. If a partition is in neither list, its replica is serving and nothing changed.
 type PollResult struct {
 	Batches []Batch
-	Others  []partition.ID // the reply says nothing about these partitions
+	Others  []partition.ID // the partitions that the reply does not cover
 }
 
 // EntryBytes returns the size of all entries.
@@ -45,12 +45,12 @@ func (r *PollResult) EntryBytes() (size int) {
 	return size
 }
 
-// IsAheadOf reports whether a replica knows more than its followers.
+// IsAheadOf reports whether the batch contains news for a follower at f.
 func (b *Batch) IsAheadOf(f *Followed) bool {
 	return !f.IsKnown || f.At.Lineage != b.Lineage || b.Last > f.At.Sequence
 }
 
-// ReadBatch returns what a replica's history has after an offset.
+// ReadBatch reads the entries after an offset from a replica's history.
 func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset) Batch {
 	b := Batch{Partition: id, Lineage: lineage, Last: h.Last()}
 	if after.Lineage != lineage || after.Sequence >= b.Last {
@@ -62,7 +62,7 @@ func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset
 	return b
 }
 
-// Take gives the hub what a replica knows. The replica must have the partition's current lineage. It returns
+// Take passes a batch to the hub. The batch must be from the partition's current lineage. Take returns
 // true if the replica is ahead, but lacks the next entries: then the driver asks another replica, and
 // calls Restart if all replicas lack the entries.
 func (h *Hub) Take(f Followed, b *Batch) (isMissing bool) {
@@ -77,21 +77,23 @@ func (h *Hub) Take(f Followed, b *Batch) (isMissing bool) {
 	return false
 }
 
-// Sources chooses the replicas from which a node follows partitions. One goroutine uses it.
+// Sources chooses the replicas from which a node follows partitions. It is not safe for concurrent use.
 type Sources struct {
-	// Connected reports whether another node can be asked; nil: all can.
+	// Connected reports whether another node is reachable. If it is nil, all nodes are.
 	Connected func(partition.NodeID) bool
 
 	misses map[partition.ID]int // replicas in a row that lacked the next entries
 }
 
-// NewSources returns sources without a choice yet.
+// NewSources returns a Sources that starts with each partition's preferred replica.
 func NewSources() *Sources { return &Sources{misses: map[partition.ID]int{}} }
 
 // Choose returns the node to ask for a partition's next entries: this node if its replica serves, else
 // the primary. After each miss Choose returns the next in-sync replica. ok is false if no replica can
 // be asked.
-func (s *Sources) Choose(c *partition.Configuration, self partition.NodeID, selfServes bool) (node partition.NodeID, ok bool) {
+func (s *Sources) Choose(
+	c *partition.Configuration, self partition.NodeID, selfServes bool,
+) (node partition.NodeID, ok bool) {
 	nodes := s.candidates(c, self, selfServes)
 	if len(nodes) == 0 {
 		return "", false
@@ -99,12 +101,16 @@ func (s *Sources) Choose(c *partition.Configuration, self partition.NodeID, self
 	return nodes[s.misses[c.ID]%len(nodes)], true
 }
 
-func (s *Sources) candidates(c *partition.Configuration, self partition.NodeID, selfServes bool) (nodes []partition.NodeID) {
+// candidates returns the reachable replicas, in order of preference.
+func (s *Sources) candidates(c *partition.Configuration, self partition.NodeID, selfServes bool) []partition.NodeID {
+	var nodes []partition.NodeID
 	if selfServes {
 		nodes = append(nodes, self)
 	}
+
 	add := func(node partition.NodeID) {
-		if node != "" && node != self && !slices.Contains(nodes, node) && (s.Connected == nil || s.Connected(node)) {
+		isNew := node != "" && node != self && !slices.Contains(nodes, node)
+		if isNew && (s.Connected == nil || s.Connected(node)) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -115,16 +121,19 @@ func (s *Sources) candidates(c *partition.Configuration, self partition.NodeID, 
 	return nodes
 }
 
-// Take gives the hub what a chosen replica knows. If no replica has the next entries any more, the watches
-// of the partition begin again.
-func (s *Sources) Take(h *Hub, f Followed, b *Batch, c *partition.Configuration, self partition.NodeID, selfServes bool) {
+// Take passes a chosen replica's batch to the hub. If all replicas have dropped the next entries, the watches of the
+// partition start over.
+func (s *Sources) Take(
+	h *Hub, f Followed, b *Batch, c *partition.Configuration, self partition.NodeID, selfServes bool,
+) {
 	if b.Lineage != c.Lineage {
-		return // the replica does not know of an unsafe recovery yet, or the map does not
+		return // either the replica or the map has not learned of an unsafe recovery yet
 	}
 	if !h.Take(f, b) {
 		delete(s.misses, f.Partition)
 		return
 	}
+
 	s.misses[f.Partition]++
 	if s.misses[f.Partition] >= len(s.candidates(c, self, selfServes)) {
 		delete(s.misses, f.Partition)

@@ -7,20 +7,21 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// group has the watches with the same target.
+// group contains the watches with the same target, which share one linked list of messages.
 type group struct {
-	hub         *Hub
-	target      Target
-	first       partition.ID
-	count       int // the number of partitions
-	watches     int
-	tail        *message
-	pending     []Event
-	isDirty     bool
-	cursorAt    time.Time // when the last message with a cursor was made
-	needsCursor bool      // the last messages have no cursor
+	hub     *Hub
+	target  Target
+	first   partition.ID // the first partition of the target's range
+	count   int          // the number of partitions in that range
+	watches int
+
+	tail        *message  // the newest message
+	pending     []Event   // the events that are not in a message yet
+	isDirty     bool      // the group is in Hub.dirty
+	cursorAt    time.Time // when the last message with a cursor was created
+	needsCursor bool      // the newest message lacks a cursor
 	probes      probeSchedule
-	// isAbandoned means that the list has a dropped message that no watch has passed, so the group needs no events.
+	// isAbandoned means that all watches will run into a dropped message, so the group needs no more events.
 	isAbandoned bool
 }
 
@@ -35,6 +36,7 @@ func (g *group) link(m *message) {
 func (h *Hub) join(t Target) *group {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	g := h.groups[t]
 	if g == nil {
 		g = &group{hub: h, target: t, tail: newMessage(nil)}
@@ -46,6 +48,7 @@ func (h *Hub) join(t Target) *group {
 		}
 		h.signal()
 	}
+
 	g.watches++
 	return g
 }
@@ -55,10 +58,12 @@ func (g *group) leave() {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	g.watches--
 	if g.watches > 0 {
 		return
 	}
+
 	delete(h.groups, g.target)
 	h.index.remove(g)
 	for i := range g.count {
@@ -69,6 +74,7 @@ func (g *group) leave() {
 		}
 	}
 	h.all = nil
+
 	if len(h.groups) == 0 {
 		h.bytes = 0
 		h.queue = nil
@@ -84,6 +90,7 @@ func (g *group) end(now time.Time) (*message, *Offsets) {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	g.isAbandoned = false
 	if len(g.pending) > 0 {
 		h.flush(g, now)
@@ -98,8 +105,10 @@ type index struct {
 	lengths  []prefixLength // the lengths of the prefixes, in ascending order
 }
 
-// prefixLength is a length that some prefixes have.
+// prefixLength counts the groups whose prefixes are of one length.
 type prefixLength struct{ length, groups int }
+
+func compareLength(l prefixLength, length int) int { return l.length - length }
 
 func newIndex() index {
 	return index{keys: map[string][]*group{}, prefixes: map[string][]*group{}}
@@ -111,8 +120,9 @@ func (x *index) add(g *group) {
 		x.keys[text] = append(x.keys[text], g)
 		return
 	}
+
 	x.prefixes[text] = append(x.prefixes[text], g)
-	at, found := slices.BinarySearchFunc(x.lengths, len(text), func(l prefixLength, n int) int { return l.length - n })
+	at, found := slices.BinarySearchFunc(x.lengths, len(text), compareLength)
 	if !found {
 		x.lengths = slices.Insert(x.lengths, at, prefixLength{length: len(text)})
 	}
@@ -121,29 +131,33 @@ func (x *index) add(g *group) {
 
 func (x *index) remove(g *group) {
 	text := g.target.Text
-	in := x.prefixes
+	byText := x.prefixes
 	if g.target.IsKey {
-		in = x.keys
+		byText = x.keys
 	}
-	if in[text] = slices.DeleteFunc(in[text], func(other *group) bool { return other == g }); len(in[text]) == 0 {
-		delete(in, text)
+
+	byText[text] = slices.DeleteFunc(byText[text], func(other *group) bool { return other == g })
+	if len(byText[text]) == 0 {
+		delete(byText, text)
 	}
 	if g.target.IsKey {
 		return
 	}
-	at, _ := slices.BinarySearchFunc(x.lengths, len(text), func(l prefixLength, n int) int { return l.length - n })
+
+	at, _ := slices.BinarySearchFunc(x.lengths, len(text), compareLength)
 	x.lengths[at].groups--
 	if x.lengths[at].groups == 0 {
 		x.lengths = slices.Delete(x.lengths, at, at+1)
 	}
 }
 
-// match calls f with the groups of a key. It looks once for each length that prefixes have, however many
-// prefixes there are.
+// match calls f for each group that watches the key. It needs one lookup per distinct prefix length, regardless of the
+// number of prefixes.
 func (x *index) match(key []byte, f func(*group)) {
 	for _, g := range x.keys[string(key)] {
 		f(g)
 	}
+
 	for _, l := range x.lengths {
 		if l.length > len(key) {
 			return

@@ -13,7 +13,7 @@ import (
 const offsetSize = 40
 
 // cursorInterval is how often a watch of several partitions gets a cursor while there are changes. The
-// cursor is long, so not every message has one.
+// cursor is long, so not every message carries one.
 const cursorInterval = time.Second
 
 // largeMessage is the size, in bytes, from which the hub takes a dropped message away from the clients
@@ -27,23 +27,23 @@ const encodingFactor = 2
 // these partitions, and calls Begin, Advance and Flush. All methods are safe for concurrent use.
 type Hub struct {
 	// Behind returns the partitions of a range whose newest changes this node may not know. The driver
-	// sets Behind before the first watch; nil: no partition is behind. Behind must not call the hub.
+	// sets Behind before the first watch. If it is nil, no partition is behind. Behind must not call the hub.
 	Behind func(first partition.ID, count int) []partition.ID
 
-	limit int64         // the most bytes of all messages
-	wake  chan struct{} // the channel has a token if the result of Followed has changed
+	limit int64         // the size limit of all messages together
+	wake  chan struct{} // the channel holds a token if the result of Followed has changed
 
 	mu     sync.Mutex
 	feeds  []feed // the index is the partition
 	groups map[Target]*group
 	index  index
-	dirty  []*group // these groups have events that are in no message yet
-	all    *Offsets
-	// unknown is the partition whose offset was missing last. Waiting watches ask for that offset again
-	// and again.
+	dirty  []*group // the groups with pending events, or that are due a cursor
+	all    *Offsets // the cached offsets of all partitions, or nil after a change
+	// unknown is the partition whose offset was last found missing. It is checked first, because waiting watches ask
+	// for the offsets repeatedly.
 	unknown int
-	bytes   int64
-	queue   []*message // the messages that count for bytes, the oldest first
+	bytes   int64      // the total size of queue
+	queue   []*message // the messages that are not dropped yet, oldest first
 	unread  int        // messages at the end of queue that no watch can have sent yet
 
 	unreadRoom int64 // the bytes that those messages may use for encodings
@@ -60,17 +60,23 @@ type feed struct {
 // NewHub returns a hub for a cluster with that many partitions. limit is the size of all messages that
 // wait for slow watches, in bytes.
 func NewHub(partitions int, limit int64) *Hub {
-	return &Hub{limit: limit, wake: make(chan struct{}, 1), feeds: make([]feed, partitions), groups: map[Target]*group{}, index: newIndex()}
+	return &Hub{
+		limit:  limit,
+		wake:   make(chan struct{}, 1),
+		feeds:  make([]feed, partitions),
+		groups: map[Target]*group{},
+		index:  newIndex(),
+	}
 }
 
 func (h *Hub) signal() {
 	select {
 	case h.wake <- struct{}{}:
-	default: // the channel has a token already
+	default: // a token is already pending
 	}
 }
 
-// Wake returns a channel with a token after changes of Followed.
+// Wake returns a channel that receives a token when the result of Followed changes.
 func (h *Hub) Wake() <-chan struct{} { return h.wake }
 
 // Followed is a partition whose entries the hub needs.
@@ -86,7 +92,7 @@ func (h *Hub) Followed(out []Followed) []Followed {
 	defer h.mu.Unlock()
 	for id := range h.feeds {
 		if f := &h.feeds[id]; f.groups > 0 {
-			out = append(out, Followed{partition.ID(id), f.isKnown, f.at})
+			out = append(out, Followed{Partition: partition.ID(id), IsKnown: f.isKnown, At: f.at})
 		}
 	}
 	return out
@@ -103,15 +109,17 @@ func (h *Hub) Watches() (n int) {
 }
 
 // Begin sets the offset from which a partition is followed. The offset of any replica will do. Begin
-// has no effect if the hub has an offset. If the partition has a new lineage, all its watches begin
-// again.
+// does nothing if the hub already knows an offset in that lineage. If the lineage is new, all watches of the partition
+// start over.
 func (h *Hub) Begin(id partition.ID, at Offset) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	f := &h.feeds[id]
 	if f.groups == 0 || (f.isKnown && f.at.Lineage == at.Lineage) {
 		return
 	}
+
 	if f.isKnown {
 		h.breakWatches(id)
 	}
@@ -120,8 +128,7 @@ func (h *Hub) Begin(id partition.ID, at Offset) {
 	h.all = nil
 }
 
-// Restart forgets the offset of a partition whose next entries no replica has any more. All its watches
-// begin again.
+// Restart forgets the offset of a partition whose next entries all replicas have dropped. Its watches start over.
 func (h *Hub) Restart(id partition.ID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -149,10 +156,12 @@ func (h *Hub) breakWatches(id partition.ID) {
 func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	f := &h.feeds[id]
 	if f.groups == 0 || !f.isKnown || f.at.Lineage != lineage {
 		return
 	}
+
 	for _, e := range entries {
 		if e.Sequence == f.at.Sequence+1 {
 			f.at.Sequence = e.Sequence
@@ -209,16 +218,18 @@ func (h *Hub) dropPending(g *group) {
 	}
 }
 
-// Flush makes messages of all changes since the last call, and sends a cursor to each group that waits
+// Flush turns all changes since the last call into messages, and sends a cursor to each group that waits
 // for a cursor. It reports whether there were changes.
 func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.unread = 0
 	h.unreadRoom = 0
 	h.dispatched = 0
 	dirty := h.dirty
 	h.dirty = nil
+
 	for _, g := range dirty {
 		g.isDirty = false
 		if g.watches == 0 {
@@ -228,6 +239,7 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 			h.flush(g, now)
 			hadChanges = true
 		}
+
 		if g.needsCursor {
 			g.isDirty = true
 			h.dirty = append(h.dirty, g)
@@ -248,7 +260,7 @@ func (h *Hub) behind(g *group) []partition.ID {
 	return h.Behind(g.first, g.count)
 }
 
-// flush makes messages of a group's changes. The caller holds mu.
+// flush turns a group's pending changes into messages. The caller holds mu.
 func (h *Hub) flush(g *group, now time.Time) {
 	parts := split(g.pending)
 	g.pending = nil
@@ -257,7 +269,8 @@ func (h *Hub) flush(g *group, now time.Time) {
 		if i == len(parts)-1 && (g.count == 1 || now.Sub(g.cursorAt) >= cursorInterval) {
 			c.Offsets = h.offsetsOf(g)
 		}
-		if g.needsCursor = c.Offsets == nil; !g.needsCursor {
+		g.needsCursor = c.Offsets == nil
+		if !g.needsCursor {
 			g.cursorAt = now
 		}
 		h.append(g, c)
@@ -280,10 +293,12 @@ func (h *Hub) append(g *group, c *Content) {
 	if m.size >= largeMessage {
 		c.dropped, c.drop = context.WithCancel(context.Background())
 	}
+
 	g.link(m)
 	h.bytes += m.size
 	h.queue = append(h.queue, m)
 	h.unread++
+
 	n := 0
 	for ; h.bytes > h.limit && n < len(h.queue)-h.unread; n++ {
 		h.bytes -= h.queue[n].size
@@ -295,7 +310,7 @@ func (h *Hub) append(g *group, c *Content) {
 	h.queue = h.queue[n:]
 }
 
-// offsetsOf returns the current offsets of a group's partitions; nil if one is not known. The caller
+// offsetsOf returns the current offsets of a group's partitions, or nil if one is unknown. The caller
 // holds mu.
 func (h *Hub) offsetsOf(g *group) *Offsets {
 	if g.count == 1 {
@@ -305,6 +320,7 @@ func (h *Hub) offsetsOf(g *group) *Offsets {
 		}
 		return &Offsets{First: g.first, List: []Offset{f.at}}
 	}
+
 	if h.all == nil {
 		if !h.feeds[h.unknown].isKnown {
 			return nil

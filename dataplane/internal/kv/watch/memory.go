@@ -3,8 +3,8 @@ package watch
 // freeMemory is how many bytes a watch may hold without a reservation. They belong to the cost of its connection.
 const freeMemory = 32 << 10
 
-// Memory reserves what a watch reads for itself, before it follows the messages of its group. The goroutine of Run owns
-// it. A nil *Memory has no limit.
+// Memory reserves memory for the data that a watch reads on its own, before it follows the messages of its group. Only
+// the goroutine of Run may use it. A nil *Memory imposes no limit.
 type Memory struct {
 	reserve func(bytes int) bool
 
@@ -15,7 +15,7 @@ type Memory struct {
 // the watch ends with listing.ErrNoMemory. The caller releases what is reserved when Run returns.
 func NewMemory(reserve func(bytes int) bool) *Memory { return &Memory{reserve: reserve} }
 
-// HoldPage sets the memory for a page. A Reader passes it to listing.Gather.
+// HoldPage sets the reservation for a page, and reports whether it succeeded. A Reader passes it to listing.Gather.
 func (m *Memory) HoldPage(bytes int) bool {
 	if m == nil {
 		return true
@@ -29,13 +29,13 @@ func (m *Memory) coversChanges(bytes int) bool {
 	return m == nil || bytes <= m.changes || m.offsets+m.page+bytes <= freeMemory
 }
 
-// holdChanges reserves memory for this many bytes of changes, and for some more.
+// holdChanges reserves memory for this many bytes of changes, with slack so that the next batch probably fits too.
 func (m *Memory) holdChanges(bytes int) bool {
 	m.changes = bytes + min(bytes, maxMessageBytes)
 	return m.update()
 }
 
-// holdOnlyOffsets sets the memory to that of the offsets of this many partitions.
+// holdOnlyOffsets releases everything except the memory for the offsets of this many partitions.
 func (m *Memory) holdOnlyOffsets(partitions int) bool {
 	if m == nil {
 		return true

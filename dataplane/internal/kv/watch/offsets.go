@@ -17,7 +17,7 @@ type Offset struct {
 	Sequence uint64
 }
 
-// Offsets has the offsets of consecutive partitions, from First on. It is immutable.
+// Offsets contains the offsets of consecutive partitions, starting with First. It is immutable.
 type Offsets struct {
 	First partition.ID
 	List  []Offset
@@ -26,7 +26,7 @@ type Offsets struct {
 	cursor string
 }
 
-// Cursor is the text encoding of offsets, without the lineages themselves.
+// Cursor is a parsed cursor. Unlike Offsets, it contains only a hash of the lineages.
 type Cursor struct {
 	lineages  uint64 // the hash of all lineages
 	sequences []uint64
@@ -41,11 +41,18 @@ const (
 	maxCursorVersion = 15
 )
 
+const (
+	cursorHeaderBytes    = 1 + 8 // the version and the hash of the lineages
+	typicalSequenceBytes = 4
+)
+
 // Cursor returns the text encoding: base64 (RFC 4648, URL alphabet, no padding) of a version (1 byte), the hash
 // of the lineages (8 bytes), and the sequences as varints.
 func (p *Offsets) Cursor() string {
 	p.once.Do(func() {
-		b := binary.LittleEndian.AppendUint64(append(make([]byte, 0, 16+4*len(p.List)), cursorVersion), p.lineages())
+		b := make([]byte, 0, cursorHeaderBytes+typicalSequenceBytes*len(p.List))
+		b = append(b, cursorVersion)
+		b = binary.LittleEndian.AppendUint64(b, p.lineages())
 		for _, at := range p.List {
 			b = binary.AppendUvarint(b, at.Sequence)
 		}
@@ -66,20 +73,26 @@ func (p *Offsets) lineages() uint64 {
 	return h.Sum64()
 }
 
-// ParseCursor parses the text encoding of offsets of that many partitions. A client may bring a cursor from the
-// cluster of a backup, with another number of partitions or of a later cluster version. Such a cursor leads to a resync.
+// ParseCursor parses a cursor for that many partitions. After a restore, a client may present a cursor from the
+// original cluster, with a different number of partitions or a later version. That is not an error: the result is an
+// empty Cursor, which leads to a resync.
 func ParseCursor(text string, partitions int) (*Cursor, error) {
 	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
-	if err != nil || len(b) < 9 || b[0] < cursorVersion || b[0] > maxCursorVersion {
+	if err != nil || len(b) < cursorHeaderBytes {
+		return nil, ErrBadCursor
+	}
+	if b[0] < cursorVersion || b[0] > maxCursorVersion {
 		return nil, ErrBadCursor
 	}
 	if b[0] != cursorVersion {
 		return &Cursor{}, nil
 	}
+
 	c := &Cursor{lineages: binary.LittleEndian.Uint64(b[1:]), sequences: make([]uint64, 0, min(partitions, len(b)))}
-	for b = b[9:]; len(b) > 0; {
+	for b = b[cursorHeaderBytes:]; len(b) > 0; {
 		sequence, n := binary.Uvarint(b)
-		if n <= 0 || (n > 1 && b[n-1] == 0) {
+		isPadded := n > 1 && b[n-1] == 0
+		if n <= 0 || isPadded {
 			return nil, ErrBadCursor
 		}
 		if len(c.sequences) == partitions {
@@ -88,14 +101,15 @@ func ParseCursor(text string, partitions int) (*Cursor, error) {
 		c.sequences = append(c.sequences, sequence)
 		b = b[n:]
 	}
+
 	if len(c.sequences) != partitions {
 		return &Cursor{}, nil
 	}
 	return c, nil
 }
 
-// resolve returns the offsets of a cursor, or false if a partition has another lineage now: the watch
-// has seen another history of that partition.
+// resolve returns the offsets of a cursor. It returns false if a partition's lineage has changed, which means that the
+// watch saw a different history of that partition.
 func (c *Cursor) resolve(now *Offsets) (*Offsets, bool) {
 	if len(c.sequences) != len(now.List) || c.lineages != now.lineages() {
 		return nil, false
@@ -117,7 +131,7 @@ func (p *Offsets) covers(q *Offsets) bool {
 	return true
 }
 
-// sameLineages reports whether all partitions have the same lineages in both.
+// sameLineages reports whether p and q agree on the lineage of every partition.
 func (p *Offsets) sameLineages(q *Offsets) bool {
 	for i := range p.List {
 		if p.List[i].Lineage != q.List[i].Lineage {

@@ -13,11 +13,11 @@ import (
 
 // Reader performs the slow operations of a watch. All methods block, and return an error when the watch must end.
 type Reader interface {
-	// Page returns the keys that follow the key after; nil: the first keys. The page has the offsets of
-	// its partitions, and is linearizable. If one is true, the page has at most one key.
+	// Page returns the keys that follow after, or the first keys if after is nil. The page is linearizable, and
+	// includes the offsets of its partitions. If one is true, it contains at most one key.
 	Page(after []byte, one bool) (listing.Page, error)
 	// Changes returns the entries of a partition after a sequence, in order: all entries up to upTo, or
-	// the first of them. The error is ErrNoHistory if no replica has the entries any more.
+	// a prefix of them. It returns ErrNoHistory if all replicas have dropped the entries.
 	Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error)
 	// Wait waits until the channel is closed, or until a time has passed.
 	Wait(ready <-chan struct{}, atMost time.Duration) error
@@ -32,25 +32,24 @@ var (
 	ErrSlow = errors.New("the client reads too slowly")
 )
 
-const (
-	// bookmarkInterval is the time between two bookmarks of a quiet watch.
-	bookmarkInterval = 10 * time.Second
-)
+// bookmarkInterval is the time between two bookmarks of a quiet watch.
+const bookmarkInterval = 10 * time.Second
 
 // Request is what a client asks for.
 type Request struct {
 	Target
 	Initial bool    // the watch begins with all keys
-	Values  bool    // the initial contents have values
-	Cursor  *Cursor // the watch continues there; nil: it begins now
+	Values  bool    // the initial contents include values
+	Cursor  *Cursor // where the watch resumes, or nil to begin now
 	Resync  bool    // the client has lost its cursor, and must begin again
-	Memory  *Memory // limits what the watch reads for itself; nil: no limit
+	Memory  *Memory // the budget for what the watch reads on its own, or nil for no limit
 }
 
 // Run runs a watch until send or the reader returns an error, and returns that error, or ErrSlow.
 func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
 	w := watch{hub: h, reader: r, request: q, send: send, group: h.join(q.Target)}
 	defer w.group.leave()
+
 	resync := q.Resync
 	if q.Cursor != nil {
 		var err error
@@ -59,11 +58,13 @@ func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
 		}
 		w.request.Cursor = nil // a long cursor takes as much memory as the rest of a watch
 	}
+
 	for {
 		err := w.run(resync)
 		if !errors.Is(err, ErrNoHistory) {
 			return err
 		}
+
 		w.at = nil
 		w.queued = nil
 		w.queuedSize = 0
@@ -72,14 +73,14 @@ func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
 	}
 }
 
-// watch is one watch. The goroutine of Run owns it.
+// watch is the state of one call to Run, whose goroutine owns it.
 type watch struct {
 	hub     *Hub
 	reader  Reader
 	request Request
 	send    func(*Content) error
 	group   *group
-	at      *Offsets // the client has seen everything up to there; nil: it has seen nothing
+	at      *Offsets // how far the client has seen everything, or nil if it has seen nothing
 
 	queued     []Event // the events of the next message
 	queuedSize int     // the size of queued, in bytes
@@ -87,17 +88,19 @@ type watch struct {
 }
 
 // resume continues at the request's cursor. resync means that the watch cannot continue there, because
-// a partition has another lineage.
+// a partition's lineage has changed.
 func (w *watch) resume() (resync bool, err error) {
 	_, now, err := w.awaitHub(nil)
 	if err != nil {
 		return false, err
 	}
+
 	var ok bool
 	if w.at, ok = w.request.Cursor.resolve(now); !ok {
 		return true, nil
 	}
-	// A browser forgets the cursor of its last connection when the first event has none.
+
+	// Repeat the cursor, because a browser forgets it if the first event of a new connection carries none.
 	return false, w.send(&Content{Events: []Event{{Kind: Bookmark}}, Offsets: w.at})
 }
 
@@ -119,6 +122,7 @@ func (w *watch) run(resync bool) error {
 			return err
 		}
 	}
+
 	last, err := w.catchUp(isNew)
 	if err != nil {
 		return err
@@ -135,8 +139,8 @@ func (w *watch) run(resync bool) error {
 }
 
 // readInitial sends the keys page by page. Before each page, readInitial sends the new changes of the
-// keys that the client already has. So after each page the client has these keys as they were at one
-// offset of each partition. Without Initial, it only learns the current offsets.
+// keys that the client already received. After each page, the client's keys are thus consistent with one offset per
+// partition. Without Initial, readInitial only determines the current offsets.
 func (w *watch) readInitial() error {
 	at := &Offsets{First: w.group.first, List: make([]Offset, w.group.count)}
 	known := make([]bool, w.group.count)
@@ -146,12 +150,14 @@ func (w *watch) readInitial() error {
 		if err != nil {
 			return err
 		}
+
 		for _, p := range page.Offsets {
 			i := int(p.Partition - at.First)
 			next := Offset{p.Lineage, p.Sequence}
 			if known[i] && next.Sequence > at.List[i].Sequence {
+				isInLaterPage := func(e Event) bool { return bytes.Compare(e.Write.Key, last) > 0 }
 				err := w.eachChange(p.Partition, at.List[i], next, func(_ Offset, changes []Event) error {
-					return w.queue(slices.DeleteFunc(changes, func(e Event) bool { return bytes.Compare(e.Write.Key, last) > 0 }))
+					return w.queue(slices.DeleteFunc(changes, isInLaterPage))
 				})
 				if err != nil {
 					return err
@@ -162,6 +168,7 @@ func (w *watch) readInitial() error {
 				at.List[i] = next
 			}
 		}
+
 		if w.request.Initial {
 			items := make([]Event, len(page.Items))
 			for i := range page.Items {
@@ -184,12 +191,13 @@ func (w *watch) readInitial() error {
 	}
 }
 
-// follow sends the group's messages after the last one that the client has.
+// follow sends the group's messages that come after last, and bookmarks while there are none.
 func (w *watch) follow(last *message) error {
 	for {
 		if err := w.reader.Wait(last.ready, bookmarkInterval); err != nil {
 			return err
 		}
+
 		select {
 		case <-last.ready:
 		default:
@@ -197,11 +205,13 @@ func (w *watch) follow(last *message) error {
 			if end != last || now == nil {
 				continue
 			}
-			if err := w.send(&Content{Events: []Event{{Kind: Bookmark, Behind: w.hub.behind(w.group)}}, Offsets: now}); err != nil {
+			bookmark := Event{Kind: Bookmark, Behind: w.hub.behind(w.group)}
+			if err := w.send(&Content{Events: []Event{bookmark}, Offsets: now}); err != nil {
 				return err
 			}
 			continue
 		}
+
 		last = last.next
 		c := last.content.Load()
 		switch {

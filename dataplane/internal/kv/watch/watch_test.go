@@ -280,7 +280,10 @@ func TestSplitKeepsEntriesWhole(t *testing.T) {
 	var events []Event
 	for sequence, writes := range []int{1, 3, 1, 2} {
 		for range writes {
-			events = append(events, Event{Kind: Changed, Write: &entry.Entry{Position: entry.Position{Sequence: uint64(sequence)}, Value: make([]byte, maxMessageBytes/3)}})
+			events = append(events, Event{Kind: Changed, Write: &entry.Entry{
+				Position: entry.Position{Sequence: uint64(sequence)},
+				Value:    make([]byte, maxMessageBytes/3),
+			}})
 		}
 	}
 	var got []int

@@ -33,7 +33,15 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, hub: NewHub(partitions, 1<<20), log: history.NewLog(1 << 20), values: map[string]*entry.Entry{}, lineage: 7, pageSize: 2, stop: make(chan struct{})}
+	w := &world{
+		t:        t,
+		hub:      NewHub(partitions, 1<<20),
+		log:      history.NewLog(1 << 20),
+		values:   map[string]*entry.Entry{},
+		lineage:  7,
+		pageSize: 2,
+		stop:     make(chan struct{}),
+	}
 	for i := range w.histories {
 		w.histories[i] = w.log.Begin(0)
 	}
