@@ -205,9 +205,9 @@ func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder)
 	of, lineage, position, hash := chunks.State()
 	switch {
 	case !chunks.IsComplete():
-		return errors.New("the snapshot lacks its end")
+		return errors.New("the snapshot is truncated")
 	case of != id:
-		return fmt.Errorf("the snapshot is of %s", of)
+		return fmt.Errorf("the snapshot belongs to %s", of)
 	case !d.hasEntries():
 	case position.Sequence != d.first.Position.Sequence || hash != d.first.Hash:
 		return fmt.Errorf("entry %d does not follow the snapshot, which ends with entry %d",
@@ -221,7 +221,7 @@ func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder)
 		return err
 	}
 	if own := d.unfinished.Decisions(); !slices.Equal(own, d.decisions[id]) {
-		return fmt.Errorf("the copy's %d commit records are not the %d that the primary had",
+		return fmt.Errorf("the copy's %d commit records do not match the %d that the primary reported",
 			len(own), len(d.decisions[id]))
 	}
 	return nil

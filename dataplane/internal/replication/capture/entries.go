@@ -235,7 +235,7 @@ func (r *run) takeEntries(c *partitionCopy, s *source, b *watch.Batch) {
 			return
 		}
 		if last := c.at.Position.Sequence; e.Sequence != last+1 {
-			r.restart(c, fmt.Errorf("node %q sends entry %d after entry %d", s.node, e.Sequence, last))
+			r.restart(c, fmt.Errorf("node %q sent entry %d after entry %d", s.node, e.Sequence, last))
 			return
 		}
 		r.add(c, e)

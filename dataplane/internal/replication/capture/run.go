@@ -168,7 +168,7 @@ func (r *run) begin() error {
 
 func (r *run) setLayout(l layout) {
 	if len(l.replicas) != len(r.copies) || len(l.replicas) == 0 {
-		r.stop(fmt.Errorf("a node names %d partitions, want %d", len(l.replicas), max(1, len(r.copies))))
+		r.stop(fmt.Errorf("a node reported %d partitions, want %d", len(l.replicas), max(1, len(r.copies))))
 		return
 	}
 	r.layout = l

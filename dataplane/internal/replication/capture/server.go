@@ -104,7 +104,7 @@ func (s *Server) ask(ctx context.Context, q *request, timeout time.Duration) []b
 	}
 	b, err := s.node.Forward(ctx, q.to, q.encode(), q.kind == kindHold, timeout)
 	if err != nil {
-		return failed(fmt.Errorf("node %s gets no reply from it: %w", s.node.Self(), err)).encode()
+		return failed(fmt.Errorf("no reply to the request that node %s forwarded: %w", s.node.Self(), err)).encode()
 	}
 	return b
 }
@@ -127,7 +127,7 @@ func (s *Server) handleWithin(ctx context.Context, q *request, timeout time.Dura
 	case r := <-replies:
 		return r
 	case <-ctx.Done():
-		return failed(fmt.Errorf("it has not replied in time: %w", ctx.Err()))
+		return failed(fmt.Errorf("the node did not reply in time: %w", ctx.Err()))
 	}
 }
 
@@ -160,7 +160,7 @@ func (s *Server) handle(q *request) *reply {
 	case kindHold:
 		r.holds = s.node.Hold(&q.hold)
 	default:
-		err = errors.New("no node passes on this kind of request")
+		err = errors.New("this kind of request cannot be forwarded")
 	}
 	if err != nil {
 		return failed(err)

@@ -158,9 +158,9 @@ func (s *sessions) add(id uint64, snapshot Snapshot) (*session, error) {
 
 	switch {
 	case s.open[id] != nil:
-		return nil, errors.New("an earlier request has begun this snapshot meanwhile")
+		return nil, errors.New("another request has already started this snapshot")
 	case len(s.open) >= maxSessions:
-		return nil, fmt.Errorf("the node has %d snapshots open for backups already", maxSessions)
+		return nil, fmt.Errorf("the node already has %d snapshots open for backups", maxSessions)
 	}
 	s.open[id] = &session{snapshot: snapshot, idle: time.AfterFunc(sessionTimeout, func() { s.end(id) })}
 	return s.open[id], nil

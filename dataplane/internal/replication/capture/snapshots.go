@@ -160,7 +160,7 @@ func (t *transfer) decode(piece []byte) error {
 		return nodeError(err.Error())
 	}
 	if id, _, _, _ := t.chunks.State(); id != t.copy.id {
-		return nodeError("the snapshot is of " + id.String())
+		return nodeError("the snapshot belongs to " + id.String())
 	}
 	return nil
 }

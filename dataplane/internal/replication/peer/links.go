@@ -228,7 +228,7 @@ func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollRe
 }
 
 // errRejected is the error of an empty reply.
-var errRejected = errors.New("the node rejects requests")
+var errRejected = errors.New("the node rejected the request")
 
 // Call sends a request to another node, and waits for the reply, which the caller owns.
 func (l *Links) Call(

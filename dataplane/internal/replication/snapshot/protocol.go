@@ -60,7 +60,7 @@ var (
 	errUnknown   = errors.New("the receiver has no such transfer")
 	errEnded     = errors.New("the receiver ended the transfer: " +
 		"a newer one began, its connection did not come back, or the node is closing")
-	errTooMany = errors.New("the node receives too many snapshots already")
+	errTooMany = errors.New("the node is already receiving too many snapshots")
 	errNoSpace = errors.New("the snapshot does not fit on the disk")
 	errNoLink  = errors.New("no connection")
 	errClosing = errors.New("the node is closing")

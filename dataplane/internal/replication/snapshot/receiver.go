@@ -132,7 +132,7 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 	select {
 	case in.parts <- p:
 	default:
-		reply(encodeReply(fmt.Errorf("%w: part sent before the previous one had its reply", errMalformed)))
+		reply(encodeReply(fmt.Errorf("%w: part sent before the previous one was acknowledged", errMalformed)))
 	}
 }
 

@@ -279,7 +279,7 @@ func (s *Sender) logFailure(r replica.SnapshotRequest, err error) {
 	case isConnectionError(err), errors.Is(err, errNoSpace):
 		level = slog.LevelDebug
 	}
-	s.Logger.Log(s.ctx, level, "snapshot not sent; the primary asks the learner again what it needs",
+	s.Logger.Log(s.ctx, level, "snapshot not sent; the primary will probe the learner again",
 		slog.String("partition", r.Partition.String()), slog.String("node", string(r.To)), slog.Any("err", err))
 }
 
