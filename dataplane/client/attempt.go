@@ -20,8 +20,8 @@ type attempt struct {
 	server    string // a base URL
 	number    int    // the first attempt has number 1
 	hasOthers bool   // there are other servers to try
-	isClosing bool   // the response closes its connection, as all do at a node that is about to stop
-	hasMaxAge bool   // the node is healthy, and closes the connection because of its age
+	isClosing bool   // the response closed its connection, which suggests that the node is about to stop
+	hasMaxAge bool   // a healthy node closed the connection merely because of its age
 }
 
 // tryOnce makes one attempt and classifies its result. It returns the response after a
@@ -33,6 +33,7 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 		// A request that arrives while a node closes its port gets no response, so switch to another node early.
 		c.servers.observe(at.server, err == nil && !resp.fromIntermediary && !at.isClosing)
 	}
+
 	if err != nil {
 		e := &Error{Operation: op.name, Key: op.key, Cause: err, Kind: op.kindWithoutResponse(), retryable: true}
 		if errors.Is(err, errNotSent) {
@@ -40,6 +41,7 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 		}
 		return nil, e
 	}
+
 	e := op.classify(resp)
 	if e != nil && !errors.Is(e.Kind, ErrNotFound) && !errors.Is(e.Kind, ErrNotModified) {
 		resp = nil
@@ -53,9 +55,12 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSent, err)
 	}
+
 	address, serverTimeout := at.url(ctx)
 	ctx, stall := newStallDetector(ctx, stallTimeout(at, serverTimeout))
 	defer stall.stop()
+
+	// Track whether the request may have been sent. Without tracing, assume that it was.
 	var sent atomic.Bool
 	sent.Store(!c.http.isTraced())
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
@@ -67,13 +72,18 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 			stall.watchConn(got.Conn)
 		},
 	})
+
 	req, err := http.NewRequestWithContext(traced, at.op.method, address, nil)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSent, err)
 	}
-	body := &requestBody{onRead: func() { sent.Store(true); stall.progress() }}
+	body := &requestBody{onRead: func() {
+		sent.Store(true)
+		stall.progress()
+	}}
 	defer body.end()
 	at.op.fillRequest(req, c.header, body)
+
 	resp, err := c.http.do(req)
 	if err != nil {
 		err = certs.ExplainHTTP(stall.explain(err))
@@ -83,6 +93,7 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	at.hasMaxAge = resp.Header.Get("Holdfast-Close-Reason") == reasonMaxAge
 	at.isClosing = resp.Close && !at.hasMaxAge
 	return readResponse(resp, at.op, stall)

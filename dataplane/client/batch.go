@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// overloadDelay is how long a batch waits before it retries operations that a node had no room for.
+// overloadDelay is how long a batch waits before retrying operations that an overloaded node rejected.
 const overloadDelay = time.Second
 
-// BatchError says which operations of a Batch failed. It wraps their errors.
+// BatchError reports which operations of a Batch failed. It wraps their errors.
 type BatchError struct {
 	Failed     []int // the indices of the failed operations
-	Operations int   // the batch had this many operations
+	Operations int   // the total number of operations in the batch
 	errs       []error
 }
 
@@ -28,11 +28,11 @@ func (e *BatchError) Error() string {
 func (e *BatchError) Unwrap() []error { return e.errs }
 
 // Batch runs up to 1,000 operations on different keys, with values of up to 16 MiB in JSON. A batch is not
-// atomic, and the operations have no order: use Txn for both. The results are in the order of the
-// operations.
+// atomic, and its operations run in no particular order; use Txn if either matters. The results are in
+// the same order as the operations.
 //
 // If some operations fail, Batch returns all results and a *BatchError. A GetOp that finds no value, or an
-// unchanged one, has an Err, but does not make Batch fail. If the whole batch fails, there are no results,
+// unchanged one, sets its Err but does not make Batch fail. If the whole batch fails, there are no results,
 // and the error is an *Error.
 //
 // Batch retries operations that were not applied, until its deadline. It does not retry writes of unknown
@@ -40,12 +40,14 @@ func (e *BatchError) Unwrap() []error { return e.errs }
 func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error) {
 	ctx, cancel := c.withDefaultTimeout(ctx)
 	defer cancel()
+
 	results := make([]OpResult, len(operations))
 	pending := make([]int, len(operations))
 	delays := newDelays(firstRetryDelay, maxRetryDelay)
 	for i := range pending {
 		pending[i] = i
 	}
+
 	for len(pending) > 0 {
 		if err := c.sendBatch(ctx, operations, pending, results); err != nil {
 			if len(pending) == len(operations) {
@@ -54,21 +56,24 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 			noteUnknown(err, operations, pending, results)
 			break
 		}
+
 		var pause time.Duration
-		if pending, pause = retryableOps(pending, results); len(pending) == 0 || pauseBeforeWrite(ctx, max(pause, delays.NextBackOff()), batchGrace) != nil {
+		pending, pause = retryableOps(pending, results)
+		if len(pending) == 0 || pauseBeforeWrite(ctx, max(pause, delays.NextBackOff()), batchGrace) != nil {
 			break
 		}
 	}
 	return results, newBatchError(results)
 }
 
-// noteUnknown sets the results of retried operations that may have been applied now. The other operations
-// keep their earlier results.
+// noteUnknown handles a retry that failed as a whole. If its outcome is unknown, so is that of the pending
+// operations. Otherwise their earlier results remain valid.
 func noteUnknown(err error, operations []Op, pending []int, results []OpResult) {
 	var e *Error
 	if !errors.As(err, &e) || !e.isUnknown() {
 		return
 	}
+
 	for _, i := range pending {
 		o := &operations[i]
 		one := *e
@@ -88,6 +93,7 @@ func newBatchError(results []OpResult) error {
 			e.errs = append(e.errs, err)
 		}
 	}
+
 	if len(e.errs) == 0 {
 		return nil
 	}
@@ -97,7 +103,10 @@ func newBatchError(results []OpResult) error {
 // isReadResult reports whether the error is the result of a read, and not a failure.
 func isReadResult(err error) bool {
 	var e *Error
-	return errors.As(err, &e) && e.Operation == "get" && (errors.Is(e.Kind, ErrNotFound) || errors.Is(e.Kind, ErrNotModified))
+	if !errors.As(err, &e) || e.Operation != "get" {
+		return false
+	}
+	return errors.Is(e.Kind, ErrNotFound) || errors.Is(e.Kind, ErrNotModified)
 }
 
 // retryableOps returns the operations that were not applied and may succeed later, and how long to wait at
@@ -116,7 +125,7 @@ func retryableOps(pending []int, results []OpResult) (again []int, pause time.Du
 	return again, pause
 }
 
-// sendBatch runs the pending operations, and sets their results. After an error there are none.
+// sendBatch runs the pending operations and sets their results. If it fails, it leaves the results unchanged.
 func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, results []OpResult) error {
 	running := make([]Op, len(pending))
 	for n, i := range pending {
@@ -127,6 +136,7 @@ func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, 
 	if err != nil {
 		return fmt.Errorf("batch: %w", err)
 	}
+
 	op := newPostOperation("batch", batchRoute, body, writes, nil)
 	op.once = writes
 	response, _, err := doJSON[struct{ Results []opResult }](ctx, c, op)
@@ -134,9 +144,14 @@ func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, 
 		return err
 	}
 	if len(response.Results) != len(pending) {
-		return &Error{Operation: op.name, Status: http.StatusOK, Kind: op.kindWithoutResponse(),
-			Detail: fmt.Sprintf("the response has %d results, want %d", len(response.Results), len(pending))}
+		return &Error{
+			Operation: op.name,
+			Status:    http.StatusOK,
+			Kind:      op.kindWithoutResponse(),
+			Detail:    fmt.Sprintf("the response has %d results, want %d", len(response.Results), len(pending)),
+		}
 	}
+
 	for n, i := range pending {
 		results[i] = running[n].batchResult(&response.Results[n])
 	}
@@ -146,7 +161,14 @@ func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, 
 // batchResult returns the result of an operation of a batch.
 func (o *Op) batchResult(r *opResult) OpResult {
 	op := operation{name: o.name, key: o.key, write: o.isWrite()}
-	e := &Error{Operation: o.name, Key: o.key, Status: r.Status, Code: r.Code, Detail: r.Detail, Kind: op.kindWithoutResponse()}
+	e := &Error{
+		Operation: o.name,
+		Key:       o.key,
+		Status:    r.Status,
+		Code:      r.Code,
+		Detail:    r.Detail,
+		Kind:      op.kindWithoutResponse(),
+	}
 	if r.Status == http.StatusOK {
 		out, err := r.result(o)
 		if err != nil {
@@ -155,6 +177,7 @@ func (o *Op) batchResult(r *opResult) OpResult {
 		}
 		return out
 	}
+
 	e.ETag = r.ETag
 	if r.Status == http.StatusNotModified && !op.write {
 		e.Kind = ErrNotModified

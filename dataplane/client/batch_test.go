@@ -38,7 +38,8 @@ func TestOnlyUnappliedOperationsAreRetried(t *testing.T) {
 				url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
 					body, err := io.ReadAll(r.Body)
 					n := int(requests.Add(1))
-					if err != nil || n > len(test.responses) || r.Header.Get("Idempotency-Key") != "" || (n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.responses[0], "503")) {
+					if err != nil || n > len(test.responses) || r.Header.Get("Idempotency-Key") != "" ||
+						(n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.responses[0], "503")) {
 						t.Errorf("request %d: got body %s with %v, %v", n, body, r.Header, err)
 					}
 					if n > len(test.responses) || test.responses[n-1] == "" {

@@ -1,21 +1,21 @@
 // Package client is the Go client of a Holdfast cluster. Applications and the holdfast command
 // use it. A Client sends each request to one of the configured nodes, and to another one if
-// the first fails. Every write has an Idempotency-Key, so the write is applied once, however often the
-// client sends it. Only a Batch has none, and is not retried if it may have been applied.
+// the first fails. Every write carries an Idempotency-Key, so it is applied only once no matter how often
+// the client sends it. The exception is a Batch, which is not retried if it may have been applied.
 //
-// An error says what is known: see ErrNotApplied, ErrOutcomeUnknown and ErrUnavailable. The
+// Errors state what is known about the outcome; see [ErrNotApplied], [ErrOutcomeUnknown] and [ErrUnavailable]. The
 // client never reports a result that no node has confirmed.
 //
-// Txn and Update change several keys atomically.
-// Watch, WatchKey and Wait follow changes, and Mirror keeps a local copy of keys up to date.
-// Package lock has locks and leader elections.
+// [Client.Txn] and [Client.Update] change several keys atomically. [Client.Watch], [Client.WatchKey] and
+// [Client.Wait] follow changes, and [Client.Mirror] keeps a local copy of keys up to date.
+// Package lock provides locks and leader elections.
 //
-// Keys are strings of any bytes. Values that the client returns belong to the caller, except
+// Keys may contain arbitrary bytes. Values that the client returns belong to the caller, except
 // those of a View, which all readers share. A value that the caller passes must not change
 // until the method returns; the client does not use the value afterwards.
 //
-// An application that imports this package gets three small modules, and none of those that the
-// servers need. DESIGN.md has the numbers.
+// Importing this package adds three small modules to an application, and none of the servers'
+// dependencies. DESIGN.md lists them.
 package client
 
 import (
@@ -35,7 +35,7 @@ type Client struct {
 	servers  *serverList
 	failFast bool
 	timeout  time.Duration
-	header   http.Header // every request has these fields
+	header   http.Header // sent with every request
 	http     connections
 	watches  watchLimit
 	router   *directRouter // nil with ServerSide
@@ -48,9 +48,22 @@ func New(c Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}
-	out := &Client{servers: newServerList(c.Servers, c.RoundRobin), failFast: c.FailFast, timeout: c.Timeout, header: c.Header}
+
+	out := &Client{
+		servers:  newServerList(c.Servers, c.RoundRobin),
+		failFast: c.FailFast,
+		timeout:  c.Timeout,
+		header:   c.Header,
+	}
 	out.watches.limit = int64(c.MaxWatches)
-	out.http = connections{transport: c.Transport, certificates: c.Certificates, token: c.Token, tls: c.TLS, maxIdle: c.MaxIdleConnsPerServer}
+	out.http = connections{
+		transport:    c.Transport,
+		certificates: c.Certificates,
+		token:        c.Token,
+		tls:          c.TLS,
+		maxIdle:      c.MaxIdleConnsPerServer,
+	}
+
 	if c.Routing == Direct {
 		scheme, _, _ := strings.Cut(c.Servers[0], "://")
 		out.router = newDirectRouter(out, scheme)
@@ -59,7 +72,7 @@ func New(c Config) (*Client, error) {
 }
 
 // Close closes idle connections and cancels the client's background requests. The client must
-// not be used afterwards. A Transport of the caller keeps its connections.
+// not be used afterwards. The connections of a custom Config.Transport are left open.
 func (c *Client) Close() {
 	if c.router != nil {
 		c.router.close()

@@ -90,7 +90,8 @@ func TestRequestFormat(t *testing.T) {
 		})
 		c := newClient(t, url)
 		v, err := c.Get(t.Context(), "a/b c%", client.Stale(), client.Explain())
-		if err != nil || string(v.Data) != "the value" || v.ETag != `"0000002a-7"` || v.Info.Node != "n4" || v.Info.Route != "n4 > n2 (primary)" || v.Info.Attempts != 1 {
+		if err != nil || string(v.Data) != "the value" || v.ETag != `"0000002a-7"` ||
+			v.Info.Node != "n4" || v.Info.Route != "n4 > n2 (primary)" || v.Info.Attempts != 1 {
 			t.Fatalf("Get: got %+v, %v", v, err)
 		}
 		if saw.URL.EscapedPath() != "/v1/kv/a%2Fb%20c%25" || saw.URL.Query().Get("consistency") != "stale" || saw.Header.Get("Holdfast-Explain") != "1" {
@@ -103,7 +104,8 @@ func TestRequestFormat(t *testing.T) {
 		if err != nil || !w.Created || w.ETag != `"0000002a-7"` || body != "v" || saw.Header.Get("If-Match") != `"1-1", "1-2"` {
 			t.Errorf("Put with IfMatch: got %+v, %v; it sent body %q with %v", w, err, body, saw.Header)
 		}
-		if _, err = c.Put(t.Context(), "k", nil, client.IfAbsent()); err != nil || saw.Header.Get("Content-Length") != "0" || saw.Header.Get("If-None-Match") != "*" {
+		if _, err = c.Put(t.Context(), "k", nil, client.IfAbsent()); err != nil ||
+			saw.Header.Get("Content-Length") != "0" || saw.Header.Get("If-None-Match") != "*" {
 			t.Errorf("Put of an empty value with IfAbsent: got %v; it sent %v", err, saw.Header)
 		}
 		if _, err = c.Put(t.Context(), "k", []byte("v"), client.TTL(90*time.Second)); err != nil || saw.URL.Query().Get("ttl") != "1m30s" {

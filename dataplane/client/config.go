@@ -30,24 +30,24 @@ const (
 type Config struct {
 	// Servers are the addresses of nodes: HOST:PORT, http://HOST:PORT or https://HOST:PORT.
 	// HOST:PORT means https if Certificates is set, and http otherwise. The client starts with
-	// the first one and tries the others if the first one fails. After a server has not responded, operations
-	// start with the others for 5 s.
+	// the first server and tries the others if it fails. A server that has not responded is tried last
+	// for the next 5 s.
 	Servers []string
-	// Certificates check the certificates of the servers, and identify this application to the servers:
-	// see certs.Open. The client follows their changes. The caller closes the certificates after the
-	// client. If nil, the TLS field applies.
+	// Certificates verify the servers and identify this application to them; see certs.Open. The client
+	// picks up renewed certificates automatically. Close them after the client. If Certificates is nil,
+	// the TLS field applies.
 	Certificates *certs.Store
 	// Token authenticates the client, in place of the client certificate. It is sent only over https, or to
 	// this machine. Nil means that there is none.
 	Token *Token
-	// Routing says whether the client or the cluster finds the node that has a key. The
+	// Routing selects whether the client or the cluster finds the node that holds a key. The
 	// default is ServerSide.
 	Routing Routing
 	// RoundRobin starts each operation at the next server instead of the first one.
 	RoundRobin bool
 	// FailFast ends an operation as soon as all servers have refused the connection. A read
-	// also ends if all responses came from servers that are not Holdfast. Set it for commands
-	// that a person waits for. By default, the client retries until the deadline.
+	// also ends if all responses came from servers that are not Holdfast. Set it for interactive
+	// commands. By default, the client retries until the deadline.
 	FailFast bool
 	// Timeout limits an operation whose context has no deadline. The default is
 	// DefaultTimeout.
@@ -61,17 +61,17 @@ type Config struct {
 	TLS *tls.Config
 	// MaxIdleConnsPerServer limits the idle connections to each server. The default is 64.
 	MaxIdleConnsPerServer int
-	// MaxWatches limits concurrent Watches, Mirrors and Waits. Each has a connection of its own.
+	// MaxWatches limits concurrent Watches, Mirrors and Waits, each of which uses its own connection.
 	// The default is 1,000.
 	MaxWatches int
 	// Transport sends the requests, and replaces Certificates, TLS and MaxIdleConnsPerServer. The default is
-	// a transport of the client's own. Another transport must not retry a request that may have been sent.
+	// the client's own transport. A custom transport must not retry a request that may have been sent.
 	// Unless the transport is an *http.Transport, the client cannot tell whether a request was sent: if a
 	// connection fails, the outcome of a write is unknown.
 	Transport http.RoundTripper
 }
 
-// optionHeaders are the fields that belong to one operation. In all requests they would do harm: equal
+// optionHeaders are the fields that belong to one operation and must not be sent with all. For example, equal
 // Idempotency-Keys would make different writes look the same.
 var optionHeaders = []string{"Content-Encoding", "Content-Type", idempotencyHeader, "If-Match", "If-None-Match"}
 
@@ -82,6 +82,7 @@ func (c Config) withDefaults() (Config, error) {
 	if len(c.Servers) == 0 {
 		errs = append(errs, errors.New("no servers: name at least one node as HOST:PORT"))
 	}
+
 	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	c.MaxWatches = cmp.Or(c.MaxWatches, defaultMaxWatches)
 	if c.Timeout < 0 {
@@ -90,28 +91,30 @@ func (c Config) withDefaults() (Config, error) {
 	if c.MaxWatches < 0 {
 		errs = append(errs, fmt.Errorf("%d watches: the limit must not be negative", c.MaxWatches))
 	}
-	if c.Transport != nil && (c.Certificates != nil || c.TLS != nil || c.MaxIdleConnsPerServer != 0) {
-		errs = append(errs, errors.New("transport: it replaces Certificates, TLS and MaxIdleConnsPerServer; set them in the transport"))
+	hasTransportOptions := c.Certificates != nil || c.TLS != nil || c.MaxIdleConnsPerServer != 0
+	if c.Transport != nil && hasTransportOptions {
+		errs = append(errs, errors.New(
+			"transport: it replaces Certificates, TLS and MaxIdleConnsPerServer; set them in the transport"))
 	}
 	c.MaxIdleConnsPerServer = cmp.Or(c.MaxIdleConnsPerServer, defaultMaxIdleConns)
+
 	scheme := "http"
 	if c.Certificates != nil {
 		scheme = "https"
 	}
+
 	servers := make([]string, len(c.Servers))
 	for i, text := range c.Servers {
 		var err error
-		if servers[i], err = ParseServer(text, scheme); err != nil {
-			errs = append(errs, err)
-		} else if c.Token != nil {
-			u, err := url.Parse(servers[i])
-			errs = append(errs, err, checkTokenURL(u))
-		}
+		servers[i], err = c.parseServer(text, scheme)
+		errs = append(errs, err)
 	}
 	c.Servers = servers
+
 	if c.Token != nil {
 		errs = append(errs, c.Token.Validate())
 	}
+
 	header := http.Header{"User-Agent": {defaultUserAgent}}
 	for name, values := range c.Header {
 		name = http.CanonicalHeaderKey(name)
@@ -124,10 +127,25 @@ func (c Config) withDefaults() (Config, error) {
 		header[name] = slices.Clone(values)
 	}
 	c.Header = header
+
 	return c, errors.Join(errs...)
 }
 
-// invalidHeaderReason says what is wrong with a header field, or returns "".
+// parseServer is like ParseServer, but also checks that the token may be sent to the server.
+func (c Config) parseServer(text, scheme string) (string, error) {
+	server, err := ParseServer(text, scheme)
+	if err != nil || c.Token == nil {
+		return server, err
+	}
+
+	u, err := url.Parse(server)
+	if err != nil {
+		return "", err
+	}
+	return server, checkTokenURL(u)
+}
+
+// invalidHeaderReason describes what is wrong with a header field, or returns "".
 func invalidHeaderReason(name string, values []string) string {
 	for _, value := range values {
 		if strings.ContainsFunc(value, func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }) {
@@ -138,18 +156,28 @@ func invalidHeaderReason(name string, values []string) string {
 }
 
 // ParseServer returns the base URL for an address in one of the formats of Config.Servers. scheme is
-// that of HOST:PORT.
+// used if the address does not specify one.
 func ParseServer(text, scheme string) (string, error) {
 	full := text
 	if !strings.Contains(full, "://") {
-		full = scheme + "://" + strings.Replace(full, "%", "%25", 1) // the address has an IPv6 zone, as in [fe80::1%eth0]:7070
+		// An IPv6 zone, as in [fe80::1%eth0]:7070, must be escaped in a URL.
+		full = scheme + "://" + strings.Replace(full, "%", "%25", 1)
 	}
+
 	u, err := url.Parse(full)
 	if err == nil && u.User != nil {
-		return "", fmt.Errorf("server %q: want an address without a user and a password; authenticate with a token or a certificate", u.Host)
+		return "", fmt.Errorf("server %q: want an address without a user and a password; "+
+			"authenticate with a token or a certificate", u.Host)
 	}
-	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || !isBaseURL(u) {
 		return "", fmt.Errorf("server %q: want HOST:PORT, http://HOST:PORT or https://HOST:PORT", text)
 	}
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host}).String(), nil
+}
+
+// isBaseURL reports whether u consists of nothing but an HTTP or HTTPS scheme and a host.
+func isBaseURL(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	hasSuffix := strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != ""
+	return isHTTP && u.Host != "" && !hasSuffix
 }

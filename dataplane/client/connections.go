@@ -25,7 +25,7 @@ type connections struct {
 	latest atomic.Pointer[pool]
 }
 
-// pool has the connections that were made with the same certificates.
+// A pool holds the connections that were made with the same certificates.
 type pool struct {
 	http.Client
 	generation any // identifies the pool's certificates
@@ -47,6 +47,7 @@ func (c *connections) current() *http.Client {
 	if p := c.latest.Load(); p != nil && p.generation == c.generation() {
 		return &p.Client
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.latest.Load()
@@ -74,8 +75,8 @@ func (c *connections) generation() any {
 
 // isTraced reports whether the transport calls the hooks of httptrace, as http.Transport does.
 func (c *connections) isTraced() bool {
-	_, is := c.transport.(*http.Transport)
-	return is || c.transport == nil
+	_, isStandard := c.transport.(*http.Transport)
+	return isStandard || c.transport == nil
 }
 
 func (c *connections) roundTripper() http.RoundTripper {
@@ -91,10 +92,14 @@ func (c *connections) roundTripper() http.RoundTripper {
 
 func (c *connections) newTransport() *http.Transport {
 	t := &http.Transport{
-		DialContext:     dial,
-		TLSClientConfig: c.tls, MaxIdleConnsPerHost: c.maxIdle, IdleConnTimeout: idleConnTimeout,
-		DisableCompression: true, TLSHandshakeTimeout: tlsHandshakeTimeout,
+		DialContext:         dial,
+		TLSClientConfig:     c.tls,
+		MaxIdleConnsPerHost: c.maxIdle,
+		IdleConnTimeout:     idleConnTimeout,
+		DisableCompression:  true,
+		TLSHandshakeTimeout: tlsHandshakeTimeout,
 	}
+
 	if c.certificates != nil {
 		t.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout+tlsHandshakeTimeout)

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// Routing says how a request gets to a node that can serve the request.
+// Routing selects how a request reaches a node that can serve it.
 type Routing uint8
 
 const (
@@ -28,7 +28,7 @@ const (
 
 const (
 	// maxMapAge is the age at which the client fetches the map again, even if no response
-	// shows that the map is out of date. So the client finds new nodes.
+	// shows that the map is out of date. This is how the client discovers new nodes.
 	maxMapAge = 30 * time.Second
 	// minRefreshInterval limits how often the map is fetched.
 	minRefreshInterval = 100 * time.Millisecond
@@ -47,7 +47,7 @@ type directRouter struct {
 
 	mu          sync.Mutex
 	refreshing  chan struct{} // closed when the running refresh ends; nil while none runs
-	lastRefresh time.Time     // the last refresh began at this time
+	lastRefresh time.Time     // when the last refresh began
 	refreshes   sync.WaitGroup
 	ctx         context.Context
 	cancel      context.CancelFunc
@@ -75,6 +75,7 @@ func (d *directRouter) serverFor(ctx context.Context, key string, write bool) st
 			return ""
 		}
 	}
+
 	if time.Since(t.fetchedAt) > maxMapAge {
 		d.refresh()
 	}
@@ -82,6 +83,7 @@ func (d *directRouter) serverFor(ctx context.Context, key string, write bool) st
 		d.refresh()
 		return ""
 	}
+
 	id := partition.Of([]byte(key), len(t.primaries))
 	if write || len(t.replicas[id]) == 0 {
 		return t.primaries[id]
@@ -103,13 +105,21 @@ func (d *directRouter) awaitFirstMap(ctx context.Context) {
 // observe fetches the map again if the result of a request shows that the map is out of date:
 // the node has another role for the key, or cannot be reached.
 func (d *directRouter) observe(resp *response, e *Error, write bool) {
-	switch {
-	case resp != nil && (resp.info.Role == "none" || (write && resp.info.Role == "replica")):
-	case resp == nil && e != nil && (e.Status == 0 || e.fromIntermediary || e.Status == http.StatusServiceUnavailable || e.Status == http.StatusGatewayTimeout):
-	default:
-		return
+	if suggestsStaleMap(resp, e, write) {
+		d.refresh()
 	}
-	d.refresh()
+}
+
+func suggestsStaleMap(resp *response, e *Error, write bool) bool {
+	if resp != nil {
+		return resp.info.Role == "none" || (write && resp.info.Role == "replica")
+	}
+	if e == nil {
+		return false
+	}
+
+	isUnreachable := e.Status == 0 || e.fromIntermediary
+	return isUnreachable || e.Status == http.StatusServiceUnavailable || e.Status == http.StatusGatewayTimeout
 }
 
 // refresh fetches the map in the background, unless the map was fetched just before. The returned
@@ -120,11 +130,13 @@ func (d *directRouter) refresh() <-chan struct{} {
 	if d.refreshing != nil {
 		return d.refreshing
 	}
+
 	done := make(chan struct{})
 	if d.ctx.Err() != nil || time.Since(d.lastRefresh) < minRefreshInterval {
 		close(done)
 		return done
 	}
+
 	d.refreshing = done
 	d.lastRefresh = time.Now()
 	d.refreshes.Go(func() {
@@ -135,6 +147,7 @@ func (d *directRouter) refresh() <-chan struct{} {
 				d.table.Store(t)
 			}
 		}
+
 		d.mu.Lock()
 		d.refreshing = nil
 		d.mu.Unlock()
@@ -155,9 +168,9 @@ func (d *directRouter) fetch(ctx context.Context) (*routingTable, error) {
 	return newRoutingTable(d.scheme, partitions, nodes), nil
 }
 
-// routingTable has the URLs of each partition's replicas. It is immutable.
+// routingTable holds the URLs of each partition's replicas. It is immutable.
 type routingTable struct {
-	version   uint64 // the table comes from the map with this version
+	version   uint64 // the version of the map that the table was built from
 	fetchedAt time.Time
 	primaries []string   // a base URL for each partition, or "" if the primary is unknown
 	replicas  [][]string // the base URLs for each partition, including the primary's
@@ -170,9 +183,12 @@ func newRoutingTable(scheme string, partitions *mapjson.Partitions, nodes *mapjs
 			urls[n.ID] = scheme + "://" + n.HTTPAddr
 		}
 	}
+
 	t := &routingTable{
-		version: partitions.Version, fetchedAt: time.Now(),
-		primaries: make([]string, len(partitions.Partitions)), replicas: make([][]string, len(partitions.Partitions)),
+		version:   partitions.Version,
+		fetchedAt: time.Now(),
+		primaries: make([]string, len(partitions.Partitions)),
+		replicas:  make([][]string, len(partitions.Partitions)),
 	}
 	for i, p := range partitions.Partitions {
 		t.primaries[i] = urls[p.Primary]

@@ -46,7 +46,8 @@ func (m *fakeCluster) handle(name string, w http.ResponseWriter, r *http.Request
 	case "/v1/nodes":
 		var nodes []string
 		for id, url := range m.urls {
-			nodes = append(nodes, fmt.Sprintf(`{"id":%q,"store_id":"0000000000000001","membership":"active","http_addr":%q}`, id, strings.TrimPrefix(url, "http://")))
+			nodes = append(nodes, fmt.Sprintf(`{"id":%q,"store_id":"0000000000000001","membership":"active","http_addr":%q}`,
+				id, strings.TrimPrefix(url, "http://")))
 		}
 		fmt.Fprintf(w, `{"version":%d,"nodes":[%s]}`, m.version, strings.Join(nodes, ","))
 	default:

@@ -12,13 +12,13 @@ import (
 var (
 	// ErrNotFound means that the key has no value.
 	ErrNotFound = errors.New("key not found")
-	// ErrNotModified means that the value still has an ETag that the read named with IfNoneMatch.
+	// ErrNotModified means that the value's ETag still matches one that the read passed to IfNoneMatch.
 	ErrNotModified = errors.New("not modified")
 	// ErrPreconditionFailed means that a condition does not hold, such as that of IfMatch. A write
 	// was not applied.
 	ErrPreconditionFailed = errors.New("precondition failed")
-	// ErrUnavailable means that a read has no result: no server could respond, or the read is not valid.
-	// Error.Status and Error.Code say which.
+	// ErrUnavailable means that a read produced no result, because no server could respond or the read is invalid.
+	// Error.Status and Error.Code tell which.
 	ErrUnavailable = errors.New("no result")
 	// ErrNotApplied means that a write was not applied, and never will be.
 	ErrNotApplied = errors.New("not applied")
@@ -27,7 +27,7 @@ var (
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )
 
-// An error may also wrap one of these, which say why a request was rejected. A retry does not help.
+// An error may also wrap one of these, which explain why a request was rejected. Retrying does not help.
 var (
 	// ErrPermissionDenied means that the caller has no valid token or certificate, or lacks a permission.
 	ErrPermissionDenied = errors.New("permission denied")
@@ -41,13 +41,13 @@ type Error struct {
 	Operation  string // a name such as "put"
 	Key        string
 	Status     int           // the response's HTTP status, or 0 if no response came
-	RetryAfter time.Duration // the server asks the client to wait this long before a retry
+	RetryAfter time.Duration // how long the server asked the client to wait before retrying
 	Code       string        // the server's stable error code, such as "unavailable", or ""
 	Detail     string        // the server's explanation
 	ETag       string        // with ErrPreconditionFailed and ErrNotModified, the current value's ETag, if any
 	Kind       error         // one of the errors above, such as ErrNotFound
 	Cause      error         // why no response came, or the error of an earlier attempt, or nil
-	Info       ResponseInfo  // with ErrNotFound and ErrNotModified, Info describes the response
+	Info       ResponseInfo  // describes the response; set only with ErrNotFound and ErrNotModified
 
 	retryable        bool
 	rejection        error // ErrPermissionDenied, ErrInvalid or nil
@@ -72,6 +72,7 @@ func (e *Error) Error() string {
 	if e.stopReason != nil && !errors.Is(e.Cause, e.stopReason) {
 		text += "; given up: " + e.stopReason.Error()
 	}
+
 	subject := e.Operation
 	if e.Key != "" {
 		subject += fmt.Sprintf(" %q", e.Key)
@@ -85,6 +86,7 @@ func (e *Error) describe() string {
 	if e.Code != "" {
 		text = fmt.Sprintf("%s (%d %s)", text, e.Status, e.Code)
 	}
+
 	var earlier *Error
 	switch {
 	case errors.As(e.Cause, &earlier) && text == "":

@@ -107,7 +107,12 @@ func (n *fakeNode) applyOne(o fakeOperation) (fakeResult, *fakeEvent) {
 	isNamed := func(etags string) bool { return existed && (etags == "*" || strings.Contains(etags, old.ETag)) }
 	switch {
 	case (o.IfMatch != "" && !isNamed(o.IfMatch)) || (o.Op != "get" && isNamed(o.IfNoneMatch)):
-		return fakeResult{Status: http.StatusPreconditionFailed, Code: "precondition-failed", Detail: "the condition does not hold", fakeItem: fakeItem{ETag: old.ETag}}, nil
+		return fakeResult{
+			Status:   http.StatusPreconditionFailed,
+			Code:     "precondition-failed",
+			Detail:   "the condition does not hold",
+			fakeItem: fakeItem{ETag: old.ETag},
+		}, nil
 	case o.Op == "get" && isNamed(o.IfNoneMatch):
 		return fakeResult{Status: http.StatusNotModified, fakeItem: fakeItem{ETag: old.ETag}}, nil
 	case !existed && (o.Op == "get" || o.Op == "touch"):

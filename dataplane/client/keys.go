@@ -13,8 +13,8 @@ const defaultContentType = "application/octet-stream"
 type Value struct {
 	Data            []byte
 	ETag            string        // identifies this value, for IfMatch
-	ContentType     string        // the writer sent this type; the default is "application/octet-stream"
-	ContentEncoding string        // the writer sent this encoding, such as "gzip"; the client does not decode Data
+	ContentType     string        // as sent by the writer; the default is "application/octet-stream"
+	ContentEncoding string        // as sent by the writer, such as "gzip"; the client does not decode Data
 	ExpiresIn       time.Duration // in whole milliseconds; 0 if the value does not expire
 	Info            ResponseInfo
 }
@@ -43,18 +43,24 @@ func newValue(resp *response, err error) (*Value, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &Value{
-		Data: resp.body, ETag: resp.header.Get("ETag"), ExpiresIn: resp.expiresIn(), Info: resp.info,
-		ContentType: resp.header.Get("Content-Type"), ContentEncoding: resp.header.Get("Content-Encoding"),
+		Data:            resp.body,
+		ETag:            resp.header.Get("ETag"),
+		ExpiresIn:       resp.expiresIn(),
+		Info:            resp.info,
+		ContentType:     resp.header.Get("Content-Type"),
+		ContentEncoding: resp.header.Get("Content-Encoding"),
 	}, nil
 }
 
-// Put sets the key to the value. The key has 1 to 1024 bytes, the value at most 8 MiB. The value must not
+// Put sets the key to the value. The key must be 1 to 1024 bytes long, and the value at most 8 MiB. The value must not
 // change until Put returns.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options ...Option) (*PutResult, error) {
 	if value == nil {
 		value = []byte{}
 	}
+
 	resp, err := c.do(ctx, newKeyOperation("put", http.MethodPut, key, value, options))
 	if err != nil {
 		return nil, err
@@ -64,7 +70,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options ...O
 
 // TouchResult is the result of a Touch.
 type TouchResult struct {
-	ETag string // the touched value has a new ETag
+	ETag string // the value's new ETag
 	Info ResponseInfo
 }
 
@@ -87,7 +93,7 @@ func ttlText(ttl time.Duration) string {
 	return ttl.String()
 }
 
-// Delete removes the key. It succeeds if the key has no value: see DeleteResult.Existed.
+// Delete removes the key. It succeeds even if the key does not exist; see DeleteResult.Existed.
 func (c *Client) Delete(ctx context.Context, key string, options ...Option) (*DeleteResult, error) {
 	resp, err := c.do(ctx, newKeyOperation("delete", http.MethodDelete, key, nil, options))
 	if err != nil {

@@ -19,15 +19,15 @@ type Item struct {
 	// are then not set.
 	IsPrefix        bool
 	ETag            string
-	Size            int           // the value has this many bytes
-	Value           []byte        // only WithValues sets Value
+	Size            int           // the length of the value in bytes
+	Value           []byte        // set only with WithValues
 	ContentType     string        // "" if the writer sent none
 	ContentEncoding string        // "" if the writer sent none
 	HasTTL          bool          // the value expires after ExpiresIn
 	ExpiresIn       time.Duration // in whole milliseconds; at 0 the value may expire at any moment
 }
 
-// aged returns the item as it is now. ExpiresIn was right when the item arrived.
+// aged returns the item with ExpiresIn reduced by the time since it arrived.
 func (i Item) aged(arrivedAt time.Time) Item {
 	if i.HasTTL {
 		i.ExpiresIn = max(0, i.ExpiresIn-elapsed(arrivedAt).Truncate(time.Millisecond))
@@ -40,8 +40,8 @@ func WithValues() Option {
 	return func(op *operation) { op.query.Set("values", "true") }
 }
 
-// Delimiter groups the keys of a list that contain the text after the list's prefix. The list has one
-// item for each group, with the keys' common prefix. Without Delimiter, a list has all keys.
+// Delimiter groups the keys that contain text somewhere after the list's prefix, like files in a directory. The list
+// then contains one item per group, whose Key is the group's common prefix.
 func Delimiter(text string) Option {
 	return func(op *operation) { op.query.Set("delimiter", text) }
 }
@@ -56,10 +56,9 @@ func PageSize(items int) Option {
 	return func(op *operation) { op.query.Set("limit", strconv.Itoa(items)) }
 }
 
-// List returns the keys with a prefix in the order of their bytes; "" means all keys. It asks for one
-// page after another. The keys of a page that are in the same partition are as they were at one moment;
-// other keys may change meanwhile. After an error the list ends. To continue the list, use After with the last
-// key.
+// List returns the keys with a prefix in byte order; the prefix "" selects all keys. It fetches them one page
+// at a time. Within a page, the keys of each partition form a consistent snapshot, but the list as a whole
+// does not. The list ends after an error. To resume it, pass the last key to After.
 func (c *Client) List(ctx context.Context, prefix string, options ...Option) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		op := newListOperation("list", http.MethodGet, prefix, options)
@@ -69,6 +68,7 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 				yield(Item{}, err)
 				return
 			}
+
 			arrivedAt := time.Now()
 			for _, i := range page.merged() {
 				if !yield(i.aged(arrivedAt), nil) { // the application may be slow
@@ -82,14 +82,15 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 	}
 }
 
-// DeletePrefix deletes all keys with a prefix, and returns how many had a value. The keys are not deleted
-// at one moment, and keys that are created meanwhile may stay. After an error, some keys are deleted; the
-// call can be retried. The prefix must not be empty. The count is too low if a response was lost.
+// DeletePrefix deletes all keys with a non-empty prefix, and returns how many there were. The deletion is not
+// atomic, so keys that are created in the meantime may survive. After an error, some keys may already be deleted,
+// and the call can be retried. The count is too low if a response was lost.
 func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Option) (deleted int, err error) {
 	op := newListOperation("delete", http.MethodDelete, prefix, options)
 	if prefix == "" {
 		return 0, op.invalidError("the prefix is empty; that would delete all keys")
 	}
+
 	for {
 		page, _, err := doJSON[listPage](ctx, c, op)
 		if err != nil {
@@ -125,7 +126,15 @@ type listItem struct {
 }
 
 func (j *listItem) item() Item {
-	item := Item{Key: string(j.Bytes()), ETag: j.ETag, Size: j.Size, Value: j.ValueBase64, ContentType: j.ContentType, ContentEncoding: j.ContentEncoding}
+	item := Item{
+		Key:             string(j.Bytes()),
+		ETag:            j.ETag,
+		Size:            j.Size,
+		Value:           j.ValueBase64,
+		ContentType:     j.ContentType,
+		ContentEncoding: j.ContentEncoding,
+	}
+
 	if j.Value != nil {
 		item.Value = []byte(*j.Value)
 	}
@@ -143,7 +152,7 @@ type listPage struct {
 	CommonPrefixesBase64 [][]byte   `json:"common_prefixes_base64"`
 	Next                 string     `json:"next"`
 	NextBase64           []byte     `json:"next_base64"`
-	Deleted              int        `json:"deleted"` // a page of DeletePrefix has this number in place of keys
+	Deleted              int        `json:"deleted"` // set in place of Items for DeletePrefix
 }
 
 // advance makes the operation ask for the page after this one. It returns false after the last page.
@@ -165,6 +174,7 @@ func (p *listPage) merged() []Item {
 	for i := range p.Items {
 		out = append(out, p.Items[i].item())
 	}
+
 	if len(p.Items) < len(out) {
 		slices.SortFunc(out, func(a, b Item) int { return strings.Compare(a.Key, b.Key) })
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // Mirror is a local copy of the keys with a prefix, with their values. It follows all changes until Close.
-// Its methods are safe for concurrent use, and need no server.
+// Its methods are safe for concurrent use, and never contact a server.
 //
 // A transaction's changes in one partition become visible together. Changes of different partitions become visible
 // in any order, even those of one transaction. Give keys one hash tag if readers must see them change together.
@@ -31,15 +31,21 @@ type Mirror struct {
 var errMirrorClosed = errors.New("the mirror is closed")
 
 // Mirror returns a copy of the keys with a prefix; "" means all keys. It waits until the copy is complete.
-// ctx limits only this time. Close the mirror before the client.
+// ctx limits only this wait. Close the mirror before the client.
 //
 // Mirror takes the option IgnoreTTL. The copy then keeps a key's old ETag and expiry time if only the key's
 // TTL has changed.
 func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (*Mirror, error) {
 	w := c.newWatcher(target{text: prefix}, append([]Option{WithInitial(), WithValues()}, options...))
 	if w.progress.cursor != "" {
-		return nil, &Error{Operation: "mirror", Key: prefix, Kind: ErrUnavailable, Detail: "a mirror begins with the present contents; leave out FromCursor"}
+		return nil, &Error{
+			Operation: "mirror",
+			Key:       prefix,
+			Kind:      ErrUnavailable,
+			Detail:    "a mirror begins with the present contents; leave out FromCursor",
+		}
 	}
+
 	running, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	m := &Mirror{cancel: cancel, ready: make(chan struct{}), done: make(chan struct{})}
 	now := time.Now()
@@ -48,6 +54,7 @@ func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (
 		defer close(m.done)
 		m.err = w.run(running, m.take)
 	}()
+
 	select {
 	case <-m.ready:
 		return m, nil
@@ -70,8 +77,8 @@ func (m *Mirror) Close() {
 // View returns the current contents.
 func (m *Mirror) View() *View { return m.view.Load() }
 
-// Views returns the current contents, and then the newest contents after each change. If the loop is slower
-// than the changes, Views skips contents in between. The loop ends with an error if ctx is done, after Close, and
+// Views yields the current contents, and then the newest contents after each change. If the loop cannot keep
+// up, Views skips the intermediate states. The loop ends with an error if ctx is done, after Close, and
 // if the cluster rejects the watch.
 func (m *Mirror) Views(ctx context.Context) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
@@ -80,6 +87,7 @@ func (m *Mirror) Views(ctx context.Context) iter.Seq2[*View, error] {
 			if !yield(v, nil) {
 				return
 			}
+
 			select {
 			case <-v.replaced:
 			case <-ctx.Done():
@@ -109,6 +117,7 @@ func (m *Mirror) take(events []Event) bool {
 		hasChanged = m.next.apply(&events[i], now) || hasChanged
 		isBehind = isBehind || len(events[i].Behind) > 0
 	}
+
 	if !m.next.isComplete {
 		return true // readers keep the earlier contents
 	}
@@ -118,6 +127,7 @@ func (m *Mirror) take(events []Event) bool {
 	if !hasChanged {
 		return true
 	}
+
 	old := m.view.Swap(m.next.view())
 	if old == nil {
 		close(m.ready)
@@ -128,7 +138,7 @@ func (m *Mirror) take(events []Event) bool {
 }
 
 // View is the contents of a Mirror between two changes. It never changes, and is safe for concurrent use.
-// Values belong to all its readers: do not change the values.
+// The values are shared by all readers and must not be modified.
 type View struct {
 	keys     *btree.Map[string, *mirrorItem]
 	replaced chan struct{} // closed when the mirror has a newer view
@@ -161,13 +171,13 @@ func (v *View) List(prefix string) iter.Seq[Item] {
 // Len returns the number of keys.
 func (v *View) Len() int { return v.keys.Len() }
 
-// viewBuilder has the newest contents of a mirror. One goroutine uses it.
+// viewBuilder holds the newest contents of a mirror. Only one goroutine may use it.
 type viewBuilder struct {
 	keys       btree.Map[string, *mirrorItem]
 	isComplete bool
 }
 
-// apply changes the contents as an event says, and reports whether there is a new view.
+// apply applies an event to the contents, and reports whether a new view is needed.
 func (b *viewBuilder) apply(e *Event, now time.Time) (hasChanged bool) {
 	switch e.Kind {
 	case EventResync:

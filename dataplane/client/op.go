@@ -11,35 +11,37 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// Op is an operation of a Batch or a Txn. GetOp, PutOp and so on make one. It has copies of its values.
+// Op is an operation of a Batch or a Txn. Create one with GetOp, PutOp and so on, which copy the values passed to them.
 type Op struct {
-	name    string // the JSON object has this name
+	name    string // the "op" member of the JSON object
 	key     string
-	members map[string]any // the JSON object has these members besides name and key
+	members map[string]any // the object's other members, apart from the key
 	options []Option
 }
 
 // GetOp reads a value.
 func GetOp(key string, options ...Option) Op { return Op{name: "get", key: key, options: options} }
 
-// PutOp sets the key to the value. It takes TTL, KeepTTL, ContentType, ContentEncoding, and in a Batch conditions.
+// PutOp sets the key to the value. It accepts the options TTL, KeepTTL, ContentType and ContentEncoding. In a Batch,
+// it also accepts conditions such as IfMatch.
 func PutOp(key string, value []byte, options ...Option) Op {
-	return Op{name: "put", key: key, members: map[string]any{"value_base64": append([]byte{}, value...)}, options: options}
+	members := map[string]any{"value_base64": append([]byte{}, value...)}
+	return Op{name: "put", key: key, members: members, options: options}
 }
 
-// DeleteOp removes the key. In a Batch it takes conditions.
+// DeleteOp removes the key. In a Batch, it accepts conditions such as IfMatch.
 func DeleteOp(key string, options ...Option) Op {
 	return Op{name: "delete", key: key, options: options}
 }
 
 // TouchOp makes the key's value expire after ttl; with 0 the value never expires. In a Batch the operation
-// takes conditions, and fails if the key has no value. In a Txn the operation then does nothing.
+// accepts conditions, and fails if the key does not exist. In a Txn, it does nothing in that case.
 func TouchOp(key string, ttl time.Duration, options ...Option) Op {
 	return Op{name: "touch", key: key, members: map[string]any{"ttl": ttlText(ttl)}, options: options}
 }
 
-// IncrementOp adds delta to the value, a 64-bit decimal integer. A missing value counts as 0. Only a
-// Txn takes this operation. The options TTL, ContentType and ContentEncoding replace those of the old value.
+// IncrementOp adds delta to the value, a 64-bit decimal integer. A missing value counts as 0. It is only
+// allowed in a Txn. The options TTL, ContentType and ContentEncoding replace those of the old value.
 func IncrementOp(key string, delta int64, options ...Option) Op {
 	return Op{name: "increment", key: key, members: map[string]any{"delta": delta}, options: options}
 }
@@ -47,7 +49,8 @@ func IncrementOp(key string, delta int64, options ...Option) Op {
 // RememberOp makes the partition of key remember the result of an Idempotency-Key for ttl. It changes no key.
 // Only holdfast backup restore needs the operation: nodes accept it in a Batch of a restore, and nowhere else.
 func RememberOp(key string, result []byte, ttl time.Duration) Op {
-	return Op{name: "remember", key: key, members: map[string]any{"value_base64": append([]byte{}, result...), "ttl": ttlText(ttl)}}
+	members := map[string]any{"value_base64": append([]byte{}, result...), "ttl": ttlText(ttl)}
+	return Op{name: "remember", key: key, members: members}
 }
 
 func (o *Op) isWrite() bool { return o.name != "get" }
@@ -60,8 +63,8 @@ func (o *Op) json() map[string]any {
 	return object
 }
 
-// optionMembers returns what options set, as members of a JSON object. Their names are those of the header
-// fields and parameters. The server rejects members that have no meaning.
+// optionMembers converts options to members of a JSON object, named after the header fields and parameters
+// that they would set. The server rejects members that do not apply.
 func optionMembers(options []Option) map[string]any {
 	op := newOperation("", "", "", options)
 	out := map[string]any{}
@@ -70,6 +73,7 @@ func optionMembers(options []Option) map[string]any {
 			out[strings.ReplaceAll(strings.ToLower(name), "-", "_")] = values[0]
 		}
 	}
+
 	if op.query.Has(keepTTLParameter) {
 		out[keepTTLParameter] = true // all other members are strings
 	}
@@ -88,11 +92,16 @@ func jsonOf(operations []Op) (objects []map[string]any, writes bool) {
 
 // OpResult is the result of an Op.
 type OpResult struct {
-	Existed bool   // the key had a value before the operation
-	ETag    string // identifies the key's value after the operation; "" if the key has none, or a Txn wrote across hash slots
-	Value   *Value // GetOp sets Value, without Info, if the key has a value
-	Sum     int64  // IncrementOp sets Sum to the new value
-	// Err says why an operation of a Batch failed. It is an *Error. Operations of a Txn do not fail
+	// Existed reports whether the key had a value before the operation.
+	Existed bool
+	// ETag identifies the key's value after the operation. It is empty if there is no value, or if a Txn wrote to
+	// several hash slots.
+	ETag string
+	// Value is what a GetOp found, without Info. It is nil if the key does not exist.
+	Value *Value
+	// Sum is the new value after an IncrementOp.
+	Sum int64
+	// Err is the *Error with which an operation of a Batch failed. Operations of a Txn do not fail
 	// individually.
 	Err error
 }
@@ -116,7 +125,14 @@ func (r *opResult) value() *Value {
 	if r.ETag == "" {
 		return nil
 	}
-	v := &Value{Data: r.ValueBase64, ETag: r.ETag, ContentType: cmp.Or(r.ContentType, defaultContentType), ContentEncoding: r.ContentEncoding, ExpiresIn: time.Duration(r.ExpiresIn)}
+
+	v := &Value{
+		Data:            r.ValueBase64,
+		ETag:            r.ETag,
+		ContentType:     cmp.Or(r.ContentType, defaultContentType),
+		ContentEncoding: r.ContentEncoding,
+		ExpiresIn:       time.Duration(r.ExpiresIn),
+	}
 	if v.Data == nil {
 		v.Data = []byte(r.Value)
 	}

@@ -26,25 +26,29 @@ func (op *operation) invalidError(detail string) *Error {
 	return &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: detail, rejection: ErrInvalid}
 }
 
-// classify returns the error that a response means, or nil for a success. It accepts only
-// documented responses of Holdfast servers. Any other response counts as none: a proxy may
+// classify converts a response to an error, or to nil for a success. It trusts only the documented
+// responses of Holdfast servers. Anything else counts as no response at all, because a proxy may
 // have sent its own page after a node applied the write.
 func (op *operation) classify(resp *response) *Error {
 	if op.isSuccess(resp) {
 		return nil
 	}
+
 	e := &Error{Operation: op.name, Key: op.key, Status: resp.status, Kind: op.kindWithoutResponse(), retryable: true}
 	if resp.fromIntermediary {
 		e.fromIntermediary = true
 		e.Detail = resp.describe()
 		return e
 	}
+
 	e.ETag = resp.header.Get("ETag")
 	e.RetryAfter = parseRetryAfter(resp.header)
 	e.Code, e.Detail = resp.parseProblem()
+
 	isConditionalRead := op.method == http.MethodGet && op.header.Get("If-None-Match") != ""
+	hasNodeETag := resp.info.Node != "" && e.ETag != ""
 	switch {
-	case resp.status == http.StatusNotModified && isConditionalRead && resp.info.Node != "" && e.ETag != "":
+	case resp.status == http.StatusNotModified && isConditionalRead && hasNodeETag:
 		e.Kind = ErrNotModified
 		e.retryable = false
 	case e.Code == "" && resp.status != http.StatusTooManyRequests: // over HTTP/2, a 429 may have no body
@@ -55,7 +59,7 @@ func (op *operation) classify(resp *response) *Error {
 	return e
 }
 
-// classifyStatus sets what the error's status and code say about the operation.
+// classifyStatus derives the error's kind, and whether it is retryable, from its status and code.
 func (op *operation) classifyStatus(e *Error) {
 	switch {
 	case e.Status == http.StatusNotFound && e.Code == "key-not-found":
@@ -65,7 +69,7 @@ func (op *operation) classifyStatus(e *Error) {
 		e.Kind = ErrPreconditionFailed
 		e.retryable = false
 	case isNotApplied(e.Status):
-		// A connection with an old certificate is rejected. The next one has the new certificate.
+		// A rejected certificate is worth a retry, because the next connection may use a renewed one.
 		e.Kind = op.kindNotApplied()
 		e.retryable = isRetryable(e.Status) || e.Code == "certificate-rejected"
 		e.rejection = rejectionOf(e.Status)
@@ -101,12 +105,15 @@ func (op *operation) isSuccess(resp *response) bool {
 		return resp.status == http.StatusOK && resp.header.Get("ETag") != ""
 	case op.method == http.MethodDelete:
 		existed := resp.header.Get("Holdfast-Existed")
-		return resp.status == http.StatusNoContent && (existed == "true" || existed == "false" || existed == "unknown")
+		isDocumented := existed == "true" || existed == "false" || existed == "unknown"
+		return resp.status == http.StatusNoContent && isDocumented
 	}
+
 	// A proxy may have encoded or decoded the value.
 	coding := resp.header.Get("Content-Encoding")
 	stored := resp.header.Get("Holdfast-Content-Encoding")
-	return resp.status == http.StatusOK && resp.header.Get("ETag") != "" && (coding == stored || (coding == "identity" && stored == ""))
+	isUnaltered := coding == stored || (coding == "identity" && stored == "")
+	return resp.status == http.StatusOK && resp.header.Get("ETag") != "" && isUnaltered
 }
 
 // isNotApplied reports whether an error status of a Holdfast server means that the write was
@@ -116,7 +123,8 @@ func isNotApplied(status int) bool {
 	switch status {
 	case http.StatusConflict:
 		return false
-	case http.StatusNotImplemented, http.StatusServiceUnavailable, http.StatusHTTPVersionNotSupported, http.StatusInsufficientStorage:
+	case http.StatusNotImplemented, http.StatusServiceUnavailable,
+		http.StatusHTTPVersionNotSupported, http.StatusInsufficientStorage:
 		return true
 	}
 	return status/100 == 4
@@ -125,7 +133,8 @@ func isNotApplied(status int) bool {
 // isRetryable reports whether another attempt may succeed after this status.
 func isRetryable(status int) bool {
 	switch status {
-	case http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusInsufficientStorage, http.StatusServiceUnavailable:
+	case http.StatusRequestTimeout, http.StatusTooManyRequests,
+		http.StatusInsufficientStorage, http.StatusServiceUnavailable:
 		return true
 	}
 	return false

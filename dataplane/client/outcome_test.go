@@ -69,7 +69,11 @@ func TestIntermediaryResponsesAreNotTrusted(t *testing.T) {
 		"precondition": problem(412, "precondition-failed"), "too large": problem(413, "value-too-large"), "success": succeed,
 		"JSON": func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") },
 	}
-	for _, status := range []int{200, 201, 202, 204, 206, 301, 302, 304, 400, 401, 403, 404, 407, 408, 409, 412, 413, 429, 431, 500, 501, 502, 503, 504, 505, 507} {
+	for _, status := range []int{
+		200, 201, 202, 204, 206, 301, 302, 304,
+		400, 401, 403, 404, 407, 408, 409, 412, 413, 429, 431,
+		500, 501, 502, 503, 504, 505, 507,
+	} {
 		foreign[fmt.Sprint(status)] = htmlPage(status, "ETag", tag, "Server", "nginx")
 	}
 	for name, handler := range foreign {

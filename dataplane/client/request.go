@@ -23,13 +23,14 @@ const (
 )
 
 const (
-	// responseGrace is how much longer the client waits than it asks the server to wait. So
-	// the server's response arrives before the client gives up. The server begins to count when the body has
-	// arrived, so large bodies get more time, for a connection of slowConnection bytes per second.
-	responseGrace  = 300 * time.Millisecond
+	// responseGrace is how much longer the client waits than it asks the server to wait, so that
+	// the server's response arrives before the client gives up.
+	responseGrace = 300 * time.Millisecond
+	// slowConnection is the upload rate, in bytes per second, by which the grace is extended for large bodies.
+	// The server's timeout starts only once the body has arrived.
 	slowConnection = 10 << 20
-	// batchGrace is responseGrace for a batch. Its response needs more work on a busy server, and if the response
-	// is late, the results of all operations are lost.
+	// batchGrace replaces responseGrace for a batch. A busy server takes longer to build that response, and a late
+	// one loses the results of all operations.
 	batchGrace = time.Second
 	// maxServerTimeout is the longest timeout that a server accepts.
 	maxServerTimeout = time.Minute
@@ -46,7 +47,7 @@ const (
 
 var identityOnly = []string{"identity"}
 
-// operation is a request without what differs between its attempts.
+// An operation is the part of a request that all its attempts share.
 type operation struct {
 	name   string // used in errors
 	method string
@@ -122,6 +123,7 @@ func (at *attempt) url(ctx context.Context) (address string, serverTimeout time.
 	if !at.op.hasTimeout() {
 		return address, 0
 	}
+
 	deadline, _ := ctx.Deadline()
 	left := time.Until(deadline)
 	grace := responseGrace
@@ -130,6 +132,7 @@ func (at *attempt) url(ctx context.Context) (address string, serverTimeout time.
 	}
 	grace += time.Duration(len(at.op.body)) * time.Second / slowConnection
 	serverTimeout = min(max(left-min(grace, left/4), time.Millisecond), maxServerTimeout)
+
 	parameter := "timeout"
 	if at.op.waits {
 		parameter = "wait"
@@ -145,14 +148,16 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 	maps.Copy(req.Header, common)
 	maps.Copy(req.Header, op.header)
 	if key, ok := op.header[idempotencyHeader]; ok {
-		// net/http retries a request by itself if the request has this header in the usual form.
+		// net/http retries a request by itself if it finds this header in canonical form.
 		// The client would then not learn that the first attempt may have been applied, and
 		// would trust the result of the second one.
 		delete(req.Header, idempotencyHeader)
 		req.Header[lowercaseIdempotencyHeader] = key
 	}
+
 	// Without this field, a proxy may compress the value.
 	req.Header["Accept-Encoding"] = identityOnly
+
 	if len(op.body) == 0 {
 		if op.body != nil {
 			req.Body = http.NoBody // net/http then sends Content-Length: 0
@@ -160,7 +165,9 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 		return
 	}
 	req.ContentLength = int64(len(op.body))
-	req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(&bodyReader{requestBody: body, rest: op.body}), nil }
+	req.GetBody = func() (io.ReadCloser, error) {
+		return io.NopCloser(&bodyReader{requestBody: body, rest: op.body}), nil
+	}
 	req.Body, _ = req.GetBody()
 }
 
@@ -176,7 +183,7 @@ type requestBody struct {
 	ended bool
 }
 
-// end returns when the body is no longer read, and never will be.
+// end waits for a read in progress, and makes all later reads fail.
 func (b *requestBody) end() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -200,6 +207,7 @@ func (r *bodyReader) Read(b []byte) (int, error) {
 	case len(r.rest) == 0:
 		return 0, io.EOF
 	}
+
 	n := copy(b[:min(len(b), maxProgressStep)], r.rest)
 	r.rest = r.rest[n:]
 	r.onRead()

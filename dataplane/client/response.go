@@ -24,13 +24,13 @@ const (
 
 // ResponseInfo describes how a request was served.
 type ResponseInfo struct {
-	Node      string        // the node with this ID received the request
-	Role      string        // that node has this role for the key: "primary", "replica" or "none"
-	Partition string        // the key is in this partition, such as "partition-5"
-	Route     string        // Explain sets Route, such as "n4 > n2 (primary) > n1, n3"; ParseRoute reads the text
-	Timing    string        // Explain sets Timing to the Server-Timing header
-	Duration  time.Duration // the operation took this long, retries included
-	Attempts  int           // the client made this many requests
+	Node      string        // the ID of the node that received the request
+	Role      string        // that node's role for the key: "primary", "replica" or "none"
+	Partition string        // the key's partition, such as "partition-5"
+	Route     string        // with Explain, a route such as "n4 > n2 (primary) > n1, n3"; see ParseRoute
+	Timing    string        // with Explain, the Server-Timing header
+	Duration  time.Duration // how long the operation took, including retries
+	Attempts  int           // the number of requests that the client made
 
 	unknown *Error // the error of an earlier attempt with an unknown outcome, or nil
 }
@@ -41,7 +41,7 @@ type response struct {
 	header http.Header
 	body   []byte
 	// fromIntermediary is true if the response does not name a Holdfast server: a proxy, a
-	// load balancer or a login page sent it. body then has only its beginning.
+	// load balancer or a login page sent it. body is truncated in that case.
 	fromIntermediary bool
 	info             ResponseInfo
 }
@@ -50,11 +50,15 @@ type response struct {
 func newResponse(resp *http.Response) *response {
 	h := resp.Header
 	return &response{
-		status: resp.StatusCode, header: h,
+		status:           resp.StatusCode,
+		header:           h,
 		fromIntermediary: !isFromHoldfast(resp),
 		info: ResponseInfo{
-			Node: h.Get("Holdfast-Node"), Role: h.Get("Holdfast-Role"), Partition: h.Get("Holdfast-Partition"),
-			Route: h.Get("Holdfast-Route"), Timing: h.Get("Server-Timing"),
+			Node:      h.Get("Holdfast-Node"),
+			Role:      h.Get("Holdfast-Role"),
+			Partition: h.Get("Holdfast-Partition"),
+			Route:     h.Get("Holdfast-Route"),
+			Timing:    h.Get("Server-Timing"),
 		},
 	}
 }
@@ -63,6 +67,7 @@ func isFromHoldfast(resp *http.Response) bool {
 	return resp.Header.Get("Holdfast-Node") != "" || resp.Header.Get("Holdfast-Coordinator") != ""
 }
 
+// readResponse reads a response's body, and reports its progress to the stall detector.
 func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*response, error) {
 	out := newResponse(resp)
 	stall.progress()
@@ -73,6 +78,7 @@ func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*re
 		}
 		return n, err
 	})
+
 	switch {
 	case out.fromIntermediary:
 		body = io.LimitReader(body, maxQuoteBytes)
@@ -82,10 +88,11 @@ func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*re
 		// The body ends with the connection, so a truncated one looks complete.
 		return nil, errors.New("read response: it has no length: a proxy has removed it")
 	}
+
 	var err error
 	out.body, err = io.ReadAll(body)
-	hasNoResult := op.write && op.isKeyOperation() && resp.StatusCode/100 == 2 // the header says everything
-	if err != nil && !out.fromIntermediary && !hasNoResult {
+	headerSuffices := op.write && op.isKeyOperation() && resp.StatusCode/100 == 2
+	if err != nil && !out.fromIntermediary && !headerSuffices {
 		return nil, fmt.Errorf("read response: %w", stall.explain(err))
 	}
 	return out, nil
@@ -96,7 +103,7 @@ type readerFunc func([]byte) (int, error)
 // Read implements io.Reader.
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// expiresIn returns 0 if the response does not say when the value expires.
+// expiresIn returns the value's remaining TTL, or 0 if the response contains none.
 func (resp *response) expiresIn() time.Duration {
 	var seconds mapjson.Seconds
 	_ = json.Unmarshal([]byte(resp.header.Get("Holdfast-Expires-In")), &seconds) // the field is a number, or missing
@@ -138,11 +145,11 @@ func parseRetryAfter(h http.Header) time.Duration {
 
 // Route lists the nodes that took part in a request.
 type Route struct {
-	ReceivedBy string   // this node received the request
-	ServedBy   string   // this node served the request
-	Role       string   // ServedBy has this role: "primary", "replica", or "driver" of a transaction across partitions
-	StoredBy   []string // these other nodes stored a write
-	Primaries  string   // a driver has called these nodes, as in "n2 (partition-3), n1 (partition-9)"
+	ReceivedBy string   // the node that received the request
+	ServedBy   string   // the node that served the request
+	Role       string   // the role of ServedBy: "primary", "replica", or "driver" of a cross-partition transaction
+	StoredBy   []string // the other nodes that stored a write
+	Primaries  string   // the nodes that a driver called, as in "n2 (partition-3), n1 (partition-9)"
 }
 
 // ParseRoute parses i.Route. It returns false if the request had no Explain option. Then only
@@ -152,6 +159,7 @@ func (i ResponseInfo) ParseRoute() (Route, bool) {
 	if i.Route == "" {
 		return r, false
 	}
+
 	for n, hop := range strings.Split(i.Route, " > ") {
 		name, role, hasRole := strings.Cut(strings.TrimSuffix(hop, ")"), " (")
 		if n == 0 {
@@ -176,10 +184,16 @@ func doJSON[T any](ctx context.Context, c *Client, op *operation) (*T, ResponseI
 	if err != nil {
 		return nil, ResponseInfo{}, err
 	}
+
 	out := new(T)
 	if err := json.Unmarshal(resp.body, out); err != nil {
-		return nil, resp.info, &Error{Operation: op.name, Key: op.key, Status: resp.status, Kind: op.kindWithoutResponse(),
-			Cause: fmt.Errorf("decode response: %w", err)}
+		return nil, resp.info, &Error{
+			Operation: op.name,
+			Key:       op.key,
+			Status:    resp.status,
+			Kind:      op.kindWithoutResponse(),
+			Cause:     fmt.Errorf("decode response: %w", err),
+		}
 	}
 	return out, resp.info, nil
 }

@@ -46,8 +46,8 @@ type retrier struct {
 }
 
 // do executes the operation. It tries one server after another until one gives a final
-// response or the deadline passes. do retries a write even after an attempt with an unknown
-// outcome, because all attempts have the same Idempotency-Key. After such an attempt, do trusts only a success.
+// response or the deadline passes. It retries a write even after an attempt with an unknown outcome,
+// because all attempts share one Idempotency-Key. From then on, only a success is conclusive.
 func (c *Client) do(ctx context.Context, op *operation) (*response, error) {
 	if e := op.validate(); e != nil {
 		return nil, e
@@ -71,7 +71,13 @@ func (r *retrier) run(ctx context.Context) (*response, error) {
 }
 
 func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
-	r := &retrier{client: c, op: op, startedAt: time.Now(), delays: newDelays(firstRetryDelay, maxRetryDelay), unknown: op.earlier}
+	r := &retrier{
+		client:    c,
+		op:        op,
+		startedAt: time.Now(),
+		delays:    newDelays(firstRetryDelay, maxRetryDelay),
+		unknown:   op.earlier,
+	}
 	r.servers, r.target = c.serverOrder(ctx, op)
 	return r
 }
@@ -84,6 +90,7 @@ func (r *retrier) restart(ctx context.Context) {
 	if r.hasMaxAge {
 		r.servers, r.target = r.client.serverOrder(ctx, r.op)
 	}
+
 	r.attempts = 0
 	r.lastErr = nil
 	r.startedAt = time.Now()
@@ -92,21 +99,33 @@ func (r *retrier) restart(ctx context.Context) {
 
 // newDelays returns delays that double from first to longest. Each has up to 50 % of jitter.
 func newDelays(first, longest time.Duration) *backoff.ExponentialBackOff {
-	delays := &backoff.ExponentialBackOff{InitialInterval: first, RandomizationFactor: 0.5, Multiplier: 2, MaxInterval: longest}
+	delays := &backoff.ExponentialBackOff{
+		InitialInterval:     first,
+		RandomizationFactor: 0.5,
+		Multiplier:          2,
+		MaxInterval:         longest,
+	}
 	delays.Reset()
 	return delays
 }
 
 // try makes the next attempt. Its error takes earlier attempts into account.
 func (r *retrier) try(ctx context.Context) (*response, *Error) {
-	at := attempt{op: r.op, server: r.servers[r.attempts%len(r.servers)], number: r.attempts + 1, hasOthers: len(r.servers) > 1}
+	at := attempt{
+		op:        r.op,
+		server:    r.servers[r.attempts%len(r.servers)],
+		number:    r.attempts + 1,
+		hasOthers: len(r.servers) > 1,
+	}
 	r.attempts++
+
 	startedAt := time.Now()
 	resp, e := r.tryWithinWindow(ctx, &at)
 	r.hasMaxAge = at.hasMaxAge
 	if r.target != "" && at.server == r.target {
 		r.client.router.observe(resp, e, r.op.write)
 	}
+
 	if resp != nil {
 		resp.info.Duration = time.Since(r.startedAt)
 		resp.info.Attempts = r.attempts
@@ -118,10 +137,13 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 		resp.info.unknown = r.unknown.err
 		return resp, nil
 	}
+
 	if e.Code == codeTokenRequired {
 		return resp, skipServer(r.lastErr, r.unknown.combine(e, startedAt), r.attempts < len(r.servers))
 	}
-	r.reached = r.reached || (!errors.Is(e, errNotSent) && (r.op.write || !e.isPermanent()))
+	if !errors.Is(e, errNotSent) && (r.op.write || !e.isPermanent()) {
+		r.reached = true
+	}
 	return resp, r.unknown.combine(e, startedAt)
 }
 
@@ -148,16 +170,19 @@ func (r *retrier) tryWithinWindow(ctx context.Context, at *attempt) (*response, 
 	return r.client.tryOnce(ctx, at)
 }
 
-// prepareRetry waits until the next attempt. If there is to be none, prepareRetry returns the error of
-// the operation.
+// prepareRetry waits until the next attempt is due. If the operation must not be retried, it returns
+// the final error instead.
 func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 	triedAll := r.attempts >= len(r.servers)
-	if !e.retryable || (r.op.once && r.unknown.err != nil) || (!r.reached && r.client.failFast && triedAll) {
+	mayApplyTwice := r.op.once && r.unknown.err != nil
+	failsFast := r.client.failFast && triedAll && !r.reached
+	if !e.retryable || mayApplyTwice || failsFast {
 		return e
 	}
 	if ctx.Err() != nil {
 		return moreInformative(r.lastErr, e).withStopReason(contextError(ctx))
 	}
+
 	r.lastErr = e
 	pause := retryDelay(e)
 	if triedAll {
@@ -169,16 +194,18 @@ func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 	return nil
 }
 
-// wait waits before the next attempt. The error says why there is to be none.
+// wait pauses before the next attempt, or returns the reason why there cannot be one.
 func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
 	if r.unknown.retryTimeLeft() <= pause {
 		return errIdempotencyKeyExpired
 	}
+
 	// If the deadline ended the next attempt early, the outcome would be unknown. It is
 	// better to report what is known now.
 	if deadline, _ := ctx.Deadline(); r.op.write && time.Until(deadline) < pause+responseGrace {
 		return errNoTimeLeft
 	}
+
 	if pause == 0 {
 		return nil
 	}
@@ -191,8 +218,8 @@ func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
 	return nil
 }
 
-// pauseBeforeWrite waits before the next round of a Batch or an Update. It returns an error unless the round would have
-// the time grace: if the deadline ended the round early, its outcome would be unknown.
+// pauseBeforeWrite waits before the next round of a Batch or an Update. It returns an error if less than grace would
+// remain for the round, because a round that the deadline cuts short has an unknown outcome.
 func pauseBeforeWrite(ctx context.Context, pause, grace time.Duration) error {
 	if deadline, _ := ctx.Deadline(); time.Until(deadline) < pause+grace {
 		return errNoTimeLeft
@@ -209,8 +236,8 @@ type unknownAttempt struct {
 	since time.Time
 }
 
-// combine returns what an attempt's failure says about the whole write. If an earlier attempt
-// has an unknown outcome, so has the write.
+// combine returns the error of the whole write after a failed attempt. Once the outcome of any attempt
+// is unknown, so is that of the write.
 func (d *unknownAttempt) combine(e *Error, startedAt time.Time) *Error {
 	switch {
 	case e.isUnknown():
@@ -222,6 +249,7 @@ func (d *unknownAttempt) combine(e *Error, startedAt time.Time) *Error {
 	case d.err == nil:
 		return e
 	}
+
 	unknown := *e
 	unknown.Kind = ErrOutcomeUnknown
 	unknown.Cause = d.err
@@ -261,16 +289,20 @@ func retryDelay(e *Error) time.Duration {
 	case http.StatusConflict:
 		return e.RetryAfter / 10 // the other attempt should end soon
 	case http.StatusTooManyRequests, http.StatusInsufficientStorage:
+		return e.RetryAfter + rand.N(e.RetryAfter/4+1)
 	default:
 		return 0
 	}
-	return e.RetryAfter + rand.N(e.RetryAfter/4+1)
 }
 
-// moreInformative returns the error that says more. If the deadline ended an attempt, that is the error of the
-// attempt before, unless only the last one may have been applied.
+// moreInformative chooses between the errors of the last two attempts. If the deadline cut the last attempt short,
+// the previous error is more useful, unless it would hide that the last attempt may have been applied.
 func moreInformative(lastErr, e *Error) *Error {
-	if lastErr != nil && lastErr.Code != codeTokenRequired && e.Status == 0 && (!e.isUnknown() || lastErr.isUnknown()) {
+	isLastUseful := lastErr != nil && lastErr.Code != codeTokenRequired
+	if !isLastUseful || e.Status != 0 {
+		return e
+	}
+	if !e.isUnknown() || lastErr.isUnknown() {
 		return lastErr
 	}
 	return e

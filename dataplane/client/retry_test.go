@@ -147,7 +147,8 @@ func TestRetryAfterIsHonoured(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
 			defer cancel()
 			var e *client.Error
-			if _, err := newClient(t, url).Put(ctx, "k", nil); !errors.As(err, &e) || e.Status != status || e.RetryAfter != time.Second || !errors.Is(err, client.ErrNotApplied) {
+			if _, err := newClient(t, url).Put(ctx, "k", nil); !errors.As(err, &e) || e.Status != status ||
+				e.RetryAfter != time.Second || !errors.Is(err, client.ErrNotApplied) {
 				t.Errorf("%d with a shorter deadline: got %v, want %v", status, err, client.ErrNotApplied)
 			}
 		}
@@ -283,7 +284,8 @@ func TestErrorsHaveReasonAndRetryability(t *testing.T) {
 			url, _ := serve(t, problem(test.status, test.code))
 			v, err := newClient(t, url).Get(t.Context(), "k")
 			var e *client.Error
-			if v != nil || !errors.Is(err, test.reason) || !errors.As(err, &e) || e.Retryable() != test.retryable || (test.retryable && errors.Is(err, client.ErrInvalid)) {
+			if v != nil || !errors.Is(err, test.reason) || !errors.As(err, &e) ||
+				e.Retryable() != test.retryable || (test.retryable && errors.Is(err, client.ErrInvalid)) {
 				t.Errorf("%d: got %v, %v, want no value, %v, and retryable %t", test.status, v, err, test.reason, test.retryable)
 			}
 		})

@@ -14,14 +14,15 @@ const avoidTime = 5 * time.Second
 // reasonMaxAge is why a healthy node ends a connection or a stream. The client then chooses a server again.
 const reasonMaxAge = "max-age"
 
-// serverList has the configured servers, and knows which of them have not responded. It is safe for
+// serverList holds the configured servers, and tracks which of them have not responded. It is safe for
 // concurrent use.
 type serverList struct {
 	urls       []string
 	roundRobin bool
 	next       atomic.Uint32 // only roundRobin uses next
 	createdAt  time.Time
-	// avoidUntil has a time since createdAt for each server whose last attempt got no response, otherwise 0.
+	// avoidUntil holds the time, counted from createdAt, until which each server is avoided. It is 0 unless the
+	// server's last attempt received no response.
 	avoidUntil map[string]*atomic.Int64
 }
 
@@ -41,22 +42,27 @@ func (l *serverList) order(mayRetry bool) []string {
 	if l.roundRobin {
 		start = int(l.next.Add(1) % uint32(len(l.urls)))
 	}
+
 	type avoided struct {
 		url   string
 		until int64
 	}
 	first := make([]string, 0, len(l.urls))
-	last := []avoided(nil)
+	var last []avoided
 	now := int64(time.Since(l.createdAt))
 	for i := range l.urls {
 		url := l.urls[(start+i)%len(l.urls)]
 		until := l.avoidUntil[url].Load()
-		if until == 0 || (mayRetry && len(first) == 0 && now >= until && l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime))) {
+
+		// The compare-and-swap ensures that only one operation probes the server.
+		isProbeDue := mayRetry && len(first) == 0 && now >= until
+		if until == 0 || (isProbeDue && l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime))) {
 			first = append(first, url)
 		} else {
 			last = append(last, avoided{url, until})
 		}
 	}
+
 	slices.SortStableFunc(last, func(a, b avoided) int { return cmp.Compare(a.until, b.until) })
 	for _, s := range last {
 		first = append(first, s.url)
@@ -88,7 +94,9 @@ func (c *Client) serverOrder(ctx context.Context, op *operation) (servers []stri
 	if c.router == nil || !op.hasTimeout() || op.key == "" {
 		return servers, ""
 	}
-	if target = c.router.serverFor(ctx, op.key, op.write); target == "" || c.servers.isAvoided(target) {
+
+	target = c.router.serverFor(ctx, op.key, op.write)
+	if target == "" || c.servers.isAvoided(target) {
 		return servers, ""
 	}
 	servers = slices.DeleteFunc(servers, func(s string) bool { return s == target })

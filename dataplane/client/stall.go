@@ -27,7 +27,9 @@ func stallTimeout(at *attempt, serverTimeout time.Duration) time.Duration {
 	if at.op.hasTimeout() {
 		timeout = serverTimeout + serverTimeoutMargin
 	}
-	if at.hasOthers && !at.op.waits && !at.op.once && at.op.path != batchRoute { // a batch waits for the slowest of its partitions
+
+	mayTakeLong := at.op.waits || at.op.path == batchRoute // a batch waits for the slowest of its partitions
+	if at.hasOthers && !at.op.once && !mayTakeLong {
 		timeout = min(timeout, attemptTimeout*time.Duration(at.number))
 	}
 	return timeout
@@ -44,9 +46,9 @@ type stallDetector struct {
 	mu           sync.Mutex
 	timer        *time.Timer
 	conn         net.Conn // nil before the attempt has a connection
-	unacked      int      // unackedBytes returned this number at the last check
+	unacked      int      // the result of unackedBytes at the last check
 	lastProgress time.Time
-	err          error // the detector sets err when the attempt has stalled
+	err          error // set once the attempt has stalled
 }
 
 // newStallDetector returns the context for an attempt. The context is cancelled after the timeout
@@ -89,12 +91,14 @@ func (s *stallDetector) check() {
 	if s.ctx.Err() != nil {
 		return
 	}
+
 	// The operating system buffers a large part of the request. If the unacknowledged part
-	// changes, the server still receives.
+	// changes, the server is still receiving.
 	if n := unackedBytes(s.conn); n != s.unacked {
 		s.unacked = n
 		s.lastProgress = time.Now()
 	}
+
 	left := s.timeout - time.Since(s.lastProgress)
 	if left <= 0 {
 		s.err = fmt.Errorf("the server sent and received nothing for %v", s.timeout)

@@ -17,18 +17,18 @@ import (
 const (
 	// maxSilence is how long a stream may be silent. Nodes send a bookmark every 10 s.
 	maxSilence = 25 * time.Second
-	// maxMessageBytes limits a message. The largest one has a transaction with 8 MiB of values, whose JSON
+	// maxMessageBytes limits a message. The largest one carries a transaction with 8 MiB of values, whose JSON
 	// may be several times as long.
 	maxMessageBytes = 64 << 20
 	linesType       = "application/x-ndjson"
 )
 
-// stream is a response whose body has one JSON object on each line, and no end. One goroutine uses a stream. Each
-// stream has a connection of its own.
+// A stream is an endless response with one JSON object per line, on a connection of its own. Only one goroutine
+// may use it.
 type stream struct {
 	ctx     context.Context // the request's context
 	cancel  context.CancelCauseFunc
-	silence *time.Timer // the timer ends a silent stream
+	silence *time.Timer // ends a silent stream
 	body    io.ReadCloser
 	limit   io.LimitedReader // bounds the current message
 	lines   *bufio.Reader
@@ -39,11 +39,13 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 	s := &stream{}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	s.silence = time.AfterFunc(timeout, func() { s.cancel(errors.New("the server sent nothing for too long")) })
+
 	resp, err := s.request(c, at) //nolint:bodyclose // stream.close closes the body
 	if err != nil {
 		s.close()
 		return nil, at.op.streamError(err)
 	}
+
 	s.silence.Stop()
 	s.body = resp.Body
 	s.limit.R = readerFunc(s.read)
@@ -51,16 +53,19 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 		s.close()
 		return nil, e
 	}
+
 	s.lines = bufio.NewReader(&s.limit)
 	return s, nil
 }
 
-// responseError returns the error that a response means, or nil if the response is a stream of a node.
+// responseError converts a response to an error, or to nil if it is a stream from a node.
 func (s *stream) responseError(op *operation, resp *http.Response) *Error {
 	res := newResponse(resp)
-	if res.status == http.StatusOK && res.info.Node != "" && strings.HasPrefix(res.header.Get("Content-Type"), linesType) {
+	isStream := strings.HasPrefix(res.header.Get("Content-Type"), linesType)
+	if res.status == http.StatusOK && res.info.Node != "" && isStream {
 		return nil
 	}
+
 	s.limit.N = maxProblemBytes
 	if res.fromIntermediary {
 		s.limit.N = maxQuoteBytes
@@ -76,12 +81,16 @@ func (s *stream) responseError(op *operation, resp *http.Response) *Error {
 func (s *stream) request(c *Client, at *attempt) (*http.Response, error) {
 	var sent atomic.Bool
 	sent.Store(!c.http.isTraced())
-	ctx := httptrace.WithClientTrace(s.ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }})
+	ctx := httptrace.WithClientTrace(s.ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { sent.Store(true) },
+	})
+
 	req, err := http.NewRequestWithContext(ctx, at.op.method, at.server+at.op.path, nil)
 	if err != nil {
 		return nil, err
 	}
 	at.op.fillRequest(req, c.header, &requestBody{onRead: func() {}})
+
 	resp, err := c.http.do(req)
 	if err != nil {
 		err = s.explain(err)
@@ -113,6 +122,7 @@ func (s *stream) next(message any) error {
 	case err != nil:
 		return s.explain(err)
 	}
+
 	if err := json.Unmarshal(line, message); err != nil {
 		return fmt.Errorf("decode a message: %w", err)
 	}

@@ -29,15 +29,15 @@ type Token struct {
 	readAt time.Time
 }
 
-// NewToken returns a token with a text such as "hf_k3j9x2_...".
+// NewToken returns a Token with a fixed text, such as "hf_k3j9x2_...".
 func NewToken(text string) *Token { return &Token{text: trimToken(text)} }
 
-// TokenFile returns the token in a file. Spaces and line breaks around the token do not matter. The file is read
-// again every 10 s, before a watch reconnects, and after a server has rejected the token. So an application need
-// not restart for a new token.
+// TokenFile returns a Token that is read from a file, ignoring surrounding whitespace. The file is read again
+// every 10 s, before a watch reconnects, and after a server rejects the token, so that the token can be replaced
+// without restarting the application.
 func TokenFile(path string) *Token { return &Token{file: path} }
 
-// trimToken removes what editors and shells put around a token, also a byte order mark.
+// trimToken removes the whitespace and the byte order mark that editors and shells put around a token.
 func trimToken(text string) string { return strings.TrimSpace(strings.TrimPrefix(text, "\ufeff")) }
 
 // Validate returns an error if the token cannot be sent. The error does not contain the token.
@@ -85,6 +85,7 @@ func (t *Token) read() error {
 	if err != nil {
 		return fmt.Errorf("read the token: %w", err)
 	}
+
 	text := trimToken(string(content))
 	if err := checkToken(text); err != nil {
 		return fmt.Errorf("%s: %w", t.file, err)
@@ -100,10 +101,10 @@ func checkToken(text string) error {
 	return nil
 }
 
-// Transport returns a transport that sends requests with the token, for requests that a Client does not
-// make. It retries a request once if a server has rejected the token and the file has a new one. A request
-// over http:// to another machine fails with ErrTokenNotSent. The HTTP client must not follow redirects:
-// another server would get the token.
+// Transport wraps next so that it sends the token, for requests that are not made through a Client. It retries
+// a request once if a server rejects the token and the file contains a new one. A request over http:// to
+// another machine fails with ErrTokenNotSent. The HTTP client must not follow redirects, because that would
+// reveal the token to another server.
 func (t *Token) Transport(next http.RoundTripper) http.RoundTripper {
 	return &tokenTransport{token: t, next: next}
 }
@@ -125,10 +126,13 @@ func (t *tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return nil, err
 	}
+
 	resp, err := t.next.RoundTrip(withToken(r, text))
 	if err != nil || resp.StatusCode != http.StatusUnauthorized || !isFromHoldfast(resp) {
 		return resp, err
 	}
+
+	// The token was rejected. Retry if there is a new one and the body can be sent again.
 	text, isNew := t.token.renewed(text)
 	if !isNew {
 		return resp, nil
@@ -142,6 +146,7 @@ func (t *tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return resp, nil //nolint:nilerr // the rejection is the result
 		}
 	}
+
 	_, _ = io.CopyN(io.Discard, resp.Body, maxProblemBytes) // only a drained connection can be used again
 	_ = resp.Body.Close()
 	return t.next.RoundTrip(again)

@@ -110,7 +110,8 @@ func TestRejectedTokenIsReadAgain(t *testing.T) {
 		}
 		defer c.Close()
 		var rejected *client.Error
-		if _, err := c.Put(t.Context(), "k", []byte("v")); !errors.As(err, &rejected) || rejected.Code != "unauthenticated" || !errors.Is(err, client.ErrNotApplied) || requests.Load() != 1 {
+		if _, err := c.Put(t.Context(), "k", []byte("v")); !errors.As(err, &rejected) ||
+			rejected.Code != "unauthenticated" || !errors.Is(err, client.ErrNotApplied) || requests.Load() != 1 {
 			t.Errorf("with the old token: got %v after %d requests, want unauthenticated after 1", err, requests.Load())
 		}
 		writeToken(t, path, "new")

@@ -81,7 +81,12 @@ func TestHeaderOfEveryRequest(t *testing.T) {
 				t.Errorf("got %v, want %s", got, want)
 			}
 		}
-		_, err := client.New(client.Config{Servers: []string{url}, Header: http.Header{"idempotency-key": {"x"}, "X": {"a\nb"}}, Transport: http.DefaultTransport, MaxIdleConnsPerServer: 1})
+		_, err := client.New(client.Config{
+			Servers:               []string{url},
+			Header:                http.Header{"idempotency-key": {"x"}, "X": {"a\nb"}},
+			Transport:             http.DefaultTransport,
+			MaxIdleConnsPerServer: 1,
+		})
 		for _, want := range []string{"Idempotency-Key", "control character", "transport"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want an error that contains %q", err, want)

@@ -13,26 +13,26 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Check is a condition of a Txn. ETag, Absent, Exists and Equals make one.
+// Check is a condition of a Txn. Create one with ETag, Absent, Exists or Equals.
 type Check struct {
 	key    string
-	member string // the JSON object has this member besides the key
+	member string // the name under which value appears in the JSON object
 	value  any
-	// isFinal means that the check never holds again once it has failed, and that Else is empty. So its failure
-	// proves that no earlier attempt can still write.
+	// isFinal means that the check can never hold again once it has failed, and that Else is empty. Its failure
+	// therefore proves that no earlier attempt can still write.
 	isFinal bool
 }
 
-// ETag holds if the key's value has the ETag.
+// ETag returns a check that holds if the key's current ETag is the given one.
 func ETag(key, etag string) Check { return Check{key: key, member: "etag", value: etag} }
 
-// Absent holds if the key has no value.
+// Absent returns a check that holds if the key does not exist.
 func Absent(key string) Check { return Check{key: key, member: "absent", value: true} }
 
-// Exists holds if the key has a value, which may be empty.
+// Exists returns a check that holds if the key exists, even with an empty value.
 func Exists(key string) Check { return Check{key: key, member: "exists", value: true} }
 
-// Equals holds if the key has this value. An absent key has no value, not even the empty one.
+// Equals returns a check that holds if the key is set to value. An absent key does not equal the empty value.
 func Equals(key string, value []byte) Check {
 	return Check{key: key, member: "value_base64", value: append([]byte{}, value...)}
 }
@@ -79,16 +79,16 @@ func (t *Txn) ReturnCurrent() *Txn {
 
 // TxnResult is the result of a Txn.
 type TxnResult struct {
-	Succeeded   bool       // all checks held, so the operations of Then have run; otherwise those of Else have run
-	FailedCheck int        // unless Succeeded is set, the check with this index was the first that did not hold
-	Current     *Value     // ReturnCurrent sets Current to the value of that check's key, if the key has one
-	Results     []OpResult // one result for each operation that has run
+	Succeeded   bool       // true if all checks held and Then ran, false if Else ran
+	FailedCheck int        // unless Succeeded, the index of the first check that did not hold
+	Current     *Value     // with ReturnCurrent, the value of that check's key, if it exists
+	Results     []OpResult // one result for each operation that ran
 	Info        ResponseInfo
 }
 
 // Do runs the transaction. A check that does not hold is not an error: see TxnResult.Succeeded.
 //
-// The transaction has an Idempotency-Key, so it is applied once, however often it is sent. After an error
+// The transaction carries an Idempotency-Key, so it is applied only once however often it is sent. After an error
 // that wraps ErrOutcomeUnknown, call Do again within 6 minutes to learn the outcome. The outcome stays
 // unknown if the cluster now finds that nothing is to be written: the earlier attempt may still arrive.
 // After a success, another call is an error.
@@ -97,21 +97,27 @@ type TxnResult struct {
 func (t *Txn) Do(ctx context.Context, options ...Option) (*TxnResult, error) {
 	startedAt := time.Now()
 	out, err := t.do(ctx, options)
-	if e := (*Error)(nil); t.unknown.err == nil && errors.As(err, &e) && e.isUnknown() {
+	if e, ok := errors.AsType[*Error](err); ok && e.isUnknown() && t.unknown.err == nil {
 		t.unknown = unknownAttempt{e, startedAt}
 	}
 	return out, err
 }
 
 func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
-	then, writes := jsonOf(t.then)
-	elseOps, alsoWrites := jsonOf(t.elseOps)
-	request := map[string]any{"checks": t.checksJSON(), "then": then, "else": elseOps, "return_current": t.returnCurrent}
-	body, err := json.Marshal(request)
+	then, thenWrites := jsonOf(t.then)
+	elseOps, elseWrites := jsonOf(t.elseOps)
+	body, err := json.Marshal(map[string]any{
+		"checks":         t.checksJSON(),
+		"then":           then,
+		"else":           elseOps,
+		"return_current": t.returnCurrent,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("txn: %w", err)
 	}
-	if writes = writes || alsoWrites; writes {
+
+	writes := thenWrites || elseWrites
+	if writes {
 		options = append([]Option{IdempotencyKey(t.idempotencyKey)}, options...)
 	}
 	op := newPostOperation("txn", txnRoute, body, writes, options)
@@ -120,22 +126,35 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	if t.isDone {
 		return nil, op.invalidError("this transaction has run; make another one for the next")
 	}
+
 	response, info, err := doJSON[txnResponse](ctx, t.client, op)
 	if err != nil {
 		return nil, err
 	}
+
 	ran := t.then
 	if !response.Succeeded {
 		ran = t.elseOps
 	}
 	out, err := response.result(ran, len(t.checks))
 	if err != nil {
-		return nil, &Error{Operation: op.name, Key: op.key, Status: http.StatusOK, Kind: op.kindWithoutResponse(), Cause: err}
+		return nil, &Error{
+			Operation: op.name,
+			Key:       op.key,
+			Status:    http.StatusOK,
+			Kind:      op.kindWithoutResponse(),
+			Cause:     err,
+		}
 	}
+
 	isFinal := !out.Succeeded && t.checks[out.FailedCheck].isFinal
-	if e := info.unknownOutcomeError(op, slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })); writes && !isFinal && e != nil {
-		return nil, e
+	if writes && !isFinal {
+		didWrite := slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })
+		if err := info.unknownOutcomeError(op, didWrite); err != nil {
+			return nil, err
+		}
 	}
+
 	t.isDone = true
 	out.Info = info
 	return out, nil
@@ -147,7 +166,14 @@ func (i *ResponseInfo) unknownOutcomeError(op *operation, hasWritten bool) error
 	if hasWritten || i.unknown == nil {
 		return nil
 	}
-	return &Error{Operation: op.name, Key: op.key, Status: http.StatusOK, Kind: ErrOutcomeUnknown, Cause: i.unknown, retryable: true}
+	return &Error{
+		Operation: op.name,
+		Key:       op.key,
+		Status:    http.StatusOK,
+		Kind:      ErrOutcomeUnknown,
+		Cause:     i.unknown,
+		retryable: true,
+	}
 }
 
 // txnResponse is the JSON of a transaction's result.
@@ -158,7 +184,7 @@ type txnResponse struct {
 	Results     []opResult `json:"results"`
 }
 
-// result returns the result for the application. branch has the operations that have run.
+// result returns the result for the application. branch contains the operations that ran.
 func (r *txnResponse) result(branch []Op, checks int) (*TxnResult, error) {
 	if !r.Succeeded && (r.FailedCheck < 0 || r.FailedCheck >= checks) {
 		return nil, fmt.Errorf("the response names check %d, but there are %d", r.FailedCheck, checks)
@@ -166,7 +192,13 @@ func (r *txnResponse) result(branch []Op, checks int) (*TxnResult, error) {
 	if len(r.Results) != len(branch) {
 		return nil, fmt.Errorf("the response has %d results, want %d", len(r.Results), len(branch))
 	}
-	out := &TxnResult{Succeeded: r.Succeeded, FailedCheck: r.FailedCheck, Current: r.Current.value(), Results: make([]OpResult, len(branch))}
+
+	out := &TxnResult{
+		Succeeded:   r.Succeeded,
+		FailedCheck: r.FailedCheck,
+		Current:     r.Current.value(),
+		Results:     make([]OpResult, len(branch)),
+	}
 	for i := range branch {
 		var err error
 		if out.Results[i], err = r.Results[i].result(&branch[i]); err != nil {
@@ -193,6 +225,7 @@ func (t *Txn) homeKey() (home string) {
 			home = key
 		}
 	}
+
 	for _, c := range t.checks {
 		consider(c.key)
 	}
@@ -205,7 +238,8 @@ func (t *Txn) homeKey() (home string) {
 // TxnJSON runs a transaction in the JSON of POST /v1/txn, and returns the JSON of the response. It takes the
 // same options as Txn.Do. To retry the transaction after ErrOutcomeUnknown, use IdempotencyKey.
 func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Option) ([]byte, ResponseInfo, error) {
-	op := newPostOperation("txn", txnRoute, transaction, true, append([]Option{IdempotencyKey(rand.Text())}, options...))
+	options = append([]Option{IdempotencyKey(rand.Text())}, options...)
+	op := newPostOperation("txn", txnRoute, transaction, true, options)
 	resp, err := c.do(ctx, op)
 	if err != nil {
 		return nil, ResponseInfo{}, err
@@ -216,7 +250,7 @@ func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Opt
 	return resp.body, resp.info, nil
 }
 
-// hasWritten reports whether the branch that has run has writes.
+// hasWritten reports whether the branch that ran contains writes.
 func hasWritten(transaction, result []byte) bool {
 	type operations []struct {
 		Name string `json:"op"`
@@ -229,6 +263,7 @@ func hasWritten(transaction, result []byte) bool {
 	if json.Unmarshal(transaction, &asked) != nil || json.Unmarshal(result, &got) != nil {
 		return false
 	}
+
 	ran := asked.Then
 	if !got.Succeeded {
 		ran = asked.Else

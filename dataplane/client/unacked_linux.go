@@ -22,8 +22,9 @@ func unackedBytes(c net.Conn) int {
 	if err != nil {
 		return 0
 	}
+
 	n := 0
-	if err := raw.Control(func(fd uintptr) { n, err = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) }); err != nil {
+	if err := raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) }); err != nil {
 		return 0 // the connection is closed
 	}
 	return n

@@ -11,9 +11,9 @@ const sendBufferSize = 128 << 10
 // their number low.
 func unackedBytes(net.Conn) int { return 0 }
 
-// limitSendBuffer makes the operating system buffer only a small part of a request. So the
-// transport reads the body about as fast as the server receives the body, and the stall detector
-// sees progress.
+// limitSendBuffer makes the operating system buffer only a small part of a request. The transport
+// then reads the body about as fast as the server receives it, which lets the stall detector
+// see progress.
 func limitSendBuffer(c net.Conn) {
 	if t, ok := c.(*net.TCPConn); ok {
 		_ = t.SetWriteBuffer(sendBufferSize) // if the call fails, a slow upload may count as stalled

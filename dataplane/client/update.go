@@ -9,18 +9,21 @@ import (
 )
 
 // Update reads keys at one point in time, calls compute with their values, and applies the writes that compute
-// returns. All this is atomic: if one of the keys has changed meanwhile, Update pauses and starts again.
-// So compute may run several times, and must have no side effects.
+// returns. The whole update is atomic: if one of the keys has changed in the meantime, Update pauses and starts
+// again. Because compute may run several times, it must not have side effects.
 //
-// The map lacks the keys that have no value. compute may also write keys that it has not read; the limit is 4,096 keys
-// in all, and one write for each. If compute returns an error or no operation, Update writes nothing and returns that
+// Keys that do not exist are missing from the map. compute may also write keys that it has not read, up to 4,096 keys
+// in total and one write per key. If compute returns an error or no operations, Update writes nothing and returns that
 // error or nil.
 //
-// One deadline covers all rounds. If conflicts use it up, the error wraps ErrPreconditionFailed. Only after
-// ErrOutcomeUnknown may the writes have been applied, so that another call could apply them twice.
-func (c *Client) Update(ctx context.Context, keys []string, compute func(values map[string]*Value) ([]Op, error)) error {
+// One deadline covers all rounds. If conflicts use it up, the error wraps ErrPreconditionFailed. It is safe to call
+// Update again after any error except ErrOutcomeUnknown, which means that the writes may have been applied.
+func (c *Client) Update(
+	ctx context.Context, keys []string, compute func(values map[string]*Value) ([]Op, error),
+) error {
 	ctx, cancel := c.withDefaultTimeout(ctx)
 	defer cancel()
+
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
 	deadline, _ := ctx.Deadline()
 	for round := 1; ; round++ {
@@ -29,19 +32,26 @@ func (c *Client) Update(ctx context.Context, keys []string, compute func(values 
 		if err != nil {
 			return err
 		}
+
 		writes, err := compute(values)
 		if err != nil || len(writes) == 0 {
 			return err
 		}
+
 		result, err := c.Txn().If(checks...).Then(writes...).Do(ctx)
 		if err != nil || result.Succeeded {
 			return err
 		}
+
 		pause := conflictDelay(round, time.Since(began), time.Until(deadline))
 		if err := pauseBeforeWrite(ctx, pause, responseGrace); err != nil {
 			return &Error{
-				Operation: "update", Key: checks[result.FailedCheck].key, Kind: ErrPreconditionFailed,
-				Detail: fmt.Sprintf("another client changed the key in round %d", round), retryable: true, stopReason: err,
+				Operation:  "update",
+				Key:        checks[result.FailedCheck].key,
+				Kind:       ErrPreconditionFailed,
+				Detail:     fmt.Sprintf("another client changed the key in round %d", round),
+				retryable:  true,
+				stopReason: err,
 			}
 		}
 	}
@@ -51,7 +61,12 @@ func (c *Client) Update(ctx context.Context, keys []string, compute func(values 
 // that the queues at the locks drain. Later pauses shrink, to favour the clients that have waited longest. With 64
 // clients on 10 keys, exponential backoff had a third of the throughput, and starved some clients.
 func conflictDelay(round int, took, timeLeft time.Duration) time.Duration {
-	longest := min(64*took, 4*time.Second) / time.Duration(min(round, 16))
+	const (
+		firstPauseRounds = 64
+		maxPause         = 4 * time.Second
+		maxShrinkFactor  = 16
+	)
+	longest := min(firstPauseRounds*took, maxPause) / time.Duration(min(round, maxShrinkFactor))
 	return rand.N(max(firstRetryDelay, min(longest, timeLeft/3)))
 }
 
@@ -61,6 +76,7 @@ func (c *Client) readForUpdate(ctx context.Context, keys []string) (map[string]*
 	if len(keys) == 0 { // a node rejects an empty transaction
 		return map[string]*Value{}, nil, nil
 	}
+
 	txn := c.Txn()
 	for _, key := range keys {
 		txn.Then(GetOp(key))
@@ -69,6 +85,7 @@ func (c *Client) readForUpdate(ctx context.Context, keys []string) (map[string]*
 	if err != nil {
 		return nil, nil, err
 	}
+
 	values := map[string]*Value{}
 	var present, absent []Check
 	for i, key := range keys {
@@ -77,6 +94,7 @@ func (c *Client) readForUpdate(ctx context.Context, keys []string) (map[string]*
 			absent = append(absent, Absent(key))
 			continue
 		}
+
 		values[key] = v
 		check := ETag(key, v.ETag)
 		check.isFinal = true

@@ -32,7 +32,10 @@ func TestUpdate(t *testing.T) {
 		{name: "compute fails", computeErr: errOwn, want: "old", wantErr: errOwn},
 		{name: "lost response", losesResponse: true, want: "old!"},
 		{name: "a late request cannot find its ETag again", losesRequest: true, conflicts: 1, want: "rival!"},
-		{name: "a late request may find the key absent again", losesRequest: true, isAbsent: true, conflicts: 1, want: "rival", wantErr: client.ErrOutcomeUnknown},
+		{
+			name:         "a late request may find the key absent again",
+			losesRequest: true, isAbsent: true, conflicts: 1, want: "rival", wantErr: client.ErrOutcomeUnknown,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

@@ -10,13 +10,13 @@ import (
 // maxWait is how long a server waits for a change until it responds that there was none.
 const maxWait = 20 * time.Second
 
-// Wait waits until the key's value has an ETag other than the given one, and returns the new value. With
-// "", Wait waits until the key has a value. With "*", Wait waits until the key has none. If the value is
-// deleted, the error wraps ErrNotFound.
+// Wait blocks until the key's ETag differs from etag, and returns the new value. If etag is "", it waits
+// until the key exists, and if it is "*", until the key no longer exists. If the key is deleted, the error
+// wraps ErrNotFound.
 //
-// Wait runs until ctx is done. It hides failures of nodes, but returns an error that wraps ErrUnavailable if
-// no node responds for some time, at least Config.Timeout. If the key has not changed when ctx is done, the error
-// also wraps ErrNotModified, or with "" ErrNotFound.
+// Wait runs until ctx is done. It retries through node failures, but returns an error that wraps ErrUnavailable if
+// no node responds for at least Config.Timeout. If the key has not changed when ctx is done, the error
+// also wraps ErrNotModified, or ErrNotFound if etag is "".
 //
 // Between two calls the value may change several times. Only the newest one is returned. Use WatchKey to get
 // all values. Wait takes the option IgnoreTTL.
@@ -25,6 +25,7 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 		return nil, err
 	}
 	defer c.watches.remove()
+
 	op := newKeyOperation("wait", http.MethodGet, key, nil, options)
 	op.waits = true
 	if etag != "" {
@@ -33,9 +34,11 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	if e := op.validate(); e != nil {
 		return nil, e
 	}
+
 	choosing, cancel := c.withDefaultTimeout(ctx)
 	r := c.newRetrier(choosing, op)
 	cancel()
+
 	for ; ; r.restart(ctx) {
 		value, err := r.waitOnce(ctx)
 		isUnchanged := errors.Is(err, ErrNotModified) || (etag == "" && errors.Is(err, ErrNotFound))
@@ -48,7 +51,7 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	}
 }
 
-// waitOnce makes a request that waits for at most maxWait. There is time left to retry the request elsewhere.
+// waitOnce makes one long poll of at most maxWait. Its deadline leaves time to retry on another server.
 func (r *retrier) waitOnce(ctx context.Context) (*Value, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWait+r.client.timeout)
 	defer cancel()
@@ -61,6 +64,7 @@ func waitEnd(ctx context.Context, unchanged error) error {
 	if !errors.As(unchanged, &e) {
 		return unchanged
 	}
+
 	if ctx.Err() != nil {
 		return e.withStopReason(contextError(ctx))
 	}

@@ -8,13 +8,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// EventKind says what an Event is. Ignore kinds that your application does not know.
+// EventKind is the type of an Event. Applications should ignore kinds that they do not know.
 type EventKind uint8
 
 const (
-	// EventPut means that a key has a new value.
+	// EventPut means that a key was set.
 	EventPut EventKind = iota + 1
-	// EventDelete means that a key has no value any more.
+	// EventDelete means that a key was deleted or has expired.
 	EventDelete
 	// EventItem is a key of the initial contents. The items come in no particular order.
 	EventItem
@@ -23,7 +23,7 @@ const (
 	// EventResync means that changes may be missing. Forget the contents that you know. With WithInitial
 	// the contents follow again, up to the next EventSynced.
 	EventResync
-	// EventBookmark only has a newer Cursor. It comes every 10 s while nothing changes.
+	// EventBookmark only advances the Cursor. It arrives every 10 s while nothing changes.
 	EventBookmark
 )
 
@@ -37,9 +37,14 @@ func (k EventKind) String() string {
 	return fmt.Sprintf("event kind %d", uint8(k))
 }
 
-// eventKinds has the names of the kinds in JSON.
+// eventKinds maps the JSON names of the kinds to their values.
 var eventKinds = map[string]EventKind{
-	"put": EventPut, "delete": EventDelete, "item": EventItem, "synced": EventSynced, "resync": EventResync, "bookmark": EventBookmark,
+	"put":      EventPut,
+	"delete":   EventDelete,
+	"item":     EventItem,
+	"synced":   EventSynced,
+	"resync":   EventResync,
+	"bookmark": EventBookmark,
 }
 
 // Event is an event of a Watch.
@@ -67,14 +72,14 @@ func WithInitial() Option {
 	return func(op *operation) { op.query.Set("initial", "true") }
 }
 
-// IgnoreTTL leaves out changes that only say when a value expires. A Wait continues after such changes.
+// IgnoreTTL omits changes that affect only a value's TTL. A Wait keeps waiting after such a change.
 func IgnoreTTL() Option {
 	return func(op *operation) { op.query.Set("ignore", "ttl") }
 }
 
 // FromCursor resumes an earlier watch of the same keys, even another client's. With "" the watch
-// starts over. Save the Cursor of an event when you have processed the event. Then no change is lost;
-// changes of the last second before the event may come again. If the cluster no longer knows the changes,
+// starts over. Save an event's Cursor after processing the event. No change is lost that way, although
+// those from the second before the event may be repeated. If the cluster no longer knows the changes,
 // the watch begins with EventResync.
 func FromCursor(cursor string) Option {
 	return func(op *operation) {
@@ -91,16 +96,15 @@ func FromCursor(cursor string) Option {
 // watch shows no change twice, and misses none without an EventResync. An EventResync also comes if the loop is so
 // slow that the cluster no longer knows the changes that are left.
 //
-// The watch ends with an error if ctx is done, if the cluster rejects the watch, or if no node responds within
-// Config.Timeout at the beginning. After the beginning, the only sign of an outage is that EventBookmark
-// does not come.
+// The watch ends with an error if ctx is done, if the cluster rejects it, or if no node starts it within
+// Config.Timeout. Once it has started, the only sign of an outage is that EventBookmark stops arriving.
 func (c *Client) Watch(ctx context.Context, prefix string, options ...Option) iter.Seq2[Event, error] {
-	return c.watch(ctx, target{prefix, false}, options)
+	return c.watch(ctx, target{text: prefix}, options)
 }
 
 // WatchKey follows the changes of one key. See Watch.
 func (c *Client) WatchKey(ctx context.Context, key string, options ...Option) iter.Seq2[Event, error] {
-	return c.watch(ctx, target{key, true}, options)
+	return c.watch(ctx, target{text: key, isKey: true}, options)
 }
 
 func (c *Client) watch(ctx context.Context, t target, options []Option) iter.Seq2[Event, error] {

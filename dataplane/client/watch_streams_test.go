@@ -207,7 +207,8 @@ func TestWatchRequest(t *testing.T) {
 			want    string
 		}{
 			{"", false, nil, `{"prefix":""}`},
-			{"a/", false, []client.Option{client.WithInitial(), client.WithValues(), client.IgnoreTTL()}, `{"prefix":"a/","initial":true,"values":true,"ignore":"ttl"}`},
+			{"a/", false, []client.Option{client.WithInitial(), client.WithValues(), client.IgnoreTTL()},
+				`{"prefix":"a/","initial":true,"values":true,"ignore":"ttl"}`},
 			{"\xff", false, []client.Option{client.FromCursor("")}, `{"prefix_base64":"/w=="}`},
 			{"k", true, []client.Option{client.FromCursor("c5")}, `{"key":"k","cursor":"c5"}`},
 			{"\xff", true, []client.Option{client.TTL(time.Second)}, `{"key_base64":"/w==","ttl":"1s"}`}, // rejected by a node

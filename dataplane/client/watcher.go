@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// The delays between two streams are 50 to 150 ms at first, later up to 7.5 s. So the watches of a node that
-	// has failed do not all come to the next one at the same moment.
+	// The delay between two streams is 50 to 150 ms at first, and grows to at most 7.5 s. Its jitter keeps the
+	// watches of a failed node from all arriving at the next one at the same moment.
 	firstStreamDelay, maxStreamDelay = 100 * time.Millisecond, 5 * time.Second
 	// backoffResetTime is how long a stream must last to reset the backoff.
 	backoffResetTime = 10 * time.Second
@@ -29,11 +29,11 @@ type target struct {
 	isKey bool
 }
 
-// watcher is a watch, with one stream after another. One goroutine uses it.
+// A watcher runs a watch as a series of streams. Only one goroutine may use it.
 type watcher struct {
 	client        *Client
 	target        target
-	request       map[string]any // all streams have this JSON in common
+	request       map[string]any // the JSON members that the requests of all streams share
 	progress      watchProgress
 	servers       []string
 	startDeadline time.Time // the first message must have come by this time
@@ -50,6 +50,7 @@ func (c *Client) newWatcher(t target, options []Option) *watcher {
 			request[name] = true
 		}
 	}
+
 	name := "prefix"
 	if t.isKey {
 		name = "key"
@@ -59,16 +60,25 @@ func (c *Client) newWatcher(t target, options []Option) *watcher {
 	} else {
 		request[name+"_base64"] = []byte(t.text)
 	}
-	return &watcher{client: c, target: t, request: request, progress: newWatchProgress(cursor), servers: c.servers.order(true), startDeadline: time.Now().Add(c.timeout)}
+
+	return &watcher{
+		client:        c,
+		target:        t,
+		request:       request,
+		progress:      newWatchProgress(cursor),
+		servers:       c.servers.order(true),
+		startDeadline: time.Now().Add(c.timeout),
+	}
 }
 
-// run passes the events of each message to deliver, until deliver returns false. If the watch ends before, run
-// returns why.
+// run passes the events of each message to deliver until deliver returns false. If the watch ends first, run
+// returns the reason.
 func (w *watcher) run(ctx context.Context, deliver func([]Event) bool) error {
 	if err := w.client.watches.add("watch", w.target.text); err != nil {
 		return err
 	}
 	defer w.client.watches.remove()
+
 	delays := newDelays(firstStreamDelay, maxStreamDelay)
 	for n := 0; ; n++ {
 		startedAt := time.Now()
@@ -76,6 +86,7 @@ func (w *watcher) run(ctx context.Context, deliver func([]Event) bool) error {
 		if e == nil {
 			return nil
 		}
+
 		if end, ok := errors.AsType[*streamEnd](e.Cause); ok && end.hasMaxAge {
 			delays.Reset()
 			w.servers = w.client.servers.order(true)
@@ -84,6 +95,7 @@ func (w *watcher) run(ctx context.Context, deliver func([]Event) bool) error {
 			delays.Reset()
 			n %= len(w.servers)
 		}
+
 		if err := w.prepareRetry(ctx, e, n+1, delays.NextBackOff()); err != nil {
 			return err
 		}
@@ -91,7 +103,7 @@ func (w *watcher) run(ctx context.Context, deliver func([]Event) bool) error {
 	}
 }
 
-// prepareRetry waits until the next stream. If there is to be none, prepareRetry returns the error of the watch.
+// prepareRetry waits until the next stream is due. If the watch must not be retried, it returns the final error.
 func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, delay time.Duration) error {
 	if e.Code == codeTokenRequired {
 		e = skipServer(w.lastErr, e, attempts < len(w.servers))
@@ -103,13 +115,16 @@ func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, dela
 	if ctx.Err() != nil {
 		return e.withStopReason(contextError(ctx))
 	}
-	if !e.retryable || (!w.reached && w.client.failFast && attempts >= len(w.servers)) {
+	failsFast := w.client.failFast && attempts >= len(w.servers) && !w.reached
+	if !e.retryable || failsFast {
 		return e
 	}
+
 	if !w.progress.hasStarted {
 		delay = min(delay, maxStartDelay)
 	}
-	if delay = max(delay, retryDelay(e), e.RetryAfter); !w.progress.hasStarted && time.Until(w.startDeadline) < delay {
+	delay = max(delay, retryDelay(e), e.RetryAfter)
+	if !w.progress.hasStarted && time.Until(w.startDeadline) < delay {
 		return e.withStopReason(errStartTimeout)
 	}
 	if !wait.Sleep(ctx, delay) {
@@ -133,12 +148,14 @@ func (w *watcher) follow(ctx context.Context, n int, deliver func([]Event) bool)
 		return e
 	}
 	defer s.close()
+
 	w.progress.isFirst = true
 	for {
 		var m watchMessage
 		if err := s.next(&m); err != nil {
 			return op.streamError(err)
 		}
+
 		events, end := w.progress.take(&m)
 		if len(events) > 0 && !deliver(events) {
 			return nil
@@ -169,27 +186,33 @@ func (w *watcher) operation() *operation {
 	if w.progress.cursor != "" {
 		body["cursor"] = w.progress.cursor
 	}
-	encoded, _ := json.Marshal(body) // Marshal cannot fail: body has only strings, byte slices and booleans
+
+	encoded, _ := json.Marshal(body) // this cannot fail, because body contains only strings, bytes and booleans
 	op := newPostOperation("watch", watchRoute, encoded, false, nil)
 	op.header.Set("Accept", linesType)
 	op.key = w.target.text
 	return op
 }
 
-// watchLimit counts the watches and waits of a client. Each has a connection of its own.
+// watchLimit limits a client's watches and waits, because each of them occupies a connection.
 type watchLimit struct {
 	limit int64
 	open  atomic.Int64
 }
 
-// add returns an error if there are too many.
+// add counts one more watch or wait, or returns an error if the limit is reached.
 func (l *watchLimit) add(operation, key string) error {
 	if l.open.Add(1) <= l.limit {
 		return nil
 	}
+
 	l.open.Add(-1)
-	return &Error{Operation: operation, Key: key, Kind: ErrUnavailable,
-		Detail: fmt.Sprintf("%d watches and waits are open; end some, or raise Config.MaxWatches", l.limit)}
+	return &Error{
+		Operation: operation,
+		Key:       key,
+		Kind:      ErrUnavailable,
+		Detail:    fmt.Sprintf("%d watches and waits are open; end some, or raise Config.MaxWatches", l.limit),
+	}
 }
 
 func (l *watchLimit) remove() { l.open.Add(-1) }

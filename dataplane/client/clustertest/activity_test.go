@@ -48,7 +48,8 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 		t.Cleanup(func() { <-time.After(time.Second) }) // the ticks of the listeners stop
 		for _, id := range []string{"n1", "n2"} {
 			n, err := dataplane.Start(t.Context(), dataplane.Config{
-				NodeID: partition.NodeID(id), DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: id + ":7071", Coordinators: g.PeerAddrs(), Network: g.Host(id),
+				NodeID: partition.NodeID(id), DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: id + ":7071",
+				Coordinators: g.PeerAddrs(), Network: g.Host(id),
 				ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) },
 				ScrubRate: -1, Logger: coordinatortest.Logger(t),
 			})
@@ -82,7 +83,8 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 			for _, addr := range servers {
 				got := getJSON[status.Traffic](t, addr, "/v1/traffic")
 				if requestsIn(got.Reads) != reads || requestsIn(got.Writes) != writes || !slices.Equal(got.MissingNodes, missing) {
-					t.Errorf("%s: got %d reads and %d writes without %v, want %d and %d without %v", addr, requestsIn(got.Reads), requestsIn(got.Writes), got.MissingNodes, reads, writes, missing)
+					t.Errorf("%s: got %d reads and %d writes without %v, want %d and %d without %v",
+						addr, requestsIn(got.Reads), requestsIn(got.Writes), got.MissingNodes, reads, writes, missing)
 				}
 			}
 		}

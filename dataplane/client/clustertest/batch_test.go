@@ -48,11 +48,16 @@ func TestBatch(t *testing.T) {
 	if !errors.Is(results[5].Err, client.ErrNotFound) || results[4].Err != nil {
 		t.Errorf("got results %+v, want not found for the get and success for the delete", results[4:])
 	}
-	read, err := c.Batch(ctx, []client.Op{client.GetOp(prefix + "a"), client.GetOp(prefix + string(all)), client.GetOp(prefix+"old", client.IfNoneMatch(old.ETag))})
+	read, err := c.Batch(ctx, []client.Op{
+		client.GetOp(prefix + "a"),
+		client.GetOp(prefix + string(all)),
+		client.GetOp(prefix+"old", client.IfNoneMatch(old.ETag)),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v := read[0].Value; string(v.Data) != string(all) || v.ContentType != "text/x" || v.ExpiresIn <= 0 || v.ExpiresIn > time.Hour || v.ETag != results[0].ETag {
+	if v := read[0].Value; string(v.Data) != string(all) || v.ContentType != "text/x" ||
+		v.ExpiresIn <= 0 || v.ExpiresIn > time.Hour || v.ETag != results[0].ETag {
 		t.Errorf("got value %+v, want the written one", v)
 	}
 	if v := read[1].Value; v == nil || len(v.Data) != 0 || v.ContentType != "application/octet-stream" {

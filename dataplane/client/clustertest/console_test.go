@@ -42,13 +42,15 @@ func send(t *testing.T, method, addr, path, body string, headers ...string) (*ht
 func checkConsole(t *testing.T, addr string) {
 	t.Helper()
 	page, _ := send(t, "GET", addr, "/", "")
-	if got := page.Header["Content-Security-Policy"]; page.StatusCode != 200 || len(got) != 1 || !strings.Contains(got[0], "script-src http://"+addr+"/console/;") {
+	if got := page.Header["Content-Security-Policy"]; page.StatusCode != 200 || len(got) != 1 ||
+		!strings.Contains(got[0], "script-src http://"+addr+"/console/;") {
 		t.Errorf("%s: got %d with %q, want the console", addr, page.StatusCode, got)
 	}
 	if other, _ := send(t, "GET", addr, "/", "", "Host", "evil.example"); other.StatusCode != 421 {
 		t.Errorf("%s: got %d for another Host, want 421", addr, other.StatusCode)
 	}
-	if caller, _ := send(t, "GET", addr, "/v1/caller", ""); caller.StatusCode != 200 || !strings.HasPrefix(caller.Header.Get("Content-Security-Policy"), "sandbox") {
+	if caller, _ := send(t, "GET", addr, "/v1/caller", ""); caller.StatusCode != 200 ||
+		!strings.HasPrefix(caller.Header.Get("Content-Security-Policy"), "sandbox") {
 		t.Errorf("%s: got %d with %v, want the caller in the sandbox", addr, caller.StatusCode, caller.Header)
 	}
 }
@@ -106,7 +108,8 @@ func TestConsoleMayWriteAndOtherPagesMayNot(t *testing.T) {
 				{addr, "null", "cross-site", 403}, {addr, "null", "", 403}, // a stored page, in its sandbox
 			} {
 				for path, body := range map[string]string{"/v1/txn": `{"then":[{"op":"delete","key":"a"}]}`, "/v1/rebalance": `{"paused":true}`} {
-					got, text := send(t, "POST", addr, path, body, "Content-Type", "application/json", "Host", test.host, "Origin", test.origin, "Sec-Fetch-Site", test.site)
+					got, text := send(t, "POST", addr, path, body,
+						"Content-Type", "application/json", "Host", test.host, "Origin", test.origin, "Sec-Fetch-Site", test.site)
 					if got.StatusCode != test.status {
 						t.Errorf("%s%s: got %d %s, want %+v", addr, path, got.StatusCode, text, test)
 					}

@@ -40,7 +40,9 @@ func startWithCoordinator(t *testing.T) (*coordinatortest.Group, string) {
 	g.Start()
 	n, err := dataplane.Start(t.Context(), dataplane.Config{
 		NodeID: "n1", DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: "n1:7071", Coordinators: g.PeerAddrs(), Network: g.Host("n1"),
-		ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) }, ScrubRate: -1, Logger: coordinatortest.Logger(t),
+		ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP,
+		Clock:     func() replica.Time { return replica.Time(time.Hour + time.Since(began)) },
+		ScrubRate: -1, Logger: coordinatortest.Logger(t),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -265,7 +267,11 @@ func TestElection(t *testing.T) {
 		}
 		cancel()
 		observer.Wait()
-		if want := []string{"{ 0} <nil>", fmt.Sprintf("{10.0.0.1:80 %d} <nil>", first.Token()), "{ 0} <nil>", fmt.Sprintf("{10.0.0.2:80 %d} <nil>", second.Token()), "{ 0} <nil>"}; !slices.Equal(seen, want) {
+		if want := []string{
+			"{ 0} <nil>", fmt.Sprintf("{10.0.0.1:80 %d} <nil>", first.Token()),
+			"{ 0} <nil>", fmt.Sprintf("{10.0.0.2:80 %d} <nil>", second.Token()),
+			"{ 0} <nil>",
+		}; !slices.Equal(seen, want) {
 			t.Errorf("observed %q, want %q", seen, want)
 		}
 		if _, err := lock.Acquire(t.Context(), c, "a{b}", lock.Options{}); !errors.Is(err, client.ErrInvalid) {

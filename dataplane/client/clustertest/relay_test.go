@@ -40,7 +40,8 @@ func TestCommandAtNodeWithoutCoordinators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, node := startWithCoordinator(t)
-		if got, text := send(t, "POST", node, "/v1/nodes/n9/drain", "", "Holdfast-Operation-Id", "op"); got.StatusCode != 409 || got.Header.Get("Holdfast-Operation-Id") != "op" {
+		if got, text := send(t, "POST", node, "/v1/nodes/n9/drain", "", "Holdfast-Operation-Id", "op"); got.StatusCode != 409 ||
+			got.Header.Get("Holdfast-Operation-Id") != "op" {
 			t.Errorf("got %d %v %s, want the coordinator's rejection", got.StatusCode, got.Header, text)
 		}
 		g.Stop(g.Leader().ID())

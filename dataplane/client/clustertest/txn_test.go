@@ -19,8 +19,11 @@ func TestTxn(t *testing.T) {
 	name := tag + "\xffname"
 	count := tag + "count"
 	created, err := c.Txn().If(client.Absent(name), client.Absent(count)).
-		Then(client.PutOp(name, []byte("a"), client.ContentType("text/x"), client.TTL(time.Hour)), client.IncrementOp(count, math.MinInt64)).Do(ctx, client.Explain())
-	if err != nil || !created.Succeeded || created.Results[1].Sum != math.MinInt64 || created.Results[0].Existed || created.Info.Partition == "" || created.Info.Route == "" {
+		Then(client.PutOp(name, []byte("a"), client.ContentType("text/x"), client.TTL(time.Hour)),
+			client.IncrementOp(count, math.MinInt64)).
+		Do(ctx, client.Explain())
+	if err != nil || !created.Succeeded || created.Results[1].Sum != math.MinInt64 ||
+		created.Results[0].Existed || created.Info.Partition == "" || created.Info.Route == "" {
 		t.Fatalf("got %+v, %v, want two created values", created, err)
 	}
 	etag := created.Results[0].ETag
@@ -29,11 +32,13 @@ func TestTxn(t *testing.T) {
 	if err != nil || !read.Succeeded {
 		t.Fatalf("got %+v, %v, want all checks to hold", read, err)
 	}
-	if v := read.Results[0].Value; string(v.Data) != "a" || v.ETag != etag || v.ContentType != "text/x" || v.ExpiresIn <= 0 || read.Results[1].Value != nil || read.Results[1].Existed {
+	if v := read.Results[0].Value; string(v.Data) != "a" || v.ETag != etag || v.ContentType != "text/x" ||
+		v.ExpiresIn <= 0 || read.Results[1].Value != nil || read.Results[1].Existed {
 		t.Errorf("got results %+v, want the first value only", read.Results)
 	}
 	failed, err := c.Txn().If(client.Exists(name), client.Equals(name, nil)).Then(client.DeleteOp(name)).Else(client.GetOp(count)).ReturnCurrent().Do(ctx)
-	if err != nil || failed.Succeeded || failed.FailedCheck != 1 || string(failed.Current.Data) != "a" || string(failed.Results[0].Value.Data) != "-9223372036854775808" {
+	if err != nil || failed.Succeeded || failed.FailedCheck != 1 || string(failed.Current.Data) != "a" ||
+		string(failed.Results[0].Value.Data) != "-9223372036854775808" {
 		t.Errorf("got %+v, %v, want the current value of the second check's key, and the count", failed, err)
 	}
 	var e *client.Error

@@ -1,10 +1,10 @@
-// Package lock has locks and leader elections on a Holdfast cluster.
+// Package lock provides locks and leader elections on a Holdfast cluster.
 //
 // A lock has at most one owner. The owner renews the lock in the background, and the lock's context is cancelled
 // before another client can get the lock. This holds while clock rates differ by less than 10 %.
 //
 // A lock alone does not protect data: an owner may be paused between its last check of the context and its
-// write. So what the lock protects must check the writer, by Lock.Check or by the fencing token (Kleppmann,
+// write. The protected resource must therefore verify the writer, using Lock.Check or the fencing token (Kleppmann,
 // "How to do distributed locking", 2016).
 //
 // An election is a lock whose Options.Value is the candidate's address: Acquire campaigns, Release resigns,
@@ -44,7 +44,7 @@ var (
 	ErrReleased = errors.New("the lock is released")
 )
 
-// Options configure a lock. The zero value has the defaults.
+// Options configure a lock. The zero value selects the defaults.
 type Options struct {
 	// TTL is how long others wait for the lock after its owner has crashed: at least 1 s. The owner loses the
 	// lock if it reaches no node for about half of this time. The default is DefaultTTL.
@@ -58,7 +58,8 @@ type keys struct{ name, lock, token string }
 
 func keysOf(name string) (keys, error) {
 	if name == "" || strings.ContainsAny(name, "{}") {
-		return keys{}, fmt.Errorf("lock %q: %w: want a name that is not empty and has no braces", name, client.ErrInvalid)
+		return keys{}, fmt.Errorf("lock %q: %w: want a name that is not empty and has no braces",
+			name, client.ErrInvalid)
 	}
 	return keys{name, "{" + name + "}lock", "{" + name + "}token"}, nil
 }
@@ -68,35 +69,38 @@ type Lock struct {
 	client *client.Client
 	keys   keys
 	ttl    time.Duration
-	value  []byte // the lock's key has this value: a random ID, a space, and Options.Value
+	value  []byte // the value of the lock's key: a random ID, a space, and Options.Value
 	token  int64
 
-	// sentAt is when the last successful request was first sent. Its response proves no later time: the response
-	// may be delayed, or may be the remembered result of an earlier attempt.
+	// sentAt is when the last successful request was first sent. The TTL must be counted from then, because the
+	// response may have been delayed, or may be the remembered result of an earlier attempt.
 	sentAt  atomic.Pointer[time.Time]
 	ctx     context.Context
 	end     context.CancelCauseFunc
 	stopped chan struct{} // closed when renew exits
 }
 
-// Acquire waits until it has the lock, or until ctx is done. ctx limits only the wait. Acquire hides failures
-// of nodes, but returns non-retryable errors. Call Release at the end.
+// Acquire waits until it obtains the lock, or until ctx is done. ctx limits only the wait. Acquire retries through
+// node failures, but returns errors that are not retryable. The caller must call Release when it is done.
 func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
 	k, err := keysOf(name)
 	if err != nil {
 		return nil, err
 	}
+
 	for {
 		l, err := TryAcquire(ctx, c, name, o)
 		if errors.Is(err, ErrLocked) {
 			_, err = c.Wait(ctx, k.lock, "*") // the wait ends when the key has no value
 		}
+
 		switch {
 		case l != nil:
 			return l, nil
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("acquire lock %q: %w", name, ctx.Err())
 		case err == nil, errors.Is(err, client.ErrNotFound):
+			continue // the lock may be free now
 		case errors.Is(err, ErrLost), errors.Is(err, client.ErrNotModified), isTemporary(err):
 			wait.Sleep(ctx, retryDelay)
 		default:
@@ -105,26 +109,38 @@ func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lo
 	}
 }
 
-// TryAcquire is Acquire without the wait. The error wraps ErrLocked if the lock has another owner, and
+// TryAcquire is like Acquire, but does not wait. The error wraps ErrLocked if the lock has another owner, and
 // ErrLost if the response came too late.
 func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
 	k, err := keysOf(name)
 	if err != nil {
 		return nil, err
 	}
-	l := &Lock{client: c, keys: k, ttl: cmp.Or(o.TTL, DefaultTTL).Truncate(time.Millisecond), value: []byte(rand.Text() + " " + o.Value)}
+
+	l := &Lock{
+		client: c,
+		keys:   k,
+		ttl:    cmp.Or(o.TTL, DefaultTTL).Truncate(time.Millisecond),
+		value:  []byte(rand.Text() + " " + o.Value),
+	}
 	if l.ttl < minTTL {
 		return nil, fmt.Errorf("lock %q: %w: TTL %v: want at least %v", name, client.ErrInvalid, o.TTL, minTTL)
 	}
+
 	isUnchanged, delta, err := k.nextToken(ctx, c)
 	if err != nil {
 		return nil, fmt.Errorf("acquire lock %q: %w", name, err)
 	}
+
 	sentAt := time.Now()
 	l.sentAt.Store(&sentAt)
 	attempt, cancel := context.WithTimeout(ctx, l.ttl) // a later response would be of no use
 	defer cancel()
-	result, err := c.Txn().If(client.Absent(k.lock), isUnchanged).Then(client.PutOp(k.lock, l.value, client.TTL(l.ttl)), client.IncrementOp(k.token, delta)).Do(attempt)
+	result, err := c.Txn().
+		If(client.Absent(k.lock), isUnchanged).
+		Then(client.PutOp(k.lock, l.value, client.TTL(l.ttl)), client.IncrementOp(k.token, delta)).
+		Do(attempt)
+
 	switch {
 	case err == nil && !result.Succeeded:
 		err = ErrLocked
@@ -137,6 +153,8 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 		go l.renew()
 		return l, nil
 	}
+
+	// The key may have been written, so do not make others wait for it.
 	if errors.Is(err, ErrLost) || errors.Is(err, client.ErrOutcomeUnknown) {
 		_ = l.delete(ctx) // if the deletion fails, the key expires
 	}
@@ -159,19 +177,20 @@ func (k keys) nextToken(ctx context.Context, c *client.Client) (isUnchanged clie
 	return isUnchanged, max(1, time.Now().UnixMicro()-last), nil
 }
 
-// Token returns the fencing token, which needs 64 bits. It is higher than that of every earlier owner, whatever the
-// clocks say. After a restore or an unsafe recovery, this holds if the clients' clocks differ by less than the outage.
+// Token returns the fencing token, which requires all 64 bits. It is higher than that of every earlier owner, whatever
+// the clocks show. After a restore or an unsafe recovery, this remains true as long as the clients' clocks differ by
+// less than the length of the outage.
 func (l *Lock) Token() int64 { return l.token }
 
-// Check returns a check for a transaction on any keys. It holds only for this owner.
+// Check returns a condition for use in any transaction. It holds only while this owner holds the lock.
 func (l *Lock) Check() client.Check { return client.Equals(l.keys.lock, l.value) }
 
 // Context returns a context that is cancelled when the lock is lost or released. Its cause is the error of Err.
 func (l *Lock) Context() context.Context { return l.ctx }
 
-// Err returns nil while the client has the lock, and then an error that wraps ErrLost or ErrReleased. Err
-// reads the clock, so the result is right at once after a pause of the process, when the context has not
-// been cancelled yet.
+// Err returns nil while the client holds the lock, and afterwards an error that wraps ErrLost or ErrReleased.
+// Because it reads the clock, its result is correct immediately after a pause of the process, even before the
+// context is cancelled.
 func (l *Lock) Err() error {
 	if l.timeLeft() <= 0 {
 		l.end(fmt.Errorf("lock %q: %w: it was not renewed in time", l.keys.name, ErrLost))
@@ -207,16 +226,20 @@ func (l *Lock) timeLeft() time.Duration {
 func (l *Lock) renew() {
 	defer close(l.stopped)
 	for {
-		wait.Sleep(l.ctx, min(l.timeLeft(), max(retryDelay, l.ttl/4-time.Since(*l.sentAt.Load()))))
+		untilDue := max(retryDelay, l.ttl/4-time.Since(*l.sentAt.Load()))
+		wait.Sleep(l.ctx, min(l.timeLeft(), untilDue))
 		if l.Err() != nil {
 			return
 		}
+
 		sentAt := time.Now()
 		ctx, cancel := context.WithTimeout(l.ctx, l.timeLeft())
 		result, err := l.client.Txn().If(l.Check()).Then(client.TouchOp(l.keys.lock, l.ttl)).Do(ctx)
 		cancel()
+
 		switch {
-		case err != nil, l.Err() != nil: // a lost lock stays lost
+		case err != nil, l.Err() != nil:
+			// The next round retries a failed renewal. A late one must not revive a lost lock.
 		case result.Succeeded:
 			l.sentAt.Store(&sentAt)
 		default:

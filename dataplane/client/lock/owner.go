@@ -34,37 +34,42 @@ func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag str
 	if err != nil {
 		return Owner{}, "", fmt.Errorf("read lock %q: %w", k.name, err)
 	}
+
 	lock := result.Results[0].Value
 	token := result.Results[1].Value
 	if lock == nil {
 		return Owner{}, "", nil
 	}
+
 	_, owner.Value, _ = strings.Cut(string(lock.Data), " ")
 	if token != nil {
 		owner.Token, _ = strconv.ParseInt(string(token.Data), 10, 64)
 	}
 	if owner.Token <= 0 {
-		return Owner{}, "", fmt.Errorf("read lock %q: %s has no token; another client has written the lock's keys", k.name, k.token)
+		return Owner{}, "", fmt.Errorf("read lock %q: %s has no token; another client has written the lock's keys",
+			k.name, k.token)
 	}
 	return owner, lock.ETag, nil
 }
 
-// Observe yields the current owner of a lock, and then each change. It may leave out an owner that had the
-// lock only briefly. It hides failures of nodes, and ends with ctx or after another error.
+// Observe yields the current owner of a lock, and then each change. It may skip an owner that held the lock only
+// briefly. It retries through node failures, and ends when ctx is done or after yielding any other error.
 func Observe(ctx context.Context, c *client.Client, name string) iter.Seq2[Owner, error] {
 	return func(yield func(Owner, error) bool) {
 		k, err := keysOf(name)
-		last := Owner{Token: -1}
+		last := Owner{Token: -1} // differs from every real result, so that the first one is always yielded
 		for err == nil {
 			var owner Owner
 			var etag string
-			if owner, etag, err = k.read(ctx, c); err == nil {
+			owner, etag, err = k.read(ctx, c)
+			if err == nil {
 				if owner != last && !yield(owner, nil) {
 					return
 				}
 				last = owner
 				_, err = c.Wait(ctx, k.lock, etag, client.IgnoreTTL())
 			}
+
 			switch {
 			case ctx.Err() != nil:
 				return
