@@ -18,7 +18,8 @@ func largestMap(tb testing.TB) *partition.Map {
 		Settings: partition.Settings{Partitions: partition.MaxPartitions, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}}
 	for i := range 1000 {
 		m.Nodes = append(m.Nodes, partition.Node{
-			ID: partition.NodeID(fmt.Sprintf("node-%04d", i)), Store: partition.StoreID(1<<60 + i), IncarnationNumber: 7, Weight: 1, Zone: fmt.Sprint("zone-", i%3),
+			ID: partition.NodeID(fmt.Sprintf("node-%04d", i)), Store: partition.StoreID(1<<60 + i),
+			IncarnationNumber: 7, Weight: 1, Zone: fmt.Sprint("zone-", i%3),
 			HTTPAddr: fmt.Sprintf("10.0.%d.%d:7070", i/256, i%256), PeerAddr: fmt.Sprintf("10.0.%d.%d:7071", i/256, i%256),
 		})
 	}

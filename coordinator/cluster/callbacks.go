@@ -28,10 +28,10 @@ var (
 // callbacks are the application functions that are currently running on goroutines of the client.
 type callbacks struct {
 	mu      sync.Mutex
-	running map[string]int // running counts the calls by name
+	running map[string]int // the number of running calls, by name
 }
 
-// call runs a function of the application. name is for operators.
+// call runs a function of the application. name identifies it in messages to operators.
 func (c *callbacks) call(name string, f func()) {
 	c.add(name, 1)
 	defer c.add(name, -1)
@@ -57,8 +57,8 @@ func (c *callbacks) names() string {
 	return strings.Join(slices.Sorted(maps.Keys(c.running)), ", ")
 }
 
-// runCallback only calls f. Every callback has this function on its stack, and nothing else
-// does, so isCallback can recognize one.
+// runCallback does nothing but call f. It appears on the stack of every callback and nowhere
+// else, which is how isCallback recognizes one.
 func runCallback(f func()) { f() }
 
 var runCallbackName = runtime.FuncForPC(reflect.ValueOf(runCallback).Pointer()).Name()
@@ -72,10 +72,12 @@ func isCallback() bool {
 		callers = make([]uintptr, 2*n)
 		n = runtime.Callers(2, callers)
 	}
+
 	frames := runtime.CallersFrames(callers[:n])
 	for more := n > 0; more; {
 		var frame runtime.Frame
-		if frame, more = frames.Next(); frame.Function == runCallbackName {
+		frame, more = frames.Next()
+		if frame.Function == runCallbackName {
 			return true
 		}
 	}
@@ -88,19 +90,22 @@ type hookCall struct {
 	limit   time.Duration
 }
 
-// progressed restarts the timeout. The call does nothing once the timeout has cancelled the context.
+// progressed restarts the timeout, unless it has already fired.
 func (call *hookCall) progressed() {
 	if call.timeout.Stop() {
 		call.timeout.Reset(call.limit)
 	}
 }
 
-// callHook calls a hook and returns its error, its panic, or that it exited its goroutine.
+// callHook calls a hook and returns its error. A panic or runtime.Goexit also becomes an error.
 // After Config.HookTimeout without progress, callHook cancels the hook's context and calls onTimeout,
-// but still waits for the hook, because a hook never runs twice at a time.
-func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), hook func(ctx context.Context, call *hookCall) error) error {
+// but still waits for the hook, because two calls of a hook must never overlap.
+func (c *Client) callHook(
+	ctx context.Context, name string, onTimeout func(), hook func(ctx context.Context, call *hookCall) error,
+) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	call := &hookCall{limit: c.config.HookTimeout}
 	call.timeout = time.AfterFunc(call.limit, func() {
 		c.log.Warn("hook made no progress; cancelling its context", "hook", name, "after", call.limit)
@@ -108,6 +113,8 @@ func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), ho
 		onTimeout()
 	})
 	defer call.timeout.Stop()
+
+	// The hook runs on its own goroutine, so that runtime.Goexit cannot end ours.
 	result := make(chan error, 1)
 	go func() {
 		err := errHookExited
@@ -119,6 +126,7 @@ func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), ho
 		}()
 		c.callbacks.call(name, func() { err = hook(ctx, call) })
 	}()
+
 	err := <-result
 	if err != nil && errors.Is(context.Cause(ctx), errHookTimeout) {
 		return fmt.Errorf("%w: %w", errHookTimeout, err)
@@ -126,10 +134,14 @@ func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), ho
 	return err
 }
 
-// newHookRetry returns the delays between the calls of a hook that fails. They have no jitter, so
+// newHookRetry returns the backoff for a failing hook. It uses no jitter, so that
 // the simulation can replay a seed.
 func newHookRetry() *backoff.ExponentialBackOff {
-	return &backoff.ExponentialBackOff{InitialInterval: hookRetryMin, MaxInterval: hookRetryMax, Multiplier: backoff.DefaultMultiplier}
+	return &backoff.ExponentialBackOff{
+		InitialInterval: hookRetryMin,
+		MaxInterval:     hookRetryMax,
+		Multiplier:      backoff.DefaultMultiplier,
+	}
 }
 
 // subscription calls one lifecycle hook with its events, in order and one at a time. It
@@ -167,12 +179,16 @@ func (s *subscription[E]) run() {
 		}
 		e := s.queue[0]
 		s.mu.Unlock()
-		err := s.c.callHook(s.c.ctx, s.name, func() {}, func(ctx context.Context, _ *hookCall) error { return s.hook(ctx, e) })
+
+		err := s.c.callHook(s.c.ctx, s.name, func() {}, func(ctx context.Context, _ *hookCall) error {
+			return s.hook(ctx, e)
+		})
 		if err != nil {
 			s.c.log.Warn("hook failed; retrying", "hook", s.name, "err", err)
 			s.c.pause(retry.NextBackOff())
 			continue
 		}
+
 		retry.Reset()
 		s.mu.Lock()
 		s.queue = s.queue[1:]

@@ -19,16 +19,17 @@ import (
 // node of the cluster. All methods are safe for concurrent use. While no coordinator can be
 // reached, the Client keeps the last map.
 //
-// With a [Config.Storage], the Client replicates keys and values: see [Client.Put] and [Client.Get]. The lookups, such as
-// [Client.GetReplicas], are not enough to replicate data. A server with a protocol of its own uses [Client.Protocol].
+// With a [Config.Storage], the Client replicates keys and values; see [Client.Put] and [Client.Get]. Lookups such as
+// [Client.GetReplicas] are not enough to replicate data safely. A server that implements its own replication uses
+// [Client.Protocol].
 type Client struct {
 	config Config
 	log    *slog.Logger
-	maps   *mapclient.Client // maps registers the node, follows the map, and sends heartbeats and proposals
+	maps   *mapclient.Client // registers the node, follows the map, and sends heartbeats and proposals
 	ctx    context.Context   // Close cancels the context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	// closing starts the goroutine that waits for all callbacks and closes closed.
+	// closing ensures that only one goroutine waits for the callbacks and then closes closed.
 	closing sync.Once
 	closed  chan struct{}
 
@@ -55,12 +56,13 @@ type Client struct {
 // incarnation of the node. ctx limits only this wait: the Client works until Close.
 //
 // If the coordinators reject the node permanently, Join returns a [*RejectedError], for which
-// errors.Is(err, ErrFenced) is true. If ctx is done first, the error wraps ctx's error and says
+// errors.Is(err, ErrFenced) is true. If ctx is done first, the error wraps ctx's error and describes
 // what Join was waiting for.
 func Join(ctx context.Context, config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("join the cluster: %w", err)
 	}
+
 	c, err := newNodeClient(config)
 	if err != nil {
 		return nil, fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err)
@@ -69,27 +71,37 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 	if config.NothingToCopy {
 		c.log.Info("nothing to copy: learners on this node are promoted without a hook", "node", config.NodeID)
 	}
+
 	err = c.maps.WaitAccepted(ctx)
 	if err == nil {
 		err = c.maps.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) && c.lease.isValid() })
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err), c.Close(context.WithoutCancel(ctx)))
+		err = fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err)
+		return nil, errors.Join(err, c.Close(context.WithoutCancel(ctx)))
 	}
 	return c, nil
 }
 
-// Follow follows the partition map without making the process a node. It returns once it has
+// Follow follows the partition map without making the process a node. It returns after receiving
 // the first map. ctx limits only this wait: the Client works until Close. Follow returns a
 // [*RejectedError] if the cluster serves another application.
 func Follow(ctx context.Context, config FollowConfig) (*Client, error) {
 	full := Config{
-		isFollower: true, Application: config.Application, Coordinators: config.Coordinators, OnMap: config.OnMap, Certificates: config.Certificates, Insecure: config.Insecure,
-		CoordinatorsFile: config.CoordinatorsFile, Network: config.Network, Logger: config.Logger,
+		isFollower:       true,
+		Application:      config.Application,
+		Coordinators:     config.Coordinators,
+		OnMap:            config.OnMap,
+		Certificates:     config.Certificates,
+		Insecure:         config.Insecure,
+		CoordinatorsFile: config.CoordinatorsFile,
+		Network:          config.Network,
+		Logger:           config.Logger,
 	}
 	if err := full.withDefaults().forMapClient().Validate(); err != nil {
 		return nil, fmt.Errorf("follow the map: %w", err)
 	}
+
 	c := newClient(context.Background(), full)
 	c.start()
 	if err := c.maps.WaitFor(ctx, func(m *partition.Map) bool { return m.Version > 0 }); err != nil {
@@ -105,6 +117,7 @@ func newClient(ctx context.Context, config Config) *Client {
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.current.Store(&view{m: &partition.Map{}})
 	c.metadata.Store(&metadata{values: maps.Clone(config.Metadata)})
+
 	c.hooks.init(c)
 	c.copyRequests.init(c)
 	c.copies.init(config.Protocol.StoredReplicas)
@@ -122,6 +135,7 @@ func (c *Client) start() {
 	if c.config.isFollower {
 		return
 	}
+
 	c.wg.Go(c.owners.run)
 	c.wg.Go(c.copyRequests.run)
 	c.wg.Go(c.leaderships.run)
@@ -136,7 +150,7 @@ func (c *Client) Map() *partition.Map { return c.current.Load().m }
 func (c *Client) WaitMap(ctx context.Context, after uint64) error { return c.maps.WaitMap(ctx, after) }
 
 // Self returns this node as the newest map describes it. It returns false if the map does
-// not have the node, and for followers.
+// not contain the node, and always for followers.
 func (c *Client) Self() (*Node, bool) {
 	n, known := c.Map().Node(c.config.NodeID)
 	return n.Clone(), known
@@ -160,6 +174,7 @@ func (c *Client) Close(ctx context.Context) error {
 	c.owners.closeAll(ctx, !inCallback)
 	c.lease.resign(ctx)
 	c.cancel()
+
 	c.closing.Do(func() {
 		go func() {
 			_ = c.maps.Close(context.WithoutCancel(ctx)) // Close fails only if its context is done
@@ -174,6 +189,7 @@ func (c *Client) Close(ctx context.Context) error {
 	if inCallback {
 		return nil
 	}
+
 	select {
 	case <-c.closed:
 		return nil

@@ -28,21 +28,21 @@ type ReplicaSize = mapclient.ReplicaSize
 type CorruptReplica = mapclient.CorruptReplica
 
 // Config is the configuration with which a server joins a cluster. Most servers set only the first six fields.
-// NodeID and Coordinators are required, and one of Storage, NothingToCopy and Protocol.
+// NodeID and Coordinators are required, as is one of Storage, NothingToCopy and Protocol.
 //
-// The functions in a Config run on goroutines of the client. They may call all methods of the client, Close
-// too, but must not block. The client does not recover their panics, so a panic crashes the process.
+// The functions in a Config run on the client's goroutines. They may call any method of the client, including
+// Close, but must not block. The client does not recover their panics, so a panic crashes the process.
 type Config struct {
-	// Application names the application that the cluster serves, as its coordinators were
-	// started with. Default: "holdfast", the data nodes. Choose another name, because all
+	// Application names the application that the cluster serves, and must match the coordinators'
+	// setting. The default, "holdfast", belongs to the data nodes. Choose another name, because all
 	// nodes of a cluster share its partitions.
 	Application string
 	// NodeID is the name of this node in the cluster. Required.
 	NodeID partition.NodeID
-	// PeerAddr is the address at which the other servers reach this one. A Storage needs it.
+	// PeerAddr is the address at which the other servers reach this one. It is required with a Storage.
 	PeerAddr string
 	// Coordinators are the peer addresses, "host:port", of at least one coordinator. Required.
-	// The client learns the addresses of the others, and follows when coordinators are added, moved or removed.
+	// The client learns the addresses of the others, and keeps up as coordinators are added, moved or removed.
 	Coordinators []string
 	// Storage holds this server's keys and values. The client then forwards, replicates, copies and deletes them: see
 	// Client.Put. It listens at PeerAddr for the other servers. Close the Storage after the Client.
@@ -55,29 +55,29 @@ type Config struct {
 
 	// A server without a Storage sets one of these:
 
-	// NothingToCopy says that a new replica needs no data from the primary, because the
+	// NothingToCopy declares that a new replica needs no data from the primary, because the
 	// application stores nothing or shares its storage. Learners are then promoted without a
 	// hook. Otherwise a node without hooks stays a learner, because an empty replica would
 	// lose acknowledged writes.
 	NothingToCopy bool
-	// Protocol says that the server replicates its data itself: see the type Protocol.
+	// Protocol declares that the server replicates its data itself; see the type [Protocol].
 	Protocol *ProtocolConfig
 
 	// A server in production also sets some of these:
 
-	// Certificates secure all connections of the client with TLS. They belong to the node NodeID: see certs.Open.
-	// The application closes the certificates after the Client. Without certificates, HTTPAddr,
-	// PeerAddr and the coordinators must have loopback addresses, unless Insecure is set.
+	// Certificates secure all of the client's connections with TLS. They must be issued to NodeID; see certs.Open.
+	// Close them after the Client. Without certificates, HTTPAddr, PeerAddr and Coordinators must be loopback
+	// addresses, unless Insecure is set.
 	Certificates *certs.Store
 	Insecure     bool
 	Logger       *slog.Logger // without a Logger, nothing is logged
 	// ListenAddr is where a client with a Storage listens, if that differs from PeerAddr.
 	ListenAddr string
-	// CoordinatorsFile is a file in an existing directory, in which the client keeps the addresses that it has learned.
-	// After a restart, the process then finds coordinators that have all left the addresses in Coordinators. The
-	// client ignores the file if Coordinators or the cluster have changed. Default: no file.
+	// CoordinatorsFile is a file, in an existing directory, where the client saves the coordinator addresses that it
+	// learns. It lets a restarted process find the coordinators even if none of them remains at a configured address.
+	// The file is ignored if Coordinators or the cluster has changed. Default: no file.
 	CoordinatorsFile string
-	// Zone names nodes that may fail together. The coordinators keep a partition's replicas
+	// Zone names a group of nodes that may fail together. The coordinators keep a partition's replicas
 	// in different zones if there are enough.
 	Zone string
 	// Weight is this node's share of the replicas relative to other nodes, such as 0.5 or 2. Zero keeps the
@@ -95,10 +95,9 @@ type Config struct {
 
 	// Few servers need the rest:
 
-	// HookTimeout limits how long a hook, other than that of OnTakeover, runs without
-	// progress. Then its context is cancelled, and the client calls the hook again after the last call has returned. The
-	// hook of OnCopy reports progress with CopyEvent.ReportProgress. Default 10
-	// minutes.
+	// HookTimeout limits how long a hook may run without progress. After that, the client cancels the hook's context,
+	// waits for it to return and calls it again. An OnCopy hook reports progress with CopyEvent.ReportProgress. The
+	// limit does not apply to OnTakeover. Default: 10 minutes.
 	HookTimeout time.Duration
 	// OnMap is called with new maps, in order and on one goroutine. If several maps arrive during a call, only
 	// the newest one follows. During a call, no hook is called for a new map.
@@ -120,18 +119,18 @@ type Config struct {
 	// also runs while the machine sleeps. Only tests set another one.
 	Clock func() time.Duration
 
-	startsEmpty bool // Protocol.Store was zero
+	startsEmpty bool // the server keeps no data from an earlier run
 	isFollower  bool // the configuration comes from Follow
 }
 
 // FollowConfig is the configuration with which an application follows a cluster's map.
 // Coordinators is required.
 type FollowConfig struct {
-	Coordinators     []string // Config explains this field, and the following ones
+	Coordinators     []string // see Config for this field and the following ones
 	CoordinatorsFile string
 	Application      string // Follow fails if the cluster serves another application; "" accepts all
 	OnMap            func(m *partition.Map)
-	Certificates     *certs.Store // the certificates belong to a follower
+	Certificates     *certs.Store // must be issued to a follower
 	Insecure         bool
 	Network          transport.Network
 	Logger           *slog.Logger
@@ -142,7 +141,12 @@ const DefaultApplication = mapclient.DefaultApplication
 
 // Validate reports all errors in the configuration at once.
 func (c Config) Validate() error {
-	errs := []error{c.withDefaults().forMapClient().Validate(), partition.ValidateMetadata(c.Metadata), c.validateReplication()}
+	errs := []error{
+		c.withDefaults().forMapClient().Validate(),
+		partition.ValidateMetadata(c.Metadata),
+		c.validateReplication(),
+	}
+
 	if c.Weight != 0 {
 		errs = append(errs, c.Weight.Validate())
 	}
@@ -156,7 +160,8 @@ func (c Config) Validate() error {
 }
 
 // errNoReplication stops a server that would replicate with the lookups alone.
-var errNoReplication = errors.New("the Config does not say how data is replicated. Set Storage, and call Put and Get: " +
+var errNoReplication = errors.New("the Config does not say how data is replicated. " +
+	"Set Storage, and call Put and Get: " +
 	"a server that sends its writes to GetReplicas loses them when a partition moves. " +
 	"A server without data sets NothingToCopy. See docs/use/library.md#why-lookups-are-not-enough")
 
@@ -170,7 +175,8 @@ func (c *Config) validateReplication() error {
 	case c.NothingToCopy, c.Protocol != nil && !reflect.ValueOf(*c.Protocol).IsZero():
 		return errors.New("the client manages a Storage itself: leave NothingToCopy and Protocol empty")
 	case host == "", net.ParseIP(host).IsUnspecified(), port == "", port == "0":
-		return fmt.Errorf("PeerAddr %q: a Storage needs the host and the port at which the other servers reach this one", c.PeerAddr)
+		return fmt.Errorf("PeerAddr %q: a Storage needs the host and the port at which the other servers reach this "+
+			"one", c.PeerAddr)
 	case c.Network == nil || transport.ReachesOtherMachines(c.Network):
 		return transport.CheckExposure(c.Certificates, c.Insecure, c.ListenAddr)
 	}
@@ -178,15 +184,31 @@ func (c *Config) validateReplication() error {
 }
 
 // forMapClient returns the configuration of the coordinators' client, without the functions that newMapClient adds.
-// c must have its defaults.
+// The defaults must already be applied to c.
 func (c Config) forMapClient() mapclient.Config {
 	p := c.Protocol
 	return mapclient.Config{
-		NodeID: c.NodeID, IsFollower: c.isFollower, Coordinators: c.Coordinators, CoordinatorsFile: c.CoordinatorsFile, Application: c.Application,
-		Zone: c.Zone, HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr, Store: p.Store, Incarnation: p.Incarnation,
-		AcceptedIncarnation: p.AcceptedIncarnation, LaterIncarnations: p.LaterIncarnations, AcceptedMapVersion: p.AcceptedMapVersion,
-		OnAccepted: p.OnAccepted, ClusterID: p.ClusterID, Settings: p.Settings, StoredReplicas: p.StoredReplicas,
-		Certificates: c.Certificates, Insecure: c.Insecure, Network: c.Network, Logger: c.Logger,
+		NodeID:              c.NodeID,
+		IsFollower:          c.isFollower,
+		Coordinators:        c.Coordinators,
+		CoordinatorsFile:    c.CoordinatorsFile,
+		Application:         c.Application,
+		Zone:                c.Zone,
+		HTTPAddr:            c.HTTPAddr,
+		PeerAddr:            c.PeerAddr,
+		Store:               p.Store,
+		Incarnation:         p.Incarnation,
+		AcceptedIncarnation: p.AcceptedIncarnation,
+		LaterIncarnations:   p.LaterIncarnations,
+		AcceptedMapVersion:  p.AcceptedMapVersion,
+		OnAccepted:          p.OnAccepted,
+		ClusterID:           p.ClusterID,
+		Settings:            p.Settings,
+		StoredReplicas:      p.StoredReplicas,
+		Certificates:        c.Certificates,
+		Insecure:            c.Insecure,
+		Network:             c.Network,
+		Logger:              c.Logger,
 	}
 }
 
@@ -197,6 +219,7 @@ func (c Config) withDefaults() Config {
 		c.Protocol.Store = randomStore()
 		c.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomStore())}
 	}
+
 	c.HookTimeout = cmp.Or(c.HookTimeout, DefaultHookTimeout)
 	if c.Clock == nil {
 		c.Clock = bootclock.Now

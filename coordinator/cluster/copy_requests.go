@@ -24,8 +24,9 @@ const (
 type copyRequests struct {
 	c    *Client
 	wake chan struct{}
+
 	// The fields below belong to the goroutine of run.
-	turn         int       // turn selects the coordinator that forwards the next hints
+	turn         int       // selects the coordinator that forwards the next hints
 	noHooksSince time.Time // when this node became a learner without hooks
 	warned       bool
 }
@@ -52,6 +53,7 @@ func (r *copyRequests) run() {
 			wait = requestRetryMin
 		case <-again:
 		}
+
 		again = nil
 		if r.send() {
 			again = time.After(wait)
@@ -64,6 +66,7 @@ func (r *copyRequests) run() {
 func (r *copyRequests) send() bool {
 	requests, missingHooks := r.c.hooks.hints()
 	r.warnWithoutHooks(missingHooks)
+
 	via := r.nextCoordinator()
 	for to, list := range requests {
 		for part := range slices.Chunk(list, maxHints) {
@@ -73,8 +76,8 @@ func (r *copyRequests) send() bool {
 	return len(requests) > 0 || (missingHooks && !r.warned)
 }
 
-// nextCoordinator returns the connected coordinators in turn, so that one that cannot reach
-// the primary delays nothing for long.
+// nextCoordinator rotates through the connected coordinators, so that one that cannot reach
+// the primary causes only a short delay.
 func (r *copyRequests) nextCoordinator() transport.Link {
 	links := r.c.maps.ConnectedCoordinators()
 	if len(links) == 0 {
@@ -94,7 +97,8 @@ func (r *copyRequests) warnWithoutHooks(missingHooks bool) {
 		r.noHooksSince = now
 	case !r.warned && now.Sub(r.noHooksSince) >= noHooksWarning:
 		r.warned = true
-		r.c.log.Warn("this node stays a learner: register a hook with Protocol.OnCopy, or set Config.NothingToCopy", "node", r.c.config.NodeID)
+		r.c.log.Warn("this node stays a learner: register a hook with Protocol.OnCopy, or set Config.NothingToCopy",
+			"node", r.c.config.NodeID)
 	}
 }
 
@@ -103,6 +107,7 @@ func (r *copyRequests) warnWithoutHooks(missingHooks bool) {
 func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.CopyHint, missingHooks bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	for id, task := range h.mu.tasks {
 		if !task.needed || h.c.leaving.Load() || h.c.copies.isDropping(id) {
 			// The primary would send writes that this node cannot store.
@@ -111,10 +116,17 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 		if len(h.mu.hooks) == 0 && !h.c.config.NothingToCopy {
 			return nil, true
 		}
-		hint := protocol.CopyHint{Kind: protocol.CopyRequested, Partition: id, Epoch: task.event.Epoch, Sequence: task.event.Sequence}
+
+		hint := protocol.CopyHint{
+			Kind:      protocol.CopyRequested,
+			Partition: id,
+			Epoch:     task.event.Epoch,
+			Sequence:  task.event.Sequence,
+		}
 		if task.event.Sequence != noSequence && task.hooksDone >= len(h.mu.hooks) {
 			hint.Kind = protocol.CopyFinished
 		}
+
 		to := protocol.IncarnationOf(task.event.CopyFrom)
 		if out == nil {
 			out = make(map[protocol.NodeIncarnation][]protocol.CopyHint)
@@ -133,5 +145,9 @@ func (c *Client) sendHints(via transport.Link, to protocol.NodeIncarnation, list
 
 // incarnation returns the identity of this incarnation.
 func (c *Client) incarnation() protocol.NodeIncarnation {
-	return protocol.NodeIncarnation{Node: c.config.NodeID, Store: c.config.Protocol.Store, Incarnation: c.config.Protocol.Incarnation}
+	return protocol.NodeIncarnation{
+		Node:        c.config.NodeID,
+		Store:       c.config.Protocol.Store,
+		Incarnation: c.config.Protocol.Incarnation,
+	}
 }

@@ -15,12 +15,12 @@ type copyTask struct {
 	// has opened; until then, Sequence is noSequence.
 	event     CopyEvent
 	needed    bool // the map still names this node as a learner
-	attempt   int  // attempt rises when the copied data may be incomplete
+	attempt   int  // incremented whenever the copied data may be incomplete
 	hooksDone int  // the number of hooks that have returned nil in this attempt
 	copied    byteProgress
 	running   bool // a goroutine runs the hooks
 	cancel    context.CancelFunc
-	restarted chan struct{} // restart closes the channel when the running goroutine's attempt ends
+	restarted chan struct{} // closed by restart to end the running goroutine's backoff
 }
 
 // remainsValid reports whether the copy stays valid in a new epoch. The primary decides
@@ -37,6 +37,7 @@ func (task *copyTask) restart(sequence uint64) {
 	task.attempt++
 	task.hooksDone = 0
 	task.copied = byteProgress{}
+
 	if task.cancel != nil {
 		task.cancel()
 	}
@@ -57,12 +58,14 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 	retry := newHookRetry()
 	for {
 		h.mu.Lock()
-		if !h.hasWork(task) || h.c.ctx.Err() != nil || !h.c.copies.useForCopy(task.event.Partition, task.event.New.Lineage) {
-			// endDrop calls startWorker.
+		isWanted := h.hasWork(task) && h.c.ctx.Err() == nil
+		if !isWanted || !h.c.copies.useForCopy(task.event.Partition, task.event.New.Lineage) {
+			// If a drop hook is in the way, endDrop starts a new worker.
 			task.running = false
 			h.mu.Unlock()
 			return
 		}
+
 		event := task.event
 		attempt := task.attempt
 		hook := h.mu.hooks[task.hooksDone]
@@ -82,23 +85,27 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 			}
 		})
 		cancel()
+
 		if err == nil {
 			h.c.copies.addCopied(event.Partition)
 		}
 		h.c.releaseCopy(event.Partition)
+
 		h.mu.Lock()
 		task.cancel = nil
-		same := task.attempt == attempt
-		if same && err == nil {
+		isSameAttempt := task.attempt == attempt
+		if isSameAttempt && err == nil {
 			task.hooksDone++
 		}
 		h.mu.Unlock()
+
 		switch {
 		case err == nil:
 			retry.Reset()
 			h.c.copyRequests.wakeUp()
-		case same:
-			h.c.log.Warn("partition hook failed; retrying", "partition", event.Partition.String(), "epoch", event.Epoch, "err", err)
+		case isSameAttempt:
+			h.c.log.Warn("partition hook failed; retrying", "partition", event.Partition.String(), "epoch", event.Epoch,
+				"err", err)
 			select {
 			case <-h.c.ctx.Done():
 			case <-restarted:
@@ -110,8 +117,8 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 	}
 }
 
-// call calls one hook. It limits the number of concurrent calls. A hook that has timed out
-// does not count.
+// call calls one hook as soon as a slot is free. A hook that times out gives up its slot even if
+// it keeps running.
 func (h *partitionHooks) call(ctx context.Context, hook CopyHook, e CopyEvent, report func(byteProgress)) error {
 	select {
 	case h.slots <- struct{}{}:
@@ -120,6 +127,7 @@ func (h *partitionHooks) call(ctx context.Context, hook CopyHook, e CopyEvent, r
 	}
 	release := sync.OnceFunc(func() { <-h.slots })
 	defer release()
+
 	return h.c.callHook(ctx, e.Partition.String(), release, func(ctx context.Context, call *hookCall) error {
 		e.reportProgress = func(p byteProgress) {
 			call.progressed()

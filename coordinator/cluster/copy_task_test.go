@@ -121,7 +121,8 @@ func TestCopyRestartsWithNewPrimary(t *testing.T) {
 		})
 		second := <-calls
 		if second.CopyFrom.ID == first.CopyFrom.ID || second.Sequence <= first.Sequence || second.Epoch <= first.Epoch {
-			t.Errorf("got copy %d from %s, then %d from %s, want a higher one from the new primary", first.Sequence, first.CopyFrom.ID, second.Sequence, second.CopyFrom.ID)
+			t.Errorf("got copy %d from %s, then %d from %s, want a higher one from the new primary",
+				first.Sequence, first.CopyFrom.ID, second.Sequence, second.CopyFrom.ID)
 		}
 		if later, err := nodes[0].GetPartitionByID(p.Number); err != nil || slices.Contains(names(nodes[0].GetReplicas(later)), "n3") {
 			t.Errorf("n3 is in sync without a copy, or %v", err)

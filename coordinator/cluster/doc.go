@@ -14,7 +14,7 @@
 //	err = client.Delete(ctx, "greeting")
 //	err = client.Leave(ctx) // before the process exits
 //
-// Most servers need nothing else. docs/use/library.md has a complete one. The rest of the package is for these tasks:
+// Most servers need nothing else; docs/use/library.md shows a complete one. The rest of the package lets you:
 //
 //   - Find a key's servers: [Client.GetPartition], [Client.IsPrimary], [Client.IsReplica], [Client.GetPrimary],
 //     [Client.GetReplicas] and [Client.GetPartitionsForNode]. Lookups never wait for the coordinators.

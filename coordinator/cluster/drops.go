@@ -12,7 +12,7 @@ import (
 // node may need the data again, when the Client is closed, and after Config.HookTimeout.
 type DropHook func(ctx context.Context, id partition.ID) error
 
-// errDropping is why a function cannot use the data of a partition now.
+// errDropping means that a partition's data cannot be used while the drop hook is running.
 var errDropping = errors.New("its old data is still being deleted")
 
 // OnDrop registers the hook that deletes this node's data of a partition that has moved to other
@@ -22,19 +22,19 @@ var errDropping = errors.New("its old data is still being deleted")
 // partitions in ProtocolConfig.StoredReplicas, as soon as
 //
 //   - the map gives this node no role in the partition,
-//   - as many other replicas are in sync as the replication factor says, and
+//   - the other in-sync replicas satisfy the replication factor, and
 //   - no function of Write and no other hook uses the data.
 //
-// The client does not call the hook if the partition has another lineage now. Then the cluster has lost
-// data, and this copy may still have that data.
+// The client does not call the hook if the partition's lineage has changed, because that means that the
+// cluster has lost data which this copy may still contain.
 //
 // While the hook runs, Accept and Write fail for the partition. If the node gets a new replica of the
 // partition, copies to and from this node begin after the hook has returned. If the hook returns an error or
 // panics, the hook is called again after a delay of 100 ms to 10 s, unless the node has a role in the partition
 // by then. At most 8 partitions are copied or deleted concurrently.
 //
-// An application with a ProtocolConfig.Store first marks its copy as incomplete on disk, and then deletes the copy. At
-// the next start, StoredReplicas names an incomplete copy with Epoch and Lineage 0.
+// An application with a ProtocolConfig.Store must mark its copy as incomplete on disk before it starts deleting. At
+// the next start, it must list an incomplete copy in StoredReplicas with Epoch and Lineage 0.
 //
 // A read outside Write may run at the same time and find nothing. After such a read, look the
 // partition up again, and retry the read if the partition's epoch has changed.
@@ -44,6 +44,7 @@ func (c *Client) OnDrop(hook DropHook) {
 	if c.kv != nil {
 		hook = c.kv.withDrop(hook)
 	}
+
 	c.hooks.mu.Lock()
 	c.hooks.mu.dropHook = hook
 	c.hooks.mu.Unlock()
@@ -53,7 +54,7 @@ func (c *Client) OnDrop(hook DropHook) {
 // isUnneeded reports whether the newest map proves that the cluster does not need this node's copy of a
 // partition. The caller holds copies.mu.
 func (c *Client) isUnneeded(id partition.ID, own *localCopy) bool {
-	m := c.Map() // the map is loaded first, because the client is fenced before it shows the map that causes the fence
+	m := c.Map() // load the map before checking Fenced, which is set before the map that causes it is published
 	cur, placed := m.Partition(id)
 	switch {
 	case !placed, !c.namesSelf(m), c.maps.Fenced() != nil:
@@ -86,6 +87,7 @@ func (c *Client) unneededCopies() (out []partition.ID) {
 func (c *Client) startDrop(id partition.ID) bool {
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
+
 	own := c.copies.get(id)
 	if !c.isUnneeded(id, own) {
 		return false
@@ -94,6 +96,7 @@ func (c *Client) startDrop(id partition.ID) bool {
 		own.waits = true
 		return false
 	}
+
 	own.state = copyDropping
 	return true
 }
@@ -115,6 +118,7 @@ func (h *partitionHooks) updateDrops() {
 	if h.mu.dropHook == nil || h.c.ctx.Err() != nil {
 		return
 	}
+
 	for id, cancel := range h.mu.drops {
 		h.c.copies.mu.Lock()
 		needed := !h.c.isUnneeded(id, h.c.copies.get(id))
@@ -123,6 +127,7 @@ func (h *partitionHooks) updateDrops() {
 			cancel()
 		}
 	}
+
 	for _, id := range h.c.unneededCopies() {
 		if _, exists := h.mu.drops[id]; !exists {
 			h.mu.drops[id] = nil
@@ -142,18 +147,23 @@ func (h *partitionHooks) runDrop(id partition.ID) {
 			return
 		}
 		release := sync.OnceFunc(func() { <-h.slots })
+
 		ctx, hook := h.beginDrop(id)
 		if hook == nil {
 			release()
 			return
 		}
-		err := h.c.callHook(ctx, "drop "+id.String(), release, func(ctx context.Context, _ *hookCall) error { return hook(ctx, id) })
+		err := h.c.callHook(ctx, "drop "+id.String(), release, func(ctx context.Context, _ *hookCall) error {
+			return hook(ctx, id)
+		})
 		release()
 		h.endDrop(id, err == nil)
 		if err == nil {
 			return
 		}
-		h.c.log.Warn("drop hook failed; it is called again unless this node needs the partition", "partition", id.String(), "err", err)
+
+		h.c.log.Warn("drop hook failed; it is called again unless this node needs the partition",
+			"partition", id.String(), "err", err)
 		h.c.pause(retry.NextBackOff())
 	}
 }
@@ -166,23 +176,28 @@ func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook) 
 		delete(h.mu.drops, id)
 		return nil, nil
 	}
-	// A Write may have found the leadership before the map changed. It must not begin after the
-	// hook has deleted the data. leadership ends those that the newest map does not confirm.
+
+	// A Write may have found its leadership before the map changed, and must not begin after the hook has
+	// deleted the data. Looking the leadership up ends it unless the newest map confirms it.
 	_, _ = h.c.leaderships.leadership(id)
+
 	ctx, cancel := context.WithCancel(h.c.ctx)
 	h.mu.drops[id] = cancel
 	return ctx, h.mu.dropHook
 }
 
-// endDrop lets a copy of the partition begin, if this node is a learner again.
+// endDrop records the result of the drop hook, and lets a copy begin if this node has become a learner again.
 func (h *partitionHooks) endDrop(id partition.ID, deleted bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.mu.drops[id]()
+
+	cancel := h.mu.drops[id]
+	cancel()
 	h.mu.drops[id] = nil
 	if deleted {
 		delete(h.mu.drops, id)
 	}
+
 	h.c.finishDrop(id, deleted)
 	if task := h.mu.tasks[id]; task != nil {
 		h.startWorker(task)

@@ -77,7 +77,9 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 		g.Network.CutBoth("n1", "c2")
 		g.Stop("c1", "c2")
 		g.Start("c1", "c2")
-		coordinatortest.Eventually(t, "c1 to know the node", func() bool { return strings.Contains(clusterSeenBy(t, g.Coordinator("c1")).BootstrapBlocked, "n1") })
+		coordinatortest.Eventually(t, "c1 to know the node", func() bool {
+			return strings.Contains(clusterSeenBy(t, g.Coordinator("c1")).BootstrapBlocked, "n1")
+		})
 		g.Heal()
 
 		// The operator gives up the old cluster: the node restarts with an empty directory.

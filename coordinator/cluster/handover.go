@@ -12,15 +12,16 @@ import (
 // maxHandoverPause limits how long a handover pauses new writes.
 const maxHandoverPause = time.Second
 
-// moveProposals returns the changes that moves require from a primary: it hands over to the
-// successor, and removes outgoing replicas. The primary hands over while no write is open, if the open
-// writes end within maxHandoverPause, because a write that is open then has an unknown outcome. waits
-// reports whether a handover is not ready yet.
+// moveProposals returns the changes that moves require of a primary: handing over to a successor, and
+// removing outgoing replicas. A write that is open during a handover has an unknown outcome, so the primary
+// first gives its open writes up to maxHandoverPause to end. waits reports whether a handover is still
+// waiting for them.
 func (c *Client) moveProposals() (proposals []mapclient.Proposal, waits bool) {
 	m := c.Map()
 	for i := range m.Moves {
 		switch change, wanted := c.changeForMove(m, &m.Moves[i]); {
 		case !wanted:
+			continue
 		case change.Primary == c.config.NodeID || c.leaderships.readyToHandOver(time.Now(), change.Partition):
 			proposals = append(proposals, mapclient.Proposal{Change: change})
 		default:
@@ -37,16 +38,23 @@ func (c *Client) changeForMove(m *partition.Map, v *partition.Move) (change part
 	if !placed || p.Primary != c.config.NodeID || !c.namesSelf(m) {
 		return change, false
 	}
+
 	change = partition.Change{
-		Partition: p.ID, Epoch: p.Epoch, Primary: p.Primary, Replicas: p.Replicas, Proposer: c.config.NodeID,
+		Partition: p.ID,
+		Epoch:     p.Epoch,
+		Primary:   p.Primary,
+		Replicas:  p.Replicas,
+		Proposer:  c.config.NodeID,
 	}
 	if successor := partition.Successor(v, p); successor != "" {
 		change.Primary = successor
 		change.Reason = fmt.Sprintf("hands over to %s", successor)
 		return change, true
 	}
+
 	outgoing := partition.OutgoingReplica(v, p)
-	change.Replicas = slices.DeleteFunc(slices.Clone(p.Replicas), func(r partition.Replica) bool { return r.Node == outgoing })
+	isOutgoing := func(r partition.Replica) bool { return r.Node == outgoing }
+	change.Replicas = slices.DeleteFunc(slices.Clone(p.Replicas), isOutgoing)
 	change.Reason = fmt.Sprintf("the replica on %s moves away", outgoing)
 	return change, outgoing != ""
 }
@@ -61,7 +69,8 @@ func (l *leaderships) readyToHandOver(now time.Time, id partition.ID) bool {
 func (l *leadership) readyToHandOver(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.pausedEpoch != l.mu.p.Epoch { // an epoch has only one pause
+
+	if l.mu.pausedEpoch != l.mu.p.Epoch { // writes are paused at most once per epoch
 		l.mu.pausedEpoch = l.mu.p.Epoch
 		l.mu.pauseEnds = now.Add(maxHandoverPause)
 	}

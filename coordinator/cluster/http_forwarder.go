@@ -28,11 +28,10 @@ const (
 	DefaultRetryTimeout = 5 * time.Second
 	// maxRetryBody is the size in bytes of the largest body that is kept for another attempt.
 	maxRetryBody = 64 << 10
-	// forwardRetryInterval is the time after which a request is retried without a new map. An ephemeral
-	// cluster needs none when a lease begins again.
+	// forwardRetryInterval is the time after which a request is retried even without a new map. In an
+	// ephemeral cluster, a renewed lease makes a primary available again without changing the map.
 	forwardRetryInterval = 250 * time.Millisecond
-	// primaryCheckInterval is the time between two checks whether the node that has not responded yet
-	// has failed.
+	// primaryCheckInterval is how often a waiting request checks whether its target has failed.
 	primaryCheckInterval = 500 * time.Millisecond
 )
 
@@ -49,16 +48,17 @@ const (
 //     before it responded, or Handler has returned ErrOutcomeUnknown.
 //   - 500: Handler has returned another error.
 //
-// Another server gets 421 if it forwards a request that this process must not serve. WebSockets are
-// not forwarded.
+// If another server forwards a request that this process must not serve, the response is 421. WebSockets
+// are not forwarded.
 type HTTPForwarder struct {
 	Client *Client
 	// Service is the name of the servers' address in Config.Services: "10.0.0.7:10080", or a URL
 	// like "https://10.0.0.7:10080".
 	Service string
-	Key     func(*http.Request) string
-	// Handler serves the requests of this node's partitions; a follower needs none. Handler returns an error
-	// only if Handler has not responded: usually the error of [Protocol.Write]. Then HTTPForwarder retries the
+	// Key returns the key whose partition serves a request.
+	Key func(*http.Request) string
+	// Handler serves the requests for this node's partitions; a follower needs none. It must return an error,
+	// usually that of [Protocol.Write], only if it has not responded. HTTPForwarder then retries the
 	// request at the next primary, or responds itself.
 	Handler func(w http.ResponseWriter, r *http.Request, p *Partition) error
 	// Transport sends the forwarded requests. The default uses no proxy, and dials with resolver.Dial, so
@@ -68,14 +68,16 @@ type HTTPForwarder struct {
 	RetryTimeout time.Duration
 }
 
-// defaultTransport is the default of HTTPForwarder.Transport. It has the timeouts of http.DefaultTransport.
+// defaultTransport is the default of HTTPForwarder.Transport. It uses the timeouts of http.DefaultTransport.
 var defaultTransport http.RoundTripper = &http.Transport{
 	DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
 		return resolver.Dial(ctx, network, address)
 	},
-	ForceAttemptHTTP2: true, TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: 90 * time.Second,
+	ForceAttemptHTTP2:   true,
+	TLSHandshakeTimeout: 10 * time.Second,
+	IdleConnTimeout:     90 * time.Second,
 }
 
 var (
@@ -90,6 +92,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		f.serveForwarded(w, r, forwarded)
 		return
 	}
+
 	waiting, cancel := context.WithTimeout(r.Context(), cmp.Or(f.RetryTimeout, DefaultRetryTimeout))
 	defer cancel()
 	r, err := keepBody(r)
@@ -97,6 +100,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	key := f.Key(r)
 	tried := false
 	for {
@@ -104,6 +108,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		route, err := f.Client.Protocol().Route(r.Context(), key, "")
 		switch {
 		case err != nil:
+			// There is no primary yet, so wait for one below.
 		case route.Local:
 			tried = true
 			if err = f.Handler(w, r, route.Partition); err == nil {
@@ -119,7 +124,9 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 		}
-		if (tried && r.GetBody == nil) || !f.Client.waitToRetry(waiting, version) {
+
+		isBodyConsumed := tried && r.GetBody == nil
+		if isBodyConsumed || !f.Client.waitToRetry(waiting, version) {
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -144,12 +151,11 @@ func isNotServed(r *http.Request, err error) bool {
 	if errors.Is(err, ErrOutcomeUnknown) {
 		return r.Method == http.MethodGet || r.Method == http.MethodHead
 	}
-	for _, cause := range []error{ErrNotPrimary, ErrStaleEpoch, ErrNotPlaced, ErrTooFewInSync, ErrLeaseExpired, ErrFenced, errClosed} {
-		if errors.Is(err, cause) {
-			return true
-		}
+
+	retriable := []error{
+		ErrNotPrimary, ErrStaleEpoch, ErrNotPlaced, ErrTooFewInSync, ErrLeaseExpired, ErrFenced, errClosed,
 	}
-	return false
+	return slices.ContainsFunc(retriable, func(cause error) bool { return errors.Is(err, cause) })
 }
 
 // respondWithError responds to a request that must not be retried.
@@ -172,6 +178,7 @@ func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, fo
 			return
 		}
 	}
+
 	if err != nil { // the sender retries the request
 		w.Header().Del(ReceiverHeader)
 		http.Error(w, err.Error(), http.StatusMisdirectedRequest)
@@ -189,6 +196,7 @@ func keepBody(r *http.Request) (*http.Request, error) {
 	if r.ContentLength < 0 || r.ContentLength > maxRetryBody {
 		return r, nil
 	}
+
 	content, err := io.ReadAll(r.Body)
 	if err != nil {
 		return nil, fmt.Errorf("read the body: %w", err)
@@ -206,10 +214,12 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 	if err != nil {
 		return err
 	}
+
 	receiver := route.String()
 	sent := forwardedRequest{client: f.Client, to: route.Node}
 	ctx, end := sent.watch(r.Context())
 	defer end()
+
 	proxy := httputil.ReverseProxy{
 		Transport: cmp.Or(f.Transport, defaultTransport),
 		ErrorLog:  slog.NewLogLogger(f.Client.log.Handler(), slog.LevelDebug),
@@ -233,7 +243,8 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			err = fmt.Errorf("forward the request to %s at %s: %w", route.Node.ID, target.Host, err)
 			var network *net.OpError
-			if errors.Is(err, errNotServed) || (errors.As(err, &network) && network.Op == "dial") || sent.hasNoConnection() {
+			dialFailed := errors.As(err, &network) && network.Op == "dial"
+			if errors.Is(err, errNotServed) || dialFailed || sent.hasNoConnection() {
 				failed = err
 				return
 			}
@@ -262,7 +273,9 @@ func (q *forwardedRequest) watch(ctx context.Context) (context.Context, context.
 }
 
 // untilFailed returns a context that is cancelled if a node fails while the caller waits for it.
-func (c *Client) untilFailed(ctx context.Context, n *Node, isWaiting func() bool) (context.Context, context.CancelFunc) {
+func (c *Client) untilFailed(
+	ctx context.Context, n *Node, isWaiting func() bool,
+) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	check := time.AfterFunc(primaryCheckInterval, func() {
 		for ctx.Err() == nil && isWaiting() {
@@ -272,7 +285,11 @@ func (c *Client) untilFailed(ctx context.Context, n *Node, isWaiting func() bool
 			wait.Sleep(ctx, primaryCheckInterval)
 		}
 	})
-	return ctx, func() { check.Stop(); cancel(nil) }
+
+	return ctx, func() {
+		check.Stop()
+		cancel(nil)
+	}
 }
 
 // hasNoConnection reports whether the request was certainly not sent. It is false if the transport does
@@ -282,8 +299,12 @@ func (q *forwardedRequest) hasNoConnection() bool { return q.dialed.Load() && !q
 // hasFailed reports whether the coordinators suspect a node, or know a later incarnation of it.
 func (c *Client) hasFailed(n *Node) bool {
 	known, _ := c.Map().Node(n.ID)
+	if known == nil || !sameIncarnation(known, n) {
+		return true
+	}
+
 	last := c.maps.Keepalive()
-	return known == nil || !sameIncarnation(known, n) || (last != nil && slices.Contains(last.SuspectedNodes, n.ID))
+	return last != nil && slices.Contains(last.SuspectedNodes, n.ID)
 }
 
 // serviceURL returns the URL of a node's service.
@@ -292,6 +313,7 @@ func serviceURL(n *Node, service string) (*url.URL, error) {
 	if !strings.Contains(addr, "://") {
 		addr = "http://" + addr
 	}
+
 	target, err := url.Parse(addr)
 	if err == nil && target.Host == "" {
 		err = errors.New("there is no address")

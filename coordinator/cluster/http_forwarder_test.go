@@ -105,7 +105,9 @@ func TestHTTPForwarder(t *testing.T) {
 		for id, key := range keys {
 			for _, s := range []*httptest.Server{first, second} {
 				response, body := post(t, s.URL+"/"+key+"?q=1", "")
-				if want := fmt.Sprintf("%s /%s?q=1 body", id, key); response.StatusCode != http.StatusAccepted || body != want || response.Header.Get(cluster.ReceiverHeader) != "" {
+				want := fmt.Sprintf("%s /%s?q=1 body", id, key)
+				if response.StatusCode != http.StatusAccepted || body != want ||
+					response.Header.Get(cluster.ReceiverHeader) != "" {
 					t.Errorf("got %d %q %v, want %q", response.StatusCode, body, response.Header, want)
 				}
 			}
@@ -140,7 +142,8 @@ func TestHTTPForwarder(t *testing.T) {
 			for try := 0; try < 2 && !isRight; try++ { // the first request may take the connection that the last process is closing
 				response, body := post(t, first.URL+"/"+keys["n2"], "")
 				got = fmt.Sprintf("%d %q", response.StatusCode, body)
-				isRight = response.StatusCode == test.want && strings.Contains(body, test.message) && (test.want == http.StatusServiceUnavailable) == (response.Header.Get("Retry-After") != "")
+				isRight = response.StatusCode == test.want && strings.Contains(body, test.message) &&
+					(test.want == http.StatusServiceUnavailable) == (response.Header.Get("Retry-After") != "")
 			}
 			if !isRight {
 				t.Errorf("%s at the address of n2: got %s, want %d with %q", test.name, got, test.want, test.message)
@@ -171,11 +174,14 @@ func TestHTTPForwarderRetriesRequests(t *testing.T) {
 		_ = clients[first].Close(t.Context())
 
 		large := strings.Repeat("x", 128<<10) // it is not retried. net/http reads up to 256 KiB of a request that gets an early response
-		if response, body := postBody(t, other.URL+"/key", "", strings.NewReader(large)); (response.StatusCode == http.StatusAccepted && !strings.HasSuffix(body, large)) || (response.StatusCode != http.StatusAccepted && response.StatusCode != http.StatusServiceUnavailable) {
+		response, body := postBody(t, other.URL+"/key", "", strings.NewReader(large))
+		isWhole := response.StatusCode == http.StatusAccepted && strings.HasSuffix(body, large)
+		if !isWhole && response.StatusCode != http.StatusServiceUnavailable {
 			t.Errorf("large request: got %d with %d bytes, want the whole response or 503", response.StatusCode, len(body))
 		}
-		response, body := post(t, other.URL+"/key", "")
-		if id, _, _ := strings.Cut(body, " "); response.StatusCode != http.StatusAccepted || !strings.HasSuffix(body, " /key body") || id == string(primary.Primary) {
+		response, body = post(t, other.URL+"/key", "")
+		if id, _, _ := strings.Cut(body, " "); response.StatusCode != http.StatusAccepted ||
+			!strings.HasSuffix(body, " /key body") || id == string(primary.Primary) {
 			t.Errorf("got %d %q, want a response of the next primary, not %s", response.StatusCode, body, primary.Primary)
 		}
 	})

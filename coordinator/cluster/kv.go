@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// requestTimeout limits Get, Put and Delete, and the request for one page of a copy. It exceeds a failover.
+	// requestTimeout limits Get, Put, Delete and the request for one page of a copy. It is longer than a failover.
 	requestTimeout = 10 * time.Second
 	// replicateTimeout is how long a target may take to store a write before it counts as failed.
 	replicateTimeout = 2 * time.Second
 )
 
 // Put sets a key. Any server with a Config.Storage may call it: the client forwards the write to the primary. If Put
-// returns nil, every in-sync replica has the value.
+// returns nil, every in-sync replica has stored the value.
 //
 // During a failover, Put retries for up to 10 seconds, or until ctx is done. If the error wraps ErrOutcomeUnknown, the
 // write may have taken effect, or may still do so. After any other error, such as ErrInvalid, it has no effect.
@@ -58,22 +58,25 @@ type kv struct {
 	running  sync.WaitGroup // the calls between enter and exit
 }
 
-// newNodeClient is newClient for Join. If the configuration has a Storage, the client listens already.
+// newNodeClient is newClient for Join. With a Storage, the returned client is already listening.
 func newNodeClient(config Config) (*Client, error) {
 	if config.Storage == nil {
 		return newClient(context.Background(), config), nil
 	}
+
 	storage := &guardedStorage{storage: config.Storage}
 	identity, err := openIdentity(storage, &config)
 	if err != nil {
 		return nil, err
 	}
+
 	c := newClient(context.Background(), config)
 	k := &kv{c: c, storage: storage, identity: identity, replicas: map[PartitionID]*kvReplica{}}
 	c.kv = k
 	storage.fence = func(err error) { c.maps.Fence(&RejectedError{Node: config.NodeID, Cause: err}) }
 	c.Protocol().OnCopy(func(ctx context.Context, e CopyEvent) error { return k.replica(e.Partition).copy(ctx, e) })
 	c.OnDrop(nil)
+
 	k.peers = newKVPeers(k)
 	if err := k.peers.listen(); err != nil {
 		c.cancel()
@@ -91,15 +94,17 @@ func (k *kv) replica(id PartitionID) *kvReplica {
 	return k.replicas[id]
 }
 
-// emptyLearners returns the partitions without a primary for which this server certainly has no data. An unsafe recovery
-// chooses a replica only if it knows that of all candidates.
+// emptyLearners returns the partitions without a primary for which this server certainly holds no data. An unsafe
+// recovery chooses a replica only once it knows what every candidate holds.
 func (k *kv) emptyLearners() (out []liveness.Learner) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	m := k.c.Map()
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
-		if p.Primary == "" && p.IsLearner(k.c.config.NodeID) && k.c.config.startsEmpty && k.replicas[p.ID] == nil {
+		isEmpty := k.c.config.startsEmpty && k.replicas[p.ID] == nil
+		if isEmpty && p.Primary == "" && p.IsLearner(k.c.config.NodeID) {
 			out = append(out, liveness.Learner{Partition: p.ID, Epoch: p.Epoch})
 		}
 	}
@@ -113,6 +118,7 @@ func (k *kv) enter(ctx context.Context) (_ context.Context, exit func(), _ error
 	if k.c.ctx.Err() != nil {
 		return nil, nil, errClosed
 	}
+
 	k.running.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	stop := context.AfterFunc(k.c.ctx, cancel)
@@ -139,11 +145,13 @@ func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
 	if err := r.Change.validate(); err != nil {
 		return Change{}, err
 	}
+
 	ctx, exit, err := k.enter(ctx)
 	if err != nil {
 		return Change{}, err
 	}
 	defer exit()
+
 	for {
 		version := k.c.Map().Version
 		result, err := k.attempt(ctx, r)
@@ -166,23 +174,26 @@ func (k *kv) attempt(ctx context.Context, r kvRequest) (Change, error) {
 	if route.Local {
 		return k.serveAsPrimary(ctx, route.Partition, &r)
 	}
+
 	r.Route = route.String()
 	reply, err := k.peers.call(ctx, route.Node, r)
 	return reply.Change, err
 }
 
-// serveAsPrimary waits for the partition's turn. From then on, the request continues even if ctx is done. Otherwise
-// callers with short deadlines would never let a target count as failed.
+// serveAsPrimary runs a request when it is its turn. Once started, the request continues even if ctx is done, because
+// callers with short deadlines would otherwise keep a dead target from ever being marked as failed.
 func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	own := k.replica(p.Number)
 	if err := own.turn.Acquire(ctx, 1); err != nil {
 		return Change{}, err
 	}
+
 	detached, exit, err := k.enter(context.WithoutCancel(ctx))
 	if err != nil {
 		own.turn.Release(1)
 		return Change{}, err
 	}
+
 	var result Change
 	done := make(chan struct{})
 	go func() {
@@ -191,6 +202,7 @@ func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Ch
 		defer own.turn.Release(1)
 		result, err = k.write(detached, p, r)
 	}()
+
 	select {
 	case <-done:
 		return result, err
@@ -199,8 +211,8 @@ func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Ch
 	}
 }
 
-// write replicates a write. A read replicates the value that it has found, as in ABD (Attiya, Bar-Noy and
-// Dolev, 1995). So no later primary returns an older value, and a new primary needs no takeover.
+// write replicates a write. A read replicates the value that it found, as in ABD (Attiya, Bar-Noy and Dolev, 1995),
+// so that no later primary can return an older value and a new primary needs no takeover.
 func (k *kv) write(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	own := k.replica(p.Number)
 	change := r.Change
@@ -211,7 +223,14 @@ func (k *kv) write(ctx context.Context, p *Partition, r *kvRequest) (Change, err
 				return err
 			}
 		}
-		update := kvRequest{Kind: replicateRequest, Partition: p.Number, Origin: at, Sequence: w.Sequence, Change: change}
+
+		update := kvRequest{
+			Kind:      replicateRequest,
+			Partition: p.Number,
+			Origin:    at,
+			Sequence:  w.Sequence,
+			Change:    change,
+		}
 		if err := k.replicate(ctx, w, update); err != nil {
 			return err
 		}
@@ -223,10 +242,11 @@ func (k *kv) write(ctx context.Context, p *Partition, r *kvRequest) (Change, err
 	return change, nil
 }
 
-// replicate sends an update to all targets. Unless it returns an error, each has stored it or is marked as failed.
+// replicate sends an update to all targets. If it returns nil, each target has stored it or is marked as failed.
 func (k *kv) replicate(ctx context.Context, w *Write, update kvRequest) error {
 	limited, cancel := context.WithTimeout(ctx, replicateTimeout)
 	defer cancel()
+
 	var sending errgroup.Group
 	for _, target := range w.Targets() {
 		sending.Go(func() error {
@@ -234,7 +254,8 @@ func (k *kv) replicate(ctx context.Context, w *Write, update kvRequest) error {
 			if err == nil || errors.Is(err, ErrStaleEpoch) || ctx.Err() != nil {
 				return err
 			}
-			k.c.log.Warn("replica did not store a write; it must copy the partition again", "partition", w.Partition.ID, "node", target.ID, "err", err)
+			k.c.log.Warn("replica did not store a write; it must copy the partition again",
+				"partition", w.Partition.ID, "node", target.ID, "err", err)
 			w.MarkFailed(target)
 			return nil
 		})
@@ -251,6 +272,7 @@ func (k *kv) serve(ctx context.Context, r *kvRequest) (reply kvReply, err error)
 	if err != nil {
 		return reply, err
 	}
+
 	switch r.Kind {
 	case readRequest, writeRequest:
 		reply.Change, err = k.attempt(ctx, *r)

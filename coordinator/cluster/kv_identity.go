@@ -9,14 +9,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// metadataPartition has the storedIdentity under identityKey, and a StoredReplica under the name of each partition.
-// They are in the same Storage as the data, so a server cannot lose its data and keep its identity.
+// metadataPartition holds the storedIdentity under identityKey, and a StoredReplica under each partition's name.
+// They are in the same Storage as the data, so that a server cannot lose its data and keep its identity.
 const (
 	metadataPartition = "metadata"
 	identityKey       = "identity"
 )
 
-// maxLaterIncarnations limits the record of a server that restarts in a loop.
+// maxLaterIncarnations keeps LaterIncarnations from growing without bound if a server restarts in a loop.
 const maxLaterIncarnations = 1000
 
 // storedIdentity is what a server tells the coordinators when it starts. ProtocolConfig explains the fields.
@@ -44,12 +44,46 @@ type identity struct {
 // openIdentity stores a new incarnation, and completes the configuration for it.
 func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 	i := &identity{storage: storage, epochs: map[PartitionID]Epoch{}}
+	replicas, err := i.load()
+	if err != nil {
+		return nil, fmt.Errorf("read the metadata in Config.Storage: %w", err)
+	}
+
 	s := &i.stored
-	var replicas []StoredReplica
+	if s.Store == 0 {
+		*s = storedIdentity{NodeID: config.NodeID, Store: randomStore()}
+	}
+	config.startsEmpty = s.ClusterID == "" // saveMap sets the ID before any data is stored
+	if s.NodeID != config.NodeID {
+		return nil, fmt.Errorf("the data in Config.Storage belongs to node %s: use that NodeID, or an empty Storage",
+			s.NodeID)
+	}
+
+	s.HighestIncarnation++
+	incarnation := partition.Incarnation{Number: s.HighestIncarnation, ID: partition.IncarnationID(randomStore())}
+	config.Protocol = &ProtocolConfig{
+		Store:               s.Store,
+		Incarnation:         incarnation,
+		ClusterID:           s.ClusterID,
+		Settings:            s.Settings,
+		StoredReplicas:      replicas,
+		AcceptedIncarnation: s.AcceptedIncarnation,
+		AcceptedMapVersion:  s.AcceptedMapVersion,
+		LaterIncarnations:   s.LaterIncarnations[max(0, len(s.LaterIncarnations)-maxLaterIncarnations):],
+		OnAccepted:          func(mapVersion uint64) error { return i.accept(incarnation, mapVersion) },
+	}
+
+	s.LaterIncarnations = append(config.Protocol.LaterIncarnations, incarnation)
+	err = i.save()
+	return i, err
+}
+
+// load reads the stored identity, and returns the stored replicas.
+func (i *identity) load() (replicas []StoredReplica, err error) {
 	var errDecode error
-	err := storage.scan(metadataPartition, "", func(key string, value []byte) bool {
+	err = i.storage.scan(metadataPartition, "", func(key string, value []byte) bool {
 		if key == identityKey {
-			errDecode = json.Unmarshal(value, s)
+			errDecode = json.Unmarshal(value, &i.stored)
 		} else {
 			var r StoredReplica
 			errDecode = json.Unmarshal(value, &r)
@@ -57,29 +91,10 @@ func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 		}
 		return errDecode == nil
 	})
-	if err := errors.Join(err, errDecode); err != nil {
-		return nil, fmt.Errorf("read the metadata in Config.Storage: %w", err)
-	}
-	if s.Store == 0 {
-		*s = storedIdentity{NodeID: config.NodeID, Store: randomStore()}
-	}
-	config.startsEmpty = s.ClusterID == "" // saveMap sets the ID before any data is stored
-	if s.NodeID != config.NodeID {
-		return nil, fmt.Errorf("the data in Config.Storage belongs to node %s: use that NodeID, or an empty Storage", s.NodeID)
-	}
-	s.HighestIncarnation++
-	incarnation := partition.Incarnation{Number: s.HighestIncarnation, ID: partition.IncarnationID(randomStore())}
-	config.Protocol = &ProtocolConfig{
-		Store: s.Store, Incarnation: incarnation, ClusterID: s.ClusterID, Settings: s.Settings, StoredReplicas: replicas,
-		AcceptedIncarnation: s.AcceptedIncarnation, AcceptedMapVersion: s.AcceptedMapVersion,
-		LaterIncarnations: s.LaterIncarnations[max(0, len(s.LaterIncarnations)-maxLaterIncarnations):],
-		OnAccepted:        func(mapVersion uint64) error { return i.accept(incarnation, mapVersion) },
-	}
-	s.LaterIncarnations = append(config.Protocol.LaterIncarnations, incarnation)
-	err = i.save()
-	return i, err
+	return replicas, errors.Join(err, errDecode)
 }
 
+// accept implements ProtocolConfig.OnAccepted.
 func (i *identity) accept(incarnation partition.Incarnation, mapVersion uint64) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -104,16 +119,19 @@ func (i *identity) skipIncarnations(highest uint64) error {
 func (i *identity) saveMap(c *Client) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
 	m := c.Map()
 	if m == i.lastMap || !c.namesSelf(m) {
 		return nil
 	}
+
 	var changed []StoredReplica
 	for _, r := range c.replicasInMap() {
 		if i.epochs[r.Partition] != r.Epoch {
 			changed = append(changed, r)
 		}
 	}
+
 	if len(changed) > 0 || i.stored.ClusterID == "" || i.stored.Settings != m.Settings {
 		i.stored.ClusterID = m.ClusterID
 		i.stored.Settings = m.Settings
@@ -125,11 +143,11 @@ func (i *identity) saveMap(c *Client) error {
 	return nil
 }
 
-// markIncomplete precedes the deletion of a partition: see Client.OnDrop.
+// markIncomplete records that a partition is about to be deleted; see Client.OnDrop.
 func (i *identity) markIncomplete(id PartitionID) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.lastMap = nil // that map may have given the partition back already
+	i.lastMap = nil // that map may already have reassigned the partition to this server, so it must be saved again
 	return i.save(StoredReplica{Partition: id})
 }
 
@@ -139,6 +157,7 @@ func (i *identity) save(replicas ...StoredReplica) error {
 	for _, r := range replicas {
 		changes = append(changes, jsonChange(r.Partition.String(), &r))
 	}
+
 	if err := i.storage.apply(metadataPartition, changes...); err != nil {
 		return err
 	}

@@ -1,14 +1,13 @@
 package cluster
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// kvProtocol is the handshake between two servers with a Config.Storage. It changes with the messages.
+// kvProtocol is the handshake between two servers with a Config.Storage. Change it whenever the messages change.
 const kvProtocol = "holdfast-library/1"
 
 type requestKind uint8
@@ -41,6 +40,7 @@ const (
 	otherEpoch // not applied, because the two servers have different maps
 )
 
+// kvReply is the reply to a kvRequest.
 type kvReply struct {
 	Code   replyCode
 	Error  string
@@ -79,7 +79,8 @@ func encodeMessage(message any) (b []byte) {
 	return b
 }
 
-// decodeRequest also checks the key and the value, because an error of the Storage would fence this server.
+// decodeRequest decodes a request. It also validates the key and the value, because an error from the Storage would
+// fence this server.
 func decodeRequest(b []byte) (r kvRequest, err error) {
 	err = codec.NewDecoderBytes(b, &msgpack).Decode(&r)
 	if err == nil && r.Kind != pageRequest {
@@ -88,13 +89,16 @@ func decodeRequest(b []byte) (r kvRequest, err error) {
 	return r, err
 }
 
+// decodeReply decodes and validates a reply. An invalid one is turned into an unknown outcome.
 func decodeReply(b []byte) (r kvReply) {
-	err := codec.NewDecoderBytes(b, &msgpack).Decode(&r)
-	for _, record := range r.Page.Records {
-		err = cmp.Or(err, record.validate())
-	}
-	if err != nil {
+	if err := codec.NewDecoderBytes(b, &msgpack).Decode(&r); err != nil {
 		return kvReply{Code: outcomeUnknown, Error: err.Error()}
+	}
+
+	for _, record := range r.Page.Records {
+		if err := record.validate(); err != nil {
+			return kvReply{Code: outcomeUnknown, Error: err.Error()}
+		}
 	}
 	return r
 }

@@ -18,7 +18,7 @@ import (
 // resendInterval is the time between two attempts to send a request while there is no connection.
 const resendInterval = 10 * time.Millisecond
 
-// kvPeers are the connections between servers with a Config.Storage. It implements transport.Handler.
+// kvPeers manages the connections between servers with a Config.Storage. It implements transport.Handler.
 type kvPeers struct {
 	k        *kv
 	network  transport.Network
@@ -34,8 +34,11 @@ func newKVPeers(k *kv) *kvPeers {
 	config := &k.c.config
 	p := &kvPeers{k: k, network: cmp.Or(config.Network, transport.TCP()), links: map[string]transport.Link{}}
 	p.options = transport.Options{
-		Certificates: config.Certificates, Logger: config.Logger, Handler: p, Verify: verifyPeer,
-		Handshake: func() []byte { return []byte(kvProtocol) },
+		Certificates: config.Certificates,
+		Logger:       config.Logger,
+		Handler:      p,
+		Verify:       verifyPeer,
+		Handshake:    func() []byte { return []byte(kvProtocol) },
 	}
 	return p
 }
@@ -56,7 +59,7 @@ func (p *kvPeers) listen() (err error) {
 	return err
 }
 
-// close closes all connections. No call may run.
+// close closes all connections. No call may be in progress.
 func (p *kvPeers) close() {
 	for _, link := range p.links {
 		p.closing.Go(func() { _ = link.Close() })
@@ -69,6 +72,7 @@ func (p *kvPeers) close() {
 func (p *kvPeers) link(addr string) transport.Link {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.links[addr] == nil {
 		for old, link := range p.links {
 			if !slices.ContainsFunc(p.k.c.Map().Nodes, func(n Node) bool { return n.PeerAddr == old }) {
@@ -86,12 +90,14 @@ func (p *kvPeers) link(addr string) transport.Link {
 func (p *kvPeers) call(ctx context.Context, to *Node, r kvRequest) (kvReply, error) {
 	ctx, cancel := p.k.c.untilFailed(ctx, to, func() bool { return true })
 	defer cancel()
+
 	r.Receiver = Receiver(to)
 	body := encodeMessage(&r)
 	link := p.link(to.PeerAddr)
 	if !link.Connected() {
 		link.RetryNow()
 	}
+
 	reply, isSent := send(ctx, link, body)
 	for !isSent && wait.Sleep(ctx, resendInterval) {
 		reply, isSent = send(ctx, link, body)
@@ -110,12 +116,14 @@ func send(ctx context.Context, link transport.Link, body []byte) (reply kvReply,
 		encoded = bytes.Clone(b)
 		done <- err
 	})
+
 	var err error
 	select {
 	case err = <-done:
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
+
 	switch {
 	case err == nil:
 		return decodeReply(encoded), true
@@ -134,6 +142,7 @@ func (p *kvPeers) Request(_ transport.Conn, body []byte, sendReply func([]byte))
 		}
 		sendReply(encodeMessage(&reply))
 	}
+
 	r, err := decodeRequest(bytes.Clone(body))
 	if err != nil {
 		respond(kvReply{}, err)
@@ -144,6 +153,7 @@ func (p *kvPeers) Request(_ transport.Conn, body []byte, sendReply func([]byte))
 		respond(kvReply{}, err)
 		return
 	}
+
 	go func() {
 		defer exit()
 		respond(p.k.serve(ctx, &r))

@@ -21,7 +21,7 @@ const (
 // errSuperseded means that an update arrived after a later one.
 var errSuperseded = errors.New("the replica has a later write")
 
-// origin says under which configuration a primary has read or sent data.
+// origin identifies the configuration under which a primary read or sent data.
 type origin struct {
 	Epoch   Epoch
 	Lineage uint32
@@ -29,7 +29,7 @@ type origin struct {
 
 func originOf(p *Partition) origin { return origin{p.Epoch, p.Configuration.Lineage} }
 
-// page has all keys of a primary in a range.
+// A page contains all of a primary's keys in a range.
 type page struct {
 	Origin  origin
 	Records []Change
@@ -41,7 +41,7 @@ type kvReplica struct {
 	k    *kv
 	id   PartitionID
 	name string
-	// turn orders the requests of a primary: one has ended at all targets before the next begins.
+	// turn serializes a primary's requests, so that each ends at all targets before the next begins.
 	turn *semaphore.Weighted
 	// lock guards the partition in the Storage, and the fields below. They need not be durable, because a
 	// message reaches only the incarnation that it names.
@@ -63,12 +63,13 @@ func (r *kvReplica) locked(ctx context.Context, use func() error) error {
 	return use()
 }
 
-// accepted calls use under the lock, unless this server knows a later primary.
+// accepted calls use under the lock, unless this server knows of a later primary than the one at the origin.
 func (r *kvReplica) accepted(ctx context.Context, at origin, use func() error) error {
 	c := r.k.c
 	if err := r.awaitEpoch(ctx, at.Epoch); err != nil {
 		return err
 	}
+
 	return r.locked(ctx, func() error {
 		p, err := c.GetPartitionByID(r.id)
 		if err != nil {
@@ -77,6 +78,7 @@ func (r *kvReplica) accepted(ctx context.Context, at origin, use func() error) e
 		if err := c.Protocol().Accept(p, at.Epoch); err != nil {
 			return err
 		}
+
 		if err := r.k.identity.saveMap(c); err != nil {
 			return err
 		}
@@ -100,6 +102,7 @@ func (r *kvReplica) awaitEpoch(ctx context.Context, epoch Epoch) error {
 	if isKnown(r.k.c.Map()) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
 	defer cancel()
 	if err := r.k.c.maps.WaitFor(ctx, isKnown); err != nil {
@@ -116,7 +119,7 @@ func (r *kvReplica) get(ctx context.Context, at origin, key string) (stored Chan
 	return stored, err
 }
 
-// apply stores an update. That of a read usually changes nothing, and then costs no sync.
+// apply stores an update. The update of a read usually changes nothing, in which case no sync is needed.
 func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
 	return r.accepted(ctx, update.Origin, func() error {
 		if update.Sequence <= r.sequence {
@@ -127,6 +130,7 @@ func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
 		if r.updated != nil {
 			r.updated[change.Key] = true
 		}
+
 		stored, err := r.k.storage.get(r.name, change.Key)
 		if err != nil || (stored.Deleted == change.Deleted && bytes.Equal(stored.Value, change.Value)) {
 			return err
@@ -135,17 +139,19 @@ func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
 	})
 }
 
-// readPage returns a page for a learner. It takes the turn, so the page has every write that the learner has
-// stored before its request.
+// readPage returns a page for a learner. It waits for its turn, so that the page includes every write that the
+// learner stored before asking.
 func (r *kvReplica) readPage(ctx context.Context, from string) (page, error) {
 	if err := r.turn.Acquire(ctx, 1); err != nil {
 		return page{}, err
 	}
 	defer r.turn.Release(1)
+
 	p, err := r.k.c.GetPartitionByID(r.id)
 	if err != nil || !r.k.c.IsPrimary(p) {
 		return page{}, errors.Join(ErrNotPrimary, err)
 	}
+
 	result := page{Origin: originOf(p)}
 	size := 0
 	err = r.accepted(ctx, result.Origin, func() error {
@@ -162,8 +168,8 @@ func (r *kvReplica) readPage(ctx context.Context, from string) (page, error) {
 	return result, err
 }
 
-// copy is the hook of a learner. It never clears the replica first, because an eligible replica must keep every
-// acknowledged write at each moment.
+// copy is a learner's CopyHook. It never clears the replica first, because an eligible replica must keep every
+// acknowledged write at all times.
 func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 	track := func(ctx context.Context, updated map[string]bool) error {
 		return r.locked(ctx, func() error {
@@ -172,7 +178,8 @@ func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 			return nil
 		})
 	}
-	defer func() { _ = track(context.WithoutCancel(ctx), nil) }() // only a context makes it fail
+	defer func() { _ = track(context.WithoutCancel(ctx), nil) }() // this fails only if the context is done
+
 	from := ""
 	var copied int64
 	for {
@@ -183,10 +190,12 @@ func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 		if err != nil {
 			return fmt.Errorf("request a page: %w", err)
 		}
+
 		err = r.accepted(ctx, reply.Page.Origin, func() error { return r.storePage(from, &reply.Page) })
 		if err != nil || reply.Page.Next == "" {
 			return err
 		}
+
 		for _, record := range reply.Page.Records {
 			copied += int64(len(record.Key) + len(record.Value))
 		}
@@ -195,12 +204,15 @@ func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 	}
 }
 
-// storePage makes a range equal to the primary's, except for the keys that were updated meanwhile. The caller holds lock.
+// storePage makes a range equal to the primary's, except for the keys that were updated since the page was
+// requested. The caller holds lock.
 func (r *kvReplica) storePage(from string, p *page) error {
 	changes := map[string]Change{}
 	for _, record := range p.Records {
 		changes[record.Key] = record
 	}
+
+	// Delete the local keys that the page lacks, and skip those that already match.
 	err := r.k.storage.scan(r.name, from, func(key string, value []byte) bool {
 		if p.Next != "" && key >= p.Next {
 			return false
@@ -215,6 +227,7 @@ func (r *kvReplica) storePage(from string, p *page) error {
 	if err != nil {
 		return err
 	}
+
 	for key := range r.updated {
 		delete(changes, key)
 	}

@@ -18,11 +18,12 @@ type layer struct {
 }
 
 // newMapClient returns the client of the coordinators. It calls the application's functions through c.callbacks, so
-// that these may call Close.
+// that they may call Close.
 func newMapClient(c *Client) *mapclient.Client {
 	own := &c.config
 	config := c.config.forMapClient()
 	config.Report = c.report
+
 	config.OnFenced = func(reason error) {
 		if own.OnFenced != nil {
 			c.callbacks.call("OnFenced", func() { own.OnFenced(reason) })
@@ -31,6 +32,7 @@ func newMapClient(c *Client) *mapclient.Client {
 		c.owners.fence(reason)
 		c.redeliver() // the delivery cancels the hooks that copy partitions
 	}
+
 	config.OnRejected = func(reason *RejectedError) {
 		if c.kv != nil {
 			_ = c.kv.identity.skipIncarnations(reason.HighestIncarnation) // an error fences the server
@@ -39,6 +41,7 @@ func newMapClient(c *Client) *mapclient.Client {
 			c.callbacks.call("OnRejected", func() { own.OnRejected(reason) })
 		}
 	}
+
 	if own.OnCoordinatorStatus != nil {
 		config.OnCoordinatorStatus = func(all []CoordinatorStatus) {
 			c.callbacks.call("OnCoordinatorStatus", func() { own.OnCoordinatorStatus(all) })
@@ -51,6 +54,7 @@ func newMapClient(c *Client) *mapclient.Client {
 			return replicas
 		}
 	}
+
 	return mapclient.New(c.ctx, config, &layer{c: c})
 }
 
@@ -78,10 +82,13 @@ func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 	if m.To != reply.From {
 		return reply
 	}
+
 	for _, hint := range m.List {
 		if hint.Kind == protocol.CopyOpened {
 			c.hooks.copyOpened(m.From, hint)
-		} else if sequence, open := c.leaderships.handleRequest(m.From, hint); open {
+			continue
+		}
+		if sequence, open := c.leaderships.handleRequest(m.From, hint); open {
 			hint.Kind = protocol.CopyOpened
 			hint.Sequence = sequence
 			reply.List = append(reply.List, hint)
@@ -91,7 +98,7 @@ func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 }
 
 // AmendRegistration implements mapclient.Layer. The coordinators may rely on each reported copy, so the report
-// has no copy that the drop hook was called for.
+// omits every copy for which the drop hook was called.
 func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 	c := l.c
 	described := c.metadata.Load()
@@ -100,11 +107,13 @@ func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 	r.Node.Metadata = described.values
 	r.Node.MetadataRevision = described.revision
 	r.StartsEmpty = c.config.startsEmpty
+
 	c.keepCopies(frozenUpTo)
 	hasJoined := c.namesSelf(c.Map()) || c.maps.Fenced() != nil // until then, ProtocolConfig.StoredReplicas is current
 	if frozenUpTo != mapclient.NotFrozen && c.config.Protocol.CurrentReplicas == nil && hasJoined {
 		r.Replicas = c.replicasInMap()
 	}
+
 	r.Replicas = c.copies.withoutDropped(r.Replicas)
 	l.registeredFrom = c.config.Clock()
 }
@@ -120,18 +129,24 @@ func (c *Client) keepCopies(frozenUpTo uint64) {
 // Registered implements mapclient.Layer.
 func (l *layer) Registered() { l.c.lease.extend(l.registeredFrom) }
 
-// replicasInMap returns the replicas of an application without ProtocolConfig.CurrentReplicas: those that the newest map gives
-// to this incarnation.
+// replicasInMap returns the replicas that the newest map assigns to this incarnation. It stands in for
+// ProtocolConfig.CurrentReplicas if the application does not set that.
 func (c *Client) replicasInMap() []StoredReplica {
 	m := c.Map()
 	if !c.namesSelf(m) {
 		return nil
 	}
+
 	var out []StoredReplica
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
 		if p.InSync(c.config.NodeID) || p.IsLearner(c.config.NodeID) {
-			out = append(out, StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage, Configuration: p.Clone()})
+			out = append(out, StoredReplica{
+				Partition:     p.ID,
+				Epoch:         p.Epoch,
+				Lineage:       p.Lineage,
+				Configuration: p.Clone(),
+			})
 		}
 	}
 	return out
@@ -145,10 +160,12 @@ func (c *Client) report() (r Report) {
 	if r.Learners == nil {
 		r.Learners = c.hooks.progress()
 	}
+
 	if c.kv != nil {
 		r.OldestFsync = max(r.OldestFsync, c.kv.storage.oldestCall())
 		r.Learners = append(slices.Clip(r.Learners), c.kv.emptyLearners()...)
 	}
+
 	r.Load.Operations += c.requests.Load()
 	r.Leaving = r.Leaving || c.leaving.Load()
 	return r
@@ -166,6 +183,7 @@ func (c *Client) deliverMaps() {
 		m := c.Map()
 		isNew := m != last && m.Version > 0
 		last = m
+
 		if isNew && c.kv != nil {
 			_ = c.kv.identity.saveMap(c) // an error fences the server
 		}
@@ -176,6 +194,7 @@ func (c *Client) deliverMaps() {
 			c.hooks.handleMap(m)
 			c.lifecycle.handleMap(m, c.healthOf(m))
 		}
+
 		select {
 		case <-c.ctx.Done():
 			return

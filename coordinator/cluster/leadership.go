@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,14 +31,14 @@ type leadership struct {
 		sync.Mutex
 		p       *Partition // the partition in its newest epoch
 		ended   bool
-		changed chan struct{} // notify closes the channel when a field changes that a write may wait for
-		// takenOver is true once the in-sync replicas have the state of this primary.
+		changed chan struct{} // closed by notify when something changes that a write may be waiting for
+		// takenOver is true once the in-sync replicas have been brought to this primary's state.
 		takenOver    bool
 		lastSequence uint64                        // the last sequence issued
 		open         map[*Write]context.CancelFunc // the open writes, with the cancel functions of their contexts
 		learners     map[partition.NodeID]*learner
-		// failedNodes did not store a write, and are or may be in sync. No write is
-		// acknowledged before an epoch without them.
+		// failedNodes are the nodes that did not store a write although they are, or may be, in sync.
+		// No write is acknowledged until an epoch excludes them.
 		failedNodes map[partition.NodeID]bool
 		// pendingAdditions counts this epoch's proposals that add learners and that a
 		// coordinator may have received.
@@ -56,6 +57,7 @@ func newLeadership(c *Client, p *Partition, last uint64) *leadership {
 	l.mu.learners = make(map[partition.NodeID]*learner)
 	l.mu.failedNodes = make(map[partition.NodeID]bool)
 	l.mu.lastSequence = last
+
 	for _, n := range p.learners {
 		l.mu.learners[n.ID] = &learner{node: n}
 	}
@@ -67,6 +69,7 @@ func newLeadership(c *Client, p *Partition, last uint64) *leadership {
 func (l *leadership) advance(p *Partition) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	was := l.mu.p
 	switch {
 	case l.mu.ended || !l.c.isSelf(p.primary) || p.Configuration.Lineage != was.Configuration.Lineage:
@@ -79,6 +82,8 @@ func (l *leadership) advance(p *Partition) bool {
 	}
 	l.mu.p = p
 	l.mu.pendingAdditions = 0
+
+	// A learner keeps its copy across the epoch, unless it restarted or failed a write.
 	learners := make(map[partition.NodeID]*learner, len(p.learners))
 	for _, n := range p.learners {
 		lr := l.mu.learners[n.ID]
@@ -92,6 +97,7 @@ func (l *leadership) advance(p *Partition) bool {
 		learners[n.ID] = lr
 	}
 	l.mu.learners = learners
+
 	for id := range l.mu.failedNodes {
 		if !p.Configuration.InSync(id) {
 			delete(l.mu.failedNodes, id)
@@ -146,19 +152,27 @@ func (l *leadership) wantedChange() (partition.Change, bool) {
 	if l.mu.ended {
 		return partition.Change{}, false
 	}
+
 	conf := l.mu.p.Configuration
 	out := partition.Change{
-		Partition: l.id, Epoch: conf.Epoch, Primary: conf.Primary, Replicas: conf.Replicas, Proposer: l.c.config.NodeID,
+		Partition: l.id,
+		Epoch:     conf.Epoch,
+		Primary:   conf.Primary,
+		Replicas:  conf.Replicas,
+		Proposer:  l.c.config.NodeID,
 	}
 	switch {
-	case len(l.mu.failedNodes) > 0: // a learner that was only proposed is not in Replicas, so its failure only raises the epoch
-		out.Replicas = slices.DeleteFunc(slices.Clone(conf.Replicas), func(r partition.Replica) bool { return l.mu.failedNodes[r.Node] })
+	case len(l.mu.failedNodes) > 0:
+		// A learner that was merely proposed is not in Replicas, so its failure only raises the epoch.
+		hasFailed := func(r partition.Replica) bool { return l.mu.failedNodes[r.Node] }
+		out.Replicas = slices.DeleteFunc(slices.Clone(conf.Replicas), hasFailed)
 		out.Reason = fmt.Sprintf("%s did not store a write", joined(l.mu.failedNodes))
 		return out, true
 	case l.exhausted():
 		out.Reason = "the epoch has no sequences left"
 		return out, true
 	}
+
 	ready := map[partition.NodeID]bool{}
 	for id, lr := range l.mu.learners {
 		if !lr.copyReady {
@@ -172,9 +186,10 @@ func (l *leadership) wantedChange() (partition.Change, bool) {
 	if len(ready) == 0 {
 		return partition.Change{}, false
 	}
+
 	l.mu.pendingAdditions++
-	slices.SortFunc(out.Replicas, func(a, b partition.Replica) int { return strings.Compare(string(a.Node), string(b.Node)) })
-	slices.SortFunc(out.Promoted, func(a, b partition.Promoted) int { return strings.Compare(string(a.Node), string(b.Node)) })
+	slices.SortFunc(out.Replicas, func(a, b partition.Replica) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(out.Promoted, func(a, b partition.Promoted) int { return cmp.Compare(a.Node, b.Node) })
 	out.Reason = fmt.Sprintf("%s has finished its copy", joined(ready))
 	return out, true
 }

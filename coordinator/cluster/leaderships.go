@@ -15,7 +15,7 @@ import (
 )
 
 // ErrNotPrimary means that this incarnation of the node is not the partition's primary. If the partition
-// has none, the error that wraps ErrNotPrimary says why, and what to do.
+// has no primary at all, the error that wraps ErrNotPrimary explains why and what to do.
 var ErrNotPrimary = errors.New("this node is not the partition's primary")
 
 // proposeInterval is the time between two proposals of the same change, until the map shows
@@ -68,7 +68,8 @@ func (l *leaderships) remove(id partition.ID, lead *leadership) {
 func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// The map is loaded first, because the client is fenced before it shows the map that causes the fence.
+
+	// Load the map before checking Fenced, which is set before the map that causes it is published.
 	v := l.c.current.Load()
 	if err := l.c.Fenced(); err != nil {
 		return nil, fmt.Errorf("%v: %w", id, err)
@@ -76,12 +77,14 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 	if _, placed := v.m.Partition(id); !placed {
 		return nil, fmt.Errorf("%v: %w", id, ErrNotPlaced)
 	}
+
 	p := l.c.partitions.partition(v, id)
 	lead := l.mu.active[id]
 	if lead != nil && !lead.advance(p) { // the map is newer than the one that handleMap saw
 		l.remove(id, lead)
 		lead = nil
 	}
+
 	if p.primary == nil {
 		return nil, l.c.explainNoPrimary(p)
 	}
@@ -97,12 +100,13 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 
 // handleRequest handles a learner's request for a copy. If the copy is open and the learner
 // does not know this yet, handleRequest returns its sequence and true.
-func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol.CopyHint) (sequence uint64, open bool) {
+func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol.CopyHint) (uint64, bool) {
 	lead, err := l.leadership(hint.Partition)
 	if err != nil || l.c.copies.isDropping(hint.Partition) {
-		// A partition may start empty on a node that still deletes its old data.
+		// A partition may start empty on a node that is still deleting its old data, which must not be copied.
 		return noSequence, false
 	}
+
 	sequence, open, ready := lead.handleRequest(time.Now(), from, hint)
 	if ready {
 		l.wakeUp()
@@ -119,14 +123,17 @@ func (l *leaderships) run() {
 		proposals, waits := l.c.moveProposals()
 		for _, lead := range l.all() {
 			if change, wanted := lead.wantedChange(); wanted {
-				proposals = append(proposals, mapclient.Proposal{Change: change, Dropped: func() { lead.proposalDropped(&change) }})
+				dropped := func() { lead.proposalDropped(&change) }
+				proposals = append(proposals, mapclient.Proposal{Change: change, Dropped: dropped})
 			}
 		}
+
 		var again <-chan time.Time
 		if waits || len(proposals) > 0 {
 			l.c.maps.Propose(proposals...)
 			again = time.After(proposeInterval)
 		}
+
 		select {
 		case <-l.c.ctx.Done():
 			return
@@ -167,8 +174,8 @@ type TakeoverHook func(ctx context.Context, w *Write) error
 // If the hook returns an error, that Write fails, and the next Write calls the hook again.
 //
 // Without the hook, a read after a failover may return an older value than an earlier read.
-// The old primary may have sent its last, unacknowledged writes to some replicas only. So
-// one primary returns these writes and the next primary does not.
+// The old primary may have sent its last, unacknowledged writes to only some replicas, so
+// one primary could return these writes while the next does not.
 func (pr Protocol) OnTakeover(hook TakeoverHook) {
 	l := &pr.c.leaderships
 	l.mu.Lock()
@@ -176,13 +183,14 @@ func (pr Protocol) OnTakeover(hook TakeoverHook) {
 	l.mu.takeover = hook
 }
 
-// takeoverHook returns the hook, or nil. takeoverHook logs a missing hook once.
+// takeoverHook returns the hook, or nil. It logs a missing hook once.
 func (l *leaderships) takeoverHook() TakeoverHook {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.takeover == nil && l.mu.warnNoTakeover {
 		l.mu.warnNoTakeover = false
-		l.c.log.Warn("no takeover hook: after a failover, reads may return older values than before; register one with Protocol.OnTakeover", "node", l.c.config.NodeID)
+		l.c.log.Warn("no takeover hook: after a failover, reads may return older values than before; "+
+			"register one with Protocol.OnTakeover", "node", l.c.config.NodeID)
 	}
 	return l.mu.takeover
 }
@@ -192,6 +200,7 @@ func (l *leadership) ensureTakenOver(ctx context.Context) error {
 	if l.isTakenOver() {
 		return nil
 	}
+
 	select {
 	case l.takeoverLock <- struct{}{}:
 		defer func() { <-l.takeoverLock }()
@@ -201,6 +210,7 @@ func (l *leadership) ensureTakenOver(ctx context.Context) error {
 	if l.isTakenOver() {
 		return nil
 	}
+
 	if hook := l.c.leaderships.takeoverHook(); hook != nil {
 		err := errNotStored
 		for errors.Is(err, errNotStored) { // the hook runs again if a learner was promoted meanwhile
@@ -210,6 +220,7 @@ func (l *leadership) ensureTakenOver(ctx context.Context) error {
 			return err
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.takenOver = true

@@ -7,15 +7,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// learnerRetryMin and learnerRetryMax limit how long a learner that failed a write gets no
-// further writes, because the learner could delay each write.
+// learnerRetryMin and learnerRetryMax bound how long a learner receives no writes after failing one.
+// Without this pause, a broken learner could delay every write.
 const learnerRetryMin, learnerRetryMax = 250 * time.Millisecond, 10 * time.Second
 
 // learner is the primary's view of a learner. leadership.mu guards the fields.
 //
-// A learner gets no writes before it requests a copy, because it may be down or not know
-// its role yet. From the request on, it gets every new write. The copy opens once all
-// earlier writes have ended. So each acknowledged write is either in the primary's data
+// A learner receives no writes until it requests a copy, because it may be down or not know
+// its role yet. From then on, it receives every new write. The copy opens once all earlier
+// writes have ended, which ensures that each acknowledged write is either in the primary's data
 // when the copy starts, or was sent to the learner.
 type learner struct {
 	node *Node
@@ -24,7 +24,7 @@ type learner struct {
 	copySequence uint64
 	copyOpened   bool // all writes below copySequence have ended
 	copyReady    bool // the learner has finished the copy
-	maybeInSync  bool // this epoch has a proposal that adds the learner, so the learner may be in sync
+	maybeInSync  bool // the learner's promotion was proposed in this epoch, and may have been applied
 
 	failures int
 	retry    time.Time // the primary ignores requests before this time
@@ -32,7 +32,8 @@ type learner struct {
 
 // reset invalidates the copy. The learner starts another one with its next request.
 func (l *learner) reset(now time.Time) {
-	l.retry = now.Add(min(learnerRetryMin<<min(l.failures, 16), learnerRetryMax))
+	const maxDoublings = 16 // keeps the shift from overflowing
+	l.retry = now.Add(min(learnerRetryMin<<min(l.failures, maxDoublings), learnerRetryMax))
 	l.failures++
 	l.copySequence = noSequence
 	l.copyOpened = false
@@ -41,22 +42,30 @@ func (l *learner) reset(now time.Time) {
 
 // handleRequest handles a learner's request. If the copy is open and the learner does not know this yet,
 // handleRequest returns the copy's sequence and open. ready is true if the learner can be promoted.
-func (l *leadership) handleRequest(now time.Time, from protocol.NodeIncarnation, hint protocol.CopyHint) (sequence uint64, open, ready bool) {
+func (l *leadership) handleRequest(
+	now time.Time, from protocol.NodeIncarnation, hint protocol.CopyHint,
+) (sequence uint64, open, ready bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	lr := l.mu.learners[from.Node]
-	if l.mu.ended || lr == nil || protocol.IncarnationOf(lr.node) != from || hint.Epoch != l.mu.p.Epoch || now.Before(lr.retry) {
+	isKnownLearner := lr != nil && protocol.IncarnationOf(lr.node) == from
+	isCurrentEpoch := !l.mu.ended && hint.Epoch == l.mu.p.Epoch
+	if !isKnownLearner || !isCurrentEpoch || now.Before(lr.retry) {
 		return noSequence, false, false
 	}
+
 	if lr.copySequence == noSequence {
-		if lr.copySequence = l.nextSequence(); lr.copySequence == noSequence {
-			return noSequence, false, false // the next epoch has new sequences
+		lr.copySequence = l.nextSequence()
+		if lr.copySequence == noSequence {
+			return noSequence, false, false // the learner must wait for the next epoch
 		}
 		lr.copyOpened = l.endedBefore(lr.copySequence)
 	}
 	if !lr.copyOpened {
 		return noSequence, false, false
 	}
+
 	if hint.Sequence == lr.copySequence {
 		lr.copyReady = lr.copyReady || hint.Kind == protocol.CopyFinished
 		return noSequence, false, lr.copyReady
@@ -86,7 +95,10 @@ func (l *leadership) openCopies() (out map[protocol.NodeIncarnation][]protocol.C
 			out = make(map[protocol.NodeIncarnation][]protocol.CopyHint)
 		}
 		out[protocol.IncarnationOf(lr.node)] = []protocol.CopyHint{{
-			Kind: protocol.CopyOpened, Partition: l.id, Epoch: l.mu.p.Epoch, Sequence: lr.copySequence,
+			Kind:      protocol.CopyOpened,
+			Partition: l.id,
+			Epoch:     l.mu.p.Epoch,
+			Sequence:  lr.copySequence,
 		}}
 	}
 	return out
@@ -101,10 +113,12 @@ func (l *leadership) proposalDropped(change *partition.Change) {
 	if l.mu.ended || len(change.Promoted) == 0 || change.Epoch != l.mu.p.Epoch {
 		return
 	}
+
 	l.mu.pendingAdditions--
 	if l.mu.pendingAdditions > 0 {
 		return
 	}
+
 	for id, lr := range l.mu.learners {
 		lr.maybeInSync = false
 		if l.mu.failedNodes[id] {

@@ -13,7 +13,7 @@ import (
 // restart, call WaitReady before you stop the next node. The error wraps ctx's error, or
 // ErrFenced.
 //
-// The map of an ephemeral cluster does not have the replicas of a node that has exited. There,
+// The map of an ephemeral cluster forgets the replicas of a node that has exited. In such a cluster,
 // WaitReady waits until every partition has all its replicas again.
 func (c *Client) WaitReady(ctx context.Context) error {
 	if err := c.maps.WaitFor(ctx, c.isReady); err != nil {
@@ -26,6 +26,7 @@ func (c *Client) isReady(m *partition.Map) bool {
 	if !m.Placed() || !c.namesSelf(m) {
 		return false
 	}
+
 	wanted := 0
 	if m.Settings.Ephemeral {
 		wanted = min(m.Settings.ReplicationFactor, m.ActiveNodes())
@@ -47,7 +48,7 @@ const maxLeavePause = 5 * time.Second
 // notice that the node is gone.
 //
 // New writes wait meanwhile. Once other nodes are the primaries,
-// Write returns ErrNotPrimary, and the server forwards the request. Open writes have a second to
+// Write returns ErrNotPrimary, and the server forwards the request. Open writes are given a second to
 // end. The node stays in the map and may join again. Leave returns an error if ctx is done first, for
 // example because too few other replicas are in sync. In an ephemeral cluster, a partition whose
 // only replica is here starts empty on another node.
@@ -58,6 +59,7 @@ func (c *Client) Leave(ctx context.Context) error {
 	if c.config.isFollower {
 		return c.Close(ctx)
 	}
+
 	err := c.handOver(ctx)
 	if err != nil {
 		err = fmt.Errorf("leave: wait until other nodes have replaced %s: %w", c.config.NodeID, err)
@@ -71,6 +73,7 @@ func (c *Client) handOver(ctx context.Context) error {
 	began := time.Now()
 	ticks := time.NewTicker(5 * time.Millisecond)
 	defer ticks.Stop()
+
 	for {
 		m := c.Map()
 		if c.hasHandedOver(m) {
@@ -79,9 +82,12 @@ func (c *Client) handOver(ctx context.Context) error {
 		if err := c.Fenced(); err != nil {
 			return err
 		}
-		if c.leaderships.pauseWrites(m, began.Add(maxLeavePause)) || time.Since(began) > maxHandoverPause {
-			c.leaving.Store(true) // the next heartbeat says that the node leaves
+
+		isIdle := c.leaderships.pauseWrites(m, began.Add(maxLeavePause))
+		if isIdle || time.Since(began) > maxHandoverPause {
+			c.leaving.Store(true) // the next heartbeat announces that the node is leaving
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -114,8 +120,8 @@ func (l *leadership) pauseWrites(until time.Time) (idle bool) {
 	return len(l.mu.open) == 0
 }
 
-// hasHandedOver reports whether this node is primary of no partition, and in no in-sync set that
-// can do without this node.
+// hasHandedOver reports whether this node is no longer the primary of any partition, and has left every
+// in-sync set that can do without it.
 func (c *Client) hasHandedOver(m *partition.Map) bool {
 	for i := range m.Partitions {
 		p := &m.Partitions[i]

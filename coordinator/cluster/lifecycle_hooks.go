@@ -12,7 +12,7 @@ import (
 type NodeEventKind uint8
 
 const (
-	// NodeJoined means that the map has a new node.
+	// NodeJoined means that a node was added to the map.
 	NodeJoined NodeEventKind = iota + 1
 	// NodeRejoined means that a node has restarted, possibly with another disk.
 	NodeRejoined
@@ -36,7 +36,7 @@ type RebalanceEvent struct {
 	Version uint64           // the version of the map with the change
 }
 
-// lifecycle has the observers of the lifecycle hooks.
+// lifecycle holds the observers behind the lifecycle hooks.
 type lifecycle struct {
 	mu   sync.Mutex
 	list []lifecycleObserver
@@ -66,18 +66,19 @@ func (l *lifecycle) handleMap(m *partition.Map, h Health) {
 }
 
 // OnNodeEvent registers a hook for nodes that join, rejoin or leave. The hook is also
-// called with NodeJoined for each node that the map has already.
+// called with NodeJoined for each node that is already in the map.
 //
 // The hook runs on its own goroutine, with one event at a time, in the order of the maps.
 // If the hook returns an error or panics, the hook is called again with the same event after a delay of
-// 100 ms to 10 s. So the hook may see an event more than once. Its context is cancelled when the Client
+// 100 ms to 10 s, so it may see an event more than once. Its context is cancelled when the Client
 // is closed, and after Config.HookTimeout.
 func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) {
 	s := &subscription[NodeEvent]{c: c, name: "node", hook: hook}
 	last := &partition.Map{}
+
 	c.observe(func(m *partition.Map, _ Health) {
 		for _, d := range partition.Diff(&partition.Map{Nodes: last.Nodes}, &partition.Map{Nodes: m.Nodes}).Nodes {
-			// The event has clones, because it may wait for a long time.
+			// Clone the nodes, so that an event that is queued for a long time does not keep its map alive.
 			e := NodeEvent{Node: d.New.Clone(), Previous: d.Old.Clone(), Version: m.Version}
 			switch {
 			case d.Old == nil:
@@ -115,6 +116,7 @@ func (c *Client) OnHealthEvent(hook func(ctx context.Context, h Health) error) {
 	s := &subscription[Health]{c: c, name: "health", hook: hook}
 	notified := false
 	last := Health{}
+
 	c.observe(func(_ *partition.Map, h Health) {
 		if !notified || !h.equals(last) {
 			notified = true
@@ -124,7 +126,7 @@ func (c *Client) OnHealthEvent(hook func(ctx context.Context, h Health) error) {
 	})
 }
 
-// PrimaryEvent says whether this node is a partition's primary now.
+// PrimaryEvent reports whether this node is now a partition's primary.
 type PrimaryEvent struct {
 	Partition partition.ID
 	Epoch     partition.Epoch
@@ -140,13 +142,15 @@ type PrimaryEvent struct {
 func (c *Client) OnPrimaryEvent(hook func(ctx context.Context, e PrimaryEvent) error) {
 	s := &subscription[PrimaryEvent]{c: c, name: "primary", hook: hook}
 	primary := make(map[partition.ID]bool)
+
 	c.observe(func(m *partition.Map, _ Health) {
-		isNode := c.namesSelf(m) && c.maps.Fenced() == nil && !c.lease.lapsed.Load()
+		isNode := c.namesSelf(m) && c.mayLead()
 		for i := range m.Partitions {
 			p := &m.Partitions[i]
-			if is := isNode && p.Primary == c.config.NodeID; is != primary[p.ID] {
-				primary[p.ID] = is
-				s.add(PrimaryEvent{Partition: p.ID, Epoch: p.Epoch, IsPrimary: is})
+			isPrimary := isNode && p.Primary == c.config.NodeID
+			if isPrimary != primary[p.ID] {
+				primary[p.ID] = isPrimary
+				s.add(PrimaryEvent{Partition: p.ID, Epoch: p.Epoch, IsPrimary: isPrimary})
 			}
 		}
 	})

@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// localCopies knows the partitions that this process may have data for, and whether the application
-// uses or deletes that data now.
+// localCopies tracks the partitions for which this process may hold data, and whether the application
+// is currently using or deleting that data.
 type localCopies struct {
 	mu struct {
 		sync.Mutex
@@ -24,8 +24,8 @@ type localCopies struct {
 // localCopy is the application's data of one partition.
 type localCopy struct {
 	state copyState
-	// epoch is the highest one that this process has accepted, or has stored a copy of. The epoch need not be
-	// durable, because the map that names the next incarnation has higher epochs.
+	// epoch is the highest epoch that this process has accepted or stored a copy of. It need not be
+	// durable, because the map that names the next incarnation will contain higher epochs.
 	epoch   partition.Epoch
 	lineage uint32 // noLineage if the copy is corrupt
 	copied  uint32 // the lineage of the data from a primary or from the store, or noLineage
@@ -36,7 +36,7 @@ type localCopy struct {
 // noLineage is the lineage of data that does not exist, or that is corrupt.
 const noLineage = 0
 
-// copyState says what the application has of a partition.
+// copyState describes what the application holds of a partition.
 type copyState uint8
 
 const (
@@ -77,11 +77,13 @@ func (l *localCopies) get(id partition.ID) *localCopy {
 func (l *localCopies) addRoles(m *partition.Map, self partition.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for i := range m.Partitions {
 		cur := &m.Partitions[i]
 		if !cur.Contains(self) {
 			continue
 		}
+
 		own := l.get(cur.ID)
 		own.epoch = max(own.epoch, cur.Epoch)
 		own.lineage = cur.Lineage
@@ -95,8 +97,8 @@ func (l *localCopies) addRoles(m *partition.Map, self partition.NodeID) {
 	}
 }
 
-// use is called before a function of the application that uses the data of a partition. It returns
-// false while the drop hook runs. Otherwise, the drop hook waits for Client.releaseCopy.
+// use must be called before an application function that uses a partition's data. It returns false
+// if the drop hook is running. Otherwise it holds the drop hook off until Client.releaseCopy.
 func (l *localCopies) use(id partition.ID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -134,6 +136,7 @@ func (c *Client) releaseCopy(id partition.ID) {
 	proceed := own.waits && own.users == 0
 	own.waits = own.waits && !proceed
 	c.copies.mu.Unlock()
+
 	if proceed {
 		c.redeliver() // the delivery calls the drop hook
 	}
@@ -163,7 +166,8 @@ func (l *localCopies) keepUntilAfter(version uint64) {
 func (l *localCopies) withoutDropped(reported []StoredReplica) []StoredReplica {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(reported), func(r StoredReplica) bool { return l.get(r.Partition).state >= copyIncomplete })
+	wasDropped := func(r StoredReplica) bool { return l.get(r.Partition).state >= copyIncomplete }
+	return slices.DeleteFunc(slices.Clone(reported), wasDropped)
 }
 
 var (
@@ -174,12 +178,12 @@ var (
 	ErrNotReplica = errors.New("this node has no replica of the partition")
 )
 
-// Accept reports whether this node may store data that a primary sent in the given epoch.
-// If the node may, Accept returns nil, and remembers the epoch.
+// Accept checks whether this node may store data that a primary sent in the given epoch.
+// If so, it remembers the epoch and returns nil.
 //
-// A receiver calls Accept for writes, copies and takeovers while it holds the lock that
-// protects its data. So no data of an old epoch is stored after a later primary has read
-// the data. The primary calls Accept too before it stores a write locally.
+// A receiver must call Accept for writes, copies and takeovers while holding the lock that
+// protects its data. This ensures that no data from an old epoch is stored after a later primary
+// has read the data. The primary must also call Accept before it stores a write locally.
 //
 // The error wraps ErrStaleEpoch if this node knows a later epoch, ErrNotReplica if the node has
 // no replica of the partition or its hook of OnDrop still runs, ErrFenced if the node was fenced, and
@@ -190,7 +194,8 @@ func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
 	if p == nil {
 		return fmt.Errorf("accept: %w", ErrNotPlaced)
 	}
-	m := c.Map() // the map is loaded first, because the client is fenced before it shows the map that causes the fence
+
+	m := c.Map() // load the map before checking Fenced, which is set before the map that causes it is published
 	if err := c.Fenced(); err != nil {
 		return fmt.Errorf("accept for %s: %w", p.ID, err)
 	}
@@ -198,15 +203,18 @@ func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
 	if !placed {
 		return fmt.Errorf("accept for %s: %w", p.ID, ErrNotPlaced)
 	}
+
 	var expired error
 	if !c.lease.isValid() { // the partition may have started empty elsewhere
 		expired = ErrLeaseExpired
 	}
+
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
 	own := c.copies.get(p.Number)
 	if known := max(cur.Epoch, own.epoch); epoch < known {
-		return errors.Join(fmt.Errorf("accept for %s at epoch %d: %w, the current epoch is %d", p.ID, epoch, ErrStaleEpoch, known), expired)
+		stale := fmt.Errorf("accept for %s at epoch %d: %w, the current epoch is %d", p.ID, epoch, ErrStaleEpoch, known)
+		return errors.Join(stale, expired)
 	}
 	if expired != nil {
 		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, expired)
@@ -217,6 +225,7 @@ func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
 	if own.state == copyDropping {
 		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, errDropping)
 	}
+
 	own.state = copyHeld
 	own.epoch = epoch
 	own.lineage = cur.Lineage

@@ -33,7 +33,8 @@ type Move = partition.Move
 // and does not contact the coordinators. The error wraps ErrNotPlaced before the first
 // placement, and ErrFenced if this node was fenced.
 func (c *Client) GetPartition(key string) (*Partition, error) {
-	v := c.current.Load() // the map is loaded first, because the client is fenced before it shows the map that causes the fence
+	// Load the map before checking Fenced, which is set before the map that causes it is published.
+	v := c.current.Load()
 	m := v.m
 	if reason := c.maps.Fenced(); reason != nil {
 		return nil, fmt.Errorf("find the partition of %q: %w", key, reason)
@@ -59,13 +60,14 @@ func (c *Client) GetPartitionByID(id partition.ID) (*Partition, error) {
 }
 
 // GetPartitionsForNode returns the partitions that have an in-sync replica on a node in the
-// newest map, as primary or secondary. It returns none for this node once it was fenced.
+// newest map, as primary or secondary. It returns none for this node after it has been fenced.
 func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 	v := c.current.Load()
 	var out []*Partition
 	if node == c.config.NodeID && c.maps.Fenced() != nil {
 		return nil
 	}
+
 	for i := range v.m.Partitions {
 		if v.m.Partitions[i].InSync(node) {
 			out = append(out, c.partitions.partition(v, partition.ID(i)))
@@ -75,15 +77,22 @@ func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 }
 
 // IsPrimary reports whether this node was the partition's primary when p was looked up. The result is only
-// a hint: for a moment, IsPrimary may be true at two nodes. Use Put, Own or Protocol.Write,
-// which fence the older one. IsPrimary is false if the map named another incarnation of this node, and always
-// once this node was fenced. In an ephemeral cluster, IsPrimary is false while the lease of this node has expired.
+// a hint, because for a moment it may be true on two nodes. For safety, use Put, Own or Protocol.Write,
+// which fence the older primary.
+//
+// IsPrimary returns false if the map named another incarnation of this node, if this node has been fenced, and,
+// in an ephemeral cluster, while this node's lease is expired.
 func (c *Client) IsPrimary(p *Partition) bool {
-	return p != nil && c.isSelf(p.primary) && c.maps.Fenced() == nil && !c.lease.lapsed.Load()
+	return p != nil && c.isSelf(p.primary) && c.mayLead()
+}
+
+// mayLead reports whether this process is neither fenced nor without a required lease.
+func (c *Client) mayLead() bool {
+	return c.maps.Fenced() == nil && !c.lease.lapsed.Load()
 }
 
 // IsReplica reports whether this node was an in-sync secondary of the partition when p was
-// looked up. It is false for the primary, and once this node was fenced.
+// looked up. It returns false for the primary, and after this node has been fenced.
 func (c *Client) IsReplica(p *Partition) bool {
 	return p != nil && slices.ContainsFunc(p.replicas, c.isSelf) && c.maps.Fenced() == nil
 }
@@ -112,7 +121,10 @@ func (c *Client) NodeID() partition.NodeID { return c.config.NodeID }
 
 // isSelf reports whether a node of the map is this incarnation of this node.
 func (c *Client) isSelf(n *Node) bool {
-	return n != nil && n.ID == c.config.NodeID && n.Store == c.config.Protocol.Store && n.Incarnation() == c.config.Protocol.Incarnation
+	if n == nil || n.ID != c.config.NodeID {
+		return false
+	}
+	return n.Store == c.config.Protocol.Store && n.Incarnation() == c.config.Protocol.Incarnation
 }
 
 // sameIncarnation reports whether two nodes are the same incarnation of the same node.

@@ -11,7 +11,7 @@ import (
 )
 
 // nodeLease is the lease under which this process acts as a node of an ephemeral cluster. Other
-// clusters need none. A lease that has expired may begin again, as long as the map names the node.
+// clusters need none. An expired lease can still be renewed as long as the map names the node.
 type nodeLease struct {
 	c        *Client
 	required atomic.Bool // the cluster is ephemeral
@@ -34,7 +34,8 @@ func (l *nodeLease) extend(sentAt time.Duration) {
 func (l *nodeLease) update() {
 	if lapsed := !l.isValid(); l.lapsed.Swap(lapsed) != lapsed {
 		if lapsed {
-			l.c.log.Warn("the lease of this node has expired; it is not a primary until the coordinators renew it", "node", l.c.config.NodeID)
+			l.c.log.Warn("the lease of this node has expired; it is not a primary until the coordinators renew it",
+				"node", l.c.config.NodeID)
 		}
 		l.c.maps.Notify()
 		l.c.redeliver()
@@ -47,32 +48,38 @@ func (l *nodeLease) handleMap(next *partition.Map) {
 	if !next.Settings.Ephemeral {
 		return
 	}
+
 	c := l.c
 	if !l.required.Swap(true) {
 		l.lapsed.Store(!l.isValid())
 		signal(c.owners.wake)
 	}
+
 	if c.namesSelf(c.Map()) && !c.namesSelf(next) && c.ctx.Err() == nil {
-		c.maps.Fence(&RejectedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
-			"map version %d does not have this node any more: it was cut off from the coordinators for longer than its lease", next.Version)})
+		reason := fmt.Sprintf("map version %d does not have this node any more: "+
+			"it was cut off from the coordinators for longer than its lease", next.Version)
+		c.maps.Fence(&RejectedError{Node: c.config.NodeID, Reason: reason})
 	}
 }
 
-// resign tells the coordinators of an ephemeral cluster that this node has stopped. The coordinators need
-// not wait for the lease.
+// resign tells the coordinators of an ephemeral cluster that this node has stopped, so that they need
+// not wait for its lease to expire.
 func (l *nodeLease) resign(ctx context.Context) {
 	if !l.required.Load() || !l.isValid() {
 		return
 	}
+
 	l.c.leaderships.endAll()
 	l.Resign()
 	l.update()
+
 	o := &l.c.owners
 	o.mu.Lock()
 	r := o.mu.holder.Renew(l.c.config.Clock())
 	r.Resign = true
 	replied := o.send(r)
 	o.mu.Unlock()
+
 	select {
 	case <-replied:
 	case <-ctx.Done():

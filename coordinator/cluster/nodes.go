@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// NodeState is a node of the map, with what the coordinators last said about the node.
+// NodeState is a node of the map, together with its liveness as last reported by the coordinators.
 type NodeState struct {
 	Node
 	// Live is false while the coordinators suspect that the node has failed. Live is true until
@@ -22,7 +22,7 @@ type NodeState struct {
 
 // nodeList is the result of Nodes for one list of nodes in the map.
 type nodeList struct {
-	generation uint64 // the list comes from a view of this generation
+	generation uint64 // the generation of the view that the list was built from
 	suspected  []partition.NodeID
 	nodes      []NodeState
 }
@@ -35,9 +35,12 @@ func (c *Client) Nodes() []NodeState {
 	if k := c.maps.Keepalive(); k != nil {
 		suspected = k.SuspectedNodes
 	}
-	if last := c.nodes.Load(); last != nil && last.generation == v.generation && slices.Equal(last.suspected, suspected) {
+
+	last := c.nodes.Load()
+	if last != nil && last.generation == v.generation && slices.Equal(last.suspected, suspected) {
 		return last.nodes
 	}
+
 	next := &nodeList{generation: v.generation, suspected: suspected, nodes: make([]NodeState, len(v.m.Nodes))}
 	for i, n := range v.m.Nodes {
 		next.nodes[i] = NodeState{Node: n, Live: !slices.Contains(suspected, n.ID)}
@@ -46,7 +49,7 @@ func (c *Client) Nodes() []NodeState {
 	return next.nodes
 }
 
-// metadata is what this process last said about its node.
+// metadata is the node's metadata as this process last set it.
 type metadata struct {
 	values   map[string]string
 	revision uint64 // the number of SetMetadata calls
@@ -60,7 +63,7 @@ const metadataRetry = 500 * time.Millisecond
 // the change. The last of several concurrent calls wins.
 //
 // While the coordinators cannot be reached or their map is frozen, SetMetadata retries until
-// ctx is done. The map may then still show the metadata later. The error wraps ctx's error, or
+// ctx is done. In that case the change may still take effect later. The error wraps ctx's error, or
 // ErrFenced.
 func (c *Client) SetMetadata(ctx context.Context, values map[string]string) error {
 	if c.config.isFollower {
@@ -69,6 +72,7 @@ func (c *Client) SetMetadata(ctx context.Context, values map[string]string) erro
 	if err := partition.ValidateMetadata(values); err != nil {
 		return err
 	}
+
 	next := c.replaceMetadata(maps.Clone(values))
 	for {
 		changed := c.maps.Changed()
@@ -78,12 +82,13 @@ func (c *Client) SetMetadata(ctx context.Context, values map[string]string) erro
 		if err := c.Fenced(); err != nil {
 			return fmt.Errorf("set the metadata: %w", err)
 		}
-		failed := c.sendMetadata(ctx, next)
+
+		sendErr := c.sendMetadata(ctx, next)
 		select {
 		case <-changed:
 		case <-time.After(metadataRetry):
 		case <-ctx.Done():
-			return fmt.Errorf("set the metadata: %w", errors.Join(ctx.Err(), failed, c.Status().ConnectErrors()))
+			return fmt.Errorf("set the metadata: %w", errors.Join(ctx.Err(), sendErr, c.Status().ConnectErrors()))
 		case <-c.ctx.Done():
 			return fmt.Errorf("set the metadata: %w", errClosed)
 		}
@@ -103,7 +108,11 @@ func (c *Client) replaceMetadata(values map[string]string) *metadata {
 
 // sendMetadata makes one attempt to change the metadata in the map.
 func (c *Client) sendMetadata(ctx context.Context, next *metadata) error {
-	reply, err := c.maps.Call(ctx, protocol.SetMetadataRequest{Sender: c.incarnation(), Metadata: next.values, Revision: next.revision})
+	reply, err := c.maps.Call(ctx, protocol.SetMetadataRequest{
+		Sender:   c.incarnation(),
+		Metadata: next.values,
+		Revision: next.revision,
+	})
 	if err == nil && reply.Code != protocol.OK {
 		return errors.New(reply.Text)
 	}

@@ -31,12 +31,12 @@ func (o *Ownership) Token() uint64 { return o.held.Token }
 // Partition returns the number of the partition.
 func (o *Ownership) Partition() partition.ID { return o.held.Partition }
 
-// Context returns a context that is cancelled when the ownership ends. context.Cause says why: ErrLeaseExpired,
-// ErrNotPrimary, ErrFenced, or the cause of the context that Own got.
+// Context returns a context that is cancelled when the ownership ends. context.Cause returns the reason:
+// ErrLeaseExpired, ErrNotPrimary, ErrFenced, or the cause of the context that was passed to Own.
 //
-// Err of this context reads the clock. The result is not nil once another node can own the partition, even
-// after the process or the machine was suspended. Done, and contexts derived from this one, may
-// be cancelled a little later. If the host of a virtual machine has paused it, Err may be late too: see Token.
+// The context's Err method reads the clock, so it returns an error as soon as another node could own the partition,
+// even after the process or the machine was suspended. The Done channel and derived contexts may react a little
+// later. If a virtual machine was paused by its host, Err may be late too; use Token to guard against that.
 func (o *Ownership) Context() context.Context { return o.ctx }
 
 // Release gives the partition back and cancels the context. Call Release when all work of the ownership has
@@ -70,7 +70,7 @@ func (c ownerContext) Err() error {
 // time. It waits until this node is the partition's primary and no earlier owner can act any more,
 // or until ctx is done. The ownership ends
 //
-//   - with ctx,
+//   - when ctx is done,
 //   - when another node becomes the primary,
 //   - when the coordinators do not renew the lease for 3 seconds. This happens if this node is cut off
 //     from the coordinators, or if the coordinators have no leader.
@@ -83,7 +83,7 @@ func (c ownerContext) Err() error {
 // is done. If such late effects matter, send [Ownership.Token] along, and let the receiver reject tokens lower than
 // the highest one it has seen.
 //
-// Within a process, a partition has one owner too: a second call of Own waits for Release.
+// Ownership is also exclusive within a process: a second call of Own waits for Release.
 //
 // The error wraps the cause of ctx, or ErrFenced.
 func (c *Client) Own(ctx context.Context, p *Partition) (*Ownership, error) {
@@ -93,6 +93,7 @@ func (c *Client) Own(ctx context.Context, p *Partition) (*Ownership, error) {
 	case c.config.isFollower:
 		return nil, fmt.Errorf("own %s: a follower owns nothing; use Join", p.ID)
 	}
+
 	for {
 		o, err := c.owners.acquire(ctx, p.Number)
 		if err != nil {
@@ -101,6 +102,6 @@ func (c *Client) Own(ctx context.Context, p *Partition) (*Ownership, error) {
 		if o.ctx.Err() == nil {
 			return o, nil
 		}
-		o.Release()
+		o.Release() // the ownership ended before it could be returned
 	}
 }

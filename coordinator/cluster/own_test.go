@@ -53,7 +53,8 @@ func TestOwnerIsPrimaryAndAlone(t *testing.T) {
 		}
 		short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		if _, err := others[0].Own(short, partitionOf(t, others[0], 0)); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), string(primary.NodeID())+" is the primary") {
+		if _, err := others[0].Own(short, partitionOf(t, others[0], 0)); !errors.Is(err, context.DeadlineExceeded) ||
+			!strings.Contains(err.Error(), string(primary.NodeID())+" is the primary") {
 			t.Errorf("own at a secondary: got %v, want a timeout that names the primary", err)
 		}
 		if _, err := primary.Own(short, partitionOf(t, primary, 0)); !errors.Is(err, context.DeadlineExceeded) {

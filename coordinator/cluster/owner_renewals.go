@@ -20,12 +20,12 @@ const (
 	maxOwnerPause = 250 * time.Millisecond
 )
 
-// renewals says when the next renewal is due. All times are readings of Config.Clock.
+// renewals schedules the next renewal. All times are readings of Config.Clock.
 type renewals struct {
 	sentAt    time.Duration // when the last renewal was sent
 	requestAt time.Duration // requests for changes may be resent from this time on
-	pause     time.Duration
-	pending   int
+	pause     time.Duration // the current backoff between such requests
+	pending   int           // the renewals sent since the last reply
 }
 
 // hurry lets the next renewal begin soon, because the application wants another change.
@@ -46,12 +46,13 @@ func (r *renewals) dueAt(hasRequests bool) time.Duration {
 	return at
 }
 
-// run renews the lease while the application owns partitions, until the client is closed. While the application owns
-// and wants none, nothing is sent.
+// run renews the lease while the application owns partitions, until the client is closed. It sends nothing while the
+// application neither owns nor wants any.
 func (o *owners) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	defer o.endAll(func(partition.ID) error { return errClosed })
+
 	var last *partition.Map
 	isWoken := false // an event has woken the loop, not the timer
 	for {
@@ -63,6 +64,7 @@ func (o *owners) run() {
 		if isWoken && !o.c.gather(o.wake) {
 			return
 		}
+
 		wait, watchesMap := o.renewIfDue()
 		if !watchesMap {
 			newMap = nil
@@ -101,6 +103,7 @@ func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 	lease := &o.c.lease
 	isIdle := o.mu.holder.IsIdle() && !lease.required.Load()
 	watchesMap = len(o.mu.waiting)+len(o.mu.working) > 0
+
 	due := o.mu.dueAt(o.mu.holder.HasRequests())
 	if !isIdle && now >= due {
 		o.mu.sentAt = now
@@ -108,6 +111,8 @@ func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 		o.send(o.mu.holder.Renew(now))
 		due = o.mu.dueAt(o.mu.holder.HasRequests())
 	}
+
+	// Also wake up when a lease expires.
 	wait = due - now
 	for _, left := range []time.Duration{o.mu.holder.Remaining(now), lease.Remaining(now)} {
 		if left > 0 {
@@ -115,6 +120,7 @@ func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 		}
 	}
 	o.mu.Unlock()
+
 	o.endLost(lost)
 	lease.update()
 	if isIdle {
@@ -140,15 +146,16 @@ func (o *owners) updateWanted() {
 // closes the returned channel after the reply. The caller holds mu.
 func (o *owners) send(r ownership.SentRenewal) (replied chan struct{}) {
 	replied = make(chan struct{})
-	l := o.c.maps.BestCoordinator()
+	link := o.c.maps.BestCoordinator()
 	if others := o.c.maps.ConnectedCoordinators(); o.mu.pending > 0 && len(others) > 0 {
-		l = others[o.mu.pending%len(others)]
+		link = others[o.mu.pending%len(others)]
 	}
 	o.mu.pending++
-	if l == nil || o.c.maps.Fenced() != nil {
+	if link == nil || o.c.maps.Fenced() != nil {
 		return replied
 	}
-	mapclient.Request(l, protocol.RenewOwnership{Renewal: r.Renewal}, func(reply protocol.Reply, err error) {
+
+	mapclient.Request(link, protocol.RenewOwnership{Renewal: r.Renewal}, func(reply protocol.Reply, err error) {
 		defer close(replied)
 		if err != nil || reply.Code != protocol.OK {
 			o.c.log.Debug("lease of owned partitions not renewed; retrying", "reason", reply.Text, "err", err)
@@ -160,13 +167,14 @@ func (o *owners) send(r ownership.SentRenewal) (replied chan struct{}) {
 }
 
 // take handles the reply to a renewal.
-func (o *owners) take(r *ownership.SentRenewal, a *ownership.Reply) {
-	if a.NodeRenewed {
+func (o *owners) take(r *ownership.SentRenewal, reply *ownership.Reply) {
+	if reply.NodeRenewed {
 		o.c.lease.extend(r.SentAt)
 	}
+
 	o.mu.Lock()
 	now := o.c.config.Clock()
-	gained, lost := o.mu.holder.Take(now, r, a)
+	gained, lost := o.mu.holder.Take(now, r, reply)
 	for _, held := range gained {
 		o.begin(held)
 	}
@@ -175,6 +183,7 @@ func (o *owners) take(r *ownership.SentRenewal, a *ownership.Reply) {
 	o.mu.pause = min(2*o.mu.pause, maxOwnerPause)
 	o.notifyChanged()
 	o.mu.Unlock()
+
 	o.endLost(lost)
 	signal(o.wake)
 }
@@ -188,6 +197,7 @@ func (o *owners) endLost(lost []*ownership.Ownership) {
 		if own == nil || own.held != held { // the application has released the ownership
 			continue
 		}
+
 		cause := ErrNotPrimary // the coordinators knew of the new primary before this node
 		if own.held.HasExpired(o.c.config.Clock()) {
 			cause = ErrLeaseExpired

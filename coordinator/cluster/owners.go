@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// owners are the ownerships of this process, and the calls of Own that wait for one.
+// owners tracks this process's ownerships, and the calls of Own that are waiting for one.
 type owners struct {
 	c       *Client
 	wake    chan struct{} // Own and Release signal when they want a renewal
@@ -22,8 +22,8 @@ type owners struct {
 		sync.Mutex
 		holder  *ownership.Holder
 		waiting map[partition.ID][]*ownerCall // the oldest call comes first
-		working map[partition.ID]*Ownership   // the application has not released these ownerships yet
-		changed chan struct{}                 // notifyChanged closes the channel when working or holder changes
+		working map[partition.ID]*Ownership   // the ownerships that the application has not released yet
+		changed chan struct{}                 // closed by notifyChanged when working or holder changes
 		renewals
 	}
 }
@@ -31,15 +31,17 @@ type owners struct {
 // ownerCall is a call of Own.
 type ownerCall struct {
 	ctx     context.Context
-	granted chan *Ownership // the channel has room for one ownership; fence closes the channel
-	fenced  error           // fenced is valid once granted is closed
+	granted chan *Ownership // buffers one ownership; closed by fence
+	fenced  error           // valid once granted is closed
 }
 
 func (o *owners) init(c *Client) {
 	o.c = c
 	o.wake = make(chan struct{}, 1)
 	o.closing, o.close = context.WithCancel(c.ctx)
-	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Protocol.Incarnation, func() uint64 { return uint64(randomStore()) })
+
+	newSessionID := func() uint64 { return uint64(randomStore()) }
+	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Protocol.Incarnation, newSessionID)
 	o.mu.waiting = map[partition.ID][]*ownerCall{}
 	o.mu.working = map[partition.ID]*Ownership{}
 	o.mu.changed = make(chan struct{})
@@ -57,12 +59,14 @@ func (o *owners) acquire(ctx context.Context, id partition.ID) (*Ownership, erro
 	o.mu.hurry(o.c.config.Clock())
 	o.mu.Unlock()
 	signal(o.wake)
+
 	select {
 	case granted := <-call.granted:
 		return granted, call.fenced
 	case <-ctx.Done():
 	case <-o.closing.Done():
 	}
+
 	reason := o.stopWaiting(id, call)
 	if ctx.Err() == nil {
 		return nil, errClosed
@@ -74,11 +78,13 @@ func (o *owners) acquire(ctx context.Context, id partition.ID) (*Ownership, erro
 // just begun is released.
 func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 	o.mu.Lock()
-	if o.mu.waiting[id] = slices.DeleteFunc(o.mu.waiting[id], func(other *ownerCall) bool { return other == call }); len(o.mu.waiting[id]) == 0 {
+	o.mu.waiting[id] = slices.DeleteFunc(o.mu.waiting[id], func(other *ownerCall) bool { return other == call })
+	if len(o.mu.waiting[id]) == 0 {
 		delete(o.mu.waiting, id)
 	}
 	working := o.mu.working[id]
 	o.mu.Unlock()
+
 	select {
 	case granted := <-call.granted:
 		if granted != nil {
@@ -87,6 +93,7 @@ func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 	default:
 	}
 	signal(o.wake)
+
 	p, _ := o.c.Map().Partition(id)
 	switch {
 	case working != nil:
@@ -103,7 +110,8 @@ func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 // mu, so closeAll, fence and endMoved see every ownership that has begun before.
 func (o *owners) mayOwn(m *partition.Map, id partition.ID) bool {
 	p, placed := m.Partition(id)
-	return placed && p.Primary == o.c.config.NodeID && o.closing.Err() == nil && o.c.maps.Fenced() == nil
+	isPrimary := placed && p.Primary == o.c.config.NodeID
+	return isPrimary && o.closing.Err() == nil && o.c.maps.Fenced() == nil
 }
 
 // begin hands a new ownership to the oldest call of Own. The caller holds mu.
@@ -113,10 +121,16 @@ func (o *owners) begin(held *ownership.Ownership) {
 		o.mu.holder.Release(held)
 		return
 	}
+
 	ctx, cancel := context.WithCancelCause(calls[0].ctx)
-	granted := &Ownership{owners: o, held: held, ctx: ownerContext{Context: ctx, cancel: cancel, held: held, clock: o.c.config.Clock}}
+	granted := &Ownership{
+		owners: o,
+		held:   held,
+		ctx:    ownerContext{Context: ctx, cancel: cancel, held: held, clock: o.c.config.Clock},
+	}
 	o.mu.working[held.Partition] = granted
 	calls[0].granted <- granted
+
 	o.mu.waiting[held.Partition] = calls[1:]
 	if len(calls) == 1 {
 		delete(o.mu.waiting, held.Partition)
@@ -124,7 +138,7 @@ func (o *owners) begin(held *ownership.Ownership) {
 	context.AfterFunc(ctx, func() { o.revoke(granted) })
 }
 
-// revoke tells the coordinators that an ownership has ended, while its work may still run.
+// revoke tells the coordinators that an ownership has ended although its work may still be running.
 func (o *owners) revoke(own *Ownership) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -145,6 +159,7 @@ func (o *owners) release(own *Ownership) {
 		signal(o.wake)
 	}
 	o.mu.Unlock()
+
 	own.end(errReleased)
 }
 
@@ -159,6 +174,7 @@ func (o *owners) endAll(cause func(id partition.ID) error) {
 	o.mu.Lock()
 	working := slices.Collect(maps.Values(o.mu.working))
 	o.mu.Unlock()
+
 	for _, own := range working {
 		if err := cause(own.held.Partition); err != nil {
 			own.end(err)
@@ -177,6 +193,7 @@ func (o *owners) fence(reason error) {
 	}
 	clear(o.mu.waiting)
 	o.mu.Unlock()
+
 	o.endAll(func(partition.ID) error { return reason })
 }
 
@@ -185,6 +202,7 @@ func (o *owners) fence(reason error) {
 func (o *owners) closeAll(ctx context.Context, wait bool) {
 	o.close()
 	o.endAll(func(partition.ID) error { return errClosed })
+
 	ctx, cancel := context.WithTimeout(ctx, ownership.Lease)
 	defer cancel()
 	for wait {
@@ -197,6 +215,7 @@ func (o *owners) closeAll(ctx context.Context, wait bool) {
 		if done {
 			return
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Partition is a partition as a lookup found it. It is immutable: all methods of Client
+// Partition is a snapshot of a partition at the time of a lookup. It is immutable: all methods of Client
 // that take a Partition read from the same map, so their results describe one epoch. Send
 // the Epoch along with every message that relies on it, as a fencing token.
 type Partition struct {
@@ -27,11 +27,11 @@ type Partition struct {
 // view is a map with the Partitions that lookups have found in it.
 type view struct {
 	m          *partition.Map
-	generation uint64                         // generation rises when the nodes of the map change
+	generation uint64                         // incremented when the map's nodes change
 	found      atomic.Pointer[partitionTable] // nil before the first lookup
 }
 
-// partitionTable has a Partition for each partition of a map; nil if no lookup has asked for it.
+// partitionTable holds a Partition for each partition of a map. An entry is nil until it is first looked up.
 type partitionTable []atomic.Pointer[Partition]
 
 // table returns the view's table. The first lookup creates it.
@@ -45,8 +45,8 @@ func (v *view) table() partitionTable {
 	}
 }
 
-// partitionCache creates the results of lookups. A Partition has copies of its configuration and
-// nodes, so an application that keeps one keeps no map in memory.
+// partitionCache creates the results of lookups. A Partition contains copies of its configuration and
+// nodes, so that an application that holds on to one does not keep a whole map in memory.
 type partitionCache struct {
 	mu struct {
 		sync.Mutex
@@ -64,14 +64,15 @@ func (c *partitionCache) partition(v *view, id partition.ID) *Partition {
 	return at.Load()
 }
 
-// viewOf returns the view of a map that follows last. It already has all Partitions that lookups
-// have found in last, so a lookup allocates nothing after a change either.
+// viewOf returns the view of the map that follows last. It prepares every Partition that was looked up
+// in last, so that lookups do not allocate even after a change.
 func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 	v := &view{m: m, generation: last.generation}
 	changed := changedNodes(last.m, m)
 	if changed != nil {
 		v.generation++
 	}
+
 	found := last.found.Load()
 	if found == nil || len(*found) != len(m.Partitions) {
 		return v
@@ -80,15 +81,18 @@ func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 		v.found.Store(found) // maps share their list of partitions unless one has changed
 		return v
 	}
+
 	next := make(partitionTable, len(*found))
 	for i := range next {
 		p := (*found)[i].Load()
 		if p == nil {
 			continue
 		}
+
 		before := &last.m.Partitions[i]
 		cur := &m.Partitions[i]
-		if before.Epoch != cur.Epoch || (changed != nil && (!before.Equal(cur) || namesAny(cur, changed))) {
+		isAffectedByNodes := changed != nil && (!before.Equal(cur) || namesAny(cur, changed))
+		if before.Epoch != cur.Epoch || isAffectedByNodes {
 			p = c.newPartition(m, cur)
 		}
 		next[i].Store(p)
@@ -103,6 +107,7 @@ func changedNodes(last, next *partition.Map) map[partition.NodeID]bool {
 	if len(last.Nodes) == len(next.Nodes) && (len(next.Nodes) == 0 || &last.Nodes[0] == &next.Nodes[0]) {
 		return nil
 	}
+
 	changed := make(map[partition.NodeID]bool)
 	for _, d := range partition.Diff(&partition.Map{Nodes: last.Nodes}, &partition.Map{Nodes: next.Nodes}).Nodes {
 		changed[cmp.Or(d.Old, d.New).ID] = true
@@ -119,18 +124,21 @@ func namesAny(c *partition.Configuration, nodes map[partition.NodeID]bool) bool 
 func (c *partitionCache) newPartition(m *partition.Map, cur *partition.Configuration) *Partition {
 	own := cur.Clone()
 	p := &Partition{ID: own.ID.String(), Number: own.ID, Epoch: own.Epoch, Configuration: own}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range own.Replicas {
 		n := c.node(m, r)
 		switch {
 		case n == nil:
+			continue
 		case r.Node == own.Primary:
 			p.primary = n
 		default:
 			p.replicas = append(p.replicas, n)
 		}
 	}
+
 	for _, r := range own.Learners {
 		if n := c.node(m, r); n != nil {
 			p.learners = append(p.learners, n)
@@ -139,7 +147,7 @@ func (c *partitionCache) newPartition(m *partition.Map, cur *partition.Configura
 	return p
 }
 
-// node returns a copy of the node with a replica, which all partitions share. It returns
+// node returns a copy of a replica's node, which all partitions share. It returns
 // nil if the map does not name the node with the replica's store. The caller holds mu.
 func (c *partitionCache) node(m *partition.Map, r partition.Replica) *Node {
 	n, known := m.Node(r.Node)
@@ -149,6 +157,7 @@ func (c *partitionCache) node(m *partition.Map, r partition.Replica) *Node {
 	if kept := c.mu.nodes[r.Node]; kept != nil && kept.Equal(n) {
 		return kept
 	}
+
 	if c.mu.nodes == nil {
 		c.mu.nodes = make(map[partition.NodeID]*Node)
 	}

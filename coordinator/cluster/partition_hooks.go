@@ -18,7 +18,7 @@ const (
 	hookRetryMin, hookRetryMax = 100 * time.Millisecond, 10 * time.Second
 )
 
-// CopyEvent says which partition this node must copy.
+// CopyEvent describes a partition that this node must copy.
 type CopyEvent struct {
 	Partition partition.ID
 	Epoch     partition.Epoch
@@ -28,8 +28,8 @@ type CopyEvent struct {
 	Old, New  *partition.Configuration // Old is nil if the client does not know the earlier configuration
 	// Sequence separates the data to copy from new writes. The primary sends every write
 	// with this sequence or a higher one to this node. Every acknowledged write below it is
-	// in the primary's data. So the hook replaces all local data below Sequence by the
-	// primary's, and keeps the rest.
+	// in the primary's data. The hook must therefore replace all local data below Sequence with the
+	// primary's, and keep the rest.
 	Sequence uint64
 
 	reportProgress func(byteProgress)
@@ -59,8 +59,8 @@ type CopyHook func(ctx context.Context, e CopyEvent) error
 // node as an in-sync replica.
 //
 // Each partition has its own goroutine, and at most 8 partitions are copied concurrently.
-// If the hook returns an error or panics, the hook is called again after a delay of 100 ms to 10
-// s. The hook is also called again, with a higher Sequence, if the copy may have become
+// If the hook returns an error or panics, it is called again after a delay of 100 ms to 10 s.
+// It is also called again, with a higher Sequence, if the copy may have become
 // incomplete. A hook that is registered late is called for the current copies too.
 func (pr Protocol) OnCopy(hook CopyHook) {
 	c := pr.c
@@ -74,7 +74,7 @@ func (pr Protocol) OnCopy(hook CopyHook) {
 // partitionHooks runs the hooks that copy partitions.
 type partitionHooks struct {
 	c     *Client
-	slots chan struct{} // each running hook has an element in slots
+	slots chan struct{} // holds one token for each running hook
 	wg    sync.WaitGroup
 	mu    struct {
 		sync.Mutex
@@ -83,7 +83,7 @@ type partitionHooks struct {
 		lastMap *partition.Map
 
 		dropHook DropHook
-		// drops has the partitions with a goroutine of runDrop. The function cancels the context of
+		// drops contains the partitions for which runDrop is running. The function cancels the context of
 		// the running hook; it is nil while none runs.
 		drops map[partition.ID]context.CancelFunc
 	}
@@ -101,6 +101,7 @@ func (h *partitionHooks) handleMap(m *partition.Map) {
 	if h.c.config.isFollower {
 		return
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	last := h.mu.lastMap
@@ -108,6 +109,7 @@ func (h *partitionHooks) handleMap(m *partition.Map) {
 		last = &partition.Map{}
 	}
 	h.mu.lastMap = m
+
 	for i := range m.Partitions {
 		cur := &m.Partitions[i]
 		task := h.mu.tasks[cur.ID]
@@ -125,6 +127,7 @@ func (h *partitionHooks) handleMap(m *partition.Map) {
 			delete(h.mu.tasks, cur.ID)
 		}
 	}
+
 	if h.c.namesSelf(m) {
 		h.c.copies.addRoles(m, h.c.config.NodeID)
 	}
@@ -134,8 +137,9 @@ func (h *partitionHooks) handleMap(m *partition.Map) {
 // mustCopy reports whether this incarnation must copy the partition: it is a learner, and
 // there is a primary to copy from.
 func (h *partitionHooks) mustCopy(m *partition.Map, cur *partition.Configuration) bool {
-	r, learner := partition.FindReplica(cur.Learners, h.c.config.NodeID)
-	return learner && r.Store == h.c.config.Protocol.Store && cur.Primary != "" && h.c.namesSelf(m) && h.c.maps.Fenced() == nil
+	r, found := partition.FindReplica(cur.Learners, h.c.config.NodeID)
+	isLearner := found && r.Store == h.c.config.Protocol.Store && h.c.namesSelf(m)
+	return isLearner && cur.Primary != "" && h.c.maps.Fenced() == nil
 }
 
 // startCopy starts to copy a partition, or updates the copy to a new epoch. The caller
@@ -146,15 +150,21 @@ func (h *partitionHooks) startCopy(task *copyTask, m *partition.Map, cur, before
 	if !known {
 		return
 	}
+
 	if cur.Epoch != task.event.Epoch || !task.needed {
 		if !task.remainsValid(cur, from) {
 			task.restart(noSequence)
 		}
 		task.needed = true
 		task.event = CopyEvent{
-			Partition: cur.ID, Epoch: cur.Epoch, Reason: "this node is a learner of the partition",
-			// The event has clones, because a hook may run for a long time.
-			CopyFrom: from.Clone(), CopyTo: to.Clone(), Old: before.Clone(), New: cur.Clone(),
+			Partition: cur.ID,
+			Epoch:     cur.Epoch,
+			Reason:    "this node is a learner of the partition",
+			// Clones keep a long-running hook from holding the whole map in memory.
+			CopyFrom: from.Clone(),
+			CopyTo:   to.Clone(),
+			Old:      before.Clone(),
+			New:      cur.Clone(),
 			Sequence: task.event.Sequence,
 		}
 		h.c.copyRequests.wakeUp()
@@ -181,11 +191,16 @@ func (h *partitionHooks) hasWork(task *copyTask) bool {
 func (h *partitionHooks) copyOpened(from protocol.NodeIncarnation, hint protocol.CopyHint) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	task := h.mu.tasks[hint.Partition]
-	if task == nil || !task.needed || task.event.Epoch != hint.Epoch || protocol.IncarnationOf(task.event.CopyFrom) != from ||
-		hint.Sequence <= task.event.Sequence {
+	if task == nil || !task.needed {
 		return
 	}
+	isFromPrimary := task.event.Epoch == hint.Epoch && protocol.IncarnationOf(task.event.CopyFrom) == from
+	if !isFromPrimary || hint.Sequence <= task.event.Sequence {
+		return
+	}
+
 	task.restart(hint.Sequence)
 	h.startWorker(task)
 	h.c.copyRequests.wakeUp() // without hooks the copy is finished already
@@ -197,8 +212,12 @@ func (h *partitionHooks) progress() (out []liveness.Learner) {
 	defer h.mu.Unlock()
 	for id, task := range h.mu.tasks {
 		if task.needed && task.copied != (byteProgress{}) {
-			// There is no Epoch, because the coordinators would compare the replica's log entries.
-			out = append(out, liveness.Learner{Partition: id, CopiedBytes: task.copied.copied, TotalBytes: task.copied.total})
+			// Epoch stays zero, because the coordinators would otherwise compare the replica's log entries.
+			out = append(out, liveness.Learner{
+				Partition:   id,
+				CopiedBytes: task.copied.copied,
+				TotalBytes:  task.copied.total,
+			})
 		}
 	}
 	return out
@@ -207,19 +226,21 @@ func (h *partitionHooks) progress() (out []liveness.Learner) {
 // waitDone waits until all hooks have returned. The client's context must be done.
 func (h *partitionHooks) waitDone() { h.wg.Wait() }
 
-// OnPartitionChange registers a hook that is called when this node gets a partition. copyTo is this node, and
-// copyFrom is the node that has the data. If copyFrom is nil, there is nothing to copy: the partition was placed
+// OnPartitionChange registers a hook that is called when this node is assigned a partition. copyTo is this node, and
+// copyFrom is the node that holds the data. If copyFrom is nil, there is nothing to copy: the partition was placed
 // for the first time, or starts empty because all its replicas are lost. If an operator recovers a partition from
-// data that this node has, the hook is not called.
+// this node's own data, the hook is not called.
 //
 // With a Config.Storage, the client has copied the partition before it calls the hook. Otherwise the hook may copy it.
 // In both cases the new replica is in sync only after a call has returned. A server that replicates writes itself
-// copies in the hook of Protocol.OnCopy, which also says which writes the copy must have.
+// should use Protocol.OnCopy instead, which also specifies which writes the copy must include.
 func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyTo *Node)) {
 	c.Protocol().OnCopy(func(_ context.Context, e CopyEvent) error {
 		hook(e.Partition.String(), e.CopyFrom, e.CopyTo)
 		return nil
 	})
+
+	// A partition that starts empty is not copied, so it must be detected in the maps.
 	s := &subscription[partition.ID]{c: c, name: "placement", hook: func(_ context.Context, id partition.ID) error {
 		if !c.copies.use(id) {
 			return errDropping
@@ -230,6 +251,7 @@ func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyT
 		}
 		return nil
 	}}
+
 	seen := make(map[partition.ID]placement)
 	c.observe(func(m *partition.Map, _ Health) {
 		for i := range m.Partitions {
@@ -251,8 +273,8 @@ type placement struct {
 	held    bool // this node was in sync
 }
 
-// startsEmpty reports whether a partition with a new lineage has no data that this in-sync replica
-// could have got before. The client may have missed the first epoch of the lineage.
+// startsEmpty reports whether this in-sync replica begins a new lineage without any earlier data. It cannot
+// rely on seeing the lineage's first epoch, because the client may have missed that map.
 func (c *Client) startsEmpty(m *partition.Map, p *partition.Configuration, last placement) bool {
 	copied := c.copies.copiedLineage(p.ID)
 	if m.Settings.Ephemeral { // a new lineage has no old data

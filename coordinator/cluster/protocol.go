@@ -2,8 +2,9 @@ package cluster
 
 import "github.com/holdfast-io/holdfast/partition"
 
-// Protocol has the methods for a server that forwards, replicates and copies its data itself. A server with a
-// Config.Storage needs none of them. The server sets Config.Protocol, and follows the rules in docs/use/own-protocol.md:
+// Protocol provides the methods for a server that forwards, replicates and copies its data itself. A server with a
+// Config.Storage needs none of them. To use them, set Config.Protocol and follow the rules in
+// docs/use/own-protocol.md:
 //
 //   - [Protocol.Route] or an [HTTPForwarder] finds the primary for a request.
 //   - The primary sends each write inside [Protocol.Write].

@@ -11,11 +11,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// routeTimeout limits the wait for the map that the sender of a forwarded request has. Changes
+// routeTimeout limits how long a receiver waits to catch up with the sender's map. Changes
 // normally reach all nodes within milliseconds.
 const routeTimeout = time.Second
 
-// Route says which node serves a request for a key.
+// Route identifies the node that serves a request for a key.
 type Route struct {
 	Partition *Partition
 	Node      *Node // the partition's primary
@@ -53,6 +53,7 @@ func (c *Client) route(ctx context.Context, key, forwarded string) (Route, error
 	if forwarded != "" {
 		return c.acceptForwarded(ctx, key, forwarded)
 	}
+
 	p, err := c.GetPartition(key)
 	if err != nil {
 		return Route{}, err
@@ -63,7 +64,7 @@ func (c *Client) route(ctx context.Context, key, forwarded string) (Route, error
 	return Route{Partition: p, Node: p.primary, Local: c.IsPrimary(p)}, nil
 }
 
-// noPrimaryError is ErrNotPrimary for a partition that has no primary at all. Its text has the cause and the cure.
+// noPrimaryError is ErrNotPrimary for a partition without any primary. Its text explains the cause and the remedy.
 type noPrimaryError struct{ text string }
 
 func (e noPrimaryError) Error() string { return e.text }
@@ -77,7 +78,8 @@ func (c *Client) explainNoPrimary(p *Partition) error {
 	case len(complete) > 0:
 		why = fmt.Sprintf("it waits for a server that has all its data. Start one of %v", partition.NodeIDs(complete))
 	case c.Map().Settings.Ephemeral:
-		why = "all servers that had its data have exited. It starts empty as soon as enough servers have joined: see holdfast status"
+		why = "all servers that had its data have exited. It starts empty as soon as enough servers have joined: " +
+			"see holdfast status"
 	default:
 		why = "all servers that had its data have restarted without it, or were removed. " +
 			"Start one with its data, or accept the loss with holdfast recover partition --all --allow-data-loss. " +
@@ -96,6 +98,7 @@ func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Ro
 	if err != nil {
 		return Route{}, fmt.Errorf("accept a forwarded request: %w: the epoch is malformed: %w", ErrMisdirected, err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
 	defer cancel()
 	for {
@@ -106,8 +109,13 @@ func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Ro
 			return Route{Partition: p, Node: p.primary, Local: true}, nil
 		case err == nil && uint64(p.Epoch) >= epoch:
 			return Route{}, fmt.Errorf("accept a forwarded request: %s at epoch %d: %w", p.ID, p.Epoch, ErrNotPrimary)
-		case c.Fenced() != nil || c.maps.WaitFor(ctx, func(*partition.Map) bool { return c.Map().Version > version }) != nil:
-			return Route{}, fmt.Errorf("accept a forwarded request for epoch %d: %w", epoch, errors.Join(ErrNotPrimary, err))
+		}
+
+		// The sender knows a later epoch, in which this process may be the primary.
+		isNewer := func(*partition.Map) bool { return c.Map().Version > version }
+		if c.Fenced() != nil || c.maps.WaitFor(ctx, isNewer) != nil {
+			err = errors.Join(ErrNotPrimary, err)
+			return Route{}, fmt.Errorf("accept a forwarded request for epoch %d: %w", epoch, err)
 		}
 	}
 }
@@ -116,12 +124,12 @@ func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Ro
 // Receiver or of Route.String. The receiver echoes the header in the response.
 const ReceiverHeader = "Holdfast-Receiver"
 
-// ErrMisdirected means that a message is for another process. A process may get the address of one
-// that has exited, even if the new process belongs to another cluster. The message had no effect here.
+// ErrMisdirected means that a message was meant for another process, and had no effect here. This happens when
+// a process, possibly of another cluster, takes over the address of one that has exited.
 var ErrMisdirected = errors.New("the message is for another process")
 
-// Receiver names the process of a node, in characters that an HTTP header may have. A server sends the
-// name along with each message to the node. The process there passes the name to CheckReceiver.
+// Receiver returns a name for a node's process that is safe to use in an HTTP header. A server sends it
+// with every message to that node, and the receiving process passes it to CheckReceiver.
 func Receiver(n *Node) string { return receiver(n.ID, n.Store, n.Incarnation()) }
 
 func receiver(id partition.NodeID, store partition.StoreID, incarnation partition.Incarnation) string {

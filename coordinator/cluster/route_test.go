@@ -23,7 +23,8 @@ func TestRoute(t *testing.T) {
 		}
 		for _, sender := range nodes {
 			route, err := sender.Protocol().Route(t.Context(), "key", "")
-			if err != nil || route.Node.ID != p.Configuration.Primary || route.Local != (sender.NodeID() == route.Node.ID) || route.Partition.Number != p.Number {
+			if err != nil || route.Node.ID != p.Configuration.Primary ||
+				route.Local != (sender.NodeID() == route.Node.ID) || route.Partition.Number != p.Number {
 				t.Fatalf("%s: got %+v, %v, want primary %s", sender.NodeID(), route, err, p.Configuration.Primary)
 			}
 			restarted := *route.Node
@@ -49,7 +50,8 @@ func TestRoute(t *testing.T) {
 		for _, c := range nodes {
 			self, _ := c.Self()
 			own := cluster.Route{Partition: p, Node: self}
-			if _, err := c.Protocol().Route(t.Context(), "key", own.String()); c.IsPrimary(p) != (err == nil) || (err != nil && !errors.Is(err, cluster.ErrNotPrimary)) {
+			if _, err := c.Protocol().Route(t.Context(), "key", own.String()); c.IsPrimary(p) != (err == nil) ||
+				(err != nil && !errors.Is(err, cluster.ErrNotPrimary)) {
 				t.Errorf("%s is the primary: %t; got %v", c.NodeID(), c.IsPrimary(p), err)
 			}
 			for _, malformed := range []string{"/", "x", cluster.Receiver(self), cluster.Receiver(self) + "/", cluster.Receiver(self) + "/-1"} {

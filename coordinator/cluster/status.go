@@ -53,11 +53,13 @@ type Health struct {
 // IsHealthy reports whether there is a leader, no node is suspected, and every partition
 // has a primary and all its replicas.
 func (h Health) IsHealthy() bool {
-	return h.Leader != "" && len(h.Suspected) == 0 && h.Degraded == 0 && h.NoPrimary == 0
+	serversAreUp := h.Leader != "" && len(h.Suspected) == 0
+	return serversAreUp && h.Degraded == 0 && h.NoPrimary == 0
 }
 
 func (h Health) equals(o Health) bool {
-	return h.Leader == o.Leader && h.Degraded == o.Degraded && h.BelowMinInSync == o.BelowMinInSync && h.NoPrimary == o.NoPrimary && slices.Equal(h.Suspected, o.Suspected)
+	sameCounts := h.Degraded == o.Degraded && h.BelowMinInSync == o.BelowMinInSync && h.NoPrimary == o.NoPrimary
+	return sameCounts && h.Leader == o.Leader && slices.Equal(h.Suspected, o.Suspected)
 }
 
 // Health returns the current health of the cluster.
@@ -65,11 +67,12 @@ func (c *Client) Health() Health { return c.healthOf(c.Map()) }
 
 func (c *Client) healthOf(m *partition.Map) Health {
 	h := Health{}
-	if b := c.maps.Keepalive(); b != nil {
-		h.Leader = b.Leader
-		h.Suspected = slices.Clone(b.SuspectedNodes)
+	if keepalive := c.maps.Keepalive(); keepalive != nil {
+		h.Leader = keepalive.Leader
+		h.Suspected = slices.Clone(keepalive.SuspectedNodes)
 		slices.Sort(h.Suspected)
 	}
+
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
 		if len(p.Replicas) < m.Settings.ReplicationFactor {

@@ -21,21 +21,22 @@ const (
 // partition is empty, and so is a new Storage. Only the client may change the data. Calls for one partition never
 // overlap, but calls for different partitions do. Any error fences the server: see Config.OnFenced.
 //
-// A restart must keep either everything that Apply and Drop have done, as a synced file does, or nothing, as memory does.
+// After a restart, a Storage must contain either everything that Apply and Drop did, like a synced file, or nothing
+// at all, like memory.
 type Storage interface {
 	// Get returns the value of a key. The value must stay valid after later calls; the client never modifies it.
 	Get(partition, key string) (value []byte, found bool, err error)
 	// Apply stores up to 1,024 changes of distinct keys, and syncs them before it returns. It may keep the values.
 	// Each change must be atomic; the list need not be.
 	Apply(partition string, changes []Change) error
-	// Scan calls yield for each key from the given one on, in ascending byte order, until yield returns false. The
-	// value must be valid only during that call.
+	// Scan calls yield for each key that is not less than from, in ascending byte order, until yield returns false.
+	// The value only needs to stay valid during that call.
 	Scan(partition, from string, yield func(key string, value []byte) bool) error
 	// Drop deletes all keys of a partition.
 	Drop(partition string) error
 }
 
-// Change sets or deletes a key. A key has at least one byte, and any bytes. A value may be empty.
+// Change sets or deletes a key. A key is any non-empty sequence of bytes. A value may be empty.
 type Change struct {
 	Key     string
 	Value   []byte
@@ -85,7 +86,7 @@ func (s *guardedStorage) apply(partition string, changes ...Change) error {
 	return nil
 }
 
-// scan also checks the order of the keys, because a copy would silently lose keys without it.
+// scan also checks that the keys are in order, because a copy would otherwise silently lose some.
 func (s *guardedStorage) scan(partition, from string, yield func(key string, value []byte) bool) error {
 	var errOrder error
 	wantsMore := true
@@ -97,6 +98,7 @@ func (s *guardedStorage) scan(partition, from string, yield func(key string, val
 		wantsMore = wantsMore && errOrder == nil && yield(key, value)
 		return wantsMore
 	}
+
 	return s.call("Scan", partition, bulkAllowance, func() error {
 		err := s.storage.Scan(partition, from, checked)
 		return errors.Join(err, errOrder)
@@ -107,7 +109,7 @@ func (s *guardedStorage) drop(partition string) error {
 	return s.call("Drop", partition, bulkAllowance, func() error { return s.storage.Drop(partition) })
 }
 
-// call makes one call of the Storage. The time beyond its allowance counts like that of a slow fsync.
+// call makes one call to the Storage. Any time beyond its allowance is reported like a slow fsync.
 func (s *guardedStorage) call(method, partition string, allowance time.Duration, f func() error) error {
 	s.running.Store(partition, time.Now().Add(allowance))
 	defer s.running.Delete(partition)
@@ -115,6 +117,7 @@ func (s *guardedStorage) call(method, partition string, allowance time.Duration,
 	if err == nil {
 		return nil
 	}
+
 	err = fmt.Errorf("call Storage.%s for %s: %w", method, partition, err)
 	if s.fence != nil {
 		s.fence(err)
@@ -124,8 +127,8 @@ func (s *guardedStorage) call(method, partition string, allowance time.Duration,
 
 // oldestCall returns how long the oldest running call has exceeded its allowance.
 func (s *guardedStorage) oldestCall() (age time.Duration) {
-	for _, began := range s.running.Range {
-		age = max(age, time.Since(began.(time.Time)))
+	for _, deadline := range s.running.Range {
+		age = max(age, time.Since(deadline.(time.Time)))
 	}
 	return age
 }

@@ -29,7 +29,8 @@ func TestTakeoverPrecedesFirstWrite(t *testing.T) {
 		t.Error("a learner's request caused a takeover")
 	}
 	err = errors.New("takeover failed")
-	if got := c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return nil }); !errors.Is(got, err) || errors.Is(got, ErrOutcomeUnknown) {
+	got := c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return nil })
+	if !errors.Is(got, err) || errors.Is(got, ErrOutcomeUnknown) {
 		t.Errorf("got %v, want the error of the hook and no unknown outcome", got)
 	}
 	err = nil
@@ -69,8 +70,9 @@ func TestWritesWaitForTakeover(t *testing.T) {
 	<-started
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if err := c.Protocol().Write(ctx, partitionZero(t, c), func(context.Context, *Write) error { return nil }); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) {
-		t.Errorf("got %v, want DeadlineExceeded and no unknown outcome", err)
+	got := c.Protocol().Write(ctx, partitionZero(t, c), func(context.Context, *Write) error { return nil })
+	if !errors.Is(got, context.DeadlineExceeded) || errors.Is(got, ErrOutcomeUnknown) {
+		t.Errorf("got %v, want DeadlineExceeded and no unknown outcome", got)
 	}
 	if len(done) > 0 {
 		t.Error("a write ended before the takeover")

@@ -21,7 +21,7 @@ var (
 	errNotStored = errors.New("its current incarnation did not store the write")
 )
 
-// Write is one write of a partition's primary. A Write is valid until the function that received the Write
+// Write is one write of a partition's primary. It is valid until the function that received it
 // returns, and safe for concurrent use.
 type Write struct {
 	// Partition is the partition in Epoch.
@@ -42,7 +42,7 @@ type Write struct {
 func (w *Write) Targets() []*Node { return w.targets }
 
 // MarkFailed reports that a target did not store the write, because it is unreachable or
-// has an error. If a target rejected the epoch, return that error from the function
+// failed. If a target rejected the epoch, return that error from the function
 // instead.
 //
 // A failed learner starts its copy again. A failed in-sync replica is removed from the
@@ -51,6 +51,7 @@ func (w *Write) MarkFailed(node *Node) {
 	l := w.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	lr := l.mu.learners[node.ID]
 	switch {
 	case l.mu.ended || node.ID == l.c.config.NodeID:
@@ -59,15 +60,18 @@ func (w *Write) MarkFailed(node *Node) {
 		l.mu.failedNodes[node.ID] = true
 		l.notify()
 		l.c.leaderships.wakeUp()
-	case lr != nil && sameIncarnation(lr.node, node) && lr.copySequence != noSequence && w.Sequence >= lr.copySequence:
-		lr.reset(time.Now())
+	case lr != nil && sameIncarnation(lr.node, node):
+		// A write from before the current copy does not matter, because the copy includes it.
+		if lr.copySequence != noSequence && w.Sequence >= lr.copySequence {
+			lr.reset(time.Now())
+		}
 	}
 }
 
 // Write replicates one write of a partition. This node must be the primary. Write calls
 // function, which sends the write to all of w.Targets and then stores the write locally. If Write
-// returns nil, the write can be acknowledged: every in-sync replica has the write, and so will
-// every later primary.
+// returns nil, the write can be acknowledged: every in-sync replica has stored it, and it will
+// be present on every later primary.
 //
 // If Write returns an error, check errors.Is(err, ErrOutcomeUnknown) first. If the result is true,
 // the write may have happened. The error also wraps the cause, for example:
@@ -98,16 +102,19 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 	if p == nil {
 		return fmt.Errorf("write: %w", ErrNotPlaced)
 	}
+
 	l, err := c.leaderships.leadership(p.Number)
 	switch {
 	case err != nil:
 		return fmt.Errorf("write: %w", err)
 	case p.Epoch < l.since:
-		return fmt.Errorf("write %s: looked up at epoch %d, primary since epoch %d: %w", p.ID, p.Epoch, l.since, ErrStaleEpoch)
+		return fmt.Errorf("write %s: looked up at epoch %d, primary since epoch %d: %w",
+			p.ID, p.Epoch, l.since, ErrStaleEpoch)
 	}
 	if !c.lease.isValid() {
 		return fmt.Errorf("write %s: %w: %w", p.ID, ErrNotPrimary, ErrLeaseExpired)
 	}
+
 	c.requests.Add(1)
 	if err := l.ensureTakenOver(ctx); err != nil {
 		return fmt.Errorf("write %s: take over: %w", p.ID, err)
@@ -116,6 +123,7 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 	if err == nil && !c.lease.isValid() { // the partition may have started empty elsewhere
 		err = ErrLeaseExpired
 	}
+
 	switch {
 	case err == nil:
 		return nil
@@ -138,11 +146,14 @@ const (
 // After each change of the partition, the primary and the targets learn the new epoch at slightly
 // different times, and a target may reject the write meanwhile. The write is then retried with a
 // new sequence, unless another node is the primary.
-func (l *leadership) write(ctx context.Context, takeover bool, function func(ctx context.Context, w *Write) error) (called bool, err error) {
+func (l *leadership) write(
+	ctx context.Context, takeover bool, function func(ctx context.Context, w *Write) error,
+) (called bool, err error) {
 	if !l.c.copies.use(l.id) {
 		return false, fmt.Errorf("%w: %w", ErrNotPrimary, errDropping)
 	}
 	defer l.c.releaseCopy(l.id)
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w, err := l.begin(ctx, cancel, takeover, false)
@@ -150,18 +161,23 @@ func (l *leadership) write(ctx context.Context, takeover bool, function func(ctx
 		return false, err
 	}
 	defer func() { l.finish(w) }()
+
 	var giveUp time.Time
 	for {
 		if err = function(ctx, w); err == nil {
 			return true, l.waitReplicated(ctx, w)
 		}
-		if giveUp.IsZero() { // the first attempt may have waited for a failed target, whose removal raised the epoch
+
+		// The period starts only now, because the first attempt may have waited for a failed target whose
+		// removal raised the epoch.
+		if giveUp.IsZero() {
 			giveUp = time.Now().Add(rejectedRetryPeriod)
 		}
 		isRejected := errors.Is(err, ErrStaleEpoch) || errors.Is(err, ErrNotReplica)
 		if !isRejected || time.Now().After(giveUp) || !l.waitAfterRejection(ctx, w.Epoch) {
 			return true, err
 		}
+
 		next, beginErr := l.begin(ctx, cancel, takeover, true)
 		if beginErr != nil {
 			return true, errors.Join(err, beginErr)
@@ -179,6 +195,7 @@ func (l *leadership) waitAfterRejection(ctx context.Context, epoch partition.Epo
 	known := l.mu.p.Epoch > epoch
 	ended := l.mu.ended
 	l.mu.Unlock()
+
 	if !known && !ended {
 		select {
 		case <-changed:
@@ -198,6 +215,7 @@ func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeo
 		if w != nil || err != nil {
 			return w, err
 		}
+
 		var pauseEnded <-chan time.Time
 		if pause > 0 {
 			pauseEnded = time.After(pause)
@@ -214,9 +232,12 @@ func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeo
 
 // tryBegin opens a write if that is possible now. If tryBegin returns neither a write nor an
 // error, the caller retries when changed is closed or the pause is over.
-func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, takeover, isRetry bool) (w *Write, changed <-chan struct{}, pause time.Duration, err error) {
+func (l *leadership) tryBegin(
+	ctx context.Context, cancel context.CancelFunc, takeover, isRetry bool,
+) (w *Write, changed <-chan struct{}, pause time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	p := l.mu.p
 	if !isRetry {
 		pause = l.pauseRemaining(time.Now())
@@ -233,11 +254,13 @@ func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, ta
 	case len(p.Configuration.Replicas) < p.Configuration.MinInSync:
 		return nil, nil, 0, l.tooFewInSync()
 	}
+
 	sequence := l.nextSequence()
 	if sequence == noSequence {
 		l.c.leaderships.wakeUp() // the loop proposes the next epoch
 		return nil, l.mu.changed, 0, nil
 	}
+
 	w = &Write{Partition: p, Epoch: p.Epoch, Sequence: sequence, l: l, targets: p.replicas}
 	if !takeover {
 		w.targets = l.targets(p)
@@ -248,7 +271,8 @@ func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, ta
 
 // tooFewInSync returns ErrTooFewInSync with the numbers. The caller holds mu.
 func (l *leadership) tooFewInSync() error {
-	return fmt.Errorf("%w: %d, want at least %d", ErrTooFewInSync, len(l.mu.p.Configuration.Replicas), l.mu.p.Configuration.MinInSync)
+	return fmt.Errorf("%w: %d, want at least %d", ErrTooFewInSync, len(l.mu.p.Configuration.Replicas),
+		l.mu.p.Configuration.MinInSync)
 }
 
 // targets returns the nodes that must store a write. The caller holds mu.
@@ -262,8 +286,8 @@ func (l *leadership) targets(p *Partition) []*Node {
 	return targets
 }
 
-// waitReplicated waits until every in-sync replica has a write whose function has returned
-// nil.
+// waitReplicated is called after a write's function has returned nil. It waits until the map names no
+// in-sync replica that lacks the write.
 func (l *leadership) waitReplicated(ctx context.Context, w *Write) error {
 	for {
 		l.mu.Lock()
@@ -274,6 +298,7 @@ func (l *leadership) waitReplicated(ctx context.Context, w *Write) error {
 		if !waits {
 			return err
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -293,12 +318,14 @@ func (l *leadership) failure(w *Write) error {
 	if len(l.mu.failedNodes) > 0 {
 		return nil // the next epoch decides
 	}
+
 	if len(p.Configuration.Replicas) < p.Configuration.MinInSync {
 		return l.tooFewInSync()
 	}
 	if len(p.replicas)+1 != len(p.Configuration.Replicas) {
 		return fmt.Errorf("the map lacks a node of the replicas %v", p.Configuration.Replicas)
 	}
+
 	for _, n := range p.replicas {
 		if !slices.ContainsFunc(w.targets, func(t *Node) bool { return sameIncarnation(t, n) }) {
 			return fmt.Errorf("%s is in sync in epoch %d, but %w", n.ID, p.Epoch, errNotStored)
@@ -316,6 +343,7 @@ func (l *leadership) finish(w *Write) {
 	}
 	opened := l.openCopies()
 	l.mu.Unlock()
+
 	for to, list := range opened {
 		l.c.sendHints(l.c.maps.BestCoordinator(), to, list)
 	}

@@ -95,7 +95,8 @@ func (w *world) checkReplicas(when string) {
 				continue // the disk is lost, and the coordinators do not know it yet
 			}
 			if lacks := d.missing(id, acked); lacks != "" && w.c.currentMap() == m {
-				w.report("%s: %s is in sync or eligible for %v in epoch %d (%v), but lacks %s", when, r.Node, id, conf.Epoch, partition.NodeIDs(conf.Replicas), lacks)
+				w.report("%s: %s is in sync or eligible for %v in epoch %d (%v), but lacks %s",
+					when, r.Node, id, conf.Epoch, partition.NodeIDs(conf.Replicas), lacks)
 			}
 		}
 	}

@@ -69,7 +69,8 @@ func (c *coordinators) applyLocked(command state.Command) state.Result {
 	c.trace.add("command %d is %T; rejected: %t", c.index, command, r.Err != nil)
 	for i, conf := range after.Partitions {
 		if i >= len(before.Partitions) || conf.Epoch != before.Partitions[i].Epoch {
-			c.trace.add("%v: epoch %d, primary %s, in sync %v, learners %v", conf.ID, conf.Epoch, conf.Primary, partition.NodeIDs(conf.Replicas), partition.NodeIDs(conf.Learners))
+			c.trace.add("%v: epoch %d, primary %s, in sync %v, learners %v",
+				conf.ID, conf.Epoch, conf.Primary, partition.NodeIDs(conf.Replicas), partition.NodeIDs(conf.Learners))
 		}
 	}
 	c.w.checkCommit(before, after)

@@ -234,7 +234,9 @@ func (w *world) operate(rng randSource) {
 func (w *world) givePrimary(rng randSource, conf *partition.Configuration, live []partition.NodeID) {
 	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
 	if i := slices.IndexFunc(conf.Replicas, isLive); conf.Primary == "" && i >= 0 {
-		w.c.apply(state.ChangePartitions{Changes: []partition.Change{{Partition: conf.ID, Epoch: conf.Epoch, Primary: conf.Replicas[i].Node, Replicas: conf.Replicas}}})
+		w.c.apply(state.ChangePartitions{Changes: []partition.Change{
+			{Partition: conf.ID, Epoch: conf.Epoch, Primary: conf.Replicas[i].Node, Replicas: conf.Replicas},
+		}})
 	}
 	if len(conf.Replicas) > 0 {
 		return

@@ -38,7 +38,11 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 	client, err := protocol.DecodeHandshake(o.Handshake())
 	if err == nil {
 		l.client = client.NodeIncarnation()
-		l.identity, err = o.Verify(protocol.Handshake{Role: protocol.RoleCoordinator, Name: to.name, ClusterVersions: partition.OwnClusterVersions(partition.FirstClusterVersion)}.Encode(), nil)
+		l.identity, err = o.Verify(protocol.Handshake{
+			Role:            protocol.RoleCoordinator,
+			Name:            to.name,
+			ClusterVersions: partition.OwnClusterVersions(partition.FirstClusterVersion),
+		}.Encode(), nil)
 	}
 	if err != nil {
 		panic(err)

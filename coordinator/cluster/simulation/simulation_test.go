@@ -140,9 +140,15 @@ func (w *world) run() {
 		w.every("load", 8*time.Millisecond, w.load)
 	}
 	w.every("backups", 15*time.Second, func(randSource) { w.c.backUp() })
-	faults := []func(randSource){w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect, w.delayMaps, w.delayMaps, w.restart, w.replace, w.changeLeader}
+	faults := []func(randSource){
+		w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect,
+		w.delayMaps, w.delayMaps, w.restart, w.replace, w.changeLeader,
+	}
 	if w.kind.expiresLeases {
-		faults = []func(randSource){w.move, w.suspect, w.delayMaps, w.restart, w.replace, w.changeLeader, w.isolate, w.isolate, w.isolate, w.cutLinks, w.delayReplies, w.disturbCoordinators}
+		faults = []func(randSource){
+			w.move, w.suspect, w.delayMaps, w.restart, w.replace, w.changeLeader,
+			w.isolate, w.isolate, w.isolate, w.cutLinks, w.delayReplies, w.disturbCoordinators,
+		}
 	}
 	if w.seed.newRand("changing settings").oneIn(2) {
 		faults = append(faults, w.changeSettings)

@@ -128,7 +128,8 @@ func (w *world) start(id partition.NodeID) {
 	p := &process{w: w, id: id, name: fmt.Sprintf("%s#%d", id, start), disk: d}
 	rng := w.seed.newRand("start", p.name)
 	config := cluster.Config{
-		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation", PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(rng),
+		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation",
+		PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(rng),
 		OnMap: p.handleMap, Protocol: &cluster.ProtocolConfig{}, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
 	if w.kind.hasStores {

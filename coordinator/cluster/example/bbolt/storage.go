@@ -20,6 +20,7 @@ func openStorage(dir string) (storage, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return storage{}, err
 	}
+
 	db, err := bbolt.Open(filepath.Join(dir, "store.db"), 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {
 		return storage{}, fmt.Errorf("open %s, which no other process may use: %w", dir, err)
@@ -27,7 +28,7 @@ func openStorage(dir string) (storage, error) {
 	return storage{db}, errors.Join(syncDir(dir), syncDir(filepath.Join(dir, "..")))
 }
 
-// syncDir makes new names durable, which bbolt does not do.
+// syncDir makes new directory entries durable, which bbolt does not do.
 func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -53,6 +54,7 @@ func (s storage) Apply(partition string, changes []cluster.Change) error {
 		if err != nil {
 			return err
 		}
+
 		for _, c := range changes {
 			if c.Deleted {
 				err = b.Delete([]byte(c.Key))
@@ -73,6 +75,7 @@ func (s storage) Scan(partition, from string, yield func(string, []byte) bool) e
 		if b == nil {
 			return nil
 		}
+
 		c := b.Cursor()
 		key, value := c.Seek([]byte(from))
 		for key != nil && yield(string(key), value) {

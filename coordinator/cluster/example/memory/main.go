@@ -24,6 +24,7 @@ func main() {
 	peerAddr := flag.String("peer-addr", "127.0.0.1:9101", "address for the other servers")
 	coordinators := flag.String("coordinators", "127.0.0.1:7081", "their addresses, with commas")
 	flag.Parse()
+
 	client, err := cluster.Join(context.Background(), cluster.Config{
 		Application:  "shop",
 		NodeID:       cluster.NodeID(*id),
@@ -36,9 +37,11 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	client.OnPartitionChange(func(partition string, copyFrom, copyTo *cluster.Node) {
 		log.Printf("%s is on %s; copied: %t", partition, copyTo.ID, copyFrom != nil)
 	})
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("PUT /kv/{key}", func(w http.ResponseWriter, r *http.Request) {
 		value, err := io.ReadAll(io.LimitReader(r.Body, cluster.MaxValueBytes+1))
@@ -55,6 +58,7 @@ func main() {
 		}
 		respond(w, status, value, err)
 	})
+
 	server := http.Server{Addr: *addr, Handler: mux, ReadHeaderTimeout: 5 * time.Second}
 	log.Fatal(server.ListenAndServe())
 }

@@ -25,6 +25,7 @@ func (c *receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, tokenHeader+": "+err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if token < c.highest[r.URL.Path] {
@@ -32,6 +33,7 @@ func (c *receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "another server owns this job now", http.StatusConflict)
 		return
 	}
+
 	if c.highest == nil {
 		c.highest = map[string]uint64{}
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// tokenHeader has the token of the server that sends a job's request.
+	// tokenHeader carries the fencing token of the server that sends a job's request.
 	tokenHeader = "Scheduler-Token"
 	// jobTimeout limits a request. The partition's other jobs wait meanwhile.
 	jobTimeout = time.Minute
@@ -43,31 +43,35 @@ func readJobs(path string) ([]*job, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var jobs []*job
 	for i, line := range strings.Split(string(text), "\n") {
 		fields := strings.Fields(line)
 		if len(fields) == 0 {
 			continue
 		}
+
 		var every time.Duration
 		if len(fields) == 3 {
 			every, _ = time.ParseDuration(fields[1])
 		}
 		if every <= 0 {
-			return nil, fmt.Errorf("%s, line %d: got %q, want a name, an interval such as 10s, and a URL", path, i+1, line)
+			return nil, fmt.Errorf("%s, line %d: got %q, want a name, an interval such as 10s, and a URL",
+				path, i+1, line)
 		}
 		jobs = append(jobs, &job{name: fields[0], every: every, url: fields[2]})
 	}
 	return jobs, nil
 }
 
-// run runs this server's share of the jobs until ctx is done, or until the coordinators have removed this
-// server because the server was cut off. Then run returns an error, and the server must be started again.
+// run runs this server's share of the jobs until ctx is done. If the server is cut off and the coordinators
+// remove it, run returns an error and the server must be restarted.
 func run(ctx context.Context, config cluster.Config, path string, transport http.RoundTripper) error {
 	jobs, err := readJobs(path)
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	config.Application = "scheduler"
@@ -77,9 +81,10 @@ func run(ctx context.Context, config cluster.Config, path string, transport http
 	if err != nil {
 		return err
 	}
-	if err := client.WaitReady(ctx); err != nil { // the partitions are placed now
+	if err := client.WaitReady(ctx); err != nil { // after this, the partitions are placed
 		return errors.Join(err, client.Close(context.WithoutCancel(ctx)))
 	}
+
 	byPartition := map[string][]*job{}
 	for _, j := range jobs {
 		j.transport = transport
@@ -88,12 +93,14 @@ func run(ctx context.Context, config cluster.Config, path string, transport http
 		}
 		byPartition[j.partition.ID] = append(byPartition[j.partition.ID], j)
 	}
+
 	var working sync.WaitGroup
 	for _, jobs := range byPartition {
 		working.Go(func() { runPartition(ctx, client, jobs, config.Logger) })
 	}
 	<-ctx.Done()
 	working.Wait()
+
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	return errors.Join(client.Fenced(), client.Close(stopping))
@@ -119,6 +126,7 @@ func runJobs(owned *cluster.Ownership, jobs []*job, log *slog.Logger) {
 	for _, j := range jobs {
 		j.schedule()
 	}
+
 	for {
 		j := slices.MinFunc(jobs, func(a, b *job) int { return a.next.Compare(b.next) })
 		select {
@@ -129,6 +137,7 @@ func runJobs(owned *cluster.Ownership, jobs []*job, log *slog.Logger) {
 		if ctx.Err() != nil { // Done may be late if the process was suspended, but Err reads the clock
 			return
 		}
+
 		if err := j.run(ctx, owned.Token()); err != nil {
 			log.Warn("job failed", "job", j.name, "err", err)
 		}
@@ -136,16 +145,18 @@ func runJobs(owned *cluster.Ownership, jobs []*job, log *slog.Logger) {
 	}
 }
 
-// run sends the job's request. The request ends with ctx, but may already be on its way. So the request
-// has the token, and the receiver rejects the request if a later owner has sent a higher token.
+// run sends the job's request. Cancelling ctx cannot recall a request that is already on its way, so the
+// request carries the token. The receiver rejects it if a later owner has sent a higher one.
 func (j *job) run(ctx context.Context, token uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout)
 	defer cancel()
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, j.url, http.NoBody)
 	if err != nil {
 		return err
 	}
 	r.Header.Set(tokenHeader, strconv.FormatUint(token, 10))
+
 	response, err := j.transport.RoundTrip(r)
 	if err != nil {
 		return err
