@@ -1,7 +1,7 @@
 // Requests to the page's own server: the token, errors, and polling.
 import { useEffect, useRef, useState } from './vendor/preact-htm.js';
 
-// POLL_TIMEOUT frees the connection of a server that hangs. A browser has six for each host, for all tabs together.
+// POLL_TIMEOUT frees the connection to a server that hangs. A browser allows only six per host, across all tabs.
 const POLL_TIMEOUT = 5;
 
 // Problem is the server's error response. The status is 0 if no response arrived; a write may have been applied then.
@@ -24,7 +24,8 @@ async function problemOf(response) {
 // The token lives in this variable alone, so it ends with the tab.
 let token = '';
 
-// question is set while the page asks for a token: { problem, rejected, answered, answer }. rejected means that it had one.
+// question is set while the page asks for a token: { problem, rejected, answered, answer }.
+// rejected means that the server has rejected an earlier token.
 let question = null;
 const session = new EventTarget();
 const announce = () => session.dispatchEvent(new Event('change'));
@@ -87,7 +88,7 @@ export const getJSON = async (path, options) => (await request('GET', path, opti
 // randomID names a request that may be retried. crypto.randomUUID is missing on pages without TLS.
 export const randomID = () => crypto.getRandomValues(new BigUint64Array(2)).reduce((id, n) => id + n.toString(36), '');
 
-// responses has the last response for each polled path, so a view that opens again has content at once.
+// responses caches the last response for each polled path, so that a reopened view can show content at once.
 const responses = new Map();
 
 async function loadIfChanged(path, last, options) {
@@ -122,7 +123,7 @@ export function usePollLoop(step, dependencies, delay = 0) {
   return problem;
 }
 
-// usePoll asks for a path every so many seconds, or with a version only after the version has changed. It returns
+// usePoll requests a path periodically or, if it is given a version, whenever that version changes. It returns
 // { data, received, problem }. After a failure, the old data stays, and the page retries in a second.
 export function usePoll(path, { every = 1, version, load = loadIfChanged } = {}) {
   const [, redraw] = useState();

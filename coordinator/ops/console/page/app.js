@@ -18,7 +18,7 @@ const VIEWS = [
   { id: 'hot', title: 'Hot keys', View: HotKeys, keys: true },
 ];
 
-// OLD is the age in milliseconds from which the page says how old the map is.
+// OLD is the age in milliseconds at which the page starts to show how old the map is.
 const OLD = 3000;
 
 function App() {
@@ -33,7 +33,7 @@ function App() {
   const offered = VIEWS.filter((v) => (sees ? !(library && v.keys) : caller && v.id === 'data'));
   const view = offered.find((v) => v.id === name) ?? offered[0];
   const severity = SEVERITIES[status?.findings[0]?.severity] ?? '';
-  // Only certificates give a cluster a name. Without one, the beginning of its ID tells it from others.
+  // Only certificates give a cluster a name. Without one, the beginning of its ID identifies it.
   const clusterName = status?.name ?? (library ? status.cluster.application : status?.cluster.id.slice(0, 8));
   useEffect(() => { document.title = [view?.title, clusterName, 'Holdfast'].filter(Boolean).join(' – '); }, [view, clusterName]);
 
@@ -98,7 +98,7 @@ function Caller({ caller }) {
     <button class="plain" onClick=${() => (hasToken ? location.reload() : askForToken())}>${hasToken ? 'Sign out' : 'Use a token'}</button>`;
 }
 
-// Lost says that the page's own server fails, how old the stats are, and where the console is served too.
+// Lost reports that the page's own server is failing, how old the stats are, and where else the console is served.
 function Lost({ connection: { problem, received }, status }) {
   const others = (status?.nodes ?? []).filter((n) => isLive(n) && n.http_addr && n.id !== status.via).slice(0, 3);
   const address = (n) => `${location.protocol}//${n.http_addr}/${location.hash}`;

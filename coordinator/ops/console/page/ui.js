@@ -4,7 +4,7 @@ import { html, useLayoutEffect, useRef, useState } from './vendor/preact-htm.js'
 
 export * from './vendor/preact-htm.js';
 
-// SEVERITIES has the class for each severity of findings and events that has a colour.
+// SEVERITIES maps the coloured severities of findings and events to their CSS classes.
 export const SEVERITIES = { critical: 'bad', warning: 'warn' };
 
 const CAPABILITIES = ['none', 'view', 'operate', 'admin'];
@@ -37,7 +37,7 @@ export const sentence = (text) => (/[.?!]$/.test(text) ? text : `${text}.`).repl
 // known formats a number, or returns a dash if no server has reported it.
 export const known = (n, format) => (n == null ? '–' : format(n));
 
-// when returns the time of an event as the logs have it.
+// when formats the time of an event as it appears in the logs.
 export function when(ms, now = Date.now()) {
   const day = new Date(ms).toLocaleDateString('en-GB', { day: 'numeric', month: 'short' });
   return new Date(ms).toDateString() === new Date(now).toDateString() ? clock(ms) : `${day} ${clock(ms).slice(0, 5)}`;
@@ -80,7 +80,7 @@ export const partitionLink = (id) => html`<a href=${link('partitions', { id })}>
 // Prose shows a text of the servers, in which commands are in backticks.
 export const Prose = ({ text }) => text.split('`').map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
 
-// Failure says why a polled path has no data.
+// Failure explains why a polled path returned no data.
 export const Failure = ({ of }) => (of.problem && !of.data ? html`<p class="state warn">${sentence(of.problem.detail)}</p>` : null);
 
 // Bar repeats a number that is shown beside it, so screen readers skip it.
@@ -100,7 +100,7 @@ export const AS_TYPED = { spellcheck: false, autocomplete: 'off', autocapitalize
 export const Find = ({ label, unit, onText, ...input }) => html`
   <label class="find">${label} <input ...${AS_TYPED} ...${input} onInput=${(e) => onText(e.target.value)} /> ${unit}</label>`;
 
-// Action is a button for something that the caller's role may not allow. needs names the permission that is missing then.
+// Action is a button for something that the caller's role may not allow. needs names the missing permission.
 export function Action({ needs, kind = '', pressed, onClick, children }) {
   return html`<button type="button" class="button ${kind}" aria-disabled=${Boolean(needs)} aria-pressed=${pressed}
     onClick=${() => needs || onClick()}>${children}${needs && html` <small>needs ${needs}</small>`}</button>`;
@@ -133,7 +133,7 @@ export function Dialog({ onClose, title = 'dialog-title', children }) {
   return html`<dialog ref=${dialog} onclose=${closed} aria-labelledby=${title}>${children}</dialog>`;
 }
 
-// Confirm says what a command will do, before it does it. If the command needs a value, the question has a field, and
+// Confirm describes what a command will do before running it. If the command needs a value, the question has a field, and
 // effects, command and action may be functions of its value.
 //
 // onDone(value, id) sends the command. The dialog closes when it returns, and shows what it throws. id stays the same

@@ -19,7 +19,7 @@ export function useCommands(caller) {
   return [button, html`${dialog}<p class="done" role="status">${done}</p>`];
 }
 
-// effort says what it takes to move a node's replicas. Their primaries send them, each within the throttle.
+// effort describes what it takes to move a node's replicas. Their primaries send them, each within the throttle.
 function effort(status, n, load) {
   const { paused, throttle, max_concurrent_moves_per_node: perNode } = status.rebalance;
   if (paused) return 'Moves are paused: nothing moves until you resume them.';

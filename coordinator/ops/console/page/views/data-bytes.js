@@ -67,7 +67,7 @@ export function shellWord(binary) {
 // MAX_EDITED is the size of the largest text in the editor, in bytes. Browsers become slow with more.
 const MAX_EDITED = 1 << 20;
 
-// whyNotEditable says why a value would not survive the editor byte for byte, or returns ''.
+// whyNotEditable explains why a value would not survive the editor byte for byte, or returns ''.
 export function whyNotEditable({ data, text, encoding }) {
   if (encoding) return `it has the encoding ${encoding}`;
   if (text === null) return 'it is not UTF-8';

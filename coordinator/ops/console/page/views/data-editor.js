@@ -6,7 +6,7 @@ import { TO_CHANGE, goTo, linkTo, missing, put, write } from './data-model.js';
 
 const isCtrlEnter = (e) => e.key === 'Enter' && (e.ctrlKey || e.metaKey);
 
-// drafts has the open editors by key. A draft stays while the user looks at other keys or views.
+// drafts holds the open editors by key. A draft is kept while the user looks at other keys or views.
 const drafts = new Map();
 const NEW_KEY = ''; // names the draft of Create, because no key is empty
 
@@ -121,7 +121,7 @@ export function commandLine(name, flags, key, ...rest) {
 }
 
 // writeFile writes a file's bytes. A transaction has no room for the largest values, because its limit includes the
-// key and the condition. The problem then has the command that does the same.
+// key and the condition. In that case the problem suggests an equivalent command.
 export async function writeFile(key, seen, file, { type, encoding, ttl }, id) {
   if (file.data === undefined) throw new Problem(413, 'value-too-large', `The file has ${bytes(file.size)}. A value may have 8 MiB.`);
   await write(key, seen, put(file.data, { type, encoding, ttl }), id).catch((problem) => {

@@ -8,7 +8,7 @@ import { RESERVED, TO_CHANGE, databaseOf, folderOf, goTo, grantsOf, linkTo, list
 // TYPING is how long the list waits for the next typed character, in seconds. A list asks every node.
 const TYPING = 0.2;
 
-// noteOf says what a folder is to Redis clients, or returns ''.
+// noteOf describes what a folder means to Redis clients, or returns ''.
 function noteOf(folder) {
   const database = databaseOf(folder);
   if (database) return database.prefix === folder ? `Redis database ${database.number}` : '';

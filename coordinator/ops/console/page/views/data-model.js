@@ -7,7 +7,7 @@ import { asMember, fromText, member, orNull, toText } from './data-bytes.js';
 // TIMEOUT is in seconds. It leaves a slow link time for a value of 8 MiB.
 const TIMEOUT = 60;
 
-// RESERVED begins the keys of Redis's databases 1 to 15.
+// RESERVED is the prefix of the keys in Redis's databases 1 to 15.
 export const RESERVED = '.holdfast/db/';
 
 // databaseOf returns the database that a key or a prefix names, as { prefix, number }, or null.
@@ -23,7 +23,8 @@ export const grantsOf = (caller) => (caller.grants ?? []).map((g) => {
   return { prefix: isForZero ? prefix.slice(RESERVED.length + 2) : prefix, verbs: g.verbs, isForAll: !prefix, database: databaseOf(prefix)?.number };
 });
 
-// missing names the verbs that the caller lacks for a key or prefix, or returns ''. Only the empty prefix grants several databases.
+// missing names the verbs that the caller lacks for a key or prefix, or returns ''.
+// Only the empty prefix grants several databases.
 export function missing(caller, verbs, key) {
   const database = databaseOf(key)?.number;
   const isInOne = database || !(key.startsWith(RESERVED) || RESERVED.startsWith(key));
@@ -32,7 +33,7 @@ export function missing(caller, verbs, key) {
   return verbs.filter((verb) => !granted.includes(verb)).join(' and ');
 }
 
-// TO_CHANGE has the verbs for any write of this view, because a condition reads the key.
+// TO_CHANGE lists the verbs that any write in this view requires, because a condition reads the key.
 export const TO_CHANGE = ['read', 'write'];
 
 // A folder ends with / or, as is usual with Redis, with a colon.
@@ -100,11 +101,11 @@ export const put = (data, { type, encoding, ttl }) => ({
 
 const ATTEMPTS = 3;
 
-// inDoubt has the IDs of writes that may have been applied. The rejection of a later attempt does not change that.
+// inDoubt holds the IDs of writes that may have been applied. The rejection of a later attempt does not change that.
 const inDoubt = new Set();
 
 // write applies an operation if the key still has the value seen, and otherwise throws a Problem with status 412.
-// All attempts have id as their Idempotency-Key. If the outcome stays unknown, the caller may use the id again.
+// All attempts use id as their Idempotency-Key. If the outcome stays unknown, the caller may use the id again.
 export async function write(key, seen, operation, id) {
   const members = { then: [{ ...operation, key_base64: btoa(key) }] };
   for (let attempt = 1; ; attempt++) {
@@ -129,8 +130,8 @@ const MAX_LISTS = 8;
 
 // listPage returns the folders and keys directly below a prefix. next is undefined on the last page.
 //
-// The server groups by one delimiter, and this function by the other. If a response ends inside a folder, the next request
-// has that folder's delimiter, so the server skips the folder's other keys.
+// The server groups by one delimiter, and this function by the other. If a response ends inside a folder, the next
+// request uses that folder's delimiter, so the server skips the folder's other keys.
 export async function listPage(prefix, after, signal) {
   const folderBelow = (key) => {
     const at = key.slice(prefix.length).search(/[/:]/);
@@ -157,7 +158,7 @@ export async function listPage(prefix, after, signal) {
   return { folders: [...folders].sort(), keys, next };
 }
 
-// MAX_SILENCE is in seconds. A healthy stream has a bookmark every 10 s.
+// MAX_SILENCE is in seconds. A healthy stream delivers a bookmark every 10 s.
 const MAX_SILENCE = 25;
 
 // watch calls onEvents with the events of a prefix as they arrive, until the stream ends. It uses fetch, because

@@ -107,7 +107,7 @@ function Details({ status, n, button }) {
     <${EventList} status=${status} of=${events} shown=${own.slice(0, 4)} kind="narrow" />`;
 }
 
-// routeOf says in few words what moves where.
+// routeOf summarizes what moves where.
 export function routeOf(m) {
   if (m.primary) return `primary → ${m.primary}`;
   return m.to ? `${m.from ?? 'new'} → ${m.to}` : `off ${m.from}`;
@@ -134,7 +134,7 @@ export function MovesHeading({ status: { moves, planned_moves: planned, rebalanc
     ${rebalance.paused && html`, <span class="old">paused</span>`}</span>`;
 }
 
-// MoveTable shows moves. With button, it also has their reasons, rates and commands.
+// MoveTable shows moves. With button, it also shows their reasons, rates and commands.
 export function MoveTable({ moves, button }) {
   if (!moves.length) return html`<p class="empty">Replicas move when a node joins, is drained or stays down.</p>`;
   const reason = (m) => html`${m.reason}${(m.stuck_reason || m.progress.wait_reason)
@@ -150,7 +150,7 @@ export function MoveTable({ moves, button }) {
   ].filter(Boolean)} />`;
 }
 
-// Moves has its limits above the table, so that their buttons stay in place while moves come and go.
+// Moves shows the limits above the table, so that their buttons stay in place while moves come and go.
 function Moves({ status, button }) {
   const r = status.rebalance;
   return html`<h2>Moves <${MovesHeading} status=${status} /></h2>

@@ -29,7 +29,7 @@ const RUNBOOKS = 'https://github.com/holdfast-io/holdfast/blob/main/docs/operate
 const runbookLink = (title) => html`<a class="runbook" target="_blank" rel="noreferrer"
   href="${RUNBOOKS}#${title.toLowerCase().replace(/[^\w -]/g, '').replaceAll(' ', '-')}">${title}</a>`;
 
-// Advice has the labelled lines of a finding. The details come last: their length changes, and must not move the rest.
+// Advice shows the labelled lines of a finding. The details come last, so that their changing length moves nothing.
 function Advice({ status, finding: { todo, wait, risk, detail, runbook, since: began } }) {
   const prose = (text) => html`<${Prose} text=${text ?? ''} />`;
   const [, first, rest] = /^((?:[^`]|`[^`]*`)*?\.(?= |$))?(.*)$/s.exec(todo);

@@ -17,7 +17,7 @@ function layoutOf(cells, width) {
   return { columns, rows: cells / columns, step, size: step - gap, corner };
 }
 
-// pathsOf returns the outlines of the cells, by class. So 16,384 cells cost the browser a handful of elements.
+// pathsOf returns the outlines of the cells, by class, so that 16,384 cells need only a handful of elements.
 function pathsOf(kinds, { size, corner }) {
   const paths = { sync: '' };
   const add = (kind, d) => { paths[kind] = (paths[kind] ?? '') + d; };
