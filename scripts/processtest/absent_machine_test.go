@@ -1,6 +1,7 @@
 package processtest
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -114,13 +115,34 @@ func TestDamagedWALKeepsWaiting(t *testing.T) {
 	o := newOutage(t, "--replace-after", "1s")
 	o.stopInTurn((*cluster.Member).Kill)
 	n3 := o.Nodes[2]
-	zeroWALFrom(t, n3, "the last value")
+	editWALFrom(t, n3, "the last value", func(rest []byte) {
+		for i := range bytes.TrimRight(rest, "\x00") {
+			rest[i] = 0xff
+		}
+	})
 	must(t, o.Nodes[0].Start(), n3.Start())
 	waitForExitCode(t, o.Coordinators, 6, []string{"The WAL of n3 may be damaged"}, "status")
 	must(t, n3.Kill(), n3.Start())
 	waitForExitCode(t, o.Coordinators, 3, []string{"cannot show that its WAL"}, "recover", "partition", "--all")
 	must(t, o.Nodes[1].Start())
 	o.want("the last value")
+}
+
+func TestTornWriteNeedsNoOperator(t *testing.T) {
+	t.Parallel()
+	o := newOutage(t, "--replace-after", "1s")
+	o.stopInTurn((*cluster.Member).Kill)
+
+	n3 := o.Nodes[2]
+	editWALFrom(t, n3, "the last value", func(rest []byte) {
+		const lostBytes = 1024
+		end := len(bytes.TrimRight(rest, "\x00"))
+		copy(rest[end+lostBytes:], "the only sector of another batch that has reached the disk")
+	})
+
+	must(t, o.Nodes[0].Start(), n3.Start())
+	o.want("the last value")
+	o.put("a new value")
 }
 
 // This is the double fault of rule T5: n3 silently loses a write, and n2, which has the only other copy, stays away.

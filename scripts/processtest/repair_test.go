@@ -70,16 +70,23 @@ func TestDamagedWALTailLosesNoWrite(t *testing.T) {
 // zeroWALFrom overwrites a node's WAL with zeros, from a value to its end.
 func zeroWALFrom(t *testing.T, n *cluster.Member, value string) {
 	t.Helper()
+	editWALFrom(t, n, value, func(rest []byte) { clear(rest) })
+}
+
+// editWALFrom changes the last segment of a node's WAL, from a value to its end.
+func editWALFrom(t *testing.T, n *cluster.Member, value string, edit func(rest []byte)) {
+	t.Helper()
 	files, err := filepath.Glob(filepath.Join(n.Data, "wal", "*.wal"))
 	must(t, err)
 	path := slices.Max(files)
 	content, err := os.ReadFile(path)
 	must(t, err)
+
 	at := bytes.Index(content, []byte(value))
 	if at < 0 {
 		t.Fatalf("%s lacks %q", path, value)
 	}
-	clear(content[at:])
+	edit(content[at:])
 	must(t, os.WriteFile(path, content, 0o600))
 }
 

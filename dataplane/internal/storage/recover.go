@@ -37,7 +37,7 @@ func (e *Engine) recoverReplicas() (err error) {
 	}
 	walEnd := max(e.identity.get().WALEnd, files.walEnd(e.identity.get().StoreID))
 	options := e.options.walOptions(e.identity.get().WALSalt)
-	options.OnInvalidEnd = e.distrustWAL
+	options.OnDamagedEnd = e.distrustWAL
 	e.wal, err = wal.Open(options, walEnd, r.batch)
 	if disk.IsCorrupt(err) {
 		return fmt.Errorf("open WAL: %w; %s", err, corruptWALHelp)

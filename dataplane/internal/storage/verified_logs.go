@@ -30,7 +30,7 @@ func (e *Engine) TrustWAL() error {
 	return err
 }
 
-// distrustWAL durably records that the WAL's end was invalid, because recovery is about to overwrite that end and a
+// distrustWAL durably records that the WAL's end was damaged, because recovery is about to overwrite that end and a
 // second start would find no trace of it.
 func (e *Engine) distrustWAL() error {
 	return e.identity.update(func(s *storeState) error {

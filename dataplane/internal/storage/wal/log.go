@@ -23,8 +23,9 @@ type Options struct {
 	SegmentSize int64  // bytes that a new segment reserves; IsSegmentFull compares with this size
 	FS          FileSystem
 	Logger      *slog.Logger
-	// OnInvalidEnd is called before Open removes an unfinished or damaged write. Its error fails Open. It may be nil.
-	OnInvalidEnd func() error
+	// OnDamagedEnd is called before Open removes an invalid last batch that does not look like a torn write. Its error
+	// fails Open. It may be nil.
+	OnDamagedEnd func() error
 }
 
 // Log is an open WAL. One goroutine calls Append, BeginSegment, IsSegmentFull and Close. All other methods

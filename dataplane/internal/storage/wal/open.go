@@ -276,11 +276,8 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 		return err
 	}
 	unfinished := trimZeros(rest)
-	hasInvalidEnd := len(unfinished) > 0 || r.unfinished != ""
-	if hasInvalidEnd && r.options.OnInvalidEnd != nil {
-		if err := r.options.OnInvalidEnd(); err != nil {
-			return err
-		}
+	if err := r.reportDamagedEnd(rest); err != nil {
+		return err
 	}
 
 	if len(unfinished) > 0 {
@@ -290,6 +287,30 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 		clear(unfinished)
 	}
 	return writeSynced(file, append(content, unfinished...), from)
+}
+
+// reportDamagedEnd calls OnDamagedEnd unless the WAL ends cleanly or with a torn write. rest is what follows the last
+// valid batch in its segment.
+func (r *recovery) reportDamagedEnd(rest []byte) error {
+	tail := &r.files[len(r.files)-1]
+	isClean := len(trimZeros(rest)) == 0
+
+	var isDamaged bool
+	if r.unfinished == "" {
+		isDamaged = !isClean && !isTornBatch(rest, tail.end, r.options.Salt, tail.next)
+	} else {
+		content, err := readFrom(r.unfinished, 0)
+		if err != nil {
+			return err
+		}
+		// The remains of an end mark would prove that the next segment had been synced.
+		isDamaged = !isClean || !isTornSegment(content, r.options.Salt, tail.next)
+	}
+
+	if !isDamaged || r.options.OnDamagedEnd == nil {
+		return nil
+	}
+	return r.options.OnDamagedEnd()
 }
 
 // readFrom returns the content of a file from offset to its end.

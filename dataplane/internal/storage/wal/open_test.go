@@ -140,3 +140,42 @@ func TestUnexpectedFile(t *testing.T) {
 		wantRejected(t, name, dir, strings.TrimSuffix(name, ".start"))
 	}
 }
+
+func TestOpenReportsDamageButNoTornWrite(t *testing.T) {
+	t.Parallel()
+	for _, beginsSegment := range []bool{false, true} {
+		for _, isDamage := range []bool{false, true} {
+			l, dir := create(t, wal.OS{})
+			first := segmentPaths(t, dir)[0]
+			if beginsSegment {
+				withoutEndMark := readFile(t, first)
+				must(t, l.BeginSegment(batch(2)), os.WriteFile(first, withoutEndMark, 0o600))
+			} else {
+				must(t, l.Append(batch(2)))
+			}
+
+			path := slices.Max(segmentPaths(t, dir))
+			content := readFile(t, path)
+			if isDamage {
+				content[600] ^= 1
+			} else {
+				clear(content[512:1024])
+			}
+			must(t, os.WriteFile(path, content, 0o600))
+
+			isReported := false
+			o := options(dir, wal.OS{})
+			o.OnDamagedEnd = func() error {
+				isReported = true
+				return nil
+			}
+			reopened, err := open(o)
+			must(t, err)
+			if reopened.LastIndex() != 1 || isReported != isDamage {
+				t.Errorf("new segment %t, damage %t: got last batch %d, damage reported %t",
+					beginsSegment, isDamage, reopened.LastIndex(), isReported)
+			}
+			must(t, reopened.Close())
+		}
+	}
+}
