@@ -101,7 +101,8 @@ type Config struct {
 
 	// MemtableSize limits the memtables, in bytes for the whole node.
 	MemtableSize int64
-	// WALRetention limits the write-ahead log that is kept for replicas that return, in bytes for the whole node.
+	// WALRetention is the disk space for the log that is retained while a replica is missing, in bytes for the whole
+	// node. A replica that misses more needs a snapshot.
 	WALRetention int64
 	// LearnerMemory limits the logs in memory, in bytes. Above the limit the node pauses the learners
 	// that keep entries in memory. Default: three times the larger of the two limits above, at least
@@ -197,7 +198,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.MemtableSize, DefaultMemtableSize)
 	setDefault(&c.WALRetention, DefaultWALRetention)
 	// Without learners, the logs need less memory than this.
-	setDefault(&c.LearnerMemory, 3*max(c.MemtableSize, c.WALRetention, 64<<20))
+	setDefault(&c.LearnerMemory, 3*max(c.MemtableSize, 64<<20))
 	setDefault(&c.InboxBytes, DefaultInboxBytes)
 	setDefault(&c.WatchHistory, DefaultWatchHistory)
 	setDefault(&c.DiskReserve, DefaultDiskReserve)

@@ -119,23 +119,21 @@ func (s *sharedSlowDetector) update(now replica.Time, times replica.AckTimes) (r
 	return s.detector.Update(now, times)
 }
 
-// retainedShare limits the flushed entries that stay in memory for replicas that return. These entries take
-// at most WALRetention/retainedShare, or WALRetention while a replica is missing. The first
-// limit is small, because every in-sync replica has all flushed entries on its disk.
-const retainedShare = 64
+// flushedLogShare is the share of the memtables' size that stays in memory after a flush, for replicas that are slightly
+// behind. It is small because the entries for a missing replica are retained on disk.
+const flushedLogShare = 64
 
 func (n *DataNode) executorGroupConfig(group int, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
-		Reserve:              n.executors[n.executors.Index(group)].Reserve,
-		Self:                 n.self,
-		Timings:              n.cfg.Timings,
-		StartedAt:            startedAt,
-		EarlierPromise:       earlierPromise,
-		LogRetention:         int(n.cfg.WALRetention / retainedShare / replica.ExecutorGroups),
-		DegradedLogRetention: int(n.cfg.WALRetention / replica.ExecutorGroups),
-		ExpiryBatch:          expiryBatch(n.cfg.ExpiryRate),
-		Owns:                 func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
-		Driver:               replicaHost{n},
+		Reserve:        n.executors[n.executors.Index(group)].Reserve,
+		Self:           n.self,
+		Timings:        n.cfg.Timings,
+		StartedAt:      startedAt,
+		EarlierPromise: earlierPromise,
+		LogRetention:   int(min(n.cfg.MemtableSize, n.cfg.WALRetention) / flushedLogShare / replica.ExecutorGroups),
+		ExpiryBatch:    expiryBatch(n.cfg.ExpiryRate),
+		Owns:           func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
+		Driver:         replicaHost{n},
 	}
 }
 

@@ -59,7 +59,7 @@ func (f *redisFlags) disablesFlush() bool {
 
 type memoryFlags struct {
 	MemtableSize    byteSize `placeholder:"SIZE" default:"256MiB" help:"Memory for values that are not in their partition's file yet. A node with few replicas and little data uses less."`
-	WALRetention    byteSize `placeholder:"SIZE" default:"256MiB" help:"Size of the write-ahead log (WAL) that is kept for replicas that return after a failure. While a replica is down, it also stays in memory."`
+	WALRetention    byteSize `placeholder:"SIZE" default:"256MiB" help:"Disk space for the log that is retained while a replica is down. A replica that misses more needs a snapshot."`
 	RequestMemory   byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 8MiB" help:"Memory for request bodies. Above it, clients get status 429."`
 	ResponseMemory  byteSize `placeholder:"SIZE" default:"128MiB" limit:"at least 8MiB" help:"Memory for values over 64 KiB while clients read them. Above it, clients get status 429."`
 	InboxMemory     byteSize `placeholder:"SIZE" default:"64MiB" limit:"at least 16MiB" help:"Memory for waiting operations, for each executor. A node has one executor for two CPUs, and eight from ten CPUs on. Above the limit, clients get status 429."`

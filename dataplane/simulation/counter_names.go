@@ -157,6 +157,8 @@ var counterNames = [counters]string{
 	snapshotsResumed:     "resumed snapshots",
 	snapshotsInstalled:   "installed snapshots",
 	recoveriesExtended:   "snapshots or commits that arrived after an unsafe recovery",
+	retainedReads:        "reads of retained entries",
+	retainedLogsDamaged:  "retained logs that were damaged",
 	learnersThrottled:    "ticks in which learners waited for the throttle",
 	learnersPaused:       "learners paused because of their log",
 

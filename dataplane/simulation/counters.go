@@ -172,6 +172,8 @@ const (
 	snapshotsInstalled
 	recoveriesExtended
 	learnersThrottled
+	retainedReads
+	retainedLogsDamaged
 	learnersPaused
 
 	// Clients.

@@ -97,6 +97,7 @@ func (w *world) drawReplication(p *replicationProfile) {
 		p.maxUnackedBytes = int(w.oneOf(1000, 4000))
 	}
 	p.logRetention = int(w.oneOf(0, 1, 1, 3000))
+	p.retainedEntries = int(w.oneOf(0, 10, 1000, 1000))
 	p.backlogPerTick = int(w.oneOf(0, 0, 0, 20, 400))
 	p.learnerLogLimit = int(w.oneOf(0, 0, 500, 3000))
 }

@@ -24,10 +24,6 @@ type executorGroup struct {
 	justDropped []partition.ID
 }
 
-// degradedRetentionFactor is how many times as much of a partition's log is kept while a
-// replica is missing.
-const degradedRetentionFactor = 20
-
 // newExecutorGroup makes an executor group without replicas. heldPromise is the longest promise that earlier
 // incarnations gave.
 func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *executorGroup {
@@ -35,7 +31,7 @@ func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *execu
 	g := &executorGroup{p: p, number: number}
 	g.replicas = replica.NewExecutorGroup(replica.Config{
 		Self:    p.self,
-		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention, DegradedLogRetention: degradedRetentionFactor * w.profile.logRetention,
+		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention,
 		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p, DetectSlow: p.slowDetector.Update,
 		Owns: func(id partition.ID) bool { return p.group(id) == g }, Reserve: p.reserve,
 	})
@@ -139,6 +135,9 @@ func (g *executorGroup) processOutput() {
 	}
 	if len(out.Changes) > 0 {
 		p.sendProposals(out.Changes)
+	}
+	for _, read := range out.RetainedReads {
+		p.readRetained(read)
 	}
 	for _, o := range out.SnapshotRequests {
 		p.sendSnapshot(o)

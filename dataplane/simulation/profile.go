@@ -53,6 +53,7 @@ type replicationProfile struct {
 	flushInterval   time.Duration
 	maxAppendBytes  int   // 0 selects the default of replica.Config
 	maxUnackedBytes int   // 0 selects the default of replica.Config
+	retainedEntries int   // how many entries a replica retains on disk for a missing one
 	logRetention    int   // bytes of flushed log kept in memory; 0 selects the default of replica.Config
 	learnerLogLimit int   // bytes of log kept for one learner, or noLimit
 	backlogPerTick  int   // bytes of old entries sent to learners in a tick, or noLimit

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
@@ -25,6 +26,8 @@ type replicaState struct {
 	unfinished  entry.Unfinished
 	hash        uint64 // rolling hash of all applied entries
 	history     *history.History
+	isRetaining bool
+	retained    entry.Run
 }
 
 type storedValue struct {
@@ -70,6 +73,8 @@ func (s *replicaState) clone(owner *process) *replicaState {
 	if owner != nil {
 		c.history = owner.watches.log.Begin(c.applied.Sequence)
 	}
+	c.isRetaining = false
+	c.retained.Entries = slices.Clip(s.retained.Entries)
 	c.unfinished = maps.Clone(s.unfinished)
 	c.values = append([]storedValue(nil), s.values...)
 	c.idempotency = append([]idempotencyResult(nil), s.idempotency...)
@@ -197,6 +202,7 @@ func (s *replicaState) Apply(entries []*entry.Entry) {
 			s.w.fail("%s applies sequence %d of %s after sequence %d", s.owner.n.id, e.Sequence, s.id, s.applied.Sequence)
 			return
 		}
+		s.retain(e)
 		s.apply(e)
 		s.w.truth[s.id].checkApplied(s, e)
 	}

@@ -53,6 +53,12 @@ var scenarios = []scenario{
 		w.profile.learnerLogLimit = 500
 		w.profile.logRetention = 1
 	}, learnersPaused},
+	{"a replica catches up from a retained log that may be damaged", func(w *world) {
+		only(kindIsolation, kindCrash, kindCrashAll, kindMovePrimary)(w)
+		w.profile.flushInterval = 100 * time.Millisecond
+		w.profile.logRetention = 1
+		w.profile.retainedEntries = 1000
+	}, retainedLogsDamaged},
 	{"parts of two snapshots are mixed after a learner restarted", func(w *world) {
 		only(kindWipedDisk, kindSnapshotInterrupted)(w)
 		w.profile.snapshotTime = time.Second

@@ -43,6 +43,7 @@ func (p *process) sendSnapshot(o replica.SnapshotRequest) {
 			return
 		}
 		s.image = t.clone(nil)
+		s.image.RetainLog(false)
 		status, _ := p.replicasWith(o.Partition).Status(o.Partition)
 		s.image.lineage = status.Lineage
 		s.meta = replica.SnapshotMeta{Partition: o.Partition, Epoch: o.Epoch, Lineage: status.Lineage, ID: o.ID, Applied: t.applied}

@@ -38,7 +38,6 @@ var budgets = []struct {
 	field    func(*dataplane.Config) *int64
 }{
 	{"memtable-size", minBudget, func(c *dataplane.Config) *int64 { return &c.MemtableSize }},
-	{"wal-retention", minBudget, func(c *dataplane.Config) *int64 { return &c.WALRetention }},
 	{"request-memory", minBudget, func(c *dataplane.Config) *int64 { return &c.Limits.RequestMemory }},
 	{"response-memory", minBudget, func(c *dataplane.Config) *int64 { return &c.Limits.ResponseMemory }},
 	{"inbox-memory", minBudget, func(c *dataplane.Config) *int64 { return &c.InboxBytes }},
@@ -87,7 +86,7 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 					*b.field(c) = max(b.smallest, *b.field(&defaults)*percent/100)
 				}
 			}
-			c.LearnerMemory = max(minLearnerMemory, learnerFactor*max(c.MemtableSize, c.WALRetention))
+			c.LearnerMemory = max(minLearnerMemory, learnerFactor*c.MemtableSize)
 			if memoryNeeded(c, limit, nodes) <= usable(limit) {
 				return true
 			}
@@ -103,7 +102,7 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 		}
 	}
 	return fmt.Errorf("the cgroup has a memory limit of %s, but a node with these settings needs %s: "+
-		"raise the limit, or lower --cluster-size, --max-watches, --memtable-size, --wal-retention, "+
+		"raise the limit, or lower --cluster-size, --max-watches, --memtable-size, "+
 		"--request-memory, --response-memory, --inbox-memory or --watch-history",
 		mib(limit), mib(memoryNeeded(c, limit, nodes)*10/9))
 }

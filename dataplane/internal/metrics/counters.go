@@ -20,14 +20,15 @@ type Counters struct {
 	ColdQueueLength  prometheus.Gauge
 	ColdQueueSeconds prometheus.Histogram
 
-	Takeovers         prometheus.Counter
-	LearnersPaused    prometheus.Counter
-	ReplicasDeleted   prometheus.Counter
-	ReplicasCorrupted prometheus.Counter // the replicas that were quarantined
-	HashesEqual       prometheus.Counter
-	HashesDiffer      prometheus.Counter
-	Holds             prometheus.Histogram   // how long backups have held primaries, in seconds
-	snapshots         *prometheus.CounterVec // the labels are direction and outcome
+	Takeovers           prometheus.Counter
+	LearnersPaused      prometheus.Counter
+	RetainedEntriesRead prometheus.Counter
+	ReplicasDeleted     prometheus.Counter
+	ReplicasCorrupted   prometheus.Counter // the replicas that were quarantined
+	HashesEqual         prometheus.Counter
+	HashesDiffer        prometheus.Counter
+	Holds               prometheus.Histogram   // how long backups have held primaries, in seconds
+	snapshots           *prometheus.CounterVec // the labels are direction and outcome
 
 	CoordinatorConnected *prometheus.GaugeVec // the label is the coordinator's address
 }
@@ -75,12 +76,14 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		OperationsForwarded: r.Counter("operations_forwarded_in_total", "Operations that other nodes forwarded to this one."),
 		Takeovers:           r.Counter("takeovers_total", "Partitions that this node began to serve as primary."),
 		LearnersPaused:      r.Counter("learners_paused_total", "How often a learner was paused because it was slower than the writes."),
-		ReplicasDeleted:     r.Counter("replicas_deleted_total", "Replicas deleted because their partition moved to another node."),
-		ReplicasCorrupted:   r.Counter("replicas_quarantined_total", "Corrupt replicas that were quarantined, to be copied from another node."),
-		Holds:               r.Histogram("hold_seconds", "How long backups have stopped the commits of primaries. Each primary counts.", []float64{0.002, 0.01, 0.05, 0.1, 0.25}),
-		ColdQueueLength:     r.Gauge("cold_queue_length", "Requests that need the disk, and wait because --max-cold-reads others read from it."),
-		ColdQueueSeconds:    r.Histogram("cold_queue_seconds", "Time for which a request that needs the disk waited for its turn.", prometheus.ExponentialBuckets(0.001, 4, 8)),
-		snapshots:           r.CounterVec("snapshots_total", "Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),
+		RetainedEntriesRead: r.Counter("retained_entries_read_total",
+			"Entries read from the retained log for returning replicas."),
+		ReplicasDeleted:   r.Counter("replicas_deleted_total", "Replicas deleted because their partition moved to another node."),
+		ReplicasCorrupted: r.Counter("replicas_quarantined_total", "Corrupt replicas that were quarantined, to be copied from another node."),
+		Holds:             r.Histogram("hold_seconds", "How long backups have stopped the commits of primaries. Each primary counts.", []float64{0.002, 0.01, 0.05, 0.1, 0.25}),
+		ColdQueueLength:   r.Gauge("cold_queue_length", "Requests that need the disk, and wait because --max-cold-reads others read from it."),
+		ColdQueueSeconds:  r.Histogram("cold_queue_seconds", "Time for which a request that needs the disk waited for its turn.", prometheus.ExponentialBuckets(0.001, 4, 8)),
+		snapshots:         r.CounterVec("snapshots_total", "Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),
 		CoordinatorConnected: r.GaugeVec("coordinator_connected",
 			"1 if this node is connected to the coordinator at that address, otherwise 0.", "addr"),
 	}

@@ -82,7 +82,8 @@ func availableBytes(s *unix.Statfs_t) int64 {
 	return int64(s.Bavail * uint64(s.Bsize))
 }
 
-// DiskFree returns the free bytes on the disk of the data directory, as last measured.
+// DiskFree returns the free bytes on the disk of the data directory, as last measured. The retained logs count as
+// free space, because they are removed when the disk fills.
 func (e *Engine) DiskFree() int64 { return e.disk.free.Load() }
 
 // DiskSize returns the size of the data directory's file system in bytes, or 0 if it is not known yet. The engine
@@ -263,6 +264,7 @@ func (e *Engine) measureDisk() {
 	if err != nil {
 		return // a disk that does not work fails the next write
 	}
+	free = e.limitRetainedLogs(free)
 	e.disk.free.Store(free)
 
 	needed := e.options.DiskReserve

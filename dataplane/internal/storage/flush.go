@@ -16,6 +16,7 @@ import (
 // flushBatch is a running flush.
 type flushBatch struct {
 	partitionfile.Flush
+	previous   entry.Position          // the last entry of the flush before
 	keys       int                     // how many keys the entries change
 	retry      bool                    // an earlier attempt has failed
 	nextExpiry entry.LoggedTime        // the earliest expiry in the file after the flush
@@ -68,6 +69,9 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		}
 		f.ObserveWaits(e.options.onDiskWait)
 	}
+
+	// Once the file contains the entries, a restart no longer recovers them from the WAL.
+	p.retained.Append(entry.Run{Previous: b.previous, Entries: b.Entries})
 
 	meta, _ := e.manifest.get(p.id)
 	b.Meta.ClusterVersion = e.ClusterVersion()
@@ -231,7 +235,7 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 
 	p.immutable = p.mutable
 	p.mutable = memtable{entries: map[string]*entry.Entry{}}
-	return flushBatch{keys: len(p.immutable.entries), Flush: partitionfile.Flush{
+	return flushBatch{previous: p.flushed, keys: len(p.immutable.entries), Flush: partitionfile.Flush{
 		Meta: partitionfile.Meta{
 			Partition:  p.id,
 			Generation: p.generation,

@@ -151,10 +151,10 @@ func (f *flusher) nextTick() time.Duration {
 }
 
 // pressure returns the size of the unflushed entries relative to memoryLimit, and the size of the WAL relative to
-// WALRetention.
+// walLimit.
 func (f *flusher) pressure() (memory, wal float64) {
 	return float64(f.engine.retention.unflushedBytes.Load()) / float64(f.memoryLimit),
-		float64(f.engine.retention.bytes()) / float64(f.engine.options.WALRetention)
+		float64(f.engine.retention.bytes()) / float64(f.engine.options.walLimit())
 }
 
 // usefulMemory returns the limit of unflushed entries in memory for the current replicas, in bytes.

@@ -119,6 +119,8 @@ func (m *storageMetrics) register(e *Engine) error {
 		func() float64 { return float64(e.DiskSize()) })
 	gauge("disk_own_bytes", "Disk space that this node takes: partition files, WAL, quarantine and reserve file.",
 		func() float64 { return float64(e.DiskUsage().OwnBytes) })
+	gauge("retained_bytes", "Disk space of the log that is retained for missing replicas. It counts as free space.",
+		func() float64 { return float64(e.options.retained.Bytes()) })
 	gauge("disk_reserve_bytes", "Free space below which the disk counts as full.",
 		func() float64 { return float64(e.options.DiskReserve) })
 	gauge("disk_full", "1 while the disk counts as full, so that PUTs are rejected.", func() float64 {

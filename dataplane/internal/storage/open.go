@@ -69,6 +69,7 @@ func (e *Engine) load() (err error) {
 	e.pacer = partitionfile.NewPacer(o.MaintenanceRate, o.MemoryLimit/2)
 	e.pacer.Memory = partitionfile.NewPageMemory(o.pageMemory())
 	e.options.filterMemory = partitionfile.NewFilterMemory(max(o.MemtableSize/2, minFilterMemory))
+	o.retained = e.newRetainedStore()
 	e.metrics = newMetrics(o.Registerer)
 	o.onDiskWait = e.metrics.observeDiskWait
 	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions)
@@ -76,6 +77,7 @@ func (e *Engine) load() (err error) {
 	if err := e.recoverReplicas(); err != nil {
 		return err
 	}
+	e.loadRetainedLogs()
 	e.intactWAL.Store(e.identity.get().IntactWAL)
 
 	e.writer = newWALWriter(e.wal, e.manifest, e.retention, e.metrics, e.fail)

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/retained"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -28,8 +29,7 @@ type Options struct {
 	// MemtableSize limits the unflushed entries in memory. Flushes begin at half of the limit, and run
 	// without a pause above it. With few replicas and little data the engine uses a lower limit. Default 256 MiB.
 	MemtableSize int64
-	// WALRetention limits the size of the WAL in the same way, because the WAL can be
-	// truncated after flushes. Default 256 MiB.
+	// WALRetention limits the disk space of the retained logs. It also affects walLimit. Default 256 MiB.
 	WALRetention int64
 	// DiskReserve is the free disk space below which DiskFull returns true. Default 512 MiB.
 	DiskReserve int64
@@ -88,7 +88,7 @@ type Options struct {
 	// flushStepBytes limits the pages that one transaction of a flush changes. Default: the workers share
 	// MemtableSize/4, from 32 KiB to 32 MiB.
 	flushStepBytes int64
-	// segmentBytes is the size of a WAL segment. Default: WALRetention/32, from 4 KiB to 32 MiB.
+	// segmentBytes is the size of a WAL segment. Default: walLimit/32, from 4 KiB to 32 MiB.
 	segmentBytes int64
 	// reserveFileBytes is the size of the reserve file. Default: the largest WAL segment, and 256 KiB
 	// for the other files that a start writes.
@@ -98,6 +98,7 @@ type Options struct {
 	onDiskWait   func(Reader, time.Duration)
 	expiryLoads  chan expiryLoad
 	filterMemory *partitionfile.FilterMemory
+	retained     *retained.Store
 }
 
 const (
@@ -158,7 +159,7 @@ func (o Options) withDefaults() (Options, error) {
 	}
 
 	if o.segmentBytes == 0 {
-		o.segmentBytes = min(max(o.WALRetention/32, minSegmentBytes), maxSegmentBytes)
+		o.segmentBytes = min(max(o.walLimit()/32, minSegmentBytes), maxSegmentBytes)
 	}
 	stepMemory := min(max(o.MemtableSize/4, minFlushStepBytes), maxFlushStepBytes)
 	if o.flushWorkers == 0 {
@@ -233,4 +234,11 @@ func (o *Options) walOptions(salt uint64) wal.Options {
 		FS:          o.WALFiles,
 		Logger:      o.Logger,
 	}
+}
+
+// walLimit returns the size of the WAL, in bytes, at which flushes run without a pause. A start replays the whole WAL,
+// so a large WALRetention does not let it outgrow the memtables.
+func (o *Options) walLimit() int64 {
+	const quickToReplay = 16 << 20
+	return min(o.WALRetention, max(o.MemtableSize, quickToReplay))
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/retained"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -32,6 +33,7 @@ type Partition struct {
 	filterMemory     *partitionfile.FilterMemory
 	onCorruption     func(partition.ID, error)
 	history          *history.History
+	retained         *retained.Log
 	expiryLoads      chan<- expiryLoad
 	isLoadingExpired atomic.Bool  // a request to the expiry loader is queued or running
 	skips            atomic.Int64 // how often scans have skipped a deleted key since the last flush
@@ -119,6 +121,7 @@ func newPartition(id partition.ID, generation uint64, total *atomic.Int64, o *Op
 		filterMemory: o.filterMemory,
 		onCorruption: o.OnCorruption,
 		history:      o.History.Begin(0),
+		retained:     o.retained.NewLog(id, generation),
 		expiryLoads:  o.expiryLoads,
 		mutable:      memtable{entries: map[string]*entry.Entry{}},
 		requests:     partitionfile.NewRequests(),

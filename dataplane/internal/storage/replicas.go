@@ -67,6 +67,7 @@ func (e *Engine) retireLocked(h *partitionHandle) {
 	}
 	old := h.current
 	h.current = nil
+	old.retained.Stop()
 	if f := old.retire(); f != nil && !e.closed {
 		e.tasks.Go(func() { e.closeReplaced(f, old.id) })
 	}

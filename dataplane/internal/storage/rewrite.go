@@ -26,7 +26,7 @@ type rewriteProgress struct {
 // truncates the WAL.
 //
 // Except during a WAL repair, it does nothing until the WAL is twice as large as those entries. That bounds the WAL at
-// three times their size, or twice WALRetention, and each entry is written twice on average. No rewrite begins
+// three times their size, or twice walLimit, and each entry is written twice on average. No rewrite begins
 // without space for the copies, because a full WAL stops all partitions.
 func (f *flusher) rewriteOldest() {
 	oldest := f.engine.retention.firstNeeded()
@@ -50,7 +50,7 @@ func (f *flusher) rewriteOldest() {
 	}
 
 	isRepair := oldest < f.repairBefore
-	isWorthwhile := total <= max(f.engine.options.WALRetention, f.engine.retention.bytes())/2
+	isWorthwhile := total <= max(f.engine.options.walLimit(), f.engine.retention.bytes())/2
 	if !isRepair && !isWorthwhile {
 		return
 	}

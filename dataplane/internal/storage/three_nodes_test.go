@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/retained"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -74,6 +75,7 @@ type threeNodes struct {
 type memtableDriver struct{ options Options }
 
 func (d *memtableDriver) Open(id partition.ID, _ uint32) replica.State {
+	d.options.retained = retained.NewStore(retained.Options{})
 	return newPartition(id, 1, new(atomic.Int64), &d.options)
 }
 func (*memtableDriver) Preserve(partition.ID) bool          { return true }

@@ -126,6 +126,10 @@ func (n *node) takeOutput() {
 	for _, c := range n.out.Changes {
 		w.proposeChange(c)
 	}
+	for _, read := range n.out.RetainedReads {
+		run := n.members[read.Partition].state.readRetained(read.Sequence)
+		n.later(syncEvent, func() { n.group.FinishRetainedRead(n.now, read, run) })
+	}
 	for _, request := range n.out.SnapshotRequests {
 		n.later(snapshotEvent, func() { n.members[request.Partition].sendSnapshot(request) })
 	}

@@ -108,6 +108,21 @@ func (s *appliedState) ValueSize(key []byte) (int, error) {
 
 func (s *appliedState) ForgetDamage() {}
 
+// Storage may discard retained entries at any time, so the walk decides at random whether an applied entry is there.
+
+func (s *appliedState) RetainLog(bool) {}
+
+func (s *appliedState) IsRetained(sequence uint64) bool {
+	return sequence <= s.applied && s.m.w.IntN(2) == 0
+}
+
+// readRetained returns a random run of applied entries that contains a sequence.
+func (s *appliedState) readRetained(sequence uint64) entry.Run {
+	w := s.m.w
+	last := sequence + w.Uint64N(s.applied-sequence+1)
+	return entry.Run{Entries: slices.Clone(s.log()[:last])}.After(w.Uint64N(sequence))
+}
+
 func (s *appliedState) Unfinished() []*entry.Entry {
 	var u entry.Unfinished
 	for _, e := range s.log() {

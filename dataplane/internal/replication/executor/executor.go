@@ -400,6 +400,9 @@ func (e *Executor) passOn(o *replica.Output) {
 			})
 		})
 	}
+	for _, read := range o.RetainedReads {
+		e.readRetained(read)
+	}
 	for _, s := range o.SnapshotRequests {
 		e.Snapshots.Send(s)
 	}

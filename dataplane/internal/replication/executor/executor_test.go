@@ -54,6 +54,10 @@ func (memoryState) Hash() uint64 { return 0 }
 
 func (s memoryState) ForgetDamage() {}
 
+func (s memoryState) RetainLog(bool) {}
+
+func (s memoryState) IsRetained(uint64) bool { return false }
+
 // Unfinished implements replica.State.
 func (s memoryState) Unfinished() []*entry.Entry { return nil }
 

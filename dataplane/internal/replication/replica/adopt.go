@@ -150,6 +150,7 @@ func (r *replica) switchTo(c *partition.Configuration) {
 			r.persistAdoption()
 		}
 	}
+	r.updateRetention()
 
 	if c.Primary == r.self() && c.InSync(r.self()) {
 		r.adoptAsPrimary(old)

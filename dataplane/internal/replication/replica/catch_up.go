@@ -17,8 +17,7 @@ import (
 // limit, or when the learner has come no closer to the end of the log for learnerStallTimeout.
 
 // Trim reports that a partition's entries up to sequence are flushed, so recovery does not need these
-// entries. The executor group keeps flushed entries in memory for learners, within Config.LogRetention or
-// DegradedLogRetention.
+// entries. The executor group keeps flushed entries in memory for learners, within Config.LogRetention.
 func (g *ExecutorGroup) Trim(id partition.ID, sequence uint64) {
 	if r := g.replicas[id]; r != nil {
 		r.trim(sequence)
@@ -52,14 +51,9 @@ func (r *replica) trim(flushed uint64) {
 	r.log.trim(base + uint64(excess))
 }
 
-// retention returns how many bytes of this log stay in memory. The limit is higher while a replica is
-// missing, because that replica will need the entries that are written meanwhile.
+// retention returns how many bytes of this log stay in memory.
 func (r *replica) retention() int {
-	total := r.group.cfg.LogRetention
-	if r.conf != nil && len(r.conf.Learners)+len(r.conf.Eligible) > 0 {
-		total = r.group.cfg.DegradedLogRetention
-	}
-	return total / max(1, len(r.group.sorted))
+	return r.group.cfg.LogRetention / max(1, len(r.group.sorted))
 }
 
 // learnerStallTimeout is how long a learner may fail to reduce its lag before it is paused.

@@ -44,7 +44,6 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	}
 	r := c.nodes["n1"].group.replicas[0]
 	r.group.cfg.LogRetention = 1
-	r.group.cfg.DegradedLogRetention = 1
 	r.progress = slices.DeleteFunc(r.progress, func(pr *progress) bool { return pr.node == "n3" })
 	c.nodes["n1"].group.Trim(0, 4)
 	if r.log.base.Sequence != 4 {
@@ -129,38 +128,6 @@ func TestLearnerCatchesUpWithLogBeyondInflightLimit(t *testing.T) { // K1
 	}
 }
 
-// Entries that are written while a replica is missing stay in memory, even when they are flushed,
-// until the replica is in sync again.
-func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
-	t.Parallel()
-	c := newCluster(t, 3)
-	c.waitUntilServing("n1")
-	r := c.nodes["n1"].group.replicas[0]
-	r.group.cfg.LogRetention = 1
-	r.group.cfg.DegradedLogRetention = 1 << 20
-	c.kill("n3")
-	c.advance(time.Second)
-	before := c.status("n1").Last
-	for i := range 50 {
-		c.do("n1", c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
-	}
-	r.progress = slices.DeleteFunc(r.progress, func(pr *progress) bool { return pr.node == "n3" })
-	last := c.status("n1").Last
-	c.nodes["n1"].group.Trim(0, last)
-	if r.log.base.Sequence > before {
-		t.Fatalf("got log base %d, want at most %d, which n3 has", r.log.base.Sequence, before)
-	}
-	c.restart("n3")
-	c.advance(time.Second)
-	if !c.m.Partitions[0].InSync("n3") || len(c.snapshotRequests) > 0 {
-		t.Fatalf("n3 did not catch up from the log: %+v, snapshot requests %+v", c.status("n1"), c.snapshotRequests)
-	}
-	c.nodes["n1"].group.Trim(0, last)
-	if r.log.base.Sequence < last {
-		t.Errorf("got log base %d, want %d: no replica is missing", r.log.base.Sequence, last)
-	}
-}
-
 // The entries that were kept for a learner are freed when the learner no longer needs them, not at
 // the next flush.
 func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
@@ -168,7 +135,6 @@ func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
 	c := clusterWithoutN3(t)
 	group := c.nodes["n1"].group
 	group.cfg.LogRetention = 1000
-	group.cfg.DegradedLogRetention = 4000
 	r := group.replicas[0]
 	c.startSnapshot(r.progressOf("n3"))
 	for i := range 100 {
@@ -194,7 +160,6 @@ func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 	c := clusterWithoutN3(t)
 	group := c.nodes["n1"].group
 	group.cfg.LogRetention = 1
-	group.cfg.DegradedLogRetention = 1
 	r := group.replicas[0]
 	pr := r.progressOf("n3")
 	request := c.startSnapshot(pr)
@@ -242,7 +207,6 @@ func TestQueuedSnapshotRetainsNothing(t *testing.T) { // K1
 	c := clusterWithoutN3(t)
 	group := c.nodes["n1"].group
 	group.cfg.LogRetention = 1
-	group.cfg.DegradedLogRetention = 1
 	r := group.replicas[0]
 	write := func(what string) {
 		for i := range 20 {
@@ -275,7 +239,6 @@ func clusterWithStalledLearner(t *testing.T, limit int, writes int) *cluster {
 	c.waitUntilServing("n1")
 	n1 := c.nodes["n1"]
 	n1.group.cfg.LogRetention = 1
-	n1.group.cfg.DegradedLogRetention = 1
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	n1.group.SetLearnerLogLimit(c.now, limit)
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n3" && e.Message.Kind == Append }

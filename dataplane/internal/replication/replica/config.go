@@ -74,9 +74,6 @@ type Config struct {
 	ExpiryBatch int
 	// LogRetention is how many bytes of log are kept in memory for returning replicas. The default is 64 MiB.
 	LogRetention int
-	// DegradedLogRetention replaces LogRetention while one of the partition's replicas is missing. It is raised to
-	// LogRetention if it is lower.
-	DegradedLogRetention int
 
 	// Owns reports whether a partition belongs to this executor group. If it is nil, all partitions do.
 	Owns func(partition.ID) bool
@@ -148,7 +145,6 @@ func (c *Config) setDefaults() {
 	if c.LogRetention == 0 {
 		c.LogRetention = 64 << 20
 	}
-	c.DegradedLogRetention = max(c.DegradedLogRetention, c.LogRetention)
 }
 
 // State is the applied state of one partition. Storage implements State, and so does the simulator's
@@ -185,6 +181,11 @@ type State interface {
 	Hash() uint64
 	// ForgetDamage is called when an operator clears the copy's mark. Keys that are not found count as absent again.
 	ForgetDamage()
+	// RetainLog sets whether the entries that are applied from now on stay on disk after their flush (K4). Turning it
+	// off discards them. Storage may also discard them at any time.
+	RetainLog(retain bool)
+	// IsRetained reports whether a RetainedRead would find the entry with that sequence. It reads no file.
+	IsRetained(sequence uint64) bool
 }
 
 // Copy is a replica's data on disk, as storage recovered it.

@@ -75,6 +75,7 @@ func (r *replica) tryDiscard() {
 
 	r.forgetCopy()
 	r.openState()
+	r.updateRetention()
 	r.persistAdoption()
 	r.publish()
 }

@@ -66,6 +66,7 @@ type ExecutorGroup struct {
 	pacing           pacing
 	commitsUpdatedAt Time // when idle replicas were last notified of commits before a tick
 	throttle         throttle
+	retainedReads    retainedQueue
 	ackTimes         AckTimes // the times that were measured since the last tick
 	speeds           Speeds
 	learnerLogLimit  int       // the most bytes of log that stay in memory for one learner alone
@@ -263,6 +264,7 @@ type Output struct {
 	Messages         []Envelope
 	Responses        []Response
 	Changes          []partition.Change // proposals for the coordinators; the executor group resends lost ones
+	RetainedReads    []RetainedRead
 	SnapshotRequests []SnapshotRequest
 	Observations     []Observation
 	Overdue          []Overdue // the driver runs twophase.Recover for each
@@ -280,6 +282,7 @@ func (g *ExecutorGroup) TakeOutput(out *Output) {
 		g.sendQueue[i].sendPending()
 	}
 	g.sendQueue = g.sendQueue[:0]
+	g.startRetainedRead()
 	if g.shouldSendBeacons() {
 		g.sendBeacons()
 	}
@@ -294,6 +297,7 @@ func (g *ExecutorGroup) TakeOutput(out *Output) {
 		Messages:         out.Messages[:0],
 		Responses:        out.Responses[:0],
 		Changes:          out.Changes[:0],
+		RetainedReads:    out.RetainedReads[:0],
 		SnapshotRequests: out.SnapshotRequests[:0],
 		Observations:     out.Observations[:0],
 		Overdue:          out.Overdue[:0],

@@ -20,6 +20,9 @@ type testState struct {
 	logged      entry.LoggedTime
 	loggedNow   entry.LoggedTime // for readers: about the current time
 	hash        uint64
+
+	hasRetainedLog bool // without it, learners that are far behind need a snapshot
+	retained       *entry.Run
 }
 
 func newTestState() *testState {
@@ -89,6 +92,19 @@ func (s *testState) Hash() uint64 { return s.hash }
 
 func (s *testState) ForgetDamage() {}
 
+func (s *testState) RetainLog(retain bool) {
+	switch {
+	case !retain || !s.hasRetainedLog:
+		s.retained = nil
+	case s.retained == nil:
+		s.retained = &entry.Run{Previous: s.applied}
+	}
+}
+
+func (s *testState) IsRetained(sequence uint64) bool {
+	return s.retained != nil && sequence > s.retained.Previous.Sequence
+}
+
 // Unfinished implements replica.State.
 func (s *testState) Unfinished() []*entry.Entry { return s.unfinished.Entries() }
 
@@ -98,6 +114,9 @@ func (s *testState) Apply(entries []*entry.Entry) {
 	for _, e := range entries {
 		if e.Sequence != s.applied.Sequence+1 {
 			panic(fmt.Sprintf("Apply got entry %d after %d", e.Sequence, s.applied.Sequence))
+		}
+		if s.retained != nil {
+			s.retained.Entries = append(s.retained.Entries, e)
 		}
 		s.applied = e.Position
 		s.unfinished.Apply(e)

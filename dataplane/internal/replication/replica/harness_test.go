@@ -163,6 +163,10 @@ func (c *cluster) settle() {
 			c.proposed = append(c.proposed, n.out.Changes...)
 			n.observations = append(n.observations, n.out.Observations...)
 			c.snapshotRequests = append(c.snapshotRequests, n.out.SnapshotRequests...)
+			for _, read := range n.out.RetainedReads {
+				n.group.FinishRetainedRead(c.now, read, *n.group.replicas[read.Partition].state.(*testState).retained)
+				busy = true
+			}
 			for _, p := range n.out.Changes {
 				switch {
 				case c.dropChanges:

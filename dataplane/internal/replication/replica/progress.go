@@ -25,10 +25,11 @@ type progress struct {
 
 	lease peerLease
 	replication
-	snapshot snapshotSend
-	pace     pace
-	finish   finish
-	ackTimer stopwatch
+	retainedSend retainedSend
+	snapshot     snapshotSend
+	pace         pace
+	finish       finish
+	ackTimer     stopwatch
 }
 
 // progressState is the state of replication to one replica, as in etcd/raft.
@@ -37,6 +38,7 @@ type progressState uint8
 const (
 	stateProbe     progressState = iota // the end of the replica's log is not known
 	stateReplicate                      // entries are sent
+	stateRetained                       // retained entries are read from disk and sent (K4)
 	stateSnapshot                       // a snapshot is requested or under way
 )
 
@@ -127,6 +129,10 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 		pr = fresh
 	}
 
+	if pr.state == stateRetained { // no reply to the message of the old epoch will count
+		pr.state = stateProbe
+	}
+
 	pr.inSync = inSync
 	pr.knowsEpoch = false
 	if inSync {
@@ -201,6 +207,7 @@ func (pr *progress) retained(now Time) (uint64, bool) {
 		return pr.snapshot.retainAfter, pr.snapshot.started
 	case stateProbe:
 		return pr.snapshot.retainAfter, now < pr.snapshot.retainUntil
+	case stateRetained: // later flushes extend the log on disk
 	}
 	return 0, false
 }

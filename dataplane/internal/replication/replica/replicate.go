@@ -22,7 +22,7 @@ func (r *replica) broadcastAppend() {
 
 	for _, pr := range r.progress {
 		switch {
-		case pr.state == stateSnapshot || r.isPaused(pr):
+		case pr.state == stateSnapshot || pr.state == stateRetained || r.isPaused(pr):
 		case pr.state == stateProbe || r.role == Comparing:
 			if r.role == Comparing && (!r.comparesWith(pr) || pr.probe.replied) {
 				continue
@@ -143,6 +143,8 @@ func (r *replica) checkProgress() {
 				r.queueSend()
 			}
 			r.updateCommit(pr)
+		case stateRetained:
+			r.checkRetainedSend(pr)
 		case stateSnapshot:
 		}
 	}
@@ -211,6 +213,10 @@ func (r *replica) resetTimeouts() {
 // onAck records which entries a replica has on disk, and commits what it can.
 func (r *replica) onAck(from Peer, m *Message) {
 	pr := r.recordReply(from)
+	if pr != nil && pr.state == stateRetained {
+		r.onRetainedReply(pr, m)
+		return
+	}
 	if pr == nil || pr.state != stateReplicate {
 		r.queueSend()
 		return
@@ -241,11 +247,15 @@ func (r *replica) onAck(from Peer, m *Message) {
 	r.queueSend()
 }
 
-// onReject continues from an earlier entry, where the logs may match (T2). If this log does not
-// reach back that far, the replica needs a snapshot.
+// onReject continues from an earlier entry, where the logs may match (T2). If the log in memory does not
+// reach back that far, the replica needs retained entries or a snapshot.
 func (r *replica) onReject(from Peer, m *Message) {
 	pr := r.recordReply(from)
 	if pr == nil || r.role == Comparing {
+		return
+	}
+	if pr.state == stateRetained {
+		r.onRetainedReply(pr, m)
 		return
 	}
 
@@ -259,11 +269,14 @@ func (r *replica) onReject(from Peer, m *Message) {
 
 	mayMatchAt := min(r.log.findConflictByEpoch(m.Last), rejected-1)
 	pr.sendFrom(max(mayMatchAt, pr.match))
-	if pr.next-1 < r.log.base.Sequence || m.Last.Sequence < r.log.base.Sequence {
+	switch {
+	case m.Last.Sequence < r.log.base.Sequence:
+		r.catchUpFromDisk(pr, m.Last)
+	case pr.next-1 < r.log.base.Sequence:
 		r.requestSnapshot(pr)
-		return
+	default:
+		r.queueSend()
 	}
-	r.queueSend()
 }
 
 // onWrongEpoch makes the next messages carry the configuration, if the sender is in a lower epoch

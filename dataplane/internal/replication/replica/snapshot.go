@@ -211,6 +211,7 @@ func (g *ExecutorGroup) FinishSnapshotInstall(now Time, meta SnapshotMeta, state
 	g.unsynced = slices.DeleteFunc(g.unsynced, func(u unsynced) bool { return u.replica == r && u.adopted == noEpoch })
 	if r.conf != nil {
 		r.adoptLineage()
+		r.updateRetention()
 		r.persistAdoption() // the adoption record on disk still names the old copy's lineage
 	}
 

@@ -137,7 +137,6 @@ func TestLearnerWithConflictingEntriesGetsSnapshotBelowMinInSync(t *testing.T) {
 	c.failOver()
 	group := c.nodes["n2"].group
 	group.cfg.LogRetention = 1
-	group.cfg.DegradedLogRetention = 1
 	c.do("n2", c.operation("committed", Put, "k", "v"))
 	group.Trim(0, group.replicas[0].applied)
 	c.kill("n3")
@@ -159,7 +158,6 @@ func clusterNeedingSnapshot(t *testing.T, onlyPrimary bool) *cluster {
 	c := clusterWithoutN3(t)
 	group := c.nodes["n1"].group
 	group.cfg.LogRetention = 1
-	group.cfg.DegradedLogRetention = 1
 	for i := range 20 {
 		c.put(fmt.Sprint(i))
 	}
@@ -284,7 +282,6 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 	c.waitUntilServing("n2")
 	group := c.nodes["n2"].group
 	group.cfg.LogRetention = 1
-	group.cfg.DegradedLogRetention = 1
 	for i := range 30 {
 		key := fmt.Sprint("w", i)
 		c.do("n2", c.operation(key, Put, key, "v"))

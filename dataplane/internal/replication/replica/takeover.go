@@ -119,7 +119,7 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 		return
 	}
 
-	if pr.state == stateReplicate || pr.state == stateSnapshot || r.isPaused(pr) {
+	if pr.state != stateProbe || r.isPaused(pr) {
 		return
 	}
 	r.startReplicating(pr, m.Last)
@@ -128,7 +128,7 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 // startReplicating starts to send entries to a replica whose log ends at last.
 func (r *replica) startReplicating(pr *progress, last entry.Position) {
 	if last.Sequence < r.log.base.Sequence {
-		r.requestSnapshot(pr)
+		r.catchUpFromDisk(pr, last)
 		return
 	}
 

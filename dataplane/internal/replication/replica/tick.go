@@ -306,6 +306,6 @@ func (r *replica) effects() effects {
 			r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due,
 		},
 		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) +
-			len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),
+			len(o.RetainedReads) + len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),
 	}
 }

@@ -23,6 +23,14 @@ func NewPageMemory(size int64) *PageMemory {
 	return &PageMemory{size: size, free: semaphore.NewWeighted(size)}
 }
 
+// Reserve waits until that many bytes are available, and holds them until release is called. The caller must hold no
+// other reservation, and no read transaction.
+func (m *PageMemory) Reserve(bytes int64) (release func()) {
+	r := &reservation{memory: m}
+	r.grow(bytes)
+	return r.release
+}
+
 // reservation is a part of a PageMemory.
 type reservation struct {
 	memory *PageMemory

@@ -1,0 +1,184 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// While a replica is missing, the others retain their flushed entries on disk. If a learner's log ends before the
+// primary's log in memory begins, the primary sends it these entries instead of a snapshot (K4).
+//
+// Retained entries are applied, and therefore committed. They travel in ordinary Append messages, which name the
+// previous entry of the primary's log, so that the learner notices where its own log differs (T2). The learner's match
+// stays zero until replication from memory begins, which means that no commit or promotion relies on this file.
+//
+// An executor group serves one learner at a time, with one message in flight. That bounds the memory of a catch-up
+// regardless of how many partitions need one.
+
+// RetainedRead asks the driver to read retained entries for a learner. The driver must respond with FinishRetainedRead.
+type RetainedRead struct {
+	Partition partition.ID
+	To        partition.NodeID
+	Sequence  uint64 // the result must contain this entry, and may contain earlier and later ones
+	ID        uint64 // unique within the executor group
+}
+
+// retainedSend is the state of one read and the message that follows from it.
+type retainedSend struct {
+	id         uint64
+	learnerEnd entry.Position // the learner's log matches up to here at most
+
+	// These fields are set when the message is sent.
+	previous, last entry.Position
+	deadline       Time
+}
+
+func (s *retainedSend) isSent() bool { return s.deadline != NoTime }
+
+// retainedQueue orders the reads of an executor group. A read that is no longer wanted stays until its turn.
+type retainedQueue struct {
+	lastID  uint64
+	current RetainedRead
+	waiting []RetainedRead
+	pacer   pacer // delays the reads for a learner whose flushes are behind
+}
+
+// updateRetention tells storage whether another replica is missing. Secondaries retain entries too, because any of
+// them may be the primary when that replica returns.
+func (r *replica) updateRetention() {
+	if r.state == nil || r.conf == nil {
+		return
+	}
+	isOther := func(c partition.Replica) bool { return c.Node != r.self() }
+	r.state.RetainLog(slices.ContainsFunc(r.conf.Learners, isOther) || slices.ContainsFunc(r.conf.Eligible, isOther))
+}
+
+// catchUpFromDisk requests retained entries, or else a snapshot, for a learner whose log ends before the log in memory.
+func (r *replica) catchUpFromDisk(pr *progress, learnerEnd entry.Position) {
+	// The incoming replica of a move takes a snapshot because snapshots obey the throttle.
+	mayUseLog := !pr.inSync && pr.node != r.move.incoming && !r.lacksSpaceForLog(pr)
+	if !mayUseLog || !r.state.IsRetained(learnerEnd.Sequence+1) {
+		r.requestSnapshot(pr)
+		return
+	}
+
+	q := &r.group.retainedReads
+	q.lastID++
+	read := RetainedRead{Partition: r.id, To: pr.node, Sequence: learnerEnd.Sequence + 1, ID: q.lastID}
+	q.waiting = append(q.waiting, read)
+
+	pr.state = stateRetained
+	pr.match = 0
+	pr.lastSent = 0
+	pr.retainedSend = retainedSend{id: read.ID, learnerEnd: learnerEnd}
+}
+
+// lacksSpaceForLog reports whether a learner's disk is full, and the partition can do without the learner (C11).
+func (r *replica) lacksSpaceForLog(pr *progress) bool {
+	return r.group.isFull(pr.node) && !r.needsReplicas()
+}
+
+// ownerOf returns the primary and the progress that a read belongs to, or nil if the read is no longer wanted.
+func (g *ExecutorGroup) ownerOf(read RetainedRead) (*replica, *progress) {
+	r := g.replicas[read.Partition]
+	if r == nil || !r.isPrimary() {
+		return nil, nil
+	}
+	pr := r.progressOf(read.To)
+	if pr == nil || pr.state != stateRetained || pr.retainedSend.id != read.ID {
+		return nil, nil
+	}
+	return r, pr
+}
+
+// startRetainedRead hands the next read to the driver once the current one has ended.
+func (g *ExecutorGroup) startRetainedRead() {
+	q := &g.retainedReads
+	for len(q.waiting) > 0 {
+		if _, busy := g.ownerOf(q.current); busy != nil {
+			return
+		}
+
+		read := q.waiting[0]
+		q.waiting = q.waiting[1:]
+		if _, pr := g.ownerOf(read); pr == nil {
+			continue
+		}
+
+		// A disk can be read much faster than a learner flushes, so a catch-up is slowed like other writes.
+		pressure := g.backpressureOf(read.To)
+		isSlowed := pressure.Slowdown() != NoSlowdown && !q.pacer.isDue(g.now)
+		if isSlowed || pressure&LargeValuePressure != 0 {
+			q.waiting = append(q.waiting, read)
+			return
+		}
+
+		q.current = read
+		g.out.RetainedReads = append(g.out.RetainedReads, read)
+	}
+}
+
+// FinishRetainedRead sends the result of a read to its learner. An empty run means that the read has failed.
+func (g *ExecutorGroup) FinishRetainedRead(now Time, read RetainedRead, run entry.Run) {
+	g.advanceClock(now)
+	r, pr := g.ownerOf(read)
+	if pr == nil {
+		return
+	}
+	if read.Sequence <= run.Previous.Sequence || read.Sequence > run.Last().Sequence {
+		r.requestSnapshot(pr)
+		return
+	}
+
+	var log window
+	log.reset(run.Previous)
+	for _, e := range run.Entries {
+		log.append(e)
+	}
+
+	send := &pr.retainedSend
+	from := log.findConflictByEpoch(send.learnerEnd)
+	entries := log.after(from, g.cfg.MaxAppendBytes)
+	send.previous, _ = log.position(from)
+	send.last = entries[len(entries)-1].Position
+	send.deadline = g.now.Add(g.cfg.Timings.SecondaryTimeout + transferTime(log.bytes(from, send.last.Sequence)))
+
+	slowdown := g.backpressureOf(pr.node).Slowdown()
+	for _, e := range entries {
+		g.retainedReads.pacer.charge(g.now, slowdown, e)
+	}
+	r.send(pr.node, Message{
+		Kind:          Append,
+		Configuration: r.configurationFor(pr),
+		Previous:      send.previous,
+		Entries:       entries,
+		Last:          r.log.last(),
+		Committed:     r.committed,
+		Large:         true, // new writes of other partitions must not queue behind a catch-up
+	})
+}
+
+// onRetainedReply continues a catch-up after the learner has acknowledged or rejected the message in flight.
+func (r *replica) onRetainedReply(pr *progress, m *Message) {
+	send := pr.retainedSend
+	if !send.isSent() {
+		return
+	}
+
+	switch {
+	case m.Kind == Ack && m.Last.Sequence >= send.last.Sequence:
+		r.startReplicating(pr, send.last)
+	case m.Kind == Reject && m.Previous == send.previous:
+		r.startReplicating(pr, m.Last)
+	}
+}
+
+// checkRetainedSend gives up a message without a reply, so that other learners get their turn. A probe then finds out
+// how much has arrived.
+func (r *replica) checkRetainedSend(pr *progress) {
+	if pr.retainedSend.isSent() && r.group.now >= pr.retainedSend.deadline {
+		pr.state = stateProbe
+	}
+}
