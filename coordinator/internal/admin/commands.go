@@ -1,6 +1,6 @@
-// Package admin is what an operator sees of a coordinator. Server is the HTTP interface, on every
-// coordinator: it serves queries itself, and passes commands to a Router. Commands applies them on
-// the leader, once for each operation ID. The package changes the map only through raftgroup.Member.Commit.
+// Package admin implements a coordinator's admin API. Server, the HTTP interface of every coordinator, answers queries
+// itself and passes commands to a Router. On the leader, Commands applies them at most once per operation ID.
+// The package changes the map only through raftgroup.Member.Commit.
 package admin
 
 import (
@@ -25,7 +25,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
-// Detector knows the health of the nodes: see loops.Detector.
+// Detector reports the health of the nodes. It is implemented by loops.Detector.
 type Detector interface {
 	Health(*partition.Map) map[partition.NodeID]liveness.Health
 	LiveNodes() []partition.NodeID
@@ -33,13 +33,13 @@ type Detector interface {
 	Report(*partition.Node) liveness.Report
 }
 
-// Rebalancer plans the moves: see loops.Loops.
+// Rebalancer plans moves. It is implemented by loops.Loops.
 type Rebalancer interface {
 	Avoid(partition.NodeID)
 	PlanState() *rebalance.PlanState
 }
 
-// Nodes are the connected nodes, with their RBAC policies: see streams.Streams.
+// Nodes tracks the connected nodes and the RBAC policies that they store. It is implemented by streams.Streams.
 type Nodes interface {
 	IsConnected(*partition.Node) bool
 	ReportedNodes() map[string]bool
@@ -49,7 +49,7 @@ type Nodes interface {
 	ChooseRBACPolicy([]partition.NodeID) streams.RBACPolicyChoice
 }
 
-// CommandsConfig has what admin commands need. The fields up to Certificates are those of coordinator.Config.
+// CommandsConfig holds the coordinator's settings and the components that admin commands depend on.
 type CommandsConfig struct {
 	ID            string
 	IsAuthorizing bool
@@ -67,30 +67,36 @@ type CommandsConfig struct {
 // Commands applies and previews admin commands, on the leader. Its methods are safe for concurrent use.
 type Commands struct {
 	CommandsConfig
-	log              *slog.Logger
-	voters           *raftgroup.Voters
-	voterChangeSlot  chan struct{} // voterChangeSlot has an element while a coordinator is added, moved or removed
-	policyChangeSlot chan struct{} // policyChangeSlot has an element while a change of the RBAC policy is committed
+	log    *slog.Logger
+	voters *raftgroup.Voters
+
+	// These channels act as mutexes for which a command can stop waiting at its deadline.
+	voterChangeSlot  chan struct{} // held while a coordinator is added, moved or removed
+	policyChangeSlot chan struct{} // held while a change to the RBAC policy is committed
 }
 
 // NewCommands returns the admin commands of a coordinator.
 func NewCommands(c CommandsConfig) *Commands {
 	return &Commands{
-		CommandsConfig: c, log: c.Scope.Logger(), voters: c.Member.Voters(),
-		voterChangeSlot: make(chan struct{}, 1), policyChangeSlot: make(chan struct{}, 1),
+		CommandsConfig:   c,
+		log:              c.Scope.Logger(),
+		voters:           c.Member.Voters(),
+		voterChangeSlot:  make(chan struct{}, 1),
+		policyChangeSlot: make(chan struct{}, 1),
 	}
 }
 
 // IsCommand reports whether a request comes from an operator, not from a node.
 func IsCommand(m protocol.Message) bool {
 	switch m.(type) {
-	case protocol.AdminRequest, protocol.ChangeRBACPolicyRequest, protocol.RecoverPartitionRequest, protocol.RecoverMapRequest:
+	case protocol.AdminRequest, protocol.ChangeRBACPolicyRequest,
+		protocol.RecoverPartitionRequest, protocol.RecoverMapRequest:
 		return true
 	}
 	return false
 }
 
-// Handle executes a request for which IsCommand is true, as the leader. It rejects all others.
+// Handle executes a command on the leader. It rejects any message for which IsCommand is false.
 func (c *Commands) Handle(ctx context.Context, m protocol.Message) protocol.Reply {
 	switch m := m.(type) {
 	case protocol.AdminRequest:
@@ -107,9 +113,9 @@ func (c *Commands) Handle(ctx context.Context, m protocol.Message) protocol.Repl
 
 // operation identifies an admin command, so that it can be retried safely.
 type operation struct {
-	name        string // the name in errors and in the log: "drain n4"
+	name        string // how errors and logs refer to the command, such as "drain n4"
 	id          string
-	fingerprint uint64
+	fingerprint uint64           // a hash that detects the reuse of id for a different command
 	node        partition.NodeID // the node that the result is about
 	partition   partition.ID     // the partition that the result is about
 }
@@ -131,9 +137,11 @@ func (c *Commands) lookUpOperation(op *operation) (recorded state.OperationRecor
 	return recorded, found, nil
 }
 
-// applyOperation commits a step of the operation. If the operation already has a result, it returns
-// that and changes nothing.
-func (c *Commands) applyOperation(ctx context.Context, op *operation, step state.AdminCommand) (state.OperationRecord, error) {
+// applyOperation commits a step of the operation. If the operation has already finished, it returns the recorded
+// result and changes nothing.
+func (c *Commands) applyOperation(
+	ctx context.Context, op *operation, step state.AdminCommand,
+) (state.OperationRecord, error) {
 	step.ID = op.id
 	step.Fingerprint = op.fingerprint
 	step.Partition = op.partition
@@ -141,12 +149,14 @@ func (c *Commands) applyOperation(ctx context.Context, op *operation, step state
 	if step.Node == "" {
 		step.Node = op.node
 	}
+
 	result, err := c.Member.Commit(ctx, step)
 	if err != nil {
 		return state.OperationRecord{}, err
 	}
 	if result.Operation == nil {
-		return state.OperationRecord{}, fmt.Errorf("%w: the state machine did not record the operation", raftgroup.ErrOutcomeUnknown)
+		err := fmt.Errorf("%w: the state machine did not record the operation", raftgroup.ErrOutcomeUnknown)
+		return state.OperationRecord{}, err
 	}
 	return *result.Operation, nil
 }
@@ -162,8 +172,10 @@ func (c *Commands) recordRejection(ctx context.Context, op *operation, reason er
 	return recorded, err
 }
 
-// operationReply returns the reply to an admin command. If it was applied, body returns the result.
-func operationReply(op *operation, recorded state.OperationRecord, err error, body func(state.OperationRecord) any) protocol.Reply {
+// operationReply builds the reply to an admin command. It calls body for the result only if the command was applied.
+func operationReply(
+	op *operation, recorded state.OperationRecord, err error, body func(state.OperationRecord) any,
+) protocol.Reply {
 	switch {
 	case err != nil:
 		return raftgroup.ErrorReply(op.name, err)

@@ -17,12 +17,13 @@ import (
 // maxBodySize limits the body of an admin command, in bytes.
 const maxBodySize = 64 << 10
 
-// decodeBody reads a body of one JSON object without unknown fields. It requires the content type of
-// JSON, which a web page cannot send to another origin without permission.
+// decodeBody decodes a single JSON object and rejects unknown fields. Requiring the JSON content type prevents
+// cross-site requests, because a web page cannot send that type to another origin without permission.
 func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 		return errors.New("read the body: want Content-Type: application/json")
 	}
+
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBodySize))
 	if err != nil {
 		return fmt.Errorf("read the body: %w", err)
@@ -30,12 +31,12 @@ func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
 	return httpguard.DecodeJSON(body, into, rejectNull)
 }
 
-// rejectNull rejects null: a client that sends "partitions":null has lost its list, and does not mean all
-// partitions. Only grants may be null, because holdfast backup restore sends that for a role without any.
+// rejectNull rejects JSON nulls, because a client that sends "partitions":null has most likely lost its list and does
+// not mean all partitions. Grants are exempt, since holdfast backup restore up to 0.3.0 sends null for an empty list.
 var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, into any) error {
 	_, isGrants := into.(*[]access.Grant)
 	if d.PeekKind() == 'n' && !isGrants {
 		return errors.New("it is null; leave it out")
 	}
-	return errors.ErrUnsupported // the default applies
+	return errors.ErrUnsupported // fall back to the default decoding
 }))

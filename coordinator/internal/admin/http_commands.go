@@ -13,56 +13,68 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// OperationHeader carries the operation ID of an admin command: see coordinator.OperationHeader.
-const OperationHeader = "Holdfast-Operation-Id"
-
-// commandInput is what post reads. All malformed commands get the same code.
+// commandInput declares the parts of a request that post reads. Every malformed command fails with the same code.
 var commandInput = httpguard.Input{
-	Parameters: []string{"timeout"}, Headers: []string{OperationHeader}, HasBody: true,
+	Parameters: []string{"timeout"},
+	Headers:    []string{adminjson.OperationHeader},
+	HasBody:    true,
 	Reject: func(w http.ResponseWriter, _ *http.Request, rejection *httpguard.ErrorResponse) {
 		problem(w, http.StatusBadRequest, "bad-request", rejection.Detail)
 	},
 }
 
-// parseCommand returns the admin command of a request. id is the parameter in the path. A request without a body
-// has the zero Body. Body has only the fields that the command uses, so that all others are rejected.
+// A parseCommand converts an HTTP request into a message for the leader. id is the path parameter, and body is the
+// zero value if the request is empty. Each command declares its own Body, so that fields it ignores are rejected.
 type parseCommand[Body any] func(operation, id string, body Body) (protocol.Message, error)
 
 // post returns the handler of an admin command.
 func post[Body any](s *Server, parse parseCommand[Body]) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		var body Body
-		var m protocol.Message
 		operation, timeout, err := adminParameters(r)
-		if err == nil && r.ContentLength != 0 {
-			err = decodeBody(w, r, &body)
-		}
-		if err == nil {
-			m, err = parse(operation, chi.URLParam(r, "id"), body)
-		}
 		if err != nil {
-			problem(w, http.StatusBadRequest, "bad-request", err.Error())
+			badRequest(w, err)
 			return
 		}
-		w.Header().Set(OperationHeader, operation) // the header tells the client that the response is the command's result
+
+		var body Body
+		if r.ContentLength != 0 {
+			if err := decodeBody(w, r, &body); err != nil {
+				badRequest(w, err)
+				return
+			}
+		}
+		m, err := parse(operation, chi.URLParam(r, "id"), body)
+		if err != nil {
+			badRequest(w, err)
+			return
+		}
+
+		// Echoing the ID tells the client that the response is this command's result, and not a proxy's error.
+		w.Header().Set(adminjson.OperationHeader, operation)
 		s.serveCommand(w, r, m, timeout)
 	}
 }
 
 // serveCommand sends an admin command to the leader, and responds with its result.
 func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol.Message, timeout time.Duration) {
+	// This cannot be left to the leader, which may run with authorization on although this coordinator does not.
 	if _, changesPolicy := m.(protocol.ChangeRBACPolicyRequest); changesPolicy && s.Authorizer == nil {
-		problem(w, http.StatusConflict, "rejected", errAuthorizationOff.Error()) // the leader may have another setting
+		problem(w, http.StatusConflict, "rejected", errAuthorizationOff.Error())
 		return
 	}
-	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the deadline was for the body, which is read
+
+	// The body has been read, so its deadline must not cut the command short.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
+
 	caller := s.Authorizer.Session(r)
 	caller.SetCommand(commandName(m))
-	reply, err := s.Router.RouteCommand(raftgroup.WithOperator(r.Context(), caller.Name()), timeout, m, caller.CheckAgain)
+	ctx := raftgroup.WithOperator(r.Context(), caller.Name())
+	reply, err := s.Router.RouteCommand(ctx, timeout, m, caller.CheckAgain)
 	if err != nil {
 		caller.Deny(w, err)
 		return
@@ -70,17 +82,11 @@ func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol
 	writeAdminReply(w, reply)
 }
 
-// commandName names an admin command for the audit log, with its subject.
+// commandName describes an admin command and its subject for the audit log.
 func commandName(m protocol.Message) string {
 	switch m := m.(type) {
 	case protocol.AdminRequest:
-		op := adminOperation(&m)
-		change, hasChange := map[protocol.AdminAction]any{protocol.ActionRebalance: m.Rebalance, protocol.ActionSettings: m.Settings}[m.Action]
-		if !hasChange {
-			return op.name
-		}
-		text, _ := json.Marshal(change) // the change has plain fields only
-		return op.name + " " + string(text)
+		return adminRequestName(&m)
 	case protocol.ChangeRBACPolicyRequest:
 		return policyChangeName(m.Change)
 	case protocol.RecoverPartitionRequest:
@@ -91,18 +97,38 @@ func commandName(m protocol.Message) string {
 	return fmt.Sprintf("%T", m)
 }
 
-// adminParameters returns an admin command's operation ID, by default a random one, and its timeout,
-// protocol.DefaultTimeout if there is none.
+// adminRequestName is like commandName. For a change of settings, it includes the new values.
+func adminRequestName(request *protocol.AdminRequest) string {
+	name := adminOperation(request).name
+	var change any
+	switch request.Action {
+	case protocol.ActionRebalance:
+		change = request.Rebalance
+	case protocol.ActionSettings:
+		change = request.Settings
+	default:
+		return name
+	}
+
+	text, _ := json.Marshal(change) // plain fields always marshal
+	return name + " " + string(text)
+}
+
+// adminParameters returns a command's operation ID, which is random by default, and its timeout. A timeout of 0
+// stands for protocol.DefaultTimeout.
 func adminParameters(r *http.Request) (operation string, timeout time.Duration, err error) {
-	if operation = r.Header.Get(OperationHeader); operation == "" {
+	if operation = r.Header.Get(adminjson.OperationHeader); operation == "" {
 		operation = rand.Text()
 	}
 	if err := state.ValidateOperationID(operation); err != nil {
-		return "", 0, fmt.Errorf("%s: %w", OperationHeader, err)
+		return "", 0, fmt.Errorf("%s: %w", adminjson.OperationHeader, err)
 	}
+
 	if values, ok := r.URL.Query()["timeout"]; ok {
-		if timeout, err = time.ParseDuration(values[0]); err != nil || timeout <= 0 || timeout > protocol.MaxRequestTimeout {
-			return "", 0, fmt.Errorf("timeout %q: want a duration above 0 and at most %v, for example 5s", values[0], protocol.MaxRequestTimeout)
+		timeout, err = time.ParseDuration(values[0])
+		if err != nil || timeout <= 0 || timeout > protocol.MaxRequestTimeout {
+			return "", 0, fmt.Errorf("timeout %q: want a duration above 0 and at most %v, for example 5s",
+				values[0], protocol.MaxRequestTimeout)
 		}
 	}
 	return operation, timeout, nil
@@ -136,49 +162,55 @@ func plainCommand(action protocol.AdminAction) parseCommand[struct{}] {
 }
 
 // removeCommand removes a node, or previews the loss of its disk.
-func removeCommand(operation, id string, body struct {
-	Lost        bool   `json:"lost"`
-	Confirm     bool   `json:"confirm"`
-	Incarnation uint64 `json:"incarnation"` // the incarnation of the preview
-}) (protocol.Message, error) {
+func removeCommand(operation, id string, body adminjson.RemoveNode) (protocol.Message, error) {
 	if !body.Lost && (body.Confirm || body.Incarnation != 0) {
 		return nil, errors.New(`confirm and incarnation need "lost": true; leave them out to drain and remove the node`)
 	}
+
 	return protocol.AdminRequest{
-		Operation: operation, Action: protocol.ActionRemove, Node: partition.NodeID(id), DiskLost: body.Lost, Confirmed: body.Confirm, IncarnationNumber: body.Incarnation,
+		Operation:         operation,
+		Action:            protocol.ActionRemove,
+		Node:              partition.NodeID(id),
+		DiskLost:          body.Lost,
+		Confirmed:         body.Confirm,
+		IncarnationNumber: body.Incarnation,
 	}, nil
 }
 
 // weightCommand sets a node's weight.
-func weightCommand(operation, id string, body struct {
-	Weight partition.Weight `json:"weight"`
-}) (protocol.Message, error) {
+func weightCommand(operation, id string, body adminjson.SetWeight) (protocol.Message, error) {
 	if err := body.Weight.Validate(); err != nil {
 		return nil, err
 	}
-	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionWeight, Node: partition.NodeID(id), Weight: body.Weight}, nil
+	return protocol.AdminRequest{
+		Operation: operation,
+		Action:    protocol.ActionWeight,
+		Node:      partition.NodeID(id),
+		Weight:    body.Weight,
+	}, nil
 }
 
 // acceptStartCommand accepts a node's data directory.
-func acceptStartCommand(operation, id string, body struct {
-	Store partition.StoreID `json:"store_id"`
-}) (protocol.Message, error) {
-	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionAcceptStart, Node: partition.NodeID(id), Store: body.Store}, nil
+func acceptStartCommand(operation, id string, body adminjson.AcceptStart) (protocol.Message, error) {
+	return protocol.AdminRequest{
+		Operation: operation,
+		Action:    protocol.ActionAcceptStart,
+		Node:      partition.NodeID(id),
+		Store:     body.Store,
+	}, nil
 }
 
-type addressBody struct {
-	PeerAddr string `json:"peer_addr"`
-}
-
-// addressCommand is a command about a coordinator and its peer address.
-func addressCommand(request protocol.AdminRequest) parseCommand[addressBody] {
-	return func(operation, id string, body addressBody) (protocol.Message, error) {
+// addressCommand completes a request with the ID and the peer address of a coordinator.
+func addressCommand(request protocol.AdminRequest) parseCommand[adminjson.CoordinatorAddress] {
+	return func(operation, id string, body adminjson.CoordinatorAddress) (protocol.Message, error) {
 		if !partition.NodeID(id).IsValid() {
-			return nil, fmt.Errorf("coordinator %q: want at most %d letters, digits, '.', '_' and '-'", id, partition.MaxNameSize)
+			return nil, fmt.Errorf("coordinator %q: want at most %d letters, digits, '.', '_' and '-'",
+				id, partition.MaxNameSize)
 		}
 		if err := raftgroup.CheckAddr(body.PeerAddr); err != nil {
 			return nil, fmt.Errorf("peer_addr %q: %w, as in 10.0.0.4:7081", body.PeerAddr, err)
 		}
+
 		m := request
 		m.Operation = operation
 		m.Node = partition.NodeID(id)
@@ -200,7 +232,9 @@ func settingsCommand(operation, _ string, change partition.SettingsChange) (prot
 	if change == (partition.SettingsChange{}) {
 		return nil, errors.New(`no setting is named: want for example {"replication_factor": 3}, as application/json`)
 	}
-	if change.Backup != nil { // a URL with a secret must reach neither Raft's log nor the audit log
+
+	// Validate the schedule early, so that a URL containing a secret reaches neither Raft's log nor the audit log.
+	if change.Backup != nil {
 		if err := change.Backup.Validate(); err != nil {
 			return nil, err
 		}
@@ -213,47 +247,45 @@ func restoreCommand(operation, _ string, step partition.RestoreStep) (protocol.M
 	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRestore, Restore: step}, nil
 }
 
-type recoverBody struct {
-	Partition *partition.ID    `json:"partition"`
-	Node      partition.NodeID `json:"node"`
-	Epoch     partition.Epoch  `json:"epoch"` // the partition must still be in this epoch
-}
-
-func (b recoverBody) request(operation string) (m protocol.RecoverPartitionRequest, err error) {
-	if b.Partition == nil {
+func recoverRequest(operation string, body adminjson.RecoverPartition) (m protocol.RecoverPartitionRequest, err error) {
+	if body.Partition == nil {
 		return m, errors.New(`partition is missing: want for example {"partition": 5}`)
 	}
-	return protocol.RecoverPartitionRequest{Operation: operation, Partition: *b.Partition, Node: b.Node, Epoch: b.Epoch}, nil
+	return protocol.RecoverPartitionRequest{
+		Operation: operation,
+		Partition: *body.Partition,
+		Node:      body.Node,
+		Epoch:     body.Epoch,
+	}, nil
 }
 
-// recoverCommand promotes an eligible replica. It has no preview.
-func recoverCommand(operation, _ string, body recoverBody) (protocol.Message, error) {
-	return body.request(operation)
+// recoverCommand promotes an eligible replica. Since that is safe, there is no preview.
+func recoverCommand(operation, _ string, body adminjson.RecoverPartition) (protocol.Message, error) {
+	return recoverRequest(operation, body)
 }
 
-// unsafeRecoverCommand promotes the best replica left, or previews the loss.
-func unsafeRecoverCommand(operation, _ string, body struct {
-	recoverBody
-	Confirm bool `json:"confirm"`
-}) (protocol.Message, error) {
-	m, err := body.request(operation)
+// unsafeRecoverCommand promotes the best remaining replica, or previews the loss.
+func unsafeRecoverCommand(operation, _ string, body adminjson.UnsafeRecoverPartition) (protocol.Message, error) {
+	m, err := recoverRequest(operation, body.RecoverPartition)
+	if err != nil {
+		return nil, err
+	}
 	m.AllowDataLoss = true
 	m.Confirmed = body.Confirm
-	return m, err
+	return m, nil
 }
 
-// cancelMovesCommand cancels the moves of the partitions in the body, or all moves without a body.
-func cancelMovesCommand(operation, _ string, body struct {
-	Partitions []partition.ID `json:"partitions"`
-}) (protocol.Message, error) {
+// cancelMovesCommand cancels the moves of the listed partitions, or all moves if none is listed.
+func cancelMovesCommand(operation, _ string, body adminjson.CancelMoves) (protocol.Message, error) {
 	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionCancelMoves, Moves: body.Partitions}, nil
 }
 
 // recoverMapCommand recovers the map, or previews the recovery.
-func recoverMapCommand(operation, _ string, body struct {
-	ReportsRevision uint64             `json:"reports_revision"` // the revision of the preview
-	Lost            []partition.NodeID `json:"lost"`
-	Confirm         bool               `json:"confirm"`
-}) (protocol.Message, error) {
-	return protocol.RecoverMapRequest{Operation: operation, ReportsRevision: body.ReportsRevision, LostNodes: body.Lost, Confirmed: body.Confirm}, nil
+func recoverMapCommand(operation, _ string, body adminjson.RecoverMap) (protocol.Message, error) {
+	return protocol.RecoverMapRequest{
+		Operation:       operation,
+		ReportsRevision: body.ReportsRevision,
+		LostNodes:       body.Lost,
+		Confirmed:       body.Confirm,
+	}, nil
 }

@@ -25,7 +25,10 @@ const maxKeySize = 1024
 
 func (s *Server) getPartitions(w http.ResponseWriter, _ *http.Request) {
 	m := s.FSM.Map()
-	writeJSON(w, json.RawMessage(s.responses.partitions.Get(weak.Make(m), func() []byte { return httpguard.MarshalJSON(mapjson.PartitionsOf(m)) })))
+	body := s.responses.partitions.Get(weak.Make(m), func() []byte {
+		return httpguard.MarshalJSON(mapjson.PartitionsOf(m))
+	})
+	writeJSON(w, json.RawMessage(body))
 }
 
 func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
@@ -34,13 +37,15 @@ func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
 		problem(w, http.StatusBadRequest, "bad-partition", err.Error())
 		return
 	}
+
 	m := s.FSM.Map()
 	p, ok := m.Partition(id)
 	switch {
 	case !m.Placed():
 		problem(w, http.StatusServiceUnavailable, "unavailable", s.placementStatus(m))
 	case !ok:
-		problem(w, http.StatusNotFound, "no-such-partition", fmt.Sprintf("want a partition from 0 to %d", len(m.Partitions)-1))
+		detail := fmt.Sprintf("want a partition from 0 to %d", len(m.Partitions)-1)
+		problem(w, http.StatusNotFound, "no-such-partition", detail)
 	default:
 		writeJSON(w, mapjson.PartitionOf(p))
 	}
@@ -48,13 +53,13 @@ func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.nodes(s.FSM.Map())) }
 
-// nodeStates returns a function that gives the state of a node, for mapjson.Node.
-func nodeStates(health map[partition.NodeID]liveness.Health) func(partition.NodeID) string {
+// nodeStates returns a function that looks up a node's state, in the form that mapjson.NodesOf takes.
+func nodeStates(health nodeHealth) func(partition.NodeID) string {
 	return func(id partition.NodeID) string { return health[id].State.String() }
 }
 
-// stateReasons returns the reason of each node that is not live.
-func stateReasons(health map[partition.NodeID]liveness.Health) map[partition.NodeID]mapjson.StateReason {
+// stateReasons explains the state of each node that is not live.
+func stateReasons(health nodeHealth) map[partition.NodeID]mapjson.StateReason {
 	reasons := map[partition.NodeID]mapjson.StateReason{}
 	for id, h := range health {
 		switch {
@@ -69,10 +74,12 @@ func stateReasons(health map[partition.NodeID]liveness.Health) map[partition.Nod
 	return reasons
 }
 
+// nodes describes the nodes of a map, with the details that only the failure detector knows.
 func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 	health := s.Detector.Health(m)
 	nodes := mapjson.NodesOf(m, nodeStates(health))
 	reasons := stateReasons(health)
+
 	for i := range nodes.Nodes {
 		n := &nodes.Nodes[i]
 		h := health[n.ID]
@@ -83,7 +90,10 @@ func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 		n.DiskFull = h.DiskFull
 		n.UnreachableFrom = h.UnreachableFrom
 		n.ReportedSlowBy = h.ReportedSlowBy
-		n.DivergedReplicas = slices.DeleteFunc(report.CorruptPartitions(), func(id partition.ID) bool { return h.Mark(id) != partition.Diverged })
+
+		n.DivergedReplicas = slices.DeleteFunc(report.CorruptPartitions(), func(id partition.ID) bool {
+			return h.Mark(id) != partition.Diverged
+		})
 		for _, id := range h.UnverifiedReplicas {
 			if c, placed := m.Partition(id); placed && liveness.AwaitsComparison(c, n.ID, health) {
 				n.UnverifiedReplicas = append(n.UnverifiedReplicas, id)
@@ -112,12 +122,14 @@ func (s *Server) cluster(m *partition.Map) mapjson.Cluster {
 	return cluster
 }
 
-// describeUpgrade returns nil if no upgrade is under way, and the cluster version is not held.
+// describeUpgrade returns nil unless an upgrade is under way or the cluster version is held.
 func describeUpgrade(m *partition.Map, u state.Upgrade) *mapjson.Upgrade {
 	out := &mapjson.Upgrade{Held: u.Held}
-	if out.HighestClusterVersion, out.Behind = u.Behind(m); out.HighestClusterVersion == m.ClusterVersion && !u.Held {
+	out.HighestClusterVersion, out.Behind = u.Behind(m)
+	if out.HighestClusterVersion == m.ClusterVersion && !u.Held {
 		return nil
 	}
+
 	if at, isPlanned := u.RaiseAt(m); isPlanned {
 		out.RaiseAt = time.UnixMilli(int64(at)).UTC()
 	}
@@ -127,9 +139,11 @@ func describeUpgrade(m *partition.Map, u state.Upgrade) *mapjson.Upgrade {
 func (s *Server) getLocation(w http.ResponseWriter, r *http.Request) {
 	key, err := url.PathUnescape(strings.TrimPrefix(r.URL.EscapedPath(), "/v1/locate/"))
 	if err != nil || key == "" || len(key) > maxKeySize {
-		problem(w, http.StatusBadRequest, "bad-key", fmt.Sprintf("want a percent-encoded key of 1 to %d bytes after /v1/locate/", maxKeySize))
+		detail := fmt.Sprintf("want a percent-encoded key of 1 to %d bytes after /v1/locate/", maxKeySize)
+		problem(w, http.StatusBadRequest, "bad-key", detail)
 		return
 	}
+
 	m := s.FSM.Map()
 	location, placed := mapjson.Locate(m, []byte(key))
 	if !placed {
@@ -139,7 +153,7 @@ func (s *Server) getLocation(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, location)
 }
 
-// placementStatus returns what the first placement waits for.
+// placementStatus explains why the partitions have not been placed yet.
 func (s *Server) placementStatus(m *partition.Map) string {
 	if m.ClusterID == "" {
 		return "the cluster is not created yet"
@@ -153,12 +167,12 @@ func getOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write(openapi.Document)
 }
 
-// getOverrides returns the recoveries by operators, and the incarnations that wait for one.
+// getOverrides returns the recoveries that operators have made, and the incarnations that await an operator's decision.
 func (s *Server) getOverrides(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, map[string]any{"overrides": s.FSM.Overrides(), "unsettled_incarnations": s.FSM.Unsettled()})
 }
 
-// getStatus responds with a status that holds whenever the server responds.
+// getStatus returns the handler of a health check that passes whenever the server can respond.
 func getStatus(status string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, map[string]string{"status": status})
@@ -184,8 +198,8 @@ type cachedResponses struct {
 	planCount  planCount
 }
 
-// planKey identifies a plan's input. The nodes' health changes without the map, so a plan is valid
-// for one second.
+// planKey identifies a plan's input. Because the nodes' health can change while the map does not, a cached plan is
+// valid for only one second.
 type planKey struct {
 	forMap weak.Pointer[partition.Map]
 	second int64
@@ -200,9 +214,10 @@ func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
 	})))
 }
 
-// getSettings returns the cluster's settings, and how far the partitions follow them.
+// getSettings returns the cluster's settings, and counts the partitions that do not comply with them yet.
 func (s *Server) getSettings(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, mapjson.SettingsOf(s.FSM.Map(), func(n *partition.Node) uint64 { return s.Detector.Report(n).MapVersion }))
+	adoptedVersion := func(n *partition.Node) uint64 { return s.Detector.Report(n).MapVersion }
+	writeJSON(w, mapjson.SettingsOf(s.FSM.Map(), adoptedVersion))
 }
 
 // getMoves returns the moves under way, with their progress.
@@ -213,15 +228,18 @@ func (s *Server) moves(m *partition.Map) mapjson.Moves {
 	planState := s.Rebalancer.PlanState()
 	moves.NoSpace = planState.NoSpace
 	moves.Unplaced = planState.Unplaced
+
 	if len(planState.Down) > 0 {
 		moves.Forecast = &mapjson.Forecast{WriteRepairs: planState.WriteRepairs(m)}
 	}
 	for _, n := range planState.Down {
-		moves.Forecast.Nodes = append(moves.Forecast.Nodes, mapjson.NodeForecast{Node: n.Node, Outcome: n.Outcome, In: mapjson.Seconds(n.In)})
+		forecast := mapjson.NodeForecast{Node: n.Node, Outcome: n.Outcome, In: mapjson.Seconds(n.In)}
+		moves.Forecast.Nodes = append(moves.Forecast.Nodes, forecast)
 		if n.Outcome == partition.OutcomeLargeLoss && n.In == 0 {
 			moves.NotReplaced = append(moves.NotReplaced, n.Node)
 		}
 	}
+
 	for i := range moves.Moves {
 		moves.Moves[i].StuckReason = planState.StuckMoves[moves.Moves[i].Partition]
 	}
@@ -234,11 +252,17 @@ func (s *Server) learnerProgress(id partition.ID, node partition.NodeID) mapjson
 	if !known {
 		return mapjson.Progress{}
 	}
+
 	report := s.Detector.Report(n)
 	var p mapjson.Progress
 	for _, l := range report.Learners {
 		if l.Partition == id {
-			p = mapjson.Progress{DurableSequence: l.DurableSequence, CommittedSequence: l.CommittedSequence, CopiedBytes: l.CopiedBytes, TotalBytes: l.TotalBytes}
+			p = mapjson.Progress{
+				DurableSequence:   l.DurableSequence,
+				CommittedSequence: l.CommittedSequence,
+				CopiedBytes:       l.CopiedBytes,
+				TotalBytes:        l.TotalBytes,
+			}
 		}
 	}
 	if report.Load.DiskFull {
@@ -256,12 +280,18 @@ type ownerJSON struct {
 	Revoked     bool                  `json:"revoked"`
 }
 
-// getOwners returns the partitions that processes own alone.
+// getOwners returns the partitions that are exclusively owned by a server.
 func (s *Server) getOwners(w http.ResponseWriter, _ *http.Request) {
 	out := []ownerJSON{}
 	for id, o := range s.FSM.Owners() {
 		if !o.IsZero() {
-			out = append(out, ownerJSON{Partition: partition.ID(id), Node: o.Session.Node, Incarnation: o.Session.Incarnation, Token: o.Token, Revoked: o.Revoked})
+			out = append(out, ownerJSON{
+				Partition:   partition.ID(id),
+				Node:        o.Session.Node,
+				Incarnation: o.Session.Incarnation,
+				Token:       o.Token,
+				Revoked:     o.Revoked,
+			})
 		}
 	}
 	writeJSON(w, map[string]any{"owners": out})

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/coordinator/ops/openapi/openapitest"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -49,14 +50,14 @@ func TestOpenAPIDocumentMatchesTypes(t *testing.T) {
 	t.Parallel()
 	for name, value := range map[string]any{
 		"ActiveMove":           mapjson.Move{},
-		"AdminResult":          Result{},
+		"AdminResult":          adminjson.Result{},
 		"Cluster":              mapjson.Cluster{},
 		"Configuration":        partition.Configuration{},
 		"Coordinator":          mapjson.Coordinator{},
 		"ForeignNode":          mapjson.ForeignNode{},
 		"Key":                  mapjson.Key{},
 		"Location":             mapjson.Location{},
-		"MapRecovery":          MapRecovery{},
+		"MapRecovery":          adminjson.MapRecovery{},
 		"Move":                 partition.Move{},
 		"Moves":                mapjson.Moves{},
 		"Node":                 mapjson.Node{},
@@ -64,16 +65,16 @@ func TestOpenAPIDocumentMatchesTypes(t *testing.T) {
 		"Override":             state.Override{},
 		"Owner":                ownerJSON{},
 		"Partition":            mapjson.Partition{},
-		"PartitionRecovery":    PartitionRecovery{},
+		"PartitionRecovery":    adminjson.PartitionRecovery{},
 		"Partitions":           mapjson.Partitions{},
 		"Plan":                 mapjson.Plan{},
 		"Unplaced":             partition.Unplaced{},
 		"Progress":             mapjson.Progress{},
 		"RebalanceChange":      partition.RebalanceChange{},
 		"RebalanceSettings":    partition.RebalanceSettings{},
-		"RecoveredPartition":   MapRecoveryPartition{},
+		"RecoveredPartition":   adminjson.MapRecoveryPartition{},
 		"Replica":              partition.Replica{},
-		"Revocation":           Revocation{},
+		"Revocation":           adminjson.Revocation{},
 		"Settings":             partition.Settings{},
 		"SettingsChange":       partition.SettingsChange{},
 		"SettingsProgress":     mapjson.Settings{},

@@ -11,19 +11,29 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// otherPaths returns the handler of the paths without a route: those of the console, and those of data nodes.
+// otherPaths returns the handler for paths that match no route. It serves the console, and relays requests that are
+// meant for a data node.
 func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		problem(w, http.StatusNotFound, "no-such-route", "a coordinator has no route "+r.URL.Path+"; /v1/openapi.yaml lists all routes")
+		detail := "a coordinator has no route " + r.URL.Path + "; /v1/openapi.yaml lists all routes"
+		problem(w, http.StatusNotFound, "no-such-route", detail)
 	}
 	if hasConsole {
 		handler = console.Handler(handler)
 	}
-	relay := &httprelay.Relay{Client: s.HTTPClient, Authorizer: s.Authorizer, Paths: httprelay.NodePaths, Receivers: s.dataNodes, Logger: s.log}
+
+	relay := &httprelay.Relay{
+		Client:     s.HTTPClient,
+		Authorizer: s.Authorizer,
+		Paths:      httprelay.NodePaths,
+		Receivers:  s.dataNodes,
+		Logger:     s.log,
+	}
 	relaying := relay.Handler(handler)
+
 	return func(w http.ResponseWriter, r *http.Request) {
 		if application := s.FSM.Map().Application; application != "" && application != state.DataNodeApplication {
-			handler(w, r) // the servers of another application must not get a caller's token
+			handler(w, r) // relaying would reveal the caller's token to another application's servers
 			return
 		}
 		relaying(w, r)
@@ -34,6 +44,7 @@ func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 func (s *Server) dataNodes() []httprelay.Server {
 	m := s.FSM.Map()
 	health := s.Detector.Health(m)
+
 	var live, others []httprelay.Server
 	for _, i := range rand.Perm(len(m.Nodes)) {
 		n := &m.Nodes[i]

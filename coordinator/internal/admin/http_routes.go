@@ -17,11 +17,13 @@ import (
 
 // addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
 func (s *Server) addRoutes(r httpaccess.Routes) {
-	r.Add("GET /v1/partitions", httpaccess.Identified, s.getPartitions) // clients find nodes with the first five routes
+	// Clients use these routes to find nodes, so any authenticated caller may read them.
+	r.Add("GET /v1/partitions", httpaccess.Identified, s.getPartitions)
 	r.Add("GET /v1/partitions/{id}", httpaccess.Identified, s.getPartition)
 	r.Add("GET /v1/nodes", httpaccess.Identified, s.getNodes)
 	r.Add("GET /v1/cluster", httpaccess.Identified, s.getCluster)
 	r.Add("GET /v1/locate/*", httpaccess.Identified, s.getLocation)
+
 	r.Add("GET /v1/caller", httpaccess.Identified, s.Authorizer.ServeCaller)
 	r.Add("GET /v1/overrides", httpaccess.CanView, s.getOverrides)
 	r.Add("GET /v1/owners", httpaccess.CanView, s.getOwners)
@@ -31,7 +33,9 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.WithParameters(status.EventParameters...).Add("GET /v1/events", httpaccess.CanView, s.getEvents)
 	r.Add("GET /v1/recover-map", httpaccess.CanView, s.getRecoverMap)
 	r.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
-	r.WithParameters(httpprofile.Parameters...).Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(s.Authorizer == nil))
+
+	profiles := httpprofile.Handler(s.Authorizer == nil)
+	r.WithParameters(httpprofile.Parameters...).Add("GET "+httpprofile.Route, httpaccess.CanAdmin, profiles)
 	r.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(s.CoordinatorConfig))
 
 	commands := r.WithInput(commandInput)
@@ -42,16 +46,22 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	commands.Add("POST /v1/rebalance", httpaccess.CanOperate, post(s, rebalanceCommand))
 	commands.Add("POST /v1/settings", httpaccess.CanAdmin, post(s, settingsCommand))
 	commands.Add("POST /v1/moves/cancel", httpaccess.CanOperate, post(s, cancelMovesCommand))
-	commands.Add("POST /v1/coordinators/{id}/add", httpaccess.CanAdmin, post(s, addressCommand(protocol.AdminRequest{Action: protocol.ActionAddCoordinator})))
-	commands.Add("POST /v1/coordinators/{id}/replace", httpaccess.CanAdmin, post(s, addressCommand(protocol.AdminRequest{Action: protocol.ActionAddCoordinator, DiskLost: true})))
-	commands.Add("POST /v1/coordinators/{id}/move", httpaccess.CanAdmin, post(s, addressCommand(protocol.AdminRequest{Action: protocol.ActionMoveCoordinator})))
-	commands.Add("POST /v1/coordinators/{id}/remove", httpaccess.CanAdmin, post(s, plainCommand(protocol.ActionRemoveCoordinator)))
+
+	add := addressCommand(protocol.AdminRequest{Action: protocol.ActionAddCoordinator})
+	replace := addressCommand(protocol.AdminRequest{Action: protocol.ActionAddCoordinator, DiskLost: true})
+	move := addressCommand(protocol.AdminRequest{Action: protocol.ActionMoveCoordinator})
+	remove := plainCommand(protocol.ActionRemoveCoordinator)
+	commands.Add("POST /v1/coordinators/{id}/add", httpaccess.CanAdmin, post(s, add))
+	commands.Add("POST /v1/coordinators/{id}/replace", httpaccess.CanAdmin, post(s, replace))
+	commands.Add("POST /v1/coordinators/{id}/move", httpaccess.CanAdmin, post(s, move))
+	commands.Add("POST /v1/coordinators/{id}/remove", httpaccess.CanAdmin, post(s, remove))
+
 	commands.Add("POST /v1/new-lineage", httpaccess.CanAdmin, post(s, plainCommand(protocol.ActionNewLineage)))
 	commands.Add("POST /v1/upgrade/finish", httpaccess.CanAdmin, post(s, plainCommand(protocol.ActionFinishUpgrade)))
 	commands.Add("POST /v1/upgrade/hold", httpaccess.CanOperate, post(s, plainCommand(protocol.ActionHoldUpgrade)))
 	commands.Add("POST /v1/restore", httpaccess.CanAdmin, post(s, restoreCommand))
 
-	// The previews of these commands list partitions.
+	// The previews of these commands can be large, because they list partitions.
 	previews := commands.WithLargeResponses()
 	previews.Add("POST /v1/nodes/{id}/remove", httpaccess.CanAdmin, post(s, removeCommand))
 	previews.Add("POST /v1/recover-map", httpaccess.CanAdmin, post(s, recoverMapCommand))
@@ -65,17 +75,21 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	// A started coordinator has opened its data directory, and has waited up to a second for the
 	// others. The next process may then start.
 	r.Add("GET /startupz", httpaccess.Public, getStatus("started"))
-	r.Add("GET /readyz", httpaccess.Public, s.getReady) // the reason needs the view capability
+	r.Add("GET /readyz", httpaccess.Public, s.getReady) // only callers with the view capability see the reason
 	scrape := budget.Buffered(promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{}))
 	r.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, scrape)
 }
 
 // NewAuthorizer returns the authorizer for these settings, or nil if authorization is off.
 func NewAuthorizer(
-	settings httpaccess.Settings, certificates *certs.Store, clock *clusterclock.Clock, log *slog.Logger, m *metrics.Set,
+	settings httpaccess.Settings, certificates *certs.Store, clock *clusterclock.Clock,
+	log *slog.Logger, m *metrics.Set,
 ) (*httpaccess.Authorizer, error) {
 	return httpaccess.New(settings, httpaccess.Server{
-		Certificates: certificates, Logger: log, OnDenied: func(code string) { m.Denied.WithLabelValues(code).Inc() },
-		OnAuditError: m.AuditErrors.WithLabelValues().Inc, Clock: clock,
+		Certificates: certificates,
+		Clock:        clock,
+		Logger:       log,
+		OnDenied:     func(code string) { m.Denied.WithLabelValues(code).Inc() },
+		OnAuditError: m.AuditErrors.WithLabelValues().Inc,
 	})
 }

@@ -29,14 +29,16 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// Router takes admin commands to the leader.
+// Router delivers admin commands to the leader.
 type Router interface {
-	// RouteCommand returns the leader's reply. It calls check before each attempt, and returns the error of
-	// check if nothing was applied.
-	RouteCommand(ctx context.Context, timeout time.Duration, m protocol.Message, check func() error) (protocol.Reply, error)
+	// RouteCommand returns the leader's reply. It calls check before each attempt, and fails with that function's
+	// error provided that no earlier attempt was applied.
+	RouteCommand(
+		ctx context.Context, timeout time.Duration, m protocol.Message, check func() error,
+	) (protocol.Reply, error)
 }
 
-// ServerConfig configures the HTTP interface. The fields up to ListenHTTP are those of coordinator.Config.
+// ServerConfig configures the HTTP interface. coordinator.Config documents the first group of fields.
 type ServerConfig struct {
 	ID            string
 	HTTPAddr      string
@@ -88,17 +90,34 @@ func NewServer(c ServerConfig) *Server {
 	return s
 }
 
-// maxHTTPConns limits the open HTTP connections.
-const maxHTTPConns = 1000
+const (
+	maxHTTPConns   = 1000
+	maxHeaderBytes = 16 << 10
 
-// defaultResponseMemory limits the responses that clients are reading, in bytes, if the process has no memory limit.
-const defaultResponseMemory = 64 << 20
+	handshakeTimeout  = 5 * time.Second
+	readHeaderTimeout = 5 * time.Second
+	readTimeout       = 10 * time.Second
+	writeTimeout      = protocol.MaxRequestTimeout + 5*time.Second
+
+	// Responses that clients are still reading may use one responseMemoryShare-th of the process's memory limit, or
+	// defaultResponseMemory bytes if there is no limit.
+	responseMemoryShare   = 16
+	defaultResponseMemory = 64 << 20
+)
 
 // Listen opens the HTTP address, if one is configured.
 func (s *Server) Listen() error {
-	if err := s.Scope.CloseOnStop(func() error { s.status.Close(); return nil }); err != nil || s.HTTPAddr == "" {
+	closeStatus := func() error {
+		s.status.Close()
+		return nil
+	}
+	if err := s.Scope.CloseOnStop(closeStatus); err != nil {
 		return err
 	}
+	if s.HTTPAddr == "" {
+		return nil
+	}
+
 	l, err := s.ListenHTTP(s.HTTPAddr)
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w", err)
@@ -116,14 +135,18 @@ func (s *Server) Listen() error {
 	s.addr = l.Addr().String()
 	s.listener = limited
 	s.server = &http.Server{
-		Handler: s.checkClient(s.Handler(true)), ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
-		WriteTimeout: protocol.MaxRequestTimeout + 5*time.Second, IdleTimeout: s.IdleTimeout, MaxHeaderBytes: 16 << 10,
-		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		Handler:           s.checkClient(s.Handler(true)),
+		ReadHeaderTimeout: readHeaderTimeout,
+		ReadTimeout:       readTimeout,
+		WriteTimeout:      writeTimeout,
+		IdleTimeout:       s.IdleTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
 	return s.Scope.CloseOnStop(s.close)
 }
 
-// rejectedConnection says when a connection was beyond the limit.
+// rejectedConnection records when a connection exceeded the limit.
 type rejectedConnection struct {
 	at    time.Duration
 	limit int
@@ -141,12 +164,17 @@ func (s *Server) ReachedConnectionLimit() int {
 // cluster while this coordinator leads.
 func (s *Server) Start() {
 	s.Scope.Go(func() { s.status.Monitor(s.Scope.Context(), s.Member.Leading) })
-	if s.server != nil {
-		o := httpguard.SecureOptions{
-			Certificates: s.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.ID, Logger: s.log,
-		}
-		s.Scope.Go(func() { _ = httpguard.Serve(s.server, s.listener, o) })
+	if s.server == nil {
+		return
 	}
+
+	options := httpguard.SecureOptions{
+		Certificates: s.Certificates,
+		Timeout:      handshakeTimeout,
+		Header:       "Holdfast-Coordinator: " + s.ID,
+		Logger:       s.log,
+	}
+	s.Scope.Go(func() { _ = httpguard.Serve(s.server, s.listener, options) })
 }
 
 // Addr returns the address that the server listens on, or "".
@@ -163,8 +191,8 @@ func (s *Server) close() error {
 	return nil // requests that were cut off are not a failure
 }
 
-// checkClient rejects requests with another server's name in Host, those with a certificate that is
-// not valid any more, and those beyond the connection limit.
+// checkClient rejects a request if its Host header names another server, if its certificate is no longer valid, or if
+// its connection exceeds the limit.
 func (s *Server) checkClient(next http.Handler) http.Handler {
 	guard := httpguard.New(slices.Concat(s.AllowedHosts, []string{s.HTTPAddr, s.AdvertiseAddr})...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -174,6 +202,7 @@ func (s *Server) checkClient(next http.Handler) http.Handler {
 			rejection.Write(w)
 			return
 		}
+
 		httpguard.AbortIfPaused(r.Context())
 		httpguard.Admit(w, r, func() { next.ServeHTTP(w, r) })
 	})
@@ -193,27 +222,31 @@ func (s *Server) setCommonHeaders(w http.ResponseWriter) {
 // Handler returns the routes. It checks neither the Host header nor the number of connections.
 func (s *Server) Handler(hasConsole bool) http.Handler {
 	r := chi.NewRouter()
-	r.Use(func(next http.Handler) http.Handler {
-		return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			defer httpguard.LogPanic(s.log, q)
-			s.setCommonHeaders(w)
-			rejection := httpguard.CheckOrigin(q)
-			if rejection != nil {
-				s.Authorizer.NoteDenial(q, rejection)
-			} else {
-				rejection = httpguard.CheckExpectation(q)
-			}
-			if rejection != nil {
-				rejection.Write(w)
-				return
-			}
-			next.ServeHTTP(w, q)
-		})
-	})
-	responseMemory := cmp.Or(s.MemoryLimit/16, defaultResponseMemory)
+	r.Use(s.checkRequest)
+
+	responseMemory := cmp.Or(s.MemoryLimit/responseMemoryShare, defaultResponseMemory)
 	isCongested := func() bool { return s.listener != nil && s.listener.IsCongested() }
 	s.addRoutes(s.Authorizer.Routes(r, s.otherPaths(hasConsole)).WithMemory(responseMemory, isCongested))
 	return r
+}
+
+// checkRequest rejects requests from foreign origins, and those with an unsupported Expect header.
+func (s *Server) checkRequest(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer httpguard.LogPanic(s.log, r)
+		s.setCommonHeaders(w)
+
+		if rejection := httpguard.CheckOrigin(r); rejection != nil {
+			s.Authorizer.NoteDenial(r, rejection)
+			rejection.Write(w)
+			return
+		}
+		if rejection := httpguard.CheckExpectation(r); rejection != nil {
+			rejection.Write(w)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // writeJSON responds with a value as JSON.
@@ -222,7 +255,11 @@ func writeJSON(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// problem responds with an error. The code is stable, the detail is human-readable.
+func badRequest(w http.ResponseWriter, err error) {
+	problem(w, http.StatusBadRequest, "bad-request", err.Error())
+}
+
+// problem responds with an error. Clients may rely on the code, whereas the detail is meant for people.
 func problem(w http.ResponseWriter, status int, code, detail string) {
 	httpguard.ErrorResponse{Status: status, Code: code, Detail: detail}.Write(w)
 }

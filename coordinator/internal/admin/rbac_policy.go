@@ -14,33 +14,31 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// storePolicyTimeout is how long a change of the RBAC policy waits for the nodes.
-const storePolicyTimeout = 5 * time.Second
+const (
+	// storePolicyTimeout is how long a change to the RBAC policy waits for the nodes to store it.
+	storePolicyTimeout = 5 * time.Second
+	// maxReplyMargin limits the part of a request's time that is reserved for sending the reply.
+	maxReplyMargin = 500 * time.Millisecond
+)
 
-// errAuthorizationOff keeps an unauthenticated caller from preparing permissions for later.
-var errAuthorizationOff = errors.New("authorization is off, so users, tokens and roles cannot be changed: the servers need certificates, as with --certs-dir or holdfast dev --secure")
+// errAuthorizationOff prevents an unauthenticated caller from granting itself permissions that would take effect once
+// authorization is turned on.
+var errAuthorizationOff = errors.New("authorization is off, so users, tokens and roles cannot be changed: " +
+	"the servers need certificates, as with --certs-dir or holdfast dev --secure")
 
-// RBACPolicyResult is the result of a change of users, tokens, roles or revoked certificates.
-type RBACPolicyResult struct {
-	Version uint64 `json:"version"` // the version of the RBAC policy
-	// MissingNodes are the nodes and coordinators that have not confirmed the change within 5 s. Those
-	// without a connection are named at once. They may still enforce the old RBAC policy.
-	MissingNodes []string `json:"missing_nodes"`
-	Warnings     []string `json:"warnings,omitempty"`
-	Operation    string   `json:"operation_id"`
-}
-
-// changePolicy changes the RBAC policy, as the leader. It returns when all connected nodes have stored
-// the change, or after storePolicyTimeout.
+// changePolicy changes the RBAC policy on the leader. It returns once all connected nodes have stored the change, or
+// after storePolicyTimeout.
 func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicyRequest) protocol.Reply {
 	op := operation{name: policyChangeName(m.Change), id: m.Operation}
 	request := m
 	request.Operation = ""
 	op.fingerprint = fingerprintOf(request)
+
 	recorded, found, err := c.lookUpOperation(&op)
 	if err == nil && !found {
 		recorded, err = c.applyPolicyChange(ctx, &op, &m)
@@ -51,25 +49,30 @@ func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicy
 	if err != nil || recorded.Rejected != "" {
 		return operationReply(&op, recorded, err, nil)
 	}
+
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
-	// The wait leaves some time for the reply.
-	ctx, cancel := context.WithTimeout(ctx, min(storePolicyTimeout, left-min(left/5, 500*time.Millisecond)))
+	margin := min(left/5, maxReplyMargin)
+	ctx, cancel := context.WithTimeout(ctx, min(storePolicyTimeout, left-margin))
 	defer cancel()
-	result := RBACPolicyResult{Version: c.FSM.RBACPolicy().Version, Warnings: policyWarnings(m.Change), Operation: op.id}
+
+	result := adminjson.RBACPolicyResult{
+		Version:   c.FSM.RBACPolicy().Version,
+		Warnings:  policyWarnings(m.Change),
+		Operation: op.id,
+	}
 	result.Warnings = append(result.Warnings, c.sharedMachineWarnings(m.Change)...)
 	result.MissingNodes = c.Nodes.WaitRBACPolicyStored(ctx, result.Version, c.enforcers)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
 }
 
-// checkNodesReported returns an error unless half of the nodes have said which RBAC policy they have. If the
-// coordinators were restored from a backup, they must first adopt what was changed since. Otherwise a change
-// could bring back a revoked token permanently. Nodes whose certificates are revoked do not count: they cannot connect
-// before a change unrevokes them.
+// checkNodesReported returns an error until half of the nodes have reported which RBAC policy they store. Coordinators
+// that were restored from a backup must first adopt any newer policy, or else a change could permanently revive a
+// revoked token. Nodes with revoked certificates are not counted, since only a change can let them connect again.
 func (c *Commands) checkNodesReported(current *access.Policy) error {
 	m := c.FSM.Map()
 	reported := c.Nodes.ReportedNodes()
-	n := 0
+	connected := 0
 	all := 0
 	for i := range m.Nodes {
 		id := string(m.Nodes[i].ID)
@@ -78,23 +81,27 @@ func (c *Commands) checkNodesReported(current *access.Policy) error {
 		}
 		all++
 		if reported[id] {
-			n++
+			connected++
 		}
 	}
-	if 2*n >= all {
+
+	if 2*connected >= all {
 		return nil
 	}
-	return fmt.Errorf("%w: only %d of %d nodes are connected; half of them must be, because they may have a newer RBAC policy", raftgroup.ErrNotApplied, n, all)
+	return fmt.Errorf("%w: only %d of %d nodes are connected; half of them must be, "+
+		"because they may have a newer RBAC policy", raftgroup.ErrNotApplied, connected, all)
 }
 
-// enforcers returns the other servers that enforce the RBAC policy and may not be connected. Servers with
-// the library do not enforce it; this coordinator cannot recognise such servers while they are down.
+// enforcers returns the servers that must confirm a change even if they are not connected: the other coordinators and
+// the disconnected data nodes. Servers built on the library do not enforce the policy, but while one is down, only
+// the cluster's application distinguishes it from a data node.
 func (c *Commands) enforcers() (names []string) {
 	for _, id := range c.Member.Members().IDs() {
 		if id != c.ID {
 			names = append(names, id)
 		}
 	}
+
 	if m := c.FSM.Map(); m.Application == state.DataNodeApplication {
 		for i := range m.Nodes {
 			if !c.Nodes.IsConnected(&m.Nodes[i]) {
@@ -105,16 +112,20 @@ func (c *Commands) enforcers() (names []string) {
 	return names
 }
 
-// applyPolicyChange applies a new command, or records why it is rejected. The error for an unknown role
-// is not recorded: the role may be created next.
-func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *protocol.ChangeRBACPolicyRequest) (state.OperationRecord, error) {
-	// Changes that were admitted against the same policy could together fill the space that is reserved for revocations.
+// applyPolicyChange applies a new command or records why it was rejected. It does not record the rejection for an
+// unknown role, so that the same command can succeed once the role exists.
+func (c *Commands) applyPolicyChange(
+	ctx context.Context, op *operation, m *protocol.ChangeRBACPolicyRequest,
+) (state.OperationRecord, error) {
+	// Admit one change at a time. Several changes that were checked against the same policy could together fill the
+	// space that is reserved for revocations.
 	if _, isRevocation := m.Change.(access.RevokeCertificate); !isRevocation {
 		select {
 		case c.policyChangeSlot <- struct{}{}:
 			defer func() { <-c.policyChangeSlot }()
 		case <-ctx.Done():
-			return state.OperationRecord{}, fmt.Errorf("%w: another change of the RBAC policy is in progress", raftgroup.ErrNotApplied)
+			err := fmt.Errorf("%w: another change of the RBAC policy is in progress", raftgroup.ErrNotApplied)
+			return state.OperationRecord{}, err
 		}
 	}
 
@@ -128,29 +139,36 @@ func (c *Commands) applyPolicyChange(ctx context.Context, op *operation, m *prot
 	case c.FSM.IsFrozen() && !state.IsRBACPolicyChangeAllowedWhileFrozen(m.Change):
 		return state.OperationRecord{}, state.ErrMapFrozen
 	}
+
 	if err := c.checkNodesReported(current); err != nil {
 		return state.OperationRecord{}, err
 	}
 	if node := c.Nodes.NodeWithNewerRBACPolicy(current.Version); node != "" {
-		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer RBAC policy, which the coordinators take over first", raftgroup.ErrNotApplied, node)
+		return state.OperationRecord{}, fmt.Errorf(
+			"%w: node %s has a newer RBAC policy, which the coordinators take over first",
+			raftgroup.ErrNotApplied, node)
 	}
+
 	change := withTimes(m.Change, now, m.TTL)
 	if err := c.checkRevocation(change); err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
-	appliedAt, err := current.Admit(change, c.timeForDroppingTokens(current, now), state.MaxPolicySize(c.FSM.Map().ClusterVersion))
+	maxSize := state.MaxPolicySize(c.FSM.Map().ClusterVersion)
+	appliedAt, err := current.Admit(change, c.timeForDroppingTokens(current, now), maxSize)
 	if errors.Is(err, access.ErrUnknownRole) {
 		return state.OperationRecord{}, err
-	} else if err != nil {
+	}
+	if err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
+
 	command := state.ChangeRBACPolicy{Change: change, Time: appliedAt}
 	_, _ = rand.Read(command.SigningKey[:]) // rand.Read never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
 }
 
-// timeForDroppingTokens returns the time by which a change drops expired tokens. A dropped token cannot be restored, so
-// all tokens stay unless most servers confirm the time, or the policy needs their space.
+// timeForDroppingTokens returns the time that a change uses to decide which expired tokens to drop. Because dropping a
+// token is irreversible, all tokens are kept unless most servers agree on the time or the policy is nearly full.
 func (c *Commands) timeForDroppingTokens(policy *access.Policy, now access.Time) access.Time {
 	const beforeAllTokens access.Time = 1
 	const nearlyFullPercent = 90
@@ -163,18 +181,21 @@ func (c *Commands) timeForDroppingTokens(policy *access.Policy, now access.Time)
 	return beforeAllTokens
 }
 
-// checkRevocation rejects the revocation of all certificates of a coordinator that votes. Without a majority, the
-// coordinators could never unrevoke them. The same is true for an intermediate CA that has signed
-// these certificates. A CA in ca.crt cannot be revoked either: each process trusts its own file, and ignores the policy.
+// checkRevocation rejects revocations that are dangerous or would be ineffective. Revoking a voting coordinator's
+// identity, or the intermediate CA that signed it, could cost the coordinators the majority that is required to undo
+// the revocation. Revoking a CA in ca.crt does nothing, because each process trusts that file regardless of the policy.
 func (c *Commands) checkRevocation(change access.Change) error {
 	revocation, _ := change.(access.RevokeCertificate)
 	subject := revocation.Revocation.Subject
 	if c.Certificates != nil && c.Certificates.IsCA(subject) {
-		return fmt.Errorf("%w: %s is the certificate of a CA: remove it from %s of all processes instead", access.ErrInvalid, subject, certs.CAFile)
+		return fmt.Errorf("%w: %s is the certificate of a CA: remove it from %s of all processes instead",
+			access.ErrInvalid, subject, certs.CAFile)
 	}
 	if c.Certificates != nil && c.Certificates.HasIssuer(subject) {
-		return fmt.Errorf("%w: %s is the certificate of a CA that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.ID)
+		return fmt.Errorf("%w: %s is the certificate of a CA that has signed that of coordinator %s: "+
+			"first give all coordinators certificates of another one", access.ErrInvalid, subject, c.ID)
 	}
+
 	id, isCoordinator := strings.CutPrefix(subject, string(certs.Coordinator)+"/")
 	if !isCoordinator || !slices.Contains(c.Member.Members().IDs(), id) {
 		return nil
@@ -184,7 +205,7 @@ func (c *Commands) checkRevocation(change access.Change) error {
 	return fmt.Errorf("%w: coordinator %s votes: %s", access.ErrInvalid, id, strings.Join(advice, "; "))
 }
 
-// withTimes sets the times that depend on the cluster time.
+// withTimes fills in a change's timestamps from the cluster time.
 func withTimes(change access.Change, now access.Time, ttl time.Duration) access.Change {
 	switch change := change.(type) {
 	case access.CreateToken:
@@ -225,15 +246,21 @@ func policyChangeName(change access.Change) string {
 
 // policyWarnings returns warnings about effects that the operator may not intend.
 func policyWarnings(change access.Change) (warnings []string) {
-	set, is := change.(access.SetRole)
-	if !is {
+	set, ok := change.(access.SetRole)
+	if !ok {
 		return nil
 	}
+
 	for _, g := range set.Role.Grants {
-		if g.IsVoid() {
-			warnings = append(warnings, fmt.Sprintf("the prefix %q opens no key; name one database from 0 to 15, as in %q", g.Prefix, database.Number(1).Label()))
-		} else if g.IsOpenEnded() {
-			warnings = append(warnings, fmt.Sprintf("the prefix %q also opens %q; end it with a separator, as in %q", g.Prefix, g.Prefix+"0", g.Prefix+"/"))
+		switch {
+		case g.IsVoid():
+			warnings = append(warnings, fmt.Sprintf(
+				"the prefix %q opens no key; name one database from 0 to 15, as in %q",
+				g.Prefix, database.Number(1).Label()))
+		case g.IsOpenEnded():
+			warnings = append(warnings, fmt.Sprintf(
+				"the prefix %q also opens %q; end it with a separator, as in %q",
+				g.Prefix, g.Prefix+"0", g.Prefix+"/"))
 		}
 	}
 	return warnings

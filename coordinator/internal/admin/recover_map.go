@@ -10,64 +10,36 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// MapRecovery is the result of holdfast recover map.
-type MapRecovery struct {
-	Frozen bool `json:"frozen"` // the map is frozen until holdfast recover map
-	Done   bool `json:"done"`   // false in a preview, which changes nothing
-	// ReportsRevision identifies the reports that a preview is based on. The command that confirms the
-	// preview sends it back.
-	ReportsRevision uint64             `json:"reports_revision,omitempty"`
-	Version         uint64             `json:"version"`  // the map's version after the recovery; a preview has the current one
-	Reported        []partition.NodeID `json:"reported"` // the nodes that have reported their replicas
-	Missing         []partition.NodeID `json:"missing"`  // the nodes that must report, or be declared lost
-	// UnapprovedNodes have the only replica of a partition, and run at a different address than before. An
-	// operator must accept them with holdfast recover node.
-	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
-	Waiting         []partition.NodeID `json:"waiting"` // the map lacks their incarnations: they serve only if they had a map before
-	Lost            []partition.NodeID `json:"lost"`    // the nodes declared lost
-	// RBACPolicyFrom are the nodes whose users, tokens and roles the coordinators adopt, because they have lost
-	// theirs. Most nodes have the same.
-	RBACPolicyFrom []partition.NodeID `json:"rbac_policy_from,omitempty"`
-	// Settings are those after the recovery: the newest that the map or a node has.
-	Settings partition.Settings `json:"settings"`
-
-	FrozenPartitions []partition.ID         `json:"frozen_partitions"` // the partitions whose nodes have a newer configuration than the map
-	Partitions       []MapRecoveryPartition `json:"partitions"`        // the partitions whose replicas change, or that may lose data
-	Problem          string                 `json:"problem,omitempty"`
-	Operation        string                 `json:"operation_id,omitempty"`
-}
-
-// MapRecoveryPartition is a partition before and after holdfast recover map.
-type MapRecoveryPartition struct {
-	ID       partition.ID       `json:"id"`
-	Epoch    partition.Epoch    `json:"epoch"`   // the epoch in the map before the recovery
-	Adopted  partition.Epoch    `json:"adopted"` // the nodes' epoch from which the partition continues
-	Primary  partition.NodeID   `json:"primary"` // this field and those below describe the partition after the recovery
-	Replicas []partition.NodeID `json:"replicas"`
-	Learners []partition.NodeID `json:"learners"`
-	Eligible []partition.NodeID `json:"eligible"`
-	MayLose  string             `json:"may_lose,omitempty"`
-}
-
-// previewMapRecovery returns what holdfast recover map would do if these nodes are lost.
-func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
+// previewMapRecovery returns what holdfast recover map would do if the given nodes were declared lost.
+func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapRecovery {
 	m := c.FSM.Map()
 	frozen := c.FSM.FrozenMap()
-	out := MapRecovery{
-		Frozen: frozen.IsFrozen(), Version: m.Version, Settings: m.Settings,
-		Reported: []partition.NodeID{}, Missing: []partition.NodeID{}, UnapprovedNodes: []partition.NodeID{}, Waiting: []partition.NodeID{},
-		Lost: append([]partition.NodeID{}, lost...), FrozenPartitions: []partition.ID{}, Partitions: []MapRecoveryPartition{},
+	out := adminjson.MapRecovery{
+		Frozen:   frozen.IsFrozen(),
+		Version:  m.Version,
+		Settings: m.Settings,
+
+		// Empty lists must not appear as null in JSON.
+		Reported:         []partition.NodeID{},
+		Missing:          []partition.NodeID{},
+		UnapprovedNodes:  []partition.NodeID{},
+		Waiting:          []partition.NodeID{},
+		Lost:             append([]partition.NodeID{}, lost...),
+		FrozenPartitions: []partition.ID{},
+		Partitions:       []adminjson.MapRecoveryPartition{},
 	}
 	if !out.Frozen {
 		return out
 	}
-	revoked := c.FSM.RBACPolicy()
+
+	policy := c.FSM.RBACPolicy()
 	for i := range frozen.Reports {
 		n := &frozen.Reports[i].Node
-		if revoked != nil && revoked.IsRevoked(access.NodeSubject(string(n.ID)), "") {
+		if policy != nil && policy.IsRevoked(access.NodeSubject(string(n.ID)), "") {
 			continue // the report of a revoked node does not count
 		}
 		out.Reported = append(out.Reported, n.ID)
@@ -76,6 +48,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 		}
 	}
 	out.RBACPolicyFrom = c.chooseRBACPolicy(&out).From
+
 	plan, err := c.FSM.PlanRecovery(lost)
 	if err != nil {
 		out.Problem = err.Error()
@@ -85,6 +58,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	out.Missing = plan.MissingNodes
 	out.Settings = plan.Settings
 	out.UnapprovedNodes = append(out.UnapprovedNodes, plan.UnapprovedNodes...)
+
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		isFrozen := !p.Source.Equal(&p.Before)
@@ -92,20 +66,31 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 			out.FrozenPartitions = append(out.FrozenPartitions, p.After.ID)
 		}
 		if isFrozen || p.MayLose != "" || !slices.Equal(p.Before.Replicas, p.After.Replicas) {
-			out.Partitions = append(out.Partitions, MapRecoveryPartition{
-				ID: p.After.ID, Epoch: p.Before.Epoch, Adopted: p.Source.Epoch, Primary: p.After.Primary,
-				Replicas: partition.NodeIDs(p.After.Replicas), Learners: partition.NodeIDs(p.After.Learners),
-				Eligible: partition.NodeIDs(p.After.Eligible), MayLose: p.MayLose,
+			out.Partitions = append(out.Partitions, adminjson.MapRecoveryPartition{
+				ID:       p.After.ID,
+				Epoch:    p.Before.Epoch,
+				Adopted:  p.Source.Epoch,
+				Primary:  p.After.Primary,
+				Replicas: partition.NodeIDs(p.After.Replicas),
+				Learners: partition.NodeIDs(p.After.Learners),
+				Eligible: partition.NodeIDs(p.After.Eligible),
+				MayLose:  p.MayLose,
 			})
 		}
 	}
 	return out
 }
 
-// recoverMap applies or previews holdfast recover map, as the leader.
+// recoverMap applies or previews holdfast recover map on the leader.
 func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest) protocol.Reply {
-	op := operation{name: "recover map", id: m.Operation, fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes})}
+	op := operation{
+		name:        "recover map",
+		id:          m.Operation,
+		fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes}),
+	}
 	recorded, found, err := c.lookUpOperation(&op)
+
+	// A repeated command is also answered from the preview, which depends on the nodes' RBAC policies.
 	c.Nodes.WaitForOffers(ctx)
 	done := c.previewMapRecovery(m.LostNodes)
 	response := func(recorded state.OperationRecord) any {
@@ -118,11 +103,15 @@ func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest)
 	if err != nil || found {
 		return operationReply(&op, recorded, err, response)
 	}
+
 	preview := done
 	preview.Operation = op.id
 	command, err := c.planMapRecovery(&m, &preview)
+
+	// A preview lists missing and unapproved nodes instead of failing because of them.
+	awaitsNodes := errors.Is(err, state.ErrReportsMissing) || errors.Is(err, state.ErrOnlyReplica)
 	switch {
-	case !m.Confirmed && err != nil && !errors.Is(err, state.ErrReportsMissing) && !errors.Is(err, state.ErrOnlyReplica):
+	case !m.Confirmed && err != nil && !awaitsNodes:
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	case !m.Confirmed:
 		return okReply(preview.Version, preview)
@@ -131,15 +120,21 @@ func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest)
 	default:
 		recorded, err = c.applyOperation(ctx, &op, state.AdminCommand{Command: command})
 	}
+
 	if err == nil && recorded.Rejected == "" {
-		c.log.Warn("map recovered by the operator", "version", recorded.Version, "partitions", len(preview.Partitions), "lost", preview.Lost, "operation", op.id)
+		c.log.Warn("map recovered by the operator",
+			"version", recorded.Version, "partitions", len(preview.Partitions),
+			"lost", preview.Lost, "operation", op.id)
 	}
 	return operationReply(&op, recorded, err, response)
 }
 
 // planMapRecovery returns the state machine's command for a recovery.
-func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRecovery) (state.Command, error) {
-	switch unknownNodes := c.unknownNodes(m.LostNodes); {
+func (c *Commands) planMapRecovery(
+	m *protocol.RecoverMapRequest, preview *adminjson.MapRecovery,
+) (state.Command, error) {
+	unknownNodes := c.unknownNodes(m.LostNodes)
+	switch {
 	case !preview.Frozen:
 		return nil, state.ErrMapNotFrozen
 	case preview.Problem != "":
@@ -147,22 +142,32 @@ func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRe
 	case len(unknownNodes) > 0:
 		return nil, fmt.Errorf("%w: --lost names %s", state.ErrUnknownNode, joinIDs(unknownNodes))
 	case m.ReportsRevision != 0 && m.ReportsRevision != preview.ReportsRevision:
-		return nil, fmt.Errorf("%w: another node has reported; look at the new preview with --dry-run, then retry the command", state.ErrStale)
+		return nil, fmt.Errorf("%w: another node has reported; "+
+			"look at the new preview with --dry-run, then retry the command", state.ErrStale)
 	case len(preview.Missing) > 0:
-		return nil, fmt.Errorf("%w: %s; start them, or name each with --lost if its disk is lost or its certificate is revoked", state.ErrReportsMissing, joinIDs(preview.Missing))
+		return nil, fmt.Errorf("%w: %s; start them, or name each with --lost if its disk is lost "+
+			"or its certificate is revoked", state.ErrReportsMissing, joinIDs(preview.Missing))
 	case len(preview.UnapprovedNodes) > 0:
-		return nil, fmt.Errorf("%w: %s; if its earlier process is permanently stopped, and this is its data directory and not a copy, run holdfast recover node; otherwise start the node at its known address, or name it with --lost",
+		return nil, fmt.Errorf("%w: %s; if its earlier process is permanently stopped, "+
+			"and this is its data directory and not a copy, run holdfast recover node; "+
+			"otherwise start the node at its known address, or name it with --lost",
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
+
 	choice := c.chooseRBACPolicy(preview)
 	if err := checkRBACPolicyChoice(&choice); err != nil {
 		return nil, err
 	}
-	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, RBACPolicy: choice.Policy}, nil
+	return state.RecoverMap{
+		ReportsRevision: preview.ReportsRevision,
+		LostNodes:       m.LostNodes,
+		RBACPolicy:      choice.Policy,
+	}, nil
 }
 
-// chooseRBACPolicy compares the policies of the nodes whose reports count. Only data nodes with authorization store one.
-func (c *Commands) chooseRBACPolicy(preview *MapRecovery) streams.RBACPolicyChoice {
+// chooseRBACPolicy compares the policies of the nodes that have reported and are not lost. A missing policy matters
+// only for data nodes with authorization on, because no other server stores one.
+func (c *Commands) chooseRBACPolicy(preview *adminjson.MapRecovery) streams.RBACPolicyChoice {
 	isLost := func(id partition.NodeID) bool { return slices.Contains(preview.Lost, id) }
 	choice := c.Nodes.ChooseRBACPolicy(slices.DeleteFunc(slices.Clone(preview.Reported), isLost))
 	if !c.IsAuthorizing || c.FSM.Map().Application != state.DataNodeApplication {
@@ -176,24 +181,29 @@ func (c *Commands) chooseRBACPolicy(preview *MapRecovery) streams.RBACPolicyChoi
 func checkRBACPolicyChoice(c *streams.RBACPolicyChoice) error {
 	switch {
 	case len(c.Unknown) > 0:
-		return fmt.Errorf("the leader has not received the users and tokens of %s; start these nodes and retry, or name each with --lost if its disk is lost or its key is stolen", joinIDs(c.Unknown))
+		return fmt.Errorf("the leader has not received the users and tokens of %s; start these nodes and retry, "+
+			"or name each with --lost if its disk is lost or its key is stolen", joinIDs(c.Unknown))
 	case len(c.Newer) == 0:
 		return nil
 	case c.Policy == nil:
-		return fmt.Errorf("the coordinators have older users and tokens than %s; name a node with --lost if its key is stolen; "+
-			"otherwise retry, and if the error stays, start new coordinators with empty directories and --cluster-id", joinIDs(c.Newer))
+		return fmt.Errorf("the coordinators have older users and tokens than %s; "+
+			"name a node with --lost if its key is stolen; otherwise retry, and if the error stays, "+
+			"start new coordinators with empty directories and --cluster-id", joinIDs(c.Newer))
 	}
+
 	isTrusted := func(id partition.NodeID) bool { return !c.Policy.IsRevoked(access.NodeSubject(string(id)), "") }
 	if revoked := slices.DeleteFunc(slices.Clone(c.Newer), isTrusted); len(revoked) > 0 {
-		return fmt.Errorf("the newer users and tokens of %s may be forged, because their certificates are revoked according to %s; "+
+		return fmt.Errorf("the newer users and tokens of %s may be forged, "+
+			"because their certificates are revoked according to %s; "+
 			"stop each revoked node, and name it with --lost", joinIDs(revoked), joinIDs(c.From))
 	}
-	return fmt.Errorf("the newest users and tokens are only on %s, and more nodes have older ones: %s; name a node with --lost if its key is stolen; "+
-		"otherwise compare the nodes' rbac-policy.json, because the newest may be forged; only if an admin has made every change in it, "+
+	return fmt.Errorf("the newest users and tokens are only on %s, and more nodes have older ones: %s; "+
+		"name a node with --lost if its key is stolen; otherwise compare the nodes' rbac-policy.json, "+
+		"because the newest may be forged; only if an admin has made every change in it, "+
 		"copy it into the data directories of the other nodes, and restart them", joinIDs(c.Newer), joinIDs(c.From))
 }
 
-// unknownNodes returns the nodes that neither the map nor a report names.
+// unknownNodes returns those of the lost nodes that appear neither in the map nor in any report.
 func (c *Commands) unknownNodes(lost []partition.NodeID) []partition.NodeID {
 	all := c.previewMapRecovery(nil)
 	if all.Problem != "" {

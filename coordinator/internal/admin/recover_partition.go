@@ -16,21 +16,9 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 )
-
-// PartitionRecovery is the result of holdfast recover partition.
-type PartitionRecovery struct {
-	Partition partition.ID     `json:"partition"`
-	Node      partition.NodeID `json:"node"`  // the node whose replica becomes primary
-	Done      bool             `json:"done"`  // false in a preview, which changes nothing
-	Epoch     partition.Epoch  `json:"epoch"` // the epoch after the recovery; a preview has the current one
-	MayLose   string           `json:"may_lose"`
-	Next      string           `json:"next,omitempty"` // how to confirm a preview
-	Operation string           `json:"operation_id,omitempty"`
-	// Unverified says that the promoted replica now waits for another log. A second request ends that wait.
-	Unverified bool `json:"unverified,omitempty"`
-}
 
 var (
 	errNothingToRecover  = errors.New("the partition has a live primary: there is nothing to recover")
@@ -42,7 +30,7 @@ var (
 	errUnreportedReplica = errors.New("nodes that may have a better replica have not reported how much it has")
 )
 
-// recoverPartition applies or previews the recovery of a partition, as the leader.
+// recoverPartition applies or previews the recovery of a partition on the leader.
 func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverPartitionRequest) protocol.Reply {
 	op := recoverOperation(&m)
 	response := func(recorded state.OperationRecord) any { return c.newPartitionRecovery(&op, recorded) }
@@ -53,10 +41,12 @@ func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverParti
 	if c.FSM.IsFrozen() {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
+
 	current := c.FSM.Map()
 	command, preview, err := c.planPartitionRecovery(current, &m)
 	preview.Operation = op.id
-	switch previewOnly := m.AllowDataLoss && !m.Confirmed; {
+	previewOnly := m.AllowDataLoss && !m.Confirmed
+	switch {
 	case errors.Is(err, errStillComparing), errors.Is(err, errUnknownState):
 		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	case previewOnly && err != nil:
@@ -67,11 +57,13 @@ func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverParti
 	case err != nil:
 		recorded, err = c.recordRejection(ctx, &op, err)
 	default:
-		recorded, err = c.applyOperation(ctx, &op, state.AdminCommand{Command: command, Node: preview.Node, Note: preview.MayLose})
+		step := state.AdminCommand{Command: command, Node: preview.Node, Note: preview.MayLose}
+		recorded, err = c.applyOperation(ctx, &op, step)
 	}
+
 	if err == nil && recorded.Rejected == "" {
-		c.log.Warn("partition recovered by the operator", "partition", m.Partition.String(), "node", recorded.Node, "unsafe", m.AllowDataLoss, "epoch", recorded.Epoch,
-			"operation", op.id)
+		c.log.Warn("partition recovered by the operator", "partition", m.Partition.String(), "node", recorded.Node,
+			"unsafe", m.AllowDataLoss, "epoch", recorded.Epoch, "operation", op.id)
 	}
 	return operationReply(&op, recorded, err, response)
 }
@@ -83,13 +75,22 @@ func recoverOperation(m *protocol.RecoverPartitionRequest) operation {
 	if m.AllowDataLoss {
 		op.name += " with data loss"
 	}
-	op.fingerprint = fingerprintOf(protocol.RecoverPartitionRequest{Partition: m.Partition, AllowDataLoss: m.AllowDataLoss})
+	request := protocol.RecoverPartitionRequest{Partition: m.Partition, AllowDataLoss: m.AllowDataLoss}
+	op.fingerprint = fingerprintOf(request)
 	return op
 }
 
 // newPartitionRecovery returns the result of an applied command.
-func (c *Commands) newPartitionRecovery(op *operation, recorded state.OperationRecord) PartitionRecovery {
-	done := PartitionRecovery{Partition: op.partition, Node: recorded.Node, Done: true, Epoch: recorded.Epoch, MayLose: recorded.Note, Operation: recorded.ID}
+func (c *Commands) newPartitionRecovery(op *operation, recorded state.OperationRecord) adminjson.PartitionRecovery {
+	done := adminjson.PartitionRecovery{
+		Partition: op.partition,
+		Node:      recorded.Node,
+		Done:      true,
+		Epoch:     recorded.Epoch,
+		MayLose:   recorded.Note,
+		Operation: recorded.ID,
+	}
+
 	current := c.FSM.Map()
 	if config, placed := current.Partition(op.partition); placed {
 		done.Unverified = liveness.AwaitsComparison(config, done.Node, c.Detector.Health(current))
@@ -98,8 +99,10 @@ func (c *Commands) newPartitionRecovery(op *operation, recorded state.OperationR
 }
 
 // planPartitionRecovery returns the state machine's command for a recovery, and its preview.
-func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.RecoverPartitionRequest) (state.Command, PartitionRecovery, error) {
-	preview := PartitionRecovery{Partition: m.Partition, Node: m.Node, MayLose: "nothing"}
+func (c *Commands) planPartitionRecovery(
+	current *partition.Map, m *protocol.RecoverPartitionRequest,
+) (state.Command, adminjson.PartitionRecovery, error) {
+	preview := adminjson.PartitionRecovery{Partition: m.Partition, Node: m.Node, MayLose: "nothing"}
 	config, ok := current.Partition(m.Partition)
 	switch {
 	case !ok && current.Placed():
@@ -107,11 +110,13 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 	case !ok:
 		return nil, preview, state.ErrNotPlaced
 	case m.Epoch != 0 && m.Epoch != config.Epoch:
-		return nil, preview, fmt.Errorf("%w: the partition is in epoch %d, and the preview was for epoch %d", state.ErrStale, config.Epoch, m.Epoch)
+		return nil, preview, fmt.Errorf("%w: the partition is in epoch %d, and the preview was for epoch %d",
+			state.ErrStale, config.Epoch, m.Epoch)
+	case current.Settings.Ephemeral && m.AllowDataLoss: // the old primary may keep serving until its lease expires
+		return nil, preview, fmt.Errorf("%w: the cluster is ephemeral: "+
+			"the partition starts empty by itself, some 4 s after its last server has exited", state.ErrInvalid)
 	}
-	if current.Settings.Ephemeral && m.AllowDataLoss { // the old primary may act until its lease has expired
-		return nil, preview, fmt.Errorf("%w: the cluster is ephemeral: the partition starts empty by itself, some 4 s after its last server has exited", state.ErrInvalid)
-	}
+
 	preview.Epoch = config.Epoch
 	health := c.Detector.Health(current)
 	isUnknown := func(r partition.Replica) bool { return health[r.Node].State == liveness.Unknown }
@@ -121,11 +126,13 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 	if hasWorkingPrimary(config, health) && config.Primary != m.Node {
 		return nil, preview, errNothingToRecover
 	}
+
 	if m.AllowDataLoss {
 		return c.planUnsafeRecovery(config, health, preview)
 	}
 	for _, r := range config.Replicas {
-		if cmp.Or(m.Node, r.Node) == r.Node && liveness.AwaitsComparison(config, r.Node, health) {
+		isSelected := m.Node == "" || m.Node == r.Node
+		if isSelected && liveness.AwaitsComparison(config, r.Node, health) {
 			preview.Node = r.Node
 			return planAcceptance(current.ClusterVersion, config, health, preview)
 		}
@@ -133,15 +140,22 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 	return planSafeRecovery(config, health, preview)
 }
 
-// planAcceptance ends the wait of an unverified log before --replace-after (rule T5).
-func planAcceptance(v partition.ClusterVersion, config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
+// planAcceptance accepts the log of a crashed replica without comparing it to another one. The coordinators would
+// otherwise do so only after --replace-after, in case a replica with a longer log returns (rule T5).
+func planAcceptance(
+	version partition.ClusterVersion, config *partition.Configuration, health nodeHealth,
+	preview adminjson.PartitionRecovery,
+) (state.Command, adminjson.PartitionRecovery, error) {
 	const otherWays = "start another node with a replica, or add --allow-data-loss, which first shows what may be lost"
-	if v < partition.ClusterVersion3 {
-		return nil, preview, fmt.Errorf("%w: recover ends the wait of a restarted node only after holdfast upgrade finish: %s", state.ErrInvalid, otherWays)
+	if version < partition.ClusterVersion3 {
+		return nil, preview, fmt.Errorf(
+			"%w: recover ends the wait of a restarted node only after holdfast upgrade finish: %s",
+			state.ErrInvalid, otherWays)
 	}
 	if h := health[preview.Node]; !h.IntactWAL || h.IsCorrupt(config.ID) {
 		return nil, preview, fmt.Errorf("%w on %s: %s", errDamagedLog, preview.Node, otherWays)
 	}
+
 	accepted, ok := liveness.AcceptableLog(config, preview.Node, health)
 	if !ok {
 		return nil, preview, errStillComparing
@@ -150,49 +164,68 @@ func planAcceptance(v partition.ClusterVersion, config *partition.Configuration,
 	return state.AcceptLogs{Logs: []state.AcceptedLog{accepted}}, preview, nil
 }
 
-// hasWorkingPrimary reports whether the primary is live, and needs no operator to serve.
-func hasWorkingPrimary(c *partition.Configuration, health map[partition.NodeID]liveness.Health) bool {
+// hasWorkingPrimary reports whether the primary is live and can serve without an operator's help.
+func hasWorkingPrimary(c *partition.Configuration, health nodeHealth) bool {
 	h := health[c.Primary]
-	return h.State == liveness.Live && h.Mark(c.ID) != partition.Diverged && !liveness.AwaitsComparison(c, c.Primary, health)
+	isDiverged := h.Mark(c.ID) == partition.Diverged
+	return h.State == liveness.Live && !isDiverged && !liveness.AwaitsComparison(c, c.Primary, health)
 }
 
-// planSafeRecovery chooses an eligible replica, which has every acknowledged write unless it is corrupt.
-func planSafeRecovery(config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
-	intact := slices.DeleteFunc(slices.Clone(config.Eligible), func(r partition.Replica) bool { return health[r.Node].IsCorrupt(config.ID) })
+// planSafeRecovery chooses an eligible replica, which holds every acknowledged write unless it is corrupt.
+func planSafeRecovery(
+	config *partition.Configuration, health nodeHealth, preview adminjson.PartitionRecovery,
+) (state.Command, adminjson.PartitionRecovery, error) {
+	isCorrupt := func(r partition.Replica) bool { return health[r.Node].IsCorrupt(config.ID) }
+	intact := slices.DeleteFunc(slices.Clone(config.Eligible), isCorrupt)
 	preview.Node = cmp.Or(preview.Node, firstLive(intact, health))
 	_, eligible := partition.FindReplica(config.Eligible, preview.Node)
+
 	switch {
 	case len(config.Eligible) == 0 && preview.Node == "":
-		return nil, preview, fmt.Errorf("%w: no replica is eligible; --allow-data-loss promotes one of the others, and first shows what may be lost",
-			state.ErrNotEligible)
+		return nil, preview, fmt.Errorf("%w: no replica is eligible; "+
+			"--allow-data-loss promotes one of the others, and first shows what may be lost", state.ErrNotEligible)
 	case len(config.Eligible) > 0 && len(intact) == 0:
-		return nil, preview, fmt.Errorf("%w on %s; --allow-data-loss promotes it, and first shows what may be lost", errCorruptReplica, joinNodes(config.Eligible))
+		return nil, preview, fmt.Errorf("%w on %s; --allow-data-loss promotes it, and first shows what may be lost",
+			errCorruptReplica, joinNodes(config.Eligible))
 	case eligible && health[preview.Node].IsCorrupt(config.ID):
-		return nil, preview, fmt.Errorf("%w on %s: choose one of %s", errCorruptReplica, preview.Node, joinNodes(intact))
+		return nil, preview, fmt.Errorf("%w on %s: choose one of %s",
+			errCorruptReplica, preview.Node, joinNodes(intact))
 	case preview.Node == "", eligible && health[preview.Node].State != liveness.Live:
-		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): start one of them, then retry the command", errNoLiveNode, joinNodes(intact))
+		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): "+
+			"start one of them, then retry the command", errNoLiveNode, joinNodes(intact))
 	}
 	return state.RecoverPartition{Partition: preview.Partition, Node: preview.Node, Epoch: config.Epoch}, preview, nil
 }
 
 // planUnsafeRecovery chooses the best replica, or checks the one that the operator chose.
-func (c *Commands) planUnsafeRecovery(config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
+func (c *Commands) planUnsafeRecovery(
+	config *partition.Configuration, health nodeHealth, preview adminjson.PartitionRecovery,
+) (state.Command, adminjson.PartitionRecovery, error) {
 	candidates := c.recoveryCandidates(config, health)
 	if preview.Node == "" && len(candidates) > 0 {
 		if unreported := unreportedCandidates(candidates); len(unreported) > 0 {
-			return nil, preview, fmt.Errorf("%w: %v; start those nodes and retry the command, or choose a replica with --node", errUnreportedReplica, unreported)
+			return nil, preview, fmt.Errorf("%w: %v; start those nodes and retry the command, "+
+				"or choose a replica with --node", errUnreportedReplica, unreported)
 		}
 		preview.Node = candidates[0].node
 	}
+
 	i := slices.IndexFunc(candidates, func(v candidate) bool { return v.node == preview.Node })
 	if i < 0 {
 		return nil, preview, fmt.Errorf("%w: want one of %v", state.ErrNoReplica, candidates)
 	}
 	preview.MayLose = candidates[i].possibleLoss()
-	return state.UnsafeRecoverPartition{Partition: preview.Partition, Node: preview.Node, Lineage: newLineage(config.Lineage), Epoch: config.Epoch}, preview, nil
+
+	command := state.UnsafeRecoverPartition{
+		Partition: preview.Partition,
+		Node:      preview.Node,
+		Lineage:   newLineage(config.Lineage),
+		Epoch:     config.Epoch,
+	}
+	return command, preview, nil
 }
 
-func firstLive(replicas []partition.Replica, health map[partition.NodeID]liveness.Health) partition.NodeID {
+func firstLive(replicas []partition.Replica, health nodeHealth) partition.NodeID {
 	for _, r := range replicas {
 		if health[r.Node].State == liveness.Live {
 			return r.Node
@@ -225,14 +258,15 @@ func joinIDs(ids []partition.NodeID) string {
 
 // candidate is a replica that an unsafe recovery could promote.
 type candidate struct {
-	node                  partition.NodeID
-	live                  bool
-	inSync                bool
-	eligible              bool
-	corrupt               bool
-	unverified            bool
-	hasReported           bool   // the node has reported the replica's progress in this epoch
-	entries, knownEntries uint64 // the log entries that the replica has, and knows to be committed
+	node         partition.NodeID
+	live         bool
+	inSync       bool
+	eligible     bool
+	corrupt      bool
+	unverified   bool
+	hasReported  bool   // the node has reported the replica's progress in this epoch
+	entries      uint64 // the log entries that the replica stores
+	knownEntries uint64 // the log entries that the replica knows to be committed
 }
 
 // String returns the node's name.
@@ -240,7 +274,7 @@ func (a candidate) String() string { return string(a.node) }
 
 // recoveryCandidates returns the replicas that an unsafe recovery could promote, best first: live
 // ones, then those in sync, then eligible ones, then intact ones, then those with the most entries.
-func (c *Commands) recoveryCandidates(config *partition.Configuration, health map[partition.NodeID]liveness.Health) []candidate {
+func (c *Commands) recoveryCandidates(config *partition.Configuration, health nodeHealth) []candidate {
 	var out []candidate
 	for _, r := range append(slices.Clone(config.Replicas), config.Learners...) {
 		v := candidate{node: r.Node, live: health[r.Node].State == liveness.Live, inSync: config.InSync(r.Node)}
@@ -250,6 +284,7 @@ func (c *Commands) recoveryCandidates(config *partition.Configuration, health ma
 		v.entries, v.knownEntries, v.hasReported = c.learnerEntries(config, r.Node)
 		out = append(out, v)
 	}
+
 	prefer := func(a, b bool) int {
 		switch {
 		case a == b:
@@ -266,9 +301,8 @@ func (c *Commands) recoveryCandidates(config *partition.Configuration, health ma
 	return out
 }
 
-// unreportedCandidates returns the candidates that are not live, or have not reported their progress.
-// While there are any, the best one is not known. It is known if there is only one candidate, or if the
-// first is in sync or eligible.
+// unreportedCandidates returns the candidates that might be better than the first one, but are down or have not
+// reported their progress. None can be better if the first is in sync, eligible, or the only candidate.
 func unreportedCandidates(candidates []candidate) []candidate {
 	if best := candidates[0]; len(candidates) == 1 || best.inSync || best.eligible {
 		return nil
@@ -276,13 +310,16 @@ func unreportedCandidates(candidates []candidate) []candidate {
 	return slices.DeleteFunc(slices.Clone(candidates), func(v candidate) bool { return v.live && v.hasReported })
 }
 
-// learnerEntries returns how many log entries a node's learner has, and knows to be committed, in the
-// partition's current epoch.
-func (c *Commands) learnerEntries(config *partition.Configuration, node partition.NodeID) (have, want uint64, reported bool) {
+// learnerEntries returns how many log entries a node's learner stores, and how many it knows to be committed, as
+// reported in the partition's current epoch.
+func (c *Commands) learnerEntries(
+	config *partition.Configuration, node partition.NodeID,
+) (stored, committed uint64, reported bool) {
 	n, ok := c.FSM.Map().Node(node)
 	if !ok {
 		return 0, 0, false
 	}
+
 	report := c.Detector.Report(n)
 	for _, l := range report.Learners {
 		if l.Partition == config.ID && l.Epoch == config.Epoch {
@@ -310,6 +347,7 @@ func (a candidate) possibleLoss() string {
 	case a.knownEntries > a.entries:
 		text += fmt.Sprintf(" (it has %d of %d log entries that it knows of)", a.entries, a.knownEntries)
 	}
+
 	if !a.live {
 		text += fmt.Sprintf("; node %s is not live, so the partition waits for it", a.node)
 	}

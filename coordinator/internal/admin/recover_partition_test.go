@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -32,7 +33,7 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 		"the operator's is corrupt": {corrupt, intact, "n2", "n2", errCorruptReplica},
 	} {
 		health := map[partition.NodeID]liveness.Health{"n2": test.n2, "n3": test.n3}
-		if _, got, err := planSafeRecovery(config, health, PartitionRecovery{Node: test.chosen}); got.Node != test.want || !errors.Is(err, test.err) {
+		if _, got, err := planSafeRecovery(config, health, adminjson.PartitionRecovery{Node: test.chosen}); got.Node != test.want || !errors.Is(err, test.err) {
 			t.Errorf("%s: got %s, %v, want %s, %v", name, got.Node, err, test.want, test.err)
 		}
 	}
@@ -77,7 +78,7 @@ func TestNewLineageClearsNoMark(t *testing.T) {
 	var c Commands
 	c.Detector = divergedNode{}
 	m := &partition.Map{Nodes: []partition.Node{{ID: "n1"}}}
-	if _, err := c.planAdminCommand(m, &protocol.AdminRequest{Action: protocol.ActionNewLineage}, &Result{}); !errors.Is(err, state.ErrStale) {
+	if _, err := c.planAdminCommand(m, &protocol.AdminRequest{Action: protocol.ActionNewLineage}, &adminjson.Result{}); !errors.Is(err, state.ErrStale) {
 		t.Errorf("got %v, want %v", err, state.ErrStale)
 	}
 }

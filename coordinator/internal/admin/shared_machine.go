@@ -20,14 +20,18 @@ type keyHolder struct {
 }
 
 func (h keyHolder) sharesMachineWith(other keyHolder) bool {
-	return (h.host != "" && strings.EqualFold(h.host, other.host)) || (h.machine != "" && h.machine == other.machine)
+	sameHost := h.host != "" && strings.EqualFold(h.host, other.host)
+	sameMachine := h.machine != "" && h.machine == other.machine
+	return sameHost || sameMachine
 }
 
 func keyHolders(nodes []partition.Node, coordinators raftgroup.Group) (holders []keyHolder) {
 	add := func(role certs.Role, id, peerAddr, machine string) {
-		host, _, _ := net.SplitHostPort(peerAddr) // a server with the library may lack a peer address
-		holders = append(holders, keyHolder{certs.Identity{Role: role, Name: id}.Subject(), host, machine})
+		host, _, _ := net.SplitHostPort(peerAddr) // a server built on the library may lack a peer address
+		subject := certs.Identity{Role: role, Name: id}.Subject()
+		holders = append(holders, keyHolder{subject: subject, host: host, machine: machine})
 	}
+
 	for _, c := range coordinators {
 		add(certs.Coordinator, c.ID, c.DialAddr(), "")
 	}
@@ -43,6 +47,7 @@ func validOnSameMachine(subject string, holders []keyHolder, policy *access.Poli
 	if i < 0 {
 		return nil
 	}
+
 	for _, h := range holders {
 		if h.subject != subject && h.sharesMachineWith(holders[i]) && !policy.IsRevoked(h.subject, "") {
 			subjects = append(subjects, h.subject)
@@ -51,8 +56,8 @@ func validOnSameMachine(subject string, holders []keyHolder, policy *access.Poli
 	return subjects
 }
 
-// sharedMachineWarnings names the identities that a revocation leaves valid, because whoever has stolen one key of a
-// machine probably has all of them.
+// sharedMachineWarnings warns about identities on the same machine that a revocation leaves valid, because whoever
+// stole one key from a machine probably stole them all.
 func (c *Commands) sharedMachineWarnings(change access.Change) []string {
 	revocation, ok := change.(access.RevokeCertificate)
 	if !ok {

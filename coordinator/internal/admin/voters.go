@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// memberTimeout limits each wait for other coordinators: for one that has just started, and for those that must
-// be ready before a change. A wait takes at most half of the time that the command has left.
+// memberTimeout limits each wait for other coordinators, whether for one that has just started or for those that must
+// be ready before a change. No wait takes more than half of the command's remaining time.
 const memberTimeout = 15 * time.Second
 
 // rejection is the leader's reason not to apply an admin command.
@@ -25,37 +25,50 @@ type rejection struct{ error }
 
 func rejectf(format string, args ...any) error { return rejection{fmt.Errorf(format, args...)} }
 
-// isReplacement reports whether a request replaces a coordinator. That is a kind of addition, so it needs no
-// cluster version: a leader of 0.2.0 rejects it, and names its own steps.
-func isReplacement(o *protocol.AdminRequest) bool {
-	return o.Action == protocol.ActionAddCoordinator && o.DiskLost
+// changesVoters reports whether an action changes the members of the Raft group.
+func changesVoters(action protocol.AdminAction) bool {
+	return action == protocol.ActionAddCoordinator ||
+		action == protocol.ActionRemoveCoordinator ||
+		action == protocol.ActionMoveCoordinator
 }
 
-// changeVoters adds, replaces, moves or removes a coordinator, as the leader.
+// isReplacement reports whether a request replaces a coordinator. Encoding a replacement as an addition avoids a new
+// cluster version: a 0.2.0 leader simply rejects it, and explains the steps that its release requires.
+func isReplacement(req *protocol.AdminRequest) bool {
+	return req.Action == protocol.ActionAddCoordinator && req.DiskLost
+}
+
+// changeVoters adds, replaces, moves or removes a coordinator. It runs on the leader.
 //
-// This takes several steps. The operation is recorded as unfinished before the first, so a retried
-// command continues where the last attempt stopped. It never removes a later data directory.
-func (c *Commands) changeVoters(ctx context.Context, op *operation, o *protocol.AdminRequest) (state.OperationRecord, error) {
+// A change takes several steps. The operation is recorded as unfinished before the first one, so that a retry continues
+// where the last attempt stopped, and never removes a data directory that joined in the meantime.
+func (c *Commands) changeVoters(
+	ctx context.Context, op *operation, req *protocol.AdminRequest,
+) (state.OperationRecord, error) {
 	select {
 	case c.voterChangeSlot <- struct{}{}: // only one change runs at a time
 		defer func() { <-c.voterChangeSlot }()
 	case <-ctx.Done():
-		return state.OperationRecord{}, fmt.Errorf("%w: another change of the coordinators is under way: %w", raftgroup.ErrNotApplied, ctx.Err())
+		return state.OperationRecord{}, fmt.Errorf("%w: another change of the coordinators is under way: %w",
+			raftgroup.ErrNotApplied, ctx.Err())
 	}
+
 	known, _, err := c.lookUpOperation(op) // a copy of this request may have finished
 	if err != nil || (known.ID != "" && !known.Unfinished) {
 		return known, err
 	}
+
 	switch {
-	case isReplacement(o):
-		known, err = c.replaceCoordinator(ctx, op, known, o.PeerAddr)
-	case o.Action == protocol.ActionAddCoordinator:
-		known, err = c.addCoordinator(ctx, op, known, o.PeerAddr)
-	case o.Action == protocol.ActionMoveCoordinator:
-		known, err = c.moveCoordinator(ctx, op, known, o.PeerAddr)
+	case isReplacement(req):
+		known, err = c.replaceCoordinator(ctx, op, known, req.PeerAddr)
+	case req.Action == protocol.ActionAddCoordinator:
+		known, err = c.addCoordinator(ctx, op, known, req.PeerAddr)
+	case req.Action == protocol.ActionMoveCoordinator:
+		known, err = c.moveCoordinator(ctx, op, known, req.PeerAddr)
 	default:
 		known, err = c.removeCoordinator(ctx, op, known)
 	}
+
 	if errors.As(err, new(rejection)) {
 		return c.recordRejection(ctx, op, err)
 	}
@@ -66,24 +79,30 @@ func (c *Commands) changeVoters(ctx context.Context, op *operation, o *protocol.
 }
 
 // removeCoordinator removes a coordinator from the group, if a majority of the remaining ones is ready.
-func (c *Commands) removeCoordinator(ctx context.Context, op *operation, progress state.OperationRecord) (state.OperationRecord, error) {
+func (c *Commands) removeCoordinator(
+	ctx context.Context, op *operation, progress state.OperationRecord,
+) (state.OperationRecord, error) {
 	const event = "Removed from the group"
 	members := c.Member.Members()
 	m, isMember := members.Find(string(op.node))
 	remaining := slices.DeleteFunc(members.Voting(), func(v raftgroup.GroupMember) bool { return v.ID == m.ID })
 	switch {
-	case progress.Unfinished && m.Store != progress.RemovedStore:
+	case progress.Unfinished && m.Store != progress.RemovedStore: // an earlier attempt already removed the member
 		return c.finishOperation(ctx, op, event)
 	case !isMember:
 		return progress, rejectf("it is not a member of the group; want one of %v", members.IDs())
 	case len(remaining) == 0:
 		return progress, rejectf("it is the last coordinator: add another one first")
 	}
+
 	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true, RemovedStore: m.Store})
 	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
-	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error { return checkMajority(remaining, replies) })
+
+	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error {
+		return checkMajority(remaining, replies)
+	})
 	switch {
 	case err != nil:
 		return progress, err
@@ -91,26 +110,31 @@ func (c *Commands) removeCoordinator(ctx context.Context, op *operation, progres
 		return progress, rejection{unmet}
 	case m.ID == c.ID:
 		c.Member.TransferLeadership(ctx)
-		return progress, fmt.Errorf("%w: %s leads, and another coordinator must take over first", raftgroup.ErrNotApplied, m.ID)
+		return progress, fmt.Errorf("%w: %s leads, and another coordinator must take over first",
+			raftgroup.ErrNotApplied, m.ID)
 	}
+
 	if err := c.voters.Remove(ctx, m); err != nil {
 		return progress, err
 	}
 	return c.finishOperation(ctx, op, event)
 }
 
-// checkMajority returns an error unless a majority of the voters after a change is ready.
+// checkMajority returns an error unless a majority of the future voters is ready.
 func checkMajority(voters raftgroup.Group, replies raftgroup.Replies) error {
 	missing := slices.DeleteFunc(voters.IDs(), replies.IsReady)
-	if n := len(voters) - len(missing); n <= len(voters)/2 {
-		return fmt.Errorf("only %d of the %d coordinators that would vote are ready, want a majority: first start or remove %v", n, len(voters), missing)
+	if ready := len(voters) - len(missing); ready <= len(voters)/2 {
+		return fmt.Errorf("only %d of the %d coordinators that would vote are ready, want a majority: "+
+			"first start or remove %v", ready, len(voters), missing)
 	}
 	return nil
 }
 
-// addCoordinator adds a coordinator without a vote. It gets its vote when it could lead. So one that fails
-// meanwhile costs the group nothing.
-func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress state.OperationRecord, addr string) (state.OperationRecord, error) {
+// addCoordinator adds a coordinator as a non-voter, and promotes it only once it is fit to lead. A newcomer that fails
+// in the meantime therefore does not weaken the quorum.
+func (c *Commands) addCoordinator(
+	ctx context.Context, op *operation, progress state.OperationRecord, addr string,
+) (state.OperationRecord, error) {
 	members := c.Member.Members()
 	m, isMember := members.Find(string(op.node))
 	var err error
@@ -118,14 +142,18 @@ func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress s
 	case !isMember:
 		m, err = c.checkAddition(ctx, members, string(op.node), addr)
 	case m.Addr != addr || (!m.Joining && !progress.Unfinished):
-		err = rejectf("it is a member already, at %s. If its data directory is lost, run holdfast coordinators replace %s %s", m.DialAddr(), m.ID, addr)
+		err = rejectf("it is a member already, at %s. "+
+			"If its data directory is lost, run holdfast coordinators replace %s %s", m.DialAddr(), m.ID, addr)
 	}
 	if err != nil {
 		return progress, err
 	}
-	if progress, err = c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true}); err != nil || !progress.Unfinished {
+
+	progress, err = c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
+	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
+
 	if !isMember {
 		if err := c.voters.Put(ctx, m); err != nil {
 			return progress, err
@@ -140,70 +168,86 @@ func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress s
 }
 
 // replaceCoordinator removes a member whose data directory is lost, and adds the coordinator that runs with an empty
-// one. The state of the group says which steps are left, so any later attempt continues, also with another
-// operation ID.
-func (c *Commands) replaceCoordinator(ctx context.Context, op *operation, progress state.OperationRecord, addr string) (state.OperationRecord, error) {
+// one. It derives the remaining steps from the state of the group, so any later attempt continues the work, even under
+// a different operation ID.
+func (c *Commands) replaceCoordinator(
+	ctx context.Context, op *operation, progress state.OperationRecord, addr string,
+) (state.OperationRecord, error) {
 	members := c.Member.Members()
 	m, isMember := members.Find(string(op.node))
 	if !isMember {
 		return c.addCoordinator(ctx, op, progress, addr)
 	}
-	switch h, err := c.probe(ctx, members, m.ID, addr); {
+
+	running, err := c.probe(ctx, members, m.ID, addr)
+	switch {
 	case err != nil:
 		return progress, err
-	case h.Store != m.Store:
+	case running.Store != m.Store:
 		if err := c.removeLostDirectory(ctx, op, m, addr); err != nil {
 			return progress, err
 		}
 		progress, err = c.addCoordinator(ctx, op, progress, addr)
 		return progress, markPartlyApplied(err)
 	case m.Addr != addr:
-		return progress, rejectf("it runs there with its data directory: run holdfast coordinators move %s %s", m.ID, addr)
+		return progress, rejectf("it runs there with its data directory: run holdfast coordinators move %s %s",
+			m.ID, addr)
 	case !m.Joining && !progress.Unfinished:
 		return c.applyOperation(ctx, op, state.AdminCommand{}) // nothing is left to do
 	}
 	return c.addCoordinator(ctx, op, progress, addr)
 }
 
-// removeLostDirectory removes a member, if the coordinator at addr can be added in its place. The removal is an
-// operation of its own, because its record must outlast an addition that fails: the directory may come back.
+// removeLostDirectory removes a member, provided that the coordinator at addr can take its place. The removal is a
+// separate operation, because its record must survive a failed addition in case the lost directory reappears.
 func (c *Commands) removeLostDirectory(ctx context.Context, op *operation, m raftgroup.GroupMember, addr string) error {
 	if c.voters.IsRunning(m) {
 		return rejectf("it still runs with its data directory at %s: stop one of the two processes", m.DialAddr())
 	}
-	others := slices.DeleteFunc(slices.Clone(c.Member.Members()), func(o raftgroup.GroupMember) bool { return o.ID == m.ID })
+	isReplaced := func(other raftgroup.GroupMember) bool { return other.ID == m.ID }
+	others := slices.DeleteFunc(slices.Clone(c.Member.Members()), isReplaced)
 	if _, err := c.checkAddition(ctx, others, m.ID, addr); err != nil {
 		return err
 	}
+
 	removal := *op
 	removal.id = fmt.Sprintf("replace-%v-%016x", m.Store, xxhash.Sum64String(op.id))
 	_, err := c.removeCoordinator(ctx, &removal, state.OperationRecord{})
 	return err
 }
 
-// checkAddition returns the coordinator that waits at an address, as a joining member.
-func (c *Commands) checkAddition(ctx context.Context, members raftgroup.Group, id, addr string) (none raftgroup.GroupMember, err error) {
+// checkAddition verifies that the coordinator waiting at addr may join, and returns it as a joining member.
+func (c *Commands) checkAddition(
+	ctx context.Context, members raftgroup.Group, id, addr string,
+) (raftgroup.GroupMember, error) {
+	var none raftgroup.GroupMember
 	if len(members) >= raftgroup.MaxMembers {
 		return none, rejectf("the group has %d members, and may have no more: remove one first", len(members))
 	}
 	for _, m := range members {
-		if m.FlagAddr != "" { // the new member would get the old address
-			return none, rejectf("only --initial-cluster has the address of %s: first run holdfast coordinators move %[1]s %s", m.ID, m.FlagAddr)
+		if m.FlagAddr != "" { // the new member would learn only m's old address
+			return none, rejectf("only --initial-cluster has the address of %s: "+
+				"first run holdfast coordinators move %[1]s %s", m.ID, m.FlagAddr)
 		}
 	}
-	h, err := c.probe(ctx, members, id, addr)
-	if err == nil && h.ClusterID != "" {
-		err = rejectf("its data directory has been in a group: start it with an empty one")
+
+	running, err := c.probe(ctx, members, id, addr)
+	if err != nil {
+		return none, err
 	}
-	return raftgroup.GroupMember{ID: id, Store: h.Store, Addr: addr, Joining: true}, err
+	if running.ClusterID != "" {
+		return none, rejectf("its data directory has been in a group: start it with an empty one")
+	}
+	return raftgroup.GroupMember{ID: id, Store: running.Store, Addr: addr, Joining: true}, nil
 }
 
-// promote gives a joining member its vote, when it has the log, and is connected to the other members and the nodes.
+// promote makes a joining member a voter once it has caught up and is connected to the other members and the nodes.
 func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
-	// From here on, the cluster version is raised only if the member knows it.
+	// From here on, the cluster version is raised only as far as the new member supports.
 	if err := c.Member.RecordClusterVersions(ctx); err != nil {
 		return err
 	}
+
 	m.Joining = false
 	voters := append(c.Member.Members().Voting(), m)
 	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error {
@@ -216,8 +260,10 @@ func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
 		return checkMajority(voters, replies)
 	})
 	if unmet != nil {
-		return rejectf("%w. It stays in the group without a vote: retry the command, or run holdfast coordinators remove %s", unmet, m.ID)
-	} else if err != nil {
+		return rejectf("%w. It stays in the group without a vote: "+
+			"retry the command, or run holdfast coordinators remove %s", unmet, m.ID)
+	}
+	if err != nil {
 		return err
 	}
 	return c.voters.Put(ctx, m)
@@ -227,18 +273,22 @@ func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
 func (c *Commands) checkReached(member string, replies raftgroup.Replies) error {
 	own := replies[member]
 	for id, other := range replies {
-		if id != member && replies.IsReady(id) && !(slices.Contains(own.Connected, id) && slices.Contains(other.Connected, member)) {
+		isMutual := slices.Contains(own.Connected, id) && slices.Contains(other.Connected, member)
+		if id != member && replies.IsReady(id) && !isMutual {
 			return fmt.Errorf("it and %s do not reach each other", id)
 		}
 	}
+
 	if want := replies[c.ID].LiveNodes; own.LiveNodes < want {
 		return fmt.Errorf("only %d of %d live nodes reach it", own.LiveNodes, want)
 	}
 	return nil
 }
 
-// moveCoordinator changes the address of a member that runs there already. The member keeps its vote.
-func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress state.OperationRecord, addr string) (state.OperationRecord, error) {
+// moveCoordinator records the new address of a member that is already running there. The member keeps its vote.
+func (c *Commands) moveCoordinator(
+	ctx context.Context, op *operation, progress state.OperationRecord, addr string,
+) (state.OperationRecord, error) {
 	members := c.Member.Members()
 	m, isMember := members.Find(string(op.node))
 	switch {
@@ -247,17 +297,23 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 	case progress.Unfinished && m.Addr == addr:
 		return c.finishMove(ctx, op, m)
 	}
-	switch h, err := c.probe(ctx, members, m.ID, addr); {
+
+	running, err := c.probe(ctx, members, m.ID, addr)
+	switch {
 	case err != nil && len(members.Voting()) < 3:
-		return progress, fmt.Errorf("%w. With fewer than three coordinators, it is better to add one with a new ID at that address, and then remove %s", err, m.ID)
+		return progress, fmt.Errorf("%w. With fewer than three coordinators, "+
+			"it is better to add one with a new ID at that address, and then remove %s", err, m.ID)
 	case err != nil:
 		return progress, err
-	case h.Store != m.Store:
-		return progress, rejectf("it runs there with another data directory: bring its own along, or run holdfast coordinators replace %s %s", m.ID, addr)
-	case c.voters.RunsElsewhere(h):
-		return progress, rejectf("another process runs with a copy of its data directory at %s: stop one of them", m.DialAddr())
+	case running.Store != m.Store:
+		return progress, rejectf("it runs there with another data directory: "+
+			"bring its own along, or run holdfast coordinators replace %s %s", m.ID, addr)
+	case c.voters.RunsElsewhere(running):
+		return progress, rejectf("another process runs with a copy of its data directory at %s: stop one of them",
+			m.DialAddr())
 	}
-	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
+
+	progress, err = c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
 	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
@@ -268,35 +324,42 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 	return c.finishMove(ctx, op, m)
 }
 
-// finishMove waits until the members that reply use a member's new address, and the nodes reach it. Otherwise a
-// script could move all coordinators before the nodes have learned of one.
-func (c *Commands) finishMove(ctx context.Context, op *operation, m raftgroup.GroupMember) (state.OperationRecord, error) {
+// finishMove waits until the responding members and the nodes reach a member at its new address. Without this wait, a
+// script could move all coordinators before the nodes had learned a single new address.
+func (c *Commands) finishMove(
+	ctx context.Context, op *operation, m raftgroup.GroupMember,
+) (state.OperationRecord, error) {
 	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error {
 		if m.ID == c.ID && replies[m.ID].LiveNodes == 0 && len(c.FSM.Map().Nodes) > 0 {
-			return errors.New("no node reaches it: restart the nodes one after another, with that address in --coordinators")
+			return errors.New("no node reaches it: " +
+				"restart the nodes one after another, with that address in --coordinators")
 		}
 		for id := range replies {
-			if !replies.IsReady(id) { // it may not have the new address yet
+			if !replies.IsReady(id) { // this member may not know the new address yet
 				return fmt.Errorf("%s is not ready; see its log", id)
 			}
 		}
 		return c.checkReached(m.ID, replies)
 	})
+
 	if unmet != nil {
-		return state.OperationRecord{}, rejectf("the group has the new address, but %w. Fix that, and retry the command", unmet)
-	} else if err != nil {
+		err := rejectf("the group has the new address, but %w. Fix that, and retry the command", unmet)
+		return state.OperationRecord{}, err
+	}
+	if err != nil {
 		return state.OperationRecord{}, markPartlyApplied(err)
 	}
 	return c.finishOperation(ctx, op, "Moved to "+m.Addr)
 }
 
-// probe returns the handshake of the coordinator that runs at its new address.
+// probe contacts a coordinator at its new address and returns its handshake.
 func (c *Commands) probe(ctx context.Context, members raftgroup.Group, id, addr string) (protocol.Handshake, error) {
 	for _, m := range members {
 		if m.ID != id && (m.Addr == addr || m.FlagAddr == addr) {
 			return protocol.Handshake{}, rejectf("the group has %s at that address", m.ID)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, memberTimeout))
 	defer cancel()
 	h, err := c.voters.Probe(ctx, id, addr)
@@ -309,9 +372,10 @@ func (c *Commands) probe(ctx context.Context, members raftgroup.Group, id, addr 
 	return h, err
 }
 
-// finishOperation applies the last step of an operation, with the text of its event.
+// finishOperation commits the last step of an operation and records an event for it.
 func (c *Commands) finishOperation(ctx context.Context, op *operation, event string) (state.OperationRecord, error) {
-	if err := c.Member.RecordClusterVersions(ctx); err != nil { // a removed coordinator holds no upgrade back
+	// Refresh the supported cluster versions, so that a removed coordinator no longer blocks an upgrade.
+	if err := c.Member.RecordClusterVersions(ctx); err != nil {
 		return state.OperationRecord{}, markPartlyApplied(err)
 	}
 	known, err := c.applyOperation(ctx, op, state.AdminCommand{Event: event})
@@ -322,7 +386,9 @@ func (c *Commands) finishOperation(ctx context.Context, op *operation, event str
 // operation were applied.
 func markPartlyApplied(err error) error {
 	if errors.Is(err, raftgroup.ErrNotApplied) {
-		return fmt.Errorf("%w: the command is partly applied; retry it to complete it: %v", raftgroup.ErrOutcomeUnknown, err) //nolint:errorlint // the error must not match raftgroup.ErrNotApplied
+		// Only the text of err is kept, because the result must not match raftgroup.ErrNotApplied.
+		return fmt.Errorf("%w: the command is partly applied; retry it to complete it: %s",
+			raftgroup.ErrOutcomeUnknown, err.Error())
 	}
 	return err
 }

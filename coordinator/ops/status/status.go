@@ -125,7 +125,7 @@ type CoordinatorReport struct {
 // isFromLeader reports whether the report comes from the leader.
 func (r *CoordinatorReport) isFromLeader() bool { return r.ID == r.Cluster.Leader }
 
-// FrozenMap describes a map that is waiting for holdfast recover map. admin.MapRecovery explains the fields.
+// FrozenMap describes a map that is waiting for holdfast recover map. adminjson.MapRecovery explains the fields.
 type FrozenMap struct {
 	FrozenPartitions []partition.ID     `json:"frozen_partitions"`
 	Waiting          []partition.NodeID `json:"waiting"`
