@@ -1,23 +1,17 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
-	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
-	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type backupCommand struct {
@@ -32,7 +26,7 @@ type backupCommand struct {
 	Delete   backupDeleteCommand   `cmd:"" help:"Delete backups. Data that other backups need is kept."`
 }
 
-// bucketURL is a flag or an argument that says where backups are.
+// bucketURL is an argument that names the location of backups.
 type bucketURL struct{ bucket backup.Bucket }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -62,23 +56,29 @@ func (a repositoryArgument) repository() backup.Repository {
 	return backup.Repository{Bucket: a.URL.bucket, Keys: a.EncryptionKeyFile.keys}
 }
 
-// beginReading opens a backup, and protects it until the caller calls end. A read-only URL only causes a warning.
-func (a repositoryArgument) beginReading(ctx context.Context, t *terminal, name string) (m *backup.Manifest, end func(willReturn bool), err error) {
+// beginReading opens a backup and protects it from deletion until the caller calls end. If the protection cannot be
+// written, as with a read-only URL, it only prints a warning.
+func (a repositoryArgument) beginReading(
+	ctx context.Context, t *terminal, name string,
+) (m *backup.Manifest, end func(mayResume bool), err error) {
 	if m, err = a.repository().Open(ctx, name); err != nil {
 		return nil, nil, backupError(err)
 	}
+
 	end, err = a.repository().BeginReading(ctx, name)
 	if errors.Is(err, backup.ErrNotFound) {
 		return nil, nil, backupError(err)
-	} else if err != nil {
-		fmt.Fprintf(t.err, "Warning: unless backup %s is pinned, a schedule may delete it while this command reads it: %v\n", name, err)
+	}
+	if err != nil {
+		fmt.Fprintf(t.err,
+			"Warning: unless backup %s is pinned, a schedule may delete it while this command reads it: %v\n",
+			name, err)
 		end = func(bool) {}
 	}
 	return m, end, nil
 }
 
-// backupError marks a missing backup, a name in use and a rejected request as usage errors.
-// A protected backup is a failed precondition.
+// backupError assigns exit codes to the errors of a repository.
 func backupError(err error) error {
 	if errors.Is(err, backup.ErrProtected) {
 		return exitError{err, exitPrecondition}
@@ -106,32 +106,45 @@ type backupCreateCommand struct {
 }
 
 // Run makes a backup.
-func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	began := time.Now()
 	name := cmp.Or(c.Name, backup.NameOf(began))
 	if err := backup.CheckName(name); err != nil {
 		return usageError(err)
 	}
+
 	if c.Initialized {
 		if err := c.repository().CheckInitialized(ctx); err != nil {
 			return err
 		}
 	} else if c.repository().IsUnused(ctx) && !c.JSON {
-		fmt.Fprintln(t.err, "This is the first backup at this URL. If you expect others, check the prefix, or that the directory is mounted.")
+		fmt.Fprintln(t.err, "This is the first backup at this URL. "+
+			"If you expect others, check the prefix, or that the directory is mounted.")
 	}
-	source, err := newHTTPSource(ctx, c.serverFlags, server)
+
+	source, err := newRemoteSource(ctx, cluster)
 	if err != nil {
 		return err
 	}
 	logs := logging.New(t.err, slog.LevelWarn, false)
 	defer logs.Close()
-	m, err := c.repository().Create(ctx, source, backup.Options{Name: name, Rate: int64(c.Rate), IsFull: c.Full, IsPartial: c.Partial, Logger: logs.Logger})
+	m, err := c.repository().Create(ctx, source, backup.Options{
+		Name:      name,
+		Rate:      int64(c.Rate),
+		IsFull:    c.Full,
+		IsPartial: c.Partial,
+		Logger:    logs.Logger,
+	})
 	if err != nil {
 		return backupError(fmt.Errorf("no backup was made: %w", err))
 	}
-	err = c.printResult(t, m.Summary, fmt.Sprintf("Backup %s has the cluster as it was at %s: %v, %v of them new (%s).",
-		m.Name, m.Time.Format(time.RFC3339), byteSize(m.Bytes), byteSize(m.NewBytes), speedText(m.NewBytes, began)))
-	return cmp.Or(err, partialError(m))
+
+	text := fmt.Sprintf("Backup %s has the cluster as it was at %s: %v, %v of them new (%s).",
+		m.Name, m.Time.Format(time.RFC3339), byteSize(m.Bytes), byteSize(m.NewBytes), speedText(m.NewBytes, began))
+	if err := c.printResult(t, m.Summary, text); err != nil {
+		return err
+	}
+	return partialError(m)
 }
 
 // partialError names the partitions that a backup lacks. It returns nil for a whole backup.
@@ -142,98 +155,38 @@ func partialError(m *backup.Manifest) error {
 	return nil
 }
 
-// httpSource is a cluster that the command reaches over HTTP.
-type httpSource struct {
-	flags   serverFlags // the servers in flags are all nodes
-	servers []string
-	current atomic.Int64 // index into servers; a failed call advances it
-}
-
-// newHTTPSource chooses the servers: the nodes among those of the flags, or else the advertised addresses.
-func newHTTPSource(ctx context.Context, f serverFlags, c *client.Client) (*httpSource, error) {
-	nodes, err := c.Nodes(ctx)
-	if err != nil {
-		return nil, dataError(err)
-	}
-	named, _ := f.urls(ctx) // the client has checked the addresses
-	coordinators := f.namedCoordinators(ctx)
-	if f.Server = slices.DeleteFunc(named, func(server string) bool { return slices.Contains(coordinators, server) }); len(f.Server) == 0 {
-		for _, n := range nodes.Nodes {
-			f.Server = append(f.Server, serverFlags{Server: coordinators}.sameScheme(n.HTTPAddr))
-		}
-	}
-	servers, err := f.urls(ctx)
-	return &httpSource{flags: f, servers: servers}, err
-}
-
-// describeAttempts is how many times Describe asks the servers. A short outage must not end a long backup.
-const describeAttempts = 20
-
-// Describe implements backup.Source.
-func (s *httpSource) Describe(ctx context.Context) (c backup.Cluster, err error) {
-	for range describeAttempts {
-		err = s.flags.firstResponse(ctx, func(ctx context.Context, server string) error {
-			var cluster mapjson.Cluster
-			c = backup.Cluster{}
-			err := cmp.Or(getJSON(ctx, server+"/v1/rbac-policy", &c.RBACPolicy), getJSON(ctx, server+"/v1/cluster", &cluster))
-			c.ID = cluster.ID
-			c.Settings = cluster.Settings
-			c.ClusterVersion = cluster.ClusterVersion
-			c.Restore = cluster.Restore
-			return err
-		})
-		if exitCodeOf(err) != exitNotApplied || !wait.Sleep(ctx, pollInterval) {
-			break
-		}
-	}
-	return c, err
-}
-
-// Capture implements backup.Source.
-func (s *httpSource) Capture(ctx context.Context, o backup.CaptureOptions, write func(backup.Piece) error) (*backup.CaptureResult, error) {
-	connections, release := credentialsOf(ctx).keepAlive()
-	defer release()
-	return backup.Capture(ctx, func(ctx context.Context, request []byte) (reply []byte, err error) {
-		current := s.current.Load()
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.servers[current]+backup.CapturePath, bytes.NewReader(request))
-		if err != nil {
-			return nil, err
-		}
-		req.Header.Set("Content-Type", "application/octet-stream")
-		resp, err := connections.do(req)
-		if err == nil {
-			err = decodeResponse(resp, &reply)
-		}
-		if p, isProblem := errors.AsType[*problem](err); isProblem && p.Code != "" && (isRequestRejected(p.Status) || (p.Status == http.StatusNotFound && resp.Header.Get(nodeHeader) != "")) {
-			return nil, fmt.Errorf("%w: %w", backup.ErrRejected, err)
-		}
-		if err != nil {
-			s.current.CompareAndSwap(current, (current+1)%int64(len(s.servers)))
-		}
-		return reply, err
-	}, o, write)
-}
-
 type backupListCommand struct {
 	outputFlags
 	repositoryArgument
 }
 
-// Run lists the backups, the oldest first.
+// Run lists the backups, oldest first. If some manifests are unreadable, it lists the others and then fails.
 func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
 	all, err := c.repository().List(ctx)
 	if len(all) == 0 && err != nil {
 		return err
 	}
 	if len(all) == 0 && !c.JSON {
-		fmt.Fprintln(t.err, "There is no backup at this URL. If you expect one, check the prefix, or that the directory is mounted.")
+		fmt.Fprintln(t.err, "There is no backup at this URL. "+
+			"If you expect one, check the prefix, or that the directory is mounted.")
 	}
+
 	rows := table{{"NAME", "TIME", "CLUSTER", "SIZE", "NEW", "MISSING PARTITIONS", "MADE BY", "PINNED"}}
 	for _, b := range all {
-		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes), len(b.Missing), map[bool]string{true: "schedule", false: "command"}[b.IsScheduled],
-			map[bool]string{true: "yes", false: "no"}[b.IsPinned])
+		madeBy := "command"
+		if b.IsScheduled {
+			madeBy = "schedule"
+		}
+		pinned := "no"
+		if b.IsPinned {
+			pinned = "yes"
+		}
+		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes),
+			len(b.Missing), madeBy, pinned)
 	}
-	return errors.Join(c.printTable(t, map[string]any{"backups": append([]backup.Summary{}, all...)}, rows), err)
+
+	backups := append([]backup.Summary{}, all...) // an empty list must not appear as null in JSON
+	return errors.Join(c.printTable(t, map[string]any{"backups": backups}, rows), err)
 }
 
 type backupPinCommand struct {
@@ -247,7 +200,8 @@ func (c *backupPinCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.repository().Pin(ctx, c.Name); err != nil {
 		return backupError(err)
 	}
-	return c.printResult(t, map[string]any{"name": c.Name, "pinned": true}, fmt.Sprintf("Backup %s is pinned. It stays until holdfast backup unpin.", c.Name))
+	text := fmt.Sprintf("Backup %s is pinned. It stays until holdfast backup unpin.", c.Name)
+	return c.printResult(t, map[string]any{"name": c.Name, "pinned": true}, text)
 }
 
 type backupUnpinCommand backupPinCommand
@@ -257,7 +211,8 @@ func (c *backupUnpinCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.repository().Unpin(ctx, c.Name); err != nil {
 		return backupError(err)
 	}
-	return c.printResult(t, map[string]any{"name": c.Name, "pinned": false}, fmt.Sprintf("Backup %s is not pinned.", c.Name))
+	text := fmt.Sprintf("Backup %s is not pinned.", c.Name)
+	return c.printResult(t, map[string]any{"name": c.Name, "pinned": false}, text)
 }
 
 type backupDeleteCommand struct {
@@ -277,12 +232,14 @@ func (c *backupDeleteCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return backupError(err)
 	}
+
 	text := fmt.Sprintf("%s deleted, %v freed.", plural(len(c.Names), "backup", "backups"), byteSize(done.FreedBytes))
 	if done.IsPostponed {
 		text += " Another backup is being made, and may need the data. The next deletion frees the space."
 	}
 	if done.Orphans > 0 {
-		text += fmt.Sprintf(" %v were kept, because %s no manifest. If no backup is being copied to this URL, free them with --orphans.",
+		text += fmt.Sprintf(" %v were kept, because %s no manifest. "+
+			"If no backup is being copied to this URL, free them with --orphans.",
 			byteSize(done.KeptBytes), plural(done.Orphans, "object has", "objects have"))
 	}
 	return c.printResult(t, done, text)

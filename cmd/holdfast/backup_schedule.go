@@ -2,13 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
 	"github.com/holdfast-io/holdfast/partition"
@@ -16,7 +16,10 @@ import (
 
 func openRepository(url string) (backup.Repository, error) {
 	b, err := bucket.Open(url)
-	return backup.Repository{Bucket: b}, err
+	if err != nil {
+		return backup.Repository{}, err
+	}
+	return backup.Repository{Bucket: b}, nil
 }
 
 type backupInitCommand struct {
@@ -29,11 +32,12 @@ func (c *backupInitCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if !strings.Contains(c.URL, "://") {
+	if isDirectory := !strings.Contains(c.URL, "://"); isDirectory {
 		if _, err := os.Stat(c.URL); err != nil {
 			return usageError(fmt.Errorf("%w; mount or create the directory first", err))
 		}
 	}
+
 	if err := r.Init(ctx); err != nil {
 		return err
 	}
@@ -50,8 +54,8 @@ type backupScheduleCommand struct {
 type scheduleShowCommand struct{ serverFlags }
 
 // Run shows the schedule.
-func (c *scheduleShowCommand) Run(ctx context.Context, t *terminal) error {
-	s, err := c.getStatus(ctx)
+func (c *scheduleShowCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	s, err := cluster.Status(ctx)
 	if err != nil {
 		return err
 	}
@@ -84,25 +88,44 @@ type scheduleSetCommand struct {
 }
 
 // Run replaces the schedule.
-func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal) error {
+func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	if c.Every < time.Second || c.Every%time.Second != 0 {
-		return usageError(fmt.Errorf("--every %v: want whole seconds, such as 1h", c.Every))
+		return usageErrorf("--every %v: want whole seconds, such as 1h", c.Every)
 	}
-	s := partition.BackupSchedule{URL: c.URL, Every: int64(c.Every / time.Second), KeepLast: c.Keep, KeepDaily: c.KeepDaily, KeepWeekly: c.KeepWeekly, Rate: int64(c.Rate)}
+
+	schedule := partition.BackupSchedule{
+		URL:        c.URL,
+		Every:      int64(c.Every / time.Second),
+		KeepLast:   c.Keep,
+		KeepDaily:  c.KeepDaily,
+		KeepWeekly: c.KeepWeekly,
+		Rate:       int64(c.Rate),
+	}
 	if c.EncryptionKeyFile != nil {
-		if s.EncryptionKeyFile = *c.EncryptionKeyFile; s.EncryptionKeyFile == "" {
-			return usageError(errors.New("--encryption-key-file: want the path of a file"))
+		if *c.EncryptionKeyFile == "" { // an unset shell variable must not turn encryption off
+			return usageErrorf("--encryption-key-file: want the path of a file")
 		}
+		schedule.EncryptionKeyFile = *c.EncryptionKeyFile
 	}
-	if err := s.Validate(); err != nil {
+	if err := schedule.Validate(); err != nil {
 		return usageError(err)
 	}
-	return c.change(ctx, t, "/v1/settings", partition.SettingsChange{Backup: &s}, fmt.Sprintf("The cluster makes backups %v. Check the first one with holdfast status.", s))
+
+	result, err := cluster.ChangeSettings(ctx, partition.SettingsChange{Backup: &schedule})
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("The cluster makes backups %v. Check the first one with holdfast status.", schedule)
+	return c.printResult(t, result, text)
 }
 
 type scheduleOffCommand struct{ adminFlags }
 
 // Run removes the schedule.
-func (c *scheduleOffCommand) Run(ctx context.Context, t *terminal) error {
-	return c.change(ctx, t, "/v1/settings", partition.SettingsChange{Backup: &partition.BackupSchedule{}}, "The cluster makes no more backups.")
+func (c *scheduleOffCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.ChangeSettings(ctx, partition.SettingsChange{Backup: &partition.BackupSchedule{}})
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, "The cluster makes no more backups.")
 }

@@ -14,9 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 type backupVerifyCommand struct {
@@ -38,7 +36,8 @@ type verification struct {
 	InDoubt    []string        `json:"keys_in_doubt,omitempty"`
 }
 
-// Run checks a backup. Without a name, an unreadable manifest is an error too, because it may be the newest.
+// Run verifies the named backup, or the newest one. In the latter case, any unreadable manifest is an error, because
+// it may belong to an even newer backup.
 func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 	if c.Name != "" {
 		return c.verify(ctx, t, c.Name)
@@ -58,26 +57,30 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 		return err
 	}
 	defer end(false)
+
+	// A DamageError comes with valid totals for the intact partitions.
 	totals, inDoubt, err := r.Verify(ctx, m)
-	names := policyNamesOf(&m.RBACPolicy)
-	result := verification{Summary: m.Summary, Contents: totals, InDoubt: inDoubt, RBACPolicy: names, Settings: m.Settings, Encrypted: len(r.Keys) > 0}
-	if damage, isDamage := errors.AsType[*backup.DamageError](err); isDamage {
-		result.Damaged = damage.Partitions
-		text := fmt.Sprintf("Backup %s is damaged in %d of %d partitions. The others have %s.", m.Name, len(result.Damaged), len(m.Partitions), totalsText(totals))
-		return errors.Join(c.printResult(t, result, text), err)
-	} else if err != nil {
+	damage, isDamaged := errors.AsType[*backup.DamageError](err)
+	if err != nil && !isDamaged {
 		return err
 	}
-	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", m.Name, totalsText(totals), plural(len(m.Partitions)-len(m.Missing), "partition", "partitions"), speedText(totals.Bytes, began), names)
-	text += fmt.Sprintf("\nIts cluster had replication-factor %d and min-in-sync %d.", m.Settings.ReplicationFactor, m.Settings.MinInSync)
-	if len(inDoubt) > 0 {
-		text += fmt.Sprintf("\nThese keys may lack the write of a transaction, because a missing partition has its decision: %q.", inDoubt)
+
+	result := verification{
+		Summary:    m.Summary,
+		Contents:   totals,
+		InDoubt:    inDoubt,
+		RBACPolicy: policyNamesOf(&m.RBACPolicy),
+		Settings:   m.Settings,
+		Encrypted:  len(r.Keys) > 0,
 	}
-	if result.Encrypted {
-		text += "\nIt is encrypted, and the key authenticates it."
-	} else {
-		text += "\nIt is not encrypted, so this check finds damage, but no deliberate change."
+	if isDamaged {
+		result.Damaged = damage.Partitions
+		text := fmt.Sprintf("Backup %s is damaged in %d of %d partitions. The others have %s.",
+			m.Name, len(result.Damaged), len(m.Partitions), totalsText(totals))
+		return errors.Join(c.printResult(t, result, text), err)
 	}
+
+	text := result.intactText(len(m.Partitions)-len(m.Missing), began)
 	if c.Restore {
 		if err := trialRestore(ctx, t, r, m); err != nil {
 			return fmt.Errorf("backup %s is intact, but its restore on this machine has failed: %w", m.Name, err)
@@ -88,8 +91,27 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	return cmp.Or(c.printResult(t, result, text), partialError(m))
 }
 
+// intactText describes a backup that has passed verification.
+func (v *verification) intactText(partitions int, began time.Time) string {
+	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", v.Name, totalsText(v.Contents),
+		plural(partitions, "partition", "partitions"), speedText(v.Contents.Bytes, began), v.RBACPolicy)
+	text += fmt.Sprintf("\nIts cluster had replication-factor %d and min-in-sync %d.",
+		v.Settings.ReplicationFactor, v.Settings.MinInSync)
+
+	if len(v.InDoubt) > 0 {
+		text += fmt.Sprintf("\nThese keys may lack the write of a transaction, "+
+			"because a missing partition has its decision: %q.", v.InDoubt)
+	}
+	if v.Encrypted {
+		return text + "\nIt is encrypted, and the key authenticates it."
+	}
+	return text + "\nIt is not encrypted, so this check finds damage, but no deliberate change."
+}
+
 func totalsText(t backup.Totals) string {
-	return fmt.Sprintf("%s with %v and %s", plural(int(t.Keys), "key", "keys"), byteSize(t.Bytes), plural(int(t.Results), "result of an Idempotency-Key", "results of Idempotency-Keys"))
+	keys := plural(int(t.Keys), "key", "keys")
+	results := plural(int(t.Results), "result of an Idempotency-Key", "results of Idempotency-Keys")
+	return fmt.Sprintf("%s with %v and %s", keys, byteSize(t.Bytes), results)
 }
 
 // policyNames lists the names in a backup's RBAC policy.
@@ -121,23 +143,31 @@ func (n policyNames) isEmpty() bool {
 	return len(n.Roles)+len(n.Users)+len(n.Tokens)+len(n.Revoked) == 0
 }
 
-// String returns a sentence.
+// String lists the names in a sentence.
 func (n policyNames) String() string {
 	if n.isEmpty() {
 		return "The backup has no roles, users or tokens."
 	}
-	return fmt.Sprintf("The backup has the roles %v, the users %v, the tokens %v and the revoked certificates %v.", n.Roles, n.Users, n.Tokens, n.Revoked)
+	return fmt.Sprintf("The backup has the roles %v, the users %v, the tokens %v and the revoked certificates %v.",
+		n.Roles, n.Users, n.Tokens, n.Revoked)
 }
 
-// trialRestore restores a backup into a new cluster in this process, and compares the two. The cluster has
-// certificates, so that other users of the machine cannot read it.
+// A trial cluster listens on random ports below the range that operating systems use for outgoing connections.
+const (
+	minTrialPort = 10_000
+	maxTrialPort = 30_000
+)
+
+// trialRestore restores a backup into a new in-process cluster and compares the two. The cluster uses certificates,
+// so that other users of the machine cannot read the keys.
 func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *backup.Manifest) (err error) {
 	dir, remove, err := devcluster.CreateTempDir(os.TempDir())
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	layout, err := devcluster.LoadLayout(dir, 1, 10_000+rand.IntN(20_000)) // systems use higher ports for outgoing connections
+
+	layout, err := devcluster.LoadLayout(dir, 1, minTrialPort+rand.IntN(maxTrialPort-minTrialPort))
 	if err != nil {
 		return err
 	}
@@ -145,32 +175,39 @@ func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *back
 	if err != nil {
 		return err
 	}
-	certificates, err := certs.Open(certs.Config{Dir: clientDir, Role: certs.Client})
-	if err != nil {
-		return err
-	}
-	defer certificates.Close()
 	_, reserve, err := devcluster.DiskReserve(dir)
 	if err != nil {
 		return err
 	}
-	ctx, fail := context.WithCancelCause(context.WithValue(ctx, credentialsKey{}, credentialsWith(certificates, nil, nil)))
+
+	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	logs := logging.New(t.err, slog.LevelError, false)
 	defer logs.Close()
-	cluster := devcluster.New(devcluster.Config{
-		Dir: dir, Layout: layout, DiskReserve: reserve, Logger: logs.Logger, NewRegistry: newRegistry, Secure: true,
-		Failed: func(_ string, err error) { fail(err) },
+	servers := devcluster.New(devcluster.Config{
+		Dir:         dir,
+		Layout:      layout,
+		DiskReserve: reserve,
+		Secure:      true,
+		Logger:      logs.Logger,
+		NewRegistry: newRegistry,
+		Failed:      func(_ string, err error) { fail(err) },
 	})
-	defer func() { err = errors.Join(err, context.Cause(ctx), cluster.Close()) }()
-	if err := cluster.Start(ctx); err != nil {
+	defer func() { err = errors.Join(err, context.Cause(ctx), servers.Close()) }()
+	if err := servers.Start(ctx); err != nil {
 		return err
 	}
-	if err := waitUntilReady(ctx, layout); err != nil {
+
+	cluster, disconnect, err := connectToDevCluster(layout, clientDir)
+	if err != nil {
 		return err
 	}
-	flags := serverFlags{Server: []string{layout.Nodes[0].HTTP}, Timeout: 6 * client.DefaultTimeout}
-	job := flags.newRestore(ctx, t, r, m)
+	defer disconnect()
+	if err := waitUntilReady(ctx, cluster); err != nil {
+		return err
+	}
+
+	job := newRestore(t, cluster, r, m)
 	job.AllowsWeaker = true
 	_, err = job.All(ctx)
 	return err

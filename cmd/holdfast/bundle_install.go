@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
@@ -38,20 +39,26 @@ func (c *bundleInstallCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return usageError(fmt.Errorf("bundle %s: %w", c.File, err))
 	}
-	if b.Config.Node == nil {
+
+	if isAdminBundle := b.Config.Node == nil; isAdminBundle {
 		if t.configDir == "" {
 			return usageError(errNoConfigDir)
 		}
 		return c.write(t, b, filepath.Join(t.configDir, b.Cluster), nil)
 	}
+
 	owners, err := serviceUsers(t.machineDir, b.Config)
-	if err == nil && !c.Renew {
-		err = errors.Join(checkAddress(ctx, b.Config.Node.HTTPAddr), checkUnits(ctx))
-	}
 	if err != nil {
 		return usageError(err)
 	}
-	if err := c.write(t, b, t.machineDir, owners); err != nil || c.Renew {
+	if c.Renew {
+		return c.write(t, b, t.machineDir, owners)
+	}
+
+	if err := errors.Join(checkAddress(ctx, b.Config.Node.HTTPAddr), checkUnits(ctx)); err != nil {
+		return usageError(err)
+	}
+	if err := c.write(t, b, t.machineDir, owners); err != nil {
 		return err
 	}
 	return c.start(ctx, t, b.Config)
@@ -64,6 +71,7 @@ func (c *bundleInstallCommand) write(t *terminal, b *bundle.Bundle, dir string, 
 		write = b.Renew
 		result = "Replaced the certificates of cluster %s in %s.\n"
 	}
+
 	if err := write(dir, owners); err != nil {
 		return usageError(err)
 	}
@@ -71,7 +79,7 @@ func (c *bundleInstallCommand) write(t *terminal, b *bundle.Bundle, dir string, 
 	return err
 }
 
-// The package has these units, and creates their users.
+// The deb and rpm packages install these systemd units and create these users.
 const (
 	coordinatorUnit = "holdfast-coordinator"
 	nodeUnit        = "holdfast-node"
@@ -85,19 +93,25 @@ func serviceUsers(dir string, config bundle.Config) (bundle.Owners, error) {
 		return nil, errors.New("this is the bundle of a machine: install it there, as root")
 	}
 	node, err := lookUpOwner(nodeUser)
-	if err != nil || config.Coordinator == nil {
-		return bundle.Owners{certs.Node: node}, err
+	if err != nil {
+		return nil, err
+	}
+	if config.Coordinator == nil {
+		return bundle.Owners{certs.Node: node}, nil
 	}
 
-	// A coordinator that the unit of 0.3.0 has started still runs as the node's user, and must be able to read
-	// renewed certificates. The current unit takes them over at the next start.
+	// A coordinator started by the 0.3.0 unit still runs as the node's user, and must be able to read the renewed
+	// certificates. The current unit changes their owner at the next start.
 	installed, err := os.Stat(filepath.Join(dir, string(certs.Coordinator)))
 	if err == nil && datadir.UserOf(installed) == node.UID {
 		return bundle.Owners{certs.Node: node, certs.Coordinator: node}, nil
 	}
 
 	coordinator, err := lookUpOwner(coordinatorUser)
-	return bundle.Owners{certs.Node: node, certs.Coordinator: coordinator}, err
+	if err != nil {
+		return nil, err
+	}
+	return bundle.Owners{certs.Node: node, certs.Coordinator: coordinator}, nil
 }
 
 func lookUpOwner(name string) (*bundle.Owner, error) {
@@ -107,19 +121,25 @@ func lookUpOwner(name string) (*bundle.Owner, error) {
 	}
 	uid, uidErr := strconv.Atoi(u.Uid)
 	gid, gidErr := strconv.Atoi(u.Gid)
-	return &bundle.Owner{UID: uid, GID: gid}, errors.Join(uidErr, gidErr)
+	if err := errors.Join(uidErr, gidErr); err != nil {
+		return nil, err
+	}
+	return &bundle.Owner{UID: uid, GID: gid}, nil
 }
 
-// checkAddress detects the bundle of another machine.
+// checkAddress detects a bundle that is meant for another machine, by trying to listen on its host.
 func checkAddress(ctx context.Context, address string) error {
 	host, err := splitAddress(address)
 	if err != nil {
 		return err
 	}
+
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
-		return fmt.Errorf("the bundle is for %s, and this machine does not have that address. Behind NAT, create the bundles with host names", host)
-	} else if err != nil {
+		return fmt.Errorf("the bundle is for %s, and this machine does not have that address. "+
+			"Behind NAT, create the bundles with host names", host)
+	}
+	if err != nil {
 		return err
 	}
 	return listener.Close()
@@ -142,8 +162,9 @@ func systemctl(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// start starts the machine's servers, and waits for them. It never permits a bootstrap: the machine may be
-// reinstalled from its old bundle. Coordinators on three machines need no permit, and a single one asks for it.
+// start starts the machine's servers and waits for them. It never permits a bootstrap, because the machine may have
+// been reinstalled from its old bundle. Coordinators on three machines bootstrap without a permit, and for a single
+// coordinator, findObstacle tells the operator how to grant one.
 func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bundle.Config) error {
 	units := []string{nodeUnit}
 	if config.Coordinator != nil {
@@ -152,67 +173,83 @@ func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bu
 	if err := systemctl(ctx, append([]string{"enable", "--now"}, units...)...); err != nil {
 		return err
 	}
+
 	own := targetOfConfig(config)
-	credentials, err := credentialFlags{}.openCredentials(nil, own.identity)
+	clientConfig := admin.Config{Servers: own.servers, Timeout: readyRequestTimeout}
+	cluster, disconnect, err := credentialFlags{}.connect(clientConfig, own.identity)
 	if err != nil {
 		return err
 	}
-	defer credentials.close()
-	ctx = context.WithValue(ctx, credentialsKey{}, credentials)
+	defer disconnect()
+
 	waiting, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	for _, server := range own.servers {
-		if err := serverStates["startup"].wait(waiting, "https://"+server); err != nil {
-			return fmt.Errorf("%w\nThe bundle is installed, but a server does not start. For the reason, run: %s", err, showLog)
+	for _, server := range cluster.Servers() {
+		if err := serverStates["startup"].wait(waiting, server); err != nil {
+			return fmt.Errorf("%w\nThe bundle is installed, but a server does not start. For the reason, run: %s",
+				err, showLog)
 		}
 	}
+
 	fmt.Fprintf(t.out, "Started %s.\n\n", strings.Join(units, " and "))
-	return c.showCluster(ctx, t, config.CoordinatorURLs(), own.servers)
+	return c.showCluster(ctx, t, cluster, config.CoordinatorURLs())
 }
 
-// showCluster prints what the cluster waits for, or else its status. So the last machine's command shows
-// whether the cluster works.
-func (c *bundleInstallCommand) showCluster(ctx context.Context, t *terminal, coordinators, servers []string) error {
+// showCluster prints what the cluster is still waiting for, or otherwise its status. Installing the last machine
+// therefore shows whether the whole cluster works.
+func (c *bundleInstallCommand) showCluster(
+	ctx context.Context, t *terminal, cluster *admin.Client, coordinators []string,
+) error {
 	waiting, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	for {
-		if obstacle := findObstacle(ctx, coordinators); obstacle != "" {
+		if obstacle := findObstacle(ctx, cluster, coordinators); obstacle != "" {
 			_, err := fmt.Fprintln(t.out, obstacle)
 			return err
 		}
-		s, err := serverFlags{Server: servers, Timeout: readyRequestTimeout}.getStatus(ctx)
-		if (err != nil || s.IsDegraded()) && wait.Sleep(waiting, pollInterval) {
+
+		s, err := cluster.Status(ctx)
+		isHealthy := err == nil && !s.IsDegraded()
+		if !isHealthy && wait.Sleep(waiting, pollInterval) {
 			continue
 		}
+
 		if err != nil {
-			return fmt.Errorf("%w\nThe servers have started, but have not joined a cluster. Firewalls must allow the ports 7071 and 7081. For the reason, run: %s", err, showLog)
+			return fmt.Errorf("%w\nThe servers have started, but have not joined a cluster. "+
+				"Firewalls must allow the ports 7071 and 7081. For the reason, run: %s", err, showLog)
 		}
 		printStatus(t.out, s)
 		return nil
 	}
 }
 
-// findObstacle returns what an operator must do before the coordinators can bootstrap a cluster, or "". A
-// coordinator without a cluster has no RBAC policy, so it responds to a node's certificate with 503, and gives no reason.
-func findObstacle(ctx context.Context, coordinators []string) string {
+// findObstacle returns what an operator must do before the coordinators can bootstrap a cluster, or "" if nothing.
+// It must infer the reason, because a coordinator without a cluster lacks an RBAC policy and therefore answers a
+// node's certificate with a bare 503.
+func findObstacle(ctx context.Context, cluster *admin.Client, coordinators []string) string {
 	var missing []string
-	for _, coordinator := range coordinators {
-		attempt, cancel := context.WithTimeout(ctx, readyRequestTimeout)
-		err := getJSON(attempt, coordinator+"/v1/cluster", nil)
-		cancel()
-		var response *problem
-		switch {
+	for _, address := range coordinators {
+		coordinator, err := cluster.Server(address)
+		if err != nil {
+			return err.Error()
+		}
+
+		switch _, err := coordinator.Cluster(ctx); {
 		case err == nil:
 			return ""
-		case !errors.As(err, &response):
+		case responseStatus(err) == 0:
 			missing = append(missing, "  "+err.Error())
-		case len(coordinators) == 1 && response.Status == http.StatusServiceUnavailable:
-			return "The only coordinator has no cluster. If it has lost its disk, see the runbook \"A coordinator waits with an empty directory\".\n" +
-				"Only to create a new, empty cluster, run once on its machine: holdfast coordinators bootstrap --data-dir " + bundle.DataDir + "/coordinator"
+		case len(coordinators) == 1 && responseStatus(err) == http.StatusServiceUnavailable:
+			return "The only coordinator has no cluster. " +
+				"If it has lost its disk, see the runbook \"A coordinator waits with an empty directory\".\n" +
+				"Only to create a new, empty cluster, run once on its machine: " +
+				"holdfast coordinators bootstrap --data-dir " + bundle.DataDir + "/coordinator"
 		}
 	}
+
 	if len(missing) > 0 {
-		return "A new cluster starts when all its coordinators run. Install the bundles of their machines:\n" + strings.Join(missing, "\n")
+		return "A new cluster starts when all its coordinators run. Install the bundles of their machines:\n" +
+			strings.Join(missing, "\n")
 	}
 	return ""
 }

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/ca"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -40,7 +40,9 @@ func (c *certCreateCACommand) Run(t *terminal) error {
 	if _, err := ca.Create(key, c.ClusterName, cmp.Or(c.Lifetime, ca.DefaultLifetime)); err != nil {
 		return usageError(err)
 	}
-	_, err := fmt.Fprintf(t.out, "Created %s and %s. Whoever has the key can add nodes to the cluster: keep it off the servers.\n",
+
+	_, err := fmt.Fprintf(t.out,
+		"Created %s and %s. Whoever has the key can add nodes to the cluster: keep it off the servers.\n",
 		filepath.Join(string(c.CertsDir), certs.CAFile), key)
 	return err
 }
@@ -61,12 +63,13 @@ func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []str
 	if err != nil {
 		return usageError(err)
 	}
-	a, err := ca.Open(key, dir)
+	authority, err := ca.Open(key, dir)
 	if err != nil {
 		return usageError(err)
 	}
-	identity := certs.Identity{Cluster: cmp.Or(f.ClusterName, a.Cluster()), Role: role, Name: name}
-	path, err := a.Write(dir, identity, hosts, cmp.Or(f.Lifetime, ca.DefaultLeafLifetime), f.Overwrite)
+
+	identity := certs.Identity{Cluster: cmp.Or(f.ClusterName, authority.Cluster()), Role: role, Name: name}
+	path, err := authority.Write(dir, identity, hosts, cmp.Or(f.Lifetime, ca.DefaultLeafLifetime), f.Overwrite)
 	if err != nil {
 		return usageError(err)
 	}
@@ -74,19 +77,27 @@ func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []str
 	return err
 }
 
-// caKey returns the path of the key that signs.
+// caKey returns the path of the signing key: --ca-key, the key in --certs-dir, or the key of the user's cluster, in
+// that order of preference.
 func (f certFlags) caKey(t *terminal) (string, error) {
-	beside := filepath.Join(string(f.CertsDir), certs.CAKeyFile)
-	_, notBeside := os.Stat(beside)
+	if f.CAKey != "" {
+		return string(f.CAKey), nil
+	}
+	inCertsDir := filepath.Join(string(f.CertsDir), certs.CAKeyFile)
+	if _, err := os.Stat(inCertsDir); err == nil {
+		return inCertsDir, nil
+	}
+
 	names := t.clusterNames()
 	if f.ClusterName != "" {
 		names = slices.DeleteFunc(names, func(name string) bool { return name != f.ClusterName })
 	}
 	switch {
-	case f.CAKey != "" || notBeside == nil || len(names) == 0:
-		return cmp.Or(string(f.CAKey), beside), nil
+	case len(names) == 0:
+		return inCertsDir, nil // opening it reports that the key is missing
 	case len(names) > 1:
-		return "", fmt.Errorf("this user has the clusters %s: choose one with --cluster-name", strings.Join(names, ", "))
+		return "", fmt.Errorf("this user has the clusters %s: choose one with --cluster-name",
+			strings.Join(names, ", "))
 	}
 	return filepath.Join(t.configDir, names[0], certs.CAKeyFile), nil
 }
@@ -147,6 +158,7 @@ func (c *certListCommand) Run(t *terminal) error {
 	if err != nil {
 		return err
 	}
+
 	rows := table{{"FILE", "OWNER", "EXPIRES", "SERIAL", "HOSTS"}}
 	for _, one := range all {
 		rows.add(one.File, one.Owner, one.NotAfter.Format(time.DateOnly), one.Serial, strings.Join(one.Hosts, " "))
@@ -154,7 +166,7 @@ func (c *certListCommand) Run(t *terminal) error {
 	return c.printTable(t, map[string]any{"certificates": all}, rows)
 }
 
-// certSubject says whose certificates a command is about. Its text may also be the URI of a certificate.
+// certSubject is an argument that selects certificates. It also accepts an identity in its URI form.
 type certSubject struct{ access.CertificateSubject }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -171,13 +183,17 @@ type certRevokeCommand struct {
 }
 
 // Run revokes the certificates.
-func (c *certRevokeCommand) Run(ctx context.Context, t *terminal) error {
-	result := fmt.Sprintf("All certificates of %s are revoked, also those created from now on.", c.Subject)
-	if !strings.Contains(c.Subject.String(), "/") {
-		result = fmt.Sprintf("The certificate %s is revoked.", c.Subject)
+func (c *certRevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.RevokeCertificates(ctx, c.Subject.CertificateSubject)
+	if err != nil {
+		return err
 	}
-	return c.changePolicy(ctx, t, "/v1/certificates/revoke", map[string]any{"subject": c.Subject},
-		fmt.Sprintf("%s holdfast cert unrevoke %s cancels that.", result, c.Subject))
+
+	text := fmt.Sprintf("The certificate %s is revoked.", c.Subject)
+	if isIdentity := strings.Contains(c.Subject.String(), "/"); isIdentity {
+		text = fmt.Sprintf("All certificates of %s are revoked, also those created from now on.", c.Subject)
+	}
+	return c.printPolicyChange(t, result, fmt.Sprintf("%s holdfast cert unrevoke %s cancels that.", text, c.Subject))
 }
 
 type certUnrevokeCommand struct {
@@ -186,24 +202,26 @@ type certUnrevokeCommand struct {
 }
 
 // Run cancels the revocation.
-func (c *certUnrevokeCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changePolicy(ctx, t, "/v1/certificates/unrevoke", map[string]any{"subject": c.Subject},
-		fmt.Sprintf("Certificates of %s are no longer revoked.", c.Subject))
+func (c *certUnrevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.UnrevokeCertificates(ctx, c.Subject.CertificateSubject)
+	if err != nil {
+		return err
+	}
+	return c.printPolicyChange(t, result, fmt.Sprintf("Certificates of %s are no longer revoked.", c.Subject))
 }
 
 type certRevokedCommand struct{ serverFlags }
 
 // Run lists the revocations.
-func (c *certRevokedCommand) Run(ctx context.Context, t *terminal) error {
-	var list struct {
-		Revoked []coordinator.Revocation `json:"revoked"`
-	}
-	if err := c.getFromCoordinators(ctx, "/v1/certificates", &list); err != nil {
+func (c *certRevokedCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	list, err := cluster.Revocations(ctx)
+	if err != nil {
 		return err
 	}
+
 	rows := table{{"CERTIFICATES OF", "REVOKED"}}
 	for _, r := range list.Revoked {
-		rows.add(r.Subject, time.UnixMilli(int64(r.RevokedAt)).UTC().Format(time.DateTime))
+		rows.add(r.Subject, r.RevokedAt.UTC().Format(time.DateTime))
 	}
 	return c.printTable(t, list, rows)
 }

@@ -1,20 +1,13 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"net/url"
-	"slices"
-
-	"github.com/fvbommel/sortorder"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 )
 
 type coordinatorsCommand struct {
@@ -31,18 +24,17 @@ type coordinatorsListCommand struct {
 }
 
 // Run lists the coordinators.
-func (c *coordinatorsListCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
-	cluster, err := server.Cluster(ctx)
+func (c *coordinatorsListCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	members, leader, err := cluster.Coordinators(ctx)
 	if err != nil {
-		return dataError(err)
+		return err
 	}
-	c.refreshFromLeader(ctx, cluster)
-	slices.SortStableFunc(cluster.Coordinators, func(a, b mapjson.Coordinator) int { return sortorder.NaturalCompare(a.ID, b.ID) })
+
 	rows := table{{"COORDINATOR", "STATE", "PEER ADDRESS", "HTTP ADDRESS"}}
-	for _, one := range cluster.Coordinators {
-		rows.add(one.ID, one.State, one.PeerAddr, one.HTTPAddr)
+	for _, member := range members {
+		rows.add(member.ID, member.State, member.PeerAddr, member.HTTPAddr)
 	}
-	return c.printTable(t, map[string]any{"leader": cluster.Leader, "coordinators": cluster.Coordinators}, rows)
+	return c.printTable(t, map[string]any{"leader": leader, "coordinators": members}, rows)
 }
 
 // coordinatorFlags are the flags of admin commands for one coordinator.
@@ -51,22 +43,15 @@ type coordinatorFlags struct {
 	Coordinator string `arg:"" help:"ID of the coordinator, such as c1."`
 }
 
-// runCommand sends a change of the group. The leader waits for other coordinators, so one attempt may take half
-// of the timeout.
-func (f coordinatorFlags) runCommand(ctx context.Context, t *terminal, action string, body any, result string) error {
-	var done coordinator.AdminResult
-	path := "/v1/coordinators/" + url.PathEscape(f.Coordinator) + "/" + action
-	if err := f.send(ctx, &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text()), minAttempt: f.Timeout / 2}, body, &done); err != nil {
-		return err
-	}
-	return f.printResult(t, done, f.Coordinator+" "+result)
-}
-
 type coordinatorsRemoveCommand struct{ coordinatorFlags }
 
 // Run removes a coordinator.
-func (c *coordinatorsRemoveCommand) Run(ctx context.Context, t *terminal) error {
-	return c.runCommand(ctx, t, "remove", nil, "was removed")
+func (c *coordinatorsRemoveCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.RemoveCoordinator(ctx, c.Coordinator)
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, c.Coordinator+" was removed")
 }
 
 type coordinatorsAddCommand struct {
@@ -75,8 +60,12 @@ type coordinatorsAddCommand struct {
 }
 
 // Run adds a coordinator.
-func (c *coordinatorsAddCommand) Run(ctx context.Context, t *terminal) error {
-	return c.runCommand(ctx, t, "add", map[string]string{"peer_addr": c.Address}, "was added, and votes")
+func (c *coordinatorsAddCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.AddCoordinator(ctx, c.Coordinator, c.Address)
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, c.Coordinator+" was added, and votes")
 }
 
 type coordinatorsReplaceCommand struct {
@@ -85,12 +74,16 @@ type coordinatorsReplaceCommand struct {
 }
 
 // Run replaces a coordinator's data directory.
-func (c *coordinatorsReplaceCommand) Run(ctx context.Context, t *terminal) error {
-	err := c.runCommand(ctx, t, "replace", map[string]string{"peer_addr": c.Address}, "votes with its present data directory")
-	if e, ok := errors.AsType[exitError](err); ok && e.code == exitNotApplied {
-		return fmt.Errorf("%w. The command needs a majority of the coordinators with their data directories. If these are lost, see the runbook \"Most coordinators are lost\"", err)
+func (c *coordinatorsReplaceCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.ReplaceCoordinator(ctx, c.Coordinator, c.Address)
+	if errors.Is(err, admin.ErrUnavailable) {
+		return fmt.Errorf("%w. The command needs a majority of the coordinators with their data directories. "+
+			`If these are lost, see the runbook "Most coordinators are lost"`, err)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, c.Coordinator+" votes with its present data directory")
 }
 
 type coordinatorsMoveCommand struct {
@@ -99,8 +92,12 @@ type coordinatorsMoveCommand struct {
 }
 
 // Run changes a coordinator's address.
-func (c *coordinatorsMoveCommand) Run(ctx context.Context, t *terminal) error {
-	return c.runCommand(ctx, t, "move", map[string]string{"peer_addr": c.Address}, "was moved to "+c.Address)
+func (c *coordinatorsMoveCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.MoveCoordinator(ctx, c.Coordinator, c.Address)
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, c.Coordinator+" was moved to "+c.Address)
 }
 
 type coordinatorsBootstrapCommand struct {
@@ -108,7 +105,7 @@ type coordinatorsBootstrapCommand struct {
 	outputFlags
 }
 
-// Run writes the permit into the directory. It asks no server.
+// Run writes the bootstrap permit into the directory, without contacting any server.
 func (c *coordinatorsBootstrapCommand) Run(_ context.Context, t *terminal) error {
 	dir := string(c.DataDir)
 	if err := datadir.Prepare(dir, datadir.Coordinator); err != nil {
@@ -117,5 +114,8 @@ func (c *coordinatorsBootstrapCommand) Run(_ context.Context, t *terminal) error
 	if err := coordinator.PermitBootstrap(dir); err != nil {
 		return err
 	}
-	return c.printResult(t, map[string]string{"data_dir": dir}, fmt.Sprintf("The coordinator with --data-dir %s may bootstrap a cluster, once. Start it, unless it runs already.", dir))
+
+	text := fmt.Sprintf("The coordinator with --data-dir %s may bootstrap a cluster, once. "+
+		"Start it, unless it runs already.", dir)
+	return c.printResult(t, map[string]string{"data_dir": dir}, text)
 }

@@ -27,7 +27,7 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 		}
 		for i, addr := range addrs {
 			defer memnet.NewHTTPServerAt(addr, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				w.Header().Set(nodeHeader, fmt.Sprint("n", i))
+				w.Header().Set("Holdfast-Node", fmt.Sprint("n", i))
 				switch {
 				case i < 40, i == 40 && r.URL.Path != "/v1/cluster":
 					memnet.Hang(w, r)

@@ -2,15 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
-	"strconv"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type eventsCommand struct {
@@ -22,14 +20,36 @@ type eventsCommand struct {
 	Limit     uint   `env:"-" default:"50" help:"Show this many of the newest events; 0 shows all."`
 }
 
-// followInterval is the time between two requests for new events.
-const followInterval = 500 * time.Millisecond
-
 // eventRow has columns of a fixed width, so that later lines fit under the first ones.
 const eventRow = "%-19s  %-8s  %-11s  %-16s  %7s  %s\n"
 
 // Run prints the events, oldest first.
-func (c *eventsCommand) Run(ctx context.Context, t *terminal) error {
+func (c *eventsCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	filter, err := c.filter()
+	if err != nil {
+		return usageError(err)
+	}
+	events, err := cluster.Events(ctx, filter)
+	if err != nil {
+		return err
+	}
+
+	if c.JSON && !c.Follow {
+		return printJSON(t.out, events)
+	}
+	if !c.JSON {
+		fmt.Fprintf(t.out, eventRow, "TIME", "SEVERITY", "KIND", "SUBJECT", "TOOK", "EVENT")
+	}
+	if err := c.print(t, events.Events); err != nil || !c.Follow {
+		return err
+	}
+
+	filter.After = events.LastEvent
+	return c.follow(ctx, t, cluster, filter)
+}
+
+// filter validates the flags with the same parser that the servers use.
+func (c *eventsCommand) filter() (mapjson.EventFilter, error) {
 	query := url.Values{}
 	for name, value := range map[string]string{"node": c.Node, "partition": c.Partition, "kind": c.Kind} {
 		if value != "" {
@@ -39,61 +59,28 @@ func (c *eventsCommand) Run(ctx context.Context, t *terminal) error {
 	if c.Limit > 0 {
 		query.Set("limit", fmt.Sprint(c.Limit))
 	}
-	if _, err := mapjson.ParseEventFilter(query); err != nil {
-		return usageError(err)
-	}
-	events, err := c.getEvents(ctx, query)
-	switch {
-	case err != nil:
-		return err
-	case c.JSON && !c.Follow:
-		return printJSON(t.out, events)
-	case !c.JSON:
-		fmt.Fprintf(t.out, eventRow, "TIME", "SEVERITY", "KIND", "SUBJECT", "TOOK", "EVENT")
-	}
-	if err := c.print(t, events.Events); err != nil || !c.Follow {
-		return err
-	}
-	query.Del("limit")
-	return c.follow(ctx, t, query, events.LastEvent)
+	return mapjson.ParseEventFilter(query)
 }
 
-// follow prints new events until the user stops it. It asks the named servers and the coordinators in turn,
-// because one that is cut off returns no new events. IDs keep increasing across leader changes and restores.
-func (c *eventsCommand) follow(ctx context.Context, t *terminal, query url.Values, last uint64) error {
-	servers := c.serverFlags
-	if coordinators, err := c.coordinators(ctx); err == nil { // otherwise only the named servers are asked
-		servers.Server = slices.Concat(c.Server, coordinators.Server)
-	}
-	isWaiting := false
-	for wait.Sleep(ctx, followInterval) {
-		query.Set("after", strconv.FormatUint(last, 10))
-		events, err := servers.getEvents(ctx, query)
-		servers.Server = slices.Concat(servers.Server[1:], servers.Server[:1])
-		rejection, isResponse := errors.AsType[*problem](err)
-		switch {
-		case ctx.Err() != nil:
-		case isResponse && isRequestRejected(rejection.Status):
+// follow prints new events until the user stops the command. It reports each outage once and keeps retrying.
+func (c *eventsCommand) follow(
+	ctx context.Context, t *terminal, cluster *admin.Client, filter mapjson.EventFilter,
+) error {
+	inOutage := false
+	for events, err := range cluster.FollowEvents(ctx, filter) {
+		if isInvalidRequest(err) {
 			return err
-		case err != nil && !isWaiting:
-			fmt.Fprintf(t.err, "No server responds; retrying: %v\n", err)
-		case err == nil:
-			last = max(last, events.LastEvent)
-			if err := c.print(t, events.Events); err != nil {
-				return err
-			}
 		}
-		isWaiting = err != nil
+		if err != nil && !inOutage {
+			fmt.Fprintf(t.err, "No server responds; retrying: %v\n", err)
+		}
+		inOutage = err != nil
+
+		if err := c.print(t, events); err != nil {
+			return err
+		}
 	}
 	return nil
-}
-
-// getEvents returns the response of the first server that responds.
-func (f serverFlags) getEvents(ctx context.Context, query url.Values) (events mapjson.Events, err error) {
-	err = f.firstResponse(ctx, func(ctx context.Context, server string) error {
-		return getJSON(ctx, server+"/v1/events?"+query.Encode(), &events)
-	})
-	return events, err
 }
 
 // print prints a response's events, oldest first.

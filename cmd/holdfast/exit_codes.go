@@ -3,14 +3,16 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
-// The exit codes. The table exitCodes explains them.
+// These are the process's exit codes, whose meanings are listed in exitCodes.
 const (
 	exitOK                  = 0
 	exitFailure             = 1
@@ -23,7 +25,7 @@ const (
 	exitNodeRemoved         = 8
 )
 
-// exitCodes is the table that the top-level help prints. docs/operate/operations.md adds the commands of each code.
+// exitCodes is the table in the top-level help. docs/operate/operations.md also lists which commands return each code.
 var exitCodes = []struct {
 	code    int
 	meaning string
@@ -64,7 +66,15 @@ type exitError struct {
 // Unwrap returns the error without its exit code.
 func (c exitError) Unwrap() error { return c.error }
 
-// usageError gives an error the exit code for a wrong flag, environment variable or file.
+// exitErrorf formats an error that exits with the given code.
+func exitErrorf(code int, format string, args ...any) error {
+	return exitError{fmt.Errorf(format, args...), code}
+}
+
+// usageErrorf formats an error about an invalid flag, environment variable or file.
+func usageErrorf(format string, args ...any) error { return exitErrorf(exitUsage, format, args...) }
+
+// usageError attributes an error to an invalid flag, environment variable or file. It returns nil for nil.
 func usageError(err error) error {
 	if err == nil {
 		return nil
@@ -72,6 +82,7 @@ func usageError(err error) error {
 	return exitError{err, exitUsage}
 }
 
+// exitCodeOf maps an error to an exit code. An explicit code takes precedence over the error's cause.
 func exitCodeOf(err error) int {
 	var silent exitCode
 	var withCode exitError
@@ -83,6 +94,18 @@ func exitCodeOf(err error) int {
 		return int(silent)
 	case errors.As(err, &withCode):
 		return withCode.code
+
+	// Errors of the admin client.
+	case errors.As(err, new(*admin.OutcomeUnknownError)):
+		return exitOutcomeUnknown
+	case errors.Is(err, admin.ErrUnavailable):
+		return exitNotApplied
+	case errors.Is(err, admin.ErrRejected), errors.Is(err, admin.ErrSuperseded):
+		return exitPrecondition
+	case errors.Is(err, admin.ErrInvalid), errors.Is(err, admin.ErrPermissionDenied):
+		return exitUsage
+
+		// Errors that stop a server.
 	case errors.As(err, &rejected) && rejected.Removed, errors.Is(err, coordinator.ErrRemoved):
 		return exitNodeRemoved
 	case errors.As(err, &rejected) && !rejected.Temporary:
@@ -91,7 +114,7 @@ func exitCodeOf(err error) int {
 	return exitFailure
 }
 
-// dataError gives an error of the client its exit code, unless it has one.
+// dataError assigns an exit code to an error of the key-value client, unless the error already carries one.
 func dataError(err error) error {
 	switch {
 	case err == nil || errors.As(err, new(exitError)):
@@ -111,5 +134,14 @@ func dataError(err error) error {
 // isInvalidRequest reports whether the server rejected the request itself, such as a value that is
 // too large. Retrying it does not help.
 func isInvalidRequest(err error) bool {
-	return errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrPermissionDenied)
+	causes := []error{client.ErrInvalid, client.ErrPermissionDenied, admin.ErrInvalid, admin.ErrPermissionDenied}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
+}
+
+// responseStatus returns the HTTP status behind an error of the admin client, or 0 if no server responded.
+func responseStatus(err error) int {
+	if response, ok := errors.AsType[*admin.ResponseError](err); ok {
+		return response.Status
+	}
+	return 0
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/go-json-experiment/json"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/partition"
@@ -25,8 +25,8 @@ import (
 // exportEnd is the last line of an export. A file without it is incomplete.
 const exportEnd = `{"end":true}`
 
-// exportLine is a key in an export. It has the time at which the value expires, so that the value expires at the
-// same time after an import.
+// exportLine is one key in an export. It records an absolute expiry time instead of a TTL, so that an import does not
+// extend the value's life.
 type exportLine struct {
 	listedItem
 	ExpiresAt *time.Time `json:"expires_at,omitzero"`
@@ -48,19 +48,24 @@ type exportCommand struct {
 	Partial  bool   `env:"-" help:"Like --snapshot, but skip the partitions that are unavailable, and name them. The exit code is 6 if there are any."`
 }
 
-// Run prints keys with their values, one on each line. Keys that change meanwhile may be old or new.
-func (c *exportCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+// Run prints one key with its value per line. Without --snapshot, a key that changes during the export may appear
+// with either its old or its new value.
+func (c *exportCommand) Run(ctx context.Context, t *terminal, server *client.Client, cluster *admin.Client) error {
 	w := exportWriter{out: bufio.NewWriter(t.out)}
 	if c.Snapshot || c.Partial {
-		return c.exportSnapshot(ctx, t, server, &w)
+		return c.exportSnapshot(ctx, t, cluster, &w)
 	}
-	for i, err := range server.List(ctx, c.Prefix, client.WithValues()) {
-		if w.keys == 0 && exitCodeOf(dataError(err)) == exitNotApplied && isBelowMinInSync(ctx, server) {
-			fmt.Fprintf(t.err, "%v\nPartitions have too few replicas in sync, so the export continues as with --snapshot.\n", err)
-			return c.exportSnapshot(ctx, t, server, &w)
+
+	for item, err := range server.List(ctx, c.Prefix, client.WithValues()) {
+		isUnavailable := exitCodeOf(dataError(err)) == exitNotApplied
+		if w.keys == 0 && isUnavailable && isBelowMinInSync(ctx, server) {
+			fmt.Fprintln(t.err, err)
+			fmt.Fprintln(t.err, "Partitions have too few replicas in sync, so the export continues as with --snapshot.")
+			return c.exportSnapshot(ctx, t, cluster, &w)
 		}
+
 		if err == nil {
-			err = w.write(&i)
+			err = w.write(&item)
 		}
 		if err != nil {
 			return errors.Join(dataError(err), w.out.Flush())
@@ -69,44 +74,59 @@ func (c *exportCommand) Run(ctx context.Context, t *terminal, server *client.Cli
 	return w.finish()
 }
 
-// isBelowMinInSync reports whether a partition may have a stranded primary, which serves backups, but no lists.
+// isBelowMinInSync reports whether any partition is short of in-sync replicas. Its primary may then be stranded, in
+// which case it still serves backups but not lists.
 func isBelowMinInSync(ctx context.Context, server *client.Client) bool {
 	all, err := server.Partitions(ctx)
-	return err == nil && slices.ContainsFunc(all.Partitions, func(p mapjson.Partition) bool { return len(p.Replicas) < p.MinInSync })
+	if err != nil {
+		return false
+	}
+	return slices.ContainsFunc(all.Partitions, func(p mapjson.Partition) bool { return len(p.Replicas) < p.MinInSync })
 }
 
 // snapshotRate is the default rate of backups, in bytes per second.
 const snapshotRate = 32 << 20
 
-// exportSnapshot prints the keys of a temporary backup. A partial export lacks the last line, so an import says
-// that the file is incomplete.
-func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, server *client.Client, w *exportWriter) (err error) {
-	source, err := newHTTPSource(ctx, c.serverFlags, server)
+// exportSnapshot prints the keys of a temporary backup. A partial export omits the end marker, so that an import
+// reports the file as incomplete.
+func (c *exportCommand) exportSnapshot(
+	ctx context.Context, t *terminal, cluster *admin.Client, w *exportWriter,
+) (err error) {
+	source, err := newRemoteSource(ctx, cluster)
 	if err != nil {
 		return err
 	}
+
 	dir, err := os.MkdirTemp("", "holdfast-export-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, w.out.Flush(), os.RemoveAll(dir)) }()
-	var r backup.Repository
-	if r.Bucket, err = bucket.Open(dir); err != nil {
+	r, err := openRepository(dir)
+	if err != nil {
 		return err
 	}
+
 	logs := logging.New(t.err, slog.LevelWarn, false)
 	defer logs.Close()
-	m, err := r.Create(ctx, source, backup.Options{Name: "export", Rate: snapshotRate, IsPartial: c.Partial, Logger: logs.Logger})
+	options := backup.Options{Name: "export", Rate: snapshotRate, IsPartial: c.Partial, Logger: logs.Logger}
+	m, err := r.Create(ctx, source, options)
 	if err != nil {
 		return backupError(err)
 	}
+
 	visitor := backup.Visitor{Value: func(v backup.Value) error {
 		if !bytes.HasPrefix(v.Key, []byte(c.Prefix)) {
 			return nil
 		}
 		return w.write(&client.Item{
-			Key: string(v.Key), Value: v.Value, Size: len(v.Value), HasTTL: v.TTL > 0, ExpiresIn: v.TTL - time.Since(m.Time),
-			ContentType: v.Format.ContentType(), ContentEncoding: v.Format.ContentEncoding(),
+			Key:             string(v.Key),
+			Value:           v.Value,
+			Size:            len(v.Value),
+			HasTTL:          v.TTL > 0,
+			ExpiresIn:       v.TTL - time.Since(m.Time),
+			ContentType:     v.Format.ContentType(),
+			ContentEncoding: v.Format.ContentEncoding(),
 		})
 	}}
 	for id := range partition.ID(len(m.Partitions)) {
@@ -114,6 +134,7 @@ func (c *exportCommand) exportSnapshot(ctx context.Context, t *terminal, server 
 			return err
 		}
 	}
+
 	if err := partialError(m); err != nil {
 		return err
 	}
@@ -136,8 +157,8 @@ func (w *exportWriter) finish() error {
 	return errors.Join(err, w.out.Flush())
 }
 
-// parseExportLine decodes a key, or the last line of an export. The decoder rejects texts that are not
-// Unicode, and duplicate or unknown fields: the wrong key could be written.
+// parseExportLine decodes a key or the end marker. It rejects invalid Unicode and duplicate or unknown fields, because
+// guessing at their meaning could write the wrong key.
 func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 	if err := json.Unmarshal([]byte(line), &item, json.RejectUnknownMembers(true)); err != nil {
 		if isExportEnd(line) {
@@ -145,10 +166,11 @@ func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 		}
 		var semantic *json.SemanticError
 		if errors.As(err, &semantic) && semantic.Err != nil {
-			err = fmt.Errorf("%s: %w", semantic.JSONPointer, semantic.Err) // the message then names no Go types
+			err = fmt.Errorf("%s: %w", semantic.JSONPointer, semantic.Err) // keep Go type names out of the message
 		}
 		return item, false, fmt.Errorf("line %.80q: %w", line, err)
 	}
+
 	switch {
 	case item.Text != "" && item.Base64 != nil:
 		err = fmt.Errorf("line %.80q has both key and key_base64: leave one out", line)
@@ -157,12 +179,13 @@ func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 	case len(item.Bytes()) == 0, item.IsPrefix, item.Value == nil && item.ValueBase64 == nil:
 		err = fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", line)
 	case item.ExpiresIn != nil:
-		err = fmt.Errorf("line %.80q has expires_in, and does not say since when: use expires_at, as holdfast export does", line)
+		err = fmt.Errorf("line %.80q has expires_in, and does not say since when: "+
+			"use expires_at, as holdfast export does", line)
 	}
 	return item, false, err
 }
 
-// isExportEnd reports whether a line is exportEnd. Another tool may have changed its spelling.
+// isExportEnd reports whether a line is the end marker, even if another tool has reformatted it.
 func isExportEnd(line string) bool {
 	var marker struct {
 		End bool `json:"end"`
@@ -172,7 +195,13 @@ func isExportEnd(line string) bool {
 }
 
 func (item *exportLine) record() importer.Record {
-	r := importer.Record{Key: string(item.Bytes()), Value: item.ValueBase64, ContentType: item.ContentType, ContentEncoding: item.Encoding, ExpiresAt: item.ExpiresAt}
+	r := importer.Record{
+		Key:             string(item.Bytes()),
+		Value:           item.ValueBase64,
+		ContentType:     item.ContentType,
+		ContentEncoding: item.Encoding,
+		ExpiresAt:       item.ExpiresAt,
+	}
 	if item.Value != nil {
 		r.Value = []byte(*item.Value)
 	}

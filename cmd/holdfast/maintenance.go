@@ -4,16 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane"
-	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/transport/wait"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
-// nodeSetFlags select the nodes that a command asks.
+// nodeSetFlags are the flags of commands that address each of several nodes.
 type nodeSetFlags struct {
 	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" each:"" default:"127.0.0.1:7070" help:"Nodes to ask. compact and quarantine empty work only on the node's own machine."`
 	All     bool          `env:"-" help:"Ask every node of the cluster."`
@@ -22,63 +20,47 @@ type nodeSetFlags struct {
 	credentialFlags
 }
 
-const (
-	// compactPollInterval is the time between two requests for the progress of a compaction.
-	compactPollInterval = 200 * time.Millisecond
-	// nodeTimeout is the longest wait for one response of a node.
-	nodeTimeout = 10 * time.Second
-)
+// nodeTimeout limits the wait for a single response from a node.
+const nodeTimeout = 10 * time.Second
 
-// nodes returns the URLs of the nodes.
-func (f nodeSetFlags) nodes(ctx context.Context) ([]string, error) {
-	asked := serverFlags{Server: f.Server, Timeout: min(f.Timeout, nodeTimeout)}
+func (f nodeSetFlags) endpoints() ([]string, time.Duration) {
+	return f.Server, min(f.Timeout, nodeTimeout)
+}
+
+// nodes returns the nodes that the flags select.
+func (f nodeSetFlags) nodes(ctx context.Context, cluster *admin.Client) ([]*admin.Server, error) {
 	if f.All {
-		nodes, err := queryCluster(ctx, asked, (*client.Client).Nodes)
-		if err != nil {
-			return nil, err
-		}
-		var servers []string
-		slices.SortFunc(nodes.Nodes, compareNodes)
-		for _, n := range nodes.Nodes {
-			servers = append(servers, asked.sameScheme(n.HTTPAddr))
-		}
-		asked.Server = servers
+		return cluster.AllNodes(ctx)
 	}
-	return asked.urls(ctx)
+	return cluster.Servers(), nil
 }
 
-// requestNode sends a node a request without a body, and decodes the response. It returns the node's
-// ID.
-func requestNode(ctx context.Context, method, address string, into any) (id string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
-	defer cancel()
-	header, err := ask(ctx, method, address, into)
-	if header != nil && header.Get(nodeHeader) == "" {
-		return "", fmt.Errorf("%s is not a data node; name one with --server", address)
-	}
-	return header.Get(nodeHeader), err
-}
-
-// forEachNode calls request with each node, and print with the node's ID and its response. With --json,
-// it prints all responses itself. It returns the errors of nodes that failed after it has asked all.
-func forEachNode[T any](ctx context.Context, t *terminal, f nodeSetFlags, servers []string, request func(ctx context.Context, server string) (id string, response T, err error), print func(id string, response T) error) error {
+// forEachNode sends a request to each node in turn and passes the response to show. With --json, it prints all
+// responses as one object instead. A node that fails does not stop the others; the errors are returned at the end.
+func forEachNode[T any](
+	ctx context.Context, t *terminal, f nodeSetFlags, nodes []*admin.Server,
+	request func(*admin.Server, context.Context) (partition.NodeID, T, error),
+	show func(partition.NodeID, T) error,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
-	responses := map[string]T{}
-	errs := []error{}
-	for _, server := range servers {
-		id, response, err := request(ctx, server)
+
+	responses := map[partition.NodeID]T{}
+	var errs []error
+	for _, node := range nodes {
+		id, response, err := request(node, ctx)
 		switch {
 		case err != nil:
-			errs = append(errs, fmt.Errorf("%s: %w", server, err))
+			errs = append(errs, fmt.Errorf("%s: %w", node.URL(), err))
 		case f.JSON:
 			responses[id] = response
 		default:
-			if err := print(id, response); err != nil {
+			if err := show(id, response); err != nil {
 				return err
 			}
 		}
 	}
+
 	if f.JSON {
 		if err := printJSON(t.out, map[string]any{"nodes": responses}); err != nil {
 			return err
@@ -93,49 +75,41 @@ func forEachNode[T any](ctx context.Context, t *terminal, f nodeSetFlags, server
 type compactCommand struct{ nodeSetFlags }
 
 // Run starts the compaction on all nodes, and waits until it ends.
-func (c *compactCommand) Run(ctx context.Context, t *terminal) error {
-	servers, err := c.nodes(ctx)
+func (c *compactCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	nodes, err := c.nodes(ctx, cluster)
 	if err != nil {
 		return err
 	}
-	failures := map[string]error{}
-	for _, server := range servers {
-		_, failures[server] = requestNode(ctx, http.MethodPost, server+"/v1/compact", nil)
+
+	// Start all compactions before waiting for any, so that they run in parallel.
+	startErrs := map[*admin.Server]error{}
+	for _, node := range nodes {
+		startErrs[node] = node.StartCompaction(ctx)
 	}
-	return forEachNode(ctx, t, c.nodeSetFlags, servers, func(ctx context.Context, server string) (id string, status dataplane.CompactionStatus, err error) {
-		if err := failures[server]; err != nil {
-			return "", status, err
+
+	await := func(node *admin.Server, ctx context.Context) (partition.NodeID, *adminjson.CompactionStatus, error) {
+		if err := startErrs[node]; err != nil {
+			return "", nil, err
 		}
-		return waitForCompaction(ctx, server)
-	}, func(id string, status dataplane.CompactionStatus) error {
+		return node.WaitCompacted(ctx)
+	}
+	show := func(id partition.NodeID, status *adminjson.CompactionStatus) error {
 		_, err := fmt.Fprintf(t.out, "%s: %s\n", id, compactionSummary(status))
 		return err
-	})
-}
-
-// waitForCompaction waits until a node's compaction ends.
-func waitForCompaction(ctx context.Context, server string) (id string, status dataplane.CompactionStatus, err error) {
-	for {
-		id, err = requestNode(ctx, http.MethodGet, server+"/v1/compact", &status)
-		switch {
-		case err != nil || (status.Number > 0 && !status.Running):
-			return id, status, err
-		case status.Number == 0:
-			return id, status, errors.New("the node restarted; run holdfast compact again")
-		}
-		if !wait.Sleep(ctx, compactPollInterval) {
-			return id, status, fmt.Errorf("%d of %d files compacted; the node continues: %w", status.Files, status.Candidates, ctx.Err())
-		}
 	}
+	return forEachNode(ctx, t, c.nodeSetFlags, nodes, await, show)
 }
 
-func compactionSummary(c dataplane.CompactionStatus) string {
+func compactionSummary(c *adminjson.CompactionStatus) string {
 	text := "nothing to compact"
 	if c.Files > 0 {
-		text = fmt.Sprintf("freed %v: compacted %s from %v to %v", byteSize(max(0, c.BytesBefore-c.BytesAfter)), plural(c.Files, "file", "files"), byteSize(c.BytesBefore), byteSize(c.BytesAfter))
+		freed := byteSize(max(0, c.BytesBefore-c.BytesAfter))
+		text = fmt.Sprintf("freed %v: compacted %s from %v to %v",
+			freed, plural(c.Files, "file", "files"), byteSize(c.BytesBefore), byteSize(c.BytesAfter))
 	}
 	if c.Skipped > 0 {
-		text += fmt.Sprintf("; skipped %s, for lack of disk space or after an error: see the node's log", plural(c.Skipped, "file", "files"))
+		text += fmt.Sprintf("; skipped %s, for lack of disk space or after an error: see the node's log",
+			plural(c.Skipped, "file", "files"))
 	}
 	return text
 }
@@ -145,31 +119,18 @@ type quarantineCommand struct {
 	Empty quarantineEmptyCommand `cmd:"" help:"Delete the quarantined files of partitions that have all replicas in sync."`
 }
 
-// quarantineResponse is the body of a node's response.
-type quarantineResponse struct {
-	Files []dataplane.QuarantinedFile `json:"files"`
-	Bytes int64                       `json:"bytes"`
-}
-
-// askQuarantines sends each node a request about its quarantine. See forEachNode.
-func (f nodeSetFlags) askQuarantines(ctx context.Context, t *terminal, method, path string, print func(id string, q quarantineResponse) error) error {
-	servers, err := f.nodes(ctx)
-	if err != nil {
-		return err
-	}
-	return forEachNode(ctx, t, f, servers, func(ctx context.Context, server string) (id string, q quarantineResponse, err error) {
-		id, err = requestNode(ctx, method, server+path, &q)
-		return id, q, err
-	}, print)
-}
-
 type quarantineListCommand struct{ nodeSetFlags }
 
 // Run lists the files.
-func (c *quarantineListCommand) Run(ctx context.Context, t *terminal) error {
+func (c *quarantineListCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	nodes, err := c.nodes(ctx, cluster)
+	if err != nil {
+		return err
+	}
+
 	rows := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "DELETION", "FILE IN THE DATA DIRECTORY"}}
 	responses := 0
-	err := c.askQuarantines(ctx, t, http.MethodGet, "/v1/quarantine", func(id string, q quarantineResponse) error {
+	addRows := func(id partition.NodeID, q *adminjson.Quarantine) error {
 		responses++
 		for _, f := range q.Files {
 			deletion := "automatic"
@@ -179,7 +140,9 @@ func (c *quarantineListCommand) Run(ctx context.Context, t *terminal) error {
 			rows.add(id, f.Partition, byteSize(f.Bytes), f.Modified.UTC().Format(time.DateTime), deletion, f.Path)
 		}
 		return nil
-	})
+	}
+
+	err = forEachNode(ctx, t, c.nodeSetFlags, nodes, (*admin.Server).Quarantine, addRows)
 	if responses == 0 { // all nodes have failed, or the output is JSON
 		return err
 	}
@@ -189,9 +152,16 @@ func (c *quarantineListCommand) Run(ctx context.Context, t *terminal) error {
 type quarantineEmptyCommand struct{ nodeSetFlags }
 
 // Run deletes the files.
-func (c *quarantineEmptyCommand) Run(ctx context.Context, t *terminal) error {
-	return c.askQuarantines(ctx, t, http.MethodPost, "/v1/quarantine/empty", func(id string, q quarantineResponse) error {
-		_, err := fmt.Fprintf(t.out, "%s: deleted %s, %v\n", id, plural(len(q.Files), "file", "files"), byteSize(q.Bytes))
+func (c *quarantineEmptyCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	nodes, err := c.nodes(ctx, cluster)
+	if err != nil {
 		return err
-	})
+	}
+
+	show := func(id partition.NodeID, deleted *adminjson.Quarantine) error {
+		files := plural(len(deleted.Files), "file", "files")
+		_, err := fmt.Fprintf(t.out, "%s: deleted %s, %v\n", id, files, byteSize(deleted.Bytes))
+		return err
+	}
+	return forEachNode(ctx, t, c.nodeSetFlags, nodes, (*admin.Server).EmptyQuarantine, show)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -26,26 +27,34 @@ type movesPlanCommand struct {
 }
 
 // Run shows the planned moves.
-func (c *movesPlanCommand) Run(ctx context.Context, t *terminal) error {
-	var plan mapjson.Plan
-	if err := c.getFromCoordinators(ctx, "/v1/plan", &plan); err != nil {
+func (c *movesPlanCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	plan, err := cluster.Plan(ctx)
+	if err != nil {
 		return err
 	}
 	if c.JSON {
 		return printJSON(t.out, plan)
 	}
-	for _, v := range plan.Moves {
-		fmt.Fprintf(t.out, "%v (%s)\n", v, v.Reason)
+
+	for _, move := range plan.Moves {
+		fmt.Fprintf(t.out, "%v (%s)\n", move, move.Reason)
 	}
-	for _, u := range plan.Unplaced {
-		fmt.Fprintf(t.out, "%v needs %s and fits on no other node (%s)\n", u.Partition, humanize.IBytes(uint64(u.Bytes)), u.Reason)
+	for _, unplaced := range plan.Unplaced {
+		size := humanize.IBytes(uint64(unplaced.Bytes))
+		fmt.Fprintf(t.out, "%v needs %s and fits on no other node (%s)\n", unplaced.Partition, size, unplaced.Reason)
 	}
 	for _, obstacle := range plan.Obstacles {
 		fmt.Fprintln(t.out, obstacle)
 	}
-	text := plural(len(plan.Moves), "move", "moves") + " planned"
+	_, err = fmt.Fprintln(t.out, planSummary(plan))
+	return err
+}
+
+func planSummary(plan *mapjson.Plan) string {
+	var text string
 	switch {
 	case len(plan.Moves) > 0:
+		text = plural(len(plan.Moves), "move", "moves") + " planned"
 	case plan.InProgress > 0:
 		text = "No further move is planned"
 	case len(plan.Obstacles)+len(plan.Unplaced) > 0:
@@ -53,14 +62,14 @@ func (c *movesPlanCommand) Run(ctx context.Context, t *terminal) error {
 	default:
 		text = "Nothing to move: the cluster is balanced"
 	}
+
 	if plan.InProgress > 0 {
 		text += fmt.Sprintf(", %d in progress", plan.InProgress)
 	}
 	if plan.Paused {
 		text += "; moves are paused: holdfast moves resume ends the pause"
 	}
-	_, err := fmt.Fprintln(t.out, text+".")
-	return err
+	return text + "."
 }
 
 type movesListCommand struct {
@@ -69,60 +78,69 @@ type movesListCommand struct {
 }
 
 // Run lists the moves.
-func (c *movesListCommand) Run(ctx context.Context, t *terminal) error {
+func (c *movesListCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	if c.Watch {
-		return c.watch(ctx, t)
+		return c.watch(ctx, t, cluster)
 	}
-	moves, err := c.moves(ctx)
+	moves, err := cluster.Moves(ctx)
 	if err != nil {
 		return err
 	}
 	if c.JSON {
 		return printJSON(t.out, moves)
 	}
+
 	var rows table
 	if len(moves.Moves) > 0 {
 		rows.add("PARTITION", "FROM", "TO", "STEP", "PROGRESS", "REASON")
 	}
-	for _, v := range moves.Moves {
-		progress := progressText(v)
-		if v.StuckReason != "" {
-			progress += ", stuck: " + v.StuckReason
+	for _, move := range moves.Moves {
+		progress := progressText(move)
+		if move.StuckReason != "" {
+			progress += ", stuck: " + move.StuckReason
 		}
-		rows.add(v.Partition, v.From, cmp.Or(v.Primary, v.To), v.Step, progress, v.Reason)
+		rows.add(move.Partition, move.From, cmp.Or(move.Primary, move.To), move.Step, progress, move.Reason)
 	}
 	if err := rows.print(t.out); err != nil {
 		return err
 	}
-	r := moves.Rebalance
+
+	limits := moves.Rebalance
 	paused := ""
-	if r.Paused {
+	if limits.Paused {
 		paused = " New moves are paused: holdfast moves resume ends the pause."
 	}
 	_, err = fmt.Fprintf(t.out, "%s in progress.%s Limits: %d moves at a time, %d for each node, %s.\n",
-		plural(len(moves.Moves), "move", "moves"), paused, r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode, throttleText(r.Throttle))
+		plural(len(moves.Moves), "move", "moves"), paused,
+		limits.MaxConcurrentMoves, limits.MaxConcurrentMovesPerNode, throttleText(limits.Throttle))
 	return err
 }
 
-// watch shows moves until none is in progress or planned, three times in a row.
-func (c *movesListCommand) watch(ctx context.Context, t *terminal) error {
-	shown := newMoveDisplay(t.out)
-	defer shown.close()
-	for quiet := 0; quiet < 3; {
-		moves, err := c.moves(ctx)
+// quietPolls is how many consecutive polls must find no moves before --watch ends.
+const quietPolls = 3
+
+// watch displays moves until none is in progress or planned.
+func (c *movesListCommand) watch(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	display := newMoveDisplay(t.out)
+	defer display.close()
+
+	for quiet := 0; quiet < quietPolls; {
+		moves, err := cluster.Moves(ctx)
 		if err != nil {
 			return err
 		}
-		shown.update(moves)
+		display.update(moves)
+
 		left := len(moves.Moves)
-		if r := moves.Rebalance; left == 0 && !r.Paused && r.MaxConcurrentMoves > 0 && r.MaxConcurrentMovesPerNode > 0 {
-			// The throttle may delay the next move, so look at the plan too.
-			var plan mapjson.Plan
-			if err := c.getFromCoordinators(ctx, "/v1/plan", &plan); err != nil {
+		if left == 0 && allowsNewMoves(moves.Rebalance) {
+			// The throttle may be delaying the next move, so consult the plan too.
+			plan, err := cluster.Plan(ctx)
+			if err != nil {
 				return err
 			}
 			left = plan.InProgress + len(plan.Moves)
 		}
+
 		quiet++
 		if left > 0 {
 			quiet = 0
@@ -131,22 +149,22 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal) error {
 			return ctx.Err()
 		}
 	}
-	shown.close()
+
+	display.close()
 	_, err := fmt.Fprintln(t.out, "No moves left.")
 	return err
 }
 
-func (f serverFlags) moves(ctx context.Context) (moves mapjson.Moves, err error) {
-	err = f.getFromCoordinators(ctx, "/v1/moves", &moves)
-	return moves, err
+func allowsNewMoves(s partition.RebalanceSettings) bool {
+	return !s.Paused && s.MaxConcurrentMoves > 0 && s.MaxConcurrentMovesPerNode > 0
 }
 
-// progressText describes how much of the snapshot or of the log the incoming replica has; "-" if the
-// move copies nothing.
-func progressText(v mapjson.Move) string {
-	p := v.Progress
+// progressText describes how much of the snapshot or the log the incoming replica has received. It returns "-" if
+// the move is not copying anything.
+func progressText(move mapjson.Move) string {
+	p := move.Progress
 	switch {
-	case v.Step != mapjson.StepCopy:
+	case move.Step != mapjson.StepCopy:
 	case p.WaitReason != "":
 		return p.WaitReason
 	case p.TotalBytes > 0:
@@ -163,7 +181,7 @@ type movesCancelCommand struct {
 }
 
 // Run cancels moves.
-func (c *movesCancelCommand) Run(ctx context.Context, t *terminal) error {
+func (c *movesCancelCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	partitions := make([]partition.ID, len(c.Partitions))
 	for i, name := range c.Partitions {
 		id, err := partition.ParseID(name)
@@ -172,22 +190,35 @@ func (c *movesCancelCommand) Run(ctx context.Context, t *terminal) error {
 		}
 		partitions[i] = id
 	}
-	return c.change(ctx, t, "/v1/moves/cancel", map[string]any{"partitions": partitions},
-		"Cancelled. For 10 minutes, the destination nodes get only replicas that no other node can take. To stop all moves: holdfast moves pause")
+
+	result, err := cluster.CancelMoves(ctx, partitions...)
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, "Cancelled. For 10 minutes, the destination nodes get only replicas "+
+		"that no other node can take. To stop all moves: holdfast moves pause")
 }
 
 type movesPauseCommand struct{ adminFlags }
 
 // Run pauses rebalancing.
-func (c *movesPauseCommand) Run(ctx context.Context, t *terminal) error {
-	return c.change(ctx, t, "/v1/rebalance", partition.RebalanceChange{Paused: new(true)}, "Paused: no new moves start. Moves in progress finish.")
+func (c *movesPauseCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.ChangeRebalancing(ctx, partition.RebalanceChange{Paused: new(true)})
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, "Paused: no new moves start. Moves in progress finish.")
 }
 
 type movesResumeCommand struct{ adminFlags }
 
-// Run ends a pause.
-func (c *movesResumeCommand) Run(ctx context.Context, t *terminal) error {
-	return c.change(ctx, t, "/v1/rebalance", partition.RebalanceChange{Paused: new(false)}, "Resumed: new moves start when they are needed.")
+// Run resumes rebalancing.
+func (c *movesResumeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.ChangeRebalancing(ctx, partition.RebalanceChange{Paused: new(false)})
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, "Resumed: new moves start when they are needed.")
 }
 
 type movesThrottleCommand struct {
@@ -198,21 +229,27 @@ type movesThrottleCommand struct {
 }
 
 // Run sets the limits on moves.
-func (c *movesThrottleCommand) Run(ctx context.Context, t *terminal) error {
+func (c *movesThrottleCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	if lowest := min(c.MaxConcurrentMoves, c.MaxConcurrentMovesPerNode); lowest < -1 {
 		return usageError(fmt.Errorf("a limit of %d moves: want 0 or more, or -1 for no change", lowest))
 	}
+
 	change := partition.RebalanceChange{Throttle: new(int64(c.Rate))}
-	result := "New limits: " + throttleText(int64(c.Rate))
+	text := "New limits: " + throttleText(int64(c.Rate))
 	if c.MaxConcurrentMoves >= 0 {
 		change.MaxConcurrentMoves = &c.MaxConcurrentMoves
-		result += fmt.Sprintf(", %d moves at a time", c.MaxConcurrentMoves)
+		text += fmt.Sprintf(", %d moves at a time", c.MaxConcurrentMoves)
 	}
 	if c.MaxConcurrentMovesPerNode >= 0 {
 		change.MaxConcurrentMovesPerNode = &c.MaxConcurrentMovesPerNode
-		result += fmt.Sprintf(", %d for each node", c.MaxConcurrentMovesPerNode)
+		text += fmt.Sprintf(", %d for each node", c.MaxConcurrentMovesPerNode)
 	}
-	return c.change(ctx, t, "/v1/rebalance", change, result+".")
+
+	result, err := cluster.ChangeRebalancing(ctx, change)
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result, text+".")
 }
 
 func throttleText(throttle int64) string {

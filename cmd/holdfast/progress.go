@@ -49,7 +49,7 @@ func isTerminal(w io.Writer) bool {
 }
 
 // update shows the current moves, and ends those that are gone.
-func (s *moveDisplay) update(moves mapjson.Moves) {
+func (s *moveDisplay) update(moves *mapjson.Moves) {
 	current := map[partition.ID]bool{}
 	for _, v := range moves.Moves {
 		current[v.Partition] = true

@@ -1,48 +1,34 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"net/url"
 	"strings"
-	"time"
 
 	"github.com/alecthomas/kong"
 
-	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// changePolicy sends a change of users, tokens or roles, and prints the result.
-func (f adminFlags) changePolicy(ctx context.Context, t *terminal, path string, body any, result string) error {
-	done, err := f.applyPolicyChange(ctx, t, path, body)
-	if err != nil {
-		return err
-	}
-	return f.printResult(t, done, result)
+// printPolicyChange prints the result of a change to the RBAC policy, preceded by its warnings.
+func (f outputFlags) printPolicyChange(t *terminal, result *adminjson.RBACPolicyResult, text string) error {
+	t.printPolicyWarnings(result)
+	return f.printResult(t, result, text)
 }
 
-// policyAttemptTime is how long each attempt at a change of the RBAC policy may take: the coordinator waits for the nodes.
-const policyAttemptTime = 6 * time.Second
-
-// applyPolicyChange sends a change of users, tokens, roles or certificates. It prints warnings, and which nodes and
-// coordinators may still enforce the old RBAC policy.
-func (f adminFlags) applyPolicyChange(ctx context.Context, t *terminal, path string, body any) (done coordinator.RBACPolicyResult, err error) {
-	request := &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text()), minAttempt: policyAttemptTime}
-	if err := f.send(ctx, request, body, &done); err != nil {
-		return done, err
-	}
-	for _, warning := range done.Warnings {
+// printPolicyWarnings prints the coordinators' warnings, and names the servers that may not know of the change yet.
+func (t *terminal) printPolicyWarnings(result *adminjson.RBACPolicyResult) {
+	for _, warning := range result.Warnings {
 		fmt.Fprintf(t.err, "Warning: %s.\n", warning)
 	}
-	if len(done.MissingNodes) > 0 {
-		fmt.Fprintf(t.err, "Warning: these servers have not confirmed the change, and may still enforce the old RBAC policy: %s.\n", sortedNodes(done.MissingNodes))
+	if len(result.MissingNodes) > 0 {
+		fmt.Fprintf(t.err, "Warning: these servers have not confirmed the change, "+
+			"and may still enforce the old RBAC policy: %s.\n", sortedNodes(result.MissingNodes))
 	}
-	return done, nil
 }
 
 type userCommand struct {
@@ -57,9 +43,13 @@ type userSetCommand struct {
 	Role string `required:"" env:"-" placeholder:"ROLE" help:"Role of the user. holdfast role list shows all."`
 }
 
-// Run sets the role.
-func (c *userSetCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changePolicy(ctx, t, "/v1/users/"+url.PathEscape(c.Name), map[string]string{"role": c.Role}, fmt.Sprintf("%s has the role %s.", c.Name, c.Role))
+// Run assigns a role to a user.
+func (c *userSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.SetUser(ctx, c.Name, c.Role)
+	if err != nil {
+		return err
+	}
+	return c.printPolicyChange(t, result, fmt.Sprintf("%s has the role %s.", c.Name, c.Role))
 }
 
 type userDeleteCommand struct {
@@ -67,21 +57,24 @@ type userDeleteCommand struct {
 	Name string `arg:"" help:"Name in the client's certificate."`
 }
 
-// Run removes the role.
-func (c *userDeleteCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changePolicy(ctx, t, "/v1/users/"+url.PathEscape(c.Name)+"/delete", nil, c.Name+" has no role any more.")
+// Run takes a user's role away.
+func (c *userDeleteCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.DeleteUser(ctx, c.Name)
+	if err != nil {
+		return err
+	}
+	return c.printPolicyChange(t, result, c.Name+" has no role any more.")
 }
 
 type userListCommand struct{ serverFlags }
 
 // Run lists the users.
-func (c *userListCommand) Run(ctx context.Context, t *terminal) error {
-	var list struct {
-		Users []access.User `json:"users"`
-	}
-	if err := c.getFromCoordinators(ctx, "/v1/users", &list); err != nil {
+func (c *userListCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	list, err := cluster.Users(ctx)
+	if err != nil {
 		return err
 	}
+
 	rows := table{{"USER", "ROLE"}}
 	for _, u := range list.Users {
 		rows.add(u.Name, u.Role)
@@ -104,9 +97,11 @@ func (g *grantFlag) Decode(ctx *kong.DecodeContext) error {
 	if err != nil {
 		return err
 	}
+
 	verbs, prefix, hasPrefix := strings.Cut(token.String(), ":")
 	if !hasPrefix {
-		return fmt.Errorf("%q: want VERBS:PREFIX, as in read,list:users/. An empty prefix means all keys", token.String())
+		return fmt.Errorf("%q: want VERBS:PREFIX, as in read,list:users/. An empty prefix means all keys",
+			token.String())
 	}
 	g.Prefix = prefix
 	g.Verbs, err = access.ParseVerbs(verbs)
@@ -133,18 +128,26 @@ func (c *roleSetCommand) Validate() error {
 	return nil
 }
 
-// Run sets the role.
-func (c *roleSetCommand) Run(ctx context.Context, t *terminal) error {
-	label := ""
+// Run creates or replaces the role.
+func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	role := admin.Role{Name: c.Name}
+	if err := role.Capability.UnmarshalText([]byte(c.Capability)); err != nil {
+		return usageError(err)
+	}
+
+	databasePrefix := ""
 	if c.Database != nil {
-		label = database.Number(*c.Database).Label()
+		databasePrefix = database.Number(*c.Database).Label()
 	}
-	grants := make([]access.Grant, len(c.Grant))
-	for i, g := range c.Grant {
-		grants[i] = access.Grant{Prefix: label + g.Prefix, Verbs: g.Verbs}
+	for _, grant := range c.Grant {
+		role.Grants = append(role.Grants, admin.Grant{Prefix: databasePrefix + grant.Prefix, Verbs: grant.Verbs})
 	}
-	body := map[string]any{"capability": c.Capability, "grants": grants}
-	return c.changePolicy(ctx, t, "/v1/roles/"+url.PathEscape(c.Name), body, fmt.Sprintf("Role %s is set.", c.Name))
+
+	result, err := cluster.SetRole(ctx, role)
+	if err != nil {
+		return err
+	}
+	return c.printPolicyChange(t, result, fmt.Sprintf("Role %s is set.", c.Name))
 }
 
 type roleDeleteCommand struct {
@@ -154,20 +157,23 @@ type roleDeleteCommand struct {
 }
 
 // Run deletes the role.
-func (c *roleDeleteCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changePolicy(ctx, t, "/v1/roles/"+url.PathEscape(c.Name)+"/delete", map[string]bool{"force": c.Force}, fmt.Sprintf("Role %s is deleted.", c.Name))
+func (c *roleDeleteCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.DeleteRole(ctx, c.Name, c.Force)
+	if err != nil {
+		return err
+	}
+	return c.printPolicyChange(t, result, fmt.Sprintf("Role %s is deleted.", c.Name))
 }
 
 type roleListCommand struct{ serverFlags }
 
 // Run lists the roles.
-func (c *roleListCommand) Run(ctx context.Context, t *terminal) error {
-	var list struct {
-		Roles []access.Role `json:"roles"`
-	}
-	if err := c.getFromCoordinators(ctx, "/v1/roles", &list); err != nil {
+func (c *roleListCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	list, err := cluster.Roles(ctx)
+	if err != nil {
 		return err
 	}
+
 	rows := table{{"ROLE", "CAPABILITY", "GRANTS"}}
 	for _, r := range list.Roles {
 		var grants []string

@@ -1,6 +1,10 @@
 package main
 
-import "context"
+import (
+	"context"
+
+	"github.com/holdfast-io/holdfast/dataplane/admin"
+)
 
 type recoverCommand struct {
 	Partition recoverPartitionCommand `cmd:"" help:"Serve partitions that wait for an absent node. Without --allow-data-loss, it loses no data of intact disks."`
@@ -13,6 +17,11 @@ type recoverCommand struct {
 type recoverLineageCommand struct{ adminFlags }
 
 // Run gives every partition a new lineage.
-func (c *recoverLineageCommand) Run(ctx context.Context, t *terminal) error {
-	return c.change(ctx, t, "/v1/new-lineage", nil, "Every partition has a new lineage. Earlier ETags match nothing, and watches begin again.")
+func (c *recoverLineageCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.NewLineage(ctx)
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result,
+		"Every partition has a new lineage. Earlier ETags match nothing, and watches begin again.")
 }

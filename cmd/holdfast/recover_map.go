@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -17,18 +18,10 @@ type recoverMapCommand struct {
 	Yes    bool               `env:"-" help:"Do not ask for confirmation."`
 }
 
-// recoverMapRequest is the body of the request.
-type recoverMapRequest struct {
-	ReportsRevision uint64             `json:"reports_revision,omitempty"` // the revision in the preview
-	Lost            []partition.NodeID `json:"lost,omitempty"`
-	Confirm         bool               `json:"confirm,omitempty"`
-}
-
-// Run rebuilds the partition map from the nodes' reports, after showing the result.
-func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
-	request := recoverMapRequest{Lost: c.Lost}
-	var preview coordinator.MapRecovery
-	if err := c.preview(ctx, "/v1/recover-map", request, &preview); err != nil {
+// Run previews the recovery, asks for confirmation, and rebuilds the partition map from the nodes' reports.
+func (c *recoverMapCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	preview, err := cluster.PreviewMapRecovery(ctx, c.Lost)
+	if err != nil {
 		return err
 	}
 	if preview.Done { // an earlier command with this operation ID was applied
@@ -37,12 +30,14 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
 	if c.DryRun && c.JSON {
 		return printJSON(t.out, preview)
 	}
+
+	// The preview is the output of a dry run, but only part of the prompt otherwise.
 	out := t.err
 	if c.DryRun {
 		out = t.out
 	}
-	printMapRecovery(out, &preview)
-	if err := checkReports(&preview); err != nil || c.DryRun {
+	printMapRecovery(out, preview)
+	if err := checkReports(preview); err != nil || c.DryRun {
 		return err
 	}
 	if !c.Yes {
@@ -50,36 +45,39 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
 			return err
 		}
 	}
+
 	// The revision makes the coordinators reject the request if another node has reported since.
-	request.ReportsRevision = preview.ReportsRevision
-	request.Confirm = true
-	var done coordinator.MapRecovery
-	if err := c.apply(ctx, "/v1/recover-map", request, &done); err != nil {
+	done, err := cluster.RecoverMap(ctx, c.Lost, preview.ReportsRevision)
+	if err != nil {
 		return err
 	}
 	return c.printRecovered(t, done)
 }
 
-// checkReports returns an error if the coordinators need more from nodes or from the operator.
-func checkReports(p *coordinator.MapRecovery) error {
+// checkReports returns an error if the recovery must wait for a node's report or for the operator's approval.
+func checkReports(p *adminjson.MapRecovery) error {
 	if len(p.Missing) > 0 {
-		return exitError{fmt.Errorf("nodes have not reported yet: %s; if they run, retry in a few seconds. Otherwise start them, or name each node with --lost whose disk is permanently lost or whose certificate is revoked", sortedNodes(p.Missing)), exitPrecondition}
+		return exitErrorf(exitPrecondition, "nodes have not reported yet: %s; if they run, retry in a few seconds. "+
+			"Otherwise start them, or name each node with --lost whose disk is permanently lost "+
+			"or whose certificate is revoked", sortedNodes(p.Missing))
 	}
+
 	if len(p.UnapprovedNodes) > 0 {
-		return exitError{fmt.Errorf("nodes have the only replica of a partition and moved to another address: %s. "+
-			"If the process at the old address is permanently stopped, and the data directory is the original and not a copy: holdfast recover node. "+
-			"Otherwise start the node at its old address, or name it with --lost",
-			sortedNodes(p.UnapprovedNodes)), exitPrecondition}
+		return exitErrorf(exitPrecondition,
+			"nodes have the only replica of a partition and moved to another address: %s. "+
+				"If the process at the old address is permanently stopped, "+
+				"and the data directory is the original and not a copy: holdfast recover node. "+
+				"Otherwise start the node at its old address, or name it with --lost", sortedNodes(p.UnapprovedNodes))
 	}
 	return nil
 }
 
-func (c *recoverMapCommand) printRecovered(t *terminal, done coordinator.MapRecovery) error {
+func (c *recoverMapCommand) printRecovered(t *terminal, done *adminjson.MapRecovery) error {
 	return c.printResult(t, done, fmt.Sprintf("The partition map is recovered. Its version is %d.", done.Version))
 }
 
 // printMapRecovery prints the effects of a recovery.
-func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
+func printMapRecovery(w io.Writer, p *adminjson.MapRecovery) {
 	fmt.Fprintf(w, "The coordinators have an old partition map, version %d.\n", p.Version)
 	line := func(title string, ids []partition.NodeID) {
 		if len(ids) > 0 {
@@ -92,22 +90,29 @@ func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
 	line("Nodes newer than the map:", p.Waiting)
 	line("Nodes declared lost:", p.Lost)
 	line("Users and tokens are those of:", p.RBACPolicyFrom)
-	fmt.Fprintf(w, "The cluster continues with replication factor %d and min-in-sync %s.\n", p.Settings.ReplicationFactor, minInSyncText(p.Settings))
-	fmt.Fprintf(w, "%s a newer configuration than the map.\n", plural(len(p.FrozenPartitions), "partition has", "partitions have"))
+
+	fmt.Fprintf(w, "The cluster continues with replication factor %d and min-in-sync %s.\n",
+		p.Settings.ReplicationFactor, minInSyncText(p.Settings))
+	fmt.Fprintf(w, "%s a newer configuration than the map.\n",
+		plural(len(p.FrozenPartitions), "partition has", "partitions have"))
+
 	losses := 0
-	for i := range p.Partitions {
-		one := &p.Partitions[i]
-		fmt.Fprintf(w, "  %v: epoch %d in the map, %d on the nodes; new primary %s, in sync %s\n", one.ID, one.Epoch, one.Adopted,
-			cmp.Or(string(one.Primary), "none"), cmp.Or(sortedNodes(one.Replicas), "none"))
-		if one.MayLose != "" {
+	for _, changed := range p.Partitions {
+		primary := cmp.Or(changed.Primary, "none")
+		inSync := cmp.Or(sortedNodes(changed.Replicas), "none")
+		fmt.Fprintf(w, "  %v: epoch %d in the map, %d on the nodes; new primary %s, in sync %s\n",
+			changed.ID, changed.Epoch, changed.Adopted, primary, inSync)
+		if changed.MayLose != "" {
 			losses++
-			fmt.Fprintf(w, "    possible data loss: %s\n", one.MayLose)
+			fmt.Fprintf(w, "    possible data loss: %s\n", changed.MayLose)
 		}
 	}
+
 	if losses == 0 {
 		fmt.Fprintln(w, "No acknowledged write is lost, if all nodes except those declared lost have reported.")
 	}
 	if len(p.Lost) > 0 && p.Settings.MinInSync > 1 {
-		fmt.Fprintln(w, "This assumes that min-in-sync was not lowered after the remaining nodes got their last map. If it was, any partition of a lost node may lose writes.")
+		fmt.Fprintln(w, "This assumes that min-in-sync was not lowered after the remaining nodes got their last map. "+
+			"If it was, any partition of a lost node may lose writes.")
 	}
 }

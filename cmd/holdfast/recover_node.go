@@ -5,8 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -19,36 +20,45 @@ type recoverNodeCommand struct {
 }
 
 // Run accepts a data directory that the coordinators rejected because they cannot verify it.
-func (c *recoverNodeCommand) Run(ctx context.Context, t *terminal) error {
+func (c *recoverNodeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	switch {
-	case c.All && c.Node+c.Store != "":
+	case c.All && (c.Node != "" || c.Store != ""):
 		return usageError(errors.New("--all takes no node and no --store"))
 	case c.All:
-		return c.acceptAll(ctx, t)
+		return c.acceptAll(ctx, t, cluster)
 	case c.Node == "":
 		return usageError(errors.New("give a node, or --all"))
 	}
-	body := map[string]string{}
+
+	store := partition.NoStore
 	if c.Store != "" {
-		var store partition.StoreID
 		if err := store.UnmarshalText([]byte(c.Store)); err != nil {
 			return usageError(fmt.Errorf("--store: %w", err))
 		}
-		body["store_id"] = c.Store
+		if store == partition.NoStore { // the zero ID would select any directory
+			return usageErrorf("--store %s: no data directory has this ID", c.Store)
+		}
 	}
-	return c.change(ctx, t, nodePath(c.Node, "accept-start"), body, c.Node+" may start with that data directory. Its replicas are updated from others that are in sync")
+
+	result, err := cluster.AcceptStart(ctx, partition.NodeID(c.Node), store)
+	if err != nil {
+		return err
+	}
+	return c.printResult(t, result,
+		c.Node+" may start with that data directory. Its replicas are updated from others that are in sync")
 }
 
-// acceptAll accepts the nodes at new addresses. A node with two histories, or with two directories, needs a
-// decision of its own.
-func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal) error {
-	current, err := c.getStatus(ctx)
+// acceptAll accepts every node that is waiting because its address has changed. It skips nodes with conflicting
+// histories or several data directories, because each of those requires an individual decision.
+func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	current, err := cluster.Status(ctx)
 	if err != nil {
 		return err
 	}
 	if current.Source == "" {
-		return exitError{errors.New("no coordinator responds, so nothing was changed; name one with --server"), exitNotApplied}
+		return exitErrorf(exitNotApplied, "no coordinator responds, so nothing was changed; name one with --server")
 	}
+
 	directories := map[partition.NodeID]int{}
 	for _, start := range current.WaitingStarts {
 		directories[start.Node]++
@@ -62,18 +72,19 @@ func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal) error {
 		starts = append(starts, start)
 		fmt.Fprintf(t.err, "%s runs at %s\n", start.Node, start.PeerAddr)
 	}
+
 	if len(starts) > 0 && !c.Yes {
-		fmt.Fprintln(t.err, "The processes at the earlier addresses must be permanently stopped. If they run, these nodes are a copy of the cluster.")
+		fmt.Fprintln(t.err, "The processes at the earlier addresses must be permanently stopped. "+
+			"If they run, these nodes are a copy of the cluster.")
 		if err := t.confirm(ctx); err != nil {
 			return err
 		}
 	}
-	results := []coordinator.AdminResult{}
+
+	results := []*adminjson.Result{}
 	for _, start := range starts {
-		var done coordinator.AdminResult
-		node := string(start.Node)
-		body := map[string]string{"store_id": start.Store.String()}
-		if err := c.forPart(node).apply(ctx, nodePath(node, "accept-start"), body, &done); err != nil {
+		done, err := c.forPart(cluster, string(start.Node)).AcceptStart(ctx, start.Node, start.Store)
+		if err != nil {
 			return fmt.Errorf("stopped after %s: %w", plural(len(results), "node", "nodes"), err)
 		}
 		results = append(results, done)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
@@ -87,8 +88,8 @@ func (l *clusterWithLostPartitions) ServeHTTP(w http.ResponseWriter, r *http.Req
 	}
 	operation := r.Header.Get("Holdfast-Operation-Id")
 	w.Header().Set("Holdfast-Operation-Id", operation)
-	var request recoveryRequest
-	if err := json.NewDecoder(r.Body).Decode(&request); err != nil || request.Partition == 3 {
+	var request adminjson.UnsafeRecoverPartition
+	if err := json.NewDecoder(r.Body).Decode(&request); err != nil || *request.Partition == 3 {
 		w.WriteHeader(http.StatusConflict)
 		fmt.Fprintf(w, `{"code":"rejected","detail":"recover %v with data loss: [n3] must report first"}`, request.Partition)
 		return
@@ -98,7 +99,7 @@ func (l *clusterWithLostPartitions) ServeHTTP(w http.ResponseWriter, r *http.Req
 		l.done = append(l.done, fmt.Sprintf("%v %s", request.Partition, operation))
 		l.mu.Unlock()
 	}
-	fmt.Fprintf(w, `{"partition":%d,"node":"n2","done":%v,"epoch":%d,"may_lose":"the last writes"}`, request.Partition, request.Confirm, request.Epoch+4)
+	fmt.Fprintf(w, `{"partition":%d,"node":"n2","done":%v,"epoch":%d,"may_lose":"the last writes"}`, *request.Partition, request.Confirm, request.Epoch+4)
 }
 
 // One confirmation is enough for all partitions.

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
@@ -29,21 +30,28 @@ import (
 func run(args []string, in io.Reader, out, errOut io.Writer) (code int) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	go func() { // the goroutine exits when ctx is done
+	go func() {
 		<-ctx.Done()
-		stop()
+		stop() // restore the default handlers for the second signal
 	}()
-	return runCommand(ctx, &terminal{
-		in: in, out: out, err: errOut, args: args,
-		configDir: userConfigDir(), machineDir: bundle.MachineDir, acceptsConnections: acceptsConnections,
-	}, nil)
+
+	t := &terminal{
+		in:                 in,
+		out:                out,
+		err:                errOut,
+		args:               args,
+		configDir:          userConfigDir(),
+		machineDir:         bundle.MachineDir,
+		acceptsConnections: acceptsConnections,
+	}
+	return runCommand(ctx, t, nil)
 }
 
 // runCommand runs a command until it finishes or ctx is done, and returns the exit code. transport replaces the
 // connections to servers without certificates; only tests set it.
 func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (code int) {
 	defer func() {
-		// kong continues after its Exit function returns, so that function panics.
+		// Our Exit function panics, because kong would otherwise carry on after printing the help.
 		if r := recover(); r != nil {
 			exited, ok := r.(exitCode)
 			if !ok {
@@ -52,13 +60,15 @@ func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (
 			code = int(exited)
 		}
 	}()
+
 	parsed, err := parseCommand(&commandLine{}, t)
 	if err != nil {
 		fmt.Fprintf(t.err, "holdfast: %v%s\n", datadir.Explain(err), usageHint(err))
 		return exitUsage
 	}
+
 	err = runParsed(ctx, t, parsed, transport)
-	if err != nil && !errors.As(err, new(exitCode)) { // with an exitCode, the command has printed everything
+	if err != nil && !errors.As(err, new(exitCode)) { // a bare exitCode means that there is nothing left to print
 		stderr := logging.NewWriter(t.err) // a blocked reader must not keep a server from exiting
 		fmt.Fprintf(stderr, "holdfast: %v\n", datadir.Explain(err))
 		stderr.Flush(time.Second)
@@ -72,66 +82,70 @@ func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
 	if err := cleanEnvironment(parser.Model.Node); err != nil {
 		return nil, err
 	}
-	if err := checkOldName(withoutConfigFlag(t.args)); err != nil { // before kong, which would print the overview for --help
+
+	// Check for renamed commands first, because kong would answer their --help with the overview.
+	if err := checkOldName(withoutConfigFlag(t.args)); err != nil {
 		return nil, err
 	}
 	parsed, err := parser.Parse(t.args)
 	if err != nil {
 		return nil, cmp.Or(checkOldRecover(withoutConfigFlag(t.args)), err)
 	}
+
 	ignored := ignoredFlags(parsed)
 	if slices.Contains(serverCommands, parsed.Selected().Name) {
-		t.ignoredFlags = ignored // after an upgrade, a server must start with the flags that it had before
+		// A server only warns, because it must still start with its old flags after an upgrade.
+		t.ignoredFlags = ignored
 		return parsed, nil
 	}
 	return parsed, errors.Join(ignored...)
 }
 
-// runParsed calls the Run method of the selected command. kong passes the arguments that the method asks for: the
-// context, the terminal, and for a command with serverFlags a client.
+// runParsed calls the Run method of the selected command. kong supplies whichever parameters the method declares:
+// the context, the terminal and, for a clientCommand, the two clients.
 func runParsed(ctx context.Context, t *terminal, parsed *kong.Context, transport http.RoundTripper) error {
-	command := parsed.Selected().Target.Addr().Interface()
-	var chosen target
-	if flags, ok := command.(withCredentialFlags); ok && !isOffline(command) {
-		var err error
-		if chosen, err = applyTarget(ctx, t, parsed, flags.credentialOptions()); err != nil {
-			return err
-		}
-		own, err := flags.credentialOptions().openCredentials(transport, chosen.identity)
-		if err != nil {
-			return usageError(err)
-		}
-		defer own.close()
-		ctx = context.WithValue(ctx, credentialsKey{}, own)
-	}
-	if flags, ok := command.(withServerFlags); ok {
-		server, err := flags.newClient(ctx)
-		if err != nil {
-			return err
-		}
-		defer server.Close()
-		parsed.Bind(server)
-	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
-	return chosen.explain(parsed.Run(t))
+	command, isClient := parsed.Selected().Target.Addr().Interface().(clientCommand)
+	if !isClient {
+		return parsed.Run(t)
+	}
+	if isOffline(command) {
+		return parsed.Run(t, (*client.Client)(nil))
+	}
+
+	chosen, err := applyTarget(ctx, t, parsed, command.credentials())
+	if err != nil {
+		return err
+	}
+
+	config := admin.Config{Transport: transport}
+	config.Servers, config.Timeout = command.endpoints()
+	cluster, disconnect, err := command.credentials().connect(config, chosen.identity)
+	if err != nil {
+		return usageError(err)
+	}
+	defer disconnect()
+
+	keys, err := client.New(cluster.DataConfig())
+	if err != nil {
+		return usageError(err)
+	}
+	defer keys.Close()
+
+	if change, ok := command.(adminCommand); ok {
+		err := parsed.Run(t, keys, cluster.WithOperationID(change.operationID()))
+		return chosen.explain(withRetryHint(err, change.operationID()))
+	}
+	return chosen.explain(parsed.Run(t, keys, cluster))
 }
 
-// withCredentialFlags is a command that embeds credentialFlags.
-type withCredentialFlags interface {
-	credentialOptions() credentialFlags
-}
-
-// offlineCommand is a command with a flag that keeps it from asking any server. It then needs no choice of a cluster.
+// An offlineCommand is a clientCommand with a mode in which it contacts no server. In that mode, the user need not
+// choose a cluster, and the command receives a nil client.
 type offlineCommand interface{ isOffline() bool }
 
 func isOffline(command any) bool {
 	c, ok := command.(offlineCommand)
 	return ok && c.isOffline()
-}
-
-// withServerFlags is a command that embeds serverFlags.
-type withServerFlags interface {
-	newClient(ctx context.Context) (*client.Client, error)
 }
 
 func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option) *kong.Kong {
@@ -152,8 +166,8 @@ func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option)
 	)...)
 }
 
-// onlyCommand leaves all other commands out of a parser if the arguments begin with a command. kong needs
-// 25 ms to build all of them. Without the others, a whole command takes about 3 ms.
+// onlyCommand restricts the parser to the command that the arguments begin with, if any. kong takes 25 ms to build
+// all commands, whereas a whole run with just one takes about 3 ms.
 func onlyCommand(args []string) kong.Option {
 	var others []string
 	isNamed := false
@@ -161,31 +175,34 @@ func onlyCommand(args []string) kong.Option {
 		if _, isCommand := field.Tag.Lookup("cmd"); !isCommand {
 			continue
 		}
-		if len(args) > 0 && args[0] == strings.ToLower(wordBoundary.ReplaceAllString(field.Name, "$1-$2")) {
+		name := strings.ToLower(wordBoundary.ReplaceAllString(field.Name, "$1-$2"))
+		if len(args) > 0 && args[0] == name {
 			isNamed = true
 		} else {
 			others = append(others, field.Name)
 		}
 	}
+
 	if !isNamed {
 		return kong.IgnoreFields()
 	}
 	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(others, "|") + `)$`)
 }
 
-// wordBoundary finds the dashes of a command's name in the name of its field.
+// wordBoundary matches where a field name such as WaitReady takes a dash in the command's name.
 var wordBoundary = regexp.MustCompile(`([a-z])([A-Z])`)
 
 // allCommands returns the model of the whole command line. The running parser may lack commands: see onlyCommand.
 func allCommands() *kong.Node { return newParser(&commandLine{}, io.Discard, io.Discard).Model.Node }
 
-// usageHint explains how to pass a prefix, or a key or a value that begins with a dash. It also names the successors
-// of flags. It matches texts, because kong has one error type for all parse errors.
+// usageHint returns advice for common parse errors: a prefix without its flag, a renamed flag, or a key or value that
+// begins with a dash. It must match on the message, because kong uses a single type for all parse errors.
 func usageHint(err error) string {
 	var parse *kong.ParseError
 	if !errors.As(err, &parse) || parse.Context.Selected() == nil {
 		return ""
 	}
+
 	selected := parse.Context.Selected()
 	takesPrefix := slices.ContainsFunc(selected.Flags, func(f *kong.Flag) bool { return f.Name == "prefix" })
 	switch text := err.Error(); {
@@ -206,6 +223,7 @@ func decodeRawString(ctx *kong.DecodeContext, target reflect.Value) error {
 	if err != nil {
 		return err
 	}
+
 	text := token.String()
 	if ctx.Value.IsSlice() {
 		text = strings.TrimSpace(text) // "a:1, b:2"

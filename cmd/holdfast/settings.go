@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -24,14 +24,15 @@ type settingsCommand struct {
 type settingsListCommand struct{ serverFlags }
 
 // Run shows the settings.
-func (c *settingsListCommand) Run(ctx context.Context, t *terminal) error {
-	var s mapjson.Settings
-	if err := c.getFromCoordinators(ctx, "/v1/settings", &s); err != nil {
+func (c *settingsListCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	s, err := cluster.Settings(ctx)
+	if err != nil {
 		return err
 	}
 	if c.JSON {
 		return printJSON(t.out, s)
 	}
+
 	var rows table
 	rows.add("partitions", s.Settings.Partitions)
 	rows.add("replication-factor", s.Settings.ReplicationFactor)
@@ -40,7 +41,8 @@ func (c *settingsListCommand) Run(ctx context.Context, t *terminal) error {
 	if err := rows.print(t.out); err != nil {
 		return err
 	}
-	if left := partitionsLeft(&s, true); left != "" {
+
+	if left := partitionsLeft(s, true); left != "" {
 		fmt.Fprintf(t.out, "Partitions: %s.\n", left)
 	}
 	return nil
@@ -53,7 +55,7 @@ func minInSyncText(s partition.Settings) string {
 	return fmt.Sprintf("%d (the majority)", s.MinInSync)
 }
 
-// partitionsLeft counts the partitions that do not follow the settings yet; "" if all do.
+// partitionsLeft describes the partitions that do not comply with the settings yet. It returns "" if all do.
 func partitionsLeft(s *mapjson.Settings, withReplicas bool) string {
 	var parts []string
 	if withReplicas && s.TooFewReplicas > 0 {
@@ -76,23 +78,27 @@ type settingsSetCommand struct {
 }
 
 // Run changes a setting.
-func (c *settingsSetCommand) Run(ctx context.Context, t *terminal) error {
+func (c *settingsSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	change, err := parseSetting(c.Name, c.Value)
 	if err != nil {
 		return usageError(err)
 	}
-	var done coordinator.AdminResult
-	if err := c.apply(ctx, "/v1/settings", change, &done); err != nil {
-		return err
-	}
-	if c.Detach || change.ExpectNodes != nil {
-		return c.printResult(t, done, fmt.Sprintf("%s is set to %s. To see whether all partitions follow: holdfast settings", c.Name, c.Value))
-	}
-	s, err := c.wait(ctx, t.err, change, done.Version)
+	done, err := cluster.ChangeSettings(ctx, change)
 	if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("Each partition has %s. A write needs %d in sync.", plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync)
+	if c.Detach || change.ExpectNodes != nil {
+		text := fmt.Sprintf("%s is set to %s. To see whether all partitions follow: holdfast settings", c.Name, c.Value)
+		return c.printResult(t, done, text)
+	}
+
+	s, err := c.wait(ctx, t, cluster, change, done.Version)
+	if err != nil {
+		return err
+	}
+
+	text := fmt.Sprintf("Each partition has %s. A write needs %d in sync.",
+		plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync)
 	switch s.MinInSync {
 	case s.ReplicationFactor:
 		text += " Writes stop when a node fails."
@@ -102,69 +108,108 @@ func (c *settingsSetCommand) Run(ctx context.Context, t *terminal) error {
 	return c.printResult(t, done, text)
 }
 
-// parseSetting returns the change that sets one setting.
-func parseSetting(name, value string) (change partition.SettingsChange, err error) {
-	field := map[string]**int{"replication-factor": &change.ReplicationFactor, "min-in-sync": &change.MinInSync, "expect-nodes": &change.ExpectNodes}[name]
-	n, err := strconv.Atoi(value)
-	switch {
-	case name == "partitions":
-		return change, errors.New("the number of partitions is fixed: create a cluster with another number, and restore a backup into it")
-	case field == nil:
-		return change, fmt.Errorf("setting %q: want replication-factor, min-in-sync or expect-nodes", name)
-	case name == "min-in-sync" && value == "majority":
-		n = partition.FollowMajority
-	case err != nil || n < 1:
-		return change, fmt.Errorf("%s %q: want a number of 1 or more", name, value)
+// parseSetting converts the command's arguments into a change of one setting.
+func parseSetting(name, value string) (partition.SettingsChange, error) {
+	if name == "min-in-sync" && value == "majority" {
+		return partition.SettingsChange{MinInSync: new(partition.FollowMajority)}, nil
 	}
-	*field = &n
-	return change, nil
+
+	var change partition.SettingsChange
+	var err error
+	switch name {
+	case "replication-factor":
+		change.ReplicationFactor, err = parseCount(name, value)
+	case "min-in-sync":
+		change.MinInSync, err = parseCount(name, value)
+	case "expect-nodes":
+		change.ExpectNodes, err = parseCount(name, value)
+	case "partitions":
+		err = errors.New("the number of partitions is fixed: " +
+			"create a cluster with another number, and restore a backup into it")
+	default:
+		err = fmt.Errorf("setting %q: want replication-factor, min-in-sync or expect-nodes", name)
+	}
+	return change, err
 }
 
-// progressInterval is the shortest time between two lines about the partitions that are left.
-const progressInterval = 2 * time.Second
-
-// wait returns the settings when all partitions follow the change that was applied in this version of the map, and
-// every primary acts on such a map. An error says that the wait failed; the command was applied in any case.
-func (c *settingsSetCommand) wait(ctx context.Context, progress io.Writer, change partition.SettingsChange, version uint64) (partition.Settings, error) {
-	unknown := func(err error) error {
-		return exitError{fmt.Errorf("%s is set, but may not hold yet: %w; to follow the change: holdfast settings", c.Name, err), exitOutcomeUnknown}
+func parseCount(name, value string) (*int, error) {
+	n, err := strconv.Atoi(value)
+	if err != nil || n < 1 {
+		return nil, fmt.Errorf("%s %q: want a number of 1 or more", name, value)
 	}
-	followed := false
-	shown := ""
-	for respondedAt, shownAt := time.Now(), time.Now(); ; {
-		var s mapjson.Settings
-		switch err := c.getFromCoordinators(ctx, "/v1/settings", &s); {
+	return &n, nil
+}
+
+// wait blocks until all partitions comply with a change that was applied at the given map version, and every primary
+// has adopted a map in which they do. An error means that only the wait failed, and not the change.
+func (c *settingsSetCommand) wait(
+	ctx context.Context, t *terminal, cluster *admin.Client, change partition.SettingsChange, version uint64,
+) (*partition.Settings, error) {
+	progress := settingsProgress{out: t.err, shownAt: time.Now()}
+	respondedAt := time.Now()
+	allComply := false
+
+	for {
+		s, err := cluster.Settings(ctx)
+		switch {
 		case err != nil && time.Since(respondedAt) > c.Timeout:
-			return s.Settings, unknown(err)
+			return nil, c.waitError(err)
 		case err != nil, s.Version < version:
+		// The coordinator is unreachable or lagging, so try again.
 		case !isInEffect(change, s.Settings):
-			return s.Settings, exitError{fmt.Errorf("%s has another value now, because another command replaced this one", c.Name), exitPrecondition}
+			return nil, fmt.Errorf("%s has another value now, because %w", c.Name, admin.ErrSuperseded)
 		default:
 			respondedAt = time.Now()
-			left := partitionsLeft(&s, change.ReplicationFactor != nil)
-			if !followed {
+
+			// The primaries must adopt the first map in which all partitions comply, so stop advancing there.
+			if !allComply {
 				version = s.Version
 			}
-			if followed = left == ""; followed && s.AdoptedVersion >= version {
-				return s.Settings, nil
+			left := partitionsLeft(s, change.ReplicationFactor != nil)
+			allComply = left == ""
+			if allComply && s.AdoptedVersion >= version {
+				return &s.Settings, nil
 			}
-			if left = cmp.Or(left, "some primaries have not adopted the change"); left != shown && time.Since(shownAt) >= progressInterval {
-				fmt.Fprintf(progress, "Waiting. Partitions: %s.\n", left)
-				if shown == "" {
-					fmt.Fprintln(progress, "The cluster continues without this command. If nothing changes, see holdfast status and holdfast moves.")
-				}
-				shown = left
-				shownAt = time.Now()
-			}
+			progress.show(cmp.Or(left, "some primaries have not adopted the change"))
 		}
+
 		if !wait.Sleep(ctx, pollInterval) {
-			return s.Settings, unknown(ctx.Err())
+			return nil, c.waitError(ctx.Err())
 		}
 	}
 }
 
-// isInEffect reports whether the settings have the values of a change.
+func (c *settingsSetCommand) waitError(err error) error {
+	return exitErrorf(exitOutcomeUnknown,
+		"%s is set, but may not hold yet: %w; to follow the change: holdfast settings", c.Name, err)
+}
+
+// progressInterval is the minimum time between two progress lines.
+const progressInterval = 2 * time.Second
+
+// settingsProgress prints what a change is still waiting for, without repeating itself.
+type settingsProgress struct {
+	out     io.Writer
+	shown   string
+	shownAt time.Time
+}
+
+func (p *settingsProgress) show(left string) {
+	if left == p.shown || time.Since(p.shownAt) < progressInterval {
+		return
+	}
+
+	fmt.Fprintf(p.out, "Waiting. Partitions: %s.\n", left)
+	if p.shown == "" {
+		fmt.Fprintln(p.out, "The cluster continues without this command. "+
+			"If nothing changes, see holdfast status and holdfast moves.")
+	}
+	p.shown = left
+	p.shownAt = time.Now()
+}
+
+// isInEffect reports whether the settings already include a change, so that applying it again would alter nothing.
 func isInEffect(change partition.SettingsChange, s partition.Settings) bool {
-	again, _ := change.ApplyTo(s) // invalid settings differ too
+	again, _ := change.ApplyTo(s) // if the result is invalid, it also differs from s
 	return again == s
 }

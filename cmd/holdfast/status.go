@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -17,12 +18,13 @@ type statusCommand struct {
 	serverFlags
 }
 
-// Run prints the state of the cluster, as a server reports it. The exit code is 6 if it is degraded.
-func (c *statusCommand) Run(ctx context.Context, t *terminal) error {
-	s, err := c.getStatus(ctx)
+// Run prints the state of the cluster. It exits with exitDegraded if the cluster is degraded.
+func (c *statusCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	s, err := cluster.Status(ctx)
 	if err != nil {
 		return err
 	}
+
 	if c.JSON {
 		err = printJSON(t.out, s)
 	} else {
@@ -34,20 +36,13 @@ func (c *statusCommand) Run(ctx context.Context, t *terminal) error {
 	return err
 }
 
-// getStatus returns a status that a server has gathered after the call began.
-func (f serverFlags) getStatus(ctx context.Context) (s *status.Status, err error) {
-	err = f.firstResponse(ctx, func(ctx context.Context, server string) error {
-		s = &status.Status{}
-		return getJSON(ctx, server+"/v1/status?fresh=true", s)
-	})
-	return s, err
-}
-
 func printStatus(w io.Writer, s *status.Status) {
 	c := &s.Cluster
 	if c.ID != "" {
-		fmt.Fprintf(w, "Cluster %s, application %s, cluster version %d, map version %d\n\n", c.ID, c.Application, c.ClusterVersion, c.MapVersion)
+		fmt.Fprintf(w, "Cluster %s, application %s, cluster version %d, map version %d\n\n",
+			c.ID, c.Application, c.ClusterVersion, c.MapVersion)
 	}
+
 	fmt.Fprintf(w, "Coordinators  %s\n", coordinatorStates(c))
 	title := "Nodes"
 	for i := range s.Nodes {
@@ -61,6 +56,7 @@ func printStatus(w io.Writer, s *status.Status) {
 	if c.Application == state.DataNodeApplication {
 		fmt.Fprintf(w, "Backups       %s\n", backupsText(s))
 	}
+
 	if s.Summary != "" {
 		fmt.Fprintf(w, "\n%s\n", s.Summary)
 	}
@@ -69,22 +65,28 @@ func printStatus(w io.Writer, s *status.Status) {
 	}
 }
 
-var severityNames = map[status.Severity]string{status.Critical: "Critical", status.Warning: "Warning", status.Info: "Note"}
+var severityNames = map[status.Severity]string{
+	status.Critical: "Critical",
+	status.Warning:  "Warning",
+	status.Info:     "Note",
+}
 
 func printFinding(w io.Writer, f *status.Finding) {
 	fmt.Fprintf(w, "\n%s: %s\n", severityNames[f.Severity], keyText(f.Title))
 	if !f.Since.IsZero() {
 		fmt.Fprintf(w, "  Since: %s\n", f.Since.Local().Format("2006-01-02 15:04:05 MST"))
 	}
-	for _, line := range [][2]string{
-		{"", f.Detail}, {"To do: ", f.ToDo}, {"If you wait: ", f.Wait}, {"Risk: ", f.Risk}, {"Runbook: ", f.Runbook},
-	} {
-		label := line[0]
-		text := line[1]
+
+	printLine := func(label, text string) {
 		if text != "" {
 			fmt.Fprintf(w, "  %s%s\n", label, keyText(strings.ReplaceAll(text, "\n", "; ")))
 		}
 	}
+	printLine("", f.Detail)
+	printLine("To do: ", f.ToDo)
+	printLine("If you wait: ", f.Wait)
+	printLine("Risk: ", f.Risk)
+	printLine("Runbook: ", f.Runbook)
 }
 
 func coordinatorStates(c *mapjson.Cluster) string {
@@ -103,13 +105,14 @@ func coordinatorStates(c *mapjson.Cluster) string {
 }
 
 func nodeState(n *status.Node) string {
-	text := fmt.Sprintf("%s is %s", n.ID, n.State) // the node's finding has the reason
+	text := fmt.Sprintf("%s is %s", n.ID, n.State) // the reason appears among the findings
 	if n.Membership != partition.Active {
 		text += ", " + n.Membership.String() + ","
 	}
 	if n.Zone != "" {
 		text += " in zone " + n.Zone
 	}
+
 	text = fmt.Sprintf("%s at %s: primary of %s, %s in sync", text, nodeAddress(&n.Node),
 		plural(n.Primaries, "partition", "partitions"), plural(n.Replicas, "replica", "replicas"))
 	if len(n.Metadata) > 0 {

@@ -23,25 +23,26 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// defaultServer is the default of --server. holdfast dev listens there.
+// defaultServer is the default of --server, and the address at which holdfast dev listens.
 const defaultServer = "127.0.0.1:7070"
 
-// showLog is the command that says why a machine's server does not run.
+// showLog is the command that shows why a machine's server is not running.
 const showLog = "journalctl -u 'holdfast-*' -n 20"
 
-// target has what a client command uses in place of --server and --certs-dir. The zero value leaves both flags alone.
+// A target is a cluster that the command found on its own, and that supplies the defaults of --server and
+// --certs-dir. The zero value leaves both flags alone.
 type target struct {
-	servers  []string
-	nodes    int          // the first servers are nodes
+	servers  []string     // the nodes, followed by the coordinators
+	nodes    int          // how many of the servers are nodes
 	hosts    []string     // all known hosts of the cluster
-	identity certs.Config // Dir is "" without certificates
-	hint     string       // what to do if no server accepts a connection
+	identity certs.Config // identity.Dir is empty if the cluster uses no certificates
+	hint     string       // advice for the user if no server accepts a connection
 
 	hasDefault bool // one of the servers listens at defaultServer
 }
 
-// userConfigDir returns the directory with the user's clusters, or "". It is the same on all systems, so that
-// documents can name it.
+// userConfigDir returns the directory that stores the user's clusters, or "" if it is unknown. The location is the
+// same on all operating systems, so that the documentation can name it.
 func userConfigDir() string {
 	base := cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Join(os.Getenv("HOME"), ".config"))
 	if !filepath.IsAbs(base) {
@@ -50,7 +51,7 @@ func userConfigDir() string {
 	return filepath.Join(base, "holdfast")
 }
 
-// source says where the value of a flag comes from. A higher source overrides a lower one.
+// source is the origin of a flag's value. A higher source overrides a lower one.
 type source int
 
 const (
@@ -73,14 +74,16 @@ func sourceOf(parsed *kong.Context, flag *kong.Flag) source {
 	return fromDefault
 }
 
-// applyTarget chooses the cluster of a client command, and sets the command's --server. docs/reference/configuration.md
-// has the rules. A cluster that the user has not named gets a request only if the command can mean no other.
+// applyTarget chooses the cluster of a client command and sets its --server accordingly, by the rules in
+// docs/reference/configuration.md. It chooses a cluster that the user did not name only if no other could be meant.
 func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f credentialFlags) (chosen target, err error) {
 	flags := map[string]*kong.Flag{}
 	for _, flag := range parsed.Flags() {
 		flags[flag.Name] = flag
 	}
 	server := flags["server"]
+
+	// --server and --certs-dir override --cluster unless they come from a weaker source.
 	clusterSource := fromDefault
 	if f.Cluster != "" {
 		clusterSource = sourceOf(parsed, flags["cluster"])
@@ -88,6 +91,7 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 	overridesCluster := func(flag *kong.Flag) bool { return sourceOf(parsed, flag) >= max(clusterSource, fromFile) }
 	hasServer := overridesCluster(server)
 	hasCerts := overridesCluster(flags["certs-dir"])
+
 	switch {
 	case f.Cluster != "":
 		chosen, err = t.namedTarget(f.Cluster)
@@ -99,6 +103,7 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 	if err != nil {
 		return target{}, usageError(err)
 	}
+
 	if hasCerts {
 		chosen.identity = certs.Config{Dir: string(f.CertsDir), Role: certs.Client}
 	}
@@ -106,8 +111,10 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 	case hasServer:
 		chosen.hint = ""
 	case len(chosen.servers) == 0:
-		chosen.hint = "No server runs at " + defaultServer + ", the default. Name one with --server, choose a cluster of holdfast bundle with --cluster, or start holdfast dev."
-	case server.Tag.Has("each") && chosen.nodes > 0: // the command asks each server, not the first that responds
+		chosen.hint = "No server runs at " + defaultServer + ", the default. " +
+			"Name one with --server, choose a cluster of holdfast bundle with --cluster, or start holdfast dev."
+	case server.Tag.Has("each") && chosen.nodes > 0:
+		// The command addresses every listed server rather than the first that responds, so list only the nodes.
 		server.Target.Set(reflect.ValueOf(chosen.servers[:chosen.nodes]))
 	default:
 		server.Target.Set(reflect.ValueOf(chosen.servers))
@@ -125,35 +132,47 @@ func (t *terminal) clusterNames() []string {
 // namedTarget returns one of the user's clusters.
 func (t *terminal) namedTarget(name string) (target, error) {
 	if names := t.clusterNames(); !slices.Contains(names, name) {
-		return target{}, fmt.Errorf("--cluster %s: this user has %s; holdfast bundle install %[1]s-admin.tar adds one", name, cmp.Or(strings.Join(names, ", "), "no clusters"))
+		return target{}, fmt.Errorf("--cluster %s: this user has %s; holdfast bundle install %[1]s-admin.tar adds one",
+			name, cmp.Or(strings.Join(names, ", "), "no clusters"))
 	}
 	dir := filepath.Join(t.configDir, name)
 	c, err := bundle.Load(dir)
 	if err != nil {
 		return target{}, err
 	}
+
 	chosen := target{identity: certs.Config{Dir: dir, Role: certs.Client}}
 	if k := c.Kubernetes; k != nil {
 		chosen.servers = []string{defaultServer}
 		chosen.hasDefault = true
-		chosen.hint = fmt.Sprintf("Cluster %s runs in Kubernetes. Forward its port: kubectl port-forward -n %s service/holdfast 7070", name, k.Namespace)
+		chosen.hint = fmt.Sprintf("Cluster %s runs in Kubernetes. "+
+			"Forward its port: kubectl port-forward -n %s service/holdfast 7070", name, k.Namespace)
 		return chosen, nil
 	}
-	chosen.servers = append(bundle.Addresses(c.Nodes, bundle.NodePort), bundle.Addresses(c.Coordinators, bundle.CoordinatorPort)...)
+
+	chosen.servers = slices.Concat(
+		bundle.Addresses(c.Nodes, bundle.NodePort),
+		bundle.Addresses(c.Coordinators, bundle.CoordinatorPort),
+	)
 	chosen.nodes = len(c.Nodes)
 	chosen.hasDefault = slices.Contains(chosen.servers, defaultServer)
 	chosen.hosts = hostsOf(chosen.servers)
-	chosen.hint = fmt.Sprintf("The servers of cluster %s are in %s. Check that their bundles are installed, and that firewalls allow these ports.", name, filepath.Join(dir, bundle.ClusterFile))
+	chosen.hint = fmt.Sprintf("The servers of cluster %s are in %s. "+
+		"Check that their bundles are installed, and that firewalls allow these ports.",
+		name, filepath.Join(dir, bundle.ClusterFile))
 	return chosen, nil
 }
 
-// targetWithServer returns the only cluster that has the hosts of all servers. The hosts of holdfast dev belong to none.
+// targetWithServer returns the cluster that the servers belong to, provided that exactly one matches. Loopback
+// addresses never match, because they may belong to holdfast dev.
 func (t *terminal) targetWithServer(servers []string) target {
 	hosts := hostsOf(servers)
 	isPlain := slices.ContainsFunc(servers, func(server string) bool { return strings.HasPrefix(server, "http://") })
-	if len(hosts) == 0 || isPlain || slices.Contains(hosts, "127.0.0.1") || slices.Contains(hosts, "localhost") {
+	isLoopback := slices.Contains(hosts, "127.0.0.1") || slices.Contains(hosts, "localhost")
+	if len(hosts) == 0 || isPlain || isLoopback {
 		return target{}
 	}
+
 	hasHosts := func(c target) bool {
 		return !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(c.hosts, host) })
 	}
@@ -163,6 +182,7 @@ func (t *terminal) targetWithServer(servers []string) target {
 			found = append(found, c)
 		}
 	}
+
 	if own, err := t.machineTarget(); len(found) == 0 && err == nil && hasHosts(own) {
 		return own
 	}
@@ -175,7 +195,7 @@ func (t *terminal) targetWithServer(servers []string) target {
 // hostsOf returns the hosts of the valid addresses.
 func hostsOf(servers []string) (hosts []string) {
 	for _, server := range servers {
-		address, _ := client.ParseServer(server, "https") // the command reports a wrong address
+		address, _ := client.ParseServer(server, "https") // an invalid address is reported when connecting
 		if u, err := url.Parse(address); err == nil && u.Host != "" {
 			hosts = append(hosts, strings.ToLower(u.Hostname()))
 		}
@@ -187,21 +207,29 @@ func hostsOf(servers []string) (hosts []string) {
 func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
 	own, err := t.machineTarget()
 	chosen := own
-	choice := "a command without flags may mean this machine's servers, or another one at " + defaultServer + ": name one with --server or HOLDFAST_SERVER"
+	ambiguity := "a command without flags may mean this machine's servers, or another one at " + defaultServer +
+		": name one with --server or HOLDFAST_SERVER"
+
 	switch names := t.clusterNames(); len(names) {
 	case 0:
 	case 1:
 		if len(own.servers) > 0 && own.identity.Cluster != names[0] {
-			return target{}, fmt.Errorf("this user has the cluster %s, and this machine's servers may belong to another one: set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%s, or use their flags", names[0], own.servers[0])
+			return target{}, fmt.Errorf(
+				"this user has the cluster %s, and this machine's servers may belong to another one: "+
+					"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%s, or use their flags", names[0], own.servers[0])
 		}
 		chosen, err = t.namedTarget(names[0])
-		choice = fmt.Sprintf("this user has the cluster %s, and another server runs at %s: set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%[2]s, or use their flags", names[0], defaultServer)
+		ambiguity = fmt.Sprintf("this user has the cluster %s, and another server runs at %s: "+
+			"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%[2]s, or use their flags", names[0], defaultServer)
 	default:
-		return target{}, fmt.Errorf("this user has the clusters %s: choose one with --cluster or HOLDFAST_CLUSTER", strings.Join(names, ", "))
+		return target{}, fmt.Errorf("this user has the clusters %s: choose one with --cluster or HOLDFAST_CLUSTER",
+			strings.Join(names, ", "))
 	}
+
 	// A command that is meant for holdfast dev must not change a production cluster.
-	if len(chosen.servers) > 0 && !chosen.hasDefault && !own.hasDefault && t.acceptsConnections(ctx, defaultServer) {
-		return target{}, errors.New(choice)
+	isDefaultKnown := chosen.hasDefault || own.hasDefault
+	if len(chosen.servers) > 0 && !isDefaultKnown && t.acceptsConnections(ctx, defaultServer) {
+		return target{}, errors.New(ambiguity)
 	}
 	return chosen, err
 }
@@ -209,10 +237,11 @@ func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
 // acceptsConnections reports whether a process listens at a loopback address.
 func acceptsConnections(ctx context.Context, address string) bool {
 	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", address)
-	if err == nil {
-		conn.Close()
+	if err != nil {
+		return false
 	}
-	return err == nil
+	conn.Close()
+	return true
 }
 
 // machineTarget returns the servers that systemd runs on this machine, if there are any.
@@ -220,14 +249,11 @@ func (t *terminal) machineTarget() (target, error) {
 	if t.machineDir == "" {
 		return target{}, nil
 	}
+
 	path := filepath.Join(t.machineDir, bundle.ConfigFile)
-	text, err := os.ReadFile(path)
+	config, err := readMachineConfig(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return target{}, nil
-	}
-	var config bundle.Config
-	if err == nil {
-		config, err = bundle.DecodeConfig(text)
 	}
 	if err != nil {
 		return target{}, fmt.Errorf("find this machine's servers in %s: %w; or name one with --server", path, err)
@@ -236,59 +262,77 @@ func (t *terminal) machineTarget() (target, error) {
 	if own.identity.Dir == "" {
 		return own, nil
 	}
+
 	switch _, err := os.Stat(filepath.Join(own.identity.Dir, certs.CAFile)); {
-	case errors.Is(err, fs.ErrNotExist): // the package of release 0.2.0 has left its example
+	case errors.Is(err, fs.ErrNotExist): // the configuration is just the example installed by the 0.2.0 package
 		return target{}, nil
 	case errors.Is(err, fs.ErrPermission):
-		return own, fmt.Errorf("the certificates of this machine's servers are private: run the command as root, or install the administrator's bundle with holdfast bundle install %s-admin.tar", own.identity.Cluster)
+		return own, fmt.Errorf("the certificates of this machine's servers are private: run the command as root, "+
+			"or install the administrator's bundle with holdfast bundle install %s-admin.tar", own.identity.Cluster)
 	}
 	return own, nil
 }
 
-// targetOfConfig returns a machine's servers. Commands present the certificate of the first one, which has the role viewer.
+func readMachineConfig(path string) (bundle.Config, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return bundle.Config{}, err
+	}
+	return bundle.DecodeConfig(text)
+}
+
+// targetOfConfig returns the servers in a machine's configuration. Commands present the certificate of the first
+// server, which grants them the viewer role.
 func targetOfConfig(config bundle.Config) target {
 	own := target{hint: "This machine's servers do not run. For the reason, run: " + showLog}
 	add := func(s *bundle.ServerConfig, role certs.Role, port string) {
 		if len(own.servers) == 0 && s.CertsDir != "" {
 			own.identity = certs.Config{Dir: s.CertsDir, Cluster: s.ClusterName, Role: role, Name: s.ID}
-			if s.ClusterName == "" { // the server gets this flag elsewhere, so commands use only its ca.crt
+			if s.ClusterName == "" { // the name is configured elsewhere, so commands can use only the server's ca.crt
 				own.identity = certs.Config{Dir: s.CertsDir, Role: certs.Client}
 			}
 		}
+
 		address := cmp.Or(s.AdvertiseHTTPAddr, s.HTTPAddr, ":"+port)
 		if host, port, err := net.SplitHostPort(address); err == nil && isUnspecified(host) {
 			address = net.JoinHostPort("127.0.0.1", port)
 		}
 		own.servers = append(own.servers, address)
 	}
+
 	if config.Node != nil {
 		add(config.Node, certs.Node, bundle.NodePort)
 		own.nodes = 1
-		host, port, _ := net.SplitHostPort(cmp.Or(config.Node.HTTPAddr, defaultServer)) // the node reports a wrong address
-		own.hasDefault = port == bundle.NodePort && (isUnspecified(host) || host == "127.0.0.1" || host == "localhost")
+		// An invalid address is for the node to report.
+		host, port, _ := net.SplitHostPort(cmp.Or(config.Node.HTTPAddr, defaultServer))
+		listensOnLoopback := isUnspecified(host) || host == "127.0.0.1" || host == "localhost"
+		own.hasDefault = listensOnLoopback && port == bundle.NodePort
 	}
 	if config.Coordinator != nil {
 		add(config.Coordinator, certs.Coordinator, bundle.CoordinatorPort)
 	}
+
 	own.hosts = hostsOf(own.servers)
 	return own
 }
 
-// explain adds what the user needs to an error that comes from the choice of the target.
+// explain adds advice to errors that result from the choice of this target.
 func (c target) explain(err error) error {
-	var dial *net.OpError
-	response := &problem{}
-	errors.As(err, &response)
-	isServer := c.identity.Cluster != "" // only the identity of a server names its cluster
+	netErr, isNetErr := errors.AsType[*net.OpError](err)
+	status := responseStatus(err)
+	actsAsServer := c.identity.Cluster != "" // only a server's identity names its cluster
+
 	hint := ""
 	switch {
-	case errors.As(err, &dial) && dial.Op == "dial":
+	case isNetErr && netErr.Op == "dial":
 		hint = c.hint
-	case isServer && (response.Status == http.StatusForbidden || errors.Is(err, client.ErrPermissionDenied)):
-		hint = "On a server, this command needs a token that allows it, in --token-file. Or run it on the administrator's computer."
-	case isServer && response.Status == http.StatusServiceUnavailable:
+	case actsAsServer && (status == http.StatusForbidden || errors.Is(err, client.ErrPermissionDenied)):
+		hint = "On a server, this command needs a token that allows it, in --token-file. " +
+			"Or run it on the administrator's computer."
+	case actsAsServer && status == http.StatusServiceUnavailable:
 		hint = "The log says what this machine's servers wait for: " + showLog
 	}
+
 	if hint == "" {
 		return err
 	}

@@ -80,8 +80,8 @@ func (c computer) targetOf(t *testing.T, args string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	flags := parsed.Selected().Target.Addr().Interface().(withCredentialFlags)
-	chosen, err := applyTarget(t.Context(), terminal, parsed, flags.credentialOptions())
+	flags := parsed.Selected().Target.Addr().Interface().(clientCommand)
+	chosen, err := applyTarget(t.Context(), terminal, parsed, flags.credentials())
 	if err != nil {
 		return err.Error()
 	}

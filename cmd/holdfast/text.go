@@ -16,21 +16,20 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// plural returns a number with the singular or plural form: "1 partition has". Unlike english.Plural, it puts no commas
-// into the number.
+// plural formats a count with the matching form of a phrase, as in "1 partition". Unlike english.Plural, it does not
+// insert thousands separators.
 func plural(n int, one, many string) string {
 	return strconv.Itoa(n) + " " + english.PluralWord(n, one, many)
 }
 
-// nodeList returns the nodes for a cell of a table.
+// nodeList formats nodes for a table cell.
 func nodeList(nodes []partition.NodeID) string {
 	return cmp.Or(strings.Join(sortedNames(nodes), " "), "-")
 }
 
-// sortedNodes returns the nodes for a sentence.
+// sortedNodes formats nodes for use in a sentence.
 func sortedNodes[Name ~string](nodes []Name) string { return strings.Join(sortedNames(nodes), ", ") }
 
 // sortedNames returns names in natural order: n2 comes before n10.
@@ -43,11 +42,8 @@ func sortedNames[Name ~string](names []Name) []string {
 	return sorted
 }
 
-// compareNodes is the natural order of nodes.
-func compareNodes(a, b mapjson.Node) int { return sortorder.NaturalCompare(string(a.ID), string(b.ID)) }
-
-// pairList returns the pairs as "key=value", sorted by key. It quotes what is not one readable word,
-// because the text comes from other applications.
+// pairList formats pairs as "key=value", sorted by key. Because other applications supply the text, anything that is
+// not a single printable word is quoted.
 func pairList(pairs map[string]string) string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(pairs)) {
@@ -56,16 +52,20 @@ func pairList(pairs map[string]string) string {
 	return strings.Join(out, " ")
 }
 
-// pairWord quotes a text unless it is one readable word.
+// pairWord quotes text unless it is a single printable word.
 func pairWord(text string) string {
-	if strings.ContainsFunc(text, func(r rune) bool { return r == ' ' || r == '"' || r == utf8.RuneError || !strconv.IsPrint(r) }) {
+	needsQuotes := func(r rune) bool {
+		isDelimiter := r == ' ' || r == '"'
+		return isDelimiter || r == utf8.RuneError || !strconv.IsPrint(r)
+	}
+	if strings.ContainsFunc(text, needsQuotes) {
 		return strconv.Quote(text)
 	}
 	return text
 }
 
-// keyText returns a key for a line of text. It quotes one with control characters: other clients choose the
-// keys, and such a line could look like several, or send escape sequences to the terminal.
+// keyText formats a key for a line of output, quoting it if it contains control characters. Other clients choose the
+// keys, and could otherwise forge additional lines or send escape sequences to the terminal.
 func keyText(key string) string {
 	if strings.ContainsFunc(key, unicode.IsControl) {
 		return strconv.Quote(key)
@@ -76,7 +76,7 @@ func keyText(key string) string {
 // maxListed is how many partitions a sentence lists.
 const maxListed = 8
 
-// partitionList returns the first partitions, and the number of the others.
+// partitionList names the first few partitions and counts the rest.
 func partitionList(ids []partition.ID) string {
 	var names []string
 	for _, id := range ids[:min(len(ids), maxListed)] {
@@ -103,6 +103,7 @@ func explainRoute(r client.ResponseInfo, wrote bool) string {
 	case "none":
 		received += ", which has no replica of " + r.Partition
 	}
+
 	parts := []string{received}
 	route, _ := r.ParseRoute()
 	if route.ServedBy != "" && route.ServedBy != r.Node {
@@ -110,10 +111,12 @@ func explainRoute(r client.ResponseInfo, wrote bool) string {
 		parts = append(parts, "forwarded to "+server+", the primary")
 	}
 	if wrote {
-		parts = append(parts, "stored on "+english.WordSeries(append([]string{server}, sortedNames(route.StoredBy)...), "and"))
+		replicas := append([]string{server}, sortedNames(route.StoredBy)...)
+		parts = append(parts, "stored on "+english.WordSeries(replicas, "and"))
 	} else {
 		parts = append(parts, "read on "+server)
 	}
+
 	if r.Attempts > 1 {
 		parts = append(parts, fmt.Sprintf("%d attempts", r.Attempts))
 	}

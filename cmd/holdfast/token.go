@@ -2,14 +2,12 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
-	"net/url"
 	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 )
 
 type tokenCommand struct {
@@ -24,27 +22,28 @@ type tokenCreateCommand struct {
 	TTL  time.Duration `name:"ttl" env:"-" placeholder:"DURATION" computed:"no expiry" limit:"1s to 10 years" help:"Time after which the token expires, such as 30d or 12h."`
 }
 
-// Run creates the token. Its secret is made here, and the cluster gets only the hash.
-func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal) error {
-	var random access.TokenRandomness
-	_, _ = rand.Read(random[:]) // Read never fails
-	token, text := access.NewToken(random)
-	body := map[string]any{"id": token.ID, "secret_sha256": token.Secret, "role": c.Role}
-	if c.TTL != 0 {
-		body["ttl"] = c.TTL.String()
-	}
-	done, err := adminFlags{serverFlags: c.serverFlags}.applyPolicyChange(ctx, t, "/v1/tokens", body)
-	if exitCodeOf(err) == exitOutcomeUnknown { // a retried command would make another token
-		return exitError{fmt.Errorf("outcome unknown: token %s may have been created. Its secret is lost: revoke it if holdfast token list shows it, and create another", token.ID), exitOutcomeUnknown}
+// Run creates a token and prints it.
+func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	token, err := cluster.CreateToken(ctx, c.Role, c.TTL)
+	if exitCodeOf(err) == exitOutcomeUnknown { // a retry cannot settle this, because it would create another token
+		return exitErrorf(exitOutcomeUnknown, "outcome unknown: token %s may have been created. "+
+			"Its secret is lost: revoke it if holdfast token list shows it, and create another", token.ID)
 	}
 	if err != nil {
 		return err
 	}
+
+	t.printPolicyWarnings(&token.RBACPolicyResult)
 	if c.JSON {
-		return printJSON(t.out, map[string]any{"id": token.ID, "token": text, "role": c.Role, "missing_nodes": done.MissingNodes})
+		return printJSON(t.out, map[string]any{
+			"id":            token.ID,
+			"token":         token.Text,
+			"role":          c.Role,
+			"missing_nodes": token.MissingNodes,
+		})
 	}
 	fmt.Fprintf(t.err, "Token %s with the role %s. Store it now: it cannot be shown again.\n", token.ID, c.Role)
-	_, err = fmt.Fprintln(t.out, text)
+	_, err = fmt.Fprintln(t.out, token.Text)
 	return err
 }
 
@@ -53,37 +52,36 @@ type tokenRevokeCommand struct {
 	ID string `arg:"" help:"ID of the token: the part between the first and the second underscore."`
 }
 
-// Run revokes the token. It also accepts the whole token, whose secret is not sent.
-func (c *tokenRevokeCommand) Run(ctx context.Context, t *terminal) error {
-	if strings.Count(c.ID, "_") > 2 { // TokenID would take all further tokens for the secret of the first
-		return usageError(errors.New("the argument is not one token; give one token or its ID, and repeat the command for others"))
+// Run revokes a token, given its ID or its full text.
+func (c *tokenRevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	// Given several tokens in one argument, the command would silently revoke only the first.
+	if strings.Count(c.ID, "_") > 2 {
+		return usageErrorf("the argument is not one token; give one token or its ID, and repeat the command for others")
 	}
-	id := access.TokenID(c.ID)
-	return c.changePolicy(ctx, t, "/v1/tokens/"+url.PathEscape(id)+"/revoke", nil, fmt.Sprintf("Token %s is revoked.", id))
+
+	result, err := cluster.RevokeToken(ctx, c.ID)
+	if err != nil {
+		return err
+	}
+	return c.printPolicyChange(t, result, fmt.Sprintf("Token %s is revoked.", access.TokenID(c.ID)))
 }
 
 type tokenListCommand struct{ serverFlags }
 
 // Run lists the tokens.
-func (c *tokenListCommand) Run(ctx context.Context, t *terminal) error {
-	var list struct {
-		Tokens []struct {
-			ID        string    `json:"id"`
-			Role      string    `json:"role"`
-			CreatedAt time.Time `json:"created_at,omitzero"`
-			ExpiresAt time.Time `json:"expires_at,omitzero"`
-		} `json:"tokens"`
-	}
-	if err := c.getFromCoordinators(ctx, "/v1/tokens", &list); err != nil {
+func (c *tokenListCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	list, err := cluster.Tokens(ctx)
+	if err != nil {
 		return err
 	}
+
 	rows := table{{"TOKEN", "ROLE", "CREATED", "EXPIRES"}}
-	for _, k := range list.Tokens {
+	for _, token := range list.Tokens {
 		expires := "never"
-		if !k.ExpiresAt.IsZero() {
-			expires = k.ExpiresAt.UTC().Format(time.DateTime)
+		if token.ExpiresAt != access.Never {
+			expires = token.ExpiresAt.UTC().Format(time.DateTime)
 		}
-		rows.add(k.ID, k.Role, k.CreatedAt.UTC().Format(time.DateTime), expires)
+		rows.add(token.ID, token.Role, token.CreatedAt.UTC().Format(time.DateTime), expires)
 	}
 	return c.printTable(t, list, rows)
 }

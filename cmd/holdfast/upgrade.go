@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 )
 
 type upgradeCommand struct {
@@ -16,25 +16,27 @@ type upgradeFinishCommand struct {
 	adminFlags
 }
 
-// Run raises the cluster version to the highest one that all processes know.
-func (c *upgradeFinishCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeClusterVersion(ctx, t, "/v1/upgrade/finish", "The cluster version is %d, the highest that all processes know. It is not held.")
+// Run raises the cluster version to the highest one that all servers support.
+func (c *upgradeFinishCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.FinishUpgrade(ctx)
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("The cluster version is %d, the highest that all processes know. It is not held.",
+		result.ClusterVersion)
+	return c.printResult(t, result, text)
 }
 
 type upgradeHoldCommand struct {
 	adminFlags
 }
 
-// Run holds the cluster version.
-func (c *upgradeHoldCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeClusterVersion(ctx, t, "/v1/upgrade/hold", "The cluster version is held at %d until holdfast upgrade finish.")
-}
-
-// changeClusterVersion applies a command, and prints the text with the cluster version.
-func (f adminFlags) changeClusterVersion(ctx context.Context, t *terminal, path, text string) error {
-	var done coordinator.AdminResult
-	if err := f.apply(ctx, path, nil, &done); err != nil {
+// Run pins the cluster version.
+func (c *upgradeHoldCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	result, err := cluster.HoldUpgrade(ctx)
+	if err != nil {
 		return err
 	}
-	return f.printResult(t, done, fmt.Sprintf(text, done.ClusterVersion))
+	text := fmt.Sprintf("The cluster version is held at %d until holdfast upgrade finish.", result.ClusterVersion)
+	return c.printResult(t, result, text)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -21,50 +22,52 @@ const (
 	readyRequestTimeout = 5 * time.Second
 )
 
+func (c *waitReadyCommand) endpoints() ([]string, time.Duration) {
+	return c.Server, readyRequestTimeout
+}
+
 // serverState is a state that the command can wait for.
 type serverState struct {
-	path string // the path of the health check
-	name string
-	next string // what the user may do when all servers have reached the state
+	check admin.HealthCheck
+	name  string
+	next  string // what the user may do when all servers have reached the state
 }
 
 var serverStates = map[string]serverState{
-	"sync":    {"/syncz", "in sync", "In sync: the next node may be stopped."},
-	"ready":   {"/readyz", "ready", "Ready: requests may be sent."},
-	"startup": {"/startupz", "started", "Started: the next server may be started."},
+	"sync":    {admin.InSync, "in sync", "In sync: the next node may be stopped."},
+	"ready":   {admin.Ready, "ready", "Ready: requests may be sent."},
+	"startup": {admin.Started, "started", "Started: the next server may be started."},
 }
 
-// Run waits until all servers have reached the state. It also waits for servers that do not run yet.
-func (c *waitReadyCommand) Run(ctx context.Context, t *terminal) error {
-	servers, err := serverFlags{Server: c.Server}.urls(ctx)
-	if err != nil {
-		return err
-	}
+// Run waits until all servers have reached the state, including servers that are not running yet.
+func (c *waitReadyCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	for _, server := range servers {
-		if err := serverStates[c.For].wait(ctx, server); err != nil {
+
+	state := serverStates[c.For]
+	for _, server := range cluster.Servers() {
+		if err := state.wait(ctx, server); err != nil {
 			return err
 		}
 	}
-	_, err = fmt.Fprintln(t.out, serverStates[c.For].next)
+
+	_, err := fmt.Fprintln(t.out, state.next)
 	return err
 }
 
-func (s serverState) wait(ctx context.Context, server string) error {
+// wait polls a server until it reaches the state or ctx is done.
+func (s serverState) wait(ctx context.Context, server *admin.Server) error {
 	for {
-		attemptCtx, cancel := context.WithTimeout(ctx, readyRequestTimeout)
-		err := getJSON(attemptCtx, server+s.path, nil)
-		cancel()
-		var p *problem
-		switch {
-		case err == nil:
+		err := server.Check(ctx, s.check)
+		if err == nil {
 			return nil
-		case errors.As(err, &p) && p.Code == "no-such-route":
-			return usageError(fmt.Errorf("%s has no %s, because it is a coordinator: use --for ready", server, s.path))
 		}
+		if response, ok := errors.AsType[*admin.ResponseError](err); ok && response.Code == "no-such-route" {
+			return usageErrorf("%s has no %s, because it is a coordinator: use --for ready", server.URL(), s.check)
+		}
+
 		if !wait.Sleep(ctx, readyPollInterval) {
-			return exitError{fmt.Errorf("%s is not %s: %w", server, s.name, err), exitNotApplied}
+			return exitErrorf(exitNotApplied, "%s is not %s: %w", server.URL(), s.name, err)
 		}
 	}
 }

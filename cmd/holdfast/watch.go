@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -22,7 +23,7 @@ type watchCommand struct {
 	Initial bool    `env:"-" help:"Begin with all keys that have a value."`
 }
 
-// watchedEvent is the JSON output for an event. Its fields have the names of the HTTP interface.
+// watchedEvent is the JSON output for an event. It uses the same field names as the HTTP API.
 type watchedEvent struct {
 	Type string `json:"type"`
 	*mapjson.Key
@@ -34,16 +35,17 @@ type watchedEvent struct {
 	Sequence    uint64        `json:"sequence,omitempty"`
 }
 
-// Run prints changes until the user stops it. If a node fails, it continues at another one.
-func (c *watchCommand) Run(ctx context.Context, t *terminal, named *client.Client) error {
+// Run prints changes until the user stops the command. If a node fails, the watch resumes on another one.
+func (c *watchCommand) Run(ctx context.Context, t *terminal, named *client.Client, cluster *admin.Client) error {
 	if c.Key != nil && c.Prefix != "" {
 		return usageError(errors.New("--key and --prefix are mutually exclusive; give one of them"))
 	}
-	server, err := c.clientOfAllNodes(ctx, named)
+	server, err := withFallbackNodes(ctx, named, cluster.DataConfig())
 	if err != nil {
 		return err
 	}
 	defer server.Close()
+
 	out := bufio.NewWriter(t.out)
 	for e, err := range c.events(ctx, server) {
 		if ctx.Err() != nil { // the user has stopped the command
@@ -59,22 +61,20 @@ func (c *watchCommand) Run(ctx context.Context, t *terminal, named *client.Clien
 	return out.Flush()
 }
 
-// clientOfAllNodes returns a client that also uses the nodes that are not named, if the named ones fail.
-func (f serverFlags) clientOfAllNodes(ctx context.Context, named *client.Client) (*client.Client, error) {
-	servers, err := f.urls(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if nodes, err := named.Nodes(ctx); err == nil { // otherwise the watch itself reports the error
-		scheme, _, _ := strings.Cut(servers[0], "://")
-		for _, n := range nodes.Nodes {
-			if other := scheme + "://" + n.HTTPAddr; !slices.Contains(servers, other) {
-				servers = append(servers, other)
+// withFallbackNodes returns a client that falls back to the cluster's other nodes if those in config fail.
+func withFallbackNodes(ctx context.Context, named *client.Client, config client.Config) (*client.Client, error) {
+	// If the nodes cannot be listed, the watch itself reports the problem.
+	if nodes, err := named.Nodes(ctx); err == nil {
+		scheme, _, _ := strings.Cut(config.Servers[0], "://")
+		for _, node := range nodes.Nodes {
+			if address := scheme + "://" + node.HTTPAddr; !slices.Contains(config.Servers, address) {
+				config.Servers = append(config.Servers, address)
 			}
 		}
 	}
-	f.Server = servers
-	return f.newClient(ctx)
+
+	server, err := client.New(config)
+	return server, usageError(err)
 }
 
 func (c *watchCommand) events(ctx context.Context, server *client.Client) iter.Seq2[client.Event, error] {
@@ -85,24 +85,26 @@ func (c *watchCommand) events(ctx context.Context, server *client.Client) iter.S
 	if c.Initial {
 		options = append(options, client.WithInitial())
 	}
+
 	if c.Key != nil {
 		return server.WatchKey(ctx, *c.Key, options...)
 	}
 	return server.Watch(ctx, c.Prefix, options...)
 }
 
-// print prints an event. Changes are visible at once, and the initial contents when they are complete or
-// fill the buffer.
+// print writes an event. It flushes changes immediately, but buffers the initial listing.
 func (c *watchCommand) print(t *terminal, out *bufio.Writer, e *client.Event) error {
 	if e.Kind == client.EventBookmark {
 		return nil
 	}
+
 	var err error
 	if c.JSON {
 		err = printJSONLine(out, newWatchedEvent(e, c.Values))
 	} else {
 		err = c.printText(t, out, e)
 	}
+
 	if err == nil && e.Kind != client.EventItem {
 		err = out.Flush()
 	}
@@ -123,6 +125,7 @@ func (c *watchCommand) printText(t *terminal, out *bufio.Writer, e *client.Event
 	case e.Expired:
 		change = "expire"
 	}
+
 	line := fmt.Sprintf("%-7s %s", change, keyText(e.Key))
 	if c.Values && e.Value != nil {
 		line += "\t" + string(e.Value)
@@ -136,6 +139,7 @@ func newWatchedEvent(e *client.Event, withValue bool) watchedEvent {
 	if e.Kind == client.EventSynced || e.Kind == client.EventResync {
 		return out
 	}
+
 	item := newListedItem(&e.Item, withValue && e.Value != nil)
 	out.Key = &item.Key
 	out.listedItem = &item
@@ -143,6 +147,7 @@ func newWatchedEvent(e *client.Event, withValue bool) watchedEvent {
 		out.Partition = &e.Partition
 		out.Sequence = e.Sequence
 	}
+
 	if e.Kind == client.EventDelete {
 		out.listedItem = nil
 		out.Reason = "deleted"

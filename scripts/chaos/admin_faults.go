@@ -3,18 +3,13 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
-
-// nodeCommand returns an admin command about a node.
-func nodeCommand(m *cluster.Member, verb string) *cluster.AdminCommand {
-	return &cluster.AdminCommand{Path: "/v1/nodes/" + m.Name + "/" + verb}
-}
 
 // request sends a command once. The result is false if the coordinators did not execute the command:
 // there is no leader, or there are too few other nodes.
@@ -22,19 +17,14 @@ func (n *nemesis) request(ctx context.Context, command *cluster.AdminCommand) bo
 	return n.cluster.Send(ctx, command) == nil || command.MaybeApplied
 }
 
-// sendUntilApplied retries a command for up to 30 s until it is applied. A rejected command is
-// replaced by a new one.
-func (n *nemesis) sendUntilApplied(path, body string) error {
+// sendUntilApplied retries a command for up to 30 s until it is applied, even if it is rejected at first.
+func (n *nemesis) sendUntilApplied(command *cluster.AdminCommand) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	command := &cluster.AdminCommand{Path: path, Body: body}
-	return n.cluster.Wait(ctx, "the coordinators apply "+path, func(ctx context.Context) error {
+	return n.cluster.Wait(ctx, "the coordinators apply "+command.Name, func(ctx context.Context) error {
 		err := n.cluster.Send(ctx, command)
-		if errors.Is(err, cluster.ErrRejected) {
-			if n.isEphemeral {
-				return nil // the node was removed meanwhile, and joins again as an active one
-			}
-			command = &cluster.AdminCommand{Path: path, Body: body}
+		if errors.Is(err, admin.ErrRejected) && n.isEphemeral {
+			return nil // the node was removed meanwhile, and joins again as an active one
 		}
 		return err
 	})
@@ -43,39 +33,37 @@ func (n *nemesis) sendUntilApplied(path, body string) error {
 // drain drains a node for a while.
 func (n *nemesis) drain(ctx context.Context, kind string) error {
 	m := n.anyNode()
-	if !n.request(ctx, nodeCommand(m, "drain")) {
+	if !n.request(ctx, cluster.Drain(m.Name)) {
 		return nil
 	}
 	defer n.record(kind, "drain "+m.Name)()
 	n.sleepBetween(ctx, time.Second, 6*time.Second)
-	return n.sendUntilApplied(nodeCommand(m, "undrain").Path, "")
+	return n.sendUntilApplied(cluster.Undrain(m.Name))
 }
 
 // changeWeight gives a node more replicas for a while.
 func (n *nemesis) changeWeight(ctx context.Context, kind string) error {
 	m := n.anyNode()
-	command := nodeCommand(m, "weight")
-	command.Body = `{"weight": 4}`
-	if !n.request(ctx, command) {
+	if !n.request(ctx, cluster.SetWeight(m.Name, 4)) {
 		return nil
 	}
 	defer n.record(kind, m.Name+" gets four times the weight")()
 	n.sleepBetween(ctx, time.Second, 4*time.Second)
-	return n.sendUntilApplied(command.Path, `{"weight": 1}`)
+	return n.sendUntilApplied(cluster.SetWeight(m.Name, 1))
 }
 
 // remove removes a node from the cluster, and starts it again with an empty disk. If the
 // process does not exit within 30 s, the node stays.
 func (n *nemesis) remove(ctx context.Context, kind string) error {
 	m := n.anyNode()
-	if !n.request(ctx, nodeCommand(m, "remove")) {
+	if !n.request(ctx, cluster.RemoveNode(m.Name)) {
 		return nil
 	}
 	defer n.record(kind, "remove "+m.Name+", which joins again with an empty disk")()
 	select {
 	case <-m.Exited():
 	case <-time.After(30 * time.Second):
-		if err := n.sendUntilApplied(nodeCommand(m, "undrain").Path, ""); err == nil || !n.isRemoved(m) {
+		if err := n.sendUntilApplied(cluster.Undrain(m.Name)); err == nil || !n.isRemoved(m) {
 			return err
 		}
 		<-m.Exited()
@@ -113,23 +101,21 @@ func (n *nemesis) replaceCoordinator(_ context.Context, kind string) error {
 		return n.startReplacement(m)
 	}
 	// Members may run 0.2.0, which lacks the command, and exits with an empty directory unless it was removed first.
-	if err := n.sendUntilApplied("/v1/coordinators/"+m.Name+"/remove", ""); err != nil {
+	if err := n.sendUntilApplied(n.cluster.RemoveCoordinator(m)); err != nil {
 		return err
 	}
-	return n.startAndSend(m, "add")
+	return n.startAndSend(m, n.cluster.AddCoordinator(m))
 }
 
 // startReplacement starts a coordinator that has lost its data directory, and gives it its vote back.
-func (n *nemesis) startReplacement(m *cluster.Member) error { return n.startAndSend(m, "replace") }
+func (n *nemesis) startReplacement(m *cluster.Member) error {
+	return n.startAndSend(m, n.cluster.ReplaceCoordinator(m))
+}
 
-// startAndSend starts a coordinator, and sends a command with its peer address.
-func (n *nemesis) startAndSend(m *cluster.Member, verb string) error {
+// startAndSend starts a coordinator, and sends the command that admits it.
+func (n *nemesis) startAndSend(m *cluster.Member, command *cluster.AdminCommand) error {
 	if err := m.Start(); err != nil {
 		return err
 	}
-	return n.sendWithPeerAddr(m, verb)
-}
-
-func (n *nemesis) sendWithPeerAddr(m *cluster.Member, verb string) error {
-	return n.sendUntilApplied("/v1/coordinators/"+m.Name+"/"+verb, fmt.Sprintf(`{"peer_addr":%q}`, n.cluster.AdvertisedPeer(m)))
+	return n.sendUntilApplied(command)
 }

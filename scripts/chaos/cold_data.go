@@ -77,9 +77,8 @@ func startWithBallast(ctx context.Context, c *cluster.Cluster) error {
 // moveCoordinators replaces the addresses of the saved group. Otherwise it would reject a replaced coordinator.
 func moveCoordinators(ctx context.Context, c *cluster.Cluster) error {
 	for _, m := range c.Coordinators {
-		body := fmt.Sprintf(`{"peer_addr":%q}`, c.AdvertisedPeer(m))
 		err := c.Wait(ctx, m.Name+" has its new address", func(ctx context.Context) error {
-			return c.Send(ctx, &cluster.AdminCommand{Path: "/v1/coordinators/" + m.Name + "/move", Body: body})
+			return c.Send(ctx, c.MoveCoordinator(m))
 		})
 		if err != nil {
 			return err

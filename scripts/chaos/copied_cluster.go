@@ -24,7 +24,7 @@ var errMapChanged = errors.New("the original changed")
 // changes configurations too, by a failover. So a change is tolerated if the original then restarts, and one of two
 // new copies leaves the original unchanged. An original that has adopted a copy's epochs changes again.
 func (n *nemesis) copyCluster(ctx context.Context, kind string) error {
-	if err := n.sendUntilApplied("/v1/rebalance", `{"paused": true}`); err != nil {
+	if err := n.sendUntilApplied(cluster.ChangeRebalancing(partition.RebalanceChange{Paused: new(true)})); err != nil {
 		return err
 	}
 	first := n.runCopy(ctx, kind)
@@ -171,7 +171,7 @@ func restartAndAccept(ctx context.Context, copied *cluster.Cluster, m *cluster.M
 	}
 	return await(ctx, copied, "the copy of "+m.Name+" has joined", func(ctx context.Context) error {
 		wait.Sleep(ctx, 200*time.Millisecond)
-		_ = copied.Send(ctx, nodeCommand(m, "accept-start")) // the command is rejected unless the node waits for it
+		_ = copied.Send(ctx, cluster.AcceptStart(m.Name)) // the command is rejected unless the node waits for it
 		var nodes mapjson.Nodes
 		if err := m.Get(ctx, "/v1/nodes", &nodes); err != nil {
 			return err

@@ -64,7 +64,7 @@ func (t *damageTest) replaceEmptyCoordinator(ctx context.Context) error {
 	}
 	t.log("replace %s", m.Name)
 	t.outcomes[m] = replaced
-	return t.sendWithPeerAddr(m, "replace")
+	return t.sendUntilApplied(t.cluster.ReplaceCoordinator(m))
 }
 
 func (t *damageTest) hasEmptyCoordinator(ctx context.Context) bool {

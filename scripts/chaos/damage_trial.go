@@ -150,7 +150,7 @@ func (t *damageTest) fill(ctx context.Context) error {
 	if err := errors.Join(t.putAll(ctx, keys[:len(keys)/2], 6000), t.keepImages(ctx)); err != nil {
 		return err
 	}
-	if err := t.sendUntilApplied("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, canaryThrottle)); err != nil {
+	if err := t.sendUntilApplied(cluster.Throttle(canaryThrottle)); err != nil {
 		return err
 	}
 	return t.putAll(ctx, keys[:len(keys)/4], 100)

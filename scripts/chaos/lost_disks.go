@@ -72,7 +72,7 @@ func (n *nemesis) recoverPartitions(ctx context.Context) error {
 		for _, p := range m.Partitions {
 			if len(p.Replicas) == 0 {
 				n.log("recover %v", p.ID)
-				err = errors.Join(err, n.cluster.Send(ctx, &cluster.AdminCommand{Path: "/v1/recover", Body: fmt.Sprintf(`{"partition": %d}`, p.ID)}))
+				err = errors.Join(err, n.cluster.Send(ctx, cluster.RecoverPartition(p.ID)))
 			}
 		}
 		return errors.Join(err, n.cluster.FullyReplicated(ctx))
@@ -137,7 +137,7 @@ func (n *nemesis) failCoordinatorDisk(ctx context.Context, kind string) error {
 		return err
 	}
 	return n.failDisk(kind, n.anyOf(n.cluster.Coordinators), func() error {
-		return n.sendUntilApplied("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, 8<<20+n.random.IntN(1<<20)))
+		return n.sendUntilApplied(cluster.Throttle(int64(8<<20 + n.random.IntN(1<<20))))
 	})
 }
 

@@ -111,16 +111,9 @@ func (n *nemesis) startAfterLoss(ctx context.Context) error {
 func (n *nemesis) recoverMap(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
-	newCommand := func() *cluster.AdminCommand { // the route is the same in all releases, unlike the command's name
-		return &cluster.AdminCommand{Path: "/v1/recover-map", Body: `{"confirm": true}`}
-	}
-	command := newCommand()
+	command := cluster.RecoverMap()
 	return n.cluster.Wait(ctx, "the map is recovered", func(ctx context.Context) error {
-		err := n.cluster.Send(ctx, command)
-		if errors.Is(err, cluster.ErrRejected) {
-			command = newCommand()
-		}
-		return err
+		return n.cluster.Send(ctx, command)
 	})
 }
 

@@ -162,20 +162,20 @@ func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
 func (t *powerLossTest) sendAdminCommands(ctx context.Context, random *rand.Rand) {
 	drained := ""
 	undrain := func() {
-		if drained != "" && t.cluster.Send(context.WithoutCancel(ctx), &cluster.AdminCommand{Path: "/v1/nodes/" + drained + "/undrain"}) == nil {
+		if drained != "" && t.cluster.Send(context.WithoutCancel(ctx), cluster.Undrain(drained)) == nil {
 			drained = ""
 		}
 	}
 	for wait.Sleep(ctx, 40*time.Millisecond) {
 		switch {
 		case random.IntN(25) > 0:
-			throttle := &cluster.AdminCommand{Path: "/v1/rebalance", Body: fmt.Sprintf(`{"throttle":%d}`, (8+random.IntN(8))<<20)}
+			throttle := cluster.Throttle(int64(8+random.IntN(8)) << 20)
 			_ = t.cluster.Send(ctx, throttle) // the power may be off
 		case drained != "":
 			undrain()
 		default:
 			drained = t.cluster.Nodes[random.IntN(len(t.cluster.Nodes))].Name
-			_ = t.cluster.Send(ctx, &cluster.AdminCommand{Path: "/v1/nodes/" + drained + "/drain"}) // a command that fails may be applied all the same
+			_ = t.cluster.Send(ctx, cluster.Drain(drained)) // a command that fails may be applied all the same
 		}
 	}
 	undrain()

@@ -37,7 +37,7 @@ func (n *nemesis) returnDirectory(ctx context.Context, kind string, round int) e
 		return err
 	}
 	throttle := int64(16+round) << 20
-	if err := errors.Join(behind.Kill(), n.sendUntilApplied("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, throttle))); err != nil {
+	if err := errors.Join(behind.Kill(), n.sendUntilApplied(cluster.Throttle(throttle))); err != nil {
 		return err
 	}
 	if err := errors.Join(current.Kill(), replaced.Kill(), os.Rename(replaced.Data, replacement), os.Rename(old, replaced.Data), behind.Start(), replaced.Start()); err != nil {

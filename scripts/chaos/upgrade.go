@@ -168,7 +168,7 @@ func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 }
 
 func (u *upgrade) finish(ctx context.Context) error {
-	return u.cluster.Send(ctx, &cluster.AdminCommand{Path: "/v1/upgrade/finish"})
+	return u.cluster.Send(ctx, cluster.FinishUpgrade())
 }
 
 // roll restarts all members with a binary, in random order. The cluster version must not change.

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
@@ -69,7 +71,7 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 	if err := c.Wait(ctx, "the node serves", func(ctx context.Context) error {
 		err := c.Nodes[0].Get(ctx, "/syncz", nil)
 		if err != nil { // a directory from an archive has had other addresses
-			_ = c.Send(ctx, &cluster.AdminCommand{Path: "/v1/nodes/n1/accept-start"})
+			_ = c.Send(ctx, cluster.AcceptStart("n1"))
 		}
 		return err
 	}); err != nil {
@@ -199,13 +201,21 @@ func checkDirectories(ctx context.Context, o cluster.Options, a *responses) erro
 // when the node has stored them all.
 func createPolicy(ctx context.Context, c *cluster.Cluster) (string, error) {
 	token, text := access.NewToken(access.TokenRandomness{1})
-	for _, command := range []*cluster.AdminCommand{
-		{Path: "/v1/roles/reader", Body: `{"capability":"view","grants":[{"prefix":"key-","verbs":["read","list"]},{"prefix_base64":"/w==","verbs":["write","watch"]}]}`},
-		{Path: "/v1/users/ci", Body: `{"role":"reader"}`},
-		{Path: "/v1/tokens", Body: fmt.Sprintf(`{"id":%q,"role":"reader","secret_sha256":"%x"}`, token.ID, token.Secret[:])},
-		{Path: "/v1/certificates/revoke", Body: `{"subject":"client/former"}`},
+	reader := admin.Role{Name: "reader", Capability: admin.CanView, Grants: []admin.Grant{
+		{Prefix: "key-", Verbs: admin.Read | admin.List},
+		{Prefix: "\xff", Verbs: admin.Write | admin.Watch},
+	}}
+	readerToken := adminjson.AddToken{ID: token.ID, Role: reader.Name, SecretHash: token.Secret}
+
+	for _, change := range []func(context.Context, *admin.Client) (any, error){
+		func(ctx context.Context, a *admin.Client) (any, error) { return a.SetRole(ctx, reader) },
+		func(ctx context.Context, a *admin.Client) (any, error) { return a.SetUser(ctx, "ci", reader.Name) },
+		func(ctx context.Context, a *admin.Client) (any, error) { return a.AddToken(ctx, readerToken) },
+		func(ctx context.Context, a *admin.Client) (any, error) {
+			return a.RevokeCertificates(ctx, "client/former")
+		},
 	} {
-		if err := c.Send(ctx, command); err != nil {
+		if err := c.Send(ctx, cluster.NewCommand("change the RBAC policy", change)); err != nil {
 			return "", err
 		}
 	}

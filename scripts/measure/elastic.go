@@ -2,11 +2,11 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
@@ -44,15 +44,12 @@ func (e *elasticCommand) Run(ctx context.Context) error {
 			return err
 		}
 		fmt.Printf("%d values of %d bytes were written in %.0f s to 4 nodes, with 3 replicas each\n", e.Keys, e.ValueSize, filled.Elapsed.Seconds())
-		settings, err := json.Marshal(struct {
-			Throttle                  *int64 `json:"throttle,omitempty"`
-			MaxConcurrentMoves        *int   `json:"max_concurrent_moves,omitempty"`
-			MaxConcurrentMovesPerNode *int   `json:"max_concurrent_moves_per_node,omitempty"`
-		}{e.Throttle, e.MaxConcurrentMoves, e.MaxConcurrentMovesPerNode})
-		if err != nil {
-			return err
+		limits := partition.RebalanceChange{
+			Throttle:                  e.Throttle,
+			MaxConcurrentMoves:        e.MaxConcurrentMoves,
+			MaxConcurrentMovesPerNode: e.MaxConcurrentMovesPerNode,
 		}
-		if err := c.Send(ctx, &cluster.AdminCommand{Path: "/v1/rebalance", Body: string(settings)}); err != nil {
+		if err := c.Send(ctx, cluster.ChangeRebalancing(limits)); err != nil {
 			return err
 		}
 		return e.changes(ctx)
@@ -60,19 +57,19 @@ func (e *elasticCommand) Run(ctx context.Context) error {
 }
 
 func (e *elasticCommand) changes(ctx context.Context) error {
-	command := func(path string) func() error {
-		return func() error { return e.cluster.Send(ctx, &cluster.AdminCommand{Path: path}) }
+	send := func(command *cluster.AdminCommand) func() error {
+		return func() error { return e.cluster.Send(ctx, command) }
 	}
 	if err := e.change(ctx, "n5 joins", 5, func() error { _, err := e.cluster.Join(); return err }); err != nil {
 		return err
 	}
 	for round := range e.Rounds {
 		if round > 0 {
-			if err := e.change(ctx, "undrain n2", 5, command("/v1/nodes/n2/undrain")); err != nil {
+			if err := e.change(ctx, "undrain n2", 5, send(cluster.Undrain("n2"))); err != nil {
 				return err
 			}
 		}
-		if err := e.change(ctx, "drain n2", 4, command("/v1/nodes/n2/drain")); err != nil {
+		if err := e.change(ctx, "drain n2", 4, send(cluster.Drain("n2"))); err != nil {
 			return err
 		}
 	}

@@ -114,7 +114,7 @@ func revokeWhileFrozen(p *permissions) {
 	t := p.t
 	t.Helper()
 	for range 60 { // a policy's version is an index of Raft's log, and each rejection is an entry
-		_ = p.Send(t.Context(), &cluster.AdminCommand{Path: "/v1/recover-map", Body: `{"confirm": true, "lost": ["unknown"]}`})
+		_ = p.Send(t.Context(), cluster.RecoverMap("unknown"))
 	}
 	p.waitForCommand(0, nil, "cert", "revoke", "client/later")
 	killAll(t, p.Coordinators...) // the next leader must ask the nodes again

@@ -5,75 +5,69 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net/http"
 	"os/exec"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// ErrRejected means that the coordinators rejected an admin command permanently. A new
-// attempt needs a new AdminCommand.
-var ErrRejected = errors.New("the coordinators rejected the command")
+// attemptTimeout is the time that Send allows for each coordinator.
+const attemptTimeout = 5 * time.Second
 
-// AdminCommand is a command to the coordinators. It may be retried: its operation ID
-// makes sure that the command is applied once.
+// AdminCommand is a call of the admin client that keeps its operation ID, so that it is applied only once no matter
+// how often it is sent.
 type AdminCommand struct {
-	Path string // for example /v1/nodes/n1/drain
-	Body string // JSON, or empty
-	// MaybeApplied is set when the outcome of an attempt is unknown.
+	Name string // a description for errors, such as "drain n1"
+	// MaybeApplied is set once the outcome of an attempt is unknown.
 	MaybeApplied bool
 
+	call        func(context.Context, *admin.Client) (any, error)
 	operationID string
+	avoid       *Member // the coordinator that the command changes, if any
 }
 
-// Send sends the command to one coordinator after another until one applies or rejects it.
-// It skips the coordinator that the command is about.
+// NewCommand wraps a call of the admin client, and discards its result.
+func NewCommand(name string, call func(context.Context, *admin.Client) (any, error)) *AdminCommand {
+	return &AdminCommand{Name: name, call: call, operationID: rand.Text()}
+}
+
+// Send passes a command to the responsive coordinators, except for the one that it changes. After admin.ErrRejected,
+// sending the command again starts a new operation, because the coordinators would only repeat their rejection.
 func (c *Cluster) Send(ctx context.Context, command *AdminCommand) error {
-	if command.operationID == "" {
-		command.operationID = rand.Text()
-	}
-	var errs []error
-	for _, to := range responsive(c.Coordinators) {
-		if strings.Contains(command.Path, "/"+to.Name+"/") {
-			continue
+	config := admin.Config{SkipDiscovery: true}
+	for _, m := range responsive(c.Coordinators) {
+		if m != command.avoid {
+			config.Servers = append(config.Servers, m.URL())
+			config.Transport = m.HTTPClient().Transport
+			config.Timeout += attemptTimeout
 		}
-		err := command.send(ctx, to)
-		if err == nil || errors.Is(err, ErrRejected) {
-			return err
-		}
-		errs = append(errs, err)
 	}
-	return errors.Join(append(errs, fmt.Errorf("no coordinator applied POST %s", command.Path))...)
-}
+	client, err := admin.New(config)
+	if err != nil {
+		return fmt.Errorf("%s: %w", command.Name, err)
+	}
+	defer client.Close()
 
-func (a *AdminCommand) send(ctx context.Context, to *Member) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	response, err := to.Do(ctx, http.MethodPost, a.Path+"?timeout=4s", a.Body,
-		coordinator.OperationHeader, a.operationID, "Content-Type", "application/json")
+	_, err = command.call(ctx, client.WithOperationID(command.operationID))
 	switch {
-	case err != nil:
-		a.MaybeApplied = true
-		return err
-	case response.Status == http.StatusOK:
+	case err == nil:
 		return nil
-	case response.Status == http.StatusConflict:
-		return fmt.Errorf("%s: POST %s: %w: %s", to.Name, a.Path, ErrRejected, response.Body)
-	case response.Status != http.StatusServiceUnavailable: // 503 means that the command was not applied
-		a.MaybeApplied = true
+	case errors.Is(err, admin.ErrRejected):
+		command.operationID = rand.Text()
+	case errors.As(err, new(*admin.OutcomeUnknownError)):
+		command.MaybeApplied = true
 	}
-	return fmt.Errorf("%s: POST %s: %d %.200s", to.Name, a.Path, response.Status, response.Body)
+	return fmt.Errorf("%s: %w", command.Name, err)
 }
 
 // LiftThrottle lets moves copy at any rate. It uses HTTP, because the name of the command depends on the release.
 func (c *Cluster) LiftThrottle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	command := &AdminCommand{Path: "/v1/rebalance", Body: `{"throttle": 0}`}
+	command := Throttle(0)
 	return c.Wait(ctx, "the throttle is lifted", func(ctx context.Context) error { return c.Send(ctx, command) })
 }
 

@@ -99,7 +99,7 @@ func (c *Cluster) StartFrom(ctx context.Context, dir string) error {
 	return c.Wait(ctx, "the nodes are accepted at their new addresses", func(ctx context.Context) (err error) {
 		for _, m := range c.Nodes {
 			if waiting := m.Get(ctx, "/syncz", nil); waiting != nil {
-				err = errors.Join(err, waiting, c.Send(ctx, &AdminCommand{Path: "/v1/nodes/" + m.Name + "/accept-start"}))
+				err = errors.Join(err, waiting, c.Send(ctx, AcceptStart(m.Name)))
 			}
 		}
 		return err

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/holdfast-io/holdfast/dataplane/admin"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+// describeAttempts is how often Describe tries the nodes, so that a short outage does not end a long backup.
+const describeAttempts = 20
+
+// remoteSource is a backup.Source that reads a cluster through the admin client.
+type remoteSource struct {
+	cluster *admin.Client
+	nodes   []*admin.Server
+	current atomic.Int64 // the index of the node in use, which advances when a request fails
+}
+
+func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource, error) {
+	nodes, err := cluster.EntryNodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &remoteSource{cluster: cluster, nodes: nodes}, nil
+}
+
+// Describe implements backup.Source.
+func (s *remoteSource) Describe(ctx context.Context) (backup.Cluster, error) {
+	for attempt := 1; ; attempt++ {
+		metadata, err := s.cluster.BackupMetadata(ctx, s.nodes)
+		if errors.Is(err, admin.ErrUnavailable) && attempt < describeAttempts && wait.Sleep(ctx, pollInterval) {
+			continue
+		}
+		if err != nil {
+			return backup.Cluster{}, err
+		}
+
+		return backup.Cluster{
+			ID:             metadata.Cluster.ID,
+			Settings:       metadata.Cluster.Settings,
+			ClusterVersion: metadata.Cluster.ClusterVersion,
+			Restore:        metadata.Cluster.Restore,
+			RBACPolicy:     metadata.RBACPolicy,
+		}, nil
+	}
+}
+
+// Capture implements backup.Source.
+func (s *remoteSource) Capture(
+	ctx context.Context, options backup.CaptureOptions, write func(backup.Piece) error,
+) (*backup.CaptureResult, error) {
+	return backup.Capture(ctx, s.send, options, write)
+}
+
+// send passes one message of the backup protocol to the current node.
+func (s *remoteSource) send(ctx context.Context, message []byte) ([]byte, error) {
+	current := s.current.Load()
+	reply, err := s.nodes[current].Capture(ctx, message)
+	if isInvalidRequest(err) {
+		return nil, fmt.Errorf("%w: %w", backup.ErrRejected, err)
+	}
+	if err != nil {
+		// When concurrent requests fail at the same node, only the first one advances the index.
+		s.current.CompareAndSwap(current, (current+1)%int64(len(s.nodes)))
+		return nil, err
+	}
+	return reply, nil
+}

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/admin"
+)
+
+// pollInterval is the pause between two requests of a command that waits.
+const pollInterval = 300 * time.Millisecond
+
+// A clientCommand sends requests to a cluster. Its Run method can take an *admin.Client, a *client.Client, or both.
+type clientCommand interface {
+	credentials() credentialFlags
+
+	// endpoints returns the addresses of the servers, and the timeout for each request.
+	endpoints() (servers []string, timeout time.Duration)
+}
+
+// serverFlags are the flags of commands that any one server can answer.
+type serverFlags struct {
+	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" default:"127.0.0.1:7070" help:"Servers to ask, nodes or coordinators. The next one is asked if one does not respond."`
+	Timeout time.Duration `placeholder:"DURATION" default:"10s" help:"Longest wait for the response."`
+	outputFlags
+	credentialFlags
+}
+
+func (f serverFlags) endpoints() ([]string, time.Duration) { return f.Server, f.Timeout }
+
+// An adminCommand changes the cluster. The *admin.Client that it receives already carries its operation ID.
+type adminCommand interface {
+	operationID() string
+}
+
+// adminFlags are the flags of an adminCommand.
+type adminFlags struct {
+	serverFlags
+	OperationID string `name:"operation-id" env:"-" placeholder:"ID" computed:"a random ID" help:"ID of this operation. The same command with the same ID is applied once, and returns the first result again."`
+}
+
+func (f adminFlags) operationID() string { return f.OperationID }
+
+// forPart returns the client for one of several changes that a command makes. Each change requires its own operation
+// ID, which is derived from --operation-id so that repeating the whole command remains safe.
+func (f adminFlags) forPart(cluster *admin.Client, part string) *admin.Client {
+	if f.OperationID == "" {
+		return cluster
+	}
+	return cluster.WithOperationID(f.OperationID + "-" + part)
+}
+
+// withRetryHint tells the user how to resolve an unknown outcome. given is the value of --operation-id.
+func withRetryHint(err error, given string) error {
+	unknown, ok := errors.AsType[*admin.OutcomeUnknownError](err)
+	if !ok {
+		return err
+	}
+	return fmt.Errorf("%w. To get the result, retry the command with --operation-id %s; it is applied only once",
+		err, cmp.Or(given, unknown.OperationID))
+}

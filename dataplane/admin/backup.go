@@ -1,0 +1,62 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// This file contains the low-level requests behind holdfast backup create and holdfast backup restore. To schedule
+// backups, use Client.ChangeSettings instead.
+
+// BackupMetadata is the information that a backup stores besides the keys.
+type BackupMetadata struct {
+	Cluster    mapjson.Cluster
+	RBACPolicy access.Policy
+}
+
+// BackupMetadata fetches the metadata for a backup from the first of the data nodes that responds.
+func (c *Client) BackupMetadata(ctx context.Context, nodes []*Server) (*BackupMetadata, error) {
+	var metadata *BackupMetadata
+	err := c.firstResponse(ctx, nodes, func(ctx context.Context, node *Server) error {
+		metadata = &BackupMetadata{}
+		if _, err := node.request(ctx, http.MethodGet, "/v1/rbac-policy", &metadata.RBACPolicy); err != nil {
+			return err
+		}
+		_, err := node.request(ctx, http.MethodGet, "/v1/cluster", &metadata.Cluster)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return metadata, nil
+}
+
+// Capture sends a data node one message of the backup protocol and returns the reply. The format of the messages is
+// internal to Holdfast. Because the protocol sets its own deadlines, the client's timeout does not apply.
+func (s *Server) Capture(ctx context.Context, message []byte) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url+"/v1/capture", bytes.NewReader(message))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Content-Type", "application/octet-stream")
+
+	var reply []byte
+	sender, err := exchange(s.client.pooled, req, &reply)
+	response, ok := errors.AsType[*ResponseError](err)
+	if ok && response.Status == http.StatusNotFound && sender.Node != "" {
+		return nil, withClass(ErrInvalid, err) // the node does not offer backups
+	}
+	return reply, err
+}
+
+// RecordRestoreStep tells the coordinators that a restore has begun, made progress or ended.
+func (c *Client) RecordRestoreStep(ctx context.Context, step partition.RestoreStep) error {
+	_, err := c.apply(ctx, "/v1/restore", step)
+	return err
+}

@@ -1,0 +1,122 @@
+package admin_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
+	"github.com/holdfast-io/holdfast/dataplane/backup/restore"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+func errorOf[T any](_ T, err error) error { return err }
+
+// A wrong path or body would fail with ErrInvalid, so a rejection also proves that the server understood the request.
+func TestRealServersUnderstandRequests(t *testing.T) {
+	t.Parallel()
+	demo := startDemoCluster()
+	defer demo.stop()
+	c := demo.admin
+	ctx := t.Context()
+	want := func(class, err error) {
+		t.Helper()
+		if !errors.Is(err, class) {
+			t.Errorf("got %v, want %v", err, class)
+		}
+	}
+
+	want(nil, errorOf(c.Status(ctx)))
+	want(nil, errorOf(c.Plan(ctx)))
+	want(nil, errorOf(c.Moves(ctx)))
+	want(nil, errorOf(c.WaitingPartitions(ctx)))
+	want(nil, errorOf(c.BackupMetadata(ctx, c.Servers())))
+	filter := mapjson.EventFilter{After: 1, Limit: 1, Node: "n1", Partition: new(partition.ID(0)), Kind: "move"}
+	want(nil, errorOf(c.Events(ctx, filter)))
+
+	want(nil, errorOf(c.ChangeRebalancing(ctx, partition.RebalanceChange{Paused: new(true)})))
+	want(nil, errorOf(c.ChangeSettings(ctx, partition.SettingsChange{MinInSync: new(1)})))
+	want(nil, errorOf(c.SetWeight(ctx, "n1", 2)))
+	want(nil, errorOf(c.HoldUpgrade(ctx)))
+	want(nil, errorOf(c.FinishUpgrade(ctx)))
+	want(admin.ErrInvalid, errorOf(c.SetWeight(ctx, "n1", 0)))
+	want(admin.ErrRejected, errorOf(c.CancelMoves(ctx)))
+	want(admin.ErrRejected, errorOf(c.RemoveNode(ctx, "n9")))
+	want(admin.ErrRejected, errorOf(c.AcceptStart(ctx, "n1", partition.NoStore)))
+	want(admin.ErrRejected, errorOf(c.RecoverPartition(ctx, 9, "")))
+	want(admin.ErrRejected, errorOf(c.PreviewUnsafeRecovery(ctx, 9, "")))
+	want(admin.ErrRejected, errorOf(c.RecoverMap(ctx, nil, 0)))
+	want(admin.ErrRejected, errorOf(c.AddCoordinator(ctx, "c2", "c1:7081")))
+	want(admin.ErrRejected, errorOf(c.ReplaceCoordinator(ctx, "c2", "c1:7081")))
+	want(admin.ErrRejected, errorOf(c.MoveCoordinator(ctx, "c2", "c1:7081")))
+	want(admin.ErrRejected, errorOf(c.RemoveCoordinator(ctx, "c1")))
+
+	// A preview cannot be confirmed for another incarnation.
+	preview := must(c.PreviewLostNode(ctx, "n2"))
+	preview.Incarnation++
+	want(admin.ErrRejected, errorOf(c.RemoveLostNode(ctx, preview)))
+
+	// Repeating an operation does not apply it again, so the later Undrain stays in effect.
+	once := c.WithOperationID("drain-n2")
+	want(nil, errorOf(once.Drain(ctx, "n2")))
+	want(nil, errorOf(c.Undrain(ctx, "n2")))
+	want(admin.ErrSuperseded, c.WaitDrained(ctx, must(once.Drain(ctx, "n2")), nil))
+	want(admin.ErrInvalid, errorOf(once.Drain(ctx, "n1")))
+
+	viewer := must(admin.New(admin.Config{
+		Servers:      demo.servers,
+		Certificates: c.DataConfig().Certificates,
+		Token:        client.NewToken(must(c.CreateToken(ctx, "viewer", 0)).Text),
+	}))
+	defer viewer.Close()
+	want(admin.ErrPermissionDenied, errorOf(viewer.Drain(ctx, "n1")))
+	want(admin.ErrPermissionDenied, errorOf(viewer.Tokens(ctx)))
+}
+
+func TestRestoredPolicyKeepsWhatExists(t *testing.T) {
+	t.Parallel()
+	demo := startDemoCluster()
+	defer demo.stop()
+	ctx := t.Context()
+	must(demo.admin.SetUser(ctx, "ci", "viewer"))
+
+	saved := &access.Policy{
+		Roles: []access.Role{{Name: "shop"}},
+		Users: []access.User{{Name: "ci", Role: "shop"}, {Name: "web", Role: "shop"}},
+		Tokens: []access.Token{
+			{ID: "expired", Role: "shop", Secret: access.Hash{1}, ExpiresAt: 1},
+			{ID: "valid", Role: "shop", Secret: access.Hash{2}, ExpiresAt: access.TimeOf(time.Now().Add(time.Hour))},
+		},
+		Revocations: []access.Revocation{{Subject: "client/former"}, {Subject: "node/n1"}},
+	}
+	policy := restore.Policy{
+		Cluster:       demo.admin,
+		Applied:       func(*adminjson.RBACPolicyResult) {},
+		SkippedServer: func(access.CertificateSubject) {},
+	}
+	for range 2 { // an interrupted restore runs again
+		if err := policy.Merge(ctx, saved); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	users := must(demo.admin.Users(ctx)).Users
+	for _, want := range []access.User{{Name: "ci", Role: "viewer"}, {Name: "web", Role: "shop"}} {
+		if !slices.Contains(users, want) {
+			t.Errorf("got users %v, want %v among them", users, want)
+		}
+	}
+	tokens := must(demo.admin.Tokens(ctx)).Tokens
+	if len(tokens) != 1 || tokens[0].ID != "valid" || tokens[0].ExpiresAt == access.Never {
+		t.Errorf("got tokens %v, want only the valid one, with an expiry", tokens)
+	}
+	revoked := must(demo.admin.Revocations(ctx)).Revoked
+	if len(revoked) != 1 || revoked[0].Subject != "client/former" {
+		t.Errorf("got revocations %v, want only client/former", revoked)
+	}
+}

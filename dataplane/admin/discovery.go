@@ -1,0 +1,209 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// maxProbeTimeout limits requests whose responses are useful but not essential.
+const maxProbeTimeout = 1500 * time.Millisecond
+
+func (c *Client) probeTimeout() time.Duration { return min(c.config.Timeout/4, maxProbeTimeout) }
+
+// Servers returns the servers listed in the configuration.
+func (c *Client) Servers() []*Server {
+	servers := make([]*Server, len(c.servers))
+	for i, baseURL := range c.servers {
+		servers[i] = &Server{client: c, url: baseURL}
+	}
+	return servers
+}
+
+// Server returns the server at an HTTP address, such as one reported by [Client.Nodes]. An address without a scheme
+// uses https if the client is configured with certificates, or if its first server uses https.
+func (c *Client) Server(address string) (*Server, error) {
+	scheme := "http"
+	if c.config.Certificates != nil || strings.HasPrefix(c.servers[0], "https://") {
+		scheme = "https"
+	}
+
+	baseURL, err := client.ParseServer(address, scheme)
+	if err != nil {
+		return nil, withClass(ErrInvalid, err)
+	}
+	return &Server{client: c, url: baseURL}, nil
+}
+
+// AllNodes returns every data node at its advertised address.
+func (c *Client) AllNodes(ctx context.Context) ([]*Server, error) {
+	nodes, err := c.sortedNodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return c.advertised(nodes)
+}
+
+// EntryNodes returns the data nodes through which to transfer keys: those among the configured servers or, if only
+// coordinators are configured, all nodes of the cluster.
+func (c *Client) EntryNodes(ctx context.Context) ([]*Server, error) {
+	nodes, err := c.sortedNodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if _, configured := c.splitByRole(ctx); len(configured) > 0 {
+		return configured, nil
+	}
+	return c.advertised(nodes)
+}
+
+func (c *Client) advertised(nodes *mapjson.Nodes) ([]*Server, error) {
+	if len(nodes.Nodes) == 0 {
+		return nil, withClass(ErrUnavailable, errors.New("no node has joined the cluster yet"))
+	}
+
+	var servers []*Server
+	for _, node := range nodes.Nodes {
+		server, err := c.Server(node.HTTPAddr)
+		if err != nil {
+			return nil, fmt.Errorf("node %s: %w", node.ID, err)
+		}
+		servers = append(servers, server)
+	}
+	return servers, nil
+}
+
+// coordinators returns the coordinators in the order in which to try them. Configured addresses come before advertised
+// ones, because the latter are unreachable through a forwarded port or from outside a container network.
+func (c *Client) coordinators(ctx context.Context) ([]*Server, error) {
+	if c.config.SkipDiscovery {
+		return c.Servers(), nil
+	}
+	cluster, err := c.Cluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	servers, _ := c.splitByRole(ctx)
+	for _, coordinator := range cluster.Coordinators {
+		server, err := c.Server(coordinator.HTTPAddr)
+		if err != nil {
+			continue // the coordinator's address is not known yet
+		}
+		if !slices.ContainsFunc(servers, func(s *Server) bool { return s.url == server.url }) {
+			servers = append(servers, server)
+		}
+	}
+
+	if len(servers) == 0 {
+		err := errors.New("the server does not know the address of any coordinator; connect to a coordinator directly")
+		return nil, withClass(ErrUnavailable, err)
+	}
+	return servers, nil
+}
+
+// splitByRole separates the configured servers that identify themselves as coordinators from all others.
+func (c *Client) splitByRole(ctx context.Context) (coordinators, others []*Server) {
+	ctx, cancel := context.WithTimeout(ctx, c.probeTimeout())
+	defer cancel()
+
+	servers := c.Servers()
+	senders := make([]Sender, len(servers))
+	var probes sync.WaitGroup
+	for i, server := range servers {
+		// Even an error response identifies its sender.
+		probes.Go(func() { senders[i], _ = server.request(ctx, http.MethodHead, "/v1/cluster", nil) })
+	}
+	probes.Wait()
+
+	for i, server := range servers {
+		if senders[i].Coordinator != "" {
+			coordinators = append(coordinators, server)
+		} else {
+			others = append(others, server)
+		}
+	}
+	return coordinators, others
+}
+
+// firstResponse calls request with one server after another, skipping those that are unreachable or respond with 503.
+// Any other error response is final.
+func (c *Client) firstResponse(
+	ctx context.Context, servers []*Server, request func(context.Context, *Server) error,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	defer cancel()
+
+	var failures []error
+	for i, server := range servers {
+		attemptCtx, cancelAttempt := context.WithTimeout(ctx, timeShare(ctx, len(servers)-i))
+		err := request(attemptCtx, server)
+		cancelAttempt()
+		if err == nil {
+			return nil
+		}
+
+		if response, ok := errors.AsType[*ResponseError](err); ok && response.Status != http.StatusServiceUnavailable {
+			return err
+		}
+		failures = append(failures, err)
+	}
+	return withClass(ErrUnavailable, fmt.Errorf("no server responded: %w", errors.Join(failures...)))
+}
+
+// timeShare divides the time until the deadline among the remaining servers, so that one that hangs cannot use it up.
+func timeShare(ctx context.Context, servers int) time.Duration {
+	deadline, _ := ctx.Deadline()
+	return time.Until(deadline) / time.Duration(servers)
+}
+
+// query sends a GET request to the first of the servers that responds.
+func query[Response any](ctx context.Context, c *Client, servers []*Server, path string) (*Response, error) {
+	var response *Response
+	err := c.firstResponse(ctx, servers, func(ctx context.Context, server *Server) error {
+		response = new(Response)
+		_, err := server.request(ctx, http.MethodGet, path, response)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return response, nil
+}
+
+// queryCoordinators sends a GET request to the first coordinator that responds.
+func queryCoordinators[Response any](ctx context.Context, c *Client, path string) (*Response, error) {
+	coordinators, err := c.coordinators(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return query[Response](ctx, c, coordinators, path)
+}
+
+// queryMap runs a query of the key-value client, and translates its error into those of this package.
+func queryMap[Response any](
+	ctx context.Context, c *Client, get func(context.Context) (*Response, error),
+) (*Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	defer cancel()
+
+	response, err := get(ctx)
+	switch {
+	case err == nil:
+		return response, nil
+	case errors.Is(err, client.ErrPermissionDenied):
+		return nil, withClass(ErrPermissionDenied, err)
+	case errors.Is(err, client.ErrInvalid):
+		return nil, withClass(ErrInvalid, err)
+	default:
+		return nil, withClass(ErrUnavailable, err)
+	}
+}

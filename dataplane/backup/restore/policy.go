@@ -1,0 +1,128 @@
+package restore
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
+)
+
+// Policy merges the RBAC policy of a backup into that of a cluster, using ordinary admin commands. It never replaces
+// a role, user or token that the cluster already knows, so the operator cannot lose the permissions that the restore
+// itself requires.
+type Policy struct {
+	Cluster *admin.Client
+
+	// Applied is called with the result of each change.
+	Applied func(*adminjson.RBACPolicyResult)
+
+	// SkippedServer is called for each revoked server identity. Such a revocation is not restored, because a server
+	// of the new cluster may use the same name.
+	SkippedServer func(access.CertificateSubject)
+}
+
+// Merge adds the missing parts of a saved policy to the cluster. It stops at the first error, and can be run again.
+func (p Policy) Merge(ctx context.Context, saved *access.Policy) error {
+	// Revocations come first, so that a revoked certificate never gains its user's role, not even briefly.
+	if err := p.mergeRevocations(ctx, saved.Revocations); err != nil {
+		return err
+	}
+
+	// Roles must exist before users and tokens can refer to them.
+	if err := p.mergeRoles(ctx, saved.Roles); err != nil {
+		return err
+	}
+	if err := p.mergeUsers(ctx, saved.Users); err != nil {
+		return err
+	}
+	return p.mergeTokens(ctx, saved.Tokens)
+}
+
+func (p Policy) mergeRevocations(ctx context.Context, saved []access.Revocation) error {
+	for _, revocation := range saved {
+		subject := access.CertificateSubject(revocation.Subject)
+		if strings.HasPrefix(revocation.Subject, "node/") || strings.HasPrefix(revocation.Subject, "coordinator/") {
+			p.SkippedServer(subject)
+			continue
+		}
+
+		result, err := p.Cluster.RevokeCertificates(ctx, subject)
+		if err != nil {
+			return err
+		}
+		p.Applied(result)
+	}
+	return nil
+}
+
+func (p Policy) mergeRoles(ctx context.Context, saved []access.Role) error {
+	existing, err := p.Cluster.Roles(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, role := range saved {
+		if slices.ContainsFunc(existing.Roles, func(r access.Role) bool { return r.Name == role.Name }) {
+			continue
+		}
+		result, err := p.Cluster.SetRole(ctx, role)
+		if err != nil {
+			return err
+		}
+		p.Applied(result)
+	}
+	return nil
+}
+
+func (p Policy) mergeUsers(ctx context.Context, saved []access.User) error {
+	existing, err := p.Cluster.Users(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, user := range saved {
+		if slices.ContainsFunc(existing.Users, func(u access.User) bool { return u.Name == user.Name }) {
+			continue
+		}
+		result, err := p.Cluster.SetUser(ctx, user.Name, user.Role)
+		if err != nil {
+			return err
+		}
+		p.Applied(result)
+	}
+	return nil
+}
+
+func (p Policy) mergeTokens(ctx context.Context, saved []access.Token) error {
+	existing, err := p.Cluster.Tokens(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, token := range saved {
+		if slices.ContainsFunc(existing.Tokens, func(t adminjson.Token) bool { return t.ID == token.ID }) {
+			continue
+		}
+
+		// A restored token keeps its original expiry time.
+		request := adminjson.AddToken{ID: token.ID, SecretHash: token.Secret, Role: token.Role}
+		if token.ExpiresAt != access.Never {
+			left := time.Until(token.ExpiresAt.UTC()).Truncate(time.Second)
+			if left <= 0 {
+				continue
+			}
+			request.TTL = left.String()
+		}
+
+		result, err := p.Cluster.AddToken(ctx, request)
+		if err != nil {
+			return err
+		}
+		p.Applied(result)
+	}
+	return nil
+}
