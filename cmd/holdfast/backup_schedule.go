@@ -34,7 +34,7 @@ func (c *backupInitCommand) Run(ctx context.Context, t *terminal) error {
 	}
 	if isDirectory := !strings.Contains(c.URL, "://"); isDirectory {
 		if _, err := os.Stat(c.URL); err != nil {
-			return usageError(fmt.Errorf("%w; mount or create the directory first", err))
+			return usageErrorf("%w; mount or create the directory first", err)
 		}
 	}
 

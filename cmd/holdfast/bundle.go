@@ -30,34 +30,47 @@ type bundleCreateCommand struct {
 	Lifetime   time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificates expire."`
 }
 
-// errNoConfigDir means that the user has no place for clusters.
+// errNoConfigDir means that there is nowhere to store the user's clusters.
 var errNoConfigDir = errors.New("there is no configuration directory: set HOME or XDG_CONFIG_HOME to an absolute path")
 
-// Run writes the bundles, and says what to do with them.
+// Run writes the bundles and explains how to install them.
 func (c *bundleCreateCommand) Run(t *terminal) error {
 	if t.configDir == "" {
 		return usageError(errNoConfigDir)
 	}
 	dir := filepath.Join(t.configDir, c.Name)
-	_, notKnown := os.Stat(filepath.Join(dir, bundle.ClusterFile))
-	out := cmp.Or(string(c.Out), ".")
+	_, statErr := os.Stat(filepath.Join(dir, bundle.ClusterFile))
+	isNew := statErr != nil
+
 	written, err := bundle.Create(bundle.Request{
-		Name: c.Name, Hosts: c.Hosts, ConfigDir: t.configDir, Out: out, CAKey: string(c.CAKey), Lifetime: c.Lifetime,
-		Renew: c.Renew, Partitions: c.Partitions, Namespace: c.Kubernetes, Pods: c.Nodes,
+		Name:       c.Name,
+		Hosts:      c.Hosts,
+		ConfigDir:  t.configDir,
+		Out:        cmp.Or(string(c.Out), "."),
+		CAKey:      string(c.CAKey),
+		Lifetime:   c.Lifetime,
+		Renew:      c.Renew,
+		Partitions: c.Partitions,
+		Namespace:  c.Kubernetes,
+		Pods:       c.Nodes,
 	})
 	if err != nil {
 		return usageError(err)
 	}
-	if notKnown != nil {
+
+	if isNew {
 		fmt.Fprintf(t.out, "Created the new cluster %s in %s.\n", c.Name, dir)
 		if len(t.clusterNames()) > 1 {
 			fmt.Fprintln(t.out, "This user has several clusters, so commands now need --cluster or HOLDFAST_CLUSTER.")
 		}
 		if c.CAKey == "" {
-			fmt.Fprintf(t.out, "Back that directory up, and keep it off the servers: whoever has its %s can add nodes.\n", certs.CAKeyFile)
+			fmt.Fprintf(t.out,
+				"Back that directory up, and keep it off the servers: whoever has its %s can add nodes.\n",
+				certs.CAKeyFile)
 		}
 		fmt.Fprintln(t.out)
 	}
+
 	rows := table{{"FILE", "FOR", "CONTENT"}}
 	for _, w := range written {
 		rows.add(w.File, w.For, w.Content)
@@ -65,10 +78,12 @@ func (c *bundleCreateCommand) Run(t *terminal) error {
 	if err := rows.print(t.out); err != nil {
 		return err
 	}
+
 	install := "holdfast bundle install FILE"
 	if c.Renew {
 		install = "holdfast bundle install --renew FILE"
 	}
-	_, err = fmt.Fprintf(t.out, "\nInstall a .tar file with: %s\nThe files contain private keys: delete them afterwards.\n", install)
+	_, err = fmt.Fprintf(t.out, "\nInstall a .tar file with: %s\n"+
+		"The files contain private keys: delete them afterwards.\n", install)
 	return err
 }

@@ -37,7 +37,7 @@ func (c *bundleInstallCommand) Run(ctx context.Context, t *terminal) error {
 	defer input.Close()
 	b, err := readInterruptibly(ctx, func() (*bundle.Bundle, error) { return bundle.Read(input) })
 	if err != nil {
-		return usageError(fmt.Errorf("bundle %s: %w", c.File, err))
+		return usageErrorf("bundle %s: %w", c.File, err)
 	}
 
 	if isAdminBundle := b.Config.Node == nil; isAdminBundle {

@@ -2,8 +2,8 @@ package main
 
 import "github.com/alecthomas/kong"
 
-// commandLine is what kong parses. It has a field for each command. kong calls the Run method of
-// the field's type. A new command also needs a place in overview.
+// commandLine is the grammar that kong parses. Each command is a field, and kong calls the Run method of its type.
+// When you add a command, also add it to overview.
 type commandLine struct {
 	Config      configFlag       `placeholder:"FILE" help:"YAML file with flags. Flags and environment variables override it. Only coordinator and node read HOLDFAST_CONFIG."`
 	ShowVersion kong.VersionFlag `name:"version" env:"-" help:"Print the version and exit."`
@@ -63,18 +63,33 @@ type commandLine struct {
 	KubernetesZone kubernetesZoneCommand `cmd:"" hidden:"" help:"Write the zone of a machine in Kubernetes to a configuration file."`
 }
 
-// groups are the titles of the groups of flags of the servers.
+// groups defines the headings under which the help lists related flags.
 var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "addresses", Title: "Addresses:"},
 	{Key: "redis", Title: "Redis clients:", Description: "Give all nodes --redis-addr, or none."},
-	{Key: "cluster", Title: "Cluster settings:", Description: "They apply only when the cluster is created. Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. A coordinator with another value of the others does not start."},
+	{
+		Key:   "cluster",
+		Title: "Cluster settings:",
+		Description: "They apply only when the cluster is created. " +
+			"Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. " +
+			"A coordinator with another value of the others does not start.",
+	},
 	{Key: "failures", Title: "Failures:"},
 	{Key: "memory", Title: "Memory:", Description: "A node lowers the defaults to fit the memory limit of its cgroup."},
 	{Key: "disk", Title: "Disk space:"},
 	{Key: "background", Title: "Background work:"},
 	{Key: "shutdown", Title: "Shutdown:"},
 	{Key: "security", Title: "TLS, authentication and RBAC:"},
-	{Key: "authorization", Title: "Authorization:", Description: "Authentication and RBAC need --certs-dir, and so do these flags. Without it, every client may do everything."},
-	{Key: "source", Title: "Import from Redis:", Description: "The exit code is 6 if a key does not fit, or --dry-run finds a problem. See docs/use/migrate.md."},
+	{
+		Key:   "authorization",
+		Title: "Authorization:",
+		Description: "Authentication and RBAC need --certs-dir, and so do these flags. " +
+			"Without it, every client may do everything.",
+	},
+	{
+		Key:         "source",
+		Title:       "Import from Redis:",
+		Description: "The exit code is 6 if a key does not fit, or --dry-run finds a problem. See docs/use/migrate.md.",
+	},
 	{Key: "logs", Title: "Logs:"},
 })

@@ -16,21 +16,22 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// configFlag is the path of a YAML file with flags. Its keys are the flags of the command that runs,
-// without dashes in front. A key may also be the name of a command, with that command's flags below
-// it, so that several commands can share a file. Any other key is an error.
+// configFlag is the path of a YAML file whose keys are flag names without the leading dashes. So that several commands
+// can share one file, a key may also name a command and contain that command's flags. Any other key is an error.
 type configFlag string
 
-// serverCommands run a server. Only they read HOLDFAST_CONFIG. A container image may set it for
-// its server, and other commands run in the same container.
+// serverCommands are the commands that run a server. Only they read HOLDFAST_CONFIG, because a container image may
+// set that variable for its server while client commands run in the same container.
 var serverCommands = []string{"coordinator", "node"}
 
-// BeforeResolve loads the file. kong calls it when it knows the command.
+// BeforeResolve loads the file. kong calls it once the command is known.
 func (f configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	given := slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag == trace.Flag })
-	if selected := ctx.Selected(); !given && (selected == nil || !slices.Contains(serverCommands, selected.Name)) {
+	isServer := ctx.Selected() != nil && slices.Contains(serverCommands, ctx.Selected().Name)
+	if !given && !isServer {
 		return nil
 	}
+
 	path, _ := ctx.FlagValue(trace.Flag).(configFlag)
 	text, err := os.ReadFile(kong.ExpandPath(string(path)))
 	if err != nil {
@@ -44,10 +45,10 @@ func (f configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	return nil
 }
 
-// configValues are the file's values for the command that runs, by flag name.
+// configValues maps the selected command's flag names to their values in the file.
 type configValues map[string]string
 
-// Validate implements kong.Resolver. parseConfig has checked everything.
+// Validate implements kong.Resolver. There is nothing left to check after parseConfig.
 func (s configValues) Validate(*kong.Application) error { return nil }
 
 // Resolve implements kong.Resolver. kong calls it for every flag that is not on the command line. An
@@ -64,8 +65,8 @@ func (s configValues) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (a
 	return nil, nil
 }
 
-// parseConfig returns the values for the selected command. It reports all errors in the file, also
-// in the sections of other commands.
+// parseConfig returns the values for the selected command. It reports all errors in the file, including those in the
+// sections of other commands.
 func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 	document, err := decodeDocument(text)
 	if err != nil {
@@ -75,16 +76,17 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 	for _, c := range app.Children {
 		commands[c.Name] = c
 	}
-	out := configValues{}
-	ignored := configValues{}
-	var errs []error
+
+	// Top-level flags come first, so that the command's own section overrides them.
 	top := map[string]any{}
 	for key, value := range document {
 		if !isSection(key, value, commands) {
 			top[key] = value
 		}
 	}
-	errs = append(errs, out.add("", top, selected)...)
+	out := configValues{}
+	errs := out.add("", top, selected)
+
 	for _, name := range slices.Sorted(maps.Keys(document)) {
 		if !isSection(name, document[name], commands) {
 			continue
@@ -93,8 +95,11 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 		if !ok && document[name] != nil {
 			errs = append(errs, fmt.Errorf("%s: want a mapping with flags of holdfast %s", name, name))
 		}
-		target := ignored
-		if selected != nil && selected.Parent.Parent == nil && name == selected.Name {
+
+		// The sections of other commands are validated and then discarded.
+		target := configValues{}
+		isTopLevel := selected != nil && selected.Parent.Parent == nil
+		if isTopLevel && name == selected.Name {
 			target = out
 		}
 		errs = append(errs, target.add(name+".", values, commands[name])...)
@@ -114,7 +119,7 @@ func decodeDocument(text []byte) (map[string]any, error) {
 	return document, nil
 }
 
-// add takes the values of a section, and returns all its errors.
+// add stores the values of a section and returns all errors in it.
 func (s configValues) add(section string, values map[string]any, command *kong.Node) (errs []error) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		flag := findFlag(command, key)
@@ -132,8 +137,8 @@ func (s configValues) add(section string, values map[string]any, command *kong.N
 	return errs
 }
 
-// isSection reports whether a key of the file has the flags of a command. "coordinators" is both a
-// command and a flag: it is a section only if its value is a mapping.
+// isSection reports whether a key of the file introduces a command's flags. A key such as "coordinators", which names
+// both a command and a flag, is a section only if its value is a mapping or empty.
 func isSection(key string, value any, commands map[string]*kong.Node) bool {
 	if _, ok := commands[key]; !ok {
 		return false
@@ -141,6 +146,7 @@ func isSection(key string, value any, commands map[string]*kong.Node) bool {
 	if _, ok := value.(map[string]any); ok || value == nil {
 		return true
 	}
+
 	for _, c := range commands {
 		if findFlag(c, key) != nil {
 			return false
@@ -161,10 +167,11 @@ func findFlag(command *kong.Node, name string) *kong.Flag {
 
 // flagText converts a YAML value to the text of the flag on a command line.
 func flagText(value any, flag *kong.Flag) (string, error) {
-	scalar := scalarText
+	scalar := anyScalar
 	if isTextFlag(flag.Target.Type()) {
-		scalar = textScalar
+		scalar = stringScalar
 	}
+
 	switch v := value.(type) {
 	case []any:
 		if !flag.IsSlice() && !flag.IsMap() {
@@ -173,6 +180,7 @@ func flagText(value any, flag *kong.Flag) (string, error) {
 		if flag.IsSlice() && flag.Tag.Sep != ',' && len(v) > 1 { // the flag would take the joined list as one value
 			return "", errors.New("want one value; for more, repeat the flag on the command line")
 		}
+
 		parts := make([]string, len(v))
 		for i, one := range v {
 			text, err := scalar(one)
@@ -188,6 +196,7 @@ func flagText(value any, flag *kong.Flag) (string, error) {
 		if !flag.IsMap() {
 			return "", errors.New("want one value, not a mapping")
 		}
+
 		var parts []string
 		for _, key := range slices.Sorted(maps.Keys(v)) {
 			text, err := scalar(v[key])
@@ -209,17 +218,18 @@ func isTextFlag(t reflect.Type) bool {
 	return t.Kind() == reflect.String
 }
 
-// textScalar converts a value for a text flag. It rejects numbers and dates, because YAML changes
-// them: 007 becomes 7, and 1.10 becomes 1.1.
-func textScalar(value any) (string, error) {
+// stringScalar converts a value for a text flag. It rejects numbers and dates, because YAML alters them: 007 becomes
+// 7, and 1.10 becomes 1.1.
+func stringScalar(value any) (string, error) {
 	switch value.(type) {
 	case bool, int, int64, uint64, float64, time.Time:
 		return "", fmt.Errorf("want text, but YAML reads %v as another type: quote it", value)
 	}
-	return scalarText(value)
+	return anyScalar(value)
 }
 
-func scalarText(value any) (string, error) {
+// anyScalar converts a string, a boolean or a number to text.
+func anyScalar(value any) (string, error) {
 	switch v := value.(type) {
 	case string:
 		return v, nil

@@ -29,7 +29,7 @@ type coordinatorCommand struct {
 	logFlags           `group:"logs"`
 }
 
-// clusterFlags are the settings of a cluster. Zero and "" mean that a flag was not given.
+// clusterFlags are the initial settings of a cluster. A zero value means that the flag was not given.
 type clusterFlags struct {
 	Partitions        int    `placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions. For another number later, restore a backup into a new cluster."`
 	ReplicationFactor int    `placeholder:"N" computed:"3" limit:"at least 1" help:"Replicas of each partition."`
@@ -39,7 +39,7 @@ type clusterFlags struct {
 	Application       string `placeholder:"NAME" computed:"holdfast" help:"Name of the servers that the cluster is for. Data nodes use holdfast. Applications built on the cluster library use a name of their own."`
 }
 
-// failureFlags say how the cluster recovers from failures of nodes and coordinators.
+// failureFlags control how the cluster recovers from failures of nodes and coordinators.
 type failureFlags struct {
 	ReplaceAfter time.Duration `placeholder:"DURATION" default:"5m" limit:"above 0" help:"Time after which the replicas of a missing node are rebuilt on other nodes, and a node that has crashed stops waiting for it."`
 	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast coordinators bootstrap for one of them, and holdfast recover map."`
@@ -47,18 +47,22 @@ type failureFlags struct {
 
 // Run runs the coordinator until ctx is done or it fails.
 func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
-	if err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("replace-after", c.ReplaceAfter)); err != nil {
+	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("replace-after", c.ReplaceAfter))
+	if err != nil {
 		return usageError(err)
 	}
 	log, closeLog := c.open(t, func(l *commandLine) logFlags { return l.Coordinator.logFlags })
 	defer closeLog()
+
 	config := c.config(log)
-	certificates, closeCertificates, err := c.openCertificates(certs.Coordinator, c.ID, log, config.Registerer, cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr))
+	certificates, closeCertificates, err := c.openCertificates(certs.Coordinator, c.ID, log, config.Registerer,
+		cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr))
 	if err != nil {
 		return err
 	}
 	defer closeCertificates()
 	config.Certificates = certificates
+
 	if err := config.Validate(); err != nil {
 		return usageError(err)
 	}
@@ -66,16 +70,23 @@ func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
 		return usageError(err)
 	}
 	config.MemoryLimit = memlimit.ApplyToProcess(log)
+	return runCoordinator(ctx, config)
+}
+
+func runCoordinator(ctx context.Context, config coordinator.Config) error {
 	running, err := coordinator.Start(ctx, config)
-	if err != nil && ctx.Err() == nil {
+	if err != nil {
+		if ctx.Err() != nil {
+			return nil // a signal interrupted the start
+		}
 		return err
-	} else if err != nil {
-		return nil // a signal stopped the coordinator
 	}
+
 	select {
 	case <-ctx.Done():
 	case <-running.Done():
 	}
+
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), coordinator.CloseTimeout)
 	defer cancel()
 	err = running.Close(closing)
@@ -88,12 +99,37 @@ func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
 func (c *coordinatorCommand) config(log *slog.Logger) coordinator.Config {
 	registry := newRegistry()
 	return coordinator.Config{
-		ID: c.ID, DataDir: string(c.DataDir), HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr,
-		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr, Machine: c.machine(c.PeerAddr),
-		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, InitialCluster: c.InitialCluster, Application: c.Application, ClusterID: c.ClusterID,
-		Settings: partition.Settings{Partitions: c.Partitions, ReplicationFactor: c.ReplicationFactor,
-			MinInSync: c.MinInSync, ExpectNodes: c.ExpectNodes, Ephemeral: c.Ephemeral},
-		Timings:    coordinator.Timings{ReplaceAfter: c.ReplaceAfter, LeaderTimeout: coordinator.DedicatedLeaderTimeout, HTTPIdleTimeout: c.HTTPIdleTimeout},
-		Registerer: registry, Gatherer: registry, Logger: log,
+		ID:      c.ID,
+		DataDir: string(c.DataDir),
+		Machine: c.machine(c.PeerAddr),
+
+		HTTPAddr:          c.HTTPAddr,
+		PeerAddr:          c.PeerAddr,
+		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr,
+		AdvertisePeerAddr: c.AdvertisePeerAddr,
+
+		Authorization: c.settings(),
+		AllowedHosts:  c.AllowedHosts,
+		Insecure:      c.Insecure,
+
+		InitialCluster: c.InitialCluster,
+		Application:    c.Application,
+		ClusterID:      c.ClusterID,
+		Settings: partition.Settings{
+			Partitions:        c.Partitions,
+			ReplicationFactor: c.ReplicationFactor,
+			MinInSync:         c.MinInSync,
+			ExpectNodes:       c.ExpectNodes,
+			Ephemeral:         c.Ephemeral,
+		},
+		Timings: coordinator.Timings{
+			ReplaceAfter:    c.ReplaceAfter,
+			LeaderTimeout:   coordinator.DedicatedLeaderTimeout,
+			HTTPIdleTimeout: c.HTTPIdleTimeout,
+		},
+
+		Registerer: registry,
+		Gatherer:   registry,
+		Logger:     log,
 	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -16,26 +15,28 @@ type deleteCommand struct {
 	Key    string  `arg:"" optional:"" help:"The key."`
 }
 
-// Run deletes the key. It succeeds if the key does not exist, as in HTTP.
+// Run deletes the key. Like the HTTP API, it succeeds even if the key does not exist.
 func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	if c.Prefix != nil {
 		return c.deletePrefix(ctx, t, server, *c.Prefix)
 	}
 	if c.Key == "" {
-		return usageError(errors.New("give a key, or --prefix"))
+		return usageErrorf("give a key, or --prefix")
 	}
+
 	options, err := c.writeFlags.options()
 	if err != nil {
 		return err
 	}
-	d, err := server.Delete(ctx, c.Key, append(options, c.dataFlags.options()...)...)
+	deleted, err := server.Delete(ctx, c.Key, append(options, c.dataFlags.options()...)...)
 	if err != nil {
 		return dataError(err)
 	}
-	out := newDataResult(c.Key, d.Info)
-	route := explainRoute(d.Info, d.Existed)
-	out.Existed = &d.Existed
-	if !d.Existed {
+
+	out := newDataResult(c.Key, deleted.Info)
+	out.Existed = &deleted.Existed
+	route := explainRoute(deleted.Info, deleted.Existed)
+	if !deleted.Existed {
 		route += "\nthe key did not exist"
 	}
 	return c.printWrite(t, out, route)
@@ -44,15 +45,17 @@ func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Cli
 // previewedKeys is how many of the keys are shown before they are deleted.
 const previewedKeys = 10
 
-// deletePrefix deletes all keys with a prefix. Unless --yes is given, it first shows some of them and
-// asks.
+// deletePrefix deletes all keys with a prefix. Without --yes, it first shows some of them and asks for confirmation.
 func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, server *client.Client, prefix string) error {
-	if prefix == "" { // an unset shell variable gives an empty prefix
-		return usageError(errors.New("--prefix is empty, which means all keys; nothing was deleted"))
+	if prefix == "" { // this is most likely an unset shell variable
+		return usageErrorf("--prefix is empty, which means all keys; nothing was deleted")
 	}
-	if c.Key != "" || c.IfAbsent || len(c.IfMatch) > 0 || c.IdempotencyKey != nil {
-		return usageError(errors.New("--prefix deletes many keys, and takes no key, condition or --idempotency-key; leave them out"))
+	hasCondition := c.IfAbsent || len(c.IfMatch) > 0
+	if c.Key != "" || hasCondition || c.IdempotencyKey != nil {
+		return usageErrorf("--prefix deletes many keys, and takes no key, condition or --idempotency-key; " +
+			"leave them out")
 	}
+
 	if !c.Yes {
 		count, err := previewKeys(ctx, t, server, prefix)
 		if err != nil || count == 0 {
@@ -62,31 +65,32 @@ func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, server *c
 			return err
 		}
 	}
+
 	deleted, err := server.DeletePrefix(ctx, prefix)
 	if err != nil {
-		return dataError(fmt.Errorf("%w; %s, run the command again to delete the others", err, plural(deleted, "key was deleted", "keys were deleted")))
+		progress := plural(deleted, "key was deleted", "keys were deleted")
+		return dataError(fmt.Errorf("%w; %s, run the command again to delete the others", err, progress))
 	}
 	if c.JSON {
-		return printJSON(t.out, struct {
-			Deleted int `json:"deleted"`
-		}{deleted})
+		return printJSON(t.out, map[string]int{"deleted": deleted})
 	}
 	fmt.Fprintf(t.err, "%s.\n", plural(deleted, "key deleted", "keys deleted"))
 	return nil
 }
 
-// previewKeys prints how many keys a prefix has, and the first of them.
+// previewKeys prints the number of keys with a prefix, followed by the first few.
 func previewKeys(ctx context.Context, t *terminal, server *client.Client, prefix string) (count int, err error) {
 	var first []string
-	for i, err := range server.List(ctx, prefix) {
+	for item, err := range server.List(ctx, prefix) {
 		if err != nil {
 			return 0, dataError(err)
 		}
 		count++
 		if count <= previewedKeys {
-			first = append(first, keyText(i.Key))
+			first = append(first, keyText(item.Key))
 		}
 	}
+
 	fmt.Fprintf(t.err, "%s with the prefix %q\n", plural(count, "key", "keys"), prefix)
 	for _, key := range first {
 		fmt.Fprintf(t.err, "  %s\n", key)

@@ -39,7 +39,7 @@ type devCommand struct {
 // Run runs the cluster until ctx is done or a node fails.
 func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 	if c.Nodes < 1 {
-		return usageError(fmt.Errorf("--nodes %d: want at least 1", c.Nodes))
+		return usageErrorf("--nodes %d: want at least 1", c.Nodes)
 	}
 	if err := httpguard.ValidateOrigins(c.AllowedOrigins); err != nil {
 		return usageError(err)

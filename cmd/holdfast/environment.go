@@ -11,21 +11,23 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// cleanEnvironment gives an environment file the same meaning under Docker, systemd and a shell. It rewrites the
-// process's variables, because kong and the S3 client read them there. It reports all variables of the commands' flags
-// that a shell would have read in another way.
+// cleanEnvironment makes an environment file mean the same under Docker, systemd and a shell, which treat quotes and
+// white space differently. It rewrites the variables in place, because kong and the S3 client read them directly. It
+// returns an error for every flag variable that a shell would have interpreted differently.
 func cleanEnvironment(commands *kong.Node) error {
-	ofFlags := flagVariables(commands)
+	flagNames := flagVariables(commands)
 	var errs []error
 	for _, variable := range os.Environ() {
 		name, raw, _ := strings.Cut(variable, "=")
-		isFlag := slices.Contains(ofFlags, name)
-		if !isFlag && name != tokenVariable && !strings.HasPrefix(name, "AWS_") {
+		isFlag := slices.Contains(flagNames, name)
+		isCredential := name == tokenVariable || strings.HasPrefix(name, "AWS_")
+		if !isFlag && !isCredential {
 			continue
 		}
+
 		value, mistake := parseVariable(raw)
 		switch {
-		case mistake != "" && isFlag: // a secret may contain any character
+		case mistake != "" && isFlag: // credentials are exempt, because they may contain any character
 			errs = append(errs, fmt.Errorf("environment variable %s: %s", name, mistake))
 		case value == "":
 			errs = append(errs, os.Unsetenv(name))
@@ -52,14 +54,15 @@ var (
 	variableReference = regexp.MustCompile(`\$[{(A-Z]`)
 )
 
-// parseVariable returns a value without the white space and the pair of quotes around it. mistake is "", or says why the
-// value cannot be what the operator meant. It does not quote the value, because a URL may contain a password.
+// parseVariable strips surrounding white space and one pair of quotes. If the result cannot be what the operator
+// meant, mistake explains why. The explanation never includes the value, which may be a URL with a password.
 func parseVariable(raw string) (value, mistake string) {
 	value = strings.TrimSpace(raw)
 	quote := ""
 	if strings.IndexAny(value, `"'`) == 0 {
 		quote = value[:1]
 	}
+
 	switch {
 	case quote != "" && strings.Count(value, quote) == 2 && strings.HasSuffix(value, quote):
 		value = value[1 : len(value)-1]
@@ -68,6 +71,7 @@ func parseVariable(raw string) (value, mistake string) {
 	case strings.Trim(value, `"'`) != value:
 		return value, "the value has a misplaced quote; put one pair around the whole value, or none"
 	}
+
 	if quote != "'" && variableReference.MatchString(value) {
 		return value, "the value refers to another variable with $, which was not expanded; write the value in full"
 	}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,47 +15,50 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// byteSize is a number of bytes. Its text ends with B, KiB, MiB, GiB or TiB.
+// byteSize is a number of bytes, which is written with one of byteUnits.
 type byteSize int64
 
-// UnmarshalText implements encoding.TextUnmarshaler. A number without a unit is in bytes, and
-// must be at least 1 MiB. A smaller one is probably a mistake.
+// byteUnits lists the units in ascending order. Each is 1024 times the previous one.
+var byteUnits = []string{"B", "KiB", "MiB", "GiB", "TiB"}
+
+// minBareSize is the smallest size that may be written without a unit. Below it, the unit was probably forgotten.
+const minBareSize = 1 << 20
+
+// UnmarshalText implements encoding.TextUnmarshaler. A number without a unit is in bytes.
 func (s *byteSize) UnmarshalText(text []byte) error {
-	digits := string(text)
-	unit := int64(1)
-	named := false
-	for _, u := range []struct {
-		suffix string
-		bytes  int64
-	}{{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"TiB", 1 << 40}, {"B", 1}} {
-		if rest, ok := strings.CutSuffix(digits, u.suffix); ok {
-			digits = strings.TrimSpace(rest)
-			unit = u.bytes
-			named = true
-			break
-		}
-	}
+	digits, unit, hasUnit := cutByteUnit(string(text))
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n < 1 || n > math.MaxInt64/unit {
 		return fmt.Errorf("size %q: want a whole number above 0 with a unit, such as 64MiB", text)
 	}
-	if !named && n < 1<<20 {
+	if !hasUnit && n < minBareSize {
 		return fmt.Errorf("size %q: add a unit: %sMiB, or %sB for bytes", text, text, text)
 	}
+
 	*s = byteSize(n * unit)
 	return nil
 }
 
-// String formats the size with one decimal, in the largest unit that is not above it.
+// cutByteUnit splits a size into its number and the bytes per unit.
+func cutByteUnit(text string) (digits string, unit int64, found bool) {
+	// Try "B" last, because every other unit ends with it.
+	for power, suffix := range slices.Backward(byteUnits) {
+		if rest, ok := strings.CutSuffix(text, suffix); ok {
+			return strings.TrimSpace(rest), 1 << (10 * power), true
+		}
+	}
+	return text, 1, false
+}
+
+// String formats the size in the largest unit that fits, with at most one decimal.
 func (s byteSize) String() string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
 	n := float64(s)
 	unit := 0
-	for n >= 1024 && unit < len(units)-1 {
-		n = n / 1024
+	for n >= 1024 && unit < len(byteUnits)-1 {
+		n /= 1024
 		unit++
 	}
-	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + " " + units[unit]
+	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + " " + byteUnits[unit]
 }
 
 // rateLimit is a byteSize per second, or 0 for no limit.
@@ -72,18 +76,21 @@ func (r *rateLimit) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// decodeDuration decodes all flags of type time.Duration. kong's own decoder has no days.
+// decodeDuration decodes all flags of type time.Duration. Unlike kong's own decoder, it understands days.
 func decodeDuration(ctx *kong.DecodeContext, target reflect.Value) error {
 	token, err := ctx.Scan.PopValue("duration")
 	if err != nil {
 		return err
 	}
 	d, err := httpguard.ParseDuration(token.String())
+	if err != nil {
+		return err
+	}
 	target.SetInt(int64(d))
-	return err
+	return nil
 }
 
-// timeToLive is a duration above 0. The text "none" gives 0.
+// timeToLive is a positive duration, or 0 for the text "none".
 type timeToLive time.Duration
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -92,6 +99,7 @@ func (t *timeToLive) UnmarshalText(text []byte) error {
 		*t = 0
 		return nil
 	}
+
 	d, err := httpguard.ParseDuration(string(text))
 	if err != nil || d <= 0 {
 		return fmt.Errorf("ttl %q: want a duration such as 30s or 30d, or none; days must be whole", text)
@@ -109,13 +117,17 @@ func (n *network) UnmarshalText(text []byte) error {
 		*n = network(netip.PrefixFrom(ip, ip.BitLen()))
 		return nil
 	}
+
 	p, err := netip.ParsePrefix(string(text))
+	if err != nil {
+		return err
+	}
 	*n = network(p.Masked())
-	return err
+	return nil
 }
 
-// directory is the path of a directory. It expands "~/", because a shell does not expand it in
-// --data-dir=~/d, and environment variables and files do not either.
+// directory is a path that may begin with "~/". The command expands that itself, because a shell does not do so in
+// --data-dir=~/d, and neither do environment or configuration files.
 type directory string
 
 // Decode implements kong.MapperValue.
@@ -124,6 +136,7 @@ func (d *directory) Decode(ctx *kong.DecodeContext) error {
 	if err != nil {
 		return err
 	}
+
 	path := token.String()
 	if strings.HasPrefix(path, "~/") {
 		path = kong.ExpandPath(path)

@@ -26,7 +26,7 @@ func (c *helpCommand) Run(t *terminal) error {
 	return usageError(err)
 }
 
-// printHelp prints the overview, or the help of a command. The help of a group lists its commands.
+// printHelp prints the help of the selected command, or the overview if there is none.
 func printHelp(o kong.HelpOptions, ctx *kong.Context) error {
 	if ctx.Selected() == nil {
 		return printOverview(ctx.Stdout, ctx.Model.Help)
@@ -59,7 +59,7 @@ func defaultText(v *kong.Value) string {
 	return v.Tag.Get("computed")
 }
 
-// limitText returns which values a flag accepts, from the struct tags "limit" and "enum".
+// limitText describes the values that a flag accepts, according to its "enum" or "limit" struct tag.
 func limitText(v *kong.Value) string {
 	if v.Enum != "" {
 		return strings.ReplaceAll(v.Enum, ",", ", ")
@@ -73,15 +73,23 @@ type versionCommand struct {
 
 // Run prints the version.
 func (c *versionCommand) Run(t *terminal) error {
-	return c.printResult(t, map[string]string{"version": version, "highest_cluster_version": fmt.Sprint(partition.HighestClusterVersion()), "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH}, versionText())
+	details := map[string]string{
+		"version":                 version,
+		"highest_cluster_version": fmt.Sprint(partition.HighestClusterVersion()),
+		"go":                      runtime.Version(),
+		"os":                      runtime.GOOS,
+		"arch":                    runtime.GOARCH,
+	}
+	return c.printResult(t, details, versionText())
 }
 
 func versionText() string {
-	return fmt.Sprintf("holdfast %s, built with %s for %s/%s, knows cluster versions up to %d", version, runtime.Version(), runtime.GOOS, runtime.GOARCH, partition.HighestClusterVersion())
+	return fmt.Sprintf("holdfast %s, built with %s for %s/%s, knows cluster versions up to %d",
+		version, runtime.Version(), runtime.GOOS, runtime.GOARCH, partition.HighestClusterVersion())
 }
 
-// completionScripts make a shell run `holdfast complete` with the current line in COMP_LINE. bash
-// sets that variable itself. The packages install the same files.
+// completionScripts make a shell run `holdfast complete` with the current line in COMP_LINE, as bash does natively.
+// The deb and rpm packages install the same files.
 //
 //go:embed completion
 var completionScripts embed.FS
@@ -93,9 +101,10 @@ type completionCommand struct {
 // Run prints the script.
 func (c *completionCommand) Run(t *terminal) error {
 	script, err := completionScripts.ReadFile("completion/holdfast." + c.Shell)
-	if err == nil {
-		_, err = t.out.Write(script)
+	if err != nil {
+		return err
 	}
+	_, err = t.out.Write(script)
 	return err
 }
 
@@ -117,13 +126,17 @@ func completions(app *kong.Node, line string) (out []string) {
 	if strings.HasSuffix(line, " ") || len(words) == 0 {
 		words = append(words, "")
 	}
-	prefix := words[len(words)-1]
+	last := len(words) - 1
+	prefix := words[last]
+
+	// Follow the subcommands between the program's name and the word that is being completed.
 	command := app
-	for _, word := range words[min(1, len(words)-1) : len(words)-1] {
+	for _, word := range words[min(1, last):last] {
 		if i := slices.IndexFunc(command.Children, func(n *kong.Node) bool { return n.Name == word }); i >= 0 {
 			command = command.Children[i]
 		}
 	}
+
 	for _, child := range command.Children {
 		if !child.Hidden {
 			out = append(out, child.Name)

@@ -10,19 +10,22 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// groupNeeds names the flag without which the others of a group have no effect.
+// groupNeeds maps a group of flags to the flag that enables it. Without that flag, the others are ignored.
 var groupNeeds = map[string]string{"redis": "redis-addr", "authorization": "certs-dir", "source": "from"}
 
 // ignoredFlags returns an error for each flag that kong has accepted, but that the command would ignore.
-// It reads two struct tags. "excludes" names flags that have no effect beside this one on the command line; kong's
-// "xor" would also count a default in the environment. "empty" says that the empty value has a meaning.
+//
+// Two struct tags control the check. "excludes" lists flags that must not accompany this one on the command line;
+// kong's own "xor" would also object to a default from the environment. "empty" declares the empty value meaningful.
 func ignoredFlags(parsed *kong.Context) (errs []error) {
 	onCommandLine := map[string]int{}
 	inFile := map[string]bool{}
 	for _, p := range parsed.Path {
-		if p.Flag != nil && p.Resolved {
+		switch {
+		case p.Flag == nil:
+		case p.Resolved:
 			inFile[p.Flag.Name] = true
-		} else if p.Flag != nil {
+		default:
 			onCommandLine[p.Flag.Name]++
 		}
 	}
@@ -30,11 +33,13 @@ func ignoredFlags(parsed *kong.Context) (errs []error) {
 	for _, flag := range parsed.Flags() {
 		hasValue[flag.Name] = !flag.Target.IsZero()
 	}
+
 	for _, flag := range parsed.Flags() {
 		inEnvironment := slices.ContainsFunc(flag.Envs, func(name string) bool { return os.Getenv(name) != "" })
 		if onCommandLine[flag.Name] == 0 && !inFile[flag.Name] && !inEnvironment {
 			continue
 		}
+
 		if onCommandLine[flag.Name] > 1 && !flag.IsCumulative() {
 			errs = append(errs, fmt.Errorf("--%s is repeated, and takes one value; give it once", flag.Name))
 		}
@@ -44,8 +49,10 @@ func ignoredFlags(parsed *kong.Context) (errs []error) {
 		if !hasValue[flag.Name] {
 			continue
 		}
+
 		if needed := neededFlag(flag); needed != "" && !hasValue[needed] {
-			errs = append(errs, fmt.Errorf("--%s has no effect without --%s; add that flag, or leave this one out", flag.Name, needed))
+			errs = append(errs, fmt.Errorf("--%s has no effect without --%s; add that flag, or leave this one out",
+				flag.Name, needed))
 		}
 		for other := range strings.SplitSeq(flag.Tag.Get("excludes"), ",") {
 			if onCommandLine[other] > 0 && hasValue[other] {
@@ -63,8 +70,8 @@ func neededFlag(flag *kong.Flag) string {
 	return groupNeeds[flag.Group.Key]
 }
 
-// looksAbsent reports whether a command would take a flag's value for a missing flag. With an unset shell
-// variable, --if-match "$etag" would write without a condition.
+// looksAbsent reports whether a flag's value is indistinguishable from omitting the flag. That is dangerous: with an
+// unset shell variable, --if-match "$etag" would write unconditionally.
 func looksAbsent(flag *kong.Flag) bool {
 	switch {
 	case flag.HasDefault, flag.IsBool(), flag.Tag.Has("empty"):
@@ -84,6 +91,7 @@ func decodePairs(ctx *kong.DecodeContext, target reflect.Value) error {
 	if target.IsNil() {
 		target.Set(reflect.MakeMap(target.Type()))
 	}
+
 	pairs := target.Interface().(map[string]string)
 	for _, pair := range kong.SplitEscaped(token.String(), ',') {
 		name, value, ok := strings.Cut(pair, "=")

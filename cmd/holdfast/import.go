@@ -19,44 +19,52 @@ type importCommand struct {
 	File string `arg:"" optional:"" help:"File that holdfast export has written, or several of them concatenated. Without it, or if it is -, the command reads standard input."`
 }
 
-// Run sets the keys of an export, or those of Redis.
+// Run imports keys from an export file or from Redis.
 func (c *importCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	switch {
 	case c.From != "" && c.File != "":
-		return usageError(errors.New("--from replaces the file; leave one out"))
+		return usageErrorf("--from replaces the file; leave one out")
 	case c.From != "":
 		return c.runFromRedis(ctx, t, server)
-	case strings.Contains(c.File, "://"): // the error of os.Open would print the password
-		return usageError(errors.New("a URL needs its flag: holdfast import --from URL"))
+	case strings.Contains(c.File, "://"): // the error from opening it as a file would reveal the URL's password
+		return usageErrorf("a URL needs its flag: holdfast import --from URL")
 	}
 	return c.importFile(ctx, t, server)
 }
 
-// importFile continues after a failure, and prints the lines that failed, so that they can be imported again.
-// After them it prints the last line of an export, if the input ends with one.
+// importFile imports an export file, carrying on after failures. It prints the lines that failed, followed by the end
+// marker if the input was complete, so that its output is itself an export that can be imported again.
 func (c *importCommand) importFile(ctx context.Context, t *terminal, server *client.Client) error {
 	in, err := t.openInput(c.File)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	p := newImportProgress(t, "import", sizeOf(in))
-	complete, err := importLines(ctx, in, importer.New(server), p)
-	p.close()
-	if complete && p.failed > 0 {
+
+	progress := newImportProgress(t, "import", sizeOf(in))
+	complete, err := importLines(ctx, in, importer.New(server), progress)
+	progress.close()
+
+	// Report what was imported even if the import then failed.
+	if complete && progress.failed > 0 {
 		fmt.Fprintln(t.out, exportEnd)
 	}
-	fmt.Fprintf(t.err, "%s.\n", plural(p.done, "key imported", "keys imported"))
-	if p.expired > 0 {
-		fmt.Fprintf(t.err, "%s since the export. Expired lines are skipped: their keys keep any earlier value, also one from this import.\n", plural(p.expired, "key has expired", "keys have expired"))
+	fmt.Fprintf(t.err, "%s.\n", plural(progress.done, "key imported", "keys imported"))
+	if progress.expired > 0 {
+		fmt.Fprintf(t.err, "%s since the export. "+
+			"Expired lines are skipped: their keys keep any earlier value, also one from this import.\n",
+			plural(progress.expired, "key has expired", "keys have expired"))
 	}
+
 	switch {
 	case err != nil:
 		return err
-	case p.failed > 0:
-		return exitError{fmt.Errorf("%s failed, and are printed: import these again; the first error: %w", plural(p.failed, "line", "lines"), p.firstErr), exitNotApplied}
+	case progress.failed > 0:
+		return exitErrorf(exitNotApplied, "%s failed, and are printed: import these again; the first error: %w",
+			plural(progress.failed, "line", "lines"), progress.firstErr)
 	case !complete:
-		return exitError{errors.New("the file is incomplete: its last line is not " + exportEnd + "; the keys that it has are imported"), exitFailure}
+		return fmt.Errorf("the file is incomplete: its last line is not %s; the keys that it has are imported",
+			exportEnd)
 	}
 	return nil
 }
@@ -71,25 +79,30 @@ func sizeOf(in io.Reader) int64 {
 	return 0
 }
 
-// importLines imports all lines, also those after the end of an export. complete is false unless the last line ends an export.
-func importLines(ctx context.Context, in io.Reader, to *importer.Importer, p *importProgress) (complete bool, err error) {
+// importLines imports every line. It reads past end markers, because the input may consist of several concatenated
+// exports. complete reports whether the very last line was an end marker.
+func importLines(
+	ctx context.Context, in io.Reader, to *importer.Importer, progress *importProgress,
+) (complete bool, _ error) {
 	defer to.Wait(ctx)
 	reader := bufio.NewReader(in)
-	for err == nil {
-		var line string
-		line, err = readInterruptibly(ctx, func() (string, error) { return reader.ReadString('\n') })
+	for {
+		line, err := readInterruptibly(ctx, func() (string, error) { return reader.ReadString('\n') })
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
-		line = strings.TrimSpace(line)
-		if line != "" {
-			complete = importLine(ctx, line, to, p)
+
+		// A final line without a newline arrives together with the error.
+		if line = strings.TrimSpace(line); line != "" {
+			complete = importLine(ctx, line, to, progress)
+		}
+		if errors.Is(err, io.EOF) {
+			return complete, nil
+		}
+		if err != nil {
+			return false, fmt.Errorf("read the export: %w", err)
 		}
 	}
-	if !errors.Is(err, io.EOF) {
-		return false, fmt.Errorf("read the export: %w", err)
-	}
-	return complete, nil
 }
 
 // importLine adds a line to the next batch, and reports whether the line ends an export.
@@ -100,7 +113,7 @@ func importLine(ctx context.Context, line string, to *importer.Importer, p *impo
 	case err != nil:
 		done(err)
 	case isEnd:
-		to.Flush(ctx) // the next export may take long to begin
+		to.Flush(ctx) // in a pipe, the next export may not begin for a while
 	default:
 		to.Add(ctx, item.record(), done)
 	}

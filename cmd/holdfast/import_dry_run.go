@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,31 +14,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// checkResult is the outcome of one check of a dry run.
-type checkResult string
-
-const (
-	checkOK      checkResult = "ok"
-	checkNote    checkResult = "note"
-	checkUnknown checkResult = "unknown"
-	checkProblem checkResult = "PROBLEM"
-)
-
-// sourceCheck is a paragraph of the report of a dry run.
-type sourceCheck struct {
-	Name    string      `json:"check"`
-	Result  checkResult `json:"result"`
-	Summary string      `json:"summary"`
-	Details []string    `json:"details,omitempty"`
-}
-
-// keyCensus counts the keys that fit.
+// keyCensus summarizes the keys that fit into Holdfast.
 type keyCensus struct {
 	byType     map[string]int
 	bytes      int
 	withoutTTL int
-	large      int               // counts the collections above half of their limit
-	largest    []largeCollection // the largest comes first
+	large      int               // the number of collections above half of the size limit
+	largest    []largeCollection // the largest of those collections, in descending order
 }
 
 // maxNamedCollections limits keyCensus.largest.
@@ -66,32 +46,35 @@ func (c *keyCensus) add(k *redissource.Key) {
 	}
 }
 
-// checkRedis reads all keys as an import does, and prints those that do not fit. Then it prints the report.
+// checkRedis performs a dry run. It reads all keys as an import would, lists those that do not fit, and ends with a
+// report on whether the application is likely to work with Holdfast.
 func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *redissource.Source) error {
 	usage, err := source.Usage(ctx)
 	if err != nil {
 		return sourceError(err)
 	}
+
 	fmt.Fprintf(t.err, "Checking %s of %v.\n", plural(source.Keys(), "key", "keys"), source)
 	census := keyCensus{byType: map[string]int{}}
 	p := newImportProgress(t, "check", int64(source.Keys()))
 	err = source.Read(ctx, partition.LatestClusterVersion, func(k redissource.Key) {
-		if k.Err != nil {
-			c.noteKey(p, &k, k.Err)
-			return
+		if k.Err == nil {
+			census.add(&k)
 		}
-		census.add(&k)
-		c.noteKey(p, &k, nil)
+		c.noteKey(p, &k, k.Err)
 	})
 	p.close()
 	if err != nil {
 		return sourceError(err)
 	}
-	checks := slices.Concat(
-		[]sourceCheck{checkKeys(&census, p.done, p.unfit, p.failed)}, checkCollections(&census),
-		[]sourceCheck{checkCommands(usage)}, checkScripts(usage),
-		[]sourceCheck{checkEviction(usage, census.withoutTTL), checkNotifications(usage)}, checkServers(usage),
-	)
+
+	checks := []sourceCheck{checkKeys(&census, p.done, p.unfit, p.failed)}
+	checks = append(checks, checkCollections(&census)...)
+	checks = append(checks, checkCommands(usage))
+	checks = append(checks, checkScripts(usage)...)
+	checks = append(checks, checkEviction(usage, census.withoutTTL), checkNotifications(usage))
+	checks = append(checks, checkServers(usage)...)
+
 	if c.JSON {
 		err = printJSONLine(t.out, map[string]any{"checks": checks, "verdict": verdictOf(checks)})
 	} else {
@@ -107,12 +90,14 @@ func checkKeys(census *keyCensus, fit, unfit, denied int) sourceCheck {
 	check := sourceCheck{Name: "Keys", Result: checkOK, Summary: plural(fit, "key fits", "keys fit") + "."}
 	if unfit > 0 {
 		check.Result = checkProblem
-		check.Summary = fmt.Sprintf("%s, listed above. %s", plural(unfit, "key does not fit", "keys do not fit"), check.Summary)
+		count := plural(unfit, "key does not fit", "keys do not fit")
+		check.Summary = fmt.Sprintf("%s, listed above. %s", count, check.Summary)
 	}
 	if denied > 0 {
 		check.Result = checkProblem
 		check.Summary = fmt.Sprintf("Redis denies %s, listed above. %s", plural(denied, "key", "keys"), check.Summary)
 	}
+
 	if fit > 0 {
 		types := countList(slices.Sorted(maps.Keys(census.byType)), census.byType)
 		check.Details = []string{fmt.Sprintf("%v in all: %s.", byteSize(census.bytes), types)}
@@ -124,8 +109,13 @@ func checkCollections(census *keyCensus) []sourceCheck {
 	if census.large == 0 {
 		return nil
 	}
+
 	count := plural(census.large, "collection exceeds", "collections exceed")
-	check := sourceCheck{Name: "Collections", Result: checkNote, Summary: count + " half of the limit of 1 MiB. Additions fail at the limit."}
+	check := sourceCheck{
+		Name:    "Collections",
+		Result:  checkNote,
+		Summary: count + " half of the limit of 1 MiB. Additions fail at the limit.",
+	}
 	for _, c := range census.largest {
 		check.Details = append(check.Details, fmt.Sprintf("- %s: %d%%", c.name, 100*c.bytes/collection.MaxBytes))
 	}
@@ -135,7 +125,7 @@ func checkCollections(census *keyCensus) []sourceCheck {
 	return []sourceCheck{check}
 }
 
-// countList returns "a (1), b (2)".
+// countList formats names with their counts, as in "a (1), b (2)".
 func countList(names []string, counts map[string]int) string {
 	items := make([]string, len(names))
 	for i, name := range names {
@@ -158,12 +148,15 @@ func checkCommands(u *redissource.Usage) sourceCheck {
 	default:
 		check.Summary = "Holdfast has the commands that were called " + period + "."
 	}
+
+	// Commands that belong to no feature are filed under "", which sorts first but should be listed last.
 	features := slices.Sorted(maps.Keys(needed))
 	if _, hasOthers := needed[""]; hasOthers {
 		features = append(features[1:], "")
 	}
 	for _, feature := range features {
-		check.Details = append(check.Details, fmt.Sprintf("- %s: %s", cmp.Or(feature, "other"), countList(needed[feature], u.Calls)))
+		calls := countList(needed[feature], u.Calls)
+		check.Details = append(check.Details, fmt.Sprintf("- %s: %s", cmp.Or(feature, "other"), calls))
 	}
 	if len(ignored) > 0 {
 		check.Details = append(check.Details, "Ignored as administrative: "+countList(ignored, u.Calls)+".")
@@ -173,7 +166,8 @@ func checkCommands(u *redissource.Usage) sourceCheck {
 
 // ageText rounds a duration down to its largest unit.
 func ageText(d time.Duration) string {
-	switch day := 24 * time.Hour; {
+	const day = 24 * time.Hour
+	switch {
 	case d >= day:
 		return plural(int(d/day), "day", "days")
 	case d >= time.Hour:
@@ -189,7 +183,9 @@ func checkScripts(u *redissource.Usage) []sourceCheck {
 		return nil
 	}
 	return []sourceCheck{{
-		Name: "Scripts", Result: checkUnknown, Summary: fmt.Sprintf("Lua scripts have run %s.", plural(u.ScriptCalls(), "time", "times")),
+		Name:    "Scripts",
+		Result:  checkUnknown,
+		Summary: fmt.Sprintf("Lua scripts have run %s.", plural(u.ScriptCalls(), "time", "times")),
 		Details: []string{"A script must declare each key in KEYS. Statistics cannot show whether yours do."},
 	}}
 }
@@ -210,7 +206,9 @@ func checkEviction(u *redissource.Usage, withoutTTL int) sourceCheck {
 	default:
 		return sourceCheck{Name: check.Name, Result: checkOK, Summary: "Redis evicts no keys."}
 	}
-	check.Details = []string{fmt.Sprintf("Holdfast never evicts: a cache needs TTLs, and disk space for all its keys. %s no TTL.", plural(withoutTTL, "key has", "keys have"))}
+
+	const advice = "Holdfast never evicts: a cache needs TTLs, and disk space for all its keys."
+	check.Details = []string{fmt.Sprintf("%s %s no TTL.", advice, plural(withoutTTL, "key has", "keys have"))}
 	return check
 }
 
@@ -232,62 +230,10 @@ func checkServers(u *redissource.Usage) []sourceCheck {
 	if len(u.Unasked) == 0 {
 		return nil
 	}
-	return []sourceCheck{{Name: "Statistics", Result: checkUnknown, Summary: "The statistics are incomplete.", Details: u.Unasked}}
-}
-
-func countResults(checks []sourceCheck, result checkResult) (n int) {
-	for _, check := range checks {
-		if check.Result == result {
-			n++
-		}
-	}
-	return n
-}
-
-func verdictOf(checks []sourceCheck) string {
-	if n := countResults(checks, checkProblem); n > 0 {
-		return fmt.Sprintf("The application may not work unchanged: %s.", plural(n, "problem", "problems"))
-	}
-	if n := countResults(checks, checkUnknown); n > 0 {
-		return fmt.Sprintf("No problem found, but %s unknown.", plural(n, "result is", "results are"))
-	}
-	return "No problem found."
-}
-
-// printChecks prints three columns: the check, its result, and its text, which wraps at 80 columns.
-func printChecks(w io.Writer, checks []sourceCheck) error {
-	const textColumn, width = 24, 80
-	var b strings.Builder
-	b.WriteString("\n")
-	for _, check := range checks {
-		margin := fmt.Sprintf("%-15s%s", check.Name, check.Result)
-		for _, paragraph := range append([]string{check.Summary}, check.Details...) {
-			for _, line := range wrap(paragraph, width-textColumn) {
-				fmt.Fprintf(&b, "%-*s%s\n", textColumn, margin, line)
-				margin = ""
-			}
-		}
-	}
-	fmt.Fprintf(&b, "\n%s\nStatistics show no options of commands, and no sizes of transactions.\nSo test the application too: see docs/use/migrate.md.\n", verdictOf(checks))
-	_, err := io.WriteString(w, b.String())
-	return err
-}
-
-// wrap splits a paragraph into lines. It keeps a count with its name, and indents the further lines of a list's item.
-func wrap(paragraph string, width int) (lines []string) {
-	indent := ""
-	if strings.HasPrefix(paragraph, "- ") {
-		indent = "  "
-	}
-	for _, word := range regexp.MustCompile(`\S+( \(\d+\)\S?)?`).FindAllString(paragraph, -1) {
-		switch last := len(lines) - 1; {
-		case last < 0:
-			lines = []string{word}
-		case len(lines[last])+1+len(word) > width:
-			lines = append(lines, indent+word)
-		default:
-			lines[last] += " " + word
-		}
-	}
-	return lines
+	return []sourceCheck{{
+		Name:    "Statistics",
+		Result:  checkUnknown,
+		Summary: "The statistics are incomplete.",
+		Details: u.Unasked,
+	}}
 }

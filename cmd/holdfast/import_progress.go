@@ -15,21 +15,21 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
 )
 
-// The times between two updates of the progress: of the bar on a terminal, and of the lines that replace it in a log.
+// These intervals limit how often progress is shown: as a bar on a terminal, and as lines anywhere else.
 const (
 	barInterval  = 50 * time.Millisecond
 	lineInterval = 10 * time.Second
 )
 
 // importProgress counts the results of an import, prints the keys that were not imported, and shows the progress.
-// note may be called from any goroutine. After close, the caller reads the counts.
+// note is safe for concurrent use. The caller may read the counts after close.
 type importProgress struct {
 	name  string
-	total int64 // in the unit of the source: bytes of a file, or keys; 0: unknown
+	total int64 // the size of the source, in bytes for a file and in keys for Redis, or 0 if unknown
 	log   io.Writer
 	bars  *mpb.Progress // nil if there is no terminal
 	bar   *mpb.Bar
-	keys  atomic.Int64 // the bar's own goroutine reads the number
+	keys  atomic.Int64 // the keys processed so far, which the bar reads from its own goroutine
 
 	mu       sync.Mutex // mu guards the fields below
 	out      io.Writer
@@ -50,13 +50,17 @@ func newImportProgress(t *terminal, name string, total int64) *importProgress {
 	if isTerminal(t.out) {
 		p.out = p.bars // the bars print other lines above themselves
 	}
-	left := decor.AverageETA(decor.ET_STYLE_GO, decor.WCSyncSpace)
+
+	timeLeft := decor.AverageETA(decor.ET_STYLE_GO, decor.WCSyncSpace)
 	if total == 0 {
-		left = decor.Name("")
+		timeLeft = decor.Name("")
 	}
-	p.bar = p.bars.AddBar(0, // a bar with a total would end there, but a source can grow
+	position := decor.Any(func(s decor.Statistics) string { return p.describe(s.Current) }, decor.WCSyncSpaceR)
+
+	// A bar that is created with a total completes on reaching it, but the source may grow during the import.
+	p.bar = p.bars.AddBar(0,
 		mpb.PrependDecorators(decor.Name(name, decor.WCSyncSpaceR)),
-		mpb.AppendDecorators(decor.Any(func(s decor.Statistics) string { return p.describe(s.Current) }, decor.WCSyncSpaceR), left),
+		mpb.AppendDecorators(position, timeLeft),
 	)
 	p.bar.SetTotal(total, false)
 	return p
@@ -70,11 +74,14 @@ func (p *importProgress) describe(position int64) string {
 	return text
 }
 
-// note counts the result of a key, which has that size in the unit of the total. It prints the line of a key that failed.
+// note records the result of one key and advances the progress by size, in the unit of total. If the key failed or
+// does not fit, it prints the result of line.
 func (p *importProgress) note(size int, err error, line func() string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch _, isUnfit := errors.AsType[redissource.UnfitError](err); {
+
+	_, isUnfit := errors.AsType[redissource.UnfitError](err)
+	switch {
 	case err == nil:
 		p.done++
 	case errors.Is(err, importer.ErrExpired):
@@ -89,11 +96,13 @@ func (p *importProgress) note(size int, err error, line func() string) {
 		}
 		fmt.Fprintln(p.out, line())
 	}
+
 	p.position += int64(size)
 	p.keys.Add(1)
 	p.show()
 }
 
+// show updates the display if enough time has passed. The caller holds mu.
 func (p *importProgress) show() {
 	switch elapsed := time.Since(p.shownAt); {
 	case p.bar != nil && elapsed >= barInterval:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -13,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// dataFlags are the flags of the commands for keys.
+// dataFlags are the flags of the commands that read or write keys.
 type dataFlags struct {
 	serverFlags
 	Verbose bool `short:"v" help:"Print which nodes handled the request, and how long it took."`
@@ -26,7 +27,7 @@ func (f dataFlags) options() []client.Option {
 	return nil
 }
 
-// printWrite prints what the flags ask for after a write: its route, its result as JSON, both or nothing.
+// printWrite reports a successful write. It prints nothing unless --verbose or --json is set.
 func (f dataFlags) printWrite(t *terminal, result dataResult, route string) error {
 	if f.Verbose {
 		fmt.Fprintln(t.err, route)
@@ -56,7 +57,7 @@ type dataResult struct {
 	Millis      float64         `json:"milliseconds"`
 }
 
-// valueJSON is a value in JSON, which can only hold Unicode.
+// valueJSON represents a value in JSON. Because JSON strings must be Unicode, other values are encoded in base64.
 type valueJSON struct {
 	Value       *string `json:"value,omitempty"`        // a value in UTF-8
 	ValueBase64 []byte  `json:"value_base64,omitempty"` // any other value
@@ -70,8 +71,15 @@ func newValueJSON(value []byte) valueJSON {
 }
 
 func newDataResult(key string, r client.ResponseInfo) dataResult {
-	return dataResult{Key: mapjson.KeyOf([]byte(key)), Partition: r.Partition, Node: r.Node, Role: r.Role, Route: r.Route, Attempts: r.Attempts,
-		Millis: float64(r.Duration.Microseconds()) / 1000}
+	return dataResult{
+		Key:       mapjson.KeyOf([]byte(key)),
+		Partition: r.Partition,
+		Node:      r.Node,
+		Role:      r.Role,
+		Route:     r.Route,
+		Attempts:  r.Attempts,
+		Millis:    float64(r.Duration.Microseconds()) / 1000,
+	}
 }
 
 type getCommand struct {
@@ -88,22 +96,28 @@ func (c *getCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	}
 	v, err := server.Get(ctx, c.Key, options...)
 	absent := errors.Is(err, client.ErrNotFound)
-	if e := (*client.Error)(nil); absent && errors.As(err, &e) {
-		v = &client.Value{Info: e.Info}
+	if err != nil && !absent {
+		return dataError(err)
+	}
+
+	// Even for an absent key, --verbose and --json report which node answered.
+	if notFound, ok := errors.AsType[*client.Error](err); ok {
+		v = &client.Value{Info: notFound.Info}
 	}
 	if v != nil && c.Verbose {
 		fmt.Fprintln(t.err, explainRoute(v.Info, false))
 	}
-	if err != nil && (!absent || !c.JSON) {
+	if absent && !c.JSON {
 		return dataError(err)
 	}
+
 	if c.JSON {
 		err = printJSON(t.out, newGetResult(c.Key, v, absent))
 	} else {
 		_, err = t.out.Write(v.Data)
 	}
-	if err != nil { // the exit code of other failures would say that the key does not exist
-		return exitError{fmt.Errorf("print the value: %w", err), exitNotApplied}
+	if err != nil { // the default exit code would claim that the key does not exist
+		return exitErrorf(exitNotApplied, "print the value: %w", err)
 	}
 	if absent {
 		return exitCode(exitFailure)
@@ -136,16 +150,17 @@ func (f writeFlags) options() (options []client.Option, err error) {
 	if f.IdempotencyKey != nil {
 		options = append(options, client.IdempotencyKey(*f.IdempotencyKey))
 	}
+
 	switch {
 	case f.IfAbsent && len(f.IfMatch) > 0:
-		return nil, usageError(errors.New("--if-absent and --if-match are mutually exclusive; give one of them"))
+		return nil, usageErrorf("--if-absent and --if-match are mutually exclusive; give one of them")
 	case f.IfAbsent:
 		options = append(options, client.IfAbsent())
 	case len(f.IfMatch) > 0:
 		tags := make([]string, len(f.IfMatch))
 		for i, tag := range f.IfMatch {
 			tags[i] = tag
-			if tag != "*" && tag[:min(1, len(tag))] != `"` {
+			if tag != "*" && !strings.HasPrefix(tag, `"`) {
 				tags[i] = `"` + tag + `"` // the shell has removed the quotes
 			}
 		}
@@ -171,7 +186,8 @@ func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	if err != nil {
 		return err
 	}
-	if c.TTL != nil { // the server rejects 0, which a script with a wrong variable may pass
+
+	if c.TTL != nil { // pass even 0 on, so that the server rejects it instead of storing the value forever
 		options = append(options, client.TTL(*c.TTL))
 	}
 	if c.KeepTTL {
@@ -183,23 +199,27 @@ func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	if c.ContentEncoding != "" {
 		options = append(options, client.ContentEncoding(c.ContentEncoding))
 	}
-	if c.Value == nil { // in a loop over a file, an empty variable would make the rest of the file the value
-		return usageError(errors.New(`the value is missing: give one, or "" for an empty one, or - to read it from standard input`))
+
+	// Reading standard input must be explicit. Otherwise, in a shell loop over a file, an empty variable would turn
+	// the rest of the file into the value.
+	if c.Value == nil {
+		return usageErrorf(`the value is missing: give one, or "" for an empty one, or - to read it from standard input`)
 	}
-	var value []byte
-	if *c.Value != "-" {
-		value = []byte(*c.Value)
-	} else if value, err = t.readValue(ctx); err != nil {
-		return err
+	value := []byte(*c.Value)
+	if *c.Value == "-" {
+		if value, err = t.readValue(ctx); err != nil {
+			return err
+		}
 	}
-	w, err := server.Put(ctx, c.Key, value, append(options, c.dataFlags.options()...)...)
+
+	written, err := server.Put(ctx, c.Key, value, append(options, c.dataFlags.options()...)...)
 	if err != nil {
 		return dataError(err)
 	}
-	out := newDataResult(c.Key, w.Info)
-	out.Created = &w.Created
-	out.ETag = w.ETag
-	return c.printWrite(t, out, explainRoute(w.Info, true))
+	out := newDataResult(c.Key, written.Info)
+	out.Created = &written.Created
+	out.ETag = written.ETag
+	return c.printWrite(t, out, explainRoute(written.Info, true))
 }
 
 type touchCommand struct {
@@ -219,12 +239,14 @@ func (c *touchCommand) Run(ctx context.Context, t *terminal, server *client.Clie
 	if err != nil {
 		return dataError(err)
 	}
+
 	out := newDataResult(c.Key, touched.Info)
 	out.ETag = touched.ETag
 	return c.printWrite(t, out, explainRoute(touched.Info, true))
 }
 
-// maxTransactionBytes is more than a node accepts. The node then says what its limit is.
+// maxTransactionBytes limits how much input is read. It exceeds what a node accepts, so that the node rejects an
+// oversized transaction and states its own limit.
 const maxTransactionBytes = 24<<20 + 1
 
 type txnCommand struct {
@@ -242,17 +264,20 @@ func (*txnCommand) Help() string {
            {"op":"increment","key":"bob","delta":70}]}`
 }
 
-// Run runs a transaction and prints its result, both in the JSON of the HTTP interface.
+// Run executes a transaction and prints its result. Both use the JSON format of the HTTP API.
 func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	in, err := t.openInput(c.File)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	transaction, err := readInterruptibly(ctx, func() ([]byte, error) { return io.ReadAll(io.LimitReader(in, maxTransactionBytes)) })
+	transaction, err := readInterruptibly(ctx, func() ([]byte, error) {
+		return io.ReadAll(io.LimitReader(in, maxTransactionBytes))
+	})
 	if err != nil {
-		return exitError{fmt.Errorf("read the transaction: %w; nothing was changed", err), exitNotApplied}
+		return exitErrorf(exitNotApplied, "read the transaction: %w; nothing was changed", err)
 	}
+
 	options := c.options()
 	if c.IdempotencyKey != nil {
 		options = append(options, client.IdempotencyKey(*c.IdempotencyKey))
@@ -261,12 +286,14 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	if err != nil {
 		return dataError(err)
 	}
+
 	if c.Verbose {
 		fmt.Fprintln(t.err, explainTransaction(info))
 	}
 	if _, err := t.out.Write(response); err != nil {
 		return err
 	}
+
 	var result struct {
 		Succeeded bool `json:"succeeded"`
 	}
@@ -282,13 +309,15 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client
 // explainTransaction is explainRoute for a transaction.
 func explainTransaction(r client.ResponseInfo) string {
 	route, _ := r.ParseRoute()
+	took := milliseconds(r.Duration)
 	switch {
 	case route.Primaries != "":
-		return fmt.Sprintf("received and driven by %s; ran on %s; %s is the home; %s", r.Node, route.Primaries, r.Partition, milliseconds(r.Duration))
+		return fmt.Sprintf("received and driven by %s; ran on %s; %s is the home; %s",
+			r.Node, route.Primaries, r.Partition, took)
 	case len(route.StoredBy) > 0:
 		return explainRoute(r, true)
 	case route.ServedBy != "":
-		return fmt.Sprintf("received by %s; ran on %s (%s); %s", r.Node, route.ServedBy, r.Partition, milliseconds(r.Duration))
+		return fmt.Sprintf("received by %s; ran on %s (%s); %s", r.Node, route.ServedBy, r.Partition, took)
 	}
-	return fmt.Sprintf("received by %s; %s", r.Node, milliseconds(r.Duration)) // the caller may not see the route
+	return fmt.Sprintf("received by %s; %s", r.Node, took) // the caller is not permitted to see the route
 }

@@ -19,7 +19,10 @@ type listCommand struct {
 	Values    bool   `env:"-" help:"Print the values too, after a tab."`
 }
 
-// listedItem is the JSON output for a key. Each is on a line of its own.
+// maxListPageSize limits the keys per request when --limit is large.
+const maxListPageSize = 1000
+
+// listedItem is the JSON output for a key, which is printed as one line.
 type listedItem struct {
 	mapjson.Key
 	IsPrefix    bool             `json:"is_prefix,omitempty"`
@@ -31,14 +34,21 @@ type listedItem struct {
 	valueJSON
 }
 
-func newListedItem(i *client.Item, withValue bool) listedItem {
-	out := listedItem{Key: mapjson.KeyOf([]byte(i.Key)), IsPrefix: i.IsPrefix, ETag: i.ETag, Size: i.Size, ContentType: i.ContentType, Encoding: i.ContentEncoding}
-	if i.HasTTL {
-		seconds := mapjson.Seconds(i.ExpiresIn)
-		out.ExpiresIn = &seconds
+func newListedItem(item *client.Item, withValue bool) listedItem {
+	out := listedItem{
+		Key:         mapjson.KeyOf([]byte(item.Key)),
+		IsPrefix:    item.IsPrefix,
+		ETag:        item.ETag,
+		Size:        item.Size,
+		ContentType: item.ContentType,
+		Encoding:    item.ContentEncoding,
 	}
-	if withValue && !i.IsPrefix {
-		out.valueJSON = newValueJSON(i.Value)
+
+	if item.HasTTL {
+		out.ExpiresIn = new(mapjson.Seconds(item.ExpiresIn))
+	}
+	if withValue && !item.IsPrefix {
+		out.valueJSON = newValueJSON(item.Value)
 	}
 	return out
 }
@@ -46,7 +56,7 @@ func newListedItem(i *client.Item, withValue bool) listedItem {
 // Run prints the keys.
 func (c *listCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	if c.Limit < 0 {
-		return usageError(fmt.Errorf("--limit %d: want 0 or more", c.Limit))
+		return usageErrorf("--limit %d: want 0 or more", c.Limit)
 	}
 	out := bufio.NewWriter(t.out)
 	err := c.print(ctx, server, out)
@@ -62,14 +72,15 @@ func (c *listCommand) print(ctx context.Context, server *client.Client, out *buf
 		options = append(options, client.WithValues())
 	}
 	if c.Limit > 0 {
-		options = append(options, client.PageSize(min(c.Limit, 1000)))
+		options = append(options, client.PageSize(min(c.Limit, maxListPageSize)))
 	}
+
 	printed := 0
-	for i, err := range server.List(ctx, c.Prefix, options...) {
+	for item, err := range server.List(ctx, c.Prefix, options...) {
 		if err != nil {
 			return dataError(err)
 		}
-		if err := c.printItem(out, &i); err != nil {
+		if err := c.printItem(out, &item); err != nil {
 			return err
 		}
 		printed++
@@ -80,13 +91,14 @@ func (c *listCommand) print(ctx context.Context, server *client.Client, out *buf
 	return nil
 }
 
-func (c *listCommand) printItem(out *bufio.Writer, i *client.Item) error {
+func (c *listCommand) printItem(out *bufio.Writer, item *client.Item) error {
 	if c.JSON {
-		return printJSONLine(out, newListedItem(i, c.Values))
+		return printJSONLine(out, newListedItem(item, c.Values))
 	}
-	line := keyText(i.Key)
-	if c.Values && !i.IsPrefix {
-		line += "\t" + string(i.Value)
+
+	line := keyText(item.Key)
+	if c.Values && !item.IsPrefix {
+		line += "\t" + string(item.Value)
 	}
 	_, err := fmt.Fprintln(out, line)
 	return err

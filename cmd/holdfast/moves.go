@@ -231,7 +231,7 @@ type movesThrottleCommand struct {
 // Run sets the limits on moves.
 func (c *movesThrottleCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	if lowest := min(c.MaxConcurrentMoves, c.MaxConcurrentMovesPerNode); lowest < -1 {
-		return usageError(fmt.Errorf("a limit of %d moves: want 0 or more, or -1 for no change", lowest))
+		return usageErrorf("a limit of %d moves: want 0 or more, or -1 for no change", lowest)
 	}
 
 	change := partition.RebalanceChange{Throttle: new(int64(c.Rate))}

@@ -93,24 +93,36 @@ type shutdownFlags struct {
 
 // Run runs the node until ctx is done, its disk fails, or the coordinators reject it.
 func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
-	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("max-cold-reads", c.MaxColdReads),
-		checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
-		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads), checkAboveZero("cluster-size", c.ClusterSize),
-		checkAboveZero("redis-timeout", c.RedisTimeout), checkAboveZero("redis-max-keys", c.RedisMaxKeys), checkAboveZero("redis-script-workers", c.RedisScriptWorkers))
+	err := errors.Join(
+		c.validate(c.HTTPAddr, c.PeerAddr),
+		checkAboveZero("max-cold-reads", c.MaxColdReads),
+		checkAboveZero("expiry-rate", c.ExpiryRate),
+		checkAboveZero("hash-check-interval", c.HashCheckInterval),
+		checkAboveZero("max-watches", c.MaxWatches),
+		checkAboveZero("max-initial-reads", c.MaxInitialReads),
+		checkAboveZero("cluster-size", c.ClusterSize),
+		checkAboveZero("redis-timeout", c.RedisTimeout),
+		checkAboveZero("redis-max-keys", c.RedisMaxKeys),
+		checkAboveZero("redis-script-workers", c.RedisScriptWorkers),
+	)
 	if err != nil {
 		return usageError(err)
 	}
+
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	log, closeLog := c.open(t, func(l *commandLine) logFlags { return l.Node.logFlags })
 	defer closeLog()
+
 	config := c.config(log, fail)
-	certificates, closeCertificates, err := c.openCertificates(certs.Node, c.ID, log, config.Registerer, cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr), config.AdvertiseRedisClusterAddr)
+	certificates, closeCertificates, err := c.openCertificates(certs.Node, c.ID, log, config.Registerer,
+		cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr), config.AdvertiseRedisClusterAddr)
 	if err != nil {
 		return err
 	}
 	defer closeCertificates()
 	config.Certificates = certificates
+
 	if err := config.Validate(); err != nil {
 		return usageError(err)
 	}
@@ -120,40 +132,45 @@ func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	if err := datadir.Prepare(config.DataDir, datadir.Node); err != nil {
 		return usageError(err)
 	}
+
 	tuneCtx, stopTuning := context.WithCancel(running)
 	var tuner sync.WaitGroup
 	tuner.Go(func() { memlimit.TuneGC(tuneCtx) })
 	defer tuner.Wait()
 	defer stopTuning()
+
 	return c.runNode(ctx, running, config)
 }
 
-// runNode runs a node until ctx is done after a signal, or until the node fails. running is derived
-// from ctx. If the node fails, running is cancelled with the node's error as its cause.
+// runNode runs a node until a signal cancels ctx, or until the node fails. A failure cancels only running, which is
+// derived from ctx, and becomes its cause.
 func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Config) error {
 	node, err := dataplane.Start(running, config)
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil
+			return nil // a signal interrupted the start
 		}
 		return err
 	}
+
 	<-running.Done()
-	if ctx.Err() != nil {
-		node.Withdraw(context.WithoutCancel(ctx), c.shutdownDelay())
-		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
-		defer cancel()
-		node.Leave(leaving)
-		return node.Close()
+	if ctx.Err() == nil {
+		return errors.Join(context.Cause(running), closeFailed(node.Close))
 	}
-	return errors.Join(context.Cause(running), closeFailed(node.Close))
+
+	// Shut down gracefully: give load balancers time to notice, then hand the partitions over.
+	node.Withdraw(context.WithoutCancel(ctx), c.shutdownDelay())
+	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
+	defer cancel()
+	node.Leave(leaving)
+	return node.Close()
 }
 
 // failedCloseTimeout is how long a failed node may take to close.
 const failedCloseTimeout = 10 * time.Second
 
-// closeFailed closes a failed node. A stuck goroutine must not keep the process from exiting: its service manager
-// has sent no signal, and so would never kill it.
+// closeFailed closes a failed node, but gives up after a timeout. The service manager did not ask the process to stop,
+// so it would never kill a process that hangs here.
 func closeFailed(closeNode func() error) error {
 	closed := make(chan error, 1)
 	go func() { closed <- closeNode() }()
@@ -185,27 +202,67 @@ func (c *nodeCommand) shutdownDelay() time.Duration {
 func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Config {
 	registry := newRegistry()
 	config := dataplane.Config{
-		NodeID: partition.NodeID(c.ID), DataDir: string(c.DataDir), HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr,
-		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
-		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
+		NodeID:       partition.NodeID(c.ID),
+		DataDir:      string(c.DataDir),
+		Zone:         c.Zone,
+		Machine:      c.machine(c.PeerAddr),
+		Coordinators: c.Coordinators,
+
+		HTTPAddr:          c.HTTPAddr,
+		PeerAddr:          c.PeerAddr,
+		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr,
+		AdvertisePeerAddr: c.AdvertisePeerAddr,
+
+		RedisAddr:                 c.RedisAddr,
+		RedisClusterAddr:          c.RedisClusterAddr,
+		AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
 		Redis: dataplane.RedisLimits{
-			Timeout: c.RedisTimeout, MaxConnectionAge: c.RedisMaxConnectionAge, MaxKeys: c.RedisMaxKeys, DisableFlush: c.disablesFlush(),
-			ScriptWorkers: c.RedisScriptWorkers, DisableScripts: c.RedisDisableScripts, AtomicMultiKey: c.RedisAtomicMultiKey,
+			Timeout:          c.RedisTimeout,
+			MaxConnectionAge: c.RedisMaxConnectionAge,
+			MaxKeys:          c.RedisMaxKeys,
+			DisableFlush:     c.disablesFlush(),
+			ScriptWorkers:    c.RedisScriptWorkers,
+			DisableScripts:   c.RedisDisableScripts,
+			AtomicMultiKey:   c.RedisAtomicMultiKey,
 		},
-		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, AllowedOrigins: c.AllowedOrigins, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone, Machine: c.machine(c.PeerAddr),
-		MemtableSize: int64(c.MemtableSize), WALRetention: int64(c.WALRetention),
-		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),
+
+		Authorization:  c.settings(),
+		AllowedHosts:   c.AllowedHosts,
+		AllowedOrigins: c.AllowedOrigins,
+		Insecure:       c.Insecure,
+
+		MemtableSize: int64(c.MemtableSize),
+		WALRetention: int64(c.WALRetention),
+		InboxBytes:   int64(c.InboxMemory),
+		WatchHistory: int64(c.WatchHistory),
 		Limits: dataplane.Limits{
-			RequestMemory: int64(c.RequestMemory), ResponseMemory: int64(c.ResponseMemory), MaxWatches: c.MaxWatches, MaxInitialReads: c.MaxInitialReads,
-			IdleTimeout: c.HTTPIdleTimeout, MaxConnectionAge: c.MaxConnectionAge,
+			RequestMemory:    int64(c.RequestMemory),
+			ResponseMemory:   int64(c.ResponseMemory),
+			MaxWatches:       c.MaxWatches,
+			MaxInitialReads:  c.MaxInitialReads,
+			IdleTimeout:      c.HTTPIdleTimeout,
+			MaxConnectionAge: c.MaxConnectionAge,
 		},
-		DiskReserve: int64(c.DiskReserve), DiskResume: int64(c.DiskResume), DiskHeadroom: c.DiskHeadroom, ExpiryRate: c.ExpiryRate, ScrubRate: int64(c.ScrubRate),
-		MaxColdReads: c.MaxColdReads,
-		CompactRate:  int64(c.CompactRate), MaintenanceRate: int64(c.MaintenanceRate), QuarantineLimit: int64(c.QuarantineLimit),
+
+		DiskReserve:     int64(c.DiskReserve),
+		DiskResume:      int64(c.DiskResume),
+		DiskHeadroom:    c.DiskHeadroom,
+		QuarantineLimit: int64(c.QuarantineLimit),
+
+		ExpiryRate:      c.ExpiryRate,
+		ScrubRate:       int64(c.ScrubRate),
+		MaxColdReads:    c.MaxColdReads,
+		CompactRate:     int64(c.CompactRate),
+		MaintenanceRate: int64(c.MaintenanceRate),
+
 		OpenRepository: openRepository,
-		Registerer:     registry, Gatherer: registry, Logger: log, Version: version,
-		Failed: fail,
+		Registerer:     registry,
+		Gatherer:       registry,
+		Logger:         log,
+		Version:        version,
+		Failed:         fail,
 	}.WithDefaults()
+
 	config.Timings.HashCheckInterval = c.HashCheckInterval
 	config.Timings.SlowReplicaAfter = c.SlowReplicaAfter
 	if c.SlowReplicaAfter <= 0 {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// oldCommands says what has replaced each command of release 0.2.0 that no longer exists. It also has
-// subcommands that users try without their command.
+// oldCommands maps each command that was removed after release 0.2.0 to its replacement. It also covers subcommands
+// that users tend to type without their parent.
 var oldCommands = map[string]string{
 	"plan":           "is now: holdfast moves plan",
 	"pause":          "is now: holdfast moves pause",
@@ -22,15 +22,18 @@ var oldCommands = map[string]string{
 	"restore":        "is a subcommand: holdfast backup restore",
 	"bootstrap":      "is a subcommand: holdfast coordinators bootstrap",
 	"fork":           "was removed; for a test system, fill a new cluster with holdfast backup restore",
-	"coordinators mark-restored": "was removed; start new coordinators with empty directories and --cluster-id, then run holdfast recover map: " +
+
+	"coordinators mark-restored": "was removed; start new coordinators with empty directories and --cluster-id, " +
+		"then run holdfast recover map: " +
 		`see the runbook "Most coordinators are lost" in docs/operate/runbooks.md`,
 }
 
-// checkOldName returns an error that gives the new name if the words begin with an old command.
+// checkOldName returns an error that names the replacement if the words begin with an old command.
 func checkOldName(words []string) error {
-	for old, fate := range oldCommands {
-		if name := strings.Fields(old); slices.Equal(name, words[:min(len(name), len(words))]) {
-			return fmt.Errorf("%s %s", old, fate)
+	for old, advice := range oldCommands {
+		name := strings.Fields(old)
+		if len(words) >= len(name) && slices.Equal(name, words[:len(name)]) {
+			return fmt.Errorf("%s %s", old, advice)
 		}
 	}
 	return nil
@@ -46,7 +49,7 @@ func checkOldRecover(words []string) error {
 	return nil
 }
 
-// withoutConfigFlag returns the arguments from the command on. Only --config can precede a command.
+// withoutConfigFlag strips a leading --config, which is the only flag that can precede the command.
 func withoutConfigFlag(args []string) []string {
 	switch {
 	case len(args) > 1 && args[0] == "--config":

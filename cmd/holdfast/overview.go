@@ -9,7 +9,7 @@ import (
 // overviewRow is a line of the overview: related commands, and what they do.
 type overviewRow struct{ commands, purpose string }
 
-// overview is the top-level help. kong would give each command a line of its own, which takes several screens.
+// overview is the top-level help. It replaces kong's, which lists one command per line and fills several screens.
 var overview = []struct {
 	title string
 	rows  []overviewRow
@@ -60,6 +60,7 @@ func printOverview(w io.Writer, description string) error {
 			fmt.Fprintf(&b, "  %-25s%s\n", row.commands, row.purpose)
 		}
 	}
+
 	fmt.Fprintf(&b, "\n%s\n", exitHelp())
 	b.WriteString("Run \"holdfast <command> --help\" for the flags and subcommands of a command.\n")
 	_, err := io.WriteString(w, b.String())

@@ -57,7 +57,7 @@ func (c *partitionsCommand) Run(ctx context.Context, t *terminal, server *client
 	if c.Partition != "" {
 		id, err := partition.ParseID(c.Partition)
 		if err != nil {
-			return usageError(fmt.Errorf("--partition: %w", err))
+			return usageErrorf("--partition: %w", err)
 		}
 		only = id
 	}

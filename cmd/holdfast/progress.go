@@ -16,8 +16,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// moveDisplay shows moves: as progress bars on a terminal, otherwise with one line when a move starts
-// and one when it ends.
+// barWidth is the width of a progress bar, in columns.
+const barWidth = 40
+
+// moveDisplay shows moves as progress bars on a terminal. Elsewhere, it prints one line when a move starts and another
+// when it ends.
 type moveDisplay struct {
 	w      io.Writer
 	bars   *mpb.Progress // nil if w is not a terminal
@@ -40,7 +43,7 @@ func newBars(w io.Writer) *mpb.Progress {
 	if !isTerminal(w) {
 		return nil
 	}
-	return mpb.New(mpb.WithOutput(w), mpb.WithWidth(40), mpb.WithAutoRefresh())
+	return mpb.New(mpb.WithOutput(w), mpb.WithWidth(barWidth), mpb.WithAutoRefresh())
 }
 
 func isTerminal(w io.Writer) bool {
@@ -51,21 +54,23 @@ func isTerminal(w io.Writer) bool {
 // update shows the current moves, and ends those that are gone.
 func (s *moveDisplay) update(moves *mapjson.Moves) {
 	current := map[partition.ID]bool{}
-	for _, v := range moves.Moves {
-		current[v.Partition] = true
-		known := s.active[v.Partition]
-		if known != nil && known.move.StartVersion != v.StartVersion {
+	for _, move := range moves.Moves {
+		current[move.Partition] = true
+		known := s.active[move.Partition]
+		if known != nil && known.move.StartVersion != move.StartVersion { // the partition has begun another move
 			s.finished(known)
 			known = nil
 		}
+
 		if known == nil {
-			known = &displayedMove{move: v}
-			known.text.Store(&v.Step) // the bar may be drawn before update
-			s.active[v.Partition] = known
+			known = &displayedMove{move: move}
+			known.text.Store(&move.Step) // the bar may be drawn before its first update
+			s.active[move.Partition] = known
 			s.started(known)
 		}
-		known.update(v)
+		known.update(move)
 	}
+
 	for id, known := range s.active {
 		if !current[id] {
 			s.finished(known)
@@ -74,15 +79,16 @@ func (s *moveDisplay) update(moves *mapjson.Moves) {
 	}
 }
 
-func (m *displayedMove) update(v mapjson.Move) {
-	m.move = v
-	text := v.Step
-	if done := progressText(v); done != "-" {
-		text += " " + done + rateText(m.rate.Update(time.Now(), v.Progress))
+func (m *displayedMove) update(move mapjson.Move) {
+	m.move = move
+	text := move.Step
+	if done := progressText(move); done != "-" {
+		text += " " + done + rateText(m.rate.Update(time.Now(), move.Progress))
 	}
 	m.text.Store(&text)
+
 	if m.bar != nil {
-		done, total := status.Done(v.Progress)
+		done, total := status.Done(move.Progress)
 		m.bar.SetTotal(max(1, total), false)
 		m.bar.SetCurrent(done)
 	}
@@ -102,7 +108,7 @@ func (s *moveDisplay) started(m *displayedMove) {
 
 func (s *moveDisplay) finished(m *displayedMove) {
 	if m.bar != nil {
-		m.bar.SetTotal(-1, true)
+		m.bar.SetTotal(-1, true) // this completes the bar at its current position
 		return
 	}
 	fmt.Fprintf(s.w, "ended   %v\n", m.move.Move)
@@ -116,6 +122,7 @@ func (s *moveDisplay) close() {
 		}
 		delete(s.active, id)
 	}
+
 	if s.bars != nil {
 		s.bars.Wait()
 		s.bars = nil

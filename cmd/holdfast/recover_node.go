@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
@@ -23,17 +22,17 @@ type recoverNodeCommand struct {
 func (c *recoverNodeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	switch {
 	case c.All && (c.Node != "" || c.Store != ""):
-		return usageError(errors.New("--all takes no node and no --store"))
+		return usageErrorf("--all takes no node and no --store")
 	case c.All:
 		return c.acceptAll(ctx, t, cluster)
 	case c.Node == "":
-		return usageError(errors.New("give a node, or --all"))
+		return usageErrorf("give a node, or --all")
 	}
 
 	store := partition.NoStore
 	if c.Store != "" {
 		if err := store.UnmarshalText([]byte(c.Store)); err != nil {
-			return usageError(fmt.Errorf("--store: %w", err))
+			return usageErrorf("--store: %w", err)
 		}
 		if store == partition.NoStore { // the zero ID would select any directory
 			return usageErrorf("--store %s: no data directory has this ID", c.Store)

@@ -19,7 +19,8 @@ type recoverSalvageCommand struct {
 	Uncertain string      `env:"-" placeholder:"FILE" computed:"none" help:"New file for the values that may be stale, deleted or uncommitted, in the same format."`
 }
 
-// Run prints the certain values as an export, and lists what is uncertain on standard error. It asks no server.
+// Run prints the values that are certainly current as an export, and reports uncertain ones on standard error.
+// It does not contact any server.
 func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error) {
 	var dirs []string
 	for _, dir := range c.Dirs {
@@ -34,11 +35,16 @@ func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error
 	if err != nil {
 		return usageError(err)
 	}
-	out := salvageOutput{certain: exportWriter{out: bufio.NewWriter(t.out)}, uncertain: exportWriter{out: bufio.NewWriter(io.Discard)}, report: t.err}
+
+	out := salvageOutput{
+		certain:   exportWriter{out: bufio.NewWriter(t.out)},
+		uncertain: exportWriter{out: bufio.NewWriter(io.Discard)},
+		report:    t.err,
+	}
 	if c.Uncertain != "" {
 		file, openErr := os.OpenFile(c.Uncertain, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if openErr != nil {
-			return usageError(fmt.Errorf("--uncertain: want a new file: %w", openErr))
+			return usageErrorf("--uncertain: want a new file: %w", openErr)
 		}
 		defer func() {
 			if closeErr := file.Close(); closeErr != nil {
@@ -47,13 +53,16 @@ func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error
 		}()
 		out.uncertain.out.Reset(file)
 	}
+
 	if err := source.Run(ctx, only, &out); err != nil {
 		return err
 	}
 	if err := errors.Join(out.certain.finish(), out.uncertain.finish()); err != nil {
 		return err
 	}
-	fmt.Fprintf(t.err, "%s, %d uncertain.\n", plural(out.certain.keys, "value is certain", "values are certain"), out.uncertain.keys)
+
+	certain := plural(out.certain.keys, "value is certain", "values are certain")
+	fmt.Fprintf(t.err, "%s, %d uncertain.\n", certain, out.uncertain.keys)
 	if out.uncertain.keys > 0 && c.Uncertain == "" {
 		fmt.Fprintln(t.err, "The output lacks the uncertain values. To save them, add --uncertain FILE.")
 	}
@@ -78,6 +87,7 @@ func (c *recoverSalvageCommand) partitions(count int) (ids []partition.ID, err e
 	return ids, nil
 }
 
+// salvageOutput sorts salvaged values into two exports, and prints warnings.
 type salvageOutput struct {
 	certain, uncertain exportWriter
 	report             io.Writer
@@ -85,14 +95,20 @@ type salvageOutput struct {
 }
 
 // Item implements salvage.Output.
-func (o *salvageOutput) Item(i salvage.Item) error {
+func (o *salvageOutput) Item(item salvage.Item) error {
 	to := &o.uncertain
-	if i.IsCertain {
+	if item.IsCertain {
 		to = &o.certain
 	}
+
 	return to.write(&client.Item{
-		Key: i.Key, Value: i.Value, Size: len(i.Value), HasTTL: i.TimeLeft > 0, ExpiresIn: i.TimeLeft,
-		ContentType: i.Format.ContentType(), ContentEncoding: i.Format.ContentEncoding(),
+		Key:             item.Key,
+		Value:           item.Value,
+		Size:            len(item.Value),
+		HasTTL:          item.TimeLeft > 0,
+		ExpiresIn:       item.TimeLeft,
+		ContentType:     item.Format.ContentType(),
+		ContentEncoding: item.Format.ContentEncoding(),
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -27,8 +28,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 )
 
-// addressFlags are what other processes use to reach a server. AllowedHosts keeps out web pages that
-// reach the server through a DNS name of their own (DNS rebinding).
+// addressFlags describe how other processes reach a server. AllowedHosts prevents DNS rebinding, in which a web page
+// reaches the server through a DNS name that the attacker controls.
 type addressFlags struct {
 	AdvertiseHTTPAddr string   `name:"advertise-http-addr" placeholder:"HOST:PORT" computed:"the address of --http-addr" help:"HTTP address that other processes use for this server. Required if --http-addr listens on all interfaces."`
 	AdvertisePeerAddr string   `placeholder:"HOST:PORT" computed:"the address of --peer-addr" help:"Peer address that other processes use for this server. Required if --peer-addr listens on all interfaces."`
@@ -38,7 +39,8 @@ type addressFlags struct {
 	HTTPIdleTimeout time.Duration `name:"http-idle-timeout" placeholder:"DURATION" default:"2m" limit:"above 0" help:"Time after which this server closes an idle HTTP connection. It must be longer than the idle timeout of a load balancer."`
 }
 
-// machine returns the value of --machine or its default. Servers on loopback addresses share a machine on purpose.
+// machine returns the value of --machine or its default. There is no default for loopback addresses, because such
+// servers share a machine deliberately.
 func (f addressFlags) machine(peer string) string {
 	peer = cmp.Or(f.AdvertisePeerAddr, peer)
 	if f.Machine != "" || transport.IsLoopback(peer) {
@@ -61,17 +63,21 @@ func validateAddressPair(listenFlag, listen, advertiseFlag, advertise string) er
 	if err != nil {
 		return fmt.Errorf("--%s: %w", listenFlag, err)
 	}
+
 	if advertise == "" {
 		if isUnspecified(host) {
-			return fmt.Errorf("--%s %s listens on all interfaces, so other processes cannot connect to that address: set --%s to one that they can use", listenFlag, listen, advertiseFlag)
+			return fmt.Errorf("--%s %s listens on all interfaces, so other processes cannot connect to that address: "+
+				"set --%s to one that they can use", listenFlag, listen, advertiseFlag)
 		}
 		return nil
 	}
+
 	if host, err = splitAddress(advertise); err != nil {
 		return fmt.Errorf("--%s: %w", advertiseFlag, err)
 	}
 	if isUnspecified(host) {
-		return fmt.Errorf("--%s %s: other processes cannot connect to that address; name a host", advertiseFlag, advertise)
+		return fmt.Errorf("--%s %s: other processes cannot connect to that address; name a host",
+			advertiseFlag, advertise)
 	}
 	return nil
 }
@@ -82,7 +88,7 @@ func splitAddress(address string) (host string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("%q: want HOST:PORT", address)
 	}
-	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
+	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > math.MaxUint16 {
 		return "", fmt.Errorf("%q: want a port from 0 to 65535", address)
 	}
 	return host, nil
@@ -103,54 +109,65 @@ func checkAboveZero[T int | time.Duration](flag string, value T) error {
 	return nil
 }
 
-// originFlags open the keys to web pages. holdfast node and holdfast dev have them.
+// originFlags let web pages access keys. They are shared by holdfast node and holdfast dev.
 type originFlags struct {
 	AllowedOrigins []string `placeholder:"ORIGIN" limit:"no wildcards" help:"Origins whose web pages may read, write and watch keys, such as http://localhost:5173. By default, none may."`
 }
 
-// securityFlags say how a server protects its connections.
+// securityFlags control how a server protects its connections.
 type securityFlags struct {
 	CertsDir    directory `placeholder:"DIR" help:"Directory with ca.crt, node.crt and node.key, as holdfast cert creates them. Enables mutual TLS, authentication and RBAC. Required if other machines can reach this server."`
 	ClusterName string    `placeholder:"NAME" help:"Name of the cluster in its certificates. Required with --certs-dir."`
 	Insecure    bool      `help:"Run without TLS, authentication and authorization, although other machines can reach this server."`
 }
 
-// warnInsecure warns that the server has no protection. --log-level does not apply: the operator must learn of it
-// at every start.
+// warnInsecure warns that the server is unprotected. It bypasses --log-level, so that the operator sees the warning at
+// every start.
 func warnInsecure(log *slog.Logger) {
-	warning := slog.NewRecord(time.Now(), slog.LevelWarn,
-		"--insecure: this server uses no TLS and no authorization; whoever reaches its ports can read and change everything", 0)
-	_ = log.Handler().Handle(context.Background(), warning) // a log never fails
+	const message = "--insecure: this server uses no TLS and no authorization; " +
+		"whoever reaches its ports can read and change everything"
+	warning := slog.NewRecord(time.Now(), slog.LevelWarn, message, 0)
+	_ = log.Handler().Handle(context.Background(), warning) // our handler never fails
 }
 
-// openCertificates opens the server's certificates, or returns nil if it has none. SIGHUP reads them
-// again. The caller closes them after the server. They must have the hosts of the advertised addresses.
-func (f securityFlags) openCertificates(role certs.Role, id string, log *slog.Logger, registry prometheus.Registerer, advertised ...string) (store *certs.Store, closeStore func(), err error) {
+// openCertificates opens the server's certificates, which must cover the advertised addresses, and reloads them on
+// SIGHUP. The store is nil without --certs-dir. The caller calls closeStore after the server has stopped.
+func (f securityFlags) openCertificates(
+	role certs.Role, id string, log *slog.Logger, registry prometheus.Registerer, advertised ...string,
+) (store *certs.Store, closeStore func(), err error) {
 	switch {
 	case f.CertsDir == "" && f.ClusterName != "":
-		return nil, nil, usageError(errors.New("--cluster-name needs --certs-dir"))
+		return nil, nil, usageErrorf("--cluster-name needs --certs-dir")
 	case f.CertsDir == "" && f.Insecure:
 		warnInsecure(log)
 		return nil, func() {}, nil
 	case f.CertsDir == "":
 		return nil, func() {}, nil
 	case f.Insecure:
-		return nil, nil, usageError(errors.New("--insecure and --certs-dir are mutually exclusive"))
+		return nil, nil, usageErrorf("--insecure and --certs-dir are mutually exclusive")
 	case f.ClusterName == "":
-		return nil, nil, usageError(errors.New("--certs-dir needs --cluster-name, the name of the cluster in its certificates"))
+		return nil, nil, usageErrorf("--certs-dir needs --cluster-name, the name of the cluster in its certificates")
 	}
+
 	var hosts []string
 	for _, address := range advertised {
-		if host, err := splitAddress(address); err == nil && !isUnspecified(host) { // Config.Validate reports bad addresses
+		// Invalid addresses are left for Config.Validate to report.
+		if host, err := splitAddress(address); err == nil && !isUnspecified(host) {
 			hosts = append(hosts, host)
 		}
 	}
 	store, err = certs.Open(certs.Config{
-		Dir: string(f.CertsDir), Cluster: f.ClusterName, Role: role, Name: id, Hosts: hosts, Logger: log,
+		Dir:     string(f.CertsDir),
+		Cluster: f.ClusterName,
+		Role:    role,
+		Name:    id,
+		Hosts:   hosts,
+		Logger:  log,
 	})
 	if err != nil {
-		return nil, nil, usageError(fmt.Errorf("--certs-dir: %w", err))
+		return nil, nil, usageErrorf("--certs-dir: %w", err)
 	}
+
 	registry.MustRegister(certmetrics.Collector(store))
 	stop := onHangup(func() { _ = store.Reload() }) // Reload logs its error
 	return store, func() {
@@ -159,14 +176,14 @@ func (f securityFlags) openCertificates(role certs.Role, id string, log *slog.Lo
 	}, nil
 }
 
-// authorizationFlags are the flags of nodes and coordinators for users, tokens and roles.
+// authorizationFlags configure how nodes and coordinators enforce the RBAC policy.
 type authorizationFlags struct {
 	AuditLog          string        `placeholder:"FILE" computed:"off" help:"File that records admin commands and denied requests, one JSON object on each line."`
 	TrustedProxies    []network     `placeholder:"ADDRESS" help:"Addresses or networks of proxies whose X-Forwarded-For header is trusted. The client's address is used in the audit log, and to delay clients with wrong tokens."`
 	RBACPolicyTimeout time.Duration `placeholder:"DURATION" default:"0" help:"Time without contact to the coordinators after which tokens are rejected with status 503, because they may be revoked. 0: they stay valid."`
 }
 
-// settings returns the settings with authorization switched off.
+// settings converts the flags. It leaves Enabled unset, because certificates turn authorization on by themselves.
 func (f authorizationFlags) settings() httpaccess.Settings {
 	s := httpaccess.Settings{AuditLog: f.AuditLog, PolicyTimeout: f.RBACPolicyTimeout}
 	for _, n := range f.TrustedProxies {
@@ -181,14 +198,15 @@ type logFlags struct {
 	LogFormat string     `placeholder:"FORMAT" default:"text" enum:"text,json" help:"Format of the log."`
 }
 
-// open opens the server's log. From then on, the server continues when its terminal closes or the
-// reader of its log exits. SIGHUP reloads the log level; flags selects the server's own log flags.
+// open opens the server's log. From then on, the server survives the loss of its terminal or of the log's reader.
+// SIGHUP parses the configuration again to reload the log level, which flags extracts from the result.
 func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
 	signal.Ignore(syscall.SIGPIPE)
 	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
 	for _, err := range t.ignoredFlags {
 		logger.Warn("flag value ignored; starting without it", "err", err)
 	}
+
 	stop := onHangup(func() {
 		line := &commandLine{}
 		if _, err := newParser(line, io.Discard, io.Discard).Parse(t.args); err != nil {
@@ -198,13 +216,14 @@ func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slo
 		logger.Level.Set(flags(line).LogLevel)
 		logger.Info("log level reloaded", "log_level", flags(line).LogLevel)
 	})
+
 	return logger.Logger, func() {
 		stop()
 		logger.Close()
 	}
 }
 
-// onHangup calls reload after each SIGHUP. stop stops the calls, and waits for the last one.
+// onHangup calls reload after each SIGHUP until stop is called, which waits for a reload in progress.
 func onHangup(reload func()) (stop func()) {
 	hangups := make(chan os.Signal, 1)
 	done := make(chan struct{})
@@ -215,6 +234,7 @@ func onHangup(reload func()) (stop func()) {
 			reload()
 		}
 	}()
+
 	return func() {
 		signal.Stop(hangups)
 		close(hangups)
@@ -222,13 +242,16 @@ func onHangup(reload func()) (stop func()) {
 	}
 }
 
-// newRegistry returns the metrics of one server, with those of the Go runtime and of the process.
+// newRegistry returns a server's metrics registry, which already includes the build, runtime and process metrics.
 func newRegistry() *prometheus.Registry {
 	registry := prometheus.NewRegistry()
 	build := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "holdfast_build_info", Help: "Always 1. The labels have the version of Holdfast and of Go.",
+		Name:        "holdfast_build_info",
+		Help:        "Always 1. The labels have the version of Holdfast and of Go.",
 		ConstLabels: prometheus.Labels{"version": version, "goversion": runtime.Version()},
 	}, func() float64 { return 1 })
-	registry.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+
+	process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
+	registry.MustRegister(build, collectors.NewGoCollector(), process)
 	return registry
 }

@@ -21,19 +21,19 @@ type terminal struct {
 	out, err io.Writer
 	args     []string // the command line
 
-	ignoredFlags []error // a server logs them as warnings
+	ignoredFlags []error // flags without effect, which a server logs as warnings
 
-	// Only run sets these fields, so a test in the process finds nothing of its real user and machine.
+	// Only run sets these fields, which isolates in-process tests from the real user and machine.
 	configDir          string // the directory with the user's clusters
 	machineDir         string // the directory with the configuration of this machine's servers
 	acceptsConnections func(ctx context.Context, address string) bool
 }
 
-// errInterrupted says that a signal came while the command waited for input.
+// errInterrupted means that a signal arrived while the command was waiting for input.
 var errInterrupted = errors.New("interrupted")
 
-// readInterruptibly calls read, which reads standard input, and returns errInterrupted when ctx is done
-// first. The goroutine then stays in its read until the process exits.
+// readInterruptibly runs a blocking read, but returns errInterrupted as soon as ctx is done. A read from standard
+// input cannot be cancelled, so its goroutine then remains blocked until the process exits.
 func readInterruptibly[T any](ctx context.Context, read func() (T, error)) (T, error) {
 	type result struct {
 		value T
@@ -44,6 +44,7 @@ func readInterruptibly[T any](ctx context.Context, read func() (T, error)) (T, e
 		value, err := read()
 		done <- result{value, err}
 	}()
+
 	select {
 	case r := <-done:
 		return r.value, r.err
@@ -59,18 +60,22 @@ func (t *terminal) openInput(file string) (io.ReadCloser, error) {
 		return io.NopCloser(t.in), nil
 	}
 	f, err := os.Open(file)
-	return f, usageError(err)
+	if err != nil {
+		return nil, usageError(err)
+	}
+	return f, nil
 }
 
-// readValue reads a value from standard input. It stops after the largest size that a value may have.
+// readValue reads a value from standard input. It stops reading once the value exceeds the size limit.
 func (t *terminal) readValue(ctx context.Context) ([]byte, error) {
 	maxSize := dataplane.Limits{}.WithDefaults().MaxValueBytes
 	value, err := readInterruptibly(ctx, func() ([]byte, error) { return io.ReadAll(io.LimitReader(t.in, maxSize+1)) })
-	if err == nil && int64(len(value)) > maxSize {
-		return nil, usageError(fmt.Errorf("read standard input: the value is too large: want at most %d bytes; nothing was changed", maxSize))
-	}
 	if err != nil {
-		return nil, exitError{fmt.Errorf("read standard input: %w; nothing was changed", err), exitNotApplied}
+		return nil, exitErrorf(exitNotApplied, "read standard input: %w; nothing was changed", err)
+	}
+	if int64(len(value)) > maxSize {
+		return nil, usageErrorf("read standard input: the value is too large: want at most %d bytes; "+
+			"nothing was changed", maxSize)
 	}
 	return value, nil
 }
@@ -83,20 +88,21 @@ func (t *terminal) confirm(ctx context.Context) error {
 		return line, nil
 	})
 	if err != nil {
-		return exitError{fmt.Errorf("%w; nothing was changed", err), exitNotApplied}
+		return exitErrorf(exitNotApplied, "%w; nothing was changed", err)
 	}
+
 	if strings.TrimSpace(line) != "yes" {
-		return exitError{errors.New("nothing was changed, because the answer was not yes"), exitNotApplied}
+		return exitErrorf(exitNotApplied, "nothing was changed, because the answer was not yes")
 	}
 	return nil
 }
 
-// outputFlags say how a command prints its result.
+// outputFlags control how a command prints its result.
 type outputFlags struct {
 	JSON bool `name:"json" help:"Print JSON."`
 }
 
-// printResult prints a result: as JSON, or as a line of text.
+// printResult prints result as JSON if --json is set, and text otherwise.
 func (f outputFlags) printResult(t *terminal, result any, text string) error {
 	if f.JSON {
 		return printJSON(t.out, result)
@@ -105,7 +111,7 @@ func (f outputFlags) printResult(t *terminal, result any, text string) error {
 	return err
 }
 
-// printTable prints a result: as JSON, or as a table.
+// printTable prints result as JSON if --json is set, and rows otherwise.
 func (f outputFlags) printTable(t *terminal, result any, rows table) error {
 	if f.JSON {
 		return printJSON(t.out, result)
@@ -113,7 +119,7 @@ func (f outputFlags) printTable(t *terminal, result any, rows table) error {
 	return rows.print(t.out)
 }
 
-// table has rows of cells. The first row has the titles.
+// A table is a list of rows, the first of which usually contains the column titles.
 type table [][]any
 
 func (t *table) add(cells ...any) { *t = append(*t, cells) }

@@ -38,7 +38,7 @@ type watchedEvent struct {
 // Run prints changes until the user stops the command. If a node fails, the watch resumes on another one.
 func (c *watchCommand) Run(ctx context.Context, t *terminal, named *client.Client, cluster *admin.Client) error {
 	if c.Key != nil && c.Prefix != "" {
-		return usageError(errors.New("--key and --prefix are mutually exclusive; give one of them"))
+		return usageErrorf("--key and --prefix are mutually exclusive; give one of them")
 	}
 	server, err := withFallbackNodes(ctx, named, cluster.DataConfig())
 	if err != nil {

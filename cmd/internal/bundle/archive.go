@@ -11,28 +11,37 @@ import (
 	"time"
 )
 
-// archive has the files of a bundle, by their paths. A bundle is a tar file, so that a machine without systemd can use it too.
+// archive maps the paths of a bundle's files to their contents. It is encoded as a plain tar file, so that a bundle
+// can also be unpacked by hand on a machine without systemd.
 type archive map[string][]byte
 
-// maxArchiveSize limits what is read of a file that may be no bundle.
+// maxArchiveSize limits how much is read from a file that may not be a bundle at all.
 const maxArchiveSize = 4 << 20
 
 func (a archive) encode() []byte {
 	var b bytes.Buffer
-	w := tar.NewWriter(&b)
-	var errs []error
-	for _, name := range slices.Sorted(maps.Keys(a)) {
-		errs = append(errs, w.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: int64(len(a[name])), ModTime: time.Now().Truncate(time.Second)}))
-		_, err := w.Write(a[name])
-		errs = append(errs, err)
-	}
-	if err := errors.Join(append(errs, w.Close())...); err != nil {
-		panic(err) // the names are constants, and a buffer takes every write
+	if err := a.write(tar.NewWriter(&b)); err != nil {
+		panic(err) // the names are constants, and writing to a buffer cannot fail
 	}
 	return b.Bytes()
 }
 
-// decodeArchive returns the regular files of a tar file. Their names are not trusted: the caller asks for those that it needs.
+func (a archive) write(w *tar.Writer) error {
+	now := time.Now().Truncate(time.Second)
+	for _, name := range slices.Sorted(maps.Keys(a)) {
+		header := &tar.Header{Name: name, Mode: 0o600, Size: int64(len(a[name])), ModTime: now}
+		if err := w.WriteHeader(header); err != nil {
+			return err
+		}
+		if _, err := w.Write(a[name]); err != nil {
+			return err
+		}
+	}
+	return w.Close()
+}
+
+// decodeArchive reads the regular files of a tar file. Their names are untrusted, so callers look up the files that
+// they expect and never use a name as a path.
 func decodeArchive(r io.Reader) (archive, error) {
 	a := archive{}
 	files := tar.NewReader(io.LimitReader(r, maxArchiveSize))
@@ -48,6 +57,7 @@ func decodeArchive(r io.Reader) (archive, error) {
 		case header.Typeflag != tar.TypeReg:
 			continue
 		}
+
 		if a[header.Name], err = io.ReadAll(files); err != nil {
 			return nil, err
 		}

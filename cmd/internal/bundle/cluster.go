@@ -1,9 +1,8 @@
-// Package bundle sets up a secure cluster. Create writes a bundle for each machine and one for the
-// administrator, or the secrets for Kubernetes. A Bundle installs itself on a machine or on a user's computer.
-// The commands holdfast bundle create and holdfast bundle install call the package.
+// Package bundle implements holdfast bundle, which sets up a secure cluster. Create writes one bundle per machine, or
+// the secrets for Kubernetes, and one bundle for the administrator. Bundle.Install unpacks a bundle at its destination.
 //
-// A bundle never has the CA's key, and never a permit to bootstrap: a bundle outlives the disks of its machine.
-// The package starts no server, and uses no network.
+// A bundle never contains the CA's key. Nor does it contain a bootstrap permit, because it may be installed again after
+// its machine has lost its disks. The package neither starts servers nor uses the network.
 package bundle
 
 import (
@@ -25,10 +24,10 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// ClusterFile has the Cluster. It is in the cluster's directory, beside the administrator's certificate and the CA.
+// ClusterFile stores a Cluster. It lies in the cluster's directory, next to the administrator's certificate and the CA.
 const ClusterFile = "cluster.yaml"
 
-// Cluster is what the administrator's computer knows of a cluster. It has either Nodes or Kubernetes.
+// Cluster is the description of a cluster that the administrator's computer keeps. Either Nodes or Kubernetes is set.
 type Cluster struct {
 	Name         string      `yaml:"name"`
 	Partitions   int         `yaml:"partitions,omitempty"`
@@ -45,7 +44,7 @@ type Server struct {
 	Zone string `yaml:"zone,omitempty"`
 }
 
-// The ports of a machine.
+// Every machine uses the same ports.
 const (
 	NodePort            = "7070"
 	nodePeerPort        = "7071"
@@ -54,10 +53,10 @@ const (
 	redisPort           = "6379"
 )
 
-// groupSize is the number of coordinators of a cluster that has as many machines.
+// groupSize is the number of coordinators, provided that there are enough machines.
 const groupSize = 3
 
-// Addresses returns the address of a port at each server.
+// Addresses combines each server's host with a port.
 func Addresses(servers []Server, port string) (addresses []string) {
 	for _, s := range servers {
 		addresses = append(addresses, net.JoinHostPort(s.Host, port))
@@ -65,9 +64,9 @@ func Addresses(servers []Server, port string) (addresses []string) {
 	return addresses
 }
 
-// Names returns the clusters that a user's configuration directory has.
+// Names lists the clusters in a user's configuration directory.
 func Names(configDir string) (names []string) {
-	entries, _ := os.ReadDir(configDir) // a directory that the user cannot read has no clusters for that user
+	entries, _ := os.ReadDir(configDir) // an unreadable directory counts as empty
 	for _, entry := range entries {
 		if _, err := os.Stat(filepath.Join(configDir, entry.Name(), ClusterFile)); err == nil {
 			names = append(names, entry.Name())
@@ -97,13 +96,17 @@ func decodeCluster(text []byte) (*Cluster, error) {
 	if err := decoder.Decode(c); err != nil {
 		return nil, err
 	}
+
 	if c.Kubernetes == nil && (len(c.Nodes) == 0 || len(c.Coordinators) == 0) {
 		return nil, errors.New("want at least one node and one coordinator")
 	}
-	return c, certs.ValidateCluster(c.Name)
+	if err := certs.ValidateCluster(c.Name); err != nil {
+		return nil, err
+	}
+	return c, nil
 }
 
-// encodeYAML returns a comment and a value. It takes only types that always have an encoding.
+// encodeYAML returns a comment followed by a value's YAML. It panics if the value's type cannot be encoded.
 func encodeYAML(comment string, value any) []byte {
 	b := bytes.NewBufferString(comment)
 	encoder := yaml.NewEncoder(b)
@@ -115,10 +118,12 @@ func encodeYAML(comment string, value any) []byte {
 }
 
 func (c *Cluster) encode() []byte {
-	return encodeYAML("# Client commands ask these nodes, and new bundles name these coordinators. Delete a server that you have removed.\n", c)
+	const comment = "# Client commands ask these nodes, and new bundles name these coordinators. " +
+		"Delete a server that you have removed.\n"
+	return encodeYAML(comment, c)
 }
 
-// parseMachine parses HOST or HOST=ZONE. Each host gets one spelling, so that two spellings cannot pass for two machines.
+// parseMachine parses HOST or HOST=ZONE. It normalizes the host, so that two spellings cannot pass for two machines.
 func parseMachine(text string) (Server, error) {
 	if strings.Contains(text, ",") {
 		return Server{}, fmt.Errorf("%q: separate the hosts with spaces, not commas", text)
@@ -127,28 +132,37 @@ func parseMachine(text string) (Server, error) {
 	if hasZone && (zone == "" || len(zone) > partition.MaxNameSize) {
 		return Server{}, fmt.Errorf("%q: want a zone of 1 to %d bytes after =", text, partition.MaxNameSize)
 	}
-	if ip, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")); err == nil {
-		if ip = ip.Unmap(); ip.Zone() != "" || !(ip.IsGlobalUnicast() || ip.IsLoopback()) {
+
+	withoutBrackets := strings.TrimSuffix(strings.TrimPrefix(host, "["), "]")
+	if ip, err := netip.ParseAddr(withoutBrackets); err == nil {
+		ip = ip.Unmap()
+		isUsable := ip.Zone() == "" && (ip.IsGlobalUnicast() || ip.IsLoopback())
+		if !isUsable {
 			return Server{}, fmt.Errorf("host %q: want an address at which other machines reach this one", host)
 		}
 		return Server{Host: ip.String(), Zone: zone}, nil
 	}
-	isNumeric := strings.Trim(host, "0123456789.") == "" // such as 10.0.0.300
+
+	isNumeric := strings.Trim(host, "0123456789.") == "" // a mistyped address, such as 10.0.0.300
 	if !certs.IsHostName(host) || isNumeric {
-		return Server{}, fmt.Errorf("host %q: want a host name or an IP address, without a user, a scheme or a port", host)
+		return Server{}, fmt.Errorf("host %q: want a host name or an IP address, without a user, a scheme or a port",
+			host)
 	}
 	return Server{Host: strings.ToLower(host), Zone: zone}, nil
 }
 
-// parseMachines reports all errors at once.
+// parseMachines parses a list of distinct machines, and reports all errors at once.
 func parseMachines(texts []string) (machines []Server, err error) {
 	var errs []error
 	for _, text := range texts {
 		m, err := parseMachine(text)
-		if _, isRepeated := findHost(machines, m.Host); err == nil && isRepeated {
-			err = fmt.Errorf("host %s is repeated: name each machine once", m.Host)
+		if err != nil {
+			errs = append(errs, err)
+			continue
 		}
-		errs = append(errs, err)
+		if _, isRepeated := findHost(machines, m.Host); isRepeated {
+			errs = append(errs, fmt.Errorf("host %s is repeated: name each machine once", m.Host))
+		}
 		machines = append(machines, m)
 	}
 	return machines, errors.Join(errs...)
@@ -161,22 +175,26 @@ func findHost(servers []Server, host string) (Server, bool) {
 	return Server{}, false
 }
 
-// addNodes gives each machine a node, and returns the nodes.
+// addNodes adds one node per machine to the cluster, and returns the new nodes.
 func (c *Cluster) addNodes(machines []Server) (added []Server, err error) {
 	for _, m := range machines {
 		if known, ok := findHost(c.Nodes, m.Host); ok {
-			return nil, fmt.Errorf("cluster %s already has %s as node %s: name only new machines, or use --renew for new certificates", c.Name, m.Host, known.ID)
+			return nil, fmt.Errorf("cluster %s already has %s as node %s: "+
+				"name only new machines, or use --renew for new certificates", c.Name, m.Host, known.ID)
 		}
 		c.LastNode++
 		m.ID = fmt.Sprint("n", c.LastNode)
 		c.Nodes = append(c.Nodes, m)
 		added = append(added, m)
+
 		first := c.Nodes[0]
 		if (m.Zone == "") != (first.Zone == "") {
-			return nil, fmt.Errorf("only one of %s and %s has a zone: write HOST=ZONE for all machines, or for none", first.Host, m.Host)
+			return nil, fmt.Errorf("only one of %s and %s has a zone: write HOST=ZONE for all machines, or for none",
+				first.Host, m.Host)
 		}
 		if isLoopback(m) != isLoopback(first) {
-			return nil, fmt.Errorf("only one of %s and %s is a loopback address, which other machines cannot reach", first.Host, m.Host)
+			return nil, fmt.Errorf("only one of %s and %s is a loopback address, which other machines cannot reach",
+				first.Host, m.Host)
 		}
 	}
 	return added, nil
@@ -184,8 +202,8 @@ func (c *Cluster) addNodes(machines []Server) (added []Server, err error) {
 
 func isLoopback(s Server) bool { return transport.IsLoopback(net.JoinHostPort(s.Host, NodePort)) }
 
-// placeCoordinators chooses the first machines, in as many zones as there are. Two coordinators would tolerate no
-// failure either, so fewer than three machines get one.
+// placeCoordinators puts the coordinators on the first machines, spread over as many zones as possible. With fewer
+// than three machines it places only one, since two coordinators would not tolerate a failure either.
 func (c *Cluster) placeCoordinators() {
 	var firstInZone, others []Server
 	for _, n := range c.Nodes {
@@ -195,6 +213,7 @@ func (c *Cluster) placeCoordinators() {
 			firstInZone = append(firstInZone, n)
 		}
 	}
+
 	size := groupSize
 	if len(c.Nodes) < groupSize {
 		size = 1
@@ -204,7 +223,7 @@ func (c *Cluster) placeCoordinators() {
 	}
 }
 
-// exists also reports true for a path that it cannot examine, so that the caller's next step gets the error.
+// exists reports whether a path exists. In doubt it returns true, so that the caller's next step reports the error.
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return !errors.Is(err, fs.ErrNotExist)

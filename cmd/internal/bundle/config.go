@@ -9,20 +9,20 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// The paths of a machine, as the systemd units have them.
+// These paths must match those in the systemd units.
 const (
 	MachineDir = "/etc/holdfast"
-	ConfigFile = "holdfast.yaml" // the file is in MachineDir
+	ConfigFile = "holdfast.yaml" // relative to MachineDir
 	DataDir    = "/var/lib/holdfast"
 )
 
-// Config has the flags in a machine's ConfigFile that say who its servers are. The file may have other flags too.
+// Config is the part of a machine's ConfigFile that identifies its servers.
 type Config struct {
 	Coordinator *ServerConfig `yaml:"coordinator,omitempty"`
 	Node        *ServerConfig `yaml:"node,omitempty"`
 }
 
-// ServerConfig has flags of holdfast node and holdfast coordinator.
+// ServerConfig holds the flags of holdfast node or holdfast coordinator.
 type ServerConfig struct {
 	ID                string `yaml:"id"`
 	ClusterName       string `yaml:"cluster-name"`
@@ -33,7 +33,7 @@ type ServerConfig struct {
 	AdvertiseHTTPAddr string `yaml:"advertise-http-addr,omitempty"`
 	AdvertisePeerAddr string `yaml:"advertise-peer-addr,omitempty"`
 
-	// Other has the remaining flags. A file may write their values in several ways.
+	// Other holds the remaining flags. They are untyped, because a file may write a list as a sequence or a string.
 	Other map[string]any `yaml:",inline"`
 }
 
@@ -43,9 +43,9 @@ func DecodeConfig(text []byte) (c Config, err error) {
 	return c, err
 }
 
-// CoordinatorURLs returns the HTTP servers of the coordinators that a bundle's node knows.
+// CoordinatorURLs returns the HTTP addresses of the coordinators that a bundle's node connects to.
 func (c Config) CoordinatorURLs() (urls []string) {
-	peers, _ := c.Node.Other["coordinators"].([]any) // a bundle has a list
+	peers, _ := c.Node.Other["coordinators"].([]any) // configOf always writes a sequence
 	for _, peer := range peers {
 		if host, _, err := net.SplitHostPort(fmt.Sprint(peer)); err == nil {
 			urls = append(urls, "https://"+net.JoinHostPort(host, CoordinatorPort))
@@ -62,6 +62,7 @@ func (c *Cluster) configOf(node Server) Config {
 	if node.Zone != "" {
 		config.Node.Other["zone"] = node.Zone
 	}
+
 	coordinator, ok := findHost(c.Coordinators, node.Host)
 	if !ok {
 		return config
@@ -70,6 +71,7 @@ func (c *Cluster) configOf(node Server) Config {
 	for _, s := range c.Coordinators {
 		initial[s.ID] = net.JoinHostPort(s.Host, coordinatorPeerPort)
 	}
+
 	config.Coordinator = c.serverConfig("coordinator", coordinator, CoordinatorPort, coordinatorPeerPort)
 	config.Coordinator.Other["initial-cluster"] = initial
 	if c.Partitions != 0 {
@@ -84,9 +86,15 @@ func (c *Cluster) configOf(node Server) Config {
 func (c *Cluster) serverConfig(role string, s Server, httpPort, peerPort string) *ServerConfig {
 	host := listenHost(s)
 	config := &ServerConfig{
-		ID: s.ID, ClusterName: c.Name, CertsDir: path.Join(MachineDir, role), DataDir: path.Join(DataDir, role),
-		HTTPAddr: net.JoinHostPort(host, httpPort), PeerAddr: net.JoinHostPort(host, peerPort), Other: map[string]any{},
+		ID:          s.ID,
+		ClusterName: c.Name,
+		CertsDir:    path.Join(MachineDir, role),
+		DataDir:     path.Join(DataDir, role),
+		HTTPAddr:    net.JoinHostPort(host, httpPort),
+		PeerAddr:    net.JoinHostPort(host, peerPort),
+		Other:       map[string]any{},
 	}
+
 	if host != s.Host {
 		config.AdvertiseHTTPAddr = net.JoinHostPort(s.Host, httpPort)
 		config.AdvertisePeerAddr = net.JoinHostPort(s.Host, peerPort)
@@ -94,8 +102,8 @@ func (c *Cluster) serverConfig(role string, s Server, httpPort, peerPort string)
 	return config
 }
 
-// listenHost returns "", which means all interfaces, for a server with a host name. On its own machine,
-// a name often resolves to a loopback address.
+// listenHost returns the host that a server listens on. For a host name it returns "", meaning all interfaces,
+// because a name often resolves to a loopback address on its own machine.
 func listenHost(s Server) string {
 	if _, err := netip.ParseAddr(s.Host); err != nil {
 		return ""
@@ -104,5 +112,6 @@ func listenHost(s Server) string {
 }
 
 func (c Config) encode() []byte {
-	return encodeYAML("# The keys are the flags that \"holdfast coordinator --help\" and \"holdfast node --help\" list.\n", c)
+	const comment = "# The keys are the flags that \"holdfast coordinator --help\" and \"holdfast node --help\" list.\n"
+	return encodeYAML(comment, c)
 }

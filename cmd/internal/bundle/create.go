@@ -18,46 +18,54 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Request says what Create writes. Its errors name the fields as the flags of holdfast bundle create.
+// Request describes the bundles to create. Errors refer to its fields by the flags of holdfast bundle create.
 type Request struct {
 	Name      string
-	Hosts     []string // each is HOST or HOST=ZONE; with a Namespace, these are further hosts of all pods
-	ConfigDir string   // the cluster's directory is in ConfigDir, and has the cluster's name
-	Out       string   // the directory for the bundles
-	CAKey     string   // "" means the key in the cluster's directory, which a new cluster gets
-	Lifetime  time.Duration
-	Renew     bool // Hosts are known machines, and none means all
+	ConfigDir string // the parent of the cluster's directory, which is named after the cluster
+	Out       string // the directory for the bundles
 
-	Partitions int    // 0 means the coordinators' default
-	Namespace  string // a cluster in Kubernetes has a namespace
-	Pods       int    // the number of nodes in Kubernetes; 0 means the default
+	// Hosts lists the machines as HOST or HOST=ZONE. In Kubernetes, it lists additional host names for all pods.
+	Hosts []string
+
+	// Renew issues new certificates for the existing machines in Hosts, or for all machines if Hosts is empty.
+	Renew bool
+
+	// CAKey is the path of the CA's key. It defaults to the key in the cluster's directory, which is generated along
+	// with a new cluster.
+	CAKey string
+
+	Lifetime   time.Duration // the lifetime of the certificates, or 0 for the default
+	Partitions int           // the number of partitions, or 0 for the default
+	Namespace  string        // the Kubernetes namespace, or "" for a cluster on machines
+	Pods       int           // the number of nodes in Kubernetes, or 0 for the default
 }
 
-// Written is a file in Request.Out.
+// Written describes a file that Create has put into Request.Out.
 type Written struct {
 	File    string
-	For     string // a host, or a description
-	Content string
+	For     string // the host or the audience that the file is meant for
+	Content string // a summary of what the file contains
 }
 
-// creation collects the files of a request. Nothing is written before all of them are known.
+// creation collects the files of a request in memory, so that nothing is written unless every step succeeds.
 type creation struct {
 	Request
 	dir     string
 	cluster *Cluster
 	isNew   bool
 	ca      *ca.CA
-	trusted []byte // the content of ca.crt; it has two CAs during a rotation
+	trusted []byte // the content of ca.crt, which lists two CAs during a rotation
 	files   []file
 	written []Written
 }
 
-// Create writes the bundles of a new cluster, of new machines, or with new certificates. It replaces
-// no file but ClusterFile. After an error, all files are as before.
+// Create writes the bundles for a new cluster, for additional machines, or for renewed certificates. The only file
+// that it ever replaces is ClusterFile. If it fails, it leaves all files as they were.
 func Create(r Request) ([]Written, error) {
 	if err := r.validate(); err != nil {
 		return nil, err
 	}
+
 	c := &creation{Request: r, dir: filepath.Join(r.ConfigDir, r.Name)}
 	c.isNew = !exists(filepath.Join(c.dir, ClusterFile))
 	if !c.isNew {
@@ -66,17 +74,23 @@ func Create(r Request) ([]Written, error) {
 		if err := lock.Lock(); err != nil {
 			return nil, err
 		}
-		defer func() { _ = lock.Close() }() // the lock has no data to lose
+		defer func() { _ = lock.Close() }() // nothing is written through the lock, so nothing can be lost
 	}
+
 	for _, step := range []func() error{c.openCluster, c.openCA, c.addServers, c.addAdmin} {
 		if err := step(); err != nil {
 			return nil, err
 		}
 	}
 	if !r.Renew {
-		c.files = append(c.files, file{path: filepath.Join(c.dir, ClusterFile), content: c.cluster.encode(), replace: !c.isNew})
+		clusterFile := filepath.Join(c.dir, ClusterFile)
+		c.files = append(c.files, file{path: clusterFile, content: c.cluster.encode(), replace: !c.isNew})
 	}
-	return c.written, writeAll(c.files)
+
+	if err := writeAll(c.files); err != nil {
+		return nil, err
+	}
+	return c.written, nil
 }
 
 func (r Request) validate() error {
@@ -84,12 +98,16 @@ func (r Request) validate() error {
 	if r.Lifetime < 0 {
 		errs = append(errs, fmt.Errorf("--lifetime %v: want a value above 0", r.Lifetime))
 	}
-	if n := r.Partitions; n < 0 || n > partition.MaxPartitions || n&(n-1) != 0 {
+
+	n := r.Partitions
+	isZeroOrPowerOfTwo := n >= 0 && n&(n-1) == 0
+	if !isZeroOrPowerOfTwo || n > partition.MaxPartitions {
 		errs = append(errs, fmt.Errorf("--partitions %d: want a power of two, 1 to %d", n, partition.MaxPartitions))
 	}
 	return errors.Join(errs...)
 }
 
+// openCluster loads the description of an existing cluster, or starts that of a new one.
 func (c *creation) openCluster() (err error) {
 	switch {
 	case !c.isNew && c.Partitions != 0:
@@ -98,55 +116,92 @@ func (c *creation) openCluster() (err error) {
 		c.cluster, err = Load(c.dir)
 		return err
 	case c.Renew:
-		return fmt.Errorf("this computer has no cluster %s: %s does not exist", c.Name, filepath.Join(c.dir, ClusterFile))
+		return fmt.Errorf("this computer has no cluster %s: %s does not exist",
+			c.Name, filepath.Join(c.dir, ClusterFile))
 	case net.ParseIP(c.Name) != nil:
 		return fmt.Errorf("cluster name %q is an address: put a name, such as shop, before the hosts", c.Name)
 	}
+
 	c.cluster = &Cluster{Name: c.Name, Partitions: c.Partitions}
 	return nil
 }
 
-// openCA creates the CA of a new cluster, unless the request names one.
-func (c *creation) openCA() (err error) {
-	key := cmp.Or(c.CAKey, filepath.Join(c.dir, certs.CAKeyFile))
-	trustedFile := filepath.Join(c.dir, certs.CAFile)
+// openCA sets c.ca and c.trusted.
+func (c *creation) openCA() error {
 	switch {
-	case c.isNew && c.CAKey == "":
-		if c.ca, err = ca.New(c.Name, ca.DefaultLifetime); err != nil {
-			return err
-		}
-		secret, err := c.ca.KeyPEM()
-		c.trusted = c.ca.CertificatePEM()
-		c.files = append(c.files, file{path: key, content: secret}, file{path: trustedFile, content: c.trusted})
+	case !c.isNew:
+		return c.loadCA()
+	case c.CAKey != "":
+		return c.adoptCA()
+	default:
+		return c.generateCA()
+	}
+}
+
+// generateCA creates the CA of a new cluster, to be stored in the cluster's directory.
+func (c *creation) generateCA() error {
+	authority, err := ca.New(c.Name, ca.DefaultLifetime)
+	if err != nil {
 		return err
-	case c.isNew:
-		if c.ca, err = ca.Open(key); err != nil {
-			return err
-		}
-		c.trusted, err = readTrusted(filepath.Join(filepath.Dir(key), certs.CAFile))
-		c.files = append(c.files, file{path: trustedFile, content: c.trusted})
+	}
+	key, err := authority.KeyPEM()
+	if err != nil {
 		return err
-	case !exists(key):
+	}
+
+	c.ca = authority
+	c.trusted = authority.CertificatePEM()
+	c.addToClusterDir(certs.CAKeyFile, key)
+	c.addToClusterDir(certs.CAFile, c.trusted)
+	return nil
+}
+
+// adoptCA uses the operator's own CA for a new cluster. It copies the CA's certificate, but not its key.
+func (c *creation) adoptCA() (err error) {
+	if c.ca, err = ca.Open(c.CAKey); err != nil {
+		return err
+	}
+	if c.trusted, err = readTrusted(filepath.Join(filepath.Dir(c.CAKey), certs.CAFile)); err != nil {
+		return err
+	}
+	c.addToClusterDir(certs.CAFile, c.trusted)
+	return nil
+}
+
+// loadCA opens the CA of an existing cluster, and checks that the cluster trusts it.
+func (c *creation) loadCA() (err error) {
+	key := cmp.Or(c.CAKey, filepath.Join(c.dir, certs.CAKeyFile))
+	if !exists(key) {
 		return fmt.Errorf("%s does not exist: name the key of the cluster's CA with --ca-key", key)
 	}
 	if c.ca, err = ca.Open(key, c.dir); err != nil {
 		return err
 	}
-	if c.trusted, err = readTrusted(trustedFile); err == nil && !c.ca.IsIn(c.trusted) {
+
+	trustedFile := filepath.Join(c.dir, certs.CAFile)
+	if c.trusted, err = readTrusted(trustedFile); err != nil {
+		return err
+	}
+	if !c.ca.IsIn(c.trusted) {
 		return fmt.Errorf("%s is the key of another CA than those in %s", key, trustedFile)
 	}
-	return err
+	return nil
 }
 
-// readTrusted reads a ca.crt, which every bundle gets. Some tools put the key of a CA into the file of its certificate.
+// readTrusted reads the ca.crt that goes into every bundle. Some tools store a CA's key in the same file as its
+// certificate, and such a file must not be distributed.
 func readTrusted(path string) ([]byte, error) {
 	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
 	if bytes.Contains(text, []byte("PRIVATE KEY-----")) {
 		return nil, fmt.Errorf("%s has a private key, which every machine would get: want only certificates", path)
 	}
-	return text, err
+	return text, nil
 }
 
+// addServers adds the bundles of the machines, or the secrets for Kubernetes.
 func (c *creation) addServers() error {
 	if c.Namespace != "" || c.cluster.Kubernetes != nil {
 		return c.addSecrets()
@@ -154,6 +209,7 @@ func (c *creation) addServers() error {
 	if c.Pods != 0 {
 		return errors.New("--nodes needs --kubernetes; machines are named by their hosts")
 	}
+
 	nodes, err := c.selectNodes()
 	if err != nil {
 		return err
@@ -166,26 +222,41 @@ func (c *creation) addServers() error {
 	return nil
 }
 
-// selectNodes returns the nodes whose machines get a bundle. It adds new ones to the cluster.
-func (c *creation) selectNodes() (nodes []Server, err error) {
+// selectNodes returns the nodes whose machines receive a bundle. Unless this is a renewal, it adds them to the cluster.
+func (c *creation) selectNodes() ([]Server, error) {
 	machines, err := parseMachines(c.Hosts)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case len(machines) == 0 && c.Renew:
-		return c.cluster.Nodes, nil
-	case len(machines) == 0:
-		return nil, fmt.Errorf("name the machines, as in: holdfast bundle create %s 10.0.0.1 10.0.0.2 10.0.0.3", c.Name)
-	case !c.Renew:
-		if nodes, err = c.cluster.addNodes(machines); err == nil && c.isNew {
-			c.cluster.placeCoordinators()
-		}
-		return nodes, err
 	}
+	if c.Renew {
+		return c.nodesToRenew(machines)
+	}
+	if len(machines) == 0 {
+		return nil, fmt.Errorf("name the machines, as in: holdfast bundle create %s 10.0.0.1 10.0.0.2 10.0.0.3", c.Name)
+	}
+
+	nodes, err := c.cluster.addNodes(machines)
+	if err != nil {
+		return nil, err
+	}
+	if c.isNew {
+		c.cluster.placeCoordinators()
+	}
+	return nodes, nil
+}
+
+// nodesToRenew returns the existing nodes on the given machines, or all nodes if no machine is given.
+func (c *creation) nodesToRenew(machines []Server) ([]Server, error) {
+	if len(machines) == 0 {
+		return c.cluster.Nodes, nil
+	}
+
+	var nodes []Server
 	for _, m := range machines {
 		node, ok := findHost(c.cluster.Nodes, m.Host)
 		if !ok {
-			return nil, fmt.Errorf("cluster %s has no machine %s: %s lists the hosts", c.Name, m.Host, filepath.Join(c.dir, ClusterFile))
+			return nil, fmt.Errorf("cluster %s has no machine %s: %s lists the hosts",
+				c.Name, m.Host, filepath.Join(c.dir, ClusterFile))
 		}
 		if m.Zone != "" && m.Zone != node.Zone {
 			return nil, fmt.Errorf("--renew does not change the zone of %s: leave =%s out", m.Host, m.Zone)
@@ -202,48 +273,59 @@ func (c *creation) addMachine(node Server) error {
 	if err := c.issue(content, "node", certs.Node, node.ID, node.Host); err != nil {
 		return err
 	}
+
 	if config.Coordinator != nil {
 		description += ", coordinator " + config.Coordinator.ID
 		if err := c.issue(content, "coordinator", certs.Coordinator, config.Coordinator.ID, node.Host); err != nil {
 			return err
 		}
 	}
+
 	c.addOutput(node.ID+".tar", node.Host, description, content.encode())
 	return nil
 }
 
-// addAdmin adds the administrator's bundle to a request for the whole cluster. The computer that creates a
-// cluster gets the bundle's files at once.
+// addAdmin adds the administrator's bundle if the request covers the whole cluster. For a new cluster, it also installs
+// the administrator's certificate on this computer.
 func (c *creation) addAdmin() error {
 	renewsAll := c.Renew && (len(c.Hosts) == 0 || c.cluster.Kubernetes != nil)
 	if !c.isNew && !renewsAll {
 		return nil
 	}
+
 	content := archive{ClusterFile: c.cluster.encode()}
 	if err := c.issue(content, "", certs.Client, adminName); err != nil {
 		return err
 	}
 	c.addOutput(adminName+".tar", "administrators", "client "+adminName, content.encode())
+
 	if c.isNew {
-		for _, name := range []string{certs.ClientKeyFile, certs.ClientFile} {
-			c.files = append(c.files, file{path: filepath.Join(c.dir, name), content: content[name]})
-		}
+		c.addToClusterDir(certs.ClientKeyFile, content[certs.ClientKeyFile])
+		c.addToClusterDir(certs.ClientFile, content[certs.ClientFile])
 	}
 	return nil
 }
 
-// adminName is the client that has all permissions.
+// adminName is the name of the client that is granted all permissions.
 const adminName = "admin"
 
-// issue adds a directory of certificates to an archive.
+// issue signs a certificate and adds it to a directory of the archive, along with its key and ca.crt.
 func (c *creation) issue(to archive, dir string, role certs.Role, name string, hosts ...string) error {
 	identity := certs.Identity{Cluster: c.Name, Role: role, Name: name}
 	certificate, key, err := c.ca.Issue(identity, hosts, cmp.Or(c.Lifetime, ca.DefaultLeafLifetime))
+	if err != nil {
+		return err
+	}
+
 	certificateName, keyName := certs.Files(role)
 	to[path.Join(dir, certs.CAFile)] = c.trusted
 	to[path.Join(dir, certificateName)] = certificate
 	to[path.Join(dir, keyName)] = key
-	return err
+	return nil
+}
+
+func (c *creation) addToClusterDir(name string, content []byte) {
+	c.files = append(c.files, file{path: filepath.Join(c.dir, name), content: content})
 }
 
 func (c *creation) addOutput(suffix, receiver, description string, content []byte) {

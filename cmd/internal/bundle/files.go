@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,22 +16,23 @@ import (
 // Owner is a user and a group.
 type Owner struct{ UID, GID int }
 
-// file is a file to write. Unless it is public, only its owner can read it, or enter a directory that is created for it.
+// file is a file to be written. Unless it is public, only its owner can access it or the directories created for it.
 type file struct {
 	path     string
 	content  []byte
 	owner    *Owner // nil means the user of this process
 	isPublic bool
-	replace  bool // the file may exist
+	replace  bool // the file must already exist, and is overwritten
 }
 
-// writeAll writes all files, or none: after an error, it undoes what it has done.
+// writeAll writes either all files or none, by undoing its changes after an error.
 func writeAll(files []file) error {
 	for _, f := range files {
 		if _, err := os.Lstat(f.path); err == nil && !f.replace {
 			return fmt.Errorf("%s exists already, so nothing was written: move it away, or delete it", f.path)
 		}
 	}
+
 	var undo undoLog
 	for _, f := range files {
 		if err := f.write(&undo); err != nil {
@@ -45,7 +45,7 @@ func writeAll(files []file) error {
 	return nil
 }
 
-// undoLog has a function for each change, which reverts it.
+// undoLog collects the functions that revert the changes made so far.
 type undoLog []func() error
 
 func (u *undoLog) created(path string) { *u = append(*u, func() error { return os.Remove(path) }) }
@@ -62,26 +62,29 @@ func (f file) write(undo *undoLog) error {
 	if err := f.makeDir(filepath.Dir(f.path), undo); err != nil {
 		return err
 	}
-	old := f
-	var err error
+
 	if f.replace {
-		if old.content, err = readRegular(f.path); err != nil {
+		content, err := readRegular(f.path)
+		if err != nil {
 			return err
 		}
-		*undo = append(*undo, old.rename)
-		return f.rename()
+		old := f
+		old.content = content
+		*undo = append(*undo, old.writeAtomically)
+		return f.writeAtomically()
 	}
-	// The empty file takes the name, because a rename would replace a file that another process has created meanwhile.
+
+	// Reserve the name first, because a rename would silently replace a file that another process has just created.
 	empty, err := os.OpenFile(f.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
 	undo.created(f.path)
-	return errors.Join(empty.Close(), f.rename())
+	return errors.Join(empty.Close(), f.writeAtomically())
 }
 
-// readRegular reads a file that is not a symbolic link. The servers' user owns their directories. With a link, that user
-// could make root read any file, and a rollback would leave a copy of it.
+// readRegular reads a file but refuses to follow a symbolic link. A server's user owns its certificate directory, and
+// could otherwise plant a link that makes root read any file and leave a copy of it behind during a rollback.
 func readRegular(path string) ([]byte, error) {
 	want, err := os.Lstat(path)
 	if err != nil {
@@ -91,54 +94,68 @@ func readRegular(path string) ([]byte, error) {
 	if !want.Mode().IsRegular() {
 		return nil, errIrregular
 	}
+
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	if got, err := f.Stat(); err != nil || !os.SameFile(got, want) { // the file was replaced after Lstat
-		return nil, cmp.Or(err, errIrregular)
+
+	got, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !os.SameFile(got, want) { // the file was replaced after Lstat
+		return nil, errIrregular
 	}
 	return io.ReadAll(f)
 }
 
-// rename writes a temporary file, and gives it the file's name. So a server never reads half a file.
-func (f file) rename() error {
+// writeAtomically writes a temporary file and renames it, so that a server never reads a partial file.
+func (f file) writeAtomically() error {
 	temporary, err := os.CreateTemp(filepath.Dir(f.path), ".holdfast-")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(temporary.Name()) }() // the file is left only after an error
+	defer func() { _ = os.Remove(temporary.Name()) }() // after a successful rename, there is nothing to remove
+
 	if f.isPublic {
-		err = temporary.Chmod(0o644)
+		if err := temporary.Chmod(0o644); err != nil {
+			return errors.Join(err, temporary.Close())
+		}
 	}
-	if err == nil && f.owner != nil {
-		err = temporary.Chown(f.owner.UID, f.owner.GID)
-	}
-	if err != nil {
-		return errors.Join(err, temporary.Close())
+	if f.owner != nil {
+		if err := temporary.Chown(f.owner.UID, f.owner.GID); err != nil {
+			return errors.Join(err, temporary.Close())
+		}
 	}
 	return datadir.WriteAndRename(context.Background(), temporary, f.path, f.content)
 }
 
 // makeDir creates the file's directory and its parents, if they are missing.
 func (f file) makeDir(dir string, undo *undoLog) error {
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
+	parent := filepath.Dir(dir)
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == parent {
 		return err
 	}
-	if err := f.makeDir(filepath.Dir(dir), undo); err != nil {
+	if err := f.makeDir(parent, undo); err != nil {
 		return err
 	}
-	err := os.Mkdir(dir, 0o700)
-	if err != nil {
+
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
 	undo.created(dir)
+
 	if f.isPublic {
-		err = os.Chmod(dir, 0o755) //nolint:gosec // the servers' user must reach its directories, whatever the umask is
+		if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the servers must enter it, whatever the umask
+			return err
+		}
 	}
-	if err == nil && f.owner != nil {
-		err = os.Chown(dir, f.owner.UID, f.owner.GID)
+	if f.owner != nil {
+		if err := os.Chown(dir, f.owner.UID, f.owner.GID); err != nil {
+			return err
+		}
 	}
-	return errors.Join(err, datadir.SyncDir(filepath.Dir(dir)))
+	return datadir.SyncDir(parent)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Bundle is a checked bundle. It is for a machine if Config has a node, and otherwise for an administrator.
+// Bundle is a validated bundle. It is meant for a machine if Config.Node is set, and otherwise for an administrator.
 type Bundle struct {
 	Cluster string // the cluster's name
 	Config  Config
@@ -25,13 +25,13 @@ type Bundle struct {
 	holders  []holder
 }
 
-// holder is the owner of a bundle's certificate.
+// A holder is a server or a client for which the bundle contains a certificate.
 type holder struct {
 	dir      string // the directory of its certificates in the bundle
 	identity certs.Identity
 }
 
-// Owners contains the owner of each role's certificates. Those of other roles belong to the user of this process.
+// Owners maps a role to the owner of its certificate files. For a missing role, that is the user of this process.
 type Owners map[certs.Role]*Owner
 
 // Read reads a bundle, and checks that its certificates are valid now.
@@ -41,6 +41,7 @@ func Read(r io.Reader) (*Bundle, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", err, want)
 	}
+
 	b := &Bundle{files: files}
 	switch {
 	case files[ConfigFile] != nil:
@@ -53,6 +54,7 @@ func Read(r io.Reader) (*Bundle, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, h := range b.holders {
 		if err := b.verify(h, files[path.Join(h.dir, certs.CAFile)]); err != nil {
 			return nil, fmt.Errorf("certificate of %s: %w", h.identity, err)
@@ -68,11 +70,12 @@ func (b *Bundle) readMachine() (err error) {
 	if b.Config.Node == nil {
 		return fmt.Errorf("%s has no node", ConfigFile)
 	}
+
 	b.Cluster = b.Config.Node.ClusterName
 	b.settings = ConfigFile
-	b.holders = []holder{{"node", certs.Identity{Cluster: b.Cluster, Role: certs.Node, Name: b.Config.Node.ID}}}
+	b.addHolder("node", certs.Node, b.Config.Node.ID)
 	if c := b.Config.Coordinator; c != nil {
-		b.holders = append(b.holders, holder{"coordinator", certs.Identity{Cluster: b.Cluster, Role: certs.Coordinator, Name: c.ID}})
+		b.addHolder("coordinator", certs.Coordinator, c.ID)
 	}
 	return nil
 }
@@ -82,13 +85,19 @@ func (b *Bundle) readAdmin() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", ClusterFile, err)
 	}
+
 	b.Cluster = c.Name
 	b.settings = ClusterFile
-	b.holders = []holder{{"", certs.Identity{Cluster: b.Cluster, Role: certs.Client, Name: adminName}}}
+	b.addHolder("", certs.Client, adminName)
 	return nil
 }
 
-// verify checks that a holder's certificate has its key and its identity, and comes from one of the trusted CAs.
+func (b *Bundle) addHolder(dir string, role certs.Role, name string) {
+	identity := certs.Identity{Cluster: b.Cluster, Role: role, Name: name}
+	b.holders = append(b.holders, holder{dir: dir, identity: identity})
+}
+
+// verify checks that a holder's certificate matches its key and its identity, and was issued by a trusted CA.
 func (b *Bundle) verify(h holder, trusted []byte) error {
 	certificate, key := certs.Files(h.identity.Role)
 	pair, err := tls.X509KeyPair(b.files[path.Join(h.dir, certificate)], b.files[path.Join(h.dir, key)])
@@ -98,9 +107,11 @@ func (b *Bundle) verify(h holder, trusted []byte) error {
 	if identity, err := certs.IdentityOf(pair.Leaf); err != nil || identity != h.identity {
 		return fmt.Errorf("it belongs to %s", pair.Leaf.Subject)
 	}
+
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(trusted)
-	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	options := x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	_, err = pair.Leaf.Verify(options)
 	return err
 }
 
@@ -110,17 +121,23 @@ func (b *Bundle) certificates(dir string, owners Owners) (files []file) {
 		certificate, key := certs.Files(h.identity.Role)
 		owner := owners[h.identity.Role]
 		for _, name := range []string{certs.CAFile, key, certificate} {
-			files = append(files, file{path: filepath.Join(dir, h.dir, name), content: b.files[path.Join(h.dir, name)], owner: owner})
+			content := b.files[path.Join(h.dir, name)]
+			files = append(files, file{path: filepath.Join(dir, h.dir, name), content: content, owner: owner})
 		}
 	}
 	return files
 }
 
-// Install writes the bundle's files to a directory, and gives the certificates to their owners. It
-// replaces no file. It skips a file that has the bundle's content already, so an installation can be retried.
+// Install writes the bundle's files to a directory and sets the owners of the certificates. It never replaces a file,
+// but skips those that already match the bundle, so that an installation can be retried.
 func (b *Bundle) Install(dir string, owners Owners) error {
-	// The settings are first: their directory must not get the owner and the mode of a server's certificates.
-	settings := file{path: filepath.Join(dir, b.settings), content: b.files[b.settings], isPublic: b.settings == ConfigFile}
+	// The settings are written first, so that dir is created with their owner and mode rather than a certificate's.
+	settings := file{
+		path:     filepath.Join(dir, b.settings),
+		content:  b.files[b.settings],
+		isPublic: b.settings == ConfigFile,
+	}
+
 	var missing []file
 	for _, f := range append([]file{settings}, b.certificates(dir, owners)...) {
 		switch content, err := os.ReadFile(f.path); {
@@ -129,7 +146,8 @@ func (b *Bundle) Install(dir string, owners Owners) error {
 		case err != nil:
 			return err
 		case !bytes.Equal(content, f.content):
-			return fmt.Errorf("%s exists already, and differs from the bundle's, so nothing was written. To replace only the certificates, use --renew", f.path)
+			return fmt.Errorf("%s exists already, and differs from the bundle's, so nothing was written. "+
+				"To replace only the certificates, use --renew", f.path)
 		}
 	}
 	return writeAll(missing)
@@ -142,6 +160,7 @@ func (b *Bundle) Renew(dir string, owners Owners) error {
 			return fmt.Errorf("%w; nothing was changed", err)
 		}
 	}
+
 	files := b.certificates(dir, owners)
 	for i := range files {
 		files[i].replace = true
@@ -149,8 +168,8 @@ func (b *Bundle) Renew(dir string, owners Owners) error {
 	return writeAll(files)
 }
 
-// checkInstalled checks that a directory has an earlier certificate of a holder. The directory must also trust the new
-// certificate: the other servers have the same CAs, and would otherwise reject this one.
+// checkInstalled checks that a directory contains an earlier certificate of the same holder. The installed CAs must
+// also trust the new certificate, because the other servers use the same CAs and would otherwise reject it.
 func (b *Bundle) checkInstalled(h holder, dir string) error {
 	installed, err := certs.List(dir)
 	if err != nil {
@@ -159,6 +178,7 @@ func (b *Bundle) checkInstalled(h holder, dir string) error {
 	if owner := installed[len(installed)-1].Owner; owner != h.identity.String() {
 		return fmt.Errorf("%s has the certificate of %s, but the bundle is for %s", dir, owner, h.identity)
 	}
+
 	trustedFile := filepath.Join(dir, certs.CAFile)
 	trusted, err := os.ReadFile(trustedFile)
 	if err != nil {

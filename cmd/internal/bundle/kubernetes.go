@@ -11,11 +11,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Kubernetes is a cluster that the Helm chart runs. The chart fixes the names of the secrets, the pods and the services.
+// Kubernetes describes a cluster that runs from the Helm chart. The names of secrets, pods and services in this file
+// must match the chart's.
 type Kubernetes struct {
 	Namespace string   `yaml:"namespace"`
 	Nodes     int      `yaml:"nodes"`
-	Hosts     []string `yaml:"hosts,omitempty"` // further hosts in the certificates of all pods
+	Hosts     []string `yaml:"hosts,omitempty"` // additional host names in every pod's certificate
 }
 
 // maxPods keeps a mistyped number from filling the memory with certificates.
@@ -23,17 +24,19 @@ const maxPods = 1000
 
 var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
-// addSecrets adds a file with a secret for each pod that has none yet, or for all pods of a renewal.
+// addSecrets adds a manifest with one secret for each new pod or, in a renewal, for every pod.
 func (c *creation) addSecrets() error {
 	if err := c.checkKubernetes(); err != nil {
 		return err
 	}
+
 	if c.isNew {
 		c.cluster.Kubernetes = &Kubernetes{Namespace: c.Namespace, Hosts: c.Hosts}
 	}
 	k := c.cluster.Kubernetes
 	firstNode := k.Nodes
 	k.Nodes = cmp.Or(c.Pods, k.Nodes, groupSize)
+
 	var owners []certs.Identity
 	if c.isNew || c.Renew {
 		firstNode = 0
@@ -41,8 +44,10 @@ func (c *creation) addSecrets() error {
 	}
 	owners = append(owners, pods(certs.Node, firstNode, k.Nodes)...)
 	if len(owners) == 0 {
-		return fmt.Errorf("cluster %s already has the secrets of %d nodes: give a higher --nodes, or use --renew for new certificates", c.Name, firstNode)
+		return fmt.Errorf("cluster %s already has the secrets of %d nodes: "+
+			"give a higher --nodes, or use --renew for new certificates", c.Name, firstNode)
 	}
+
 	var text []byte
 	for _, owner := range owners {
 		secret, err := c.secret(owner)
@@ -65,20 +70,25 @@ func (c *creation) checkKubernetes() error {
 	case c.Partitions != 0:
 		return errors.New("--partitions has no effect in Kubernetes: the chart configures the servers")
 	case c.isNew && !namespaceName.MatchString(c.Namespace):
-		return fmt.Errorf("--kubernetes %q: want a namespace of up to 63 lower-case letters, digits and '-'", c.Namespace)
+		return fmt.Errorf("--kubernetes %q: want a namespace of up to 63 lower-case letters, digits and '-'",
+			c.Namespace)
 	case c.isNew:
 		return nil
+
+		// A request for an existing cluster must agree with how that cluster was created.
 	case k == nil:
 		return fmt.Errorf("cluster %s runs on machines: give the cluster in Kubernetes another name", c.Name)
-	case cmp.Or(c.Namespace, k.Namespace) != k.Namespace:
-		return fmt.Errorf("cluster %s is in the namespace %s: give the cluster in %s another name", c.Name, k.Namespace, c.Namespace)
+	case c.Namespace != "" && c.Namespace != k.Namespace:
+		return fmt.Errorf("cluster %s is in the namespace %s: give the cluster in %s another name",
+			c.Name, k.Namespace, c.Namespace)
 	case len(c.Hosts) > 0 && !slices.Equal(c.Hosts, k.Hosts):
-		return fmt.Errorf("the pods of cluster %s have the further hosts %q: to change them, edit %s in %s, and use --renew", c.Name, k.Hosts, ClusterFile, c.dir)
+		return fmt.Errorf("the pods of cluster %s have the further hosts %q: "+
+			"to change them, edit %s in %s, and use --renew", c.Name, k.Hosts, ClusterFile, c.dir)
 	}
 	return nil
 }
 
-// pods returns the identities of a StatefulSet's pods, from the ordinal first to the one before end.
+// pods returns the identities of a StatefulSet's pods with the ordinals in [first, end).
 func pods(role certs.Role, first, end int) (all []certs.Identity) {
 	for i := first; i < end; i++ {
 		all = append(all, certs.Identity{Role: role, Name: fmt.Sprintf("%s-%d", role, i)})
@@ -86,22 +96,33 @@ func pods(role certs.Role, first, end int) (all []certs.Identity) {
 	return all
 }
 
+// secret issues a certificate and returns the manifest of the TLS secret that holds it.
 func (c *creation) secret(owner certs.Identity) (map[string]any, error) {
 	k := c.cluster.Kubernetes
 	var hosts []string
 	if owner.Role != certs.Client {
 		service := "holdfast." + k.Namespace
-		hosts = append([]string{owner.Name + ".holdfast-peers." + k.Namespace + ".svc", "holdfast", service, service + ".svc", service + ".svc.cluster.local"}, k.Hosts...)
+		pod := owner.Name + ".holdfast-peers." + k.Namespace + ".svc"
+		hosts = []string{pod, "holdfast", service, service + ".svc", service + ".svc.cluster.local"}
+		hosts = append(hosts, k.Hosts...)
 	}
+
 	files := archive{}
 	if err := c.issue(files, "", owner.Role, owner.Name, hosts...); err != nil {
 		return nil, err
 	}
+
 	certificate, key := certs.Files(owner.Role)
 	encode := base64.StdEncoding.EncodeToString
 	return map[string]any{
-		"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-		"metadata": map[string]string{"name": "holdfast-" + owner.Name, "namespace": k.Namespace},
-		"data":     map[string]string{"ca.crt": encode(files[certs.CAFile]), "tls.crt": encode(files[certificate]), "tls.key": encode(files[key])},
+		"apiVersion": "v1",
+		"kind":       "Secret",
+		"type":       "kubernetes.io/tls",
+		"metadata":   map[string]string{"name": "holdfast-" + owner.Name, "namespace": k.Namespace},
+		"data": map[string]string{
+			"ca.crt":  encode(files[certs.CAFile]),
+			"tls.crt": encode(files[certificate]),
+			"tls.key": encode(files[key]),
+		},
 	}, nil
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 )
 
-// clusterName is in all certificates of a development cluster.
+// clusterName is the cluster's name in the certificates of every development cluster.
 const clusterName = "dev"
 
-// certificatesPath is the subdirectory for the certificates in a cluster's directory.
+// certificatesPath returns the directory for the certificates of one server or client.
 func certificatesPath(dir, name string) string { return filepath.Join(dir, "certs", name) }
 
 // CreateCertificates creates new certificates for all servers, and for a client named admin. It
@@ -23,38 +23,48 @@ func CreateCertificates(dir string, l *Layout) (clientDir string, err error) {
 	if err := os.RemoveAll(certificatesPath(dir, "")); err != nil {
 		return "", err
 	}
-	a, err := ca.New(clusterName, ca.DefaultLifetime)
+	authority, err := ca.New(clusterName, ca.DefaultLifetime)
 	if err != nil {
 		return "", err
 	}
-	write := func(path string, role certs.Role, name string) {
-		if err == nil {
-			_, err = a.Write(path, certs.Identity{Cluster: clusterName, Role: role, Name: name}, nil, ca.DefaultLeafLifetime, false)
-		}
-	}
+
+	clientDir = certificatesPath(dir, "client")
+	identityIn := map[string]certs.Identity{clientDir: {Role: certs.Client, Name: "admin"}}
 	for _, s := range l.Coordinators {
-		write(certificatesPath(dir, s.Name), certs.Coordinator, s.Name)
+		identityIn[certificatesPath(dir, s.Name)] = certs.Identity{Role: certs.Coordinator, Name: s.Name}
 	}
 	for _, s := range l.Nodes {
-		write(certificatesPath(dir, s.Name), certs.Node, s.Name)
+		identityIn[certificatesPath(dir, s.Name)] = certs.Identity{Role: certs.Node, Name: s.Name}
 	}
-	clientDir = certificatesPath(dir, "client")
-	write(clientDir, certs.Client, "admin")
-	return clientDir, err
+
+	for path, identity := range identityIn {
+		identity.Cluster = clusterName
+		if _, err := authority.Write(path, identity, nil, ca.DefaultLeafLifetime, false); err != nil {
+			return "", err
+		}
+	}
+	return clientDir, nil
 }
 
-// openCertificates returns the certificates of a server, or nil if the cluster has none. Close closes
-// them.
+// openCertificates opens a server's certificates, which stay open until the cluster is closed. It returns nil if the
+// cluster runs without TLS.
 func (c *Cluster) openCertificates(role certs.Role, name string, registry prometheus.Registerer) (*certs.Store, error) {
 	if !c.cfg.Secure {
 		return nil, nil
 	}
-	s, err := certs.Open(certs.Config{
-		Dir: certificatesPath(c.cfg.Dir, name), Cluster: clusterName, Role: role, Name: name, Logger: c.cfg.Logger,
+
+	store, err := certs.Open(certs.Config{
+		Dir:     certificatesPath(c.cfg.Dir, name),
+		Cluster: clusterName,
+		Role:    role,
+		Name:    name,
+		Logger:  c.cfg.Logger,
 	})
-	if err == nil {
-		c.certificates = append(c.certificates, s)
-		registry.MustRegister(certmetrics.Collector(s))
+	if err != nil {
+		return nil, err
 	}
-	return s, err
+
+	c.certificates = append(c.certificates, store)
+	registry.MustRegister(certmetrics.Collector(store))
+	return store, nil
 }

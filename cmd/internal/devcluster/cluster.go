@@ -1,7 +1,6 @@
 // Package devcluster runs a whole cluster in one process: three coordinators and some data nodes.
-// `holdfast dev` uses it, for development and first steps. The servers are the real ones. They
-// share the process's memory, and they have smaller reserves on a small disk. Do not use it
-// for data that you must not lose.
+// It is the basis of `holdfast dev`. The servers are the real ones, except that they share the process's memory and
+// keep a smaller reserve on a small disk. Do not use it for data that you cannot afford to lose.
 package devcluster
 
 import (
@@ -25,6 +24,9 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
+// replicationFactor applies to clusters with enough nodes.
+const replicationFactor = 3
+
 // Config configures a Cluster. All fields before Secure are required.
 type Config struct {
 	Dir         string // the parent of the servers' data directories
@@ -32,18 +34,24 @@ type Config struct {
 	DiskReserve int64 // bytes of the disk that each node keeps free
 	Logger      *slog.Logger
 	NewRegistry func() *prometheus.Registry // each server calls NewRegistry once
-	// Failed is called when a node cannot continue. It may run on several goroutines at a time.
+
+	// Failed is called when a node cannot continue. It may be called concurrently.
 	Failed func(node string, err error)
-	Secure bool // the servers use the certificates that CreateCertificates has made
-	// Redis gives each node its two Redis ports. The first node tries RedisPort, and the others the next ports. 0 means any.
+
+	// Secure makes the servers use the certificates from CreateCertificates.
+	Secure bool
+
+	// Redis opens both Redis ports on each node. The nodes try consecutive ports starting at RedisPort, or take any
+	// free ports if that is 0.
 	Redis     bool
 	RedisPort int
-	// AllowedOrigins and OpenRepository are those of dataplane.Config.
+
+	// AllowedOrigins and OpenRepository are passed on to dataplane.Config.
 	AllowedOrigins []string
 	OpenRepository func(url string) (backup.Repository, error)
 }
 
-// Cluster is the servers of a cluster. Start and Close are called from one goroutine.
+// Cluster owns the running servers. Start and Close must not be called concurrently.
 type Cluster struct {
 	cfg          Config
 	coordinators []server
@@ -57,7 +65,7 @@ type server struct {
 	close func() error
 }
 
-// New returns a cluster that does not run yet.
+// New returns a cluster that has not been started yet.
 func New(c Config) *Cluster { return &Cluster{cfg: c} }
 
 // Start starts all servers, and returns when the nodes have joined. After an error, Close stops the
@@ -79,15 +87,26 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 	if err != nil {
 		return err
 	}
+
 	running, err := coordinator.Start(ctx, coordinator.Config{
-		ID: a.Name, DataDir: filepath.Join(c.cfg.Dir, a.Name), HTTPAddr: a.HTTP, PeerAddr: a.Peer, InitialCluster: c.cfg.Layout.initialCluster(),
-		Settings:   partition.Settings{ReplicationFactor: min(3, nodes), ExpectNodes: nodes},
-		Timings:    coordinator.Timings{LeaderTimeout: coordinator.DedicatedLeaderTimeout}, // faster first election
-		Registerer: registry, Gatherer: registry, Logger: c.cfg.Logger, Certificates: certificates,
+		ID:             a.Name,
+		DataDir:        filepath.Join(c.cfg.Dir, a.Name),
+		HTTPAddr:       a.HTTP,
+		PeerAddr:       a.Peer,
+		InitialCluster: c.cfg.Layout.initialCluster(),
+		Settings:       partition.Settings{ReplicationFactor: min(replicationFactor, nodes), ExpectNodes: nodes},
+		Certificates:   certificates,
+		Registerer:     registry,
+		Gatherer:       registry,
+		Logger:         c.cfg.Logger,
+
+		// The shorter timeout speeds up the first election.
+		Timings: coordinator.Timings{LeaderTimeout: coordinator.DedicatedLeaderTimeout},
 	})
 	if err != nil {
 		return fmt.Errorf("coordinator %s: %w", a.Name, err)
 	}
+
 	c.coordinators = append(c.coordinators, server{a.Name, func() error {
 		// A disk that hangs must not keep the process from exiting.
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), coordinator.CloseTimeout)
@@ -97,7 +116,7 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 	return nil
 }
 
-// startNodes starts all nodes at the same time, because each waits for the others.
+// startNodes starts all nodes concurrently, because each waits for the others.
 func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	all := c.cfg.Layout.Nodes
 	nodes := make([]*dataplane.DataNode, len(all))
@@ -112,6 +131,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 		if config.Certificates, errs[i] = c.openCertificates(certs.Node, a.Name, config.Registerer); errs[i] != nil {
 			continue
 		}
+
 		starting.Go(func() {
 			nodes[i], errs[i] = dataplane.Start(ctx, config)
 			if errs[i] != nil {
@@ -120,6 +140,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 		})
 	}
 	starting.Wait()
+
 	for i, n := range nodes {
 		if n != nil {
 			c.nodes = append(c.nodes, server{all[i].Name, n.Close})
@@ -129,8 +150,8 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	return errors.Join(errs...)
 }
 
-// addRedis assigns Redis ports to the node at index. The layout does not store them: a Redis server may
-// have taken a port since the last start.
+// addRedis assigns Redis ports to the node at index. They are not stored in the layout, because a real Redis server
+// may have taken one since the last start.
 func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 	port := 0
 	clusterPort := 0
@@ -143,6 +164,8 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 	}
 	config.RedisAddr = loopback(port)
 	config.RedisClusterAddr = loopback(clusterPort)
+
+	// If a Redis port is taken, fall back to the next free one.
 	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
 	config.ListenHTTP = func(addr string) (net.Listener, error) {
 		first, isRedis := wanted[addr]
@@ -157,28 +180,38 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 // RedisAddrs returns the nodes' addresses for Redis clients, after Start has succeeded.
 func (c *Cluster) RedisAddrs() []string { return c.redisAddrs }
 
-// nodeAddressSpace is what each node divides among the memory maps of its files, in bytes. All
-// nodes share the address space of one process.
+// nodeAddressSpace is the virtual memory, in bytes, that each node may use for mapping its files. It is limited
+// because all nodes share one process.
 const nodeAddressSpace = 64 << 30
 
 func (c *Cluster) nodeConfig(a Addresses, memoryLimit int64) dataplane.Config {
 	registry := c.cfg.NewRegistry()
 	config := dataplane.Config{
-		NodeID: partition.NodeID(a.Name), DataDir: filepath.Join(c.cfg.Dir, a.Name), HTTPAddr: a.HTTP, PeerAddr: a.Peer,
-		Coordinators: c.cfg.Layout.coordinatorAddrs(), Registerer: registry, Gatherer: registry, Logger: c.cfg.Logger.With("node", a.Name),
-		DiskReserve: c.cfg.DiskReserve, AddressSpace: nodeAddressSpace, AllowedOrigins: c.cfg.AllowedOrigins,
-		Failed: func(err error) { c.cfg.Failed(a.Name, err) },
+		NodeID:         partition.NodeID(a.Name),
+		DataDir:        filepath.Join(c.cfg.Dir, a.Name),
+		HTTPAddr:       a.HTTP,
+		PeerAddr:       a.Peer,
+		Coordinators:   c.cfg.Layout.coordinatorAddrs(),
+		DiskReserve:    c.cfg.DiskReserve,
+		AddressSpace:   nodeAddressSpace,
+		AllowedOrigins: c.cfg.AllowedOrigins,
+		Registerer:     registry,
+		Gatherer:       registry,
+		Logger:         c.cfg.Logger.With("node", a.Name),
+		Failed:         func(err error) { c.cfg.Failed(a.Name, err) },
 	}.WithDefaults()
+
 	shareMemory(&config, memoryLimit, len(c.cfg.Layout.Nodes))
 	return config
 }
 
-// shareMemory fits a node into its part of the process's memory limit. All coordinators together
-// get as much as one node. If the part is too small, the node gets the smallest budgets: in a
-// small container, a development cluster has little data.
+// shareMemory fits a node into its share of the process's memory limit, counting all coordinators together as one more
+// node. If the share is too small, the node still starts with the smallest budgets, since a development cluster in a
+// small container rarely holds much data.
 func shareMemory(c *dataplane.Config, limit int64, nodes int) {
 	if err := memlimit.FitBudgets(c, limit/int64(nodes+1), nodes); err != nil {
-		c.Logger.Warn("memory limit too low for this number of nodes; large amounts of data may crash the process", "cgroup_limit_bytes", limit)
+		c.Logger.Warn("memory limit too low for this number of nodes; large amounts of data may crash the process",
+			"cgroup_limit_bytes", limit)
 	}
 }
 
@@ -193,10 +226,12 @@ func DiskReserve(dir string) (free, reserve int64, err error) {
 }
 
 func reserveOf(free int64) int64 {
-	if free >= 4*dataplane.DefaultDiskReserve {
-		return dataplane.DefaultDiskReserve
+	const smallDisk = 4 * dataplane.DefaultDiskReserve
+	const smallDiskShare = 16
+	if free < smallDisk {
+		return free / smallDiskShare
 	}
-	return free / 16
+	return dataplane.DefaultDiskReserve
 }
 
 // Close stops the nodes, then the coordinators.
@@ -208,7 +243,7 @@ func (c *Cluster) Close() error {
 	return err
 }
 
-// closeAll closes servers at the same time.
+// closeAll closes servers concurrently.
 func closeAll(servers []server) error {
 	errs := make([]error, len(servers))
 	var closing sync.WaitGroup

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -14,17 +15,17 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// coordinatorCount is how many coordinators a cluster has.
+// coordinatorCount is the number of coordinators in a development cluster.
 const coordinatorCount = 3
 
-// Layout has the addresses of a cluster's servers. It is stored with their data, because the
+// Layout lists the addresses of a cluster's servers. It is stored with their data, because the
 // coordinators must keep their addresses.
 type Layout struct {
 	Coordinators []Addresses `json:"coordinators"`
 	Nodes        []Addresses `json:"nodes"`
 }
 
-// Addresses are those of one server, each as HOST:PORT.
+// Addresses holds the name of one server and its addresses, each as HOST:PORT.
 type Addresses struct {
 	Name string `json:"name"`
 	HTTP string `json:"http_addr"`
@@ -47,32 +48,42 @@ func (l *Layout) coordinatorAddrs() (out []string) {
 	return out
 }
 
-// LoadLayout returns the layout stored in a directory. If there is none, it creates the directory
-// and a layout with that number of nodes, on free ports of 127.0.0.1 from firstPort on.
+// LoadLayout returns the layout stored in a directory. If there is none, it creates the directory and stores a new
+// layout for the given number of nodes, using free loopback ports starting at firstPort.
 func LoadLayout(dir string, nodes, firstPort int) (*Layout, error) {
 	path := filepath.Join(dir, string(datadir.Dev))
 	text, err := os.ReadFile(path)
-	if err == nil {
-		l := &Layout{}
-		if err := json.Unmarshal(text, l); err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
-		}
-		return l, nil
+	if errors.Is(err, fs.ErrNotExist) {
+		return createLayout(path, nodes, firstPort)
 	}
-	if !errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
 		return nil, err
 	}
+
+	l := &Layout{}
+	if err := json.Unmarshal(text, l); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return l, nil
+}
+
+func createLayout(path string, nodes, firstPort int) (*Layout, error) {
 	l, err := newLayout(nodes, firstPort)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	text, err := json.MarshalIndent(l, "", "  ")
+	if err != nil {
 		return nil, err
 	}
-	if text, err = json.MarshalIndent(l, "", "  "); err != nil {
+
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
 	}
-	return l, os.WriteFile(path, append(text, '\n'), 0o600)
+	if err := os.WriteFile(path, append(text, '\n'), 0o600); err != nil {
+		return nil, err
+	}
+	return l, nil
 }
 
 func newLayout(nodes, port int) (*Layout, error) {
@@ -88,6 +99,8 @@ func newLayout(nodes, port int) (*Layout, error) {
 		*servers = append(*servers, a)
 		return nil
 	}
+
+	// The nodes come first, so that n1 listens on the port that clients use by default.
 	for i := range nodes {
 		if err := add(&l.Nodes, "n"+strconv.Itoa(i+1)); err != nil {
 			return nil, err
@@ -101,8 +114,7 @@ func newLayout(nodes, port int) (*Layout, error) {
 	return l, nil
 }
 
-// freeAddress returns an address of 127.0.0.1 with the first free port, from the given one upwards.
-// next is the port after it.
+// freeAddress returns the loopback address of the first free port at or above port, and the port to try next.
 func freeAddress(port int) (address string, next int, err error) {
 	l, port, err := listenFrom(port)
 	if err != nil {
@@ -112,10 +124,10 @@ func freeAddress(port int) (address string, next int, err error) {
 	return loopback(port), port + 1, nil
 }
 
-// listenFrom listens on the first free port of 127.0.0.1, from the given one upwards.
+// listenFrom listens on the first free loopback port at or above first.
 func listenFrom(first int) (l net.Listener, port int, err error) {
 	err = errors.New("no port left")
-	for port = first; port < 65536; port++ {
+	for port = first; port <= math.MaxUint16; port++ {
 		if l, err = transport.ListenTCP(loopback(port)); err == nil {
 			return l, port, nil
 		}

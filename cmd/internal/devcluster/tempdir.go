@@ -15,10 +15,12 @@ const (
 	lockFile          = "lock" // a running cluster holds a lock on this file
 )
 
-// CreateTempDir creates a data directory for a cluster that is deleted when it exits. Call remove
-// then. It also deletes the temporary directories of clusters that were killed.
+// CreateTempDir creates a temporary data directory, which the caller deletes by calling remove. It also cleans up the
+// directories left behind by clusters that were killed.
 func CreateTempDir(parent string) (dir string, remove func() error, err error) {
 	removeStaleDirs(parent)
+
+	// Lock the directory under a provisional name, so that another process cannot mistake it for a stale one.
 	fresh, err := os.MkdirTemp(parent, unlockedDirPrefix)
 	if err != nil {
 		return "", nil, err
@@ -27,6 +29,7 @@ func CreateTempDir(parent string) (dir string, remove func() error, err error) {
 	if err := lock.Lock(); err != nil {
 		return "", nil, errors.Join(err, os.RemoveAll(fresh))
 	}
+
 	dir = filepath.Join(parent, lockedDirPrefix+strings.TrimPrefix(filepath.Base(fresh), unlockedDirPrefix))
 	if err := os.Rename(fresh, dir); err != nil {
 		return "", nil, errors.Join(err, lock.Unlock(), os.RemoveAll(fresh))
@@ -34,8 +37,8 @@ func CreateTempDir(parent string) (dir string, remove func() error, err error) {
 	return dir, func() error { return errors.Join(os.RemoveAll(dir), lock.Unlock()) }, nil
 }
 
-// removeStaleDirs deletes directories whose lock is free. Directories that it cannot delete, such
-// as those of other users, stay.
+// removeStaleDirs deletes the directories that no running cluster has locked. It skips those that it cannot delete,
+// such as other users'.
 func removeStaleDirs(parent string) {
 	found, _ := filepath.Glob(filepath.Join(parent, lockedDirPrefix+"*"))
 	for _, dir := range found {
@@ -43,6 +46,7 @@ func removeStaleDirs(parent string) {
 		if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
 			continue
 		}
+
 		lock := flock.New(path)
 		if free, err := lock.TryLock(); err == nil && free {
 			_ = os.RemoveAll(dir)

@@ -1,6 +1,5 @@
-// Package logging writes the log of a server. It never blocks or terminates the server: it drops lines that
-// it cannot write, and logs their number later. It summarizes repeated records. The server commands
-// use it.
+// Package logging provides the log of a server, which condenses repeated records into summaries. Logging never blocks
+// or terminates the server: lines that cannot be written are dropped, and their number is reported later.
 package logging
 
 import (
@@ -21,16 +20,18 @@ type Log struct {
 	summarizer *summarizer
 }
 
-// New returns a log that writes to w, as text or as JSON. At the debug level it writes every record.
+// New returns a log that writes text or JSON to w. At the debug level, it does not summarize records.
 func New(w io.Writer, level slog.Level, json bool) *Log {
 	l := &Log{Level: new(slog.LevelVar), writer: NewWriter(w), summarizer: newSummarizer()}
 	l.Level.Set(level)
+
 	options := &slog.HandlerOptions{Level: l.Level}
 	var formatter slog.Handler = slog.NewTextHandler(l.writer, options)
 	if json {
 		formatter = slog.NewJSONHandler(l.writer, options)
 	}
 	l.Logger = slog.New(&handler{next: formatter, summarizer: l.summarizer})
+
 	l.writer.onLost = func(lost int) {
 		slog.New(formatter).Warn("log lines lost, because the log could not be written", "lines", lost)
 	}

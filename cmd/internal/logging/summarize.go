@@ -13,8 +13,8 @@ import (
 const (
 	// summaryInterval is the time between two summaries of the same record.
 	summaryInterval = 10 * time.Second
-	// partitionDelay is how long the first record about a partition waits for records about other
-	// partitions. The failure of a node causes hundreds of them.
+	// partitionDelay is how long the first record about a partition waits for similar records about other partitions,
+	// of which a node failure causes hundreds.
 	partitionDelay = time.Second
 	// maxListedPartitions is the maximum number of partitions that a summary lists.
 	maxListedPartitions = 100
@@ -24,21 +24,21 @@ const (
 // differ only in other attributes, such as a duration, are duplicates.
 var identifyingKeys = []string{"addr", "component", "node", "peer", "reason", "server-id"}
 
-// handler writes the first record of a group at once, and later ones as summaries. A group has the
-// records with the same level, message and identifying attributes.
+// handler writes the first record of a group immediately, and condenses later ones into periodic summaries.
 type handler struct {
 	next  slog.Handler
 	scope string // the attributes and groups of the logger
 	*summarizer
 }
 
-// summarizer has the groups of recent records.
+// summarizer tracks the groups of recent records. All handlers derived from one logger share it.
 type summarizer struct {
 	mu     sync.Mutex
 	groups map[string]*recordGroup
 	closed bool
 }
 
+// A recordGroup collects records with the same level, message and identifying attributes.
 type recordGroup struct {
 	next  slog.Handler // the handler of the last record
 	timer *time.Timer  // the timer writes the next summary
@@ -58,7 +58,8 @@ func (h *handler) Enabled(ctx context.Context, level slog.Level) bool {
 
 // WithAttrs implements slog.Handler.
 func (h *handler) WithAttrs(attributes []slog.Attr) slog.Handler {
-	return &handler{next: h.next.WithAttrs(attributes), scope: h.scope + fmt.Sprint(attributes), summarizer: h.summarizer}
+	scope := h.scope + fmt.Sprint(attributes)
+	return &handler{next: h.next.WithAttrs(attributes), scope: scope, summarizer: h.summarizer}
 }
 
 // WithGroup implements slog.Handler.
@@ -71,6 +72,7 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 	if h.next.Enabled(ctx, slog.LevelDebug) {
 		return h.next.Handle(ctx, r)
 	}
+
 	key := strings.Builder{}
 	fmt.Fprint(&key, r.Level, r.Message, h.scope)
 	attributes := make([]slog.Attr, 0, r.NumAttrs())
@@ -86,14 +88,14 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 		}
 		return true
 	})
+
 	if h.hold(key.String(), h.next, r, attributes, partition) {
 		return nil
 	}
 	return h.next.Handle(ctx, r)
 }
 
-// snapshotValue formats values of other types as text, because they could change before the summary is
-// written.
+// snapshotValue converts an arbitrary Go value to text, because the value could change before the summary is written.
 func snapshotValue(v slog.Value) slog.Value {
 	v = v.Resolve()
 	if v.Kind() != slog.KindAny {
@@ -104,12 +106,15 @@ func snapshotValue(v slog.Value) slog.Value {
 
 // hold adds a record to its group for the next summary. It returns false if the caller must write the
 // record now.
-func (s *summarizer) hold(key string, next slog.Handler, record slog.Record, attributes []slog.Attr, partition string) bool {
+func (s *summarizer) hold(
+	key string, next slog.Handler, record slog.Record, attributes []slog.Attr, partition string,
+) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return false
 	}
+
 	g := s.groups[key]
 	if g == nil {
 		g = &recordGroup{}
@@ -119,22 +124,28 @@ func (s *summarizer) hold(key string, next slog.Handler, record slog.Record, att
 			wait = partitionDelay
 		}
 		g.timer = time.AfterFunc(wait, func() { s.flush(key, g) })
+
+		// Only a record about a partition waits for others, and not if it is an error, which may be the last line
+		// before the process exits.
 		if partition == "" || record.Level >= slog.LevelError {
-			return false // an error may be the last line before the process exits
+			return false
 		}
 	}
+
 	g.next = next
 	g.add(record, attributes, partition)
 	return true
 }
 
-// add adds a record. The caller holds the lock of the summarizer.
+// add merges a record into the pending summary. The caller holds the summarizer's lock.
 func (g *recordGroup) add(record slog.Record, attributes []slog.Attr, partition string) {
 	if g.pending > 0 {
 		attributes = slices.DeleteFunc(attributes, func(a slog.Attr) bool {
-			return a.Key != "err" && a.Key != "error" && !slices.ContainsFunc(g.attributes, a.Equal)
+			isError := a.Key == "err" || a.Key == "error"
+			return !isError && !slices.ContainsFunc(g.attributes, a.Equal)
 		})
 	}
+
 	g.pending++
 	g.last = slog.NewRecord(record.Time, record.Level, record.Message, record.PC)
 	g.attributes = attributes
@@ -143,13 +154,14 @@ func (g *recordGroup) add(record slog.Record, attributes []slog.Attr, partition 
 	}
 }
 
-// flush writes the summary of a group. It deletes a group without new records.
+// flush writes a group's summary, or forgets the group if it has received no records since the last one.
 func (s *summarizer) flush(key string, g *recordGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return
 	}
+
 	if g.pending == 0 {
 		delete(s.groups, key)
 		return
@@ -162,11 +174,13 @@ func (s *summarizer) flush(key string, g *recordGroup) {
 func (g *recordGroup) write() {
 	g.last.AddAttrs(g.attributes...)
 	if n := len(g.partitions); n > 1 {
-		g.last.AddAttrs(slog.Int("partitions", n), slog.String("list", strings.Join(g.partitions[:min(n, maxListedPartitions)], " ")))
+		listed := strings.Join(g.partitions[:min(n, maxListedPartitions)], " ")
+		g.last.AddAttrs(slog.Int("partitions", n), slog.String("list", listed))
 	}
 	if g.pending > 1 {
 		g.last.AddAttrs(slog.Int("records", g.pending))
 	}
+
 	_ = g.next.Handle(context.Background(), g.last) // a Writer does not fail
 	g.pending = 0
 	g.attributes = nil
@@ -180,6 +194,7 @@ func (s *summarizer) close() {
 	if s.closed {
 		return
 	}
+
 	s.closed = true
 	for _, g := range s.groups {
 		g.timer.Stop()

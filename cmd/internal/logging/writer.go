@@ -14,12 +14,14 @@ const maxBuffered = 1 << 20
 // safe for concurrent use.
 type Writer struct {
 	to     io.Writer
-	onLost func(lines int) // the next successful write reports the number of dropped lines here
+	onLost func(lines int) // called with the number of dropped lines once writing succeeds again
 
-	mu      sync.Mutex
-	buffer  []byte
-	lost    int
-	drained chan struct{} // the goroutine that writes closes drained when the buffer is empty; nil while none writes
+	mu     sync.Mutex
+	buffer []byte
+	lost   int
+
+	// drained is non-nil while the writing goroutine runs, which closes it when the buffer is empty.
+	drained chan struct{}
 }
 
 // NewWriter returns a Writer that passes lines on to w.
@@ -33,6 +35,7 @@ func (w *Writer) Write(lines []byte) (int, error) {
 		w.lost += bytes.Count(lines, newline)
 		return len(lines), nil
 	}
+
 	w.buffer = append(w.buffer, lines...)
 	if w.drained == nil {
 		w.drained = make(chan struct{})
@@ -56,6 +59,7 @@ func (w *Writer) write() {
 func (w *Writer) take() []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	lines := w.buffer
 	w.buffer = nil
 	if len(lines) == 0 {
@@ -65,8 +69,8 @@ func (w *Writer) take() []byte {
 	return lines
 }
 
-// count adds the lines of a failed write to the lost ones. After a successful write it returns the
-// number of lost lines, and resets it.
+// count records the outcome of a write. After a failure, it counts the lines as lost. After a success, it returns and
+// resets the number of lines lost so far.
 func (w *Writer) count(lines []byte, err error) (lost int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -74,6 +78,7 @@ func (w *Writer) count(lines []byte, err error) (lost int) {
 		w.lost += bytes.Count(lines, newline)
 		return 0
 	}
+
 	lost = w.lost
 	w.lost = 0
 	return lost
@@ -87,6 +92,7 @@ func (w *Writer) Flush(timeout time.Duration) {
 	if done == nil {
 		return
 	}
+
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {

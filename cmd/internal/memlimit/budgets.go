@@ -2,41 +2,61 @@ package memlimit
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 const (
-	// baseMemory is what a node needs besides its budgets: code, flushes, a backup, the messages of watches,
-	// and the connections to other nodes.
+	// baseMemory is what a node uses outside its budgets: for code, flushes, a backup, watch messages, and the
+	// connections to other nodes.
 	baseMemory = 256 << 20
-	// smallestLimit is about the lowest limit with which a node starts.
+
+	// smallestLimit is roughly the lowest memory limit under which a node starts.
 	smallestLimit = 256 << 20
-	// minLearnerMemory is what the log needs in memory with the smallest budgets and without a
-	// learner. It has room for a burst of large values.
+
+	// baseShare scales the base down under a low limit, to one baseShare-th of the memory above smallestLimit.
+	baseShare = 8
+
+	// minLearnerMemory is what the in-memory log requires with the smallest budgets and no learner. It leaves room for
+	// a burst of large values.
 	minLearnerMemory = 96 << 20
-	// minBudget is the smallest budget of most parts: two values of the largest size. Watches without a
-	// history start over after each disconnect, so theirs may be smaller.
+
+	// The in-memory log for learners is a multiple of the memtable or the retained WAL, whichever is larger.
+	normalLearnerFactor  = 3
+	reducedLearnerFactor = 2
+
+	// minBudget, the floor of most budgets, holds two values of the maximum size. The watch history may be smaller,
+	// because a watch can always start over.
 	minBudget = 16 << 20
-	// peerMemory is what the eight idle connections to and from another node need, with TLS: goroutines and buffers.
+
+	// budgetStepPercent is the step by which budgets are lowered.
+	budgetStepPercent = 2
+
+	// peerMemory covers the goroutines and buffers of the eight idle TLS connections to and from one other node.
 	peerMemory = 800 << 10
-	// nodesInBase is the size of a cluster whose connections belong to the base.
+
+	// nodesInBase is the cluster size up to which baseMemory covers the connections.
 	nodesInBase = 20
-	// executorsWithLowBudgets is the most executors of a node that must lower its budgets. The inboxes of more would
-	// shrink the memtables further, and smaller flushes cost more CPU time.
+
+	// executorsWithLowBudgets caps the executors of a node that must lower its budgets. More inboxes would shrink the
+	// memtables further, and smaller flushes cost more CPU time.
 	executorsWithLowBudgets = 4
-	// limitPerWorker is the limit that a node needs for each process that runs scripts. Below it, the one worker
-	// has no room of its own.
+
+	// limitPerWorker is the memory limit required for each script worker. Under a lower limit, no memory is reserved
+	// for the single worker.
 	limitPerWorker = 4 * dataplane.RedisScriptMemory
 )
 
-// budgets are the parts of a node's memory that flags limit.
-var budgets = []struct {
+// A budget is a part of a node's memory that a flag limits.
+type budget struct {
 	flag     string
 	smallest int64
 	field    func(*dataplane.Config) *int64
-}{
+}
+
+var budgets = []budget{
 	{"memtable-size", minBudget, func(c *dataplane.Config) *int64 { return &c.MemtableSize }},
 	{"request-memory", minBudget, func(c *dataplane.Config) *int64 { return &c.Limits.RequestMemory }},
 	{"response-memory", minBudget, func(c *dataplane.Config) *int64 { return &c.Limits.ResponseMemory }},
@@ -44,17 +64,17 @@ var budgets = []struct {
 	{"watch-history", dataplane.MinWatchHistory, func(c *dataplane.Config) *int64 { return &c.WatchHistory }},
 }
 
-// FitBudgets lowers a node's memory budgets until their sum fits a limit in bytes; 0 means no
-// limit. It leaves room for the connections of a cluster with that many nodes. Budgets that differ
-// from their defaults stay. It tries, in this order:
+// FitBudgets lowers a node's memory budgets until they fit a limit in bytes, where 0 means no limit. It leaves room for
+// the connections to the given number of nodes, and does not touch budgets that the user has changed. It takes these
+// measures in order:
 //
-//  1. Run only four executors, because each has an inbox.
+//  1. Run only four executors, because each owns an inbox.
 //  2. Lower all budgets by the same share.
 //  3. Keep less of the log in memory for learners.
 //  4. Run even fewer executors.
 //
-// It also lowers the numbers of connections and script workers. If nothing fits, the smallest budgets stay in c,
-// and the error says how much memory the node needs.
+// It also lowers the numbers of connections and script workers. If nothing fits, it leaves the smallest budgets in c
+// and returns an error that states how much memory the node requires.
 func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 	if limit == 0 {
 		return nil
@@ -62,10 +82,10 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 	c.MemoryLimit = limit
 	defaults := dataplane.Config{}.WithDefaults()
 
-	// An explicit number of watches gets its connections, at the expense of the budgets.
+	// If the user has chosen a number of watches, reserve their connections at the expense of the budgets.
 	c.Limits.ConnMemory = limit / httpguard.ConnShare
 	if c.Limits.MaxWatches != defaults.Limits.MaxWatches {
-		conns := (int64(c.Limits.MaxWatches)*5 + 3) / 4
+		conns := (int64(c.Limits.MaxWatches)*5 + 3) / 4 // watches may occupy four fifths of all connections
 		c.Limits.ConnMemory = max(c.Limits.ConnMemory, conns*httpguard.MinConnMemory)
 	}
 
@@ -75,16 +95,14 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 	if memoryNeeded(c, limit, nodes) > usable(limit) {
 		c.Executors = min(c.Executors, executorsWithLowBudgets)
 	}
-	setByUser := map[string]bool{}
-	for _, b := range budgets {
-		setByUser[b.flag] = *b.field(c) != *b.field(&defaults)
-	}
-	fits := func(learnerFactor int64) bool {
-		for percent := int64(100); percent >= 0; percent -= 2 {
-			for _, b := range budgets {
-				if !setByUser[b.flag] {
-					*b.field(c) = max(b.smallest, *b.field(&defaults)*percent/100)
-				}
+
+	adjustable := slices.DeleteFunc(slices.Clone(budgets), func(b budget) bool {
+		return *b.field(c) != *b.field(&defaults)
+	})
+	shrinkToFit := func(learnerFactor int64) bool {
+		for percent := int64(100); percent >= 0; percent -= budgetStepPercent {
+			for _, b := range adjustable {
+				*b.field(c) = max(b.smallest, *b.field(&defaults)*percent/100)
 			}
 			c.LearnerMemory = max(minLearnerMemory, learnerFactor*c.MemtableSize)
 			if memoryNeeded(c, limit, nodes) <= usable(limit) {
@@ -93,35 +111,40 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 		}
 		return false
 	}
-	for ; ; c.Executors-- {
-		if fits(3) || fits(2) {
+
+	for {
+		if shrinkToFit(normalLearnerFactor) || shrinkToFit(reducedLearnerFactor) {
 			return nil
 		}
 		if c.Executors <= 1 {
 			break
 		}
+		c.Executors--
 	}
+
+	required := memoryNeeded(c, limit, nodes) * 10 / usableTenths
 	return fmt.Errorf("the cgroup has a memory limit of %s, but a node with these settings needs %s: "+
 		"raise the limit, or lower --cluster-size, --max-watches, --memtable-size, "+
 		"--request-memory, --response-memory, --inbox-memory or --watch-history",
-		mib(limit), mib(memoryNeeded(c, limit, nodes)*10/9))
+		mib(limit), mib(required))
 }
 
 func runsScripts(c *dataplane.Config) bool { return c.RedisAddr != "" && !c.Redis.DisableScripts }
 
-// lacksScriptMemory reports whether a script worker has no room within a limit. A user who sets the number of workers
-// accepts the risk. Call it before FitBudgets.
+// lacksScriptMemory reports whether a limit leaves no room for a script worker. A user who sets the number of workers
+// explicitly accepts that risk. Call it before FitBudgets, which changes the number.
 func lacksScriptMemory(c *dataplane.Config, limit int64) bool {
 	defaults := dataplane.Config{}.WithDefaults()
-	return runsScripts(c) && limit != 0 && limit < limitPerWorker && c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers
+	isTooLow := limit != 0 && limit < limitPerWorker
+	return runsScripts(c) && isTooLow && c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers
 }
 
-// memoryNeeded is the memory that a node needs for its budgets in a cluster of that many nodes, in bytes. A low limit
-// gets a smaller base, because the parts of the base shrink with the budgets.
+// memoryNeeded returns the bytes that a node requires with its current budgets in a cluster of the given size. Under a
+// low limit the base is smaller, because its parts shrink along with the budgets.
 func memoryNeeded(c *dataplane.Config, limit int64, nodes int) int64 {
 	base := int64(baseMemory)
 	if limit != 0 {
-		base = min(base, max(0, limit-smallestLimit)/8)
+		base = min(base, max(0, limit-smallestLimit)/baseShare)
 	}
 	peers := int64(max(0, nodes-nodesInBase)) * peerMemory
 
@@ -145,5 +168,5 @@ func softLimit(c *dataplane.Config, limit int64, nodes int) int64 {
 	if limit == 0 {
 		return needed
 	}
-	return min(needed, limit/10*8) - workerMemory(c, limit) - c.Limits.ConnLimits().SocketMemory()
+	return min(needed, limit/10*softLimitTenths) - workerMemory(c, limit) - c.Limits.ConnLimits().SocketMemory()
 }

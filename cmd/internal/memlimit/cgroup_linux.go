@@ -12,11 +12,11 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// unlimited is a bound: cgroup version 1 reports a larger number where no limit is set.
+// unlimited is a threshold: cgroup v1 reports a number above it when no limit is set.
 const unlimited = 1 << 60
 
-// cgroupMemoryLimit returns the lowest memory limit of this process's cgroup and its ancestors, in
-// bytes, from version 1 and 2; 0 means none. root is "/" outside tests.
+// cgroupMemoryLimit returns the lowest memory limit in bytes among this process's cgroups and their ancestors, or 0 if
+// there is none. It supports cgroup v1 and v2. root is "/" except in tests.
 func cgroupMemoryLimit(root string) (int64, error) {
 	system, err := procfs.NewFS(filepath.Join(root, "proc"))
 	if err != nil {
@@ -26,6 +26,7 @@ func cgroupMemoryLimit(root string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	groups, err := self.Cgroups()
 	if err != nil {
 		return 0, err
@@ -34,6 +35,7 @@ func cgroupMemoryLimit(root string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	lowest := int64(0)
 	for _, m := range mounts {
 		file, group := memoryCgroup(m, groups)
@@ -44,15 +46,21 @@ func cgroupMemoryLimit(root string) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		if limit != 0 && (lowest == 0 || limit < lowest) {
-			lowest = limit
-		}
+		lowest = stricter(lowest, limit)
 	}
 	return lowest, nil
 }
 
-// memoryCgroup returns the process's cgroup in a mounted hierarchy, and the name of the file that
-// has its memory limit. The name is "" if the mount has no memory limits for the process.
+// stricter returns the lower of two limits, where 0 means no limit.
+func stricter(a, b int64) int64 {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
+
+// memoryCgroup returns the name of the file that holds memory limits in a mounted hierarchy, and the process's cgroup
+// there. The name is empty if the mount does not control the process's memory.
 func memoryCgroup(m *procfs.MountInfo, groups []procfs.Cgroup) (file, group string) {
 	isMember := func(g procfs.Cgroup) bool { return g.HierarchyID == 0 }
 	switch m.FSType {
@@ -67,6 +75,7 @@ func memoryCgroup(m *procfs.MountInfo, groups []procfs.Cgroup) (file, group stri
 	default:
 		return "", ""
 	}
+
 	i := slices.IndexFunc(groups, isMember)
 	if i < 0 {
 		return "", ""
@@ -74,8 +83,8 @@ func memoryCgroup(m *procfs.MountInfo, groups []procfs.Cgroup) (file, group stri
 	return file, groups[i].Path
 }
 
-// cgroupInMount returns the path of a cgroup below a mount that shows the hierarchy from top on. A
-// container may see only its own cgroup, as the mount itself.
+// cgroupInMount returns a cgroup's path relative to a mount whose root is the cgroup top. A container may see only its
+// own cgroup, which is then the mount itself.
 func cgroupInMount(top, group string) string {
 	if rest, ok := strings.CutPrefix(group, strings.TrimSuffix(top, "/")+"/"); ok && filepath.IsLocal(rest) {
 		return rest
@@ -91,11 +100,13 @@ func lowestMemoryLimit(mount, group, file string) (lowest int64, err error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // the root cgroup has no such file
 			return 0, err
 		}
-		// The file has "max" instead of a number where no limit is set.
+
+		// When no limit is set, cgroup v2 reports "max" instead of a number.
 		limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
-		if err == nil && limit < unlimited && (lowest == 0 || limit < lowest) {
-			lowest = limit
+		if err == nil && limit < unlimited {
+			lowest = stricter(lowest, limit)
 		}
+
 		if group == "." {
 			return lowest, nil
 		}
