@@ -7,7 +7,7 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-ARG VERSION=unknown
+ARG VERSION=devel
 ENV CGO_ENABLED=0
 RUN go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o bin/holdfast ./cmd/holdfast
 RUN mkdir bin/empty bin/licenses && cp LICENSE bin/licenses && scripts/licenses.sh >bin/licenses/THIRD-PARTY-LICENSES

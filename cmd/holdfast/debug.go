@@ -56,7 +56,7 @@ func (c *debugCommand) Run(ctx context.Context, t *terminal, cluster *admin.Clie
 		cpuProfile: c.CPUProfile,
 		downloads:  make(chan struct{}, maxDebugDownloads),
 		visited:    map[string]bool{},
-		result:     debugResult{File: name, Time: now, Version: version, Missing: map[string]string{}},
+		result:     debugResult{File: name, Time: now, Version: buildVersion(), Missing: map[string]string{}},
 	}
 	if name == "-" { // kubectl cp cannot fetch a file from an image without tar
 		return d.writeTo(ctx, t.out)

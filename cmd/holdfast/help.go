@@ -4,13 +4,10 @@ import (
 	"embed"
 	"fmt"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/alecthomas/kong"
-
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 type helpCommand struct {
@@ -65,27 +62,6 @@ func limitText(v *kong.Value) string {
 		return strings.ReplaceAll(v.Enum, ",", ", ")
 	}
 	return v.Tag.Get("limit")
-}
-
-type versionCommand struct {
-	outputFlags
-}
-
-// Run prints the version.
-func (c *versionCommand) Run(t *terminal) error {
-	details := map[string]string{
-		"version":                 version,
-		"highest_cluster_version": fmt.Sprint(partition.HighestClusterVersion()),
-		"go":                      runtime.Version(),
-		"os":                      runtime.GOOS,
-		"arch":                    runtime.GOARCH,
-	}
-	return c.printResult(t, details, versionText())
-}
-
-func versionText() string {
-	return fmt.Sprintf("holdfast %s, built with %s for %s/%s, knows cluster versions up to %d",
-		version, runtime.Version(), runtime.GOOS, runtime.GOARCH, partition.HighestClusterVersion())
 }
 
 // completionScripts make a shell run `holdfast complete` with the current line in COMP_LINE, as bash does natively.

@@ -5,7 +5,4 @@ package main
 
 import "os"
 
-// version is set by the linker.
-var version = "unknown"
-
 func main() { os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }

@@ -259,7 +259,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		Registerer:     registry,
 		Gatherer:       registry,
 		Logger:         log,
-		Version:        version,
+		Version:        buildVersion(),
 		Failed:         fail,
 	}.WithDefaults()
 

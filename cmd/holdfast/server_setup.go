@@ -248,7 +248,7 @@ func newRegistry() *prometheus.Registry {
 	build := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name:        "holdfast_build_info",
 		Help:        "Always 1. The labels have the version of Holdfast and of Go.",
-		ConstLabels: prometheus.Labels{"version": version, "goversion": runtime.Version()},
+		ConstLabels: prometheus.Labels{"version": buildVersion(), "goversion": runtime.Version()},
 	}, func() float64 { return 1 })
 
 	process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
