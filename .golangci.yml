@@ -276,6 +276,7 @@ linters:
           deny:
             - { pkg: "log$", desc: use log/slog }
             - { pkg: "math/rand$", desc: math/rand/v2 }
+            - { pkg: gopkg.in/yaml, desc: the binary already links its successor go.yaml.in/yaml/v3 }
             - { pkg: io/ioutil, desc: use io or os }
 
     forbidigo:

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
 	"github.com/holdfast-io/holdfast/cmd/internal/memlimit"

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/transport/certs"

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"testing"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/ca"
 	"github.com/holdfast-io/holdfast/transport/certs"

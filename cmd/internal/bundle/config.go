@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"path"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // These paths must match those in the systemd units.
