@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/access"
@@ -100,6 +101,16 @@ func TestTokensOfRealCoordinator(t *testing.T) {
 		if list := do(exitOK, "", admin, "token list"); strings.Count(list, "\n") != 3 {
 			t.Errorf("got %s, want two tokens", list)
 		}
+
+		do(exitOK, "", admin, "token create --role app --ttl 1h")
+		brief := do(exitOK, "", admin, "token create --role app --ttl 1s")
+		<-time.After(2 * time.Second) // in virtual time
+		for line := range strings.Lines(do(exitOK, "", admin, "token list")) {
+			if strings.Contains(line, "(expired)") != strings.HasPrefix(line, access.TokenID(brief)) {
+				t.Errorf("got %q, want only token %s marked as expired", line, access.TokenID(brief))
+			}
+		}
+
 		for subject, want := range map[string]string{"client/ci": "created from now on", "0x3f9a": "certificate 0x3f9a is revoked"} {
 			if out := do(exitOK, "", admin, "cert revoke "+subject); !strings.Contains(out, want) {
 				t.Errorf("cert revoke %s: got %s, want %q in it", subject, out, want)

@@ -3,9 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/url"
 	"slices"
 	"time"
+	"unicode/utf8"
 
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -19,9 +21,6 @@ type eventsCommand struct {
 	Kind      string `env:"-" placeholder:"KIND" computed:"all" help:"Show only events of this kind: failover, node, restart, move, replica, disk, setting, rbac, coordinator, recovery, certificate, load, finding or deletion."`
 	Limit     uint   `env:"-" default:"50" help:"Show this many of the newest events; 0 shows all."`
 }
-
-// eventRow has columns of a fixed width, so that later lines fit under the first ones.
-const eventRow = "%-19s  %-8s  %-11s  %-16s  %7s  %s\n"
 
 // Run prints the events, oldest first.
 func (c *eventsCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
@@ -37,15 +36,13 @@ func (c *eventsCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cli
 	if c.JSON && !c.Follow {
 		return printJSON(t.out, events)
 	}
-	if !c.JSON {
-		fmt.Fprintf(t.out, eventRow, "TIME", "SEVERITY", "KIND", "SUBJECT", "TOOK", "EVENT")
-	}
-	if err := c.print(t, events.Events); err != nil || !c.Follow {
+	printer := &eventPrinter{out: t.out, asJSON: c.JSON}
+	if err := printer.print(events.Events); err != nil || !c.Follow {
 		return err
 	}
 
 	filter.After = events.LastEvent
-	return c.follow(ctx, t, cluster, filter)
+	return followEvents(ctx, t, cluster, filter, printer)
 }
 
 // filter validates the flags with the same parser that the servers use.
@@ -62,9 +59,9 @@ func (c *eventsCommand) filter() (mapjson.EventFilter, error) {
 	return mapjson.ParseEventFilter(query)
 }
 
-// follow prints new events until the user stops the command. It reports each outage once and keeps retrying.
-func (c *eventsCommand) follow(
-	ctx context.Context, t *terminal, cluster *admin.Client, filter mapjson.EventFilter,
+// followEvents prints new events until the user stops the command. It reports each outage once and keeps retrying.
+func followEvents(
+	ctx context.Context, t *terminal, cluster *admin.Client, filter mapjson.EventFilter, printer *eventPrinter,
 ) error {
 	inOutage := false
 	for events, err := range cluster.FollowEvents(ctx, filter) {
@@ -76,26 +73,73 @@ func (c *eventsCommand) follow(
 		}
 		inOutage = err != nil
 
-		if err := c.print(t, events); err != nil {
+		if err := printer.print(events); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// print prints a response's events, oldest first.
-func (c *eventsCommand) print(t *terminal, events []mapjson.Event) (err error) {
-	for _, e := range slices.Backward(events) {
-		if c.JSON {
-			err = printJSONLine(t.out, e)
-		} else {
-			_, err = fmt.Fprintf(t.out, eventRow, e.Time.Local().Format(time.DateTime), e.Severity, e.Kind, e.Subject, tookText(time.Duration(e.Took)), eventText(&e))
+// The minimum widths of the two columns whose content is unbounded. They leave room for most later events.
+const (
+	minSubjectWidth = 16
+	minTookWidth    = 7
+)
+
+// eventPrinter prints batches of events as JSON lines, or as one continuous table.
+type eventPrinter struct {
+	out    io.Writer
+	asJSON bool
+
+	// The current column widths, which are 0 until the titles have been printed.
+	subjectWidth, tookWidth int
+}
+
+// print takes a batch of events, newest first, and prints it in chronological order.
+func (p *eventPrinter) print(events []mapjson.Event) error {
+	// Rows that are already printed cannot be realigned, so repeat the titles whenever the columns move.
+	if !p.asJSON && p.widen(events) {
+		if err := p.printRow("TIME", "SEVERITY", "KIND", "SUBJECT", "TOOK", "EVENT"); err != nil {
+			return err
 		}
-		if err != nil {
+	}
+
+	for _, event := range slices.Backward(events) {
+		if err := p.printEvent(&event); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// widen makes the columns wide enough for the events, and reports whether any width has changed.
+func (p *eventPrinter) widen(events []mapjson.Event) bool {
+	subject := max(p.subjectWidth, minSubjectWidth)
+	took := max(p.tookWidth, minTookWidth)
+	for _, event := range events {
+		subject = max(subject, utf8.RuneCountInString(event.Subject))
+		took = max(took, len(tookText(time.Duration(event.Took))))
+	}
+
+	changed := subject != p.subjectWidth || took != p.tookWidth
+	p.subjectWidth = subject
+	p.tookWidth = took
+	return changed
+}
+
+func (p *eventPrinter) printEvent(e *mapjson.Event) error {
+	if p.asJSON {
+		return printJSONLine(p.out, e)
+	}
+	at := e.Time.Local().Format(time.DateTime)
+	return p.printRow(at, e.Severity, e.Kind, e.Subject, tookText(time.Duration(e.Took)), eventText(e))
+}
+
+// printRow prints one row. The first three columns are as wide as their longest possible values.
+func (p *eventPrinter) printRow(at, severity, kind, subject, took, text string) error {
+	_, err := fmt.Fprintf(p.out, "%-19s  %-8s  %-11s  %-*s  %*s  %s\n",
+		at, severity, kind, p.subjectWidth, subject, p.tookWidth, took, text)
+	return err
 }
 
 func eventText(e *mapjson.Event) string {

@@ -120,3 +120,32 @@ func TestFollowPrintsEachEventOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestEventsAlignWithTheirTitles(t *testing.T) {
+	t.Parallel()
+	first := []mapjson.Event{{Subject: "replication-factor"}, {Took: mapjson.Seconds(100*time.Hour - time.Second)}}
+	for _, kind := range mapjson.EventKinds {
+		first = append(first, mapjson.Event{Kind: kind, Severity: "critical"})
+	}
+
+	var out strings.Builder
+	printer := eventPrinter{out: &out}
+	for _, batch := range [][]mapjson.Event{first, nil, {{Subject: "n1"}}, {{Subject: strings.Repeat("n", 40)}}} {
+		if err := printer.print(batch); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// The events have no text, so each row ends where the last column begins.
+	column := 0
+	for line := range strings.Lines(out.String()) {
+		if strings.HasPrefix(line, "TIME") {
+			column = strings.Index(line, "EVENT")
+		} else if len(line)-1 != column {
+			t.Errorf("%q is not aligned in\n%s", line, &out)
+		}
+	}
+	if titles := strings.Count(out.String(), "TIME"); titles != 2 {
+		t.Errorf("got the titles %d times, want them at the start and before the longer subject", titles)
+	}
+}

@@ -81,6 +81,9 @@ func (c *tokenListCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 		if token.ExpiresAt != access.Never {
 			expires = token.ExpiresAt.UTC().Format(time.DateTime)
 		}
+		if token.Expired {
+			expires += " (expired)"
+		}
 		rows.add(token.ID, token.Role, token.CreatedAt.UTC().Format(time.DateTime), expires)
 	}
 	return c.printTable(t, list, rows)

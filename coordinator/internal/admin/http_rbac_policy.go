@@ -20,7 +20,7 @@ const maxTokenTTL = 10 * 366 * 24 * time.Hour
 // addRBACRoutes adds the routes for users, tokens, roles and revoked certificates.
 func (s *Server) addRBACRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/users", httpaccess.CanAdmin, s.getPolicy(listUsers))
-	r.Add("GET /v1/tokens", httpaccess.CanAdmin, s.getPolicy(listTokens))
+	r.Add("GET /v1/tokens", httpaccess.CanAdmin, s.getPolicy(s.listTokens))
 	r.Add("GET /v1/roles", httpaccess.CanAdmin, s.getPolicy(listRoles))
 	r.Add("GET /v1/certificates", httpaccess.CanAdmin, s.getPolicy(listRevocations))
 
@@ -55,10 +55,17 @@ func listRoles(p *access.Policy) any {
 	return adminjson.Roles{Roles: slices.Concat(access.BuiltInRoles(), p.Roles)}
 }
 
-func listTokens(p *access.Policy) any {
+func (s *Server) listTokens(p *access.Policy) any {
+	now := access.TimeOf(s.Commands.Clock.Now())
 	tokens := make([]adminjson.Token, len(p.Tokens))
 	for i, t := range p.Tokens {
-		tokens[i] = adminjson.Token{ID: t.ID, Role: t.Role, CreatedAt: t.CreatedAt, ExpiresAt: t.ExpiresAt}
+		tokens[i] = adminjson.Token{
+			ID:        t.ID,
+			Role:      t.Role,
+			CreatedAt: t.CreatedAt,
+			ExpiresAt: t.ExpiresAt,
+			Expired:   t.ExpiresAt != access.Never && now >= t.ExpiresAt,
+		}
 	}
 	return adminjson.Tokens{Tokens: tokens}
 }

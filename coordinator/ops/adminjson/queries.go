@@ -28,6 +28,10 @@ type Token struct {
 	Role      string      `json:"role"`
 	CreatedAt access.Time `json:"created_at,omitzero"`
 	ExpiresAt access.Time `json:"expires_at,omitzero"` // zero if the token never expires
+
+	// Expired reports that ExpiresAt has passed by the cluster's clock. An expired token remains listed until a later
+	// change to the RBAC policy drops it.
+	Expired bool `json:"expired,omitempty"`
 }
 
 // Revocations is the response to GET /v1/certificates.

@@ -2862,6 +2862,7 @@ components:
         role: { type: string }
         created_at: { type: string, format: date-time }
         expires_at: { type: string, format: date-time }
+        expired: { type: boolean, description: The token has expired by the cluster time. }
     Capability:
       description: The capability `operate` includes `view`, and `admin` includes all others.
       enum: [none, view, operate, admin, backup]
