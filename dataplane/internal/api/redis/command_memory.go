@@ -101,9 +101,13 @@ func (m *commandMemory) ReserveCommand(bytes int) bool {
 // ReserveBuffer implements resp.Memory.
 func (m *commandMemory) ReserveBuffer(bytes int, isRequired bool) bool {
 	m.buffer = bytes
-	if bytes == 0 || m.tryCover() || (isRequired && m.cover()) {
+	if bytes == 0 || m.tryCover() {
 		return true
 	}
+	if isRequired && m.cover() {
+		return true
+	}
+
 	m.buffer = 0
 	return false
 }

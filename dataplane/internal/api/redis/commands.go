@@ -77,6 +77,7 @@ func commandGroups() map[string][]*command {
 			forKeys("getrange", 4, reads, oneKey, planGetRange, "Returns a part of a value."),
 			forKeys("substr", 4, reads, oneKey, planGetRange, "Returns a part of a value."),
 			forKeys("lcs", -3, reads, twoKeys, planLCS, "Returns the longest common subsequence of two values."),
+
 			forKeys("set", -3, writes, oneKey, planSet, "Sets the value of a key."),
 			forKeys("setnx", 3, writes, oneKey, planSetNX, "Sets a value if the key has none."),
 			forKeys("setex", 4, writes, oneKey, planSetEx("ex"), "Sets a value that expires after seconds."),
@@ -86,12 +87,14 @@ func commandGroups() map[string][]*command {
 				"Sets the values of keys if none has a value."),
 			forKeys("msetex", -4, writes, numberedKeysAndValues, planMSetEx,
 				"Sets the values of keys, with a condition and an expiry."),
+
 			forKeys("getset", 3, writes, oneKey, planGetSet, "Sets a value, and returns the old one."),
 			forKeys("getdel", 2, writes|releases, oneKey, planGetDel, "Deletes a key, and returns its value."),
 			forKeys("getex", -2, writes, oneKey, planGetEx, "Returns a value, and changes its expiry."),
 			forKeys("delifeq", 3, writes|releases, oneKey, planDelIfEq, "Deletes a key if it has a given value."),
 			forKeys("append", 3, writes, oneKey, planAppend, "Appends to a value."),
 			forKeys("setrange", 4, writes, oneKey, planSetRange, "Overwrites a part of a value."),
+
 			forKeys("incr", 2, writes, oneKey, planIncrement(1), "Adds 1 to an integer."),
 			forKeys("incrby", 3, writes, oneKey, planIncrement(1), "Adds to an integer."),
 			forKeys("decr", 2, writes, oneKey, planIncrement(-1), "Subtracts 1 from an integer."),
@@ -112,6 +115,7 @@ func commandGroups() map[string][]*command {
 				"Returns when a value expires, in seconds since 1970."),
 			forKeys("pexpiretime", 2, reads, oneKey, unixMilliseconds.planTTL,
 				"Returns when a value expires, in milliseconds since 1970."),
+
 			forKeys("del", -2, writes|splittable|releases, onlyKeys, planDel, "Deletes keys."),
 			forKeys("unlink", -2, writes|splittable|releases, onlyKeys, planDel, "Deletes keys."),
 			forKeys("expire", -3, writes, oneKey, seconds.planExpire, "Lets a value expire after seconds."),
@@ -121,6 +125,7 @@ func commandGroups() map[string][]*command {
 			forKeys("pexpireat", -3, writes, oneKey, unixMilliseconds.planExpire,
 				"Lets a value expire at a time in milliseconds since 1970."),
 			forKeys("persist", 2, writes, oneKey, planPersist, "Removes the expiry of a value."),
+
 			forKeys("rename", 3, writes|locking, twoKeys, planRename, "Moves a value to another key."),
 			forKeys("renamenx", 3, writes|locking, twoKeys, planRename, "Moves a value to a key that has none."),
 			forKeys("move", 3, writes|locking, oneKey, planCopy, "Moves a value to another database."),

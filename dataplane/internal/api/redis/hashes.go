@@ -27,6 +27,7 @@ func hashCommands() []*command {
 		forKeys("hscan", -3, reads, oneKey, planScan(t, nameColumn|valueColumn),
 			"Returns the fields that match a pattern, in one page."),
 		forKeys("hrandfield", -2, reads, oneKey, planRandom(t, "withvalues", valueColumn), "Returns random fields."),
+
 		forKeys("hset", -4, writes, oneKey, planHSet, "Sets the values of fields."),
 		forKeys("hmset", -4, writes, oneKey, planHSet, "Sets the values of fields."),
 		forKeys("hsetnx", 4, writes|acquires, oneKey, planHSetNX, "Sets a field if it does not exist."),

@@ -34,7 +34,7 @@ func planDel(r invocation) (plan, error) {
 	return p, nil
 }
 
-// planExists parses EXISTS and TOUCH. They are the same, because Holdfast never evicts keys and so keeps no access times.
+// planExists parses EXISTS and TOUCH. They are the same, because Holdfast evicts nothing and keeps no access times.
 func planExists(invocation) (plan, error) {
 	return inspecting(func(values []*value) resp.Reply {
 		found := 0
@@ -175,8 +175,8 @@ func (u timeUnit) planTTL(r invocation) (plan, error) {
 }
 
 // releasingTTL is the TTL below which EXPIRE counts as the release of a lock, because the key may expire before the
-// earlier writes commit. A longer TTL outlasts a failover. If every EXPIRE counted, the pipelines of rate limiters would
-// take up to five times as long.
+// earlier writes commit. A longer TTL outlasts a failover. If every EXPIRE counted, the pipelines of rate limiters
+// would take up to five times as long.
 const releasingTTL = 10 * time.Second
 
 // expireOptions are the conditions of EXPIRE and its relatives.

@@ -16,6 +16,7 @@ func listCommands() []*command {
 		forKeys("lindex", 3, reads, oneKey, planLIndex, "Returns the element at an index."),
 		forKeys("lrange", 4, reads, oneKey, planLRange, "Returns a range of elements."),
 		forKeys("lpos", -3, reads, oneKey, planLPos, "Returns the indexes of equal elements."),
+
 		forKeys("lpush", -3, writes, oneKey, left.planPush, "Prepends elements."),
 		forKeys("rpush", -3, writes, oneKey, right.planPush, "Appends elements."),
 		forKeys("lpushx", -3, writes, oneKey, left.planPush, "Prepends elements if the list exists."),

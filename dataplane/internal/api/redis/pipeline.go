@@ -53,7 +53,7 @@ type round struct {
 	// lastJob maps the hash of a key to the index of its last job. A collision only causes a needless wait.
 	lastJob map[uint64]int
 
-	// singles lists the jobs of the current wave that begin with a single operation. ops and results are parallel to it.
+	// singles lists the jobs of the current wave that begin with one operation. ops and results match it by index.
 	singles []*job
 	ops     []replica.Operation
 	results []request.Result

@@ -338,7 +338,6 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
 		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
 	}
-
 	return s.runForKeys(cmd, args, own)
 }
 

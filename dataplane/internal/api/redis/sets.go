@@ -20,10 +20,12 @@ func setCommands() []*command {
 		forKeys("sscan", -3, reads, oneKey, planScan(t, nameColumn),
 			"Returns the members that match a pattern, in one page."),
 		forKeys("srandmember", -2, reads, oneKey, planRandom(t, "", 0), "Returns random members."),
+
 		forKeys("sadd", -3, writes|acquires, oneKey, planSAdd, "Adds members."),
 		forKeys("srem", -3, writes|releases, oneKey, planRemove(t), "Removes members."),
 		forKeys("spop", -2, writes|locking, oneKey, planSPop, "Removes and returns random members."),
 		forKeys("smove", 4, writes|locking, twoKeys, planSMove, "Moves a member from one set to another."),
+
 		forKeys("sunion", -2, reads, onlyKeys, union.planSets, "Returns the members of any of some sets."),
 		forKeys("sinter", -2, reads, onlyKeys, intersection.planSets, "Returns the members that all sets have."),
 		forKeys("sdiff", -2, reads, onlyKeys, difference.planSets, "Returns the members that only the first set has."),

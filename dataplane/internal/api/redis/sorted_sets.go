@@ -20,6 +20,7 @@ func sortedSetCommands() []*command {
 			"Returns the index of a member, from the highest score."),
 		forKeys("zcount", 4, reads, oneKey, byScore.planCount, "Counts the members in a range of scores."),
 		forKeys("zlexcount", 4, reads, oneKey, byName.planCount, "Counts the members in a lexicographical range."),
+
 		forKeys("zrange", -4, reads, oneKey, rangeQuery{}.planRange, "Returns a range of members."),
 		forKeys("zrevrange", -4, reads, oneKey, rangeQuery{from: right}.planRange,
 			"Returns a range of members, from the highest score."),
@@ -34,6 +35,7 @@ func sortedSetCommands() []*command {
 		forKeys("zscan", -3, reads, oneKey, planScan(t, nameColumn|scoreTextColumn),
 			"Returns the members that match a pattern, in one page."),
 		forKeys("zrandmember", -2, reads, oneKey, planRandom(t, "withscores", scoreColumn), "Returns random members."),
+
 		forKeys("zadd", -4, writes, oneKey, planZAdd, "Adds members, or changes their scores."),
 		forKeys("zincrby", 4, writes, oneKey, planZAdd, "Adds to the score of a member."),
 		forKeys("zrem", -3, writes|releases, oneKey, planRemove(t), "Removes members."),
@@ -50,6 +52,7 @@ func sortedSetCommands() []*command {
 		forKeys("zmpop", -4, writes|locking, numberedKeys, planMultiPop(t, "min", "max", nestedMembersAt),
 			"Pops members from the first sorted set that has any."),
 		forKeys("zrangestore", -5, writes|releases, twoKeys, planZRangeStore, "Stores a range of members."),
+
 		forKeys("zunion", -3, reads, numberedKeys, union.planSortedSets,
 			"Returns the members of any of some sorted sets."),
 		forKeys("zinter", -3, reads, numberedKeys, intersection.planSortedSets,

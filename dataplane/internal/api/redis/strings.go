@@ -235,7 +235,7 @@ func planMSet(r invocation) (plan, error) {
 	return ifAbsent.planAll(r, r.args[1:], put, oneIfApplied), nil
 }
 
-// planAll returns the plan that applies an operation to pairs of keys and values. If a key repeats, its last value wins.
+// planAll returns the plan that applies an operation to pairs of keys and values. A key's last value wins.
 func (o setOptions) planAll(
 	r invocation, pairs [][]byte, op transaction.Op, replyTo func(*transaction.Result) resp.Reply,
 ) plan {

@@ -15,8 +15,8 @@ import (
 // contendedTime is how long after a conflict the jobs for a key begin with a turn.
 const contendedTime = time.Second
 
-// conflicts records until when each key counts as contended. It is indexed by the key's hash, and a collision only costs
-// a needless turn. It is safe for concurrent use.
+// conflicts records until when each key counts as contended. It is indexed by the key's hash, and a collision only
+// costs a needless turn. It is safe for concurrent use.
 type conflicts [4096]atomic.Int64
 
 func (c *conflicts) of(key []byte) *atomic.Int64 {

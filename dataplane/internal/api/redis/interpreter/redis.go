@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// MaxReplyBytes limits the reply of a script, and each of its commands. Each element counts itemBytes more.
+	// MaxReplyBytes limits the reply of a script, and each of its commands. Each element is charged itemBytes extra.
 	MaxReplyBytes = 16 << 20
 	itemBytes     = 128
 	// maxReplyDepth limits the nesting of a reply.
@@ -20,12 +20,12 @@ const (
 	// commandDigits is the precision of a number in a command.
 	commandDigits = 17
 
-	logWarning     = 3
-	replicateAll   = 3.0
+	logWarning     = 3   // the highest log level
+	replicateAll   = 3.0 // the only mode of redis.set_repl that Holdfast accepts
 	wrongArguments = "ERR wrong number or type of arguments"
 )
 
-// Digest returns the name of a script.
+// Digest returns the SHA-1 by which clients refer to a script.
 func Digest(text []byte) string {
 	sum := sha1.Sum(text) //nolint:gosec // the protocol names scripts by SHA-1
 	return hex.EncodeToString(sum[:])
@@ -44,28 +44,42 @@ func (in *Interpreter) redisLibrary() *lua.Table {
 		"debug":              func(lua.Call) []lua.Value { return nil }, // as in Redis outside its debugger
 		"breakpoint":         func(lua.Call) []lua.Value { return lualib.Return(false) },
 		"acl_check_cmd":      in.checkPermission,
-		"sha1hex": func(c lua.Call) []lua.Value {
-			if len(c.Args) != 1 {
-				raise(c, "ERR wrong number of arguments")
-			}
-			text, _ := lua.ToText(c.Arg(1)) // other values count as empty
-			return lualib.Return(Digest([]byte(text)))
-		},
-		"set_repl": func(c lua.Call) []lua.Value {
-			if c.Arg(1) != replicateAll {
-				c.Decline("Invalid replication flags: Holdfast replicates every write, so use REPL_ALL")
-			}
-			return nil
-		},
+		"sha1hex":            sha1Hex,
+		"set_repl":           setReplication,
 	}.Table()
+
 	t.Set("REDIS_VERSION", "7.2.0")
-	for name, n := range map[string]float64{
-		"REDIS_VERSION_NUM": 0x070200, "LOG_DEBUG": 0, "LOG_VERBOSE": 1, "LOG_NOTICE": 2, "LOG_WARNING": logWarning,
-		"REPL_NONE": 0, "REPL_AOF": 1, "REPL_REPLICA": 2, "REPL_SLAVE": 2, "REPL_ALL": replicateAll,
-	} {
+	constants := map[string]float64{
+		"REDIS_VERSION_NUM": 0x070200,
+		"LOG_DEBUG":         0,
+		"LOG_VERBOSE":       1,
+		"LOG_NOTICE":        2,
+		"LOG_WARNING":       logWarning,
+		"REPL_NONE":         0,
+		"REPL_AOF":          1,
+		"REPL_REPLICA":      2,
+		"REPL_SLAVE":        2,
+		"REPL_ALL":          replicateAll,
+	}
+	for name, n := range constants {
 		t.Set(name, n)
 	}
 	return t
+}
+
+func sha1Hex(c lua.Call) []lua.Value {
+	if len(c.Args) != 1 {
+		raise(c, "ERR wrong number of arguments")
+	}
+	text, _ := lua.ToText(c.Arg(1)) // other values count as empty
+	return lualib.Return(Digest([]byte(text)))
+}
+
+func setReplication(c lua.Call) []lua.Value {
+	if c.Arg(1) != replicateAll {
+		c.Decline("Invalid replication flags: Holdfast replicates every write, so use REPL_ALL")
+	}
+	return nil
 }
 
 // tagged returns a table with one field, which stands for a type that Lua lacks.
@@ -102,6 +116,7 @@ func errorReply(c lua.Call) []lua.Value {
 	if !ok || len(c.Args) != 1 {
 		text = wrongArguments
 	}
+
 	message := strings.TrimPrefix(text, "-")
 	if !strings.Contains(message, " ") {
 		message = "ERR " + message
@@ -118,6 +133,7 @@ func (in *Interpreter) setVersion(c lua.Call) []lua.Value {
 	return nil
 }
 
+// command returns redis.call if raisesErrors is set, and redis.pcall otherwise.
 func (in *Interpreter) command(raisesErrors bool) func(lua.Call) []lua.Value {
 	return func(c lua.Call) []lua.Value {
 		reply := in.send(c)
@@ -131,7 +147,8 @@ func (in *Interpreter) command(raisesErrors bool) func(lua.Call) []lua.Value {
 	}
 }
 
-// PermissionCheck precedes a command that the node must not run. It replies with an error unless the command is permitted.
+// PermissionCheck precedes a command that the node must check but not run. The node replies with an error unless the
+// command is permitted.
 const PermissionCheck = "acl_check_cmd"
 
 func (in *Interpreter) checkPermission(c lua.Call) []lua.Value {
@@ -140,10 +157,12 @@ func (in *Interpreter) checkPermission(c lua.Call) []lua.Value {
 	return lualib.Return(true)
 }
 
+// send passes the arguments of a call to the node as a command, and returns its reply.
 func (in *Interpreter) send(c lua.Call) resp.Reply {
 	if len(c.Args) == 0 {
 		return resp.Error("ERR Please specify at least one argument for this redis lib call")
 	}
+
 	args := make([]resp.Reply, len(c.Args))
 	size := 0
 	for i := range args {
@@ -157,21 +176,22 @@ func (in *Interpreter) send(c lua.Call) resp.Reply {
 		}
 		size += itemBytes + len(args[i].Content())
 	}
+
 	if size > MaxReplyBytes {
 		c.Abort("the command is too large; Holdfast allows %d MiB", MaxReplyBytes>>20)
 	}
 	return in.call(args)
 }
 
-// toLua converts the reply of a command.
+// toLua converts the reply of a command into a Lua value, according to its RESP type.
 func (in *Interpreter) toLua(r *resp.Reply) lua.Value {
 	switch r.Type(in.version) {
-	case '_':
+	case '_': // null
 		if in.version == 3 {
 			return nil
 		}
 		return false
-	case ':':
+	case ':': // integer
 		return float64(r.Integer())
 	case '+':
 		return tagged("ok", r.Content())
@@ -192,7 +212,7 @@ func (in *Interpreter) toLua(r *resp.Reply) lua.Value {
 	case ',':
 		n, _ := collection.ParseBound([]byte(r.Content())) // only scores are doubles
 		return tagged("double", n)
-	case '*':
+	case '*': // array
 		items := r.In(in.version).Items
 		t := &lua.Table{}
 		for i := range items {
@@ -203,7 +223,8 @@ func (in *Interpreter) toLua(r *resp.Reply) lua.Value {
 	return r.Content()
 }
 
-// converter converts the result of a script. A small table can have a huge reply, because it may contain itself.
+// converter turns the result of a script into a reply. It tracks the size, because even a small table yields a huge
+// reply if it contains itself.
 type converter struct {
 	version    resp.Version
 	bytes      int
@@ -215,6 +236,7 @@ func (c *converter) toReply(v lua.Value, depth int) (r resp.Reply) {
 	if c.isTooLarge {
 		return resp.Null
 	}
+
 	switch v := v.(type) {
 	case float64:
 		r = resp.Int(lua.Truncate(v))
@@ -229,11 +251,13 @@ func (c *converter) toReply(v lua.Value, depth int) (r resp.Reply) {
 	case *lua.Table:
 		r = c.tableToReply(v, depth+1)
 	}
+
 	c.bytes += itemBytes + len(r.Content())
 	c.isTooLarge = c.isTooLarge || c.bytes > MaxReplyBytes
 	return r
 }
 
+// tableToReply converts a tagged table into the type that its tag names, and any other table into an array.
 func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
 	if text, ok := t.Get("err").(string); ok {
 		return resp.Error(shorten(text))
@@ -251,6 +275,7 @@ func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
 	if text, ok := verbatim.Get("string").(string); ok {
 		return resp.Verbatim(text)
 	}
+
 	var items []resp.Reply
 	if m, ok := t.Get("map").(*lua.Table); ok {
 		for key, v := range m.All() {
@@ -270,6 +295,7 @@ func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
 		}
 		return resp.Set(items...)
 	}
+
 	for i := 1; t.At(i) != nil && !c.isTooLarge; i++ {
 		items = append(items, c.toReply(t.At(i), depth))
 	}

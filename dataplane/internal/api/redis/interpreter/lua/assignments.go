@@ -13,12 +13,14 @@ func (c *compiler) declaration() statement {
 			return flowNext
 		}
 	}
+
 	names := c.names()
 	var list []*expression
 	if c.accept("=") {
 		list = c.expressions()
 	}
 	variables := c.addVariables(names)
+
 	if len(variables) == 1 && len(list) == 1 {
 		return declare(variables[0], list[0])
 	}
@@ -38,6 +40,7 @@ func declare(v *variable, e *expression) statement {
 // namedFunction compiles what follows "function" in a statement.
 func (c *compiler) namedFunction(line int) statement {
 	defer c.keepVariables(len(c.visible))
+
 	target := c.variable()
 	for c.accept(".") {
 		target = c.index(target, constant(c.expect(tokenName)))
@@ -46,11 +49,13 @@ func (c *compiler) namedFunction(line int) statement {
 	if isMethod {
 		target = c.index(target, constant(c.expect(tokenName)))
 	}
+
 	a := assignment{scope: c.scope}
 	a.addTarget(target)
 	return a.from([]*expression{c.function(line, isMethod)}, line)
 }
 
+// assignment compiles an assignment whose first target has already been parsed.
 func (c *compiler) assignment(first *expression) statement {
 	defer c.keepVariables(len(c.visible))
 	a := assignment{scope: c.scope}
@@ -63,6 +68,7 @@ func (c *compiler) assignment(first *expression) statement {
 			break
 		}
 	}
+
 	c.expect("=")
 	list := c.expressions()
 	return a.from(list, c.lastLine)
@@ -88,7 +94,8 @@ func (a *assignment) addTarget(target *expression) {
 	a.targets = append(a.targets, target)
 }
 
-// saveParts evaluates those parts of object[key] into hidden variables that are a given local variable, or none.
+// saveParts evaluates parts of the target object[key] early, into hidden variables. It saves the parts that read the
+// given local variable or, if local is nil, those that are neither local variables nor constants.
 func (a *assignment) saveParts(target *expression, local *variable) {
 	for _, part := range []*expression{target.object, target.key} {
 		if part.local == local && !part.isConstant {
@@ -99,6 +106,7 @@ func (a *assignment) saveParts(target *expression, local *variable) {
 	}
 }
 
+// from returns the statement that assigns the values of list to the targets.
 func (a *assignment) from(list []*expression, line int) statement {
 	targets := a.targets
 	if len(targets) == 1 && len(list) == 1 {
@@ -107,6 +115,7 @@ func (a *assignment) from(list []*expression, line int) statement {
 			return flowNext
 		}))
 	}
+
 	return sequence(append(a.steps, func(f *frame) flow {
 		values := f.list(list)
 		for i, target := range slices.Backward(targets) {

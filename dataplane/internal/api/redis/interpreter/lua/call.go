@@ -2,7 +2,8 @@ package lua
 
 import "fmt"
 
-// Call is a call of a Go function. Its methods number the arguments from 1, and raise an error for a wrong one.
+// Call gives a Go function access to its arguments. Its methods number them from 1, and raise a Lua error for one that
+// is missing or of the wrong type.
 type Call struct {
 	*State
 	Args []Value
@@ -11,8 +12,8 @@ type Call struct {
 // Fail raises an error with the position of the caller.
 func (c Call) Fail(format string, args ...any) { c.Throw(c.Position(1) + fmt.Sprintf(format, args...)) }
 
-// Abort raises an error that the script cannot catch. Use it where Redis has no error: a script that caught the
-// error would continue with a wrong result.
+// Abort raises an error that the script cannot catch. Use it where Redis would succeed, because a script that caught
+// the error would continue with a wrong result.
 func (c Call) Abort(format string, args ...any) {
 	panic(&Error{Value: c.Position(1) + fmt.Sprintf(format, args...), Line: c.innermostLine(), IsFatal: true})
 }
@@ -23,7 +24,7 @@ func (c Call) Decline(v Value) {
 	panic(&Error{Value: v, Line: c.innermostLine(), IsUnsupported: true})
 }
 
-// Require rejects an argument unless a condition holds.
+// Require rejects argument i with the given reason unless ok is true.
 func (c Call) Require(ok bool, i int, reason string) {
 	if !ok {
 		c.Fail("bad argument #%d to '%s' (%s)", i, c.frames[c.depth-1].function.name, reason)
@@ -37,7 +38,7 @@ func (c Call) requireType(ok bool, i int, want string) {
 	}
 }
 
-// Arg returns an argument that may be missing.
+// Arg returns an argument, or nil if it is missing.
 func (c Call) Arg(i int) Value { return At(c.Args, i-1) }
 
 // Any returns an argument of any type.
@@ -74,10 +75,10 @@ func (c Call) Number(i int) float64 {
 	return n
 }
 
-// Int returns an argument as an int of C, which has 32 bits.
+// Int returns an argument as a 32-bit C int.
 func (c Call) Int(i int) int { return int(int32(Truncate(c.Number(i)))) }
 
-// TextOr is Text for an optional argument.
+// TextOr is like Text, but returns otherwise for a missing or nil argument.
 func (c Call) TextOr(i int, otherwise string) string {
 	if c.Arg(i) == nil {
 		return otherwise
@@ -85,7 +86,7 @@ func (c Call) TextOr(i int, otherwise string) string {
 	return c.Text(i)
 }
 
-// IntOr is Int for an optional argument.
+// IntOr is like Int, but returns otherwise for a missing or nil argument.
 func (c Call) IntOr(i, otherwise int) int {
 	if c.Arg(i) == nil {
 		return otherwise

@@ -12,18 +12,18 @@ type compiler struct {
 	nesting int
 }
 
-// scope is a function while it is compiled.
+// scope is the state of a function that is being compiled.
 type scope struct {
 	code     *code
 	outer    *scope
 	visible  []*variable // the index is the variable's slot
 	captures []*variable // the variables of outer functions, in the order of Function.upvalues
-	hasDots  bool
-	loops    int
+	hasDots  bool        // the function accepts extra arguments as "..."
+	loops    int         // the number of loops around the current statement
 }
 
-// variable is a local variable. If a function captures it, its slot has a *Value, which is new for each declaration.
-// That function may come later in the text, so closures read isCaptured when they run.
+// variable is a local variable. If a function captures it, its slot holds a *Value, which each declaration allocates
+// anew. The capturing function may come later in the text, so compiled code must read isCaptured at run time.
 type variable struct {
 	name       string
 	slot       int
@@ -37,6 +37,7 @@ func (v *variable) declare(f *frame, value Value) {
 	f.slots[v.slot] = value
 }
 
+// place returns the location of the variable's value in a frame.
 func (v *variable) place(f *frame) *Value {
 	if v.isCaptured {
 		return f.slots[v.slot].(*Value)
@@ -44,7 +45,7 @@ func (v *variable) place(f *frame) *Value {
 	return &f.slots[v.slot]
 }
 
-// Compile returns the function of a text. It is immutable, so any State can run it. Errors name the chunk.
+// Compile compiles a text into a function, which is immutable and can run in any State. chunk names the text in errors.
 func Compile(text, chunk string) (f *Function, err error) {
 	defer func() {
 		switch cause := recover().(type) {
@@ -55,7 +56,11 @@ func Compile(text, chunk string) (f *Function, err error) {
 			panic(cause)
 		}
 	}()
-	c := &compiler{lexer: lexer{chunk: chunk, rest: newlines.Replace(text), line: 1}, scope: &scope{code: &code{chunk: chunk}, hasDots: true}}
+
+	c := &compiler{
+		lexer: lexer{chunk: chunk, rest: newlines.Replace(text), line: 1},
+		scope: &scope{code: &code{chunk: chunk}, hasDots: true},
+	}
 	c.advance()
 	c.code.body = c.block()
 	c.expect(tokenEnd)
@@ -85,10 +90,10 @@ func (s *scope) addVariables(names []string) (added []*variable) {
 	return added
 }
 
-// keepVariables ends the scope of all but the first variables.
+// keepVariables ends the scope of all but the first count variables.
 func (s *scope) keepVariables(count int) { s.visible = s.visible[:count] }
 
-// resolve returns the variable with a name, or nil. Each function between its use and its declaration captures it.
+// resolve returns the named local variable, or nil. Every function between its declaration and this use captures it.
 func (s *scope) resolve(name string) *variable {
 	if s == nil {
 		return nil
@@ -98,6 +103,7 @@ func (s *scope) resolve(name string) *variable {
 			return v
 		}
 	}
+
 	v := s.outer.resolve(name)
 	if v != nil && !slices.Contains(s.captures, v) {
 		v.isCaptured = true
@@ -106,6 +112,7 @@ func (s *scope) resolve(name string) *variable {
 	return v
 }
 
+// variable compiles a name, which refers to a global, an upvalue or a local variable.
 func (c *compiler) variable() *expression {
 	name := c.expect(tokenName)
 	v := c.resolve(name)
@@ -114,6 +121,7 @@ func (c *compiler) variable() *expression {
 		global.name = "global '" + name + "'"
 		return global
 	}
+
 	if i := slices.Index(c.captures, v); i >= 0 {
 		return &expression{
 			name:   "upvalue '" + name + "'",
@@ -121,14 +129,16 @@ func (c *compiler) variable() *expression {
 			assign: func(f *frame, value Value) { *f.function.upvalues[i] = value },
 		}
 	}
+
 	return &expression{
-		name: "local '" + name + "'", local: v,
+		name:   "local '" + name + "'",
+		local:  v,
 		value:  func(f *frame) Value { return *v.place(f) },
 		assign: func(f *frame, value Value) { *v.place(f) = value },
 	}
 }
 
-// function compiles the parameters and the body of a function that began in a line.
+// function compiles the parameters and the body of a function that begins on the given line.
 func (c *compiler) function(line int, isMethod bool) *expression {
 	compiled := &code{chunk: c.chunk}
 	c.scope = &scope{code: compiled, outer: c.scope}
@@ -142,6 +152,7 @@ func (c *compiler) function(line int, isMethod bool) *expression {
 	for i, v := range captures {
 		inherited[i] = slices.Index(c.captures, v)
 	}
+
 	return &expression{value: func(f *frame) Value {
 		upvalues := make([]*Value, len(captures))
 		for i, v := range captures {
@@ -160,6 +171,7 @@ func (c *compiler) parameters(isMethod bool) {
 	if isMethod {
 		names = append(names, "self")
 	}
+
 	c.expect("(")
 	for hasMore := c.kind != ")"; hasMore; hasMore = c.accept(",") {
 		if c.accept("...") {
@@ -169,6 +181,7 @@ func (c *compiler) parameters(isMethod bool) {
 		names = append(names, c.expect(tokenName))
 	}
 	c.expect(")")
+
 	c.code.parameters = c.addVariables(names)
 	if c.hasDots {
 		c.code.arg = c.addVariable("arg")

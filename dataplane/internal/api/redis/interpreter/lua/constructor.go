@@ -2,7 +2,8 @@ package lua
 
 import "math/bits"
 
-// elementsPerBatch is how many fields without keys Lua stores at a time. So {1, [1] = 2} has the value 1.
+// elementsPerBatch is how many fields without keys Lua collects before it stores them. Scripts can observe the delay:
+// in {1, [1] = 2}, the element overwrites the explicit key.
 const elementsPerBatch = 50
 
 // constructor is an expression such as {1, k = 2, f()}.
@@ -13,13 +14,14 @@ type constructor struct {
 }
 
 type field struct {
-	key, value *expression // an element has no key
+	key, value *expression // key is nil for an element
 	line       int
 }
 
 func (c *compiler) constructor() *expression {
 	line := c.line
 	c.expect("{")
+
 	t := &constructor{}
 	for hasMore := c.kind != "}"; hasMore; {
 		next := c.field()
@@ -28,11 +30,13 @@ func (c *compiler) constructor() *expression {
 			t.trailing = next.value
 			break
 		}
+
 		t.fields = append(t.fields, next)
 		if next.key == nil {
 			t.elements++
 		}
 	}
+
 	c.expectClosing("}", "{", line)
 	return &expression{value: t.build}
 }
@@ -46,14 +50,17 @@ func (c *compiler) field() (f field) {
 		f.key = constant(c.expect(tokenName))
 		c.expect("=")
 	}
+
 	f.value = c.expression()
 	f.line = c.lastLine
 	return f
 }
 
+// build evaluates the constructor, and returns the new table.
 func (c *constructor) build(f *frame) Value {
 	t := &Table{}
 	t.resize(roundSize(c.elements), roundSize(len(c.fields)-c.elements))
+
 	batch := make([]Value, 0, 8)
 	stored := 0
 	for _, field := range c.fields {
@@ -69,6 +76,7 @@ func (c *constructor) build(f *frame) Value {
 			batch = batch[:0]
 		}
 	}
+
 	if c.trailing != nil {
 		batch = append(batch, c.trailing.values(f)...)
 	}

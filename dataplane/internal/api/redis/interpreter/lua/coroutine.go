@@ -10,7 +10,7 @@ const (
 	statusDead      = "dead"
 )
 
-// Coroutine is a thread of Lua. It gets a goroutine when it first runs.
+// Coroutine is a Lua thread. Its goroutine starts when it is first resumed.
 type Coroutine struct {
 	body    *Function
 	status  string
@@ -37,11 +37,13 @@ func (s *State) Resume(co *Coroutine, args []Value) ([]Value, *Error) {
 	if co.status != statusSuspended {
 		return nil, &Error{Value: "cannot resume " + co.status + " coroutine"}
 	}
+
 	co.passed = args
 	if s.switchTo(co) {
 		co.status = statusSuspended
 		return co.passed, nil
 	}
+
 	co.status = statusDead
 	delete(s.started, co)
 	if co.err != nil && co.err.IsFatal {
@@ -50,12 +52,14 @@ func (s *State) Resume(co *Coroutine, args []Value) ([]Value, *Error) {
 	return co.passed, co.err
 }
 
+// switchTo runs a coroutine on its own stack until it yields or ends, and then restores the caller's state.
 func (s *State) switchTo(co *Coroutine) (hasYielded bool) {
 	caller := *s
 	if caller.running != nil {
 		caller.running.status = statusNormal
 		defer func() { caller.running.status = statusRunning }()
 	}
+
 	co.status = statusRunning
 	co.goCalls = s.goCalls + 1
 	if co.next == nil {
@@ -63,9 +67,11 @@ func (s *State) switchTo(co *Coroutine) (hasYielded bool) {
 	} else {
 		s.goCalls = co.goCalls
 	}
+
 	s.running = co
 	s.stack = co.stack
 	_, hasYielded = co.next()
+
 	co.stack = s.stack
 	s.stack = caller.stack
 	s.running = caller.running
@@ -78,6 +84,7 @@ func (s *State) start(co *Coroutine) {
 		s.started = map[*Coroutine]bool{}
 	}
 	s.started[co] = true
+
 	co.next, co.stop = iter.Pull(func(yield func(struct{}) bool) {
 		co.yield = yield
 		co.passed, co.err = s.Run(co.body, co.passed...)
@@ -90,6 +97,7 @@ func (s *State) Yield(values []Value) []Value {
 	if co == nil || s.goCalls > co.goCalls {
 		s.Raise("attempt to yield across metamethod/C-call boundary")
 	}
+
 	co.passed = values
 	if !co.yield(struct{}{}) {
 		panic(&Error{IsFatal: true}) // Close unwinds the goroutine

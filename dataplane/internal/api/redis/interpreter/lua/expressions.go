@@ -3,8 +3,8 @@ package lua
 // expression is a compiled expression. Only value is always set.
 type expression struct {
 	value  func(*frame) Value
-	values func(*frame) []Value // a call and "..." have any number of values
-	name   string               // errors describe the expression like "local 'a'"
+	values func(*frame) []Value // set for a call and for "...", which yield any number of values
+	name   string               // describes the expression in errors, as in "local 'a'"
 
 	isConstant  bool                              // value needs no frame
 	local       *variable                         // value only reads this variable
@@ -18,7 +18,7 @@ func constant(v Value) *expression {
 	return &expression{isConstant: true, value: func(*frame) Value { return v }}
 }
 
-// operand returns the expression in parentheses: it has one value, and cannot be assigned.
+// operand returns the expression as if it were in parentheses, so that it yields one value and cannot be assigned to.
 func (e *expression) operand() *expression {
 	return &expression{value: e.value, name: e.name, isConstant: e.isConstant, local: e.local}
 }
@@ -33,7 +33,8 @@ func (f *frame) pair(left, right *expression) (a, b Value) {
 	return a, right.value(f)
 }
 
-// list evaluates expressions, after some leading values. Only the last expression can have several values.
+// list evaluates expressions, and returns their values after the leading ones. Only the last expression can yield
+// several values.
 func (f *frame) list(list []*expression, leading ...Value) []Value {
 	values := append(make([]Value, 0, len(leading)+len(list)), leading...)
 	for i, e := range list {
@@ -48,7 +49,13 @@ func (f *frame) list(list []*expression, leading ...Value) []Value {
 const unaryPrecedence = 7
 
 var precedences = map[string]int{
-	"or": 1, "and": 2, "<": 3, "<=": 3, ">": 3, ">=": 3, "==": 3, "~=": 3, "..": 4, "+": 5, "-": 5, "*": 6, "/": 6, "%": 6, "^": 8,
+	"or":  1,
+	"and": 2,
+	"<":   3, "<=": 3, ">": 3, ">=": 3, "==": 3, "~=": 3,
+	"..": 4,
+	"+":  5, "-": 5,
+	"*": 6, "/": 6, "%": 6,
+	"^": 8,
 }
 
 func (c *compiler) expression() *expression { return c.above(0) }
@@ -61,16 +68,18 @@ func (c *compiler) expressions() []*expression {
 	return list
 }
 
-// above compiles an expression whose binary operators exceed a precedence.
+// above compiles an expression, stopping at the first binary operator whose precedence does not exceed limit.
 func (c *compiler) above(limit int) (e *expression) {
 	c.descend()
 	defer c.ascend()
+
 	operator := c.kind
 	if c.accept("not") || c.accept("-") || c.accept("#") {
 		e = c.unary(operator, c.above(unaryPrecedence))
 	} else {
 		e = c.simple()
 	}
+
 	for precedences[c.kind] > limit {
 		operator = c.expect(c.kind)
 		precedence := precedences[operator]
@@ -94,6 +103,7 @@ func (c *compiler) unary(operator string, e *expression) *expression {
 			return f.length(v, e.name)
 		}}
 	}
+
 	if folded := fold(negation, e, e); folded != nil {
 		return folded
 	}
@@ -104,7 +114,7 @@ func (c *compiler) unary(operator string, e *expression) *expression {
 	}}
 }
 
-// fold returns the result for two constant numbers, and otherwise nil.
+// fold evaluates an operation on two constant numbers at compile time. It returns nil for any other operands.
 func fold(op arithmetic, left, right *expression) *expression {
 	if left.isConstant && right.isConstant {
 		if x, y, ok := both[float64](left.value(nil), right.value(nil)); ok {
@@ -121,6 +131,7 @@ func (c *compiler) binary(operator string, left, right *expression) *expression 
 	case "..":
 		return c.concatenation(left, right)
 	}
+
 	line := c.lastLine
 	if compare := comparisons[operator]; compare != nil {
 		return &expression{value: func(f *frame) Value {
@@ -129,6 +140,7 @@ func (c *compiler) binary(operator string, left, right *expression) *expression 
 			return compare(f.State, a, b)
 		}}
 	}
+
 	op := arithmetics[operator]
 	if folded := fold(op, left, right); folded != nil {
 		return folded
@@ -143,7 +155,7 @@ func (c *compiler) binary(operator string, left, right *expression) *expression 
 	}}
 }
 
-// logical compiles "and" or "or". The result is the left value if its truth is the decisive one.
+// logical compiles "and" or "or". decisive is the truth value of the left operand that skips the right one.
 func logical(decisive bool, left, right *expression) *expression {
 	if left.isConstant && IsTrue(left.value(nil)) != decisive {
 		return right.operand()
@@ -162,6 +174,7 @@ func (c *compiler) concatenation(left, right *expression) *expression {
 	if right.joined != nil {
 		operands = append(operands[:1], right.joined...)
 	}
+
 	return &expression{joined: operands, value: func(f *frame) Value {
 		values := f.list(operands)
 		f.line = line
@@ -169,6 +182,7 @@ func (c *compiler) concatenation(left, right *expression) *expression {
 	}}
 }
 
+// simple compiles an expression without operators.
 func (c *compiler) simple() *expression {
 	literal := c.value
 	switch {
@@ -190,15 +204,20 @@ func (c *compiler) simple() *expression {
 		}
 		c.advance()
 		c.code.usesDots = true
-		return &expression{value: func(f *frame) Value { return At(f.dots, 0) }, values: func(f *frame) []Value { return f.dots }}
+		return &expression{
+			value:  func(f *frame) Value { return At(f.dots, 0) },
+			values: func(f *frame) []Value { return f.dots },
+		}
 	}
 	return c.suffixed()
 }
 
+// prefix compiles a name, or an expression in parentheses.
 func (c *compiler) prefix() *expression {
 	if c.kind == tokenName {
 		return c.variable()
 	}
+
 	line := c.line
 	if !c.accept("(") {
 		c.fail("unexpected symbol")
@@ -235,6 +254,7 @@ func (c *compiler) index(object, key *expression) *expression {
 			name = text
 		}
 	}
+
 	return &expression{name: "field '" + name + "'", object: object, key: key, value: func(f *frame) Value {
 		o, k := f.pair(object, key)
 		f.line = line
@@ -252,6 +272,7 @@ func (c *compiler) arguments() (list []*expression) {
 	case line != c.lastLine:
 		c.fail("ambiguous syntax (function call x new statement)")
 	}
+
 	c.advance()
 	if c.kind != ")" {
 		list = c.expressions()
@@ -276,6 +297,7 @@ func (c *compiler) methodCall(object *expression, method string) *expression {
 	list := c.arguments()
 	key := Value(method)
 	name := "method '" + method + "'"
+
 	return callOf(func(f *frame) (*Function, []Value) {
 		self := object.value(f)
 		f.line = line

@@ -2,11 +2,12 @@ package lua
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 )
 
-// These are the kinds of tokens, besides keywords and symbols. Each of those is its own kind.
+// These are the kinds of tokens other than keywords and symbols, whose kind is their own text.
 const (
 	tokenName   = "<name>"
 	tokenNumber = "<number>"
@@ -20,24 +21,25 @@ const (
 )
 
 var (
-	keywords    = strings.Fields("and break do else elseif end false for function if in local nil not or repeat return then true until while")
+	keywords = strings.Fields("and break do else elseif end false for function if in local nil not or " +
+		"repeat return then true until while")
 	longSymbols = strings.Fields("... .. == ~= <= >=")
-	// newlines makes all forms of a line's end equal, also inside long strings.
+	// newlines normalises all line endings, even inside long strings.
 	newlines = strings.NewReplacer("\r\n", "\n", "\n\r", "\n", "\r", "\n")
 )
 
 // syntaxError is the panic that Compile recovers.
 type syntaxError struct{ error }
 
-// lexer has the current token of a text. A copy can read ahead.
+// lexer splits a text into tokens, and holds the current one. To look ahead, advance a copy.
 type lexer struct {
 	chunk    string
 	rest     string // the text after the token
 	start    string // the text from the token on
 	kind     string
 	value    Value // the value of a number or a string
-	line     int   // the token ends in this line
-	lastLine int   // the previous token ends in this line
+	line     int   // the line on which the token ends
+	lastLine int   // the line on which the previous token ends
 }
 
 // text returns the source of the token.
@@ -81,6 +83,7 @@ func (l *lexer) advance() {
 	l.lastLine = l.line
 	l.skipSpacesAndComments()
 	l.start = l.rest
+
 	switch {
 	case l.rest == "":
 		l.kind = tokenEnd
@@ -131,6 +134,7 @@ func (l *lexer) number() float64 {
 		l.takeOne("+-")
 	}
 	l.takeAll(letters + digits)
+
 	n, ok := parseNumber(l.text())
 	if !ok {
 		l.fail("malformed number")
@@ -155,6 +159,7 @@ func (l *lexer) quoted(quote string) string {
 	return string(text)
 }
 
+// escaped reads what follows a backslash: a single character, or a byte as up to three decimal digits.
 func (l *lexer) escaped() byte {
 	if !beginsWithAny(l.rest, digits) {
 		c := l.take(1)[0]
@@ -163,11 +168,12 @@ func (l *lexer) escaped() byte {
 		}
 		return c
 	}
+
 	n := 0
 	for i := 0; i < 3 && beginsWithAny(l.rest, digits); i++ {
 		n = 10*n + int(l.take(1)[0]-'0')
 	}
-	if n > 255 {
+	if n > math.MaxUint8 {
 		l.fail("escape sequence too large")
 	}
 	return byte(n)
@@ -182,6 +188,7 @@ func (l *lexer) bracketed(what string) string {
 	level, _, _ := strings.Cut(l.rest[1:], "[")
 	closing := "]" + level + "]"
 	l.take(len(closing))
+
 	text, _, ok := strings.Cut(l.rest, closing)
 	if !ok {
 		l.failAtEnd("unfinished long " + what)
@@ -190,7 +197,7 @@ func (l *lexer) bracketed(what string) string {
 	return strings.TrimPrefix(text, "\n")
 }
 
-// accept skips the token if it has a kind.
+// accept skips the token if it is of the given kind, and reports whether it was.
 func (l *lexer) accept(kind string) bool {
 	ok := l.kind == kind
 	if ok {
@@ -199,7 +206,7 @@ func (l *lexer) accept(kind string) bool {
 	return ok
 }
 
-// expect skips a token that must have a kind, and returns its source.
+// expect skips a token that must be of the given kind, and returns its source.
 func (l *lexer) expect(kind string) string {
 	text := l.text()
 	if !l.accept(kind) {
@@ -208,7 +215,7 @@ func (l *lexer) expect(kind string) string {
 	return text
 }
 
-// expectClosing is expect for the end of something that began in a line.
+// expectClosing is like expect, for a token that closes a construct. Its error names the opening token and its line.
 func (l *lexer) expectClosing(kind, opening string, line int) {
 	if l.kind != kind && line != l.line {
 		l.fail("'%s' expected (to close '%s' at line %d)", kind, opening, line)

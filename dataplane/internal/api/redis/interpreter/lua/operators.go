@@ -27,6 +27,7 @@ func (s *State) Index(object, key Value, name string) Value {
 		if v := t.Get(key); v != nil {
 			return v
 		}
+
 		switch handler := s.Metatable(object).Get("__index").(type) {
 		case nil:
 			if !isTable {
@@ -44,6 +45,7 @@ func (s *State) Index(object, key Value, name string) Value {
 	return nil
 }
 
+// setIndex assigns object[key], following __newindex if the key is absent.
 func (s *State) setIndex(object, key, value Value, name string) {
 	for range maxHandlers {
 		handler := s.Metatable(object).Get("__newindex")
@@ -53,6 +55,7 @@ func (s *State) setIndex(object, key, value Value, name string) {
 				return
 			}
 		}
+
 		switch handler.(type) {
 		case nil:
 			s.raiseType("index", object, name)
@@ -74,7 +77,7 @@ func (s *State) Writable(t *Table) *Table {
 	return t
 }
 
-// RawSet is Table.Set for a table and a key that come from a script.
+// RawSet is like Table.Set, but raises an error for a read-only table or an invalid key.
 func (s *State) RawSet(t *Table, key, value Value) { *s.checkedSlot(t, key) = value }
 
 func (s *State) checkedSlot(t *Table, key Value) *Value {
@@ -100,7 +103,8 @@ var (
 		"-": {"__sub", func(a, b float64) float64 { return a - b }},
 		"*": {"__mul", func(a, b float64) float64 { return a * b }},
 		"/": {"__div", func(a, b float64) float64 { return a / b }},
-		"%": {"__mod", func(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }}, // the conversion prevents fusing
+		// The conversion prevents a fused multiply-add, which would round differently.
+		"%": {"__mod", func(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }},
 		"^": {"__pow", Pow},
 	}
 )
@@ -112,6 +116,7 @@ func (op arithmetic) compute(s *State, a, b Value, left, right *expression) Valu
 	if isLeftNumber && isRightNumber {
 		return op.apply(x, y)
 	}
+
 	handler := s.eitherHandler(a, b, op.event)
 	switch {
 	case handler != nil:
@@ -130,7 +135,7 @@ func (s *State) eitherHandler(a, b Value, event string) Value {
 	return s.Metatable(b).Get(event)
 }
 
-// compareByHandler calls the metamethod of a comparison, if both values have the same.
+// compareByHandler calls the metamethod for a comparison. ok is false unless both values share the same one.
 func (s *State) compareByHandler(a, b Value, event string) (result, ok bool) {
 	handler := s.Metatable(a).Get(event)
 	if handler == nil || handler != s.Metatable(b).Get(event) {
@@ -148,6 +153,7 @@ var comparisons = map[string]func(s *State, a, b Value) bool{
 	">=": func(s *State, a, b Value) bool { return s.lessOrEqual(b, a) },
 }
 
+// both asserts that two values are of type T.
 func both[T any](a, b Value) (x, y T, ok bool) {
 	if x, ok = a.(T); ok {
 		y, ok = b.(T)
@@ -171,6 +177,7 @@ func (s *State) Less(a, b Value) bool {
 	if x, y, ok := both[string](a, b); ok {
 		return x < y
 	}
+
 	result, ok := s.compareByHandler(a, b, "__lt")
 	if !ok {
 		s.raiseOrder(a, b)
@@ -185,6 +192,7 @@ func (s *State) lessOrEqual(a, b Value) bool {
 	if x, y, ok := both[string](a, b); ok {
 		return x <= y
 	}
+
 	if result, ok := s.compareByHandler(a, b, "__le"); ok {
 		return result
 	}
@@ -206,6 +214,7 @@ func (s *State) length(v Value, name string) Value {
 	if text, ok := v.(string); ok {
 		return float64(len(text))
 	}
+
 	t, ok := v.(*Table)
 	if !ok {
 		s.raiseType("get length of", v, name)
@@ -216,6 +225,7 @@ func (s *State) length(v Value, name string) Value {
 // concat joins the values of the operands in a .. b .. c from the right. It overwrites the values.
 func (s *State) concat(values []Value, operands []*expression) Value {
 	for len(values) > 1 {
+		// Join the strings and numbers at the end in one step.
 		texts := make([]string, 0, 8)
 		for _, v := range slices.Backward(values) {
 			text, ok := ToText(v)
@@ -229,6 +239,8 @@ func (s *State) concat(values []Value, operands []*expression) Value {
 			values = append(values[:len(values)-len(texts)], strings.Join(texts, ""))
 			continue
 		}
+
+		// One of the last two values is of another type, so they need a metamethod.
 		i := len(values) - 2
 		handler := s.eitherHandler(values[i], values[i+1], "__concat")
 		if handler == nil {

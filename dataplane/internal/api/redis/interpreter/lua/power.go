@@ -2,8 +2,8 @@ package lua
 
 import "math"
 
-// Package math is often wrong in the last bits, where C's library is right. Scripts see that: math.floor of
-// math.log10(1000) would be 2. So the functions here compute with twice the precision, and round once.
+// Package math is often wrong in the last bits where C's library is right, and scripts can tell: math.floor of
+// math.log10(1000) would be 2. The functions in this file therefore compute with twice the precision, and round once.
 
 // wide is the unevaluated sum of two numbers, known as a double-double.
 type wide struct{ high, low float64 }
@@ -14,9 +14,16 @@ var (
 	log10E = wide{0x1.bcb7b1526e50ep-2, math.Log10E - 0x1.bcb7b1526e50ep-2}
 )
 
-// maxExponent is beyond the logarithm of any number.
-const maxExponent = 750
+const (
+	// maxExponent exceeds the magnitude of the natural logarithm of every positive float64.
+	maxExponent = 750
+	// taylorTerms is the number of terms that expMinusOne sums.
+	taylorTerms = 18.0
+	// maxExactInteger is the magnitude up to which a float64 can represent every integer.
+	maxExactInteger = 1 << 53
+)
 
+// exactSum returns a+b together with its rounding error (Knuth's TwoSum).
 func exactSum(a, b float64) wide {
 	sum := a + b
 	fromB := sum - a
@@ -33,15 +40,16 @@ func (a wide) times(b wide) wide {
 	return exactSum(product, math.FMA(a.high, b.high, -product)+a.high*b.low+a.low*b.high)
 }
 
-// expMinusOne sums the Taylor series of a number between -0.35 and 0.35.
+// expMinusOne returns exp(a)-1 by its Taylor series, for a between -0.35 and 0.35.
 func (a wide) expMinusOne() (sum wide) {
-	for n := 18.0; n > 0; n-- {
+	for n := taylorTerms; n > 0; n-- {
 		inverse := wide{1 / n, math.FMA(-1/n, n, 1) / n}
 		sum = sum.plus(wide{high: 1}).times(a.times(inverse))
 	}
 	return sum
 }
 
+// exp splits off a multiple of ln 2, which brings the rest into the range of expMinusOne.
 func (a wide) exp() float64 {
 	doublings := math.Round(a.high / math.Ln2)
 	rest := a.plus(ln2.times(wide{high: -doublings}))
@@ -55,6 +63,7 @@ func wideLog(x float64) wide {
 		fraction *= 2
 		doublings--
 	}
+
 	guess := math.Log(fraction)
 	excess := wide{high: guess}.expMinusOne().plus(wide{high: 1 - fraction})
 	return exactSum(guess, -excess.high/fraction).plus(ln2.times(wide{high: float64(doublings)}))
@@ -87,7 +96,8 @@ func Log10(x float64) float64 {
 // Pow is C's pow.
 func Pow(x, y float64) float64 {
 	rough := math.Pow(x, y)
-	isExact := x == math.Trunc(x) && y == math.Trunc(y) && y >= 0 && math.Abs(rough) < 1<<53
+	isIntegerPower := x == math.Trunc(x) && y == math.Trunc(y) && y >= 0
+	isExact := isIntegerPower && math.Abs(rough) < maxExactInteger
 	switch {
 	case math.IsNaN(rough):
 		return negativeNaN

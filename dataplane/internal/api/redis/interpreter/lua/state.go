@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// These are Lua's limits for nested calls: all of one coroutine, and those from libraries and metamethods.
+// These are Lua's limits for nested calls.
 const (
-	maxCalls   = 20_000
-	maxGoCalls = 200
+	maxCalls   = 20_000 // all calls of one coroutine
+	maxGoCalls = 200    // the calls made by libraries and metamethods
 )
 
 // Function is a function of Go or of Lua.
@@ -19,12 +19,12 @@ type Function struct {
 	upvalues []*Value
 }
 
-// NewFunction returns a function that belongs to no State. Errors about its arguments have the name.
+// NewFunction wraps a Go function, which any State can then call. name appears in errors about its arguments.
 func NewFunction(name string, f func(Call) []Value) *Function {
 	return &Function{name: name, native: f}
 }
 
-// IsNative reports whether NewFunction has made the function.
+// IsNative reports whether the function is written in Go.
 func (f *Function) IsNative() bool { return f.native != nil }
 
 // code is a compiled function. It is immutable.
@@ -49,7 +49,7 @@ type frame struct {
 	tailCalls int
 }
 
-// stack has the calls of one coroutine.
+// stack contains the active calls of one coroutine.
 type stack struct {
 	frames []*frame
 	depth  int
@@ -63,14 +63,14 @@ type State struct {
 	stack
 	goCalls int
 	running *Coroutine
-	started map[*Coroutine]bool // the coroutines that have a goroutine
+	started map[*Coroutine]bool // the coroutines whose goroutines are alive
 }
 
 // Error is an error of a running script.
 type Error struct {
 	Value   Value
 	Line    int  // the line of the innermost Lua function
-	IsFatal bool // Redis would have no error, so the script cannot catch this one
+	IsFatal bool // Redis would not have failed, so the script must not catch this error
 	// IsUnsupported means that Holdfast lacks what the script has used, but the script may catch the error.
 	IsUnsupported bool
 }
@@ -85,15 +85,17 @@ func (s *State) Run(f Value, args ...Value) (results []Value, err *Error) {
 		case *Error:
 			err = cause
 		default:
-			err = &Error{Value: fmt.Sprint("bug in Holdfast's interpreter: ", cause), Line: s.innermostLine(), IsFatal: true}
+			text := fmt.Sprint("bug in Holdfast's interpreter: ", cause)
+			err = &Error{Value: text, Line: s.innermostLine(), IsFatal: true}
 		}
 		s.depth = depth
 		s.goCalls = goCalls
 	}()
+
 	return s.Call(f, args...), nil
 }
 
-// Try is Run for a library function. It does not catch the errors of Abort.
+// Try is like Run, but does not catch the errors of Abort. Library functions such as pcall use it.
 func (s *State) Try(f Value, args ...Value) ([]Value, *Error) {
 	results, err := s.Run(f, args...)
 	if err != nil && err.IsFatal {
@@ -118,6 +120,7 @@ func (s *State) callable(v Value, args []Value, name string) (*Function, []Value
 	if f, ok := v.(*Function); ok {
 		return f, args
 	}
+
 	f, ok := s.Metatable(v).Get("__call").(*Function)
 	if !ok {
 		s.raiseType("call", v, name)
@@ -132,10 +135,12 @@ func (s *State) call(function *Function, args []Value) []Value {
 		}
 		s.frames = append(s.frames, &frame{State: s})
 	}
+
 	f := s.frames[s.depth]
 	s.depth++
 	f.function = function
 	f.tailCalls = 0
+
 	var results []Value
 	if function.IsNative() {
 		results = function.native(Call{s, args})
@@ -146,6 +151,7 @@ func (s *State) call(function *Function, args []Value) []Value {
 	return results
 }
 
+// run runs the frame's Lua function, and then each of its tail calls in the same frame.
 func (f *frame) run(args []Value) []Value {
 	for {
 		f.bind(args)
@@ -156,16 +162,19 @@ func (f *frame) run(args []Value) []Value {
 		if ending != flowTailCall {
 			return results
 		}
+
 		f.function = f.tail
 		f.tailCalls++
 		args = results
 	}
 }
 
+// bind assigns the arguments of a call to the function's parameters.
 func (f *frame) bind(args []Value) {
 	c := f.function.code
 	f.slots = slices.Grow(f.slots[:0], c.slots)[:c.slots]
 	f.declare(c.parameters, args)
+
 	f.dots = args[min(len(args), len(c.parameters)):]
 	switch {
 	case c.arg == nil:
@@ -214,7 +223,7 @@ func (s *State) Raise(format string, args ...any) {
 	s.Throw(s.Position(0) + fmt.Sprintf(format, args...))
 }
 
-// raiseType rejects an operand. Its name is like "local 'a'", or empty.
+// raiseType raises an error about an operand of the wrong type. name is a description such as "local 'a'", or empty.
 func (s *State) raiseType(operation string, v Value, name string) {
 	if name == "" {
 		s.Raise("attempt to %s a %s value", operation, TypeName(v))

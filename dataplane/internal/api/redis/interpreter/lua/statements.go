@@ -2,7 +2,7 @@ package lua
 
 import "slices"
 
-// flow says how a function continues after a statement.
+// flow describes how a function continues after a statement.
 type flow uint8
 
 const (
@@ -12,7 +12,7 @@ const (
 	flowTailCall
 )
 
-// afterLoop returns the flow of a loop that its body has ended.
+// afterLoop returns the flow of a loop whose body ended it with w.
 func (w flow) afterLoop() flow {
 	if w == flowBreak {
 		return flowNext
@@ -27,6 +27,7 @@ func sequence(list []statement) statement {
 	if len(list) == 1 {
 		return list[0]
 	}
+
 	return func(f *frame) flow {
 		for _, s := range list {
 			if w := s(f); w != flowNext {
@@ -50,6 +51,7 @@ func (c *compiler) block() statement {
 func (c *compiler) statements() statement {
 	c.descend()
 	defer c.ascend()
+
 	var list []statement
 	for isLast := false; !isLast && !c.isAtEndOfBlock(); c.accept(";") {
 		isLast = c.kind == "return" || c.kind == "break"
@@ -85,6 +87,8 @@ func (c *compiler) statement() statement {
 		}
 		return func(*frame) flow { return flowBreak }
 	}
+
+	// Any other statement is a call or an assignment, both of which begin with an expression.
 	e := c.suffixed()
 	if e.callee == nil {
 		return c.assignment(e)
@@ -108,6 +112,7 @@ func (c *compiler) conditional(line int) statement {
 		bodies = append(bodies, c.block())
 	}
 	c.expectClosing("end", "if", line)
+
 	return func(f *frame) flow {
 		for i, condition := range conditions {
 			if IsTrue(condition.value(f)) {
@@ -133,6 +138,7 @@ func (c *compiler) loopBody(keyword string, line int, names ...string) (statemen
 func (c *compiler) whileLoop(line int) statement {
 	condition := c.expression()
 	body, _ := c.loopBody("while", line)
+
 	return func(f *frame) flow {
 		for IsTrue(condition.value(f)) {
 			if w := body(f); w != flowNext {
@@ -150,6 +156,7 @@ func (c *compiler) repeatLoop(line int) statement {
 	c.loops--
 	c.expectClosing("until", "repeat", line)
 	condition := c.expression()
+
 	return func(f *frame) flow {
 		for {
 			if w := body(f); w != flowNext || IsTrue(condition.value(f)) {
@@ -172,17 +179,23 @@ func (c *compiler) forLoop(line int) statement {
 	if len(names) == 1 && c.accept("=") {
 		return c.numericLoop(line, names[0])
 	}
+
 	c.expect("in")
 	list := c.expressions()
 	body, variables := c.loopBody("for", line, names...)
+
 	return func(f *frame) flow {
 		header := f.list(list)
-		for control := At(header, 2); ; {
+		iterator := At(header, 0)
+		state := At(header, 1)
+		control := At(header, 2)
+		for {
 			f.line = line
-			values := f.Call(At(header, 0), At(header, 1), control)
+			values := f.Call(iterator, state, control)
 			if control = At(values, 0); control == nil {
 				return flowNext
 			}
+
 			f.declare(variables, values)
 			if w := body(f); w != flowNext {
 				return w.afterLoop()
@@ -199,14 +212,16 @@ func (c *compiler) numericLoop(line int, name string) statement {
 		list[2] = c.expression().operand()
 	}
 	body, variables := c.loopBody("for", line, name)
+
 	return func(f *frame) flow {
 		header := f.list(list)
 		f.line = line
 		first := f.loopNumber(header[0], "initial value")
 		limit := f.loopNumber(header[1], "limit")
 		step := f.loopNumber(header[2], "step")
+
 		// Lua begins one step early, which can round the first value.
-		for i := first - step + step; (step > 0 && i <= limit) || (step <= 0 && i >= limit); i += step {
+		for i := first - step + step; isWithinLimit(i, limit, step); i += step {
 			variables[0].declare(f, i)
 			if w := body(f); w != flowNext {
 				return w.afterLoop()
@@ -214,6 +229,14 @@ func (c *compiler) numericLoop(line int, name string) statement {
 		}
 		return flowNext
 	}
+}
+
+// isWithinLimit reports whether a numeric loop continues with i. It never does if one of the numbers is NaN.
+func isWithinLimit(i, limit, step float64) bool {
+	if step > 0 {
+		return i <= limit
+	}
+	return step <= 0 && i >= limit
 }
 
 func (f *frame) loopNumber(v Value, what string) float64 {
@@ -224,17 +247,21 @@ func (f *frame) loopNumber(v Value, what string) float64 {
 	return n
 }
 
+// returning compiles what follows "return".
 func (c *compiler) returning() statement {
 	var list []*expression
 	if !c.isAtEndOfBlock() && c.kind != ";" {
 		list = c.expressions()
 	}
+
 	if len(list) != 1 || list[0].callee == nil {
 		return func(f *frame) flow {
 			f.results = f.list(list)
 			return flowReturn
 		}
 	}
+
+	// Returning the result of a single call is a tail call.
 	return func(f *frame) flow {
 		function, args := list[0].callee(f)
 		if function.IsNative() { // its errors need this frame's position

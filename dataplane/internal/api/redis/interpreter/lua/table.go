@@ -11,13 +11,13 @@ import (
 // maxArrayBits limits the keys of a table's array.
 const maxArrayBits = 26
 
-// Table has the layout of section 4 in "The Implementation of Lua 5.0": an array, and a chained scatter table with
-// Brent's variation. A Go map would be simpler, but the layout decides the order of pairs, and the length of a table
-// with holes. The zero Table is empty. Its methods call no metamethods.
+// Table uses the layout from section 4 of "The Implementation of Lua 5.0": an array, and a chained scatter table with
+// Brent's variation. A Go map would be simpler, but scripts can observe the layout through the order of pairs and the
+// length of a table with holes. The zero Table is empty. Its methods call no metamethods.
 type Table struct {
 	array      []Value     // the values of the keys from 1 on
 	nodes      []node      // the length is 0 or a power of two
-	unused     int         // all nodes from this index on have a key
+	unused     int         // the search for a free node continues downwards from this position
 	lastLong   *hashedText // the last long key; nil in a read-only table, which outlives the script
 	Meta       *Table
 	IsReadOnly bool // scripts cannot change the table, but Set can
@@ -43,6 +43,7 @@ func (t *Table) hashText(text string) uint32 {
 	if t.lastLong != nil && t.lastLong.text == text {
 		return t.lastLong.hash
 	}
+
 	hash := uint32(len(text))
 	for i := len(text) - 1; i >= 0; i-- {
 		hash ^= hash<<5 + hash>>2 + uint32(text[i])
@@ -93,14 +94,14 @@ func (t *Table) find(key Value) int {
 	return position
 }
 
-// arrayIndex returns the index that a key has in an array of some length.
+// arrayIndex returns the index of a key in an array of the given length, and whether the key belongs there.
 func arrayIndex(key Value, length int) (int, bool) {
 	n, _ := key.(float64)
 	i := int(n)
 	return i - 1, float64(i) == n && 1 <= i && i <= length
 }
 
-// Get returns the value of a key. A nil table has no values.
+// Get returns the value of a key, or nil. A nil table counts as empty.
 func (t *Table) Get(key Value) Value {
 	if t == nil {
 		return nil
@@ -161,6 +162,7 @@ func (t *Table) slot(key Value) *Value {
 	if i, ok := arrayIndex(key, len(t.array)); ok {
 		return &t.array[i]
 	}
+
 	position := t.find(key)
 	if position == 0 && len(t.nodes) > 0 {
 		position = t.add(key)
@@ -180,6 +182,8 @@ func (t *Table) add(key Value) int {
 		home.key = key
 		return position
 	}
+
+	// The key's home is taken, so find a free node.
 	for t.unused > 0 && t.node(t.unused).key != nil {
 		t.unused--
 	}
@@ -187,13 +191,16 @@ func (t *Table) add(key Value) int {
 	if spare == 0 {
 		return 0
 	}
+
+	// If the occupant is in its own home, the new key joins its chain.
 	previous := t.node(t.home(home.key))
 	if previous == home {
 		*t.node(spare) = node{key: key, next: home.next}
 		home.next = spare
 		return spare
 	}
-	// The node belongs to another chain, so it moves away.
+
+	// Otherwise the occupant belongs to another chain, and moves to the free node.
 	for previous.next != position {
 		previous = t.node(previous.next)
 	}
@@ -203,8 +210,9 @@ func (t *Table) add(key Value) int {
 	return position
 }
 
-// rehash makes room for a key. The array gets the largest power of two that is more than half full.
+// rehash makes room for a new key. The array's new length is the largest power of two that is more than half full.
 func (t *Table) rehash(newKey Value) {
+	// Count all keys, and group the candidates for the array by the bit length of their index.
 	var byBits [maxArrayBits + 1]int
 	total := 0
 	count := func(key, value Value) {
@@ -216,6 +224,7 @@ func (t *Table) rehash(newKey Value) {
 			byBits[bits.Len(uint(i))]++
 		}
 	}
+
 	count(newKey, true)
 	for i, v := range t.array {
 		count(float64(i+1), v)
@@ -223,6 +232,7 @@ func (t *Table) rehash(newKey Value) {
 	for _, n := range t.nodes {
 		count(n.key, n.value)
 	}
+
 	var length, inArray, sum int
 	for power, keys := range byBits {
 		sum += keys
@@ -234,17 +244,21 @@ func (t *Table) rehash(newKey Value) {
 	t.resize(length, total-inArray)
 }
 
+// resize gives the table an array of the given length and nodes for otherKeys, and reinserts the entries in the same
+// order as Lua does.
 func (t *Table) resize(length, otherKeys int) {
 	old := *t
 	if length != len(old.array) {
 		t.array = make([]Value, length)
 		copy(t.array, old.array)
 	}
+
 	t.nodes = nil
 	if otherKeys > 0 {
 		t.nodes = make([]node, 1<<bits.Len(uint(otherKeys-1)))
 	}
 	t.unused = len(t.nodes)
+
 	for i := length; i < len(old.array); i++ {
 		if old.array[i] != nil {
 			t.SetAt(i+1, old.array[i])
@@ -262,6 +276,7 @@ func (t *Table) Len() int {
 	present := 0
 	absent := len(t.array)
 	if absent == 0 || t.array[absent-1] != nil {
+		// The array ends without a hole, so search the nodes for an absent key by doubling.
 		present = absent
 		for absent++; t.At(absent) != nil; absent *= 2 {
 			if absent > math.MaxInt32/2 {
@@ -270,6 +285,7 @@ func (t *Table) Len() int {
 			present = absent
 		}
 	}
+
 	for absent-present > 1 {
 		if middle := (present + absent) / 2; t.At(middle) == nil {
 			absent = middle
@@ -287,8 +303,8 @@ func (t *Table) lenBeforeHole() (length int) {
 	return length
 }
 
-// Next returns the entry after a key, or the first one for nil. At the end it returns a nil key. ok is false for a key
-// that the table does not have.
+// Next returns the entry that follows a key, or the first entry if after is nil. At the end it returns a nil key. ok is
+// false if after is not in the table.
 func (t *Table) Next(after Value) (key, value Value, ok bool) {
 	from := 0 // an index into the array, followed by the nodes
 	if i, isInArray := arrayIndex(after, len(t.array)); isInArray {
@@ -300,6 +316,7 @@ func (t *Table) Next(after Value) (key, value Value, ok bool) {
 		}
 		from = len(t.array) + position
 	}
+
 	for ; from < len(t.array); from++ {
 		if t.array[from] != nil {
 			return float64(from + 1), t.array[from], true

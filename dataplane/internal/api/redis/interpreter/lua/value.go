@@ -1,5 +1,5 @@
-// Package lua is the language Lua 5.1: values, tables, coroutines, and a compiler that turns a text into Go closures.
-// Package lualib has the libraries, and package interpreter uses both. ../DESIGN.md says why this is our own code.
+// Package lua implements Lua 5.1: values, tables, coroutines, and a compiler that turns a text into Go closures.
+// Package lualib provides the libraries, and package interpreter uses both. ../DESIGN.md explains why we wrote our own.
 //
 // A Lua error is a panic with an *Error, which State.Try recovers. The package does no I/O, and limits neither time
 // nor memory.
@@ -21,7 +21,7 @@ type Value = any
 type Null struct{}
 
 const (
-	// Spaces has the characters of C's isspace.
+	// Spaces contains the characters that C's isspace accepts.
 	Spaces = " \t\n\v\f\r"
 	// textDigits is the precision of a number that Lua converts to a string.
 	textDigits = 14
@@ -84,7 +84,7 @@ func ToNumber(v Value) (float64, bool) {
 	return n, ok
 }
 
-// BeforeZero returns the part of a string that a function of C sees.
+// BeforeZero returns the part of a string before its first zero byte, which is all that a C function sees.
 func BeforeZero(text string) string {
 	before, _, _ := strings.Cut(text, "\x00")
 	return before
@@ -98,7 +98,8 @@ func CutSign(text string) (rest string, isNegative bool) {
 	return strings.CutPrefix(text, "-")
 }
 
-// negativeNaN is the result of an invalid operation on amd64. A script can pack its bits, and math.NaN has others.
+// negativeNaN is the result of an invalid operation on amd64. Its bits differ from those of math.NaN, which a script
+// could notice by packing them.
 var negativeNaN = math.Float64frombits(0xfff8 << 48)
 
 // parseNumber is C's strtod, for a whole string.
@@ -109,8 +110,9 @@ func parseNumber(text string) (float64, bool) {
 	case strings.EqualFold(rest, "nan"):
 		return math.Copysign(negativeNaN, 1), true
 	case strings.ContainsAny(rest, "xX") && !strings.ContainsAny(rest, "pP"):
-		text += "p0"
+		text += "p0" // unlike C, Go requires an exponent after a hexadecimal number
 	}
+
 	n, err := strconv.ParseFloat(text, 64)
 	isValid := (err == nil || errors.Is(err, strconv.ErrRange)) && !strings.Contains(text, "_")
 	if isValid && len(text) > maxParsedDigits {
@@ -126,6 +128,7 @@ func FormatNumber(n float64, digits int) string {
 	if IsFinite(n) {
 		return strconv.FormatFloat(n, 'g', digits, 64)
 	}
+
 	text := "inf"
 	if math.IsNaN(n) {
 		text = "nan"
@@ -139,7 +142,7 @@ func FormatNumber(n float64, digits int) string {
 // IsFinite reports whether a number is neither infinite nor NaN.
 func IsFinite(n float64) bool { return !math.IsInf(n, 0) && !math.IsNaN(n) }
 
-// Truncate converts as C does on amd64, whatever the node's architecture is.
+// Truncate converts a number to an integer as C does on amd64, regardless of the node's architecture.
 func Truncate(n float64) int64 {
 	if math.Abs(n) < 1<<63 {
 		return int64(n)

@@ -1,5 +1,5 @@
-// Package lualib has the libraries that Redis gives a script, except for the table redis: the base functions, string,
-// table, math, coroutine, bit, cjson, cmsgpack and struct. Package interpreter uses it. No function does I/O.
+// Package lualib provides the libraries that Redis gives a script, except for the table redis: the base functions,
+// string, table, math, coroutine, bit, cjson, cmsgpack and struct. Package interpreter uses it. It does no I/O.
 //
 // Scripts share the libraries, so each table is read-only. A function that changes a table must call State.Writable.
 package lualib
@@ -19,6 +19,8 @@ const (
 	maxValues = 8000
 	// maxHandlerErrors limits how often xpcall passes the error of its handler to that handler.
 	maxHandlerErrors = 200
+	// maxChunkName is how much of a text Lua quotes when it names that text in an error.
+	maxChunkName = 43
 )
 
 // missingGlobals exist in some version of Redis, so portable scripts probe for them.
@@ -36,7 +38,7 @@ func (functions Functions) Table() *lua.Table {
 	return t
 }
 
-// unsupported adds functions that Redis has, and that end a script here.
+// unsupported adds stand-ins for functions that exist only in Redis. Calling one aborts the script.
 func (functions Functions) unsupported(names string) Functions {
 	for name := range strings.FieldsSeq(names) {
 		functions[name] = func(c lua.Call) []lua.Value {
@@ -50,7 +52,7 @@ func (functions Functions) unsupported(names string) Functions {
 // Return returns its arguments as the results of a function. A number must be a float64.
 func Return(values ...lua.Value) []lua.Value { return values }
 
-// Environment has the libraries for one script at a time.
+// Environment contains the libraries, which it provides to one script at a time.
 type Environment struct {
 	Globals    *lua.Table
 	stringMeta *lua.Table
@@ -60,12 +62,22 @@ type Environment struct {
 // NewEnvironment returns all libraries.
 func NewEnvironment() *Environment {
 	e := &Environment{Globals: baseLibrary(), stringMeta: &lua.Table{IsReadOnly: true}}
-	for name, v := range map[string]lua.Value{
-		"_G": e.Globals, "_VERSION": "Lua 5.1", "string": stringLibrary(), "table": tableLibrary(), "math": mathLibrary(&e.random),
-		"coroutine": coroutineLibrary(), "bit": bitLibrary(), "cjson": jsonLibrary(), "cmsgpack": msgpackLibrary(), "struct": structLibrary(),
-	} {
+	globals := map[string]lua.Value{
+		"_G":        e.Globals,
+		"_VERSION":  "Lua 5.1",
+		"string":    stringLibrary(),
+		"table":     tableLibrary(),
+		"math":      mathLibrary(&e.random),
+		"coroutine": coroutineLibrary(),
+		"bit":       bitLibrary(),
+		"cjson":     jsonLibrary(),
+		"cmsgpack":  msgpackLibrary(),
+		"struct":    structLibrary(),
+	}
+	for name, v := range globals {
 		e.Globals.Set(name, v)
 	}
+
 	e.Globals.Meta = Functions{"__index": rejectGlobal}.Table()
 	e.stringMeta.Set("__index", e.Globals.Get("string"))
 	return e
@@ -90,8 +102,19 @@ func baseLibrary() *lua.Table {
 	pairsStep := lua.NewFunction("next", next)
 	ipairsStep := lua.NewFunction("ipairs", nextElement)
 	return Functions{
-		"assert": assert, "error": throw, "pcall": pcall, "xpcall": xpcall, "loadstring": loadString, "next": next, "select": selectValues,
-		"getmetatable": getMetatable, "setmetatable": setMetatable, "tonumber": toNumber, "tostring": toString, "unpack": unpack,
+		"assert":       assert,
+		"error":        throw,
+		"pcall":        pcall,
+		"xpcall":       xpcall,
+		"loadstring":   loadString,
+		"next":         next,
+		"select":       selectValues,
+		"getmetatable": getMetatable,
+		"setmetatable": setMetatable,
+		"tonumber":     toNumber,
+		"tostring":     toString,
+		"unpack":       unpack,
+
 		"pairs":    func(c lua.Call) []lua.Value { return Return(pairsStep, c.Table(1), nil) },
 		"ipairs":   func(c lua.Call) []lua.Value { return Return(ipairsStep, c.Table(1), 0.0) },
 		"type":     func(c lua.Call) []lua.Value { return Return(lua.TypeName(c.Any(1))) },
@@ -150,6 +173,7 @@ func xpcall(c lua.Call) []lua.Value {
 	if err == nil {
 		return withStatus(results, nil)
 	}
+
 	for i := 0; isFunction && i < maxHandlerErrors; i++ {
 		if results, err = c.Try(handler, err.Value); err == nil {
 			return Return(false, lua.At(results, 0))
@@ -171,7 +195,7 @@ func chunkName(name string) string {
 	if strings.HasPrefix(name, "=") || strings.HasPrefix(name, "@") {
 		return name[1:]
 	}
-	if start, _, _ := strings.Cut(name[:min(len(name), 43)], "\n"); start != name {
+	if start, _, _ := strings.Cut(name[:min(len(name), maxChunkName)], "\n"); start != name {
 		name = start + "..."
 	}
 	return `[string "` + name + `"]`
@@ -200,6 +224,7 @@ func selectValues(c lua.Call) []lua.Value {
 	if text, ok := c.Arg(1).(string); ok && strings.HasPrefix(text, "#") {
 		return Return(float64(len(c.Args) - 1))
 	}
+
 	from := min(c.Int(1), len(c.Args))
 	if from < 0 {
 		from += len(c.Args)
@@ -214,6 +239,7 @@ func unpack(c lua.Call) []lua.Value {
 	if last-first+1+len(c.Args) > maxValues {
 		c.Fail("too many results to unpack")
 	}
+
 	values := make([]lua.Value, max(0, last-first+1))
 	for i := range values {
 		values[i] = t.At(first + i)
@@ -236,6 +262,7 @@ func setMetatable(c lua.Call) []lua.Value {
 	if t.Meta.Get("__metatable") != nil {
 		c.Fail("cannot change a protected metatable")
 	}
+
 	c.Writable(t).Meta = meta
 	return c.Args[:1]
 }
@@ -259,9 +286,11 @@ func parseUnsigned(text string, base int) (float64, bool) {
 	if base == 16 {
 		text = strings.TrimPrefix(text, "0x")
 	}
+
 	n, err := strconv.ParseUint(text, base, 64)
-	if errors.Is(err, strconv.ErrRange) { // ParseUint has not read the rest
-		return float64(n), strings.Trim(text, "0123456789abcdefghijklmnopqrstuvwxyz"[:base]) == ""
+	if errors.Is(err, strconv.ErrRange) { // ParseUint stops at an overflow, so check the remaining digits here
+		const digits = "0123456789abcdefghijklmnopqrstuvwxyz"
+		return float64(n), strings.Trim(text, digits[:base]) == ""
 	}
 	if isNegative {
 		n = -n
@@ -282,6 +311,7 @@ func Describe(v lua.Value) string {
 	if text, ok := lua.ToText(v); ok {
 		return text
 	}
+
 	switch v := v.(type) {
 	case nil:
 		return "nil"

@@ -8,12 +8,20 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
 )
 
-// longText is the length from which %s copies a string as it is, also its zero bytes.
-const longText = 100
+const (
+	// longText is the length from which %s copies a string unchanged, including its zero bytes.
+	longText = 100
+	// formatFlags are the flags that may follow a %.
+	formatFlags = "-+ #0"
+	// maxWidthDigits limits the digits of a width or a precision.
+	maxWidthDigits = 2
+	// defaultPrecision applies to floating-point directives, as in C.
+	defaultPrecision = 6
+)
 
 var quoting = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
 
-// format is string.format. It has the directives of C, which differ from those of package fmt in many details.
+// format implements string.format. It follows C's directives, which differ from those of package fmt in many details.
 func format(c lua.Call) []lua.Value {
 	var out strings.Builder
 	for rest, i := c.Text(1), 2; rest != ""; {
@@ -42,15 +50,17 @@ type directive struct {
 }
 
 func cutDirective(c lua.Call, text string) (d directive, rest string) {
-	rest = strings.TrimLeft(text, "-+ #0")
+	rest = strings.TrimLeft(text, formatFlags)
 	d = directive{flags: text[:len(text)-len(rest)], precision: -1}
-	if len(d.flags) > 5 {
+	if len(d.flags) > len(formatFlags) {
 		c.Fail("invalid format (repeated flags)")
 	}
+
 	d.width, rest = cutDigits(c, rest)
 	if strings.HasPrefix(rest, ".") {
 		d.precision, rest = cutDigits(c, rest[1:])
 	}
+
 	if rest == "" {
 		c.Fail("invalid option '%%' to 'format'")
 	}
@@ -63,7 +73,7 @@ func cutDigits(c lua.Call, text string) (n int, rest string) {
 	for ; isDigit(byteAt(text, length)); length++ {
 		n = 10*n + int(text[length]-'0')
 	}
-	if length > 2 {
+	if length > maxWidthDigits {
 		c.Fail("invalid format (width or precision too long)")
 	}
 	return n, text[length:]
@@ -71,6 +81,7 @@ func cutDigits(c lua.Call, text string) (n int, rest string) {
 
 func (d directive) has(flag string) bool { return strings.Contains(d.flags, flag) }
 
+// format formats argument i of a call.
 func (d directive) format(c lua.Call, i int) string {
 	switch d.verb {
 	case 'X', 'E', 'G':
@@ -138,18 +149,20 @@ func (d directive) unsigned(number float64) string {
 	return d.pad(prefix, digits, d.precision < 0)
 }
 
-// float formats a number that has no sign.
+// float formats a number that is not negative.
 func (d directive) float(n float64) string {
 	if !lua.IsFinite(n) {
 		return Describe(n)
 	}
+
 	if d.precision < 0 {
-		d.precision = 6
+		d.precision = defaultPrecision
 	}
 	text := strconv.FormatFloat(n, d.verb, d.precision, 64)
 	if !d.has("#") {
 		return text
 	}
+
 	// The flag # keeps the point, and the trailing zeros of %g.
 	mantissa, _, _ := strings.Cut(text, "e")
 	whole, fraction, _ := strings.Cut(mantissa, ".")
@@ -161,6 +174,7 @@ func (d directive) float(n float64) string {
 	return whole + "." + fraction + text[len(mantissa):]
 }
 
+// pad joins a prefix, such as a sign, to a text, and pads the result to the directive's width.
 func (d directive) pad(prefix, text string, allowsZeros bool) string {
 	missing := max(0, d.width-len(prefix)-len(text))
 	switch {
@@ -172,7 +186,7 @@ func (d directive) pad(prefix, text string, allowsZeros bool) string {
 	return strings.Repeat(" ", missing) + prefix + text
 }
 
-// toUnsigned converts as C does on amd64.
+// toUnsigned converts a number to an unsigned integer as C does on amd64.
 func toUnsigned(n float64) uint64 {
 	const highBit = 1 << 63
 	if n >= highBit {

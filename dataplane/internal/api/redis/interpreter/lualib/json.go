@@ -12,8 +12,11 @@ import (
 )
 
 const (
-	// maxJSONDepth is the limit of cjson.
+	// maxJSONDepth is cjson's limit for nesting.
 	maxJSONDepth = 1000
+	// cjson rejects an array that is longer than both sparseSafeLength, and sparseRatio times its elements.
+	sparseSafeLength = 10
+	sparseRatio      = 2
 	// JSON writes each of escapedBytes as a backslash and its counterpart in escapeNames.
 	escapedBytes = "\"\\/\b\f\n\r\t"
 	escapeNames  = `"\/bfnrt`
@@ -21,8 +24,9 @@ const (
 
 // jsonLibrary returns cjson with its default settings. Strings pass through it as bytes, even if they are not UTF-8.
 func jsonLibrary() *lua.Table {
-	t := Functions{"encode": encode, "decode": decode}.unsupported(`new encode_sparse_array encode_max_depth decode_max_depth
-		encode_number_precision encode_keep_buffer encode_invalid_numbers decode_invalid_numbers`).Table()
+	const settings = "new encode_sparse_array encode_max_depth decode_max_depth " +
+		"encode_number_precision encode_keep_buffer encode_invalid_numbers decode_invalid_numbers"
+	t := Functions{"encode": encode, "decode": decode}.unsupported(settings).Table()
 	t.Set("null", lua.Null{})
 	return t
 }
@@ -56,6 +60,7 @@ func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
 	if depth > maxJSONDepth {
 		c.Fail("Cannot serialise, excessive nesting (%d)", depth)
 	}
+
 	separator := ""
 	if length := arrayLength(c, t); length > 0 {
 		out = append(out, '[')
@@ -65,14 +70,19 @@ func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
 		}
 		return append(out, ']')
 	}
+
 	out = append(out, '{')
 	for key, v := range t.All() {
-		name, ok := key.(string)
-		if _, isNumber := key.(float64); isNumber {
+		var name string
+		switch text := key.(type) {
+		case string:
+			name = text
+		case float64:
 			name = string(appendValue(c, nil, key, depth))
-		} else if !ok {
+		default:
 			c.Fail("Cannot serialise %s: table key must be a number or string", lua.TypeName(key))
 		}
+
 		out = appendQuoted(append(out, separator...), name)
 		out = appendValue(c, append(out, ':'), v, depth+1)
 		separator = ","
@@ -94,7 +104,8 @@ func arrayLength(c lua.Call, t *lua.Table) int {
 			highest = max(highest, int(n))
 		}
 	}
-	if highest > max(10, 2*count) {
+
+	if highest > max(sparseSafeLength, sparseRatio*count) {
 		c.Fail("Cannot serialise table: excessively sparse array")
 	}
 	return highest
@@ -124,9 +135,10 @@ type decoder struct {
 func decode(c lua.Call) []lua.Value {
 	c.Require(len(c.Args) == 1, 1, "expected 1 argument")
 	text := lua.BeforeZero(c.Text(1))
-	if len(text) < 2 && len(c.Text(1)) >= 2 {
+	if len(text) < 2 && len(c.Text(1)) >= 2 { // one of the first two bytes is zero
 		c.Fail("JSON parser does not support UTF-16 or UTF-32")
 	}
+
 	d := decoder{call: c, text: text, rest: text}
 	v := d.value(1)
 	d.skipSpaces()
@@ -168,6 +180,8 @@ func (d *decoder) value(depth int) lua.Value {
 	case d.cut("null"):
 		return lua.Null{}
 	}
+
+	// Anything else must be a number.
 	length := 0
 	for isInSet(byteAt(d.rest, length), "[%w.+-]") {
 		length++
@@ -178,10 +192,12 @@ func (d *decoder) value(depth int) lua.Value {
 	return n
 }
 
+// table reads an array or an object, from after its opening bracket up to the closing one.
 func (d *decoder) table(closing string, depth int) *lua.Table {
 	if depth > maxJSONDepth {
 		d.call.Fail("Found too many nested data structures (%d) at character %d", depth, len(d.text)-len(d.rest))
 	}
+
 	t := &lua.Table{}
 	for i := 1; !d.accept(closing); i++ {
 		d.require(i == 1 || d.accept(","), "comma or end")
@@ -189,6 +205,7 @@ func (d *decoder) table(closing string, depth int) *lua.Table {
 			t.SetAt(i, d.value(depth+1))
 			continue
 		}
+
 		d.require(d.accept(`"`), "object key string")
 		key := d.quoted()
 		d.require(d.accept(":"), "colon")
@@ -217,6 +234,7 @@ func (d *decoder) escaped() rune {
 		d.rest = d.rest[2:]
 		return rune(escapedBytes[i])
 	}
+
 	r := d.codeUnit()
 	if utf16.IsSurrogate(r) {
 		r = utf16.DecodeRune(r, d.codeUnit())

@@ -13,36 +13,59 @@ import (
 func mathLibrary(random *generator) *lua.Table {
 	const degree = math.Pi / 180
 	functions := Functions{
-		"random": random.draw, "randomseed": random.seed, "modf": splitFraction,
-		"max":   extreme(func(a, b float64) bool { return a > b }),
-		"min":   extreme(func(a, b float64) bool { return a < b }),
-		"ldexp": func(c lua.Call) []lua.Value { return Return(math.Ldexp(c.Number(1), c.Int(2))) },
+		"random":     random.draw,
+		"randomseed": random.seed,
+		"modf":       splitFraction,
+		"max":        extreme(func(a, b float64) bool { return a > b }),
+		"min":        extreme(func(a, b float64) bool { return a < b }),
+		"ldexp":      func(c lua.Call) []lua.Value { return Return(math.Ldexp(c.Number(1), c.Int(2))) },
 		"frexp": func(c lua.Call) []lua.Value {
 			fraction, exponent := math.Frexp(c.Number(1))
 			return Return(fraction, float64(exponent))
 		},
 	}
-	for name, f := range map[string]func(float64) float64{
-		"abs": math.Abs, "ceil": math.Ceil, "floor": math.Floor, "sqrt": math.Sqrt, "exp": lua.Exp, "log": lua.Log, "log10": lua.Log10,
-		"sin": math.Sin, "cos": math.Cos, "tan": math.Tan, "atan": math.Atan,
-		"sinh": hyperbolic(math.Sinh), "cosh": hyperbolic(math.Cosh), "tanh": math.Tanh,
-		"asin": func(x float64) float64 { return math.Atan2(x, otherLeg(x)) },
-		"acos": func(x float64) float64 { return math.Atan2(otherLeg(x), x) },
-		"deg":  func(x float64) float64 { return x / degree },
-		"rad":  func(x float64) float64 { return x * degree },
-	} {
+
+	unary := map[string]func(float64) float64{
+		"abs":   math.Abs,
+		"ceil":  math.Ceil,
+		"floor": math.Floor,
+		"sqrt":  math.Sqrt,
+		"exp":   lua.Exp,
+		"log":   lua.Log,
+		"log10": lua.Log10,
+		"sin":   math.Sin,
+		"cos":   math.Cos,
+		"tan":   math.Tan,
+		"atan":  math.Atan,
+		"sinh":  hyperbolic(math.Sinh),
+		"cosh":  hyperbolic(math.Cosh),
+		"tanh":  math.Tanh,
+		"asin":  func(x float64) float64 { return math.Atan2(x, otherLeg(x)) },
+		"acos":  func(x float64) float64 { return math.Atan2(otherLeg(x), x) },
+		"deg":   func(x float64) float64 { return x / degree },
+		"rad":   func(x float64) float64 { return x * degree },
+	}
+	for name, f := range unary {
 		functions[name] = func(c lua.Call) []lua.Value { return Return(f(c.Number(1))) }
 	}
-	for name, f := range map[string]func(x, y float64) float64{"atan2": math.Atan2, "fmod": math.Mod, "mod": math.Mod, "pow": lua.Pow} {
+
+	binary := map[string]func(x, y float64) float64{
+		"atan2": math.Atan2,
+		"fmod":  math.Mod,
+		"mod":   math.Mod,
+		"pow":   lua.Pow,
+	}
+	for name, f := range binary {
 		functions[name] = func(c lua.Call) []lua.Value { return Return(f(c.Number(1), c.Number(2))) }
 	}
+
 	t := functions.Table()
 	t.Set("pi", math.Pi)
 	t.Set("huge", math.Inf(1))
 	return t
 }
 
-// otherLeg returns the root of 1-x*x. math.Asin and math.Acos compute it in a way that loses digits near 1.
+// otherLeg returns the square root of 1-x*x. math.Asin and math.Acos compute it in a way that loses digits near 1.
 func otherLeg(x float64) float64 { return math.Sqrt((1 - x) * (1 + x)) }
 
 // hyperbolic corrects math.Sinh or math.Cosh, which overflow as soon as math.Exp does.
@@ -80,22 +103,34 @@ func extreme(isBetter func(a, b float64) bool) func(lua.Call) []lua.Value {
 // generator is lrand48 of POSIX, so a seed gives the same numbers as in Redis.
 type generator uint64
 
+// POSIX specifies these parameters of the generator.
+const (
+	randomMultiplier = 0x5deece66d
+	randomIncrement  = 0xb
+	randomStateBits  = 48
+	randomOutputBits = 31
+	randomSeedSuffix = 0x330e // the low 16 bits of a seeded state
+)
+
 func newGenerator() generator { return generator(rand.Uint64()) }
 
 func (g *generator) seed(c lua.Call) []lua.Value {
-	*g = generator(uint32(c.Int(1)))<<16 | 0x330e
+	*g = generator(uint32(c.Int(1)))<<16 | randomSeedSuffix
 	return nil
 }
 
 func (g *generator) draw(c lua.Call) []lua.Value {
-	*g = (*g*0x5deece66d + 0xb) % (1 << 48)
-	fraction := float64((*g>>17)%math.MaxInt32) / math.MaxInt32
+	*g = (*g*randomMultiplier + randomIncrement) % (1 << randomStateBits)
+	output := *g >> (randomStateBits - randomOutputBits)
+	fraction := float64(output%math.MaxInt32) / math.MaxInt32
+
 	if len(c.Args) == 0 {
 		return Return(fraction)
 	}
 	if len(c.Args) > 2 {
 		c.Fail("wrong number of arguments")
 	}
+
 	low, high := 1, c.Int(1)
 	if len(c.Args) == 2 {
 		low, high = high, c.Int(2)
@@ -107,27 +142,34 @@ func (g *generator) draw(c lua.Call) []lua.Value {
 // bitLibrary returns the operations on 32 bits of https://bitop.luajit.org/api.html.
 func bitLibrary() *lua.Table {
 	functions := Functions{"tohex": toHex}
-	for name, f := range map[string]func(uint32) uint32{
+	unary := map[string]func(uint32) uint32{
 		"tobit": func(a uint32) uint32 { return a },
 		"bnot":  func(a uint32) uint32 { return ^a },
 		"bswap": bits.ReverseBytes32,
-	} {
+	}
+	for name, f := range unary {
 		functions[name] = func(c lua.Call) []lua.Value { return returnBits(f(checkBits(c, 1))) }
 	}
-	for name, f := range map[string]func(a uint32, n int) uint32{
+
+	shifts := map[string]func(a uint32, n int) uint32{
 		"lshift":  func(a uint32, n int) uint32 { return a << n },
 		"rshift":  func(a uint32, n int) uint32 { return a >> n },
 		"arshift": func(a uint32, n int) uint32 { return uint32(int32(a) >> n) },
 		"ror":     func(a uint32, n int) uint32 { return bits.RotateLeft32(a, -n) },
 		"rol":     bits.RotateLeft32,
-	} {
-		functions[name] = func(c lua.Call) []lua.Value { return returnBits(f(checkBits(c, 1), int(checkBits(c, 2)%32))) }
 	}
-	for name, f := range map[string]func(a, b uint32) uint32{
+	for name, f := range shifts {
+		functions[name] = func(c lua.Call) []lua.Value {
+			return returnBits(f(checkBits(c, 1), int(checkBits(c, 2)%32)))
+		}
+	}
+
+	variadic := map[string]func(a, b uint32) uint32{
 		"band": func(a, b uint32) uint32 { return a & b },
 		"bor":  func(a, b uint32) uint32 { return a | b },
 		"bxor": func(a, b uint32) uint32 { return a ^ b },
-	} {
+	}
+	for name, f := range variadic {
 		functions[name] = func(c lua.Call) []lua.Value {
 			result := checkBits(c, 1)
 			for i := 2; i <= len(c.Args); i++ {
@@ -136,16 +178,20 @@ func bitLibrary() *lua.Table {
 			return returnBits(result)
 		}
 	}
+
 	return functions.Table()
 }
 
-// checkBits rounds an argument. The sum has the integer in the low bits of its mantissa.
+// checkBits rounds an argument to an integer, and returns its low 32 bits.
 func checkBits(c lua.Call, i int) uint32 {
 	n := c.Number(i)
 	if math.IsNaN(n) {
 		return 0
 	}
-	return uint32(math.Float64bits(n + 3<<51))
+
+	// Adding this number leaves the rounded integer in the low bits of the mantissa.
+	const shifter = 1<<52 + 1<<51
+	return uint32(math.Float64bits(n + shifter))
 }
 
 func returnBits(n uint32) []lua.Value { return Return(float64(int32(n))) }
@@ -156,6 +202,7 @@ func toHex(c lua.Call) []lua.Value {
 	if len(c.Args) > 1 {
 		digits = int(int32(checkBits(c, 2)))
 	}
+
 	if digits < 0 {
 		text = strings.ToUpper(text)
 		digits = -digits

@@ -16,7 +16,8 @@ const (
 	maxUnpackedDepth = 2000
 )
 
-// msgpackLibrary returns cmsgpack, for https://msgpack.org. As in Redis, it knows neither binary nor extension types.
+// msgpackLibrary returns cmsgpack, for https://msgpack.org. As in Redis, it supports neither binary nor extension
+// types.
 func msgpackLibrary() *lua.Table {
 	return Functions{
 		"pack":         packMessages,
@@ -75,6 +76,7 @@ func appendPackedTable(out []byte, t *lua.Table, depth int) []byte {
 	for t.At(length+1) != nil {
 		length++
 	}
+
 	if length == count {
 		out = msgp.AppendArrayHeader(out, uint32(length))
 		for i := range length {
@@ -82,6 +84,7 @@ func appendPackedTable(out []byte, t *lua.Table, depth int) []byte {
 		}
 		return out
 	}
+
 	out = msgp.AppendMapHeader(out, uint32(count))
 	for key, v := range t.All() {
 		out = appendMessage(out, key, depth+1)
@@ -90,8 +93,8 @@ func appendPackedTable(out []byte, t *lua.Table, depth int) []byte {
 	return out
 }
 
-// unpackMessages returns the offset of the next message or -1, and up to limit messages. Without a limit and an
-// offset, it returns only the messages, and all of them.
+// unpackMessages decodes up to limit messages, starting at offset. The results begin with the offset of the next
+// message, or -1 at the end. If limit and offset are both 0, it returns all messages and no offset.
 func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 	text := c.Text(1)
 	if offset < 0 || limit < 0 {
@@ -100,6 +103,7 @@ func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 	if offset > len(text) {
 		c.Fail("Start offset %d greater than input length %d.", offset, len(text))
 	}
+
 	wantsAll := limit == 0 && offset == 0
 	u := unpacker{call: c, rest: []byte(text[offset:])}
 	var values []lua.Value
@@ -112,6 +116,7 @@ func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 	if wantsAll {
 		return values
 	}
+
 	next := -1.0
 	if len(u.rest) > 0 {
 		next = float64(len(text) - len(u.rest))
@@ -142,6 +147,7 @@ func (u *unpacker) value(depth int) lua.Value {
 	if depth > maxUnpackedDepth {
 		u.call.Abort("Holdfast unpacks at most %d nested tables", maxUnpackedDepth)
 	}
+
 	switch msgp.NextType(u.rest) {
 	case msgp.NilType:
 		u.rest = u.rest[1:]

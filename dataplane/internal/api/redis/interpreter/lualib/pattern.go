@@ -7,13 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
 )
 
-// maxCaptures is Lua's limit.
+// maxCaptures is Lua's limit for the captures of one pattern.
 const maxCaptures = 32
 
-// These values of capture.end are no offsets.
+// These special values of capture.end are not offsets.
 const (
-	captureOpen     = -1
-	capturePosition = -2
+	captureOpen     = -1 // the closing parenthesis has not been reached
+	capturePosition = -2 // the capture is "()", which yields a position
 )
 
 type capture struct{ start, end int }
@@ -46,6 +46,7 @@ func (m *matcher) search(from int) bool {
 	return false
 }
 
+// nextStart returns the offset for the next search, which advances even after an empty match.
 func (m *matcher) nextStart() int { return max(m.end, m.start+1) }
 
 func (m *matcher) whole() string { return m.subject[m.start:m.end] }
@@ -92,6 +93,8 @@ func (m *matcher) matches(at int, pattern string) bool {
 	case pattern[0] == '%' && isDigit(byteAt(pattern, 1)):
 		return m.backReference(at, int(pattern[1])-'1', pattern[2:])
 	}
+
+	// The next item is a character class, with an optional quantifier.
 	class, rest := m.cutClass(pattern)
 	switch byteAt(rest, 0) {
 	case '?':
@@ -106,6 +109,7 @@ func (m *matcher) matches(at int, pattern string) bool {
 	return m.has(at, class) && m.matches(at+1, rest)
 }
 
+// longest matches as many characters of a class as still let the rest of the pattern match.
 func (m *matcher) longest(at int, class, rest string) bool {
 	end := at
 	for m.has(end, class) {
@@ -117,6 +121,7 @@ func (m *matcher) longest(at int, class, rest string) bool {
 	return end >= at
 }
 
+// shortest matches as few characters of a class as let the rest of the pattern match.
 func (m *matcher) shortest(at int, class, rest string) bool {
 	for ; !m.matches(at, rest); at++ {
 		if !m.has(at, class) {
@@ -130,6 +135,7 @@ func (m *matcher) openCapture(c capture, rest string) bool {
 	if len(m.captures) == maxCaptures {
 		m.call.Fail("too many captures")
 	}
+
 	m.captures = append(m.captures, c)
 	ok := m.matches(c.start, rest)
 	if !ok {
@@ -169,6 +175,7 @@ func (m *matcher) balanced(at int, pattern string) bool {
 	if byteAt(m.subject, at) != pattern[0] {
 		return false
 	}
+
 	depth := 1
 	for at++; depth > 0 && at < len(m.subject); at++ {
 		switch m.subject[at] {
@@ -200,6 +207,8 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 	case pattern[0] != '[':
 		return pattern[:1], pattern[1:]
 	}
+
+	// A ] that comes first in the set stands for itself.
 	first := len(pattern) - len(strings.TrimPrefix(pattern[1:], "^"))
 	for i := first; i < len(pattern); i++ {
 		if pattern[i] == '%' {
@@ -212,7 +221,7 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 	return "", ""
 }
 
-// has reports whether the subject has a character of a class at an offset.
+// has reports whether the subject's character at an offset belongs to a class.
 func (m *matcher) has(at int, class string) bool {
 	switch {
 	case at >= len(m.subject):
@@ -225,7 +234,7 @@ func (m *matcher) has(at int, class string) bool {
 	return class == "." || class[0] == m.subject[at]
 }
 
-// isInSet takes a set with its brackets.
+// isInSet reports whether b belongs to a set, which is given with its brackets.
 func isInSet(b byte, set string) bool {
 	rest, isNegated := strings.CutPrefix(set[1:], "^")
 	isFound := false
@@ -248,7 +257,7 @@ func isInSet(b byte, set string) bool {
 // lowerBit turns an ASCII letter into lower case.
 const lowerBit = 'a' - 'A'
 
-// isInClass takes the character after a %. A capital letter names the complement of a class.
+// isInClass reports whether b belongs to the class %name. A capital letter names the complement of a class.
 func isInClass(b, name byte) bool {
 	var ok bool
 	switch name | lowerBit {
@@ -259,30 +268,33 @@ func isInClass(b, name byte) bool {
 	case 'd':
 		ok = isDigit(b)
 	case 'l':
-		ok = b-'a' < 26
+		ok = 'a' <= b && b <= 'z'
 	case 'p':
-		ok = ' ' < b && b < 0x7f && !isLetter(b) && !isDigit(b)
+		isGraphic := '!' <= b && b <= '~'
+		ok = isGraphic && !isLetter(b) && !isDigit(b)
 	case 's':
 		ok = strings.IndexByte(lua.Spaces, b) >= 0
 	case 'u':
-		ok = b-'A' < 26
+		ok = 'A' <= b && b <= 'Z'
 	case 'w':
 		ok = isLetter(b) || isDigit(b)
 	case 'x':
-		ok = isDigit(b) || (b|lowerBit)-'a' < 6
+		ok = isDigit(b) || ('a' <= b|lowerBit && b|lowerBit <= 'f')
 	case 'z':
 		ok = b == 0
 	default:
 		return b == name
 	}
-	return ok == (name&lowerBit != 0)
+
+	isComplement := name&lowerBit == 0
+	return ok != isComplement
 }
 
-func isDigit(b byte) bool { return b-'0' < 10 }
+func isDigit(b byte) bool { return '0' <= b && b <= '9' }
 
-func isLetter(b byte) bool { return (b|lowerBit)-'a' < 26 }
+func isLetter(b byte) bool { return 'a' <= b|lowerBit && b|lowerBit <= 'z' }
 
-// byteAt returns 0 outside of the text.
+// byteAt returns text[i], or 0 if i is out of range.
 func byteAt(text string, i int) byte {
 	if i < 0 || i >= len(text) {
 		return 0

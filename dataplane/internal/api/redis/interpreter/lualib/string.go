@@ -1,6 +1,7 @@
 package lualib
 
 import (
+	"math"
 	"slices"
 	"strings"
 
@@ -10,13 +11,25 @@ import (
 // maxRepeated limits the result of string.rep, in bytes.
 const maxRepeated = 32 << 20
 
+// patternSpecials are the characters without which a pattern is plain text.
+const patternSpecials = "^$*+?.([%-"
+
 func stringLibrary() *lua.Table {
 	return Functions{
-		"byte": toBytes, "char": fromBytes, "format": format, "rep": repeat, "reverse": reverse, "sub": substring,
-		"find": find, "match": match, "gmatch": matchAll, "gfind": matchAll, "gsub": substitute,
-		"len":   func(c lua.Call) []lua.Value { return Return(float64(len(c.Text(1)))) },
-		"lower": func(c lua.Call) []lua.Value { return Return(changeCase(c.Text(1), 'A', 'a')) },
-		"upper": func(c lua.Call) []lua.Value { return Return(changeCase(c.Text(1), 'a', 'A')) },
+		"byte":    toBytes,
+		"char":    fromBytes,
+		"format":  format,
+		"rep":     repeat,
+		"reverse": reverse,
+		"sub":     substring,
+		"find":    find,
+		"match":   match,
+		"gmatch":  matchAll,
+		"gfind":   matchAll,
+		"gsub":    substitute,
+		"len":     func(c lua.Call) []lua.Value { return Return(float64(len(c.Text(1)))) },
+		"lower":   func(c lua.Call) []lua.Value { return Return(changeCase(c.Text(1), 'A', 'a')) },
+		"upper":   func(c lua.Call) []lua.Value { return Return(changeCase(c.Text(1), 'a', 'A')) },
 	}.unsupported("dump").Table()
 }
 
@@ -32,6 +45,7 @@ func position(c lua.Call, i int, text string, otherwise int) int {
 	return max(n, 0)
 }
 
+// between returns the part of a text from first to last inclusive. Both count from 1, and may be out of range.
 func between(text string, first, last int) string {
 	end := min(last, len(text))
 	return text[min(max(first-1, 0), end):end]
@@ -50,6 +64,7 @@ func toBytes(c lua.Call) (values []lua.Value) {
 	if len(text)+len(c.Args) > maxValues {
 		c.Fail("stack overflow (string slice too long)")
 	}
+
 	for _, b := range []byte(text) {
 		values = append(values, float64(b))
 	}
@@ -60,7 +75,7 @@ func fromBytes(c lua.Call) []lua.Value {
 	text := make([]byte, len(c.Args))
 	for i := range text {
 		n := c.Int(i + 1)
-		c.Require(0 <= n && n <= 255, i+1, "invalid value")
+		c.Require(0 <= n && n <= math.MaxUint8, i+1, "invalid value")
 		text[i] = byte(n)
 	}
 	return Return(string(text))
@@ -80,11 +95,12 @@ func reverse(c lua.Call) []lua.Value {
 	return Return(string(text))
 }
 
-// changeCase changes only ASCII letters, because a string need not be UTF-8.
+// changeCase maps the ASCII alphabet that begins at from to the one that begins at to. It leaves all other bytes alone,
+// because a string need not be UTF-8.
 func changeCase(text string, from, to byte) string {
 	changed := []byte(text)
 	for i, b := range changed {
-		if b-from < 26 {
+		if from <= b && b <= from+('z'-'a') {
 			changed[i] = b - from + to
 		}
 	}
@@ -100,14 +116,19 @@ func find(c lua.Call) []lua.Value {
 	m := newMatcher(c, true)
 	from := searchStart(c, m.subject)
 	wanted := c.Text(2)
-	if lua.IsTrue(c.Arg(4)) || !strings.ContainsAny(lua.BeforeZero(wanted), "^$*+?.([%-") {
-		if i := strings.Index(m.subject[from:], wanted); i >= 0 {
-			return Return(float64(from+i+1), float64(from+i+len(wanted)))
+
+	if lua.IsTrue(c.Arg(4)) || !strings.ContainsAny(lua.BeforeZero(wanted), patternSpecials) {
+		i := strings.Index(m.subject[from:], wanted)
+		if i < 0 {
+			return Return(nil)
 		}
-	} else if m.search(from) {
-		return append(Return(float64(m.start+1), float64(m.end)), m.results()[:len(m.captures)]...)
+		return Return(float64(from+i+1), float64(from+i+len(wanted)))
 	}
-	return Return(nil)
+
+	if !m.search(from) {
+		return Return(nil)
+	}
+	return append(Return(float64(m.start+1), float64(m.end)), m.results()[:len(m.captures)]...)
 }
 
 func match(c lua.Call) []lua.Value {
@@ -135,7 +156,9 @@ func substitute(c lua.Call) []lua.Value {
 	if m.isAnchored {
 		limit = min(limit, 1)
 	}
-	c.Require(slices.Contains([]string{"string", "number", "function", "table"}, lua.TypeName(c.Arg(3))), 3, "string/function/table expected")
+	isValid := slices.Contains([]string{"string", "number", "function", "table"}, lua.TypeName(c.Arg(3)))
+	c.Require(isValid, 3, "string/function/table expected")
+
 	var out strings.Builder
 	var count, copied int
 	for from := 0; count < limit && m.search(from); from = m.nextStart() {
@@ -148,6 +171,7 @@ func substitute(c lua.Call) []lua.Value {
 	return Return(out.String(), float64(count))
 }
 
+// replacement returns the text with which gsub replaces the current match.
 func replacement(c lua.Call, m *matcher) string {
 	var v lua.Value
 	switch source := c.Arg(3).(type) {
@@ -158,6 +182,7 @@ func replacement(c lua.Call, m *matcher) string {
 	default:
 		return expand(c.Text(3), m)
 	}
+
 	if !lua.IsTrue(v) {
 		return m.whole()
 	}
@@ -176,6 +201,7 @@ func expand(template string, m *matcher) string {
 			out = append(out, template[i])
 			continue
 		}
+
 		i++
 		switch b := byteAt(template, i); {
 		case b == '0':

@@ -10,11 +10,22 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
 )
 
-// maxIntegerBytes limits the options i and I.
-const maxIntegerBytes = 32
+const (
+	// maxIntegerBytes limits the options i and I.
+	maxIntegerBytes = 32
+	// nativeAlignment is what the option ! selects without a number.
+	nativeAlignment = 8
+)
 
-// fieldSizes has the size of each option in bytes, as on amd64. A number may follow c, i and I.
-var fieldSizes = map[byte]int{'b': 1, 'B': 1, 'h': 2, 'H': 2, 'i': 4, 'I': 4, 'l': 8, 'L': 8, 'T': 8, 'f': 4, 'd': 8, 'x': 1, 'c': 1, 's': 0}
+// fieldSizes lists the size of each option in bytes, as on amd64. A number after c, i or I overrides it.
+var fieldSizes = map[byte]int{
+	'b': 1, 'B': 1,
+	'h': 2, 'H': 2,
+	'i': 4, 'I': 4,
+	'l': 8, 'L': 8, 'T': 8,
+	'f': 4, 'd': 8,
+	'x': 1, 'c': 1, 's': 0,
+}
 
 // structLibrary returns struct: https://www.inf.puc-rio.br/~roberto/struct/.
 func structLibrary() *lua.Table {
@@ -38,7 +49,8 @@ func (f field) padding(offset int) int {
 	return (unit - offset&(unit-1)) & (unit - 1)
 }
 
-// parseFields returns the fields of the format in the first argument. struct.size skips unknown letters and digits.
+// parseFields returns the fields of the format in the first argument. With skipsUnknown it ignores unknown letters and
+// digits, as struct.size does in Redis.
 func parseFields(c lua.Call, skipsUnknown bool) (fields []field) {
 	format := lua.BeforeZero(c.Text(1))
 	numberOr := func(otherwise int) int {
@@ -53,6 +65,7 @@ func parseFields(c lua.Call, skipsUnknown bool) (fields []field) {
 		format = rest
 		return int(n)
 	}
+
 	f := field{alignment: 1}
 	for format != "" {
 		f.option = format[0]
@@ -63,7 +76,7 @@ func parseFields(c lua.Call, skipsUnknown bool) (fields []field) {
 		case '<', '>':
 			f.isBigEndian = f.option == '>'
 		case '!':
-			f.alignment = numberOr(8)
+			f.alignment = numberOr(nativeAlignment)
 			if f.alignment == 0 || f.alignment&(f.alignment-1) != 0 {
 				c.Fail("alignment %d is not a power of 2", f.alignment)
 			}
@@ -75,8 +88,10 @@ func parseFields(c lua.Call, skipsUnknown bool) (fields []field) {
 				c.Fail("integral size %d is larger than limit of %d", size, maxIntegerBytes)
 			}
 		default:
-			c.Require(isField || (skipsUnknown && isInSet(f.option, "[%w]")), 1, "invalid format option '"+string(f.option)+"'")
+			isSkipped := skipsUnknown && isInSet(f.option, "[%w]")
+			c.Require(isField || isSkipped, 1, "invalid format option '"+string(f.option)+"'")
 		}
+
 		if isField {
 			f.size = size
 			fields = append(fields, f)
@@ -93,6 +108,7 @@ func packStruct(c lua.Call) []lua.Value {
 		if f.option != 'x' {
 			arg++
 		}
+
 		switch {
 		case f.option == 'x':
 			out = append(out, 0)
@@ -119,6 +135,7 @@ func (f field) encode(n float64) []byte {
 	case 'd':
 		bits = math.Float64bits(n)
 	}
+
 	data := make([]byte, maxIntegerBytes)
 	binary.LittleEndian.PutUint64(data, bits)
 	if f.isBigEndian {
@@ -134,6 +151,7 @@ func (f field) decode(text string) float64 {
 		slices.Reverse(data[:f.size])
 	}
 	bits := binary.LittleEndian.Uint64(data)
+
 	switch f.option {
 	case 'f':
 		return float64(math.Float32frombits(uint32(bits)))
@@ -155,11 +173,13 @@ func unpackStruct(c lua.Call) []lua.Value {
 	offset := c.IntOr(3, 1) - 1
 	c.Require(offset >= 0, 3, "offset must be 1 or greater")
 	c.Require(offset <= len(text) || c.Text(1) == "", 2, "data string too short")
+
 	cut := func(size int) string {
 		c.Require(size >= 0 && size <= len(text)-offset, 2, "data string too short")
 		offset += size
 		return text[offset-size : offset]
 	}
+
 	var values []lua.Value
 	for _, f := range parseFields(c, false) {
 		offset += f.padding(offset)
@@ -173,7 +193,7 @@ func unpackStruct(c lua.Call) []lua.Value {
 			}
 			offset += len(data) + 1
 			values = append(values, data)
-		case f.option == 'c' && f.size == 0: // the value before it is its size
+		case f.option == 'c' && f.size == 0: // the previous value is the size, and is replaced by the string
 			last := max(0, len(values)-1)
 			size, ok := lua.ToNumber(lua.At(values, last))
 			if !ok {

@@ -8,8 +8,12 @@ import (
 
 func tableLibrary() *lua.Table {
 	return Functions{
-		"concat": concat, "insert": insert, "remove": remove, "sort": sortTable, "maxn": maxIndex,
-		"getn": func(c lua.Call) []lua.Value { return Return(float64(c.Table(1).Len())) },
+		"concat": concat,
+		"insert": insert,
+		"remove": remove,
+		"sort":   sortTable,
+		"maxn":   maxIndex,
+		"getn":   func(c lua.Call) []lua.Value { return Return(float64(c.Table(1).Len())) },
 	}.unsupported("foreach foreachi").Table()
 }
 
@@ -48,6 +52,7 @@ func remove(c lua.Call) []lua.Value {
 	if at < 1 || at > last {
 		return nil
 	}
+
 	removed := t.At(at)
 	t.ShiftDown(at+1, last)
 	t.SetAt(last, nil)
@@ -69,6 +74,7 @@ func sortTable(c lua.Call) []lua.Value {
 		f := c.Function(2)
 		s.less = func(a, b lua.Value) bool { return lua.IsTrue(lua.At(c.Call(f, a, b), 0)) }
 	}
+
 	s.sort(1, s.Len())
 	return nil
 }
@@ -98,6 +104,7 @@ func (s sorter) order(i, j int) bool {
 
 func (s sorter) sort(low, high int) {
 	for low < high {
+		// Order the first, the middle and the last element.
 		s.order(low, high)
 		middle := (low + high) / 2
 		if middle > low && !s.order(low, middle) {
@@ -106,6 +113,8 @@ func (s sorter) sort(low, high int) {
 		if high-low <= 2 {
 			return
 		}
+
+		// Partition around their median. Recurse into the smaller part, and continue with the larger one.
 		s.swap(middle, high-1)
 		if pivot := s.partition(low, high); pivot-low < high-pivot {
 			s.sort(low, pivot-1)
@@ -117,7 +126,7 @@ func (s sorter) sort(low, high int) {
 	}
 }
 
-// partition moves the pivot from high-1 to its final index, and returns that.
+// partition moves the pivot from high-1 to its final index, which it returns.
 func (s sorter) partition(low, high int) int {
 	pivot := s.At(high - 1)
 	for i, j := low+1, high-2; ; i, j = i+1, j-1 {
@@ -127,6 +136,7 @@ func (s sorter) partition(low, high int) int {
 		for ; s.less(pivot, s.At(j)); j-- {
 			s.require(j >= low)
 		}
+
 		if j < i {
 			s.swap(high-1, i)
 			return i
