@@ -31,7 +31,10 @@ func TestFewRequestsAreCountedExactly(t *testing.T) {
 		key := []byte{0xff}
 		Count(n.Recorder, key, Operation{Partition: 3, Partitions: 4, ValueBytes: 999})
 		key[0] = 'x' // the recorder has a copy
-		want := []status.HotKey{{Key: "a", Partition: 1, Requests: 1, Traffic: 10, ReadShare: 0.75}, {KeyBase64: []byte{0xff}, Partition: 3, Requests: 0.05, Traffic: 50}}
+		want := []status.HotKey{
+			{Key: "a", Partition: 1, Requests: 1, Traffic: 10, ReadShare: 0.75},
+			{KeyBase64: []byte{0xff}, Partition: 3, Requests: 0.05, Traffic: 50},
+		}
 		if got := n.HotKeys(); !reflect.DeepEqual(got.Keys, want) || got.Requests != 1.05 || got.Traffic != 60 || time.Duration(got.Window) != 20*time.Second {
 			t.Errorf("got %+v, want %+v in 20 s", got, want)
 		}

@@ -93,7 +93,8 @@ func TestBatchWithUnknownOutcome(t *testing.T) {
 		}
 		n := serve(t, f, Limits{})
 		r := n.post("/v1/batch?timeout=50ms", `{"operations":[{"op":"put","key":"lost","value":""},{"op":"put","key":"b","value":""}]}`).want(t, 200, "")
-		if text := string(r.body); !strings.Contains(text, `{"results":[{"status":504,"code":"outcome-unknown"`) || !strings.Contains(text, `{"status":200,"existed":false`) {
+		if text := string(r.body); !strings.Contains(text, `{"results":[{"status":504,"code":"outcome-unknown"`) ||
+			!strings.Contains(text, `{"status":200,"existed":false`) {
 			t.Errorf("got %s, want 504 and 200", text)
 		}
 		f.mu.Lock()
@@ -206,7 +207,8 @@ func TestBatchResponseIsLimited(t *testing.T) {
 			n.do("PUT", "/v1/kv/"+key, value).want(t, 201, "")
 		}
 		var got batchResponseJSON
-		if err := json.Unmarshal(n.post("/v1/batch", `{"operations":[{"op":"get","key":"a"},{"op":"get","key":"b"},{"op":"get","key":"c"}]}`).want(t, 200, "").body, &got); err != nil {
+		const request = `{"operations":[{"op":"get","key":"a"},{"op":"get","key":"b"},{"op":"get","key":"c"}]}`
+		if err := json.Unmarshal(n.post("/v1/batch", request).want(t, 200, "").body, &got); err != nil {
 			t.Fatal(err)
 		}
 		for i, want := range []int{200, 200, 413} {
@@ -259,7 +261,10 @@ func TestRunningOperationsAreLimited(t *testing.T) {
 // Values that would take much more room as text come in base64.
 func TestValueInJSON(t *testing.T) {
 	t.Parallel()
-	for value, isText := range map[string]bool{"": true, "a\tb\n": true, "<&>": true, "\x1b[1mbold text\x1b[0m in a terminal": true, "\xff": false, "\x00\x01\x02": false} {
+	for value, isText := range map[string]bool{
+		"": true, "a\tb\n": true, "<&>": true, "\x1b[1mbold text\x1b[0m in a terminal": true,
+		"\xff": false, "\x00\x01\x02": false,
+	} {
 		if text, base64 := jsonValueOf([]byte(value)); (text != nil) != isText || (isText && *text != value) || (!isText && string(base64) != value) {
 			t.Errorf("%q: got text %v and base64 %q, want text: %v", value, text, base64, isText)
 		}
@@ -297,7 +302,8 @@ func TestAuthorizedBatchGetsResultsAtClose(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := protect(t, access.Read|access.Write)
 			n.send = func(partition.NodeID, replica.Operation, func(replica.Response, routing.Delivery)) {}
-			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, n.url+"/v1/batch", strings.NewReader(`{"operations":[`+strings.Join(operations, ",")+`]}`))
+			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, n.url+"/v1/batch",
+				strings.NewReader(`{"operations":[`+strings.Join(operations, ",")+`]}`))
 			r.Header.Set("Authorization", "Bearer "+n.tokens["read-write"])
 			r.Header.Set("Content-Type", jsonHeader)
 			closed := make(chan error)

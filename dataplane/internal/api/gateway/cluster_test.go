@@ -17,14 +17,15 @@ func TestClusterPaths(t *testing.T) {
 			"/v1/partitions":             `{"version":1,"partitions":[{"id":0,`,
 			"/v1/partitions/3":           partition3,
 			"/v1/partitions/partition-3": partition3,
-			"/v1/nodes":                  `{"version":1,"nodes":[{"id":"n1","store_id":"0000000000000001","incarnation":1,"incarnation_id":"0000000000000000","zone":"","http_addr":"h:n1","peer_addr":"","state":"live","membership":"active","weight":0,"highest_cluster_version":0}`,
-			"/v1/cluster":                `{"id":"c","application":"holdfast","map_version":1,"leader":"c1","coordinators":[{"id":"c1"`,
-			"/v1/locate/%7Ba%7D/b":       `{"key":"{a}/b","partition":`,
-			"/v1/locate/%FF%FE":          `{"key_base64":"//4=","partition":`,
-			"/livez":                     "ok\n",
-			"/startupz":                  "started\n",
-			"/readyz":                    "ready\n",
-			"/syncz":                     "in sync\n",
+			"/v1/nodes": `{"version":1,"nodes":[{"id":"n1","store_id":"0000000000000001","incarnation":1,"incarnation_id":"0000000000000000",` +
+				`"zone":"","http_addr":"h:n1","peer_addr":"","state":"live","membership":"active","weight":0,"highest_cluster_version":0}`,
+			"/v1/cluster":          `{"id":"c","application":"holdfast","map_version":1,"leader":"c1","coordinators":[{"id":"c1"`,
+			"/v1/locate/%7Ba%7D/b": `{"key":"{a}/b","partition":`,
+			"/v1/locate/%FF%FE":    `{"key_base64":"//4=","partition":`,
+			"/livez":               "ok\n",
+			"/startupz":            "started\n",
+			"/readyz":              "ready\n",
+			"/syncz":               "in sync\n",
 		} {
 			r := n.do("GET", path, "").want(t, 200, "")
 			if !strings.HasPrefix(string(r.body), want) || r.Header.Get("Cache-Control") != "no-store" {

@@ -40,7 +40,8 @@ func (n *testNode) preflight(origin, method, path string) response {
 func (r response) wantReadable(t *testing.T) {
 	t.Helper()
 	h := r.Header
-	if h.Get(allowOrigin) != appOrigin || h.Get("Access-Control-Expose-Headers") != "*" || h.Get("Vary") != "Origin" || h.Get("Access-Control-Allow-Credentials") != "" {
+	if h.Get(allowOrigin) != appOrigin || h.Get("Access-Control-Expose-Headers") != "*" ||
+		h.Get("Vary") != "Origin" || h.Get("Access-Control-Allow-Credentials") != "" {
 		t.Errorf("%s %s: got %d with %v, want that the page can read it, without credentials", r.Request.Method, r.Request.URL, r.StatusCode, h)
 	}
 }
@@ -70,7 +71,8 @@ func TestPagesReachOnlyKeys(t *testing.T) {
 			open++
 			got.wantReadable(t)
 			h := preflight.want(t, 204, "").Header
-			isAllowed := h.Get(allowOrigin) == appOrigin && h.Get("Access-Control-Allow-Methods") == method && h.Get("Access-Control-Allow-Headers") == "authorization,if-match"
+			isAllowed := h.Get(allowOrigin) == appOrigin && h.Get("Access-Control-Allow-Methods") == method &&
+				h.Get("Access-Control-Allow-Headers") == "authorization,if-match"
 			if got.StatusCode == http.StatusForbidden || !isAllowed || h.Get("Access-Control-Allow-Credentials") != "" {
 				t.Errorf("%s %s: got %d after a preflight with %v, want it allowed without credentials", method, path, got.StatusCode, h)
 			}
@@ -105,7 +107,10 @@ func TestOtherOriginsAreRejected(t *testing.T) {
 			t.Errorf("got the log %q, want one line with the flag and the origin", got)
 		}
 		n := serve(t, f, Limits{}, withAppOrigin)
-		for _, origin := range []string{"", "null", "http://app.example", "https://app.example:8443", "https://app.example.evil.example", "https://my.app.example", "http://localhost.evil.example"} {
+		for _, origin := range []string{
+			"", "null", "http://app.example", "https://app.example:8443",
+			"https://app.example.evil.example", "https://my.app.example", "http://localhost.evil.example",
+		} {
 			check(n, origin)
 		}
 		const developer = "http://localhost:5173"

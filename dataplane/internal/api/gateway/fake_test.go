@@ -77,7 +77,14 @@ type fakeValue struct {
 }
 
 func newFakeBackend(self partition.NodeID) *fakeBackend {
-	f := &fakeBackend{started: time.Now(), self: self, mapChanged: make(chan struct{}), values: map[string]fakeValue{}, openRequests: map[uint64]bool{}, watches: newFakeWatches()}
+	f := &fakeBackend{
+		started:      time.Now(),
+		self:         self,
+		mapChanged:   make(chan struct{}),
+		values:       map[string]fakeValue{},
+		openRequests: map[uint64]bool{},
+		watches:      newFakeWatches(),
+	}
 	f.partitionMap.Store(newFakeMap(1, 1, "n2"))
 	return f
 }
@@ -230,7 +237,10 @@ func (s *fakeSource) Key() []byte {
 
 func (s *fakeSource) Item(maxSize int) (listing.Item, error) {
 	v := s.values[s.keys[s.at]]
-	i := listing.Item{Name: s.Key(), ETag: entry.ETag{Lineage: lineage, Sequence: v.sequence}, Format: v.format, Size: len(v.value), HasTTL: v.ttl > 0, ExpiresIn: v.ttl}
+	i := listing.Item{
+		Name: s.Key(), ETag: entry.ETag{Lineage: lineage, Sequence: v.sequence}, Format: v.format,
+		Size: len(v.value), HasTTL: v.ttl > 0, ExpiresIn: v.ttl,
+	}
 	if i.Size <= maxSize {
 		i.Value = append([]byte{}, v.value...)
 	}
@@ -344,7 +354,16 @@ func newGateway(o testOptions) (*Gateway, error) {
 func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*testOptions)) *testNode {
 	t.Helper()
 	registry := prometheus.NewRegistry()
-	o := testOptions{Backend: f, StorageAdmin: &fakeStorage{}, Capture: func(context.Context, []byte) ([]byte, error) { return nil, nil }, Limits: limits, Registerer: registry, Gatherer: registry, Hosts: []string{"a", "x"}, Logger: f.log}
+	o := testOptions{
+		Backend:      f,
+		StorageAdmin: &fakeStorage{},
+		Capture:      func(context.Context, []byte) ([]byte, error) { return nil, nil },
+		Limits:       limits,
+		Registerer:   registry,
+		Gatherer:     registry,
+		Hosts:        []string{"a", "x"},
+		Logger:       f.log,
+	}
 	for _, c := range configure {
 		c(&o)
 	}

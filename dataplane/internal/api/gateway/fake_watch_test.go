@@ -45,7 +45,10 @@ func (w *fakeWatches) add(sequence uint64, op *replica.Operation, existed bool) 
 	for id, h := range w.histories {
 		e := &entry.Entry{Kind: entry.Noop}
 		if partition.ID(id) == op.Partition {
-			e = &entry.Entry{Kind: entry.Put, Existed: existed, Refreshed: op.Action == replica.Touch, Request: op.Request, Format: op.Format, Key: slices.Clone(op.Key), Value: op.Value}
+			e = &entry.Entry{
+				Kind: entry.Put, Existed: existed, Refreshed: op.Action == replica.Touch, Request: op.Request,
+				Format: op.Format, Key: slices.Clone(op.Key), Value: op.Value,
+			}
 			if op.Action == replica.Delete {
 				e.Kind = entry.Delete
 			}

@@ -76,7 +76,10 @@ func FuzzETags(f *testing.F) {
 
 // FuzzQuery checks that a query has a valid timeout or is rejected.
 func FuzzQuery(f *testing.F) {
-	for _, query := range []string{"", "timeout=1s", "timeout=1ms&consistency=stale", "timeout=9999999h", "timeout=1e9s", "a", "ttl=3s", "&&", "timeout=1s;x", "%zz"} {
+	for _, query := range []string{
+		"", "timeout=1s", "timeout=1ms&consistency=stale", "timeout=9999999h", "timeout=1e9s",
+		"a", "ttl=3s", "&&", "timeout=1s;x", "%zz",
+	} {
 		f.Add(query)
 	}
 	g, err := newGateway(testOptions{Backend: newFakeBackend("n4")})

@@ -18,7 +18,10 @@ import (
 
 // fuzzJSON posts arbitrary bodies. A node must respond to each, and run nothing of a rejected one. check may
 // look at the operations that it ran.
-func fuzzJSON(f *testing.F, path string, apply func(*fakeBackend, replica.Operation) replica.Response, check func(t *testing.T, body []byte, sent []replica.Operation)) {
+func fuzzJSON(
+	f *testing.F, path string, apply func(*fakeBackend, replica.Operation) replica.Response,
+	check func(t *testing.T, body []byte, sent []replica.Operation),
+) {
 	fake := newFakeBackend("n4")
 	fake.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 		done(apply(fake, op), routing.Replied)
@@ -62,7 +65,8 @@ func FuzzBatch(f *testing.F) {
 	} {
 		f.Add([]byte(body))
 	}
-	fuzzJSON(f, "/v1/batch", func(fake *fakeBackend, op replica.Operation) replica.Response { return fake.apply(&op) }, func(t *testing.T, body []byte, sent []replica.Operation) {
+	apply := func(fake *fakeBackend, op replica.Operation) replica.Response { return fake.apply(&op) }
+	fuzzJSON(f, "/v1/batch", apply, func(t *testing.T, body []byte, sent []replica.Operation) {
 		keys := map[string]bool{}
 		for i := range sent {
 			if key := string(sent[i].Key); key == "" || len(key) > request.MaxKeySize || keys[key] {
@@ -75,7 +79,8 @@ func FuzzBatch(f *testing.F) {
 
 func FuzzTransaction(f *testing.F) {
 	for _, body := range []string{
-		`{"checks":[{"key":"{a}1","value":""},{"key":"{a}2","etag":"\"0badcafe-17\""}],"then":[{"op":"put","key":"{a}1","value":"x","ttl":"1m"},{"op":"increment","key":"{a}2","delta":-9223372036854775808}]}`,
+		`{"checks":[{"key":"{a}1","value":""},{"key":"{a}2","etag":"\"0badcafe-17\""}],` +
+			`"then":[{"op":"put","key":"{a}1","value":"x","ttl":"1m"},{"op":"increment","key":"{a}2","delta":-9223372036854775808}]}`,
 		`{"checks":[{"key":"k","absent":true}],"then":[{"op":"get","key":"k"}],"else":[{"op":"get","key":"k"}],"return_current":true}`,
 		`{"checks":[{"key":"k","absnet":true}],"then":[{"op":"delete","key":"k"}]}`, `{"then":[{"op":"touch","key_base64":"/w==","ttl":"none"}]}`,
 		`{"then":[{"op":"increment","key":"k","delta":1e3}]}`, `{"then":[{"op":"delete","key":"a"},{"op":"delete","key":"b"}]}`, `{}`, `{"checks":null}`, ``,

@@ -56,7 +56,8 @@ func newEndingGateway(f *testing.F) (*endingBackend, *Gateway) {
 
 func FuzzWatchBody(f *testing.F) {
 	for _, body := range []string{
-		`{"prefix":"a/","values":true,"initial":true,"ignore":"ttl"}`, `{"key":"a","cursor":"none"}`, `{"key_base64":"/w==","cursor":"AZOpa6gCinNNAQ"}`, `{"prefix_base64":""}`,
+		`{"prefix":"a/","values":true,"initial":true,"ignore":"ttl"}`, `{"key":"a","cursor":"none"}`,
+		`{"key_base64":"/w==","cursor":"AZOpa6gCinNNAQ"}`, `{"prefix_base64":""}`,
 		`{"prefix":"a","key":"a"}`, `{"prefix":null}`, `{"Prefix":"a"}`, `{"prefix":"\ud800"}`, `{"prefix":"","cursor":"x\n\ndata: y"}`, `{}`, `[]`, ``,
 	} {
 		f.Add([]byte(body))
@@ -79,7 +80,8 @@ func FuzzWatchBody(f *testing.F) {
 			t.Fatalf("%q was accepted, but is not valid: %v", body, err)
 		}
 		text := want.Prefix + want.Key + string(want.PrefixBase64) + string(want.KeyBase64)
-		if q := b.got; q.Text != text || q.Values != want.Values || q.Initial != want.Initial || (q.Cursor != nil) != (want.Cursor != "" && want.Cursor != noCursor) {
+		if q := b.got; q.Text != text || q.Values != want.Values || q.Initial != want.Initial ||
+			(q.Cursor != nil) != (want.Cursor != "" && want.Cursor != noCursor) {
 			t.Fatalf("%q: got request %+v, want %+v", body, q, want)
 		}
 	})

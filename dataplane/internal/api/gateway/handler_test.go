@@ -96,7 +96,8 @@ func TestKeysMayHaveAnyBytes(t *testing.T) {
 			"a%2Fb": "a/b", "a/c": "a/c", "a//d/": "a//d/", "/e": "/e", "a/../f": "a/../f", "%2e%2E/./": ".././",
 			"plus+plus": "plus+plus", "space%20": "space ", "%00%ff%0A": "\x00\xff\n", "%25%32%46": "%2F", "a;b,c=d": "a;b,c=d",
 			"%7Btag%7D": "{tag}", "{tag}2": "{tag}2", "*": "*", "%C3%A9": "é", "a%3Fb": "a?b", "a%23b": "a#b", "http://x/y": "http://x/y",
-			strings.Repeat("k", request.MaxKeySize): strings.Repeat("k", request.MaxKeySize), strings.Repeat("%2F", request.MaxKeySize): strings.Repeat("/", request.MaxKeySize),
+			strings.Repeat("k", request.MaxKeySize):   strings.Repeat("k", request.MaxKeySize),
+			strings.Repeat("%2F", request.MaxKeySize): strings.Repeat("/", request.MaxKeySize),
 		} {
 			r, err := http.NewRequest("PUT", n.url, strings.NewReader("v"))
 			if err != nil {

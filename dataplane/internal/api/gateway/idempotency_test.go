@@ -36,7 +36,8 @@ func TestFingerprint(t *testing.T) {
 		op := base()
 		edit(&op)
 		if got := newIdempotency("", "name", &op); got.ID != was.ID || got.Fingerprint == was.Fingerprint {
-			t.Errorf("other %s: got ID %x and fingerprint %x, want ID %x and a fingerprint other than %x", name, got.ID, got.Fingerprint, was.ID, was.Fingerprint)
+			t.Errorf("other %s: got ID %x and fingerprint %x, want ID %x and a fingerprint other than %x",
+				name, got.ID, got.Fingerprint, was.ID, was.Fingerprint)
 		}
 	}
 	tags := []entry.ETag{{Lineage: 1, Sequence: 2}, {Lineage: 1, Sequence: 3}, {Lineage: 0, Sequence: 9}}
@@ -53,7 +54,8 @@ func TestFingerprint(t *testing.T) {
 	if got := newIdempotency("", "name", &retried); *got != *was {
 		t.Errorf("same request: got %v, want %v", got, was)
 	}
-	if newIdempotency("reader", "name", &first).ID == was.ID || newIdempotency("", "name", &other).ID == was.ID || newIdempotency("", "another", &retried).ID == was.ID {
+	if newIdempotency("reader", "name", &first).ID == was.ID || newIdempotency("", "name", &other).ID == was.ID ||
+		newIdempotency("", "another", &retried).ID == was.ID {
 		t.Error("another key or Idempotency-Key gives the same ID")
 	}
 }
@@ -114,7 +116,10 @@ func TestPatchChangesOnlyTTL(t *testing.T) {
 		n := serve(t, newFakeBackend("n4"), Limits{})
 		n.do("PATCH", "/v1/kv/k?ttl=1h", "").want(t, 404, "key-not-found")
 		first := n.do("PUT", "/v1/kv/k?ttl=1m", "v", "Content-Type", "text/plain").want(t, 201, "").Header.Get("ETag")
-		for query, code := range map[string]string{"": "bad-ttl", "?timeout=1s": "bad-ttl", "?ttl=": "bad-ttl", "?ttl=-1s": "bad-ttl", "?ttl=never": "bad-ttl", "?consistency=stale&ttl=1s": "bad-consistency"} {
+		for query, code := range map[string]string{
+			"": "bad-ttl", "?timeout=1s": "bad-ttl", "?ttl=": "bad-ttl", "?ttl=-1s": "bad-ttl",
+			"?ttl=never": "bad-ttl", "?consistency=stale&ttl=1s": "bad-consistency",
+		} {
 			n.do("PATCH", "/v1/kv/k"+query, "").want(t, 400, code)
 		}
 		n.do("PATCH", "/v1/kv/k?ttl=1h", "a body").want(t, 400, "bad-body")
@@ -124,7 +129,8 @@ func TestPatchChangesOnlyTTL(t *testing.T) {
 		}
 		patched := n.do("PATCH", "/v1/kv/k?ttl=1h", "", "If-Match", first).want(t, 200, "").Header.Get("ETag")
 		got := n.do("GET", "/v1/kv/k", "").want(t, 200, "")
-		if h := got.Header; string(got.body) != "v" || h.Get("ETag") != patched || patched == first || h.Get("Holdfast-Expires-In") != "3600.000" || h.Get("Content-Type") != "text/plain" {
+		if h := got.Header; string(got.body) != "v" || h.Get("ETag") != patched || patched == first ||
+			h.Get("Holdfast-Expires-In") != "3600.000" || h.Get("Content-Type") != "text/plain" {
 			t.Errorf("after a PATCH: got %q with %v, want the same value with ETag %s, for an hour", got.body, h, patched)
 		}
 		n.do("PATCH", "/v1/kv/k?ttl=none", "").want(t, 200, "")
@@ -155,7 +161,8 @@ func TestFormatIsReturned(t *testing.T) {
 			n.do("PUT", "/v1/kv/k", "the bytes", headers...)
 			for _, method := range []string{"GET", "HEAD"} {
 				got := n.do(method, "/v1/kv/k", "", "Accept-Encoding", "identity").want(t, 200, "")
-				if h := got.Header; h.Get("Content-Type") != test.wantType || h.Get("Content-Encoding") != test.wantEncoding || h.Get("Holdfast-Content-Encoding") != test.wantEncoding {
+				if h := got.Header; h.Get("Content-Type") != test.wantType || h.Get("Content-Encoding") != test.wantEncoding ||
+					h.Get("Holdfast-Content-Encoding") != test.wantEncoding {
 					t.Errorf("%s after a PUT with %q: got %v, want %q and %q", method, headers, h, test.wantType, test.wantEncoding)
 				}
 			}

@@ -21,7 +21,10 @@ type listItem struct {
 }
 
 func newListItem(i *listing.Item) listItem {
-	out := listItem{Key: mapjson.KeyOf(i.Name), ETag: i.ETag.String(), Size: i.Size, ContentType: i.Format.ContentType(), ContentEncoding: i.Format.ContentEncoding()}
+	out := listItem{
+		Key: mapjson.KeyOf(i.Name), ETag: i.ETag.String(), Size: i.Size,
+		ContentType: i.Format.ContentType(), ContentEncoding: i.Format.ContentEncoding(),
+	}
 	if i.HasTTL {
 		out.ExpiresIn = new(mapjson.Seconds(i.ExpiresIn))
 	}

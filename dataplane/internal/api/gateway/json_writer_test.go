@@ -30,7 +30,10 @@ func encoded(write func(*jsonWriter)) (text []byte) {
 func TestHandwrittenJSON(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		part := rapid.SampledFrom([]string{"a", "plain text", `"`, `\`, "<&>", "\n", "\x00", "\x1f", "\x7f", "\x80", "\xff", "é", "\u2028", "\u2029", "\u2027", "日本語", "😀"})
+		part := rapid.SampledFrom([]string{
+			"a", "plain text", `"`, `\`, "<&>", "\n", "\x00", "\x1f", "\x7f", "\x80", "\xff",
+			"é", "\u2028", "\u2029", "\u2027", "日本語", "😀",
+		})
 		text := rapid.Custom(func(t *rapid.T) []byte { return []byte(strings.Join(rapid.SliceOfN(part, 1, 12).Draw(t, "parts"), "")) })
 		i := &listing.Item{
 			Name: text.Draw(t, "key"), Size: rapid.IntRange(0, 1<<40).Draw(t, "size"),

@@ -51,7 +51,8 @@ func TestListPages(t *testing.T) {
 					i.Key.Text = `""`
 				}
 				got = append(got, i.Key.Text)
-				if i.ETag == "" || i.ContentType != "text/plain" || i.ExpiresIn == nil || *i.ExpiresIn != mapjson.Seconds(time.Minute) || strings.Contains(query, "values") != (i.Value != nil || i.ValueBase64 != nil) {
+				if i.ETag == "" || i.ContentType != "text/plain" || i.ExpiresIn == nil || *i.ExpiresIn != mapjson.Seconds(time.Minute) ||
+					strings.Contains(query, "values") != (i.Value != nil || i.ValueBase64 != nil) {
 					t.Errorf("%s: got item %+v", query, i)
 				}
 			}
@@ -66,7 +67,8 @@ func TestListPages(t *testing.T) {
 			}
 		}
 		for query, code := range map[string]string{
-			"?limit=0": "bad-limit", "?limit=10001": "bad-limit", "?limit=x": "bad-limit", "?delimiter=": "bad-delimiter", "?delimiter=" + strings.Repeat("x", 65): "bad-delimiter",
+			"?limit=0": "bad-limit", "?limit=10001": "bad-limit", "?limit=x": "bad-limit",
+			"?delimiter=": "bad-delimiter", "?delimiter=" + strings.Repeat("x", 65): "bad-delimiter",
 			"?prefx=a": "bad-parameter", "?prefix=a&prefix=b": "bad-parameter", "?prefix=a;x": "bad-parameter", "?prefix=a&prefix_base64=YQ==": "bad-parameter",
 			"?prefix_base64=*": "bad-parameter", "?values=yes": "bad-parameter", "?confirm=all": "bad-parameter", "?timeout=2h": "bad-timeout",
 		} {
@@ -145,7 +147,11 @@ func TestDeletePrefix(t *testing.T) {
 		for i := range 25 {
 			n.do("PUT", fmt.Sprintf("/v1/kv/k%02d", i), "v").want(t, 201, "")
 		}
-		for query, code := range map[string]string{"": "confirmation-needed", "?prefix=": "confirmation-needed", "?prefix=&confirm=all": "bad-parameter", "?confirm=all&prefix_base64=aw==": "bad-parameter", "?prefix=k&delimiter=/": "bad-parameter", "?prefix=k&values=true": "bad-parameter"} {
+		for query, code := range map[string]string{
+			"": "confirmation-needed", "?prefix=": "confirmation-needed",
+			"?prefix=&confirm=all": "bad-parameter", "?confirm=all&prefix_base64=aw==": "bad-parameter",
+			"?prefix=k&delimiter=/": "bad-parameter", "?prefix=k&values=true": "bad-parameter",
+		} {
 			n.do("DELETE", "/v1/kv"+query, "").want(t, 400, code)
 		}
 		n.do("DELETE", "/v1/kv?prefix=k", "", "If-Match", "*").want(t, 400, "unsupported-condition")

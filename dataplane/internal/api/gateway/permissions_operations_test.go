@@ -49,8 +49,11 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 			path, body string
 			needs      access.Verbs
 		}{
-			{"/v1/batch", `{"op":"get","key":"a/k"}`, r}, {"/v1/batch", `{"op":"put","key":"a/k","value":""}`, w}, {"/v1/batch", `{"op":"delete","key_base64":"YS9r"}`, w},
-			{"/v1/batch", `{"op":"put","key":"a/k","value":"","if_none_match":"*"}`, r | w}, {"/v1/batch", `{"op":"delete","key":"a/k","if_match":"\"0badcafe-1\""}`, r | w},
+			{"/v1/batch", `{"op":"get","key":"a/k"}`, r},
+			{"/v1/batch", `{"op":"put","key":"a/k","value":""}`, w},
+			{"/v1/batch", `{"op":"delete","key_base64":"YS9r"}`, w},
+			{"/v1/batch", `{"op":"put","key":"a/k","value":"","if_none_match":"*"}`, r | w},
+			{"/v1/batch", `{"op":"delete","key":"a/k","if_match":"\"0badcafe-1\""}`, r | w},
 			{"/v1/batch", `{"op":"touch","key":"a/k","ttl":"none"}`, r | w},
 			{"/v1/txn", `{"then":[{"op":"get","key":"a/k"}]}`, r}, {"/v1/txn", `{"else":[{"op":"get","key":"a/k"}]}`, r},
 			{"/v1/txn", `{"then":[{"op":"put","key":"a/k","value":""}]}`, w}, {"/v1/txn", `{"else":[{"op":"delete","key":"a/k"}]}`, w},
@@ -83,8 +86,10 @@ func TestVerbsOfNestedOperations(t *testing.T) {
 		if n.attempts() != before {
 			t.Error("a denied transaction was sent")
 		}
-		r1 := n.as("write", "POST", "/v1/batch", `{"operations":[{"op":"put","key":"b","value":""},{"op":"put","key":"a/k","value":""}]}`, "Content-Type", jsonHeader).want(t, 200, "")
-		if text := string(r1.body); !strings.Contains(text, `[{"status":403,"code":"permission-denied","detail":"token/`) || !strings.Contains(text, `{"status":200,"etag"`) || len(n.values["b"].value) > 0 {
+		r1 := n.as("write", "POST", "/v1/batch", `{"operations":[{"op":"put","key":"b","value":""},{"op":"put","key":"a/k","value":""}]}`,
+			"Content-Type", jsonHeader).want(t, 200, "")
+		if text := string(r1.body); !strings.Contains(text, `[{"status":403,"code":"permission-denied","detail":"token/`) ||
+			!strings.Contains(text, `{"status":200,"etag"`) || len(n.values["b"].value) > 0 {
 			t.Errorf("got %s, want that only the first operation is denied", text)
 		}
 	})
@@ -118,7 +123,8 @@ func TestVerbsOfWatches(t *testing.T) {
 		all := []access.Verbs{r, w, l, access.Write, w | l, w | r, w | l | r}
 		n := protect(t, all...)
 		for query, needs := range map[string]access.Verbs{
-			"?prefix=a/": w, "?key=a/k": w, "?prefix=a/&values=true": w | r, "?prefix=a/&initial=true": w | l, "?prefix_base64=YS8=&initial=true&values=true": w | l | r,
+			"?prefix=a/": w, "?key=a/k": w, "?prefix=a/&values=true": w | r, "?prefix=a/&initial=true": w | l,
+			"?prefix_base64=YS8=&initial=true&values=true": w | l | r,
 		} {
 			for _, has := range all {
 				got := n.as(strings.ReplaceAll(has.String(), ",", "-"), "HEAD", "/v1/watch"+query, "")

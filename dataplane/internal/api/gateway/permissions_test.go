@@ -92,11 +92,22 @@ func TestPermissionsOfRoutes(t *testing.T) {
 		n.addToken("operate", access.Operate)
 		n.addToken("job", access.Backup)
 		queries := map[string]string{"GET /v1/kv": "?prefix=a", "DELETE /v1/kv": "?prefix=a", "GET /v1/watch": "?prefix=a"}
-		bodies := map[string]string{"/v1/batch": `{"operations":[{"op":"get","key":"a"}]}`, "/v1/txn": `{"then":[{"op":"get","key":"a"}]}`, "/v1/watch": `{"prefix":"a"}`}
-		roles := map[string][]string{"none": {"", "none", "view", "operate", "job"}, "any": {"none", "view", "operate", "job"}, "view": {"view", "operate"}, "operate": {"operate"}, "backup": {"job"}}
+		bodies := map[string]string{
+			"/v1/batch": `{"operations":[{"op":"get","key":"a"}]}`,
+			"/v1/txn":   `{"then":[{"op":"get","key":"a"}]}`,
+			"/v1/watch": `{"prefix":"a"}`,
+		}
+		roles := map[string][]string{
+			"none":    {"", "none", "view", "operate", "job"},
+			"any":     {"none", "view", "operate", "job"},
+			"view":    {"view", "operate"},
+			"operate": {"operate"},
+			"backup":  {"job"},
+		}
 		err := chi.Walk(n.gateway.router, func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
 			permission := openapitest.PermissionOf(t, method, route)
-			path := strings.NewReplacer("{id}", "3", "{profile}", "goroutine", "*", "a").Replace(route) + queries[strings.Replace(method, "HEAD", "GET", 1)+" "+route]
+			path := strings.NewReplacer("{id}", "3", "{profile}", "goroutine", "*", "a").Replace(route) +
+				queries[strings.Replace(method, "HEAD", "GET", 1)+" "+route]
 			for _, role := range []string{"", "none", "view", "operate", "job"} {
 				body := ""
 				headers := []string{}
@@ -112,7 +123,8 @@ func TestPermissionsOfRoutes(t *testing.T) {
 				if role == "" {
 					denial = 401
 				}
-				isDenied := got.StatusCode == denial || strings.Contains(string(got.body), `{"status":403,"code":"permission-denied"`) // a batch denies single operations
+				isDenied := got.StatusCode == denial ||
+					strings.Contains(string(got.body), `{"status":403,"code":"permission-denied"`) // a batch denies single operations
 				if mayCall := slices.Contains(roles[permission], role); isDenied == mayCall {
 					t.Errorf("%s %s needs %s: got %d %s for role %q", method, path, permission, got.StatusCode, got.body, role)
 				}
@@ -143,7 +155,8 @@ func TestVerbsOfOperations(t *testing.T) {
 			{"PUT", "/v1/kv/a/k", r | w, []string{"If-None-Match", "*"}}, {"PUT", "/v1/kv/a/k", r | w, []string{"If-Match", "*"}},
 			{"PATCH", "/v1/kv/a/k?ttl=1h", r | w, nil},
 			{"DELETE", "/v1/kv/a/k", w, nil}, {"DELETE", "/v1/kv/a/k", r | w, []string{"If-Match", `"1-1"`}},
-			{"GET", "/v1/kv?prefix=a/", l, nil}, {"GET", "/v1/kv?prefix=a/&values=true", r | l, nil}, {"GET", "/v1/kv?prefix_base64=YS8=", l, []string{"Accept", "application/x-ndjson"}},
+			{"GET", "/v1/kv?prefix=a/", l, nil}, {"GET", "/v1/kv?prefix=a/&values=true", r | l, nil},
+			{"GET", "/v1/kv?prefix_base64=YS8=", l, []string{"Accept", "application/x-ndjson"}},
 			{"DELETE", "/v1/kv?prefix=a/k", w | l, nil},
 		} {
 			for _, has := range all {
@@ -358,12 +371,17 @@ func TestSlowBodyIsAuthorizedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := protect(t, access.Write)
-		bodies := map[string]string{"PUT /v1/kv/a/x": "value", "POST /v1/batch": `{"operations":[{"op":"put","key":"a/x","value":""}]}`, "POST /v1/txn": `{"then":[{"op":"put","key":"a/x","value":""}]}`}
+		bodies := map[string]string{
+			"PUT /v1/kv/a/x": "value",
+			"POST /v1/batch": `{"operations":[{"op":"put","key":"a/x","value":""}]}`,
+			"POST /v1/txn":   `{"then":[{"op":"put","key":"a/x","value":""}]}`,
+		}
 		conns := map[string]net.Conn{}
 		for request, body := range bodies {
 			c := n.dial(t)
 			conns[request] = c
-			fmt.Fprintf(c, "%s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n", request, n.tokens["write"], len(body))
+			fmt.Fprintf(c, "%s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\n"+
+				"Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", request, n.tokens["write"], len(body))
 		}
 		for _, c := range conns { // the caller was authorized, and the node waits for the body
 			if r, text := readResponse(t, c); r.StatusCode != http.StatusContinue {
@@ -423,7 +441,8 @@ func TestLargeResultsEndWhenDenied(t *testing.T) {
 				}
 			}
 			c := n.dial(t)
-			fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", path, n.tokens["read"], len(body), body)
+			fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\n"+
+				"Content-Length: %d\r\n\r\n%s", path, n.tokens["read"], len(body), body)
 			if _, err := io.ReadFull(c, make([]byte, 1<<10)); err != nil {
 				t.Fatal(err)
 			}

@@ -46,13 +46,16 @@ func TestReportHasStats(t *testing.T) {
 		<-time.After(4 * time.Second)
 		r := n.report(t, "")
 		want := status.Stats{
-			Started: started.UTC(), Version: "1.2", Requests: 5, DiskOwn: 20, LargestReplica: new(fakeStorage).ReplicaSizes()[0], DiskUsed: 30, DiskTotal: 100, MemoryUsed: r.Stats.MemoryUsed, MemoryLimit: r.Stats.MemoryLimit,
+			Started: started.UTC(), Version: "1.2", Requests: 5, DiskOwn: 20,
+			LargestReplica: new(fakeStorage).ReplicaSizes()[0], DiskUsed: 30, DiskTotal: 100,
+			MemoryUsed: r.Stats.MemoryUsed, MemoryLimit: r.Stats.MemoryLimit,
 			Connections: 1, MaxConnections: 50, CertificateExpires: started.Add(time.Hour).UTC(), CPUUsed: r.Stats.CPUUsed, CPULimit: runtime.GOMAXPROCS(0),
 			SyncTime: mapjson.Seconds(time.Millisecond),
 		}
 		from, to := started.Add(-time.Hour/2).UTC(), want.CertificateExpires
 		certificates := status.CertificateExpiry{Own: to, OwnFrom: from, CA: to, CAFrom: from}
-		if !reflect.DeepEqual(r, status.Report{Node: "n4", Stats: want, Certificates: certificates, LargeCollections: new(fakeStorage).LargeCollections()}) || want.MemoryUsed < 1<<20 {
+		wantReport := status.Report{Node: "n4", Stats: want, Certificates: certificates, LargeCollections: new(fakeStorage).LargeCollections()}
+		if !reflect.DeepEqual(r, wantReport) || want.MemoryUsed < 1<<20 {
 			t.Errorf("got %+v, want %+v", r, want)
 		}
 		for _, query := range []string{"?with=all", "?with=load,load", "?with=traffic&from=7"} {
@@ -147,7 +150,8 @@ func TestHotKeyIsReportedAndExported(t *testing.T) {
 		if hot == nil || hot.Partition != partition.OfString("hot", len(n.Map().Partitions)) {
 			t.Fatalf("got %+v, want the partition of the key", hot)
 		}
-		if r := n.do("GET", "/metrics", ""); !r.hasLine(fmt.Sprint("holdfast_hot_key_requests_per_second ", hot.Requests)) || !r.hasLine(fmt.Sprint("holdfast_hot_key_share ", hot.Share)) {
+		if r := n.do("GET", "/metrics", ""); !r.hasLine(fmt.Sprint("holdfast_hot_key_requests_per_second ", hot.Requests)) ||
+			!r.hasLine(fmt.Sprint("holdfast_hot_key_share ", hot.Share)) {
 			t.Errorf("got %s, want the gauges of %+v", r.body, hot)
 		}
 	})

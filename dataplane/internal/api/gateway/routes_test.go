@@ -36,7 +36,8 @@ func TestMethodsOfEveryRoute(t *testing.T) {
 				get := n.do("GET", path, "")
 				head := n.do("HEAD", path, "")
 				if get.StatusCode != 200 || head.StatusCode != 200 || head.Header.Get("Content-Type") != get.Header.Get("Content-Type") {
-					t.Errorf("%s: got %d for GET and %d for HEAD with %v, want 200 with the same Content-Type", path, get.StatusCode, head.StatusCode, head.Header)
+					t.Errorf("%s: got %d for GET and %d for HEAD with %v, want 200 with the same Content-Type",
+						path, get.StatusCode, head.StatusCode, head.Header)
 				}
 			}
 			for _, other := range []string{"OPTIONS", "TRACE", "POST"} {
@@ -79,7 +80,10 @@ func TestCrossOriginRequestsAreRejected(t *testing.T) {
 		n := serve(t, f, Limits{})
 		eachRoute(t, n, func(method, path string) {
 			if method != http.MethodGet && method != http.MethodHead {
-				for _, headers := range [][]string{{"Sec-Fetch-Site", "cross-site"}, {"Sec-Fetch-Site", "same-site"}, {"Origin", "http://evil.example"}, {"Origin", "null"}} {
+				for _, headers := range [][]string{
+					{"Sec-Fetch-Site", "cross-site"}, {"Sec-Fetch-Site", "same-site"},
+					{"Origin", "http://evil.example"}, {"Origin", "null"},
+				} {
 					n.do(method, path, "", headers...).want(t, 403, "cross-origin")
 				}
 			}

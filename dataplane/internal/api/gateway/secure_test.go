@@ -116,8 +116,10 @@ func TestConcurrentStreams(t *testing.T) {
 				}
 				got := n.as(team, test.method, "/v1/kv/"+test.key, body)
 				partitionOfKey := partition.Of([]byte(test.key), len(n.Map().Partitions)).String()
-				if got.ProtoMajor != 2 || got.StatusCode != test.status || (test.status == 200 && string(got.body) != value) || got.Header.Get("Holdfast-Partition") != partitionOfKey {
-					t.Errorf("%s %s as %s: got %s %s for %s, want %d for %s", test.method, test.key, team, got.Proto, got.Status, got.Header.Get("Holdfast-Partition"), test.status, partitionOfKey)
+				if got.ProtoMajor != 2 || got.StatusCode != test.status || (test.status == 200 && string(got.body) != value) ||
+					got.Header.Get("Holdfast-Partition") != partitionOfKey {
+					t.Errorf("%s %s as %s: got %s %s for %s, want %d for %s",
+						test.method, test.key, team, got.Proto, got.Status, got.Header.Get("Holdfast-Partition"), test.status, partitionOfKey)
 				}
 			}
 		})

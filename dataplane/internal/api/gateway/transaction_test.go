@@ -45,7 +45,8 @@ func TestTransactionOperation(t *testing.T) {
 			t.Errorf("got %s, want %s", text, want)
 		}
 		tx := got.Transaction
-		if got.Action != replica.Transact || got.Idempotency == nil || got.Request.IsZero() || len(tx.Checks) != 2 || tx.Checks[0].Condition != transaction.HasValue || tx.Checks[1].ETag.Sequence != 17 {
+		if got.Action != replica.Transact || got.Idempotency == nil || got.Request.IsZero() ||
+			len(tx.Checks) != 2 || tx.Checks[0].Condition != transaction.HasValue || tx.Checks[1].ETag.Sequence != 17 {
 			t.Errorf("got operation %+v with transaction %+v", got, tx)
 		}
 		p := tx.Then[0]
@@ -70,13 +71,21 @@ func TestTransactionResults(t *testing.T) {
 			status int
 			want   string
 		}{
-			{`{"checks":[{"key":"k","absent":true}],"return_current":true}`, transaction.Result{FailedCheck: 0, Current: &transaction.Value{Sequence: 3, Data: []byte("x")}}, 200, `{"succeeded":false,"failed_check":0,"current":{"existed":true,"etag":`},
-			{`{"checks":[{"key":"k","exists":true}],"return_current":true}`, transaction.Result{FailedCheck: 0}, 200, `{"succeeded":false,"failed_check":0,"current":{"existed":false},"results":[]}`},
-			{`{"then":[{"op":"get","key":"k"}]}`, transaction.Result{FailedCheck: -1, Operations: []transaction.OperationResult{{Existed: true, Value: large}}}, 200, `vvvv"}]}`},
-			{`{"then":[{"op":"increment","key":"k","delta":1}]}`, transaction.Result{FailedCheck: -1, Rejection: transaction.NotAnInteger}, 422, `"code":"not-an-integer"`},
-			{`{"then":[{"op":"increment","key":"k","delta":1}]}`, transaction.Result{FailedCheck: -1, Rejection: transaction.Overflow}, 422, `"code":"integer-overflow"`},
+			{`{"checks":[{"key":"k","absent":true}],"return_current":true}`,
+				transaction.Result{FailedCheck: 0, Current: &transaction.Value{Sequence: 3, Data: []byte("x")}},
+				200, `{"succeeded":false,"failed_check":0,"current":{"existed":true,"etag":`},
+			{`{"checks":[{"key":"k","exists":true}],"return_current":true}`, transaction.Result{FailedCheck: 0},
+				200, `{"succeeded":false,"failed_check":0,"current":{"existed":false},"results":[]}`},
+			{`{"then":[{"op":"get","key":"k"}]}`,
+				transaction.Result{FailedCheck: -1, Operations: []transaction.OperationResult{{Existed: true, Value: large}}},
+				200, `vvvv"}]}`},
+			{`{"then":[{"op":"increment","key":"k","delta":1}]}`,
+				transaction.Result{FailedCheck: -1, Rejection: transaction.NotAnInteger}, 422, `"code":"not-an-integer"`},
+			{`{"then":[{"op":"increment","key":"k","delta":1}]}`,
+				transaction.Result{FailedCheck: -1, Rejection: transaction.Overflow}, 422, `"code":"integer-overflow"`},
 			{`{"then":[{"op":"get","key":"k"}]}`, transaction.Result{FailedCheck: -1, Rejection: transaction.TooLarge}, 413, `"code":"response-too-large"`},
-			{`{"then":[{"op":"touch","key":"k","ttl":"1s"}]}`, transaction.Result{FailedCheck: -1, Rejection: transaction.TooLarge}, 413, `"code":"value-too-large"`},
+			{`{"then":[{"op":"touch","key":"k","ttl":"1s"}]}`,
+				transaction.Result{FailedCheck: -1, Rejection: transaction.TooLarge}, 413, `"code":"value-too-large"`},
 		} {
 			n, _ := serveTransactions(t, replica.Response{Outcome: replica.Decided, Value: test.result.Encode()})
 			if r := n.post("/v1/txn", test.body).want(t, test.status, ""); !strings.Contains(string(r.body), test.want) {

@@ -140,7 +140,8 @@ func TestIncompleteBodyIsRejected(t *testing.T) {
 		}
 	}
 	// Trailers are ignored, even if they look like conditions.
-	r, body := n.sendRaw(t, head+"Transfer-Encoding: chunked\r\nTrailer: If-Match\r\n\r\n3\r\nnew\r\n0\r\nIf-Match: \"x\"\r\nContent-Range: bytes 0-2/9\r\n\r\n")
+	r, body := n.sendRaw(t, head+"Transfer-Encoding: chunked\r\nTrailer: If-Match\r\n\r\n"+
+		"3\r\nnew\r\n0\r\nIf-Match: \"x\"\r\nContent-Range: bytes 0-2/9\r\n\r\n")
 	if got := n.do("GET", "/v1/kv/k", ""); r.StatusCode != 200 || string(got.body) != "new" {
 		t.Errorf("with trailers: got %d %s and value %q, want 200 and %q", r.StatusCode, body, got.body, "new")
 	}

@@ -145,7 +145,8 @@ func TestWatchStreams(t *testing.T) {
 		lines := n.watch(t, "POST", "/v1/watch", `{"key":"a/1"}`, "Content-Type", jsonHeader, "Accept", acceptLines)
 		for s, contentType := range map[*testStream]string{events: "text/event-stream", lines: acceptLines} {
 			h := s.response.Header
-			if h.Get("Content-Type") != contentType || h.Get("Cache-Control") != "no-store, no-transform" || h.Get("X-Accel-Buffering") != "no" || h.Get("Holdfast-Node") != "n2" {
+			if h.Get("Content-Type") != contentType || h.Get("Cache-Control") != "no-store, no-transform" ||
+				h.Get("X-Accel-Buffering") != "no" || h.Get("Holdfast-Node") != "n2" {
 				t.Errorf("got header %v, want that of a stream of %s", h, contentType)
 			}
 		}
@@ -176,7 +177,8 @@ func TestWatchEvents(t *testing.T) {
 			want   string
 		}{
 			{func() { n.do("PUT", "/v1/kv/{t}a?ttl=1m", "v", "Content-Type", "text/plain") },
-				`{"type":"put","key":"{t}a","etag":"\"0badcafe-1\"","size":1,"content_type":"text/plain","expires_in":60,"value":"v","created":true,` + position(1)},
+				`{"type":"put","key":"{t}a","etag":"\"0badcafe-1\"","size":1,"content_type":"text/plain",` +
+					`"expires_in":60,"value":"v","created":true,` + position(1)},
 			{func() { n.do("PATCH", "/v1/kv/{t}a?ttl=2s", "") },
 				`{"type":"put","key":"{t}a","etag":"\"0badcafe-2\"","size":1,"content_type":"text/plain","expires_in":2,"refreshed":true,` + position(2)},
 			{func() { n.do("PUT", "/v1/kv/{t}%ff", "") },
@@ -270,17 +272,23 @@ func TestInvalidWatches(t *testing.T) {
 		n := serve(t, newFakeBackend("n2"), Limits{})
 		long := strings.Repeat("x", 1025)
 		for query, code := range map[string]string{
-			"": "bad-parameter", "?values=true": "bad-parameter", "?prefix=a&key=a": "bad-parameter", "?key=a&key_base64=YQ==": "bad-parameter", "?prefix=a&prefix=a": "bad-parameter",
-			"?prefix=a;b": "bad-parameter", "?prfix=a": "bad-parameter", "?Prefix=a": "bad-parameter", "?prefix=&values=1": "bad-parameter", "?prefix=&initial=": "bad-parameter",
-			"?prefix=&ignore=all": "bad-parameter", "?prefix=&cursor=x": "bad-parameter", "?prefix_base64=*": "bad-parameter", "?key=": "empty-key", "?key=" + long: "key-too-long", "?prefix=" + long: "key-too-long",
+			"": "bad-parameter", "?values=true": "bad-parameter", "?prefix=a&key=a": "bad-parameter",
+			"?key=a&key_base64=YQ==": "bad-parameter", "?prefix=a&prefix=a": "bad-parameter",
+			"?prefix=a;b": "bad-parameter", "?prfix=a": "bad-parameter", "?Prefix=a": "bad-parameter",
+			"?prefix=&values=1": "bad-parameter", "?prefix=&initial=": "bad-parameter",
+			"?prefix=&ignore=all": "bad-parameter", "?prefix=&cursor=x": "bad-parameter", "?prefix_base64=*": "bad-parameter",
+			"?key=": "empty-key", "?key=" + long: "key-too-long", "?prefix=" + long: "key-too-long",
 		} {
 			n.do("GET", "/v1/watch"+query, "").want(t, 400, code)
 		}
 		n.do("GET", "/v1/watch?prefix=", "", "Last-Event-ID", "x").want(t, 400, "bad-cursor")
 		n.do("GET", "/v1/watch?prefix=", "", "Last-Event-ID", "x", "Last-Event-ID", "y").want(t, 400, "bad-cursor")
 		for body, code := range map[string]string{
-			``: "bad-body", `{}`: "bad-body", `{"prefix":"a","key":"a"}`: "bad-body", `{"prefix":null}`: "bad-body", `{"PREFIX":"a"}`: "bad-body", `{"prefix":"a","prefix":"a"}`: "bad-body",
-			`{"prefix":"\ud800"}`: "bad-body", `{"prefix":"","values":"true"}`: "bad-body", `{"prefix":"","ignore":"all"}`: "bad-body", `{"key_base64":""}`: "empty-key", `{"prefix":"","cursor":"x"}`: "bad-cursor",
+			``: "bad-body", `{}`: "bad-body", `{"prefix":"a","key":"a"}`: "bad-body", `{"prefix":null}`: "bad-body",
+			`{"PREFIX":"a"}`: "bad-body", `{"prefix":"a","prefix":"a"}`: "bad-body",
+			`{"prefix":"\ud800"}`: "bad-body", `{"prefix":"","values":"true"}`: "bad-body",
+			`{"prefix":"","ignore":"all"}`: "bad-body", `{"key_base64":""}`: "empty-key",
+			`{"prefix":"","cursor":"x"}`: "bad-cursor",
 		} {
 			n.do("POST", "/v1/watch", body, "Content-Type", jsonHeader).want(t, 400, code)
 		}
@@ -326,7 +334,10 @@ func TestLongCursorIsNotSentAsID(t *testing.T) {
 	w := httptest.NewRecorder()
 	s := &stream{exchange: exchange{gateway: g, w: newResponseWriter(w, &http.Request{}, time.Minute)}}
 	for _, partitions := range []int{256, 16384} {
-		if err := s.send(&watch.Content{Events: []watch.Event{{Kind: watch.Bookmark}}, Offsets: &watch.Offsets{List: make([]watch.Offset, partitions)}}); err != nil {
+		if err := s.send(&watch.Content{
+			Events:  []watch.Event{{Kind: watch.Bookmark}},
+			Offsets: &watch.Offsets{List: make([]watch.Offset, partitions)},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}

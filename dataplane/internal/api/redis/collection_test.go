@@ -171,7 +171,8 @@ func TestLongCollectionsNeedClusterVersion3(t *testing.T) {
 			RPUSH list x                        -> REJECTED
 			SORT list ALPHA GET # GET # STORE {list}2 -> REJECTED
 			HSET hash 0 v                       -> :0
-			HSET hash new v                     -> REJECTED`, "REJECTED", "-UNSUPPORTED hashes and lists with more than 16384 elements need cluster version 3..."))
+			HSET hash new v                     -> REJECTED`,
+			"REJECTED", "-UNSUPPORTED hashes and lists with more than 16384 elements need cluster version 3..."))
 		n.partitionMap.Store(current)
 		c.run("RPUSH list x -> :16385\n HSET hash new v -> :1")
 	})
@@ -184,7 +185,10 @@ func TestStoreOnlyReadsItsSources(t *testing.T) {
 		grants := []access.Grant{{Prefix: "{a}in/", Verbs: access.Read}, {Prefix: "{a}out/", Verbs: access.Read | access.Write}}
 		n.changePolicy(access.SetRole{Role: access.Role{Name: "role0", Grants: grants}})
 		c := n.dialWith(token)
-		for _, command := range []string{"SUNIONSTORE TO {a}out/2 FROM", "ZINTERSTORE TO 2 {a}out/2 FROM", "ZRANGESTORE TO FROM 0 1", "SORT FROM STORE TO", "COPY FROM TO"} {
+		for _, command := range []string{
+			"SUNIONSTORE TO {a}out/2 FROM", "ZINTERSTORE TO 2 {a}out/2 FROM", "ZRANGESTORE TO FROM 0 1",
+			"SORT FROM STORE TO", "COPY FROM TO",
+		} {
 			c.run(strings.NewReplacer("TO ", "{a}out/1 ", "FROM", "{a}in/1").Replace(command + " -> :0"))
 			c.run(strings.NewReplacer("TO ", "{a}in/2 ", "FROM", "{a}in/1").Replace(command + " -> -NOPERM ..."))
 			c.run(strings.NewReplacer("TO ", "{a}out/1 ", "FROM", "secret").Replace(command + " -> -NOPERM ..."))

@@ -130,7 +130,8 @@ func FuzzConnection(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, input string, isCluster bool) {
 		port := map[bool]Port{true: ClusterPort}[isCluster]
-		withNode(t, request.Options{Limits: request.Limits{MaxValueBytes: 80 << 10, RequestMemory: 1 << 20, ResponseMemory: 1 << 20}}, func(_ *testing.T, n *testNode) {
+		limits := request.Limits{MaxValueBytes: 80 << 10, RequestMemory: 1 << 20, ResponseMemory: 1 << 20}
+		withNode(t, request.Options{Limits: limits}, func(_ *testing.T, n *testNode) {
 			c := n.dialRaw(port)
 			go func() {
 				_, _ = io.WriteString(c, strings.ReplaceAll(input, "panic", "")) // the server may close first

@@ -191,7 +191,11 @@ func TestPermissionsAreThoseOfStoredKeys(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		token := n.newToken(access.Read, "{t}")
-		grants := []access.Grant{{Prefix: "{t}", Verbs: access.Read}, {Prefix: ".holdfast/db/1/", Verbs: access.Write}, {Prefix: ".holdfast/db/2/", Verbs: access.AllVerbs}}
+		grants := []access.Grant{
+			{Prefix: "{t}", Verbs: access.Read},
+			{Prefix: ".holdfast/db/1/", Verbs: access.Write},
+			{Prefix: ".holdfast/db/2/", Verbs: access.AllVerbs},
+		}
 		n.changePolicy(access.SetRole{Role: access.Role{Name: "role0", Grants: grants}})
 		c := n.dialWith(token).run("COPY {t} {t} DB 2 -> :0\n MOVE {t} 2 -> -NOPERM ...\n SELECT 1 -> +OK")
 		for _, command := range []string{"DEL {t} -> :1", "SET {t} v PXAT 1 -> +OK", "MSETEX 1 {t} v PXAT 1 -> :1"} {

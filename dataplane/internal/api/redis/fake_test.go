@@ -53,7 +53,10 @@ type fakeCluster struct {
 }
 
 func fakeMap(version uint64, primaries ...partition.NodeID) *partition.Map {
-	m := &partition.Map{Version: version, ClusterID: "c", ClusterVersion: partition.LatestClusterVersion, Settings: partition.Settings{Partitions: fakePartitions, ReplicationFactor: 3, MinInSync: 2}}
+	m := &partition.Map{
+		Version: version, ClusterID: "c", ClusterVersion: partition.LatestClusterVersion,
+		Settings: partition.Settings{Partitions: fakePartitions, ReplicationFactor: 3, MinInSync: 2},
+	}
 	var replicas []partition.Replica
 	for i := range 3 {
 		id := partition.NodeID(fmt.Sprint("n", i+1))
@@ -61,7 +64,9 @@ func fakeMap(version uint64, primaries ...partition.NodeID) *partition.Map {
 		replicas = append(replicas, partition.Replica{Node: id})
 	}
 	for i, primary := range primaries {
-		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 1, MinInSync: 2, Primary: primary, Replicas: replicas})
+		m.Partitions = append(m.Partitions, partition.Configuration{
+			ID: partition.ID(i), Epoch: 1, Lineage: 1, MinInSync: 2, Primary: primary, Replicas: replicas,
+		})
 	}
 	return m
 }

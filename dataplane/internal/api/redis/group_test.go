@@ -135,7 +135,8 @@ func TestTurnWithoutWriteIsCancelled(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.conflicts.note([]byte("a"), n.Now())
 		n.dial(StandalonePort).run("GETDEL a -> nil")
-		if first, last := n.sent[0].Turn, n.sent[len(n.sent)-1].Turn; first.Step != replica.TakeTurn || last != (replica.Turn{ID: first.ID, Step: replica.CancelTurn}) {
+		if first, last := n.sent[0].Turn, n.sent[len(n.sent)-1].Turn; first.Step != replica.TakeTurn ||
+			last != (replica.Turn{ID: first.ID, Step: replica.CancelTurn}) {
 			t.Errorf("got the turns %v and %v", first, last)
 		}
 	})

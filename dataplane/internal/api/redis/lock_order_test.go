@@ -35,10 +35,24 @@ func overtakes(t *testing.T, commands string) (hasOvertaken bool) {
 func TestPipelinesKeepOrderOfLocks(t *testing.T) {
 	t.Parallel()
 	for order, commands := range map[flags][]string{
-		0:        {"SET @ 1", "SET @ 1 EX 9", "GET @", "MSET @ 1", "INCR @", "HSET @ f 1", "ZADD @ 1 m", "HSETEX @ FIELDS 1 f 1", "SETEX @ 9 1", "EXPIRE @ 9 GT", "EXPIRE @ 10", "GETEX @ PERSIST", "EVAL_RO return 1 @", "MULTI; SET @ 1; EXEC"},
-		acquires: {"EVAL redis.call('incr',KEYS[1]) 1 @", "SET @ 1 NX PX 9", "SET @ 1 NX GET", "SETNX @ 1", "MSETNX @ 1", "HSETNX @ f 1", "HSETEX @ FNX FIELDS 1 f 1", "SADD @ m", "ZADD @ NX 1 m", "MULTI; SETNX @ 1; EXEC"},
-		releases: {"DEL @", "UNLINK @", "DELIFEQ @ 1", "GETDEL @", "HDEL @ f", "HGETDEL @ FIELDS 1 f", "SREM @ m", "ZREM @ m", "ZREMRANGEBYSCORE @ 0 1", "ZINTERSTORE @ 1 @", "EXPIRE @ 0", "PEXPIRE @ 1", "EXPIRE @ 9 NX", "GETEX @ PX 1", "PEXPIREAT @ 1 LT", "GETEX @ EXAT 1", "SET @ 1 PXAT 1", "MULTI; DEL @; EXEC"},
-		locking:  {"SET @ 1 IFEQ 0", "SET @ 1 XX", "GETSET @ 1", "RENAME @ @2", "SMOVE @ @2 m", "SPOP @", "ZPOPMIN @", "ZADD @ XX 1 m", "MULTI; SETNX @ 1; EXPIRE @ 9; EXEC"},
+		0: {
+			"SET @ 1", "SET @ 1 EX 9", "GET @", "MSET @ 1", "INCR @", "HSET @ f 1", "ZADD @ 1 m",
+			"HSETEX @ FIELDS 1 f 1", "SETEX @ 9 1", "EXPIRE @ 9 GT", "EXPIRE @ 10", "GETEX @ PERSIST",
+			"EVAL_RO return 1 @", "MULTI; SET @ 1; EXEC",
+		},
+		acquires: {
+			"EVAL redis.call('incr',KEYS[1]) 1 @", "SET @ 1 NX PX 9", "SET @ 1 NX GET", "SETNX @ 1", "MSETNX @ 1",
+			"HSETNX @ f 1", "HSETEX @ FNX FIELDS 1 f 1", "SADD @ m", "ZADD @ NX 1 m", "MULTI; SETNX @ 1; EXEC",
+		},
+		releases: {
+			"DEL @", "UNLINK @", "DELIFEQ @ 1", "GETDEL @", "HDEL @ f", "HGETDEL @ FIELDS 1 f", "SREM @ m",
+			"ZREM @ m", "ZREMRANGEBYSCORE @ 0 1", "ZINTERSTORE @ 1 @", "EXPIRE @ 0", "PEXPIRE @ 1", "EXPIRE @ 9 NX",
+			"GETEX @ PX 1", "PEXPIREAT @ 1 LT", "GETEX @ EXAT 1", "SET @ 1 PXAT 1", "MULTI; DEL @; EXEC",
+		},
+		locking: {
+			"SET @ 1 IFEQ 0", "SET @ 1 XX", "GETSET @ 1", "RENAME @ @2", "SMOVE @ @2 m", "SPOP @", "ZPOPMIN @",
+			"ZADD @ XX 1 m", "MULTI; SETNX @ 1; EXPIRE @ 9; EXEC",
+		},
 	} {
 		for _, command := range commands {
 			for _, other := range []string{"SET @ 1", "GET @", "HSET @ f 1"} {

@@ -48,7 +48,11 @@ func startNode(t *testing.T, o request.Options) *testNode {
 	o.Registerer = n.metrics
 	requests, err := request.New(o)
 	noError(t, err)
-	n.server = NewServer(Options{Requests: requests, Limits: Limits{MaxKeys: 100}, Logger: slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelError}))})
+	n.server = NewServer(Options{
+		Requests: requests,
+		Limits:   Limits{MaxKeys: 100},
+		Logger:   slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelError})),
+	})
 	served := make(chan error, len(n.addrs))
 	for port := range n.addrs {
 		l, err := memnet.ListenHTTP("")

@@ -44,7 +44,8 @@ func TestOutcomes(t *testing.T) {
 			APPEND a 2   -> :2
 			SET stuck 1  -> -OUTCOMEUNKNOWN ...
 			APPEND a 3   -> -TRYAGAIN an earlier command ...`, `"a"`},
-		"FLUSHALL after a failure":  {StandalonePort, "SET a 1 -> +OK\n SET overloaded 1 -> -TRYAGAIN ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", `"a"`},
+		"FLUSHALL after a failure": {StandalonePort,
+			"SET a 1 -> +OK\n SET overloaded 1 -> -TRYAGAIN ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", `"a"`},
 		"FLUSHALL after MOVED":      {ClusterPort, "SET a 1 -> -MOVED ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", ""},
 		"several slots after MOVED": {ClusterPort, "SET a 1 -> -MOVED ...\n MSET a 2 b 2 -> -TRYAGAIN an earlier command ...", ""},
 		"ASKING after MOVED":        {ClusterPort, "SET a 1 -> -MOVED ...\n ASKING -> +OK\n SET a 2 -> -TRYAGAIN an earlier command ...", ""},

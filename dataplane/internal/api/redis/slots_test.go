@@ -51,7 +51,8 @@ func TestSlots(t *testing.T) {
 		ids := strings.NewReplacer("ID1", nodeName(m, "n1"), "ID2", nodeName(m, "n2"), "ID3", nodeName(m, "n3"))
 		n.dial(ClusterPort).run(ids.Replace(`
 				CLUSTER SLOTS  -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n3" :16379 "ID3" []]]]
-				CLUSTER SHARDS -> [["slots" [:0 :8191] "nodes" [["id" "ID1" "port" :16379 "ip" "n1" "endpoint" "n1" "role" "master" "replication-offset" :0 "health" "online"]]] ["slots" [:8192 ...
+				CLUSTER SHARDS -> [["slots" [:0 :8191] "nodes" [["id" "ID1" "port" :16379 "ip" "n1" "endpoint" "n1" ` +
+			`"role" "master" "replication-offset" :0 "health" "online"]]] ["slots" [:8192 ...
 				CLUSTER MYID   -> "ID1"
 				CLUSTER INFO   -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\n...`))
 		n.down.Store("n3", true)
@@ -190,7 +191,8 @@ func TestClusterInfoCountsFailedSlots(t *testing.T) {
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		n.partitionMap.Store(fakeMap(2, "n1", "", "n2", "n2"))
 		n.down.Store("n2", true)
-		n.dial(ClusterPort).run(`CLUSTER INFO -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:4096\r\ncluster_slots_pfail:8192\r\ncluster_slots_fail:4096\r\n...`)
+		n.dial(ClusterPort).run(`CLUSTER INFO -> "cluster_state:ok\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:4096\r\n` +
+			`cluster_slots_pfail:8192\r\ncluster_slots_fail:4096\r\n...`)
 	})
 }
 

@@ -141,7 +141,10 @@ func TestFailedScriptInTransaction(t *testing.T) {
 		exec := func(command, reply, value string) {
 			c.run("MULTI -> +OK\n INCR k -> +QUEUED\n" + command + " -> +QUEUED\n EXEC -> " + reply + "\n GETDEL k -> " + value)
 		}
-		for _, failure := range []string{"error()", "return(redis.error_reply('LOW'))", `return{err='UNSUPPORTED\32currency'}`, `error{err='UNSUPPORTED\32currency'}`} {
+		for _, failure := range []string{
+			"error()", "return(redis.error_reply('LOW'))",
+			`return{err='UNSUPPORTED\32currency'}`, `error{err='UNSUPPORTED\32currency'}`,
+		} {
 			script := "EVAL redis.call(unpack(ARGV))" + failure + " 1 k "
 			for _, write := range []string{"SET k 2", "DEL k", "EXPIRE k 9"} {
 				exec(script+write, "-UNSUPPORTED a script has failed after a write: ...", "nil")

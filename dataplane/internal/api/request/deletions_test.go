@@ -42,7 +42,10 @@ func TestDeletionIsReportedAfterOutage(t *testing.T) {
 			d.Add(DeletedRange{Address: "10.0.0.1", Prefix: "users/", Keys: 7, HasFailed: true})
 			wait.Sleep(t.Context(), 4*time.Hour)
 		})
-		want := partition.Deletion{Caller: "10.0.0.1", Address: "10.0.0.1", Prefix: []byte("users/"), Keys: 1007, Requests: 2, Failed: 1, Ago: 3 * time.Hour, Took: time.Second}
+		want := partition.Deletion{
+			Caller: "10.0.0.1", Address: "10.0.0.1", Prefix: []byte("users/"),
+			Keys: 1007, Requests: 2, Failed: 1, Ago: 3 * time.Hour, Took: time.Second,
+		}
 		if len(got) != 1 || !reflect.DeepEqual(got[0], want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

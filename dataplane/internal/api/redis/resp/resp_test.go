@@ -89,7 +89,11 @@ func TestRead(t *testing.T) {
 		{"untrusted count", "*11\r\n", untrusted, 1 << 20, []string{"Protocol error: unauthenticated multibulk length"}},
 		{"untrusted length", "*1\r\n$16385\r\n", untrusted, 1 << 20, []string{"Protocol error: unauthenticated bulk length"}},
 	} {
-		for _, source := range []io.Reader{strings.NewReader(c.input), iotest.OneByteReader(strings.NewReader(c.input)), iotest.DataErrReader(strings.NewReader(c.input))} {
+		for _, source := range []io.Reader{
+			strings.NewReader(c.input),
+			iotest.OneByteReader(strings.NewReader(c.input)),
+			iotest.DataErrReader(strings.NewReader(c.input)),
+		} {
 			if got := readAll(t, source, c.limits, c.memory); !slices.Equal(got, c.want) {
 				t.Errorf("%s, %T: got %.200q, want %.200q", c.name, source, got, c.want)
 			}
