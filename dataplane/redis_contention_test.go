@@ -145,7 +145,7 @@ func TestRedisTransactionsAcrossSlots(t *testing.T) {
 		c.runRedis(conn, `
 			MULTI                    -> +OK
 			MSET`+redisPairs(4097)+` -> +QUEUED
-			EXEC                     -> -UNSUPPORTED an atomic command or a transaction may have 4096 keys...
+			EXEC                     -> -UNSUPPORTED an atomic command or a transaction is limited to 4096 keys...
 			MULTI                    -> +OK
 			SETRANGE a 5000000 x     -> +QUEUED
 			SETRANGE b 5000000 x     -> +QUEUED

@@ -122,7 +122,7 @@ func TestKeysAreLimitedBeforeClusterVersion3(t *testing.T) {
 		<-time.After(10 * time.Second) // the primaries get their leases
 		keys := numberedKeys(500, 0)
 		conn := c.dialRedis("n1")
-		const hint = "may have 128 keys, and 4096 once the upgrade has raised the cluster version to 3"
+		const hint = "is limited to 128 keys, and 4096 once the upgrade has raised the cluster version to 3"
 		c.postTxn(t.Context(), "n1", "", thenEach(keys[:129], opGet)).want(t, 400, hint)
 		c.wantReply(conn, "-UNSUPPORTED an atomic command or a transaction "+hint, append([]string{"MSETNX"}, mset(keys[:129], "v")[1:]...)...)
 		c.wantReply(conn, "+OK", mset(keys, "v")...)

@@ -85,7 +85,7 @@ func (req *batchRequest) execute() (p *problem) {
 	isAdmitted := running.Reserve(req.r.Context(), t, count)
 	running.Remove(t)
 	if !isAdmitted {
-		return overloaded.with("this node runs too many operations of batches; " +
+		return overloaded.with("this node is running too many batch operations; " +
 			"retry after Retry-After. Nothing was applied")
 	}
 

@@ -80,8 +80,8 @@ func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
 		}
 
 		if first, twice := seen[string(operations[i].Key)]; twice {
-			return nil, duplicateKey.withf("operations %d and %d have the same key, and a batch has no order. "+
-				"Nothing was applied", first, i)
+			return nil, duplicateKey.withf("operations %d and %d use the same key, "+
+				"but a batch runs in no particular order. Nothing was applied", first, i)
 		}
 		seen[string(operations[i].Key)] = i
 	}

@@ -127,7 +127,7 @@ func (o *jsonOperation) checkMembers(allowed map[string]members) error {
 	meaningful, ok := allowed[o.Op]
 	if !ok {
 		names := strings.Join(slices.Sorted(maps.Keys(allowed)), ", ")
-		return fmt.Errorf("op %s does not exist here; use one of %s", quoteInput(o.Op), names)
+		return fmt.Errorf("op %s is not valid here; use one of %s", quoteInput(o.Op), names)
 	}
 
 	if other := o.members() &^ meaningful; other != 0 {

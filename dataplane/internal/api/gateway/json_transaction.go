@@ -115,7 +115,7 @@ func checkKeys(t *transaction.Transaction, v partition.ClusterVersion) *problem 
 		distinct[string(key)] = struct{}{}
 	}
 	if count := max(len(distinct), len(t.Checks), len(t.Then), len(t.Else)); count > limit {
-		return tooManyOperations.withf("the transaction has %d keys; it may have %s. Nothing was applied",
+		return tooManyOperations.withf("the transaction contains %d keys, but is limited to %s. Nothing was applied",
 			count, request.DescribeMaxKeys(limit))
 	}
 	return nil

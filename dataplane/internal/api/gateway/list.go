@@ -63,7 +63,7 @@ func (req *listRequest) serve() (p *problem) {
 // status. Later ones are reported in the last line.
 func (req *listRequest) stream() *problem {
 	if req.r.URL.Query().Has("limit") {
-		return badLimit.with("a response in application/x-ndjson has all keys; " +
+		return badLimit.with("an application/x-ndjson response always contains all keys; " +
 			"leave out limit, or ask for a page in application/json")
 	}
 

@@ -88,7 +88,7 @@ func (req *listRequest) parseDeletion() (p *problem) {
 	case p != nil:
 		return p
 	case len(req.query.Delimiter) > 0:
-		return badParameter.with("a deletion has no delimiter; leave it out")
+		return badParameter.with("a deletion takes no delimiter; leave it out")
 	case len(req.query.Prefix) == 0 && !req.query.confirmed:
 		return confirmationNeeded
 	}
@@ -115,7 +115,7 @@ func (c *deletionCounts) problem(keys int) *problem {
 	failed := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, keys)
 	switch {
 	case c.unknown > 0:
-		return outcomeUnknown.with(failed + " may not be deleted; retry the request")
+		return outcomeUnknown.with(failed + " may not have been deleted; retry the request")
 	case c.unavailable > 0:
 		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; " +
 			"retry the request")

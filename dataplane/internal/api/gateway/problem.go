@@ -35,7 +35,7 @@ var (
 	emptyKey = newProblem(400, "empty-key",
 		"the path has no key; append one of 1 to 1024 bytes")
 	keyTooLong = newProblem(400, "key-too-long",
-		"the key is too long; it may have 1024 bytes after percent-decoding")
+		"the key is too long; the limit is 1024 bytes after percent-decoding")
 	badTimeout = newProblem(400, "bad-timeout",
 		"the timeout is not valid; use a duration such as 500ms or 5s")
 	badConsistency = newProblem(400, "bad-consistency",
@@ -51,7 +51,7 @@ var (
 	badOperation = newProblem(400, "bad-operation",
 		"an operation is not valid. Nothing was applied")
 	tooManyOperations = newProblem(400, "too-many-operations",
-		"the request has too many operations; a batch may have 1000, and each list of a transaction 4096. "+
+		"the request has too many operations; the limit is 1000 for a batch, and 4096 for each list of a transaction. "+
 			"Nothing was applied")
 	duplicateKey = newProblem(400, "duplicate-key",
 		"two operations have the same key. Nothing was applied")
@@ -112,7 +112,7 @@ var (
 	overloaded = newRetryableProblem(429, "overloaded",
 		"this node has no memory left for the request; retry after Retry-After. Nothing was applied")
 	tooManyWatchers = newRetryableProblem(429, "too-many-watchers",
-		"this node has as many watches as it may have, or your address has as many as are still free; "+
+		"this node has reached its limit of watches, or your address holds as many as remain free; "+
 			"use another node")
 	diskFailed = newProblem(500, "disk-failed",
 		"the node cannot read or change its data directory")

@@ -300,9 +300,9 @@ func rejectionProblem(result *transaction.Result, branch []transaction.Op, name 
 		return integerOverflow.with(name + " has a sum that does not fit into 64 bits. Nothing was applied")
 	case transaction.Writes(branch):
 		return valueTooLarge.withf("%s makes the transaction too large: a touch writes the value again, "+
-			"and all values together may have %d bytes. Nothing was applied", name, transaction.MaxBytes)
+			"and the values may total at most %d bytes. Nothing was applied", name, transaction.MaxBytes)
 	default:
-		return responseTooLarge.withf("%s makes the response too large; all values together may have %d bytes",
+		return responseTooLarge.withf("%s makes the response too large; the values may total at most %d bytes",
 			name, transaction.MaxBytes)
 	}
 }

@@ -89,14 +89,14 @@ func parseWatchQuery(r *http.Request) (w watchBody, p *problem) {
 		case name == "ignore":
 			w.Ignore = &value
 		default:
-			return w, badParameter.withf("the query has no %s; use prefix, key, values=true, initial=true "+
-				"and ignore=ttl, and send a cursor as Last-Event-ID", quoteInput(name+"="+value))
+			return w, badParameter.withf("the query parameter %s is not supported; use prefix, key, values=true, "+
+				"initial=true and ignore=ttl, and send a cursor as Last-Event-ID", quoteInput(name+"="+value))
 		}
 	}
 
 	switch ids := r.Header[headerLastEventID]; {
 	case len(ids) > 1:
-		return w, badCursor.with("the request has several Last-Event-ID; send one")
+		return w, badCursor.with("the request has several Last-Event-ID headers; send one")
 	case len(ids) == 1:
 		w.Cursor = strings.TrimSpace(ids[0])
 	}
@@ -106,7 +106,7 @@ func parseWatchQuery(r *http.Request) (w watchBody, p *problem) {
 // parseBody reads and parses the body of a POST.
 func (s *stream) parseBody() (w watchBody, p *problem) {
 	if s.r.URL.RawQuery != "" {
-		return w, badParameter.with("a POST has no query; send everything in the body")
+		return w, badParameter.with("a POST takes no query; send everything in the body")
 	}
 	if p = checkJSONType(s.r); p != nil {
 		return w, p
@@ -143,12 +143,12 @@ func (w *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
 
 	switch {
 	case given != 1:
-		return t, invalid.with("a watch has one of prefix, prefix_base64, key and key_base64; " +
+		return t, invalid.with("a watch requires exactly one of prefix, prefix_base64, key and key_base64; " +
 			"an empty prefix means all keys")
 	case t.IsKey && t.Text == "":
 		return t, emptyKey.with("the key is empty; use 1 to 1024 bytes")
 	case len(t.Text) > request.MaxKeySize:
-		return t, keyTooLong.with("the key or prefix is too long; it may have 1024 bytes")
+		return t, keyTooLong.with("the key or prefix is too long; the limit is 1024 bytes")
 	case w.Ignore != nil && *w.Ignore != "ttl":
 		return t, invalid.with("ignore " + quoteInput(*w.Ignore) + " is not supported; use ttl")
 	}

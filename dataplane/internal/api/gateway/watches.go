@@ -45,7 +45,7 @@ var (
 		maxRetry: 30 * time.Second,
 	}
 	endTooMany = endOf(tooManyWatchers)
-	endTooBusy = endOf(overloaded.with("too many watches read their initial contents or missed changes now; " +
+	endTooBusy = endOf(overloaded.with("too many watches are reading their initial contents or missed changes; " +
 		"retry later, or at another node"))
 )
 

@@ -163,7 +163,7 @@ func planRandom(t collection.Type, option string, second columns) parser {
 			parts |= second
 		}
 		if count < -maxRepeats {
-			text := fmt.Sprintf("value is out of range: a negative count may ask for %d elements", maxRepeats)
+			text := fmt.Sprintf("value is out of range: a negative count may ask for at most %d elements", maxRepeats)
 			return plan{}, overLimit(text)
 		}
 

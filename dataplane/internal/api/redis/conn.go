@@ -118,8 +118,8 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	var malformed resp.ProtocolError
 	switch {
 	case errors.Is(err, resp.ErrTooLarge):
-		c.reject(args, overLimit(fmt.Sprintf("the command is too large; a value may have %d bytes, and a command %d",
-			limits.ArgumentBytes, limits.CommandBytes)))
+		const format = "the command is too large; the limit is %d bytes per value, and %d in total"
+		c.reject(args, overLimit(fmt.Sprintf(format, limits.ArgumentBytes, limits.CommandBytes)))
 	case errors.Is(err, resp.ErrNoMemory) && limits.IsUntrusted:
 		c.reject(args, errNoAuth)
 	case errors.Is(err, resp.ErrNoMemory):

@@ -139,6 +139,6 @@ func (c *conn) maxKeys() (int, error) {
 }
 
 func tooManyKeys(limit int) error {
-	return overLimit("an atomic command or a transaction may have " + request.DescribeMaxKeys(limit) +
+	return overLimit("an atomic command or a transaction is limited to " + request.DescribeMaxKeys(limit) +
 		"; nothing was applied")
 }

@@ -24,7 +24,7 @@ func listCommands() []*command {
 		forKeys("lpop", -2, writes, oneKey, left.planPop, "Removes and returns the first elements."),
 		forKeys("rpop", -2, writes, oneKey, right.planPop, "Removes and returns the last elements."),
 		forKeys("lmpop", -4, writes, numberedKeys, planMultiPop(collection.List, "left", "right", elementsAt),
-			"Pops elements from the first list that has any."),
+			"Pops elements from the first non-empty list."),
 		forKeys("lset", 4, writes, oneKey, planLSet, "Replaces the element at an index."),
 		forKeys("linsert", 5, writes, oneKey, planLInsert, "Inserts an element before or after another."),
 		forKeys("lrem", 4, writes, oneKey, planLRem, "Removes equal elements."),

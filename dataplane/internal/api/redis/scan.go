@@ -109,7 +109,7 @@ type keyspace struct {
 // openKeyspace authorizes the caller, and returns the keys of a scope that the port serves.
 func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*keyspace, error) {
 	if len(s.pattern) > request.MaxKeySize {
-		return nil, overLimit("a pattern may have " + strconv.Itoa(request.MaxKeySize) + " bytes")
+		return nil, overLimit("a pattern is limited to " + strconv.Itoa(request.MaxKeySize) + " bytes")
 	}
 	if err := denied(c.client.session.Check(permission)); err != nil {
 		return nil, err

@@ -41,11 +41,11 @@ var (
 		"scripts are disabled by the node's flag --redis-disable-scripts")
 	errOtherDatabase = unsupported(status.UnsupportedDatabase,
 		"Script attempted to access another database; use MULTI for that")
-	errScriptTooLarge = overLimit("a script may have 256 KiB; pass data as arguments")
+	errScriptTooLarge = overLimit("a script is limited to 256 KiB; pass data as arguments")
 	errScriptDeadline = request.NewUnavailable(
 		"the script has not finished in time, or all workers were busy; nothing was applied")
 	errScriptWorker = request.NewUnavailable(
-		"the worker process for scripts has failed; nothing was applied. The node's log has the reason")
+		"the worker process for scripts has failed; nothing was applied. See the node's log for the reason")
 )
 
 // script is a parsed EVAL.
@@ -322,7 +322,7 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	case !cmd.acceptsArity(len(args)):
 		return resp.Error("ERR Wrong number of args calling Redis command from script")
 	case slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > s.maxValue }):
-		return s.reject(overLimit(fmt.Sprintf("the command is too large; a value may have %d bytes", s.maxValue)))
+		return s.reject(overLimit(fmt.Sprintf("the command is too large; the limit is %d bytes per value", s.maxValue)))
 	case cmd.name == "time":
 		return timeReply(s.limits.server.requests.ClusterClock.Now())
 	case cmd.name == "echo", cmd.name == "ping" && len(args) == 2:
@@ -470,7 +470,7 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 	call := c.newCall()
 	limits := jobLimits{server: c.server, timeLeft: call.TimeLeft, hold: func(bytes int) error {
 		if bytes > maxKeylessReply-minShare {
-			return overLimit("a script without keys may return 64 KiB; declare a key")
+			return overLimit("a script without keys may return at most 64 KiB; declare a key")
 		}
 		return c.replyMemory.hold(2 * bytes) // twice, as in jobMemory.reserve
 	}}

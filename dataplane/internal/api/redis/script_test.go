@@ -97,7 +97,7 @@ func TestScriptLimits(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		c := n.dial(StandalonePort).run(`
-			EVAL return(('x'):rep(1e5)) 0   -> -UNSUPPORTED a script without keys may return 64 KiB...
+			EVAL return(('x'):rep(1e5)) 0   -> -UNSUPPORTED a script without keys may return at most 64 KiB...
 			EVAL return(('x'):rep(1e5)) 1 k -> "xxx...`)
 		c.run("EVAL_RO return 4097" + strings.Repeat(" k", 4097) + " -> -" + tooManyKeys(transaction.MaxKeys).Error())
 		c.run("SCRIPT LOAD " + strings.Repeat("-", maxScriptBytes+1) + " -> -" + errScriptTooLarge.Error())

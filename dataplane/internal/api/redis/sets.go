@@ -13,9 +13,9 @@ func setCommands() []*command {
 	const t = collection.Set
 	return []*command{
 		forKeys("scard", 2, reads, oneKey, planLen(t), "Returns the number of members."),
-		forKeys("sismember", 3, reads, oneKey, isMember.planOne(t), "Returns whether a set has a member."),
+		forKeys("sismember", 3, reads, oneKey, isMember.planOne(t), "Returns whether a set contains a member."),
 		forKeys("smismember", -3, reads, oneKey, isMember.planMany(t),
-			"Returns whether a set has each of some members."),
+			"Returns whether a set contains each of the given members."),
 		forKeys("smembers", 2, reads, oneKey, planAll(t, nameColumn, resp.Set), "Returns all members."),
 		forKeys("sscan", -3, reads, oneKey, planScan(t, nameColumn),
 			"Returns the members that match a pattern, in one page."),
@@ -26,16 +26,16 @@ func setCommands() []*command {
 		forKeys("spop", -2, writes|locking, oneKey, planSPop, "Removes and returns random members."),
 		forKeys("smove", 4, writes|locking, twoKeys, planSMove, "Moves a member from one set to another."),
 
-		forKeys("sunion", -2, reads, onlyKeys, union.planSets, "Returns the members of any of some sets."),
-		forKeys("sinter", -2, reads, onlyKeys, intersection.planSets, "Returns the members that all sets have."),
-		forKeys("sdiff", -2, reads, onlyKeys, difference.planSets, "Returns the members that only the first set has."),
-		forKeys("sintercard", -3, reads, numberedKeys, planSInterCard, "Counts the members that all sets have."),
+		forKeys("sunion", -2, reads, onlyKeys, union.planSets, "Returns the union of sets."),
+		forKeys("sinter", -2, reads, onlyKeys, intersection.planSets, "Returns the members common to all sets."),
+		forKeys("sdiff", -2, reads, onlyKeys, difference.planSets, "Returns the members found only in the first set."),
+		forKeys("sintercard", -3, reads, numberedKeys, planSInterCard, "Counts the members common to all sets."),
 		forKeys("sunionstore", -3, writes|releases, onlyKeys, union.planSetsStore,
-			"Stores the members of any of some sets."),
+			"Stores the union of sets."),
 		forKeys("sinterstore", -3, writes|releases, onlyKeys, intersection.planSetsStore,
-			"Stores the members that all sets have."),
+			"Stores the members common to all sets."),
 		forKeys("sdiffstore", -3, writes|releases, onlyKeys, difference.planSetsStore,
-			"Stores the members that only the first set has."),
+			"Stores the members found only in the first set."),
 	}
 }
 

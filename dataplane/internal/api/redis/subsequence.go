@@ -50,7 +50,7 @@ func planLCS(r invocation) (plan, error) {
 		case optionErr != nil: // Redis checks the types first
 			return replyFor(optionErr)
 		case int64(len(a))*int64(len(b)) > maxSubsequenceCells:
-			const format = "the product of the two lengths may be %d; compare longer values in the client"
+			const format = "the product of the two lengths is limited to %d; compare longer values in the client"
 			return overLimit(fmt.Sprintf(format, maxSubsequenceCells)).reply()
 		}
 		return o.reply(a, commonRanges(a, b))
