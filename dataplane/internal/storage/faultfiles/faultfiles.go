@@ -25,7 +25,7 @@ type Files struct {
 	// with that error. At must be set before the files are used.
 	At func(operation string) error
 
-	// operationMu is held during an operation and its call of At. So nothing becomes durable while At
+	// operationMu is held during an operation and its call of At, so that nothing becomes durable while At
 	// copies the files for a crash.
 	operationMu sync.Mutex
 
@@ -42,7 +42,7 @@ type unsyncedName struct {
 	content  []byte // the content of a removed file
 }
 
-// unsyncedWrite is a write with the content before it.
+// unsyncedWrite is a write together with the content that it replaced.
 type unsyncedWrite struct {
 	offset        int64
 	before, after []byte
@@ -64,6 +64,7 @@ func (f *Files) Create(path string, size int64) (wal.WritableFile, error) {
 	if err := f.At("create"); err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if _, err := os.Stat(path); err != nil {
@@ -93,6 +94,7 @@ func (f *Files) Rename(from, to string) error {
 	if err := f.At("rename"); err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err := f.os.Rename(from, to); err != nil {
@@ -109,6 +111,7 @@ func (f *Files) Remove(path string) error {
 	if err := f.At("delete"); err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	content, err := os.ReadFile(path)
@@ -126,6 +129,7 @@ func (f *Files) SyncDir(string) error {
 	if err := f.At("sync"); err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.names = nil
@@ -146,6 +150,7 @@ func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
 	if err := w.f.At("write"); err != nil {
 		return 0, err
 	}
+
 	u := unsyncedWrite{offset: offset, before: make([]byte, len(b)), after: append([]byte(nil), b...)}
 	_, _ = w.WritableFile.(io.ReaderAt).ReadAt(u.before, offset) // bytes after the end of the file are zero
 	w.f.mu.Lock()
@@ -194,6 +199,7 @@ func (f *Files) Forget(image, original string, keep func() bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	inImage := func(path string) string { return filepath.Join(image, strings.TrimPrefix(path, original)) }
+
 	for _, n := range slices.Backward(f.names) {
 		var err error
 		switch {
@@ -209,6 +215,7 @@ func (f *Files) Forget(image, original string, keep func() bool) error {
 			return err
 		}
 	}
+
 	for path, writes := range f.unsynced {
 		file, err := os.OpenFile(inImage(path), os.O_RDWR, 0)
 		if os.IsNotExist(err) {

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The buckets of a partition's file. Each of the last three is created for its first item.
+// The buckets of a partition's file. The last three are created only when they receive their first item.
 var (
 	dataBucket        = []byte("data")     // key → stored value (value.go)
 	requestBucket     = []byte("requests") // origin → session (results.go)
@@ -39,25 +39,26 @@ const (
 
 var bucketNames = [numBuckets][]byte{dataBucket, expiryBucket, requestBucket, idempotencyBucket, twoPhaseBucket}
 
-// bucketSums has for each bucket the sum of itemSum over all its items, modulo 2^64. Every
-// transaction that changes items updates the sums. A sum shows what an item's checksum cannot: a missing
-// item, a duplicate, or an earlier version.
+// bucketSums holds, for each bucket, the sum of itemSum over all its items, modulo 2^64. Every transaction that
+// changes items updates the sums. A sum reveals what an item's own checksum cannot: a missing item, a duplicate, or a
+// stale version.
 type bucketSums [numBuckets]uint64
 
 // verify compares the sum over the items that were read with the expected one.
 func (s *bucketSums) verify(kind bucketKind, read uint64) error {
 	if read != s[kind] {
-		return fmt.Errorf("%w: the items of bucket %s have sum %x, want %x", disk.ErrCorrupt, bucketNames[kind], read, s[kind])
+		return fmt.Errorf("%w: the items of bucket %s have sum %x, want %x",
+			disk.ErrCorrupt, bucketNames[kind], read, s[kind])
 	}
 	return nil
 }
 
 // itemSum returns what an item adds to the sum of its bucket. For a stored value, itemSum reads only the
-// header, which has checksums of the rest.
+// header, which contains checksums of the rest.
 func itemSum(kind bucketKind, key, stored []byte) uint64 {
 	if kind == dataKind {
 		size, _ := headSize(stored)
-		stored = stored[:min(len(stored), size+8)]
+		stored = stored[:min(len(stored), size+checksumsSize)]
 	}
 	return bits.RotateLeft64(xxhash.Sum64(key), 31) * (xxhash.Sum64(stored) | 1)
 }
@@ -96,9 +97,11 @@ func (s *DataStats) addItem(key, stored []byte, sign int64) {
 	s.Bytes += sign * int64(len(key)+valueLength(stored))
 }
 
-// bucketWriter writes items in one transaction and keeps the sums and statistics up to date. All
-// writes to the buckets must go through a bucketWriter. bbolt must meet neither a cold page nor a loop, so load
-// precedes the write of a key, unless the caller has just read or written the key's leaf.
+// bucketWriter writes items in one transaction and keeps the sums and statistics up to date. All writes to the
+// buckets must go through it.
+//
+// bbolt would block on a cold page and crash on a loop, so callers must load a key before they write it, unless they
+// have just read or written its leaf.
 type bucketWriter struct {
 	tx            *mappedTx
 	buckets       [numBuckets]*bbolt.Bucket // a bucket is nil until its first use
@@ -112,7 +115,7 @@ type bucketWriter struct {
 	changes       []sumChange
 }
 
-// bucket returns a bucket; nil if it does not exist.
+// bucket returns a bucket, or nil if it does not exist.
 func (w *bucketWriter) bucket(kind bucketKind) *bbolt.Bucket {
 	if w.buckets[kind] == nil {
 		w.cursors[kind] = w.tx.cursor(bucketNames[kind])
@@ -121,7 +124,7 @@ func (w *bucketWriter) bucket(kind bucketKind) *bbolt.Bucket {
 	return w.buckets[kind]
 }
 
-// ensureBucket returns a bucket, and creates the bucket if it does not exist.
+// ensureBucket returns a bucket, creating it if necessary.
 func (w *bucketWriter) ensureBucket(kind bucketKind) (*bbolt.Bucket, error) {
 	if b := w.bucket(kind); b != nil {
 		return b, nil
@@ -131,7 +134,7 @@ func (w *bucketWriter) ensureBucket(kind bucketKind) (*bbolt.Bucket, error) {
 	return b, err
 }
 
-// get returns the value of a key; nil if there is none.
+// get returns the value of a key, or nil if there is none.
 func (w *bucketWriter) get(kind bucketKind, key []byte) []byte {
 	w.load(kind, key)
 	if b := w.bucket(kind); b != nil {
@@ -151,7 +154,7 @@ func (w *bucketWriter) load(kind bucketKind, key []byte) []byte {
 	return old
 }
 
-// loadEnd is load for a key that follows all others of its bucket. All such keys belong to the same leaf.
+// loadEnd is like load, for a key that follows all others of its bucket. All such keys belong to the same leaf.
 func (w *bucketWriter) loadEnd(kind bucketKind, key []byte) {
 	if !w.hasEnd[kind] {
 		w.hasEnd[kind] = true
@@ -168,7 +171,8 @@ func (w *bucketWriter) loadLeaf(kind bucketKind, key []byte) []byte {
 	return old
 }
 
-// loadForDelete is load for a key that is deleted next. It also loads the pages that the commit reads for that.
+// loadForDelete is like load, for a key that is about to be deleted. It also loads the siblings that the commit may
+// merge with the key's leaf.
 func (w *bucketWriter) loadForDelete(kind bucketKind, key []byte) []byte {
 	old := w.loadLeaf(kind, key)
 	if old == nil {
@@ -192,6 +196,7 @@ func (w *bucketWriter) put(kind bucketKind, key, old, stored []byte) error {
 	if err != nil {
 		return err
 	}
+
 	delta := itemSum(kind, key, stored)
 	if old != nil {
 		delta -= itemSum(kind, key, old)
@@ -202,13 +207,13 @@ func (w *bucketWriter) put(kind bucketKind, key, old, stored []byte) error {
 			w.stats.addItem(key, old, -1)
 		}
 	}
+
 	w.addChange(kind, key, delta)
 	w.footprint.bytes += itemMemory(len(key) + len(stored))
 	return b.Put(key, stored)
 }
 
-// delete removes a key. old is its current value; nil if there is none, and then delete does
-// nothing.
+// delete removes a key whose current value is old. It does nothing if old is nil.
 func (w *bucketWriter) delete(kind bucketKind, key, old []byte) error {
 	if old == nil {
 		return nil
@@ -271,10 +276,11 @@ type UnfinishedFlush struct {
 	StatsBefore DataStats      // the statistics as of Meta.Applied
 }
 
-// IsUnfinished reports whether the file has a part of a flush.
+// IsUnfinished reports whether the file contains only part of a flush.
 func (m *Meta) IsUnfinished() bool { return m.Unfinished.End.Sequence > 0 }
 
-// fileLayout tells this layout of the buckets from those of builds before 0.2.0. Its place in the record never changes.
+// fileLayout distinguishes this layout of the buckets from those of builds before 0.2.0. Its position in the record
+// must never change.
 const fileLayout uint64 = 3
 
 func (m *Meta) encode() []byte {
@@ -292,15 +298,17 @@ func decodeMeta(b []byte) (m Meta, err error) {
 	if m.ClusterVersion, body, err = readClusterVersion(body, what); err != nil {
 		return m, err
 	}
+
 	var w codec.Walker
 	w.Decode(what, disk.ErrCorrupt, body)
 	if layout := m.walk(&w); layout != fileLayout {
-		return m, fmt.Errorf("%s: %w: an unreleased build wrote it; export the keys with that build", what, disk.ErrUnsupportedFormat)
+		return m, fmt.Errorf("%s: %w: an unreleased build wrote it; export the keys with that build",
+			what, disk.ErrUnsupportedFormat)
 	}
 	return m, w.End()
 }
 
-// readClusterVersion reads the beginning of a meta record or a chunk.
+// readClusterVersion reads the cluster version at the start of a meta record or a chunk.
 func readClusterVersion(body []byte, what string) (clusterVersion partition.ClusterVersion, rest []byte, err error) {
 	clusterVersion, rest, err = partition.ReadClusterVersion(body)
 	if errors.As(err, new(*partition.ClusterVersionError)) {
@@ -327,6 +335,7 @@ func (m *Meta) walk(w *codec.Walker) (layout uint64) {
 		codec.Fixed64(w, &again, "trial")
 		w.Check(again == m.Hash, "trial")
 	}
+
 	for kind := range twoPhaseKind {
 		codec.Fixed64(w, &m.sums[kind], "sum")
 	}
@@ -334,6 +343,7 @@ func (m *Meta) walk(w *codec.Walker) (layout uint64) {
 	codec.Fixed64(w, &layout, "layout")
 	codec.Fixed64(w, &m.sums[twoPhaseKind], "sum")
 	m.Stats.walk(w)
+
 	codec.Uint(w, &m.Unfinished.End.Sequence, "sequence of the unfinished flush")
 	codec.Uint(w, &m.Unfinished.End.Epoch, "epoch of the unfinished flush")
 	m.Unfinished.StatsBefore.walk(w)
@@ -353,7 +363,7 @@ func (s *DataStats) walk(w *codec.Walker) {
 
 func putMeta(tx *mappedTx, m *Meta) error {
 	if c := tx.cursor(metaBucket); c != nil {
-		c.Get(metaKey) // bucketWriter says why
+		c.Get(metaKey) // load the path before bbolt follows it; see bucketWriter
 	}
 	b, err := tx.bolt.CreateBucketIfNotExists(metaBucket)
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// buildBatchBytes is the size of one transaction of a fileBuilder. The size is small, because a
-	// commit keeps a CPU busy that requests need.
+	// buildBatchBytes is the size of one transaction of a fileBuilder. It is small because a commit occupies a CPU
+	// that requests need.
 	buildBatchBytes = 256 << 10
 	// buildBatchMemory ends a transaction early, if its few bytes change many or large pages.
 	buildBatchMemory = 2 << 20
@@ -46,14 +46,15 @@ func newFileBuilder(path string, mapSize int64, pacer *Pacer) (*fileBuilder, err
 		_ = os.Remove(path) // if the removal fails, the next start removes the file
 		return nil, err
 	}
-	// write and finish sync the file.
+
+	// Commits need not sync, because write and finish do so explicitly.
 	f.db.NoSync = true
 	f.db.NoGrowSync = true
 	return &fileBuilder{path: path, file: f, pacer: pacer, reserved: reservation{memory: pacer.Memory}}, nil
 }
 
 // begin begins a transaction if none is open. The first transaction creates the buckets, and
-// fails if the file has any.
+// fails if the file already contains them.
 func (b *fileBuilder) begin() (err error) {
 	if b.tx != nil {
 		return nil
@@ -62,6 +63,7 @@ func (b *fileBuilder) begin() (err error) {
 		return err
 	}
 	b.writer = &bucketWriter{tx: b.tx, sums: b.sums, stats: b.stats}
+
 	if !b.bucketsCreated {
 		for _, name := range [][]byte{dataBucket, requestBucket, metaBucket} {
 			if _, err := b.tx.bolt.CreateBucket(name); err != nil {
@@ -74,7 +76,8 @@ func (b *fileBuilder) begin() (err error) {
 	return nil
 }
 
-// makeRoom provides a transaction for the next item. It first commits one that takes too much memory.
+// makeRoom ensures that a transaction is open for the next item. If the current one takes too much memory, makeRoom
+// commits it first.
 func (b *fileBuilder) makeRoom() error {
 	if b.tx != nil && b.writer.footprint.bytes > buildBatchMemory {
 		if err := b.write(false); err != nil {
@@ -91,8 +94,12 @@ func (b *fileBuilder) write(last bool) error {
 		b.pacer.wait(0, b.pending)
 	}
 	b.unsynced += b.pending
-	if err := b.commit(); err != nil || (b.unsynced < buildSyncBytes && !last) {
+	if err := b.commit(); err != nil {
 		return err
+	}
+
+	if b.unsynced < buildSyncBytes && !last {
+		return nil
 	}
 	b.unsynced = 0
 	return b.file.db.Sync()
@@ -111,6 +118,7 @@ func (b *fileBuilder) commit() error {
 	b.tx = nil
 	b.writer = nil
 	b.pending = 0
+
 	txID := tx.ID()
 	if err := b.file.stickOnPanic(tx.Commit); err != nil {
 		return err
@@ -126,12 +134,14 @@ func (b *fileBuilder) finish(meta Meta) error {
 		if err := b.begin(); err != nil {
 			return err
 		}
+
 		meta.sums = b.writer.sums
 		meta.Stats = b.writer.stats
 		b.file.meta.Store(&meta)
 		if err := putMeta(b.tx, &meta); err != nil {
 			return err
 		}
+
 		db := b.file.db
 		db.NoSync = false
 		db.NoGrowSync = false
@@ -147,10 +157,12 @@ func (b *fileBuilder) Abort() error {
 		return nil
 	}
 	b.file = nil
+
 	if b.tx != nil {
 		_ = f.rollBack(b.tx.bolt) // the file is removed anyway
 	}
 	b.tx = nil
+
 	err := withoutCorruption(f.Close())
 	if f.path == b.path {
 		err = errors.Join(err, os.Remove(b.path))

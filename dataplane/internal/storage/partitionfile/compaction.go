@@ -10,8 +10,8 @@ import (
 const (
 	// maxChangedBytes is how many bytes of changed keys may wait to be copied again.
 	maxChangedBytes = 1 << 20
-	// fewChangedBytes is how many may be left for Finish, which blocks flushes. More are left if
-	// maxCatchUpRounds rounds do not suffice, because flushes are faster.
+	// fewChangedBytes is how many of those bytes may be left for Finish, which blocks flushes. More are left if
+	// flushes outpace the compaction for maxCatchUpRounds rounds.
 	fewChangedBytes  = 4 << 10
 	maxCatchUpRounds = 8
 )
@@ -27,7 +27,7 @@ type Compaction struct {
 	preloader preloader
 }
 
-// BeginCompaction begins to copy the file to a path. The caller holds the write lock: a running flush
+// BeginCompaction begins to copy the file to a path. The caller holds the write lock, because a running flush
 // would not report its changes.
 func (f *File) BeginCompaction(path string, mapSize int64, pacer *Pacer) (*Compaction, error) {
 	target, err := newFileBuilder(path, mapSize, pacer)
@@ -47,6 +47,7 @@ func (c *Compaction) Finish() (*File, error) {
 	if err := c.catchUp(); err != nil {
 		return nil, err
 	}
+
 	var meta Meta
 	err := c.source.view(ForMaintenance, func(tx *mappedTx) (err error) {
 		meta, err = tx.meta()
@@ -60,6 +61,7 @@ func (c *Compaction) Finish() (*File, error) {
 			return nil, err
 		}
 	}
+
 	if err := c.target.finish(meta); err != nil {
 		return nil, withoutCorruption(err)
 	}
@@ -97,14 +99,16 @@ func (c *Compaction) Copy(throttle func(size int64) error) error {
 				return err
 			}
 		}
+
 		size, err := c.target.file.Size()
-		if err == nil {
-			err = throttle(size)
-		}
 		if err != nil {
 			return err
 		}
+		if err := throttle(size); err != nil {
+			return err
+		}
 	}
+
 	for range maxCatchUpRounds {
 		if c.changed.size() <= fewChangedBytes {
 			break
@@ -113,6 +117,7 @@ func (c *Compaction) Copy(throttle func(size int64) error) error {
 			return err
 		}
 	}
+
 	// This sync leaves little for the sync that Finish makes while flushes are blocked.
 	return withoutCorruption(recoverFault(c.target.path, func() error { return c.target.write(true) }))
 }
@@ -127,6 +132,7 @@ func (c *Compaction) copyBatch() error {
 			if cursor == nil {
 				continue
 			}
+
 			for k, stored := cursor.Seek([]byte(next.key)); k != nil; k, stored = cursor.Next() {
 				if bytes >= buildBatchBytes {
 					next.key = string(k)
@@ -145,6 +151,7 @@ func (c *Compaction) copyBatch() error {
 	if err != nil {
 		return err
 	}
+
 	c.position = next
 	return c.writeItems(items, insertItem)
 }
@@ -159,15 +166,17 @@ func insertItem(w *bucketWriter, item *copiedItem) error {
 	if item.kind == idempotencyKind {
 		b.FillPercent = 1 // a run never changes
 	}
+
 	key := []byte(item.key)
 	w.loadEnd(item.kind, key)
 	return w.put(item.kind, key, nil, item.stored)
 }
 
-// catchUp copies again what flushes have changed before the position. copyBatch will read the
-// rest.
+// catchUp copies the keys before the position again if flushes have changed them. Changes after the position need
+// no attention, because copyBatch has yet to reach them.
 func (c *Compaction) catchUp() error {
-	changed := slices.DeleteFunc(c.changed.take(), func(k changedKey) bool { return !c.position.hasPassed(k.kind, k.key) })
+	isAhead := func(k changedKey) bool { return !c.position.hasPassed(k.kind, k.key) }
+	changed := slices.DeleteFunc(c.changed.take(), isAhead)
 	for len(changed) > 0 {
 		var items []copiedItem
 		err := c.source.view(ForMaintenance, func(tx *mappedTx) error {
@@ -189,6 +198,7 @@ func (c *Compaction) catchUp() error {
 		if err != nil {
 			return err
 		}
+
 		if err := c.writeItems(items, replaceItem); err != nil {
 			return err
 		}
@@ -243,9 +253,10 @@ func (c *changedKeys) add(changes []sumChange) {
 	if c.keys == nil {
 		c.keys = map[changedKey]struct{}{}
 	}
+
 	for i := range changes {
 		k := changedKey{changes[i].kind, changes[i].key}
-		if _, there := c.keys[k]; !there {
+		if _, exists := c.keys[k]; !exists {
 			c.keys[k] = struct{}{}
 			c.bytes += len(k.key)
 		}
@@ -271,11 +282,11 @@ func (c *changedKeys) take() []changedKey {
 	})
 }
 
-// Usage says how much of a file is in use. All fields are bytes.
+// Usage describes how much of a file is in use. All fields are in bytes.
 type Usage struct {
 	Size          int64
 	CompactedSize int64 // an estimate of Size after a compaction
-	BytesRead     int64 // the estimate has read about this much
+	BytesRead     int64 // roughly how much was read to make the estimate
 }
 
 // usageSamples is how many pages are read to estimate how full all pages are.
@@ -291,6 +302,7 @@ func (f *File) Usage() (u Usage, ok bool, err error) {
 		if err != nil || !valid || m.txID != uint64(tx.bolt.ID()) {
 			return err
 		}
+
 		r.pageCount = m.pageCount
 		free, err := r.readFreelist(m.freelist)
 		if err != nil {
@@ -300,8 +312,13 @@ func (f *File) Usage() (u Usage, ok bool, err error) {
 		if err != nil {
 			return err
 		}
+
 		inUse := float64(m.pageCount) - float64(len(free.ids))
-		u = Usage{BytesRead: usageSamples * int64(f.pageSize), Size: int64(m.pageCount) * int64(f.pageSize), CompactedSize: int64(inUse * min(1, fullness/sortedFillPercent) * float64(f.pageSize))}
+		u = Usage{
+			BytesRead:     usageSamples * int64(f.pageSize),
+			Size:          int64(m.pageCount) * int64(f.pageSize),
+			CompactedSize: int64(inUse * min(1, fullness/sortedFillPercent) * float64(f.pageSize)),
+		}
 		ok = true
 		return nil
 	})
@@ -323,6 +340,7 @@ func (r *pageReader) fullness(free *freelist) (float64, error) {
 		sum += pageFullness(b, id)
 		samples++
 	}
+
 	if samples == 0 {
 		return 1, nil
 	}

@@ -5,9 +5,9 @@ import (
 	"sort"
 )
 
-// cursor reads the items of a bucket in key order. It finds the same items as bbolt's cursor, on the same path. But
-// bbolt's cursor waits for the disk in page faults, and follows a branch that leads back to itself until the process
-// has no memory left.
+// cursor reads the items of a bucket in key order, and finds the same items on the same path as bbolt's cursor does.
+// It exists because bbolt's cursor waits for the disk in page faults, and follows a branch that leads back to itself
+// until the process runs out of memory.
 //
 // The movements return a nil key beyond the bucket's ends. Keys and values alias the memory map.
 type cursor struct {
@@ -86,8 +86,8 @@ func (c *cursor) ForEach(visit func(key, stored []byte) error) error {
 
 func (c *cursor) top() *place { return &c.path[len(c.path)-1] }
 
-// search moves to the place of a key, which may be the end of a leaf. It compares the same keys as bbolt, so both take
-// the same path even in a damaged branch. So a search proves that bbolt meets no loop when it writes the key.
+// search moves to the place of a key, which may be the end of a leaf. Because it compares the same keys as bbolt, both
+// take the same path even in a damaged branch, and a successful search proves that bbolt will meet no loop.
 func (c *cursor) search(key []byte) {
 	for at := c.enterRoot(); ; at = c.enterChild() {
 		isEqual := false
@@ -112,6 +112,7 @@ func (c *cursor) enterRoot() *place {
 	if c.root.root != inlineRoot {
 		return c.enter(c.tx.page(c.root.root))
 	}
+
 	p, err := decodeInlinePage(c.tx.load(c.root.inline))
 	must(err)
 	return c.enter(p)
@@ -140,6 +141,7 @@ func (c *cursor) settle(direction int) (key, stored []byte) {
 		case at.isValid() && at.flags == leafPage:
 			return c.item()
 		case at.isValid():
+			// Descend from a branch.
 			child := c.enterChild()
 			if direction == backward {
 				child.index = child.count - 1
@@ -147,6 +149,7 @@ func (c *cursor) settle(direction int) (key, stored []byte) {
 		case len(c.path) == 1:
 			return nil, nil
 		default:
+			// The page is exhausted, so continue in its parent.
 			c.tx.now = currentPeriod()
 			c.path = c.path[:len(c.path)-1]
 			c.top().index += direction
@@ -167,6 +170,7 @@ func (c *cursor) readAhead() {
 	if c.tx.waits == 0 || c.tx.reader == ForMaintenance { // the pacer would not see these requests
 		return
 	}
+
 	parent := c.top()
 	last := min(parent.index+min(c.leaves/4, maxReadaheadLeaves), parent.count-1)
 	for i := parent.index + 1; i <= last; i++ {
@@ -188,8 +192,9 @@ func (c *cursor) item() (key, stored []byte) {
 	if isBucket != c.isBucketList {
 		must(corruptPage(leaf.id, "key %q is marked as a bucket: %t, want %t", key, isBucket, c.isBucketList))
 	}
+
 	switch {
-	case len(leaf.b) <= maxWholePage:
+	case len(leaf.b) <= maxWholePage: // the page is already loaded in full
 	case c.loadsOnlyHeaders:
 		c.tx.load(stored[:min(len(stored), maxValueHeaderSize)])
 	default:

@@ -1,8 +1,9 @@
-// Package partitionfile is the file of one partition: a bbolt file with the values, the request results, the
-// locks and the commit records up to a position of the partition's log.
-// Every item has a checksum, and every bucket has a sum.
-// The package reads, flushes, scrubs, compacts, sends and receives one file. The storage engine decides
-// when, and which file belongs to which replica. ../DESIGN.md describes the formats.
+// Package partitionfile implements the file of one partition: a bbolt file that stores the values, request results,
+// locks and commit records up to a position in the partition's log. Every item carries a checksum, and every bucket
+// a sum over its items.
+//
+// The package reads, flushes, scrubs, compacts, sends and receives a single file. The storage engine decides when to
+// do so, and which file belongs to which replica. ../DESIGN.md describes the formats.
 package partitionfile
 
 import (
@@ -29,7 +30,7 @@ type File struct {
 	pageSize int
 	db       *bbolt.DB
 	handle   *os.File             // db's descriptor
-	mapSize  int                  // db's memory map has at least this many bytes
+	mapSize  int                  // the minimum size of db's memory map
 	meta     atomic.Pointer[Meta] // the last committed meta record
 
 	// committedTx is the ID of the last committed transaction. A read transaction with a lower ID
@@ -67,19 +68,25 @@ type File struct {
 	stuckOnce sync.Once
 }
 
-// Create creates a file at a path that has none. The file is incomplete until the first Write, and the
-// caller must sync its name. The memory map has mapSize bytes, or fewer if the system cannot map that many.
+// Create creates a file at a path where none exists. The file is incomplete until the first Write, and the caller
+// must sync its name. The memory map spans mapSize bytes, or fewer if the system cannot map that many.
 func Create(path string, mapSize int64) (*File, error) {
 	f, err := openFile(path, mapSize)
 	return f, withoutCorruption(err)
 }
 
-// openFile opens a bbolt file, and creates the file if it does not exist.
+// openFile opens a bbolt file, creating it if necessary.
 func openFile(path string, mapSize int64) (*File, error) {
-	f := &File{path: path, mapSize: int(FitAddressSpace(max(minMapSize, mapSize))), snapshots: map[*SnapshotReader]struct{}{}, stuck: make(chan struct{})}
+	f := &File{
+		path:      path,
+		mapSize:   int(FitAddressSpace(max(minMapSize, mapSize))),
+		snapshots: map[*SnapshotReader]struct{}{},
+		stuck:     make(chan struct{}),
+	}
 	f.meta.Store(&Meta{})
 	f.filters.Store(&runFilters{})
 	f.readers.ended = make(chan struct{}, 1)
+
 	err := recoverFault(path, func() (err error) {
 		if f.db, f.handle, err = openBolt(path, f.mapSize); err != nil {
 			return err
@@ -96,7 +103,6 @@ func openFile(path string, mapSize int64) (*File, error) {
 // the file's creation may leave such a file. If the cause of an error is outside the file, the error
 // wraps disk.ErrTransient.
 func Open(path string, mapSize int64) (f *File, err error) {
-	var m Meta
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", disk.ErrTransient, err)
@@ -104,9 +110,12 @@ func Open(path string, mapSize int64) (f *File, err error) {
 	if info.Size() == 0 { // bbolt would initialize the file, which takes disk space
 		return nil, fmt.Errorf("%s: %w: it is empty", path, disk.ErrCorrupt)
 	}
+
 	if f, err = openFile(path, max(mapSize, 2*info.Size())); err != nil {
 		return nil, err
 	}
+
+	var m Meta
 	err = f.view(ForMaintenance, func(tx *mappedTx) error {
 		if size := tx.bolt.Size(); size > info.Size() {
 			return fmt.Errorf("%w: it has %d bytes, want %d", disk.ErrCorrupt, info.Size(), size)
@@ -120,6 +129,7 @@ func Open(path string, mapSize int64) (f *File, err error) {
 	if err != nil {
 		return nil, disk.JoinClose(err, f)
 	}
+
 	f.meta.Store(&m)
 	return f, nil
 }
@@ -136,7 +146,7 @@ func (f *File) MarkCorrupt() { f.corrupt.Store(true) }
 // ClearCorrupt undoes MarkCorrupt.
 func (f *File) ClearCorrupt() { f.corrupt.Store(false) }
 
-// errMayBeHidden is the error of a read that has found no damage itself, in a file that is marked as corrupt.
+// errMayBeHidden is returned by a read that found no damage itself, in a file that is marked as corrupt.
 var errMayBeHidden = fmt.Errorf("%w: the damage may hide keys", disk.ErrCorrupt)
 
 // NoteError calls MarkCorrupt if an operation has found damage. An error that only follows from the mark does not
@@ -171,8 +181,8 @@ func (f *File) Rename(path string) error {
 func (f *File) Sync() error { return f.handle.Sync() }
 
 // RewriteMetaPages writes bbolt's meta pages again, and syncs them. If an earlier process exited because a
-// sync had failed, the system may have a meta page only in its cache, and treat the page as synced. bbolt
-// has synced all other pages before it wrote the meta page.
+// sync failed, a meta page may exist only in the page cache, although the kernel treats it as synced. No other
+// page can be affected, because bbolt syncs them all before it writes the meta page.
 func (f *File) RewriteMetaPages() error {
 	pages := make([]byte, 2*f.pageSize)
 	if _, err := f.handle.ReadAt(pages, 0); err != nil {
@@ -203,6 +213,7 @@ func (f *File) Close() error {
 	for s := range open {
 		s.release()
 	}
+
 	resume := f.suspendKept()
 	defer resume()
 	select {
@@ -210,6 +221,8 @@ func (f *File) Close() error {
 		return f.release()
 	default:
 	}
+
+	// The file may still become stuck while bbolt waits for its transactions, and then Close never returns.
 	closed := make(chan error, 1)
 	go func() { closed <- f.db.Close() }()
 	select {
@@ -221,7 +234,7 @@ func (f *File) Close() error {
 }
 
 // release releases the lock and the descriptor of a stuck file. The lock must be released
-// explicitly, because the memory map keeps the lock.
+// explicitly, because the memory map would otherwise keep it.
 func (f *File) release() error {
 	return errors.Join(lockFile(f.handle, unix.LOCK_UN), f.handle.Close())
 }
@@ -237,8 +250,8 @@ func lockFile(f *os.File, how int) error {
 	return errors.Join(err, lockErr)
 }
 
-// withoutCorruption returns err without the disk.ErrCorrupt mark. The errors of a new file say
-// nothing about the replica.
+// withoutCorruption returns err without the disk.ErrCorrupt mark, because a problem with a new file does not mean
+// that the replica is corrupt.
 func withoutCorruption(err error) error {
 	if disk.IsCorrupt(err) {
 		return errors.New(err.Error())
@@ -269,7 +282,7 @@ func recoverFault(path string, f func() error) (err error) {
 	return withPath(path, f())
 }
 
-// withPath names the file in an error. ErrCold is frequent, and never shown.
+// withPath adds the file's path to an error. It skips ErrCold, which is frequent and never shown to anyone.
 func withPath(path string, err error) error {
 	if err == nil || errors.Is(err, ErrCold) {
 		return err
@@ -277,9 +290,9 @@ func withPath(path string, err error) error {
 	return fmt.Errorf("%s: %w", path, err)
 }
 
-// bbolt maps a file into memory, and replaces the map when the file outgrows it. For that bbolt
-// waits for all readers and blocks new ones, but a snapshot reads for minutes. So each file gets
-// one map that the file is not likely to outgrow. A map takes address space, not memory.
+// bbolt maps a file into memory, and replaces the map when the file outgrows it. To do so it waits for all readers
+// and blocks new ones, which is unacceptable while a snapshot reads for minutes. Each file is therefore given one map
+// that it is unlikely to outgrow. A map takes address space, not memory.
 
 const (
 	minMapSize = 8 << 20
@@ -308,8 +321,12 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 			_ = errors.Join(lockFile(handle, unix.LOCK_UN), handle.Close())
 		}
 	}()
+
 	db, err = bbolt.Open(path, 0o600, &bbolt.Options{
-		Timeout: time.Second, FreelistType: bbolt.FreelistArrayType, InitialMmapSize: mapSize, NoStatistics: true,
+		Timeout:         time.Second,
+		FreelistType:    bbolt.FreelistArrayType,
+		InitialMmapSize: mapSize,
+		NoStatistics:    true,
 		OpenFile: func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
 			if handle, err = os.OpenFile(name, flag, mode); err == nil {
 				disk.ExpectRandomReads(handle)
@@ -321,12 +338,13 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 	if err != nil {
 		return nil, handle, classifyOpenError(err)
 	}
+
 	db.AllocSize = GrowStep
 	return db, handle, nil
 }
 
-// loadFreelist reads the newest freelist in one request. bbolt.Open would take a page fault for each 2 MiB of free
-// space. bbolt reports any damage.
+// loadFreelist brings the newest freelist into the page cache with one request. Otherwise bbolt.Open would take a page
+// fault for each 2 MiB of free space. Errors are ignored, because bbolt reports any damage.
 func loadFreelist(file *os.File) {
 	r := pageReader{file: file, pageSize: systemPageSize}
 	_, _ = r.readNewestFreelist()

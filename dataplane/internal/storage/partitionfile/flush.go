@@ -19,10 +19,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A transaction of bbolt keeps each changed page in memory, and writes it to a free page. A flush of random keys
-// changes most pages, so one transaction would double the file. So a flush writes its keys in order, in steps that
-// reuse each other's pages. Each step is one transaction. The position advances with the last step; until then the
-// meta record says that the flush is unfinished, and the engine's immutable memtable hides the changed keys.
+// A bbolt transaction keeps each changed page in memory and writes it to a free page. Because a flush of random keys
+// changes most pages, a single transaction would double the file. A flush therefore writes its keys in order, in
+// steps of one transaction each that reuse each other's pages. The position advances only with the last step. Until
+// then the meta record marks the flush as unfinished, and the engine's immutable memtable hides the changed keys.
 
 // Flush is the content of a flush.
 type Flush struct {
@@ -32,7 +32,7 @@ type Flush struct {
 	IsUrgent bool                         // the flush saves time instead of disk space
 	Memory   *PageMemory                  // each step reserves its pages here
 	// BeforeSplit, if set, is called before the first of several steps commits. It must make Entries durable,
-	// or fail: the file is then useless without them.
+	// or fail, because a file with an unfinished flush is useless without them.
 	BeforeSplit func() error
 }
 
@@ -44,8 +44,8 @@ const (
 	maxLargeItemsPerPage = 4
 )
 
-// flushPlan has what a flush has yet to write. The index comes first: only the old values say which of its items
-// must go, and a retry computes the plan again. A change that is written twice has no further effect.
+// flushPlan holds what a flush has yet to write. The expiry index is written first, because only the old values reveal
+// which of its items to remove, and a retry computes the plan again. Writing a change twice is harmless.
 type flushPlan struct {
 	*Flush
 	index      []indexChange    // in key order
@@ -59,18 +59,22 @@ type flushPlan struct {
 	current  Meta        // the meta record of the latest step
 }
 
-// Write writes a flush, in synced transactions that take stepBytes of memory beyond their first change. It returns the
-// earliest expiry in the file, or Never. After an error that wraps disk.ErrTransient, the caller may write the same flush
-// again. After any other error, the file may have the failed step or not, and the caller must not write to the file again.
+// Write writes a flush in synced transactions, each of which takes up to stepBytes of memory beyond its first change.
+// It returns the earliest expiry in the file, or Never.
+//
+// After an error that wraps disk.ErrTransient, the caller may retry the same flush. After any other error, the file
+// may or may not contain the failed step, and the caller must not write to it again.
 func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, err error) {
 	p := &flushPlan{Flush: b, writes: latestWrites(b.Entries), stepBytes: stepBytes, current: f.Meta()}
 	if p.current.IsUnfinished() && p.current.Unfinished.End != b.Meta.Applied {
 		return Never, fmt.Errorf("%s: the flush up to %v must be finished first", f.path, p.current.Unfinished.End)
 	}
+
 	p.pageBytes = max(int64(f.pageSize), largePageBytes(p.current.Stats))
 	if err := f.view(ForFlush, p.prepare); err != nil {
 		return Never, err
 	}
+
 	readerWait := maxReaderWait
 	for {
 		if err := f.writeStep(p); err != nil {
@@ -114,16 +118,20 @@ func (p *flushPlan) prepare(tx *mappedTx) (err error) {
 	if len(p.writes) == 0 {
 		return nil
 	}
+
 	p.stepPages = max(minStepPages, tx.bolt.Size()/p.pageBytes/stepsPerFile)
 	p.isAppended[dataKind] = followsLastKey(tx, dataKind, p.writes[len(p.writes)/2].Key)
 	if !p.isAppended[dataKind] && tx.bolt.Size() <= min(maxReadWhole, int64(len(p.writes))*readWholePerKey) {
 		tx.file.cache.prefetch(0, len(tx.data))
 	}
-	p.index, err = indexChanges(tx, p.writes)
+
+	if p.index, err = indexChanges(tx, p.writes); err != nil {
+		return err
+	}
 	if len(p.index) > 0 { // up to half of the changes remove the items of overwritten values
 		p.isAppended[expiryKind] = followsLastKey(tx, expiryKind, p.index[len(p.index)*3/4].key)
 	}
-	return err
+	return nil
 }
 
 // followsLastKey reports whether a key is higher than all keys of a bucket. bbolt leaves a new
@@ -152,6 +160,7 @@ func (p *flushPlan) put(w *bucketWriter) error {
 			b.FillPercent = sortedFillPercent
 		}
 	}
+
 	if err := p.putChanges(w); err != nil {
 		return err
 	}
@@ -165,6 +174,7 @@ func (p *flushPlan) put(w *bucketWriter) error {
 	if err := w.merges.check(); err != nil {
 		return err
 	}
+
 	p.reserved.grow(w.footprint.bytes) // the last step has added results and locks
 	p.current.sums = w.sums
 	p.current.Stats = w.stats
@@ -172,7 +182,7 @@ func (p *flushPlan) put(w *bucketWriter) error {
 }
 
 // putChanges writes changes until the step is full. The first change may need any amount of memory, and the others
-// share stepBytes. So the small changes of one large leaf need only one step.
+// share stepBytes, so that the small changes of one large leaf need only one step.
 func (p *flushPlan) putChanges(w *bucketWriter) (err error) {
 	var ahead lookahead
 	var limit int64
@@ -235,11 +245,13 @@ func (p *flushPlan) split(*bucketWriter) error {
 	if before.IsUnfinished() {
 		return nil
 	}
+
 	p.current = p.Meta
 	p.current.Applied = before.Applied
 	p.current.LoggedTime = before.LoggedTime
 	p.current.Hash = before.Hash
 	p.current.Unfinished = UnfinishedFlush{End: p.Meta.Applied, StatsBefore: before.Stats}
+
 	if p.BeforeSplit == nil {
 		return nil
 	}
@@ -260,16 +272,21 @@ func (p *flushPlan) finish(w *bucketWriter) error {
 }
 
 // writeStep writes a step in one synced transaction. After an error that wraps disk.ErrTransient, the
-// file is unchanged. After any other error, the file may have the step or not.
+// file is unchanged. After any other error, the file may or may not contain the step.
 func (f *File) writeStep(p *flushPlan) error {
 	p.reserved.memory = p.Memory
 	defer p.reserved.release()
 	f.limitGrowth()
-	var a *announcedFlush
+
+	var announced *announcedFlush
 	var txID int
 	before := f.meta.Load()
 	compactionChanges := f.compactionChanges.Load()
-	w := &bucketWriter{sums: before.sums, stats: before.Stats, recordChanges: compactionChanges != nil || f.scrubScan.Load() != nil}
+	w := &bucketWriter{
+		sums:          before.sums,
+		stats:         before.Stats,
+		recordChanges: compactionChanges != nil || f.scrubScan.Load() != nil,
+	}
 	err := f.update(func(tx *mappedTx) error {
 		w.tx = tx
 		if err := p.put(w); err != nil {
@@ -277,25 +294,28 @@ func (f *File) writeStep(p *flushPlan) error {
 		}
 		txID = tx.bolt.ID()
 		if s := f.scrubScan.Load(); s != nil && w.recordChanges {
-			a = s.announce(txID, w.changes)
+			announced = s.announce(txID, w.changes)
 		}
 		return nil
 	})
+
 	if err != nil {
-		if a != nil {
-			a.cancel()
+		if announced != nil {
+			announced.cancel()
 		}
 		return err
 	}
+
 	stats := w.tx.bolt.Stats()
 	f.flushedBytes.Add(stats.GetPageAlloc() + int64(f.pageSize)) // bbolt does not count its meta page
 	meta := p.current                                            // a copy, because the next step changes the plan
 	f.meta.Store(&meta)
 	f.committedTx.Store(int64(txID))
 	f.metaPagesValid.Store(true) // one meta page was valid before, and the commit has written the other
-	if a != nil {
-		a.markCommitted()
-		a.scan.sweep.forgetFreePages(f)
+
+	if announced != nil {
+		announced.markCommitted()
+		announced.scan.sweep.forgetFreePages(f)
 	}
 	if compactionChanges != nil {
 		compactionChanges.add(w.changes)
@@ -340,7 +360,8 @@ func classifyCommitError(err error) error {
 	switch {
 	case err == nil:
 	case errors.Is(err, bboltErrors.ErrMaxSizeReached):
-		return fmt.Errorf("%w: the file needs a larger memory map, and gets it when its open snapshots have ended", disk.ErrTransient)
+		return fmt.Errorf("%w: the file needs a larger memory map, and gets it when its open snapshots have ended",
+			disk.ErrTransient)
 	case errors.As(err, &write) && write.Op == "write" && disk.IsExhausted(err):
 		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
 	case strings.HasPrefix(err.Error(), "file resize error"):
@@ -354,7 +375,8 @@ func classifyCommitError(err error) error {
 	return err
 }
 
-// NextHash extends a partition's rolling hash by an entry.
+// NextHash extends a partition's rolling hash by an entry. Replicas compare their hashes, so the layout of the hashed
+// bytes must never change.
 func NextHash(hash uint64, e *entry.Entry) uint64 {
 	var b [136]byte
 	binary.LittleEndian.PutUint64(b[0:], hash)
@@ -369,6 +391,7 @@ func NextHash(hash uint64, e *entry.Entry) uint64 {
 	b[72] = byte(e.Kind)
 	b[76] = byte(e.ClusterVersion)
 	binary.LittleEndian.PutUint64(b[120:], uint64(e.Request.IncarnationID))
+
 	if e.Existed {
 		b[73] = 1
 	}
@@ -385,6 +408,7 @@ func NextHash(hash uint64, e *entry.Entry) uint64 {
 		copy(b[96:], i.ID[:])
 		binary.LittleEndian.PutUint64(b[112:], binary.LittleEndian.Uint64(i.Fingerprint[:]))
 	}
+
 	if e.ClusterVersion.IsTrial() {
 		return ^xxhash.Sum64(b[:])
 	}

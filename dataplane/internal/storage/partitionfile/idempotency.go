@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
@@ -13,9 +14,9 @@ import (
 )
 
 // Results of requests with an Idempotency-Key (rule Q2) are kept for entry.IdempotencyRetention of logged time.
-// Their IDs are random, so a bucket in the order of IDs would have a changed page for each result. Instead, each flush
-// appends its results as one run, which never changes, and which a later flush deletes as a whole. A run is sorted by
-// ID, and consists of blocks. A block is an item of the idempotency bucket:
+// Their IDs are random, so in a bucket ordered by ID, every result would dirty a different page. Instead, each flush
+// appends its results as one immutable run, which a later flush deletes as a whole. A run is sorted by ID and divided
+// into blocks, each of which is an item of the idempotency bucket:
 //
 //	key:   the run's name, and the block's last ID 16
 //	value: for each result: ID 16, logged time uvarint, fingerprint 16, result (appendResult)
@@ -53,8 +54,9 @@ func sealBlock(key, block []byte) []byte {
 
 // verifyBlock verifies the checksum of a block, and returns the bytes before the checksum.
 func verifyBlock(key, stored []byte) ([]byte, error) {
-	n := len(stored) - 4
-	if len(key) != blockKeySize || n <= 0 || disk.ExtendChecksum(disk.Checksum(key), stored[:n]) != binary.LittleEndian.Uint32(stored[n:]) {
+	n := len(stored) - crc32.Size
+	isWellFormed := len(key) == blockKeySize && n > 0
+	if !isWellFormed || disk.ExtendChecksum(disk.Checksum(key), stored[:n]) != binary.LittleEndian.Uint32(stored[n:]) {
 		return nil, fmt.Errorf("block of idempotency results: %w: wrong checksum", disk.ErrCorrupt)
 	}
 	return stored[:n], nil
@@ -66,6 +68,7 @@ func decodeBlock(key, stored []byte, visit func(entry.IdempotencyID, entry.Idemp
 	if err != nil {
 		return err
 	}
+
 	r := codec.NewReader("block of idempotency results", disk.ErrCorrupt, body)
 	var last []byte
 	for len(r.Rest()) > 0 && r.Err() == nil && err == nil {
@@ -81,6 +84,7 @@ func decodeBlock(key, stored []byte, visit func(entry.IdempotencyID, entry.Idemp
 			err = visit(entry.IdempotencyID(id), result)
 		}
 	}
+
 	if !bytes.HasSuffix(key, last) {
 		r.Fail("last ID")
 	}
@@ -96,12 +100,15 @@ func newRun(b *Flush) (name runName, entries []*entry.Entry) {
 			latest = max(latest, e.IdempotencyResult().LoggedAt)
 		}
 	}
+
 	binary.BigEndian.PutUint64(name[:], b.Meta.Applied.Sequence)
 	binary.BigEndian.PutUint64(name[8:], uint64(latest))
+
 	slices.SortFunc(entries, func(a, b *entry.Entry) int {
 		return cmp.Or(bytes.Compare(a.Idempotency.ID[:], b.Idempotency.ID[:]), cmp.Compare(b.Sequence, a.Sequence))
 	})
-	return name, slices.CompactFunc(entries, func(a, b *entry.Entry) bool { return a.Idempotency.ID == b.Idempotency.ID })
+	sameID := func(a, b *entry.Entry) bool { return a.Idempotency.ID == b.Idempotency.ID }
+	return name, slices.CompactFunc(entries, sameID)
 }
 
 // putIdempotency appends the run of a flush, and deletes forgotten runs.
@@ -114,6 +121,7 @@ func putIdempotency(w *bucketWriter, b *Flush) error {
 		if len(block) < blockBytes && i < len(entries)-1 {
 			continue
 		}
+
 		key := name.key(e.Idempotency.ID)
 		if err := putBlock(w, key, bytes.Clone(sealBlock(key, block))); err != nil {
 			return err
@@ -121,6 +129,7 @@ func putIdempotency(w *bucketWriter, b *Flush) error {
 		block = block[:0]
 		blocks++
 	}
+
 	return deleteForgottenRuns(w, b.Meta.LoggedTime, blocks+maxForgottenBlocks)
 }
 
@@ -129,26 +138,30 @@ func putBlock(w *bucketWriter, key, stored []byte) error {
 	if err != nil {
 		return err
 	}
-	b.FillPercent = 1
+	b.FillPercent = 1 // a run never changes
 	return w.put(idempotencyKind, key, w.get(idempotencyKind, key), stored)
 }
 
-// deleteForgottenRuns deletes the oldest runs. It begins no further run after limit blocks.
+// deleteForgottenRuns deletes expired runs, oldest first. After limit blocks it only finishes the current run.
 func deleteForgottenRuns(w *bucketWriter, now entry.LoggedTime, limit int) error {
 	c := w.tx.cursor(idempotencyBucket)
 	if c == nil {
 		return nil
 	}
+
 	var keys [][]byte
 	for k, stored := c.First(); k != nil; k, stored = c.Next() {
 		if _, err := verifyBlock(k, stored); err != nil {
 			return err
 		}
-		if name := runName(k); !name.isForgotten(now) || (len(keys) >= limit && name != runName(keys[len(keys)-1])) {
+		name := runName(k)
+		exceedsLimit := len(keys) >= limit && name != runName(keys[len(keys)-1])
+		if !name.isForgotten(now) || exceedsLimit {
 			break
 		}
 		keys = append(keys, k)
 	}
+
 	for _, k := range keys {
 		if err := w.delete(idempotencyKind, k, w.loadForDelete(idempotencyKind, k)); err != nil {
 			return err

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// Nearly every lookup is for a new ID. A Bloom filter for each run spares those lookups the file. The first lookup
-// after a change of the bucket builds the missing filters, so only primaries have filters.
+// Nearly every lookup is for a new ID. A Bloom filter for each run answers those lookups without reading the file.
+// Missing filters are built by the first lookup after the bucket changes, so only primaries pay for them.
 
 // runFilters describes one state of the idempotency bucket. It is immutable.
 type runFilters struct {
@@ -65,6 +65,7 @@ func (m *FilterMemory) newLines(results int) []filterLine {
 	return lines
 }
 
+// line selects a line by the top 24 bits of the hash. The lower 40 bits, five for each word, select the bits in it.
 func (r *runFilter) line(hash uint64) *filterLine {
 	return &r.lines[(hash>>40)*uint64(len(r.lines))>>24]
 }
@@ -84,7 +85,7 @@ func (l *filterLine) has(hash uint64) bool {
 	return all == 1
 }
 
-// candidates returns the runs that may have an ID, the newest first.
+// candidates returns the runs that may contain an ID, the newest first.
 func (s *runFilters) candidates(id entry.IdempotencyID) (names []runName) {
 	hash := xxhash.Sum64(id[:])
 	for i := len(s.runs) - 1; i >= 0; i-- {
@@ -105,31 +106,38 @@ func (f *File) currentFilters() *runFilters {
 
 // IdempotencyResult returns the latest result of an ID. In a file that is known to be corrupt,
 // IdempotencyResult reports no result as absent.
-func (f *File) IdempotencyResult(reader Reader, id entry.IdempotencyID, memory *FilterMemory) (r entry.IdempotencyResult, found bool, err error) {
+func (f *File) IdempotencyResult(
+	reader Reader, id entry.IdempotencyID, memory *FilterMemory,
+) (r entry.IdempotencyResult, found bool, err error) {
 	s := f.currentFilters()
 	if s == nil {
 		if s, err = f.updateFilters(reader, memory); err != nil {
 			return r, false, err
 		}
 	}
+
 	for _, name := range s.candidates(id) {
 		if r, found, err = f.findInRun(reader, name, id); found || err != nil {
 			return r, found, err
 		}
 	}
+
 	if f.corrupt.Load() {
 		err = fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
 	return r, false, err
 }
 
-func (f *File) findInRun(reader Reader, name runName, id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+func (f *File) findInRun(
+	reader Reader, name runName, id entry.IdempotencyID,
+) (r entry.IdempotencyResult, found bool, err error) {
 	err = f.view(reader, func(tx *mappedTx) error {
 		c := tx.requiredCursor(idempotencyBucket)
 		key := name.key(id)
 		if _, err := findItem(c, idempotencyKind, key); err != nil { // damage may mislead the search
 			return err
 		}
+
 		k, stored := c.Seek(key)
 		if !bytes.HasPrefix(k, name[:]) {
 			return nil
@@ -151,7 +159,8 @@ func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, 
 	if reader == CacheOnly && len(f.filters.Load().runs) == 0 {
 		return nil, ErrCold
 	}
-	if reader == ForRequest { // the others must not wait behind a reader of the disk
+
+	if reader == ForRequest { // other readers must not queue behind one that waits for the disk
 		f.filtersMu.Lock()
 		defer f.filtersMu.Unlock()
 	}
@@ -161,6 +170,7 @@ func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, 
 	if f.corrupt.Load() { // each lookup would read the whole bucket again
 		return nil, fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
+
 	known := f.filters.Load().runs // the transaction begins later, so it is not older than these runs
 	s := &runFilters{}
 	err := f.view(reader, func(tx *mappedTx) error {
@@ -176,10 +186,11 @@ func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, 
 		}
 		return m.sums.verify(idempotencyKind, s.sum)
 	})
-	if err == nil {
-		f.filters.Store(s)
+	if err != nil {
+		return nil, err
 	}
-	return s, err
+	f.filters.Store(s)
+	return s, nil
 }
 
 // readRuns returns the filters of all runs. It reads only the runs that follow the known ones.
@@ -187,11 +198,13 @@ func readRuns(c *cursor, known []runFilter, memory *FilterMemory) (runs []runFil
 	if c == nil { // a compaction omits an empty bucket
 		return nil, nil
 	}
+
 	k, stored := c.First()
 	if first := slices.IndexFunc(known, func(r runFilter) bool { return bytes.HasPrefix(k, r.name[:]) }); first >= 0 {
 		runs = slices.Clone(known[first:])
 		k, stored = c.Seek(binary.BigEndian.AppendUint64(nil, known[len(known)-1].name.sequence()+1))
 	}
+
 	var run runFilter
 	var hashes []uint64
 	for k != nil {
@@ -207,6 +220,8 @@ func readRuns(c *cursor, known []runFilter, memory *FilterMemory) (runs []runFil
 		if k, stored = c.Next(); bytes.HasPrefix(k, run.name[:]) {
 			continue
 		}
+
+		// That was the last block of the run.
 		run.lines = memory.newLines(len(hashes))
 		for _, hash := range hashes {
 			run.line(hash).add(hash)
@@ -218,7 +233,7 @@ func readRuns(c *cursor, known []runFilter, memory *FilterMemory) (runs []runFil
 	return runs, nil
 }
 
-// dropForgottenFilters frees the filters of a replica that gets no more lookups.
+// dropForgottenFilters frees the filters once all their runs have expired, as on a former primary.
 func (f *File) dropForgottenFilters(now entry.LoggedTime) {
 	if s := f.filters.Load(); len(s.runs) > 0 && s.runs[len(s.runs)-1].name.isForgotten(now) {
 		f.filters.CompareAndSwap(s, &runFilters{})

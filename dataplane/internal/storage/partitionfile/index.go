@@ -5,31 +5,35 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// The expiry bucket is an index by time. It has one item for each value that expires:
+// The expiry bucket is an index by time. It contains one item for each value that expires:
 //
 //	key:   logged time 8 (big-endian), then the value's key
 //	value: checksum 4 of the key
 
+// indexTimeSize is the size of the logged time at the start of an index key.
+const indexTimeSize = 8
+
 func indexKey(at entry.LoggedTime, key []byte) []byte {
-	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(key)), uint64(at)), key...)
+	return append(binary.BigEndian.AppendUint64(make([]byte, 0, indexTimeSize+len(key)), uint64(at)), key...)
 }
 
 func indexValue(key []byte) []byte {
-	return binary.LittleEndian.AppendUint32(make([]byte, 0, 4), disk.Checksum(key))
+	return binary.LittleEndian.AppendUint32(make([]byte, 0, crc32.Size), disk.Checksum(key))
 }
 
 // decodeIndexItem verifies an item of the index, and returns its time.
 func decodeIndexItem(k, stored []byte) (entry.LoggedTime, error) {
-	if len(stored) != 4 || binary.LittleEndian.Uint32(stored) != disk.Checksum(k) {
+	if len(stored) != crc32.Size || binary.LittleEndian.Uint32(stored) != disk.Checksum(k) {
 		return 0, fmt.Errorf("item %x of bucket %s: %w: wrong checksum", k, expiryBucket, disk.ErrCorrupt)
 	}
-	if len(k) <= 8 {
+	if len(k) <= indexTimeSize {
 		return 0, fmt.Errorf("item of bucket %s: %w: its key has %d bytes", expiryBucket, disk.ErrCorrupt, len(k))
 	}
 	return entry.LoggedTime(binary.BigEndian.Uint64(k)), nil
@@ -37,11 +41,14 @@ func decodeIndexItem(k, stored []byte) (entry.LoggedTime, error) {
 
 // scanIndex returns copies of up to limit keys of the index that follow the key after, as long as their times
 // are at most until. next is the time of the following item, or Never.
-func scanIndex(tx *mappedTx, after []byte, limit int, until entry.LoggedTime) (due [][]byte, next entry.LoggedTime, err error) {
+func scanIndex(
+	tx *mappedTx, after []byte, limit int, until entry.LoggedTime,
+) (due [][]byte, next entry.LoggedTime, err error) {
 	c := tx.cursor(expiryBucket)
 	if c == nil {
 		return nil, Never, nil
 	}
+
 	k, stored := c.Seek(after)
 	if after != nil && bytes.Equal(k, after) {
 		k, stored = c.Next()
@@ -65,31 +72,37 @@ type ExpiryScan struct {
 	after []byte           // Expired has returned the items up to this key
 }
 
-// Expired continues a scan, and returns up to limit keys whose values expire by a logged time. It loads the pages that
-// Lookup needs for these keys. With ErrCold, the keys and the scan end before the first key that needs the disk. If the disk
-// cannot deliver a key, the keys end before it, and the scan after it.
-func (f *File) Expired(reader Reader, scan ExpiryScan, until entry.LoggedTime, limit int) (keys [][]byte, _ ExpiryScan, err error) {
+// Expired continues a scan, and returns up to limit keys whose values expire no later than until. It also loads the
+// pages that Lookup needs for these keys.
+//
+// The results are valid even after an error. With ErrCold, both the keys and the scan end before the first key that
+// needs the disk. If a key is unreadable, the keys end before it, but the scan continues after it.
+func (f *File) Expired(
+	reader Reader, scan ExpiryScan, until entry.LoggedTime, limit int,
+) (keys [][]byte, _ ExpiryScan, err error) {
 	err = f.view(reader, func(tx *mappedTx) error {
 		due, next, err := scanIndex(tx, scan.after, limit, until)
 		if err != nil {
 			return err
 		}
+
 		values := tx.values()
 		var ahead lookahead
 		for i, item := range due {
-			ahead.advance(tx, len(due)-i, func(j int) { values.Get(due[i+j][8:]) })
+			ahead.advance(tx, len(due)-i, func(j int) { values.Get(due[i+j][indexTimeSize:]) })
 			err := recoverFault(f.path, func() error {
-				_, err := findItem(values, dataKind, item[8:])
+				_, err := findItem(values, dataKind, item[indexTimeSize:])
 				return err
 			})
 			if errors.Is(err, ErrCold) {
 				return err
 			}
+
 			scan.after = item
 			if err != nil && reader != CacheOnly { // otherwise Lookup reports the damage
 				return err
 			}
-			keys = append(keys, item[8:])
+			keys = append(keys, item[indexTimeSize:])
 		}
 		scan.Next = next
 		return nil
@@ -117,7 +130,7 @@ func (f *File) ExpiringKeys(reader Reader, visit func(key []byte)) error {
 			if _, err := decodeIndexItem(k, stored); err != nil {
 				return err
 			}
-			visit(k[8:])
+			visit(k[indexTimeSize:])
 			return nil
 		})
 	})
@@ -134,6 +147,7 @@ func (f *File) FilterExpiring(reader Reader, keys [][]byte) (expiring [][]byte, 
 			if stored == nil {
 				continue
 			}
+
 			version, err := decodeVersion(key, stored)
 			if err != nil {
 				return err
@@ -159,18 +173,19 @@ func indexChanges(tx *mappedTx, writes []*entry.Entry) (changes []indexChange, e
 	if tx.cursor(expiryBucket) != nil {
 		values = tx.values()
 	}
+
 	var ahead lookahead
 	for i, e := range writes {
 		var old entry.Version
 		if values != nil {
 			ahead.advance(tx, len(writes)-i, func(j int) { values.Get(writes[i+j].Key) })
 			if stored := values.Get(e.Key); stored != nil {
-				old, err = decodeVersion(e.Key, stored)
+				if old, err = decodeVersion(e.Key, stored); err != nil {
+					return nil, err
+				}
 			}
 		}
-		if err != nil {
-			return nil, err
-		}
+
 		if e.Kind == entry.Put && e.Expires == old.Expires {
 			continue
 		}
@@ -181,6 +196,7 @@ func indexChanges(tx *mappedTx, writes []*entry.Entry) (changes []indexChange, e
 			changes = append(changes, indexChange{key: indexKey(e.Expires, e.Key)})
 		}
 	}
+
 	slices.SortFunc(changes, func(a, b indexChange) int { return bytes.Compare(a.key, b.key) })
 	return changes, nil
 }

@@ -11,8 +11,9 @@ const maxKeptLookups = 1024
 // keptReader is a read transaction that lookups of values share, one at a time. A transaction for each lookup took
 // 7 allocations, and 13 % of the CPU time of a pipelined GET.
 //
-// The transaction never overlaps a write transaction or Close: see suspendKept. So it has the newest state, keeps no
-// page from being reused, and delays no new memory map. It never waits for the disk, because a flush would wait too.
+// The transaction never overlaps a write transaction or Close (see suspendKept), so it always sees the newest state,
+// keeps no page from being reused, and delays no new memory map. It never waits for the disk, because a flush would
+// then have to wait too.
 type keptReader struct {
 	mu      sync.Mutex // a lookup never waits for mu, but begins a transaction of its own
 	tx      *mappedTx  // nil until the next lookup
@@ -38,7 +39,7 @@ func (f *File) endKept() {
 	k.lookups = 0
 }
 
-// viewValues is view for one lookup in the data bucket. It may call read twice.
+// viewValues is like view, for one lookup in the data bucket. It may call read twice.
 func (f *File) viewValues(reader Reader, read func(*cursor) error) error {
 	if !f.corrupt.Load() && f.kept.mu.TryLock() {
 		err := f.viewKept(read)
@@ -65,6 +66,7 @@ func (f *File) viewKept(read func(*cursor) error) error {
 		k.lookups++
 		return read(k.cursor)
 	})
+
 	if err != nil && !errors.Is(err, ErrCold) {
 		f.endKept()
 		f.NoteError(err)

@@ -9,9 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// mappedTx reads the state at the beginning of a bbolt transaction from the memory map. It takes no page fault.
-// Like bbolt, its methods and cursors panic if they fail, so a failure never looks like the end of a bucket. They run
-// under recoverFault. A mappedTx is not safe for concurrent use.
+// mappedTx reads the state at the beginning of a bbolt transaction from the memory map, without taking page faults.
+// Like bbolt's, its methods and cursors panic when they fail, so that a failure never looks like the end of a bucket.
+// They must therefore run under recoverFault. A mappedTx is not safe for concurrent use.
 type mappedTx struct {
 	bolt   *bbolt.Tx
 	file   *File
@@ -22,7 +22,7 @@ type mappedTx struct {
 	waits  int    // how often the transaction has waited for the disk
 }
 
-// readFailure is the panic of a mappedTx. recoverFault returns the error.
+// readFailure is the value with which a mappedTx panics. recoverFault turns it back into an error.
 type readFailure struct{ err error }
 
 func must(err error) {
@@ -36,7 +36,14 @@ func (f *File) mapTx(tx *bbolt.Tx, reader Reader) *mappedTx {
 	address := f.db.Info().Data
 	f.cache.setMap(address, int(tx.Size()))
 	data := unsafe.Slice((*byte)(unsafe.Add(nil, address)), tx.Size())
-	return &mappedTx{bolt: tx, file: f, reader: reader, data: data, root: uint64(tx.Cursor().Bucket().Root()), now: currentPeriod()}
+	return &mappedTx{
+		bolt:   tx,
+		file:   f,
+		reader: reader,
+		data:   data,
+		root:   uint64(tx.Cursor().Bucket().Root()),
+		now:    currentPeriod(),
+	}
 }
 
 // load brings a part of data into the page cache, and returns the part.
@@ -44,6 +51,7 @@ func (t *mappedTx) load(part []byte) []byte {
 	if len(part) == 0 {
 		return part
 	}
+
 	from := int(uintptr(unsafe.Pointer(unsafe.SliceData(part))) - uintptr(unsafe.Pointer(unsafe.SliceData(t.data))))
 	hasWaited, err := t.file.cache.load(t.reader, t.now, from, from+len(part))
 	must(err)
@@ -62,10 +70,12 @@ func (t *mappedTx) page(id uint64) page {
 	size := t.file.pageSize
 	count := uint64(len(t.data) / size)
 	must(checkPageID(id, count))
+
 	rest := t.data[int(id)*size:]
 	p := decodePage(t.load(rest[:size]))
 	must(p.checkHeader(id, count))
 	must(p.checkKind())
+
 	end := int(p.overflow()+1) * size
 	p.b = rest[:end:end]
 	if end > size && end <= maxWholePage {
@@ -81,6 +91,7 @@ func (t *mappedTx) cursor(bucket []byte) *cursor {
 	if value == nil {
 		return nil
 	}
+
 	root, err := decodeBucket(bucket, value)
 	must(err)
 	c.root = root
@@ -88,7 +99,7 @@ func (t *mappedTx) cursor(bucket []byte) *cursor {
 	return c
 }
 
-// requiredCursor returns a cursor of a bucket that every file has.
+// requiredCursor returns a cursor of a bucket that every file must contain.
 func (t *mappedTx) requiredCursor(bucket []byte) *cursor {
 	c := t.cursor(bucket)
 	if c == nil {
@@ -97,7 +108,7 @@ func (t *mappedTx) requiredCursor(bucket []byte) *cursor {
 	return c
 }
 
-// values returns a cursor of the data bucket. Of a large value it loads only the header: the caller loads the rest.
+// values returns a cursor of the data bucket that loads only the header of a large value. The caller loads the rest.
 func (t *mappedTx) values() *cursor {
 	c := t.requiredCursor(dataBucket)
 	c.loadsOnlyHeaders = true
@@ -110,7 +121,7 @@ func (t *mappedTx) meta() (Meta, error) { return decodeMeta(t.requiredCursor(met
 // loadFreelistHeader loads the first page of the freelist, which the commit of a write transaction reads.
 func (t *mappedTx) loadFreelistHeader() {
 	size := t.file.pageSize
-	meta := t.data[(t.bolt.ID()-1)%2*size:]
+	meta := t.data[(t.bolt.ID()-1)%metaPages*size:] // the meta page of the previous transaction
 	t.load(t.data[int(freelistOf(meta))*size:][:size])
 }
 
@@ -125,7 +136,7 @@ func (t *mappedTx) prefetch(read func()) {
 	t.reader = reader
 }
 
-// lookaheadReads is how many reads of a flush or of the expiry the disk gets at a time.
+// lookaheadReads is how many reads a flush or the expiry loader submits to the disk at a time.
 const lookaheadReads = 16
 
 // lookahead lets the disk work in parallel for a series of reads that are known in advance. It costs nothing while
@@ -135,13 +146,14 @@ type lookahead struct {
 	pause int // this many reads pass before the next prefetch
 }
 
-// advance is called before each read. left is the number of remaining reads, and read makes one of them. The
-// prefetches overlap, so that a read with two missing pages gets both.
+// advance must be called before each read. left is the number of remaining reads, and read(i) performs the i-th of
+// them. Successive rounds of prefetches overlap, so that a read with two missing pages has both fetched.
 func (l *lookahead) advance(tx *mappedTx, left int, read func(i int)) {
 	l.pause--
 	if l.pause > 0 || tx.waits == l.waits {
 		return
 	}
+
 	for i := range min(left, lookaheadReads) {
 		tx.prefetch(func() { read(i) })
 	}

@@ -1,18 +1,18 @@
 package partitionfile
 
-// merges follows the deletes of one transaction. Its commit merges each page that has become too small with a sibling,
-// which is on the path to no key. So merges loads these siblings, and checks them for loops.
+// merges tracks the deletes of one transaction. At commit, bbolt merges each page that has become too small with a
+// sibling. That sibling may not be on the path to any changed key, so merges loads it and checks it for loops.
 type merges struct {
 	branches map[uint64]page // the branches that a merge may change, by ID
 	roots    map[uint64]bool
 
-	// Deletes come in key order. They have taken this much from the latest leaf.
+	// Deletes arrive in key order. These fields identify the latest leaf, and how much was deleted from it.
 	leaf         uint64
 	items, bytes int
 }
 
-// noteDelete is called with the cursor at an item that is deleted next. size is the bytes of its key and value.
-// The result says whether the deletes so far make the commit merge the leaf.
+// noteDelete records that the item under the cursor, whose key and value take size bytes, is about to be deleted.
+// It reports whether the deletes so far will cause the commit to merge the leaf.
 func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) (isMerged bool) {
 	leaf := c.top()
 	items := 1
@@ -25,11 +25,13 @@ func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) (isMerged 
 		m.items = items
 		m.bytes = size
 	}
+
 	if m.branches == nil {
 		m.branches = map[uint64]page{}
 		m.roots = map[uint64]bool{}
 	}
 	m.roots[c.path[0].id] = true
+
 	isMerged = leaf.isMergedWithout(items, size, int(fillPercent*float64(c.tx.file.pageSize)))
 	for level := range len(c.path) - 1 {
 		parent := &c.path[level]
@@ -38,6 +40,7 @@ func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) (isMerged 
 		if !isMerged && !isBranch { // branches are usually cached, so their merges are not predicted
 			continue
 		}
+
 		// A first child merges with the next one, and any other with the previous one. A branch may merge twice.
 		m.loadChild(c.tx, &parent.page, parent.index-1)
 		if parent.index == 0 || isBranch {

@@ -14,10 +14,10 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// A goroutine in a page fault keeps its processor, so two cold reads would stop a node with two CPUs. So a reader
-// uses a part of the memory map only after pageCache.load has found the part in the page cache, or has read it.
+// A goroutine keeps its processor during a page fault, so two cold reads would stall a node with two CPUs. Readers
+// therefore touch a part of the memory map only after pageCache.load has found it in the page cache or read it in.
 
-// Reader says for whom a file is read. All readers but CacheOnly may wait for the disk.
+// Reader identifies the purpose of a read. All readers except CacheOnly may wait for the disk.
 type Reader uint8
 
 // The readers.
@@ -29,13 +29,13 @@ const (
 	ForExpiry
 	ForMaintenance
 	CacheOnly   // the read fails with ErrCold instead of waiting
-	forPrefetch // as CacheOnly, but the system begins to read the missing pages
+	forPrefetch // like CacheOnly, but the system begins to read the missing pages
 )
 
-// ReaderNames has the names of the readers that may wait.
+// ReaderNames lists the names of the readers that may wait.
 var ReaderNames = [CacheOnly]string{"request", "list", "executor", "flush", "expiry", "maintenance"}
 
-// ErrCold is the error of a read with CacheOnly that needs the disk.
+// ErrCold is returned by a CacheOnly read that would have to wait for the disk.
 var ErrCold = errors.New("not in the page cache")
 
 const (
@@ -68,7 +68,7 @@ type pageCache struct {
 
 	address atomic.Uintptr // where the latest transaction found the memory map
 	pages   atomic.Int64   // the size of the file, as far as transactions have used it
-	// groups has a word for each groupPages pages: the period of the last check, and a bit for each trusted page.
+	// groups holds one word per groupPages pages: the period of the last check, and a bit for each trusted page.
 	groups atomic.Pointer[[]atomic.Uint64]
 }
 
@@ -83,12 +83,13 @@ func (c *pageCache) setMap(address uintptr, size int) {
 	}
 }
 
-// load brings the bytes from one offset to another into the page cache, and reports whether it has waited.
+// load brings the bytes in [from, to) into the page cache, and reports whether it has waited.
 func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited bool, err error) {
 	for page := from / systemPageSize; page*systemPageSize < to; page++ {
 		if c.isCached(page, now) {
 			continue
 		}
+
 		start := page * systemPageSize
 		size := min(to-start, maxReadBytes)
 		if reader == forPrefetch {
@@ -97,6 +98,7 @@ func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited boo
 		if reader == forPrefetch || reader == CacheOnly {
 			return false, ErrCold
 		}
+
 		if err := c.read(reader, start, size); err != nil {
 			return true, err
 		}
@@ -111,7 +113,7 @@ func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited boo
 
 func bitOf(page int) uint64 { return 1 << (page % groupPages) }
 
-// group returns the word of a page. A larger table begins empty, which costs only checks.
+// group returns the word that covers a page. When the table grows, it starts out empty, which only costs extra checks.
 func (c *pageCache) group(page int) *atomic.Uint64 {
 	i := page / groupPages
 	groups := c.groups.Load()
@@ -128,7 +130,7 @@ func (c *pageCache) isCached(page int, now period) bool {
 	group := c.group(page)
 	known := group.Load()
 	switch {
-	case period(known>>groupPages) < now:
+	case period(known>>groupPages) < now: // the group's last check has expired
 		first := page - page%groupPages
 		count := min(groupPages, max(int(c.pages.Load()), page+1)-first)
 		missing := c.missing(first, count)
@@ -145,6 +147,7 @@ func (c *pageCache) isCached(page int, now period) bool {
 	case c.missing(page, 1) != 0:
 		return false
 	}
+
 	c.touch(page)
 	group.Or(bitOf(page))
 	return true
@@ -154,11 +157,11 @@ func (c *pageCache) missing(first, count int) uint64 {
 	return uint64(disk.MissingPages(c.address.Load()+uintptr(first*systemPageSize), count))
 }
 
-// touch tells the system that a cached page is in use. Linux ignores a use through bbolt's memory map, which has
-// MADV_RANDOM, and would evict the root of a tree as soon as any leaf.
+// touch tells the kernel that a cached page is in use. Linux ignores accesses through bbolt's memory map, which is
+// marked MADV_RANDOM, and would evict the root of a tree as readily as any leaf.
 func (c *pageCache) touch(page int) {
 	var b [1]byte
-	_, _ = c.file.ReadAt(b[:], int64(page*systemPageSize)) // the use of the page reports an error
+	_, _ = c.file.ReadAt(b[:], int64(page*systemPageSize)) // an error surfaces when the page is used
 }
 
 // blockingReads limits the goroutines of the process that wait in pread. Go takes the processor from a system call
@@ -176,6 +179,7 @@ func (c *pageCache) awaitTurn(from, size int) bool {
 		return true
 	default:
 	}
+
 	c.prefetch(from, from+size)
 	select {
 	case blockingReads <- struct{}{}:
@@ -191,12 +195,14 @@ func (c *pageCache) read(reader Reader, from, size int) error {
 	if reader != ForExecutor && c.awaitTurn(from, size) {
 		defer func() { <-blockingReads }()
 	}
+
 	buffer := readBuffers.Get().(*[maxReadBytes]byte)
 	defer readBuffers.Put(buffer)
 	_, err := c.file.ReadAt(buffer[:size], int64(from))
 	if c.onWait != nil {
 		c.onWait(reader, time.Since(start))
 	}
+
 	if errors.Is(err, unix.ENOMEM) {
 		return nil // the file is intact, and the page fault waits for memory
 	}
@@ -210,6 +216,7 @@ func (c *pageCache) read(reader Reader, from, size int) error {
 func (c *pageCache) prefetch(from, to int) {
 	for ; from < to; from += maxPrefetchBytes {
 		size := min(maxPrefetchBytes, to-from)
-		_, _, _ = unix.Syscall(unix.SYS_MADVISE, c.address.Load()+uintptr(from), uintptr(size), unix.MADV_WILLNEED) // only a hint
+		address := c.address.Load() + uintptr(from)
+		_, _, _ = unix.Syscall(unix.SYS_MADVISE, address, uintptr(size), unix.MADV_WILLNEED) // this is only a hint
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// A commit of bbolt copies each leaf that its transaction has changed or merged. A leaf has up to four items, however
+// A bbolt commit copies each leaf that its transaction has changed or merged. A leaf holds up to four items, however
 // large they are, so a change of two bytes may copy 32 MiB. Writers therefore count the leaves that they touch, commit
 // early, and reserve the memory before the commit.
 
@@ -41,8 +41,8 @@ func (r *reservation) covers(bytes int64) bool {
 	return r.memory == nil || min(bytes, r.memory.size) <= r.bytes
 }
 
-// grow waits until the reservation covers some bytes. It holds nothing meanwhile, or two callers could wait for each
-// other. The caller must have no read transaction open, because a commit that has the memory may wait for readers.
+// grow waits until the reservation covers the given size. It first releases what it holds, or two callers could
+// deadlock. The caller must not have a read transaction open, because a commit that holds memory may wait for readers.
 func (r *reservation) grow(bytes int64) {
 	if r.covers(bytes) {
 		return
@@ -60,7 +60,7 @@ func (r *reservation) release() {
 }
 
 const (
-	// itemOverhead is about how much memory bbolt takes for a changed item beside its key and value, in bytes.
+	// itemOverhead is about how much memory bbolt takes for a changed item besides its key and value, in bytes.
 	itemOverhead = 176
 	// inodeBytes is how much it takes for each other item of a changed page.
 	inodeBytes = 64
@@ -78,7 +78,7 @@ type footprint struct {
 	leaf  changedLeaf
 }
 
-// changedLeaf is the leaf of the latest change. Deletes come in key order, so no earlier leaf gets another one.
+// changedLeaf is the leaf of the latest change. Deletes come in key order, so earlier leaves need no tracking.
 type changedLeaf struct {
 	id                      uint64
 	hasDelete, hasOverwrite bool
@@ -91,6 +91,7 @@ func (f *footprint) addPath(c *cursor) {
 		return
 	}
 	f.leaf = changedLeaf{id: c.top().id}
+
 	if f.pages == nil {
 		f.pages = map[uint64]struct{}{}
 	}
@@ -102,9 +103,9 @@ func (f *footprint) addPath(c *cursor) {
 	}
 }
 
-// addMerge counts the neighbours of the cursor's leaf if the commit may merge the leaf with one of them. isMerged says
-// that the deletes alone make the leaf small enough; a shorter value may do the rest. bbolt's choice of the neighbour
-// depends on the order of its merges, so both count, even if they have another parent.
+// addMerge counts the neighbours of the cursor's leaf if the commit may merge the leaf with one of them. isMerged means
+// that the deletes alone make the leaf small enough; otherwise a shorter value may do the rest. Which neighbour bbolt
+// chooses depends on the order of its merges, so both count, even if they belong to another parent.
 func (f *footprint) addMerge(c *cursor, isMerged bool) {
 	mayMerge := isMerged || (f.leaf.hasDelete && f.leaf.hasOverwrite)
 	if mayMerge && !f.leaf.hasNeighbours {

@@ -22,7 +22,7 @@ import (
 //	count     2  number of elements
 //	overflow  4  number of pages that continue this one
 //
-// A leaf has an element for each item, a branch one for each child. Offsets are from the
+// A leaf contains an element for each item, a branch one for each child. Offsets are from the
 // element's start.
 //
 //	leaf:   flags 4 (bucketElement or 0), offset of the key 4, key size 4, value size 4
@@ -32,7 +32,7 @@ import (
 // element is: root page ID 8, sequence 8. With root 0 the bucket's only page follows inside the
 // value.
 //
-// The two meta pages (IDs 0 and 1) have after the header:
+// In the two meta pages (IDs 0 and 1), the header is followed by:
 //
 //	magic 4, version 4, page size 4, flags 4, root bucket 16, freelist's page ID 8,
 //	number of pages in use 8, transaction ID 8, FNV-1a checksum of these fields 8
@@ -61,15 +61,15 @@ type pageReader struct {
 	pageSize  int
 	pageCount uint64 // pages from this ID on are not in use
 	bytesRead int64
-	freelist  *freelist            // if the freelist is set, it must have no page that is read
+	freelist  *freelist            // if set, reading a page that it lists is an error
 	buffers   [maxTreeDepth][]byte // there is one buffer for each level of the tree
-	reserved  reservation          // it covers a buffer above maxKeptBuffer
+	reserved  reservation          // the memory of a buffer larger than maxKeptBuffer
 }
 
 // maxKeptBuffer is the size of the largest buffer that a scrub keeps between two steps, without a reservation.
 const maxKeptBuffer = 1 << 20
 
-// largePageError says that a pageReader must reserve this many bytes before it can read a page.
+// largePageError reports that a pageReader must reserve this many bytes before it can read a page.
 type largePageError int64
 
 // Error implements error.
@@ -87,7 +87,12 @@ type page struct {
 
 // decodePage decodes the header at the start of b.
 func decodePage(b []byte) page {
-	return page{id: binary.NativeEndian.Uint64(b), flags: binary.NativeEndian.Uint16(b[8:]), count: int(binary.NativeEndian.Uint16(b[10:])), b: b}
+	return page{
+		id:    binary.NativeEndian.Uint64(b),
+		flags: binary.NativeEndian.Uint16(b[8:]),
+		count: int(binary.NativeEndian.Uint16(b[10:])),
+		b:     b,
+	}
 }
 
 func (p *page) overflow() uint64 { return uint64(binary.NativeEndian.Uint32(p.b[12:])) }
@@ -151,6 +156,7 @@ func (r *pageReader) readPage(id uint64, level int) (page, error) {
 	if level >= maxTreeDepth {
 		return page{}, corruptPage(id, "it is more than %d levels below its bucket", maxTreeDepth)
 	}
+
 	if len(r.buffers[level]) == 0 {
 		r.buffers[level] = alignedBuffer(r.pageSize, r.pageSize)
 	}
@@ -174,6 +180,7 @@ func (r *pageReader) finishPage(b []byte, id uint64, level int) (page, error) {
 	if overflow == 0 {
 		return p, nil
 	}
+
 	size := int(overflow+1) * r.pageSize
 	if p.flags == leafPage && size > maxKeptBuffer && !r.reserved.covers(int64(size)) {
 		return p, largePageError(size)
@@ -202,6 +209,7 @@ func (p *page) elements(pageSize int) ([]element, error) {
 	if next > len(p.b) {
 		return nil, corruptPage(p.id, "it is too small for %d elements", p.count)
 	}
+
 	out := make([]element, p.count)
 	for i := range out {
 		at := pageHeaderSize + i*pageElementSize
@@ -210,9 +218,11 @@ func (p *page) elements(pageSize int) ([]element, error) {
 		if err != nil {
 			return nil, err
 		}
-		if at+int(offset) != next || keySize == 0 || int64(next)+int64(keySize)+int64(valueSize) > int64(len(p.b)) {
+		end := int64(next) + int64(keySize) + int64(valueSize)
+		if at+int(offset) != next || keySize == 0 || end > int64(len(p.b)) {
 			return nil, corruptPage(p.id, "element %d of %d has a wrong position or size", i, p.count)
 		}
+
 		e.key = p.b[next : next+int(keySize)]
 		next += int(keySize)
 		e.value = p.b[next : next+int(valueSize)]
@@ -221,6 +231,8 @@ func (p *page) elements(pageSize int) ([]element, error) {
 			return nil, corruptPage(p.id, "keys out of order: %q is before %q", out[i-1].key, e.key)
 		}
 	}
+
+	// bbolt allocates no more overflow pages than the elements need.
 	if p.id != 0 && len(p.b)-next >= pageSize {
 		return nil, corruptPage(p.id, "its %d elements take only %d of %d bytes", p.count, next, len(p.b))
 	}
@@ -234,6 +246,7 @@ func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint
 		e.child = p.child(i)
 		return binary.NativeEndian.Uint32(h), binary.NativeEndian.Uint32(h[4:]), 0, nil
 	}
+
 	flags := binary.NativeEndian.Uint32(h)
 	if flags > bucketElement {
 		return 0, 0, 0, corruptPage(p.id, "element %d has unknown flags %#x", i, flags)
@@ -313,6 +326,7 @@ func pageFullness(b []byte, id uint64) float64 {
 	if p.id != id || err != nil || len(all) == 0 {
 		return 1
 	}
+
 	used := pageHeaderSize
 	for _, e := range all {
 		used += pageElementSize + len(e.key) + len(e.value)
@@ -336,20 +350,24 @@ func (r *pageReader) readMetaPage(which uint64) (m boltMeta, valid bool, err err
 	if err := r.readPages(b, which); err != nil {
 		return m, false, err
 	}
+
 	flags := binary.NativeEndian.Uint16(b[8:])
 	b = b[pageHeaderSize:][:boltMetaSize]
 	sum := fnv.New64a()
 	_, _ = sum.Write(b[:boltMetaSize-8]) // Write never fails
 	m = boltMeta{
-		root: binary.NativeEndian.Uint64(b[16:]), freelist: binary.NativeEndian.Uint64(b[32:]),
-		pageCount: binary.NativeEndian.Uint64(b[40:]), txID: binary.NativeEndian.Uint64(b[48:]),
+		root:      binary.NativeEndian.Uint64(b[16:]),
+		freelist:  binary.NativeEndian.Uint64(b[32:]),
+		pageCount: binary.NativeEndian.Uint64(b[40:]),
+		txID:      binary.NativeEndian.Uint64(b[48:]),
 	}
-	valid = flags == metaPage && binary.NativeEndian.Uint32(b) == boltMagic && binary.NativeEndian.Uint32(b[4:]) == boltVersion &&
-		binary.NativeEndian.Uint64(b[56:]) == sum.Sum64() && m.txID%2 == which
-	return m, valid, nil
+	hasMagic := binary.NativeEndian.Uint32(b) == boltMagic && binary.NativeEndian.Uint32(b[4:]) == boltVersion
+	hasChecksum := binary.NativeEndian.Uint64(b[56:]) == sum.Sum64()
+	isInPlace := flags == metaPage && m.txID%metaPages == which
+	return m, hasMagic && hasChecksum && isInPlace, nil
 }
 
-// freelist has the IDs of the free pages, sorted. A nil freelist has none.
+// freelist holds the sorted IDs of the free pages. A nil freelist is empty.
 type freelist struct{ ids []uint64 }
 
 // readFreelist reads the freelist: page IDs, 8 bytes each. If there are more than fit into the
@@ -362,6 +380,7 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	if p.flags != freelistPage {
 		return nil, corruptPage(id, "it has kind %#x, want the freelist", p.flags)
 	}
+
 	b := p.b[pageHeaderSize:]
 	count := p.count
 	if count == 0xFFFF {
@@ -371,13 +390,18 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	if count*8 > len(b) {
 		return nil, corruptPage(id, "it is too small for a freelist of %d pages", count)
 	}
+
 	free := &freelist{ids: make([]uint64, count)}
 	for i := range free.ids {
-		free.ids[i] = binary.NativeEndian.Uint64(b[8*i:])
-		if n := free.ids[i]; n < metaPages || n >= r.pageCount || (i > 0 && n <= free.ids[i-1]) {
+		n := binary.NativeEndian.Uint64(b[8*i:])
+		free.ids[i] = n
+		isInRange := n >= metaPages && n < r.pageCount
+		isInOrder := i == 0 || n > free.ids[i-1]
+		if !isInRange || !isInOrder {
 			return nil, corruptPage(id, "the freelist is out of order or out of range at page %d", n)
 		}
 	}
+
 	err = free.checkNotFree(id, id+uint64(len(p.b)/r.pageSize)-1)
 	return free, err
 }
@@ -394,6 +418,7 @@ func (r *pageReader) readNewestFreelist() (*freelist, error) {
 			newest = m
 		}
 	}
+
 	r.pageCount = newest.pageCount
 	return r.readFreelist(newest.freelist)
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxPreloadWait is how long a batch waits for a sweep. So a copy makes steady progress, and no
+	// maxPreloadWait is how long a batch waits for a sweep. The limit ensures that a copy makes steady progress, and no
 	// timeout depends on the size of the file.
 	maxPreloadWait = time.Second
 	// windowBytes is the size of the leaves of one window.
@@ -22,8 +22,8 @@ const (
 // When a batch has waited for the disk, the preloader sweeps the whole file, if the pacer has room for the file.
 // Otherwise, and if the cache evicts the file all the same, it sweeps a window: the next leaves in key order.
 //
-// Only the speed of the copy depends on the preloader. It is not safe for concurrent use, except that stop may run during
-// beginBatch.
+// The preloader affects only the speed of the copy. It is not safe for concurrent use, except that stop may run
+// during beginBatch.
 type preloader struct {
 	file  *File
 	pacer *Pacer
@@ -45,6 +45,7 @@ func (p *preloader) beginBatch() {
 	p.pacer.wait(p.unpaced.requests, p.unpaced.bytes)
 	p.unpaced.requests = 0
 	p.unpaced.bytes = 0
+
 	if p.sweepEnded == nil {
 		return
 	}
@@ -55,35 +56,40 @@ func (p *preloader) beginBatch() {
 	}
 }
 
-// endBatch starts the next sweep, after a batch of some bytes. The cursor is at the next key of a bucket.
+// endBatch accounts for a batch of the given size, and starts the next sweep if the batch had to wait for the disk.
+// The cursor is at key, the next one to be copied.
 func (p *preloader) endBatch(c *cursor, kind bucketKind, key []byte, bytes int) {
 	if c.tx.waits == 0 {
 		return
 	}
+
 	switch {
-	case p.sweepEnded != nil: // the batch has not waited long enough
+	case p.sweepEnded != nil: // the previous sweep is still running
 	case p.reserved == 0 && p.pacer.cache.TryAcquire(int64(len(c.tx.data))):
 		p.start(p.file.sweepUsedPages())
 		p.reserved = int64(len(c.tx.data))
-	case kind != p.windowEnd.kind || string(key) >= p.windowEnd.key: // a tiny cache must not load a window again and again
+	case kind != p.windowEnd.kind || string(key) >= p.windowEnd.key:
+		// The copy has left the previous window. Without this condition, a tiny cache would load it over and over.
 		leaves, lastKey := nextLeaves(c, windowBytes/p.file.pageSize)
 		p.start(sweep{pages: leaves, pageSize: p.file.pageSize})
 		p.windowEnd.kind = kind
 		p.windowEnd.key = string(lastKey)
 	}
+
 	p.unpaced.requests = c.tx.waits
 	p.unpaced.bytes = bytes
 	c.tx.waits = 0
 }
 
-// nextLeaves returns about limit pages of the leaves that follow a cursor's leaf, and the first key of the last one. It reads only
-// branches, because all leaves have the same level. A branch does not have the sizes of its leaves, so nextLeaves
-// assumes that of the cursor's leaf.
+// nextLeaves returns about limit pages of the leaves that follow the cursor's leaf, and the first key of the last one.
+// It needs to read only branches, because all leaves are on the same level. Branches do not record the sizes of their
+// leaves, so nextLeaves assumes that all are as large as the cursor's.
 func nextLeaves(c *cursor, limit int) (leaves pageSet, lastKey []byte) {
 	pageCount := uint64(len(c.tx.data) / c.tx.file.pageSize)
 	leaves = newPageSet(pageCount)
 	leafPages := c.top().overflow() + 1
 	parentLevel := len(c.path) - 2
+
 	var addChildren func(branch page, from, level int)
 	addChildren = func(branch page, from, level int) {
 		for i := from; branch.flags == branchPage && i < branch.count && limit > 0; i++ {
@@ -99,6 +105,7 @@ func nextLeaves(c *cursor, limit int) (leaves pageSet, lastKey []byte) {
 			limit -= int(leafPages)
 		}
 	}
+
 	for level := parentLevel; level >= 0; level-- {
 		addChildren(c.path[level].page, c.path[level].index+1, level)
 	}
@@ -119,7 +126,7 @@ func (p *preloader) start(s sweep) {
 	})
 }
 
-// stop ends a running sweep, and leaves the file's room to other files. The owner must call stop after its last batch.
+// stop ends a running sweep and releases the file's share of the cache. The owner must call it after its last batch.
 func (p *preloader) stop() {
 	if p.cancel != nil {
 		p.cancel()
@@ -136,11 +143,14 @@ func (p *preloader) load(ctx context.Context, s sweep) {
 		if !slices.ContainsFunc(missing, s.pages.has) {
 			continue
 		}
+
 		p.pacer.wait(len(splitRuns(missing)), len(missing)*s.pageSize) // the system splits a request at cached pages
 		if p.file.cache.read(ForMaintenance, int(first)*s.pageSize, count*s.pageSize) != nil {
 			return // the batch that needs the page reports the error
 		}
-		gaps := slices.DeleteFunc(missing, s.pages.has) // they would take several times the memory of a window
+
+		// Drop the gaps that were read along, because they would take several times the memory of a window.
+		gaps := slices.DeleteFunc(missing, s.pages.has)
 		for _, run := range splitRuns(gaps) {
 			disk.DropPages(p.file.handle, int64(run[0])*int64(s.pageSize), int64(len(run)*s.pageSize))
 		}

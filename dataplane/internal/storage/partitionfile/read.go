@@ -25,7 +25,9 @@ const OnlySize = -1
 
 // Get returns a copy of a key's value, and its version. For a value of more than maxSize bytes, Get
 // returns only the size, and verifies only the header.
-func (f *File) Get(reader Reader, key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
+func (f *File) Get(
+	reader Reader, key []byte, maxSize int,
+) (value []byte, size int, version entry.Version, found bool, err error) {
 	found, err = f.find(reader, key, func(tx *mappedTx, stored []byte) (err error) {
 		if length := valueLength(stored); maxSize != AnySize && length > maxSize {
 			size = length
@@ -39,7 +41,7 @@ func (f *File) Get(reader Reader, key []byte, maxSize int) (value []byte, size i
 	return value, size, version, found, err
 }
 
-// Load brings the pages into the page cache that Lookup needs for a key, or with withValue those that Get needs.
+// Load brings the pages that Lookup needs for a key into the page cache. With withValue, it loads those for Get.
 func (f *File) Load(reader Reader, key []byte, withValue bool) error {
 	_, err := f.find(reader, key, func(tx *mappedTx, stored []byte) error {
 		if withValue {
@@ -56,20 +58,23 @@ func (f *File) Load(reader Reader, key []byte, withValue bool) error {
 func (f *File) find(reader Reader, key []byte, decode func(tx *mappedTx, stored []byte) error) (found bool, err error) {
 	err = f.viewValues(reader, func(c *cursor) error {
 		stored, err := findItem(c, dataKind, key)
+		if err != nil {
+			return err
+		}
 		if found = stored != nil; found {
 			return decode(c.tx, stored)
 		}
-		if err == nil && f.corrupt.Load() {
+		if f.corrupt.Load() {
 			return fmt.Errorf("key %q of bucket %s: %w", key, dataBucket, errMayBeHidden)
 		}
-		return err
+		return nil
 	})
 	return found && err == nil, err
 }
 
-// findItem returns the value of a key in a bucket; nil if there is none. findItem reports a key as
-// absent only if the items on both sides are valid and in order: a corrupt key cannot be found,
-// and can mislead the search for others.
+// findItem returns the value of a key in a bucket, or nil if there is none. It reports a key as absent only if the
+// items on both sides are valid and in order, because a corrupt key cannot be found and may mislead the search for
+// others.
 //
 // The offsets in bbolt's pages have no checksum. Corruption there can hide a key until the scrub
 // finds the corruption.
@@ -78,6 +83,7 @@ func findItem(c *cursor, kind bucketKind, key []byte) ([]byte, error) {
 	if bytes.Equal(k, key) && k != nil {
 		return stored, nil
 	}
+
 	previous := c.Prev
 	if k == nil {
 		previous = c.Last
@@ -90,7 +96,10 @@ func findItem(c *cursor, kind bucketKind, key []byte) ([]byte, error) {
 			return nil, fmt.Errorf("key %q cannot be ruled out: %w", key, err)
 		}
 	}
-	if (left != nil && bytes.Compare(left, key) >= 0) || (k != nil && bytes.Compare(k, key) < 0) {
+
+	isLeftInOrder := left == nil || bytes.Compare(left, key) < 0
+	isRightInOrder := k == nil || bytes.Compare(k, key) >= 0
+	if !isLeftInOrder || !isRightInOrder {
 		return nil, fmt.Errorf("%w: keys out of order: %q is searched between %q and %q", disk.ErrCorrupt, key, left, k)
 	}
 	return nil, nil
@@ -113,7 +122,7 @@ type Iterator struct {
 	tx      *mappedTx // nil without a file, and after Close
 	cursor  *cursor
 	key     []byte // a copy, because a read of the memory map may fail
-	buffer  []byte // the buffer holds key
+	buffer  []byte // the reused memory of key
 	stored  []byte
 	started bool
 }
@@ -125,7 +134,7 @@ func (c *Iterator) Key() []byte { return c.key }
 type ScanItem struct {
 	Key     []byte
 	Version entry.Version
-	Size    int    // the value has this many bytes
+	Size    int    // the length of the value, even if Value is nil
 	Value   []byte // nil unless the caller asked for it
 }
 
@@ -136,6 +145,7 @@ func (c *Iterator) Begin(f *File, reader Reader) error {
 	if f.corrupt.Load() {
 		return fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
+
 	err := recoverFault(f.path, func() (err error) {
 		if c.tx, err = f.beginRead(reader); err == nil {
 			c.cursor = c.tx.values()
@@ -170,6 +180,7 @@ func (c *Iterator) move(to func() (key, stored []byte)) error {
 	if c.tx == nil {
 		return nil
 	}
+
 	return recoverFault(c.file.path, func() error {
 		k, stored := to()
 		if k == nil {
@@ -179,6 +190,7 @@ func (c *Iterator) move(to func() (key, stored []byte)) error {
 		if c.started && bytes.Compare(k, c.buffer) <= 0 {
 			return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, k, c.buffer)
 		}
+
 		c.buffer = append(c.buffer[:0], k...)
 		c.key = c.buffer
 		c.stored = stored
@@ -187,7 +199,7 @@ func (c *Iterator) move(to func() (key, stored []byte)) error {
 	})
 }
 
-// Item returns a copy of the current key with its version, and with its value if that has at most maxSize bytes.
+// Item returns a copy of the current key and its version. The value is included if it is at most maxSize bytes long.
 func (c *Iterator) Item(maxSize int) (i ScanItem, err error) {
 	err = recoverFault(c.file.path, func() (err error) {
 		i.Key = bytes.Clone(c.key)
@@ -196,6 +208,7 @@ func (c *Iterator) Item(maxSize int) (i ScanItem, err error) {
 			i.Size = valueLength(c.stored)
 			return err
 		}
+
 		i.Value, i.Version, err = decodeValue(c.key, c.tx.load(c.stored))
 		i.Size = len(i.Value)
 		i.Value = bytes.Clone(i.Value)

@@ -9,11 +9,11 @@ import (
 const maxReaderWait = 250 * time.Millisecond
 
 // openReaders counts the read transactions of a file. While one is open, each step of a flush needs new pages, and
-// the file never gives them back. So a step waits for the readers of earlier states. Without the wait, files on a busy
-// machine were a fifth larger. Only the size of the file depends on these counts.
+// the file never gives them back. Each step therefore waits for the readers of earlier states. Without that wait, files
+// on a busy machine were a fifth larger. The counts affect only the size of the file, never correctness.
 type openReaders struct {
 	counts [8]atomic.Int32 // the index is the transaction ID, modulo the length
-	ended  chan struct{}   // the channel has a token after a count has fallen to 0
+	ended  chan struct{}   // ended signals that a count has fallen to 0
 }
 
 func (r *openReaders) add(txID int) { r.counts[uint(txID)%uint(len(r.counts))].Add(1) }
@@ -24,11 +24,11 @@ func (r *openReaders) remove(txID int) {
 	}
 	select {
 	case r.ended <- struct{}{}:
-	default: // the channel has a token already
+	default: // a signal is already pending
 	}
 }
 
-// awaitEarlier waits until all readers have the transaction txID, for at most limit. It returns the rest of limit.
+// awaitEarlier waits up to limit for the readers of transactions before txID to finish. It returns the unused time.
 func (r *openReaders) awaitEarlier(txID int, limit time.Duration) time.Duration {
 	deadline := time.Now().Add(limit)
 	for i := range r.counts {

@@ -15,14 +15,14 @@ import (
 // Besides the values, an applied entry changes the results of requests. The engine keeps the results
 // in memory as of the last applied entry.
 
-// Requests has the results of applied requests, by the store of the node that took them (rules
-// Q1 and Q3). Only applied entries change the table, so the table is the same on every replica.
+// Requests holds the results of applied requests, keyed by the store of the node that received them, so that a retry
+// is not applied twice (rules Q1 and Q3). Because only applied entries change it, it is the same on every replica.
 type Requests struct {
 	sessions map[partition.StoreID]*session
 	dirty    map[partition.StoreID]struct{} // these sessions have changed since the last flush
 }
 
-// session has the results for the latest incarnation of one node. Earlier incarnations have no
+// session holds the results for the latest incarnation of one node. Earlier incarnations have no
 // open requests.
 type session struct {
 	incarnation   uint64
@@ -41,12 +41,12 @@ func NewRequests() Requests {
 	return Requests{sessions: map[partition.StoreID]*session{}, dirty: map[partition.StoreID]struct{}{}}
 }
 
-// Record keeps the result of an entry's request. Record forgets the results of requests that the
-// entry says are closed.
+// Record keeps the result of an entry's request, and forgets the results below the entry's LowestOpen.
 func (d *Requests) Record(e *entry.Entry) {
 	if e.Request.IsZero() {
 		return
 	}
+
 	s := d.sessions[e.Request.Origin]
 	if s == nil {
 		s = &session{incarnation: e.Request.Incarnation, incarnationID: e.Request.IncarnationID}
@@ -55,6 +55,7 @@ func (d *Requests) Record(e *entry.Entry) {
 	if e.Request.Incarnation < s.incarnation {
 		return
 	}
+
 	d.dirty[e.Request.Origin] = struct{}{}
 	if e.Request.Incarnation > s.incarnation || e.Request.IncarnationID != s.incarnationID {
 		*s = session{incarnation: e.Request.Incarnation, incarnationID: e.Request.IncarnationID}
@@ -80,6 +81,7 @@ func (s *session) forget(below uint64) {
 	if below <= s.lowestOpen {
 		return
 	}
+
 	s.lowestOpen = below
 	n := 0
 	for n < len(s.results) && s.results[n].counter < below {
@@ -103,12 +105,16 @@ func (d *Requests) Lookup(id entry.RequestID) (result entry.Result, applied, for
 	if s == nil || id.Incarnation > s.incarnation {
 		return entry.Result{}, false, false
 	}
+
 	// The same incarnation number with another ID belongs to another history of the store, such
 	// as a restored copy of the directory. This replica does not know the requests of that history.
 	if id.Incarnation < s.incarnation || id.IncarnationID != s.incarnationID || id.Counter < s.lowestOpen {
 		return entry.Result{}, false, true
 	}
-	i, found := slices.BinarySearchFunc(s.results, id.Counter, func(r sessionResult, c uint64) int { return cmp.Compare(r.counter, c) })
+
+	i, found := slices.BinarySearchFunc(s.results, id.Counter, func(r sessionResult, counter uint64) int {
+		return cmp.Compare(r.counter, counter)
+	})
 	if !found {
 		return entry.Result{}, false, false
 	}
@@ -128,7 +134,7 @@ func (d *Requests) TakeChanged() map[partition.StoreID][]byte {
 // idempotencyOverhead is the memory of a result in IdempotencyResults, in bytes.
 const idempotencyOverhead = 160
 
-// IdempotencyResults has the results of requests with an Idempotency-Key that are not in the file. The
+// IdempotencyResults holds the results of requests with an Idempotency-Key that are not in the file. The
 // zero value is empty.
 type IdempotencyResults map[entry.IdempotencyID]entry.IdempotencyResult
 
@@ -148,7 +154,7 @@ func (r *IdempotencyResults) Remember(e *entry.Entry) (grown int64) {
 	return grown
 }
 
-// A session is stored in the requests bucket. The key is the origin's store ID, 8 bytes big-endian. The
+// encode returns a session's value in the requests bucket. The key is the origin's store ID, 8 bytes big-endian. The
 // value:
 //
 //	incarnation     uvarint  its number
@@ -165,6 +171,7 @@ func (s *session) encode(origin partition.StoreID) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(s.incarnationID))
 	b = binary.AppendUvarint(b, s.lowestOpen)
 	b = binary.AppendUvarint(b, uint64(len(s.results)))
+
 	previous := uint64(0)
 	for _, r := range s.results {
 		b = binary.AppendUvarint(b, r.counter-previous)
@@ -190,8 +197,13 @@ func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := codec.NewReader(what, disk.ErrCorrupt, body[8:])
-	s := &session{incarnation: r.Uvarint("incarnation"), incarnationID: partition.IncarnationID(r.Uint64("incarnation ID")), lowestOpen: r.Uvarint("lowest open")}
+	s := &session{
+		incarnation:   r.Uvarint("incarnation"),
+		incarnationID: partition.IncarnationID(r.Uint64("incarnation ID")),
+		lowestOpen:    r.Uvarint("lowest open"),
+	}
 	previous := uint64(0)
 	for i := range r.Count(minResultSize, "count") {
 		counter := previous + r.Uvarint("counter")
@@ -205,6 +217,7 @@ func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
 		s.results = append(s.results, sessionResult{counter, result})
 		previous = counter
 	}
+
 	if err := r.End(); err != nil {
 		return nil, err
 	}
@@ -214,28 +227,35 @@ func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
 // minResultSize is the encoded size of a result with every uvarint of 1 byte.
 const minResultSize = 3
 
-// appendResult appends the result of a request: sequence (uvarint), then 1 byte with 1 if the key
-// existed, plus 2 if details follow (uvarint length, text).
+// The flags of an encoded result.
+const (
+	resultExisted = 1 << iota // the key existed
+	resultHasDetails
+)
+
+// appendResult appends the result of a request: its sequence (uvarint), its flags (1 byte) and, with
+// resultHasDetails, its details (uvarint length, text).
 func appendResult(dst []byte, r *entry.Result) []byte {
 	dst = binary.AppendUvarint(dst, r.Sequence)
 	flags := byte(0)
 	if r.Existed {
-		flags = 1
+		flags = resultExisted
 	}
 	if r.Details == "" {
 		return append(dst, flags)
 	}
-	return codec.AppendString(append(dst, flags|2), r.Details)
+	return codec.AppendString(append(dst, flags|resultHasDetails), r.Details)
 }
 
 func readResult(r *codec.Reader) entry.Result {
 	out := entry.Result{Sequence: r.Uvarint("sequence")}
 	flags := r.Byte("existed")
-	out.Existed = flags&1 != 0
-	if flags > 3 {
+	out.Existed = flags&resultExisted != 0
+	if flags&^(resultExisted|resultHasDetails) != 0 {
 		r.Fail("existed")
 	}
-	if flags&2 != 0 {
+
+	if flags&resultHasDetails != 0 {
 		if out.Details = r.String("details"); out.Details == "" {
 			r.Fail("details")
 		}
@@ -250,9 +270,12 @@ func (f *File) Requests() (Requests, error) {
 		sum := uint64(0)
 		err := tx.requiredCursor(requestBucket).ForEach(func(k, v []byte) error {
 			origin, s, err := decodeSessionItem(k, v)
+			if err != nil {
+				return err
+			}
 			r.sessions[origin] = s
 			sum += itemSum(dedupKind, k, v)
-			return err
+			return nil
 		})
 		if err != nil {
 			return err

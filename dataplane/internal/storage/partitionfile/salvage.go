@@ -38,7 +38,13 @@ type SalvagedItem struct {
 // ItemOf returns the item that a flush writes for a Put.
 func ItemOf(e *entry.Entry) SalvagedItem {
 	stored := appendValue(nil, e.Key, e.Version(), e.Value)
-	return SalvagedItem{Key: e.KeyString(), Version: e.Version(), Value: e.Value, HasValue: true, Sum: itemSum(dataKind, e.Key, stored)}
+	return SalvagedItem{
+		Key:      e.KeyString(),
+		Version:  e.Version(),
+		Value:    e.Value,
+		HasValue: true,
+		Sum:      itemSum(dataKind, e.Key, stored),
+	}
 }
 
 // Salvage returns the newest state of a file, without bbolt. If that state has lost its meta record, an
@@ -51,6 +57,7 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 	if other.txID > newest.txID {
 		newest = other
 	}
+
 	var states []*SalvagedState
 	if isValid && isOtherValid {
 		s, err := readState(pages, newest.root)
@@ -61,18 +68,23 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 			return states, err
 		}
 	}
+
+	// The meta pages lead nowhere, so try each page as the list of buckets and keep the newest state.
 	best := &SalvagedState{pages: pages}
 	for id := range pages.pageCount {
 		s, err := readState(pages, id)
 		if err != nil {
 			return nil, err
 		}
-		// A page may have only a part of the list of buckets.
-		order := cmp.Or(cmp.Compare(s.Meta.Applied.Sequence, best.Meta.Applied.Sequence), cmp.Compare(len(s.buckets), len(best.buckets)))
+		// Prefer more buckets, because a page may contain only part of the list.
+		order := cmp.Or(
+			cmp.Compare(s.Meta.Applied.Sequence, best.Meta.Applied.Sequence),
+			cmp.Compare(len(s.buckets), len(best.buckets)))
 		if s.HasMeta && order >= 0 {
 			best = s
 		}
 	}
+
 	if best.HasMeta || len(states) == 0 {
 		states = append(states, best)
 	}
@@ -83,7 +95,11 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 // no meta record.
 func readState(pages pageReader, root uint64) (*SalvagedState, error) {
 	buckets, _ := pages.readBuckets(root) // the map is empty after an error
-	s := &SalvagedState{pages: pageReader{file: pages.file, pageSize: pages.pageSize, pageCount: pages.pageCount}, buckets: buckets}
+	s := &SalvagedState{
+		pages:   pageReader{file: pages.file, pageSize: pages.pageSize, pageCount: pages.pageCount},
+		buckets: buckets,
+	}
+
 	walk := treeWalk{pages: &pages, item: func(_, stored []byte) error {
 		m, err := decodeMeta(stored)
 		if err == nil {
@@ -101,7 +117,8 @@ func readState(pages pageReader, root uint64) (*SalvagedState, error) {
 // HasSum reports whether items whose sums add up to sum are exactly those of the state.
 func (s *SalvagedState) HasSum(sum uint64) bool { return s.HasMeta && sum == s.Meta.sums[dataKind] }
 
-// Transactions returns the locks and commit records that precede any damage, and whether the sum proves that they are all.
+// Transactions returns the locks and commit records that precede any damage, and whether the bucket's sum proves that
+// none is missing.
 func (s *SalvagedState) Transactions() (u entry.Unfinished, areAll bool) {
 	var r twoPhaseReader
 	pages := s.pages
@@ -119,6 +136,7 @@ func (s *SalvagedState) Items() iter.Seq[SalvagedItem] {
 			w.visitItem(key, stored)
 			return nil
 		}}
+
 		if data := s.buckets[string(dataBucket)]; data.root != inlineRoot || inline.visitBucket(data) != nil {
 			w.visitTree(data.root, 0, nil, nil)
 		}
@@ -156,6 +174,7 @@ func (w *salvageWalk) visitTree(id uint64, level int, low, high []byte) {
 		w.visitOrphans(level, low, high)
 		return
 	}
+
 	w.visited[id] = true
 	for i, e := range all {
 		switch {
@@ -173,22 +192,25 @@ func (w *salvageWalk) visitTree(id uint64, level int, low, high []byte) {
 
 // isNext reports whether a page with this first key continues the walk. One of the bounds may be damaged.
 func (w *salvageWalk) isNext(first, low, high []byte) bool {
-	return bytes.Equal(first, low) || (string(first) > w.last && (high == nil || bytes.Compare(first, high) < 0))
+	isBelowHigh := high == nil || bytes.Compare(first, high) < 0
+	return bytes.Equal(first, low) || (string(first) > w.last && isBelowHigh)
 }
 
 // visitOrphans visits the leaves that a damaged page may have led to.
 func (w *salvageWalk) visitOrphans(level int, low, high []byte) {
 	byKey := func(a, b element) int { return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(a.child, b.child)) }
 	if w.leaves == nil {
+		isValue := func(e element) bool { return checkItem(dataKind, e.key, e.value) == nil }
 		w.leaves = []element{}
 		for id := range w.pages.pageCount {
 			all, _ := w.read(id, level)
-			if i := slices.IndexFunc(all, func(e element) bool { return checkItem(dataKind, e.key, e.value) == nil }); i >= 0 {
+			if i := slices.IndexFunc(all, isValue); i >= 0 {
 				w.leaves = append(w.leaves, element{key: bytes.Clone(all[i].key), child: id})
 			}
 		}
 		slices.SortFunc(w.leaves, byKey)
 	}
+
 	w.isInGap = true
 	first, _ := slices.BinarySearchFunc(w.leaves, element{key: low}, byKey)
 	for _, leaf := range w.leaves[first:] {
@@ -209,10 +231,16 @@ func (w *salvageWalk) visitItem(key, stored []byte) {
 		w.isInGap = true
 		return
 	}
+
 	value, _, err := decodeValue(key, stored)
 	w.last = string(key)
 	w.hasStopped = !w.yield(SalvagedItem{
-		Key: w.last, Version: version, Value: value, HasValue: err == nil, Sum: itemSum(dataKind, key, stored), FollowsGap: w.isInGap,
+		Key:        w.last,
+		Version:    version,
+		Value:      value,
+		HasValue:   err == nil,
+		Sum:        itemSum(dataKind, key, stored),
+		FollowsGap: w.isInGap,
 	})
 	w.isInGap = false
 }

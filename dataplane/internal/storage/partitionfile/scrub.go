@@ -26,20 +26,22 @@ type Scrub struct {
 	freelistTx int
 }
 
-// BeginScrub begins to verify the file, which must be that of a partition's generation. The caller holds
-// the write lock: a running flush would not announce its changes.
+// BeginScrub begins to verify the file, which must belong to the given partition and generation. The caller holds the
+// write lock, because a flush that is already running would not announce its changes.
 func (f *File) BeginScrub(id partition.ID, generation uint64, memory *PageMemory) (*Scrub, error) {
 	s := &Scrub{file: f, expected: Meta{Partition: id, Generation: generation}, direct: disk.OpenDirect(f.handle)}
 	s.pages = pageReader{file: cmp.Or(s.direct, f.handle), pageSize: f.pageSize, reserved: reservation{memory: memory}}
+
 	err := s.checkMetaPages()
 	if disk.IsCorrupt(err) && s.direct != nil {
-		_ = s.direct.Sync() // Step says why
+		_ = s.direct.Sync() // see Step for why a sync precedes the second attempt
 		err = s.checkMetaPages()
 	}
 	if err != nil {
 		s.Close()
 		return nil, err
 	}
+
 	s.scan.sweep.unchanged = f.sweepUsedPages()
 	f.scrubScan.Store(&s.scan)
 	return s, nil
@@ -66,10 +68,11 @@ func (s *Scrub) checkMetaPages() error {
 			valid++
 		}
 	}
-	if valid < 2 && s.file.metaPagesValid.Load() {
+
+	if valid < metaPages && s.file.metaPagesValid.Load() {
 		return fmt.Errorf("%s: %w: a meta page has a wrong checksum", s.file.path, disk.ErrCorrupt)
 	}
-	s.file.metaPagesValid.Store(valid == 2)
+	s.file.metaPagesValid.Store(valid == metaPages)
 	return nil
 }
 
@@ -80,13 +83,15 @@ func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 	s.batch = batch
 	s.scan.sweep.large = nil
 	before := s.pages.bytesRead
+
 	if !s.scan.sweep.isDone {
 		s.scan.sweep.step(&s.pages, 2*int(batch))
 		return s.pages.bytesRead - before, false, nil
 	}
+
 	done, err = s.scrubBatch()
 	if disk.IsCorrupt(err) && s.direct != nil {
-		// Flushed pages may not be on the disk yet. So the scrub syncs and reads again before it
+		// Flushed pages may not be on the disk yet, so the scrub syncs and reads again before it
 		// reports corruption. It ignores an error of this sync, because the next flush gets the
 		// same error on its own descriptor.
 		_ = s.direct.Sync()
@@ -135,6 +140,7 @@ func (s *Scrub) tryBatch() (done bool, err error) {
 		}
 		defer s.file.endRead(tx)
 		defer func() { s.scan.end(at, sums) }()
+
 		read := sums
 		to, err := s.readFrom(tx.bolt.ID(), at, &read)
 		if err == nil {
@@ -154,6 +160,7 @@ func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosit
 	if err != nil || !current {
 		return at, err
 	}
+
 	buckets, err := s.pages.readBuckets(root)
 	if err != nil {
 		return at, err
@@ -162,6 +169,7 @@ func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosit
 	if err != nil {
 		return at, err
 	}
+
 	for name := range buckets {
 		if !isKnownBucket(name) {
 			return at, fmt.Errorf("%w: it has an unknown bucket %q", disk.ErrCorrupt, name)
@@ -173,16 +181,18 @@ func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosit
 // readTx reads the meta page of a transaction and returns its root. It verifies the freelist once
 // in each pass. current is false if two later flushes have replaced the meta page.
 func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
-	m, valid, err := s.pages.readMetaPage(uint64(txID) % 2)
+	m, valid, err := s.pages.readMetaPage(uint64(txID) % metaPages)
 	if err != nil {
 		return 0, false, err
 	}
 	if !valid || m.txID != uint64(txID) {
-		if next, valid, err := s.pages.readMetaPage(uint64(txID+1) % 2); err == nil && valid && next.txID > uint64(txID) {
+		next, valid, err := s.pages.readMetaPage(uint64(txID+1) % metaPages)
+		if err == nil && valid && next.txID > uint64(txID) {
 			return 0, false, nil
 		}
 		return 0, false, fmt.Errorf("%w: the meta page of transaction %d is invalid", disk.ErrCorrupt, txID)
 	}
+
 	s.pages.pageCount = m.pageCount
 	s.pages.freelist = nil
 	if s.freelist == nil {
@@ -201,7 +211,9 @@ func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
 
 // readBuckets reads the items of the buckets from a position on. At the end of each bucket it
 // compares the sum with the wanted one.
-func (s *Scrub) readBuckets(buckets map[string]bucketRoot, want *bucketSums, at scanPosition, sums *bucketSums) (scanPosition, error) {
+func (s *Scrub) readBuckets(
+	buckets map[string]bucketRoot, want *bucketSums, at scanPosition, sums *bucketSums,
+) (scanPosition, error) {
 	until := s.pages.bytesRead + s.batch
 	for ; at.kind < numBuckets; at = (scanPosition{kind: at.kind + 1}) {
 		w := treeWalk{pages: &s.pages, from: at.key, until: until, item: func(k, v []byte) error {
@@ -214,10 +226,13 @@ func (s *Scrub) readBuckets(buckets map[string]bucketRoot, want *bucketSums, at 
 			sums[at.kind] += sum
 			return isProven
 		}
-		if b, there := buckets[string(bucketNames[at.kind])]; there {
-			if err := w.visitBucket(b); errors.Is(err, errBatchFull) {
+
+		if b, exists := buckets[string(bucketNames[at.kind])]; exists {
+			err := w.visitBucket(b)
+			if errors.Is(err, errBatchFull) {
 				return scanPosition{at.kind, w.next}, nil
-			} else if err != nil {
+			}
+			if err != nil {
 				return at, err
 			}
 		}
@@ -248,13 +263,14 @@ func (s *Scrub) readMeta(buckets map[string]bucketRoot) (m Meta, err error) {
 		m, err = decodeMeta(v)
 		return err
 	}}
-	b, there := buckets[string(metaBucket)]
-	if there {
+
+	if b, exists := buckets[string(metaBucket)]; exists {
 		w.until = s.pages.bytesRead + s.batch
 		if err := w.visitBucket(b); err != nil {
 			return m, err
 		}
 	}
+
 	if found != 1 || m.Partition != s.expected.Partition || m.Generation != s.expected.Generation {
 		return m, fmt.Errorf("%w: it has %d meta records, of %s, generation %d; want one of %s, generation %d",
 			disk.ErrCorrupt, found, m.Partition, m.Generation, s.expected.Partition, s.expected.Generation)
@@ -267,10 +283,10 @@ func (s *Scrub) readMeta(buckets map[string]bucketRoot) (m Meta, err error) {
 // same, each sum must be exact at the end of its bucket:
 //
 //  1. A flush announces its changes before it commits.
-//  2. When the scrub reads a transaction that has the flush, the scrub adds the changes before the
+//  2. When the scrub reads a transaction that includes the flush, it adds the changes before the
 //     position to the sums. The scrub will read the changes after the position.
 //
-// So a flush causes no false alarm, and the scrub reads every unchanged item once. scrubScan
+// This way a flush causes no false alarm, and the scrub reads every unchanged item once. scrubScan
 // is safe for concurrent use.
 type scrubScan struct {
 	sweep scrubSweep
@@ -278,7 +294,7 @@ type scrubScan struct {
 	mu       sync.Mutex // mu guards the fields below
 	position scanPosition
 	sums     bucketSums
-	reading  bool              // a transaction is being read; sums does not have its items yet
+	reading  bool              // a transaction is being read; sums does not include its items yet
 	pending  []*announcedFlush // these flushes are not in sums; the oldest is first
 }
 
@@ -293,7 +309,7 @@ func (p scanPosition) hasPassed(kind bucketKind, key string) bool {
 	return kind < p.kind || (kind == p.kind && key < p.key)
 }
 
-// announcedFlush has the changes of a flush.
+// announcedFlush holds the changes of a flush.
 type announcedFlush struct {
 	scan      *scrubScan
 	txID      int
@@ -310,7 +326,7 @@ func (s *scrubScan) announce(txID int, changes []sumChange) *announcedFlush {
 	return f
 }
 
-// markCommitted says that the flush is committed: all transactions that begin later have the flush.
+// markCommitted records that the flush is committed, and thus visible to all transactions that begin later.
 func (f *announcedFlush) markCommitted() {
 	s := f.scan
 	s.mu.Lock()
@@ -327,8 +343,7 @@ func (f *announcedFlush) cancel() {
 	s.pending = slices.DeleteFunc(s.pending, func(other *announcedFlush) bool { return other == f })
 }
 
-// begin begins to read a transaction, which open opens. It returns the position and the sums as
-// of that transaction.
+// begin calls open to start a transaction, and returns the position and the sums as of that transaction.
 func (s *scrubScan) begin(open func() (txID int, err error)) (scanPosition, bucketSums, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -336,6 +351,7 @@ func (s *scrubScan) begin(open func() (txID int, err error)) (scanPosition, buck
 	if err != nil {
 		return s.position, s.sums, err
 	}
+
 	for len(s.pending) > 0 && s.pending[0].txID <= txID {
 		s.applyOldestLocked()
 	}
@@ -343,7 +359,7 @@ func (s *scrubScan) begin(open func() (txID int, err error)) (scanPosition, buck
 	return s.position, s.sums, nil
 }
 
-// end ends the reading of a transaction, with the new position and sums.
+// end finishes the reading of a transaction, and stores the new position and sums.
 func (s *scrubScan) end(at scanPosition, sums bucketSums) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

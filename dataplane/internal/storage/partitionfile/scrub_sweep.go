@@ -24,11 +24,11 @@ func (m *PageMemory) summaryLimit() int {
 }
 
 // scrubSweep is the first phase of a scrub. It verifies leaves in the order of the file, and keeps a summary of each.
-// The walk of the tree then takes the summary instead of reading the leaf. The sweep reports no damage: a damaged leaf
-// gets no summary, so the walk reads it.
+// The later walk of the tree uses the summary instead of reading the leaf. The sweep itself reports no damage: it skips
+// a damaged leaf, which makes the walk read it.
 //
 // The sweep needs no transaction. bbolt overwrites a page only after an earlier commit has put the page into the
-// freelist. So a summary is current if no freelist has had its page since the scrub began.
+// freelist, so a summary is current if its page has not been in any freelist since the scrub began.
 //
 // Only forgetFreePages may run concurrently with the other methods.
 type scrubSweep struct {
@@ -56,6 +56,7 @@ type leafSummary struct {
 func (s *scrubSweep) forgetFreePages(f *File) {
 	r := pageReader{file: f.handle, pageSize: f.pageSize}
 	free, err := r.readNewestFreelist()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
@@ -82,17 +83,22 @@ func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 	s.mu.Lock()
 	first, count := s.unchanged.next(maxBytes)
 	s.mu.Unlock()
-	isFull := len(s.summaries)*int(unsafe.Sizeof(leafSummary{}))+len(s.lastKeys) >= r.reserved.memory.summaryLimit()
+
+	summaryBytes := len(s.summaries)*int(unsafe.Sizeof(leafSummary{})) + len(s.lastKeys)
+	isFull := summaryBytes >= r.reserved.memory.summaryLimit()
+	isAtEnd := count == 0 || first+uint64(count) > math.MaxUint32 // summaries store 32-bit page IDs
 	s.buffer = s.buffer[:0]
-	if count == 0 || isFull || first+uint64(count) > math.MaxUint32 || s.fill(r, first, count) != nil {
+	if isAtEnd || isFull || s.fill(r, first, count) != nil {
 		s.isDone = true
 		return
 	}
+
 	for i := 0; i < count; i++ {
 		p := decodePage(s.buffer[i*r.pageSize:])
 		if p.id != first+uint64(i) || p.flags != leafPage || !s.isUnchanged(p.id, p.overflow()) {
 			continue
 		}
+
 		end := i + 1 + int(p.overflow())
 		if s.fill(r, first, end) != nil {
 			return
@@ -101,10 +107,11 @@ func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 		s.summarize(&p, r.pageSize)
 		i = end - 1
 	}
+
 	s.unchanged.position = first + uint64(len(s.buffer)/r.pageSize)
 }
 
-// fill reads until the buffer, which begins with page first, has count pages.
+// fill reads until the buffer, which begins with page first, contains count pages.
 func (s *scrubSweep) fill(r *pageReader, first uint64, count int) error {
 	size := count * r.pageSize
 	if size > maxKeptBuffer {
@@ -113,6 +120,7 @@ func (s *scrubSweep) fill(r *pageReader, first uint64, count int) error {
 	if cap(s.buffer) < size {
 		s.buffer = append(alignedBuffer(size, r.pageSize)[:0], s.buffer...)
 	}
+
 	for from := len(s.buffer); from < size; from = len(s.buffer) {
 		s.buffer = s.buffer[:min(size, from+maxReadBytes)]
 		if err := r.readPages(s.buffer[from:], first+uint64(from/r.pageSize)); err != nil {
@@ -128,12 +136,18 @@ func (s *scrubSweep) summarize(p *page, pageSize int) {
 	if err != nil || len(items) == 0 {
 		return
 	}
+
 	last := items[len(items)-1].key
 	for kind := range numBuckets {
 		if sum, areValid := sumItems(kind, items); areValid && len(last) <= math.MaxUint16 {
 			s.summaries = append(s.summaries, leafSummary{
-				sum: sum, firstKeyHash: xxhash.Sum64(items[0].key), id: uint32(p.id), overflow: uint32(p.overflow()),
-				lastKeyAt: uint32(len(s.lastKeys)), lastKeySize: uint16(len(last)), kind: uint8(kind),
+				sum:          sum,
+				firstKeyHash: xxhash.Sum64(items[0].key),
+				id:           uint32(p.id),
+				overflow:     uint32(p.overflow()),
+				lastKeyAt:    uint32(len(s.lastKeys)),
+				lastKeySize:  uint16(len(last)),
+				kind:         uint8(kind),
 			})
 			s.lastKeys = append(s.lastKeys, last...)
 			for _, e := range items {
@@ -157,16 +171,20 @@ func sumItems(kind bucketKind, items []element) (sum uint64, areValid bool) {
 // sumOf returns the sum of a page's items, if a current summary proves all that the walk would verify. The page's
 // parent sets the bounds [low, high).
 func (s *scrubSweep) sumOf(id uint64, kind bucketKind, low, high []byte, free *freelist) (sum uint64, isProven bool) {
-	i, found := slices.BinarySearchFunc(s.summaries, id, func(l leafSummary, id uint64) int { return cmp.Compare(uint64(l.id), id) })
+	i, found := slices.BinarySearchFunc(s.summaries, id, func(l leafSummary, id uint64) int {
+		return cmp.Compare(uint64(l.id), id)
+	})
 	if !found {
 		return 0, false
 	}
+
 	leaf := &s.summaries[i]
 	overflow := uint64(leaf.overflow)
-	beginsInBounds := low == nil || xxhash.Sum64(low) == leaf.firstKeyHash // a branch has the first key of each child
+	beginsInBounds := low == nil || xxhash.Sum64(low) == leaf.firstKeyHash // a branch stores each child's first key
 	endsInBounds := high == nil || bytes.Compare(s.lastKeys[leaf.lastKeyAt:][:leaf.lastKeySize], high) < 0
 	isInUse := s.isUnchanged(id, overflow) && free.checkNotFree(id, id+overflow) == nil
-	if bucketKind(leaf.kind) != kind || !beginsInBounds || !endsInBounds || !isInUse {
+	isInBounds := beginsInBounds && endsInBounds
+	if bucketKind(leaf.kind) != kind || !isInBounds || !isInUse {
 		return 0, false
 	}
 	return leaf.sum, true

@@ -19,7 +19,7 @@ import (
 //	items              each: kind 1, and the fields of the kind
 //	checksum  4        of everything before it
 //
-// The items have this order over all chunks:
+// Across all chunks, the items appear in this order:
 //
 //	itemHeader       once: partition uvarint, lineage 4, applied sequence uvarint, applied epoch uvarint,
 //	                 logged time uvarint, rolling hash 8
@@ -31,6 +31,7 @@ import (
 //	                 sum of values 8, sum of all other items 8
 const (
 	targetChunkSize = 64 << 10 // chunks are small, so that building one does not delay requests
+	chunkSlack      = 4 << 10  // extra capacity for the item that crosses targetChunkSize
 
 	itemHeader      = 1
 	itemValue       = 2
@@ -40,7 +41,7 @@ const (
 	itemTwoPhase    = 7
 )
 
-// snapshotHeader identifies the state that a snapshot has.
+// snapshotHeader identifies the state that a snapshot contains.
 type snapshotHeader struct {
 	partition  partition.ID
 	lineage    uint32
@@ -49,12 +50,12 @@ type snapshotHeader struct {
 	hash       uint64
 }
 
-// snapshotTotals has counts and sums over all items. They show what the checksums of chunks
+// snapshotTotals holds counts and sums over all items. They show what the checksums of chunks
 // cannot: that chunks of two snapshots were mixed.
 type snapshotTotals struct {
 	values, sessions, idempotency uint64
 	valueSum                      uint64 // the sum of itemSum over all values, as in the file's meta record
-	otherSum                      uint64 // the sum of itemSum over all sessions, idempotency results, locks and commit records
+	otherSum                      uint64 // the same for all sessions, idempotency results, locks and commit records
 }
 
 // otherSum returns what snapshotTotals.otherSum must be for a file.
@@ -140,11 +141,13 @@ func decodeChunk(b []byte, number uint64, visit func(*chunkItem) error) error {
 	if err != nil {
 		return err
 	}
+
 	var r codec.Walker
 	r.Decode(what, disk.ErrCorrupt, body)
 	if n := r.Uvarint("number"); r.Err() == nil && n != number {
 		return fmt.Errorf("%s: %w: it has number %d", what, disk.ErrCorrupt, n)
 	}
+
 	for len(r.Rest()) > 0 {
 		i := chunkItem{clusterVersion: clusterVersion}
 		i.walk(&r)
@@ -168,7 +171,8 @@ type SnapshotReader struct {
 	file           *File
 	clusterVersion partition.ClusterVersion
 
-	nextMu    sync.Mutex // nextMu admits one Next at a time. Next waits for the preloader without mu, which Close needs
+	// nextMu serializes calls of Next, which cannot hold mu while it waits for the preloader, because Close needs mu.
+	nextMu    sync.Mutex
 	preloader preloader
 
 	mu        sync.Mutex // mu guards the fields below
@@ -190,13 +194,14 @@ func (f *File) BeginSnapshot(lineage uint32, pacer *Pacer) (*SnapshotReader, err
 
 // begin begins the transaction and registers the snapshot with the file.
 func (s *SnapshotReader) begin(lineage uint32) (err error) {
-	// The file's mu is held for both: closing the file waits for all transactions, so the file
-	// must know each snapshot.
+	// Both happen under the file's mu. Closing the file waits for all transactions, so Close must be able to find and
+	// end every snapshot that has begun one.
 	s.file.mu.Lock()
 	defer s.file.mu.Unlock()
 	if s.file.snapshots == nil {
 		return disk.ErrClosed
 	}
+
 	if s.tx, err = s.file.beginRead(ForMaintenance); err != nil {
 		return err
 	}
@@ -207,12 +212,20 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 	if m.IsUnfinished() {
 		return fmt.Errorf("%w: a flush is unfinished", disk.ErrTransient)
 	}
+
 	s.Applied = m.Applied
 	s.EstimatedBytes = s.tx.bolt.Size()
 	s.clusterVersion = m.ClusterVersion
 	s.items = itemReader{
-		header: snapshotHeader{partition: m.Partition, lineage: lineage, applied: m.Applied, loggedTime: m.LoggedTime, hash: m.Hash},
-		sums:   m.sums, unread: sentBuckets,
+		header: snapshotHeader{
+			partition:  m.Partition,
+			lineage:    lineage,
+			applied:    m.Applied,
+			loggedTime: m.LoggedTime,
+			hash:       m.Hash,
+		},
+		sums:   m.sums,
+		unread: sentBuckets,
 	}
 	s.file.snapshots[s] = struct{}{}
 	return nil
@@ -224,6 +237,7 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 	s.nextMu.Lock()
 	defer s.nextMu.Unlock()
 	s.preloader.beginBatch()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.items.hasEnded {
@@ -232,7 +246,8 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 	if s.tx == nil {
 		return nil, fmt.Errorf("snapshot of %s: %w", s.items.header.partition, disk.ErrClosed)
 	}
-	b := beginChunk(s.clusterVersion, s.nextChunk, targetChunkSize+4096)
+
+	b := beginChunk(s.clusterVersion, s.nextChunk, targetChunkSize+chunkSlack)
 	err = recoverFault(s.file.path, func() error {
 		for len(b) < targetChunkSize && !s.items.hasEnded {
 			i, err := s.items.next(s.tx)
@@ -249,6 +264,7 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.nextChunk++
 	return disk.AppendChecksum(b, 0), nil
 }
@@ -293,14 +309,20 @@ type itemReader struct {
 	key, stored []byte // the next item of the current bucket; key is nil at the bucket's end
 }
 
-// sentBucket is a bucket whose items a snapshot has. The receiver builds the indexes itself.
+// sentBucket is a bucket that is included in snapshots. The receiver builds the indexes itself.
 type sentBucket struct {
 	bucket bucketKind
 	item   byte
 }
 
-// The locks precede the values, because the reader of a backup lays their writes over the values in one pass.
-var sentBuckets = []sentBucket{{twoPhaseKind, itemTwoPhase}, {dataKind, itemValue}, {dedupKind, itemSession}, {idempotencyKind, itemIdempotency}}
+// sentBuckets lists the buckets in the order in which they are sent. The locks precede the values, because the reader
+// of a backup lays their writes over the values in one pass.
+var sentBuckets = []sentBucket{
+	{twoPhaseKind, itemTwoPhase},
+	{dataKind, itemValue},
+	{dedupKind, itemSession},
+	{idempotencyKind, itemIdempotency},
+}
 
 // next verifies and returns the next item. After an invalid item it returns the same error again.
 func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
@@ -308,6 +330,7 @@ func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
 		r.hasBegun = true
 		return chunkItem{kind: itemHeader, header: r.header}, nil
 	}
+
 	for r.key == nil && len(r.unread) > 0 {
 		r.current = r.unread[0]
 		r.unread = r.unread[1:]
@@ -320,6 +343,7 @@ func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
 		r.hasEnded = err == nil
 		return chunkItem{kind: itemEnd, totals: r.totals}, err
 	}
+
 	if err := checkItem(r.current.bucket, r.key, r.stored); err != nil {
 		return chunkItem{}, err
 	}
@@ -339,7 +363,8 @@ func (r *itemReader) verifyTotals() error {
 		return err
 	}
 	if got, want := r.totals.otherSum, r.sums.otherSum(); got != want {
-		return fmt.Errorf("%w: the request results, locks and commit records have sum %x, want %x", disk.ErrCorrupt, got, want)
+		return fmt.Errorf("%w: the request results, locks and commit records have sum %x, want %x",
+			disk.ErrCorrupt, got, want)
 	}
 	return nil
 }

@@ -12,11 +12,11 @@ import (
 // SnapshotDecoder verifies the chunks of a snapshot, in their order. The zero value is ready, and is not safe
 // for concurrent use.
 type SnapshotDecoder struct {
-	// OnValue and OnResult get the contents, unless they are nil. The bytes alias the chunk. OnResult also gets
-	// forgotten results, so it may get an ID again.
+	// OnValue and OnResult, if set, receive the contents. The bytes alias the chunk. OnResult also receives expired
+	// results, so it may see the same ID more than once.
 	OnValue  func(key, value []byte, v entry.Version) error
 	OnResult func(entry.IdempotencyID, entry.IdempotencyResult) error
-	// OnUnfinished gets each lock and commit record, before all values and results, unless it is nil.
+	// OnUnfinished, if set, receives each lock and commit record, before any value or result.
 	OnUnfinished func(*entry.Entry)
 
 	header    snapshotHeader
@@ -27,12 +27,12 @@ type SnapshotDecoder struct {
 	totals    snapshotTotals
 }
 
-// Decode takes the next chunk. After an error the decoder must not be used.
+// Decode processes the next chunk. After an error the decoder must not be used.
 func (d *SnapshotDecoder) Decode(chunk []byte) error {
 	return d.decode(chunk, func(*chunkItem) error { return nil })
 }
 
-// State returns what the first chunk says about the snapshot. hash is the rolling hash at the position.
+// State returns the snapshot's header, from the first chunk. hash is the rolling hash at the position.
 func (d *SnapshotDecoder) State() (id partition.ID, lineage uint32, applied entry.Position, hash uint64) {
 	return d.header.partition, d.header.lineage, d.header.applied, d.header.hash
 }
@@ -40,21 +40,23 @@ func (d *SnapshotDecoder) State() (id partition.ID, lineage uint32, applied entr
 // IsComplete reports whether the decoder has received the last chunk.
 func (d *SnapshotDecoder) IsComplete() bool { return d.complete }
 
-// decode passes each verified item to then.
-func (d *SnapshotDecoder) decode(chunk []byte, then func(*chunkItem) error) error {
+// decode verifies each item of a chunk and passes it to visit.
+func (d *SnapshotDecoder) decode(chunk []byte, visit func(*chunkItem) error) error {
 	d.nextChunk++
 	return decodeChunk(chunk, d.nextChunk-1, func(i *chunkItem) error {
 		if err := d.verify(i); err != nil {
 			return err
 		}
-		return then(i)
+		return visit(i)
 	})
 }
 
 func (d *SnapshotDecoder) verify(i *chunkItem) error {
-	if d.complete || d.hasHeader == (i.kind == itemHeader) {
+	expectsHeader := !d.hasHeader
+	if d.complete || expectsHeader != (i.kind == itemHeader) {
 		return fmt.Errorf("%w: item of kind %d out of order", disk.ErrCorrupt, i.kind)
 	}
+
 	d.totals.add(i)
 	switch i.kind {
 	case itemHeader:
@@ -86,6 +88,7 @@ func (d *SnapshotDecoder) verifyValue(i *chunkItem) error {
 	if d.lastKey != nil && bytes.Compare(i.key, d.lastKey) <= 0 {
 		return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, i.key, d.lastKey)
 	}
+
 	d.lastKey = append(d.lastKey[:0], i.key...)
 	if d.OnValue == nil {
 		return nil

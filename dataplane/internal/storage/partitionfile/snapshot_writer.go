@@ -9,10 +9,10 @@ import (
 )
 
 // SnapshotWriter writes the chunks of a snapshot to a new file. The caller must call Abort unless it keeps
-// the file of Finish. A SnapshotWriter is not safe for concurrent use.
+// the file that Finish returns. A SnapshotWriter is not safe for concurrent use.
 type SnapshotWriter struct {
 	*fileBuilder
-	// OnClusterVersion, if set, is called with the cluster version of the snapshot before the file gets any of its data.
+	// OnClusterVersion, if set, is called with the snapshot's cluster version before any data is written to the file.
 	OnClusterVersion func(partition.ClusterVersion) error
 
 	meta Meta // the header must match Partition, Lineage and Applied, and sets LoggedTime and Hash
@@ -38,8 +38,10 @@ func (r *SnapshotWriter) Finish(walEnd uint64) (*File, error) {
 		return nil, r.err
 	}
 	if !r.decoder.complete {
-		return nil, fmt.Errorf("%w: it ends after %d chunks, before its last item", disk.ErrCorrupt, r.decoder.nextChunk)
+		return nil, fmt.Errorf("%w: it ends after %d chunks, before its last item",
+			disk.ErrCorrupt, r.decoder.nextChunk)
 	}
+
 	r.meta.WALEnd = walEnd
 	if err := r.finish(r.meta); err != nil {
 		return nil, err
@@ -47,11 +49,12 @@ func (r *SnapshotWriter) Finish(walEnd uint64) (*File, error) {
 	return r.file, nil
 }
 
-// Write takes the next chunk. After an error the caller must call Abort.
+// Write stores the next chunk. After an error the caller must call Abort.
 func (r *SnapshotWriter) Write(chunk []byte) error {
 	if r.err != nil {
 		return r.err
 	}
+
 	err := recoverFault(r.path, func() error { return r.decoder.decode(chunk, r.addItem) })
 	if err == nil && (r.pending > buildBatchBytes || r.decoder.complete) {
 		err = recoverFault(r.path, func() error { return r.write(r.decoder.complete) })
@@ -74,6 +77,7 @@ func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 	if err := r.makeRoom(); err != nil {
 		return err
 	}
+
 	r.pending += len(i.key) + len(i.stored)
 	switch i.kind {
 	case itemValue:
@@ -101,8 +105,10 @@ func (r *SnapshotWriter) setHeader(got snapshotHeader, clusterVersion partition.
 			return err
 		}
 	}
+
 	if got.partition != r.meta.Partition || got.lineage != r.meta.Lineage || got.applied != r.meta.Applied {
-		return fmt.Errorf("%w: it is of %s at %v, want %s at %v", disk.ErrCorrupt, got.partition, got.applied, r.meta.Partition, r.meta.Applied)
+		return fmt.Errorf("%w: it is of %s at %v, want %s at %v",
+			disk.ErrCorrupt, got.partition, got.applied, r.meta.Partition, r.meta.Applied)
 	}
 	return nil
 }

@@ -5,7 +5,7 @@ import "math/bits"
 // Flushes scatter the leaves of a file, so a reader in key order needs a disk request for each leaf. The scrub,
 // snapshots and compactions first sweep the file instead: they read it in its own order, in large requests.
 
-// minRequestBytes is what a smaller request counts for. A cloud disk of 3,000 IOPS and 125 MB/s transfers about this
+// minRequestBytes is the minimum cost of a disk request. A cloud disk of 3,000 IOPS and 125 MB/s transfers about this
 // much in the time of one request.
 const minRequestBytes = 64 << 10
 
@@ -23,6 +23,7 @@ func (s *sweep) next(maxBytes int) (first uint64, count int) {
 	if !found {
 		return 0, 0
 	}
+
 	count = 1
 	for i := 1; i < maxBytes/s.pageSize && i-count <= minRequestBytes/s.pageSize; i++ {
 		if s.pages.has(first + uint64(i)) {
@@ -61,13 +62,14 @@ func (s pageSet) firstFrom(id uint64) (first uint64, found bool) {
 }
 
 // sweepUsedPages returns a sweep of the pages in use. These are exact only if the caller holds the write lock. If the
-// freelist is damaged, the sweep is empty: that costs only time.
+// freelist is damaged, the sweep is empty, which only makes its user slower.
 func (f *File) sweepUsedPages() sweep {
 	r := pageReader{file: f.handle, pageSize: f.pageSize}
 	free, err := r.readNewestFreelist()
 	if err != nil {
 		return sweep{}
 	}
+
 	pages := newPageSet(r.pageCount)
 	for id := uint64(metaPages); id < r.pageCount; id++ {
 		pages.add(id)

@@ -11,8 +11,8 @@ import (
 )
 
 // bbolt may keep its locks when it panics. It panics in Begin if the file is truncated, or if both meta pages are
-// invalid. Every later call would wait forever, even one that ends an earlier transaction. So all transactions
-// begin and end here, and no caller waits for bbolt after such a panic.
+// invalid. Every later call would wait forever, even one that ends an earlier transaction. All transactions therefore
+// begin and end here, so that no caller waits for bbolt after such a panic.
 
 var errStuck = fmt.Errorf("%w: bbolt has panicked, and cannot use the file any more", disk.ErrCorrupt)
 
@@ -22,11 +22,13 @@ func (f *File) begin(reader Reader, writable bool) (*mappedTx, error) {
 	if _, err := f.cache.load(reader, currentPeriod(), 0, 2*f.pageSize); err != nil {
 		return nil, err
 	}
+
 	f.gate.Lock()
 	defer f.gate.Unlock()
 	if f.gate.hasPanicked {
 		return nil, errStuck
 	}
+
 	f.gate.hasPanicked = true // a panic skips the reset
 	var tx *bbolt.Tx
 	err := f.stickOnPanic(func() (err error) {
@@ -37,6 +39,7 @@ func (f *File) begin(reader Reader, writable bool) (*mappedTx, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !writable {
 		f.readers.add(tx.ID())
 	}
@@ -66,7 +69,8 @@ func (f *File) beginRead(reader Reader) (*mappedTx, error) {
 	}
 	if id := tx.bolt.ID(); int64(id) < committed {
 		f.endRead(tx)
-		return nil, fmt.Errorf("%w: its newest meta page is invalid: bbolt reads transaction %d, but %d was committed", disk.ErrCorrupt, id, committed)
+		return nil, fmt.Errorf("%w: its newest meta page is invalid: bbolt reads transaction %d, but %d was committed",
+			disk.ErrCorrupt, id, committed)
 	}
 	return tx, nil
 }
@@ -108,6 +112,7 @@ func (f *File) view(reader Reader, read func(tx *mappedTx) error) error {
 func (f *File) update(write func(tx *mappedTx) error) error {
 	resume := f.suspendKept()
 	defer resume()
+
 	var tx *bbolt.Tx
 	err := recoverFault(f.path, func() error {
 		mapped, err := f.begin(ForFlush, true)
@@ -124,6 +129,7 @@ func (f *File) update(write func(tx *mappedTx) error) error {
 	if err != nil {
 		return errors.Join(err, f.rollBack(tx))
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- f.commit(tx) }() // the commit never returns if a reader's Begin panics meanwhile
 	select {
@@ -159,9 +165,9 @@ func (f *File) rollBack(tx *bbolt.Tx) error {
 	return err
 }
 
-// isVisible reports whether bbolt reads a transaction. A file system such as FUSE copies a write to the page
-// cache before it rejects the write. If that is the meta page, bbolt continues from a commit that the disk
-// lacks: a retry would store wrong sums, and overwrite pages that the meta page on the disk needs.
+// isVisible reports whether bbolt's readers see a transaction. A file system such as FUSE copies a write to the page
+// cache before rejecting it. If that happens to the meta page, bbolt continues from a commit that is not on disk, and
+// a retry would store wrong sums and overwrite pages that the durable meta page still refers to.
 func (f *File) isVisible(txID int) bool {
 	tx, err := f.begin(ForFlush, false)
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// The bucket twophase has the locks and commit records as of the file's position (rule X2). The engine reads it once,
-// and keeps all of it in memory. An item:
+// The bucket twophase stores the locks and commit records as of the file's position (rule X2). The engine reads it
+// once, and keeps all of it in memory. An item:
 //
 //	key:   the transaction's ID, as TransactionID.Walk encodes it
-//	value: the entry that entry.Unfinished has, encoded with its checksum
+//	value: the entry as kept in entry.Unfinished, encoded with its checksum
 
 func twoPhaseKey(id entry.TransactionID) []byte {
 	var w codec.Walker
@@ -36,11 +36,12 @@ func decodeTwoPhaseItem(key, stored []byte) (*entry.Entry, error) {
 	return &e, nil
 }
 
-// putTwoPhase writes what entries change in the bucket. A transaction that begins and ends in them changes nothing.
+// putTwoPhase applies entries to the bucket. A transaction that both begins and ends within them writes nothing.
 func putTwoPhase(w *bucketWriter, entries []*entry.Entry) error {
 	if !slices.ContainsFunc(entries, func(e *entry.Entry) bool { return e.Step() != nil }) {
 		return nil
 	}
+
 	stored, err := readTwoPhase(w.tx, &w.sums)
 	if err != nil {
 		return err
@@ -48,10 +49,12 @@ func putTwoPhase(w *bucketWriter, entries []*entry.Entry) error {
 	for _, e := range stored { // each item has been cloned, and the commit may copy its leaf
 		w.footprint.bytes += itemMemory(e.Size())
 	}
+
 	after := maps.Clone(stored)
 	for _, e := range entries {
 		after.Apply(e)
 	}
+
 	for _, e := range stored.Entries() {
 		if id := e.Step().ID; after[id] != e {
 			// The old value is not looked up. If damage hides the item from Delete, the sum shows that it has stayed.

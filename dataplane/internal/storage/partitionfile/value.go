@@ -3,6 +3,7 @@ package partitionfile
 import (
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -20,15 +21,21 @@ import (
 // bbolt checks only its two meta pages, so every item has its own checksum. The head checksum
 // lets Lookup verify a version without reading the value.
 const (
-	valueHeaderSize    = 8 + 4 + 4
-	maxValueHeaderSize = valueHeaderSize + 8 + 2 + 2*entry.MaxFormatField + 1
-	expiresFlag        = 1 << 63
-	formatFlag         = 1 << 62
+	sequenceSize     = 8
+	expiresSize      = 8
+	formatLengthSize = 2
+	checksumsSize    = 2 * crc32.Size
+
+	valueHeaderSize    = sequenceSize + checksumsSize
+	maxValueHeaderSize = valueHeaderSize + expiresSize + formatLengthSize + 2*entry.MaxFormatField + 1
+
+	expiresFlag = 1 << 63
+	formatFlag  = 1 << 62
 )
 
-// storedSize returns the size of a stored value.
+// storedSize returns an upper bound for the size of a stored value.
 func storedSize(v entry.Version, value []byte) int {
-	return valueHeaderSize + 8 + 2 + len(v.Format) + len(value)
+	return valueHeaderSize + expiresSize + formatLengthSize + len(v.Format) + len(value)
 }
 
 func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
@@ -40,6 +47,7 @@ func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
 	if v.Format != "" {
 		first |= formatFlag
 	}
+
 	dst = binary.LittleEndian.AppendUint64(dst, first)
 	if v.Expires != Never {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(v.Expires))
@@ -47,6 +55,7 @@ func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
 	if v.Format != "" {
 		dst = append(binary.LittleEndian.AppendUint16(dst, uint16(len(v.Format))), v.Format...)
 	}
+
 	head, whole := valueChecksums(key, dst[start:], value)
 	dst = binary.LittleEndian.AppendUint32(dst, head)
 	dst = binary.LittleEndian.AppendUint32(dst, whole)
@@ -57,26 +66,28 @@ func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
 // undefined if the header is corrupt.
 func valueLength(stored []byte) int {
 	size, _ := headSize(stored)
-	return len(stored) - size - 8
+	return len(stored) - size - checksumsSize
 }
 
 // headSize returns the size of the fields before the head checksum. It returns false if stored is too
 // short for these fields and the checksums.
 func headSize(stored []byte) (int, bool) {
-	size := 8
+	size := sequenceSize
 	if len(stored) < valueHeaderSize {
 		return size, false
 	}
-	if stored[7]&(expiresFlag>>56) != 0 {
-		size += 8
+
+	flags := binary.LittleEndian.Uint64(stored)
+	if flags&expiresFlag != 0 {
+		size += expiresSize
 	}
-	if stored[7]&(formatFlag>>56) != 0 {
-		if len(stored) < size+2 {
+	if flags&formatFlag != 0 {
+		if len(stored) < size+formatLengthSize {
 			return size, false
 		}
-		size += 2 + int(binary.LittleEndian.Uint16(stored[size:]))
+		size += formatLengthSize + int(binary.LittleEndian.Uint16(stored[size:]))
 	}
-	return size, len(stored) >= size+8
+	return size, len(stored) >= size+checksumsSize
 }
 
 func valueChecksums(key, version, value []byte) (head, whole uint32) {
@@ -90,7 +101,7 @@ func decodeVersion(key, stored []byte) (entry.Version, error) {
 	return v, err
 }
 
-// decodeValueHeader also returns the size of the fields before the head checksum.
+// decodeValueHeader is like decodeVersion, but also returns the size of the fields before the head checksum.
 func decodeValueHeader(key, stored []byte) (v entry.Version, size int, err error) {
 	corrupt := func() (entry.Version, int, error) {
 		return entry.Version{}, 0, fmt.Errorf("version of key %q: %w: wrong checksum", key, disk.ErrCorrupt)
@@ -99,18 +110,19 @@ func decodeValueHeader(key, stored []byte) (v entry.Version, size int, err error
 	if !ok || disk.ExtendChecksum(disk.Checksum(key), stored[:size]) != binary.LittleEndian.Uint32(stored[size:]) {
 		return corrupt()
 	}
+
 	first := binary.LittleEndian.Uint64(stored)
-	rest := stored[8:size]
+	rest := stored[sequenceSize:size]
 	v.Sequence = first &^ (expiresFlag | formatFlag)
 	if first&expiresFlag != 0 {
 		v.Expires = entry.LoggedTime(binary.LittleEndian.Uint64(rest))
-		rest = rest[8:]
+		rest = rest[expiresSize:]
 		if v.Expires == Never {
 			return corrupt()
 		}
 	}
 	if first&formatFlag != 0 {
-		if v.Format = entry.Format(rest[2:]); !entry.IsValidFormatSize(uint64(len(v.Format))) {
+		if v.Format = entry.Format(rest[formatLengthSize:]); !entry.IsValidFormatSize(uint64(len(v.Format))) {
 			return corrupt()
 		}
 	}
@@ -123,8 +135,10 @@ func decodeValue(key, stored []byte) (value []byte, v entry.Version, err error) 
 	if err != nil {
 		return nil, v, err
 	}
-	value = stored[size+8:]
-	if _, whole := valueChecksums(key, stored[:size], value); whole != binary.LittleEndian.Uint32(stored[size+4:]) {
+
+	value = stored[size+checksumsSize:]
+	_, whole := valueChecksums(key, stored[:size], value)
+	if whole != binary.LittleEndian.Uint32(stored[size+crc32.Size:]) {
 		return nil, entry.Version{}, fmt.Errorf("value of key %q: %w: wrong checksum", key, disk.ErrCorrupt)
 	}
 	return value, v, nil

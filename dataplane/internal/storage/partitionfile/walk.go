@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// errBatchFull ends a walk because the batch has enough bytes. The walk can continue at
+// errBatchFull ends a walk because the batch has read enough bytes. The walk can continue at
 // treeWalk.next.
 var errBatchFull = errors.New("batch full")
 
@@ -30,6 +30,7 @@ func (w *treeWalk) visitTree(id uint64, level int, low, high []byte) error {
 	if w.skipLeaf != nil && string(low) >= w.from && w.skipLeaf(id, low, high) {
 		return w.endLeaf(high)
 	}
+
 	p, err := w.pages.readPage(id, level)
 	if err != nil {
 		return err
@@ -38,9 +39,15 @@ func (w *treeWalk) visitTree(id uint64, level int, low, high []byte) error {
 	if err != nil {
 		return err
 	}
-	if n := len(all); n > 0 && (bytes.Compare(all[0].key, low) < 0 || (high != nil && bytes.Compare(all[n-1].key, high) >= 0)) {
-		return corruptPage(id, "its keys are %q to %q, but its parent sets the bounds %q and %q", all[0].key, all[n-1].key, low, high)
+
+	if len(all) > 0 {
+		first, last := all[0].key, all[len(all)-1].key
+		if bytes.Compare(first, low) < 0 || (high != nil && bytes.Compare(last, high) >= 0) {
+			return corruptPage(id, "its keys are %q to %q, but its parent sets the bounds %q and %q",
+				first, last, low, high)
+		}
 	}
+
 	if p.flags == leafPage {
 		return w.visitLeaf(id, all, high)
 	}
@@ -83,7 +90,7 @@ func (w *treeWalk) endLeaf(high []byte) error {
 	return nil
 }
 
-// bucketRoot says where the items of a bucket are: in a tree of pages, or, in a small bucket, in
+// bucketRoot locates the items of a bucket: in a tree of pages, or, in a small bucket, in
 // an inline page.
 type bucketRoot struct {
 	root   uint64 // page ID, or inlineRoot
@@ -93,7 +100,7 @@ type bucketRoot struct {
 // inlineRoot is the root of a bucket whose only page is inside the list of buckets.
 const inlineRoot = 0
 
-// readBuckets returns the buckets of a file by name. root is the page ID in the meta page. The list may have
+// readBuckets returns the buckets of a file by name. root is the page ID in the meta page. The list may span
 // several leaves, because each inline bucket takes up to a quarter of a page.
 func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
 	out := map[string]bucketRoot{}
@@ -113,6 +120,7 @@ func (w *treeWalk) visitBucket(b bucketRoot) error {
 	if b.root != inlineRoot {
 		return w.visitTree(b.root, 0, nil, nil)
 	}
+
 	p, err := decodeInlinePage(b.inline)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-// Package disk has what the packages of storage share: the kinds of their errors, a few encodings,
+// Package disk contains what the packages of storage share: the kinds of their errors, a few encodings,
 // and the creation of files and directories. It knows no format of a whole file.
 package disk
 
@@ -24,7 +24,7 @@ var (
 	ErrCorrupt = errors.New("corrupt")
 	// ErrUnsupportedFormat marks data that a Holdfast release with a different format wrote.
 	ErrUnsupportedFormat = errors.New("written by another version of holdfast")
-	// ErrClosed is the error of an operation on something that is closed.
+	// ErrClosed is returned by an operation on something that is closed.
 	ErrClosed = errors.New("storage is closed")
 	// ErrTransient marks an operation that failed for a reason outside its data: no disk space,
 	// memory or file descriptors, or a lock of another process. Nothing is corrupt, so the caller can
@@ -53,17 +53,19 @@ func IsExhausted(err error) bool {
 // MarkTransient wraps an error of an exhausted resource in ErrTransient, unless a sync failed.
 // After a failed sync the system may have dropped the data, and the next sync would succeed all the same.
 func MarkTransient(err error) error {
-	var path *fs.PathError
-	if IsExhausted(err) && !errors.Is(err, ErrTransient) && !(errors.As(err, &path) && path.Op == "sync") {
-		return fmt.Errorf("%w: %w", ErrTransient, err)
+	if !IsExhausted(err) || errors.Is(err, ErrTransient) {
+		return err
 	}
-	return err
+	if path, ok := errors.AsType[*fs.PathError](err); ok && path.Op == "sync" {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrTransient, err)
 }
 
 // IsCorrupt reports whether an error wraps ErrCorrupt.
 func IsCorrupt(err error) bool { return errors.Is(err, ErrCorrupt) }
 
-// The WAL's records and the partitions' files have these encodings. Fixed-size integers
+// The WAL's records and the partitions' files share the following encodings. Fixed-size integers
 // are little-endian. "uvarint" is a varint of 1 to 10 bytes in its shortest encoding.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -81,10 +83,10 @@ func AppendChecksum(dst []byte, start int) []byte {
 
 // VerifyChecksum returns b without the checksum at its end. The error names what was read.
 func VerifyChecksum(b []byte, what string) ([]byte, error) {
-	if len(b) < 4 {
+	if len(b) < crc32.Size {
 		return nil, fmt.Errorf("%s: %w: truncated to %d bytes", what, ErrCorrupt, len(b))
 	}
-	body := b[:len(b)-4]
+	body := b[:len(b)-crc32.Size]
 	if binary.LittleEndian.Uint32(b[len(body):]) != Checksum(body) {
 		return nil, fmt.Errorf("%s: %w: wrong checksum", what, ErrCorrupt)
 	}
@@ -121,6 +123,7 @@ func Create(path string, size int64) (*os.File, error) {
 	if err != nil || size == 0 {
 		return f, err
 	}
+
 	if err = reserveBlocks(f.Fd(), size); err != nil {
 		err = &fs.PathError{Op: "allocate", Path: path, Err: err}
 	} else {

@@ -18,7 +18,8 @@ func SyncData(f *os.File) error { return f.Sync() }
 
 // reserveBlocks reserves disk space for the first size bytes of an empty file, if the file system can.
 func reserveBlocks(fd uintptr, size int64) error {
-	err := unix.FcntlFstore(fd, unix.F_PREALLOCATE, &unix.Fstore_t{Flags: unix.F_ALLOCATEALL, Posmode: unix.F_PEOFPOSMODE, Length: size})
+	request := &unix.Fstore_t{Flags: unix.F_ALLOCATEALL, Posmode: unix.F_PEOFPOSMODE, Length: size}
+	err := unix.FcntlFstore(fd, unix.F_PREALLOCATE, request)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}
@@ -28,7 +29,7 @@ func reserveBlocks(fd uintptr, size int64) error {
 // ExpectRandomReads does nothing on macOS.
 func ExpectRandomReads(*os.File) {}
 
-// MissingPages reports no page as missing on macOS. So a reader waits for the disk in a page fault.
+// MissingPages reports no page as missing on macOS, so a reader waits for the disk in a page fault.
 func MissingPages(uintptr, int) uint32 { return 0 }
 
 // DropPages does nothing on macOS.

@@ -9,13 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OpenDirect opens a file again with O_DIRECT. The page cache would hide corruption on the disk.
+// OpenDirect opens a file again with O_DIRECT, because the page cache would hide corruption on the disk.
 // OpenDirect returns nil if the file system does not support O_DIRECT.
 func OpenDirect(f *os.File) *os.File {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return nil
 	}
+
 	var direct *os.File
 	err = raw.Control(func(fd uintptr) {
 		// The path under /proc always leads to this file. Another file may have taken its name.
@@ -30,7 +31,7 @@ func OpenDirect(f *os.File) *os.File {
 // DropPageCache asks the system to drop a file's synced pages from the page cache.
 func DropPageCache(f *os.File) { DropPages(f, 0, 0) }
 
-// DropPages is DropPageCache for a range of bytes. Size 0 means the rest of the file.
+// DropPages is like DropPageCache, for a range of bytes. Size 0 means the rest of the file.
 func DropPages(f *os.File, from, size int64) {
 	if raw, err := f.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { _ = unix.Fadvise(int(fd), from, size, unix.FADV_DONTNEED) })
@@ -81,10 +82,12 @@ func ExpectRandomReads(f *os.File) {
 func MissingPages(address uintptr, pages int) (missing uint32) {
 	var buffer [32]byte
 	states := buffer[:pages]
-	_, _, errno := unix.Syscall(unix.SYS_MINCORE, address, uintptr(pages*os.Getpagesize()), uintptr(unsafe.Pointer(&buffer)))
+	length := uintptr(pages * os.Getpagesize())
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE, address, length, uintptr(unsafe.Pointer(&buffer)))
 	if errno != 0 {
 		return 0
 	}
+
 	for i, state := range states {
 		if state&1 == 0 {
 			missing |= 1 << i
