@@ -160,6 +160,7 @@ func BenchmarkFlush(b *testing.B) {
 	for _, n := range []uint64{1000, 10_000, 100_000} {
 		b.Run(fmt.Sprintf("keys=%d", n), func(b *testing.B) {
 			e := benchEngine(b)
+			e.flusher.stop() // a flush in the background would escape the timer
 			p := fill(b, e, 1_000_000)
 			if err := e.flush(0, false); err != nil {
 				b.Fatal(err)
@@ -173,7 +174,13 @@ func BenchmarkFlush(b *testing.B) {
 					s++
 					batch = append(batch, put(s, fmt.Sprintf("key-%08d", s*15485863%1_000_000), fmt.Sprintf("%0100d", s)))
 				}
+
+				// A flush of several steps requires its entries in the WAL.
+				e.Append(records(0, batch...), nil)
+				e.writer.barrier()
 				p.Apply(batch)
+				e.flusher.handleFlushesDone()
+
 				b.StartTimer()
 				if err := e.flush(0, false); err != nil {
 					b.Fatal(err)
