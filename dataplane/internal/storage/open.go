@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"runtime/debug"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
@@ -22,6 +23,10 @@ func Open(o Options) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
+	if build, ok := debug.ReadBuildInfo(); ok {
+		partitionfile.WarnIfBoltIsUntested(o.Logger, build)
+	}
+
 	if err := datadir.MakeDir(o.Dir); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// bbolt's pages (go.etcd.io/bbolt/internal/common, version 1.5). Numbers have the machine's byte
+// bbolt's pages (go.etcd.io/bbolt/internal/common, as of testedBoltVersion). Numbers have the machine's byte
 // order. Every page starts with a header:
 //
 //	page ID   8
