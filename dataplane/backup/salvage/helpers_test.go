@@ -15,10 +15,17 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+var pageSize = faultfiles.PageSize()
+
+func TestMain(m *testing.M) {
+	partitionfile.NewFilePageSize = pageSize
+	goleak.VerifyTestMain(m)
+}
 
 const partitions = 2
 

@@ -52,7 +52,7 @@ func newFlushedCluster(t *testing.T, nodes int) *cluster {
 // zeroPages returns a change that zeroes some pages of a partition's file.
 func zeroPages(matches func(page []byte) bool) func([]byte) {
 	return func(b []byte) {
-		for page := range slices.Chunk(b, os.Getpagesize()) {
+		for page := range slices.Chunk(b, pageSize) {
 			if matches(page) {
 				clear(page)
 			}
@@ -60,7 +60,7 @@ func zeroPages(matches func(page []byte) bool) func([]byte) {
 	}
 }
 
-func zeroMetaPages(b []byte) { clear(b[:2*os.Getpagesize()]) }
+func zeroMetaPages(b []byte) { clear(b[:2*pageSize]) }
 
 func TestFilesFillEachOthersGaps(t *testing.T) {
 	t.Parallel()
@@ -69,7 +69,7 @@ func TestFilesFillEachOthersGaps(t *testing.T) {
 		c.edit(i, firstFile, flip(fmt.Sprintf("<0-%d5", i)))
 	}
 	c.wantAllCertain()
-	if os.Getpagesize() == 4096 { // a larger page has all keys
+	if pageSize == 4096 { // a larger page has all keys
 		for i := range c.nodes {
 			c.edit(i, firstFile, zeroPages(func(page []byte) bool { return bytes.Contains(page, fmt.Appendf(nil, "<0-%d4", i)) }))
 		}

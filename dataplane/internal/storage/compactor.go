@@ -253,7 +253,7 @@ func (c *compactor) compact(
 
 	before = candidate.Size
 	if now := c.inspect(id); now != nil {
-		now.excess = max(0, float64(now.Size-emptyFileBytes)/float64(max(1, now.CompactedSize))-1)
+		now.excess = max(0, float64(now.Size-now.EmptySize)/float64(max(1, now.CompactedSize))-1)
 		after = now.Size
 	}
 
@@ -287,9 +287,6 @@ var (
 	nearlyEmptyThreshold = compactionThreshold{bytes: 64 << 10, share: 0.75}
 )
 
-// emptyFileBytes is about the size of a compacted file without keys.
-const emptyFileBytes = 32 << 10
-
 func (t compactionThreshold) isMetBy(c *compactionCandidate) bool {
 	gain := c.reclaimableBytes()
 	return gain >= t.bytes && float64(gain) >= t.share*float64(c.Size)
@@ -306,7 +303,7 @@ type compactionCandidate struct {
 
 // reclaimableBytes returns how many bytes a compaction would free.
 func (c *compactionCandidate) reclaimableBytes() int64 {
-	return max(0, c.Size-emptyFileBytes-int64((1+c.excess)*float64(c.CompactedSize)))
+	return max(0, c.Size-c.EmptySize-int64((1+c.excess)*float64(c.CompactedSize)))
 }
 
 // updateReclaimable updates the sum over all candidates.

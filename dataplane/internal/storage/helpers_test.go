@@ -14,11 +14,14 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 func TestMain(m *testing.M) {
+	partitionfile.NewFilePageSize = pageSize
+
 	// Every step of TestModel waits for the disk. -rapid.checks overrides this.
 	if err := flag.Set("rapid.checks", "8"); err != nil {
 		panic(err)
@@ -254,7 +257,7 @@ func scrubOnce(f *partitionfile.File, id partition.ID, generation uint64) error 
 	return err
 }
 
-var pageSize = os.Getpagesize()
+var pageSize = faultfiles.PageSize()
 
 func readFile(t *testing.T, path string) []byte {
 	t.Helper()

@@ -79,8 +79,8 @@ func TestCorruptFileMakesReplicaLost(t *testing.T) {
 	for what, inject := range map[string]func(t *testing.T, path string){
 		"missing":        func(t *testing.T, path string) { removeFile(t, "", path) },
 		"empty":          func(t *testing.T, path string) { truncateTo(0)(t, "", path) },
-		"truncated":      func(t *testing.T, path string) { truncateTo(20_000)(t, "", path) },
-		"zeroed":         func(t *testing.T, path string) { editFile(t, path, zeroRange(0, 16384)) },
+		"truncated":      func(t *testing.T, path string) { truncateTo(int64(5*pageSize-480))(t, "", path) },
+		"zeroed":         func(t *testing.T, path string) { editFile(t, path, zeroRange(0, 4*pageSize)) },
 		"of partition 2": func(t *testing.T, path string) { overwriteWith(t, path, partitionPath(filepath.Dir(path), 2)) },
 		"meta corrupt":   func(t *testing.T, path string) { editMeta(t, path, func(m []byte) []byte { m[3] ^= 1; return m }) },
 		"meta missing":   func(t *testing.T, path string) { editMeta(t, path, func([]byte) []byte { return nil }) },

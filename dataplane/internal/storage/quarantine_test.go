@@ -2,7 +2,6 @@ package storage
 
 import (
 	"bytes"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -61,7 +60,7 @@ func TestLostFileStaysUntilPartitionIsFullyReplicated(t *testing.T) {
 	f.replaceWith("last copy")
 	f.close()
 	path := partitionPath(f.partitionsDir(), 1)
-	for _, metaPage := range []int{0, os.Getpagesize()} {
+	for _, metaPage := range []int{0, pageSize} {
 		writeByte(t, path, metaPage+16, 0xff)
 	}
 	for range 2 {

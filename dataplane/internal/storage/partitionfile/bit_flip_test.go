@@ -29,7 +29,12 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 	right := 0
 	corrupt := 0
 	hidden := 0
+	// Most of a large page is unused, so a sample could miss all the bytes without which the file does not open.
+	offsets := []int{bytes.LastIndex(whole, requestBucket)}
 	for at := 0; at < len(whole); at += fullOrShort(31, 499) {
+		offsets = append(offsets, at)
+	}
+	for _, at := range offsets {
 		page := at / pageSize * pageSize
 		if bytes.Count(whole[page:page+pageSize], []byte{0}) == pageSize {
 			continue // an unused page

@@ -25,10 +25,10 @@ func newBusyFile(t *testing.T, seed uint64) *busyFile {
 	t.Helper()
 	b := &busyFile{random: rand.New(rand.NewPCG(seed, 0)), sequence: 1}
 	var entries []*entry.Entry
-	for i := range 1300 {
+	for i := range 1300 * pageScale {
 		entries = append(entries, b.nextEntry(fmt.Sprintf("%c-%04d", "ak"[i%2], i), entry.LoggedTime(1_000_000+i*i%601)))
 	}
-	for range 200 {
+	for range 200 * pageScale {
 		entries = append(entries, prepare(b.sequence, "value"))
 		b.sequence++
 	}
@@ -42,7 +42,7 @@ func (b *busyFile) nextEntry(key string, expires entry.LoggedTime) *entry.Entry 
 	e := put(b.sequence, key, fmt.Sprintf("%0*d", 60+b.random.IntN(80), b.sequence))
 	e.LoggedAt = entry.LoggedTime(b.sequence)
 	e.Expires = expires
-	e.Request.Origin = partition.StoreID(b.sequence*0x9e3779b97f4a7c15>>32%300 + 1)
+	e.Request.Origin = partition.StoreID(b.sequence*0x9e3779b97f4a7c15>>32%uint64(300*pageScale) + 1)
 	e.LowestOpen = 0
 	e.Idempotency = &entry.Idempotency{Fingerprint: entry.Fingerprint{byte(b.sequence)}}
 	binary.BigEndian.PutUint64(e.Idempotency.ID[:], b.sequence*0x9e3779b97f4a7c15)

@@ -286,8 +286,12 @@ func (c *changedKeys) take() []changedKey {
 type Usage struct {
 	Size          int64
 	CompactedSize int64 // an estimate of Size after a compaction
+	EmptySize     int64 // roughly the size of a compacted file without keys
 	BytesRead     int64 // roughly how much was read to make the estimate
 }
+
+// emptyFilePages is roughly the number of pages in a compacted file without keys.
+const emptyFilePages = 8
 
 // usageSamples is how many pages are read to estimate how full all pages are.
 const usageSamples = 64
@@ -317,6 +321,7 @@ func (f *File) Usage() (u Usage, ok bool, err error) {
 		u = Usage{
 			BytesRead:     usageSamples * int64(f.pageSize),
 			Size:          int64(m.pageCount) * int64(f.pageSize),
+			EmptySize:     emptyFilePages * int64(f.pageSize),
 			CompactedSize: int64(inUse * min(1, fullness/sortedFillPercent) * float64(f.pageSize)),
 		}
 		ok = true

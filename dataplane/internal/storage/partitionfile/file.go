@@ -326,6 +326,7 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 		Timeout:         time.Second,
 		FreelistType:    bbolt.FreelistArrayType,
 		InitialMmapSize: mapSize,
+		PageSize:        NewFilePageSize, // an existing file keeps its own
 		NoStatistics:    true,
 		OpenFile: func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
 			if handle, err = os.OpenFile(name, flag, mode); err == nil {
@@ -346,8 +347,10 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 // loadFreelist brings the newest freelist into the page cache with one request. Otherwise bbolt.Open would take a page
 // fault for each 2 MiB of free space. Errors are ignored, because bbolt reports any damage.
 func loadFreelist(file *os.File) {
-	r := pageReader{file: file, pageSize: systemPageSize}
-	_, _ = r.readNewestFreelist()
+	if pageSize, found := recordedPageSize(file); found {
+		r := pageReader{file: file, pageSize: pageSize}
+		_, _ = r.readNewestFreelist()
+	}
 }
 
 // classifyOpenError marks an error of opening a file with disk.ErrCorrupt if the file's content is the

@@ -11,10 +11,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 func TestMain(m *testing.M) {
+	NewFilePageSize = pageSize
+
 	// A stuck file abandons the calls that wait for bbolt's locks.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("go.etcd.io/bbolt.(*Tx).Commit"), goleak.IgnoreAnyFunction("go.etcd.io/bbolt.(*Tx).Rollback"))
 }
@@ -143,7 +146,10 @@ func fullOrShort[T any](full, short T) T {
 	return full
 }
 
-var pageSize = os.Getpagesize()
+var pageSize = faultfiles.PageSize()
+
+// pageScale multiplies the data of tests that need a certain number of pages.
+var pageScale = pageSize / 4096
 
 func readFile(t *testing.T, path string) []byte {
 	t.Helper()

@@ -157,6 +157,16 @@ func (c *pageCache) missing(first, count int) uint64 {
 	return uint64(disk.MissingPages(c.address.Load()+uintptr(first*systemPageSize), count))
 }
 
+// isAnyMissing reports whether any part of a range of bytes is not in the page cache.
+func (c *pageCache) isAnyMissing(from, size int) bool {
+	for page := from / systemPageSize; page*systemPageSize < from+size; page++ {
+		if c.missing(page, 1) != 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // touch tells the kernel that a cached page is in use. Linux ignores accesses through bbolt's memory map, which is
 // marked MADV_RANDOM, and would evict the root of a tree as readily as any leaf.
 func (c *pageCache) touch(page int) {
@@ -212,8 +222,9 @@ func (c *pageCache) read(reader Reader, from, size int) error {
 	return err
 }
 
-// prefetch asks the system to read a part of the file soon. from must be the start of a page.
+// prefetch asks the system to read a part of the file soon.
 func (c *pageCache) prefetch(from, to int) {
+	from -= from % systemPageSize // madvise requires this alignment, but the file's pages may be smaller
 	for ; from < to; from += maxPrefetchBytes {
 		size := min(maxPrefetchBytes, to-from)
 		address := c.address.Load() + uintptr(from)

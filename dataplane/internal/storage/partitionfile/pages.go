@@ -339,6 +339,7 @@ type boltMeta struct {
 	root, freelist uint64 // page IDs
 	pageCount      uint64
 	txID           uint64
+	pageSize       int
 }
 
 // readMetaPage reads meta page 0 or 1. valid is false if its checksum or a fixed field is wrong.
@@ -356,6 +357,7 @@ func (r *pageReader) readMetaPage(which uint64) (m boltMeta, valid bool, err err
 	sum := fnv.New64a()
 	_, _ = sum.Write(b[:boltMetaSize-8]) // Write never fails
 	m = boltMeta{
+		pageSize:  int(binary.NativeEndian.Uint32(b[8:])),
 		root:      binary.NativeEndian.Uint64(b[16:]),
 		freelist:  binary.NativeEndian.Uint64(b[32:]),
 		pageCount: binary.NativeEndian.Uint64(b[40:]),

@@ -160,7 +160,7 @@ func (p *preloader) load(ctx context.Context, s sweep) {
 // findMissing returns the pages of a request that are not cached. Unlike pageCache.isCached, it marks none as used.
 func (p *preloader) findMissing(first uint64, count int) (missing []uint64) {
 	for id := first; id < first+uint64(count); id++ {
-		if disk.MissingPages(p.file.cache.address.Load()+uintptr(id)*uintptr(p.file.pageSize), 1) != 0 {
+		if p.file.cache.isAnyMissing(int(id)*p.file.pageSize, p.file.pageSize) {
 			missing = append(missing, id)
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"io"
 	"iter"
 	"math"
-	"os"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -50,7 +49,9 @@ func ItemOf(e *entry.Entry) SalvagedItem {
 // Salvage returns the newest state of a file, without bbolt. If that state has lost its meta record, an
 // earlier state may follow. Damage is not an error, but an unsupported format is.
 func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
-	pages := pageReader{file: file, pageSize: os.Getpagesize(), pageCount: uint64(size) / uint64(os.Getpagesize())}
+	pageSize := detectPageSize(file, size)
+	pages := pageReader{file: file, pageSize: pageSize, pageCount: uint64(size) / uint64(pageSize)}
+
 	r := pages
 	newest, isValid, _ := r.readMetaPage(0) // an unreadable page is not valid
 	other, isOtherValid, _ := r.readMetaPage(1)

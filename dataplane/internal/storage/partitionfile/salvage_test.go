@@ -24,14 +24,14 @@ func FuzzSalvage(f *testing.F) {
 		f.Fatal(err)
 	}
 	const pages = 16
-	intact = intact[:pages*os.Getpagesize()]
+	intact = intact[:pages*pageSize]
 	for page := range uint8(pages) {
 		f.Add(page, uint16(24), []byte{page}) // a branch then points to itself
 		f.Add(page, uint16(10), []byte{0})    // the page has no elements
 	}
 	f.Fuzz(func(t *testing.T, page uint8, offset uint16, patch []byte) {
 		b := bytes.Clone(intact)
-		copy(b[(int(page)*os.Getpagesize()+int(offset))%len(b):], patch)
+		copy(b[(int(page)*pageSize+int(offset))%len(b):], patch)
 		states, _ := Salvage(bytes.NewReader(b), int64(len(b)))
 		isProven := false
 		for _, s := range states {

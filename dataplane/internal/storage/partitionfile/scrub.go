@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
@@ -29,7 +30,7 @@ type Scrub struct {
 // BeginScrub begins to verify the file, which must belong to the given partition and generation. The caller holds the
 // write lock, because a flush that is already running would not announce its changes.
 func (f *File) BeginScrub(id partition.ID, generation uint64, memory *PageMemory) (*Scrub, error) {
-	s := &Scrub{file: f, expected: Meta{Partition: id, Generation: generation}, direct: disk.OpenDirect(f.handle)}
+	s := &Scrub{file: f, expected: Meta{Partition: id, Generation: generation}, direct: f.openDirect()}
 	s.pages = pageReader{file: cmp.Or(s.direct, f.handle), pageSize: f.pageSize, reserved: reservation{memory: memory}}
 
 	err := s.checkMetaPages()
@@ -45,6 +46,22 @@ func (f *File) BeginScrub(id partition.ID, generation uint64, memory *PageMemory
 	s.scan.sweep.unchanged = f.sweepUsedPages()
 	f.scrubScan.Store(&s.scan)
 	return s, nil
+}
+
+// openDirect returns a descriptor that bypasses the page cache, or nil if that is impossible. O_DIRECT may require
+// reads to be aligned to the system's pages, which a file from another machine does not guarantee.
+func (f *File) openDirect() *os.File {
+	direct := disk.OpenDirect(f.handle)
+	if direct == nil || f.pageSize >= systemPageSize {
+		return direct
+	}
+
+	_, err := direct.ReadAt(alignedBuffer(f.pageSize, f.pageSize), int64(f.pageSize))
+	if errors.Is(err, syscall.EINVAL) {
+		_ = direct.Close() // nothing was written
+		return nil
+	}
+	return direct
 }
 
 // Close ends the scrub.
