@@ -9,12 +9,15 @@ import (
 // abandonAfter is how long a call may still take after its context is done.
 const abandonAfter = 500 * time.Millisecond
 
-// AwaitFile makes a call in another goroutine, and abandons it when ctx is done. Nothing can interrupt a system call on a
-// dead NFS mount. calls has an element for each call that has not returned, so its capacity limits the threads that hang.
-func AwaitFile[T any](ctx context.Context, calls chan struct{}, name string, call func(context.Context) (T, error)) (none T, _ error) {
+// AwaitFile runs call in another goroutine and abandons it when ctx is done, because nothing can interrupt a system
+// call on a dead NFS mount. calls is a semaphore that is held until call returns, so it limits the threads that hang.
+func AwaitFile[T any](
+	ctx context.Context, calls chan struct{}, name string, call func(context.Context) (T, error),
+) (none T, _ error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
+
 	var result T
 	done := make(chan error, 1)
 	select {
@@ -27,11 +30,14 @@ func AwaitFile[T any](ctx context.Context, calls chan struct{}, name string, cal
 		}()
 	case <-ctx.Done():
 	}
+
 	select {
 	case err := <-done:
 		return result, err
 	case <-ctx.Done():
 	}
+
+	// Give the call a moment to notice the cancellation, so that only a call that really hangs is abandoned.
 	select {
 	case err := <-done:
 		return result, err

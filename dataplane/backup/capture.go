@@ -9,7 +9,7 @@ import (
 // CapturePath is the HTTP path at which a node accepts the requests of Capture.
 const CapturePath = capture.Path
 
-// ErrRejected ends a capture: a retry of the request would fail too.
+// ErrRejected ends a capture, because a retry of the request would fail too.
 var ErrRejected = capture.ErrRejected
 
 type (
@@ -26,6 +26,8 @@ type (
 )
 
 // Capture reads all partitions at one point in time, for a Source. call sends a request to any node.
-func Capture(ctx context.Context, call func(context.Context, []byte) ([]byte, error), o CaptureOptions, write func(Piece) error) (*CaptureResult, error) {
+func Capture(
+	ctx context.Context, call func(context.Context, []byte) ([]byte, error), o CaptureOptions, write func(Piece) error,
+) (*CaptureResult, error) {
 	return capture.Run(ctx, call, o, write)
 }

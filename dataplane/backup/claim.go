@@ -15,7 +15,7 @@ type claim struct {
 	ClusterID string `json:"cluster_id"`
 	Name      string `json:"name"` // the name of the backup
 	ID        string `json:"id"`   // the claim covers the objects that the backup of this ID has stored
-	// Objects has the names of all objects of a deleted backup, also those that it shared. It is empty for a new backup.
+	// Objects lists all objects of a deleted backup, including shared ones. It is empty for a new backup.
 	Objects []string `json:"objects,omitempty"`
 
 	storedAt time.Time // zero if this process has made the claim
@@ -45,7 +45,7 @@ func (c *claim) store(ctx context.Context, b Bucket) error {
 	return b.Put(ctx, claimPath(c.ID), data)
 }
 
-// readClaim returns nil if the file is not a claim.
+// readClaim reads a stored claim. It returns nil if the file is not a claim.
 func readClaim(ctx context.Context, b Bucket, path string, file File) (*claim, error) {
 	data, err := b.Get(ctx, path, 0, min(file.Size, maxManifestBytes))
 	if err != nil {
@@ -61,11 +61,11 @@ func readClaim(ctx context.Context, b Bucket, path string, file File) (*claim, e
 var (
 	// newObject matches the path of an object, and captures the ID of the backup that has stored it.
 	newObject = regexp.MustCompile(`^objects/(.+)-\d{6,}\.blocks$`)
-	// temporaryFile matches the path of a file that a directory is writing, and captures the two parts of its later path.
+	// temporaryFile matches the path of a file that is being written, and captures the two parts of its final path.
 	temporaryFile = regexp.MustCompile(`^(\w+/)\d+-(.+)\.partial$`)
 )
 
-// claims finds the claims of a file.
+// claims is an index for finding the claims that cover a file.
 type claims struct {
 	all    []*claim
 	byID   map[string]*claim
@@ -86,11 +86,12 @@ func indexClaims(all []*claim) claims {
 }
 
 // of returns a claim that covers an object or a temporary file, or nil. The claim of a deletion does not cover a file
-// that was stored after it: that backup is being copied back.
+// that was stored after it, because such a file means that the backup is being copied back.
 func (index claims) of(path string, file File) *claim {
 	if strings.HasSuffix(path, PartialSuffix) {
 		path = temporaryFile.ReplaceAllString(path, "$1$2")
 	}
+
 	var candidates []*claim
 	if match := newObject.FindStringSubmatch(path); match != nil && index.byID[match[1]] != nil {
 		candidates = append(candidates, index.byID[match[1]])

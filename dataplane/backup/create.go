@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -19,7 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// Source is the cluster of a backup.
+// Source is the cluster that is backed up.
 type Source interface {
 	// Describe returns the current state of the cluster.
 	Describe(ctx context.Context) (Cluster, error)
@@ -72,18 +71,30 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	if err := CheckName(o.Name); err != nil {
 		return nil, err
 	}
+
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(compressionWindow), zstd.WithLowerEncoderMem(true))
 	if err != nil {
 		return nil, err
 	}
 	c := creation{Repository: r, source: source, options: o}
-	c.writer = writer{bucket: r.Bucket, key: r.Keys.current(), id: o.Name + "-" + rand.Text()[:10], sizes: s, encoder: encoder, blocks: map[list][]Block{}, buffers: map[list][]byte{}}
+	c.writer = writer{
+		bucket:  r.Bucket,
+		key:     r.Keys.current(),
+		id:      o.Name + "-" + randomSuffix(),
+		sizes:   s,
+		encoder: encoder,
+		blocks:  map[list][]Block{},
+		buffers: map[list][]byte{},
+	}
+
+	// As long as the pending file is renewed, no deletion removes objects that this backup may need.
 	pending := backupsDir + c.writer.id + pendingSuffix
 	c.renewedAt.Store(time.Now().UnixNano())
 	if err := r.Bucket.Put(ctx, pending, nil); err != nil {
 		return nil, err
 	}
+
 	running, stop := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
@@ -94,13 +105,14 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 			}
 		}
 	})
+
 	m, err = c.run(running)
 	if errors.Is(err, errManifestSize) && r.manifestLimit() < maxManifestBytes {
 		err = errManifestMemory
 	}
 	stop()
 	renewing.Wait()
-	_ = c.writer.wait() // a Put runs only after an error
+	_ = c.writer.wait() // a Put can still be running only if run has failed
 
 	cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
@@ -121,7 +133,9 @@ type creation struct {
 	firstNew      int  // the objects before this index belong to the earlier backup
 	mayBeComplete bool // the manifest may be stored, so the objects must stay
 
-	renewedAt atomic.Int64 // when the pending file was last stored in time; by the wall clock, which counts a suspension
+	// renewedAt is when the pending file was last renewed in time. It uses the wall clock, which keeps running while
+	// the machine is suspended.
+	renewedAt atomic.Int64
 }
 
 // removeUnused removes the new objects that the manifest does not name, and then the claim. m is nil after a failure.
@@ -136,6 +150,7 @@ func (c *creation) removeUnused(ctx context.Context, m *Manifest) {
 			delete(unused, o)
 		}
 	}
+
 	for o := range unused {
 		if c.Bucket.Delete(ctx, o.path()) != nil {
 			return
@@ -158,10 +173,18 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := (&claim{ClusterID: cluster.ID, Name: c.options.Name, ID: c.writer.id}).store(ctx, c.Bucket); err != nil {
+
+	own := &claim{ClusterID: cluster.ID, Name: c.options.Name, ID: c.writer.id}
+	if err := own.store(ctx, c.Bucket); err != nil {
 		return nil, err
 	}
-	o := capture.Options{Rate: c.options.Rate, IsPartial: c.options.IsPartial, Logger: c.options.Logger, BufferBytes: c.options.BufferBytes}
+
+	o := capture.Options{
+		Rate:        c.options.Rate,
+		IsPartial:   c.options.IsPartial,
+		Logger:      c.options.Logger,
+		BufferBytes: c.options.BufferBytes,
+	}
 	base, err := c.findBase(ctx, files, cluster.ID)
 	if err != nil {
 		return nil, err
@@ -171,20 +194,25 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 			return nil, err
 		}
 	}
+
 	result, err := c.capture(ctx, o)
 	if err != nil {
 		return nil, err
 	}
+
 	restore := cluster.Restore
 	if cluster, err = c.describe(ctx); err != nil { // the cluster version may have been raised
 		return nil, err
-	} else if cluster.Restore != restore {
-		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; retry the command", cluster.Restore.Backup)
+	}
+	if cluster.Restore != restore {
+		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; retry the command",
+			cluster.Restore.Backup)
 	}
 	// This check follows the capture, because a node's rejection also names the release that the cluster version needs.
 	if err := cluster.ClusterVersion.Mark().Check(); err != nil {
 		return nil, err
 	}
+
 	if err := c.writer.flush(ctx); err != nil {
 		return nil, err
 	}
@@ -198,41 +226,52 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 func (c *creation) describe(ctx context.Context) (Cluster, error) {
 	cluster, err := c.source.Describe(ctx)
 	if err == nil && cluster.Restore.IsRunning() {
-		err = fmt.Errorf("the cluster has only a part of its keys, because the restore of backup %s is not complete", cluster.Restore.Backup)
+		err = fmt.Errorf("the cluster has only a part of its keys, "+
+			"because the restore of backup %s is not complete", cluster.Restore.Backup)
 	}
 	return cluster, err
 }
 
-// checkNameIsFree returns the files beside the manifests, or ErrExists.
+// checkNameIsFree returns the listing of backupsDir, or ErrExists if the backup's name is taken.
 func (c *creation) checkNameIsFree(ctx context.Context) (map[string]File, error) {
 	files, err := c.Bucket.List(ctx, backupsDir)
+	if err != nil {
+		return nil, err
+	}
 	if _, exists := files[manifestPath(c.options.Name)]; exists {
 		return nil, fmt.Errorf("%s: %w", c.options.Name, ErrExists)
 	}
-	return files, err
+	return files, nil
 }
 
-// continueFrom gives the writer the blocks of an earlier backup, and returns their points. It leaves
-// out a partition with a block in an object that is missing, or that is less than half in use. So a few unchanged
-// partitions do not keep many old objects.
+// continueFrom hands the blocks of an earlier backup to the writer, and returns their points. It leaves out any
+// partition with a block in an object that is missing or less than half in use, so that a few unchanged partitions
+// cannot keep many old objects alive.
 func (c *creation) continueFrom(ctx context.Context, base *Manifest) (*capture.Result, error) {
 	stored, err := c.Bucket.List(ctx, objectsDir)
 	if err != nil {
 		return nil, err
 	}
+
 	used := base.usedBytes()
 	isUnfit := func(b Block) bool {
 		o := base.Objects[b.Object]
 		return stored[o.path()].Size != o.Size || 2*used[b.Object] < o.Size
 	}
-	previous := &capture.Result{ClusterID: base.ClusterID, Time: base.Time, Points: make([]capture.Point, len(base.Partitions))}
+
+	previous := &capture.Result{
+		ClusterID: base.ClusterID,
+		Time:      base.Time,
+		Points:    make([]capture.Point, len(base.Partitions)),
+	}
 	for id, p := range base.Partitions {
 		if !slices.ContainsFunc(p.blocks(), isUnfit) {
 			previous.Points[id] = p.point()
-			c.writer.blocks[list{partition.ID(id), false}] = p.Snapshot
-			c.writer.blocks[list{partition.ID(id), true}] = p.Entries
+			c.writer.blocks[snapshotList(partition.ID(id))] = p.Snapshot
+			c.writer.blocks[entryList(partition.ID(id))] = p.Entries
 		}
 	}
+
 	c.writer.objects = base.Objects
 	c.firstNew = len(base.Objects)
 	return previous, nil
@@ -241,18 +280,35 @@ func (c *creation) continueFrom(ctx context.Context, base *Manifest) (*capture.R
 func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest {
 	m := &Manifest{
 		Summary: Summary{
-			ClusterVersionMark: cluster.ClusterVersion.Mark(), Name: c.options.Name, ID: c.writer.id, ClusterID: result.ClusterID,
-			Time: result.Time.UTC().Truncate(time.Millisecond), IsScheduled: c.options.IsScheduled,
+			ClusterVersionMark: cluster.ClusterVersion.Mark(),
+			Name:               c.options.Name,
+			ID:                 c.writer.id,
+			ClusterID:          result.ClusterID,
+			Time:               result.Time.UTC().Truncate(time.Millisecond),
+			IsScheduled:        c.options.IsScheduled,
 		},
-		RBACPolicy: cluster.RBACPolicy, Objects: c.writer.objects, Decisions: result.Decisions, key: c.writer.key,
-		Settings: Settings{ReplicationFactor: cluster.Settings.ReplicationFactor, MinInSync: cluster.Settings.MinInSync},
+		RBACPolicy: cluster.RBACPolicy,
+		Objects:    c.writer.objects,
+		Decisions:  result.Decisions,
+		key:        c.writer.key,
+		Settings: Settings{
+			ReplicationFactor: cluster.Settings.ReplicationFactor,
+			MinInSync:         cluster.Settings.MinInSync,
+		},
 	}
+
 	for id, at := range result.Points {
 		m.Partitions = append(m.Partitions, Partition{
-			Lineage: at.Lineage, Sequence: at.Position.Sequence, Epoch: at.Position.Epoch, Hash: at.Hash, Now: at.Now,
-			Snapshot: c.writer.blocks[list{partition.ID(id), false}], Entries: c.writer.blocks[list{partition.ID(id), true}],
+			Lineage:  at.Lineage,
+			Sequence: at.Position.Sequence,
+			Epoch:    at.Position.Epoch,
+			Hash:     at.Hash,
+			Now:      at.Now,
+			Snapshot: c.writer.blocks[snapshotList(partition.ID(id))],
+			Entries:  c.writer.blocks[entryList(partition.ID(id))],
 		})
 	}
+
 	m.Missing = result.Skipped
 	for _, id := range m.Missing {
 		m.Partitions[id] = Partition{}
@@ -261,7 +317,7 @@ func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest 
 	return m
 }
 
-// commit stores the manifest, if the bucket has all its objects.
+// commit stores the manifest after checking that the bucket contains all its objects.
 func (c *creation) commit(ctx context.Context, m *Manifest) error {
 	stored, err := c.Bucket.List(ctx, objectsDir)
 	if err != nil {
@@ -269,9 +325,11 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 	}
 	for _, o := range m.Objects {
 		if size := stored[o.path()].Size; size != o.Size {
-			return fmt.Errorf("%s has %d bytes, want %d: it was deleted or changed while the backup was made", o.path(), size, o.Size)
+			return fmt.Errorf("%s has %d bytes, want %d: it was deleted or changed while the backup was made",
+				o.path(), size, o.Size)
 		}
 	}
+
 	data, err := m.encode(c.writer.sizes.manifest)
 	if err == nil {
 		data, err = m.key.sealManifest(m.Name, data)
@@ -280,11 +338,14 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 		return errors.Join(err, errName)
 	}
 	if c.hasLapsed() {
-		return fmt.Errorf("the backup was paused or cut off from its URL for %v, so a deletion may be removing its objects", pendingTimeout)
+		return fmt.Errorf("the backup was paused or cut off from its URL for %v, "+
+			"so a deletion may be removing its objects", pendingTimeout)
 	}
+
 	c.mayBeComplete = true
 	if err := c.Bucket.Put(ctx, manifestPath(m.Name), data); err != nil {
-		return fmt.Errorf("%w; the manifest may be stored, so the data stays: holdfast backup delete URL removes it unless a backup needs it", err)
+		return fmt.Errorf("%w; the manifest may be stored, so the data stays: "+
+			"holdfast backup delete URL removes it unless a backup needs it", err)
 	}
 	return nil
 }

@@ -24,14 +24,15 @@ type Deletion struct {
 	KeptBytes int64 `json:"kept_bytes"`
 }
 
-// Delete deletes backups, also damaged ones. Then it removes the garbage of all deleted and failed backups. If one of
+// Delete deletes backups, even damaged ones, and then removes the garbage of all deleted and failed backups. If one of
 // the names is unknown or protected, or the keys match no backup, Delete changes nothing. If another manifest cannot be
-// read, Delete keeps the objects that it may name, does the rest, and returns an error.
+// read, Delete keeps the objects that it may refer to, does the rest, and returns an error.
 func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, error) {
 	return (&sweep{Repository: r}).deleteAll(ctx, names)
 }
 
-// DeleteWithOrphans is Delete that also removes the orphans. The caller must know that no backup is being copied in.
+// DeleteWithOrphans is like Delete, but also removes orphans. The caller must be sure that no backup is being copied
+// into the repository.
 func (r Repository) DeleteWithOrphans(ctx context.Context, names ...string) (Deletion, error) {
 	return (&sweep{Repository: r, removesOrphans: true}).deleteAll(ctx, names)
 }
@@ -49,6 +50,7 @@ func (s *sweep) deleteAll(ctx context.Context, names []string) (Deletion, error)
 	if err != nil {
 		return Deletion{}, err
 	}
+
 	for _, name := range names {
 		if _, exists := files[manifestPath(name)]; !exists {
 			return Deletion{}, fmt.Errorf("%q: %w; nothing was deleted", name, ErrNotFound)
@@ -60,6 +62,7 @@ func (s *sweep) deleteAll(ctx context.Context, names []string) (Deletion, error)
 	if err := s.checkKeys(ctx, files); err != nil {
 		return Deletion{}, fmt.Errorf("%w; nothing was deleted", err)
 	}
+
 	for _, name := range names {
 		m, err := s.open(ctx, files, name)
 		if err == nil {
@@ -74,8 +77,8 @@ func (s *sweep) deleteAll(ctx context.Context, names []string) (Deletion, error)
 	return s.run(ctx)
 }
 
-// deleteBackup stores a claim, and deletes its manifest. A deletion must work on a full disk, so the claim may fail:
-// this sweep still knows it, and only a later one would find orphans.
+// deleteBackup stores a claim, and deletes its manifest. Because a deletion must work on a full disk, it tolerates a
+// failure to store the claim. This sweep still knows the claim, and only a later one would find orphans.
 func (s *sweep) deleteBackup(ctx context.Context, files map[string]File, c *claim) error {
 	errClaim := c.store(ctx, s.Bucket)
 	if err := s.deleteManifest(ctx, files, c.Name); err != nil {
@@ -101,17 +104,22 @@ func (s *sweep) run(ctx context.Context) (Deletion, error) {
 	if isBusy(before) {
 		return Deletion{IsPostponed: true}, nil
 	}
+
 	unreadAt, errUnread := s.removeNamed(ctx, before, unnamed)
 	err = s.readClaims(ctx, before)
 	if errors.Is(errUnread, ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		return Deletion{IsPostponed: true}, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return Deletion{}, err
 	}
+
+	// If another process has changed anything in the meantime, what was read may be out of date.
 	after, err := s.Bucket.List(ctx, backupsDir)
 	if err != nil || !maps.EqualFunc(before, after, func(a, b File) bool { return a.Modified.Equal(b.Modified) }) {
 		return Deletion{IsPostponed: true}, err
 	}
+
 	d, garbage := s.findGarbage(unnamed, before, unreadAt)
 	for _, path := range garbage {
 		if err := s.Bucket.Delete(ctx, path); err != nil {
@@ -125,8 +133,8 @@ func (s *sweep) run(ctx context.Context) (Deletion, error) {
 	return d, nil
 }
 
-// removeNamed removes the objects that a manifest names from a list. If manifests cannot be read, it returns the time
-// of the newest one, and the errors.
+// removeNamed removes from objects those that a manifest refers to. If some manifests cannot be read, it returns the
+// modification time of the newest of them, and their errors.
 func (s *sweep) removeNamed(ctx context.Context, files, objects map[string]File) (unreadAt time.Time, errUnread error) {
 	for _, name := range backupNames(files) {
 		m, err := s.open(ctx, files, name)
@@ -152,6 +160,7 @@ func (s *sweep) readClaims(ctx context.Context, files map[string]File) error {
 		if !isClaim || own.byID[id] != nil {
 			continue
 		}
+
 		c, err := readClaim(ctx, s.Bucket, path, file)
 		if err != nil {
 			return err
@@ -164,7 +173,7 @@ func (s *sweep) readClaims(ctx context.Context, files map[string]File) error {
 }
 
 // findGarbage returns the paths to remove, in order: a claim follows its objects, so that a crash leaves no orphans.
-// unnamed has the objects that no manifest names, and files the files beside the manifests.
+// unnamed contains the objects that no manifest refers to, and files is the listing of backupsDir.
 func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) (d Deletion, garbage []string) {
 	index := indexClaims(s.claims)
 	var orphanAt time.Time // the time of the newest orphan
@@ -177,10 +186,12 @@ func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) 
 			}
 		}
 	}
+
+	// Collect the objects. A claim is still needed if any object that it covers has to stay.
 	isNeeded := map[*claim]bool{}
 	for path, file := range unnamed {
 		switch c := index.of(path, file); {
-		case c == nil && (!s.removesOrphans || !isObject(path)):
+		case c == nil && (!s.removesOrphans || !isObject(path)): // an orphan or a foreign file stays
 		case mayBeNamed(path, file, unreadAt):
 			isNeeded[c] = true
 		case c != nil && c.isDeletion() && mayBeNamed(path, file, orphanAt): // the orphan's manifest may still arrive
@@ -190,12 +201,15 @@ func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) 
 			garbage = append(garbage, path)
 		}
 	}
+
+	// Collect the files that crashed processes have left in backupsDir.
 	for path, file := range files {
 		isClaimed := strings.HasSuffix(path, PartialSuffix) && index.of(path, file) != nil
 		if hasExpired(files, path) || (isClaimed && time.Since(file.Modified) >= pendingTimeout) {
 			garbage = append(garbage, path)
 		}
 	}
+
 	for _, c := range index.all {
 		_, hasManifest := files[manifestPath(c.Name)]
 		isDeleting := hasManifest && c.isDeletion() && time.Since(c.storedAt) < pendingTimeout // in another process
@@ -210,8 +224,9 @@ func isObject(path string) bool {
 	return strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix)
 }
 
-// mayBeNamed reports whether a backup that existed at a time may name an object. The zero time means no backup. The
-// object's name must show that it is later too, because the files of a copied directory have their times in any order.
+// mayBeNamed reports whether a backup that existed at the given time may refer to an object. The zero time means that
+// there is no such backup. To be ruled out, the object must be newer both by its name and by its modification time,
+// because copying a directory can reorder the modification times.
 func mayBeNamed(path string, object File, at time.Time) bool {
 	if at.IsZero() {
 		return false
@@ -232,10 +247,10 @@ func isBusy(files map[string]File) bool {
 }
 
 // transientFile matches the files that hold no data, and count only while they are young: a pending file, a reader's
-// file, and the temporary file of these or of a claim. The random part tells them from foreign files.
+// file, and the temporary file of these or of a claim. The random part distinguishes them from foreign files.
 var transientFile = regexp.MustCompile(`[.-][A-Z2-7]{10}\.(pending|reader|(pending|reader|claim)\.partial)$`)
 
-// hasExpired reports whether a file beside the manifests is transient, and has no effect any more.
+// hasExpired reports whether a file in backupsDir is transient and no longer has any effect.
 func hasExpired(files map[string]File, path string) bool {
 	timeout := pendingTimeout
 	if _, isRead := files[manifestPath(protectedBy(path))]; isRead {

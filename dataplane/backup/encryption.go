@@ -48,6 +48,7 @@ func ReadKeys(path string) (Keys, error) {
 	if err := certs.CheckKeyMode(path); err != nil {
 		return nil, fmt.Errorf("encryption key file: %w", err)
 	}
+
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("encryption key file: %w", err)
@@ -57,9 +58,11 @@ func ReadKeys(path string) (Keys, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encryption key file: %w", err)
 	}
+
 	keys := parseKeys(string(text))
 	if len(keys) == 0 || len(text) > maxKeyFileBytes {
-		return nil, fmt.Errorf("encryption key file %s: want lines of 64 hexadecimal digits, at most 64 KiB; openssl rand -hex 32 makes one", path)
+		return nil, fmt.Errorf("encryption key file %s: want lines of 64 hexadecimal digits, at most 64 KiB; "+
+			"openssl rand -hex 32 makes one", path)
 	}
 	return keys, nil
 }
@@ -84,8 +87,8 @@ func (keys Keys) current() key {
 	return keys[0]
 }
 
-// cipherOf derives the cipher of one file. So data is valid only under its file's name, and no AES key has
-// enough messages for random nonces to collide.
+// cipherOf derives a separate cipher for each file. As a result, data is valid only under its file's name, and no AES
+// key encrypts enough messages for random nonces to collide.
 func (k key) cipherOf(path string) (cipher.AEAD, error) {
 	derived, err := hkdf.Key(sha256.New, k, nil, "holdfast backup "+path, keyBytes)
 	if err != nil {
@@ -108,7 +111,8 @@ func (k key) seal(file []byte, path string, data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.Seal(file, nil, data, binary.BigEndian.AppendUint64(nil, uint64(len(file)))), nil //nolint:gosec // the cipher draws the nonce
+	offset := binary.BigEndian.AppendUint64(nil, uint64(len(file)))
+	return c.Seal(file, nil, data, offset), nil //nolint:gosec // the cipher draws the nonce
 }
 
 // open authenticates and decrypts what seal has put at an offset of a file.
@@ -129,7 +133,10 @@ func (k key) sealManifest(name string, data []byte) ([]byte, error) {
 		return data, nil
 	}
 	file, err := k.seal([]byte(encryptedMagic), manifestPath(name), data)
-	return binary.BigEndian.AppendUint32(file, crc32.Checksum(file, castagnoli)), err
+	if err != nil {
+		return nil, err
+	}
+	return binary.BigEndian.AppendUint32(file, crc32.Checksum(file, castagnoli)), nil
 }
 
 // openManifest decodes the file of a manifest. The manifest remembers the key of its blocks.
@@ -139,7 +146,8 @@ func (keys Keys) openManifest(name string, file []byte, limit int) (*Manifest, e
 	case end < 0 || !bytes.HasPrefix(file[:end], []byte(encryptedMagic)):
 		m, err := decodeWithin(file, limit)
 		if err == nil && len(keys) > 0 {
-			return nil, fmt.Errorf("%w: the backup is not encrypted, so it may be forged; if you trust it, read it without a key", ErrKey)
+			return nil, fmt.Errorf("%w: the backup is not encrypted, so it may be forged; "+
+				"if you trust it, read it without a key", ErrKey)
 		}
 		return m, err
 	case crc32.Checksum(file[:end], castagnoli) != binary.BigEndian.Uint32(file[end:]):
@@ -147,14 +155,18 @@ func (keys Keys) openManifest(name string, file []byte, limit int) (*Manifest, e
 	case len(keys) == 0:
 		return nil, fmt.Errorf("%w: the backup is encrypted; give its key with --encryption-key-file", ErrKey)
 	}
+
 	for _, k := range keys {
-		if data, err := k.open(manifestPath(name), int64(len(encryptedMagic)), file[len(encryptedMagic):end]); err == nil {
-			m, err := decodeWithin(data, limit)
-			if err == nil {
-				m.key = k
-			}
-			return m, err
+		data, err := k.open(manifestPath(name), int64(len(encryptedMagic)), file[len(encryptedMagic):end])
+		if err != nil {
+			continue // try the next key
 		}
+		m, err := decodeWithin(data, limit)
+		if err != nil {
+			return nil, err
+		}
+		m.key = k
+		return m, nil
 	}
 	return nil, fmt.Errorf("%w: the backup has another key, or its manifest was renamed or forged", ErrKey)
 }

@@ -20,10 +20,11 @@ import (
 )
 
 const (
-	// maxManifestBytes limits the JSON of a manifest. Each of 16,384 partitions can have 96 blocks. A later cluster
+	// maxManifestBytes limits the JSON of a manifest, to 96 blocks for each of 16,384 partitions. A later cluster
 	// version may raise the limit: see checkClusterVersionAtStart.
 	maxManifestBytes = 128 << 20
-	// elementBytes is the JSON of a usual block. A manifest may have one list element per this many bytes of its limit.
+	// elementBytes is the JSON size of a typical block. A manifest may contain one list element per this many bytes of
+	// its limit.
 	elementBytes = 64
 )
 
@@ -43,12 +44,12 @@ type Summary struct {
 	IsScheduled                  bool      `json:"scheduled"` // a node has made the backup, and will delete it
 	Bytes                        int64     `json:"bytes"`     // the size of all blocks
 	NewBytes                     int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
-	// Missing has the partitions that a partial backup lacks, sorted.
+	// Missing lists the partitions that a partial backup lacks, sorted.
 	Missing  []partition.ID `json:"missing_partitions,omitempty"`
 	IsPinned bool           `json:"pinned,omitempty"` // the pin is a file of its own
 }
 
-// outline is the part of a manifest whose format and meaning no cluster version changes. So a cluster that was
+// outline is the part of a manifest whose format and meaning no cluster version changes, so that a cluster that was
 // rolled back to an older release still lists the later backups, and deletes its own beside them.
 type outline struct {
 	Summary
@@ -94,7 +95,12 @@ type Partition struct {
 }
 
 func (p *Partition) point() capture.Point {
-	return capture.Point{Lineage: p.Lineage, Position: entry.Position{Sequence: p.Sequence, Epoch: p.Epoch}, Hash: p.Hash, Now: p.Now}
+	return capture.Point{
+		Lineage:  p.Lineage,
+		Position: entry.Position{Sequence: p.Sequence, Epoch: p.Epoch},
+		Hash:     p.Hash,
+		Now:      p.Now,
+	}
 }
 
 func (p *Partition) blocks() []Block { return slices.Concat(p.Snapshot, p.Entries) }
@@ -117,12 +123,14 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$`)
 // CheckName returns an error unless a backup may have the name.
 func CheckName(name string) error {
 	if !validName.MatchString(name) {
-		return fmt.Errorf("name %q: want at most 100 letters, digits, '.', '_' and '-', with a letter or a digit first", name)
+		return fmt.Errorf("name %q: want at most 100 letters, digits, '.', '_' and '-', "+
+			"with a letter or a digit first", name)
 	}
 	return nil
 }
 
-// checkSize limits the JSON of a manifest, and the elements of its lists: two bytes can become a whole struct.
+// checkSize limits both the size of a manifest's JSON and the number of its list elements, because two bytes of JSON
+// can decode into a whole struct.
 func checkSize(text []byte, limit int) error {
 	elements := 0
 	isInString := false
@@ -135,12 +143,14 @@ func checkSize(text []byte, limit int) error {
 		case isInString:
 		case c == '[', c == '{', c == ',':
 			elements++
-		case c == ':': // the last one was a field
+		case c == ':': // the last item counted was an object's field, not a list element
 			elements--
 		}
 	}
+
 	if len(text) > limit || elements > limit/elementBytes {
-		return fmt.Errorf("%w: more than %d bytes of JSON, or more than %d list elements", errManifestSize, limit, limit/elementBytes)
+		return fmt.Errorf("%w: more than %d bytes of JSON, or more than %d list elements",
+			errManifestSize, limit, limit/elementBytes)
 	}
 	return nil
 }
@@ -158,6 +168,7 @@ func (m *Manifest) encode(limit int) ([]byte, error) {
 	if err := checkSize(text, limit); err != nil {
 		return nil, manifestSizeError(err)
 	}
+
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
 	_, err = w.Write(text)
@@ -165,8 +176,8 @@ func (m *Manifest) encode(limit int) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// decodeWithin is decodeManifest for a reader that may have less memory than the format allows. A manifest that exceeds
-// only the reader's limit is not damaged.
+// decodeWithin is like decodeManifest, for a reader that may have less memory than the format allows. A manifest that
+// exceeds only the reader's limit is not reported as damaged.
 func decodeWithin(data []byte, limit int) (*Manifest, error) {
 	m, err := decodeManifest(data, limit)
 	if errors.Is(err, errManifestSize) && limit < maxManifestBytes {
@@ -178,40 +189,47 @@ func decodeWithin(data []byte, limit int) (*Manifest, error) {
 // decodeManifest reads the cluster version first. If that version is later or withdrawn, it returns only the
 // outline: the caller must check the version before it uses more.
 func decodeManifest(data []byte, limit int) (*Manifest, error) {
-	var text []byte
+	corrupt := func(cause error) error { return fmt.Errorf("%w: its manifest: %w", ErrCorrupt, cause) }
+
 	r, err := gzip.NewReader(bytes.NewReader(data))
-	if err == nil {
-		text, err = io.ReadAll(io.LimitReader(r, int64(limit)+1))
+	if err != nil {
+		return nil, corrupt(err)
 	}
-	if err == nil {
-		if err = checkSize(text, limit); err != nil {
-			if other := checkClusterVersionAtStart(text); errors.As(other, new(*partition.ClusterVersionError)) {
-				return nil, other
-			}
+	text, err := io.ReadAll(io.LimitReader(r, int64(limit)+1))
+	if err != nil {
+		return nil, corrupt(err)
+	}
+	if err := checkSize(text, limit); err != nil {
+		if versionErr := checkClusterVersionAtStart(text); isUnknownVersion(versionErr) {
+			return nil, versionErr
 		}
+		return nil, corrupt(err)
 	}
+
+	// An unknown cluster version takes precedence over a decoding error, which it may have caused.
 	var o outline
-	if err == nil {
-		err = json.Unmarshal(text, &o)
-	}
-	if other := o.Check(); errors.As(other, new(*partition.ClusterVersionError)) {
+	err = json.Unmarshal(text, &o)
+	if versionErr := o.Check(); isUnknownVersion(versionErr) {
 		if err != nil || o.ID == "" {
-			return nil, other
+			return nil, versionErr
 		}
 		return &Manifest{Summary: o.Summary, Objects: o.Objects}, nil
 	}
-	m := new(Manifest)
-	if err == nil {
-		err = json.Unmarshal(text, m)
-	}
-	if err == nil {
-		err = cmp.Or(m.Check(), m.validate())
-	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: its manifest: %w", ErrCorrupt, err)
+		return nil, corrupt(err)
+	}
+
+	m := new(Manifest)
+	if err := json.Unmarshal(text, m); err != nil {
+		return nil, corrupt(err)
+	}
+	if err := cmp.Or(m.Check(), m.validate()); err != nil {
+		return nil, corrupt(err)
 	}
 	return m, nil
 }
+
+func isUnknownVersion(err error) bool { return errors.As(err, new(*partition.ClusterVersionError)) }
 
 // checkClusterVersionAtStart returns a *partition.ClusterVersionError if the text begins like a manifest of a later
 // cluster version. Such a manifest is not damaged, however long it is.
@@ -226,13 +244,17 @@ var validObjectName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 func (m *Manifest) validate() error {
 	if n := len(m.Partitions); bits.OnesCount(uint(n)) != 1 || n > partition.Slots || m.ID == "" {
-		return fmt.Errorf("it has the ID %q and %d partitions, want an ID and a power of two up to %d", m.ID, n, partition.Slots)
+		return fmt.Errorf("it has the ID %q and %d partitions, want an ID and a power of two up to %d",
+			m.ID, n, partition.Slots)
 	}
+
 	for i, id := range m.Missing {
-		if int(id) >= len(m.Partitions) || len(m.Partitions[id].blocks()) > 0 || (i > 0 && id <= m.Missing[i-1]) {
+		isInOrder := i == 0 || id > m.Missing[i-1]
+		if !isInOrder || int(id) >= len(m.Partitions) || len(m.Partitions[id].blocks()) > 0 {
 			return fmt.Errorf("it names %v as missing, want sorted partitions without blocks", id)
 		}
 	}
+
 	for _, o := range m.Objects {
 		if !validObjectName.MatchString(o.Name) {
 			return fmt.Errorf("it names the object %q", o.Name)
@@ -240,7 +262,7 @@ func (m *Manifest) validate() error {
 	}
 	for id := range m.Partitions {
 		for _, b := range m.Partitions[id].blocks() {
-			if b.Object < 0 || b.Object >= len(m.Objects) || b.Offset < 0 || b.Size <= 0 || b.Size > maxBlockBytes || b.Offset > m.Objects[b.Object].Size-b.Size {
+			if !m.containsBlock(b) {
 				return fmt.Errorf("a block of %v is outside the objects: %+v", partition.ID(id), b)
 			}
 		}
@@ -248,12 +270,22 @@ func (m *Manifest) validate() error {
 	return nil
 }
 
+// containsBlock reports whether a block has a valid size and lies within one of the manifest's objects.
+func (m *Manifest) containsBlock(b Block) bool {
+	if b.Object < 0 || b.Object >= len(m.Objects) {
+		return false
+	}
+	hasValidSize := b.Size > 0 && b.Size <= maxBlockBytes
+	return hasValidSize && b.Offset >= 0 && b.Offset <= m.Objects[b.Object].Size-b.Size
+}
+
 // CheckWhole returns an error that names the missing partitions, if the backup is partial.
 func (m *Manifest) CheckWhole() error {
 	if len(m.Missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s is partial: it lacks all keys of %d of %d partitions: %d", m.Name, len(m.Missing), len(m.Partitions), m.Missing)
+	return fmt.Errorf("%s is partial: it lacks all keys of %d of %d partitions: %d",
+		m.Name, len(m.Missing), len(m.Partitions), m.Missing)
 }
 
 // usedBytes returns how much of each object the backup needs.
@@ -283,6 +315,7 @@ func (m *Manifest) dropUnusedObjects(firstNew int) {
 		}
 	}
 	m.Objects = kept
+
 	for _, p := range m.Partitions {
 		for _, list := range [][]Block{p.Snapshot, p.Entries} {
 			for i := range list {

@@ -5,11 +5,12 @@ import (
 	"errors"
 )
 
-// markerPath is an empty file that tells a repository from an empty mount point. Only Init stores it.
+// markerPath is an empty file that distinguishes a repository from an empty mount point. Only Init stores it.
 const markerPath = backupsDir + ".repository"
 
 // ErrNotInitialized means that a URL lacks the file that Init stores.
-var ErrNotInitialized = errors.New("the URL has no initialized repository: mount its file system, or run holdfast backup init URL once")
+var ErrNotInitialized = errors.New("the URL has no initialized repository: " +
+	"mount its file system, or run holdfast backup init URL once")
 
 // Init marks the bucket as the intended place of backups. It changes no backup.
 func (r Repository) Init(ctx context.Context) error { return r.Bucket.Put(ctx, markerPath, nil) }
@@ -17,10 +18,13 @@ func (r Repository) Init(ctx context.Context) error { return r.Bucket.Put(ctx, m
 // CheckInitialized returns ErrNotInitialized unless Init has marked the bucket. It writes nothing.
 func (r Repository) CheckInitialized(ctx context.Context) error {
 	files, err := r.Bucket.List(ctx, backupsDir)
-	if _, exists := files[markerPath]; err == nil && !exists {
+	if err != nil {
+		return err
+	}
+	if _, exists := files[markerPath]; !exists {
 		return ErrNotInitialized
 	}
-	return err
+	return nil
 }
 
 // IsUnused reports whether the bucket is known to have neither a backup nor the mark of Init.

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"path"
@@ -13,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// readerGrace is how long pruning spares a backup after its reader was last seen. So a restore that has failed
+// readerGrace is how long pruning spares a backup after its reader was last seen, so that a restore that failed
 // in the evening can continue in the morning.
 const readerGrace = 24 * time.Hour
 
@@ -40,7 +39,8 @@ func checkUnprotected(files map[string]File, name string, grace time.Duration) e
 	}
 	for file, f := range files {
 		if protectedBy(file) == name && time.Since(f.Modified) < grace {
-			return fmt.Errorf("%w: a restore or a verification reads %s, or has failed in the last %v", ErrProtected, name, grace)
+			return fmt.Errorf("%w: a restore or a verification reads %s, or has failed in the last %v",
+				ErrProtected, name, grace)
 		}
 	}
 	return nil
@@ -48,13 +48,17 @@ func checkUnprotected(files map[string]File, name string, grace time.Duration) e
 
 func (r Repository) checkExists(ctx context.Context, name string) error {
 	files, err := r.Bucket.List(ctx, backupsDir)
-	if _, exists := files[manifestPath(name)]; err == nil && !exists {
+	if err != nil {
+		return err
+	}
+	if _, exists := files[manifestPath(name)]; !exists {
 		return fmt.Errorf("%q: %w; holdfast backup list shows the names", name, ErrNotFound)
 	}
-	return err
+	return nil
 }
 
-// protect stores a pin or a reader's file. If the manifest exists afterwards, deleteManifest sees that file.
+// protect stores a pin or a reader's file. If the manifest still exists afterwards, any concurrent deleteManifest is
+// certain to see that file.
 func (r Repository) protect(ctx context.Context, name, file string) error {
 	if err := r.checkExists(ctx, name); err != nil {
 		return err
@@ -62,6 +66,7 @@ func (r Repository) protect(ctx context.Context, name, file string) error {
 	if err := r.Bucket.Put(ctx, file, nil); err != nil {
 		return err
 	}
+
 	err := r.checkExists(ctx, name)
 	if errors.Is(err, ErrNotFound) {
 		_ = r.Bucket.Delete(ctx, file) // no deletion removes a pin: its manifest may still be arriving
@@ -70,13 +75,14 @@ func (r Repository) protect(ctx context.Context, name, file string) error {
 }
 
 // deleteManifest deletes a manifest. A bucket has no transactions, so deleteManifest then looks for a protection
-// that has come meanwhile, and puts the manifest back.
+// that was added in the meantime, and puts the manifest back if it finds one.
 func (r Repository) deleteManifest(ctx context.Context, files map[string]File, name string) error {
 	file := manifestPath(name)
 	data, errRead := r.Bucket.Get(ctx, file, 0, min(files[file].Size, maxManifestBytes))
 	if err := r.Bucket.Delete(ctx, file); err != nil || errRead != nil { // an unreadable backup can be deleted too
 		return err
 	}
+
 	files, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil {
 		return err
@@ -106,10 +112,11 @@ func (r Repository) Unpin(ctx context.Context, name string) error {
 // BeginReading protects a backup from deletion until the caller calls end. If the caller will return to the
 // backup, Prune spares it for another readerGrace, as it does after a crash.
 func (r Repository) BeginReading(ctx context.Context, name string) (end func(willReturn bool), err error) {
-	file := backupsDir + name + "." + rand.Text()[:10] + readerSuffix
+	file := backupsDir + name + "." + randomSuffix() + readerSuffix
 	if err := r.protect(ctx, name, file); err != nil {
 		return nil, err
 	}
+
 	running, stop := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
@@ -117,6 +124,7 @@ func (r Repository) BeginReading(ctx context.Context, name string) (end func(wil
 			_ = r.Bucket.Put(running, file, nil) // the file outlasts many failed renewals
 		}
 	})
+
 	return func(willReturn bool) {
 		stop()
 		renewing.Wait()

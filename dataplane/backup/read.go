@@ -23,7 +23,7 @@ import (
 // parallelPartitions is how many partitions EachPartition works on at a time.
 const parallelPartitions = 8
 
-// maxCauses is how many causes the text of a DamageError has.
+// maxCauses is how many causes the text of a DamageError includes.
 const maxCauses = 10
 
 // DamageError lists the damaged partitions of a backup. It wraps their errors.
@@ -34,7 +34,8 @@ type DamageError struct {
 
 // Error implements error.
 func (e *DamageError) Error() string {
-	return fmt.Sprintf("%v\ndamaged partitions: %d", errors.Join(e.causes[:min(len(e.causes), maxCauses)]...), e.Partitions)
+	causes := errors.Join(e.causes[:min(len(e.causes), maxCauses)]...)
+	return fmt.Sprintf("%v\ndamaged partitions: %d", causes, e.Partitions)
 }
 
 // Unwrap returns the error of each partition.
@@ -59,6 +60,7 @@ func (m *Manifest) EachPartition(ctx context.Context, first int, do func(context
 	if err := group.Wait(); err != nil {
 		return err
 	}
+
 	var damage DamageError
 	for id, err := range causes {
 		if err != nil {
@@ -79,13 +81,15 @@ func (r Repository) Read(ctx context.Context, m *Manifest, id partition.ID, v ca
 		return nil
 	}
 	p := &m.Partitions[id]
-	if err := capture.Decode(id, p.point(), m.Decisions, r.pieces(ctx, m, p.Snapshot), r.pieces(ctx, m, p.Entries), v); err != nil {
+	snapshot := r.pieces(ctx, m, p.Snapshot)
+	entries := r.pieces(ctx, m, p.Entries)
+	if err := capture.Decode(id, p.point(), m.Decisions, snapshot, entries, v); err != nil {
 		return fmt.Errorf("backup %s, %v: %w", m.Name, id, err)
 	}
 	return nil
 }
 
-// pieces returns the pieces in some blocks. It has one block in memory at a time.
+// pieces returns the pieces in the given blocks. It keeps one block in memory at a time.
 func (r Repository) pieces(ctx context.Context, m *Manifest, blocks []Block) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		for _, b := range blocks {
@@ -108,7 +112,7 @@ func (r Repository) pieces(ctx context.Context, m *Manifest, blocks []Block) ite
 	}
 }
 
-// readBlock returns the verified zstd frame of a block. A bad sector is damage too, but a bucket that fails is not.
+// readBlock returns the verified zstd frame of a block. A bad sector counts as damage, but a failing bucket does not.
 func (r Repository) readBlock(ctx context.Context, k key, o Object, b Block) ([]byte, error) {
 	data, err := r.Bucket.Get(ctx, o.path(), b.Offset, b.Size)
 	switch {
@@ -119,6 +123,7 @@ func (r Repository) readBlock(ctx context.Context, k key, o Object, b Block) ([]
 	case crc32.Checksum(data, castagnoli) != b.Checksum:
 		return nil, blockError(o, b, errors.New("wrong checksum"))
 	}
+
 	if data, err = k.open(o.path(), b.Offset, data); err != nil {
 		return nil, blockError(o, b, err)
 	}
@@ -141,6 +146,7 @@ func decodeBlock(block []byte) (pieces [][]byte, err error) {
 	if block, err = d.DecodeAll(block, nil); err != nil {
 		return nil, err
 	}
+
 	r := codec.NewReader("block", errMalformed, block)
 	for len(r.Rest()) > 0 && r.Err() == nil {
 		pieces = append(pieces, r.Bytes(r.Uvarint("length"), "piece"))
@@ -163,7 +169,7 @@ func (t *Totals) Add(more Totals) {
 }
 
 // Verify reads a whole backup. It compares all checksums, and each partition with its primary's rolling hash.
-// With a *DamageError, the totals are those of the intact partitions. inDoubt has the keys that may lack a committed
+// With a *DamageError, the totals are those of the intact partitions. inDoubt lists the keys that may lack a committed
 // write, because a partial backup lacks the home of their transaction.
 func (r Repository) Verify(ctx context.Context, m *Manifest) (all Totals, inDoubt []string, err error) {
 	undecided := make([][]string, len(m.Partitions))
@@ -178,13 +184,17 @@ func (r Repository) Verify(ctx context.Context, m *Manifest) (all Totals, inDoub
 				own.Bytes += int64(len(v.Key) + len(v.Value))
 				return nil
 			},
-			Remembered: func(capture.Remembered) error { own.Results++; return nil },
+			Remembered: func(capture.Remembered) error {
+				own.Results++
+				return nil
+			},
 			Undecided: func(key []byte, home partition.ID) {
 				if slices.Contains(m.Missing, home) {
 					undecided[id] = append(undecided[id], string(key))
 				}
 			},
 		})
+
 		if err == nil {
 			all.Add(own)
 		}

@@ -2,7 +2,7 @@
 // point in time. This package stores what capture delivers, reads it again, and deletes it. The holdfast command
 // calls it, and so does the node that makes the scheduled backups.
 //
-// The package never writes to a cluster: package restore does. DESIGN.md has the format.
+// The package never writes to a cluster: package restore does. DESIGN.md describes the format.
 //
 // This package is not a supported API: it may change in any release.
 package backup
@@ -10,6 +10,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,7 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Bucket is a directory or a prefix in S3: see package bucket. A name has one directory, as in "objects/a".
+// Bucket is a directory or a prefix in S3: see package bucket. Each name includes one directory, as in "objects/a".
 // The methods are safe for concurrent use. They return soon after ctx is done. Their errors name the file.
 type Bucket interface {
 	// Put stores a file, durably and as a whole. It replaces a file of that name.
@@ -69,7 +70,7 @@ var (
 	ErrCorrupt  = errors.New("the backup is damaged")
 )
 
-// Repository is the backups in one Bucket. Several processes may use a repository at the same time.
+// Repository is the set of backups in one Bucket. Several processes may use a repository at the same time.
 type Repository struct {
 	Bucket Bucket
 	Keys   Keys
@@ -81,11 +82,15 @@ func (r Repository) manifestLimit() int { return cmp.Or(r.manifestMemory, maxMan
 
 func manifestPath(name string) string { return backupsDir + name + manifestSuffix }
 
+// randomSuffix returns the part of a file's name that makes it unique. Its form must match transientFile.
+func randomSuffix() string { return rand.Text()[:10] }
+
 // backupNames returns the names of the manifests among some files, the newest first.
 func backupNames(files map[string]File) (names []string) {
-	for _, path := range slices.SortedFunc(maps.Keys(files), func(a, b string) int {
+	newestFirst := func(a, b string) int {
 		return cmp.Or(files[b].Modified.Compare(files[a].Modified), cmp.Compare(b, a))
-	}) {
+	}
+	for _, path := range slices.SortedFunc(maps.Keys(files), newestFirst) {
 		if name, isManifest := strings.CutSuffix(strings.TrimPrefix(path, backupsDir), manifestSuffix); isManifest {
 			names = append(names, name)
 		}
@@ -103,6 +108,7 @@ func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := m.Check(); err != nil {
 		if m.ClusterVersion < partition.FirstClusterVersion {
 			return nil, fmt.Errorf("backup %s: only the old binary can restore it: %w", name, err)
@@ -125,15 +131,20 @@ func (r Repository) open(ctx context.Context, files map[string]File, name string
 	data, err := r.Bucket.Get(ctx, manifestPath(name), 0, min(file.Size, maxManifestBytes))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%q: %w", name, ErrNotFound)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
+
 	m, err := r.Keys.openManifest(name, data, r.manifestLimit())
 	if errors.Is(err, ErrCorrupt) {
-		return nil, fmt.Errorf("backup %s: %w; put back a good copy of %s, or run holdfast backup delete URL %[1]s", name, err, manifestPath(name))
-	} else if err != nil {
+		return nil, fmt.Errorf("backup %s: %w; put back a good copy of %s, or run holdfast backup delete URL %[1]s",
+			name, err, manifestPath(name))
+	}
+	if err != nil {
 		return nil, fmt.Errorf("backup %s: %w", name, err)
 	}
+
 	m.Name = name
 	_, m.IsPinned = files[pinPath(name)]
 	return m, nil
@@ -156,6 +167,10 @@ func (r Repository) checkKeys(ctx context.Context, files map[string]File) (errKe
 // the others and an error.
 func (r Repository) List(ctx context.Context) (all []Summary, err error) {
 	files, err := r.Bucket.List(ctx, backupsDir)
+	if err != nil {
+		return nil, err
+	}
+
 	for _, name := range backupNames(files) {
 		if m, errOpen := r.open(ctx, files, name); errOpen == nil {
 			all = append(all, m.Summary)

@@ -9,19 +9,21 @@ import (
 	"time"
 )
 
-// Retention says which scheduled backups stay. A backup stays if any field keeps it. The zero value keeps all.
-// Days and weeks are in UTC, and a week begins on Monday. Only those with a backup count, so an outage deletes nothing.
+// Retention determines which scheduled backups are kept. A backup is kept if any field selects it, and the zero value
+// keeps all. Days and weeks are in UTC, and a week begins on Monday. Only days and weeks with a backup count, so an
+// outage deletes nothing.
 type Retention struct {
 	Last   int // the number of newest backups
 	Daily  int // the number of days whose newest backup stays
 	Weekly int // the number of weeks whose newest backup stays
 }
 
-// expired returns the backups that no field keeps. Both lists have the oldest backup first.
+// expired returns the backups that no field keeps. Both lists are sorted oldest first.
 func (k Retention) expired(all []Summary) (old []Summary) {
 	if k == (Retention{}) {
 		return nil
 	}
+
 	const day = 24 * time.Hour
 	isKept := make([]bool, len(all))
 	for period, left := range map[time.Duration]int{day: k.Daily, 7 * day: k.Weekly} {
@@ -33,6 +35,7 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 			}
 		}
 	}
+
 	for i, b := range all {
 		if !isKept[i] && i < len(all)-k.Last {
 			old = append(old, b)
@@ -47,24 +50,28 @@ const maxClockSkew = 10 * time.Minute
 var errFuture = errors.New("a backup's time is in the future")
 
 // withoutFuture removes the backups that a fast clock has dated, and reports them. As the newest ones, they would
-// displace all others. They have also taken the names of coming backups. The list has the oldest backup first.
+// displace all others. They have also taken the names of coming backups. The list is sorted oldest first.
 func withoutFuture(all []Summary) ([]Summary, error) {
 	i := slices.IndexFunc(all, func(b Summary) bool { return time.Until(b.Time) > maxClockSkew })
 	if i < 0 {
 		return all, nil
 	}
-	return all[:i], fmt.Errorf("%w: check this node's clock; if it is right, delete backup %s and all later ones", errFuture, all[i].Name)
+	return all[:i], fmt.Errorf("%w: check this node's clock; if it is right, delete backup %s and all later ones",
+		errFuture, all[i].Name)
 }
 
 var errIncomplete = errors.New("a backup lacks objects")
 
 // listScheduled returns the scheduled backups of a cluster, the oldest first, and the claim for the deletion of each by
 // its name. It leaves out and reports those that cannot be read, or that lack an object: they may still be arriving.
-func (r Repository) listScheduled(ctx context.Context, files map[string]File, clusterID string) (all []Summary, claims map[string]*claim, errSkipped error) {
+func (r Repository) listScheduled(
+	ctx context.Context, files map[string]File, clusterID string,
+) (all []Summary, claims map[string]*claim, errSkipped error) {
 	objects, err := r.Bucket.List(ctx, objectsDir)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	claims = map[string]*claim{}
 	for _, name := range backupNames(files) {
 		switch m, err := r.open(ctx, files, name); {
@@ -73,21 +80,26 @@ func (r Repository) listScheduled(ctx context.Context, files map[string]File, cl
 			errSkipped = cmp.Or(errSkipped, err)
 		case !m.IsScheduled || m.ClusterID != clusterID:
 		case slices.ContainsFunc(m.Objects, func(o Object) bool { return objects[o.path()].Size != o.Size }):
-			errSkipped = cmp.Or(errSkipped, fmt.Errorf("%w: unless %s is being copied in, run holdfast backup delete URL %[2]s", errIncomplete, name))
+			err = fmt.Errorf("%w: unless %s is being copied in, run holdfast backup delete URL %[2]s",
+				errIncomplete, name)
+			errSkipped = cmp.Or(errSkipped, err)
 		default:
 			all = append(all, m.Summary)
 			claims[name] = deletionClaim(m)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b Summary) int { return a.Time.Compare(b.Time) })
 	return all, claims, errSkipped
 }
 
-// Prune deletes the scheduled backups of a cluster that have expired, and that cluster's garbage. The backups of other
-// clusters stay: a new, empty cluster with the same URL must not delete what is to be restored into it. The backup newest
-// stays too, even if a wrong clock has given later times to others. A backup that cannot be read, lacks an object, or whose
-// time is in the future, stays, does not count, and causes an error. A backup that is pinned or being read stays in
-// addition to those of the retention.
+// Prune deletes a cluster's expired scheduled backups, and its garbage. Regardless of the retention, it keeps:
+//
+//   - the backups of other clusters, because a new cluster must not delete what is about to be restored into it;
+//   - the backup named newest, even if a wrong clock has given later times to others;
+//   - backups that are pinned or being read;
+//   - backups that are unreadable, lack an object, or are dated in the future. These do not count towards the
+//     retention, and cause an error.
 func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Retention) (Deletion, error) {
 	files, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil {
@@ -98,15 +110,18 @@ func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Re
 	if files, err = r.Bucket.List(ctx, backupsDir); err != nil { // a pin may have come meanwhile
 		return Deletion{}, err
 	}
+
 	s := sweep{Repository: r, clusterID: clusterID}
 	for _, b := range keep.expired(all) {
-		if _, exists := files[manifestPath(b.Name)]; !exists || b.Name == newest || checkUnprotected(files, b.Name, readerGrace) != nil {
+		_, exists := files[manifestPath(b.Name)]
+		if !exists || b.Name == newest || checkUnprotected(files, b.Name, readerGrace) != nil {
 			continue
 		}
 		if err := s.deleteBackup(ctx, files, claims[b.Name]); err != nil && !errors.Is(err, ErrProtected) {
 			return Deletion{}, err
 		}
 	}
+
 	d, err := s.run(ctx)
 	return d, cmp.Or(err, errList, errClock)
 }

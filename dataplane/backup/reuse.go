@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// findBase returns the cluster's newest backup if its blocks have the current key, or nil. It fails if the keys
+// findBase returns the cluster's newest backup if its blocks use the current key, or nil. It fails if the keys
 // match none of the backups: a forgotten or wrong key must not produce a backup that is plain, or unreadable.
 func (c *creation) findBase(ctx context.Context, files map[string]File, clusterID string) (*Manifest, error) {
 	for _, name := range backupNames(files) {
@@ -27,8 +27,10 @@ func (c *creation) findBase(ctx context.Context, files map[string]File, clusterI
 			return nil, nil
 		}
 	}
+
 	if err := c.checkKeys(ctx, files); err != nil {
-		return nil, fmt.Errorf("encrypted and plain backups, or those of different key files, need separate URLs: %w", err)
+		return nil, fmt.Errorf("encrypted and plain backups, or those of different key files, "+
+			"need separate URLs: %w", err)
 	}
 	return nil, nil
 }
@@ -41,13 +43,16 @@ func (c *creation) capture(ctx context.Context, o capture.Options) (*capture.Res
 	if err != nil {
 		return nil, err
 	}
+
 	isBad, cause := c.verifyReused(ctx, len(result.Points))
 	if cause == nil || ctx.Err() != nil {
 		return result, ctx.Err()
 	}
 	if o.Logger != nil {
-		o.Logger.Warn("earlier backups have unreadable blocks; copying their partitions again", slog.String("backup", c.options.Name), slog.Any("err", cause))
+		o.Logger.Warn("earlier backups have unreadable blocks; copying their partitions again",
+			slog.String("backup", c.options.Name), slog.Any("err", cause))
 	}
+
 	for id := range result.Points {
 		if isBad[id] {
 			result.Points[id] = capture.Point{}
@@ -63,10 +68,11 @@ func (c *creation) verifyReused(ctx context.Context, partitions int) ([]bool, er
 	isBad := make([]bool, partitions)
 	var isDown atomic.Bool // the bucket fails, and each further read could take minutes
 	var group errgroup.Group
-	group.SetLimit(parallelPartitions / 2) // a node has each block in memory twice
+	group.SetLimit(parallelPartitions / 2) // reading holds each block in memory twice
+
 	for id := range partition.ID(partitions) {
 		group.Go(func() error {
-			for _, b := range slices.Concat(c.writer.blocks[list{id, false}], c.writer.blocks[list{id, true}]) {
+			for _, b := range slices.Concat(c.writer.blocks[snapshotList(id)], c.writer.blocks[entryList(id)]) {
 				if b.Object >= c.firstNew {
 					continue
 				}

@@ -26,7 +26,7 @@ const (
 	keyFileTimeout = time.Minute
 )
 
-// Node is the node of a Scheduler.
+// Node is the node on which a Scheduler runs.
 type Node interface {
 	Source
 	Self() partition.NodeID
@@ -52,18 +52,20 @@ type Scheduler struct {
 
 	readKeys func(path string) (Keys, error)
 	keyFile  string
-	keyReads chan struct{} // keyReads has an element while a read of keyFile runs or hangs
+	keyReads chan struct{} // this semaphore is held while a read of keyFile runs or hangs
 }
 
 // job is a planned backup. A job that differs from the last one needs an attempt.
 type job struct {
 	partition.BackupSchedule
 	name  string
-	since int64 // Backups.Since: a recovered map may have lost the last report
+	since int64 // a copy of Backups.Since, because a recovered map may have lost the last report
 }
 
 // NewScheduler returns a scheduler, and registers its metrics. If open is nil, all attempts fail.
-func NewScheduler(open func(url string) (Repository, error), node Node, log *slog.Logger, r *metrics.Registry) *Scheduler {
+func NewScheduler(
+	open func(url string) (Repository, error), node Node, log *slog.Logger, r *metrics.Registry,
+) *Scheduler {
 	s := &Scheduler{open: open, node: node, log: log, began: time.Now(), readKeys: ReadKeys}
 	s.failures = r.Counter("backup_failures_total", "Attempts at a scheduled backup that have failed on this node.")
 	return s
@@ -72,13 +74,18 @@ func NewScheduler(open func(url string) (Repository, error), node Node, log *slo
 // currentJob returns the newest planned backup. It returns false unless that backup is this node's task.
 func (s *Scheduler) currentJob() (job, bool) {
 	m := s.node.Map()
-	if m == nil || !m.Settings.Backup.IsSet() || m.Restore.IsRunning() || m.BackupNode() != s.node.Self() {
+	if m == nil || !m.Settings.Backup.IsSet() {
 		return job{}, false
 	}
-	return job{m.Settings.Backup, NameOf(time.Now().Truncate(m.Settings.Backup.Interval())), m.Backups.Since}, true
+	if m.Restore.IsRunning() || m.BackupNode() != s.node.Self() {
+		return job{}, false
+	}
+
+	planned := time.Now().Truncate(m.Settings.Backup.Interval())
+	return job{BackupSchedule: m.Settings.Backup, name: NameOf(planned), since: m.Backups.Since}, true
 }
 
-// Run makes backups until ctx is done. Of the backups that were missed, it makes the last one.
+// Run makes backups until ctx is done. If several were missed, it makes up only for the latest.
 func (s *Scheduler) Run(ctx context.Context) {
 	var done, failed job
 	var retryAt time.Time
@@ -102,9 +109,11 @@ func (s *Scheduler) Run(ctx context.Context) {
 				text := err.Error()
 				unsent.Failure = strings.ToValidUTF8(text[:min(len(text), partition.MaxBackupText)], "")
 				s.failures.Inc()
-				s.log.Error("scheduled backup failed; the nodes retry in turn", slog.String("backup", j.name), slog.Any("err", err))
+				s.log.Error("scheduled backup failed; the nodes retry in turn",
+					slog.String("backup", j.name), slog.Any("err", err))
 			}
 		}
+
 		if unsent != nil && s.report(ctx, *unsent) {
 			unsent = nil
 		}
@@ -119,7 +128,7 @@ func (s *Scheduler) report(ctx context.Context, r partition.BackupReport) (isSet
 
 var errSuperseded = errors.New("the schedule has changed, or it is another node's turn")
 
-// whileResponsible makes a backup. It may give up with errSuperseded.
+// whileResponsible makes a backup, but gives up with errSuperseded if the schedule changes or the turn passes.
 func (s *Scheduler) whileResponsible(ctx context.Context, j job) (partition.LastBackup, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
@@ -132,6 +141,7 @@ func (s *Scheduler) whileResponsible(ctx context.Context, j job) (partition.Last
 			}
 		}
 	})
+
 	made, err := s.makeAndPrune(ctx, j.BackupSchedule, j.name)
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
@@ -144,6 +154,7 @@ func (s *Scheduler) repositoryAt(ctx context.Context, url string) (Repository, e
 	if s.open == nil {
 		return Repository{}, errors.New("the node's configuration has no OpenRepository")
 	}
+
 	if url != s.url {
 		r, err := s.open(url)
 		if err != nil {
@@ -164,11 +175,15 @@ func (s *Scheduler) keysAt(ctx context.Context, path string) (Keys, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyFileTimeout)
 	defer cancel()
-	return AwaitFile(ctx, s.keyReads, "encryption key file "+path, func(context.Context) (Keys, error) { return s.readKeys(path) })
+	return AwaitFile(ctx, s.keyReads, "encryption key file "+path, func(context.Context) (Keys, error) {
+		return s.readKeys(path)
+	})
 }
 
 // makeAndPrune makes the backup unless it exists, and then deletes the old ones.
-func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupSchedule, name string) (made partition.LastBackup, _ error) {
+func (s *Scheduler) makeAndPrune(
+	ctx context.Context, schedule partition.BackupSchedule, name string,
+) (made partition.LastBackup, _ error) {
 	r, err := s.repositoryAt(ctx, schedule.URL)
 	if err != nil {
 		return made, err
@@ -180,24 +195,16 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupS
 	if err != nil {
 		return made, err
 	}
-	var errRemains error
-	if m := s.node.Map(); m != nil && m.Backups.Failure != "" { // the remains of a failed or killed backup may be what fills the disk
-		_, errRemains = (&sweep{Repository: r, clusterID: cluster.ID}).run(ctx)
-	}
-	m, err := r.Create(ctx, s.node, Options{Name: name, Rate: schedule.Rate, IsScheduled: true, BufferBytes: s.BufferBytes, Logger: s.log})
-	if err == nil {
-		s.log.Info("scheduled backup made", slog.String("backup", name), slog.Int64("bytes", m.Bytes), slog.Int64("new_bytes", m.NewBytes))
-	} else if errors.Is(err, ErrExists) {
-		m, err = r.Open(ctx, name)
-	} else if errRemains != nil { // after a success, prune reports it
-		err = fmt.Errorf("%w; remove the remains of failed backups: %w", err, errRemains)
-	}
+
+	m, err := s.createOrOpen(ctx, r, cluster.ID, name, schedule.Rate)
 	if err != nil {
 		return made, err
 	}
+
 	if m.ClusterID != cluster.ID {
-		if m.Time.After(s.began) { // an earlier one may be of the lost cluster that this one replaces
-			return made, fmt.Errorf("cluster %s has made backup %s, so this cluster has none; give each running cluster a URL of its own", m.ClusterID, name)
+		if m.Time.After(s.began) { // an earlier backup may come from the lost cluster that this one replaces
+			return made, fmt.Errorf("cluster %s has made backup %s, so this cluster has none; "+
+				"give each running cluster a URL of its own", m.ClusterID, name)
 		}
 		s.log.Warn("scheduled backup skipped: an earlier cluster has made one of this name",
 			slog.String("backup", name), slog.String("cluster", m.ClusterID))
@@ -209,14 +216,43 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, schedule partition.BackupS
 	if err := r.CheckInitialized(ctx); err != nil { // the file system may have been unmounted meanwhile
 		return made, err
 	}
+
 	made = partition.LastBackup{Name: name, Time: m.Time.UnixMilli(), Bytes: m.Bytes}
-	pruned, err := r.Prune(ctx, cluster.ID, name, Retention{Last: schedule.KeepLast, Daily: schedule.KeepDaily, Weekly: schedule.KeepWeekly})
+	keep := Retention{Last: schedule.KeepLast, Daily: schedule.KeepDaily, Weekly: schedule.KeepWeekly}
+	pruned, err := r.Prune(ctx, cluster.ID, name, keep)
 	if err != nil {
 		return made, fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
 	}
 	if pruned.Orphans > 0 {
-		s.log.Warn("backup URL has objects without a manifest; keeping them until it arrives, or until holdfast backup delete URL --orphans",
+		s.log.Warn("backup URL has objects without a manifest; "+
+			"keeping them until it arrives, or until holdfast backup delete URL --orphans",
 			slog.String("backup", name), slog.Int64("bytes", pruned.KeptBytes))
 	}
 	return made, nil
+}
+
+// createOrOpen makes a backup, or returns the manifest of the existing one with that name.
+func (s *Scheduler) createOrOpen(
+	ctx context.Context, r Repository, clusterID, name string, rate int64,
+) (*Manifest, error) {
+	// After a failure, clean up first: the remains of a failed or killed backup may be what fills the disk.
+	var errRemains error
+	if m := s.node.Map(); m != nil && m.Backups.Failure != "" {
+		_, errRemains = (&sweep{Repository: r, clusterID: clusterID}).run(ctx)
+	}
+
+	options := Options{Name: name, Rate: rate, IsScheduled: true, BufferBytes: s.BufferBytes, Logger: s.log}
+	m, err := r.Create(ctx, s.node, options)
+	switch {
+	case err == nil: // Prune reports any remains that it cannot remove either
+		s.log.Info("scheduled backup made",
+			slog.String("backup", name), slog.Int64("bytes", m.Bytes), slog.Int64("new_bytes", m.NewBytes))
+		return m, nil
+	case errors.Is(err, ErrExists):
+		return r.Open(ctx, name)
+	case errRemains != nil:
+		return nil, fmt.Errorf("%w; remove the remains of failed backups: %w", err, errRemains)
+	default:
+		return nil, err
+	}
 }

@@ -19,13 +19,13 @@ import (
 type sizes struct {
 	object   int // an object is stored when it has reached this size
 	block    int // a list's pieces become a block when they have reached this size
-	buffered int // all pieces that are in no block yet have at most this size
-	manifest int // the JSON of the manifest has at most this size
+	buffered int // the limit for all pieces that are not in a block yet
+	manifest int // the limit for the manifest's JSON
 }
 
 var defaultSizes = sizes{object: 64 << 20, block: 4 << 20, buffered: 32 << 20, manifest: maxManifestBytes}
 
-// scheduledObjectBytes is the size of the objects that a node makes. The node has two of them in memory.
+// scheduledObjectBytes is the size of the objects that a node makes. The node holds two of them in memory.
 const scheduledObjectBytes = 16 << 20
 
 // compressionWindow replaces the default of zstd, with which the encoder keeps 8 MiB.
@@ -34,7 +34,8 @@ const compressionWindow = 1 << 20
 // maxBlockBytes limits a block, before and after its compression. Its last piece may be the largest one.
 const maxBlockBytes = 8<<20 + capture.MaxReplyBytes
 
-var errUnmounted = errors.New("the files of the running backup are gone: its file system was unmounted, or they were deleted")
+var errUnmounted = errors.New("the files of the running backup are gone: " +
+	"its file system was unmounted, or they were deleted")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -43,6 +44,9 @@ type list struct {
 	partition partition.ID
 	isEntries bool
 }
+
+func snapshotList(id partition.ID) list { return list{partition: id} }
+func entryList(id partition.ID) list    { return list{partition: id, isEntries: true} }
 
 // writer packs pieces into blocks, and blocks into objects. It stores one object while it fills the next. A
 // writer is not safe for concurrent use.
@@ -59,22 +63,24 @@ type writer struct {
 	packed   int             // the number of new blocks
 	buffered int             // the size of all buffers
 	object   []byte          // the blocks of the next object
-	storing  chan error      // storing gets the result of the running Put; nil if none runs
+	storing  chan error      // storing receives the result of the running Put; nil if none runs
 }
 
-// add takes the next piece.
+// add buffers the next piece. A partition's first piece discards everything collected for that partition so far.
 func (w *writer) add(ctx context.Context, p capture.Piece) error {
 	if p.IsFirst {
-		for _, l := range []list{{p.Partition, false}, {p.Partition, true}} {
+		for _, l := range []list{snapshotList(p.Partition), entryList(p.Partition)} {
 			w.buffered -= len(w.buffers[l])
 			delete(w.buffers, l)
 			delete(w.blocks, l)
 		}
 	}
+
 	l := list{p.Partition, p.IsEntries}
 	before := len(w.buffers[l])
 	w.buffers[l] = codec.AppendString(w.buffers[l], p.Data)
 	w.buffered += len(w.buffers[l]) - before
+
 	switch {
 	case len(w.buffers[l]) >= w.sizes.block:
 		return w.pack(ctx, l)
@@ -84,7 +90,7 @@ func (w *writer) add(ctx context.Context, p capture.Piece) error {
 	return nil
 }
 
-// packAll makes a block of each buffer that has at least a size.
+// packAll turns each buffer of at least size bytes into a block.
 func (w *writer) packAll(ctx context.Context, size int) error {
 	for l, buffer := range w.buffers {
 		if len(buffer) >= size {
@@ -96,7 +102,7 @@ func (w *writer) packAll(ctx context.Context, size int) error {
 	return nil
 }
 
-// pack makes a block of a buffer.
+// pack turns a buffer into a block.
 func (w *writer) pack(ctx context.Context, l list) error {
 	// A backup whose manifest cannot fit ends now, before the list of its blocks fills the memory.
 	w.packed++
@@ -104,19 +110,27 @@ func (w *writer) pack(ctx context.Context, l list) error {
 		return manifestSizeError(fmt.Errorf("%w: more than %d blocks", errManifestSize, limit))
 	}
 
-	if len(w.buffers[l]) > 2*w.sizes.block { // the copies of a large value must not add to an object that is being stored
+	// To bound memory, do not copy a large value while the previous object is still being stored.
+	if len(w.buffers[l]) > 2*w.sizes.block {
 		if err := w.wait(); err != nil {
 			return err
 		}
 	}
+
 	offset := len(w.object)
 	if err := w.appendBlock(w.buffers[l]); err != nil {
 		return err
 	}
 	block := w.object[offset:]
-	w.blocks[l] = append(w.blocks[l], Block{Object: len(w.objects), Offset: int64(offset), Size: int64(len(block)), Checksum: crc32.Checksum(block, castagnoli)})
+	w.blocks[l] = append(w.blocks[l], Block{
+		Object:   len(w.objects),
+		Offset:   int64(offset),
+		Size:     int64(len(block)),
+		Checksum: crc32.Checksum(block, castagnoli),
+	})
 	w.buffered -= len(w.buffers[l])
 	delete(w.buffers, l)
+
 	if len(w.object) < w.sizes.object {
 		return nil
 	}
@@ -137,17 +151,22 @@ func (w *writer) nextObject() Object {
 	return Object{Name: fmt.Sprintf("%s-%06d", w.id, len(w.objects)), Size: int64(len(w.object))}
 }
 
-// store begins to store the object, when the one before is stored.
+// store waits until the previous object is stored, and then begins to store the current one.
 func (w *writer) store(ctx context.Context) error {
 	if err := w.wait(); err != nil || len(w.object) == 0 {
 		return err
 	}
-	// A directory would create the missing path below an empty mount point, and fill the root disk.
-	if _, err := w.bucket.Get(ctx, claimPath(w.id), 0, 0); errors.Is(err, fs.ErrNotExist) {
+
+	// Check that the claim is still there. After an unmount, a Put would recreate the path below the empty mount point
+	// and fill the root disk.
+	_, err := w.bucket.Get(ctx, claimPath(w.id), 0, 0)
+	if errors.Is(err, fs.ErrNotExist) {
 		return errUnmounted
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
+
 	o := w.nextObject()
 	data := w.object
 	done := make(chan error, 1)
@@ -158,7 +177,7 @@ func (w *writer) store(ctx context.Context) error {
 	return nil
 }
 
-// wait returns when no Put runs.
+// wait waits for the running Put, if any, and returns its error.
 func (w *writer) wait() (err error) {
 	if w.storing != nil {
 		err = <-w.storing

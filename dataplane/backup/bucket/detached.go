@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 )
 
-// maxCalls limits the calls of a bucket that run or hang. Each has a thread.
+// maxCalls limits the calls of a bucket that run or hang. Each occupies a thread.
 const maxCalls = 16
 
 // detached makes the calls of a bucket in goroutines of their own, and abandons those that hang.
@@ -15,7 +15,7 @@ type detached struct {
 	bucket  backup.Bucket
 	url     string
 	timeout time.Duration
-	calls   chan struct{} // calls has an element for each call that has not returned
+	calls   chan struct{} // a semaphore that each call holds until it returns
 }
 
 func detach(b backup.Bucket, url string, timeout time.Duration) detached {
@@ -37,12 +37,16 @@ func (d detached) Put(ctx context.Context, name string, data []byte) error {
 
 // Get implements backup.Bucket.
 func (d detached) Get(ctx context.Context, name string, offset, size int64) ([]byte, error) {
-	return await(ctx, d, name, func(ctx context.Context) ([]byte, error) { return d.bucket.Get(ctx, name, offset, size) })
+	return await(ctx, d, name, func(ctx context.Context) ([]byte, error) {
+		return d.bucket.Get(ctx, name, offset, size)
+	})
 }
 
 // List implements backup.Bucket.
 func (d detached) List(ctx context.Context, dir string) (map[string]backup.File, error) {
-	return await(ctx, d, dir, func(ctx context.Context) (map[string]backup.File, error) { return d.bucket.List(ctx, dir) })
+	return await(ctx, d, dir, func(ctx context.Context) (map[string]backup.File, error) {
+		return d.bucket.List(ctx, dir)
+	})
 }
 
 // Delete implements backup.Bucket.

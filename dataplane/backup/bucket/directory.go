@@ -1,4 +1,4 @@
-// Package bucket has the places where backups are kept: a directory, and a prefix in S3. Both implement
+// Package bucket provides the places where backups are kept: a directory, and a prefix in S3. Both implement
 // backup.Bucket. Only the holdfast command imports the package, so other binaries and tests do without the
 // S3 client.
 //
@@ -43,7 +43,9 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if err := errors.Join(ctx.Err(), makeDirectory(filepath.Dir(path))); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), "*-"+filepath.Base(path)+backup.PartialSuffix) // writers may share a name
+
+	// The temporary name is unique, because several processes may write the same file.
+	f, err := os.CreateTemp(filepath.Dir(path), "*-"+filepath.Base(path)+backup.PartialSuffix)
 	if err != nil {
 		return err
 	}
@@ -51,13 +53,14 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if err == nil {
 		return nil
 	}
+
 	if removeErr := os.Remove(f.Name()); !errors.Is(removeErr, fs.ErrNotExist) {
 		return errors.Join(err, removeErr)
 	}
 	return err
 }
 
-// makeDirectory is os.MkdirAll that syncs the new names.
+// makeDirectory is like os.MkdirAll, but syncs the new names.
 func makeDirectory(path string) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path) {
 		return err
@@ -81,6 +84,7 @@ func (d directory) Get(ctx context.Context, name string, offset, size int64) ([]
 		return nil, err
 	}
 	defer f.Close()
+
 	data := make([]byte, size)
 	if _, err = f.ReadAt(data, offset); errors.Is(err, io.EOF) {
 		err = fmt.Errorf("read %s: %w", f.Name(), io.ErrUnexpectedEOF)
@@ -94,6 +98,7 @@ func (d directory) List(_ context.Context, dir string) (map[string]backup.File, 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	files := map[string]backup.File{}
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil {
@@ -105,11 +110,14 @@ func (d directory) List(_ context.Context, dir string) (map[string]backup.File, 
 	return files, nil
 }
 
-// Delete implements backup.Bucket. It syncs the directory: a manifest must not return without its objects.
+// Delete implements backup.Bucket. It syncs the directory, so that a crash cannot bring back a manifest whose objects
+// are gone.
 func (d directory) Delete(_ context.Context, name string) error {
-	if err := os.Remove(d.path(name)); errors.Is(err, fs.ErrNotExist) {
+	err := os.Remove(d.path(name))
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	return datadir.SyncDir(filepath.Dir(d.path(name)))

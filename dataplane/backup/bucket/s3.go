@@ -24,11 +24,11 @@ import (
 const (
 	// attemptTimeout limits one request, and one call of a directory. An object of 64 MiB then needs 220 KB/s.
 	attemptTimeout = 5 * time.Minute
-	// maxAttempts is how often a request is sent. The pauses between all attempts are about half a minute.
+	// maxAttempts is how often a request is sent. The pauses between all attempts add up to about half a minute.
 	maxAttempts = 10
 	// callTimeout limits all attempts together. No attempt begins after backoff.DefaultMaxElapsedTime.
 	callTimeout = backoff.DefaultMaxElapsedTime + attemptTimeout
-	// metadataTimeout limits the request for the credentials of the machine's IAM role. Outside AWS it gets no response.
+	// metadataTimeout limits the request for the credentials of the machine's IAM role, which hangs outside AWS.
 	metadataTimeout = 3 * time.Second
 )
 
@@ -39,43 +39,57 @@ type s3 struct {
 	prefix string // empty, or ends with a slash
 }
 
-// openS3 looks for credentials in the same places as the AWS tools.
+// openS3 opens the bucket at an s3:// URL. It looks for credentials in the same places as the AWS tools.
 func openS3(text string) (backup.Bucket, error) {
 	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.User != nil { // the text may have a secret
-		return nil, errors.New("the URL is not valid: want s3://BUCKET/PREFIX, with the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	if err != nil || u.Host == "" || u.User != nil { // the errors never quote the text, which may contain a secret
+		return nil, errors.New("the URL is not valid: want s3://BUCKET/PREFIX, " +
+			"with the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	if u.Fragment != "" {
 		return nil, errors.New("the URL has a #, which would end it: write %23")
 	}
+
 	query, err := url.ParseQuery(u.RawQuery)
 	if len(query["region"]) > 1 || len(query["endpoint"]) > 1 {
 		return nil, errors.New("the URL repeats a parameter: want at most one endpoint and one region")
 	}
 	region := cmp.Or(query.Get("region"), os.Getenv("AWS_REGION"))
-	address := cmp.Or(query.Get("endpoint"), os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
+	address := cmp.Or(
+		query.Get("endpoint"),
+		os.Getenv("AWS_ENDPOINT_URL_S3"),
+		os.Getenv("AWS_ENDPOINT_URL"),
+		"https://s3.amazonaws.com")
 	query.Del("region")
 	query.Del("endpoint")
 	if err != nil || len(query) > 0 {
 		return nil, errors.New("the URL has an unknown parameter: want only endpoint and region")
 	}
-	if strings.ContainsAny(address, "@?#") { // the address may have a secret
-		return nil, errors.New("the endpoint has a user, a query or a fragment: want https://HOST:PORT or http://HOST:PORT")
+
+	if strings.ContainsAny(address, "@?#") { // the address may contain a secret
+		return nil, errors.New("the endpoint has a user, a query or a fragment: " +
+			"want https://HOST:PORT or http://HOST:PORT")
 	}
 	endpoint, err := url.Parse(address)
-	if err != nil || (endpoint.Scheme != "http" && endpoint.Scheme != "https") || strings.Trim(endpoint.Path, "/") != "" {
+	isHTTP := err == nil && (endpoint.Scheme == "http" || endpoint.Scheme == "https")
+	if !isHTTP || strings.Trim(endpoint.Path, "/") != "" {
 		return nil, fmt.Errorf("endpoint %q: want https://HOST:PORT or http://HOST:PORT", address)
 	}
+
 	client, err := minio.New(endpoint.Host, &minio.Options{
-		Secure: endpoint.Scheme == "https", Region: region,
+		Secure:     endpoint.Scheme == "https",
+		Region:     region,
 		MaxRetries: 1, // s3.retry retries instead, because minio-go does not retry after a truncated response
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
-			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{Client: &http.Client{Timeout: metadataTimeout}},
+			&credentials.EnvAWS{},
+			&credentials.FileAWSCredentials{},
+			&credentials.IAM{Client: &http.Client{Timeout: metadataTimeout}},
 		}),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", address, err)
 	}
+
 	s := &s3{client: client, bucket: u.Host, prefix: strings.TrimLeft(strings.Trim(u.Path, "/")+"/", "/")}
 	// The client reads credential files, and runs a credential_process, without a context.
 	return detach(s, "s3://"+s.bucket+"/"+s.prefix, callTimeout), nil
@@ -83,17 +97,25 @@ func openS3(text string) (backup.Bucket, error) {
 
 // retry sends a request until it succeeds, or the service rejects it permanently.
 func (s *s3) retry(ctx context.Context, verb, name string, request func(context.Context) error) error {
-	delays := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 2, MaxInterval: 10 * time.Second}
+	delays := &backoff.ExponentialBackOff{
+		InitialInterval:     100 * time.Millisecond,
+		RandomizationFactor: 0.5,
+		Multiplier:          2,
+		MaxInterval:         10 * time.Second,
+	}
 	_, err := backoff.Retry(ctx, func() (none struct{}, err error) {
 		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
 		err = request(ctx)
+
 		switch s3Err := minio.ToErrorResponse(err); {
 		case s3Err.Code == minio.NoSuchKey:
 			err = backoff.Permanent(fs.ErrNotExist)
 		case s3Err.StatusCode == http.StatusRequestedRangeNotSatisfiable:
 			err = backoff.Permanent(io.ErrUnexpectedEOF)
-		case s3Err.StatusCode == http.StatusTooManyRequests, s3Err.Code == "RequestTimeout", s3Err.Code == "IncompleteBody":
+		case s3Err.StatusCode == http.StatusTooManyRequests,
+			s3Err.Code == "RequestTimeout", s3Err.Code == "IncompleteBody":
+			// Unlike other client errors, these are worth a retry.
 		case s3Err.StatusCode/100 == 4, s3Err.StatusCode == http.StatusInsufficientStorage:
 			err = backoff.Permanent(err)
 		}
@@ -119,6 +141,7 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 	if size == 0 {
 		return nil, nil
 	}
+
 	data := make([]byte, size)
 	return data, s.retry(ctx, "read", name, func(ctx context.Context) error {
 		var options minio.GetObjectOptions
@@ -130,6 +153,7 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 			return err
 		}
 		defer body.Close()
+
 		if info.Size >= 0 && info.Size < size {
 			return backoff.Permanent(io.ErrUnexpectedEOF)
 		}

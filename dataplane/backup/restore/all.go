@@ -40,6 +40,7 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 		return backup.Totals{}, err
 	}
 	defer user.Close()
+
 	cluster, err := user.Cluster(ctx)
 	if err != nil {
 		return backup.Totals{}, err
@@ -53,42 +54,68 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 			return backup.Totals{}, err
 		}
 	}
-	u := run{Restore: r, id: state.ID, previous: cluster.Restore.ID, user: user, tags: hashTags(cluster.Settings.Partitions)}
+
+	u := run{
+		Restore:  r,
+		id:       state.ID,
+		previous: cluster.Restore.ID,
+		user:     user,
+		tags:     hashTags(cluster.Settings.Partitions),
+	}
 	config := r.Client
 	config.Header = http.Header{"Holdfast-Restore": {u.id}}
 	if u.restorer, err = client.New(config); err != nil {
 		return backup.Totals{}, err
 	}
 	defer u.restorer.Close()
+
 	if state.Phase == partition.RestoreChecking {
-		err = u.begin(ctx)
+		if err := u.begin(ctx); err != nil {
+			return u.written, u.explain(ctx, err)
+		}
 	}
-	if err == nil {
-		err = u.writeAll(ctx, min(state.Partitions, len(r.Manifest.Partitions)))
+	if err := u.writeAll(ctx, min(state.Partitions, len(r.Manifest.Partitions))); err != nil {
+		return u.written, u.explain(ctx, err)
 	}
-	if err == nil {
-		_, _ = firstKey(ctx, user, "") // this only waits until a node has the new map
-	} else if errors.As(err, new(*backup.DamageError)) {
-		err = fmt.Errorf("%w. All other partitions are restored and verified, but the cluster serves no clients yet. "+
-			"Put back good copies of the files and retry the command, and the restore continues. Or add --abort to serve the restored keys", err)
-	} else if errors.Is(err, ErrDiffers) {
-		err = fmt.Errorf("%w. The cluster serves no clients: begin again with a new cluster, or add --abort to serve its keys", err)
-	} else if !errors.Is(err, ErrRejected) {
-		err = cmp.Or(u.checkRunning(ctx), fmt.Errorf("%w. The cluster serves no clients until the restore is complete: retry the command, and the restore continues", err))
+
+	_, _ = firstKey(ctx, user, "") // this only waits until a node has received the new map
+	return u.written, nil
+}
+
+// explain adds the state of the cluster, and what the operator can do about it, to the error of a restore.
+func (u *run) explain(ctx context.Context, err error) error {
+	switch {
+	case errors.As(err, new(*backup.DamageError)):
+		return fmt.Errorf("%w. All other partitions are restored and verified, but the cluster serves no clients yet. "+
+			"Put back good copies of the files and retry the command, and the restore continues. "+
+			"Or add --abort to serve the restored keys", err)
+	case errors.Is(err, ErrDiffers):
+		return fmt.Errorf("%w. The cluster serves no clients: "+
+			"begin again with a new cluster, or add --abort to serve its keys", err)
+	case errors.Is(err, ErrRejected):
+		return err
 	}
-	return u.written, err
+
+	if ended := u.checkRunning(ctx); ended != nil {
+		return ended
+	}
+	return fmt.Errorf("%w. The cluster serves no clients until the restore is complete: "+
+		"retry the command, and the restore continues", err)
 }
 
 // choose returns the restore to continue, or a new one. It looks for keys, so that a cluster in use is not disturbed.
 func (r *Restore) choose(ctx context.Context, user *client.Client, last partition.Restore) (partition.Restore, error) {
 	switch {
 	case last.Phase == partition.RestoreUnknown:
-		return last, fmt.Errorf("%w: the map was recovered, so clients may have written since the restore of backup %s; end it with --abort", ErrRejected, last.Backup)
+		return last, fmt.Errorf("%w: the map was recovered, so clients may have written "+
+			"since the restore of backup %s; end it with --abort", ErrRejected, last.Backup)
 	case last.IsRunning() && last.Backup != r.Manifest.ID:
-		return last, fmt.Errorf("%w: the restore of another backup, %s, is not complete; continue that one, or begin with a new cluster", ErrRejected, last.Backup)
+		return last, fmt.Errorf("%w: the restore of another backup, %s, is not complete; "+
+			"continue that one, or begin with a new cluster", ErrRejected, last.Backup)
 	case last.IsRunning():
 		return last, nil
 	}
+
 	err := checkEmpty(ctx, user, "")
 	if errors.Is(err, ErrRejected) && last.Phase == partition.RestoreComplete && last.Backup == r.Manifest.ID {
 		err = ErrComplete
@@ -100,17 +127,23 @@ func (r *Restore) choose(ctx context.Context, user *client.Client, last partitio
 func (r *Restore) checkSettings(has partition.Settings) error {
 	had := r.Manifest.Settings
 	if had.ReplicationFactor == 0 {
-		return fmt.Errorf(`%w: the manifest has no settings, so it is in an earlier format; restore its keys with --prefix ""`, ErrRejected)
+		return fmt.Errorf("%w: the manifest has no settings, so it is in an earlier format; "+
+			`restore its keys with --prefix ""`, ErrRejected)
 	}
 	if r.AllowsWeaker || (has.ReplicationFactor >= had.ReplicationFactor && has.MinInSync >= had.MinInSync) {
 		return nil
 	}
-	return fmt.Errorf("%w: the backup's cluster had replication-factor %d and min-in-sync %d, and this one has %d and %d. "+
-		"Raise them with holdfast settings set, or add --allow-weaker", ErrRejected, had.ReplicationFactor, had.MinInSync, has.ReplicationFactor, has.MinInSync)
+	return fmt.Errorf("%w: the backup's cluster had replication-factor %d and min-in-sync %d, "+
+		"and this one has %d and %d. "+
+		"Raise them with holdfast settings set, or add --allow-weaker",
+		ErrRejected, had.ReplicationFactor, had.MinInSync, has.ReplicationFactor, has.MinInSync)
 }
 
 func (u *run) step(ctx context.Context, phase partition.RestorePhase, partitions int) error {
-	return u.Step(ctx, partition.RestoreStep{Restore: partition.Restore{Backup: u.Manifest.ID, Partitions: partitions, ID: u.id, Phase: phase}, Previous: u.previous})
+	return u.Step(ctx, partition.RestoreStep{
+		Restore:  partition.Restore{Backup: u.Manifest.ID, Partitions: partitions, ID: u.id, Phase: phase},
+		Previous: u.previous,
+	})
 }
 
 // checkRunning returns an error if a node knows that the restore has ended.
@@ -119,9 +152,11 @@ func (u *run) checkRunning(ctx context.Context) error {
 	if err != nil {
 		return nil
 	}
+
 	switch now := cluster.Restore; {
 	case now.ID != u.id && now.ID != u.previous && now.IsRunning():
-		return errors.New("another restore has replaced this one, for example because an unsafe recovery has lost restored keys; retry the command")
+		return errors.New("another restore has replaced this one, " +
+			"for example because an unsafe recovery has lost restored keys; retry the command")
 	case now.ID != u.id, now.Admits(u.id):
 		return nil
 	case now.Phase == partition.RestoreComplete:
@@ -141,6 +176,7 @@ func (u *run) begin(ctx context.Context) error {
 	if err := u.fenceClients(ctx); err != nil {
 		return err
 	}
+
 	err := checkEmpty(ctx, u.restorer, "")
 	if errors.Is(err, ErrRejected) {
 		return cmp.Or(u.step(context.WithoutCancel(ctx), partition.RestoreRejected, 0), err)
@@ -148,7 +184,7 @@ func (u *run) begin(ctx context.Context) error {
 	return err
 }
 
-// fenceClients commits an entry without a key in each partition, in an epoch of the restore. Each write of a
+// fenceClients commits an entry without a key in each partition, in an epoch of the restore. Any write by a
 // client is then committed before that entry, or never. The entry also waits for the locks of transactions.
 func (u *run) fenceClients(ctx context.Context) error {
 	b := u.newBatcher()
@@ -169,6 +205,7 @@ func (u *run) writeAll(ctx context.Context, first int) error {
 	if err := u.step(ctx, partition.RestoreWriting, first); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	all := newPasses(u.Restore, u.newBatcher())
 	p := progress{run: u, complete: first, isDone: make([]bool, count), recordedAt: began}
@@ -182,18 +219,31 @@ func (u *run) writeAll(ctx context.Context, first int) error {
 	if err == nil {
 		err = u.verify(ctx, all, first, began)
 	}
-	// The step also keeps BeforeEnd from running after another call has ended the restore.
-	if err = cmp.Or(err, u.step(context.WithoutCancel(ctx), partition.RestoreWriting, p.complete)); err == nil && u.BeforeEnd != nil {
-		err = u.BeforeEnd(ctx)
-	}
-	if err == nil && u.timeLeft(time.Duration(entry.IdempotencyRetention)*time.Millisecond) > 0 {
-		err = all.run(ctx, stageResults, 0, func(ctx context.Context, b batcher, id partition.ID) error {
-			return u.writeResults(ctx, b, id, u.tags, &u.written)
-		})
-	}
-	if err = cmp.Or(err, all.damage); err != nil {
+
+	// Record the progress even after a failure. The step also keeps BeforeEnd from running after another call has
+	// ended the restore.
+	err = cmp.Or(err, u.step(context.WithoutCancel(ctx), partition.RestoreWriting, p.complete))
+	if err != nil {
 		return err
 	}
+	if u.BeforeEnd != nil {
+		if err := u.BeforeEnd(ctx); err != nil {
+			return err
+		}
+	}
+
+	if u.timeLeft(time.Duration(entry.IdempotencyRetention)*time.Millisecond) > 0 {
+		err := all.run(ctx, stageResults, 0, func(ctx context.Context, b batcher, id partition.ID) error {
+			return u.writeResults(ctx, b, id, u.tags, &u.written)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if all.damage != nil {
+		return all.damage
+	}
+
 	return u.step(ctx, partition.RestoreComplete, count)
 }
 
@@ -219,7 +269,9 @@ func (p *progress) add(ctx context.Context, id partition.ID) {
 		p.recordedAt = time.Now()
 	}
 	p.mu.Unlock()
+
 	if isDue {
-		_ = p.run.step(ctx, partition.RestoreWriting, complete) // without the record, the next attempt writes more again
+		// If this fails, a later attempt merely repeats more work.
+		_ = p.run.step(ctx, partition.RestoreWriting, complete)
 	}
 }

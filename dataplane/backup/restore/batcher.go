@@ -13,13 +13,13 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// A batch has at most batchOperations operations, and about batchBytes bytes. A larger value is sent alone.
+// A batch contains at most batchOperations operations, and about batchBytes bytes. A larger value is sent alone.
 const (
 	batchOperations = 500
 	batchBytes      = 1 << 20
 )
 
-// A batch is retried for batchRetryTimeout while the cluster cannot take it. Each attempt has batchTimeout.
+// A batch is retried for batchRetryTimeout while the cluster cannot accept it. Each attempt may take batchTimeout.
 const (
 	batchRetryTimeout = 2 * time.Minute
 	batchTimeout      = 20 * time.Second
@@ -29,7 +29,7 @@ const (
 // batcher sends operations in batches, one batch at a time. It is not safe for concurrent use.
 type batcher struct {
 	client *client.Client
-	// check, if set, gets the results of each batch.
+	// check, if set, receives the results of each batch.
 	check func([]client.OpResult) error
 	// keepsValues makes put skip keys that already have a value.
 	keepsValues bool
@@ -44,13 +44,14 @@ type batcher struct {
 	bytes      int
 }
 
-// add adds an operation of a size, in bytes. It first sends the batch, if the operation does not fit.
+// add adds an operation of the given size in bytes. If the operation does not fit, add first sends the batch.
 func (b *batcher) add(ctx context.Context, op client.Op, size int) error {
 	if len(b.operations) == batchOperations || b.bytes+size > batchBytes {
 		if err := b.flush(ctx); err != nil {
 			return err
 		}
 	}
+
 	b.operations = append(b.operations, op)
 	b.bytes += size
 	if b.added != nil {
@@ -59,7 +60,7 @@ func (b *batcher) add(ctx context.Context, op client.Op, size int) error {
 	return nil
 }
 
-// put adds the operation that gives a key a value of a backup.
+// put adds the operation that sets a key to a value from the backup.
 func (b *batcher) put(ctx context.Context, key string, v capture.Value) error {
 	var options []client.Option
 	if contentType := v.Format.ContentType(); contentType != "" {
@@ -77,7 +78,7 @@ func (b *batcher) put(ctx context.Context, key string, v capture.Value) error {
 	return b.add(ctx, client.PutOp(key, v.Value, options...), len(key)+len(v.Value))
 }
 
-// remember adds the operation that gives the partition of a key the result of an Idempotency-Key.
+// remember adds the operation that stores the result of an Idempotency-Key in the partition of key.
 func (b *batcher) remember(ctx context.Context, key string, m capture.Remembered) error {
 	existed := byte(0)
 	if m.Result.Existed {
@@ -87,16 +88,18 @@ func (b *batcher) remember(ctx context.Context, key string, m capture.Remembered
 	return b.add(ctx, client.RememberOp(key, result, m.TTL), len(result))
 }
 
-// flush sends the batch. It also retries operations of unknown outcome: a restore gives each key only one value.
+// flush sends the batch. Retrying operations of unknown outcome is safe, because a restore writes one value per key.
 func (b *batcher) flush(ctx context.Context) error {
 	operations := b.operations
 	b.operations = nil
 	b.bytes = 0
+
 	for began := time.Now(); len(operations) > 0; {
 		attempt, cancel := context.WithTimeout(ctx, batchTimeout)
 		results, err := b.client.Batch(attempt, operations)
 		cancel()
 		b.countKept(results)
+
 		switch {
 		case err == nil && b.check != nil:
 			return b.check(results)
@@ -109,6 +112,7 @@ func (b *batcher) flush(ctx context.Context) error {
 		case len(results) > 0 && b.check == nil: // a client may have changed the other keys since
 			operations = failedOf(operations, results)
 		}
+
 		if b.mayRetry != nil {
 			if err := b.mayRetry(ctx); err != nil {
 				return err
@@ -138,8 +142,9 @@ func failedOf(operations []client.Op, results []client.OpResult) (failed []clien
 	return failed
 }
 
-// hasFailed is false for a key that has kept its value. That may be a client's, or that of an earlier attempt. It is
-// also false for a second result of one Idempotency-Key: two different transactions may have stored it in two homes.
+// hasFailed reports whether an operation must be retried. A key that kept its existing value, whether a client's or
+// that of an earlier attempt, has not failed. Neither has a second result for one Idempotency-Key, which two
+// different transactions may have stored in two homes.
 func hasFailed(r client.OpResult) bool {
 	var rejection *client.Error
 	if errors.As(r.Err, &rejection) && rejection.Code == "idempotency-key-reused" {

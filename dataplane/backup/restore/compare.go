@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrDiffers means that a cluster does not have what a backup has.
+// ErrDiffers means that the contents of a cluster differ from those of a backup.
 var ErrDiffers = errors.New("the restored cluster differs from the backup")
 
 // unknownAge is the age of the values that another call has written.
@@ -25,7 +25,10 @@ const unknownAge = 100 * 365 * 24 * time.Hour
 type keyCounts struct{ lasting, expiring int64 }
 
 // compareKeys reads the selected keys of a partition from the cluster, and passes each value, or nil, to compare.
-func (r *Restore) compareKeys(ctx context.Context, b batcher, id partition.ID, s selection, compare func(got *client.Value, want capture.Value) error) (counts keyCounts, err error) {
+func (r *Restore) compareKeys(
+	ctx context.Context, b batcher, id partition.ID, s selection,
+	compare func(got *client.Value, want capture.Value) error,
+) (counts keyCounts, err error) {
 	var want []capture.Value
 	b.check = func(results []client.OpResult) (err error) {
 		for i := 0; i < len(results) && err == nil; i++ {
@@ -34,6 +37,7 @@ func (r *Restore) compareKeys(ctx context.Context, b batcher, id partition.ID, s
 		want = want[len(results):]
 		return err
 	}
+
 	_, err = r.read(ctx, id, s, func(key string, v capture.Value) error {
 		if v.TTL == 0 {
 			counts.lasting++
@@ -76,14 +80,16 @@ func (u *run) verify(ctx context.Context, p *passes, first int, began time.Time)
 	if err != nil || p.damage != nil { // a damaged partition has an unknown number of keys
 		return err
 	}
+
 	for item, err := range u.restorer.List(ctx, "", client.PageSize(10_000)) {
+		if err != nil {
+			return err
+		}
 		left := &lasting
 		if item.HasTTL {
 			left = &expiring
 		}
-		if err != nil {
-			return err
-		} else if left.Add(-1) < 0 {
+		if left.Add(-1) < 0 {
 			return fmt.Errorf("%w: it has more keys", ErrDiffers)
 		}
 	}
@@ -93,6 +99,8 @@ func (u *run) verify(ctx context.Context, p *passes, first int, began time.Time)
 // compareValue compares what a cluster has returned, or nil, with a value that was restored at most age ago.
 func compareValue(got *client.Value, want capture.Value, age time.Duration) error {
 	age += time.Second // logged times are rounded, and a new primary may be ahead
+	wantType := cmp.Or(want.Format.ContentType(), "application/octet-stream")
+
 	difference := ""
 	switch {
 	case got == nil && want.TTL > 0 && want.TTL <= age:
@@ -101,8 +109,9 @@ func compareValue(got *client.Value, want capture.Value, age time.Duration) erro
 		difference = "is missing"
 	case !bytes.Equal(got.Data, want.Value):
 		difference = "has another value"
-	case got.ContentType != cmp.Or(want.Format.ContentType(), "application/octet-stream") || got.ContentEncoding != want.Format.ContentEncoding():
-		difference = fmt.Sprintf("has the type %q and the encoding %q, want %q", got.ContentType, got.ContentEncoding, want.Format)
+	case got.ContentType != wantType || got.ContentEncoding != want.Format.ContentEncoding():
+		difference = fmt.Sprintf("has the type %q and the encoding %q, want %q",
+			got.ContentType, got.ContentEncoding, want.Format)
 	case (got.ExpiresIn == 0) != (want.TTL == 0) || got.ExpiresIn > want.TTL || got.ExpiresIn < want.TTL-age:
 		difference = fmt.Sprintf("expires in %v, and had %v left", got.ExpiresIn, want.TTL)
 	default:

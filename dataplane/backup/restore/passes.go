@@ -18,7 +18,7 @@ const (
 	stageResults      = "Writing results of Idempotency-Keys"
 )
 
-// Progress says how far a stage of a restore has come.
+// Progress reports how far a stage of a restore has come.
 type Progress struct {
 	Stage      string
 	Partitions int   // the stage has finished this many of the backup's partitions
@@ -39,10 +39,13 @@ func newPasses(r *Restore, b batcher) *passes {
 
 // run calls do for the partitions from first on, and reports the progress. It adds damage to p.damage, and
 // returns only other errors.
-func (p *passes) run(ctx context.Context, stage string, first int, do func(context.Context, batcher, partition.ID) error) error {
+func (p *passes) run(
+	ctx context.Context, stage string, first int, do func(context.Context, batcher, partition.ID) error,
+) error {
 	var finished atomic.Int64
 	b := p.batcher
 	b.added = new(atomic.Int64)
+
 	running, stop := context.WithCancel(ctx)
 	var reporting sync.WaitGroup
 	defer reporting.Wait()
@@ -52,6 +55,7 @@ func (p *passes) run(ctx context.Context, stage string, first int, do func(conte
 			p.restore.Progress(Progress{Stage: stage, Partitions: first + int(finished.Load()), Items: b.added.Load()})
 		}
 	})
+
 	err := p.restore.Manifest.EachPartition(ctx, first, func(ctx context.Context, id partition.ID) error {
 		defer finished.Add(1)
 		if p.isDamaged[id] {
@@ -59,6 +63,7 @@ func (p *passes) run(ctx context.Context, stage string, first int, do func(conte
 		}
 		return do(ctx, b, id)
 	})
+
 	damage, isDamage := errors.AsType[*backup.DamageError](err)
 	if !isDamage {
 		return err

@@ -50,16 +50,16 @@ func (c storedCopy) end() (end entry.Position) {
 
 func (c storedCopy) hasData() bool { return len(c.Runs)+len(c.States) > 0 }
 
-// history is a partition's log, as far as its copies show it. As in a takeover, the newest log counts.
+// history is a partition's log, as far as it can be reconstructed. As in a takeover, the newest log wins.
 type history struct {
 	all           []storedCopy
 	copies        []storedCopy             // the copies that count
 	obsolete      []storedCopy             // the copies with data of another lineage
 	configuration *partition.Configuration // the newest one, or nil
 	head          entry.Position
-	// reach has for each epoch a sequence up to which the epoch's entries are known to lead to head.
+	// reach maps each epoch to a sequence up to which the epoch's entries are known to lead to head.
 	reach   map[partition.Epoch]uint64
-	entries []*entry.Entry // in order; those up to gap are a guess
+	entries []*entry.Entry // the log in order; entries up to gap are a guess
 	gap     uint64         // the highest sequence whose entry is unknown, or 0
 	commit  uint64         // the entries up to this sequence are committed, or any primary would commit them
 	warning string         // why no key is certain, or ""
@@ -68,6 +68,7 @@ type history struct {
 func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 	h := &history{all: copies, reach: map[partition.Epoch]uint64{}}
 	h.chooseCopies(copies)
+
 	for _, c := range h.copies {
 		if end := c.end(); h.head.Less(end) {
 			h.head = end
@@ -80,6 +81,7 @@ func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 		}
 	}
 	h.confirm(h.head)
+
 	h.chooseEntries()
 	h.warning = cmp.Or(h.warning, h.warningAboutEnd(dirs))
 	if h.warning == "" {
@@ -88,6 +90,7 @@ func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 	return h
 }
 
+// confirm records that a position leads to head.
 func (h *history) confirm(p entry.Position) { h.reach[p.Epoch] = max(h.reach[p.Epoch], p.Sequence) }
 
 // chooseCopies keeps the copies of the newest lineage. Diverged copies count only if no other has data.
@@ -109,6 +112,7 @@ func (h *history) chooseCopies(copies []storedCopy) {
 	if h.configuration != nil && h.configuration.Epoch >= newest {
 		lineage = h.configuration.Lineage
 	}
+
 	var diverged []storedCopy
 	for _, c := range copies {
 		switch {
@@ -120,7 +124,9 @@ func (h *history) chooseCopies(copies []storedCopy) {
 			h.copies = append(h.copies, c)
 		}
 	}
-	if rest := slices.Concat(diverged, h.obsolete); len(rest) > 0 && !slices.ContainsFunc(h.copies, storedCopy.hasData) {
+
+	rest := slices.Concat(diverged, h.obsolete)
+	if len(rest) > 0 && !slices.ContainsFunc(h.copies, storedCopy.hasData) {
 		h.copies = rest
 		h.obsolete = nil
 		h.warning = "all copies have diverged, or are from an earlier lineage"
@@ -130,13 +136,15 @@ func (h *history) chooseCopies(copies []storedCopy) {
 // chooseEntries follows the log backwards from head. Two logs with the same position are equal up to that
 // position, so any copy may supply an entry, or show which entry precedes it.
 func (h *history) chooseEntries() {
+	// Index the entries of all copies, with the predecessor of each where an unbroken run shows it.
 	byPosition := map[entry.Position]*entry.Entry{}
 	previous := map[entry.Position]entry.Position{}
 	for _, c := range h.copies {
 		for _, run := range c.Runs {
 			latest := map[uint64]entry.Position{}
 			for _, e := range run {
-				if same := byPosition[e.Position]; same != nil && partitionfile.NextHash(0, same) != partitionfile.NextHash(0, e) {
+				same := byPosition[e.Position]
+				if same != nil && partitionfile.NextHash(0, same) != partitionfile.NextHash(0, e) {
 					h.warning = fmt.Sprintf("the copies differ in entry %d", e.Sequence)
 				}
 				byPosition[e.Position] = e
@@ -147,6 +155,8 @@ func (h *history) chooseEntries() {
 			}
 		}
 	}
+
+	// Pick at most one entry per sequence. The gap moves back only while the entries are confirmed and consecutive.
 	newestFirst := slices.SortedFunc(maps.Keys(byPosition), func(a, b entry.Position) int {
 		return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), cmp.Compare(b.Sequence, a.Sequence))
 	})
@@ -159,7 +169,7 @@ func (h *history) chooseEntries() {
 		h.entries = append(h.entries, byPosition[p])
 		limit = entry.Position{Sequence: p.Sequence - 1, Epoch: p.Epoch}
 		if p.Sequence > h.reach[p.Epoch] {
-			continue
+			continue // the entry is only a guess
 		}
 		if p.Sequence == h.gap {
 			h.gap--
@@ -189,6 +199,7 @@ func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 	case h.configuration == nil || h.configuration.Epoch < h.head.Epoch:
 		return "the WALs have lost the last configuration, so later writes may be missing"
 	}
+
 	minInSync := h.configuration.MinInSync
 	hasWitness := false
 	unknown := map[partition.NodeID]bool{}
@@ -209,14 +220,15 @@ func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 			unknown[r.Node] = true
 		}
 	}
+
 	if !hasWitness || len(unknown) >= max(1, minInSync) {
 		return fmt.Sprintf("the WALs of %v may have lost later writes", slices.Sorted(maps.Keys(unknown)))
 	}
 	return ""
 }
 
-// endOf reports whether a store's copies have their ends, back to the last one that was in sync or eligible. An
-// empty learner in place of a lost copy says nothing about that copy.
+// endOf reports whether the ends of a store's logs are intact, back to its last copy that was in sync or eligible, and
+// whether there is such a copy. An empty learner that replaced a lost copy proves nothing about that copy.
 func (h *history) endOf(r partition.Replica) (hasEnd, wasComplete bool) {
 	for _, c := range slices.Backward(h.all) {
 		if c.dir.Store != r.Store {
@@ -241,6 +253,7 @@ func (h *history) sharedSequence() uint64 {
 			reached[c.dir.Store] = max(reached[c.dir.Store], min(p.Sequence, h.reach[p.Epoch]))
 		}
 	}
+
 	shared := h.head.Sequence
 	for _, r := range h.holders() {
 		shared = min(shared, reached[r.Store])
@@ -248,16 +261,19 @@ func (h *history) sharedSequence() uint64 {
 	return shared
 }
 
-// isCommitted reports whether the writes of an entry have taken effect. Those of a Finish have, with their Decide.
+// isCommitted reports whether the writes of an entry have taken effect. The writes of a Finish always have, because
+// their Decide committed them.
 func (h *history) isCommitted(sequence uint64) bool {
 	if sequence <= h.commit {
 		return true
 	}
-	i, isKnown := slices.BinarySearchFunc(h.entries, sequence, func(e *entry.Entry, s uint64) int { return cmp.Compare(e.Sequence, s) })
+	i, isKnown := slices.BinarySearchFunc(h.entries, sequence, func(e *entry.Entry, s uint64) int {
+		return cmp.Compare(e.Sequence, s)
+	})
 	return isKnown && h.entries[i].Kind == entry.Finish
 }
 
-// writes returns the last write of each key among the entries after one sequence, up to another.
+// writes returns the last write of each key among the entries with sequences in (after, upTo].
 func (h *history) writes(after, upTo uint64) map[string]*entry.Entry {
 	last := map[string]*entry.Entry{}
 	for _, e := range h.entries {

@@ -19,12 +19,13 @@ func (h *history) transactions() (u entry.Unfinished, areAll bool) {
 	return u, areAll
 }
 
-// flushedTransactions returns the locks and commit records as of a sequence. It prefers a file that has all of them, and
-// that the log continues without a gap. Otherwise it takes the newest file.
+// flushedTransactions returns the locks and commit records as of a sequence. It prefers a file that contains all of
+// them and that the log continues without a gap. Otherwise it uses the newest file.
 func (h *history) flushedTransactions() (u entry.Unfinished, sequence uint64, areAll bool) {
 	if h.gap == 0 {
 		return nil, 0, true
 	}
+
 	for i, f := range h.files() {
 		own, isIntact := f.Transactions()
 		if isIntact && f.isTrusted && f.sequence >= h.gap {
@@ -38,19 +39,23 @@ func (h *history) flushedTransactions() (u entry.Unfinished, sequence uint64, ar
 	return u, sequence, false
 }
 
-// decisions has what the partitions know as homes of transactions.
+// decisions collects the commit records that the partitions hold as homes of transactions.
 type decisions struct {
 	records     entry.Decisions
 	uncommitted map[entry.TransactionID]bool // these commit records may not be committed
-	isKnown     map[partition.ID]bool        // records has exactly the commit records of these homes
+	isKnown     map[partition.ID]bool        // records contains exactly the commit records of these homes
 }
 
-// isCertain reports whether records has the final decision about a transaction.
+// isCertain reports whether records contains the final decision about a transaction.
 func (d *decisions) isCertain(s *entry.Step) bool { return d.isKnown[s.Home] && !d.uncommitted[s.ID] }
 
 // readDecisions reads all partitions, because a home may be in another pass, or not wanted.
 func (s *Source) readDecisions(ctx context.Context) (*decisions, error) {
-	d := &decisions{records: entry.Decisions{}, uncommitted: map[entry.TransactionID]bool{}, isKnown: map[partition.ID]bool{}}
+	d := &decisions{
+		records:     entry.Decisions{},
+		uncommitted: map[entry.TransactionID]bool{},
+		isKnown:     map[partition.ID]bool{},
+	}
 	err := s.eachHistory(ctx, nil, func(id partition.ID, h *history) error {
 		u, areAll := h.transactions()
 		d.records[id] = u.Decisions()
@@ -63,7 +68,7 @@ func (s *Source) readDecisions(ctx context.Context) (*decisions, error) {
 	return d, err
 }
 
-// resolveLocks adds the writes of committed locks to later, which has the last write of each key. It reports the keys
+// resolveLocks adds the writes of committed locks to later, which holds the last write of each key. It reports the keys
 // whose transactions have no certain decision.
 func (m *merger) resolveLocks(u entry.Unfinished, later map[string]*entry.Entry) error {
 	for _, e := range u.Entries() {
@@ -74,14 +79,20 @@ func (m *merger) resolveLocks(u entry.Unfinished, later map[string]*entry.Entry)
 		if err != nil {
 			return err
 		}
+
 		// A later write shows that the Finish of a guessed lock is in a gap.
-		isLocked := func(key []byte) bool { return later[string(key)] == nil || later[string(key)].Sequence < e.Sequence }
+		isLocked := func(key []byte) bool {
+			return later[string(key)] == nil || later[string(key)].Sequence < e.Sequence
+		}
 		for _, key := range e.Lock().WrittenKeys() {
 			if isLocked(key) && !d.isCertain(e.Step()) {
 				m.isInDoubt[string(key)] = true
-				m.report(string(key), fmt.Sprintf("a transaction has locked it, and the decision of %v is not certain", e.Step().Home))
+				reason := fmt.Sprintf("a transaction has locked it, and the decision of %v is not certain",
+					e.Step().Home)
+				m.report(string(key), reason)
 			}
 		}
+
 		for _, w := range e.Lock().Writes(d.records.Of(e.Step())) {
 			if isLocked(w.Key) {
 				w.Position = e.Position

@@ -48,16 +48,19 @@ func (m *merger) merge(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	unfinished, areAll := h.transactions()
 	if !areAll {
-		baseWarning = cmp.Or(baseWarning, "the locks and commit records are damaged in all copies, so keys may lack the writes of a transaction")
+		baseWarning = cmp.Or(baseWarning,
+			"the locks and commit records are damaged in all copies, so keys may lack the writes of a transaction")
 	}
 	m.report("", h.warning)
 	m.report("", baseWarning)
 	for _, c := range h.obsolete {
 		m.report("", fmt.Sprintf("a copy of an earlier lineage in %s is left out", c.dir.Dir))
 	}
-	after := h.gap // the entries after the gap are known, whatever the files have
+
+	after := h.gap // the entries after the gap are known, whatever the files contain
 	if len(files) == 0 {
 		after = 0
 	} else if baseWarning == "" || files[0].sequence < after {
@@ -67,6 +70,7 @@ func (m *merger) merge(ctx context.Context) error {
 	if err := m.resolveLocks(unfinished, later); err != nil {
 		return err
 	}
+
 	for item := range m.rebuild(ctx, files) {
 		if later[item.Key] != nil {
 			continue
@@ -104,22 +108,29 @@ func (m *merger) report(key, reason string) {
 
 func (m *merger) write(item partitionfile.SalvagedItem, isCertain bool) error {
 	switch v := item.Version; {
-	case v.Expires != entry.Never && v.Expires <= m.now:
+	case v.Expires != entry.Never && v.Expires <= m.now: // the value has expired
 	case !item.HasValue:
 		m.report(item.Key, "its value is damaged in all copies")
 	default:
 		isCertain = isCertain && m.warning == "" && !m.isInDoubt[item.Key]
-		return m.out.Item(Item{Key: item.Key, Value: item.Value, Format: v.Format, TimeLeft: v.TimeLeft(m.now), IsCertain: isCertain})
+		return m.out.Item(Item{
+			Key:       item.Key,
+			Value:     item.Value,
+			Format:    v.Format,
+			TimeLeft:  v.TimeLeft(m.now),
+			IsCertain: isCertain,
+		})
 	}
 	return nil
 }
 
 // chooseBase returns the files for rebuild. It prefers a base that the log continues without a gap, and
-// whose sum proves the rebuilt state. If there is none, warning says why, and the base is the newest file.
+// whose sum proves the rebuilt state. If there is none, warning explains why, and the base is the newest file.
 func (m *merger) chooseBase(ctx context.Context) (files []fileState, warning string) {
 	if m.gap == 0 && m.warning == "" {
-		return nil, "" // the log has everything
+		return nil, "" // the log is complete
 	}
+
 	files = m.files()
 	if m.gap > 0 {
 		warning = fmt.Sprintf("no copy has entry %d, which may have changed any earlier key", m.gap)
@@ -128,6 +139,7 @@ func (m *merger) chooseBase(ctx context.Context) (files []fileState, warning str
 		if base.sequence < m.gap {
 			break
 		}
+
 		ordered := slices.Concat(files[i:i+1], files[:i], files[i+1:])
 		var sum uint64
 		for item := range m.rebuild(ctx, ordered) {
@@ -168,12 +180,15 @@ func (m *merger) rebuild(ctx context.Context, files []fileState) iter.Seq[partit
 			cursors[i] = &cursor{sequence: f.sequence, next: next}
 			cursors[i].advance()
 		}
+
 		logged := m.writes(0, files[0].sequence)
 		loggedKeys := slices.Sorted(maps.Keys(logged))
 		for key := lowestKey(cursors, loggedKeys); key != "" && ctx.Err() == nil; key = lowestKey(cursors, loggedKeys) {
-			if item, ok := chooseVersion(key, cursors, logged[key]); ok && !yield(withValue(item, cursors, logged[key])) {
+			item, exists := chooseVersion(key, cursors, logged[key])
+			if exists && !yield(withValue(item, cursors, logged[key])) {
 				return
 			}
+
 			if logged[key] != nil {
 				loggedKeys = loggedKeys[1:]
 			}
@@ -210,6 +225,7 @@ func chooseVersion(key string, cursors []*cursor, logged *entry.Entry) (item par
 			return c.item, c.item.Key == key
 		}
 	}
+
 	if logged == nil || logged.Kind != entry.Put {
 		return item, false
 	}

@@ -1,6 +1,7 @@
 // Package salvage merges what remains in the data directories of stopped nodes, when no replica is
 // intact. It decides which values are certain: committed, and neither replaced nor deleted since.
-// The command holdfast recover salvage calls it. It never writes. dataplane/internal/storage/DESIGN.md#salvage has the rules.
+// The command holdfast recover salvage calls it, and it never writes. The rules are described in
+// dataplane/internal/storage/DESIGN.md#salvage.
 //
 // This package is not a supported API: it may change in any release.
 package salvage
@@ -28,7 +29,7 @@ type Item struct {
 	IsCertain bool
 }
 
-// Warning says why a key is uncertain. Without a key it concerns the partition, which may also lack keys.
+// Warning explains why a key is uncertain. Without a key it concerns the partition, which may also lack keys.
 type Warning struct {
 	Partition partition.ID
 	Key       string
@@ -59,16 +60,18 @@ func Open(dirs []string) (*Source, error) {
 	var walBytes int64
 	for _, dir := range dirs {
 		r, err := storage.OpenRemains(dir)
-		if err == nil {
-			err = s.checkFits(r)
-			s.dirs = append(s.dirs, r)
-		}
 		if err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
+		if err := s.checkFits(r); err != nil {
+			return nil, errors.Join(err, r.Close(), s.Close())
+		}
+
+		s.dirs = append(s.dirs, r)
 		walBytes += r.WALBytes
 		s.Partitions = max(s.Partitions, r.Settings.Partitions)
 	}
+
 	s.passes = int(walBytes/passWALBytes) + 1
 	return s, nil
 }
@@ -79,7 +82,8 @@ func (s *Source) checkFits(r *storage.Remains) error {
 			return fmt.Errorf("%s and %s are the same store: give only the newer one", other.Dir, r.Dir)
 		}
 		if r.ClusterID != "" && other.ClusterID != "" && r.ClusterID != other.ClusterID {
-			return fmt.Errorf("data directory %s %w: its cluster is %q, that of %s is %q", r.Dir, storage.ErrWrongCluster, r.ClusterID, other.Dir, other.ClusterID)
+			return fmt.Errorf("data directory %s %w: its cluster is %q, that of %s is %q",
+				r.Dir, storage.ErrWrongCluster, r.ClusterID, other.Dir, other.ClusterID)
 		}
 	}
 	return nil
@@ -93,7 +97,7 @@ func (s *Source) Close() (err error) {
 	return err
 }
 
-// Run salvages some partitions, or all if only is empty.
+// Run salvages the partitions in only, or all if only is empty.
 func (s *Source) Run(ctx context.Context, only []partition.ID, out Output) error {
 	homes := sync.OnceValues(func() (*decisions, error) { return s.readDecisions(ctx) })
 	return s.eachHistory(ctx, only, func(id partition.ID, h *history) error {
@@ -102,13 +106,14 @@ func (s *Source) Run(ctx context.Context, only []partition.ID, out Output) error
 	})
 }
 
-// eachHistory visits some partitions, or all if only is empty.
+// eachHistory visits the partitions in only, or all if only is empty.
 func (s *Source) eachHistory(ctx context.Context, only []partition.ID, visit func(partition.ID, *history) error) error {
 	for pass := range s.passes {
 		isInPass := func(id partition.ID) bool { return int(id)%s.passes == pass }
 		if len(only) > 0 && !slices.ContainsFunc(only, isInPass) {
 			continue
 		}
+
 		copies, err := s.read(ctx, only, isInPass)
 		if err != nil {
 			return err
@@ -122,8 +127,10 @@ func (s *Source) eachHistory(ctx context.Context, only []partition.ID, visit fun
 	return nil
 }
 
-// read returns the copies of a pass. The result also has the partitions without a copy.
-func (s *Source) read(ctx context.Context, only []partition.ID, isInPass func(partition.ID) bool) (map[partition.ID][]storedCopy, error) {
+// read returns the copies of a pass. The result also includes the partitions without a copy.
+func (s *Source) read(
+	ctx context.Context, only []partition.ID, isInPass func(partition.ID) bool,
+) (map[partition.ID][]storedCopy, error) {
 	isWanted := func(id partition.ID) bool { return isInPass(id) && (len(only) == 0 || slices.Contains(only, id)) }
 	all := map[partition.ID][]storedCopy{}
 	for id := range partition.ID(partition.MaxPartitions) {
@@ -131,6 +138,7 @@ func (s *Source) read(ctx context.Context, only []partition.ID, isInPass func(pa
 			all[id] = nil
 		}
 	}
+
 	for _, dir := range s.dirs {
 		found, err := dir.Copies(isWanted)
 		if err := errors.Join(err, ctx.Err()); err != nil {
