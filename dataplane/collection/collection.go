@@ -7,7 +7,7 @@ import (
 
 // Collection is a decoded collection: a sequence of elements.
 //
-//	type       an element has    order
+//	type       element fields    order
 //	Hash       Name and Value    as added
 //	List       Value             as inserted
 //	Set        Name              as added
@@ -16,11 +16,11 @@ import (
 // The bytes that its methods return may be a part of the decoded JSON, so the caller must not change them.
 type Collection struct {
 	typ       Type
-	decoded   []byte // the JSON that Decode got; it never changes
-	added     []byte // this buffer has new strings, and the names that differ from their JSON
+	decoded   []byte // the JSON that was passed to Decode; it never changes
+	added     []byte // new strings, and the names that differ from their JSON
 	elements  []element
 	index     []uint32 // see index.go; nil after elements have moved
-	scans     int      // counts the searches since the index became nil
+	scans     int      // the number of searches since the index became nil
 	jsonBytes int      // the sum of maxSize over the elements
 	changes   uint32
 	needsSort bool
@@ -74,6 +74,7 @@ func (c *Collection) Value(i int) []byte {
 		nameEnd, _ := scanString(json, 0)
 		json = json[nameEnd+bytes.IndexByte(json[nameEnd:], '"'):]
 	}
+
 	text := json[1 : len(json)-1 : len(json)-1]
 	if bytes.IndexByte(text, '\\') < 0 && !hasBinaryPrefix(text) {
 		return text
@@ -96,13 +97,15 @@ func (c *Collection) extend(added []byte) span {
 	return s
 }
 
-// Add adds a member to a set, unless the set has it.
+// Add adds a member to a set, unless it is already there.
 func (c *Collection) Add(member []byte) { c.findOrAdd(member) }
 
 // SetField sets a field of a hash.
 func (c *Collection) SetField(field, value []byte) {
 	e := c.findOrAdd(field)
-	c.setJSON(e, c.extend(appendQuoted(append(appendQuoted(c.added, field), ':'), value)))
+	json := append(appendQuoted(c.added, field), ':')
+	json = appendQuoted(json, value)
+	c.setJSON(e, c.extend(json))
 }
 
 func (c *Collection) setJSON(e *element, json span) {
@@ -114,8 +117,8 @@ func (c *Collection) setJSON(e *element, json span) {
 	c.changes++
 }
 
-// SetScore sets the score of a member of a sorted set. The score must not be NaN. The member keeps its position, or
-// is the last one, until Sort or Encode.
+// SetScore sets the score of a member of a sorted set. The score must not be NaN. Until Sort or Encode, an existing
+// member keeps its position, and a new one comes last.
 func (c *Collection) SetScore(member []byte, score float64) {
 	e := c.findOrAdd(member)
 	c.setJSON(e, span{})
@@ -134,7 +137,7 @@ func (c *Collection) Insert(at int, values ...[]byte) {
 	c.changes += uint32(len(values))
 }
 
-// Delete deletes the elements from one position up to, but not including, another.
+// Delete deletes the elements at the positions [from, to).
 func (c *Collection) Delete(from, to int) {
 	for _, e := range c.elements[from:to] {
 		c.jsonBytes -= c.maxSize(e)
@@ -151,6 +154,7 @@ func (c *Collection) DeleteAt(positions ...int) int {
 			e.json = deleted
 		}
 	}
+
 	before := len(c.elements)
 	c.keep(slices.DeleteFunc(c.elements, func(e element) bool { return e.json == deleted }))
 	return before - len(c.elements)
@@ -164,12 +168,13 @@ func (c *Collection) keep(elements []element) {
 	}
 }
 
-// Sort moves the members with new scores to their positions. The others are in order already, so it merges.
+// Sort moves the members with new scores to their positions. Because the others are already sorted, a merge suffices.
 func (c *Collection) Sort() {
 	if !c.needsSort {
 		return
 	}
 	c.needsSort = false
+
 	var moved []element
 	kept := c.elements[:0]
 	for _, e := range c.elements {
@@ -180,6 +185,8 @@ func (c *Collection) Sort() {
 			kept = append(kept, e)
 		}
 	}
+
+	// Merge from the back, so that each kept element is copied at most once.
 	slices.SortFunc(moved, c.compare)
 	for i, e := range slices.Backward(moved) {
 		at, _ := slices.BinarySearchFunc(kept, e, c.compare)

@@ -7,8 +7,9 @@ import (
 	"slices"
 )
 
-// The index finds an element by its name. It is a hash table with linear probing, and at most half full. A slot has
-// a position plus one, or zero. Each command builds an index, and a Go map would allocate a string for each name.
+// The index finds an element by its name. It is a hash table with linear probing that is at most half full. Each slot
+// holds a position plus one, or zero if it is free. A Go map would be too expensive, because each command builds an
+// index and the map would allocate a string for each name.
 
 // seed is random, so a client cannot choose names that collide.
 var seed = maphash.MakeSeed()
@@ -32,6 +33,7 @@ func (c *Collection) Find(name []byte) (i int, ok bool) {
 		i = slices.IndexFunc(c.elements, func(e element) bool { return bytes.Equal(c.bytes(e.name), name) })
 		return i, i >= 0
 	}
+
 	if len(c.index) < indexSlots(len(c.elements)) {
 		c.buildIndex()
 	}
@@ -39,7 +41,7 @@ func (c *Collection) Find(name []byte) (i int, ok bool) {
 	return int(slot) - 1, slot != 0
 }
 
-// findOrAdd returns the element with a name. A new one is the last.
+// findOrAdd returns the element with the given name, appending it if necessary.
 func (c *Collection) findOrAdd(name []byte) *element {
 	if i, ok := c.Find(name); ok {
 		return &c.elements[i]
@@ -55,7 +57,7 @@ func (c *Collection) findOrAdd(name []byte) *element {
 	return &c.elements[len(c.elements)-1]
 }
 
-// buildIndex reports whether the names are distinct.
+// buildIndex rebuilds the index, and reports whether the names are distinct.
 func (c *Collection) buildIndex() bool {
 	c.index = make([]uint32, indexSlots(len(c.elements)))
 	for i := range c.elements {

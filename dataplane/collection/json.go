@@ -23,20 +23,23 @@ type MalformedError struct{ Type Type }
 
 // Error implements error.
 func (e *MalformedError) Error() string {
-	return fmt.Sprintf("the value has the content type of a %s, but is no JSON %s; replace or delete it", e.Type.Noun(), types[e.Type].shape)
+	return fmt.Sprintf("the value has the content type of a %s, but is no JSON %s; replace or delete it",
+		e.Type.Noun(), types[e.Type].shape)
 }
 
-// Decode returns the collection in a value, which may have any bytes. The collection keeps data, and never changes it.
-// The error is a *TooLargeError or a *MalformedError.
+// Decode parses a value, which may consist of arbitrary bytes, as a collection. The collection retains data but never
+// changes it. The error is a *TooLargeError or a *MalformedError.
 func Decode(t Type, data []byte) (*Collection, error) {
 	if len(data) > MaxBytes {
 		return nil, &TooLargeError{t, MaxBytes}
 	}
+
 	const room = 4 // most commands add fewer elements
 	c := &Collection{typ: t, decoded: data, elements: make([]element, 0, mostElements(t, data)+room)}
 	if !utf8.Valid(data) || !c.parse() {
 		return nil, &MalformedError{t}
 	}
+
 	if t == SortedSet && !slices.IsSortedFunc(c.elements, c.compare) { // JSON libraries reorder an object
 		slices.SortFunc(c.elements, c.compare)
 	}
@@ -49,8 +52,8 @@ func Decode(t Type, data []byte) (*Collection, error) {
 // elementBytes and slotBytes are the sizes of an element, and of a slot of the index.
 const elementBytes, slotBytes = 24, 4
 
-// Footprint returns the memory that the collection takes, with an index. The JSON that Decode got counts only after a
-// change: the caller then drops it as outdated, but the collection keeps all of it, however few elements remain.
+// Footprint returns the memory that the collection takes, including an index. The JSON passed to Decode counts only
+// after a change, because the caller then drops it as outdated, while the collection still retains all of it.
 func (c *Collection) Footprint() int {
 	size := cap(c.elements)*elementBytes + cap(c.added)
 	if c.IsChanged() {
@@ -75,7 +78,7 @@ func DecodedSize(t Type, data []byte) int {
 	return n*elementBytes + indexSlots(n)*slotBytes
 }
 
-// mostElements returns an upper bound for the number of elements. Strings may have quotes and commas too.
+// mostElements returns an upper bound for the number of elements. Quotes and commas in strings inflate it.
 func mostElements(t Type, data []byte) int {
 	n := bytes.Count(data, []byte{'"'}) / 2
 	if t.isObject() {
@@ -91,6 +94,7 @@ func (c *Collection) parse() bool {
 	if !ok {
 		return false
 	}
+
 	for hasMore := i < len(data) && data[i] == '"'; hasMore; {
 		if i, ok = c.parseElement(i); !ok {
 			return false
@@ -108,10 +112,12 @@ func (c *Collection) parseElement(start int) (end int, ok bool) {
 	if end == 0 {
 		return 0, false
 	}
+
 	e := element{name: span{uint32(start + 1), uint32(end - 1)}}
 	if c.typ != List && (hasEscapes || hasBinaryPrefix(data[start+1:end])) {
 		e.name = c.extend(appendUnquoted(c.added, data[start:end]))
 	}
+
 	if c.typ.isObject() {
 		second, ok := skip(data, end, ':')
 		if end, hasEscapes = scanString(data, second); !ok || end == 0 {
@@ -127,6 +133,7 @@ func (c *Collection) parseElement(start int) (end int, ok bool) {
 			}
 		}
 	}
+
 	e.json = span{uint32(start), uint32(end)}
 	c.elements = append(c.elements, e)
 	c.jsonBytes += e.json.size()
@@ -139,11 +146,20 @@ func skip(data []byte, i int, delimiter byte) (next int, ok bool) {
 		switch c := data[i]; {
 		case c == delimiter && !ok:
 			ok = true
-		case c > ' ' || (c != ' ' && c != '\n' && c != '\r' && c != '\t'):
+		case c > ' ' || !isSpace(c):
 			return i, ok
 		}
 	}
 	return i, ok
+}
+
+// isSpace reports whether a byte is whitespace in JSON.
+func isSpace(c byte) bool {
+	switch c {
+	case ' ', '\n', '\r', '\t':
+		return true
+	}
+	return false
 }
 
 // MaxSize returns an upper bound for the size of the JSON, in constant time. Only new scores make it inexact.
@@ -164,10 +180,12 @@ func (c *Collection) maxSize(e element) int {
 	return quotedSize(c.bytes(e.name))
 }
 
-// Encode returns the JSON, or a *TooLargeError if that has more than limit bytes. It copies the JSON of unchanged
+// Encode returns the JSON, or a *TooLargeError if it exceeds limit bytes. It copies the JSON of unchanged
 // elements.
 func (c *Collection) Encode(limit int) ([]byte, error) {
 	limit = min(limit, MaxBytes)
+
+	// Reject a collection that cannot fit before sorting or allocating anything.
 	least := 1
 	for _, e := range c.elements {
 		least += max(e.json.size(), e.name.size()) + 1
@@ -175,6 +193,7 @@ func (c *Collection) Encode(limit int) ([]byte, error) {
 	if least > limit {
 		return nil, &TooLargeError{c.typ, limit}
 	}
+
 	c.Sort()
 	out := append(make([]byte, 0, min(c.MaxSize(), limit)), types[c.typ].open)
 	for i, e := range c.elements {
@@ -184,6 +203,7 @@ func (c *Collection) Encode(limit int) ([]byte, error) {
 		out = c.appendElement(out, e)
 	}
 	out = append(out, types[c.typ].close)
+
 	if len(out) > limit {
 		return nil, &TooLargeError{c.typ, limit}
 	}

@@ -13,6 +13,8 @@ func ParseScore(text []byte) (score float64, ok bool) {
 	if n, ok := parseDigits(text); ok {
 		return float64(n), true
 	}
+
+	// ParseBound rounds an overflow to infinity and an underflow to zero, so accept these only if they are spelled out.
 	score, ok = ParseBound(text)
 	switch {
 	case math.IsInf(score, 0):
@@ -24,7 +26,7 @@ func ParseScore(text []byte) (score float64, ok bool) {
 	return score, ok
 }
 
-// ParseBound is ParseScore for the bound of a range. It rounds a number that is too large or too small.
+// ParseBound is like ParseScore, for the bound of a range. It rounds a number that is too large or too small.
 func ParseBound(text []byte) (bound float64, ok bool) {
 	for _, c := range text {
 		if c == '_' || c == 'x' || c == 'X' { // these are valid in Go
@@ -37,7 +39,8 @@ func ParseBound(text []byte) (bound float64, ok bool) {
 
 // parseDigits parses the most common scores, such as timestamps, faster than strconv.
 func parseDigits(text []byte) (n int64, ok bool) {
-	if len(text) == 0 || len(text) > 18 {
+	const maxDigits = 18 // more could overflow an int64
+	if len(text) == 0 || len(text) > maxDigits {
 		return 0, false
 	}
 	for _, c := range text {
@@ -61,11 +64,15 @@ func AppendScore(out []byte, score float64) []byte {
 	case score != 0 && score == math.Trunc(score) && math.Abs(score) <= 1<<62:
 		return strconv.AppendInt(out, int64(score), 10)
 	}
+
 	mantissa, text, _ := bytes.Cut(strconv.AppendFloat(make([]byte, 0, 32), score, 'e', -1, 64), []byte{'e'})
 	exponent, _ := strconv.Atoi(string(text))
 	_, fraction, _ := bytes.Cut(mantissa, []byte{'.'})
 	zeros := exponent - len(fraction) // without an exponent, this many zeros follow the digits; negative for decimals
-	if (-7 < zeros && zeros < 8) || (zeros < 0 && -4 < exponent && exponent < 4) {
+
+	hasLittlePadding := -7 < zeros && zeros < 8
+	isModerateFraction := zeros < 0 && -4 < exponent && exponent < 4
+	if hasLittlePadding || isModerateFraction {
 		return strconv.AppendFloat(out, score, 'f', -1, 64)
 	}
 	out = append(append(out, mantissa...), 'e', text[0])

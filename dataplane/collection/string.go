@@ -21,7 +21,8 @@ func hasBinaryPrefix(text []byte) bool {
 }
 
 func isText(data []byte) bool {
-	return utf8.Valid(data) && !bytes.ContainsFunc(data, func(r rune) bool { return r < ' ' && r != '\n' && r != '\r' && r != '\t' })
+	isControl := func(r rune) bool { return r < ' ' && !isSpace(byte(r)) }
+	return utf8.Valid(data) && !bytes.ContainsFunc(data, isControl)
 }
 
 // appendQuoted appends the JSON string for any bytes.
@@ -30,6 +31,7 @@ func appendQuoted(out, data []byte) []byte {
 	if !isText(data) || hasBinaryPrefix(data) {
 		return append(base64.StdEncoding.AppendEncode(append(out, binaryPrefix...), data), '"')
 	}
+
 	for {
 		i := nextSpecial(data, 0)
 		out = append(out, data[:i]...)
@@ -61,6 +63,7 @@ func appendUnquoted(out, quoted []byte) []byte {
 	if !hasBinaryPrefix(out[start:]) {
 		return out
 	}
+
 	both, err := base64.StdEncoding.AppendDecode(out, out[start+len(binaryPrefix):])
 	if err != nil {
 		return out
@@ -78,6 +81,7 @@ func appendUnescaped(out, quoted []byte) []byte {
 		if !found {
 			return out
 		}
+
 		if after[0] == 'u' { // only other writers use this escape
 			var text string
 			_ = json.Unmarshal(quoted, &text) // the string is valid
@@ -94,6 +98,7 @@ func scanString(data []byte, i int) (end int, hasEscapes bool) {
 	if i >= len(data) || data[i] != '"' {
 		return 0, false
 	}
+
 	for i = nextSpecial(data, i+1); i < len(data); i = nextSpecial(data, i+2) {
 		if data[i] == '"' {
 			return i + 1, hasEscapes
@@ -130,8 +135,11 @@ func nextSpecial(data []byte, i int) int {
 			return i + bits.TrailingZeros64(found)/8
 		}
 	}
-	for i < len(data) && data[i] >= ' ' && data[i] != '"' && data[i] != '\\' {
-		i++
+
+	for ; i < len(data); i++ {
+		if c := data[i]; c < ' ' || c == '"' || c == '\\' {
+			break
+		}
 	}
 	return i
 }

@@ -21,7 +21,7 @@ const MaxLenBeforeVersion3 = 1 << 14
 // Type is the type of a collection.
 type Type uint8
 
-// These are the types. Sets and sorted sets need cluster version 3: older nodes take them for strings.
+// These are the types. Sets and sorted sets require cluster version 3, because older nodes mistake them for strings.
 const (
 	Hash Type = iota
 	List
@@ -33,12 +33,13 @@ var types = [...]struct {
 	format      entry.Format
 	name, noun  string
 	open, close byte
-	shape       string // describes the JSON in an error
+	shape       string // the expected JSON, for error messages
 }{
-	Hash:      {entry.HashFormat, "hash", "hash", '{', '}', "object of strings with distinct names"},
-	List:      {entry.ListFormat, "list", "list", '[', ']', "array of strings"},
-	Set:       {entry.SetFormat, "set", "set", '[', ']', "array of distinct strings"},
-	SortedSet: {entry.SortedSetFormat, "zset", "sorted set", '{', '}', "object of numbers in strings with distinct names"},
+	Hash: {entry.HashFormat, "hash", "hash", '{', '}', "object of strings with distinct names"},
+	List: {entry.ListFormat, "list", "list", '[', ']', "array of strings"},
+	Set:  {entry.SetFormat, "set", "set", '[', ']', "array of distinct strings"},
+	SortedSet: {entry.SortedSetFormat, "zset", "sorted set", '{', '}',
+		"object of numbers in strings with distinct names"},
 }
 
 // TypeOf returns the type of a value with a content type. A value with a content encoding is never a collection.
@@ -60,5 +61,5 @@ func (t Type) String() string { return types[t].name }
 // Noun returns the word for the type in a sentence.
 func (t Type) Noun() string { return types[t].noun }
 
-// isObject reports whether each element has two strings.
+// isObject reports whether each element consists of two strings.
 func (t Type) isObject() bool { return t == Hash || t == SortedSet }

@@ -19,7 +19,7 @@ const (
 	parallelBatches = 4
 	// BatchRecords limits the records of a batch.
 	BatchRecords = 250
-	batchBytes   = 1 << 20 // a batch has at most this many bytes; a larger record is sent alone
+	batchBytes   = 1 << 20 // the size limit of a batch; a larger record is sent alone
 )
 
 // Attempts limits the attempts at a write whose outcome is unknown. The client itself retries what was not applied.
@@ -28,7 +28,7 @@ const Attempts = 3
 // maxTTLError is how much later than at its source a value may expire. See correctTTLs.
 const maxTTLError = time.Second
 
-// ErrExpired says that a record has expired before it was written. That is not a failure. The record deletes
+// ErrExpired means that a record has expired before it was written. That is not a failure. The record deletes
 // nothing: an import does not remember its keys, so the value could be that of another client.
 var ErrExpired = errors.New("the value has expired")
 
@@ -63,7 +63,7 @@ func (r *Record) operation() (client.Op, error) {
 	return client.PutOp(r.Key, r.Value, options...), nil
 }
 
-// write is a record with the function that gets its result.
+// write is a record with the function that receives its result.
 type write struct {
 	Record
 	done func(error)
@@ -72,7 +72,7 @@ type write struct {
 // Importer collects records, and writes each batch in a goroutine of its own. One goroutine calls its methods.
 type Importer struct {
 	server  *client.Client
-	slots   chan struct{} // an element for each running batch
+	slots   chan struct{} // a semaphore for the running batches
 	running sync.WaitGroup
 	pending sync.Map // the keys that were added, and whose batch has not ended
 	next    []write
@@ -87,10 +87,11 @@ func New(server *client.Client) *Importer {
 // Add adds a record to the next batch. The last record of a key wins. Another goroutine calls done once: with nil,
 // ErrExpired or an error of the client.
 func (i *Importer) Add(ctx context.Context, r Record, done func(error)) {
-	if _, isPending := i.pending.Load(r.Key); isPending { // batches have no order
+	if _, isPending := i.pending.Load(r.Key); isPending { // concurrent batches may be applied in any order
 		i.Wait(ctx)
 	}
 	i.pending.Store(r.Key, nil)
+
 	size := len(r.Key) + len(r.Value)
 	if len(i.next) == BatchRecords || i.bytes+size > batchBytes {
 		i.Flush(ctx)
@@ -104,6 +105,7 @@ func (i *Importer) Flush(ctx context.Context) {
 	batch := i.next
 	i.next = nil
 	i.bytes = 0
+
 	i.slots <- struct{}{}
 	i.running.Go(func() {
 		i.send(ctx, batch, 1)
@@ -127,17 +129,20 @@ func (i *Importer) send(ctx context.Context, batch []write, attempt int) {
 	if len(batch) == 0 {
 		return
 	}
+
 	results, err := i.server.Batch(ctx, operations)
 	isRejected := errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrPermissionDenied)
 	if results == nil && isRejected && len(batch) > 1 {
-		// Nothing was applied. One of the records is not valid.
+		// Nothing was applied, because at least one record was rejected. Bisect the batch to find it.
 		i.send(ctx, batch[:len(batch)/2], attempt)
 		i.send(ctx, batch[len(batch)/2:], attempt)
 		return
 	}
+
 	if time.Since(began) > maxTTLError {
 		i.correctTTLs(ctx, batch, results)
 	}
+
 	var again []write
 	for n, w := range batch {
 		failure := err
@@ -175,10 +180,12 @@ func (i *Importer) correctTTLs(ctx context.Context, batch []write, results []cli
 	var touches []client.Op
 	for n, result := range results {
 		if w := batch[n]; result.Err == nil && w.ExpiresAt != nil {
-			touches = append(touches, client.TouchOp(w.Key, max(w.timeLeft(), time.Millisecond), client.IfMatch(result.ETag)))
+			ttl := max(w.timeLeft(), time.Millisecond)
+			touches = append(touches, client.TouchOp(w.Key, ttl, client.IfMatch(result.ETag)))
 		}
 	}
 	if len(touches) > 0 {
-		_, _ = i.server.Batch(ctx, touches) // after a failure, the values still expire within the client's timeout of their time
+		// If this fails, the values expire late, but by no more than the client's timeout.
+		_, _ = i.server.Batch(ctx, touches)
 	}
 }

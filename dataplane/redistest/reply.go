@@ -59,6 +59,7 @@ func readReply(in *bufio.Reader) (Reply, error) {
 	if len(line) < 3 || line[len(line)-2] != '\r' {
 		return Reply{}, malformed(line)
 	}
+
 	r := Reply{Type: line[0]}
 	text := line[1 : len(line)-2]
 	switch {
@@ -69,6 +70,7 @@ func readReply(in *bufio.Reader) (Reply, error) {
 		r.Text = text
 		return r, nil
 	}
+
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 0 || n > maxLength {
 		return Reply{}, malformed(line)

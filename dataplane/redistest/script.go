@@ -30,13 +30,14 @@ func ParseScript(script string) (steps []Step) {
 
 // Check returns an error unless a reply is the one that the step wants.
 func (s Step) Check(r Reply) error {
-	if prefix, isOpen := strings.CutSuffix(s.Want, "..."); r.String() == s.Want || (isOpen && strings.HasPrefix(r.String(), prefix)) {
+	prefix, isOpen := strings.CutSuffix(s.Want, "...")
+	if got := r.String(); got == s.Want || (isOpen && strings.HasPrefix(got, prefix)) {
 		return nil
 	}
 	return fmt.Errorf("%.200s: got %.300s, want %.300s", strings.Join(s.Command, " "), r, s.Want)
 }
 
-// Run sends the commands of a script one by one. The error has all replies that differ.
+// Run sends the commands of a script one by one. The error lists all replies that differ.
 func (c *Conn) Run(script string) (err error) {
 	for _, step := range ParseScript(script) {
 		err = errors.Join(err, c.runTogether(step))
@@ -44,7 +45,7 @@ func (c *Conn) Run(script string) (err error) {
 	return err
 }
 
-// RunPipeline is Run, but sends all commands at once.
+// RunPipeline is like Run, but sends all commands at once.
 func (c *Conn) RunPipeline(script string) error { return c.runTogether(ParseScript(script)...) }
 
 func (c *Conn) runTogether(steps ...Step) (all error) {

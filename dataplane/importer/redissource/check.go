@@ -17,14 +17,14 @@ import (
 type Usage struct {
 	// Uptime is the shortest of all servers. The statistics cover at most that time.
 	Uptime time.Duration
-	// Calls has the number of calls of each command, such as "get" or "client|tracking". It is nil if no server tells.
+	// Calls counts the calls of each command, such as "get" or "client|tracking". It is nil if no server reports them.
 	Calls map[string]int
 	// Policy is a maxmemory-policy that evicts keys. It is "" if no server has both such a policy and a memory limit.
 	Policy      string
 	EvictedKeys int
 	// Notifications is the setting notify-keyspace-events.
 	Notifications string
-	// Unknown names what at least one server does not tell.
+	// Unknown marks the information that at least one server withholds.
 	Unknown struct{ Commands, Eviction, Notifications bool }
 	// Unasked explains each server whose statistics are missing.
 	Unasked []string
@@ -38,13 +38,15 @@ func (s *Source) Usage(ctx context.Context) (*Usage, error) {
 			return nil, err
 		}
 	}
+
 	for _, addr := range s.replicas {
 		if err := s.withConn(ctx, addr, u.add); err != nil {
 			u.Unasked = append(u.Unasked, "A replica does not reply: "+err.Error()+".")
 		}
 	}
 	if s.isReplica {
-		u.Unasked = append(u.Unasked, "A replica does not count the reads, scripts and evictions of its primary. Check the primary too.")
+		u.Unasked = append(u.Unasked,
+			"A replica does not count the reads, scripts and evictions of its primary. Check the primary too.")
 	}
 	return u, ctx.Err()
 }
@@ -58,6 +60,7 @@ func (u *Usage) add(c conn) error {
 		}
 		maps.Copy(info, part)
 	}
+
 	if uptime := time.Duration(info.number("uptime_in_seconds")) * time.Second; u.Uptime == 0 || uptime < u.Uptime {
 		u.Uptime = uptime
 	}
@@ -80,6 +83,7 @@ func (u *Usage) addCalls(statistics map[string]fields) {
 		u.Unknown.Commands = true
 		return
 	}
+
 	if u.Calls == nil {
 		u.Calls = map[string]int{}
 	}
@@ -100,12 +104,15 @@ func (u *Usage) addEviction(info fields) {
 	}
 }
 
-// administrative has the commands of operators, monitoring and replication. They say nothing about an application.
-var administrative = strings.Fields("bgrewriteaof bgsave commandlog failover lolwut migrate monitor pfdebug pfselftest psync replconf replicaof " +
-	"restore-asking save shutdown slaveof sync function|dump function|list function|stats script|debug script|kill")
+// administrative lists the commands of operators, monitoring and replication, which reveal nothing about applications.
+var administrative = []string{
+	"bgrewriteaof", "bgsave", "commandlog", "failover", "lolwut", "migrate", "monitor", "pfdebug", "pfselftest",
+	"psync", "replconf", "replicaof", "restore-asking", "save", "shutdown", "slaveof", "sync",
+	"function|dump", "function|list", "function|stats", "script|debug", "script|kill",
+}
 
-// Missing returns the called commands that Holdfast lacks. needed has those of applications, by their feature; the
-// feature of a single command is "". ignored has the others, sorted.
+// Missing returns the commands that were called but that Holdfast lacks. needed groups those of applications by
+// feature, with "" for commands that belong to none. ignored lists the others, sorted.
 func (u *Usage) Missing() (needed map[string][]string, ignored []string) {
 	needed = map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(u.Calls)) {

@@ -15,9 +15,11 @@ import (
 // slotCount is the number of slots of a Redis Cluster.
 const slotCount = 16384
 
-var errResharding = errors.New("the cluster moves slots or has had a failover, so keys may be missing; repeat the import when the cluster is stable")
+var errResharding = errors.New("the cluster moves slots or has had a failover, so keys may be missing; " +
+	"repeat the import when the cluster is stable")
 
-// addCluster takes the reply of CLUSTER SLOTS. It tells nodes apart by their IDs, because several may announce one address.
+// addCluster adds the nodes in a reply to CLUSTER SLOTS. It identifies primaries by their IDs, because several may
+// announce the same address.
 func (s *Source) addCluster(ranges []any) error {
 	s.isCluster = true
 	slots := 0
@@ -28,7 +30,8 @@ func (s *Source) addCluster(ranges []any) error {
 			return err
 		}
 		slots += last - first + 1
-		if first < 0 || last < first || last >= slotCount || slots > slotCount {
+		isValidRange := 0 <= first && first <= last && last < slotCount
+		if !isValidRange || slots > slotCount {
 			return malformed("CLUSTER SLOTS has an invalid or repeated range, %d to %d", first, last)
 		}
 
@@ -45,6 +48,7 @@ func (s *Source) addCluster(ranges []any) error {
 			}
 		}
 	}
+
 	if len(s.shards) == 0 {
 		return errors.New("the node belongs to no cluster with slots")
 	}
@@ -55,11 +59,13 @@ func (s *Source) addCluster(ranges []any) error {
 func (s *Source) parseNode(reply any) (addr, id string, err error) {
 	var host string
 	var port int
-	_, err = scanArray(reply, &host, &port, &id)
+	if _, err := scanArray(reply, &host, &port, &id); err != nil {
+		return "", "", err
+	}
 	if host == "" || host == "?" { // the node does not know its address, or its host name
 		host = hostOf(s.addr)
 	}
-	return net.JoinHostPort(printable(host), strconv.Itoa(port)), printable(id), err
+	return net.JoinHostPort(printable(host), strconv.Itoa(port)), printable(id), nil
 }
 
 // scanArray stores the first elements of an array from CLUSTER SLOTS, and returns the others.
@@ -91,7 +97,8 @@ func appendSlots(slots []int, first, last int) []int {
 	return slots
 }
 
-// checkSlots fails unless the connection has reached the primary of a shard, which has exactly its slots, and moves none.
+// checkSlots verifies that the connection leads to the shard's primary, and that this primary serves exactly the
+// shard's slots and is not migrating any.
 func (s *Source) checkSlots(c conn, sh *shard) error {
 	if !s.isCluster {
 		return nil
@@ -100,12 +107,14 @@ func (s *Source) checkSlots(c conn, sh *shard) error {
 	if err != nil {
 		return err
 	}
+
 	const idColumn, flagsColumn, slotsColumn = 0, 2, 8
 	for line := range strings.Lines(nodes) {
 		switch columns := strings.Fields(line); {
 		case len(columns) < slotsColumn || !strings.Contains(columns[flagsColumn], "myself"):
 		case columns[idColumn] != sh.id:
-			return ConfigError{fmt.Errorf("the address leads to node %s, and not to %s; each primary must announce its own address", printable(columns[idColumn]), sh.id)}
+			return ConfigError{fmt.Errorf("the address leads to node %s, and not to %s; "+
+				"each primary must announce its own address", printable(columns[idColumn]), sh.id)}
 		case isSameSlots(columns[slotsColumn:], sh.slots):
 			return nil
 		}
@@ -113,8 +122,8 @@ func (s *Source) checkSlots(c conn, sh *shard) error {
 	return errResharding
 }
 
-// isSameSlots reports whether ranges of CLUSTER NODES, such as "5" and "7-9", have exactly these slots.
-// The entry for a slot in migration is no range.
+// isSameSlots reports whether ranges of CLUSTER NODES, such as "5" and "7-9", cover exactly these slots.
+// The entry of a migrating slot does not parse as a range, so it makes the result false.
 func isSameSlots(ranges []string, want []int) bool {
 	var slots []int
 	for _, text := range ranges {
@@ -126,6 +135,7 @@ func isSameSlots(ranges []string, want []int) bool {
 		}
 		slots = appendSlots(slots, first, last)
 	}
+
 	slices.Sort(slots)
 	return slices.Equal(slots, slices.Sorted(slices.Values(want)))
 }

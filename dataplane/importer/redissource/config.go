@@ -16,13 +16,13 @@ import (
 // allDatabases stands for the database of a URL that names none.
 const allDatabases = -1
 
-// Config says how to reach a Redis server or cluster. Only URL is required.
+// Config describes how to reach a Redis server or cluster. Only URL is required.
 type Config struct {
 	URL string // redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for TLS
 	// User and Password apply if the URL has none.
 	User, Password string
-	CAFile         string // replaces the CAs of the system
-	// CertFile and KeyFile have a client certificate.
+	CAFile         string // the CAs to trust instead of the system's
+	// CertFile and KeyFile contain a client certificate.
 	CertFile, KeyFile string
 }
 
@@ -35,14 +35,20 @@ type endpoint struct {
 }
 
 // errBadURL quotes no part of the URL: with an unescaped character, any part can belong to the password.
-var errBadURL = errors.New("the URL is not valid: want redis://USER:PASSWORD@HOST:PORT/DATABASE or rediss://..., without parameters; " +
+var errBadURL = errors.New("the URL is not valid: " +
+	"want redis://USER:PASSWORD@HOST:PORT/DATABASE or rediss://..., without parameters; " +
 	"only HOST is required, and characters such as / ? # % in a password need percent-encoding")
 
 func (c Config) parse() (e endpoint, err error) {
 	u, err := url.Parse(c.URL)
-	if err != nil || (u.Scheme != "redis" && u.Scheme != "rediss") || u.Hostname() == "" || strings.ContainsAny(c.URL, "?#") {
+	if err != nil {
 		return e, errBadURL
 	}
+	isRedis := u.Scheme == "redis" || u.Scheme == "rediss"
+	if !isRedis || u.Hostname() == "" || strings.ContainsAny(c.URL, "?#") {
+		return e, errBadURL
+	}
+
 	e.addr = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "6379"))
 	e.database = allDatabases
 	if path := strings.TrimPrefix(u.Path, "/"); path != "" {
@@ -50,12 +56,14 @@ func (c Config) parse() (e endpoint, err error) {
 			return e, errBadURL
 		}
 	}
+
 	password, _ := u.User.Password()
 	e.user = cmp.Or(u.User.Username(), c.User)
 	e.password = cmp.Or(password, c.Password)
 	switch {
 	case e.user != "" && e.password == "":
-		return e, errors.New("a user is given, but no password; for a password without a user, write redis://:PASSWORD@HOST")
+		return e, errors.New("a user is given, but no password; " +
+			"for a password without a user, write redis://:PASSWORD@HOST")
 	case u.Scheme == "rediss":
 		e.tls, err = c.loadTLS()
 	case c.CAFile != "" || c.CertFile != "" || c.KeyFile != "":
@@ -76,6 +84,7 @@ func (c Config) loadTLS() (*tls.Config, error) {
 			return nil, fmt.Errorf("read the CA: %s has no certificate in PEM format", c.CAFile)
 		}
 	}
+
 	if c.CertFile != "" || c.KeyFile != "" {
 		certificate, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
 		if err != nil {
@@ -87,7 +96,7 @@ func (c Config) loadTLS() (*tls.Config, error) {
 }
 
 // tlsFor returns the TLS settings for a server, or nil. Most clusters announce IP addresses that their certificates
-// lack. The certificate of such a node must have the host name of the URL.
+// lack. The certificate of such a node must instead match the host name of the URL.
 func (e *endpoint) tlsFor(addr string) *tls.Config {
 	if e.tls == nil {
 		return nil

@@ -27,7 +27,8 @@ type ConfigError struct{ error }
 // Unwrap returns the cause.
 func (e ConfigError) Unwrap() error { return e.error }
 
-// conn is one connection to a server. It never reconnects: after a restart or a failover, a cursor of SCAN would skip keys.
+// conn is one connection to a server. It never reconnects, because after a restart or a failover, continuing with the
+// old SCAN cursor would skip keys.
 type conn struct {
 	socket net.Conn
 	in     *bufio.Reader
@@ -58,26 +59,34 @@ func (e *endpoint) authenticate(c conn) (err error) {
 
 // withConn connects to a server, and calls use. All errors of the source pass through it.
 func (e *endpoint) withConn(ctx context.Context, addr string, use func(conn) error) error {
-	socket, err := e.dial(ctx, addr)
-	if err == nil {
-		defer socket.Close()
-		stop := context.AfterFunc(ctx, func() { _ = socket.Close() })
-		defer stop()
-
-		c := newConn(socket)
-		if err = e.authenticate(c); err == nil {
-			err = use(c)
-		}
-	} else if addr != e.addr {
-		err = fmt.Errorf("%w; the cluster announces this address, so the import must run where it is reachable", err)
-	}
+	err := e.connectAndUse(ctx, addr, use)
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return fmt.Errorf("read Redis at %s: %w", addr, explain(err))
 }
 
-// explain adds advice to an error, and removes the password. Redis quotes the arguments of an unknown command, also of AUTH.
+func (e *endpoint) connectAndUse(ctx context.Context, addr string, use func(conn) error) error {
+	socket, err := e.dial(ctx, addr)
+	if err != nil && addr != e.addr {
+		return fmt.Errorf("%w; the cluster announces this address, so the import must run where it is reachable", err)
+	}
+	if err != nil {
+		return err
+	}
+	defer socket.Close()
+	stop := context.AfterFunc(ctx, func() { _ = socket.Close() })
+	defer stop()
+
+	c := newConn(socket)
+	if err := e.authenticate(c); err != nil {
+		return err
+	}
+	return use(c)
+}
+
+// explain adds advice to an error. It also removes the arguments that Redis quotes for an unknown command, because
+// those of AUTH include the password.
 func explain(err error) error {
 	switch {
 	case hasCode(err, "MOVED", "ASK"):
@@ -85,7 +94,8 @@ func explain(err error) error {
 	case hasCode(err, "NOAUTH", "WRONGPASS", "NOPERM", "DENIED"), isCertificateError(err):
 		return ConfigError{fmt.Errorf("%w; see docs/use/migrate.md#passwords-permissions-and-tls", err)}
 	case hasCode(err, "OOM"):
-		return ConfigError{errors.New("the server is full, and then rejects even a transaction that only reads; raise its maxmemory, or import from a replica or an RDB file")}
+		return ConfigError{errors.New("the server is full, and then rejects even a transaction that only reads; " +
+			"raise its maxmemory, or import from a replica or an RDB file")}
 	case isMissing(err):
 		text, _, _ := strings.Cut(err.Error(), ", with args beginning with")
 		return ConfigError{errors.New(text)}
@@ -103,11 +113,13 @@ func isCertificateError(err error) bool {
 // hasCode reports whether an error is a reply that begins with one of the codes, such as WRONGTYPE.
 func hasCode(err error, codes ...string) bool {
 	reply, ok := errors.AsType[redis.Error](err)
-	return ok && slices.ContainsFunc(codes, func(code string) bool { return strings.HasPrefix(string(reply), code+" ") })
+	return ok && slices.ContainsFunc(codes, func(code string) bool {
+		return strings.HasPrefix(string(reply), code+" ")
+	})
 }
 
 // isMissing reports whether the server lacks a command or a database. Managed services remove commands.
-// A server with too many clients has no code of its own for that.
+// A server with too many clients replies with the same generic code, so that case is excluded by its text.
 func isMissing(err error) bool {
 	return hasCode(err, "ERR") && !hasCode(err, "ERR max number of clients")
 }
@@ -145,7 +157,7 @@ func (f fields) withPrefix(prefix string) map[string]fields {
 	return found
 }
 
-// info returns a section of INFO. It has no fields if the command is unavailable.
+// info returns a section of INFO. The result is empty if the command is unavailable.
 func (c conn) info(section string) (fields, error) {
 	text, err := redis.String(c.do("info", section))
 	if isUnavailable(err) {
@@ -161,11 +173,15 @@ func (c conn) hello() (fields, error) {
 		info, err := c.info("default")
 		return fields{"version": info["redis_version"], "mode": info["redis_mode"], "role": info["role"]}, err
 	}
+	if err != nil {
+		return nil, err
+	}
+
 	f := fields{}
 	for i := 0; i+1 < len(reply); i += 2 {
 		f[fmt.Sprintf("%s", reply[i])] = printable(fmt.Sprintf("%s", reply[i+1]))
 	}
-	return f, err
+	return f, nil
 }
 
 // use selects a database. Proxies and clusters may lack SELECT, so a connection sends it only for a database other

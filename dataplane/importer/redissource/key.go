@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// Key is a key of the source. It has a Record, or an Err.
+// Key is a key of the source. Either Record or Err is set.
 type Key struct {
 	Database int
 	Name     string
@@ -20,7 +20,7 @@ type Key struct {
 	Err      error // an UnfitError, or a ConfigError if the user may not read the key
 }
 
-// UnfitError says why Holdfast cannot take a key.
+// UnfitError explains why Holdfast cannot store a key.
 type UnfitError string
 
 // Error implements error.
@@ -28,7 +28,7 @@ func (e UnfitError) Error() string { return string(e) }
 
 func unfit(format string, args ...any) UnfitError { return UnfitError(fmt.Sprintf(format, args...)) }
 
-// kind says how to read the values of one type.
+// kind describes how to read the values of one type.
 type kind struct {
 	length     string // the command that returns the number of bytes or elements
 	maxLength  int    // a longer value cannot fit
@@ -36,29 +36,60 @@ type kind struct {
 	hasRange   bool   // readAll takes a range, which bounds the reply if the value has grown since its length was read
 	options    []any
 	collection *collection.Type // nil for a string
-	overhead   int              // Redis needs at most this much memory for an element, beside its bytes
+	overhead   int              // Redis needs at most this much memory for an element, besides its bytes
 }
 
-// kinds has the types that Holdfast has. Each divisor is less than the average JSON of that many distinct elements.
+// kinds describes the types that Holdfast supports. Each divisor in maxLength is less than the average JSON size of an
+// element when there are that many distinct ones.
 var kinds = map[string]*kind{
-	"string": {length: "strlen", maxLength: int(request.Limits{}.WithDefaults().MaxValueBytes), readAll: "getrange", hasRange: true},
-	"list":   {length: "llen", maxLength: collection.MaxBytes / 3, readAll: "lrange", hasRange: true, collection: new(collection.List), overhead: 16},
-	"set":    {length: "scard", maxLength: collection.MaxBytes / 5, readAll: "smembers", collection: new(collection.Set), overhead: 96},
-	"hash":   {length: "hlen", maxLength: collection.MaxBytes / 8, readAll: "hgetall", collection: new(collection.Hash), overhead: 112},
+	"string": {
+		length:    "strlen",
+		maxLength: int(request.Limits{}.WithDefaults().MaxValueBytes),
+		readAll:   "getrange",
+		hasRange:  true,
+	},
+	"list": {
+		length:     "llen",
+		maxLength:  collection.MaxBytes / 3,
+		readAll:    "lrange",
+		hasRange:   true,
+		collection: new(collection.List),
+		overhead:   16,
+	},
+	"set": {
+		length:     "scard",
+		maxLength:  collection.MaxBytes / 5,
+		readAll:    "smembers",
+		collection: new(collection.Set),
+		overhead:   96,
+	},
+	"hash": {
+		length:     "hlen",
+		maxLength:  collection.MaxBytes / 8,
+		readAll:    "hgetall",
+		collection: new(collection.Hash),
+		overhead:   112,
+	},
 	"zset": {
-		length: "zcard", maxLength: collection.MaxBytes / 9, readAll: "zrange", hasRange: true, options: []any{"withscores"},
-		collection: new(collection.SortedSet), overhead: 176,
+		length:     "zcard",
+		maxLength:  collection.MaxBytes / 9,
+		readAll:    "zrange",
+		hasRange:   true,
+		options:    []any{"withscores"},
+		collection: new(collection.SortedSet),
+		overhead:   176,
 	},
 }
 
 func (k *kind) isCollection() bool { return k.collection != nil }
 
-// hasPairs reports whether the reply for a collection has two strings for each element.
+// hasPairs reports whether the reply for a collection contains two strings for each element.
 func (k *kind) hasPairs() bool {
 	return *k.collection == collection.Hash || *k.collection == collection.SortedSet
 }
 
-// read returns the command that reads a value. A range has one element too many, so a cut value never fits.
+// read returns the command that reads a value. A range asks for one element more than the limit, so that a truncated
+// value can never pass for one that fits.
 func (k *kind) read(name string) command {
 	if !k.hasRange {
 		return command{k.readAll, name}
@@ -95,12 +126,14 @@ func checkTTL(milliseconds int64) UnfitError {
 	return ""
 }
 
-// checkName checks what the database, the name and the type tell.
+// checkName rejects a key that is unfit because of its database, name or type.
 func (c *candidate) checkName(version partition.ClusterVersion) UnfitError {
 	if c.Database >= database.Count {
 		return unfit("Holdfast has only the databases 0 to %d", database.Count-1)
 	}
+
 	maxName := request.MaxKeySize - len(database.Number(c.Database).Prefix())
+	needsVersion3 := c.Database > 0 || c.Type == "set" || c.Type == "zset"
 	switch {
 	case c.kind == nil:
 		return unfit("Holdfast lacks the type %q", c.Type)
@@ -110,8 +143,9 @@ func (c *candidate) checkName(version partition.ClusterVersion) UnfitError {
 		return unfit("the name has %d bytes; the limit is %d", len(c.Name), maxName)
 	case c.Database == 0 && database.IsReserved(c.Name):
 		return unfit("the prefix %s is reserved for the other databases", database.Reserved)
-	case version < partition.ClusterVersion3 && (c.Database > 0 || c.Type == "set" || c.Type == "zset"):
-		return unfit("sets, sorted sets and databases above 0 need cluster version %d, and the cluster has %d; run holdfast upgrade finish", partition.ClusterVersion3, version)
+	case needsVersion3 && version < partition.ClusterVersion3:
+		return unfit("sets, sorted sets and databases above 0 need cluster version %d, and the cluster has %d; "+
+			"run holdfast upgrade finish", partition.ClusterVersion3, version)
 	}
 	return ""
 }
@@ -130,6 +164,7 @@ func (c *candidate) finish(version partition.ClusterVersion) Key {
 	default:
 		c.unfit = c.kind.checkLength(len(c.Record.Value))
 	}
+
 	if c.unfit != "" {
 		return Key{Database: c.Database, Name: c.Name, Type: c.Type, Err: c.unfit}
 	}
@@ -160,12 +195,14 @@ func (k *kind) encode(elements [][]byte, version partition.ClusterVersion) ([]by
 			c.SetScore(pair[0], score)
 		}
 	}
+
 	value, err := c.Encode(collection.MaxBytes)
 	if err != nil {
 		return nil, k.tooLarge(c.Len())
 	}
 	if version < partition.ClusterVersion3 && c.Len() > collection.MaxLenBeforeVersion3 {
-		return nil, unfit("a %s of length %d needs cluster version %d, and the cluster has %d; run holdfast upgrade finish",
+		return nil, unfit("a %s of length %d needs cluster version %d, and the cluster has %d; "+
+			"run holdfast upgrade finish",
 			c.Type().Noun(), c.Len(), partition.ClusterVersion3, version)
 	}
 	return value, ""

@@ -16,17 +16,17 @@ const (
 	pageKeys = 1000
 	// groupBytes is roughly how much one pipeline reads. It bounds the memory of both sides, and the source's pauses.
 	groupBytes = 4 << 20
-	// elementBytes is the assumed memory of an element, until MEMORY USAGE has told the real size.
+	// elementBytes is the assumed memory of an element, until MEMORY USAGE reports the real size.
 	elementBytes = 256
 	// readAttempts limits the reads of a key that changes its type, or loses fields, between two steps.
 	readAttempts = 10
-	// maxCursorRepeats limits how often in a row SCAN may return the cursor that it got. A proxy may do so while it is busy.
+	// maxCursorRepeats limits how many times in a row SCAN may return an unchanged cursor, as a busy proxy may do.
 	maxCursorRepeats = 100
-	// fieldTTLCommand tells whether fields of a hash expire. Redis has it from 7.4 on, and Valkey from 9.0 on.
+	// fieldTTLCommand reveals whether fields of a hash expire. It requires Redis 7.4 or Valkey 9.0.
 	fieldTTLCommand = "hpttl"
 )
 
-// reader reads the keys of one server. Each step is a pipeline for many keys: DESIGN.md has the reasons.
+// reader reads the keys of one server. Each step is a pipeline for many keys; DESIGN.md explains why.
 type reader struct {
 	conn
 	version partition.ClusterVersion
@@ -49,7 +49,10 @@ type candidate struct {
 }
 
 // isOpen reports whether the next step applies to the key.
-func (c *candidate) isOpen() bool { return c.Err == nil && c.unfit == "" && !c.isGone && !c.isStale }
+func (c *candidate) isOpen() bool {
+	isRejected := c.Err != nil || c.unfit != ""
+	return !isRejected && !c.isGone && !c.isStale
+}
 
 func (c *candidate) isOpenCollection() bool { return c.isOpen() && c.kind.isCollection() }
 
@@ -68,6 +71,7 @@ func (r *reader) readDatabase(database int) error {
 	if err := r.use(database); err != nil {
 		return err
 	}
+
 	repeats := 0
 	for cursor := "0"; ; {
 		names, next, err := r.scan(cursor)
@@ -103,6 +107,7 @@ func (r *reader) readKeys(database int, names []string, isLastAttempt bool) (aga
 	if err := runSteps(keys, r.readTypes, r.readLengths, r.readMemory); err != nil {
 		return nil, err
 	}
+
 	for _, group := range groups(keys) {
 		if err := runSteps(group, r.readValues, r.readFieldTTLs); err != nil {
 			return nil, err
@@ -128,7 +133,7 @@ func runSteps(keys []*candidate, steps ...func([]*candidate) error) error {
 	return nil
 }
 
-// groups splits keys into runs of at most groupBytes. A larger key is alone.
+// groups splits keys into runs of at most groupBytes. A larger key forms its own run.
 func groups(keys []*candidate) (all [][]*candidate) {
 	start := 0
 	bytes := 0
@@ -146,8 +151,8 @@ func groups(keys []*candidate) (all [][]*candidate) {
 	return append(all, keys[start:])
 }
 
-// ask runs one pipeline with the commands of each key that is selected. receive gets the first error among the replies
-// for a key, or else the last reply: EXEC does not say why a command was rejected.
+// ask runs one pipeline with the commands of each selected key. It passes receive the first error among a key's
+// replies, because EXEC does not explain why a command was rejected, or the last reply if there is no error.
 func (r *reader) ask(keys []*candidate, isSelected func(*candidate) bool,
 	commandsFor func(*candidate) []command, receive func(c *candidate, reply any) error,
 ) error {
@@ -155,6 +160,7 @@ func (r *reader) ask(keys []*candidate, isSelected func(*candidate) bool,
 	if len(keys) == 0 {
 		return nil
 	}
+
 	var commands []command
 	for _, c := range keys {
 		commands = append(commands, commandsFor(c)...)
@@ -163,7 +169,8 @@ func (r *reader) ask(keys []*candidate, isSelected func(*candidate) bool,
 	if err != nil {
 		return err
 	}
-	perKey := len(commands) / len(keys) // a step has as many commands for each key
+
+	perKey := len(commands) / len(keys) // a step sends the same number of commands for each key
 	for i, c := range keys {
 		if err := receive(c, outcomeOf(replies[i*perKey:][:perKey])); err != nil {
 			return fmt.Errorf("db %d, key %q: %w", c.Database, c.Name, err)
@@ -181,7 +188,7 @@ func outcomeOf(replies []any) any {
 	return replies[len(replies)-1]
 }
 
-// readTypes also finds the keys that the user may not read. SCAN lists them too.
+// readTypes reads each key's type. It also detects the keys that SCAN lists although the user may not read them.
 func (r *reader) readTypes(keys []*candidate) error {
 	return r.ask(keys, (*candidate).isOpen,
 		func(c *candidate) []command { return []command{{"type", c.Name}} },
@@ -191,11 +198,15 @@ func (r *reader) readTypes(keys []*candidate) error {
 				c.Err = ConfigError{fmt.Errorf("the source denies the key: %w", err)}
 				return nil
 			}
+			if err != nil {
+				return err
+			}
+
 			c.Type = printable(c.Type)
 			c.isGone = c.Type == "none"
 			c.kind = kinds[c.Type]
 			c.unfit = c.checkName(r.version)
-			return err
+			return nil
 		})
 }
 
@@ -243,7 +254,8 @@ func (r *reader) readMemory(keys []*candidate) error {
 	return nil
 }
 
-// readValues reads each value with its TTL in a transaction of its own, because a cluster rejects one for several slots.
+// readValues reads each value together with its TTL. Every key needs its own transaction, because a cluster rejects
+// one that spans several slots.
 func (r *reader) readValues(keys []*candidate) error {
 	sent := time.Now() // the server reads a TTL later, so a value never expires later than at the source
 	return r.ask(keys, (*candidate).isOpen,
@@ -259,12 +271,13 @@ func (r *reader) readValues(keys []*candidate) error {
 		})
 }
 
-// setValue takes the results of the transaction of readValues.
+// setValue stores the results of the transaction of readValues.
 func (c *candidate) setValue(results []any, sent time.Time) error {
 	const noKey, noTTL = -2, -1
 	if len(results) != 2 {
 		return malformed("EXEC has returned %d results, want 2", len(results))
 	}
+
 	switch ttl, ok := results[1].(int64); {
 	case !ok || ttl < noKey:
 		return malformed("PTTL has returned %.80q", fmt.Sprint(results[1]))
@@ -290,7 +303,7 @@ func (c *candidate) setValue(results []any, sent time.Time) error {
 	return nil
 }
 
-// setElements takes the reply with the content of a collection.
+// setElements stores the reply with the content of a collection.
 func (c *candidate) setElements(reply any) (err error) {
 	if c.elements, err = stringsOf(reply); err != nil {
 		return err
@@ -307,6 +320,7 @@ func (r *reader) readFieldTTLs(keys []*candidate) error {
 	if r.lacksFieldTTLs {
 		return nil
 	}
+
 	const noField = -2
 	return r.ask(keys, (*candidate).isOpenHash,
 		func(c *candidate) []command {

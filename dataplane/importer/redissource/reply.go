@@ -20,7 +20,7 @@ const (
 	maxLineBytes = 64 << 10
 	// maxReplyDepth limits the nesting of arrays. CLUSTER SLOTS has four levels.
 	maxReplyDepth = 16
-	// stringStepBytes is how much memory a string gets before its bytes have arrived.
+	// stringStepBytes is how much memory is allocated for a string before its bytes have arrived.
 	stringStepBytes = 1 << 20
 )
 
@@ -52,8 +52,9 @@ func readReply(in *bufio.Reader, depth int) (any, error) {
 	}
 
 	n, err := strconv.ParseInt(string(line[1:]), 10, 64)
+	isKnownMarker := marker == ':' || marker == '$' || marker == '*'
 	switch {
-	case err != nil || (marker != ':' && marker != '$' && marker != '*'):
+	case err != nil || !isKnownMarker:
 		return nil, malformed("%.40q is not part of the Redis protocol", line)
 	case marker == ':':
 		return n, nil
@@ -100,7 +101,7 @@ func readArray(in *bufio.Reader, length, depth int) ([]any, error) {
 	return elements, nil
 }
 
-// stringsOf converts an array of strings. Unlike redigo, it does not take a null for an empty string.
+// stringsOf converts an array of strings. Unlike redigo, it does not mistake a null for an empty string.
 func stringsOf(reply any) ([][]byte, error) {
 	elements, ok := reply.([]any)
 	if !ok {

@@ -32,7 +32,7 @@ type Source struct {
 	isCluster bool
 	isReplica bool     // the source is a standalone replica
 	shards    []*shard // the servers whose keys are read
-	replicas  []string // the replicas of a cluster, which only have statistics of interest
+	replicas  []string // the replicas of a cluster, from which only statistics are read
 }
 
 // shard is a standalone server, or a primary of a cluster.
@@ -61,6 +61,7 @@ func (s *Source) Discover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, sh := range s.shards {
 		err := s.withConn(ctx, sh.addr, func(c conn) (err error) {
 			if err := s.checkSlots(c, sh); err != nil {
@@ -107,6 +108,7 @@ func (s *Source) findServers(c conn) error {
 		return err
 	}
 	s.product = strings.TrimSpace(cmp.Or(hello["server"], "redis") + " " + hello["version"])
+
 	switch mode := hello["mode"]; mode {
 	case "sentinel":
 		return ConfigError{errors.New("the server is a Sentinel: name the primary or a replica")}
@@ -115,10 +117,12 @@ func (s *Source) findServers(c conn) error {
 		if err == nil {
 			return s.addCluster(slots)
 		}
-		if mode == "cluster" || !isMissing(err) { // a node that is taken for a standalone server would hide the other shards
+		// Mistaking a cluster's node for a standalone server would hide the other shards.
+		if mode == "cluster" || !isMissing(err) {
 			return err
 		}
 	}
+
 	s.shards = []*shard{{addr: s.addr}}
 	s.isReplica = hello["role"] == "replica" || hello["role"] == "slave"
 	return checkReplication(c)
@@ -127,10 +131,14 @@ func (s *Source) findServers(c conn) error {
 // checkReplication rejects a replica without a link to its primary. Such a replica serves old keys, or none.
 func checkReplication(c conn) error {
 	info, err := c.info("replication")
-	if info["master_link_status"] == "down" {
-		return errors.New("the replica has no link to its primary, so its keys may be old or missing; wait for the link, or name the primary")
+	if err != nil {
+		return err
 	}
-	return err
+	if info["master_link_status"] == "down" {
+		return errors.New("the replica has no link to its primary, so its keys may be old or missing; " +
+			"wait for the link, or name the primary")
+	}
+	return nil
 }
 
 // findDatabases counts the keys of the databases that the URL asks for.
@@ -142,16 +150,19 @@ func (s *Source) findDatabases(c conn) (map[int]int, error) {
 		keys, err := redis.Int(c.do("dbsize"))
 		return map[int]int{s.database: keys}, err
 	}
+
 	info, err := c.info("default")
 	if err != nil {
 		return nil, err
 	}
 	if info["server_name"] == "holdfast" {
-		return nil, ConfigError{errors.New("the server is a node of Holdfast: copy its keys with holdfast export | holdfast import")}
+		return nil, ConfigError{errors.New("the server is a node of Holdfast: " +
+			"copy its keys with holdfast export | holdfast import")}
 	}
 	if info["loading"] == "1" { // INFO lists only the databases that are loaded already
 		return nil, errors.New("the server is loading its keys; repeat the import when it has finished")
 	}
+
 	databases := map[int]int{}
 	for name, counts := range info.withPrefix("db") {
 		switch n, err := strconv.Atoi(name); {
@@ -179,6 +190,7 @@ func probeDatabases(c conn) (map[int]int, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		keys, err := redis.Int(c.do("dbsize"))
 		if err != nil {
 			return nil, err

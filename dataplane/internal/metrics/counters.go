@@ -2,7 +2,7 @@ package metrics
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Counters has the counters of a data node. NewCounters looks up those with fixed labels once.
+// Counters holds the counters of a data node. NewCounters looks up those with fixed labels once.
 type Counters struct {
 	MessagesSent     []prometheus.Counter // the index is a replica.MessageKind; nil for kinds that do not exist
 	MessagesReceived []prometheus.Counter
@@ -48,7 +48,7 @@ const (
 
 var rejectionNames = [rejections]string{"inbox", "link", "memory", "disk", "cold"}
 
-// Read says whether a node served a linearizable read from its own replica, or why not.
+// Read records whether a node served a linearizable read from its own replica, or why not.
 type Read int
 
 // The reads.
@@ -63,31 +63,51 @@ const (
 
 var readNames = [reads]string{"forwarded", "dirty", "ttl", "cold", "local"}
 
-// NewCounters registers the counters of a data node. messageKinds has the names of the replication
+// NewCounters registers the counters of a data node. messageKinds lists the names of the replication
 // messages, by kind.
 func NewCounters(r *Registry, messageKinds []string) *Counters {
 	n := &Counters{
-		MessagesDropped:     r.Counter("replication_messages_dropped_total", "Replication messages dropped because an executor's inbox was full."),
-		ExecutorSteps:       r.Counter("executor_steps_total", "Batches of inputs that the executors have handled."),
-		FramesSent:          r.Counter("replication_frames_total", "Frames of replication messages sent to other nodes."),
-		FramesUnsent:        r.Counter("replication_frames_unsent_total", "Frames of replication messages lost because there was no connection, or too many bytes waited for it."),
-		EntriesRejected:     r.Counter("replication_entries_rejected_total", "Replication messages rejected because their entries had a gap or were out of order. None of the entries was written."),
-		Records:             r.Counter("replication_records_total", "Records written to the WAL: entries and adopted epochs."),
-		OperationsForwarded: r.Counter("operations_forwarded_in_total", "Operations that other nodes forwarded to this one."),
-		Takeovers:           r.Counter("takeovers_total", "Partitions that this node began to serve as primary."),
-		LearnersPaused:      r.Counter("learners_paused_total", "How often a learner was paused because it was slower than the writes."),
+		MessagesDropped: r.Counter("replication_messages_dropped_total",
+			"Replication messages dropped because an executor's inbox was full."),
+		ExecutorSteps: r.Counter("executor_steps_total", "Batches of inputs that the executors have handled."),
+		FramesSent: r.Counter("replication_frames_total",
+			"Frames of replication messages sent to other nodes."),
+		FramesUnsent: r.Counter("replication_frames_unsent_total",
+			"Frames of replication messages lost because there was no connection, or too many bytes waited for it."),
+		EntriesRejected: r.Counter("replication_entries_rejected_total",
+			"Replication messages rejected because their entries had a gap or were out of order. "+
+				"None of the entries was written."),
+		Records: r.Counter("replication_records_total",
+			"Records written to the WAL: entries and adopted epochs."),
+		OperationsForwarded: r.Counter("operations_forwarded_in_total",
+			"Operations that other nodes forwarded to this one."),
+
+		Takeovers: r.Counter("takeovers_total", "Partitions that this node began to serve as primary."),
+		LearnersPaused: r.Counter("learners_paused_total",
+			"How often a learner was paused because it was slower than the writes."),
 		RetainedEntriesRead: r.Counter("retained_entries_read_total",
 			"Entries read from the retained log for returning replicas."),
-		ReplicasDeleted:   r.Counter("replicas_deleted_total", "Replicas deleted because their partition moved to another node."),
-		ReplicasCorrupted: r.Counter("replicas_quarantined_total", "Corrupt replicas that were quarantined, to be copied from another node."),
-		Holds:             r.Histogram("hold_seconds", "How long backups have stopped the commits of primaries. Each primary counts.", []float64{0.002, 0.01, 0.05, 0.1, 0.25}),
-		ColdQueueLength:   r.Gauge("cold_queue_length", "Requests that need the disk, and wait because --max-cold-reads others read from it."),
-		ColdQueueSeconds:  r.Histogram("cold_queue_seconds", "Time for which a request that needs the disk waited for its turn.", prometheus.ExponentialBuckets(0.001, 4, 8)),
-		snapshots:         r.CounterVec("snapshots_total", "Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),
+		ReplicasDeleted: r.Counter("replicas_deleted_total",
+			"Replicas deleted because their partition moved to another node."),
+		ReplicasCorrupted: r.Counter("replicas_quarantined_total",
+			"Corrupt replicas that were quarantined, to be copied from another node."),
+		Holds: r.Histogram("hold_seconds",
+			"How long backups have stopped the commits of primaries. Each primary counts.",
+			[]float64{0.002, 0.01, 0.05, 0.1, 0.25}),
+
+		ColdQueueLength: r.Gauge("cold_queue_length",
+			"Requests that need the disk, and wait because --max-cold-reads others read from it."),
+		ColdQueueSeconds: r.Histogram("cold_queue_seconds",
+			"Time for which a request that needs the disk waited for its turn.",
+			prometheus.ExponentialBuckets(0.001, 4, 8)),
+		snapshots: r.CounterVec("snapshots_total",
+			"Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),
 		CoordinatorConnected: r.GaugeVec("coordinator_connected",
 			"1 if this node is connected to the coordinator at that address, otherwise 0.", "addr"),
 	}
-	messages := r.CounterVec("replication_messages_total", "Replication messages, by direction (in, out) and kind.", "direction", "kind")
+
+	messages := r.CounterVec("replication_messages_total",
+		"Replication messages, by direction (in, out) and kind.", "direction", "kind")
 	n.MessagesSent = make([]prometheus.Counter, len(messageKinds))
 	n.MessagesReceived = make([]prometheus.Counter, len(messageKinds))
 	for kind, name := range messageKinds {
@@ -96,20 +116,28 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 			n.MessagesReceived[kind] = messages.WithLabelValues("in", name)
 		}
 	}
+
 	routes := r.CounterVec("reads_total",
-		"Linearizable reads of this node's clients. Route local: served by this node's replica. Others were sent to the primary, because "+
-			"the key has an unapplied write (dirty), the value has a TTL (ttl), the key is not in the page cache (cold), "+
+		"Linearizable reads of this node's clients. Route local: served by this node's replica. "+
+			"Others were sent to the primary, because "+
+			"the key has an unapplied write (dirty), the value has a TTL (ttl), "+
+			"the key is not in the page cache (cold), "+
 			"or this node has neither a lease nor a read grant (forwarded).", "route")
 	for read, name := range readNames {
 		n.Reads[read] = routes.WithLabelValues(name)
 	}
+
 	rejected := r.CounterVec("operations_rejected_total",
-		"Operations rejected for backpressure, by cause: an executor's inbox is full (inbox), too many bytes wait for another node (link), "+
-			"too many requests wait for the disk (cold), or a node that must log the write has too little memory or disk space (memory, disk).", "cause")
+		"Operations rejected for backpressure, by cause: an executor's inbox is full (inbox), "+
+			"too many bytes wait for another node (link), "+
+			"too many requests wait for the disk (cold), "+
+			"or a node that must log the write has too little memory or disk space (memory, disk).", "cause")
 	for cause, name := range rejectionNames {
 		n.OperationsRejected[cause] = rejected.WithLabelValues(name)
 	}
-	checks := r.CounterVec("hash_checks_total", "Comparisons of the hashes of a partition's replicas, by result.", "result")
+
+	checks := r.CounterVec("hash_checks_total",
+		"Comparisons of the hashes of a partition's replicas, by result.", "result")
 	n.HashesEqual = checks.WithLabelValues("equal")
 	n.HashesDiffer = checks.WithLabelValues("different")
 	return n

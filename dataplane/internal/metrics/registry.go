@@ -1,4 +1,4 @@
-// Package metrics registers the metrics of a data node with Prometheus. Counters has the counters of
+// Package metrics registers the metrics of a data node with Prometheus. Counters holds the counters of
 // the node itself. Storage and gateway register their own with a Registry. Counters and histograms
 // belong to the process: they continue when a node stops and another one starts in the same process.
 package metrics
@@ -48,17 +48,20 @@ func (r *Registry) Counter(name, help string) prometheus.Counter {
 
 // CounterVec returns the counters with that name and these labels.
 func (r *Registry) CounterVec(name, help string, labels ...string) *prometheus.CounterVec {
-	return register(r, prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: namespace, Name: name, Help: help}, labels))
+	opts := prometheus.CounterOpts{Namespace: namespace, Name: name, Help: help}
+	return register(r, prometheus.NewCounterVec(opts, labels))
 }
 
 // Histogram returns the histogram with that name.
 func (r *Registry) Histogram(name, help string, buckets []float64) prometheus.Histogram {
-	return register(r, prometheus.NewHistogram(prometheus.HistogramOpts{Namespace: namespace, Name: name, Help: help, Buckets: buckets}))
+	opts := prometheus.HistogramOpts{Namespace: namespace, Name: name, Help: help, Buckets: buckets}
+	return register(r, prometheus.NewHistogram(opts))
 }
 
 // HistogramVec returns the histograms with that name and these labels.
 func (r *Registry) HistogramVec(name, help string, buckets []float64, labels ...string) *prometheus.HistogramVec {
-	return register(r, prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: namespace, Name: name, Help: help, Buckets: buckets}, labels))
+	opts := prometheus.HistogramOpts{Namespace: namespace, Name: name, Help: help, Buckets: buckets}
+	return register(r, prometheus.NewHistogramVec(opts, labels))
 }
 
 // Gauge returns a new gauge.
@@ -71,7 +74,8 @@ func (r *Registry) AddGauge(gauge prometheus.Collector) { registerGauge(r, gauge
 
 // GaugeVec returns new gauges with these labels.
 func (r *Registry) GaugeVec(name, help string, labels ...string) *prometheus.GaugeVec {
-	return registerGauge(r, prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: namespace, Name: name, Help: help}, labels))
+	opts := prometheus.GaugeOpts{Namespace: namespace, Name: name, Help: help}
+	return registerGauge(r, prometheus.NewGaugeVec(opts, labels))
 }
 
 // GaugeFunc registers a gauge. It calls read each time that metrics are collected, on any
