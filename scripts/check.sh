@@ -226,6 +226,7 @@ ci() {
     in_background source_checks run_stage 6 # real processes leave a third of the CPU time
   fi
   stage "process tests" scripts/test.sh process
+  stage "large pages" env PAGE_SIZES=16384 scripts/test.sh pages -short # as on a Mac; nightly adds 64 KiB
   stage "golden files" go run ./scripts/golden check
   stage "examples" go run ./scripts/chaos examples -duration 4s
   stage "damaged files" make damage TRIALS=3
@@ -261,6 +262,7 @@ nightly() {
     :php-symfony-cache :php-symfony-lock :php-symfony-http-foundation :prometheus-redis-exporter || finish 1
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
+  stage "large pages" scripts/test.sh pages -short
   stage "race detector" scripts/test.sh race
   stage "fuzz tests" scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
   stage "random Lua scripts" go test ./dataplane/internal/api/redis/interpreter -timeout 30m -run TestRandomScripts -scripts 200000 -seed "$RANDOM"

@@ -4,6 +4,7 @@
 #   unit         the product's packages and the documents
 #   race         the packages that have goroutines, also those in scripts, with the race detector
 #   planted      the tools that plant bugs: their edits still fit the sources
+#   pages        the storage tests with the page sizes of other machines; PAGE_SIZES lists them in bytes
 #   fuzz         new inputs for each fuzz test
 #   scenarios    the simulator's own tests
 #   walk         random walks through replication and transactions
@@ -49,6 +50,15 @@ go_test() {
     END { flush() }'
 }
 
+# use_memory_for_files moves temporary files to a memory file system, if there is a suitable one.
+use_memory_for_files() {
+  # No test can see whether a sync reaches the disk. Without the wait for it, storage takes half the time.
+  # Each node of a test reserves about 100 MB, and go test runs its binaries from the same directory.
+  if grep ' /dev/shm ' /proc/mounts 2>/dev/null | tail -1 | grep -qv noexec && [[ -w /dev/shm && "$(df -Pk /dev/shm | awk 'NR == 2 { print $4 }')" -gt 5000000 ]]; then
+    export TMPDIR=/dev/shm
+  fi
+}
+
 # The simulator has one goroutine, and these packages have none: the race detector has nothing to find in them.
 sequential='partition.*|coordinator/(access|core/.*|ops/openapi)|dataplane/simulation.*|dataplane/internal/(replication/(replica|routing|twophase|wire)|kv/(entry|codec|transaction))'
 planting='scripts/(chaos|simulate|internal/overlay)'
@@ -58,11 +68,7 @@ shift || true
 # shellcheck disable=SC2086 # the names of packages have no spaces
 case "$kind" in
   unit)
-    # No test can see whether a sync reaches the disk. Without the wait for it, storage takes half the time.
-    # Each node of a test reserves about 100 MB, and go test runs its binaries from the same directory.
-    if grep ' /dev/shm ' /proc/mounts 2>/dev/null | tail -1 | grep -qv noexec && [[ -w /dev/shm && "$(df -Pk /dev/shm | awk 'NR == 2 { print $4 }')" -gt 5000000 ]]; then
-      export TMPDIR=/dev/shm
-    fi
+    use_memory_for_files
     list=$(packages '.*' 'dataplane/simulation.*|scripts/.*')
     echo "testing $(($(wc -l <<<"$list") + 1)) packages" # scripts/check.sh shows the progress
     go_test -p 4 -parallel 4 "$@" $list ./scripts/documents # tests that wait leave the CPUs to others
@@ -78,6 +84,14 @@ case "$kind" in
   planted)
     list=$(packages "$planting" '')
     go_test "$@" $list
+    ;;
+  pages)
+    # Go's test cache does not see the variable, because the tests read it before they start.
+    use_memory_for_files
+    for size in ${PAGE_SIZES:-16384 65536}; do
+      echo "pages of $size bytes"
+      HOLDFAST_TEST_PAGE_SIZE=$size go test -count=1 "$@" ./dataplane/internal/storage{,/partitionfile} ./dataplane/backup/salvage
+    done
     ;;
   fuzz)
     # A short run of each fuzz test. Inputs that fail are kept in testdata. Inputs that
@@ -117,7 +131,7 @@ case "$kind" in
     HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -parallel 4 -timeout 40m "$@" $tests
     ;;
   *)
-    echo "usage: $0 unit|race|planted|fuzz|walk|scenarios|process|kill" >&2
+    echo "usage: $0 unit|race|planted|pages|fuzz|walk|scenarios|process|kill" >&2
     exit 2
     ;;
 esac

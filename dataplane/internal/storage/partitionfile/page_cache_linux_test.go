@@ -171,7 +171,7 @@ func TestOpenReadsFewPages(t *testing.T) {
 			cached++
 		}
 	}
-	if cached > 10 {
-		t.Errorf("Open has read %d pages, want at most 10", cached)
+	if cached*systemPageSize > 10*pageSize {
+		t.Errorf("Open has read %d pages, want at most 10", cached*systemPageSize/pageSize)
 	}
 }

@@ -3,6 +3,7 @@ package partitionfile
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -14,11 +15,15 @@ import (
 // newForeignFile returns a file as a machine with the given page size would have created it.
 func newForeignFile(t *testing.T, dir string, size int, entries ...*entry.Entry) *testFile {
 	t.Helper()
-	db, err := bbolt.Open(filepath.Join(dir, "00001.db"), 0o600, &bbolt.Options{PageSize: size})
+	path := filepath.Join(dir, "00001.db")
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{PageSize: size})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := db.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Truncate(path, int64(max(4*size, 4096))); err != nil { // bbolt rejects files below 4 KiB
 		t.Fatal(err)
 	}
 

@@ -59,8 +59,8 @@ func TestColdCopyIsPreloaded(t *testing.T) {
 						cached = append(cached, (pages-len(p.findMissing(0, pages)))*pageSize)
 					}
 				})
-				if err != nil || requests.Load() > int64(pages/5) {
-					t.Fatalf("%s with room for %d bytes: %d requests, %v; want at most %d", what, room, requests.Load(), err, pages/5)
+				if limit := maxRequests(pages, 5); err != nil || requests.Load() > int64(limit) {
+					t.Fatalf("%s with room for %d bytes: %d requests, %v; want at most %d", what, room, requests.Load(), err, limit)
 				}
 				if isWhole := cached[1] > windowBytes*5/4; isWhole != (room == size) {
 					t.Errorf("%s with room for %d bytes: %d of %d are preloaded", what, room, cached[1], size)

@@ -9,7 +9,7 @@ import (
 
 // Whatever overwrites a part of a file, the items are in order, and the sum proves only a complete state.
 func FuzzSalvage(f *testing.F) {
-	entries := puts(1, 40, 500)
+	entries := puts(1, 40, 500*pageScale)
 	path := filepath.Join(f.TempDir(), "file")
 	file, err := Create(path, 0)
 	if err != nil {

@@ -29,6 +29,10 @@ func newAgedFile(t *testing.T, dir string) (f *testFile, pages int) {
 	return f, len(readFile(t, f.path)) / pageSize
 }
 
+// maxRequests returns how many requests may read a file, if they average perRequest pages. Where that many pages do
+// not fit into a request, the requests must be half full.
+func maxRequests(pages, perRequest int) int { return pages / min(perRequest, maxReadBytes/2/pageSize) }
+
 func TestSweepRequests(t *testing.T) {
 	t.Parallel()
 	type request struct {
@@ -85,8 +89,9 @@ func TestScrubReadsAgedFileInLargeRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if read := int(s.pages.bytesRead) / pageSize; counter.requests > pages/8 || read > pages*21/20 {
-		t.Errorf("the scrub read %d of %d pages in %d requests, want each once in at most %d", read, pages, counter.requests, pages/8)
+	limit := maxRequests(pages, 8)
+	if read := int(s.pages.bytesRead) / pageSize; counter.requests > limit || read > pages*21/20 {
+		t.Errorf("the scrub read %d of %d pages in %d requests, want each once in at most %d", read, pages, counter.requests, limit)
 	}
 }
 
