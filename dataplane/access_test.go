@@ -33,7 +33,11 @@ func (c *testCluster) getWithToken(path, token string) int {
 func newRBACPolicy() (t *access.Policy, text string) {
 	token, text := access.NewToken(access.TokenRandomness{1})
 	token.Role = "r"
-	return &access.Policy{Version: 7, Tokens: []access.Token{token}, Roles: []access.Role{{Name: "r", Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read}}}}}, text
+	return &access.Policy{
+		Version: 7,
+		Tokens:  []access.Token{token},
+		Roles:   []access.Role{{Name: "r", Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read}}}},
+	}, text
 }
 
 // A node authorizes requests against the policy on its disk, even after a restart, and before it gets one from a

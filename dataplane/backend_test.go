@@ -127,7 +127,8 @@ func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 					body, err := io.ReadAll(response.Body)
 					response.Body.Close()
 					if err != nil || response.StatusCode != test.status || !strings.Contains(string(body), test.want) {
-						t.Errorf("a write from %s to %s is lost: got %d %.200s, %v, want %d with %s", lost[0], lost[1], response.StatusCode, body, err, test.status, test.want)
+						t.Errorf("a write from %s to %s is lost: got %d %.200s, %v, want %d with %s",
+							lost[0], lost[1], response.StatusCode, body, err, test.status, test.want)
 					}
 				}
 			})

@@ -71,7 +71,8 @@ func TestCaptureGivesUpIfOnlyEntriesArrive(t *testing.T) {
 			}
 			return reply, err
 		}
-		if _, err := capture.Run(t.Context(), call, capture.Options{Rate: 1 << 20}, func(capture.Piece) error { return nil }); !errors.Is(err, io.ErrUnexpectedEOF) {
+		discard := func(capture.Piece) error { return nil }
+		if _, err := capture.Run(t.Context(), call, capture.Options{Rate: 1 << 20}, discard); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("got %v, want %v", err, io.ErrUnexpectedEOF)
 		}
 	})

@@ -296,7 +296,8 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 			"no entries": {snapshot, nil}, "no snapshot": {nil, entries}, "entries twice": {snapshot, slices.Concat(entries, entries)},
 			"snapshot twice": {slices.Concat(snapshot, snapshot), entries}, "entries of another history": {snapshot, {flipped}},
 		} {
-			if err := capture.Decode(0, got.Points[0], nil, eachPiece(pieces[0]), eachPiece(pieces[1]), capture.Visitor{}); !errors.Is(err, capture.ErrCorrupt) {
+			err := capture.Decode(0, got.Points[0], nil, eachPiece(pieces[0]), eachPiece(pieces[1]), capture.Visitor{})
+			if !errors.Is(err, capture.ErrCorrupt) {
 				t.Errorf("%s: got %v, want %v", name, err, capture.ErrCorrupt)
 			}
 		}

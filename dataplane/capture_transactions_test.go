@@ -31,7 +31,14 @@ func (c *testCluster) sendPart(action replica.Action, to partition.ID, part *tra
 	f := c.node("n1").requestService.AcquireForwarder(0)
 	defer f.Finish()
 	part.Step = step
-	f.Add(replica.Operation{Action: action, Partition: to, Part: part, Transaction: &part.Transaction, Value: part.Encode(), Deadline: c.now().Add(time.Minute)})
+	f.Add(replica.Operation{
+		Action:      action,
+		Partition:   to,
+		Part:        part,
+		Transaction: &part.Transaction,
+		Value:       part.Encode(),
+		Deadline:    c.now().Add(time.Minute),
+	})
 	f.Run(c.t.Context(), c.now())
 	if got := f.Operations[0].Decision; got.Response.Outcome != want {
 		c.t.Fatalf("got %+v, want %v", got, want)

@@ -125,7 +125,8 @@ func (c *testCluster) start(id partition.NodeID) {
 	c.mu.Unlock()
 	config := Config{
 		NodeID: id, DataDir: dir, HTTPAddr: "127.0.0.1:0", PeerAddr: string(id) + ":7071", AddressSpace: 4 << 30,
-		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))), ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Clock: c.now,
+		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))),
+		ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Clock: c.now,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", string(id)),
 	}
 	config.WALRetention = 32 << 20 // larger WAL segments take longer to allocate and to read than most tests run

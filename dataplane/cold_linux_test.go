@@ -115,7 +115,8 @@ func TestNoExecutorWaitsForTheDisk(t *testing.T) {
 			{"condition", "request", overHTTP(412, "PUT /v1/kv/key1", "v", "If-None-Match: *")},
 			{"idempotency record", "request", overHTTP(201, "PUT /v1/kv/once", "v", "Idempotency-Key: first")},
 			{"batch", "request", overHTTP(200, "POST /v1/batch", `{"operations":[{"op":"get","key":"key2"},{"op":"delete","key":"key3"}]}`)},
-			{"transaction", "request", overHTTP(200, "POST /v1/txn", `{"then":[{"op":"delete","key":"key4"},{"op":"delete","key":"key5"},{"op":"delete","key":"key6"}]}`)},
+			{"transaction", "request", overHTTP(200, "POST /v1/txn",
+				`{"then":[{"op":"delete","key":"key4"},{"op":"delete","key":"key5"},{"op":"delete","key":"key6"}]}`)},
 			{"transaction that reads", "request", overHTTP(200, "POST /v1/txn", `{"then":[{"op":"get","key":"large"},{"op":"get","key":"key7"}]}`)},
 			{"list", "list", overHTTP(200, "GET /v1/kv?prefix=key", "")},
 			{"Redis GET", "request", overRedis(`GET counter -> "1"`)},
@@ -167,7 +168,8 @@ func TestSaturatedDiskDelaysOnlyColdRequests(t *testing.T) {
 			}
 		}
 		// A transaction does not queue behind these reads while it holds locks.
-		c.wantStatus("n1", 200, "POST /v1/txn", `{"then":[{"op":"delete","key":"{a}zz"},{"op":"delete","key":"b"},{"op":"delete","key":"c"},{"op":"delete","key":"d"}]}`)
+		c.wantStatus("n1", 200, "POST /v1/txn",
+			`{"then":[{"op":"delete","key":"{a}zz"},{"op":"delete","key":"b"},{"op":"delete","key":"c"},{"op":"delete","key":"d"}]}`)
 		close(hang)
 		c.checkLarge("n1", "{a}z", 40)
 	})

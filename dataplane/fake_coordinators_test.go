@@ -39,7 +39,15 @@ func newFakeCoordinators(m *partition.Map) *fakeCoordinators {
 func (f *fakeCoordinators) join(_ context.Context, c mapclient.Config) (clusterClient, error) {
 	client := &fakeClient{coordinators: f, config: c}
 	f.changeMap(func(next *partition.Map) {
-		n := partition.Node{ID: c.NodeID, Store: c.Store, IncarnationNumber: c.Incarnation.Number, IncarnationID: c.Incarnation.ID, HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr, Services: c.Services}
+		n := partition.Node{
+			ID:                c.NodeID,
+			Store:             c.Store,
+			IncarnationNumber: c.Incarnation.Number,
+			IncarnationID:     c.Incarnation.ID,
+			HTTPAddr:          c.HTTPAddr,
+			PeerAddr:          c.PeerAddr,
+			Services:          c.Services,
+		}
 		for i := range next.Nodes {
 			if next.Nodes[i].ID == c.NodeID {
 				next.Nodes[i] = n

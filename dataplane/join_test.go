@@ -17,7 +17,11 @@ import (
 func TestNodeStartsWithMap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		coordinators := newFakeCoordinators(&partition.Map{Version: 1, ClusterID: "test cluster", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1}})
+		coordinators := newFakeCoordinators(&partition.Map{
+			Version:   1,
+			ClusterID: "test cluster",
+			Settings:  partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1},
+		})
 		joinLate := func(ctx context.Context, c mapclient.Config) (clusterClient, error) {
 			onMap := c.OnMap
 			c.OnMap = func(m *partition.Map) { time.AfterFunc(time.Second, func() { onMap(m) }) }

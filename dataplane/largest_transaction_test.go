@@ -151,7 +151,10 @@ func TestLargestTransactionSurvivesRestartSnapshotAndRestore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := restore.Restore{Repository: backup.Repository{Bucket: b}, Client: client.Config{Servers: []string{s.node("n2").HTTPAddr()}, Transport: s.client.Transport}}
+		r := restore.Restore{
+			Repository: backup.Repository{Bucket: b},
+			Client:     client.Config{Servers: []string{s.node("n2").HTTPAddr()}, Transport: s.client.Transport},
+		}
 		r.Manifest = s.backUp(r.Repository, "locked")
 		step.Branch = entry.Then
 		s.sendPart(replica.Finish, 0, new(transaction.Part), step, replica.Done)

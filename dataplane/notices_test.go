@@ -23,7 +23,9 @@ func TestNoticesOfStats(t *testing.T) {
 		HotPartition: &status.HotPartition{Partition: 7, Requests: 300}, RejectedConnections: 1, MaxConnections: 10,
 	}, now.Add(time.Second))
 	want := []mapclient.Notice{
-		{Kind: mapclient.CertificateExpiring, Value: 1e9 + 1}, {Kind: mapclient.KeyHot, Partition: 7, Value: 300}, {Kind: mapclient.TooManyConnections, Value: 10},
+		{Kind: mapclient.CertificateExpiring, Value: 1e9 + 1},
+		{Kind: mapclient.KeyHot, Partition: 7, Value: 300},
+		{Kind: mapclient.TooManyConnections, Value: 10},
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

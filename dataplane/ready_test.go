@@ -105,7 +105,8 @@ func TestCheckRedundancy(t *testing.T) {
 	t.Parallel()
 	on := replicasOn
 	serves := true
-	m := &partition.Map{Settings: partition.Settings{MinInSync: 2, ReplicationFactor: 3}, Nodes: make([]partition.Node, 4), Partitions: []partition.Configuration{
+	settings := partition.Settings{MinInSync: 2, ReplicationFactor: 3}
+	m := &partition.Map{Settings: settings, Nodes: make([]partition.Node, 4), Partitions: []partition.Configuration{
 		{ID: 0, MinInSync: 2, Primary: "n1", Replicas: on("n1", "n2", "n3")},
 		{ID: 1, MinInSync: 2, Primary: "n2", Replicas: on("n2", "n3", "n4")},
 	}}

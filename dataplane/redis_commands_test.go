@@ -130,7 +130,9 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 			{"", "INCR k -> :2\n APPEND k 0 -> :2\n SETRANGE k 0 3 -> :2\n INCRBYFLOAT k 1 -> \"31\"", "31 text/x"},
 			{"", "MULTI -> +OK\n INCR k -> +QUEUED\n EXEC -> [:2]", "2 text/x"},
 			{"br", "EXPIRE k 9 -> :1\n PERSIST k -> :1\n RENAME k {k}2 -> +OK\n RENAME {k}2 k -> +OK", "1 text/x br"},
-			{"br", "APPEND k 0 -> -UNSUPPORTED the value has a Content-Encoding...\n SETRANGE k 0 3 -> -UNSUPPORTED the value has...\n INCRBYFLOAT k 1 -> -UNSUPPORTED the value has...", "1 text/x br"},
+			{"br", "APPEND k 0 -> -UNSUPPORTED the value has a Content-Encoding...\n " +
+				"SETRANGE k 0 3 -> -UNSUPPORTED the value has...\n " +
+				"INCRBYFLOAT k 1 -> -UNSUPPORTED the value has...", "1 text/x br"},
 		} {
 			header := http.Header{"Content-Type": {"text/x"}}
 			if test.encoding != "" {
@@ -196,7 +198,8 @@ func TestRedisLosesNoUpdateOfHotKey(t *testing.T) {
 		for _, id := range []partition.NodeID{"n1", "n2", "n3", "n1", "n2", "n3"} {
 			conn := c.dialRedis(id)
 			running.Go(func() {
-				c.runRedis(conn, strings.Repeat("APPEND {k}s x -> :...\n INCR {k}n -> :...\n MULTI -> +OK\n INCR {k}n -> +QUEUED\n APPEND {k}s x -> +QUEUED\n EXEC -> [:...\n", 5))
+				c.runRedis(conn, strings.Repeat("APPEND {k}s x -> :...\n INCR {k}n -> :...\n "+
+					"MULTI -> +OK\n INCR {k}n -> +QUEUED\n APPEND {k}s x -> +QUEUED\n EXEC -> [:...\n", 5))
 			})
 		}
 		running.Wait()

@@ -103,7 +103,8 @@ func TestEveryNodeReturnsFormatAndTTL(t *testing.T) {
 			user := c.goClient(at)
 			var err error
 			if i == 0 {
-				_, err = user.Put(t.Context(), "page", []byte("packed"), client.ContentType("text/html"), client.ContentEncoding("gzip"), client.TTL(time.Minute))
+				_, err = user.Put(t.Context(), "page", []byte("packed"),
+					client.ContentType("text/html"), client.ContentEncoding("gzip"), client.TTL(time.Minute))
 			} else {
 				_, err = user.Touch(t.Context(), "page", time.Duration(i)*time.Hour)
 			}
@@ -112,7 +113,8 @@ func TestEveryNodeReturnsFormatAndTTL(t *testing.T) {
 			}
 			v, err := user.Get(t.Context(), "page")
 			limit := max(time.Minute, time.Duration(i)*time.Hour)
-			if err != nil || string(v.Data) != "packed" || v.ContentType != "text/html" || v.ContentEncoding != "gzip" || v.ExpiresIn > limit || v.ExpiresIn < limit-30*time.Second {
+			if err != nil || string(v.Data) != "packed" || v.ContentType != "text/html" || v.ContentEncoding != "gzip" ||
+				v.ExpiresIn > limit || v.ExpiresIn < limit-30*time.Second {
 				t.Errorf("get at %s: got %+v, %v; want the value with its format, for about %v", at, v, err, limit)
 			}
 			if _, err := user.Touch(t.Context(), "absent", time.Hour); !errors.Is(err, client.ErrNotFound) {

@@ -121,7 +121,8 @@ func TestTransactionAcrossPartitions(t *testing.T) {
 		if got, want := written.header.Get("Holdfast-Route"), "n1 (driver) > "+strings.Join(route, ", "); got != want {
 			t.Errorf("got route %q, want %q", got, want)
 		}
-		swap := fmt.Sprintf(`{"checks":[%s],"then":%s,"else":%s,"return_current":true}`, strings.Join(checks, ","), forEach(keys, opIncrement), forEach(keys, opGet))
+		swap := fmt.Sprintf(`{"checks":[%s],"then":%s,"else":%s,"return_current":true}`,
+			strings.Join(checks, ","), forEach(keys, opIncrement), forEach(keys, opGet))
 		for _, at := range []partition.NodeID{"n3", "n4"} { // the retry gets the first result, although its checks fail
 			if r := c.mustTxn(at, swap, "Idempotency-Key", "once"); !r.Succeeded || r.Results[0].Value != "2" {
 				t.Errorf("at %s: got %+v, want success with the ETags of the read", at, r)
@@ -303,7 +304,8 @@ func TestWatchesAndListsSeeOnlyCommittedTransactions(t *testing.T) {
 		}
 		for i, condition := range []string{"exists", "absent"} {
 			c.mustTxn("n1", fmt.Sprintf(`{"checks":[{"key":%q,%q:true}],"then":[%s]}`, keyOf(7, 8, 0), condition, strings.Join(puts, ",")))
-			if status, page := c.request(c.node("n2"), http.MethodGet, "/v1/kv?prefix=key-", nil); status != http.StatusOK || strings.Count(page, `"key-`) != i*len(puts) {
+			status, page := c.request(c.node("n2"), http.MethodGet, "/v1/kv?prefix=key-", nil)
+			if status != http.StatusOK || strings.Count(page, `"key-`) != i*len(puts) {
 				t.Errorf("got %d %s, want %d keys", status, page, i*len(puts))
 			}
 		}

@@ -138,7 +138,8 @@ func TestEveryNodeWatchesAllKeys(t *testing.T) {
 			resumed.awaitKeys(60, 70)
 			resumed.mu.Lock()
 			if resumed.resyncs != 0 || resumed.changes["key-60"] != 1 || resumed.changes["key-0"] != 0 {
-				t.Errorf("resumed at %s: got %d resyncs, %d changes of key-60, %d of key-0; want 0, 1, 0", id, resumed.resyncs, resumed.changes["key-60"], resumed.changes["key-0"])
+				t.Errorf("resumed at %s: got %d resyncs, %d changes of key-60, %d of key-0; want 0, 1, 0",
+					id, resumed.resyncs, resumed.changes["key-60"], resumed.changes["key-0"])
 			}
 			resumed.mu.Unlock()
 			watchers[i].mu.Lock()

@@ -51,7 +51,8 @@ func TestEncryptionHidesContentsAndNeedsItsKey(t *testing.T) {
 		r.Keys = Keys{firstKey}
 		mustCreate(t, r, c, "a", smallSizes)
 		for path, data := range b.data {
-			if bytes.Contains(data, slices.MaxFunc(piecesOf(0, 0, false), func(a, b []byte) int { return len(a) - len(b) })) || bytes.Contains(data, gzipped("")[:8]) {
+			if bytes.Contains(data, slices.MaxFunc(piecesOf(0, 0, false), func(a, b []byte) int { return len(a) - len(b) })) ||
+				bytes.Contains(data, gzipped("")[:8]) {
 				t.Errorf("%s has plain text", path)
 			}
 		}
@@ -158,7 +159,14 @@ func TestKeyFile(t *testing.T) {
 	t.Parallel()
 	line := strings.Repeat("ab", keyBytes)
 	path := filepath.Join(t.TempDir(), "key")
-	for text, want := range map[string]int{line: 1, line + "\r\n" + line + "\n": 2, "": 0, line[2:]: 0, line + "\npassword": 0, line + strings.Repeat("\n", maxKeyFileBytes): 0} {
+	for text, want := range map[string]int{
+		line:                        1,
+		line + "\r\n" + line + "\n": 2,
+		"":                          0,
+		line[2:]:                    0,
+		line + "\npassword":         0,
+		line + strings.Repeat("\n", maxKeyFileBytes): 0,
+	} {
 		os.WriteFile(path, []byte(text), 0o600)
 		if keys, err := ReadKeys(path); len(keys) != want || (err != nil) != (want == 0) {
 			t.Errorf("%.200q: got %d keys and %v, want %d", text, len(keys), err, want)

@@ -16,7 +16,11 @@ func TestManifestIsLimited(t *testing.T) {
 	const limit = maxManifestBytes / 65536 * partitions
 	p := Partition{Lineage: math.MaxUint32, Sequence: math.MaxUint64, Epoch: math.MaxInt32, Hash: math.MaxUint64, Now: math.MaxInt64}
 	p.Snapshot = slices.Repeat([]Block{{Offset: 60 << 20, Size: 4 << 20, Checksum: math.MaxUint32}}, 24)
-	m := Manifest{Summary: Summary{ClusterVersionMark: partition.FirstClusterVersion.Mark(), ID: "a"}, Objects: []Object{{Name: "a", Size: 64 << 20}}, Partitions: slices.Repeat([]Partition{p}, partitions)}
+	m := Manifest{
+		Summary:    Summary{ClusterVersionMark: partition.FirstClusterVersion.Mark(), ID: "a"},
+		Objects:    []Object{{Name: "a", Size: 64 << 20}},
+		Partitions: slices.Repeat([]Partition{p}, partitions),
+	}
 	data, err := m.encode(limit)
 	if _, errDecode := decodeManifest(data, limit); err != nil || errDecode != nil {
 		t.Errorf("24 blocks in each partition: %v, %v", err, errDecode)

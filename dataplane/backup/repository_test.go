@@ -129,7 +129,9 @@ func (c *fakeCluster) Capture(_ context.Context, o capture.Options, write func(c
 		}
 	}
 	for _, id := range c.copied { // each partition is first copied in vain
-		err = errors.Join(err, write(capture.Piece{Partition: id, IsFirst: true, Data: []byte("void")}), write(capture.Piece{Partition: id, IsEntries: true, Data: make([]byte, 100*id)}))
+		err = errors.Join(err,
+			write(capture.Piece{Partition: id, IsFirst: true, Data: []byte("void")}),
+			write(capture.Piece{Partition: id, IsEntries: true, Data: make([]byte, 100*id)}))
 	}
 	for n := range 6 {
 		for _, id := range c.copied {
@@ -401,7 +403,8 @@ func TestBackupOfLaterClusterVersionIsLeftAlone(t *testing.T) {
 func TestPruningContinuesBesideLaterClusterVersion(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
-		b.Put(t.Context(), manifestPath("later"), gzipped(`{"cluster_version":200,"release":"9.1.0","id":"x","objects":[{"name":"x","more":1}],"partitions":"in another format"}`))
+		b.Put(t.Context(), manifestPath("later"),
+			gzipped(`{"cluster_version":200,"release":"9.1.0","id":"x","objects":[{"name":"x","more":1}],"partitions":"in another format"}`))
 		b.Put(t.Context(), Object{Name: "x"}.path(), nil)
 		mustCreate(t, r, c, "a", smallSizes)
 		if all, err := r.List(t.Context()); err != nil || len(all) != 2 {

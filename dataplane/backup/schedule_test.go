@@ -107,7 +107,8 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 			}
 			all, err := r.List(t.Context())
 			made := first.captures.Load() + second.captures.Load()
-			if err != nil || made != captures || len(all) != len(want) || slices.ContainsFunc(all, func(s Summary) bool { return !slices.Contains(want, s.Name) }) {
+			if err != nil || made != captures || len(all) != len(want) ||
+				slices.ContainsFunc(all, func(s Summary) bool { return !slices.Contains(want, s.Name) }) {
 				t.Fatalf("at %v: %d captures and %+v, %v; want %d and %v", time.Now(), made, all, err, captures, want)
 			}
 		}

@@ -68,8 +68,11 @@ func TestBucketsKeepFiles(t *testing.T) {
 
 func TestWrongURLsAreRejected(t *testing.T) {
 	t.Parallel()
-	for _, url := range []string{"", "gs://a", "s3:/a", "s3://", "s3://id:secret@a", "s3://a?secret=1", "s3://a?endpoint=host:9000", "s3://a?endpoint=http://host/path",
-		"s3://a/b#c", "s3://a?region=b&region=c", "s3://a?endpoint=http://b&endpoint=http://c", "s3://a?endpoint=http://b?region=c", "s3://a?endpoint=http://id:secret@b"} {
+	for _, url := range []string{
+		"", "gs://a", "s3:/a", "s3://", "s3://id:secret@a", "s3://a?secret=1",
+		"s3://a?endpoint=host:9000", "s3://a?endpoint=http://host/path",
+		"s3://a/b#c", "s3://a?region=b&region=c", "s3://a?endpoint=http://b&endpoint=http://c",
+		"s3://a?endpoint=http://b?region=c", "s3://a?endpoint=http://id:secret@b"} {
 		if _, err := Open(url); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: got %v, want an error without the secret", url, err)
 		}

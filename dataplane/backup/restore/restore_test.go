@@ -38,7 +38,12 @@ func TestResultsReachThePartitionOfTheirKey(t *testing.T) {
 func TestResultsAgeWithTheBackup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		for age, want := range map[time.Duration]time.Duration{-time.Hour: time.Minute, clockMargin: time.Minute, clockMargin + time.Second: 59 * time.Second, time.Hour: 0} {
+		for age, want := range map[time.Duration]time.Duration{
+			-time.Hour:                time.Minute,
+			clockMargin:               time.Minute,
+			clockMargin + time.Second: 59 * time.Second,
+			time.Hour:                 0,
+		} {
 			r := Restore{Manifest: &backup.Manifest{Summary: backup.Summary{Time: time.Now().Add(-age)}}}
 			if got := max(0, r.timeLeft(time.Minute)); got != want {
 				t.Errorf("after %v: got %v, want %v", age, got, want)
@@ -61,7 +66,10 @@ func TestPassContinuesAfterDamageAndShowsProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var seen []Progress
-		p := newPasses(&Restore{Manifest: &backup.Manifest{Partitions: make([]backup.Partition, 64)}, Progress: func(p Progress) { seen = append(seen, p) }}, batcher{})
+		p := newPasses(&Restore{
+			Manifest: &backup.Manifest{Partitions: make([]backup.Partition, 64)},
+			Progress: func(p Progress) { seen = append(seen, p) },
+		}, batcher{})
 		err := p.run(t.Context(), stageKeys, 0, func(ctx context.Context, b batcher, id partition.ID) error {
 			b.put(ctx, "k", capture.Value{})
 			if id == 5 {
@@ -186,7 +194,11 @@ func TestUncommittedWriteOfClientIsFound(t *testing.T) {
 	for _, key := range hashTags(4) {
 		committed := ""
 		phase := partition.RestorePhase("")
-		r := Restore{AllowsWeaker: true, Manifest: &backup.Manifest{Settings: backup.Settings{ReplicationFactor: 1}}, Step: func(_ context.Context, s partition.RestoreStep) error { phase = s.Restore.Phase; return nil }}
+		r := Restore{
+			AllowsWeaker: true,
+			Manifest:     &backup.Manifest{Settings: backup.Settings{ReplicationFactor: 1}},
+			Step:         func(_ context.Context, s partition.RestoreStep) error { phase = s.Restore.Phase; return nil },
+		}
 		r.Client = fakeNode(t, func() string { return committed }, func(written string) string {
 			if partition.OfString(written, 4) == partition.OfString(key, 4) {
 				committed = `{"key":"` + key + `"}`
@@ -215,7 +227,9 @@ func TestRestoredKeyIsNotWrittenAgain(t *testing.T) {
 	}
 	defer c.Close()
 	b := batcher{client: c}
-	if err := errors.Join(b.put(t.Context(), "a", capture.Value{}), b.put(t.Context(), "b", capture.Value{}), b.flush(t.Context())); err != nil || len(written) != 3 {
+	err = errors.Join(
+		b.put(t.Context(), "a", capture.Value{}), b.put(t.Context(), "b", capture.Value{}), b.flush(t.Context()))
+	if err != nil || len(written) != 3 {
 		t.Errorf("got %v after %d writes, want 3 writes", err, len(written))
 	}
 }

@@ -94,7 +94,8 @@ func TestOnlyFile(t *testing.T) {
 			c.edit(0, firstFile, test.damage)
 			r := c.salvage(name, c.dirs...)
 			if len(c.want)-len(r.items) != test.lost || len(r.items)-r.certain != test.uncertain {
-				t.Errorf("got %d of %d values, %d certain; want %d lost, %d uncertain: %v", len(r.items), len(c.want), r.certain, test.lost, test.uncertain, r.warnings)
+				t.Errorf("got %d of %d values, %d certain; want %d lost, %d uncertain: %v",
+					len(r.items), len(c.want), r.certain, test.lost, test.uncertain, r.warnings)
 			}
 		})
 	}
@@ -111,7 +112,11 @@ func TestQuarantineKeepsUnflushedEntries(t *testing.T) {
 			n := c.nodes[0]
 			c.recreate(n, 0)
 			self := []partition.Replica{n.replica}
-			n.sync(entry.Record{Lineage: c.lineage, Adopted: 2, Configuration: &partition.Configuration{Lineage: c.lineage, Epoch: 2, Learners: self, Unavailable: self, MinInSync: 1}})
+			n.sync(entry.Record{
+				Lineage:       c.lineage,
+				Adopted:       2,
+				Configuration: &partition.Configuration{Lineage: c.lineage, Epoch: 2, Learners: self, Unavailable: self, MinInSync: 1},
+			})
 		}
 		c.truncate("<unflushed>")
 		c.stop()

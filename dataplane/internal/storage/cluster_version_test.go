@@ -30,7 +30,8 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 		}
 		s, all := chunks(t, from.Engine, 9)
 		if copied := receive(t, to.Engine, 9, s, all); copied.Hash() != p.Hash() || to.ClusterVersion() != e.ClusterVersion {
-			t.Errorf("after a snapshot of cluster version %d: got cluster version %d and hash %x, want hash %x", e.ClusterVersion, to.ClusterVersion(), copied.Hash(), p.Hash())
+			t.Errorf("after a snapshot of cluster version %d: got cluster version %d and hash %x, want hash %x",
+				e.ClusterVersion, to.ClusterVersion(), copied.Hash(), p.Hash())
 		}
 	}
 	from.close()

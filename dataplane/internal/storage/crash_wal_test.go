@@ -119,7 +119,9 @@ func crashEveryNth(t *testing.T, batches, n int) {
 				t.Error(err)
 			}
 			images++
-			wantRecovered(t, crashed, fmt.Sprintf("crash before operation %d (%s), %s of unsynced writes on disk", operations, operation, unsynced.name), acked.Load())
+			wantRecovered(t, crashed,
+				fmt.Sprintf("crash before operation %d (%s), %s of unsynced writes on disk", operations, operation, unsynced.name),
+				acked.Load())
 			if err := os.RemoveAll(crashed); err != nil {
 				t.Error(err)
 			}

@@ -95,7 +95,8 @@ func TestFailureAtEveryFlushOperation(t *testing.T) {
 	for n := 1; n <= writes; n += fullOrShort(1, 4) {
 		for _, fault := range []error{syscall.ENOSPC, syscall.EIO} {
 			count := 0
-			checkFailedFlush(t, random, 100, fmt.Sprintf("write %d of %d fails: %v", n, writes, fault), func(f faultyDB) { f.failWrite(n, fault, &count) }, fault, nil)
+			checkFailedFlush(t, random, 100, fmt.Sprintf("write %d of %d fails: %v", n, writes, fault),
+				func(f faultyDB) { f.failWrite(n, fault, &count) }, fault, nil)
 		}
 	}
 	// bbolt syncs the pages after the second-last write, and the meta page after the last.

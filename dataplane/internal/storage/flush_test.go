@@ -70,7 +70,8 @@ func TestFlusherKeepsLimits(t *testing.T) {
 			for id := range partitions {
 				r := f.recovered(id)
 				if r.Applied.Sequence < flushed[id] || r.Applied.Sequence+uint64(len(r.Log)) != rounds*10 {
-					t.Errorf("%s: recovered file up to %d and %d log entries, want %d together; flushed up to %d", id, r.Applied.Sequence, len(r.Log), rounds*10, flushed[id])
+					t.Errorf("%s: recovered file up to %d and %d log entries, want %d together; flushed up to %d",
+						id, r.Applied.Sequence, len(r.Log), rounds*10, flushed[id])
 				}
 				r.State.Apply(r.Log)
 				for _, e := range puts(1, rounds*10, 100) {
@@ -310,7 +311,10 @@ func TestMetrics(t *testing.T) {
 	for _, m := range families {
 		found[m.GetName()] = m.GetMetric()[0].GetGauge().GetValue() + m.GetMetric()[0].GetCounter().GetValue()
 	}
-	for _, name := range []string{"holdfast_storage_wal_commits_total", "holdfast_storage_wal_bytes", "holdfast_storage_memtable_bytes", "holdfast_storage_wal_written_bytes_total"} {
+	for _, name := range []string{
+		"holdfast_storage_wal_commits_total", "holdfast_storage_wal_bytes",
+		"holdfast_storage_memtable_bytes", "holdfast_storage_wal_written_bytes_total",
+	} {
 		if found[name] <= 0 {
 			t.Errorf("%s is %v, want more than 0", name, found[name])
 		}

@@ -64,7 +64,15 @@ func FuzzReplay(f *testing.F) {
 }
 
 func FuzzDecodeStore(f *testing.F) {
-	whole, err := storeState{ClusterVersionMark: partition.FirstClusterVersion.Mark(), NodeID: "n1", StoreID: 255, Incarnation: partition.Incarnation{Number: 3, ID: 4}, LaterIncarnations: []partition.Incarnation{{Number: 2, ID: 9}}, HeldPromise: 1250e6, WALEnd: 7}.encode()
+	whole, err := storeState{
+		ClusterVersionMark: partition.FirstClusterVersion.Mark(),
+		NodeID:             "n1",
+		StoreID:            255,
+		Incarnation:        partition.Incarnation{Number: 3, ID: 4},
+		LaterIncarnations:  []partition.Incarnation{{Number: 2, ID: 9}},
+		HeldPromise:        1250e6,
+		WALEnd:             7,
+	}.encode()
 	if err != nil {
 		f.Fatal(err)
 	}

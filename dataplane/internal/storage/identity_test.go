@@ -82,7 +82,8 @@ func TestLaterIncarnationsAreLimited(t *testing.T) {
 		s.nextIncarnation()
 	}
 	if len(s.LaterIncarnations) != maxIncarnations || s.Accepted != (partition.Incarnation{Number: 1, ID: 1}) || s.LaterIncarnations[0].Number != 11 {
-		t.Errorf("%d later incarnations from %v on, accepted %v; want %d from number 11 on", len(s.LaterIncarnations), s.LaterIncarnations[0], s.Accepted, maxIncarnations)
+		t.Errorf("%d later incarnations from %v on, accepted %v; want %d from number 11 on",
+			len(s.LaterIncarnations), s.LaterIncarnations[0], s.Accepted, maxIncarnations)
 	}
 }
 

@@ -124,7 +124,10 @@ func (m *machine) append(rt *rapid.T) {
 		p.loggedTime += entry.LoggedTime(rapid.SampledFrom([]int{0, 1, 200, 100_000}).Draw(rt, "time"))
 		e.LoggedAt = p.loggedTime
 		if e.Kind != entry.Noop && rapid.IntRange(0, 3).Draw(rt, "keyed") == 0 {
-			e.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{byte(rapid.IntRange(0, 4).Draw(rt, "ID"))}, Fingerprint: entry.Fingerprint{byte(e.Sequence)}}
+			e.Idempotency = &entry.Idempotency{
+				ID:          entry.IdempotencyID{byte(rapid.IntRange(0, 4).Draw(rt, "ID"))},
+				Fingerprint: entry.Fingerprint{byte(e.Sequence)},
+			}
 		}
 		if rapid.IntRange(0, 4).Draw(rt, "transaction") == 0 {
 			other := fmt.Sprintf("key-%d", rapid.IntRange(10, 12).Draw(rt, "other key"))

@@ -51,7 +51,8 @@ func TestGetUpToOmitsLongValue(t *testing.T) {
 		for maxSize, want := range map[int]string{0: value, 100: value, 99: ""} {
 			got, size, v, found, err := p.GetUpTo(ForRequest, []byte("key"), maxSize)
 			if err != nil || !found || v.Sequence != 1 || string(got) != want || (size == 100) != (want == "") {
-				t.Errorf("from %s, limit %d: value of %d bytes, size %d, %+v, found %v, %v; want a value of %d bytes", where, maxSize, len(got), size, v, found, err, len(want))
+				t.Errorf("from %s, limit %d: value of %d bytes, size %d, %+v, found %v, %v; want a value of %d bytes",
+					where, maxSize, len(got), size, v, found, err, len(want))
 			}
 		}
 		if err := f.flush(1, false); err != nil {
@@ -190,7 +191,8 @@ func TestRequestsSurviveFlushAndReplay(t *testing.T) {
 	for _, e := range entries {
 		result, applied, forgotten := r.State.Request(e.Request)
 		if wantForgotten := e.Sequence < 15; forgotten != wantForgotten || applied == wantForgotten || (applied && result.Sequence != e.Sequence) {
-			t.Errorf("request %d: %+v, applied %v, forgotten %v; want requests below 15 forgotten, and the result of the others", e.Sequence, result, applied, forgotten)
+			t.Errorf("request %d: %+v, applied %v, forgotten %v; want requests below 15 forgotten, and the result of the others",
+				e.Sequence, result, applied, forgotten)
 		}
 	}
 }

@@ -94,7 +94,13 @@ func newThreeNodes(tb testing.TB, c threeNodesCase) *threeNodes {
 		n.groups[i] = replica.NewExecutorGroup(replica.Config{Self: p, Driver: &memtableDriver{Options{History: history.NewLog(256 << 20)}}})
 	}
 	for i := range c.partitions {
-		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, MinInSync: 2, Primary: n.peers[i%3].Node, Replicas: replicas})
+		m.Partitions = append(m.Partitions, partition.Configuration{
+			ID:        partition.ID(i),
+			Epoch:     1,
+			MinInSync: 2,
+			Primary:   n.peers[i%3].Node,
+			Replicas:  replicas,
+		})
 	}
 	for _, g := range n.groups {
 		g.SetMap(n.now, m)

@@ -91,7 +91,8 @@ func TestBitFlipsInSnapshotChunk(t *testing.T) {
 		for at := range chunk {
 			one := append([]byte(nil), chunk...)
 			one[at] ^= 1 << (at % 8)
-			if err := decodeChunk(one, uint64(number), func(*chunkItem) error { return nil }); !errors.Is(err, disk.ErrCorrupt) && !errors.Is(err, disk.ErrUnsupportedFormat) {
+			err := decodeChunk(one, uint64(number), func(*chunkItem) error { return nil })
+			if !errors.Is(err, disk.ErrCorrupt) && !errors.Is(err, disk.ErrUnsupportedFormat) {
 				t.Fatalf("flip in byte %d of chunk %d: %v, want ErrCorrupt", at, number, err)
 			}
 		}

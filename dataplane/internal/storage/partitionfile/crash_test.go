@@ -45,7 +45,8 @@ func TestCrashDuringFlush(t *testing.T) {
 		images := subsets(len(pages), random)
 		images = images[:fullOrShort(len(images), 4)]
 		for _, written := range images {
-			wantContent(t, fmt.Sprintf("%s: pages %v without the meta page", name, written), mixPages(before, after, selectPages(pages, written)), states, "before")
+			wantContent(t, fmt.Sprintf("%s: pages %v without the meta page", name, written),
+				mixPages(before, after, selectPages(pages, written)), states, "before")
 		}
 		wantContent(t, name+": all pages", mixPages(before, after, append(slices.Clone(pages), meta)), states, "after")
 		torn := mixPages(before, after, pages)

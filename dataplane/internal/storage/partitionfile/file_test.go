@@ -90,7 +90,9 @@ func TestClassifyOpenError(t *testing.T) {
 		{bboltErrors.ErrChecksum, true},
 		{errors.New("file size too small 12"), true},
 	} {
-		if err := classifyOpenError(c.err); disk.IsCorrupt(err) != c.corrupt || errors.Is(err, disk.ErrTransient) == c.corrupt || (!errors.Is(err, c.err) && c.err != bboltErrors.ErrTimeout) {
+		err := classifyOpenError(c.err)
+		keepsCause := errors.Is(err, c.err) || c.err == bboltErrors.ErrTimeout
+		if disk.IsCorrupt(err) != c.corrupt || errors.Is(err, disk.ErrTransient) == c.corrupt || !keepsCause {
 			t.Errorf("%v is classified as %v, want corruption: %v", c.err, err, c.corrupt)
 		}
 	}

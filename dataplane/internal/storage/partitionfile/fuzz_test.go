@@ -15,7 +15,11 @@ func FuzzDecodeChunk(f *testing.F) {
 	b = appendItem(b, &chunkItem{kind: itemTwoPhase, key: []byte("id"), stored: prepare(1, "v").AppendTo(nil)})
 	b = appendItem(b, &chunkItem{kind: itemValue, key: []byte("k"), stored: appendValue(nil, []byte("k"), entry.Version{Sequence: 1, Expires: 9}, []byte("v"))})
 	b = appendItem(b, &chunkItem{kind: itemSession, origin: 7, stored: (&session{incarnation: 1}).encode(7)})
-	b = appendItem(b, &chunkItem{kind: itemIdempotency, key: []byte("0123456789abcdef"), stored: appendIdempotency(nil, entry.IdempotencyID{}, entry.IdempotencyResult{})})
+	b = appendItem(b, &chunkItem{
+		kind:   itemIdempotency,
+		key:    []byte("0123456789abcdef"),
+		stored: appendIdempotency(nil, entry.IdempotencyID{}, entry.IdempotencyResult{}),
+	})
 	b = appendItem(b, &chunkItem{kind: itemEnd, totals: snapshotTotals{1, 1, 1, 2, 3}})
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -33,7 +37,11 @@ func FuzzDecodeChunk(f *testing.F) {
 }
 
 func FuzzDecodeSession(f *testing.F) {
-	f.Add((&session{incarnation: 3, lowestOpen: 5, results: []sessionResult{{7, entry.Result{Sequence: 9, Existed: true}}, {9, entry.Result{Sequence: 10}}}}).encode(1))
+	f.Add((&session{
+		incarnation: 3,
+		lowestOpen:  5,
+		results:     []sessionResult{{7, entry.Result{Sequence: 9, Existed: true}}, {9, entry.Result{Sequence: 10}}},
+	}).encode(1))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := decodeSession(1, b)
 		if err != nil {
@@ -47,7 +55,11 @@ func FuzzDecodeSession(f *testing.F) {
 
 func FuzzDecodeIdempotency(f *testing.F) {
 	id := entry.IdempotencyID{1, 2, 3}
-	f.Add(runName{}.key(id), appendIdempotency(nil, id, entry.IdempotencyResult{Fingerprint: entry.Fingerprint{4}, LoggedAt: 5000, Result: entry.Result{Sequence: 9, Existed: true}}))
+	f.Add(runName{}.key(id), appendIdempotency(nil, id, entry.IdempotencyResult{
+		Fingerprint: entry.Fingerprint{4},
+		LoggedAt:    5000,
+		Result:      entry.Result{Sequence: 9, Existed: true},
+	}))
 	f.Fuzz(func(t *testing.T, key, b []byte) {
 		var again []byte
 		err := decodeBlock(key, sealBlock(key, bytes.Clone(b)), func(id entry.IdempotencyID, r entry.IdempotencyResult) error {

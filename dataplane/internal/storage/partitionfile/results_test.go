@@ -24,7 +24,9 @@ func TestRequests(t *testing.T) {
 		ask   map[entry.RequestID]string
 	}{
 		{request(1, 1, 5, 3), map[entry.RequestID]string{
-			{Origin: 1, Incarnation: 1, Counter: 5}: known, {Origin: 1, Incarnation: 1, Counter: 4}: unknown, {Origin: 1, Incarnation: 1, Counter: 2}: forgotten,
+			{Origin: 1, Incarnation: 1, Counter: 5}: known,
+			{Origin: 1, Incarnation: 1, Counter: 4}: unknown,
+			{Origin: 1, Incarnation: 1, Counter: 2}: forgotten,
 			{Origin: 2, Incarnation: 1, Counter: 5}: unknown, {Origin: 1, Incarnation: 2, Counter: 1}: unknown,
 		}},
 		{request(1, 1, 9, 3), map[entry.RequestID]string{{Origin: 1, Incarnation: 1, Counter: 5}: known}},
@@ -37,7 +39,9 @@ func TestRequests(t *testing.T) {
 		}},
 		{request(2, 4, 1, 1), map[entry.RequestID]string{{Origin: 1, Incarnation: 1, Counter: 7}: known, {Origin: 2, Incarnation: 4, Counter: 1}: known}},
 		{request(1, 2, 1, 1), map[entry.RequestID]string{ // a new incarnation: the earlier one has no open requests
-			{Origin: 1, Incarnation: 2, Counter: 1}: known, {Origin: 1, Incarnation: 1, Counter: 10}: forgotten, {Origin: 1, Incarnation: 1, Counter: 99}: forgotten,
+			{Origin: 1, Incarnation: 2, Counter: 1}:  known,
+			{Origin: 1, Incarnation: 1, Counter: 10}: forgotten,
+			{Origin: 1, Incarnation: 1, Counter: 99}: forgotten,
 		}},
 		{&entry.Entry{Kind: entry.Noop}, map[entry.RequestID]string{{}: unknown}},
 	} {
@@ -61,7 +65,8 @@ func TestRequests(t *testing.T) {
 	}
 	for origin, s := range r.sessions {
 		again, err := decodeSession(origin, s.encode(origin))
-		if err != nil || again.incarnation != s.incarnation || again.incarnationID != s.incarnationID || again.lowestOpen != s.lowestOpen || !reflect.DeepEqual(again.results, s.results) {
+		if err != nil || again.incarnation != s.incarnation || again.incarnationID != s.incarnationID ||
+			again.lowestOpen != s.lowestOpen || !reflect.DeepEqual(again.results, s.results) {
 			t.Errorf("encoded %+v, decoded %+v, %v", s, again, err)
 		}
 		if _, err := decodeSession(origin+1, s.encode(origin)); err == nil {

@@ -16,7 +16,8 @@ func FuzzSalvage(f *testing.F) {
 		f.Fatal(err)
 	}
 	defer file.Close()
-	if _, err := file.Write(&Flush{Meta: Meta{ClusterVersion: entries[0].ClusterVersion, Applied: entries[len(entries)-1].Position}, Entries: entries}, 1<<20); err != nil {
+	meta := Meta{ClusterVersion: entries[0].ClusterVersion, Applied: entries[len(entries)-1].Position}
+	if _, err := file.Write(&Flush{Meta: meta, Entries: entries}, 1<<20); err != nil {
 		f.Fatal(err)
 	}
 	intact, err := os.ReadFile(path)
