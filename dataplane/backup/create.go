@@ -226,7 +226,7 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 func (c *creation) describe(ctx context.Context) (Cluster, error) {
 	cluster, err := c.source.Describe(ctx)
 	if err == nil && cluster.Restore.IsRunning() {
-		err = fmt.Errorf("the cluster has only a part of its keys, "+
+		err = fmt.Errorf("the cluster contains only some of its keys, "+
 			"because the restore of backup %s is not complete", cluster.Restore.Backup)
 	}
 	return cluster, err

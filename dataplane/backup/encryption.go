@@ -168,5 +168,5 @@ func (keys Keys) openManifest(name string, file []byte, limit int) (*Manifest, e
 		m.key = k
 		return m, nil
 	}
-	return nil, fmt.Errorf("%w: the backup has another key, or its manifest was renamed or forged", ErrKey)
+	return nil, fmt.Errorf("%w: the backup uses a different key, or its manifest was renamed or forged", ErrKey)
 }

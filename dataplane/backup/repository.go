@@ -66,7 +66,7 @@ const (
 // The errors of a Repository wrap one of these, or an error of the Bucket or of package capture.
 var (
 	ErrNotFound = errors.New("there is no such backup")
-	ErrExists   = errors.New("a backup of this name exists")
+	ErrExists   = errors.New("a backup with this name already exists")
 	ErrCorrupt  = errors.New("the backup is damaged")
 )
 

@@ -23,7 +23,7 @@ type MalformedError struct{ Type Type }
 
 // Error implements error.
 func (e *MalformedError) Error() string {
-	return fmt.Sprintf("the value has the content type of a %s, but is no JSON %s; replace or delete it",
+	return fmt.Sprintf("the value has the content type of a %s, but is not a JSON %s; replace or delete it",
 		e.Type.Noun(), types[e.Type].shape)
 }
 

@@ -233,10 +233,10 @@ func TestImportFromRedisCluster(t *testing.T) {
 		}
 		return response
 	})
-	wantImport(t, moveSlot, "--from "+nodes[1].url(), 4, "the import is incomplete", "moves slots")
+	wantImport(t, moveSlot, "--from "+nodes[1].url(), 4, "the import is incomplete", "migrating slots")
 
 	nodes[0].run("cluster setslot 7 migrating " + nodes[1].text("cluster", "myid"))
-	wantImport(t, target.nodes, "--from "+nodes[1].url(), 4, "moves slots")
+	wantImport(t, target.nodes, "--from "+nodes[1].url(), 4, "migrating slots")
 }
 
 // Behind NAT, the nodes of a cluster may announce an address that leads nowhere, or to another node.

@@ -158,7 +158,7 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 			return backoff.Permanent(io.ErrUnexpectedEOF)
 		}
 		if _, err := io.ReadFull(body, data); err != nil {
-			return errors.New("the response broke off: " + err.Error()) // io.ErrUnexpectedEOF would mean a short file
+			return errors.New("the response was cut short: " + err.Error()) // io.ErrUnexpectedEOF would mean a short file
 		}
 		return nil
 	})

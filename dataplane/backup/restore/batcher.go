@@ -108,7 +108,7 @@ func (b *batcher) flush(ctx context.Context) error {
 		case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrPermissionDenied):
 			return err
 		case time.Since(began) > batchRetryTimeout:
-			return fmt.Errorf("the cluster has not taken a batch for %v: %w", batchRetryTimeout, err)
+			return fmt.Errorf("the cluster has not accepted a batch for %v: %w", batchRetryTimeout, err)
 		case len(results) > 0 && b.check == nil: // a client may have changed the other keys since
 			operations = failedOf(operations, results)
 		}

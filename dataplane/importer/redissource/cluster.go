@@ -15,7 +15,7 @@ import (
 // slotCount is the number of slots of a Redis Cluster.
 const slotCount = 16384
 
-var errResharding = errors.New("the cluster moves slots or has had a failover, so keys may be missing; " +
+var errResharding = errors.New("the cluster is migrating slots or has failed over, so keys may be missing; " +
 	"repeat the import when the cluster is stable")
 
 // addCluster adds the nodes in a reply to CLUSTER SLOTS. It identifies primaries by their IDs, because several may

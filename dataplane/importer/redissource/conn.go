@@ -94,7 +94,7 @@ func explain(err error) error {
 	case hasCode(err, "NOAUTH", "WRONGPASS", "NOPERM", "DENIED"), isCertificateError(err):
 		return ConfigError{fmt.Errorf("%w; see docs/use/migrate.md#passwords-permissions-and-tls", err)}
 	case hasCode(err, "OOM"):
-		return ConfigError{errors.New("the server is full, and then rejects even a transaction that only reads; " +
+		return ConfigError{errors.New("the server is out of memory, so it rejects even read-only transactions; " +
 			"raise its maxmemory, or import from a replica or an RDB file")}
 	case isMissing(err):
 		text, _, _ := strings.Cut(err.Error(), ", with args beginning with")

@@ -83,7 +83,7 @@ func (m *storageMetrics) observeDiskWait(reader Reader, took time.Duration) {
 func (m *storageMetrics) register(e *Engine) error {
 	gauge := func(name, help string, read func() float64) { m.registry.GaugeFunc("storage_"+name, help, read) }
 
-	gauge("keys", "Keys in this node's replicas, also those in memtables.",
+	gauge("keys", "Keys in this node's replicas, including those in memtables.",
 		func() float64 { return float64(e.dataStats().Keys) })
 	gauge("data_bytes", "Size of the keys and values in this node's replicas; an estimate until their flush.",
 		func() float64 { return float64(e.dataStats().Bytes) })

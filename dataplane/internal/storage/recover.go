@@ -13,7 +13,7 @@ import (
 
 // corruptWALHelp is appended to errors about a corrupt WAL, and tells the operator what to do.
 const corruptWALHelp = "acknowledged records may be lost, so the node cannot use this data directory. " +
-	"Keep it: it may have the last copy of some keys. " +
+	"Keep it: it may contain the last copy of some keys. " +
 	"If holdfast status shows a primary on another node for every partition, " +
 	"rename the directory and start the node again. " +
 	"Otherwise start the other nodes, or save the data with holdfast recover salvage"

@@ -360,7 +360,7 @@ func classifyCommitError(err error) error {
 	switch {
 	case err == nil:
 	case errors.Is(err, bboltErrors.ErrMaxSizeReached):
-		return fmt.Errorf("%w: the file needs a larger memory map, and gets it when its open snapshots have ended",
+		return fmt.Errorf("%w: the file needs a larger memory map, which must wait until its open snapshots end",
 			disk.ErrTransient)
 	case errors.As(err, &write) && write.Op == "write" && disk.IsExhausted(err):
 		return fmt.Errorf("%w: %w", disk.ErrTransient, err)

@@ -433,7 +433,7 @@ func (f *freelist) checkNotFree(first, last uint64) error {
 	}
 	low, _ := slices.BinarySearch(f.ids, first)
 	if low < len(f.ids) && f.ids[low] <= last {
-		return corruptPage(f.ids[low], "it is in use, but the freelist has it")
+		return corruptPage(f.ids[low], "it is in use, but listed as free")
 	}
 	return nil
 }

@@ -107,7 +107,7 @@ func (r *SnapshotWriter) setHeader(got snapshotHeader, clusterVersion partition.
 	}
 
 	if got.partition != r.meta.Partition || got.lineage != r.meta.Lineage || got.applied != r.meta.Applied {
-		return fmt.Errorf("%w: it is of %s at %v, want %s at %v",
+		return fmt.Errorf("%w: it contains %s at %v, want %s at %v",
 			disk.ErrCorrupt, got.partition, got.applied, r.meta.Partition, r.meta.Applied)
 	}
 	return nil

@@ -115,7 +115,7 @@ func (r *recovery) readSegments() error {
 		return err
 	}
 	if len(starts) != 1 {
-		return fmt.Errorf("%s: %w: want one file that ends in %s, found those of the batches %020d",
+		return fmt.Errorf("%s: %w: want one file that ends in %s, found such files for batches %020d",
 			r.options.Dir, disk.ErrCorrupt, startSuffix, starts)
 	}
 
@@ -132,7 +132,7 @@ func (r *recovery) readSegments() error {
 		path := r.options.path(first, segmentSuffix)
 		switch {
 		case first < previous.next:
-			return fmt.Errorf("%s: %w: %w: %s has that batch", path, disk.ErrCorrupt, ErrUnexpectedFile, previous.path)
+			return fmt.Errorf("%s: %w: %w: %s covers that batch", path, disk.ErrCorrupt, ErrUnexpectedFile, previous.path)
 		case first > previous.next && previous.hasEndMark():
 			return r.missingSegment(previous.next)
 		case first > previous.next:
