@@ -182,9 +182,10 @@ func put(key, value string) *entry.Entry {
 
 // fill writes 30 keys of a partition. A value begins like "<0-07 version>".
 func (c *cluster) fill(id partition.ID, version string) {
+	padding := max(500, pageSize/64) // a bucket of less than a quarter of a page would be stored inline
 	for i := range 30 {
 		key := fmt.Sprintf("%d-%02d", uint32(id), i)
-		c.commit(id, put(key, "<"+key+" "+version+">"+strings.Repeat(".", 500)))
+		c.commit(id, put(key, "<"+key+" "+version+">"+strings.Repeat(".", padding)))
 	}
 }
 

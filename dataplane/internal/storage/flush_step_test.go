@@ -220,7 +220,7 @@ func TestFlushStepsAreBounded(t *testing.T) {
 	for _, size := range []uint64{100, 10_000} {
 		o := smallOptions(t.TempDir())
 		o.ScrubRate = -1
-		o.flushStepBytes = 128 << 10
+		o.flushStepBytes = int64(max(128<<10, 4*pageSize)) // every commit writes a few pages besides its leaves
 		f := open(t, o)
 		p := f.CreatePartition(1, lineage)
 		keys := 1_000_000 / size
