@@ -14,29 +14,29 @@ import (
 )
 
 const (
-	// suspectAfter is how long a node may send no heartbeat, have an fsync under way, or not
-	// apply a newer map, before it is suspected.
+	// suspectAfter is how long a node may be silent, wait for an fsync, or leave a newer map
+	// unapplied before it is suspected.
 	suspectAfter = time.Second
 	// diskFailedAfter is how long an fsync may take before the node's replicas are removed even if fewer
 	// than min-in-sync remain.
 	diskFailedAfter = 10 * time.Second
-	// mapUnreachedAfter is how long a newer map may not reach a node before the node is suspected.
-	// In this time the node finds a coordinator that has the map.
+	// mapUnreachedAfter is how long a newer map may take to reach a node before the node is suspected.
+	// It gives the node time to switch to a coordinator that knows the map.
 	mapUnreachedAfter = 3 * time.Second
 	// neverHeardAfter replaces suspectAfter for a node that has sent no heartbeat since the
 	// coordinator started.
 	neverHeardAfter = 10 * time.Second
-	// notServingAfter is how long a primary may not serve a partition whose replicas are all live.
+	// notServingAfter is how long a primary may fail to serve a partition whose replicas are all live.
 	notServingAfter = 2 * time.Second
 	// maxTickDelay is how late a tick may be before all timeouts restart.
 	maxTickDelay = 500 * time.Millisecond
-	// aliveWithin is how recent a heartbeat must be to prove that a node is alive: two heartbeats.
+	// aliveWithin is how recent a heartbeat must be to prove that a node is alive. It spans two heartbeats.
 	aliveWithin = 500 * time.Millisecond
 	// settleTime is how long an incarnation must be in the map before it is ready to lead. The time is
 	// longer than the startup wait (rule L5).
 	settleTime = 2 * time.Second
-	// mapCompareTimeout is how long a new leader waits to hear which map a node has: twice the longest
-	// pause between two attempts to connect.
+	// mapCompareTimeout is how long a new leader waits for a node to report its map. It is twice the longest
+	// pause between two connection attempts.
 	mapCompareTimeout = 2 * time.Second
 	// confirmAfter is how long a node must have applied the first placement before its replicas
 	// count as stored.
@@ -60,17 +60,17 @@ type Detector struct {
 	claims             map[NodeIncarnation]*identityClaim
 
 	electedAt           time.Duration // the last call of BecameLeader
-	mapsCompared        bool          // AllMapsCompared was true since then
+	mapsCompared        bool          // AllMapsCompared has returned true since electedAt
 	comparisons         map[partition.NodeID]mapComparison
 	previousComparisons map[partition.NodeID]mapComparison // the comparisons from before electedAt
 
 	accused       accusedCounts
-	lastSurvey    accusationSurvey // a heartbeat or a reset clears it
-	idleSituation situation
+	lastSurvey    accusationSurvey // a cache, which every heartbeat and reset clears
+	idleSituation situation        // the last situation that required no commands
 }
 
-// NodeIncarnation identifies a node's process. Two copies of a data directory may count to the
-// same incarnation number, so the incarnation's random ID is part of it.
+// NodeIncarnation identifies a node's process. It includes the incarnation's random ID, because two
+// copies of a data directory can reach the same incarnation number.
 type NodeIncarnation struct {
 	Node        partition.NodeID
 	Store       partition.StoreID
@@ -85,28 +85,31 @@ func IncarnationOf(n *partition.Node) NodeIncarnation {
 // incarnationState is what one incarnation of a node has reported.
 type incarnationState struct {
 	lastHeartbeat   time.Duration
-	continuousSince time.Duration // heartbeats have come without a gap since then
+	continuousSince time.Duration // the start of the current unbroken run of heartbeats
 	report          Report        // the report of the last heartbeat
-	appliedSince    time.Duration // the node has applied the first placement since then
+	appliedSince    time.Duration // when hasApplied last changed
 	hasApplied      bool          // the node's map is at or above placedVersion
 }
 
 // nodeState is what the detector knows about a node of the map.
 type nodeState struct {
-	incarnation     NodeIncarnation // the one in the map
+	incarnation     NodeIncarnation // the incarnation in the map
 	registeredAt    time.Duration   // when the detector first saw that incarnation in the map
-	everHeard       bool            // any incarnation has sent a heartbeat since the coordinator started
+	everHeard       bool            // some incarnation sent a heartbeat since the coordinator started
 	confirmAttempts int             // how often this leader has proposed to confirm the node's replicas
 	nextConfirm     time.Duration
 }
 
-// New returns a detector that has received no heartbeats. It starts with its first call.
-// The caller calls Tick or Watch after each tickInterval.
+// New returns a detector that has received no heartbeats. Its timeouts start when it is first used.
+// The caller must call Tick or Watch every tickInterval.
 func New(tickInterval time.Duration) *Detector {
 	return &Detector{
-		tickInterval: tickInterval, incarnations: map[NodeIncarnation]*incarnationState{}, nodes: map[partition.NodeID]*nodeState{},
-		unservedPartitions: map[partition.ID]unservedPartition{}, claims: map[NodeIncarnation]*identityClaim{},
-		comparisons: map[partition.NodeID]mapComparison{},
+		tickInterval:       tickInterval,
+		incarnations:       map[NodeIncarnation]*incarnationState{},
+		nodes:              map[partition.NodeID]*nodeState{},
+		unservedPartitions: map[partition.ID]unservedPartition{},
+		claims:             map[NodeIncarnation]*identityClaim{},
+		comparisons:        map[partition.NodeID]mapComparison{},
 	}
 }
 
@@ -120,24 +123,26 @@ func (d *Detector) ensureStarted(now time.Duration) {
 	}
 }
 
-// BecameLeader restarts all timeouts. The coordinator may have been cut off from the nodes until
-// now.
+// BecameLeader restarts all timeouts, because the coordinator may have been cut off from the nodes
+// until now.
 func (d *Detector) BecameLeader(now time.Duration) {
 	d.ensureStarted(now)
 	d.reset(now)
+
 	d.electedAt = now
 	d.mapsCompared = false
 	d.previousComparisons = d.comparisons
 	d.comparisons = map[partition.NodeID]mapComparison{}
+
 	for _, n := range d.nodes {
 		n.confirmAttempts = 0
 		n.nextConfirm = 0
 	}
 }
 
-// resetAfterPause restarts all timeouts if the last tick is too long ago. The coordinator's process
-// was stopped then, and may have missed heartbeats. Every query calls it first, so that none
-// suspects a node because of the pause.
+// resetAfterPause restarts all timeouts if the last tick was too long ago, which means that the
+// coordinator's process was paused and may have missed heartbeats. Every query calls it first, so
+// that the pause never makes a node look silent.
 func (d *Detector) resetAfterPause(now time.Duration) {
 	d.ensureStarted(now)
 	if now-d.lastTick > d.tickInterval+maxTickDelay {
@@ -159,19 +164,22 @@ func (d *Detector) reset(now time.Duration) {
 func (d *Detector) Heartbeat(now time.Duration, key NodeIncarnation, r Report) {
 	d.ensureStarted(now)
 	d.lastSurvey = accusationSurvey{}
-	b := d.incarnations[key]
-	if b == nil {
-		b = &incarnationState{continuousSince: now}
-		d.incarnations[key] = b
+
+	process := d.incarnations[key]
+	if process == nil {
+		process = &incarnationState{continuousSince: now}
+		d.incarnations[key] = process
 	}
-	if now-b.lastHeartbeat > suspectAfter {
-		b.continuousSince = now
+
+	if now-process.lastHeartbeat > suspectAfter {
+		process.continuousSince = now
 	}
-	b.lastHeartbeat = now
-	b.report = r
-	if applied := d.placedVersion != 0 && r.MapVersion >= d.placedVersion; applied != b.hasApplied {
-		b.hasApplied = applied
-		b.appliedSince = now
+	process.lastHeartbeat = now
+	process.report = r
+
+	if applied := d.placedVersion != 0 && r.MapVersion >= d.placedVersion; applied != process.hasApplied {
+		process.hasApplied = applied
+		process.appliedSince = now
 	}
 	if n := d.nodes[key.Node]; n != nil {
 		n.everHeard = true
@@ -180,8 +188,8 @@ func (d *Detector) Heartbeat(now time.Duration, key NodeIncarnation, r Report) {
 
 // Report returns the last report of a process, or false if there is none.
 func (d *Detector) Report(of NodeIncarnation) (Report, bool) {
-	if b := d.incarnations[of]; b != nil {
-		return b.report, true
+	if process := d.incarnations[of]; process != nil {
+		return process.report, true
 	}
 	return Report{}, false
 }
@@ -199,13 +207,15 @@ type observedVersion struct {
 // observe records the map's version, its nodes' incarnations, and whether partitions are placed.
 func (d *Detector) observe(now time.Duration, m *partition.Map) {
 	d.ensureStarted(now)
+
 	if n := len(d.versions); n == 0 || d.versions[n-1].version < m.Version {
-		d.versions = append(d.versions, observedVersion{m.Version, now})
+		d.versions = append(d.versions, observedVersion{version: m.Version, observedAt: now})
 		d.forgetVersions(now)
 	}
 	if d.placedVersion == 0 && m.Placed() {
 		d.placedVersion = m.Version
 	}
+
 	for i := range m.Nodes {
 		d.observeNode(now, &m.Nodes[i])
 	}
@@ -223,6 +233,7 @@ func (d *Detector) observeNode(now time.Duration, mapNode *partition.Node) {
 	default:
 		return
 	}
+
 	for key := range d.incarnations {
 		if key.Node == mapNode.ID {
 			n.everHeard = true
@@ -230,15 +241,18 @@ func (d *Detector) observeNode(now time.Duration, mapNode *partition.Node) {
 	}
 }
 
-// forgetVersions drops old versions. A node that lacks all remaining ones has been behind for
-// longer than any limit.
+// forgetVersions drops versions that are too old to matter: a node that lacks all the remaining ones
+// has already been behind for longer than any limit.
 func (d *Detector) forgetVersions(now time.Duration) {
-	keep := 0
-	for keep < len(d.versions)-1 && now-d.versions[keep+1].observedAt > 2*mapUnreachedAfter {
-		keep++
+	// Versions are dropped in batches, because dropping them copies the list.
+	const minBatch = 64
+
+	obsolete := 0
+	for obsolete < len(d.versions)-1 && now-d.versions[obsolete+1].observedAt > 2*mapUnreachedAfter {
+		obsolete++
 	}
-	if keep > 64 {
-		d.versions = append([]observedVersion(nil), d.versions[keep:]...)
+	if obsolete > minBatch {
+		d.versions = append([]observedVersion(nil), d.versions[obsolete:]...)
 	}
 }
 
@@ -255,16 +269,20 @@ func (d *Detector) newerVersionSince(version uint64) (time.Duration, bool) {
 
 // forgetIncarnations drops silent incarnations and old claims, and nodes that are not in the map.
 func (d *Detector) forgetIncarnations(now time.Duration, m *partition.Map) {
-	for key, b := range d.incarnations {
-		if n, known := m.Node(key.Node); now-b.lastHeartbeat > forgetAfter && (!known || IncarnationOf(n) != key) {
+	for key, process := range d.incarnations {
+		n, known := m.Node(key.Node)
+		isInMap := known && IncarnationOf(n) == key
+		if !isInMap && now-process.lastHeartbeat > forgetAfter {
 			delete(d.incarnations, key)
 		}
 	}
+
 	for key, c := range d.claims {
 		if now-c.lastAttempt > forgetAfter {
 			delete(d.claims, key)
 		}
 	}
+
 	for id := range d.nodes {
 		if _, known := m.Node(id); !known {
 			delete(d.nodes, id)
@@ -272,20 +290,20 @@ func (d *Detector) forgetIncarnations(now time.Duration, m *partition.Map) {
 	}
 }
 
-// mapComparison says whether the map in a node's last heartbeat has the coordinators' history.
+// mapComparison records whether the map in a node's last heartbeat belongs to the coordinators' history.
 type mapComparison struct {
 	at          time.Duration
 	sameHistory bool
 }
 
-// RecordMapComparison records whether the map that a node has applied is one of the coordinators'
+// RecordMapComparison records whether the map that a node has applied belongs to the coordinators'
 // own history.
 func (d *Detector) RecordMapComparison(now time.Duration, node partition.NodeID, sameHistory bool) {
 	d.ensureStarted(now)
 	d.comparisons[node] = mapComparison{at: now, sameHistory: sameHistory}
 }
 
-// AllMapsCompared reports whether every node of the map has a map of the coordinators' history.
+// AllMapsCompared reports whether every node is known to hold a map from the coordinators' history.
 // Until then a new leader must not change the map. Once true, the result stays true until the next
 // call of BecameLeader.
 //
@@ -298,6 +316,7 @@ func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
 	if d.mapsCompared {
 		return true
 	}
+
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
 		c := d.comparisons[id]
@@ -309,20 +328,23 @@ func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
 			return false
 		}
 	}
+
 	d.mapsCompared = true
 	return true
 }
 
 // isKnownDead reports whether a node was silent for neverHeardAfter before the election, while another
-// node was heard. If none was, this coordinator may have been cut off.
+// node was heard. If no node was heard, this coordinator itself may have been cut off.
 func (d *Detector) isKnownDead(n *partition.Node) bool {
 	if _, isHeard := d.comparisons[n.ID]; isHeard {
 		return false
 	}
+
 	silentSince := max(d.startedAt, d.previousComparisons[n.ID].at)
-	if b := d.incarnations[IncarnationOf(n)]; b != nil {
-		silentSince = max(silentSince, b.lastHeartbeat)
+	if process := d.incarnations[IncarnationOf(n)]; process != nil {
+		silentSince = max(silentSince, process.lastHeartbeat)
 	}
+
 	for _, other := range d.previousComparisons {
 		if other.at-silentSince >= neverHeardAfter {
 			return true

@@ -13,11 +13,12 @@ import (
 )
 
 // Tick returns the commands that the leader should propose for its newest map: one state.FailNode
-// for each failed node that has in-sync replicas, primaries for partitions without one, losses of marked
+// for each failed node that is still in sync, primaries for partitions without one, losses of marked
 // replicas, and confirmations. Until a command has changed the map, the next Tick returns the command again.
 // That is harmless, because commands are compare-and-sets.
 func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 	health := d.Watch(now, m)
+
 	var commands []state.Command
 	if current := situationOf(m, health); !d.idleSituation.equal(current) {
 		commands = d.planner(now, m, health).plan()
@@ -25,6 +26,7 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 			d.idleSituation = current
 		}
 	}
+
 	return append(commands, d.proposeConfirmations(now, m, health)...)
 }
 
@@ -41,8 +43,8 @@ func (d *Detector) Watch(now time.Duration, m *partition.Map) map[partition.Node
 type situation struct {
 	m          *partition.Map
 	states     []nodeSituation
-	corrupt    [][]CorruptReplica // the list of each node
-	unverified [][]partition.ID
+	corrupt    [][]CorruptReplica // one list per node
+	unverified [][]partition.ID   // one list per node
 }
 
 type nodeSituation struct {
@@ -56,16 +58,25 @@ func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation
 	var unverified [][]partition.ID
 	for i := range m.Nodes {
 		h := health[m.Nodes[i].ID]
-		states[i] = nodeSituation{h.State, h.isStalled, h.hasRecentHeartbeat, h.hasResigned}
+		states[i] = nodeSituation{
+			state:              h.State,
+			isStalled:          h.isStalled,
+			hasRecentHeartbeat: h.hasRecentHeartbeat,
+			hasResigned:        h.hasResigned,
+		}
 		corrupt = append(corrupt, h.CorruptReplicas)
 		unverified = append(unverified, h.UnverifiedReplicas)
 	}
 	return situation{m: m, states: states, corrupt: corrupt, unverified: unverified}
 }
 
-func (i situation) equal(o situation) bool {
-	return i.m != nil && i.m == o.m && slices.Equal(i.states, o.states) &&
-		slices.EqualFunc(i.corrupt, o.corrupt, slices.Equal) && slices.EqualFunc(i.unverified, o.unverified, slices.Equal)
+func (s situation) equal(o situation) bool {
+	if s.m == nil || s.m != o.m {
+		return false
+	}
+	return slices.Equal(s.states, o.states) &&
+		slices.EqualFunc(s.corrupt, o.corrupt, slices.Equal) &&
+		slices.EqualFunc(s.unverified, o.unverified, slices.Equal)
 }
 
 // failoverPlanner computes the changes that follow from the nodes' health.
@@ -81,11 +92,14 @@ type failoverPlanner struct {
 
 func (d *Detector) planner(now time.Duration, m *partition.Map, health map[partition.NodeID]Health) *failoverPlanner {
 	return &failoverPlanner{
-		m: m, health: health, failures: map[partition.NodeID]*state.FailNode{},
+		m:             m,
+		health:        health,
+		failures:      map[partition.NodeID]*state.FailNode{},
 		isReadyToLead: func(node partition.NodeID) bool { return d.isReadyToLead(now, node) },
 	}
 }
 
+// plan returns the commands for all partitions. Each partition is changed at most once.
 func (p *failoverPlanner) plan() []state.Command {
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
@@ -93,6 +107,7 @@ func (p *failoverPlanner) plan() []state.Command {
 			p.planLoss(c)
 		}
 	}
+
 	var commands []state.Command
 	for i := range p.m.Nodes {
 		if f := p.failures[p.m.Nodes[i].ID]; f != nil {
@@ -108,7 +123,7 @@ func (p *failoverPlanner) plan() []state.Command {
 	return commands
 }
 
-// planFailover removes failed replicas, and names a new primary if necessary. It reports whether it has added a
+// planFailover removes failed replicas, and names a new primary if necessary. It reports whether it added a
 // change. If no live or leaving node would be primary, the partition stays as it is.
 func (p *failoverPlanner) planFailover(configuration *partition.Configuration) bool {
 	removed := p.removedReplicas(configuration)
@@ -117,6 +132,7 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 	if (failed == "" && primary != "") || len(configuration.Replicas) == 0 {
 		return false
 	}
+
 	if primary == "" || removed[primary] {
 		primary = p.successor(configuration, removed)
 	}
@@ -125,20 +141,24 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 		return false
 	}
 	if !h.hasRecentHeartbeat {
-		return false // if all nodes have failed together, all stay in sync, and any two can serve after a restart
+		// The nodes may all have failed together. If they all stay in sync, any two can serve after a restart.
+		return false
 	}
 	if h.Mark(configuration.ID) == partition.Diverged {
 		return false // the partition serves nothing either way, and needs another replica to take over
 	}
+
 	change := partition.Change{Partition: configuration.ID, Epoch: configuration.Epoch, Primary: primary}
 	for _, r := range configuration.Replicas {
 		if !removed[r.Node] {
 			change.Replicas = append(change.Replicas, r)
 		}
 	}
+
 	if givesUpCopy(configuration, &change) && !canVerify(&change, p.health) {
 		return false
 	}
+
 	p.countPrimary(configuration, primary)
 	if failed == "" {
 		change.Reason = "the partition had no primary"
@@ -154,7 +174,7 @@ func givesUpCopy(c *partition.Configuration, change *partition.Change) bool {
 	return len(change.Replicas) < len(c.Replicas) && len(change.Replicas) >= c.MinInSync
 }
 
-// canVerify reports whether the running replicas that a change keeps have a verified log, or two logs to compare.
+// canVerify reports whether the running replicas that a change keeps include a verified log, or two logs to compare.
 // Otherwise the log of a removed replica may still be needed (rule T4).
 func canVerify(change *partition.Change, health map[partition.NodeID]Health) bool {
 	logs := 0
@@ -171,7 +191,7 @@ func canVerify(change *partition.Change, health map[partition.NodeID]Health) boo
 	return logs >= 2
 }
 
-// countPrimary records a choice of choosePrimary.
+// countPrimary updates the primary counts after choosePrimary's choice is accepted.
 func (p *failoverPlanner) countPrimary(c *partition.Configuration, primary partition.NodeID) {
 	if primary != c.Primary {
 		p.primaryCounts[c.Primary]--
@@ -179,11 +199,18 @@ func (p *failoverPlanner) countPrimary(c *partition.Configuration, primary parti
 	}
 }
 
-// removedReplicas returns the in-sync replicas to remove: all suspected ones, but stalled and leaving
-// ones only while min-in-sync others remain. A leaving replica still acknowledges writes, and a stalled
-// one may do so sooner than it would be in sync again. A stalled primary goes before its secondaries.
+// removedReplicas returns the in-sync replicas to remove. Failed replicas are always removed, but stalled and leaving
+// ones only while min-in-sync others remain: a leaving replica still acknowledges writes, and a stalled one may
+// recover sooner than it could get back in sync.
 func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed map[partition.NodeID]bool) {
-	const failed, stalledPrimary, stalled, leaving, healthy = 0, 1, 2, 3, 4
+	// Replicas are removed in this order.
+	const (
+		failed = iota
+		stalledPrimary
+		stalled
+		leaving
+		healthy
+	)
 	rank := func(node partition.NodeID) int {
 		switch h := p.health[node]; {
 		case h.State == Leaving:
@@ -197,9 +224,11 @@ func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed m
 		}
 		return stalled
 	}
+
 	if !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return rank(r.Node) != healthy }) {
 		return nil
 	}
+
 	removed = map[partition.NodeID]bool{}
 	for turn := range healthy {
 		for _, r := range c.Replicas {
@@ -211,7 +240,7 @@ func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed m
 	return removed
 }
 
-// failedNode returns the node whose failure a change is part of: the primary if it is removed,
+// failedNode returns the node to whose failure a change is attributed: the primary if it is removed,
 // otherwise the first removed replica.
 func failedNode(c *partition.Configuration, removed map[partition.NodeID]bool) partition.NodeID {
 	if removed[c.Primary] {
@@ -237,6 +266,7 @@ func (p *failoverPlanner) addChange(failed partition.NodeID, change partition.Ch
 		}
 		p.failures[failed] = f
 	}
+
 	change.Reason = fmt.Sprintf("%s is %s: %s", failed, p.health[failed].State, p.health[failed].Reason)
 	f.Changes = append(f.Changes, change)
 }
@@ -262,6 +292,7 @@ func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Re
 	if p.primaryCounts == nil {
 		p.primaryCounts = p.m.PrimaryCounts()
 	}
+
 	best := partition.NodeID("")
 	bestReady := false
 	for _, r := range replicas {
@@ -270,8 +301,12 @@ func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Re
 		if h.State != Live || mark == partition.Diverged {
 			continue
 		}
-		ready := mark == partition.Unmarked && !h.DiskFull && h.hasRecentHeartbeat && p.isReadyToLead(r.Node)
-		if best == "" || (ready && !bestReady) || (ready == bestReady && p.primaryCounts[r.Node] < p.primaryCounts[best]) {
+
+		isHealthy := mark == partition.Unmarked && !h.DiskFull && h.hasRecentHeartbeat
+		ready := isHealthy && p.isReadyToLead(r.Node)
+		isReadier := ready && !bestReady
+		isLessLoaded := ready == bestReady && p.primaryCounts[r.Node] < p.primaryCounts[best]
+		if best == "" || isReadier || isLessLoaded {
 			best = r.Node
 			bestReady = ready
 		}
@@ -286,21 +321,25 @@ const maxConfirmAttempts = 3
 // proposeConfirmations returns a command that names the nodes whose replicas of the first
 // placement are on disk. The state machine then treats a missing replica as lost.
 //
-// Such a node has applied the placement for long enough, and all its partitions are served. A
-// partition is served only after every in-sync replica has written the primary's no-op entry to
-// disk.
-func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, health map[partition.NodeID]Health) []state.Command {
+// A node qualifies when it applied the placement long enough ago and all its partitions are served,
+// because a partition is served only after every in-sync replica has written the primary's no-op
+// entry to disk.
+func (d *Detector) proposeConfirmations(
+	now time.Duration, m *partition.Map, health map[partition.NodeID]Health,
+) []state.Command {
 	var ready []partition.Replica
 	for i := range m.Nodes {
 		n := d.nodes[m.Nodes[i].ID]
-		b := d.incarnations[IncarnationOf(&m.Nodes[i])]
-		if b == nil || !b.hasApplied || health[m.Nodes[i].ID].State != Live || n.confirmAttempts == maxConfirmAttempts {
+		process := d.incarnations[IncarnationOf(&m.Nodes[i])]
+		if process == nil || !process.hasApplied || health[m.Nodes[i].ID].State != Live {
 			continue
 		}
-		if now-b.appliedSince > confirmAfter && now >= n.nextConfirm {
+		isDue := n.confirmAttempts < maxConfirmAttempts && now >= n.nextConfirm
+		if isDue && now-process.appliedSince > confirmAfter {
 			ready = append(ready, partition.Replica{Node: m.Nodes[i].ID, Store: m.Nodes[i].Store})
 		}
 	}
+
 	if len(ready) > 0 {
 		waiting := d.nodesWithUnserved(m, health)
 		ready = slices.DeleteFunc(ready, func(r partition.Replica) bool { return waiting[r.Node] })
@@ -308,6 +347,7 @@ func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, hea
 	if len(ready) == 0 {
 		return nil
 	}
+
 	for _, r := range ready {
 		n := d.nodes[r.Node]
 		n.confirmAttempts++
@@ -316,17 +356,17 @@ func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, hea
 	return []state.Command{state.ConfirmReplicas{Nodes: ready}}
 }
 
-// nodesWithUnserved returns the nodes that have an in-sync replica of a partition which may not be
-// served.
+// nodesWithUnserved returns the nodes that are in sync for a partition that is not known to be served.
 func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.NodeID]Health) map[partition.NodeID]bool {
 	unserved := map[partition.ID]bool{}
 	for i := range m.Nodes {
-		if b := d.incarnations[IncarnationOf(&m.Nodes[i])]; b != nil {
-			for _, s := range b.report.NotServing {
+		if process := d.incarnations[IncarnationOf(&m.Nodes[i])]; process != nil {
+			for _, s := range process.report.NotServing {
 				unserved[s.Partition] = true
 			}
 		}
 	}
+
 	nodes := map[partition.NodeID]bool{}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
@@ -339,8 +379,8 @@ func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.Node
 	return nodes
 }
 
-// EvaluateAccusation applies rule C4 to a change that a node proposes. It returns the change to
-// commit.
+// EvaluateAccusation checks a change that a node proposes against the heartbeats, and returns the
+// change to commit (rule C4).
 //
 // A primary accuses the replicas that its change removes. If the change leaves fewer than
 // min-in-sync replicas although an accused node is alive, the primary's own connections are
@@ -350,21 +390,30 @@ func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.Node
 // The second result is false while it is too early to decide: an accused node is not suspected yet,
 // but has sent no heartbeat since the accuser lost it. The caller then commits nothing, and the
 // primary proposes again. Without this wait, two nodes that fail together would count as alive for
-// a second. It is also too early while an accused node waits for its disk, up to
-// diskFailedAfter, and while the log of an accused node may still be needed (rule T4).
-func (d *Detector) EvaluateAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
+// a second. It is also too early while an accused node is waiting for its disk (for at most
+// diskFailedAfter), and while the log of an accused node may still be needed (rule T4).
+func (d *Detector) EvaluateAccusation(
+	now time.Duration, m *partition.Map, c partition.Change,
+) (partition.Change, bool) {
 	current, placed := m.Partition(c.Partition)
-	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer {
+	if !placed || c.Epoch != current.Epoch {
+		return c, true // the state machine checks the epoch
+	}
+	proposerStaysPrimary := c.Proposer != "" && c.Proposer == current.Primary && c.Proposer == c.Primary
+	if !proposerStaysPrimary {
 		return c, true
 	}
+
 	if givesUpCopy(current, &c) && !d.proposerCanVerify(now, m, &c) {
 		return partition.Change{}, false
 	}
 	if len(c.Replicas) >= current.MinInSync {
 		return c, true
 	}
+
 	health := d.surveyForAccusations(now, m)
-	var alive, remaining []partition.Replica
+	var alive []partition.Replica     // the accused replicas that the coordinators can reach
+	var remaining []partition.Replica // the in-sync set if the accuser is removed instead
 	for _, r := range current.Replicas {
 		if _, stays := partition.FindReplica(c.Replicas, r.Node); stays {
 			if r.Node != c.Proposer {
@@ -372,6 +421,7 @@ func (d *Detector) EvaluateAccusation(now time.Duration, m *partition.Map, c par
 			}
 			continue
 		}
+
 		if health[r.Node].Mark(c.Partition) == partition.Diverged {
 			continue // a diverged replica could not become primary
 		}
@@ -387,16 +437,23 @@ func (d *Detector) EvaluateAccusation(now time.Duration, m *partition.Map, c par
 	if len(alive) == 0 {
 		return c, true
 	}
+
+	// The accusation is false, so one of the accused replaces the accuser.
 	if d.accused.version != m.Version {
-		d.accused = accusedCounts{m.Version, m.PrimaryCounts()}
+		d.accused = accusedCounts{version: m.Version, primaries: m.PrimaryCounts()}
 	}
 	p := d.planner(now, m, health)
 	p.primaryCounts = d.accused.primaries
 	primary := p.choosePrimary(c.Partition, alive)
 	p.primaryCounts[primary]++
+
 	return partition.Change{
-		Partition: c.Partition, Epoch: c.Epoch, Primary: primary, Replicas: remaining,
-		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken", c.Proposer, joinNodes(alive)),
+		Partition: c.Partition,
+		Epoch:     c.Epoch,
+		Primary:   primary,
+		Replicas:  remaining,
+		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken",
+			c.Proposer, joinNodes(alive)),
 	}, true
 }
 
@@ -407,8 +464,8 @@ type accusationSurvey struct {
 	health map[partition.NodeID]Health
 }
 
-// surveyForAccusations is a Survey that all changes of one batch share. When a zone with two replicas of its
-// partitions fails, the primaries propose thousands of changes, and heartbeats wait while the detector evaluates them.
+// surveyForAccusations returns a Survey that all changes of one batch share. When a zone that holds two replicas of
+// each partition fails, the primaries propose thousands of changes, and heartbeats wait while these are evaluated.
 func (d *Detector) surveyForAccusations(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
 	if d.lastSurvey.now != now || d.lastSurvey.m != m {
 		d.lastSurvey = accusationSurvey{now: now, m: m, health: d.Survey(now, m)}
@@ -428,7 +485,9 @@ func (d *Detector) proposerCanVerify(now time.Duration, m *partition.Map, c *par
 	if health[c.Proposer].hasRecentHeartbeat {
 		return canVerify(c, health)
 	}
-	// A leader that is cut off from the nodes still gets proposals through its followers. It cannot tell who runs.
+
+	// A leader that is cut off from the nodes still receives proposals through its followers, but it cannot
+	// tell which nodes are running.
 	return len(c.Replicas) > 1 || d.isVerified(m, c.Partition, c.Proposer)
 }
 
@@ -439,26 +498,29 @@ func (d *Detector) isVerified(m *partition.Map, id partition.ID, node partition.
 	return heard && !slices.Contains(report.UnverifiedReplicas, id)
 }
 
-// accusedCounts counts the primaries of each node in one version of the map, with those that accusations
-// have chosen since. A node without links accuses the replicas of all its partitions at once.
+// accusedCounts counts the primaries of each node in one version of the map, including those that accusations have
+// chosen since. This spreads the new primaries when an isolated node accuses the replicas of all its partitions.
 type accusedCounts struct {
 	version   uint64
 	primaries map[partition.NodeID]int
 }
 
-// accusedState returns a node's state, with Unknown instead of Live if its last heartbeat is older
-// than aliveWithin. A primary needs longer than that to notice a lost replica. So only a
-// newer heartbeat proves that the node was alive after the accuser lost it. The state is Unknown too
-// while the node waits for its disk.
-func (d *Detector) accusedState(now time.Duration, m *partition.Map, health map[partition.NodeID]Health, id partition.NodeID) State {
-	n, known := m.Node(id)
+// accusedState returns the state of an accused node. A live node counts as Unknown if its last heartbeat is older
+// than aliveWithin: a primary takes longer than that to notice a lost replica, so only a newer heartbeat proves that
+// the node was alive after the accuser lost it. A node that is waiting for its disk also counts as Unknown.
+func (d *Detector) accusedState(
+	now time.Duration, m *partition.Map, health map[partition.NodeID]Health, id partition.NodeID,
+) State {
 	if health[id].isStalled {
 		return Unknown
 	}
+	n, known := m.Node(id)
 	if !known || health[id].State != Live {
 		return health[id].State
 	}
-	if b := d.incarnations[IncarnationOf(n)]; max(now-b.lastHeartbeat, b.report.OldestFsync) >= aliveWithin {
+
+	process := d.incarnations[IncarnationOf(n)]
+	if max(now-process.lastHeartbeat, process.report.OldestFsync) >= aliveWithin {
 		return Unknown
 	}
 	return Live

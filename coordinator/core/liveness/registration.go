@@ -7,14 +7,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ClaimResult says whether a new incarnation may replace the node's incarnation in the map.
+// ClaimResult tells whether a new incarnation may replace the node's incarnation in the map.
 type ClaimResult uint8
 
 const (
-	// ClaimGranted means that the map has no other incarnation, or that the other one has exited, or
-	// has been silent for suspectAfter since the claim.
+	// ClaimGranted means that the map names no other incarnation, or that the other one has either
+	// exited or been silent for suspectAfter since the claim.
 	ClaimGranted ClaimResult = iota
-	// ClaimPending means that the incarnation in the map may still run. Claim again later.
+	// ClaimPending means that the incarnation in the map may still be running. Claim again later.
 	ClaimPending
 	// ClaimRejected means that the incarnation in the map has sent a heartbeat since the claim.
 	ClaimRejected
@@ -30,35 +30,32 @@ type identityClaim struct {
 // EvaluateClaim decides whether a registering incarnation may replace the node's incarnation in the
 // map. Two processes on copies of one data directory must not both act as the node.
 //
-// If the claimant has the address of the incarnation in the map, the incarnation in the map has exited, because
-// otherwise the claimant could not listen there. But a cloned machine advertises the same address
-// from elsewhere. So the address counts only if the incarnation in the map is silent, or not
-// connected to this coordinator. The exit of a process closes its connections at once. A process
-// that advertises no address proves nothing, so then only silence counts.
-//
 // Silence does not prove that a process has exited. EvaluateClaim therefore also returns the
-// incarnation that it found silent, or zero if that one has exited. The state machine then takes
-// precautions: see state.RegisterNode.
-func (d *Detector) EvaluateClaim(now time.Duration, m *partition.Map, claimant *partition.Node, connected bool) (ClaimResult, partition.Incarnation) {
+// incarnation that it merely found silent, so that the state machine can take precautions (see
+// state.RegisterNode). That result is zero if the incarnation is known to have exited.
+//
+// connected tells whether the incarnation in the map is connected to this coordinator.
+func (d *Detector) EvaluateClaim(
+	now time.Duration, m *partition.Map, claimant *partition.Node, connected bool,
+) (ClaimResult, partition.Incarnation) {
 	d.observe(now, m)
+
 	key := IncarnationOf(claimant)
 	current, exists := m.Node(claimant.ID)
-	sameAddress := exists && claimant.SameAddress(current)
-	switch {
-	case !exists, IncarnationOf(current) == key, // the claimant replaces nothing
-		sameAddress && ((!connected && claimant.HasAddress()) || d.isSilent(now, IncarnationOf(current))), // the incarnation in the map has exited
-		!sameAddress && current.Store != claimant.Store:                                                   // the state machine rejects the claimant
+	if !exists || IncarnationOf(current) == key || !d.isContested(now, claimant, current, connected) {
 		delete(d.claims, key)
 		return ClaimGranted, partition.Incarnation{}
 	}
+
 	c := d.claims[key]
 	if c == nil || c.against != IncarnationOf(current) {
 		c = &identityClaim{against: IncarnationOf(current), claimedAt: now}
 		d.claims[key] = c
 	}
 	c.lastAttempt = now
+
 	silentSince := max(c.claimedAt, d.resetAt)
-	if b := d.incarnations[c.against]; b != nil && b.lastHeartbeat > c.claimedAt {
+	if process := d.incarnations[c.against]; process != nil && process.lastHeartbeat > c.claimedAt {
 		delete(d.claims, key)
 		return ClaimRejected, partition.Incarnation{}
 	}
@@ -68,19 +65,34 @@ func (d *Detector) EvaluateClaim(now time.Duration, m *partition.Map, claimant *
 	return ClaimGranted, current.Incarnation()
 }
 
+// isContested reports whether a claimant must wait until the current incarnation has proved silent.
+//
+// A claimant that listens at the current incarnation's address suggests that this process has exited. But a cloned
+// machine advertises the same address from elsewhere, so the current incarnation must also be silent or disconnected,
+// as an exiting process closes its connections immediately. If the processes advertise no address, only silence counts.
+func (d *Detector) isContested(now time.Duration, claimant, current *partition.Node, connected bool) bool {
+	if !claimant.SameAddress(current) {
+		// If the store differs too, the state machine rejects the claimant anyway.
+		return current.Store == claimant.Store
+	}
+
+	hasExited := (!connected && claimant.HasAddress()) || d.isSilent(now, IncarnationOf(current))
+	return !hasExited
+}
+
 // isSilent reports whether the last heartbeat of a process is older than suspectAfter. A
 // process without a heartbeat is not silent: it may have connected just now.
 func (d *Detector) isSilent(now time.Duration, p NodeIncarnation) bool {
-	b := d.incarnations[p]
-	return b != nil && now-b.lastHeartbeat > suspectAfter
+	process := d.incarnations[p]
+	return process != nil && now-process.lastHeartbeat > suspectAfter
 }
 
-// ReadyToLead returns the live nodes that may take over the primaries of a node that registers. A
-// node that has only just registered is not among them, because it could serve no sooner. So a
-// cluster that restarts as a whole keeps its primaries where they were.
+// ReadyToLead returns the live nodes that may take over the primaries of a registering node. It omits
+// nodes that have only just registered, because they could serve no sooner. As a result, a cluster
+// that restarts as a whole keeps its primaries where they were.
 //
-// A node that registers at another address becomes a learner beside these nodes. So their copies
-// must be good enough to be the last ones (rule T4).
+// A node that registers at another address becomes a learner wherever these nodes are in sync, so
+// their copies must be good enough to be the last ones (rule T4).
 //
 // The result always contains a live node at the address of the registering one, because the state
 // machine must reject that registration.
@@ -88,12 +100,14 @@ func (d *Detector) ReadyToLead(now time.Duration, m *partition.Map, registering 
 	known, exists := m.Node(registering.ID)
 	hasMoved := exists && !registering.SameAddress(known)
 	health := d.Survey(now, m)
+
 	var ready []partition.NodeID
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if health[n.ID].State != Live {
 			continue
 		}
+
 		isReady := d.isReadyToLead(now, n.ID)
 		if hasMoved && needsCopyOf(m, n.ID, health[n.ID], registering.ID) {
 			isReady = false
@@ -105,10 +119,12 @@ func (d *Detector) ReadyToLead(now time.Duration, m *partition.Map, registering 
 	return ready
 }
 
-// needsCopyOf reports whether a node has a marked or unverified in-sync replica beside a complete one of another node.
+// needsCopyOf reports whether node holds a marked or unverified in-sync replica of a partition for which other
+// is in sync or eligible.
 func needsCopyOf(m *partition.Map, node partition.NodeID, h Health, other partition.NodeID) bool {
 	return slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool {
-		return c.InSync(node) && !h.CanBeLastCopy(c.ID) && (c.InSync(other) || c.IsEligible(other))
+		isDoubtful := c.InSync(node) && !h.CanBeLastCopy(c.ID)
+		return isDoubtful && (c.InSync(other) || c.IsEligible(other))
 	})
 }
 

@@ -7,14 +7,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// planLoss removes one marked replica of a partition, if a better copy is live (rule C9). The node must have
-// reported the mark in the present epoch, because the copy may have been replaced since an earlier one.
+// planLoss removes one marked replica of a partition if a better copy is live (rule C9). Only a mark that was
+// reported in the current epoch counts, because the copy may have been replaced since an earlier one.
 func (p *failoverPlanner) planLoss(c *partition.Configuration) {
 	for _, r := range slices.Concat(c.Replicas, c.Learners) {
 		report := p.health[r.Node].corruptReplica(c.ID)
 		if report.Epoch != c.Epoch || !p.hasBetterCopy(c, report.Mark) {
 			continue
 		}
+
 		primary := c.Primary
 		if primary == r.Node {
 			others := slices.DeleteFunc(slices.Clone(c.Replicas), func(o partition.Replica) bool { return o == r })
@@ -23,14 +24,15 @@ func (p *failoverPlanner) planLoss(c *partition.Configuration) {
 				continue // an eligible replica is promoted only when none is in sync
 			}
 		}
+
 		p.countPrimary(c, primary)
 		p.losses = append(p.losses, state.Loss{Partition: c.ID, Epoch: c.Epoch, Node: r.Node, Primary: primary})
 		return
 	}
 }
 
-// hasBetterCopy reports whether a live in-sync or eligible replica has a lower mark. A damaged copy still has an
-// intact log, so it stays until the better copy has been compared with that log (rule T4).
+// hasBetterCopy reports whether a live replica that is in sync or eligible is less corrupt than mark. The log of a
+// damaged copy is still intact, so that copy stays until the better one has been verified against it (rule T4).
 func (p *failoverPlanner) hasBetterCopy(c *partition.Configuration, mark partition.Mark) bool {
 	return slices.ContainsFunc(c.Complete(), func(r partition.Replica) bool {
 		h := p.health[r.Node]
@@ -40,35 +42,42 @@ func (p *failoverPlanner) hasBetterCopy(c *partition.Configuration, mark partiti
 }
 
 // planPromotion makes an eligible replica the primary of a partition that has lost all in-sync replicas (rule C5).
-// It reports whether it has added a change. In an ephemeral cluster, package ownership does this.
+// It reports whether it added a change. In an ephemeral cluster, package ownership does this instead.
 func (p *failoverPlanner) planPromotion(c *partition.Configuration) bool {
 	if len(c.Replicas) > 0 || p.m.Settings.Ephemeral {
 		return false
 	}
+
 	r, found := partition.FindReplica(c.Eligible, p.choosePrimary(c.ID, c.Eligible))
 	if !found {
 		return false
 	}
+
 	p.countPrimary(c, r.Node)
 	p.withoutPrimary = append(p.withoutPrimary, partition.Change{
-		Partition: c.ID, Epoch: c.Epoch, Primary: r.Node, Replicas: []partition.Replica{r},
-		Reason: "the last in-sync replica is lost, and an eligible one has every acknowledged write",
+		Partition: c.ID,
+		Epoch:     c.Epoch,
+		Primary:   r.Node,
+		Replicas:  []partition.Replica{r},
+		Reason:    "the last in-sync replica is lost, and an eligible one has every acknowledged write",
 	})
 	return true
 }
 
-// planResignation makes a sole primary that shuts down one more eligible replica. Whichever of them returns first
-// is then promoted (rule C5). It reports whether it has added a change.
+// planResignation adds a sole primary that is shutting down to the eligible replicas, so that whichever of them
+// returns first can be promoted (rule C5). It reports whether it added a change.
 func (p *failoverPlanner) planResignation(c *partition.Configuration) bool {
 	if len(c.Replicas) != 1 || len(c.Eligible) == 0 || p.m.ClusterVersion < partition.ClusterVersion3 {
 		return false
 	}
+
 	node := c.Replicas[0].Node
 	h := p.health[node]
 	mayHandOver := h.hasRecentHeartbeat && countLive(c.Learners, p.health) > 0
 	if !h.hasResigned || mayHandOver {
 		return false
 	}
+
 	p.addChange(node, partition.Change{Partition: c.ID, Epoch: c.Epoch})
 	return true
 }

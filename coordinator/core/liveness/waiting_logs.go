@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// AwaitsComparison reports whether a partition serves nothing because the node's replica is in sync and unverified,
-// and no replica that it could be compared with runs, or responds to it (rule T4).
+// AwaitsComparison reports whether a partition is unavailable because the node's replica is in sync but unverified,
+// and none of the replicas that it could be compared with is running or responding (rule T4).
 func AwaitsComparison(c *partition.Configuration, node partition.NodeID, health map[partition.NodeID]Health) bool {
 	if !c.InSync(node) || health[node].State != Live || !health[node].IsUnverified(c.ID) {
 		return false
@@ -18,32 +18,40 @@ func AwaitsComparison(c *partition.Configuration, node partition.NodeID, health 
 	if _, isWaiting := health[node].waitingLog(c); isWaiting && len(c.Replicas) == 1 {
 		return true
 	}
+
 	complete := c.Complete()
 	mayRun := func(r partition.Replica) bool { return r.Node != node && health[r.Node].State != Suspected }
 	return len(complete) > 1 && !slices.ContainsFunc(complete, mayRun)
 }
 
-// waitingLog returns what the node has reported about a partition in the present epoch.
+// waitingLog returns the waiting log that the node reported for the partition's current epoch.
 func (h Health) waitingLog(c *partition.Configuration) (WaitingLog, bool) {
-	i, found := slices.BinarySearchFunc(h.waitingLogs, c.ID, func(l WaitingLog, id partition.ID) int { return cmp.Compare(l.Partition, id) })
+	i, found := slices.BinarySearchFunc(h.waitingLogs, c.ID, func(l WaitingLog, id partition.ID) int {
+		return cmp.Compare(l.Partition, id)
+	})
 	if !found || h.waitingLogs[i].Epoch != c.Epoch {
 		return WaitingLog{}, false
 	}
 	return h.waitingLogs[i], true
 }
 
-// AcceptableLog returns the node's log of a partition, if it waits in vain and shows no sign of damage (rule T5).
-func AcceptableLog(c *partition.Configuration, node partition.NodeID, health map[partition.NodeID]Health) (state.AcceptedLog, bool) {
+// AcceptableLog returns the node's log of a partition if there is no other log to compare it with, and it shows no
+// sign of damage (rule T5).
+func AcceptableLog(
+	c *partition.Configuration, node partition.NodeID, health map[partition.NodeID]Health,
+) (state.AcceptedLog, bool) {
 	h := health[node]
 	l, isWaiting := h.waitingLog(c)
-	if !isWaiting || !h.IntactWAL || h.IsCorrupt(c.ID) || !AwaitsComparison(c, node, health) {
+	showsDamage := h.IsCorrupt(c.ID) || !h.IntactWAL
+	if !isWaiting || showsDamage || !AwaitsComparison(c, node, health) {
 		return state.AcceptedLog{}, false
 	}
 	return state.AcceptedLog{Partition: c.ID, Epoch: c.Epoch, Node: node, End: l.End}, true
 }
 
-// EndWaits returns the command that accepts the logs that have waited for replaceAfter, or none (rule T5). It
-// leaves out partitions with too few live replicas for a write: they would give up their other copies for little.
+// EndWaits returns a command that accepts the logs that have waited for replaceAfter, if there are any (rule T5). It
+// skips partitions with too few live replicas to accept writes, which would gain little by giving up their other
+// copies.
 func EndWaits(m *partition.Map, health map[partition.NodeID]Health, replaceAfter time.Duration) []state.Command {
 	var logs []state.AcceptedLog
 	for i := range m.Nodes {
@@ -58,20 +66,27 @@ func EndWaits(m *partition.Map, health map[partition.NodeID]Health, replaceAfter
 			}
 		}
 	}
+
 	if len(logs) == 0 || m.ClusterVersion < partition.ClusterVersion3 {
 		return nil
 	}
 	return []state.Command{state.AcceptLogs{Logs: logs}}
 }
 
-// mayRespondSoon reports whether another replica has only just returned. Its return may be what makes enough replicas
-// live, and must not end the wait before the nodes have connected.
-func mayRespondSoon(c *partition.Configuration, waiting partition.NodeID, health map[partition.NodeID]Health, replaceAfter time.Duration) bool {
+// mayRespondSoon reports whether another replica has only just returned. That return may be the very reason why enough
+// replicas are live, and it must not end the wait before the nodes have had time to connect and compare their logs.
+func mayRespondSoon(
+	c *partition.Configuration,
+	waiting partition.NodeID,
+	health map[partition.NodeID]Health,
+	replaceAfter time.Duration,
+) bool {
 	return slices.ContainsFunc(slices.Concat(c.Replicas, c.Learners), func(r partition.Replica) bool {
 		h := health[r.Node]
 		if r.Node == waiting || (h.State == Suspected && h.NoHeartbeat) {
 			return false
 		}
+
 		grace := min(replaceAfter, neverHeardAfter)
 		if c.InSync(r.Node) || c.IsEligible(r.Node) {
 			grace = replaceAfter

@@ -8,11 +8,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// gatherTime is how long the leader waits for all expected nodes, after a cluster has lost all its
-// data. Otherwise the first node would get all partitions.
+// gatherTime is how long the leader waits for all expected nodes after a cluster has lost all its
+// data. Without the wait, the first node to return would be given every partition.
 const gatherTime = 5 * time.Second
 
-// notLost means that a live node has a partition, or that no node is live.
+// notLost is the value of nodeLeases.lostAt while some live node holds a partition, or no node is live.
 const notLost = 0
 
 // process is one incarnation of a node.
@@ -23,16 +23,17 @@ type process struct {
 
 // nodeLeases is what the leader of an ephemeral cluster remembers about the leases of nodes.
 type nodeLeases struct {
-	// renewed has the time of the last reply to each incarnation that renewed its lease. For an incarnation
-	// without a reply, renewed has the time when the leader first saw the incarnation in the map.
+	// renewed stores when the leader last renewed each incarnation's lease or, if it never did, when it first
+	// saw the incarnation in the map.
 	renewed map[process]time.Duration
-	// ended has the incarnations that the leader has proposed to remove. The leader no longer renews their leases.
-	ended  map[process]struct{}
-	lostAt time.Duration // live nodes have had no partition since this time, or lostAt is notLost
+	// ended contains the incarnations whose removal the leader has proposed. Their leases are no longer renewed.
+	ended map[process]struct{}
+	// lostAt is when the live nodes were first seen without any partition, or notLost.
+	lostAt time.Duration
 }
 
-// Registered reports whether a node that has just registered may act in the cluster. Like the reply to a
-// renewal, the registration begins a lease. Other clusters have no such leases.
+// Registered reports whether a node that has just registered may act in the cluster. In an ephemeral cluster, the
+// registration begins a lease, just like a renewal. Other clusters do not use node leases.
 func (l *Lessor) Registered(now time.Duration, m *partition.Map, n *partition.Node) bool {
 	session := partition.OwnerSession{Node: n.ID, Incarnation: n.Incarnation()}
 	return !m.Settings.Ephemeral || l.renewNode(now, m, &Renewal{Session: session})
@@ -42,23 +43,30 @@ func (l *Lessor) Registered(now time.Duration, m *partition.Map, n *partition.No
 func (l *Lessor) renewNode(now time.Duration, m *partition.Map, r *Renewal) bool {
 	p := process{r.Session.Node, r.Session.Incarnation}
 	n, known := m.Node(p.node)
-	if _, ended := l.nodes.ended[p]; ended || !m.Settings.Ephemeral || !known || n.Incarnation() != p.incarnation {
+	isInMap := known && n.Incarnation() == p.incarnation
+	if _, ended := l.nodes.ended[p]; ended || !isInMap || !m.Settings.Ephemeral {
+		return false
+	}
+
+	if r.Resign {
+		l.nodes.renewed[p] = now - Expiry // the next ExpiredNodes removes the node
+		l.nodes.ended[p] = struct{}{}
 		return false
 	}
 	l.nodes.renewed[p] = now
-	if r.Resign {
-		l.nodes.renewed[p] = now - Expiry
-		l.nodes.ended[p] = struct{}{}
-	}
-	return !r.Resign
+	return true
 }
 
 // ExpiredNodes returns the commands that remove the nodes of an ephemeral cluster whose leases have
 // certainly expired.
-func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partition.NodeID) (commands []state.ExpireNode) {
+func (l *Lessor) ExpiredNodes(
+	now time.Duration, m *partition.Map, live []partition.NodeID,
+) (commands []state.ExpireNode) {
 	if !m.Settings.Ephemeral {
 		return nil
 	}
+
+	// Rebuilding the maps drops the incarnations that have left the cluster.
 	renewed := map[process]time.Duration{}
 	ended := map[process]struct{}{}
 	for i := range m.Nodes {
@@ -69,24 +77,34 @@ func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partit
 			last = now
 		}
 		renewed[p] = last
+
 		if now-last >= Expiry {
 			ended[p] = struct{}{}
-			commands = append(commands, state.ExpireNode{Node: n.ID, Incarnation: n.Incarnation(), LiveNodes: live, Term: l.term})
+			commands = append(commands, state.ExpireNode{
+				Node:        n.ID,
+				Incarnation: n.Incarnation(),
+				LiveNodes:   live,
+				Term:        l.term,
+			})
 		}
 	}
+
 	l.nodes.renewed = renewed
 	l.nodes.ended = ended
 	return commands
 }
 
-// LostPartitions returns the commands for the partitions of an ephemeral cluster that have no in-sync
-// replica. An eligible replica has all acknowledged writes, and becomes primary. If there is none, the
+// LostPartitions returns the commands that revive the partitions of an ephemeral cluster in which no replica is in
+// sync. An eligible replica becomes primary, because it holds all acknowledged writes. If there is none, the
 // partition starts empty on the live node with the fewest primaries for its weight.
-func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []partition.NodeID, newLineage func() uint32) (commands []state.Command) {
+func (l *Lessor) LostPartitions(
+	now time.Duration, m *partition.Map, live []partition.NodeID, newLineage func() uint32,
+) (commands []state.Command) {
 	if !m.Settings.Ephemeral || !m.Placed() || len(live) == 0 {
 		l.nodes.lostAt = notLost
 		return nil
 	}
+
 	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
 	var lost []*partition.Configuration
 	anyLeft := false
@@ -97,6 +115,7 @@ func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []part
 			lost = append(lost, c)
 		}
 	}
+
 	if anyLeft {
 		l.nodes.lostAt = notLost
 	} else if l.nodes.lostAt == notLost {
@@ -105,40 +124,53 @@ func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []part
 	if l.nodes.lostAt != notLost && len(live) < m.Settings.ExpectNodes && now-l.nodes.lostAt < gatherTime {
 		return nil
 	}
+
 	candidates := newCandidates(m, live)
 	if len(candidates.nodes) == 0 {
 		return nil // the live nodes were removed since the caller listed them
 	}
+
 	var empty state.PlaceEmpty
 	for _, c := range lost {
 		if id, found := l.successor(now, m, c, live); found {
 			commands = append(commands, state.RecoverPartition{Partition: c.ID, Node: id, Epoch: c.Epoch})
 			continue
 		}
-		if len(c.Eligible) > 0 { // the replica's node may return; otherwise the node's lease expires
-			continue
+		if len(c.Eligible) > 0 {
+			continue // wait until the eligible node returns or its lease expires
 		}
+
 		n := candidates.next()
-		next := partition.Configuration{ID: c.ID, Epoch: c.Epoch + 1, Primary: n.ID, Replicas: []partition.Replica{{Node: n.ID, Store: n.Store}}, MinInSync: c.MinInSync}
+		next := partition.Configuration{
+			ID:        c.ID,
+			Epoch:     c.Epoch + 1,
+			Primary:   n.ID,
+			Replicas:  []partition.Replica{{Node: n.ID, Store: n.Store}},
+			MinInSync: c.MinInSync,
+		}
 		for next.Lineage == 0 || next.Lineage == c.Lineage {
 			next.Lineage = newLineage()
 		}
 		empty.Configurations = append(empty.Configurations, next)
 	}
+
 	if len(empty.Configurations) > 0 {
 		commands = append(commands, empty)
 	}
 	return commands
 }
 
-// successor returns a node with an eligible replica of a lost partition. Live nodes come first. Another
-// one may be cut off from the leader only, and renew its lease through other coordinators.
-func (l *Lessor) successor(now time.Duration, m *partition.Map, c *partition.Configuration, live []partition.NodeID) (partition.NodeID, bool) {
+// successor returns a node with an eligible replica of a lost partition, preferably a live one. A node that is not
+// live also qualifies if it keeps renewing its lease, since it may be cut off only from the leader.
+func (l *Lessor) successor(
+	now time.Duration, m *partition.Map, c *partition.Configuration, live []partition.NodeID,
+) (partition.NodeID, bool) {
 	for _, r := range c.Eligible {
 		if slices.Contains(live, r.Node) {
 			return r.Node, true
 		}
 	}
+
 	for _, r := range c.Eligible {
 		n, known := m.Node(r.Node)
 		if !known {
@@ -153,7 +185,7 @@ func (l *Lessor) successor(now time.Duration, m *partition.Map, c *partition.Con
 	return "", false
 }
 
-// candidates are the live nodes that may get lost partitions.
+// candidates are the live nodes on which lost partitions may restart.
 type candidates struct {
 	nodes     []*partition.Node
 	primaries map[partition.NodeID]int

@@ -15,16 +15,18 @@ import (
 type Holder struct {
 	session partition.OwnerSession
 	random  func() uint64
-	lease   *lease // nil until the session's first renewal gets a reply
+	lease   *lease // nil until the session's first renewal is answered
 	wanted  map[partition.ID]struct{}
 	owned   map[partition.ID]*Ownership
 	highest map[partition.ID]uint64 // the last token of each partition
-	// releases and revocations wait until the leader has applied them.
+
+	// releases and revocations are resent until the leader has applied them.
 	releases    tokenSet
 	revocations tokenSet
-	sent        uint64 // the number of the last renewal
-	replied     uint64 // the number of the last renewal whose reply counted
-	gained      uint64 // the number of ownerships that have begun
+
+	sent    uint64 // the number of the last renewal
+	replied uint64 // the number of the last renewal whose reply counted
+	gained  uint64 // the number of ownerships that have begun
 }
 
 // Ownership is a partition that the node owns, or has owned.
@@ -46,24 +48,28 @@ func (o *Ownership) Remaining(now time.Duration) time.Duration {
 	return o.lease.remaining(now)
 }
 
-// HasExpired reports whether the lease has expired. If an ownership ended before, the leader or the node
-// has ended the ownership.
+// HasExpired reports whether the lease has expired. An ownership that is invalid although its lease has not
+// expired was ended by the leader or by the node itself.
 func (o *Ownership) HasExpired(now time.Duration) bool { return !o.lease.isValid(now) }
 
-// SentRenewal is a renewal with what the holder needs to process its reply.
+// SentRenewal is a renewal, together with what the holder needs to process its reply.
 type SentRenewal struct {
 	Renewal
 	number uint64
-	gained uint64 // Holder.gained had this value when the renewal was sent
+	gained uint64 // the value of Holder.gained when the renewal was sent
 	SentAt time.Duration
 }
 
-// NewHolder returns the holder of an incarnation. random returns IDs of sessions.
+// NewHolder returns the holder of an incarnation. random generates session IDs.
 func NewHolder(node partition.NodeID, incarnation partition.Incarnation, random func() uint64) *Holder {
 	return &Holder{
-		session: partition.OwnerSession{ID: random(), Node: node, Incarnation: incarnation}, random: random,
-		wanted: map[partition.ID]struct{}{}, owned: map[partition.ID]*Ownership{}, highest: map[partition.ID]uint64{},
-		releases: tokenSet{}, revocations: tokenSet{},
+		session:     partition.OwnerSession{ID: random(), Node: node, Incarnation: incarnation},
+		random:      random,
+		wanted:      map[partition.ID]struct{}{},
+		owned:       map[partition.ID]*Ownership{},
+		highest:     map[partition.ID]uint64{},
+		releases:    tokenSet{},
+		revocations: tokenSet{},
 	}
 }
 
@@ -77,15 +83,15 @@ func (h *Holder) Want(ids iter.Seq[partition.ID]) {
 	}
 }
 
-// Release gives an ownership back: its work has stopped. Another node may then own the partition
-// at once.
+// Release gives back an ownership whose work has stopped. Another node may then own the partition
+// immediately.
 func (h *Holder) Release(o *Ownership) {
 	h.end(o)
 	delete(h.revocations, o.OwnerToken)
 	h.releases[o.OwnerToken] = struct{}{}
 }
 
-// Revoke ends an ownership whose work may still run. No other node owns the partition before the
+// Revoke ends an ownership whose work may still be running. No other node owns the partition before the
 // lease has expired.
 func (h *Holder) Revoke(o *Ownership) {
 	h.end(o)
@@ -120,7 +126,13 @@ func (h *Holder) Remaining(now time.Duration) time.Duration {
 // Renew returns a renewal to be sent now.
 func (h *Holder) Renew(now time.Duration) SentRenewal {
 	h.sent++
-	r := SentRenewal{number: h.sent, gained: h.gained, SentAt: now, Renewal: Renewal{Session: h.session, Release: h.releases.sorted(), Revoke: h.revocations.sorted()}}
+	r := SentRenewal{
+		Renewal: Renewal{Session: h.session, Release: h.releases.sorted(), Revoke: h.revocations.sorted()},
+		number:  h.sent,
+		gained:  h.gained,
+		SentAt:  now,
+	}
+
 	for id := range h.wanted {
 		r.Acquire = append(r.Acquire, id)
 	}
@@ -137,9 +149,11 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 	if h.lease == nil || h.lease.isValid(now) {
 		return nil
 	}
+
 	for _, o := range h.owned {
 		lost = append(lost, o)
 	}
+
 	clear(h.owned)
 	h.lease = nil
 	h.session.ID = h.random()
@@ -151,9 +165,13 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 // A reply that comes late or out of order is ignored.
 func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Reply) (gained, lost []*Ownership) {
 	lost = h.Expire(now)
-	if r.Session != h.session || r.number <= h.replied || (a.Matches && r.gained != h.gained) {
-		return nil, lost // in the last case, the leader has not confirmed the newest ownerships
+	isOutdated := r.Session != h.session || r.number <= h.replied
+	// A matching digest says nothing about ownerships that began after the renewal was sent.
+	missesNewest := a.Matches && r.gained != h.gained
+	if isOutdated || missesNewest {
+		return nil, lost
 	}
+
 	end := r.SentAt + Lease
 	if h.lease == nil {
 		if now >= end {
@@ -163,6 +181,7 @@ func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Reply) (gained, lost
 	} else {
 		h.lease.extend(now, end)
 	}
+
 	h.replied = r.number
 	if a.Changed {
 		h.releases.remove(r.Release)
@@ -174,28 +193,32 @@ func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Reply) (gained, lost
 	return h.adopt(a, lost)
 }
 
-// adopt replaces what the node owns by the leader's list.
+// adopt replaces the node's ownerships with the leader's list.
 func (h *Holder) adopt(a *Reply, lost []*Ownership) (gained, allLost []*Ownership) {
 	list := a.Owned
 	listed := make(tokenSet, len(list))
 	for _, t := range list {
 		listed[t] = struct{}{}
 	}
+
 	for _, o := range h.owned {
 		if !listed.has(o.OwnerToken) {
 			h.end(o)
 			lost = append(lost, o)
 		}
 	}
+
 	for _, t := range list {
 		if o := h.owned[t.Partition]; o != nil || h.releases.has(t) || h.revocations.has(t) {
 			continue
 		}
+
 		_, wanted := h.wanted[t.Partition]
 		if !wanted || t.Token <= h.highest[t.Partition] || t.Token < a.FirstToken {
-			h.releases[t] = struct{}{} // no work of this token has begun
+			h.releases[t] = struct{}{} // this is safe, because no work was started under the token
 			continue
 		}
+
 		delete(h.wanted, t.Partition)
 		h.highest[t.Partition] = t.Token
 		h.gained++

@@ -5,11 +5,13 @@ import (
 	"time"
 )
 
-// lease is the time until which a session may act, by the clock of its node. A lease that has expired
-// never begins again. Any goroutine may use a lease.
-type lease struct{ expiry atomic.Int64 } // expiry is in ns, or expiredPermanently
+// lease is the time until which a session may act, by the clock of its node. Once a lease has been seen to expire it
+// is never revived, because work may already have reacted to the expiry. It is safe for concurrent use.
+type lease struct {
+	expiry atomic.Int64 // a time.Duration, or expiredPermanently
+}
 
-// expiredPermanently is the expiry of a lease that never begins again.
+// expiredPermanently is the expiry of a lease that can no longer be extended.
 const expiredPermanently = 0
 
 func newLease(expiry time.Duration) *lease {
@@ -25,13 +27,15 @@ func (l *lease) isValid(now time.Duration) bool {
 		if int64(now) < expiry {
 			return true
 		}
+
+		// Make the expiry permanent, and check again if a concurrent extend got there first.
 		if expiry == expiredPermanently || l.expiry.CompareAndSwap(expiry, expiredPermanently) {
 			return false
 		}
 	}
 }
 
-// extend makes the lease last until expiry at least, unless it has expired.
+// extend makes the lease last at least until expiry, unless it has already expired.
 func (l *lease) extend(now, expiry time.Duration) {
 	for l.isValid(now) {
 		old := l.expiry.Load()

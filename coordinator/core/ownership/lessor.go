@@ -18,48 +18,63 @@ type Lessor struct {
 
 	term    uint64
 	leadsAt time.Duration
-	// firstToken is above the tokens of all owners of earlier terms, and at most the first one of this term.
+	// firstToken separates the tokens of earlier terms, which are lower, from those of this term.
 	firstToken uint64
-	// renewed has the time of each session's last renewal or reply, by the session's ID.
+	// renewed stores the time of each session's last renewal or reply, by session ID.
 	renewed map[uint64]time.Duration
-	// revoked has the time since which no reply has listed a revoked token.
+	// revoked stores, for each revoked token, the time since which no reply has listed it.
 	revoked map[uint64]time.Duration
-	// ended has the tokens that the leader has proposed to end. Replies no longer list these tokens.
+	// ended contains the tokens that the leader has proposed to end. Replies no longer list them.
 	ended map[uint64]struct{}
 	nodes nodeLeases
 }
 
 // NewLessor returns the Lessor of a coordinator's process. No node acquires a partition before
-// grantsFrom. Set grantsFrom to Expiry after the start of the process, unless the process has created the
-// cluster: if the coordinators were restored from a backup, the backup may lack owners whose leases still
-// last.
+// grantsFrom, which should be Expiry after the start of the process unless the process created the
+// cluster. The delay matters if the coordinators were restored from a backup, which may lack owners
+// whose leases are still valid.
 func NewLessor(grantsFrom time.Duration) *Lessor { return &Lessor{grantsFrom: grantsFrom} }
 
-// BecameLeader begins a term. The Lessor forgets all earlier terms: other leaders may have renewed
+// BecameLeader begins a term. The Lessor forgets all earlier terms, because other leaders may have renewed
 // leases since. Call BecameLeader when the coordinator has applied everything that was committed before
 // its election.
 //
-// A leader whose disk had stalled may call BecameLeader again in the same term. Then nothing is forgotten:
-// commands of this term may still be on their way into the log.
+// A leader whose disk had stalled may call BecameLeader again in the same term. Nothing is forgotten then,
+// because commands of this term may still be on their way into the log.
 func (l *Lessor) BecameLeader(now time.Duration, term uint64, owners []state.Owner) {
 	if term == l.term {
 		return
 	}
-	first := nodeLeases{renewed: map[process]time.Duration{}, ended: map[process]struct{}{}}
-	*l = Lessor{nodes: first, grantsFrom: l.grantsFrom, term: term, leadsAt: now, renewed: map[uint64]time.Duration{}, revoked: map[uint64]time.Duration{}, ended: map[uint64]struct{}{}}
+
+	*l = Lessor{
+		grantsFrom: l.grantsFrom,
+		term:       term,
+		leadsAt:    now,
+		renewed:    map[uint64]time.Duration{},
+		revoked:    map[uint64]time.Duration{},
+		ended:      map[uint64]struct{}{},
+		nodes:      nodeLeases{renewed: map[process]time.Duration{}, ended: map[process]struct{}{}},
+	}
 	for i := range owners {
 		l.firstToken = max(l.firstToken, owners[i].Token+1)
 	}
 }
 
-// Term returns the term that the Lessor works in, 0 before the first one.
+// Term returns the Lessor's current term, or 0 before the first one.
 func (l *Lessor) Term() uint64 { return l.term }
 
-// Changes returns the command for the changes that a renewal asks for, when the renewal arrives.
+// Changes returns the command for the changes that a renewal requests. Call it when the renewal arrives.
 // wallClock is the time in microseconds since 1970.
 func (l *Lessor) Changes(now time.Duration, r *Renewal, wallClock uint64) state.ChangeOwners {
-	l.renewed[r.Session.ID] = now // the leader must not end a grant before the reply
-	c := state.ChangeOwners{Session: r.Session, Acquire: r.Acquire, Release: r.Release, Revoke: r.Revoke, Time: wallClock}
+	l.renewed[r.Session.ID] = now // a new ownership must not expire before the reply is sent
+
+	c := state.ChangeOwners{
+		Session: r.Session,
+		Acquire: r.Acquire,
+		Release: r.Release,
+		Revoke:  r.Revoke,
+		Time:    wallClock,
+	}
 	if now < l.grantsFrom {
 		c.Acquire = nil
 	}
@@ -67,10 +82,11 @@ func (l *Lessor) Changes(now time.Duration, r *Renewal, wallClock uint64) state.
 }
 
 // Reply returns the reply to a renewal. Call Reply only after a majority of the coordinators has confirmed the
-// leader's term since the renewal arrived: otherwise another leader may have ended the session.
+// leader's term since the renewal arrived, because another leader might otherwise have ended the session.
 func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner, r *Renewal) Reply {
 	l.observeRevoked(now, owners)
 	l.renewed[r.Session.ID] = now
+
 	var owned []partition.OwnerToken
 	var digest uint64
 	for id := range owners {
@@ -84,6 +100,7 @@ func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner
 		owned = append(owned, partition.OwnerToken{Partition: partition.ID(id), Token: o.Token})
 		digest += Digest(o.Token)
 	}
+
 	a := Reply{NodeRenewed: l.renewNode(now, m, r), Matches: digest == r.Digest}
 	if !a.Matches {
 		a.Owned = owned
@@ -96,30 +113,35 @@ func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner
 // false if there are none.
 func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwners, bool) {
 	l.observeRevoked(now, owners)
+
 	command := state.EndOwners{Term: l.term}
-	sessions := map[uint64]struct{}{}
-	tokens := map[uint64]struct{}{}
+	sessions := map[uint64]bool{}
+	tokens := map[uint64]bool{}
 	for id := range owners {
 		o := &owners[id]
 		if o.Token == noOwner {
 			continue
 		}
-		sessions[o.Session.ID] = struct{}{}
-		tokens[o.Token] = struct{}{}
-		// The command may have failed, and the session may have asked for the partition again since.
+		sessions[o.Session.ID] = true
+		tokens[o.Token] = true
+
+		// Once proposed, an end is repeated until it is applied. The first command may have failed, and the
+		// session may have asked for the partition again since.
 		if _, proposed := l.ended[o.Token]; proposed || now-l.lastListed(o) >= Expiry {
 			l.ended[o.Token] = struct{}{}
 			command.Tokens = append(command.Tokens, partition.OwnerToken{Partition: partition.ID(id), Token: o.Token})
 		}
 	}
-	maps.DeleteFunc(l.revoked, func(t uint64, _ time.Duration) bool { _, exists := tokens[t]; return !exists })
-	maps.DeleteFunc(l.ended, func(t uint64, _ struct{}) bool { _, exists := tokens[t]; return !exists })
-	maps.DeleteFunc(l.renewed, func(id uint64, at time.Duration) bool { _, exists := sessions[id]; return !exists && now-at >= Expiry })
+
+	// Forget the tokens and sessions that no longer own anything.
+	maps.DeleteFunc(l.revoked, func(token uint64, _ time.Duration) bool { return !tokens[token] })
+	maps.DeleteFunc(l.ended, func(token uint64, _ struct{}) bool { return !tokens[token] })
+	maps.DeleteFunc(l.renewed, func(id uint64, at time.Duration) bool { return !sessions[id] && now-at >= Expiry })
 	return command, len(command.Tokens) > 0
 }
 
-// lastListed returns when a reply last listed the owner's token, at the latest. Before its
-// term, the leader assumes the worst.
+// lastListed returns the latest time at which a reply may have listed the owner's token. The leader must assume
+// that its predecessor did so just before the election.
 func (l *Lessor) lastListed(o *state.Owner) time.Duration {
 	at := max(l.leadsAt, l.renewed[o.Session.ID])
 	if o.Revoked {
@@ -128,6 +150,7 @@ func (l *Lessor) lastListed(o *state.Owner) time.Duration {
 	return at
 }
 
+// observeRevoked records when each revoked token was first seen.
 func (l *Lessor) observeRevoked(now time.Duration, owners []state.Owner) {
 	for id := range owners {
 		o := &owners[id]

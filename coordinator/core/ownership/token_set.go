@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// tokenSet is a set of ownerships. A node may give thousands back at the same time.
+// tokenSet is a set of ownerships. It is a map because a node may give back thousands at the same time.
 type tokenSet map[partition.OwnerToken]struct{}
 
 func (s tokenSet) has(t partition.OwnerToken) bool {

@@ -1,6 +1,6 @@
 // Package protocol defines the messages between coordinators, nodes and followers of the
-// partition map. The coordinators and package mapclient encode and decode them with
-// it. It opens no connections: package transport does. DESIGN.md lists the messages.
+// partition map. The coordinators and package mapclient use it to encode and decode them, while
+// package transport provides the connections. DESIGN.md lists the messages.
 //
 // This package is not a supported API: it may change in any release.
 package protocol
@@ -18,10 +18,11 @@ import (
 // send the message.
 var ErrMalformed = errors.New("malformed message")
 
-// Message is one of the message types of this package, by value. The order of its fields is the
-// format: add new ones at the end.
+// Message is a value of one of this package's message types. The order of a message's fields defines
+// its encoding, so new fields must be added at the end.
 type Message interface{ isMessage() }
 
+// messages maps the kind numbers on the wire to the types of the messages.
 var messages = pack.Kinds[Message]{
 	1:  Heartbeat{},
 	2:  Follow{},
@@ -92,7 +93,7 @@ func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
 	return b
 }
 
-// Decode returns the message that b encodes, and keeps nothing of b. Its error wraps
+// Decode returns the message that b encodes. The message does not alias b. The error wraps
 // ErrMalformed, and a *partition.ClusterVersionError if this binary is too old.
 func Decode(b []byte) (Message, error) {
 	d := pack.NewDecoder(b)
@@ -101,6 +102,7 @@ func Decode(b []byte) (Message, error) {
 		change.Change = pack.RBACPolicyChanges.Read(d)
 		m = change
 	}
+
 	if err := d.Finish(); err != nil {
 		return nil, fmt.Errorf("%w of %d bytes: %w", ErrMalformed, len(b), err)
 	}
@@ -129,7 +131,7 @@ func validate(m Message) error {
 	case Chunk:
 		return m.validate()
 	case Register:
-		// The leader logs the list, and an empty element takes five times as much there.
+		// The leader writes the list to the Raft log, where an empty element takes five times as much space.
 		if len(m.Replicas) > partition.MaxPartitions {
 			return fmt.Errorf("%d replicas: want at most %d", len(m.Replicas), partition.MaxPartitions)
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Role is what a side of a connection is.
+// Role is the kind of process at one end of a connection.
 type Role uint8
 
 // The roles. A coordinator replies only to the requests that the caller's role may make.
@@ -38,7 +38,7 @@ type Handshake struct {
 	ClusterID       string // "" if unknown
 	Application     string // "" if unknown
 	Store           partition.StoreID
-	Incarnation     partition.Incarnation // a follower has none; a coordinator's is random
+	Incarnation     partition.Incarnation // zero for a follower, and random for a coordinator
 	HTTPAddr        string                // only a coordinator advertises this address
 	PeerAddr        string                // only a coordinator advertises this address
 	ClusterVersions partition.ClusterVersionRange
@@ -58,18 +58,17 @@ func DecodeHandshake(b []byte) (Handshake, error) {
 	var h Handshake
 	d := pack.NewDecoder(b)
 	d.Read(&h)
-	err := d.Finish()
-	if err == nil {
-		err = checkEnum("role", h.Role, RoleCoordinator)
+	if err := d.Finish(); err != nil {
+		return Handshake{}, fmt.Errorf("handshake: %w: %w", ErrMalformed, err)
 	}
-	if err != nil {
+	if err := checkEnum("role", h.Role, RoleCoordinator); err != nil {
 		return Handshake{}, fmt.Errorf("handshake: %w: %w", ErrMalformed, err)
 	}
 	return h, nil
 }
 
-// DiscoveryRequest asks another coordinator about its group. A coordinator sends it while it has no group or
-// no leader, and the leader before it changes the group.
+// DiscoveryRequest asks another coordinator about its group. A coordinator sends it while it lacks a group or a
+// leader. The leader also sends it before it changes the group.
 type DiscoveryRequest struct {
 	Self         CoordinatorIdentity
 	ForeignNodes []ForeignNode
@@ -99,20 +98,20 @@ type GroupMember struct {
 // DiscoveryResponse is the reply to a DiscoveryRequest.
 type DiscoveryResponse struct {
 	Self CoordinatorIdentity
-	// InitialMembers have bootstrapped the sender's group, and Members are in it now. Both are
-	// empty if the sender has no group.
+	// InitialMembers bootstrapped the sender's group, and Members are its current members. Both are
+	// empty if the sender belongs to no group.
 	InitialMembers, Members []GroupMember
 	ClusterID               string // "" if the sender knows of no cluster
 	// ExistingClusterID is the cluster that the sender's operator wants to continue,
 	// although the sender's data directory is empty; "" for none.
 	ExistingClusterID string
-	// Removed means that the requester has a group, and that its removal is committed.
+	// Removed means that the requester belonged to the group, and that its removal is committed.
 	Removed bool
 	// Applied is the index of the last Raft entry that the sender has applied. It is zero unless the sender
 	// is ready.
 	Applied      uint64
 	LiveNodes    int      // the number of nodes whose heartbeats the sender receives
-	Connected    []string // the sender is connected to these members
+	Connected    []string // the members to which the sender is connected
 	ForeignNodes []ForeignNode
 }
 
@@ -120,7 +119,7 @@ type DiscoveryResponse struct {
 // the node.
 const (
 	// AddressCheckStream is the first byte of a connection to a peer address on which a
-	// coordinator asks which node listens there. AddressCheckReply has the reply.
+	// coordinator asks which node listens there. AddressCheckReply builds the reply.
 	AddressCheckStream = 'I'
 	// AddressCheckSize is the length of that reply in bytes.
 	AddressCheckSize = 24

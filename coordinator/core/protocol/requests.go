@@ -19,15 +19,14 @@ type Register struct {
 	// AcceptedIncarnation is the last incarnation of the store that the coordinators
 	// accepted, according to the data directory; zero if there is none.
 	AcceptedIncarnation partition.Incarnation
-	// LaterIncarnations are those between AcceptedIncarnation and this one, oldest first.
+	// LaterIncarnations lists the incarnations between AcceptedIncarnation and this one, oldest first.
 	LaterIncarnations []partition.Incarnation
 	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if
 	// unknown.
 	AcceptedMapVersion uint64
-	// SupersededMapVersion is the version of a map that names another incarnation, after this
-	// one was accepted; zero if there is none. The reply is Rejected if the other incarnation
-	// has replaced this one. If the coordinators were restored since, this one may register
-	// again.
+	// SupersededMapVersion is the version of a map that named another incarnation after this one was
+	// accepted, or zero if there is none. The reply is Rejected if the other incarnation really replaced
+	// this one. If the coordinators were merely restored from a backup, this one may register again.
 	SupersededMapVersion uint64
 	Stateless            bool            // the application stores no replicas on disk
 	MapStamp             partition.Stamp // the stamp of the newest map that this process has seen
@@ -45,29 +44,37 @@ type Register struct {
 type SetMetadataRequest struct {
 	Sender   NodeIncarnation
 	Metadata map[string]string
-	// Revision counts the changes in this incarnation. The leader ignores a lower one than it has.
+	// Revision numbers the changes of this incarnation, so that the leader can ignore a late one.
 	Revision uint64
 }
 
 // RecordBackupRequest tells the leader of the sending node's attempt at a scheduled backup.
 type RecordBackupRequest struct{ Report partition.BackupReport }
 
-// RecordDeletionsRequest tells the leader who has deleted ranges of keys through the sending node. It needs cluster version 3.
+// RecordDeletionsRequest tells the leader who deleted ranges of keys through the sending node. It requires cluster
+// version 3.
 type RecordDeletionsRequest struct {
 	Node      partition.NodeID
 	Deletions []partition.Deletion
 }
 
-// maxReported limits the map versions and epochs that a node reports, unless those of the coordinators are
-// nearly as high. holdfast recover map continues above the highest ones, and must not overflow.
-const maxReported = 1 << 62
+// holdfast recover map continues above the highest map version and epochs that any node reports. These limits keep
+// a false report from making the numbers overflow.
+const (
+	// maxReported is the highest value that is always accepted.
+	maxReported = 1 << 62
+	// maxReportedLead is how far a higher value may be ahead of the coordinators' own.
+	maxReportedLead = 1 << 40
+)
 
 // IsPlausible reports whether a map version or an epoch that a node reports can be real. own is the
 // coordinators' value.
-func IsPlausible(reported, own uint64) bool { return reported <= maxReported || reported <= own+1<<40 }
+func IsPlausible(reported, own uint64) bool {
+	return reported <= maxReported || reported <= own+maxReportedLead
+}
 
-// RenewOwnership renews a node's lease, and asks for changes of what it owns. The reply has an
-// ownership.Reply. Nodes without ownerships send none.
+// RenewOwnership renews a node's lease, and requests changes to what it owns. The reply contains an
+// ownership.Reply. Nodes without ownerships do not send it.
 type RenewOwnership struct {
 	ownership.Renewal `codec:"Renewal"`
 }
@@ -80,21 +87,23 @@ type ConfirmTerm struct{}
 type ProposeChanges struct{ Changes []partition.Change }
 
 // ReportRestoreRequest tells the leader that a coordinator's data directory was restored from a
-// backup. The last entry in the backup's Raft log has this term and index. Only release 0.2.0 sends it.
+// backup. Term and Index identify the last entry of the backup's Raft log. Only release 0.2.0 sends it.
 type ReportRestoreRequest struct{ Term, Index uint64 }
 
-// CoordinatorReport tells the leader of findings that only another coordinator knows, for the events.
+// CoordinatorReport tells the leader about findings that only the sender knows, so that it can record events.
 type CoordinatorReport struct {
 	Coordinator string
-	// Rejections has the reason for each rejected process, by name. A process with wrong settings may call only
-	// one coordinator.
-	Rejections         map[string]string
-	CertificateExpires int64 // in Unix seconds; 0 unless a certificate expires soon
-	ConnectionLimit    int64 // the limit of HTTP connections; 0 unless the coordinator has rejected one in the last minute
+	// Rejections maps the name of each rejected process to the reason. The leader may not know about these
+	// processes, because one with wrong settings may call only a single coordinator.
+	Rejections map[string]string
+	// CertificateExpires is the expiry in Unix seconds, or 0 unless a certificate expires soon.
+	CertificateExpires int64
+	// ConnectionLimit is the limit of HTTP connections, or 0 unless one was rejected in the last minute.
+	ConnectionLimit int64
 }
 
-// TimedRequest is a request with the time that its sender waits for the reply, counted
-// from the arrival of the request.
+// TimedRequest wraps a request with the time for which its sender will wait, counted from the
+// arrival of the request.
 type TimedRequest struct {
 	Timeout time.Duration
 	Request []byte // an encoded message
@@ -103,10 +112,10 @@ type TimedRequest struct {
 // ForwardedRequest is a request that a coordinator sends on to the leader, which never
 // forwards it again.
 type ForwardedRequest struct {
-	Timeout time.Duration // Timeout counts as in TimedRequest
+	Timeout time.Duration // as in TimedRequest
 	Request []byte
-	// RBACPolicyVersion is the version of the policy against which the sender has authorized the caller. The leader
-	// accepts no admin command if a caller has lost a permission since that policy.
+	// RBACPolicyVersion is the version of the policy against which the sender authorized the caller. The leader
+	// refuses an admin command if any caller has lost a permission since that version.
 	RBACPolicyVersion uint64
 	Operator          string // the caller of an admin command, for the events; "" if authorization is off
 }
@@ -114,10 +123,10 @@ type ForwardedRequest struct {
 // MaxRequestTimeout is the longest timeout that a request may have.
 const MaxRequestTimeout = time.Minute
 
-// DefaultTimeout stands for the timeout of a request that names none: coordinator.Timings.RequestTimeout.
+// DefaultTimeout makes the coordinator use its own coordinator.Timings.RequestTimeout.
 const DefaultTimeout time.Duration = 0
 
-// Code is the outcome of a request. It says what the sender does next.
+// Code is the outcome of a request, which tells the sender what to do next.
 type Code uint8
 
 const (
@@ -128,7 +137,7 @@ const (
 	Retry
 	// Rejected means that the request was not applied, and that the same one never will be.
 	Rejected
-	// Invalid means that the request has an error, or that its sender may not make it.
+	// Invalid means that the request is incorrect, or that its sender may not make it.
 	Invalid
 	// NodeRemoved means that the node was removed from the cluster, with its disk.
 	NodeRemoved
@@ -137,7 +146,7 @@ const (
 	OutcomeUnknown
 	// OperationReused means that the operation ID belongs to another request.
 	OperationReused
-	// Wait means that an operator or another node must first change what the text names.
+	// Wait means that an operator or another node must first resolve the problem that the text describes.
 	// Retry the request every second.
 	Wait
 	// UnknownRole means that the request names a role that does not exist. It was not applied.
@@ -179,10 +188,23 @@ const (
 	ActionMoveCoordinator
 )
 
-var adminActionNames = [...]string{ActionDrain: "drain", ActionUndrain: "undrain", ActionRemove: "remove", ActionWeight: "weight", ActionRebalance: "rebalance",
-	ActionAddCoordinator: "add coordinator", ActionRemoveCoordinator: "remove coordinator", ActionAcceptStart: "recover node", ActionCancelMoves: "cancel moves",
-	ActionNewLineage: "recover lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set",
-	ActionRestore: "backup restore", ActionMoveCoordinator: "move coordinator"}
+var adminActionNames = [...]string{
+	ActionDrain:             "drain",
+	ActionUndrain:           "undrain",
+	ActionRemove:            "remove",
+	ActionWeight:            "weight",
+	ActionRebalance:         "rebalance",
+	ActionAddCoordinator:    "add coordinator",
+	ActionRemoveCoordinator: "remove coordinator",
+	ActionAcceptStart:       "recover node",
+	ActionCancelMoves:       "cancel moves",
+	ActionNewLineage:        "recover lineage",
+	ActionFinishUpgrade:     "upgrade finish",
+	ActionHoldUpgrade:       "upgrade hold",
+	ActionSettings:          "settings set",
+	ActionRestore:           "backup restore",
+	ActionMoveCoordinator:   "move coordinator",
+}
 
 // String returns the action's name, as on the command line.
 func (a AdminAction) String() string {
@@ -196,11 +218,11 @@ func (a AdminAction) String() string {
 type AdminRequest struct {
 	Action AdminAction
 	Node   partition.NodeID // the ID of the node or of the coordinator
-	// DiskLost, for ActionRemove: the node's process is permanently stopped, and the replicas on
-	// its disk are given up. For ActionAddCoordinator: the coordinator replaces the member with its ID.
+	// With ActionRemove, DiskLost means that the node is permanently stopped and its replicas are given up.
+	// With ActionAddCoordinator, it means that the coordinator replaces the member with the same ID.
 	DiskLost bool
-	// Confirmed, for ActionRemove with DiskLost: remove the node. Without it, the reply only
-	// says what may be lost.
+	// Confirmed is required to remove a node with DiskLost. Without it, the reply only describes what
+	// may be lost.
 	Confirmed bool
 	Weight    partition.Weight          // the argument of ActionWeight
 	Rebalance partition.RebalanceChange // the argument of ActionRebalance
@@ -208,8 +230,8 @@ type AdminRequest struct {
 	Moves     []partition.ID            // the partitions for ActionCancelMoves; an empty list means all
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string
-	// IncarnationNumber, for ActionRemove with DiskLost, is the incarnation that the operator
-	// decided about; 0 for the current one.
+	// IncarnationNumber is the incarnation that the operator saw before removing a node with DiskLost.
+	// Zero means the current one.
 	IncarnationNumber uint64
 	Settings          partition.SettingsChange // the argument of ActionSettings
 	Restore           partition.RestoreStep    // the argument of ActionRestore
@@ -221,28 +243,26 @@ type RecoverPartitionRequest struct {
 	Partition     partition.ID
 	Node          partition.NodeID // the new primary; "" for the best one
 	AllowDataLoss bool             // the leader may promote a replica that lacks acknowledged writes
-	// Confirmed, with AllowDataLoss: do it. Without it, the reply only says what may be
-	// lost.
+	// Confirmed is required to recover with AllowDataLoss. Without it, the reply only describes what
+	// may be lost.
 	Confirmed bool
-	// Epoch is the partition's epoch that the operator decided about; 0 for the current one.
+	// Epoch is the partition's epoch as the operator saw it. Zero means the current one.
 	Epoch partition.Epoch
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string
 }
 
-// RecoverMapRequest is an operator's command for a frozen map: continue from what the nodes have
-// reported.
+// RecoverMapRequest is an operator's command to rebuild a frozen map from the nodes' reports.
 type RecoverMapRequest struct {
-	// ReportsRevision names the reports that the operator has seen in a preview; 0 for the
-	// current ones.
+	// ReportsRevision identifies the reports that the operator saw in a preview. Zero means the current ones.
 	ReportsRevision uint64
-	LostNodes       []partition.NodeID // their disks are given up
+	LostNodes       []partition.NodeID // the nodes whose disks are given up
 	Confirmed       bool               // without this flag, the reply is a preview
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string
 }
 
-// ChangeRBACPolicyRequest is an operator's change of the RBAC policy. The leader sets the times in it.
+// ChangeRBACPolicyRequest is an operator's change of the RBAC policy. The leader fills in its timestamps.
 type ChangeRBACPolicyRequest struct {
 	Change access.Change `codec:"-"` // Change follows the message, with its kind
 	TTL    time.Duration // the lifetime of a new token, or 0 if the token does not expire

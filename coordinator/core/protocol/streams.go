@@ -11,16 +11,16 @@ import (
 // Heartbeat goes from a node to every coordinator, several times a second.
 type Heartbeat struct{ Report Report }
 
-// Report is what a heartbeat says about its node.
+// Report is a node's description of itself in a heartbeat.
 type Report = liveness.Report
 
-// Follow asks a coordinator for its map stream: deltas from the map with this Stamp on, or
-// a snapshot if the coordinator has no delta from there. Another Follow on the same
+// Follow asks a coordinator for its map stream. The stream continues from Stamp with deltas, or
+// begins with a snapshot if the coordinator lacks those deltas. Another Follow on the same
 // connection replaces the stream.
 type Follow struct {
 	Stamp        partition.Stamp // the stamp of the sender's map
-	WantSnapshot bool            // the stream begins with a snapshot in any case
-	Stop         bool            // the stream ends
+	WantSnapshot bool            // the stream must begin with a snapshot
+	Stop         bool            // the stream must end
 	ClusterID    string          // the cluster of the sender's map, which the handshake may have lacked
 }
 
@@ -62,7 +62,8 @@ type Chunk struct {
 
 func (m Chunk) validate() error {
 	body := uint64(len(m.Body))
-	if body == 0 || m.Size > maxChunkedSize || m.Offset > m.Size || body > m.Size-m.Offset {
+	isInBounds := m.Offset <= m.Size && body <= m.Size-m.Offset
+	if body == 0 || m.Size > maxChunkedSize || !isInBounds {
 		return fmt.Errorf("chunk of %d bytes at offset %d of %d", body, m.Offset, m.Size)
 	}
 	return nil
@@ -74,9 +75,9 @@ type ChunkAssembler struct {
 	size     uint64 // the size of the encoded message
 }
 
-// Add takes the next chunk. It returns the message after the last chunk, and nil before.
-// A chunk at offset 0 begins a new message. A chunk that does not continue the last one
-// is left from an earlier stream: Add drops it, and all chunks before it.
+// Add takes the next chunk. It returns the message after the last chunk, and nil until then.
+// A chunk at offset 0 begins a new message. A chunk that does not continue the previous one
+// is left over from an earlier stream, so Add drops it along with the incomplete message.
 func (c *ChunkAssembler) Add(m Chunk) (Message, error) {
 	if m.Offset == 0 {
 		*c = ChunkAssembler{size: m.Size}
@@ -85,16 +86,19 @@ func (c *ChunkAssembler) Add(m Chunk) (Message, error) {
 		*c = ChunkAssembler{}
 		return nil, nil
 	}
+
 	c.received = append(c.received, m.Body...)
 	if uint64(len(c.received)) < m.Size {
 		return nil, nil
 	}
+
 	encoded := c.received
 	*c = ChunkAssembler{}
 	whole, err := Decode(encoded)
 	if err != nil {
 		return nil, err
 	}
+
 	switch whole.(type) {
 	case MapSnapshot, MapDelta:
 		return whole, nil
@@ -102,38 +106,38 @@ func (c *ChunkAssembler) Add(m Chunk) (Message, error) {
 	return nil, fmt.Errorf("%w: %T in chunks: want a MapSnapshot or a MapDelta", ErrMalformed, whole)
 }
 
-// RBACPolicyVersion says which RBAC policy its sender has. A node sends it when it connects, and when it
-// has stored another policy. The coordinator replies with its own policy if that is newer. A leader whose
+// RBACPolicyVersion announces which RBAC policy its sender holds. A node sends it when it connects, and after
+// storing a new policy. The coordinator replies with its own policy if that is newer. A leader whose
 // policy is older replies with an RBACPolicyVersion; the node then sends its policy.
 type RBACPolicyVersion struct{ Version uint64 }
 
-// RBACPolicy is a whole RBAC policy. Followers of the map never get it.
+// RBACPolicy is a whole RBAC policy. It is never sent to processes that only follow the map.
 type RBACPolicy struct{ Policy *access.Policy }
 
 // NodeIncarnation is one incarnation of a node.
 type NodeIncarnation = liveness.NodeIncarnation
 
-// IncarnationOf returns the incarnation that the map has for a node.
+// IncarnationOf returns the incarnation that the map names for a node.
 func IncarnationOf(n *partition.Node) NodeIncarnation { return liveness.IncarnationOf(n) }
 
 // CopyHints are messages between a learner and its primary about copying partitions to
-// the learner. Any coordinator forwards them to the incarnation that they are for, if
-// the two are connected. So hints may be lost, late or duplicated. The learner resends its
-// hints until the map shows the outcome.
+// the learner. Any coordinator forwards them, but only if it is connected to the recipient.
+// Because hints may be lost, late or duplicated, the learner resends its hints until the map
+// shows the outcome.
 type CopyHints struct {
 	From, To NodeIncarnation
 	List     []CopyHint
 }
 
-// CopyHintKind is what a hint says.
+// CopyHintKind is the step of a copy that a hint announces.
 type CopyHintKind uint8
 
 const (
-	// CopyRequested comes from a learner that waits until it may copy the partition.
+	// CopyRequested comes from a learner that is waiting for permission to copy the partition.
 	// Sequence names the copy that it is making, if any.
 	CopyRequested CopyHintKind = iota + 1
-	// CopyOpened comes from the primary. It sends its writes to the learner from Sequence
-	// on, and every earlier write has ended.
+	// CopyOpened comes from the primary. It promises that all writes from Sequence on are sent to
+	// the learner, and that every earlier write has finished.
 	CopyOpened
 	// CopyFinished comes from a learner that has finished the copy that Sequence names.
 	CopyFinished

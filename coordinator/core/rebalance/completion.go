@@ -11,7 +11,9 @@ import (
 
 // finishedMoves returns the moves to end: those that are done, and those to cancel. It also
 // returns the nodes to which a copy failed.
-func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health NodeHealth) (out []state.MoveEnd, failed []partition.NodeID) {
+func (r *Rebalancer) finishedMoves(
+	now time.Duration, m *partition.Map, health NodeHealth,
+) (out []state.MoveEnd, failed []partition.NodeID) {
 	removableSince := make(map[moveID]time.Duration, len(r.removableSince))
 	for i := range m.Moves {
 		v := &m.Moves[i]
@@ -19,6 +21,7 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 		if !placed {
 			continue
 		}
+
 		id := moveID{v.Partition, v.StartVersion}
 		end := state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Reason: "done"}
 		switch {
@@ -28,7 +31,8 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 			out = append(out, end)
 		case !isDone(c, v):
 			end.Cancel = true
-			if end.Reason = cancelReason(m, c, v, health); end.Reason == "" {
+			end.Reason = cancelReason(m, c, v, health)
+			if end.Reason == "" {
 				end.Reason = r.stuckReason(m, c, v, health)
 				if end.Reason != "" && isCopying(c, v) {
 					failed = append(failed, v.To)
@@ -38,9 +42,10 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 				out = append(out, end)
 			}
 		case c.InSync(v.From) && !canSpareReplica(c, health[c.Primary]):
-			// The outgoing replica may be the only running one with all acknowledged writes (rule T4).
+			// Wait, because the outgoing replica may be the only running one with all acknowledged writes (rule T4).
 		case c.InSync(v.From):
-			// The primary removes the outgoing replica once no read grant of it blocks commits.
+			// Give the primary time to remove the outgoing replica itself. It does so once that replica's read
+			// grant has expired, so that no commit is blocked.
 			since, seen := r.removableSince[id]
 			if !seen {
 				since = now
@@ -53,6 +58,7 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 			out = append(out, end)
 		}
 	}
+
 	r.removableSince = removableSince
 	return out, failed
 }
@@ -70,28 +76,28 @@ func isCopying(c *partition.Configuration, v *partition.Move) bool {
 	return v.To != "" && !c.InSync(v.To)
 }
 
-// isDone reports whether only the end of the move is left: the incoming replica is in sync, and
+// isDone reports whether a move is ready to be completed: the incoming replica is in sync, and
 // the outgoing one is neither primary nor needed.
 func isDone(c *partition.Configuration, v *partition.Move) bool {
 	if v.Primary != "" {
 		return c.Primary == v.Primary
 	}
-	if (v.To != "" && !c.InSync(v.To)) || (v.From != "" && c.Primary == v.From) {
-		return false
-	}
-	if _, eligible := partition.FindReplica(c.Eligible, v.From); eligible {
+
+	isOutgoingPrimary := v.From != "" && c.Primary == v.From
+	if isCopying(c, v) || isOutgoingPrimary || c.IsEligible(v.From) {
 		return false
 	}
 	return !c.InSync(v.From) || len(c.Replicas)-1 >= c.MinInSync
 }
 
-// removesNeededReplica reports whether a move removes an intact replica, although corrupt replicas leave fewer than
-// min-in-sync intact ones, and no replacement is being copied. It may be the only copy of some keys.
+// removesNeededReplica reports whether a move would remove an intact replica when corruption leaves fewer than
+// min-in-sync other intact ones, and no replacement is being copied. That replica may be the only copy of some keys.
 func removesNeededReplica(c *partition.Configuration, v *partition.Move, health NodeHealth) bool {
-	_, eligible := partition.FindReplica(c.Eligible, v.From)
-	if (!c.InSync(v.From) && !eligible) || isCopying(c, v) || health[v.From].IsCorrupt(c.ID) {
+	isComplete := c.InSync(v.From) || c.IsEligible(v.From)
+	if !isComplete || isCopying(c, v) || health[v.From].IsCorrupt(c.ID) {
 		return false
 	}
+
 	intact := 0
 	hasCorrupt := false
 	for _, r := range c.Replicas {
@@ -104,54 +110,76 @@ func removesNeededReplica(c *partition.Configuration, v *partition.Move, health 
 	return hasCorrupt && intact < c.MinInSync
 }
 
-// cancelReason returns why a move cannot be completed, or "".
+// cancelReason returns the reason why a move cannot be completed, or "" if it can.
 func cancelReason(m *partition.Map, c *partition.Configuration, v *partition.Move, health NodeHealth) string {
-	if v.Primary != "" {
-		switch {
-		case !c.InSync(v.Primary):
-			return fmt.Sprintf("%s is no longer in sync", v.Primary)
-		case health[v.Primary].State == liveness.Suspected:
-			return fmt.Sprintf("%s is suspected: %s", v.Primary, health[v.Primary].Reason)
-		case health[v.Primary].IsCorrupt(c.ID):
-			return fmt.Sprintf("the copy is corrupt on %s", v.Primary)
-		}
-		return ineligibleReason(m, v.Primary)
-	}
-	// An eligible replica stays until the partition accepts writes. That may need another copy, which this move would block.
-	if !isCopying(c, v) && c.IsEligible(v.From) && health[v.From].State == liveness.Suspected {
-		return "the partition needs more replicas in sync first"
-	}
-	if v.From != "" && v.To == "" && !c.InSync(v.From) && !c.IsLearner(v.From) {
-		return fmt.Sprintf("%s has no replica any more", v.From)
-	}
-	if v.To == "" {
-		if others := countOtherReplicas(m, c, v.From, health); others < min(m.Settings.ReplicationFactor, m.ActiveNodes()) {
-			return fmt.Sprintf("the partition has only %d other replicas now", others)
-		}
-		return ""
-	}
-	if c.InSync(v.To) {
-		// The outgoing replica must stay while too few others are in sync. If some of those will
-		// not return, the partition needs another move first.
-		if held := countActiveReplicas(m, c, health); c.InSync(v.From) && len(c.Replicas)-1 < c.MinInSync && held < m.Settings.ReplicationFactor {
-			return fmt.Sprintf("only %d replicas of the partition are on active nodes", held)
-		}
-		// The replication factor has changed since the move began, and the partition needs both replicas.
-		if c.InSync(v.From) && len(c.Replicas)-1 < c.MinInSync && len(c.Learners) == 0 && len(c.Replicas) <= m.Settings.ReplicationFactor {
-			return "the partition needs the outgoing replica too"
-		}
-		return ""
-	}
 	switch {
-	case !c.IsLearner(v.To):
-		return fmt.Sprintf("%s is no longer a learner", v.To)
-	case health[v.To].State == liveness.Suspected:
-		return fmt.Sprintf("%s is suspected: %s", v.To, health[v.To].Reason)
+	case v.Primary != "":
+		return cancelReasonOfHandover(m, c, v.Primary, health)
+	case isCopying(c, v):
+		return cancelReasonOfCopy(m, c, v.To, health)
+	case c.IsEligible(v.From) && health[v.From].State == liveness.Suspected:
+		// An eligible replica must stay until the partition accepts writes. That may require another copy,
+		// which this move would block.
+		return "the partition needs more replicas in sync first"
+	case v.To == "":
+		return cancelReasonOfRemoval(m, c, v.From, health)
 	}
-	return ineligibleReason(m, v.To)
+
+	// The incoming replica is in sync, but the outgoing one must stay while too few others are.
+	if !c.InSync(v.From) || len(c.Replicas)-1 >= c.MinInSync {
+		return ""
+	}
+	if held := countActiveReplicas(m, c, health); held < m.Settings.ReplicationFactor {
+		// Some of the others will not return, so the partition needs another move first.
+		return fmt.Sprintf("only %d replicas of the partition are on active nodes", held)
+	}
+	if len(c.Learners) == 0 && len(c.Replicas) <= m.Settings.ReplicationFactor {
+		// The replication factor has changed since the move began.
+		return "the partition needs the outgoing replica too"
+	}
+	return ""
 }
 
-// ineligibleReason returns why a node should get no replica and no primary role, or "".
+// cancelReasonOfHandover is cancelReason for a move of the primary role.
+func cancelReasonOfHandover(
+	m *partition.Map, c *partition.Configuration, to partition.NodeID, health NodeHealth,
+) string {
+	switch {
+	case !c.InSync(to):
+		return fmt.Sprintf("%s is no longer in sync", to)
+	case health[to].State == liveness.Suspected:
+		return fmt.Sprintf("%s is suspected: %s", to, health[to].Reason)
+	case health[to].IsCorrupt(c.ID):
+		return fmt.Sprintf("the copy is corrupt on %s", to)
+	}
+	return ineligibleReason(m, to)
+}
+
+// cancelReasonOfCopy is cancelReason for a move whose incoming replica is not in sync yet.
+func cancelReasonOfCopy(m *partition.Map, c *partition.Configuration, to partition.NodeID, health NodeHealth) string {
+	switch {
+	case !c.IsLearner(to):
+		return fmt.Sprintf("%s is no longer a learner", to)
+	case health[to].State == liveness.Suspected:
+		return fmt.Sprintf("%s is suspected: %s", to, health[to].Reason)
+	}
+	return ineligibleReason(m, to)
+}
+
+// cancelReasonOfRemoval is cancelReason for a move that only removes a replica.
+func cancelReasonOfRemoval(
+	m *partition.Map, c *partition.Configuration, from partition.NodeID, health NodeHealth,
+) string {
+	if from != "" && !c.InSync(from) && !c.IsLearner(from) {
+		return fmt.Sprintf("%s has no replica any more", from)
+	}
+	if others := countOtherReplicas(m, c, from, health); others < min(m.Settings.ReplicationFactor, m.ActiveNodes()) {
+		return fmt.Sprintf("the partition has only %d other replicas now", others)
+	}
+	return ""
+}
+
+// ineligibleReason returns the reason why a node should be given neither a replica nor a primary role, or "".
 func ineligibleReason(m *partition.Map, id partition.NodeID) string {
 	n, known := m.Node(id)
 	if !known {
@@ -163,13 +191,12 @@ func ineligibleReason(m *partition.Map, id partition.NodeID) string {
 	return ""
 }
 
-// countOtherReplicas is countActiveReplicas without the replica on a node.
+// countOtherReplicas is like countActiveReplicas, but excludes the replica on the given node.
 func countOtherReplicas(m *partition.Map, c *partition.Configuration, node partition.NodeID, health NodeHealth) int {
 	count := countActiveReplicas(m, c, health)
-	if c.InSync(node) || (c.IsLearner(node) && !health[node].HasNoSpaceFor(c.ID)) {
-		if ineligibleReason(m, node) == "" {
-			count--
-		}
+	isUsable := c.InSync(node) || (c.IsLearner(node) && !health[node].HasNoSpaceFor(c.ID))
+	if isUsable && ineligibleReason(m, node) == "" {
+		count--
 	}
 	return count
 }
@@ -204,6 +231,7 @@ func (r *Rebalancer) StuckMoves(m *partition.Map, health NodeHealth) map[partiti
 		if !r.isStuck(v, health) {
 			continue
 		}
+
 		if stuck == nil {
 			stuck = map[partition.ID]string{}
 		}
@@ -215,8 +243,10 @@ func (r *Rebalancer) StuckMoves(m *partition.Map, health NodeHealth) map[partiti
 	return stuck
 }
 
-// stuckReason returns why a move should be cancelled although it could still be completed, or "".
-func (r *Rebalancer) stuckReason(m *partition.Map, c *partition.Configuration, v *partition.Move, health NodeHealth) string {
+// stuckReason returns the reason to cancel a move that could in principle still be completed, or "".
+func (r *Rebalancer) stuckReason(
+	m *partition.Map, c *partition.Configuration, v *partition.Move, health NodeHealth,
+) string {
 	switch {
 	case isCopying(c, v) && health[v.To].DiskFull:
 		return fmt.Sprintf("the disk of %s is full", v.To)
@@ -225,21 +255,23 @@ func (r *Rebalancer) stuckReason(m *partition.Map, c *partition.Configuration, v
 	case r.stalls.withoutAnyProgress(c, v) >= cancelAfter:
 		return fmt.Sprintf("no progress for %v", cancelAfter)
 	case !r.isStuck(v, health):
+		return ""
 	case v.Primary == "" && health[c.Primary].DiskFull:
-		return fmt.Sprintf("it is stuck, and the disk of %s is full: another replica must become primary first", c.Primary)
+		return fmt.Sprintf("it is stuck, and the disk of %s is full: another replica must become primary first",
+			c.Primary)
 	case lacksOtherReplica(m, c, v, health):
 		return "it is stuck, and the partition lacks another replica, which must be added first"
 	}
 	return ""
 }
 
-// lacksOtherReplica reports whether a partition will have too few replicas even after the move
-// of an in-sync replica. The repair must wait for this move, because a partition has one move at
-// a time.
+// lacksOtherReplica reports whether a partition will still be short of replicas after the move of an
+// in-sync replica. That move blocks the repair, because a partition allows only one move at a time.
 func lacksOtherReplica(m *partition.Map, c *partition.Configuration, v *partition.Move, health NodeHealth) bool {
 	if v.To == "" || !c.InSync(v.From) {
 		return false // the move is itself the repair
 	}
+
 	replicas := countActiveReplicas(m, c, health)
 	if ineligibleReason(m, v.From) == "" {
 		replicas--
@@ -247,16 +279,18 @@ func lacksOtherReplica(m *partition.Map, c *partition.Configuration, v *partitio
 	return replicas < m.Settings.ReplicationFactor
 }
 
-// maxTickTime is the most that the time between two ticks counts for. Ticks are at most 100 ms apart, so
-// a longer gap means that the process was stopped.
+// maxTickTime caps the time that is counted between two ticks. Ticks are at most 100 ms apart, so
+// a longer gap means that the process was paused.
 const maxTickTime = time.Second
 
 // stalls measures how long each move has made no progress. A node receives its copies one
 // after the other, so a move is not stuck while another copy on the same node makes progress.
 type stalls struct {
 	// watchedTime is the time for which moves were watched. It does not advance while the
-	// process is stopped, because other processes may have been stopped too.
-	watchedTime, lastTick, elapsed time.Duration
+	// process is paused, because other processes may have been paused too.
+	watchedTime time.Duration
+	lastTick    time.Duration // the clock's reading at the last tick
+	elapsed     time.Duration // what the last tick added to watchedTime
 
 	// The times below are values of watchedTime.
 	moves        map[moveID]moveProgress
@@ -268,7 +302,7 @@ func newStalls() stalls {
 	return stalls{lastReceived: map[partition.NodeID]time.Duration{}, lastSent: map[partition.NodeID]time.Duration{}}
 }
 
-// moveProgress is how far a move is, and since when.
+// moveProgress records how far a move has come, and when it got there.
 type moveProgress struct {
 	epoch   partition.Epoch
 	entries uint64
@@ -294,6 +328,7 @@ func (s *stalls) observe(m *partition.Map, health NodeHealth) {
 		if !placed {
 			continue
 		}
+
 		current := moveProgress{epoch: c.Epoch}
 		for _, l := range health[v.To].Learners {
 			if l.Partition == v.Partition {
@@ -301,6 +336,7 @@ func (s *stalls) observe(m *partition.Map, health NodeHealth) {
 				current.bytes = l.CopiedBytes
 			}
 		}
+
 		id := moveID{v.Partition, v.StartVersion}
 		previous, known := s.moves[id]
 		current.since = previous.since

@@ -20,9 +20,13 @@ type moveLimits struct {
 // its place.
 func newMoveLimits(m *partition.Map, throttle *moveThrottle, isStuck func(*partition.Move) bool) *moveLimits {
 	r := &moveLimits{
-		m: m, remaining: m.Rebalance.MaxConcurrentMoves, movesOfNode: map[partition.NodeID]float64{},
-		begun: map[partition.ID]bool{}, throttle: throttle,
+		m:           m,
+		remaining:   m.Rebalance.MaxConcurrentMoves,
+		movesOfNode: map[partition.NodeID]float64{},
+		begun:       map[partition.ID]bool{},
+		throttle:    throttle,
 	}
+
 	for i := range m.Moves {
 		if v := &m.Moves[i]; !isStuck(v) {
 			r.remaining--
@@ -38,12 +42,12 @@ func (r *moveLimits) countMove(v *partition.Move) {
 	}
 }
 
-// allHandoversWeight is how many moves of replicas the handovers of all partitions count for together.
-// A handover copies nothing, and delays only the requests of its partition. So its weight falls with the
-// partition's share of the keys, and primaries return in the same time with any number of partitions.
+// allHandoversWeight is the combined weight of handing over every partition, measured in replica moves. A handover
+// copies nothing and delays only the requests of its own partition, so its weight is proportional to the partition's
+// share of the keys. Primaries thus return in the same time regardless of the number of partitions.
 const allHandoversWeight = 128
 
-// weight returns what a move counts for against a node's limit and throttle: at most 1.
+// weight returns how much a move counts against a node's limit and throttle. It is at most 1.
 func (r *moveLimits) weight(v *partition.Move) float64 {
 	if v.Primary == "" {
 		return 1
@@ -60,6 +64,7 @@ func (r *moveLimits) busyNodes(v *partition.Move) []partition.NodeID {
 			out = append(out, id)
 		}
 	}
+
 	if c, placed := r.m.Partition(v.Partition); placed {
 		add(c.Primary)
 		if c.InSync(v.From) {
@@ -81,6 +86,7 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 			return false
 		}
 	}
+
 	r.remaining--
 	r.begun[v.Partition] = true
 	r.countMove(v)
@@ -90,14 +96,15 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 	return true
 }
 
-// moveCost is the least that a move counts for against the throttle, in bytes. A move changes
+// moveCost is the minimum that a move is charged against the throttle, in bytes. A move changes
 // the map about three times, and each new epoch costs a round trip between the partition's replicas.
 // That slows clients as much as copying 4 MiB. Without this cost, 30 small moves began in a
 // second, and writes became several times slower. An idle cluster is exempt: see idleness.
 const moveCost = 4 << 20
 
-// payoffRate returns how many bytes of debt a throttle pays off in a second. From 8 to 32 MiB/s, the defaults of old
-// and new clusters, that is two moves: the higher default is for large partitions, not for more changes of the map.
+// payoffRate returns how many bytes of debt a throttle pays off per second. Between 8 and 32 MiB/s, the defaults of
+// old and new clusters, the rate stays at two moves per second, because the higher default is meant to speed up large
+// partitions rather than to change the map more often.
 func payoffRate(throttle int64) int64 { return max(min(throttle, 2*moveCost), throttle/4) }
 
 // moveThrottle is a token bucket for each node. It spreads the moves of a node over time.
@@ -112,12 +119,13 @@ type moveThrottle struct {
 
 func newMoveThrottle() *moveThrottle { return &moveThrottle{debt: map[partition.NodeID]float64{}} }
 
-// advance pays debts off for the time since the last call, at the present throttle.
+// advance pays off debts for the time since the last call, at the current throttle.
 func (p *moveThrottle) advance(now time.Duration, r partition.RebalanceSettings) {
 	paid := (now - p.now).Seconds() * float64(payoffRate(r.Throttle))
 	p.now = now
 	p.rate = r.Throttle
 	p.minDebt = -moveCost * float64(r.MaxConcurrentMovesPerNode)
+
 	for id, owed := range p.debt {
 		p.debt[id] = owed - paid
 		if owed-paid <= p.minDebt || r.Throttle == 0 {
@@ -138,7 +146,7 @@ func (p *moveThrottle) charge(id partition.NodeID, weight float64) {
 	p.debt[id] = owed + weight*moveCost
 }
 
-// cooldown tracks when each partition changed last. If a move begins right after another
+// cooldown tracks when each partition last changed. If a move begins right after another
 // change, the partition's primary may receive both at the same time. The primary then misses an epoch,
 // must take over again, and commits nothing until its old promises expire (rules C6 and L6).
 type cooldown struct {
@@ -153,11 +161,12 @@ func (s *cooldown) observe(now time.Duration, m *partition.Map) {
 		return
 	}
 	s.lastMap = m
+
 	for i := range m.Partitions {
 		switch epoch := m.Partitions[i].Epoch; {
 		case i == len(s.epochs):
 			s.epochs = append(s.epochs, epoch)
-			s.changedAt = append(s.changedAt, now-time.Hour)
+			s.changedAt = append(s.changedAt, now-time.Hour) // any time before the cooldown will do
 		case s.epochs[i] != epoch:
 			s.epochs[i] = epoch
 			s.changedAt[i] = now

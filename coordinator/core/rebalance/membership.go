@@ -11,18 +11,18 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// DownNode is a suspected node, and what happens to its replicas if it stays down.
+// DownNode describes a suspected node, and what will happen to its replicas if it stays down.
 type DownNode struct {
 	Node    partition.NodeID
 	Outcome partition.Outcome
-	In      time.Duration // what is left of replaceAfter
+	In      time.Duration // the time until replaceAfter has passed
 }
 
-// updateReplaced returns commands that make nodes replaced when they have been down for too long,
-// and active when they are live again. A node that was only cut off does not register again, so
+// updateReplaced returns commands that mark nodes as replaced when they have been down for too long,
+// and as active when they are live again. A node that was only cut off does not register again, so
 // the leader must notice its return.
 //
-// now does not advance while the coordinator is stopped, because it could not notice a return meanwhile.
+// now must not advance while the coordinator is paused, because it could not notice a return during that time.
 func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command) {
 	suspectedSince := map[nodeIncarnation]time.Duration{}
 	var down []DownNode
@@ -34,6 +34,7 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 		if health[n.ID].State != liveness.Suspected {
 			continue
 		}
+
 		key := nodeIncarnation{n.ID, n.Store, n.IncarnationNumber}
 		since, seen := r.suspectedSince[key]
 		if !seen {
@@ -42,48 +43,53 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 		suspectedSince[key] = since
 		down = append(down, DownNode{Node: n.ID, In: max(0, since+r.replaceAfter-now)})
 	}
+
 	r.suspectedSince = suspectedSince
 	r.down = decideOutcomes(m, health, down)
-	for _, f := range r.down {
-		if n, _ := m.Node(f.Node); f.In == 0 && f.Outcome == partition.OutcomeReplaced && n.Membership == partition.Active {
+
+	for _, d := range r.down {
+		n, _ := m.Node(d.Node)
+		if d.In == 0 && d.Outcome == partition.OutcomeReplaced && n.Membership == partition.Active {
 			commands = append(commands, setMembership(n, partition.Replaced))
 		}
 	}
 	return commands
 }
 
-// decideOutcomes sets the outcome of each suspected node, and sorts the nodes by the time that they have left.
+// decideOutcomes sets the outcome of each suspected node, and sorts the nodes by their remaining time.
 // The rebalancer acts on the result, and the status shows it.
 func decideOutcomes(m *partition.Map, health NodeHealth, down []DownNode) []DownNode {
 	slices.SortStableFunc(down, func(a, b DownNode) int { return cmp.Compare(a.In, b.In) })
+
 	spare := m.ActiveNodes() - m.Settings.ReplicationFactor
 	for i := range down {
-		f := &down[i]
-		switch n, _ := m.Node(f.Node); {
-		case n.Membership != partition.Active: // its replicas move already
-			f.Outcome = partition.OutcomeReplaced
-			f.In = 0
+		d := &down[i]
+		switch n, _ := m.Node(d.Node); {
+		case n.Membership != partition.Active: // its replicas are already moving away
+			d.Outcome = partition.OutcomeReplaced
+			d.In = 0
 		case spare <= 0:
-			f.Outcome = partition.OutcomeNoSpareNode
+			d.Outcome = partition.OutcomeNoSpareNode
 		case isLargeLoss(m, health, n.Zone):
-			f.Outcome = partition.OutcomeLargeLoss
+			d.Outcome = partition.OutcomeLargeLoss
 		default:
-			f.Outcome = partition.OutcomeReplaced
+			d.Outcome = partition.OutcomeReplaced
 			spare--
 		}
 	}
 	return down
 }
 
-// lostWithin returns PlanOptions.IsLost as it is after some time, if the nodes stay down. It returns nil if no node
-// is lost then.
-func lostWithin(down []DownNode, d time.Duration) func(partition.NodeID) bool {
+// lostWithin returns the PlanOptions.IsLost that will apply after the given time if the nodes stay down. It returns
+// nil if no node will be lost by then.
+func lostWithin(down []DownNode, within time.Duration) func(partition.NodeID) bool {
 	lost := map[partition.NodeID]bool{}
-	for _, f := range down {
-		if f.Outcome != partition.OutcomeReplaced && f.In <= d {
-			lost[f.Node] = true
+	for _, d := range down {
+		if d.Outcome != partition.OutcomeReplaced && d.In <= within {
+			lost[d.Node] = true
 		}
 	}
+
 	if len(lost) == 0 {
 		return nil
 	}
@@ -97,16 +103,20 @@ func (s PlanState) WriteRepairs(m *partition.Map) partition.WriteRepairs {
 	return partition.PlanWriteRepairs(m, later)
 }
 
-// isLargeLoss reports whether several active nodes are down, and are the whole zone or more than a fifth of
-// all. They are more likely cut off than lost, and their replicas may not fit on the others. An ephemeral
-// cluster has nothing to wait for.
+// isLargeLoss reports whether several active nodes are down, and make up either the whole zone or more than a fifth
+// of the cluster. Such nodes are more likely cut off than lost, and their replicas may not fit on the others.
 func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
+	if m.Settings.Ephemeral {
+		return false // the nodes would return without data, so there is nothing to wait for
+	}
+
 	var all, down, inZone, downInZone int
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if n.Membership != partition.Active {
 			continue
 		}
+
 		isDown := 0
 		if health[n.ID].State == liveness.Suspected {
 			isDown = 1
@@ -118,22 +128,33 @@ func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
 			downInZone += isDown
 		}
 	}
-	return !m.Settings.Ephemeral && ((down > 1 && 5*down > all) || (zone != "" && inZone > 1 && downInZone == inZone))
+
+	manyAreDown := down > 1 && 5*down > all
+	zoneIsDown := zone != "" && inZone > 1 && downInZone == inZone
+	return manyAreDown || zoneIsDown
 }
 
 // setMembership returns the command that changes the membership of this incarnation of a node.
 func setMembership(n *partition.Node, to partition.Membership) state.SetMembership {
 	return state.SetMembership{
-		Node: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, PreviousMembership: n.Membership, Membership: to,
+		Node:               n.ID,
+		Store:              n.Store,
+		IncarnationNumber:  n.IncarnationNumber,
+		PreviousMembership: n.Membership,
+		Membership:         to,
 	}
 }
 
-// removeEmptyNodes returns commands that remove nodes from the map. Their membership is removing, and
-// they have no replicas left.
+// removeEmptyNodes returns the commands that complete the removal of nodes whose last replica has moved away.
 func removeEmptyNodes(m *partition.Map) (commands []state.Command) {
 	for i := range m.Nodes {
 		if n := &m.Nodes[i]; n.Membership == partition.Removing && !holdsReplicas(m, n.ID) {
-			commands = append(commands, state.RemoveNode{Node: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, Membership: n.Membership})
+			commands = append(commands, state.RemoveNode{
+				Node:              n.ID,
+				Store:             n.Store,
+				IncarnationNumber: n.IncarnationNumber,
+				Membership:        n.Membership,
+			})
 		}
 	}
 	return commands

@@ -7,12 +7,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// partitionsToAdjust returns the partitions that get the min-in-sync of the settings now. A pause of
-// rebalancing does not delay them: an operator may lower min-in-sync to end an outage.
+// partitionsToAdjust returns the partitions that should adopt the cluster's min-in-sync now. Pausing the rebalancer
+// does not delay them, because an operator may lower min-in-sync to end an outage.
 func (r *Rebalancer) partitionsToAdjust(now time.Duration, m *partition.Map, health NodeHealth) (ids []partition.ID) {
 	if r.adjustedMap == m {
 		return nil
 	}
+
+	// Skip this map in future ticks, unless the loop finds a partition that still differs from the setting.
 	r.adjustedMap = m
 	factor := min(m.Settings.ReplicationFactor, m.ActiveNodes())
 	for i := 0; i < len(m.Partitions) && len(ids) < state.MaxAdjustedPartitions; i++ {
@@ -20,13 +22,15 @@ func (r *Rebalancer) partitionsToAdjust(now time.Duration, m *partition.Map, hea
 		if !state.CanAdjustMinInSync(c, &m.Settings) {
 			continue
 		}
+
 		r.adjustedMap = nil
 		switch {
 		case !r.cooldown.unchangedSince(c.ID, now-cooldownTime):
+			// Wait until the primary has learned of the last change.
 		case c.MinInSync < m.Settings.MinInSync && countCopied(m, c) < factor:
-			// The copies come first. Until then, the failure of any replica would stop writes.
+			// Wait for the copies, because until then the failure of any replica would stop writes.
 		case len(c.Eligible) > 0 && !health[c.Primary].CanBeLastCopy(c.ID):
-			// The eligible replicas may be the only ones with all acknowledged writes.
+			// Wait, because the eligible replicas may be the only ones with all acknowledged writes.
 		default:
 			ids = append(ids, c.ID)
 		}
@@ -34,7 +38,7 @@ func (r *Rebalancer) partitionsToAdjust(now time.Duration, m *partition.Map, hea
 	return ids
 }
 
-// countCopied counts a partition's replicas, in sync or not, without one that a move is still copying.
+// countCopied counts a partition's replicas, in sync or not, except one that a move is still copying.
 func countCopied(m *partition.Map, c *partition.Configuration) int {
 	count := len(c.Replicas) + len(c.Learners)
 	if v, moving := m.Move(c.ID); moving && c.IsLearner(v.To) {

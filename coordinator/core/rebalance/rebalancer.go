@@ -16,28 +16,28 @@ import (
 )
 
 const (
-	// removeOutgoingAfter is how long a primary has to remove the outgoing replica of a move from the
-	// in-sync set, before the leader does it. Applications that use the library need not do it themselves.
+	// removeOutgoingAfter is how long the leader waits for a primary to remove the outgoing replica of a move from
+	// the in-sync set, before doing so itself. Applications that use the library can leave this to the leader.
 	removeOutgoingAfter = 3 * time.Second
 	// planInterval is the shortest time between two plans. Each partition adds a ten-thousandth
 	// of it, because large plans take longer.
 	planInterval = 100 * time.Millisecond
 	// spacePlanInterval is the time between two plans of the same map, if only disk space prevents moves.
 	spacePlanInterval = time.Second
-	// cooldownTime is how long a partition must be unchanged before a move of it begins. Its primary
-	// learns of the last change in this time.
+	// cooldownTime is how long a partition must be unchanged before a move of it begins, which gives its
+	// primary time to learn of the last change.
 	cooldownTime = 250 * time.Millisecond
-	// relieveAfter is how long a live node is unreachable before its primary roles move. In this time the other
-	// nodes connect to one that has just started.
+	// relieveAfter is how long a live node must be unreachable before its primary roles move. It gives the other
+	// nodes time to connect to a node that has just started.
 	relieveAfter = 2 * time.Second
-	// stuckAfter is how long a move makes no progress before others begin in its place.
+	// stuckAfter is how long a move may go without progress before others begin in its place.
 	stuckAfter = 30 * time.Second
-	// cancelAfter is how long a move makes no progress before it is cancelled, and then how long
-	// its target gets no other replica.
+	// cancelAfter is how long a move may go without progress before it is cancelled. Its target is then
+	// avoided for the same time.
 	cancelAfter = 10 * time.Minute
 )
 
-// DefaultReplaceAfter is how long a node is down by default before other nodes get its replicas.
+// DefaultReplaceAfter is the default time that a node may be down before its replicas are rebuilt on other nodes.
 const DefaultReplaceAfter = 5 * time.Minute
 
 // NodeHealth is the health of each node in the map, from liveness.Detector.Survey.
@@ -46,17 +46,26 @@ type NodeHealth = map[partition.NodeID]liveness.Health
 // Rebalancer decides which moves begin and end. Every coordinator runs one, so that a new leader
 // knows how long nodes have been down. It is not safe for concurrent use.
 type Rebalancer struct {
-	replaceAfter   time.Duration
-	suspectedSince map[nodeIncarnation]time.Duration // a value of stalls.watchedTime, like removableSince
-	removableSince map[moveID]time.Duration          // since when the outgoing replica is not needed any more
-	nextPlan       time.Duration                     // no plan is made before this time
-	idleMap        *partition.Map                    // a plan for this map, with all nodes live, had no moves
-	idleUntil      time.Duration                     // disk space has limited that plan, so it holds until this time; otherwise 0
-	unplaced       []partition.Unplaced              // see PlanState
-	adjustedMap    *partition.Map                    // no partition of this map can get another min-in-sync
-	countedMap     *partition.Map                    // the map that replicaCounts is about
-	replicaCounts  map[partition.NodeID]int64        // the number of in-sync replicas on each node
-	down           []DownNode                        // the suspected nodes at the last tick; the list is immutable
+	replaceAfter time.Duration
+
+	// These times are values of stalls.watchedTime.
+	suspectedSince map[nodeIncarnation]time.Duration
+	removableSince map[moveID]time.Duration // when the outgoing replica stopped being needed
+
+	// nextPlan is the earliest time for the next plan.
+	nextPlan time.Duration
+	// idleMap is a map for which a plan found no moves although all nodes were healthy. If disk space limited that
+	// plan, its result is valid only until idleUntil. Otherwise idleUntil is 0.
+	idleMap   *partition.Map
+	idleUntil time.Duration
+	// adjustedMap is a map in which no partition's min-in-sync can be adjusted.
+	adjustedMap *partition.Map
+	// replicaCounts caches the number of in-sync replicas on each node of countedMap.
+	replicaCounts map[partition.NodeID]int64
+	countedMap    *partition.Map
+
+	unplaced []partition.Unplaced // see PlanState
+	down     []DownNode           // the suspected nodes at the last tick; the list is immutable
 
 	throttle  *moveThrottle
 	idleness  idleness
@@ -66,7 +75,7 @@ type Rebalancer struct {
 	recent    recentMoves
 	shortages shortages
 	cutLinks  cutLinks
-	cleared   map[partition.NodeID]bool // these nodes keep their space until every partition fits (D6)
+	cleared   map[partition.NodeID]bool // nodes whose freed space is reserved until every partition fits (D6)
 }
 
 // nodeIncarnation identifies one incarnation of a node.
@@ -76,22 +85,30 @@ type nodeIncarnation struct {
 	number uint64
 }
 
-// moveID identifies a move: a partition has one at a time.
+// moveID identifies a move by its partition and its start.
 type moveID struct {
 	partition    partition.ID
 	startVersion uint64
 }
 
-// New returns a rebalancer that has seen no map.
-// Other nodes get the replicas of a node that is down for replaceAfter; 0 means DefaultReplaceAfter.
+// New returns a rebalancer that replaces a node once it has been down for replaceAfter. Zero means
+// DefaultReplaceAfter.
 func New(replaceAfter time.Duration) *Rebalancer {
 	if replaceAfter <= 0 {
 		replaceAfter = DefaultReplaceAfter
 	}
+
 	return &Rebalancer{
-		replaceAfter: replaceAfter, removableSince: map[moveID]time.Duration{},
-		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(), recent: recentMoves{}, shortages: shortages{},
-		cleared: map[partition.NodeID]bool{}, cutLinks: cutLinks{}, idleness: idleness{operations: map[partition.NodeID]uint64{}},
+		replaceAfter:   replaceAfter,
+		removableSince: map[moveID]time.Duration{},
+		throttle:       newMoveThrottle(),
+		idleness:       idleness{operations: map[partition.NodeID]uint64{}},
+		stalls:         newStalls(),
+		avoided:        newAvoidedNodes(),
+		recent:         recentMoves{},
+		shortages:      shortages{},
+		cutLinks:       cutLinks{},
+		cleared:        map[partition.NodeID]bool{},
 	}
 }
 
@@ -103,10 +120,12 @@ func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth
 	for _, id := range failed {
 		r.avoided.afterFailure[id] = now + cancelAfter
 	}
+
 	commands = append(commands, liveness.EndWaits(m, health, r.replaceAfter)...)
 	if len(commands) > 0 || now < r.nextPlan || !m.Placed() {
 		return commands // a plan of this map would soon be outdated
 	}
+
 	if ids := r.partitionsToAdjust(now, m, health); len(ids) > 0 {
 		return []state.Command{state.AdjustMinInSync{Partitions: ids}}
 	}
@@ -117,8 +136,8 @@ func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth
 	return commands
 }
 
-// Watch is Tick without a plan, for coordinators that do not lead. It avoids no node: a
-// coordinator whose log is behind sees no progress of any move.
+// Watch replaces Tick on coordinators that do not lead, and makes no plan. It does not blame nodes for failed
+// copies, because a coordinator whose log is behind sees no move make progress.
 func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealth) {
 	r.watch(now, m, health)
 	r.unplaced = nil
@@ -126,18 +145,22 @@ func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealt
 
 // watch updates all timers. It returns the commands that need no plan, and the nodes to which a
 // copy failed.
-func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command, failed []partition.NodeID) {
+func (r *Rebalancer) watch(
+	now time.Duration, m *partition.Map, health NodeHealth,
+) (commands []state.Command, failed []partition.NodeID) {
 	r.stalls.advance(now)
 	commands = r.updateReplaced(r.stalls.watchedTime, m, health)
 	if !m.Placed() {
 		return commands, nil
 	}
+
 	r.rememberMoves(now, m, health, m.Moves)
 	r.shortages.observe(now, m, health)
 	r.cutLinks.observe(now, health)
 	r.idleness.observe(now, health)
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
+
 	ends, failed := r.finishedMoves(r.stalls.watchedTime, m, health)
 	if len(ends) > 0 {
 		commands = append(commands, state.EndMoves{Moves: ends})
@@ -153,38 +176,51 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 		r.unplaced = nil
 		return nil
 	}
+
 	options := r.planOptions(now, m, health)
-	allAccept := len(r.cutLinks) == 0
+	allAccept := len(r.cutLinks) == 0 // every node can take replicas and primary roles
 	lacksSpace := false
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
 		if health[id].State == liveness.Unknown {
-			return nil // the node's state is known soon, and changes the plan
+			return nil // the node's state will soon be known, and would change the plan
 		}
-		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.ShouldAvoid(id) && len(health[id].CorruptReplicas) == 0
-		lacksSpace = lacksSpace || options.Space[id].Shortage > 0 || slices.ContainsFunc(health[id].Learners, func(l liveness.Learner) bool { return l.NoSpace })
+
+		accepts := options.IsLive(id) && !options.IsFull(id) && !options.ShouldAvoid(id)
+		if !accepts || len(health[id].CorruptReplicas) > 0 {
+			allAccept = false
+		}
+		rejectedCopy := slices.ContainsFunc(health[id].Learners, func(l liveness.Learner) bool { return l.NoSpace })
+		if rejectedCopy || options.Space[id].Shortage > 0 {
+			lacksSpace = true
+		}
 	}
+
+	// Planning is expensive, so skip it if nothing has changed since a plan without moves.
 	isStillIdle := now < r.idleUntil || (r.idleUntil == 0 && !lacksSpace)
 	if allAccept && r.idleMap == m && isStillIdle {
 		return nil
 	}
+
 	r.nextPlan = now + planInterval + planInterval*time.Duration(len(m.Partitions))/10_000
 	plan := partition.Explain(m, options)
 	r.rememberPlan(now, m, &plan, allAccept)
 	return r.chooseMoves(now, m, health, plan.Moves, limits)
 }
 
-// rememberPlan records what fits nowhere, and for how long the map needs no other plan.
+// rememberPlan records which partitions fit nowhere, and how long this map can go without another plan.
 func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *partition.Explanation, allAccept bool) {
 	r.unplaced = nil
-	if len(r.recent) == 0 { // otherwise a copy may count twice
+	if len(r.recent) == 0 { // otherwise the space of a copy may have been counted twice
 		r.unplaced = plan.Unplaced
 	}
+
 	if plan.Cleared != "" {
 		r.cleared[plan.Cleared] = true
 	} else if len(r.recent)+len(m.Moves)+len(plan.Moves)+len(plan.Unplaced) == 0 {
 		clear(r.cleared)
 	}
+
 	r.idleMap = nil
 	r.idleUntil = 0
 	if allAccept && len(plan.Moves) == 0 {
@@ -195,7 +231,7 @@ func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *par
 	}
 }
 
-// planOptions returns which nodes a plan may use. The result is immutable.
+// planOptions describes which nodes a plan may use. The result is immutable.
 func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth) partition.PlanOptions {
 	live := map[partition.NodeID]bool{}
 	avoided := map[partition.NodeID]bool{}
@@ -203,16 +239,19 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 	for id, since := range r.cutLinks {
 		unreachable[id] = now-since >= relieveAfter
 	}
+
 	for id, h := range health {
 		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
-		// A slow node has handed its primaries over. It gets its share again when no node reports it as slow.
+		// A slow node has handed over its primaries. It regains its share once no node reports it as slow.
 		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0
 	}
+
 	for i := range m.Moves {
 		if v := &m.Moves[i]; r.isStuck(v, health) {
 			live[v.To] = false
 		}
 	}
+
 	sizes := r.sizesOf(m, health)
 	return partition.PlanOptions{
 		IsLive:          func(id partition.NodeID) bool { return live[id] },
@@ -228,10 +267,10 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 	}
 }
 
-// PlanState is what a rebalancer plans with, and what it waits for. It is immutable.
+// PlanState describes the inputs of a rebalancer's plans, and what it is waiting for. It is immutable.
 type PlanState struct {
 	Options    partition.PlanOptions
-	StuckMoves map[partition.ID]string // the reason for each
+	StuckMoves map[partition.ID]string // the reason why each move is stuck
 	NoSpace    []partition.NodeID      // the live nodes on whose disks no copy of average size fits
 	Unplaced   []partition.Unplaced    // the partitions that fit nowhere, as of the leader's last plan
 	Down       []DownNode              // the suspected nodes
@@ -240,10 +279,17 @@ type PlanState struct {
 // PlanState returns the plan state after the last Tick or Watch. The caller must not change health afterwards.
 func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeHealth) PlanState {
 	mean := r.sizesOf(m, health).mean
-	o := PlanState{Options: r.planOptions(now, m, health), Unplaced: r.unplaced, StuckMoves: r.StuckMoves(m, health), Down: r.down}
+	o := PlanState{
+		Options:    r.planOptions(now, m, health),
+		StuckMoves: r.StuckMoves(m, health),
+		Unplaced:   r.unplaced,
+		Down:       r.down,
+	}
+
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
-		if space, isLimited := o.Options.Space[id]; isLimited && space.Available < mean && health[id].State == liveness.Live {
+		space, isLimited := o.Options.Space[id]
+		if isLimited && space.Available < mean && health[id].State == liveness.Live {
 			o.NoSpace = append(o.NoSpace, id)
 		}
 	}
@@ -251,19 +297,26 @@ func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeH
 }
 
 // chooseMoves returns the planned moves that may begin now, in the order of the plan.
-func (r *Rebalancer) chooseMoves(now time.Duration, m *partition.Map, health NodeHealth, planned []partition.Move, limits *moveLimits) (moves []partition.Move) {
+func (r *Rebalancer) chooseMoves(
+	now time.Duration, m *partition.Map, health NodeHealth, planned []partition.Move, limits *moveLimits,
+) (moves []partition.Move) {
 	for _, v := range planned {
 		c, _ := m.Partition(v.Partition)
-		if r.cooldown.unchangedSince(v.Partition, now-cooldownTime) && !removesNeededReplica(c, &v, health) && limits.tryBegin(&v) {
+		isSafe := r.cooldown.unchangedSince(v.Partition, now-cooldownTime) && !removesNeededReplica(c, &v, health)
+		if isSafe && limits.tryBegin(&v) {
 			moves = append(moves, v)
-		} else if v.Primary != "" && !health[c.Primary].DiskFull && len(health[c.Primary].UnreachableFrom) == 0 {
-			break // moves of primaries keep their order, except those away from full and unreachable nodes
+			continue
+		}
+
+		// Handovers must keep their order, except for those away from a full or unreachable node.
+		if v.Primary != "" && !health[c.Primary].DiskFull && len(health[c.Primary].UnreachableFrom) == 0 {
+			break
 		}
 	}
 	return moves
 }
 
-// cutLinks has the live nodes to which another live node cannot connect, each with the time when that began.
+// cutLinks maps each live node that another live node cannot reach to the time when that began.
 type cutLinks map[partition.NodeID]time.Duration
 
 func (c cutLinks) observe(now time.Duration, health NodeHealth) {
@@ -278,16 +331,19 @@ func (c cutLinks) observe(now time.Duration, health NodeHealth) {
 // avoidedNodes holds the targets of cancelled moves, each with the time until which it is
 // avoided. Otherwise the next plan would begin the same move again.
 type avoidedNodes struct {
-	afterFailure map[partition.NodeID]time.Duration // the copy failed: the node gets no replica
-	byOperator   map[partition.NodeID]time.Duration // an operator cancelled the move: the node gets only repairs
+	afterFailure map[partition.NodeID]time.Duration // the copy failed, so the node receives no replicas
+	byOperator   map[partition.NodeID]time.Duration // an operator cancelled the move, so only repairs use the node
 }
 
 func newAvoidedNodes() avoidedNodes {
-	return avoidedNodes{afterFailure: map[partition.NodeID]time.Duration{}, byOperator: map[partition.NodeID]time.Duration{}}
+	return avoidedNodes{
+		afterFailure: map[partition.NodeID]time.Duration{},
+		byOperator:   map[partition.NodeID]time.Duration{},
+	}
 }
 
 // Avoid keeps new moves away from a node for cancelAfter, because an operator cancelled
-// a move to it. The node still gets a missing replica if no other node can have it.
+// a move to it. The node still receives a missing replica that no other node can take.
 func (r *Rebalancer) Avoid(now time.Duration, id partition.NodeID) {
 	r.avoided.byOperator[id] = now + cancelAfter
 }

@@ -14,27 +14,30 @@ const (
 	maxBackoff = 8 * 24 * time.Hour
 )
 
-// shortages finds the nodes whose free space does not last (D7). A restart of a node ends its record.
+// shortages finds the nodes that repeatedly run short of disk space, so that replicas do not move back and forth
+// between them and the others (D7). A node's record is dropped when the node restarts.
 type shortages map[partition.NodeID]shortageRecord
 
 type shortageRecord struct {
 	incarnation uint64
 	at          time.Duration // when the node was last short
-	isRefilled  bool          // a move to the node has begun since
-	backoff     time.Duration // the node is unreliable for so long after each shortage
+	isRefilled  bool          // a move to the node began after that shortage
+	backoff     time.Duration // how long the node counts as unreliable after each shortage
 }
 
-// observe records the nodes that are short now.
+// observe records the nodes that are currently short of space.
 func (s shortages) observe(now time.Duration, m *partition.Map, health NodeHealth) {
 	maps.DeleteFunc(s, func(id partition.NodeID, r shortageRecord) bool {
 		n, known := m.Node(id)
 		return !known || n.IncarnationNumber != r.incarnation || now-r.at > 2*maxBackoff
 	})
+
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if h := health[n.ID]; h.HeadroomBytes == 0 || shortage(&h) <= 0 {
 			continue
 		}
+
 		r := s[n.ID]
 		if r.isRefilled {
 			r.backoff = min(maxBackoff, max(r.backoff, backoffFactor*(now-r.at)))
@@ -43,7 +46,7 @@ func (s shortages) observe(now time.Duration, m *partition.Map, health NodeHealt
 	}
 }
 
-// noteMoveTo records that a node gets a replica.
+// noteMoveTo records that a replica is moving to a node.
 func (s shortages) noteMoveTo(id partition.NodeID) {
 	if r, wasShort := s[id]; wasShort {
 		r.isRefilled = true
@@ -51,6 +54,7 @@ func (s shortages) noteMoveTo(id partition.NodeID) {
 	}
 }
 
+// isUnreliable reports whether a node is still in the backoff period of its last shortage.
 func (s shortages) isUnreliable(now time.Duration, id partition.NodeID) bool {
 	return now < s[id].at+s[id].backoff
 }

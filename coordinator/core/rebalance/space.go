@@ -11,18 +11,18 @@ import (
 // reportDelay is how long heartbeats may take to show the disk space that a move has taken or freed.
 const reportDelay = 2 * time.Second
 
-// replicaMove identifies a move of a replica, also before the map has it.
+// replicaMove identifies a move of a replica, even before it appears in the map.
 type replicaMove struct {
 	partition partition.ID
 	from, to  partition.NodeID
 }
 
-// recentMoves has the moves of replicas that heartbeats may not show yet.
+// recentMoves contains the moves of replicas that heartbeats may not reflect yet.
 type recentMoves map[replicaMove]recentMove
 
 type recentMove struct {
 	at    time.Duration // when the move was last under way
-	bytes int64         // the partition's size; right after the move, no heartbeat may name it
+	bytes int64         // the partition's size, which heartbeats may omit right after the move
 }
 
 // rememberMoves adds moves that are under way to the recent ones, and forgets those that ended reportDelay ago.
@@ -31,6 +31,7 @@ func (r *Rebalancer) rememberMoves(now time.Duration, m *partition.Map, health N
 	if len(moves) == 0 {
 		return
 	}
+
 	sizes := r.sizesOf(m, health)
 	for i := range moves {
 		if v := &moves[i]; v.Primary == "" {
@@ -58,6 +59,7 @@ func (r *Rebalancer) sizesOf(m *partition.Map, health NodeHealth) sizes {
 			}
 		}
 	}
+
 	var stored, replicas int64
 	for id, h := range health {
 		if count := r.replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
@@ -65,6 +67,7 @@ func (r *Rebalancer) sizesOf(m *partition.Map, health NodeHealth) sizes {
 			replicas += count
 		}
 	}
+
 	moved := map[partition.ID]int64{}
 	for v, known := range r.recent {
 		moved[v.partition] = max(moved[v.partition], known.bytes)
@@ -72,7 +75,8 @@ func (r *Rebalancer) sizesOf(m *partition.Map, health NodeHealth) sizes {
 	return sizes{moved: moved, m: m, health: health, mean: stored / max(1, replicas)}
 }
 
-// of returns the bytes that a copy of the partition may take: those of its largest in-sync replica (D1).
+// of returns the space that a copy of the partition may take. It uses the largest in-sync replica, because an
+// underestimate could make the target run short and send the replica back (D1).
 func (s sizes) of(id partition.ID) int64 {
 	size := s.moved[id]
 	if c, placed := s.m.Partition(id); placed {
@@ -83,7 +87,8 @@ func (s sizes) of(id partition.ID) int64 {
 	return size
 }
 
-// ofReplica returns the size of a replica, from the largest replicas of its node.
+// ofReplica estimates the size of a replica from the list of its node's largest replicas. A replica that is missing
+// from a full list is no larger than the smallest one listed.
 func (s sizes) ofReplica(id partition.ID, largest []liveness.ReplicaSize) int64 {
 	smallest := s.mean
 	for i, r := range largest {
@@ -94,13 +99,15 @@ func (s sizes) ofReplica(id partition.ID, largest []liveness.ReplicaSize) int64 
 			smallest = int64(r.Bytes)
 		}
 	}
+
 	if len(largest) < liveness.MaxLargestReplicas {
-		return s.mean // the node names no sizes, or has not measured this replica yet
+		return s.mean // the node reports no sizes, or has not measured this replica yet
 	}
 	return smallest
 }
 
-// spaceOf returns the space of the nodes that report a headroom, after the recent moves (D2 to D4).
+// spaceOf returns the disk space of the nodes that report a headroom. Because heartbeats lag behind the map, it
+// adjusts their figures for the recent moves (D2 to D4).
 func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]partition.Space {
 	incoming := map[partition.NodeID]int64{}
 	outgoing := map[partition.NodeID]int64{}
@@ -111,6 +118,7 @@ func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]pa
 			outgoing[v.from] += size
 		}
 	}
+
 	space := map[partition.NodeID]partition.Space{}
 	for id, h := range s.health {
 		if h.HeadroomBytes > 0 {
@@ -127,14 +135,14 @@ func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]pa
 	return space
 }
 
-// shortage returns the bytes that a node must free to have its reserve, and half of the headroom above it.
+// shortage returns the bytes that a node must free to regain its reserve plus half of the headroom above it.
 func shortage(h *liveness.Health) int64 {
 	missing := int64(h.ReserveBytes+h.HeadroomBytes)/2 - int64(h.FreeBytes)
 	switch {
 	case h.State != liveness.Live:
-		return 0 // the report is old
+		return 0 // the report is outdated
 	case h.DiskFull:
-		return max(1, missing) // the free space does not show a quota, or a high --disk-resume
+		return max(1, missing) // the free space reflects neither a quota nor a high --disk-resume
 	}
 	return missing
 }

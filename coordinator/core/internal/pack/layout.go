@@ -53,13 +53,14 @@ type field struct {
 	since  partition.ClusterVersion // encodings of lower cluster versions lack the field
 }
 
-// ClusterVersionOf returns the cluster version that adds a field: `cluster_version:"3"`, or
-// `cluster_version:"trial"`; 0 without a tag. It panics on any other tag.
+// ClusterVersionOf returns the cluster version that introduced a field, according to a tag such as
+// `cluster_version:"3"` or `cluster_version:"trial"`. It returns 0 if there is no tag, and panics on an invalid one.
 func ClusterVersionOf(f reflect.StructField) partition.ClusterVersion {
 	tag := cmp.Or(f.Tag.Get("cluster_version"), "0")
 	if tag == "trial" {
 		return partition.TrialClusterVersion
 	}
+
 	n, err := strconv.ParseUint(tag, 10, 8)
 	if err != nil || partition.ClusterVersion(n) > partition.LatestClusterVersion {
 		panic(fmt.Sprintf("pack: field %s has the unknown cluster version %q", f.Name, tag))
@@ -67,7 +68,8 @@ func ClusterVersionOf(f reflect.StructField) partition.ClusterVersion {
 	return partition.ClusterVersion(n)
 }
 
-var layouts sync.Map // the keys are reflect.Type, the values *layout
+// layouts caches the *layout of each reflect.Type.
+var layouts sync.Map
 
 // layoutOf returns the layout of a type, which must not contain itself. It panics if go-msgpack would
 // drop a part of the type, or could not decode it. The tests encode every type.
@@ -75,6 +77,7 @@ func layoutOf(t reflect.Type) *layout {
 	if l, known := layouts.Load(t); known {
 		return l.(*layout)
 	}
+
 	l := &layout{size: int64(t.Size()), check: valueChecks[t]}
 	switch kind := t.Kind(); {
 	case kind == reflect.Bool, kind == reflect.Float64, reflect.Zero(t).CanInt(), reflect.Zero(t).CanUint():
@@ -100,36 +103,41 @@ func layoutOf(t reflect.Type) *layout {
 	default:
 		panic(fmt.Sprintf("pack: %v cannot be encoded", t))
 	}
+
 	l.hasChecks = l.check != nil || (l.elem != nil && l.elem.hasChecks)
 	for _, f := range l.fields {
 		l.hasChecks = l.hasChecks || f.layout.hasChecks
 	}
+
 	layouts.Store(t, l)
 	return l
 }
 
+// fieldsOf returns the encoded fields of a struct.
 func fieldsOf(t reflect.Type) (fields []field) {
 	for i := range t.NumField() {
 		switch f := t.Field(i); {
 		case f.Tag.Get(tagName) == "-":
+			continue
 		case !f.IsExported():
 			panic(fmt.Sprintf("pack: field %s of %v would be lost: export it", f.Name, t))
 		case f.Anonymous && f.Tag.Get(tagName) == "":
-			// The library would inline its fields. A new one would then not be at the end.
+			// The library would inline the embedded struct, so a field added to it would not be encoded last.
 			panic(fmt.Sprintf("pack: embedded field %s of %v needs a name in a %s tag", f.Name, t, tagName))
-		case t == reflect.TypeFor[access.Grant]() && f.Name == "Prefix": // keys may have any bytes
+		case t == reflect.TypeFor[access.Grant]() && f.Name == "Prefix": // keys need not be UTF-8
 			fields = append(fields, field{index: i, layout: &layout{shape: binaryShape}})
 		default:
 			fields = append(fields, field{index: i, layout: layoutOf(f.Type), since: ClusterVersionOf(f)})
 		}
 	}
+
 	if !slices.IsSortedFunc(fields, func(a, b field) int { return cmp.Compare(a.since, b.since) }) {
 		panic(fmt.Sprintf("pack: the fields of %v are not in the order of their cluster versions", t))
 	}
 	return fields
 }
 
-// valueChecks limit the types that log entries, snapshots and messages share. The decoder applies a
+// valueChecks validate the types that log entries, snapshots and messages share. The decoder applies a
 // check wherever its type occurs. internNodeIDs rejects nothing: it only saves memory.
 var valueChecks = map[reflect.Type]func(reflect.Value) error{
 	reflect.TypeFor[partition.Membership]():        checkWith(checkMembership),
@@ -160,11 +168,13 @@ func checkWeight(w *partition.Weight) error {
 	return w.Validate()
 }
 
-// checkSettings does not reject all invalid settings, because all zeros stand for unknown ones.
+// checkSettings is weaker than Settings.Validate, because the zero value stands for unknown settings.
 func checkSettings(s *partition.Settings) error {
 	if s.KeyHash != partition.CRC16 {
-		return fmt.Errorf("%v: this binary only knows %v; run the same version of holdfast everywhere", s.KeyHash, partition.CRC16)
+		return fmt.Errorf("%v: this binary only knows %v; run the same version of holdfast everywhere",
+			s.KeyHash, partition.CRC16)
 	}
+
 	for _, n := range []int{s.Partitions, s.ReplicationFactor, s.MinInSync, s.ExpectNodes} {
 		if n < 0 || n > math.MaxInt32 {
 			return fmt.Errorf("number %d in the settings: want 0 to %d", n, math.MaxInt32)
@@ -196,6 +206,7 @@ func internNodeIDs(list *[]partition.Configuration) error {
 		}
 		*id = first[*id]
 	}
+
 	for i := range *list {
 		c := &(*list)[i]
 		share(&c.Primary)
@@ -213,11 +224,13 @@ func (l *layout) checkValue(v reflect.Value) error {
 	if !l.hasChecks {
 		return nil
 	}
+
 	for _, f := range l.fields {
 		if err := f.layout.checkValue(v.Field(f.index)); err != nil {
 			return err
 		}
 	}
+
 	switch {
 	case l.check != nil:
 		return l.check(v)

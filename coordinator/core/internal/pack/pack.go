@@ -17,10 +17,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ErrUnknownKind means that an encoding has a kind of value that this binary does not know.
+// ErrUnknownKind means that an encoding contains a kind of value that this binary does not know.
 var ErrUnknownKind = errors.New("unknown kind")
 
-// handle has the settings of the library. They are part of the format.
+// handle configures the MessagePack library. Its settings are part of the format.
 var handle = func() *codec.MsgpackHandle {
 	h := &codec.MsgpackHandle{}
 	h.StructToArray = true
@@ -67,18 +67,19 @@ type Decoder struct {
 	err  error
 }
 
-// NewDecoder returns a decoder for an encoding. Its error is a *partition.ClusterVersionError if this binary does not know
-// the encoding's cluster version.
+// NewDecoder returns a decoder for an encoding. If this binary does not know the encoding's cluster version, the
+// decoder fails with a *partition.ClusterVersionError.
 func NewDecoder(b []byte) *Decoder {
 	d := &Decoder{}
 	_, d.rest, d.err = partition.ReadClusterVersion(b)
 	return d
 }
 
-// readNumber reads a kind.
+// readNumber reads the number of a kind. It returns 0 after an error.
 func (d *Decoder) readNumber() uint8 {
 	switch {
 	case d.err != nil:
+		// Keep the first error.
 	case len(d.rest) == 0:
 		d.err = errTruncated
 	case d.rest[0] > maxFixInt:
@@ -91,8 +92,8 @@ func (d *Decoder) readNumber() uint8 {
 	return 0
 }
 
-// Read decodes the next value into a pointer to a zero struct. It ignores fields that a later release
-// has added, and leaves those zero that an earlier release did not have.
+// Read decodes the next value into a pointer to a zero struct. Fields that were added by a later release are
+// ignored, and fields that an earlier release did not write remain zero.
 func (d *Decoder) Read(into any) {
 	if d.err == nil {
 		d.err = d.read(into)
@@ -106,6 +107,7 @@ func (d *Decoder) read(into any) error {
 	if err != nil {
 		return fmt.Errorf("%v: %w", v.Type(), err)
 	}
+
 	library := decoders.Get().(*codec.Decoder)
 	library.ResetBytes(d.rest[:size])
 	if err := library.Decode(into); err != nil {
@@ -113,6 +115,7 @@ func (d *Decoder) read(into any) error {
 	}
 	library.ResetBytes([]byte{}) // the pool must not keep the input in memory
 	decoders.Put(library)
+
 	d.rest = d.rest[size:]
 	if err := l.checkValue(v); err != nil {
 		return fmt.Errorf("%v: %w", v.Type(), err)
@@ -129,7 +132,7 @@ func (d *Decoder) Finish() error {
 }
 
 // Kinds numbers the struct types that implement an interface T. The index is the kind, at most 127, and
-// the element is a zero value of the type. Kind 0 is the nil interface. Never use a kind again for
+// the element is a zero value of the type. Kind 0 is the nil interface. Never reuse a kind for
 // another type.
 type Kinds[T any] []T
 
@@ -145,12 +148,13 @@ var RBACPolicyChanges = Kinds[access.Change]{
 	8: access.UnrevokeCertificate{},
 }
 
-// Append appends the kind of v to an encoding, and then v. It panics if the type has no kind.
+// Append appends the kind of v to an encoding, followed by v. It panics if the type is not listed.
 func (k Kinds[T]) Append(b []byte, v T) []byte {
 	t := reflect.TypeOf(v)
 	if t == nil {
 		return append(b, 0)
 	}
+
 	for kind := range k {
 		if reflect.TypeOf(k[kind]) == t {
 			return Append(append(b, byte(kind)), v)
@@ -159,7 +163,7 @@ func (k Kinds[T]) Append(b []byte, v T) []byte {
 	panic(fmt.Sprintf("pack: %v is not in the kinds of %v", t, reflect.TypeFor[T]()))
 }
 
-// Read decodes a kind and its value. It returns nil for kind 0, and if the decoder has an error.
+// Read decodes a kind and its value. It returns nil for kind 0, and if the decoder has failed.
 func (k Kinds[T]) Read(d *Decoder) (v T) {
 	kind := int(d.readNumber())
 	if kind == 0 {
@@ -169,6 +173,7 @@ func (k Kinds[T]) Read(d *Decoder) (v T) {
 		d.err = fmt.Errorf("%w %d of %v", ErrUnknownKind, kind, reflect.TypeFor[T]())
 		return v
 	}
+
 	into := reflect.New(reflect.TypeOf(k[kind]))
 	d.Read(into.Interface())
 	if d.err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// An empty element of a list takes 1 encoded byte, and up to a few hundred in memory. So a message of
-// 16 MiB could fill the memory of a coordinator. The decoder rejects it before it allocates anything.
+// An empty element of a list is encoded in 1 byte, but may take a few hundred in memory, so a message of 16 MiB could
+// exhaust a coordinator's memory. These limits let the decoder reject it before allocating anything.
 const (
 	// maxExpansion is how many bytes of memory each encoded byte may take. A field that is present takes
 	// at most 24. Nodes with no content but two tiny maps take the most, about 46.
@@ -21,7 +21,7 @@ const (
 	// mapMemory and mapEntryMemory estimate the memory of a map, in bytes.
 	mapMemory      = 256
 	mapEntryMemory = 64
-	// maxDepth limits the nesting of arrays, also in unknown fields. A snapshot has 10 levels.
+	// maxDepth limits the nesting of arrays, including those in unknown fields. A snapshot is 10 levels deep.
 	maxDepth = 16
 )
 
@@ -45,19 +45,37 @@ const (
 	mapFamily
 )
 
-// First bytes of the formats, from the MessagePack specification.
+// These are the first bytes of the formats, from the MessagePack specification. The "fix" formats store a small
+// value or length in their low bits.
 const (
-	maxFixInt   = 0x7f
-	nilByte     = 0xc0
-	fixArray    = 0x90 // the low bits have the length, up to maxFixArray
-	maxFixArray = 0x0f
-	array16     = 0xdc
+	maxFixInt      = 0x7f
+	fixMap         = 0x80
+	fixArray       = 0x90
+	fixRaw         = 0xa0
+	nilByte        = 0xc0
+	falseByte      = 0xc2
+	trueByte       = 0xc3
+	float64Byte    = 0xcb
+	uint8Byte      = 0xcc
+	int64Byte      = 0xd3
+	raw16          = 0xda
+	array16        = 0xdc
+	negativeFixInt = 0xe0
 )
 
-// families has the family of each shape. A pointer has that of its element.
+// maxFixArray is the largest length that the fixArray format can store.
+const maxFixArray = 0x0f
+
+// families maps each shape to its family. A pointer uses the family of its element.
 var families = [...]family{
-	scalarShape: scalarFamily, textShape: rawFamily, binaryShape: rawFamily, bytesShape: rawFamily,
-	arrayShape: rawFamily, structShape: arrayFamily, sliceShape: arrayFamily, mapShape: mapFamily,
+	scalarShape: scalarFamily,
+	textShape:   rawFamily,
+	binaryShape: rawFamily,
+	bytesShape:  rawFamily,
+	arrayShape:  rawFamily,
+	structShape: arrayFamily,
+	sliceShape:  arrayFamily,
+	mapShape:    mapFamily,
 }
 
 // scanner walks an encoded value alongside the layout of its Go type. The library cannot limit memory, and
@@ -107,6 +125,7 @@ func (s *scanner) scan(l *layout, depth int) error {
 	if err != nil {
 		return err
 	}
+
 	if l != nil && l.shape == pointerShape {
 		if f == nilFamily {
 			return nil
@@ -114,8 +133,10 @@ func (s *scanner) scan(l *layout, depth int) error {
 		l = l.elem
 		s.memory += l.size
 	}
+
 	switch {
 	case l == nil:
+		// An unknown field may be of any type.
 	case f == nilFamily && l.isList():
 		return nil
 	case f != families[l.shape], l.shape == arrayShape && int64(n) != l.size:
@@ -127,12 +148,15 @@ func (s *scanner) scan(l *layout, depth int) error {
 		s.replace(start, nilByte)
 		return nil
 	}
-	if s.repairs && f == arrayFamily && len(l.fields) > 0 && l.fields[n-1].since > s.clusterVersion {
+
+	isOwnStruct := s.repairs && f == arrayFamily && len(l.fields) > 0
+	if isOwnStruct && l.fields[n-1].since > s.clusterVersion {
 		return s.dropLaterFields(start, l, depth)
 	}
 	if f == arrayFamily || f == mapFamily {
 		return s.scanElements(l, n, depth)
 	}
+
 	body := s.b[s.at : s.at+n]
 	s.at += n
 	if l != nil && l.shape == textShape && !utf8.Valid(body) {
@@ -149,6 +173,7 @@ func (s *scanner) scanElements(l *layout, n, depth int) error {
 	if depth == 0 {
 		return errTooDeep
 	}
+
 	var fields []field
 	var elem *layout
 	if l != nil {
@@ -161,6 +186,7 @@ func (s *scanner) scanElements(l *layout, n, depth int) error {
 			s.memory += mapMemory + int64(n/2)*mapEntryMemory
 		}
 	}
+
 	for i := range n {
 		next := elem
 		if i < len(fields) {
@@ -184,12 +210,16 @@ func (s *scanner) dropLaterFields(start int, l *layout, depth int) error {
 	if err := s.scanElements(l, kept, depth); err != nil {
 		return err
 	}
+
+	// Skip the remaining fields with a scanner that copies nothing, and cut them from the output.
 	end := s.at
 	rest := scanner{b: s.b, at: s.at}
-	err := rest.scanElements(nil, len(l.fields)-kept, depth)
+	if err := rest.scanElements(nil, len(l.fields)-kept, depth); err != nil {
+		return err
+	}
 	s.at = rest.at
 	s.replace(end)
-	return err
+	return nil
 }
 
 // replace puts other bytes in the place of the value that begins at start and was just read.
@@ -198,43 +228,47 @@ func (s *scanner) replace(start int, replacement ...byte) {
 	s.copied = s.at
 }
 
-// readHeader reads the beginning of a value. It returns the number of values that follow for an array
-// or a map, and otherwise the number of bytes. At least that many bytes are left. It knows only the formats
-// that the encoder writes.
+// readHeader reads the beginning of a value. For an array or a map it returns the number of values that follow, and
+// otherwise the number of bytes. It guarantees that at least n bytes remain, and accepts only the formats that the
+// encoder writes.
 func (s *scanner) readHeader() (f family, n int, err error) {
 	if s.at == len(s.b) {
 		return 0, 0, errTruncated
 	}
 	first := s.b[s.at]
 	s.at++
+
 	var length uint64
 	var lengthBytes int
 	switch {
-	case first <= maxFixInt, first >= 0xe0, first == 0xc2, first == 0xc3: // fixint, false, true
+	case first <= maxFixInt, first >= negativeFixInt, first == falseByte, first == trueByte:
 		return scalarFamily, 0, nil
 	case first == nilByte:
 		return nilFamily, 0, nil
-	case first <= 0x8f:
+	case first < fixArray:
 		f = mapFamily
-		length = uint64(first & 0x0f)
-	case first <= 0x9f:
+		length = uint64(first - fixMap)
+	case first < fixRaw:
 		f = arrayFamily
-		length = uint64(first & 0x0f)
-	case first <= 0xbf:
+		length = uint64(first - fixArray)
+	case first < nilByte:
 		f = rawFamily
-		length = uint64(first & 0x1f)
-	case first == 0xcb: // float of 64 bits
+		length = uint64(first - fixRaw)
+	case first == float64Byte:
 		f = scalarFamily
 		length = 8
-	case first >= 0xcc && first <= 0xd3: // uint and int of 8, 16, 32 and 64 bits
+	case first >= uint8Byte && first <= int64Byte:
+		// The two low bits select an integer of 1, 2, 4 or 8 bytes.
 		f = scalarFamily
 		length = 1 << (first & 3)
-	case first >= 0xda: // raw, array and map, each with a length of 16 and of 32 bits
-		f = rawFamily + family(first-0xda)/2
+	case first >= raw16:
+		// Raw, array and map follow in pairs, whose low bit selects a length of 2 or 4 bytes.
+		f = rawFamily + family(first-raw16)/2
 		lengthBytes = 2 << (first & 1)
 	default:
 		return 0, 0, errWrongType
 	}
+
 	if lengthBytes > len(s.b)-s.at {
 		return 0, 0, errTruncated
 	}
@@ -242,8 +276,9 @@ func (s *scanner) readHeader() (f family, n int, err error) {
 		length = length<<8 | uint64(s.b[s.at])
 		s.at++
 	}
+
 	if f == mapFamily {
-		length *= 2
+		length *= 2 // each entry consists of a key and a value
 	}
 	if length > uint64(len(s.b)-s.at) {
 		return 0, 0, errTruncated

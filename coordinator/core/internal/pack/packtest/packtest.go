@@ -29,7 +29,7 @@ func AddKinds[T any](f Format, kinds pack.Kinds[T]) {
 	}
 }
 
-// Add adds the fields of all structs in a type. It returns what the type is encoded as.
+// Add adds the fields of all structs in a type, and returns a description of how the type is encoded.
 func (f Format) Add(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -41,23 +41,32 @@ func (f Format) Add(t reflect.Type) string {
 	case reflect.Map:
 		return fmt.Sprintf("map[%s]%s", f.Add(t.Key()), f.Add(t.Elem()))
 	case reflect.Struct:
-		position := 0
-		for field := range t.Fields() {
-			switch clusterVersion := pack.ClusterVersionOf(field); {
-			case clusterVersion.IsTrial():
-			case isEncoded(field):
-				f[fmt.Sprintf("%v %02d %s %s", t, position, field.Name, f.Add(field.Type))+clusterVersionSuffix(clusterVersion)] = true
-				position++
-			default:
-				f[fmt.Sprintf("%v without %s", t, field.Name)] = true
-			}
-		}
+		f.addFields(t)
 		return t.String()
 	default:
 		if t.PkgPath() != "" {
 			return fmt.Sprintf("%v(%v)", t, t.Kind())
 		}
 		return t.Kind().String()
+	}
+}
+
+// addFields adds a line for each field of a struct, except for those of the trial cluster version.
+func (f Format) addFields(t reflect.Type) {
+	position := 0
+	for field := range t.Fields() {
+		clusterVersion := pack.ClusterVersionOf(field)
+		if clusterVersion.IsTrial() {
+			continue
+		}
+		if !isEncoded(field) {
+			f[fmt.Sprintf("%v without %s", t, field.Name)] = true
+			continue
+		}
+
+		line := fmt.Sprintf("%v %02d %s %s", t, position, field.Name, f.Add(field.Type))
+		f[line+clusterVersionSuffix(clusterVersion)] = true
+		position++
 	}
 }
 
@@ -68,33 +77,38 @@ func clusterVersionSuffix(clusterVersion partition.ClusterVersion) string {
 	return fmt.Sprintf(" from cluster version %d", clusterVersion)
 }
 
-// isEncoded reports whether an encoding of the latest cluster version has the field.
+// isEncoded reports whether the latest cluster version encodes the field.
 func isEncoded(f reflect.StructField) bool {
 	return f.Tag.Get("codec") != "-" && !pack.ClusterVersionOf(f).IsTrial()
 }
 
-// Compare fails the test unless the format is the one in the file. It creates a file that does not exist.
+// Compare fails the test unless the format matches the file. If the file does not exist, Compare creates it.
 func (f Format) Compare(t *testing.T, path string) {
 	t.Helper()
+
 	lines := slices.Sorted(maps.Keys(f))
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err == nil {
-			t.Fatalf("%s was created: commit it", path)
+		if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+			t.Fatal(err)
 		}
+		t.Fatalf("%s was created: commit it", path)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	recorded := strings.Split(strings.TrimSpace(string(text)), "\n")
 	for _, line := range recorded {
 		if !f[line] {
-			t.Errorf("%s has %q, and the code does not: add fields only at the end; after a mere rename, edit the line", path, line)
+			t.Errorf("%s has %q, and the code does not: "+
+				"add fields only at the end; after a mere rename, edit the line", path, line)
 		}
 	}
 	for _, line := range lines {
 		if !slices.Contains(recorded, line) {
-			t.Errorf("%s lacks %q: add the line; a field needs the tag of a cluster version that is not released yet", path, line)
+			t.Errorf("%s lacks %q: add the line; a field needs the tag of a cluster version that is not released yet",
+				path, line)
 		}
 	}
 }
@@ -107,7 +121,7 @@ func Filled[T any](v T) T {
 	return filled.Interface().(T)
 }
 
-// filler is the number of values that were set.
+// filler counts the values that it has set, so that each one is different.
 type filler uint64
 
 func (n *filler) fill(v reflect.Value) {
@@ -116,7 +130,7 @@ func (n *filler) fill(v reflect.Value) {
 	case v.Type() == reflect.TypeFor[partition.KeyHash](): // only zero is valid
 	case kind == reflect.Bool:
 		v.SetBool(true)
-	case kind == reflect.Uint8: // such a number is mostly an enumeration
+	case kind == reflect.Uint8: // this is usually an enumeration, for which 1 is valid
 		v.SetUint(1)
 	case v.CanUint():
 		v.SetUint(uint64(*n))
