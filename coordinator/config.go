@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// DedicatedLeaderTimeout is the LeaderTimeout of the command holdfast coordinator.
+// DedicatedLeaderTimeout is the LeaderTimeout for a process that runs nothing else, such as holdfast coordinator.
 const DedicatedLeaderTimeout = 300 * time.Millisecond
 
 // CloseTimeout is a good limit for Close before a process exits. It suffices unless the disk hangs.
@@ -34,6 +34,9 @@ const MaxRequestTimeout = protocol.MaxRequestTimeout
 
 // DefaultApplication is the application that a cluster is created for by default.
 const DefaultApplication = state.DataNodeApplication
+
+// defaultSnapshotEntries is the default of Config.SnapshotEntries.
+const defaultSnapshotEntries = 4096
 
 // Config configures a coordinator. Start reports all errors in it at once.
 type Config struct {
@@ -47,8 +50,8 @@ type Config struct {
 	// AdvertisePeerAddr is the peer address that others use. Default: the one in InitialCluster,
 	// or else PeerAddr.
 	AdvertisePeerAddr string
-	// Machine names the computer that the coordinator runs on. The status warns if the others lack a majority
-	// without it. "" means that the coordinator shares its machine with no other.
+	// Machine names the computer that the coordinator runs on, so that the status can warn if losing one machine
+	// would cost the majority. "" means that the coordinator does not share its machine.
 	Machine string
 	// AllowedHosts lists the names that HTTP clients may use for this coordinator in Host, besides
 	// IP addresses, localhost and the advertised name. "*" allows any name.
@@ -59,14 +62,15 @@ type Config struct {
 	Authorization httpaccess.Settings
 
 	// InitialCluster maps the ID of every initial member to its advertised peer address. A coordinator that is not
-	// listed does not bootstrap, and waits until an operator adds it. Later the group knows its members itself, and
-	// only an address that has changed since the last start has an effect. A single initial member, or a majority
-	// on one host, also needs PermitBootstrap.
+	// listed does not bootstrap, but waits until an operator adds it. Once the group exists it tracks its own members,
+	// and an entry takes effect only if its address has changed since the last start. A single initial member, or a
+	// majority on one host, also requires PermitBootstrap.
 	InitialCluster map[string]string
 	// Settings apply when the cluster is created. Later, Partitions and Ephemeral must be zero or match the
 	// cluster's. The others are ignored then, because an operator can change them.
 	Settings partition.Settings
-	// Application is treated like Settings.Partitions. Default: DefaultApplication.
+	// Application names the application that the cluster serves. Once the cluster exists, it must be empty or
+	// match the cluster's. Default: DefaultApplication.
 	Application string
 	// ClusterID is the ID of an existing cluster whose coordinators have all lost their
 	// directories. Coordinators with empty directories then continue that cluster, after PermitBootstrap.
@@ -78,15 +82,15 @@ type Config struct {
 	// many stay in the log. Default 4096.
 	SnapshotEntries uint64
 
-	// Certificates secure both addresses with TLS. They belong to the coordinator ID, and are closed by
-	// the caller. One coordinator at a time may use them. Without them, all addresses must be loopback addresses,
-	// unless Insecure is set.
+	// Certificates secure both addresses with TLS. They must be issued to this coordinator's ID, and the caller
+	// closes them. Only one coordinator at a time may use them. Without certificates, all addresses must be loopback
+	// addresses unless Insecure is set.
 	Certificates *certs.Store
 	Insecure     bool
 
 	Network    transport.Network     // the default is transport.TCP()
 	Registerer prometheus.Registerer // the default is a registry of the coordinator's own
-	Gatherer   prometheus.Gatherer   // Gatherer serves /metrics; the default has the coordinator's own metrics
+	Gatherer   prometheus.Gatherer   // the source of /metrics; the default is the coordinator's own metrics
 	Logger     *slog.Logger          // the default logs nothing
 
 	// MemoryLimit is the memory of the coordinator's container in bytes. HTTP connections take at most a
@@ -111,16 +115,16 @@ type RaftStores struct {
 
 // Timings are a coordinator's durations. Zero means the default.
 type Timings struct {
-	// LeaderTimeout is how long the other coordinators hear nothing from the leader before they elect
-	// another one. After the same time without a majority, a leader steps down. Default 1 s, so that a
-	// process with much else to do keeps leadership while its garbage collector delays it. A process that
+	// LeaderTimeout is how long the leader may be silent before the other coordinators elect a new one.
+	// A leader steps down after the same time without a majority. The default is 1 s, so that a busy
+	// process keeps its leadership while its garbage collector delays it. A process that
 	// runs only a coordinator can use DedicatedLeaderTimeout.
 	LeaderTimeout        time.Duration
 	RaftSnapshotInterval time.Duration // the time between checks whether a snapshot is due; default 30 s
 	TickInterval         time.Duration // the time between ticks of the failure detector; default 100 ms
 	KeepaliveInterval    time.Duration // the time between keepalives to followers of the map; default 250 ms
 	RequestTimeout       time.Duration // how long a request waits for a leader; default 5 s
-	ReplaceAfter         time.Duration // how long a node is down before others get its replicas; default 5 min
+	ReplaceAfter         time.Duration // how long a node may be down before it is replaced; default 5 min
 	DiskStallTimeout     time.Duration // how long a Raft log write may take before the leader steps down; default 1 s
 	HTTPIdleTimeout      time.Duration // how long an HTTP connection stays open without a request; default 2 min
 	// BootstrapDelay is how long coordinators with empty directories wait for nodes of an existing
@@ -145,20 +149,21 @@ func (c Config) withDefaults() Config {
 	c.InitialCluster = trimMembers(c.InitialCluster)
 	c.Timings = c.Timings.withDefaults()
 	c.Authorization.Enabled = c.Authorization.Enabled || c.Certificates != nil
+	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, defaultSnapshotEntries)
+	c.AdvertisePeerAddr = cmp.Or(c.AdvertisePeerAddr, c.InitialCluster[c.ID], c.PeerAddr)
+
 	if c.Network == nil {
 		c.Network = transport.TCP()
 	}
 	if c.ListenHTTP == nil {
 		c.ListenHTTP = transport.ListenTCP
 	}
-	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, 4096)
 	if c.WrapRaftStores == nil {
 		c.WrapRaftStores = func(s RaftStores) RaftStores { return s }
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	c.AdvertisePeerAddr = cmp.Or(c.AdvertisePeerAddr, c.InitialCluster[c.ID], c.PeerAddr)
 	return c
 }
 
@@ -176,6 +181,7 @@ func (c Config) Validate() error {
 	c.InitialCluster = trimMembers(c.InitialCluster)
 	var errs []error
 	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+
 	if !partition.NodeID(c.ID).IsValid() {
 		addError("id %q: want at most %d letters, digits, '.', '_' and '-'", c.ID, partition.MaxNameSize)
 	}
@@ -185,19 +191,22 @@ func (c Config) Validate() error {
 	if c.DataDir == "" {
 		addError("data-dir is missing")
 	}
+
 	if c.PeerAddr == "" {
 		addError("peer-addr is missing")
 	}
 	if own, ok := c.InitialCluster[c.ID]; ok && c.AdvertisePeerAddr != "" && c.AdvertisePeerAddr != own {
-		addError("advertise-peer-addr is %s, but initial-cluster has %s=%s: want the same address", c.AdvertisePeerAddr, c.ID, own)
+		addError("advertise-peer-addr is %s, but initial-cluster has %s=%s: want the same address",
+			c.AdvertisePeerAddr, c.ID, own)
 	}
 	errs = append(errs, validateMembers(c.InitialCluster)...)
 	errs = append(errs, c.validateSecurity())
+
 	if err := raftgroup.SettingsWithDefaults(c.Settings).Validate(); err != nil {
 		errs = append(errs, err)
 	}
 	if n := c.Settings.Partitions; n > 0 && n <= partition.MaxPartitions && n&(n-1) != 0 {
-		// Partitions would have different numbers of hash slots.
+		// Only a power of two gives every partition the same number of hash slots.
 		addError("%d partitions: want a power of two, such as %d", n, 1<<(bits.Len(uint(n))-1))
 	}
 	if c.Settings.Ephemeral && (c.Application == "" || c.Application == DefaultApplication) {
@@ -214,6 +223,7 @@ func (c *Config) validateSecurity() error {
 			return fmt.Errorf("certs-dir: %w", err)
 		}
 	}
+
 	exposed := []string{c.HTTPAddr, c.AdvertiseHTTPAddr}
 	if c.Network == nil || transport.ReachesOtherMachines(c.Network) {
 		exposed = append(exposed, c.PeerAddr, c.AdvertisePeerAddr, c.InitialCluster[c.ID])
@@ -224,6 +234,7 @@ func (c *Config) validateSecurity() error {
 // validateMembers returns the errors in initial-cluster.
 func validateMembers(members map[string]string) (errs []error) {
 	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf("initial-cluster"+format, args...)) }
+
 	idOf := map[string]string{}
 	for id, addr := range members {
 		if err := raftgroup.CheckAddr(addr); err != nil {
@@ -234,6 +245,7 @@ func validateMembers(members map[string]string) (errs []error) {
 		}
 		idOf[addr] = id
 	}
+
 	if n := len(members); n == 0 || n > raftgroup.MaxMembers {
 		addError(" has %d members: want 1 to %d", n, raftgroup.MaxMembers)
 	}

@@ -14,59 +14,102 @@ import (
 
 // addGauges adds the metrics that are computed when they are read.
 func (c *Coordinator) addGauges(detector *loops.Detector) {
-	m := c.metrics
-	f := c.fsm
-	m.Gauge("leading", "1 if this coordinator leads.", func() float64 { return boolValue(c.member.Leading()) })
-	m.Gauge("map_frozen", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
-		func() float64 { return boolValue(f.IsFrozen()) })
-	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(f.Map().Version) })
-	m.Gauge("cluster_version", "Cluster version in the newest map applied here.", func() float64 { return float64(f.Map().ClusterVersion) })
-	m.Gauge("clock_offset_seconds", "How far this server's wall clock is ahead of the cluster time; negative if it is behind.",
-		func() float64 { return c.clock.Offset().Seconds() })
-	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(c.streams.Followers()) })
-	m.Gauge("owned_partitions", "Partitions that a process owns alone.", func() float64 {
-		return countIf(f.Owners(), func(o *state.Owner) bool { return !o.IsZero() })
-	})
+	c.addOwnGauges()
+	c.addServerGauges(detector)
+	c.addPartitionGauges()
+	c.addMaintenanceGauges()
+}
 
-	m.Gauge("nodes", "Nodes in the map.", func() float64 { return float64(len(f.Map().Nodes)) })
+// addOwnGauges adds the gauges that describe this coordinator and its map.
+func (c *Coordinator) addOwnGauges() {
+	m := c.metrics
+	m.Gauge("leading", "1 if this coordinator leads.",
+		func() float64 { return boolValue(c.member.Leading()) })
+	m.Gauge("clock_offset_seconds",
+		"How far this server's wall clock is ahead of the cluster time; negative if it is behind.",
+		func() float64 { return c.clock.Offset().Seconds() })
+	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.",
+		func() float64 { return float64(c.streams.Followers()) })
+
+	m.Gauge("map_frozen",
+		"1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
+		func() float64 { return boolValue(c.fsm.IsFrozen()) })
+	m.Gauge("map_version", "Version of the newest map applied here.",
+		func() float64 { return float64(c.Map().Version) })
+	m.Gauge("cluster_version", "Cluster version in the newest map applied here.",
+		func() float64 { return float64(c.Map().ClusterVersion) })
+}
+
+// addServerGauges adds the gauges that describe the health of the nodes and coordinators.
+func (c *Coordinator) addServerGauges(detector *loops.Detector) {
+	m := c.metrics
+	m.Gauge("nodes", "Nodes in the map.",
+		func() float64 { return float64(len(c.Map().Nodes)) })
 	m.Gauge("suspected_nodes", "Nodes in the map that this coordinator suspects.",
-		func() float64 { return float64(len(detector.SuspectedNodes(f.Map()))) })
-	m.Gauge("corrupt_replicas", "Corrupt replicas in the nodes' last heartbeats.", func() float64 { return float64(countCorruptReplicas(f.Map(), detector)) })
-	// Only the leader reports faults: a coordinator that is cut off would find one in every other process.
-	m.Faults("node_fault", "1 for each node that the leader finds suspected, slow or unreachable.", "node", func(report func(node, fault string)) {
+		func() float64 { return float64(len(detector.SuspectedNodes(c.Map()))) })
+	m.Gauge("corrupt_replicas", "Corrupt replicas in the nodes' last heartbeats.",
+		func() float64 { return float64(countCorruptReplicas(c.Map(), detector)) })
+	m.Gauge("rejected_processes",
+		"Nodes and coordinators that were rejected because of their settings, cluster or address, "+
+			"in the last ten minutes.",
+		func() float64 { return float64(len(admin.RejectedProcesses(c.fsm))) })
+
+	isMachineRisk := func(f *status.Finding) bool { return f.Code == status.MachineRisk }
+	m.Gauge("machine_risk",
+		"1 at the leader while the loss of one machine would stop writes, "+
+			"or leave the coordinators without a majority.",
+		func() float64 { return countIf(c.http.Findings(), isMachineRisk) })
+
+	// Only the leader reports faults, because a coordinator that is cut off would find one in every other process.
+	const nodeFaultHelp = "1 for each node that the leader finds suspected, slow or unreachable."
+	m.Faults("node_fault", nodeFaultHelp, "node", func(report func(node, fault string)) {
 		if c.member.Leading() {
-			reportNodeFaults(detector.Health(f.Map()), report)
+			reportNodeFaults(detector.Health(c.Map()), report)
 		}
 	})
-	m.Faults("member_fault", "1 for each coordinator that the leader finds unreachable, lagging, joining or empty, and for the leader of an even number of voters.", "member", func(report func(member, fault string)) {
+
+	const memberFaultHelp = "1 for each coordinator that the leader finds unreachable, lagging, joining or empty, " +
+		"and for the leader of an even number of voters."
+	m.Faults("member_fault", memberFaultHelp, "member", func(report func(member, fault string)) {
 		if c.member.Leading() {
 			reportMemberFaults(c.member.Coordinators(), report)
 		}
 	})
+}
 
-	m.Gauge("partitions", "Partitions that are placed.", func() float64 { return float64(len(f.Map().Partitions)) })
-	m.Gauge("partitions_without_primary", "Partitions without a primary.", func() float64 {
-		return countIf(f.Map().Partitions, func(p *partition.Configuration) bool { return p.Primary == "" })
-	})
-	m.Gauge("partitions_below_min_in_sync", "Partitions with too few replicas in sync for writes.", func() float64 {
-		return countIf(f.Map().Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < p.MinInSync })
-	})
-	m.Gauge("partitions_under_replicated", "Partitions with fewer replicas in sync than the replication factor.", func() float64 {
-		now := f.Map()
-		return countIf(now.Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < now.Settings.ReplicationFactor })
-	})
+// addPartitionGauges adds the gauges that count partitions.
+func (c *Coordinator) addPartitionGauges() {
+	isOwned := func(o *state.Owner) bool { return !o.IsZero() }
+	lacksPrimary := func(p *partition.Configuration) bool { return p.Primary == "" }
+	rejectsWrites := func(p *partition.Configuration) bool { return len(p.Replicas) < p.MinInSync }
 
-	m.Gauge("machine_risk", "1 at the leader while the loss of one machine would stop writes, or leave the coordinators without a majority.", func() float64 {
-		return countIf(c.http.Findings(), func(f *status.Finding) bool { return f.Code == status.MachineRisk })
-	})
-	m.Gauge("rejected_processes", "Nodes and coordinators that were rejected because of their settings, cluster or address, in the last ten minutes.",
-		func() float64 { return float64(len(admin.RejectedProcesses(f))) })
-	m.Gauge("moves_in_progress", "Moves of replicas and primaries in progress.", func() float64 { return float64(len(f.Map().Moves)) })
-	m.Gauge("moves_stuck", "Moves that make no progress.", func() float64 { return float64(len(c.loops.PlanState().StuckMoves)) })
-	m.Gauge("moves_paused", "1 while an operator has paused the moves.", func() float64 { return boolValue(f.Map().Rebalance.Paused) })
-	m.Gauge("backup_overdue", "1 while the scheduled backup is overdue.", func() float64 { return boolValue(f.Map().IsBackupOverdue(time.Now())) })
+	m := c.metrics
+	m.Gauge("partitions", "Partitions that are placed.",
+		func() float64 { return float64(len(c.Map().Partitions)) })
+	m.Gauge("owned_partitions", "Partitions that a process owns alone.",
+		func() float64 { return countIf(c.fsm.Owners(), isOwned) })
+	m.Gauge("partitions_without_primary", "Partitions without a primary.",
+		func() float64 { return countIf(c.Map().Partitions, lacksPrimary) })
+	m.Gauge("partitions_below_min_in_sync", "Partitions with too few replicas in sync for writes.",
+		func() float64 { return countIf(c.Map().Partitions, rejectsWrites) })
+	m.Gauge("partitions_under_replicated", "Partitions with fewer replicas in sync than the replication factor.",
+		func() float64 { return countUnderReplicated(c.Map()) })
+}
+
+// addMaintenanceGauges adds the gauges that describe moves and scheduled backups.
+func (c *Coordinator) addMaintenanceGauges() {
+	m := c.metrics
+	m.Gauge("moves_in_progress", "Moves of replicas and primaries in progress.",
+		func() float64 { return float64(len(c.Map().Moves)) })
+	m.Gauge("moves_stuck", "Moves that make no progress.",
+		func() float64 { return float64(len(c.loops.PlanState().StuckMoves)) })
+	m.Gauge("moves_paused", "1 while an operator has paused the moves.",
+		func() float64 { return boolValue(c.Map().Rebalance.Paused) })
+
+	m.Gauge("backup_overdue", "1 while the scheduled backup is overdue.",
+		func() float64 { return boolValue(c.Map().IsBackupOverdue(time.Now())) })
 	m.Gauge("backup_last_timestamp_seconds", "Point in time of the last scheduled backup; 0 before the first.",
-		func() float64 { return float64(f.Map().Backups.Last.Time) / 1000 })
+		func() float64 { return float64(c.Map().Backups.Last.Time) / 1000 })
 }
 
 func reportNodeFaults(health map[partition.NodeID]liveness.Health, report func(node, fault string)) {
@@ -86,18 +129,20 @@ func reportNodeFaults(health map[partition.NodeID]liveness.Health, report func(n
 func reportMemberFaults(members []mapjson.Coordinator, report func(member, fault string)) {
 	voters := len(members)
 	leader := ""
-	for _, one := range members {
-		switch one.State {
+	for _, member := range members {
+		switch member.State {
 		case "leader":
-			leader = one.ID
+			leader = member.ID
 		case "follower":
+		// The member is healthy.
 		case "joining":
 			voters--
-			fallthrough
+			report(member.ID, member.State)
 		default:
-			report(one.ID, one.State)
+			report(member.ID, member.State)
 		}
 	}
+
 	if voters%2 == 0 && leader != "" {
 		report(leader, "even-group")
 	}
@@ -118,6 +163,12 @@ func countIf[T any](items []T, matches func(*T) bool) (n float64) {
 		}
 	}
 	return n
+}
+
+func countUnderReplicated(m *partition.Map) float64 {
+	return countIf(m.Partitions, func(p *partition.Configuration) bool {
+		return len(p.Replicas) < m.Settings.ReplicationFactor
+	})
 }
 
 // countCorruptReplicas counts the corrupt replicas of all nodes.

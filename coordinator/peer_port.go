@@ -31,7 +31,7 @@ type peerPort struct {
 	streams   *streams.Streams
 	router    *router
 
-	requestSlots chan struct{} // requestSlots has an element for each request that is being served
+	requestSlots chan struct{} // a semaphore that limits the requests being served
 }
 
 // clockOwner implements transport.Options.ClockOwner. Only the clocks of the cluster's own servers count.
@@ -59,6 +59,7 @@ func (p *peerPort) Down(conn transport.Conn, _ error) {
 // Message implements transport.Handler.
 func (p *peerPort) Message(conn transport.Conn, body []byte) {
 	defer p.scope.StopOnPanic()
+
 	m, err := protocol.Decode(body)
 	if err != nil {
 		p.closeMalformed(conn, err)
@@ -66,40 +67,22 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 	}
 	sender, _ := conn.Identity().(protocol.Handshake)
 	if p.discovery.IsForeign(sender) {
-		_ = conn.Close() // the next handshake says why
+		_ = conn.Close() // the next handshake is rejected with an explanation
 		return
 	}
+
 	switch m := m.(type) {
 	case protocol.Heartbeat:
-		if sender.Role != protocol.RoleNode {
-			p.closeMalformed(conn, fmt.Errorf("%w: heartbeat from a %s, want a node", protocol.ErrMalformed, sender.Role))
-			return
-		}
-		if !protocol.IsPlausible(m.Report.MapVersion, p.fsm.Map().Version) {
-			p.closeMalformed(conn, fmt.Errorf("%w: heartbeat with map version %d", protocol.ErrMalformed, m.Report.MapVersion))
-			return
-		}
-		if m.Report.MapVersion > 0 && sender.ClusterID == "" && p.discovery.ClusterID() == "" {
-			p.discovery.ForgetCaller(sender.Name) // the node has a map, so its next handshake names the cluster
-			_ = conn.Close()
-			return
-		}
-		p.loops.HandleHeartbeat(sender, m.Report)
-		p.streams.SendKeepalives(conn)
+		p.handleHeartbeat(conn, sender, m.Report)
 	case protocol.CopyHints:
 		if sender.Role != protocol.RoleNode {
-			p.closeMalformed(conn, fmt.Errorf("%w: copy hints from a %s, want a node", protocol.ErrMalformed, sender.Role))
+			err := fmt.Errorf("%w: copy hints from a %s, want a node", protocol.ErrMalformed, sender.Role)
+			p.closeMalformed(conn, err)
 			return
 		}
 		p.streams.ForwardHints(sender, m)
 	case protocol.RBACPolicyVersion, protocol.RBACPolicy:
-		if _, isVersion := m.(protocol.RBACPolicyVersion); sender.Role != protocol.RoleNode && !(isVersion && sender.Role == protocol.RoleCoordinator) {
-			p.closeMalformed(conn, fmt.Errorf("%w: %T from a %s, want a node", protocol.ErrMalformed, m, sender.Role))
-			return
-		}
-		if sender.Role == protocol.RoleNode || p.discovery.IsMember(sender) { // a new member resends its message
-			p.streams.HandleRBACPolicy(conn, sender, m)
-		}
+		p.handleRBACPolicy(conn, sender, m)
 	case protocol.Follow:
 		if !m.Stop && m.ClusterID != "" { // the sender may have learned its cluster after the handshake
 			sender.ClusterID = m.ClusterID
@@ -111,17 +94,57 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 	}
 }
 
+func (p *peerPort) handleHeartbeat(conn transport.Conn, sender protocol.Handshake, report protocol.Report) {
+	if sender.Role != protocol.RoleNode {
+		p.closeMalformed(conn, fmt.Errorf("%w: heartbeat from a %s, want a node", protocol.ErrMalformed, sender.Role))
+		return
+	}
+	if !protocol.IsPlausible(report.MapVersion, p.fsm.Map().Version) {
+		err := fmt.Errorf("%w: heartbeat with map version %d", protocol.ErrMalformed, report.MapVersion)
+		p.closeMalformed(conn, err)
+		return
+	}
+
+	// The node has obtained a map since its handshake, which named no cluster. A coordinator without a cluster
+	// must learn which one that is, so make the node connect again.
+	if report.MapVersion > 0 && sender.ClusterID == "" && p.discovery.ClusterID() == "" {
+		p.discovery.ForgetCaller(sender.Name)
+		_ = conn.Close()
+		return
+	}
+
+	p.loops.HandleHeartbeat(sender, report)
+	p.streams.SendKeepalives(conn)
+}
+
+// handleRBACPolicy handles an RBACPolicy or an RBACPolicyVersion. Coordinators may send only the latter.
+func (p *peerPort) handleRBACPolicy(conn transport.Conn, sender protocol.Handshake, m protocol.Message) {
+	_, isVersion := m.(protocol.RBACPolicyVersion)
+	isAllowed := sender.Role == protocol.RoleNode || (isVersion && sender.Role == protocol.RoleCoordinator)
+	if !isAllowed {
+		p.closeMalformed(conn, fmt.Errorf("%w: %T from a %s, want a node", protocol.ErrMalformed, m, sender.Role))
+		return
+	}
+
+	// A coordinator that is not yet known as a member can be ignored, because it resends its message.
+	if sender.Role == protocol.RoleNode || p.discovery.IsMember(sender) {
+		p.streams.HandleRBACPolicy(conn, sender, m)
+	}
+}
+
 // Request implements transport.Handler.
 func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte)) {
 	defer p.scope.StopOnPanic()
+
 	m, err := protocol.Decode(body)
 	if err != nil {
 		p.rejectMalformed(conn, err, reply)
 		return
 	}
+
 	sender, _ := conn.Identity().(protocol.Handshake)
 	if p.discovery.IsForeign(sender) {
-		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: "the connection is older than this coordinator's cluster: connect again"}))
+		reply(encodeRetry("the connection is older than this coordinator's cluster: connect again"))
 		_ = conn.Close()
 		return
 	}
@@ -129,30 +152,40 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		p.rejectMalformed(conn, err, reply)
 		return
 	}
-	if _, discovers := m.(protocol.DiscoveryRequest); sender.Role == protocol.RoleCoordinator && !discovers && !p.discovery.IsMember(sender) {
-		// The sender may have just been added or removed. Invalid would stop a node whose registration it forwards.
-		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("coordinator %q is not a member of the group", sender.Name)}))
+	_, isDiscovery := m.(protocol.DiscoveryRequest)
+	if sender.Role == protocol.RoleCoordinator && !isDiscovery && !p.discovery.IsMember(sender) {
+		// The sender may have just been added or removed. Replying Invalid would stop a node whose
+		// registration the sender is forwarding.
+		reply(encodeRetry(fmt.Sprintf("coordinator %q is not a member of the group", sender.Name)))
 		return
 	}
+
 	switch m := m.(type) {
 	case protocol.DiscoveryRequest:
 		p.member.HandleDiscovery(m, func(a protocol.DiscoveryResponse) { reply(protocol.Encode(a)) })
 	case protocol.ConfirmTerm:
 		reply(protocol.Encode(protocol.Reply{Code: protocol.OK, Term: p.member.Term()}))
 	case protocol.ForwardedRequest:
-		p.handleTimed(conn, m.Timeout, m.Request, reply, func(ctx context.Context, request protocol.Message) protocol.Reply {
+		handle := func(ctx context.Context, request protocol.Message) protocol.Reply {
 			return p.router.handleForwarded(raftgroup.WithOperator(ctx, m.Operator), request, m.RBACPolicyVersion)
-		})
+		}
+		p.handleTimed(conn, m.Timeout, m.Request, reply, handle)
 	case protocol.TimedRequest:
 		p.handleTimed(conn, m.Timeout, m.Request, reply, p.router.route)
-	case protocol.Register, protocol.SetMetadataRequest, protocol.RecordBackupRequest, protocol.RecordDeletionsRequest, protocol.ProposeChanges:
+	case protocol.Register, protocol.SetMetadataRequest, protocol.RecordBackupRequest,
+		protocol.RecordDeletionsRequest, protocol.ProposeChanges:
 		setProposer(sender, m)
 		p.serveRequest(protocol.DefaultTimeout, m, reply, p.router.route)
 	}
 }
 
-// handleTimed handles a request that says how long its sender waits.
-func (p *peerPort) handleTimed(conn transport.Conn, timeout time.Duration, request []byte, reply func([]byte), handle func(context.Context, protocol.Message) protocol.Reply) {
+// requestHandler returns the reply to a request.
+type requestHandler func(context.Context, protocol.Message) protocol.Reply
+
+// handleTimed handles an encoded request that came with its sender's timeout.
+func (p *peerPort) handleTimed(
+	conn transport.Conn, timeout time.Duration, request []byte, reply func([]byte), handle requestHandler,
+) {
 	sender, _ := conn.Identity().(protocol.Handshake)
 	m, err := protocol.Decode(request)
 	if err == nil && sender.Role != protocol.RoleCoordinator { // a coordinator checks each request before forwarding
@@ -162,18 +195,24 @@ func (p *peerPort) handleTimed(conn transport.Conn, timeout time.Duration, reque
 		p.rejectMalformed(conn, err, reply)
 		return
 	}
+
 	setProposer(sender, m)
 	p.serveRequest(max(timeout, time.Millisecond), m, reply, handle)
 }
 
-// setProposer sets the proposer of a node's changes to that node, whatever the request says. So a
-// learner cannot propose itself in its primary's name.
+// setProposer overwrites the proposer of a node's changes with the real sender, so that a learner cannot
+// propose itself in its primary's name.
 func setProposer(sender protocol.Handshake, m protocol.Message) {
-	if proposal, is := m.(protocol.ProposeChanges); is && sender.Role == protocol.RoleNode {
+	if proposal, ok := m.(protocol.ProposeChanges); ok && sender.Role == protocol.RoleNode {
 		for i := range proposal.Changes {
 			proposal.Changes[i].Proposer = partition.NodeID(sender.Name)
 		}
 	}
+}
+
+// encodeRetry returns an encoded reply that asks the sender to retry.
+func encodeRetry(reason string) []byte {
+	return protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: reason})
 }
 
 func (p *peerPort) rejectMalformed(conn transport.Conn, err error, reply func([]byte)) {
@@ -189,16 +228,17 @@ func (p *peerPort) closeMalformed(conn transport.Conn, err error) {
 const (
 	// maxConcurrentRequests limits the requests that are served at the same time.
 	maxConcurrentRequests = 1024
-	// maxNodeRequests limits the requests of nodes. So no node can crowd out the commands of operators, who
-	// may have to revoke that node's certificate.
+	// maxNodeRequests limits the requests of nodes, so that no node can crowd out the commands of an operator
+	// who may need to revoke its certificate.
 	maxNodeRequests = 896
 )
 
-// takeSlot counts a request that is to be served. It returns false if there are too many.
+// takeSlot reserves a slot for a request. It returns false if too many requests are being served.
 func (p *peerPort) takeSlot(m protocol.Message) bool {
 	if !admin.IsCommand(m) && len(p.requestSlots) >= maxNodeRequests {
 		return false
 	}
+
 	select {
 	case p.requestSlots <- struct{}{}:
 		return true
@@ -208,21 +248,25 @@ func (p *peerPort) takeSlot(m protocol.Message) bool {
 }
 
 // serveRequest handles a request on its own goroutine.
-func (p *peerPort) serveRequest(timeout time.Duration, m protocol.Message, reply func([]byte), handle func(context.Context, protocol.Message) protocol.Reply) {
+func (p *peerPort) serveRequest(timeout time.Duration, m protocol.Message, reply func([]byte), handle requestHandler) {
 	ctx, cancel := p.router.requestContext(p.scope.Context(), timeout)
 	if !p.takeSlot(m) {
 		cancel()
-		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: "coordinator " + p.id + " is overloaded"}))
+		reply(encodeRetry("coordinator " + p.id + " is overloaded"))
 		return
 	}
+
+	release := func() {
+		cancel()
+		<-p.requestSlots
+	}
 	started := p.scope.Go(func() {
-		defer func() { cancel(); <-p.requestSlots }()
+		defer release()
 		reply(protocol.Encode(handle(ctx, m)))
 	})
 	if !started {
-		cancel()
-		<-p.requestSlots
-		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: "coordinator " + p.id + " is shutting down"}))
+		release()
+		reply(encodeRetry("coordinator " + p.id + " is shutting down"))
 	}
 }
 
@@ -230,26 +274,30 @@ func (p *peerPort) serveRequest(timeout time.Duration, m protocol.Message, reply
 // for themselves only. Discovery and forwarding are for coordinators, because discovery responses
 // contain the token of Raft's connections. Followers make no requests.
 func checkRole(sender protocol.Handshake, m protocol.Message) error {
+	isNode := sender.Role == protocol.RoleNode
+	isCoordinator := sender.Role == protocol.RoleCoordinator
+
 	allowed := false
 	switch m := m.(type) {
 	case protocol.DiscoveryRequest:
-		allowed = sender.Role == protocol.RoleCoordinator && m.Self == protocol.CoordinatorIdentity{ID: sender.Name, Store: sender.Store}
+		allowed = isCoordinator && m.Self == protocol.CoordinatorIdentity{ID: sender.Name, Store: sender.Store}
 	case protocol.ForwardedRequest, protocol.ConfirmTerm:
-		allowed = sender.Role == protocol.RoleCoordinator
+		allowed = isCoordinator
 	case protocol.TimedRequest, protocol.ProposeChanges:
-		allowed = sender.Role == protocol.RoleNode
+		allowed = isNode
 	case protocol.RenewOwnership:
-		allowed = sender.Role == protocol.RoleNode && string(m.Session.Node) == sender.Name && m.Session.Incarnation == sender.Incarnation
+		allowed = isNode && string(m.Session.Node) == sender.Name && m.Session.Incarnation == sender.Incarnation
 	case protocol.SetMetadataRequest:
-		allowed = sender.Role == protocol.RoleNode && m.Sender == sender.NodeIncarnation()
+		allowed = isNode && m.Sender == sender.NodeIncarnation()
 	case protocol.RecordBackupRequest:
-		allowed = sender.Role == protocol.RoleNode && string(m.Report.Node) == sender.Name
+		allowed = isNode && string(m.Report.Node) == sender.Name
 	case protocol.RecordDeletionsRequest:
-		allowed = sender.Role == protocol.RoleNode && string(m.Node) == sender.Name
+		allowed = isNode && string(m.Node) == sender.Name
 	case protocol.Register:
 		incarnation := protocol.NodeIncarnation{Node: m.Node.ID, Store: m.Node.Store, Incarnation: m.Node.Incarnation()}
-		allowed = sender.Role == protocol.RoleNode && incarnation == sender.NodeIncarnation()
+		allowed = isNode && incarnation == sender.NodeIncarnation()
 	}
+
 	if !allowed {
 		return fmt.Errorf("%w: %s %q may not send %T", protocol.ErrMalformed, sender.Role, sender.Name, m)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// router takes each request to the leader, and there to the part that handles it. It has no state.
+// router delivers each request to the leader and, on the leader, to the part that handles it. It is stateless.
 type router struct {
 	requestTimeout time.Duration
 	isAuthorizing  bool
@@ -35,43 +35,49 @@ func (rt *router) requestContext(ctx context.Context, timeout time.Duration) (co
 	if timeout == protocol.DefaultTimeout {
 		timeout = rt.requestTimeout
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, min(timeout, protocol.MaxRequestTimeout))
 	stop := context.AfterFunc(rt.scope.Context(), cancel)
-	return ctx, func() { stop(); cancel() }
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
-// route handles a request if this coordinator leads, and otherwise forwards it to the leader. It
-// retries until ctx is done if there is no leader, or if the outcome is unknown: every request may be
-// retried.
+// route handles a request if this coordinator leads, and otherwise forwards it to the leader. While there
+// is no leader or the outcome is unknown, it retries until ctx is done, which is safe for every request.
 //
-// Once an attempt had an unknown outcome, a later Retry says nothing about that attempt. Only a result ends the
-// request then.
+// Once an attempt has had an unknown outcome, a later Retry does not prove that the request was not applied.
+// Unless a definite result follows, route therefore reports the unknown outcome.
 func (rt *router) route(ctx context.Context, m protocol.Message) protocol.Reply {
 	r, _ := rt.routeFor(ctx, m, func() error { return nil })
 	return r
 }
 
 // RouteCommand implements admin.Router.
-func (rt *router) RouteCommand(ctx context.Context, timeout time.Duration, m protocol.Message, check func() error) (protocol.Reply, error) {
+func (rt *router) RouteCommand(
+	ctx context.Context, timeout time.Duration, m protocol.Message, check func() error,
+) (protocol.Reply, error) {
 	ctx, cancel := rt.requestContext(ctx, timeout)
 	defer cancel()
 	return rt.routeFor(ctx, m, check)
 }
 
-// routeFor is like route, for a caller that may lose its permission while the request waits for a leader. A
-// coordinator that has just started also has an old RBAC policy until then. So check authorizes the caller before
-// each attempt. routeFor returns the error of check if nothing was applied.
+// routeFor is like route, but calls check to authorize the caller before each attempt. The caller may lose its
+// permission while the request waits for a leader, and a coordinator that has just started uses an old RBAC policy
+// until it hears from one. routeFor returns the error of check only if nothing can have been applied.
 func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
 	var unknown *protocol.Reply
 	for {
 		leading := rt.member.Leading()
-		version := rt.fsm.RBACPolicyVersion() // the version is read first, so check has at least this policy
+		version := rt.fsm.RBACPolicyVersion() // read the version first, so that check uses at least this policy
 		if err := check(); err != nil {
 			if unknown != nil {
 				return *unknown, nil
 			}
 			return protocol.Reply{}, err
 		}
+
 		var r protocol.Reply
 		if leading {
 			r = rt.handleAsLeader(ctx, m)
@@ -79,13 +85,17 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 			request := protocol.EncodeAt(max(partition.FirstClusterVersion, rt.fsm.Map().ClusterVersion), m)
 			r = rt.member.Forward(ctx, request, version)
 		}
+
 		switch r.Code {
 		case protocol.Retry:
+			// This attempt was not applied.
 		case protocol.OutcomeUnknown:
 			unknown = &r
-		case protocol.OK, protocol.Rejected, protocol.Invalid, protocol.NodeRemoved, protocol.OperationReused, protocol.Wait, protocol.UnknownRole:
+		case protocol.OK, protocol.Rejected, protocol.Invalid, protocol.NodeRemoved,
+			protocol.OperationReused, protocol.Wait, protocol.UnknownRole:
 			return r, nil
 		}
+
 		if !wait.Sleep(ctx, raftgroup.RetryInterval) {
 			if unknown != nil {
 				return *unknown, nil
@@ -95,14 +105,17 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 	}
 }
 
-// handleForwarded handles a request that another coordinator has forwarded. That coordinator has authorized the
+// handleForwarded handles a request that another coordinator forwarded. That coordinator authorized the
 // caller, but perhaps against an old RBAC policy, from before the caller lost its permission.
 func (rt *router) handleForwarded(ctx context.Context, m protocol.Message, version uint64) protocol.Reply {
 	if !rt.member.Leading() {
 		return rt.member.NotLeaderReply()
 	}
+
 	if lost := rt.fsm.PermissionsLostAt(); rt.isAuthorizing && admin.IsCommand(m) && version < lost {
-		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("this coordinator has RBAC policy %d, and needs version %d, which removes permissions", version, lost)}
+		text := fmt.Sprintf("this coordinator has RBAC policy %d, and needs version %d, which removes permissions",
+			version, lost)
+		return protocol.Reply{Code: protocol.Retry, Text: text}
 	}
 	return rt.handleAsLeader(ctx, m)
 }
@@ -112,6 +125,7 @@ func (rt *router) handleAsLeader(ctx context.Context, m protocol.Message) protoc
 	if !rt.member.Leading() {
 		return rt.member.NotLeaderReply()
 	}
+
 	switch m := m.(type) {
 	case protocol.Register:
 		return rt.registrar.Register(ctx, m)

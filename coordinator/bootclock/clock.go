@@ -1,5 +1,5 @@
-// Package bootclock reads the monotonic clock that leases use. On Linux the clock also runs while the
-// machine sleeps, because a lease must not survive that. It is not the wall clock.
+// Package bootclock reads the monotonic clock that leases use. On Linux the clock keeps running while
+// the machine is suspended, so that leases expire during a suspension. It is not the wall clock.
 //
 // This package is not a supported API: it may change in any release.
 package bootclock

@@ -10,9 +10,9 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 )
 
-// Disk is the disk of one coordinator, with faults. They affect what Raft writes: its log, term and
-// vote. Reads and files of the test itself are not affected. A fault lasts until Repair, even if the
-// coordinator restarts. The zero value has no fault.
+// Disk injects faults into the disk of one coordinator. They affect what Raft writes (its log, term and
+// vote), but not reads or the test's own files. A fault lasts until Repair, even if the coordinator
+// restarts. The zero value is a healthy disk.
 type Disk struct {
 	mu struct {
 		sync.Mutex
@@ -49,18 +49,19 @@ func (d *Disk) SlowDown(delay time.Duration) {
 	d.mu.delay = delay
 }
 
-// Fail makes all writes return an I/O error. The coordinator stops when it must write a change of the
-// cluster. After Repair, Stop and Start restart it.
+// Fail makes all writes return an I/O error, so the coordinator stops at its next write. To restart it,
+// call Repair, Group.Stop and Group.Start.
 func (d *Disk) Fail() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.fails = true
 }
 
-// Repair ends all faults of the disk. Writes that wait continue.
+// Repair ends all faults of the disk, and lets stalled writes continue.
 func (d *Disk) Repair() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.mu.stalled != nil {
 		close(d.mu.stalled)
 	}
@@ -75,12 +76,14 @@ func (d *Disk) beforeWrite() error {
 	delay := d.mu.delay
 	stalled := d.mu.stalled
 	d.mu.Unlock()
+
 	if delay > 0 {
 		<-time.After(delay)
 	}
 	if stalled != nil {
 		<-stalled
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.mu.fails {

@@ -1,6 +1,6 @@
 // Package coordinatortest runs coordinators inside a test. Use it to test a server that
 // joins a cluster with package cluster. All their connections are in memory, so a test can run
-// in the virtual time of testing/synctest. Package transport/memnet has clients for their
+// in the virtual time of testing/synctest. Package transport/memnet provides clients for their
 // HTTP ports. Only tests import this package.
 package coordinatortest
 
@@ -32,7 +32,7 @@ type Group struct {
 	Network *memnet.Network
 	// IDs are the names of the coordinators.
 	IDs []string
-	// Settings are those of the cluster. Set them before Start. Default: 8 partitions with
+	// Settings are the cluster's settings. Set them before Start. Default: 8 partitions with
 	// 3 replicas each, so the cluster needs 3 nodes.
 	Settings partition.Settings
 	// Application names the application that the cluster serves: see cluster.Config.
@@ -51,16 +51,22 @@ type Group struct {
 // to start them. They stop when the test ends.
 func New(t testing.TB, coordinators int) *Group {
 	g := &Group{
-		t: t, Network: memnet.New(), dir: t.TempDir(), began: time.Now(),
-		running: make(map[string]*coordinator.Coordinator), disks: make(map[string]*Disk),
+		t:        t,
+		Network:  memnet.New(),
+		dir:      t.TempDir(),
+		began:    time.Now(),
+		running:  make(map[string]*coordinator.Coordinator),
+		disks:    make(map[string]*Disk),
 		Settings: partition.Settings{Partitions: 8, ReplicationFactor: 3},
 	}
+
 	for i := range coordinators {
 		g.IDs = append(g.IDs, fmt.Sprintf("c%d", i+1))
 	}
 	if coordinators == 1 {
 		g.PermitBootstrap("c1")
 	}
+
 	t.Cleanup(func() {
 		g.Heal()
 		for _, id := range g.IDs {
@@ -72,12 +78,16 @@ func New(t testing.TB, coordinators int) *Group {
 }
 
 // ClusterConfig returns the configuration with which a server joins the cluster as the
-// named node: see cluster.Join. With a Storage, set PeerAddr to PeerAddr(node). The configuration has
-// an empty Protocol, so a server without a Storage may join too.
+// named node (see cluster.Join). A server with a Storage must also set PeerAddr to PeerAddr(node). The
+// configuration includes an empty Protocol, so a server without a Storage can join too.
 func (g *Group) ClusterConfig(node partition.NodeID) cluster.Config {
 	return cluster.Config{
-		NodeID: node, Coordinators: g.PeerAddrs(), Application: g.Application, Network: g.Host(string(node)), Logger: Logger(g.t),
-		Protocol: &cluster.ProtocolConfig{},
+		NodeID:       node,
+		Coordinators: g.PeerAddrs(),
+		Application:  g.Application,
+		Network:      g.Host(string(node)),
+		Logger:       Logger(g.t),
+		Protocol:     &cluster.ProtocolConfig{},
 		// Unlike the default, this clock follows virtual time.
 		Clock: func() time.Duration { return time.Hour + time.Since(g.began) },
 	}
@@ -105,15 +115,26 @@ func (g *Group) Config(id string) coordinator.Config {
 	for _, id := range g.IDs {
 		initial[id] = PeerAddr(id)
 	}
+
 	c := coordinator.Config{
-		ID: id, DataDir: g.DataDir(id), HTTPAddr: "127.0.0.1:0", PeerAddr: PeerAddr(id), InitialCluster: initial,
-		Settings: g.Settings, Application: g.Application, Network: g.Host(id), ListenHTTP: memnet.ListenHTTP, DialHTTP: memnet.DialHTTP, Logger: Logger(g.t),
+		ID:             id,
+		DataDir:        g.DataDir(id),
+		HTTPAddr:       "127.0.0.1:0",
+		PeerAddr:       PeerAddr(id),
+		InitialCluster: initial,
+		Settings:       g.Settings,
+		Application:    g.Application,
+		Network:        g.Host(id),
+		ListenHTTP:     memnet.ListenHTTP,
+		DialHTTP:       memnet.DialHTTP,
+		Logger:         Logger(g.t),
 	}
-	c.Timings.BootstrapDelay = -1
+	c.Timings.BootstrapDelay = -1 // do not wait for the nodes of an existing cluster
 	c.Timings.LeaderTimeout = coordinator.DedicatedLeaderTimeout
 	if g.Configure != nil {
 		g.Configure(&c)
 	}
+
 	wrap := c.WrapRaftStores
 	c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
 		if wrap != nil {
@@ -136,8 +157,8 @@ func Logger(t testing.TB) *slog.Logger {
 // DataDir returns the data directory of a coordinator.
 func (g *Group) DataDir(id string) string { return filepath.Join(g.dir, id) }
 
-// PermitBootstrap calls coordinator.PermitBootstrap for a coordinator's data directory. New does that for
-// a single coordinator.
+// PermitBootstrap calls coordinator.PermitBootstrap for a coordinator's data directory. New does this
+// automatically for a group of one.
 func (g *Group) PermitBootstrap(id string) {
 	g.t.Helper()
 	if err := coordinator.PermitBootstrap(g.DataDir(id)); err != nil {
@@ -153,15 +174,17 @@ func (g *Group) RemoveDataDir(id string) {
 	}
 }
 
-// TryStart starts one coordinator and returns its error.
+// TryStart starts one coordinator. Unlike Start, it returns an error instead of failing the test.
 func (g *Group) TryStart(id string) (*coordinator.Coordinator, error) {
 	c, err := coordinator.Start(context.Background(), g.Config(id))
-	if err == nil {
-		g.mu.Lock()
-		g.running[id] = c
-		g.mu.Unlock()
+	if err != nil {
+		return nil, err
 	}
-	return c, err
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.running[id] = c
+	return c, nil
 }
 
 // Start starts the named coordinators, or all if none is named. A majority must run before
@@ -213,6 +236,7 @@ func Eventually(t testing.TB, what string, condition func() bool) {
 // coordinators named in except.
 func (g *Group) Leader(except ...string) *coordinator.Coordinator {
 	g.t.Helper()
+
 	var leader *coordinator.Coordinator
 	Eventually(g.t, "a leader", func() bool {
 		for _, id := range g.IDs {
@@ -234,11 +258,12 @@ func WaitPlaced(t testing.TB, clients ...*cluster.Client) {
 	})
 }
 
-// WaitPrimary waits until one of the clients is the primary of a key, and all of them know that. It
-// returns that client. After a failure, leave out the failed one. To wait for a certain primary, name
-// only that client.
+// WaitPrimary waits until all the clients agree that one of them is the primary of a key, and returns
+// that client. After a failure, leave out the failed client. To wait for a particular primary, pass only
+// that client.
 func WaitPrimary(t testing.TB, key string, clients ...*cluster.Client) *cluster.Client {
 	t.Helper()
+
 	var primary *cluster.Client
 	Eventually(t, "a primary of "+key, func() bool {
 		primary = nil
@@ -258,7 +283,7 @@ func WaitPrimary(t testing.TB, key string, clients ...*cluster.Client) *cluster.
 	return primary
 }
 
-// Direction says which messages CutOff stops.
+// Direction selects which messages CutOff stops.
 type Direction uint8
 
 const (
@@ -270,9 +295,9 @@ const (
 	Receiving
 )
 
-// CutOff disconnects a coordinator or a client from the coordinators until Heal. Clients still
-// reach each other, and a coordinator that is cut off. name is a coordinator's name, or a node ID
-// from ClusterConfig. Network has faults between two of them.
+// CutOff disconnects a coordinator or a client from the coordinators until Heal. Clients can still
+// reach each other, and they can reach a coordinator that is cut off. name is a coordinator's name, or a
+// node ID from ClusterConfig. To cut a single link, use Network.
 func (g *Group) CutOff(name string, stopped Direction) {
 	for _, id := range g.IDs {
 		if id == name {
@@ -292,7 +317,7 @@ func (g *Group) CutOff(name string, stopped Direction) {
 // are not affected, because they do not use Network.
 func (g *Group) Pause(name string) { g.Network.Pause(name) }
 
-// Heal ends all faults of the network. Delayed messages arrive.
+// Heal ends all faults of the network, and delivers the delayed messages.
 func (g *Group) Heal() {
 	g.Network.HealAll()
 	g.Network.ResumeAll()

@@ -15,14 +15,20 @@ import (
 )
 
 // TestStorage checks an empty cluster.Storage, in the manner of fstest.TestFS, and returns the first violation of its
-// contract. reopen closes the Storage and opens it again; pass nil for one in memory.
+// contract. reopen closes the Storage and opens it again; pass nil for an in-memory Storage.
 //
-// TestStorage uses several partitions concurrently, so run it with the race detector. It cannot see whether Apply syncs.
+// TestStorage uses several partitions concurrently, so run it with the race detector. It cannot tell whether Apply
+// syncs its writes.
 func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) error {
 	var models []*partitionModel
 	for i, name := range []string{"metadata", "partition-1", "partition-10"} { // one name is a prefix of another
-		models = append(models, &partitionModel{name: name, random: rand.New(rand.NewPCG(uint64(i), 0)), want: map[string][]byte{}})
+		models = append(models, &partitionModel{
+			name:   name,
+			random: rand.New(rand.NewPCG(uint64(i), 0)),
+			want:   map[string][]byte{},
+		})
 	}
+
 	for round := range 2 {
 		var changing errgroup.Group
 		for _, m := range models {
@@ -31,8 +37,10 @@ func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) erro
 		if err := changing.Wait(); err != nil {
 			return err
 		}
+
+		// Dropping a partition twice, or one that never existed, must succeed too.
 		dropped := models[1+round]
-		for _, name := range []string{dropped.name, dropped.name, "partition-7"} { // the last two are empty
+		for _, name := range []string{dropped.name, dropped.name, "partition-7"} {
 			if err := s.Drop(name); err != nil {
 				return fmt.Errorf("call Drop(%q): %w", name, err)
 			}
@@ -41,6 +49,7 @@ func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) erro
 		if err := compareAll(s, models); err != nil {
 			return fmt.Errorf("after Drop(%q): %w", dropped.name, err)
 		}
+
 		if reopen == nil {
 			continue
 		}
@@ -55,20 +64,35 @@ func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) erro
 	return nil
 }
 
-// awkwardKeys break encodings, file names, collations and prefixes.
+const (
+	// batchesPerRound is how many batches of changes each partition receives in a round.
+	batchesPerRound = 20
+	// largeValueStep is the batch that contains the largest possible value.
+	largeValueStep = 10
+	// manyKeysStep is the batch that contains manyKeys additional keys.
+	manyKeysStep = batchesPerRound - 1
+	manyKeys     = 1100
+	// maxShownKeys limits the keys that an error lists.
+	maxShownKeys = 20
+)
+
+// valueSizes are the sizes of ordinary values, in bytes.
+var valueSizes = []int{0, 1, 100, 5000}
+
+// awkwardKeys are likely to expose bugs in encodings, file names, collations and prefixes.
 var awkwardKeys = []string{
 	"\x00", "\x00\x00", " ", "%", "..", "/", "0", "0a", "A", "a", "a\x00", "a ", "a/b", "é", "\xfe", "\xff", "\xff\xff",
 	strings.Repeat("k", cluster.MaxKeyBytes-1), strings.Repeat("k", cluster.MaxKeyBytes),
 }
 
-// partitionModel has what a partition of the Storage must have.
+// partitionModel is the expected content of one partition of the Storage.
 type partitionModel struct {
 	name   string
 	random *rand.Rand
 	want   map[string][]byte
 }
 
-// change applies random changes, and compares the Storage after each batch.
+// change applies random changes, and compares the Storage with the model after each batch.
 func (m *partitionModel) change(s cluster.Storage) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // a value may point into a file that is no longer mapped
 	defer func() {
@@ -76,8 +100,9 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 			err = fmt.Errorf("a call panicked, or a value from Get did not stay valid: %v\n%s", p, debug.Stack())
 		}
 	}()
+
 	var returned, clones [][]byte
-	for step := range 20 {
+	for step := range batchesPerRound {
 		values, err := m.compare(s)
 		if err != nil {
 			return err
@@ -90,6 +115,7 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 			return fmt.Errorf("call Apply(%q): %w", m.name, err)
 		}
 	}
+
 	if !slices.EqualFunc(returned, clones, bytes.Equal) {
 		return fmt.Errorf("a value from Get(%q) did not stay valid after Apply: return a copy", m.name)
 	}
@@ -97,25 +123,30 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 	return err
 }
 
-// drawChanges returns a batch, and applies it to the model. One batch has the largest value, and one has many keys.
+// drawChanges returns a random batch of changes, and applies it to the model.
 func (m *partitionModel) drawChanges(step int) (changes []cluster.Change) {
-	for _, i := range m.random.Perm(len(awkwardKeys))[:1+m.random.IntN(10)] {
+	shuffled := m.random.Perm(len(awkwardKeys))
+	count := 1 + m.random.IntN(10)
+	for _, i := range shuffled[:count] {
 		c := cluster.Change{Key: awkwardKeys[i], Deleted: m.random.IntN(4) == 0}
-		for range [...]int{0, 1, 100, 5000}[m.random.IntN(4)] {
-			if !c.Deleted {
+		size := valueSizes[m.random.IntN(len(valueSizes))]
+		if !c.Deleted {
+			for range size {
 				c.Value = append(c.Value, byte(m.random.Uint32()))
 			}
 		}
 		changes = append(changes, c)
 	}
+
 	switch step {
-	case 10:
+	case largeValueStep:
 		changes[0] = cluster.Change{Key: changes[0].Key, Value: bytes.Repeat([]byte{0xff}, cluster.MaxValueBytes)}
-	case 19:
-		for i := range 1100 {
+	case manyKeysStep:
+		for i := range manyKeys {
 			changes = append(changes, cluster.Change{Key: fmt.Sprint("many-", i), Value: []byte(m.name)})
 		}
 	}
+
 	for _, c := range changes {
 		m.want[c.Key] = bytes.Clone(c.Value)
 		if c.Deleted {
@@ -142,19 +173,23 @@ func (m *partitionModel) compare(s cluster.Storage) (values [][]byte, err error)
 			return nil, fmt.Errorf("call Get(%q, %.20q): %w", m.name, key, err)
 		}
 		if want, exists := m.want[key]; found != exists || !bytes.Equal(got, want) {
-			return nil, fmt.Errorf("call Get(%q, %.20q): got %.20q and found %t, want %.20q and %t", m.name, key, got, found, want, exists)
+			return nil, fmt.Errorf("call Get(%q, %.20q): got %.20q and found %t, want %.20q and %t",
+				m.name, key, got, found, want, exists)
 		}
 		values = append(values, got)
 	}
+
 	if err := m.compareScan(s, "", len(m.want)+1); err != nil {
 		return nil, err
 	}
 	return values, m.compareScan(s, awkwardKeys[m.random.IntN(len(awkwardKeys))], 2)
 }
 
+// compareScan scans up to limit keys, starting at from, and compares them with the model.
 func (m *partitionModel) compareScan(s cluster.Storage, from string, limit int) error {
 	want := slices.DeleteFunc(slices.Sorted(maps.Keys(m.want)), func(key string) bool { return key < from })
 	want = want[:min(limit, len(want))]
+
 	var got, wrongValues []string
 	err := s.Scan(m.name, from, func(key string, value []byte) bool {
 		got = append(got, key)
@@ -163,12 +198,14 @@ func (m *partitionModel) compareScan(s cluster.Storage, from string, limit int) 
 		}
 		return len(got) < limit
 	})
+
 	call := fmt.Sprintf("call Scan(%q, %.20q) until yield has %d keys", m.name, from, limit)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", call, err)
 	case !slices.Equal(got, want):
-		return fmt.Errorf("%s: got %d keys %.10q, want %d keys %.10q", call, len(got), got[:min(20, len(got))], len(want), want[:min(20, len(want))])
+		return fmt.Errorf("%s: got %d keys %.10q, want %d keys %.10q",
+			call, len(got), got[:min(maxShownKeys, len(got))], len(want), want[:min(maxShownKeys, len(want))])
 	case len(wrongValues) > 0:
 		return fmt.Errorf("%s: got a wrong value for %.20q", call, wrongValues[0])
 	}

@@ -1,7 +1,7 @@
-// Package datadir protects the data directory of a server. The server commands call Prepare before
-// they start a server. It rejects the directory of another kind of server. Nodes and coordinators call
-// Restrict when they open their directory, also in applications that embed them. The package also replaces
-// files atomically, creates and syncs directories, and gives small files checksums. It does not lock the directory.
+// Package datadir protects the data directory of a server. Before the holdfast command starts a server, it calls
+// Prepare, which rejects the directory of another kind of server. Nodes and coordinators, including embedded ones,
+// call Restrict when they open their directory. The package also replaces files atomically, creates and syncs
+// directories, and adds checksums to small files. It does not lock the directory.
 //
 // This package is not a supported API: it may change in any release.
 package datadir
@@ -13,7 +13,7 @@ import (
 )
 
 // Kind is a kind of server. Its value is the name of a file that every data directory of that kind
-// has.
+// contains.
 type Kind string
 
 // The kinds of servers.
@@ -29,8 +29,8 @@ const PermitFile = "bootstrap"
 // owners names the server of each kind in errors.
 var owners = map[Kind]string{Node: "a node", Coordinator: "a coordinator", Dev: "holdfast dev"}
 
-// Prepare checks that a directory is empty, absent or belongs to a server of this kind. From then on,
-// other users cannot read the files that the process creates.
+// Prepare checks that a directory does not belong to another kind of server. It also sets the umask, so
+// that other users cannot read the files that the process creates from then on.
 func Prepare(dir string, kind Kind) error {
 	setPrivateUmask()
 	return checkOwner(dir, kind)
@@ -42,15 +42,17 @@ func checkOwner(dir string, kind Kind) error {
 	if exists(dir, kind) {
 		return nil
 	}
+
 	for other, owner := range owners {
 		if exists(dir, other) {
-			return fmt.Errorf("data directory %s belongs to %s: it contains %s; set --data-dir to this server's own directory or to an empty one", dir, owner, other)
+			return fmt.Errorf("data directory %s belongs to %s: it contains %s; "+
+				"set --data-dir to this server's own directory or to an empty one", dir, owner, other)
 		}
 	}
 	return nil
 }
 
-// exists reports whether the directory has the file of a kind of server.
+// exists reports whether the directory contains the file that identifies a kind of server.
 func exists(dir string, kind Kind) bool {
 	_, err := os.Stat(filepath.Join(dir, string(kind)))
 	return err == nil

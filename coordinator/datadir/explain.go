@@ -9,16 +9,22 @@ import (
 	"syscall"
 )
 
-// Explain adds the cause to an error about a file that the process may not use. The system's error names the file,
-// although the obstacle is often a directory above it. Other errors stay as they are.
+// Explain adds the likely cause to an error about a file that the process cannot access. The system's error names
+// only the file, although the obstacle is often a directory above it. Other errors are returned unchanged.
 func Explain(err error) error {
 	failed, ok := errors.AsType[*fs.PathError](err)
+	if !ok {
+		return err
+	}
+
 	switch {
-	case ok && errors.Is(failed, syscall.EROFS):
-		return fmt.Errorf("%w; use a path on a writable volume, or with systemd add its directory to ReadWritePaths", err)
-	case ok && errors.Is(failed, syscall.EACCES):
+	case errors.Is(failed, syscall.EROFS):
+		return fmt.Errorf("%w; use a path on a writable volume, or with systemd add its directory to ReadWritePaths",
+			err)
+	case errors.Is(failed, syscall.EACCES):
 		if path, info := lastVisible(failed.Path); info != nil {
-			return fmt.Errorf("%w; this process runs as user %d, and %s belongs to user %d and has mode %04o", err, os.Geteuid(), path, UserOf(info), info.Mode().Perm())
+			return fmt.Errorf("%w; this process runs as user %d, and %s belongs to user %d and has mode %04o",
+				err, os.Geteuid(), path, UserOf(info), info.Mode().Perm())
 		}
 	}
 	return err
@@ -30,20 +36,28 @@ const maxLinks = 40
 // lastVisible returns the last file or directory on the way to path that the process can see, or a nil FileInfo.
 func lastVisible(path string) (string, fs.FileInfo) {
 	path, err := filepath.Abs(path)
-	for links := 0; err == nil && links < maxLinks; {
-		info, statErr := os.Stat(path)
+	if err != nil {
+		return "", nil
+	}
+
+	for links := 0; links < maxLinks; {
+		info, err := os.Stat(path)
 		parent := filepath.Dir(path)
-		if statErr == nil || parent == path {
+		if err == nil || parent == path {
 			return path, info
 		}
-		target, linkErr := os.Readlink(path)
-		if linkErr == nil {
-			links++
+
+		// Follow the path if it is a symbolic link, and otherwise try its parent.
+		target, err := os.Readlink(path)
+		if err != nil {
+			path = parent
+			continue
 		}
-		path = filepath.Join(parent, target) // without a link, target is empty
-		if filepath.IsAbs(target) {
-			path = target
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(parent, target)
 		}
+		path = target
+		links++
 	}
 	return "", nil
 }

@@ -8,7 +8,7 @@ import (
 	"hash/crc32"
 )
 
-// ErrWrongChecksum means that a file has a checksum, and its content does not match it.
+// ErrWrongChecksum means that the content of a file does not match its checksum.
 var ErrWrongChecksum = errors.New("wrong checksum")
 
 // checksumField begins the last field of a file. Its format is the same at all cluster versions, so a binary can
@@ -17,8 +17,8 @@ const checksumField = ",\n  \"checksum\": "
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// EncodeJSON encodes a struct with at least one field, and adds the field "checksum". JSON alone would not
-// show a changed digit.
+// EncodeJSON encodes a struct with at least one field, and appends the field "checksum", because a corrupted
+// digit would still be valid JSON.
 func EncodeJSON(v any) ([]byte, error) {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -27,7 +27,7 @@ func EncodeJSON(v any) ([]byte, error) {
 	return withChecksum(bytes.TrimSuffix(b, []byte("\n}"))), nil
 }
 
-// DecodeJSON verifies and decodes what EncodeJSON has returned.
+// DecodeJSON verifies and decodes the output of EncodeJSON.
 func DecodeJSON(b []byte, v any) error {
 	fields, _, found := bytes.Cut(b, []byte(checksumField))
 	if !found {

@@ -1,4 +1,4 @@
-// Package exampletb has a testing.TB for Example functions, which get none. Only tests import it.
+// Package exampletb provides a testing.TB for Example functions, which are not given one. Only tests import it.
 package exampletb
 
 import (
@@ -39,7 +39,7 @@ func (tb *TB) TempDir() string {
 	return dir
 }
 
-// End does what happens at the end of a test.
+// End runs the cleanup functions in reverse order, like the end of a test.
 func (tb *TB) End() {
 	for i := len(tb.cleanups) - 1; i >= 0; i-- {
 		tb.cleanups[i]()

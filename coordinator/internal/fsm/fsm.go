@@ -38,10 +38,15 @@ type FSM struct {
 	}
 }
 
-// New returns a state without a cluster. onFailure is called once, if an entry cannot be applied.
-// onPolicy is called with each RBAC policy before the change has a result, and must not block.
+// New returns a state without a cluster. onFailure is called once if an entry cannot be applied.
+// onPolicy is called with each new RBAC policy before the change is acknowledged, and must not block.
 func New(onFailure func(error), onPolicy func(*access.Policy)) *FSM {
-	f := &FSM{changed: make(chan struct{}, 1), policyChanged: make(chan struct{}, 1), onFailure: onFailure, onPolicy: onPolicy}
+	f := &FSM{
+		changed:       make(chan struct{}, 1),
+		policyChanged: make(chan struct{}, 1),
+		onFailure:     onFailure,
+		onPolicy:      onPolicy,
+	}
 	f.mu.machine = state.New()
 	f.mu.nextMap = make(chan struct{})
 	f.current.Store(f.mu.machine.Map())
@@ -58,10 +63,10 @@ func (f *FSM) MapChanged() <-chan struct{} { return f.changed }
 // RBACPolicy returns the newest RBAC policy applied here, or nil before the cluster exists.
 func (f *FSM) RBACPolicy() *access.Policy { return f.policy.Load() }
 
-// RBACPolicyChanged is MapChanged for the RBAC policy and its stream.
+// RBACPolicyChanged is like MapChanged, but for the RBAC policy and its stream.
 func (f *FSM) RBACPolicyChanged() <-chan struct{} { return f.policyChanged }
 
-// PermissionsLostAt returns the version of the last RBAC policy with which a caller may have lost a permission.
+// PermissionsLostAt returns the version of the last RBAC policy that may have taken a permission from a caller.
 func (f *FSM) PermissionsLostAt() uint64 { return f.permissionsLostAt.Load() }
 
 // RBACPolicyVersion returns the version of the newest RBAC policy applied here, or 0.
@@ -80,20 +85,22 @@ func (f *FSM) NextMap() <-chan struct{} {
 	return f.mu.nextMap
 }
 
-// Apply implements raft.FSM. A command that this version does not know stops the coordinator. If it
-// skipped the command, its map would differ from the others.
+// Apply implements raft.FSM. A command that this binary does not know stops the coordinator, because
+// skipping it would make its map diverge from the others.
 func (f *FSM) Apply(l *raft.Log) any {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mu.err != nil {
 		return state.Result{Err: f.mu.err}
 	}
+
 	r, err := f.apply(l)
 	if err != nil {
 		f.mu.err = fmt.Errorf("apply Raft entry %d: %w", l.Index, err)
 		f.onFailure(f.mu.err)
 		return state.Result{Err: f.mu.err}
 	}
+
 	f.publish(false)
 	return r
 }
@@ -106,24 +113,40 @@ func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
 }
 
 // publish makes the state machine's map and RBAC policy visible to readers. isRestored means that they come from a
-// snapshot, which does not show the changes before. The caller holds mu.
+// snapshot, which hides any intermediate changes. The caller holds mu.
 func (f *FSM) publish(isRestored bool) {
 	f.generation.Store(f.mu.machine.Generation())
-	if p := f.mu.machine.RBACPolicy(); p != f.policy.Load() {
-		if earlier := f.policy.Load(); p != nil && (earlier == nil || isRestored || !p.KeepsPermissions(earlier)) {
-			f.permissionsLostAt.Store(p.Version)
-		}
-		f.onPolicy(p) // onPolicy comes first, so no caller is authorized against an older policy than RBACPolicyVersion says
-		f.policy.Store(p)
-		select {
-		case f.policyChanged <- struct{}{}:
-		default:
-		}
+	f.publishPolicy(isRestored)
+	f.publishMap()
+}
+
+func (f *FSM) publishPolicy(isRestored bool) {
+	p := f.mu.machine.RBACPolicy()
+	earlier := f.policy.Load()
+	if p == earlier {
+		return
 	}
+
+	isComparable := earlier != nil && !isRestored
+	if p != nil && (!isComparable || !p.KeepsPermissions(earlier)) {
+		f.permissionsLostAt.Store(p.Version)
+	}
+
+	// onPolicy comes first, so that no caller is authorized against an older policy than RBACPolicyVersion reports.
+	f.onPolicy(p)
+	f.policy.Store(p)
+	select {
+	case f.policyChanged <- struct{}{}:
+	default:
+	}
+}
+
+func (f *FSM) publishMap() {
 	m := f.mu.machine.Map()
 	if m == f.current.Load() {
 		return
 	}
+
 	f.current.Store(m)
 	close(f.mu.nextMap)
 	f.mu.nextMap = make(chan struct{})
@@ -138,6 +161,7 @@ func (f *FSM) Snapshot() (s raft.FSMSnapshot, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer lifecycle.RecoverTo(&err)
+
 	if f.mu.err != nil {
 		return nil, f.mu.err
 	}
@@ -148,6 +172,7 @@ func (f *FSM) Snapshot() (s raft.FSMSnapshot, err error) {
 func (f *FSM) Restore(r io.ReadCloser) (err error) {
 	defer r.Close()
 	defer lifecycle.RecoverTo(&err)
+
 	raw, err := io.ReadAll(r)
 	if err != nil {
 		return fmt.Errorf("read Raft snapshot: %w", err)
@@ -156,6 +181,7 @@ func (f *FSM) Restore(r io.ReadCloser) (err error) {
 	if err != nil {
 		return fmt.Errorf("restore Raft snapshot: %w", err)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.machine = m
@@ -181,7 +207,7 @@ func (f *FSM) Operation(id string) (state.OperationRecord, bool) {
 // Generation returns the newest state.Machine.Generation applied here.
 func (f *FSM) Generation() uint64 { return f.generation.Load() }
 
-// Removal is state.Machine.Removal.
+// Removal reports whether the removal of a coordinator's data directory has begun, and whether it is complete.
 func (f *FSM) Removal(store partition.StoreID) (begun, finished bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -216,14 +242,14 @@ func (f *FSM) LastEvent() uint64 {
 	return f.mu.machine.LastEvent()
 }
 
-// EventState returns the conditions that persist, and what else a leader needs to record events.
+// EventState returns the active conditions, and the other state that a leader needs to record events.
 func (f *FSM) EventState() state.EventState {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.machine.EventState()
 }
 
-// Upgrade returns what decides when the cluster version is raised.
+// Upgrade returns the state that decides when the cluster version is raised.
 func (f *FSM) Upgrade() state.Upgrade {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -245,7 +271,7 @@ func (f *FSM) NeededOwnerChanges(c state.ChangeOwners) (state.ChangeOwners, bool
 	return f.mu.machine.NeededOwnerChanges(c)
 }
 
-// CheckLease returns why a registration must wait for the lease of the node's earlier incarnation, or nil.
+// CheckLease returns an error if a registration must wait for the lease of the node's earlier incarnation.
 func (f *FSM) CheckLease(c *state.RegisterNode) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -255,7 +281,7 @@ func (f *FSM) CheckLease(c *state.RegisterNode) error {
 // IsFrozen reports whether the map is frozen until holdfast recover map.
 func (f *FSM) IsFrozen() bool { return f.FrozenMap().IsFrozen() }
 
-// FrozenMap returns since when the map is frozen, and what the nodes have reported.
+// FrozenMap returns when the map was frozen, and what the nodes have reported since.
 func (f *FSM) FrozenMap() state.FrozenMap {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -283,7 +309,7 @@ func (f *FSM) RBACPolicyForNodes() *access.Policy {
 	return f.mu.machine.RBACPolicyForNodes()
 }
 
-// CheckAdoptRBACPolicy returns why the RBAC policy of a node would not be adopted now, or nil.
+// CheckAdoptRBACPolicy returns an error if a node's RBAC policy would not be adopted now.
 func (f *FSM) CheckAdoptRBACPolicy(p *access.Policy) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -297,6 +323,7 @@ func (f *FSM) PlanRecovery(lost []partition.NodeID) (state.RecoveryPlan, error) 
 	return f.mu.machine.PlanRecovery(lost)
 }
 
+// snapshot is an encoded state machine.
 type snapshot []byte
 
 // Persist implements raft.FSMSnapshot.

@@ -1,5 +1,5 @@
 // Package lifecycle ties the parts of a coordinator to one lifetime. Each part starts its goroutines and
-// registers its connections with the coordinator's Scope. So a failure or a panic in one part stops
+// registers its connections with the coordinator's Scope, so that a failure or a panic in one part stops
 // all parts, and the coordinator's shutdown waits for all of them. The package never terminates the process.
 package lifecycle
 
@@ -30,7 +30,7 @@ type Scope struct {
 
 	running struct {
 		sync.Mutex
-		ended      bool           // nothing starts any more
+		ended      bool           // Stop was called, so nothing new may start
 		err        error          // why the coordinator stopped by itself
 		closers    []func() error // see CloseOnStop
 		goroutines sync.WaitGroup
@@ -42,7 +42,7 @@ type Scope struct {
 	stopErr  error         // the result of shutDown
 }
 
-// New returns a scope that has just begun. Stop calls shutDown once, on a goroutine of its own.
+// New returns a running scope. Stop calls shutDown once, on a separate goroutine.
 // shutDown must call Cancel, and then CloseAndWait.
 func New(log *slog.Logger, shutDown func(context.Context) error) *Scope {
 	s := &Scope{log: log, startedAt: time.Now(), shutDown: shutDown, stopped: make(chan struct{})}
@@ -67,6 +67,7 @@ func (s *Scope) Go(work func()) bool {
 	if s.running.ended {
 		return false
 	}
+
 	s.running.goroutines.Go(func() {
 		defer s.StopOnPanic()
 		work()
@@ -74,8 +75,8 @@ func (s *Scope) Go(work func()) bool {
 	return true
 }
 
-// StopOnPanic turns a panic into a failure of the coordinator. The process may have other work to do,
-// and must not exit. Every goroutine of the coordinator defers StopOnPanic.
+// StopOnPanic turns a panic into a failure of the coordinator, because an embedding application must keep
+// running. Every goroutine of the coordinator defers StopOnPanic.
 func (s *Scope) StopOnPanic() {
 	if p := recover(); p != nil {
 		s.Fail(panicError(p))
@@ -92,8 +93,8 @@ func RecoverTo(err *error) {
 // panicError returns a recovered panic as an error.
 func panicError(p any) error { return fmt.Errorf("panic: %v\n%s", p, debug.Stack()) }
 
-// CloseOnStop has CloseAndWait call closer. If the coordinator is stopping already, CloseOnStop calls
-// closer at once, and returns an error.
+// CloseOnStop registers a function for CloseAndWait to call. If the coordinator is already stopping,
+// CloseOnStop calls it immediately and returns an error.
 func (s *Scope) CloseOnStop(closer func() error) error {
 	s.running.Lock()
 	defer s.running.Unlock()
@@ -112,8 +113,8 @@ func (s *Scope) Fail(err error) {
 }
 
 // Stop begins to stop the coordinator, and passes ctx to shutDown. It returns false if the coordinator
-// is stopping already. A reason cancels Context at once. A nil reason means that the application has asked for
-// the stop: the goroutines then run on until Cancel.
+// is already stopping. A non-nil reason cancels Context immediately. A nil reason means that the application
+// asked for the stop, and the goroutines then keep running until Cancel.
 func (s *Scope) Stop(ctx context.Context, reason error) (first bool) {
 	s.stopOnce.Do(func() {
 		first = true
@@ -121,6 +122,7 @@ func (s *Scope) Stop(ctx context.Context, reason error) (first bool) {
 		s.running.ended = true
 		s.running.err = reason
 		s.running.Unlock()
+
 		if reason != nil {
 			s.cancel()
 		}
@@ -145,7 +147,11 @@ func (s *Scope) CloseAndWait() error {
 		closing.Go(func() { errs[i] = closer() })
 	}
 	closing.Wait()
-	_ = s.Step("stop goroutines", func() error { s.running.goroutines.Wait(); return nil })
+
+	_ = s.Step("stop goroutines", func() error {
+		s.running.goroutines.Wait()
+		return nil
+	})
 	return errors.Join(errs...)
 }
 
@@ -155,6 +161,8 @@ func (s *Scope) Wait(ctx context.Context) (hasStopped bool, err error) {
 	case <-s.stopped:
 	case <-ctx.Done():
 	}
+
+	// If both happened, report the completed shutdown.
 	select {
 	case <-s.stopped:
 		return true, s.stopErr
@@ -175,7 +183,7 @@ func (s *Scope) Sleep(d time.Duration) {
 	wait.Sleep(s.ctx, d)
 }
 
-// WaitTick waits until Now is the next multiple of interval. So loops with related intervals share their
+// WaitTick waits until Now is the next multiple of interval, so that loops with related intervals share their
 // wake-ups, which cost more CPU time than their work. WaitTick returns false when the coordinator stops.
 func (s *Scope) WaitTick(interval time.Duration) bool {
 	s.Sleep(interval - s.Now()%interval)
@@ -199,8 +207,8 @@ func ShareOf(ctx context.Context, limit time.Duration) time.Duration {
 	return max(limit, time.Millisecond)
 }
 
-// pendingSteps names the steps under way that use the disk. If one of them hangs, the errors of Start
-// and Close say so.
+// pendingSteps tracks the running steps that may block, so that the errors of Start and Close can name
+// the one that hangs.
 type pendingSteps struct {
 	mu    sync.Mutex
 	steps []*pendingStep
@@ -211,18 +219,20 @@ type pendingStep struct {
 	since time.Time
 }
 
-// Step runs a step that uses the disk or waits for others. PendingSteps names the step meanwhile.
+// Step runs a step that uses the disk or waits for other processes. PendingSteps lists it while it runs.
 func (s *Scope) Step(name string, do func() error) error {
 	w := &s.steps
 	step := &pendingStep{name, time.Now()}
 	w.mu.Lock()
 	w.steps = append(w.steps, step)
 	w.mu.Unlock()
+
 	defer func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.steps = slices.DeleteFunc(w.steps, func(other *pendingStep) bool { return other == step })
 	}()
+
 	return do()
 }
 
@@ -232,6 +242,7 @@ func (s *Scope) PendingSteps() string {
 	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	var steps []string
 	for _, step := range w.steps {
 		steps = append(steps, fmt.Sprintf("%s (%v)", step.name, now.Sub(step.since).Round(time.Millisecond)))

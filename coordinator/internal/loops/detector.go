@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Detector is a liveness.Detector with the coordinator's clock. It is safe for concurrent use.
+// Detector wraps a liveness.Detector with the coordinator's clock, and makes it safe for concurrent use.
 type Detector struct {
 	scope *lifecycle.Scope
 	fsm   *fsm.FSM
@@ -29,14 +29,14 @@ func NewDetector(scope *lifecycle.Scope, f *fsm.FSM, tickInterval time.Duration)
 	return d
 }
 
-// BecameLeader restarts all periods of the detector.
+// BecameLeader restarts all timeouts of the detector.
 func (d *Detector) BecameLeader() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.detector.BecameLeader(d.scope.Now())
 }
 
-// AllMapsCompared reports whether every node has a map of the coordinators' history, or is silent.
+// AllMapsCompared reports whether every node either holds a map from the coordinators' history or is silent.
 func (d *Detector) AllMapsCompared(m *partition.Map) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -66,10 +66,12 @@ func (d *Detector) ReadyToLead(node *partition.Node) []partition.NodeID {
 
 // SuspectedNodes returns the nodes of the map that are not live, in the map's order.
 func (d *Detector) SuspectedNodes(m *partition.Map) []partition.NodeID {
+	// LiveNodes uses the current map. m may be outdated, and would then reset what the detector knows.
 	live := map[partition.NodeID]bool{}
-	for _, id := range d.LiveNodes() { // m may be old, and an old map must not reset what the detector knows
+	for _, id := range d.LiveNodes() {
 		live[id] = true
 	}
+
 	var out []partition.NodeID
 	for i := range m.Nodes {
 		if !live[m.Nodes[i].ID] {
@@ -81,7 +83,9 @@ func (d *Detector) SuspectedNodes(m *partition.Map) []partition.NodeID {
 
 // EvaluateClaim decides whether a registering incarnation may replace the one in the map: see
 // liveness.Detector.EvaluateClaim.
-func (d *Detector) EvaluateClaim(m *partition.Map, claimant *partition.Node, connected bool) (liveness.ClaimResult, partition.Incarnation) {
+func (d *Detector) EvaluateClaim(
+	m *partition.Map, claimant *partition.Node, connected bool,
+) (liveness.ClaimResult, partition.Incarnation) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mu.detector.EvaluateClaim(d.scope.Now(), m, claimant, connected)
@@ -95,11 +99,14 @@ func (d *Detector) Report(n *partition.Node) liveness.Report {
 	return report
 }
 
-// heartbeat records a heartbeat, and whether the node's map has the coordinators' history. It returns
-// the previous heartbeat's report.
-func (d *Detector) heartbeat(process liveness.NodeIncarnation, report liveness.Report, isMapKnown bool) (previous liveness.Report) {
+// heartbeat records a heartbeat, and whether the node's map belongs to the coordinators' history. It
+// returns the previous heartbeat's report.
+func (d *Detector) heartbeat(
+	process liveness.NodeIncarnation, report liveness.Report, isMapKnown bool,
+) (previous liveness.Report) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.mu.detector.RecordMapComparison(d.scope.Now(), process.Node, isMapKnown)
 	previous, _ = d.mu.detector.Report(process)
 	d.mu.detector.Heartbeat(d.scope.Now(), process, report)
@@ -120,11 +127,12 @@ func (d *Detector) watch(m *partition.Map) {
 	d.mu.detector.Watch(d.scope.Now(), m)
 }
 
-// evaluateChanges applies the rule for accusations (C4) to changes that nodes propose. It leaves out a change that
-// is too early to decide; the node proposes that change again.
+// evaluateChanges checks the changes that nodes propose against the heartbeats, so that an isolated primary cannot
+// remove healthy replicas (C4). It omits a change if it is too early to decide, and the node proposes it again.
 func (d *Detector) evaluateChanges(changes []partition.Change) []partition.Change {
 	m := d.fsm.Map()
 	evaluated := make([]partition.Change, 0, len(changes))
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.scope.Now()

@@ -5,40 +5,43 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// HandleHeartbeat feeds the detector with a node's heartbeat. Every coordinator gets all heartbeats,
-// so a new leader knows which nodes are alive.
+// HandleHeartbeat feeds the detector with a node's heartbeat. Every coordinator receives all heartbeats,
+// so that a new leader already knows which nodes are alive.
 func (l *Loops) HandleHeartbeat(sender protocol.Handshake, report protocol.Report) {
 	l.Metrics.Heartbeats.Inc()
-	process := liveness.NodeIncarnation{Node: partition.NodeID(sender.Name), Store: sender.Store, Incarnation: sender.Incarnation}
+
 	nodeMap := partition.Stamp{Version: report.MapVersion, History: report.MapHistory}
 	known := l.FSM.CompareStamp(nodeMap) == state.KnownStamp
 	if !known {
 		l.Member.DetectRestore(nodeMap) // the node may follow another coordinator's map stream
 	}
+
+	process := sender.NodeIncarnation()
 	previous := l.Detector.heartbeat(process, report, known)
 	l.logCorruptReplicas(process.Node, &previous, &report)
 }
 
-// logCorruptReplicas logs a change of a node's corrupt replicas, on the leader.
+// logCorruptReplicas lets the leader log a change in a node's corrupt replicas.
 func (l *Loops) logCorruptReplicas(node partition.NodeID, previous, current *protocol.Report) {
 	if !l.Member.Leading() || slices.Equal(previous.CorruptPartitions(), current.CorruptPartitions()) {
 		return
 	}
+
 	if len(current.CorruptReplicas) == 0 {
 		l.log.Info("node has no more corrupt replicas", "node", node)
 		return
 	}
-	l.log.Error("node has corrupt replicas; each is rebuilt as soon as an intact one is live", "node", node, "corrupt", current.CorruptPartitions())
+	l.log.Error("node has corrupt replicas; each is rebuilt as soon as an intact one is live",
+		"node", node, "corrupt", current.CorruptPartitions())
 }
 
-// livenessLoop ticks the detector. It never waits for Raft, because a late tick restarts all periods of the
-// detector. It plans only when it can commit: a plan for a whole zone keeps heartbeats waiting for the detector.
+// livenessLoop ticks the detector. It never waits for Raft, because a late tick restarts all timeouts of the detector.
+// It plans only when it can commit, because planning the failover of a whole zone keeps heartbeats waiting.
 func (l *Loops) livenessLoop() {
 	var isCommitting atomic.Bool
 	for l.Scope.WaitTick(l.TickInterval) {
@@ -46,6 +49,7 @@ func (l *Loops) livenessLoop() {
 			l.Detector.watch(l.FSM.Map())
 			continue
 		}
+
 		m := l.FSM.Map()
 		commands := l.Detector.tick(m)
 		if placement := l.initialPlacement(m); placement != nil {
@@ -54,6 +58,7 @@ func (l *Loops) livenessLoop() {
 		if len(commands) == 0 {
 			continue
 		}
+
 		isCommitting.Store(true)
 		l.Scope.Go(func() {
 			defer isCommitting.Store(false)
@@ -62,8 +67,8 @@ func (l *Loops) livenessLoop() {
 	}
 }
 
-// commitDetectorCommands commits the commands of one tick concurrently. When a zone fails, each of its nodes has a
-// command, and Raft writes and replicates those that wait at the same time as one batch. Their order does not
+// commitDetectorCommands commits the commands of one tick concurrently. When a zone fails there is a command for
+// each of its nodes, and Raft writes and replicates concurrent commands as one batch. Their order does not
 // matter, because a tick changes each partition at most once.
 func (l *Loops) commitDetectorCommands(commands []state.Command) {
 	var commits sync.WaitGroup
@@ -76,8 +81,10 @@ func (l *Loops) commitDetectorCommands(commands []state.Command) {
 	commits.Wait()
 }
 
+// commitDetectorCommand commits one command and logs the outcome. After a failure, the next tick proposes it again.
 func (l *Loops) commitDetectorCommand(command state.Command) {
 	result, err := l.Member.CommitInternal(command)
+
 	switch v := command.(type) {
 	case state.FailNode:
 		if err != nil {
@@ -85,7 +92,8 @@ func (l *Loops) commitDetectorCommand(command state.Command) {
 			return
 		}
 		l.Metrics.Failovers.Inc()
-		l.log.Warn("failed node removed from its partitions", "node", v.Node, "incarnation_number", v.IncarnationNumber, "partitions", len(v.Changes), "reason", v.Changes[0].Reason)
+		l.log.Warn("failed node removed from its partitions", "node", v.Node,
+			"incarnation_number", v.IncarnationNumber, "partitions", len(v.Changes), "reason", v.Changes[0].Reason)
 		l.logChangeResults(v.Changes, result)
 	case state.ChangePartitions:
 		if err == nil {
@@ -109,17 +117,21 @@ func (l *Loops) initialPlacement(m *partition.Map) state.Command {
 	if m.ClusterID == "" || m.Placed() || len(m.Nodes) < m.Settings.ExpectNodes {
 		return nil
 	}
+
 	suspected := l.Detector.SuspectedNodes(m)
-	nodes := slices.DeleteFunc(slices.Clone(m.Nodes), func(n partition.Node) bool { return slices.Contains(suspected, n.ID) })
+	isSuspected := func(n partition.Node) bool { return slices.Contains(suspected, n.ID) }
+	nodes := slices.DeleteFunc(slices.Clone(m.Nodes), isSuspected)
 	if len(nodes) < m.Settings.ExpectNodes {
 		return nil
 	}
-	// Full nodes get replicas only if there are too few others.
+
+	// Nodes with a full disk are used only if there are too few others.
 	health := l.Detector.Health(m)
 	withSpace := slices.DeleteFunc(slices.Clone(nodes), func(n partition.Node) bool { return health[n.ID].DiskFull })
 	if len(withSpace) >= m.Settings.ReplicationFactor {
 		nodes = withSpace
 	}
+
 	configurations, err := partition.Place(nodes, m.Settings, randomLineage)
 	if err != nil {
 		l.log.Error("first placement failed; retrying", "err", err)

@@ -16,7 +16,7 @@ import (
 // ownersInterval is the time between two searches for owners whose leases have expired.
 const ownersInterval = 100 * time.Millisecond
 
-// Leases is an ownership.Lessor with the coordinator's clock. It is safe for concurrent use.
+// Leases wraps an ownership.Lessor with the coordinator's clock, and makes it safe for concurrent use.
 type Leases struct {
 	scope *lifecycle.Scope
 
@@ -24,7 +24,7 @@ type Leases struct {
 	lessor *ownership.Lessor
 }
 
-// NewLeases returns leases that need Init.
+// NewLeases returns the leases of a coordinator. Init must be called before any other method.
 func NewLeases(scope *lifecycle.Scope) *Leases { return &Leases{scope: scope} }
 
 // Init is called before Raft starts. isNew means that no earlier leader can have granted a lease.
@@ -33,6 +33,7 @@ func (o *Leases) Init(isNew bool) {
 	if isNew {
 		grantsFrom = 0
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.lessor = ownership.NewLessor(grantsFrom)
@@ -45,7 +46,7 @@ func (o *Leases) BecameLeader(term uint64, owners []state.Owner) {
 	o.lessor.BecameLeader(o.scope.Now(), term, owners)
 }
 
-// changes returns the command for what a renewal asks for, and the term in which it arrived.
+// changes returns the command for the changes that a renewal requests, and the term in which the renewal arrived.
 func (o *Leases) changes(r *ownership.Renewal) (state.ChangeOwners, uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -59,38 +60,48 @@ func (o *Leases) Registered(m *partition.Map, n *partition.Node) bool {
 	return o.lessor.Registered(o.scope.Now(), m, n)
 }
 
-// RenewOwnership replies to a node's renewal, as the leader.
+// RenewOwnership handles a node's renewal on the leader.
 func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protocol.Reply {
 	changes, term := l.Leases.changes(r)
-	var failed error
-	if needed, any := l.FSM.NeededOwnerChanges(changes); any {
-		_, failed = l.Member.Commit(ctx, needed)
+	var commitErr error
+	if needed, ok := l.FSM.NeededOwnerChanges(changes); ok {
+		_, commitErr = l.Member.Commit(ctx, needed)
 	}
+
+	// The reply extends the lease, so it must not come from a leader that has been replaced.
 	if !l.Member.ConfirmTerm(ctx, term) {
 		return l.Member.NotLeaderReply()
 	}
+
 	l.Leases.mu.Lock()
 	defer l.Leases.mu.Unlock()
 	if l.Leases.lessor.Term() != term {
 		return l.Member.NotLeaderReply()
 	}
-	reply := protocol.Reply{Code: protocol.OK, Ownership: l.Leases.lessor.Reply(l.Scope.Now(), l.FSM.Map(), l.FSM.Owners(), r)}
-	reply.Ownership.Changed = failed == nil
-	if failed != nil {
-		reply.Text = fmt.Sprintf("change owners: %v", failed)
+
+	reply := protocol.Reply{
+		Code:      protocol.OK,
+		Ownership: l.Leases.lessor.Reply(l.Scope.Now(), l.FSM.Map(), l.FSM.Owners(), r),
+	}
+	reply.Ownership.Changed = commitErr == nil
+	if commitErr != nil {
+		reply.Text = fmt.Sprintf("change owners: %v", commitErr)
 	}
 	return reply
 }
 
-// ownersLoop ends the ownerships whose leases have expired, as the leader.
+// ownersLoop lets the leader end the ownerships whose leases have expired.
 func (l *Loops) ownersLoop() {
 	for l.Scope.WaitTick(ownersInterval) {
-		if m := l.FSM.Map(); (l.FSM.Owners() == nil && !m.Settings.Ephemeral) || !l.mayChangeMap() {
+		usesLeases := l.FSM.Owners() != nil || l.FSM.Map().Settings.Ephemeral
+		if !usesLeases || !l.mayChangeMap() {
 			continue
 		}
+
 		for _, command := range l.expiredLeases() {
 			if _, err := l.Member.CommitInternal(command); err != nil {
-				l.log.Warn("leases that expired are not removed; retrying", "command", fmt.Sprintf("%T", command), "err", err)
+				l.log.Warn("leases that expired are not removed; retrying",
+					"command", fmt.Sprintf("%T", command), "err", err)
 			}
 		}
 	}
@@ -100,17 +111,20 @@ func (l *Loops) ownersLoop() {
 // partitions that were lost with them.
 func (l *Loops) expiredLeases() (commands []state.Command) {
 	live := l.Detector.LiveNodes()
+
 	l.Leases.mu.Lock()
 	defer l.Leases.mu.Unlock()
 	lessor := l.Leases.lessor
 	now := l.Scope.Now()
 	m := l.FSM.Map()
-	if command, any := lessor.Expired(now, l.FSM.Owners()); any {
+
+	if command, ok := lessor.Expired(now, l.FSM.Owners()); ok {
 		l.log.Info("leases of owners have expired", "partitions", len(command.Tokens))
 		commands = append(commands, command)
 	}
 	for _, command := range lessor.ExpiredNodes(now, m, live) {
-		l.log.Info("lease of a node has expired; removing it", "node", command.Node, "incarnation", command.Incarnation.String())
+		l.log.Info("lease of a node has expired; removing it",
+			"node", command.Node, "incarnation", command.Incarnation.String())
 		commands = append(commands, command)
 	}
 	return append(commands, lessor.LostPartitions(now, m, live, randomLineage)...)

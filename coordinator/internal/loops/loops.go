@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 )
 
-// Config has what the loops need. The durations are those of coordinator.Timings.
+// Config contains the settings and dependencies of the loops. coordinator.Timings describes the durations.
 type Config struct {
 	ID            string // the ID of this coordinator
 	TickInterval  time.Duration
@@ -51,7 +51,7 @@ type Loops struct {
 	reports     chan protocol.CoordinatorReport // HandleReport sends, eventsLoop receives
 }
 
-// New returns loops that do not run yet.
+// New returns the loops without starting them.
 func New(c Config) *Loops {
 	l := &Loops{Config: c, log: c.Scope.Logger()}
 	l.reports = make(chan protocol.CoordinatorReport, maxReports)

@@ -12,27 +12,30 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Propose commits the changes that a node proposes, as the leader. The node sees the result in the
-// map.
+// Propose commits the changes that a node proposes. It runs on the leader. The node learns the result
+// from the map.
 func (l *Loops) Propose(ctx context.Context, m protocol.ProposeChanges) protocol.Reply {
 	for _, change := range m.Changes {
 		if change.Proposer == "" {
-			return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("change %v: the proposer is missing", change.Partition)}
+			text := fmt.Sprintf("change %v: the proposer is missing", change.Partition)
+			return protocol.Reply{Code: protocol.Invalid, Text: text}
 		}
 	}
+
 	if err := l.proposals.commit(ctx, m.Changes); err != nil {
 		return raftgroup.ErrorReply("propose", err)
 	}
 	return protocol.Reply{Code: protocol.OK, Version: l.FSM.Map().Version}
 }
 
-// commitChanges commits changes that nodes propose as one entry. The detector first applies the rule for accusations (C4)
-// to each.
+// commitChanges commits the proposed changes as one entry, after the detector has checked each accusation against
+// the heartbeats (C4).
 func (l *Loops) commitChanges(changes []partition.Change) error {
 	evaluated := l.Detector.evaluateChanges(changes)
 	if len(evaluated) == 0 {
 		return nil
 	}
+
 	result, err := l.Member.CommitInternal(state.ChangePartitions{Changes: evaluated})
 	if err != nil {
 		return err
@@ -55,7 +58,8 @@ func (l *Loops) logChangeResults(changes []partition.Change, result state.Result
 			l.Metrics.Changes.WithLabelValues("stale").Inc()
 		case v.Err != nil:
 			l.Metrics.Changes.WithLabelValues("rejected").Inc()
-			l.log.Warn("change of a partition rejected", "partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
+			l.log.Warn("change of a partition rejected",
+				"partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
 		}
 	}
 }
@@ -79,10 +83,10 @@ type proposals struct {
 	}
 }
 
-// batch is the changes of one future Raft entry.
+// batch collects the changes of one future Raft entry.
 type batch struct {
 	changes []partition.Change
-	encoded map[string]struct{} // the encoded changes, by which commit recognises duplicate ones
+	encoded map[string]struct{} // the encoded changes, for detecting duplicates
 	done    chan struct{}
 	err     error // err is valid when done is closed
 }
@@ -107,10 +111,12 @@ func (p *proposals) commit(ctx context.Context, changes []partition.Change) erro
 		}
 	}
 	p.mu.Unlock()
+
 	select {
 	case p.wake <- struct{}{}:
 	default:
 	}
+
 	select {
 	case <-b.done:
 		return b.err
@@ -127,6 +133,7 @@ func (p *proposals) run(ctx context.Context) {
 			return
 		case <-p.wake:
 		}
+
 		p.mu.Lock()
 		b := p.mu.batch
 		p.mu.batch = nil
@@ -134,6 +141,7 @@ func (p *proposals) run(ctx context.Context) {
 		if b == nil {
 			continue
 		}
+
 		b.err = p.apply(b.changes)
 		close(b.done)
 	}

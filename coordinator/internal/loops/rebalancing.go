@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// rebalanceInterval returns the time between two ticks of the rebalancer.
+// rebalanceInterval returns the time between two ticks of the rebalancer, which is shorter during moves.
 func rebalanceInterval(m *partition.Map) time.Duration {
 	if len(m.Moves) == 0 {
 		return 100 * time.Millisecond
@@ -19,7 +19,7 @@ func rebalanceInterval(m *partition.Map) time.Duration {
 	return 50 * time.Millisecond
 }
 
-// rebalancing is the rebalancer, and what other goroutines exchange with its loop.
+// rebalancing holds the rebalancer, and the state that other goroutines share with its loop.
 type rebalancing struct {
 	rebalancer       *rebalance.Rebalancer // only rebalanceLoop uses the rebalancer
 	cancelledTargets cancelledTargets
@@ -46,14 +46,14 @@ func (u *cancelledTargets) take() []partition.NodeID {
 	return nodes
 }
 
-// Avoid keeps the next moves away from a node, because an operator cancels a move to that node.
+// Avoid keeps the next moves away from a node, because an operator has cancelled a move to it.
 func (l *Loops) Avoid(id partition.NodeID) { l.rebalancing.cancelledTargets.add(id) }
 
 // PlanState returns what the rebalancer planned with at its last tick.
 func (l *Loops) PlanState() *rebalance.PlanState { return l.rebalancing.planState.Load() }
 
 // rebalanceLoop ticks the rebalancer, and commits its commands on the leader. The other coordinators
-// only watch, so that each knows for how long nodes have been down.
+// only watch, so that they too know how long nodes have been down.
 func (l *Loops) rebalanceLoop() {
 	rebalancer := l.rebalancing.rebalancer
 	previous := l.FSM.Map()
@@ -63,18 +63,21 @@ func (l *Loops) rebalanceLoop() {
 			l.logMoves(previous, m)
 		}
 		previous = m
+
 		if !l.mayChangeMap() {
 			health := l.Detector.Health(m)
 			rebalancer.Watch(l.Scope.Now(), m, health)
 			l.rebalancing.planState.Store(new(rebalancer.PlanState(l.Scope.Now(), m, health)))
 			continue
 		}
+
 		for _, id := range l.rebalancing.cancelledTargets.take() {
 			rebalancer.Avoid(l.Scope.Now(), id)
 		}
 		health := l.Detector.Health(m)
 		commands := rebalancer.Tick(l.Scope.Now(), m, health)
 		l.rebalancing.planState.Store(new(rebalancer.PlanState(l.Scope.Now(), m, health)))
+
 		for _, command := range commands {
 			result, err := l.Member.CommitInternal(command)
 			l.logRebalanceCommand(m, command, result, err)
@@ -88,6 +91,7 @@ func (l *Loops) logMoves(before, after *partition.Map) {
 	if len(before.Moves)+len(after.Moves) == 0 || before == after {
 		return
 	}
+
 	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
 		if d.Old != nil {
 			l.Metrics.Moves.WithLabelValues("ended", moveKind(d.Old)).Inc()
@@ -100,7 +104,7 @@ func (l *Loops) logMoves(before, after *partition.Map) {
 	}
 }
 
-// moveKind returns the value of the metrics' label kind.
+// moveKind returns the value of the metric label "kind" for a move.
 func moveKind(v *partition.Move) string {
 	if v.Primary != "" {
 		return "primary"
@@ -118,20 +122,26 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 		l.log.Warn("rebalancing: command not committed; retrying", "err", err)
 		return
 	}
+
 	for _, v := range result.Partitions {
 		if v.Err != nil {
-			l.log.Warn("rebalancing: change of a partition rejected; planning again", "partition", v.Partition.String(), "err", v.Err)
+			l.log.Warn("rebalancing: change of a partition rejected; planning again",
+				"partition", v.Partition.String(), "err", v.Err)
 		}
 	}
+
 	switch v := command.(type) {
 	case state.SetMembership:
 		if v.Membership == partition.Replaced {
-			l.log.Warn("node has been down for too long: other nodes get its replicas", "node", v.Node, "incarnation_number", v.IncarnationNumber)
+			l.log.Warn("node has been down for too long: other nodes get its replicas",
+				"node", v.Node, "incarnation_number", v.IncarnationNumber)
 		} else {
-			l.log.Info("replaced node is live again: it gets its share", "node", v.Node, "incarnation_number", v.IncarnationNumber)
+			l.log.Info("replaced node is live again: it gets its share",
+				"node", v.Node, "incarnation_number", v.IncarnationNumber)
 		}
 	case state.AcceptLogs:
-		l.log.Warn("restarted nodes have waited too long for other replicas: partitions continue from their logs", "partitions", len(v.Logs))
+		l.log.Warn("restarted nodes have waited too long for other replicas: partitions continue from their logs",
+			"partitions", len(v.Logs))
 	case state.RemoveNode:
 		l.log.Info("node removed from the map: it has no replicas left", "node", v.Node)
 	case state.EndMoves:

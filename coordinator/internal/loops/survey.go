@@ -15,12 +15,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// survey is the conditions that the leader sees at one moment.
+// survey collects the conditions that the leader sees at one moment.
 type survey struct {
 	m          *partition.Map
 	health     map[partition.NodeID]liveness.Health
 	conditions map[conditionKey]*state.Condition
-	unknown    map[string]bool // these subjects do not report now, so their conditions continue
+	unknown    map[string]bool // subjects that are not reporting, whose conditions are assumed to persist
 	gaps       []time.Duration // the Leaderless of each live node
 }
 
@@ -31,7 +31,7 @@ func newSurvey(m *partition.Map, health map[partition.NodeID]liveness.Health) *s
 	return &survey{m: m, health: health, conditions: map[conditionKey]*state.Condition{}, unknown: map[string]bool{}}
 }
 
-// add adds a condition. If the subject has one of that kind already, add only adds the partitions.
+// add adds a condition. If the subject already has a condition of that kind, only the partitions are added.
 func (v *survey) add(kind state.ConditionKind, subject, text string, partitions ...partition.ID) {
 	key := conditionKey{kind, subject}
 	c := v.conditions[key]
@@ -42,8 +42,10 @@ func (v *survey) add(kind state.ConditionKind, subject, text string, partitions 
 		}
 		v.conditions[key] = c
 	}
+
 	for _, id := range partitions {
-		if _, placed := v.m.Partition(id); placed && len(c.Partitions) < maxSurveyedPartitions && !slices.Contains(c.Partitions, id) {
+		_, placed := v.m.Partition(id)
+		if placed && len(c.Partitions) < maxSurveyedPartitions && !slices.Contains(c.Partitions, id) {
 			c.Partitions = append(c.Partitions, id)
 		}
 	}
@@ -63,6 +65,7 @@ func (v *survey) addNode(n *partition.Node, report liveness.Report) {
 		v.unknown[id] = true
 		return
 	}
+
 	v.gaps = append(v.gaps, report.Leaderless)
 	if h.DiskFull {
 		v.add(state.DiskFull, id, "The disk is full: the node takes no writes")
@@ -70,6 +73,7 @@ func (v *survey) addNode(n *partition.Node, report liveness.Report) {
 	if len(h.ReportedSlowBy) > 0 {
 		v.add(state.NodeSlow, id, "Delays writes: its disk or its process is slow")
 	}
+
 	for _, r := range report.CorruptReplicas[:min(len(report.CorruptReplicas), maxSurveyedPartitions)] {
 		v.addNotice(id, liveness.Notice{Kind: state.ReplicaCorrupt, Partition: r.Partition})
 	}
@@ -78,22 +82,27 @@ func (v *survey) addNode(n *partition.Node, report liveness.Report) {
 	}
 }
 
-// addNotice adds what a node reports. The texts are made here, so that a node cannot choose them.
+// addNotice adds the condition for a node's notice. The texts are composed here, so that a node cannot choose them.
 func (v *survey) addNotice(node string, n liveness.Notice) {
 	switch n.Kind {
 	case state.ReplicaCorrupt:
-		v.add(n.Kind, node, "Corrupt data found: the replica is copied again as soon as an intact one is live", n.Partition)
+		const text = "Corrupt data found: the replica is copied again as soon as an intact one is live"
+		v.add(n.Kind, node, text, n.Partition)
 	case state.LearnerPaused:
 		if c, placed := v.m.Partition(n.Partition); placed && string(c.Primary) == node && c.IsLearner(n.Learner) {
-			v.add(n.Kind, string(n.Learner), "Learner paused: writes arrive faster than it stores them. Its primary retries later", n.Partition)
+			const text = "Learner paused: writes arrive faster than it stores them. Its primary retries later"
+			v.add(n.Kind, string(n.Learner), text, n.Partition)
 		}
 	case state.CertificateExpiring:
 		v.add(n.Kind, node, "A certificate expires on "+time.Unix(n.Value, 0).UTC().Format("2006-01-02 at 15:04 UTC"))
 	case state.KeyHot:
-		v.add(n.Kind, node, fmt.Sprintf("A key of %v is hot: it gets %d requests per second at this node", n.Partition, n.Value), n.Partition)
+		text := fmt.Sprintf("A key of %v is hot: it gets %d requests per second at this node", n.Partition, n.Value)
+		v.add(n.Kind, node, text, n.Partition)
 	case state.TooManyConnections:
-		v.add(n.Kind, node, fmt.Sprintf("Rejects connections of clients: its limit is %d, and one address gets at most half", n.Value))
+		const format = "Rejects connections of clients: its limit is %d, and one address gets at most half"
+		v.add(n.Kind, node, fmt.Sprintf(format, n.Value))
 	default:
+		// Nodes may not report any other kind.
 	}
 }
 
@@ -110,17 +119,20 @@ func (v *survey) addCoordinator(r protocol.CoordinatorReport) {
 	}
 }
 
-// addStuckMoves adds one condition for each node that stuck moves lead to.
+// addStuckMoves adds one condition for each node that is the target of stuck moves.
 func (v *survey) addStuckMoves(reasons map[partition.ID]string) {
 	for _, id := range slices.Sorted(maps.Keys(reasons)) {
 		if move, moving := v.m.Move(id); moving {
-			v.add(state.MoveStuck, string(cmp.Or(move.To, move.Primary, move.From)), fmt.Sprintf("The move of %v is stuck: %s", id, reasons[id]), id)
+			target := cmp.Or(move.To, move.Primary, move.From)
+			v.add(state.MoveStuck, string(target), fmt.Sprintf("The move of %v is stuck: %s", id, reasons[id]), id)
 		}
 	}
 }
 
 var findingKinds = map[status.Severity]state.ConditionKind{
-	status.Info: state.FindingInfo, status.Warning: state.FindingWarning, status.Critical: state.FindingCritical,
+	status.Info:     state.FindingInfo,
+	status.Warning:  state.FindingWarning,
+	status.Critical: state.FindingCritical,
 }
 
 // addFindings adds a condition for each finding. A finding that has become milder continues its recorded condition.
@@ -146,8 +158,8 @@ func (v *survey) forgetNodes() {
 	})
 }
 
-// leaderless returns for how long the nodes have heard of no leader. It is the median, because one node may
-// have been cut off, or may lie.
+// leaderless returns how long the nodes knew of no leader. It uses the median, because a single node may
+// have been cut off, or may be lying.
 func (v *survey) leaderless() time.Duration {
 	if len(v.gaps) == 0 {
 		return 0

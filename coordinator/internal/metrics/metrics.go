@@ -1,5 +1,5 @@
-// Package metrics has the counters of a coordinator, and registers them with Prometheus. The parts of the
-// coordinator count; package coordinator adds the gauges.
+// Package metrics defines the counters of a coordinator, and registers them with Prometheus. The parts of
+// the coordinator increment the counters, while package coordinator adds the gauges.
 package metrics
 
 import (
@@ -8,12 +8,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Set is the metrics of one coordinator. They have its ID as a label, because several coordinators
-// may run in one process.
+// prefix begins the name of every metric.
+const prefix = "holdfast_coordinator_"
+
+// Set contains the metrics of one coordinator. They are labelled with its ID, because several
+// coordinators may run in one process.
 type Set struct {
-	registerer  prometheus.Registerer // nil if only registry has the metrics
-	registry    *prometheus.Registry  // registry serves /metrics, if no gatherer is configured
-	collectors  []prometheus.Collector
+	registerer prometheus.Registerer // the application's registerer, or nil
+	registry   *prometheus.Registry  // registry serves /metrics, if no gatherer is configured
+	collectors []prometheus.Collector
+
 	Heartbeats  prometheus.Counter
 	Elections   prometheus.Counter
 	Failovers   prometheus.Counter
@@ -30,18 +34,27 @@ type Set struct {
 // New returns the counters. They are not registered yet.
 func New() *Set {
 	m := &Set{registry: prometheus.NewRegistry()}
+
 	m.Heartbeats = m.counter("heartbeats_total", "Heartbeats received from nodes.")
 	m.Elections = m.counter("elections_won_total", "Times this coordinator became leader.")
-	m.Failovers = m.counter("failovers_total", "Failed nodes that this coordinator removed from their partitions as leader.")
+	m.Failovers = m.counter("failovers_total",
+		"Failed nodes that this coordinator removed from their partitions as leader.")
 	m.Commits = m.counterVec("commits_total", "Commands of this coordinator as leader, by outcome.", "outcome")
-	m.Changes = m.counterVec("changes_total", "Changes of partitions committed by this coordinator as leader, by outcome.", "outcome")
-	m.Moves = m.counterVec("moves_total", "Moves of replicas and primaries that began and ended while this coordinator led. Cancelled moves count as ended too.", "event", "kind")
-	m.Denied = m.counterVec("requests_denied_total", "HTTP requests denied because of their caller's permissions, by error code.", "code")
+	m.Changes = m.counterVec("changes_total",
+		"Changes of partitions committed by this coordinator as leader, by outcome.", "outcome")
+	m.Moves = m.counterVec("moves_total",
+		"Moves of replicas and primaries that began and ended while this coordinator led. "+
+			"Cancelled moves count as ended too.", "event", "kind")
+
+	m.Denied = m.counterVec("requests_denied_total",
+		"HTTP requests denied because of their caller's permissions, by error code.", "code")
 	m.AuditErrors = m.counterVec("audit_errors_total", "Lines that could not be written to the audit log.")
 	m.ConnectionsRejected = m.counter("connections_rejected_total", "HTTP connections that were beyond the limit.")
+
 	m.CommitSeconds = prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "holdfast_coordinator_commit_seconds", Help: "Time to commit a command.",
-		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13),
+		Name:    prefix + "commit_seconds",
+		Help:    "Time to commit a command.",
+		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13), // 0.5 ms to 2 s
 	})
 	m.collectors = append(m.collectors, m.CommitSeconds)
 	return m
@@ -50,8 +63,8 @@ func New() *Set {
 // Add adds a metric of another package.
 func (m *Set) Add(metric prometheus.Collector) { m.collectors = append(m.collectors, metric) }
 
-// Register registers all metrics, also with registerer unless that is nil. It fails if the registerer has
-// others with the same names.
+// Register registers all metrics with the set's own registry, and with registerer unless that is nil. It fails if
+// registerer already contains metrics with the same names.
 func (m *Set) Register(id string, registerer prometheus.Registerer) error {
 	labels := prometheus.Labels{"coordinator": id}
 	if err := registerAll(prometheus.WrapRegistererWith(labels, m.registry), m.collectors); err != nil {
@@ -60,9 +73,11 @@ func (m *Set) Register(id string, registerer prometheus.Registerer) error {
 	if registerer == nil {
 		return nil
 	}
+
 	m.registerer = prometheus.WrapRegistererWith(labels, registerer)
 	if err := registerAll(m.registerer, m.collectors); err != nil {
-		return fmt.Errorf("register metrics: %w; another coordinator %s in this process needs a Registerer of its own", err, id)
+		return fmt.Errorf("register metrics: %w; another coordinator %s in this process needs a Registerer of its own",
+			err, id)
 	}
 	return nil
 }
@@ -81,26 +96,28 @@ func registerAll(r prometheus.Registerer, collectors []prometheus.Collector) err
 }
 
 func (m *Set) counter(name, help string) prometheus.Counter {
-	v := prometheus.NewCounter(prometheus.CounterOpts{Name: "holdfast_coordinator_" + name, Help: help})
+	v := prometheus.NewCounter(prometheus.CounterOpts{Name: prefix + name, Help: help})
 	m.collectors = append(m.collectors, v)
 	return v
 }
 
 func (m *Set) counterVec(name, help string, labels ...string) *prometheus.CounterVec {
-	v := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "holdfast_coordinator_" + name, Help: help}, labels)
+	v := prometheus.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, labels)
 	m.collectors = append(m.collectors, v)
 	return v
 }
 
 // Gauge adds a metric that is computed when it is read. Call Gauge before Register.
 func (m *Set) Gauge(name, help string, value func() float64) {
-	m.collectors = append(m.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_coordinator_" + name, Help: help}, value))
+	m.Add(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, value))
 }
 
-// Faults adds a gauge with the labels subject and "fault". When the gauge is read, find reports each fault once,
-// and each has the value 1. So a healthy cluster has no series, however large it is. Call Faults before Register.
+// Faults adds a gauge with the labels subject and "fault". When the gauge is read, find reports each current fault
+// once, which becomes a series with the value 1. A healthy cluster thus exports no series, however large it is. Call
+// Faults before Register.
 func (m *Set) Faults(name, help, subject string, find func(report func(subject, fault string))) {
-	m.collectors = append(m.collectors, faults{prometheus.NewDesc("holdfast_coordinator_"+name, help, []string{subject, "fault"}, nil), find})
+	desc := prometheus.NewDesc(prefix+name, help, []string{subject, "fault"}, nil)
+	m.Add(faults{desc: desc, find: find})
 }
 
 type faults struct {

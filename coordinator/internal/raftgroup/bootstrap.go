@@ -18,21 +18,23 @@ import (
 // with the disk. It is not a field of member.json, because an operator may create it while the coordinator runs.
 const permitFile = datadir.PermitFile
 
-// needsPermit reports whether these flags bootstrap a group only with permitFile.
+// needsPermit reports whether bootstrapping a group with these flags requires permitFile.
 //
-// Members on several machines protect each other: one that still has its directory stops the others. Members
-// on one machine lose their directories together. Several members on loopback addresses are exempt, because
-// other machines cannot join them. With a cluster ID, the cluster's own nodes do not stop the initial members.
+// Members on different machines protect each other, because one that still has its directory keeps the others from
+// bootstrapping. Members on the same machine lose their directories together, so a majority on one machine requires
+// the permit. Several members on loopback addresses are exempt, because no other machine can join them. A cluster ID
+// always requires the permit, since the cluster's own nodes then no longer prevent a bootstrap.
 func needsPermit(initial map[string]string, clusterID string) bool {
 	if len(initial) == 1 || clusterID != "" {
 		return true
 	}
+
 	membersByHost := map[string]int{}
 	for _, addr := range initial {
 		if transport.IsLoopback(addr) {
 			continue
 		}
-		host, _, _ := net.SplitHostPort(strings.ToLower(addr)) // the configuration is valid
+		host, _, _ := net.SplitHostPort(strings.ToLower(addr)) // the address was already validated
 		membersByHost[host]++
 		if membersByHost[host] >= partition.Majority(len(initial)) {
 			return true
@@ -56,15 +58,17 @@ func permitBootstrap(dir string) error {
 	}
 	hasGroup := err == nil && len(m.InitialMembers) > 0
 	if hasGroup || findRaftFile(dir) != "" {
-		return errors.New("the directory already belongs to a group of coordinators: a cluster is bootstrapped only once, in an empty directory")
+		return errors.New("the directory already belongs to a group of coordinators: " +
+			"a cluster is bootstrapped only once, in an empty directory")
 	}
+
 	if err := datadir.MakeDir(dir); err != nil {
 		return err
 	}
 	return datadir.WriteFileAtomic(filepath.Join(dir, permitFile), nil)
 }
 
-// lacksPermit reports whether the directory needs permitFile to bootstrap a group, and does not have it.
+// lacksPermit reports whether permitFile is required to bootstrap a group, but is missing.
 func (d *directory) lacksPermit() bool {
 	if !needsPermit(d.config.InitialCluster, d.config.ClusterID) {
 		return false
@@ -87,13 +91,14 @@ func (d *directory) removePermit() error {
 	})
 }
 
-// errNoPermit says what an operator does about a coordinator that lacks permitFile. The safe option comes first.
+// errNoPermit tells an operator what to do about a coordinator that lacks permitFile. The safe option comes first.
 func (d *directory) errNoPermit() error {
 	id := d.config.ID
 	purpose := "to create a new, empty cluster"
 	if d.config.ClusterID != "" {
 		purpose = "if all coordinators of the cluster are lost"
 	}
+
 	return fmt.Errorf("coordinator %[1]s has an empty data directory, and waits for an operator. "+
 		"If its cluster has other coordinators, put the directory back, or run %[2]s, with --server at one of them. "+
 		"Only %[3]s, run once on the machine of %[1]s: holdfast coordinators bootstrap --data-dir %[4]s",

@@ -20,7 +20,7 @@ const maxCallers = 1024
 // existing cluster.
 type callers struct {
 	mu     sync.Mutex
-	byNode map[string]caller // the key is the node ID, or "" for all followers, which have no IDs
+	byNode map[string]caller // keyed by node ID; all followers share the key ""
 }
 
 type caller struct {
@@ -42,11 +42,13 @@ func (c *callers) record(h protocol.Handshake) bool {
 	case protocol.RoleCoordinator:
 		return false
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byNode == nil {
 		c.byNode = make(map[string]caller)
 	}
+
 	previous, known := c.byNode[name]
 	switch {
 	case !known && len(c.byNode) >= maxCallers:
@@ -56,6 +58,7 @@ func (c *callers) record(h protocol.Handshake) bool {
 	case known && h.ClusterID == "" && previous.store == h.Store:
 		return false
 	}
+
 	c.byNode[name] = caller{clusterID: h.ClusterID, store: h.Store}
 	return true
 }
@@ -69,20 +72,23 @@ func (c *callers) forget(name string) {
 	}
 }
 
-// foreignTo returns the callers of other clusters, sorted, and the number of nodes without a
-// cluster.
+// foreignTo returns the callers that belong to other clusters, sorted by name, and the number of nodes
+// that belong to no cluster yet.
 func (c *callers) foreignTo(clusterID string) (foreign []protocol.ForeignNode, unassigned int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for name, one := range c.byNode {
-		switch one.clusterID {
+
+	for name, seen := range c.byNode {
+		switch seen.clusterID {
 		case "":
 			unassigned++
 		case clusterID:
+			// The caller belongs to this cluster.
 		default:
-			foreign = append(foreign, protocol.ForeignNode{Node: name, ClusterID: one.clusterID})
+			foreign = append(foreign, protocol.ForeignNode{Node: name, ClusterID: seen.clusterID})
 		}
 	}
+
 	slices.SortFunc(foreign, func(a, b protocol.ForeignNode) int { return strings.Compare(a.Node, b.Node) })
 	return foreign, unassigned
 }
@@ -101,6 +107,7 @@ func (d *Discovery) NoteRejection(name, reason string) {
 	r := &d.rejections
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.byName == nil {
 		r.byName = map[string]string{}
 	}
@@ -113,6 +120,7 @@ func (d *Discovery) NoteRejection(name, reason string) {
 func (d *Discovery) TakeRejections() map[string]string {
 	r := &d.rejections
 	r.mu.Lock()
+
 	defer r.mu.Unlock()
 	taken := r.byName
 	r.byName = nil
@@ -136,17 +144,17 @@ func (d *Discovery) ClusterID() string {
 // allForeignCallers returns the callers of other clusters that any member has seen.
 func (d *Discovery) allForeignCallers(replies map[string]protocol.DiscoveryResponse) []protocol.ForeignNode {
 	out := d.ForeignCallers()
-	for _, a := range replies {
-		for _, s := range a.ForeignNodes {
-			if !slices.Contains(out, s) && (s.ClusterID != d.config.ClusterID) {
-				out = append(out, s)
+	for _, reply := range replies {
+		for _, node := range reply.ForeignNodes {
+			if !slices.Contains(out, node) && node.ClusterID != d.config.ClusterID {
+				out = append(out, node)
 			}
 		}
 	}
 	return out
 }
 
-// errForeignCallers returns why coordinators with empty directories create no cluster.
+// errForeignCallers explains why coordinators with empty directories refuse to create a cluster.
 func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 	first := "a follower of the map"
 	if list[0].Node != "" {
@@ -155,15 +163,17 @@ func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 	if more := len(list) - 1; more > 0 {
 		first += fmt.Sprintf(" (and %d more)", more)
 	}
+
 	if given := d.config.ClusterID; given != "" {
-		return fmt.Errorf("the coordinators have --cluster-id %s, but %s belongs to cluster %s, so no cluster is created. "+
-			"Correct the flag, or stop the node", given, first, list[0].ClusterID)
+		return fmt.Errorf("the coordinators have --cluster-id %s, but %s belongs to cluster %s, "+
+			"so no cluster is created. Correct the flag, or stop the node", given, first, list[0].ClusterID)
 	}
-	return fmt.Errorf("the coordinators' data directories are empty, but %s belongs to cluster %s, so no new cluster is created. "+
-		"Put the coordinators' directories back. If those of all coordinators are lost: %s", first, list[0].ClusterID, recreateSteps(list[0].ClusterID))
+	return fmt.Errorf("the coordinators' data directories are empty, but %s belongs to cluster %s, "+
+		"so no new cluster is created. Put the coordinators' directories back. "+
+		"If those of all coordinators are lost: %s", first, list[0].ClusterID, recreateSteps(list[0].ClusterID))
 }
 
-// recreateSteps says how a cluster continues after its coordinators are lost.
+// recreateSteps describes how to recover a cluster whose coordinators are lost.
 func recreateSteps(clusterID string) string {
 	return fmt.Sprintf("start all coordinators with empty directories and --cluster-id %s, "+
 		"run holdfast coordinators bootstrap for one of them, then run holdfast recover map", cmp.Or(clusterID, "ID"))
@@ -173,38 +183,44 @@ func recreateSteps(clusterID string) string {
 // first.
 func (d *Discovery) canCreateCluster() bool { return d.canBootstrapCluster(d.askPeers()) }
 
-// canBootstrapCluster reports whether a new cluster may be created, from the replies of the other
-// members. No caller may belong to another cluster, and nodes of an existing cluster must have had
-// time to call: they retry about every second. Enough nodes without a cluster end that wait.
+// canBootstrapCluster reports whether a new cluster may be created, given the replies of the other
+// members. That requires that no caller belongs to another cluster.
 func (d *Discovery) canBootstrapCluster(replies map[string]protocol.DiscoveryResponse) bool {
 	foreign := d.allForeignCallers(replies)
 	d.setBootstrapBlockers(foreign)
 	if len(foreign) > 0 {
 		return false
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(replies)) {
 		if given := replies[id].ExistingClusterID; given != d.config.ClusterID {
-			d.log.Error("no cluster is created: give all coordinators the same --cluster-id", "cluster", d.config.ClusterID, "peer", id, "other_cluster", given)
+			d.log.Error("no cluster is created: give all coordinators the same --cluster-id",
+				"cluster", d.config.ClusterID, "peer", id, "other_cluster", given)
 			return false
 		}
 	}
+
+	// The nodes of an existing cluster retry about once a second, so give them time to call. The wait ends early
+	// once the expected number of new nodes has called.
 	_, unassigned := d.callers.foreignTo("")
 	return d.scope.Now() >= d.config.BootstrapDelay || unassigned >= SettingsWithDefaults(d.config.Settings).ExpectNodes
 }
 
-// setBootstrapBlockers remembers why no cluster is created, and logs it if it has changed.
+// setBootstrapBlockers remembers the callers that prevent the creation of a cluster, and logs them when they change.
 func (d *Discovery) setBootstrapBlockers(list []protocol.ForeignNode) {
 	if last := d.blockers.Swap(&list); len(list) > 0 && (last == nil || !slices.Equal(*last, list)) {
 		d.log.Error("no cluster is created", "err", d.errForeignCallers(list))
 	}
 }
 
-// BootstrapBlocked returns why no cluster is created, or nil.
+// BootstrapBlocked returns the reason why no cluster is being created, or nil.
 func (d *Discovery) BootstrapBlocked() error {
 	waiting := d.waiting.Load()
-	if d.ClusterID() != "" || d.dir.record().isAdded() || (waiting != nil && waiting.awaitsOperator) {
+	awaitsOperator := waiting != nil && waiting.awaitsOperator
+	if d.ClusterID() != "" || d.dir.record().isAdded() || awaitsOperator {
 		return nil
 	}
+
 	if list := d.ForeignCallers(); len(list) > 0 {
 		return d.errForeignCallers(list)
 	}
@@ -217,8 +233,8 @@ func (d *Discovery) BootstrapBlocked() error {
 	return nil
 }
 
-// NoteCaller remembers the cluster of a caller that has learned it after its handshake.
+// NoteCaller remembers the cluster of a caller that learned its cluster only after the handshake.
 func (d *Discovery) NoteCaller(h protocol.Handshake) { d.callers.record(h) }
 
-// ForgetCaller forgets a node that has called without a cluster.
+// ForgetCaller forgets a node that called without a cluster.
 func (d *Discovery) ForgetCaller(name string) { d.callers.forget(name) }

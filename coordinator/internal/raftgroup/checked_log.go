@@ -20,7 +20,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
-// checkedLog stores Raft's log, term and vote in raft.db. It adds checksums, and records each write in the progress.
+// checkedLog stores Raft's log, term and vote in raft.db. It adds checksums, and records each write in the progress
+// file.
 type checkedLog struct {
 	*raftboltdb.BoltStore
 	progress *progressTracker
@@ -29,8 +30,8 @@ type checkedLog struct {
 	vote    voteRecord
 }
 
-// voteRecord has all values of raft.StableStore. They share one key that always exists, so a damaged key cannot
-// pass for a vote that was never cast.
+// voteRecord contains all values of raft.StableStore. They are stored under one key that always exists, so that a
+// damaged key cannot be mistaken for a vote that was never cast.
 type voteRecord struct {
 	Revision uint64            `json:"revision"`
 	Values   map[string][]byte `json:"values"`
@@ -38,8 +39,8 @@ type voteRecord struct {
 
 const voteKey = "vote"
 
-// open opens raft.db. The file contains its list of free pages. Without that list, bbolt would compute
-// it on a goroutine of its own, where a damaged page crashes the process.
+// open opens raft.db. The list of free pages is kept in the file, because bbolt would otherwise rebuild
+// it on its own goroutine, where a damaged page crashes the process.
 func (s *checkedLog) open(dir string, readOnly bool) error {
 	return guardFile(func() (err error) {
 		s.BoltStore, err = raftboltdb.New(raftboltdb.Options{
@@ -50,20 +51,17 @@ func (s *checkedLog) open(dir string, readOnly bool) error {
 	})
 }
 
-// verify loads the vote, reads all entries after the snapshot, and compares both with the progress. It returns the
-// last entry.
+// verify loads the vote, reads all entries after the snapshot, and compares both with the recorded progress. It
+// returns the position of the last entry.
 func (s *checkedLog) verify(snapshotIndex uint64) (last state.RaftPosition, err error) {
 	want := s.progress.get()
-	raw, err := s.BoltStore.Get([]byte(voteKey))
-	if err == nil {
-		err = datadir.DecodeJSON(raw, &s.vote)
-	}
-	if err != nil {
+	if err := s.loadVote(); err != nil {
 		return last, fmt.Errorf("term and vote: %w", err)
 	}
 	if s.vote.Revision < want.VoteRevision {
 		return last, errors.New("it lacks the last term or vote")
 	}
+
 	got, err := s.position(want.LastEntry.Index)
 	if err != nil {
 		return last, err
@@ -71,6 +69,7 @@ func (s *checkedLog) verify(snapshotIndex uint64) (last state.RaftPosition, err 
 	if got != want.LastEntry {
 		return last, fmt.Errorf("it lacks entry %d of term %d", want.LastEntry.Index, want.LastEntry.Term)
 	}
+
 	lastIndex, err := s.LastIndex()
 	if err != nil {
 		return last, err
@@ -78,12 +77,21 @@ func (s *checkedLog) verify(snapshotIndex uint64) (last state.RaftPosition, err 
 	if lastIndex < want.LastEntry.Index {
 		return last, fmt.Errorf("it ends before entry %d", want.LastEntry.Index)
 	}
+
 	for index := snapshotIndex + 1; index <= lastIndex; index++ {
 		if err := s.GetLog(index, new(raft.Log)); err != nil {
 			return last, fmt.Errorf("entry %d: %w", index, err)
 		}
 	}
 	return s.position(lastIndex)
+}
+
+func (s *checkedLog) loadVote() error {
+	raw, err := s.BoltStore.Get([]byte(voteKey))
+	if err != nil {
+		return err
+	}
+	return datadir.DecodeJSON(raw, &s.vote)
 }
 
 // position returns the position of an entry, or zero if the log lacks the entry.
@@ -93,15 +101,20 @@ func (s *checkedLog) position(index uint64) (state.RaftPosition, error) {
 	if errors.Is(err, raft.ErrLogNotFound) {
 		return state.RaftPosition{}, nil
 	}
-	return state.RaftPosition{Term: l.Term, Index: l.Index}, err
+	if err != nil {
+		return state.RaftPosition{}, err
+	}
+	return state.RaftPosition{Term: l.Term, Index: l.Index}, nil
 }
 
+// checksumSize is the length of the checksum that is stored at the start of each entry's Extensions.
 const checksumSize = 8
 
 // entryChecksum covers all fields of an entry, and the index under which it is stored.
 func entryChecksum(index uint64, l *raft.Log) []byte {
 	h := xxhash.New()
-	fmt.Fprintln(h, index, l.Index, l.Term, uint8(l.Type), l.AppendedAt.Unix(), l.AppendedAt.Nanosecond(), len(l.Extensions), string(l.Extensions))
+	fmt.Fprintln(h, index, l.Index, l.Term, uint8(l.Type),
+		l.AppendedAt.Unix(), l.AppendedAt.Nanosecond(), len(l.Extensions), string(l.Extensions))
 	_, _ = h.Write(l.Data) // a hash never fails
 	return h.Sum(nil)
 }
@@ -112,6 +125,7 @@ func (s *checkedLog) GetLog(index uint64, log *raft.Log) error {
 	if err := s.BoltStore.GetLog(index, &l); err != nil {
 		return err
 	}
+
 	sum := l.Extensions[:min(checksumSize, len(l.Extensions))]
 	l.Extensions = l.Extensions[len(sum):]
 	if !bytes.Equal(sum, entryChecksum(index, &l)) {
@@ -128,6 +142,7 @@ func (s *checkedLog) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.
 func (s *checkedLog) StoreLogs(logs []*raft.Log) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
+
 	last := s.progress.get().LastEntry
 	stored := make([]*raft.Log, len(logs))
 	for i, l := range logs {
@@ -135,16 +150,19 @@ func (s *checkedLog) StoreLogs(logs []*raft.Log) error {
 		stored[i].Extensions = append(entryChecksum(l.Index, l), l.Extensions...)
 		last = state.RaftPosition{Term: l.Term, Index: l.Index}
 	}
+
 	if err := s.BoltStore.StoreLogs(stored); err != nil {
 		return err
 	}
 	return s.progress.update(func(p *progress) { p.LastEntry = last })
 }
 
-// DeleteRange implements raft.LogStore. It lowers the progress first, so a crash does not look like damage.
+// DeleteRange implements raft.LogStore. It lowers the recorded progress first, so that a crash in between does not
+// look like damage.
 func (s *checkedLog) DeleteRange(from, to uint64) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
+
 	if last := s.progress.get().LastEntry.Index; from <= last && last <= to {
 		kept, err := s.position(max(from, 1) - 1)
 		if err != nil {
@@ -164,10 +182,11 @@ func (s *checkedLog) Get(key []byte) ([]byte, error) {
 	return slices.Clone(s.vote.Values[string(key)]), nil
 }
 
-// Set implements raft.StableStore. It also writes an unchanged value, because a probe must reach the disk.
+// Set implements raft.StableStore. It writes even an unchanged value, because a probe must reach the disk.
 func (s *checkedLog) Set(key, value []byte) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
+
 	next := voteRecord{Revision: s.vote.Revision, Values: map[string][]byte{}}
 	maps.Copy(next.Values, s.vote.Values)
 	if !bytes.Equal(next.Values[string(key)], value) {
@@ -185,6 +204,7 @@ func (s *checkedLog) storeVote(v voteRecord) error {
 	if err := s.BoltStore.Set([]byte(voteKey), raw); err != nil {
 		return err
 	}
+
 	s.vote = v
 	return s.progress.update(func(p *progress) { p.VoteRevision = v.Revision })
 }
@@ -192,7 +212,7 @@ func (s *checkedLog) storeVote(v voteRecord) error {
 // GetUint64 implements raft.StableStore.
 func (s *checkedLog) GetUint64(key []byte) (uint64, error) {
 	value, err := s.Get(key)
-	if value == nil {
+	if err != nil || value == nil {
 		return 0, err
 	}
 	return strconv.ParseUint(string(value), 10, 64)

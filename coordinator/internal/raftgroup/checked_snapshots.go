@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
-// checkedSnapshots stores Raft's newest snapshot, and records it in the progress. Raft's store has a checksum
-// only for the content. So the content begins with a checksum of the metadata.
+// checkedSnapshots stores Raft's newest snapshot, and records it in the progress file. Because Raft's store protects
+// only the content with a checksum, checkedSnapshots prefixes the content with a checksum of the metadata.
 type checkedSnapshots struct {
 	store    raft.SnapshotStore
 	dir      string
@@ -39,19 +39,33 @@ func metaChecksum(m *raft.SnapshotMeta) []byte {
 func (s *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	s.replacing.Lock()
 	defer s.replacing.Unlock()
-	list, err := s.store.List()
-	var index uint64
-	if err == nil && len(list) > 0 {
-		index = list[0].Index
-		list[0], _, err = s.Open(list[0].ID)
-	}
-	if want := s.progress.get().SnapshotIndex; err == nil && index < want {
-		err = fmt.Errorf("it lacks the snapshot at entry %d", want)
-	}
+
+	list, err := s.verifiedList()
 	if err != nil {
 		err = errDamaged(s.dir, err)
 		s.onDamage(err)
 		return nil, err
+	}
+	return list, nil
+}
+
+// verifiedList lists the snapshots. It fails if the newest one is corrupt, or is older than the recorded progress.
+func (s *checkedSnapshots) verifiedList() ([]*raft.SnapshotMeta, error) {
+	list, err := s.store.List()
+	if err != nil {
+		return nil, err
+	}
+
+	var index uint64
+	if len(list) > 0 {
+		index = list[0].Index
+		if list[0], _, err = s.Open(list[0].ID); err != nil {
+			return nil, err
+		}
+	}
+
+	if want := s.progress.get().SnapshotIndex; index < want {
+		return nil, fmt.Errorf("it lacks the snapshot at entry %d", want)
 	}
 	return list, nil
 }
@@ -63,10 +77,12 @@ func (s *checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 		return nil, nil, err
 	}
 	defer r.Close()
+
 	raw, err := io.ReadAll(r)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	content, matches := bytes.CutPrefix(raw, metaChecksum(meta))
 	if !matches {
 		return nil, nil, fmt.Errorf("metadata of snapshot %s: %w", id, datadir.ErrWrongChecksum)
@@ -76,32 +92,43 @@ func (s *checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 }
 
 // Create implements raft.SnapshotStore.
-func (s *checkedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s *checkedSnapshots) Create(
+	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
 	sink, err := s.store.Create(v, index, term, c, at, t)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := sink.Write(metaChecksum(&raft.SnapshotMeta{Version: v, Index: index, Term: term, Configuration: c, ConfigurationIndex: at})); err != nil {
+
+	meta := raft.SnapshotMeta{Version: v, Index: index, Term: term, Configuration: c, ConfigurationIndex: at}
+	if _, err := sink.Write(metaChecksum(&meta)); err != nil {
 		return nil, errors.Join(err, sink.Cancel())
 	}
-	return checkedSink{sink, sync.OnceValue(func() error { return s.commit(sink, index) })}, nil
+
+	commit := sync.OnceValue(func() error { return s.commit(sink, index) })
+	return checkedSink{SnapshotSink: sink, commit: commit}, nil
 }
 
 // commit completes a snapshot, which replaces the previous one.
 func (s *checkedSnapshots) commit(sink raft.SnapshotSink, index uint64) error {
-	if err := syncDirs(s.dir); err != nil { // Raft's store does not sync the names of the snapshot's files
+	// Raft's store does not sync the directory entries of the snapshot's files.
+	if err := syncDirs(s.dir); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
+
 	s.replacing.Lock()
 	err := sink.Close()
 	s.replacing.Unlock()
 	if err != nil {
 		return err
 	}
+
 	if err := s.progress.update(func(p *progress) { p.SnapshotIndex = max(p.SnapshotIndex, index) }); err != nil {
 		return err
 	}
-	_, err = s.List() // with damaged metadata, the store may have deleted the wrong snapshot
+
+	// Verify the result, because damaged metadata can make the store delete the wrong snapshot.
+	_, err = s.List()
 	return err
 }
 

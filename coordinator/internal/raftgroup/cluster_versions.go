@@ -15,25 +15,36 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// coordinatorClusterVersions returns the highest cluster version that each voter knows. For a disconnected voter it
-// uses the recorded one, or else the current cluster version.
-func (mb *Member) coordinatorClusterVersions(recorded []state.ProcessClusterVersion) (clusterVersions []state.ProcessClusterVersion) {
+// coordinatorClusterVersions returns the highest cluster version that each voter knows.
+func (mb *Member) coordinatorClusterVersions(recorded []state.ProcessClusterVersion) []state.ProcessClusterVersion {
+	var clusterVersions []state.ProcessClusterVersion
 	for _, id := range slices.Sorted(maps.Keys(mb.voters.Stores())) {
-		p := state.ProcessClusterVersion{Name: id, Highest: max(mb.fsm.Map().ClusterVersion, partition.FirstClusterVersion)}
-		if id == mb.config.ID {
-			p.Highest = partition.HighestClusterVersion()
-		} else if h, connected := mb.handshakeOf(id); connected {
-			p.Highest = h.ClusterVersions.Highest
-		} else if i := slices.IndexFunc(recorded, func(r state.ProcessClusterVersion) bool { return r.Name == id }); i >= 0 {
-			p = recorded[i]
-		}
-		clusterVersions = append(clusterVersions, p)
+		highest := mb.highestClusterVersionOf(id, recorded)
+		clusterVersions = append(clusterVersions, state.ProcessClusterVersion{Name: id, Highest: highest})
 	}
 	return clusterVersions
 }
 
-// RecordClusterVersions commits the coordinators' highest cluster versions if they have changed, as the leader. Its
-// errors are those of Commit.
+// highestClusterVersionOf returns the highest cluster version that a voter knows. For a disconnected voter it falls
+// back to the recorded one, and then to the current cluster version.
+func (mb *Member) highestClusterVersionOf(id string, recorded []state.ProcessClusterVersion) partition.ClusterVersion {
+	if id == mb.config.ID {
+		return partition.HighestClusterVersion()
+	}
+	if h, connected := mb.handshakeOf(id); connected {
+		return h.ClusterVersions.Highest
+	}
+
+	for _, p := range recorded {
+		if p.Name == id {
+			return p.Highest
+		}
+	}
+	return max(mb.fsm.Map().ClusterVersion, partition.FirstClusterVersion)
+}
+
+// RecordClusterVersions commits the coordinators' highest cluster versions if they have changed. It runs on the
+// leader, and returns the errors of Commit.
 func (mb *Member) RecordClusterVersions(ctx context.Context) error {
 	recorded := mb.fsm.Upgrade().Coordinators
 	clusterVersions := mb.coordinatorClusterVersions(recorded)
@@ -48,12 +59,13 @@ func (mb *Member) RecordClusterVersions(ctx context.Context) error {
 const bootstrapClusterVersionWait = 2 * time.Second
 
 // bootstrapClusterVersion returns the cluster version of a new cluster: the highest one that all coordinators know.
-// It waits for the links to them, because the one that started last may have bootstrapped the group over its own
-// links. Recreated coordinators learn the cluster version from the nodes.
 func (mb *Member) bootstrapClusterVersion() partition.ClusterVersion {
 	if mb.config.ClusterID != "" {
-		return partition.FirstClusterVersion
+		return partition.FirstClusterVersion // recreated coordinators learn the real one from the nodes
 	}
+
+	// Wait for the links to the others. The coordinator that started last may have bootstrapped the group over its
+	// own links, before this one could connect to it.
 	end := mb.scope.Now() + bootstrapClusterVersionWait
 	for id := range mb.voters.Stores() {
 		for id != mb.config.ID && mb.scope.Now() < end {
@@ -62,6 +74,7 @@ func (mb *Member) bootstrapClusterVersion() partition.ClusterVersion {
 			}
 		}
 	}
+
 	clusterVersion := partition.HighestClusterVersion()
 	for _, p := range mb.coordinatorClusterVersions(nil) {
 		clusterVersion = min(clusterVersion, p.Highest)
@@ -74,8 +87,8 @@ func (d *Discovery) clusterVersion() partition.ClusterVersion {
 	return max(d.dir.record().ClusterVersion, d.fsm.Map().ClusterVersion)
 }
 
-// checkClusterVersions returns an error unless both sides of a connection know the cluster version. A follower of the map
-// may know only older ones. If another member has a cluster version that this binary does not know, the coordinator stops.
+// checkClusterVersions returns an error unless both sides of a connection know the cluster version. Followers of the
+// map are exempt. If another member runs at a cluster version that this binary does not know, the coordinator stops.
 func (d *Discovery) checkClusterVersions(h protocol.Handshake) error {
 	if h.Role == protocol.RoleFollower {
 		return nil
@@ -94,7 +107,7 @@ func (mb *Member) StoreClusterVersion() {
 	}
 }
 
-// raiseClusterVersion records that a binary needs a cluster version to read the directory.
+// raiseClusterVersion records the cluster version that a binary must know to read the directory.
 func (d *directory) raiseClusterVersion(clusterVersion partition.ClusterVersion) error {
 	if clusterVersion <= d.record().ClusterVersion {
 		return nil
@@ -102,22 +115,23 @@ func (d *directory) raiseClusterVersion(clusterVersion partition.ClusterVersion)
 	return d.update(func(m *memberRecord) { m.ClusterVersionMark = max(m.ClusterVersion, clusterVersion).Mark() })
 }
 
-// admit is called before an entry or a snapshot is written, and records its cluster version. If this binary does not know
-// the cluster version, the coordinator stops.
+// admit records the cluster version of an entry or a snapshot before it is written. If this binary does not know that
+// cluster version, the coordinator stops.
 func (d *directory) admit(encoded []byte) error {
 	clusterVersion, _, err := partition.ReadClusterVersion(encoded)
 	if err == nil {
 		err = d.raiseClusterVersion(clusterVersion)
 	} else if !errors.As(err, new(*partition.ClusterVersionError)) {
-		return nil // the state machine says what is wrong
+		return nil // the data is malformed, which the state machine will report
 	}
+
 	if err != nil {
 		d.scope.Fail(fmt.Errorf("store Raft's log or snapshot: %w", err))
 	}
 	return err
 }
 
-// admittingLog is a log that calls directory.admit.
+// admittingLog is a log that passes each command to directory.admit before storing it.
 type admittingLog struct {
 	raft.LogStore
 	dir *directory
@@ -139,14 +153,16 @@ func (s admittingLog) StoreLogs(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(logs)
 }
 
-// admittingSnapshots is a store of snapshots that calls directory.admit.
+// admittingSnapshots is a snapshot store that passes each snapshot to directory.admit before completing it.
 type admittingSnapshots struct {
 	raft.SnapshotStore
 	dir *directory
 }
 
 // Create implements raft.SnapshotStore.
-func (s admittingSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s admittingSnapshots) Create(
+	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
 	sink, err := s.SnapshotStore.Create(v, index, term, c, at, t)
 	if err != nil {
 		return nil, err
@@ -154,7 +170,7 @@ func (s admittingSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c
 	return &admittingSink{SnapshotSink: sink, dir: s.dir}, nil
 }
 
-// admittingSink keeps the beginning of a snapshot. The snapshot exists only from Close on.
+// admittingSink retains the first bytes of a snapshot, and admits them in Close, before the snapshot becomes visible.
 type admittingSink struct {
 	raft.SnapshotSink
 	dir  *directory
@@ -163,7 +179,7 @@ type admittingSink struct {
 
 // Write implements raft.SnapshotSink.
 func (s *admittingSink) Write(b []byte) (int, error) {
-	const headSize = 64 // a cluster version with its name is shorter
+	const headSize = 64 // enough for a cluster version and the name of its release
 	s.head = append(s.head, b[:min(len(b), headSize-len(s.head))]...)
 	return s.SnapshotSink.Write(b)
 }

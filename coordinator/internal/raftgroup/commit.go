@@ -18,6 +18,7 @@ var (
 	ErrNotApplied = errors.New("not applied")
 	// ErrOutcomeUnknown means that a command may have been applied, or may still be.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
+
 	errNotRunning     = errors.New("raft is not running on this coordinator")
 	errMapUnconfirmed = errors.New("the leader is new, and waits for each node to report which map it has")
 )
@@ -25,9 +26,9 @@ var (
 // enqueueTimeout limits the wait until Raft accepts a command.
 const enqueueTimeout = time.Second
 
-// Commit applies a command through Raft, as the leader. It returns when the command is applied, or
-// when ctx is done. Its error wraps ErrNotApplied or ErrOutcomeUnknown, or is the state machine's reason
-// to reject the command.
+// Commit applies a command through Raft, and must be called on the leader. It returns when the command
+// is applied or ctx is done. Its error either wraps ErrNotApplied or ErrOutcomeUnknown, or is the state
+// machine's reason for rejecting the command.
 func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Result, error) {
 	g := mb.running.Load()
 	if g == nil || g.raft.State() == raft.Shutdown {
@@ -36,10 +37,12 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 	if changesMap(command) && !mb.CanChangeMap() && !mb.fsm.IsFrozen() {
 		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errMapUnconfirmed)
 	}
+
 	raw, err := state.EncodeAt(mb.fsm.Map().ClusterVersion, command)
 	if err != nil {
 		return state.Result{}, err
 	}
+
 	start := time.Now()
 	var future raft.ApplyFuture
 	err = g.ask(ctx, func() raft.Future {
@@ -54,8 +57,10 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 		mb.metrics.Commits.WithLabelValues(outcome).Inc()
 		return state.Result{}, err
 	}
+
 	mb.announceCommit()
 	mb.metrics.CommitSeconds.Observe(time.Since(start).Seconds())
+
 	result, ok := future.Response().(state.Result)
 	if !ok {
 		return state.Result{}, fmt.Errorf("%w: got %T from the state machine", ErrOutcomeUnknown, future.Response())
@@ -68,9 +73,9 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 	return result, nil
 }
 
-// CanChangeMap reports whether this coordinator leads, and knows which map each node has. Until then
-// the coordinators cannot tell whether they were restored from an old backup. Their changes could
-// contradict what the nodes have adopted.
+// CanChangeMap reports whether this coordinator leads and knows which map each node holds. Until then
+// it cannot tell whether the coordinators were restored from an old backup, in which case its changes
+// could contradict what the nodes have adopted.
 func (mb *Member) CanChangeMap() bool {
 	return mb.Leading() && mb.detector.AllMapsCompared(mb.fsm.Map())
 }
@@ -78,7 +83,8 @@ func (mb *Member) CanChangeMap() bool {
 // changesMap reports whether a command may change the map of an existing cluster.
 func changesMap(command state.Command) bool {
 	switch command.(type) {
-	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.AdoptRBACPolicy, state.RecordEvents, state.RecordCoordinators:
+	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap,
+		state.AdoptRBACPolicy, state.RecordEvents, state.RecordCoordinators:
 		return false
 	}
 	return true
@@ -94,7 +100,7 @@ func (mb *Member) CommitInternal(command state.Command) (state.Result, error) {
 
 // Followers learn of a commit from the next request of the leader. Without new entries, Raft sends such a request
 // after its CommitTimeout, even if nothing was committed. With the default of 50 ms, these requests took 1 % of a
-// core on an idle leader. So the timeout is long, and the leader appends a barrier after its commits instead.
+// core on an idle leader. We therefore use a long timeout, and let the leader append a barrier after its commits.
 const (
 	// idleAppendInterval is Raft's CommitTimeout. Raft waits up to twice as long.
 	idleAppendInterval = 250 * time.Millisecond
@@ -118,7 +124,8 @@ func (mb *Member) announceLoop() {
 			return
 		case <-mb.leadership.committed:
 			mb.scope.Sleep(announceDelay)
-			_ = mb.barrier(mb.scope.Context(), mb.running.Load()) // after a failure, Raft's next request tells the followers
+			// If the barrier fails, the followers learn of the commit from Raft's next request.
+			_ = mb.barrier(mb.scope.Context(), mb.running.Load())
 		}
 	}
 }
@@ -133,17 +140,21 @@ func (mb *Member) barrier(ctx context.Context, g *runningRaft) error {
 // ask makes a request to Raft, and waits for the result or until ctx is done. Raft cannot cancel a request, so a
 // goroutine remains until Raft replies.
 func (g *runningRaft) ask(ctx context.Context, request func() raft.Future) error {
-	g.pending.Add(1) // ctx is cancelled before close begins, so close either waits for this request or prevents it
+	// Count the request before checking ctx. Because ctx is cancelled before close begins, close then either waits
+	// for this request or prevents it.
+	g.pending.Add(1)
 	if err := ctx.Err(); err != nil {
 		g.pending.Add(-1)
 		return fmt.Errorf("%w: %w", ErrNotApplied, err)
 	}
+
 	future := request()
 	replied := make(chan error, 1)
 	go func() {
 		defer g.pending.Add(-1)
 		replied <- future.Error()
 	}()
+
 	select {
 	case err := <-replied:
 		return outcome(err)
@@ -161,7 +172,9 @@ func outcome(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
+	case errors.Is(err, raft.ErrNotLeader),
+		errors.Is(err, raft.ErrEnqueueTimeout),
+		errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%w: %w", ErrNotApplied, err)
 	}
 	return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)

@@ -30,7 +30,7 @@ const (
 	snapshotsPath = "snapshots"
 )
 
-// directory is the data directory, with member.json in memory and on disk.
+// directory is the coordinator's data directory. It keeps a copy of member.json in memory.
 type directory struct {
 	config *Config
 	log    *slog.Logger
@@ -49,13 +49,16 @@ func (d *directory) open() (err error) {
 	if err := datadir.MakeDir(d.config.DataDir); err != nil {
 		return err
 	}
-	// MakeDir waits for the disk. If Start has given up meanwhile, the lock could fail the application's next Start.
+
+	// MakeDir may have waited long for the disk. If Start has given up in the meantime, taking the lock now could
+	// make the application's next Start fail.
 	if err := d.scope.Context().Err(); err != nil {
 		return err
 	}
 	if d.lock, err = lockDir(d.config.DataDir); err != nil {
 		return err
 	}
+
 	m, err := loadRecord(d.config.DataDir, d.config.ID)
 	if err != nil {
 		return err
@@ -71,9 +74,11 @@ func (d *directory) record() memberRecord { return *d.current.Load() }
 func (d *directory) update(change func(*memberRecord)) error {
 	d.writing.Lock()
 	defer d.writing.Unlock()
+
 	next := d.record()
 	change(&next)
-	if err := d.scope.Step("write "+memberFile, func() error { return next.saveRevision(d.config.DataDir, &d.progress) }); err != nil {
+	err := d.scope.Step("write "+memberFile, func() error { return next.saveRevision(d.config.DataDir, &d.progress) })
+	if err != nil {
 		return err
 	}
 	d.current.Store(&next)
@@ -83,28 +88,30 @@ func (d *directory) update(change func(*memberRecord)) error {
 // memberRecord is the content of member.json: what a coordinator knows about itself and the group without
 // Raft. It distinguishes a new member from one with an emptied directory.
 type memberRecord struct {
-	partition.ClusterVersionMark                   // a binary needs this cluster version to read the directory
-	ID                           string            `json:"id"`
-	Store                        partition.StoreID `json:"store_id"` // Store identifies the data directory
+	// ClusterVersionMark is the cluster version that a binary must know to read the directory.
+	partition.ClusterVersionMark
+
+	ID    string            `json:"id"`
+	Store partition.StoreID `json:"store_id"` // Store identifies the data directory
 	// Revision counts the changes of the file.
 	Revision uint64 `json:"revision"`
 	// InitialMembers are the members that bootstrapped the group, with their data directories. They are written
 	// before Raft has any state.
 	InitialMembers Group `json:"initial_members,omitempty"`
-	// Members are the members that this coordinator knew last.
+	// Members is the group as this coordinator last knew it.
 	Members Group `json:"members,omitempty"`
-	// Generation is the newest one that this coordinator has applied. After a start, Raft applies it again only when
-	// there is a leader.
+	// Generation is the newest generation that this coordinator has applied. It is stored here because, after a
+	// restart, Raft reapplies the log only once there is a leader.
 	Generation uint64 `json:"generation,omitempty"`
-	// InitialCluster is the flag of the last start: see withChangedFlags.
+	// InitialCluster is the value of that flag at the last start. See withChangedFlags.
 	InitialCluster map[string]string `json:"initial_cluster,omitempty"`
 	// RaftStarted is written before Raft runs for the first time. From then on Raft's files must exist.
 	RaftStarted bool `json:"started,omitempty"`
-	// RestoredThrough is the last Raft entry of a backup that release 0.2.0 has marked as restored. It is zero
-	// when the group has recorded the restore. loadRecord rejects a directory with a mark.
+	// RestoredThrough is the last Raft entry of a backup that release 0.2.0 marked as restored. It is reset to zero
+	// once the group has recorded the restore. loadRecord rejects a directory that is still marked.
 	RestoredThrough state.RaftPosition `json:"restored,omitzero"`
-	// ClusterID, Application and Settings are what the cluster was created with, once this member has
-	// applied that.
+	// ClusterID, Application and Settings are the values with which the cluster was created. They are set once
+	// this member has applied the creation.
 	ClusterID   string             `json:"cluster_id,omitempty"`
 	Application string             `json:"application,omitempty"`
 	Settings    partition.Settings `json:"settings,omitzero"`
@@ -138,20 +145,23 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 			return nil, errDamaged(filepath.Join(dir, memberFile), fmt.Errorf("it is missing, but %s exists", name))
 		}
 		m := &memberRecord{ClusterVersionMark: partition.FirstClusterVersion.Mark(), ID: id, Store: newStoreID()}
-		err := m.save(dir)
-		return m, err
+		if err := m.save(dir); err != nil {
+			return nil, err
+		}
+		return m, nil
 	case err != nil:
 		return nil, fmt.Errorf("open the coordinator's directory: %w", err)
 	case m.ID != id:
 		return nil, fmt.Errorf("open %s: the directory belongs to coordinator %q, not to %q", dir, m.ID, id)
 	case m.RestoredThrough.Index != 0: // its map is old, and this release would not freeze it
-		return nil, fmt.Errorf("open %s: release 0.2.0 has marked the directory as restored, and later releases restore no coordinators from a backup. "+
+		return nil, fmt.Errorf("open %s: release 0.2.0 has marked the directory as restored, "+
+			"and later releases restore no coordinators from a backup. "+
 			"Finish the restore with 0.2.0, or %s", dir, recreateSteps(m.ClusterID))
 	}
 	return m, nil
 }
 
-// findRaftFile returns the name of a file that only a member of a group has, or "" if the directory has none.
+// findRaftFile returns the name of a file that shows that the directory belongs to a group, or "" if there is none.
 func findRaftFile(dir string) string {
 	for _, name := range []string{raftFile, progressFile} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
@@ -161,14 +171,15 @@ func findRaftFile(dir string) string {
 	return ""
 }
 
-// checkProgress loads the progress, and returns an error if member.json is older. It accepts an unreadable
-// progress file: a power loss can tear a write in place, and the other files have all data.
+// checkProgress loads the progress file, and returns an error if member.json is older than it records. An unreadable
+// progress file is tolerated, because a power loss can tear its in-place write and the other files hold all the data.
 func (m *memberRecord) checkProgress(dir string, tracker *progressTracker, log *slog.Logger) error {
 	err := tracker.load(dir)
 	hasRaftRun := !errors.Is(err, fs.ErrNotExist)
 	if m.Revision < tracker.get().MemberRevision || (hasRaftRun && !m.RaftStarted) {
 		return errDamaged(filepath.Join(dir, memberFile), errors.New("it is older than the other files"))
 	}
+
 	if err != nil && m.RaftStarted {
 		log.Warn("progress file cannot be read; rebuilding it from the other files", "err", err)
 	}
@@ -182,21 +193,25 @@ func readRecord(dir string) (*memberRecord, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := new(memberRecord)
 	err = datadir.DecodeJSON(raw, m)
-	// Another cluster version may have other fields, and older formats have no checksum.
+
+	// An unsupported cluster version must not be reported as damage, although decoding may fail for it: its fields
+	// can differ, and older formats lack the checksum.
 	if !errors.Is(err, datadir.ErrWrongChecksum) && json.Unmarshal(raw, &m.ClusterVersionMark) == nil {
 		if err := m.Check(); errors.As(err, new(*partition.ClusterVersionError)) {
 			return nil, fmt.Errorf("read %s: %w", path, err)
 		}
 	}
+
 	if err != nil {
 		return nil, errDamaged(path, err)
 	}
 	return m, nil
 }
 
-// saveRevision saves a change, and records it in the progress.
+// saveRevision saves the record as the next revision, and records that revision in the progress file.
 func (m *memberRecord) saveRevision(dir string, tracker *progressTracker) error {
 	m.Revision++
 	if err := m.save(dir); err != nil {
@@ -229,10 +244,13 @@ func newStoreID() (id partition.StoreID) {
 // lockDir locks a data directory for this process.
 func lockDir(dir string) (*flock.Flock, error) {
 	lock := flock.New(filepath.Join(dir, "lock"))
-	if ok, err := lock.TryLock(); err != nil {
+	locked, err := lock.TryLock()
+	if err != nil {
 		return nil, fmt.Errorf("lock directory %s: %w", dir, err)
-	} else if !ok {
-		return nil, fmt.Errorf("directory %s is in use: another process uses it, or a coordinator of this process has not stopped yet", dir)
+	}
+	if !locked {
+		return nil, fmt.Errorf("directory %s is in use: "+
+			"another process uses it, or a coordinator of this process has not stopped yet", dir)
 	}
 	return lock, nil
 }

@@ -21,8 +21,14 @@ import (
 // errGroupIncomplete means that the coordinators have not bootstrapped their group yet.
 var errGroupIncomplete = errors.New("the coordinators have not bootstrapped their group yet")
 
-// discoveryInterval is the time between two rounds of discovery requests.
-const discoveryInterval = 100 * time.Millisecond
+const (
+	// discoveryInterval is the time between two rounds of discovery requests.
+	discoveryInterval = 100 * time.Millisecond
+	// firstWaitWarning is when a waiting coordinator first logs a warning. A normal first start is faster.
+	firstWaitWarning = 2 * time.Second
+	// waitWarningInterval is the time between further warnings.
+	waitWarningInterval = 5 * time.Second
+)
 
 // noTimeout makes discover wait until its context is done.
 const noTimeout time.Duration = 0
@@ -40,9 +46,9 @@ type Discovery struct {
 
 	members     func() Group          // see Member.Members
 	updatePeers func()                // see Member.updatePeers
-	incarnation partition.Incarnation // this distinguishes the process from one with a copy of its directory
+	incarnation partition.Incarnation // distinguishes this process from one that runs on a copy of its directory
 
-	// The last generations above this coordinator's that another coordinator, and a node, have named.
+	// These store the last generation newer than our own that another coordinator, or a node, named in a handshake.
 	coordinatorGeneration, nodeGeneration atomic.Uint64
 
 	requests   *discoveryRequests
@@ -52,7 +58,7 @@ type Discovery struct {
 	waiting    atomic.Pointer[groupDecision]          // nil once the group is bootstrapped
 }
 
-// waitReason returns what a coordinator without a group waits for.
+// waitReason explains what a coordinator without a group is waiting for.
 func (d *Discovery) waitReason(id string) error {
 	switch waiting := d.waiting.Load(); {
 	case waiting == nil:
@@ -60,7 +66,8 @@ func (d *Discovery) waitReason(id string) error {
 	case waiting.isEmptied:
 		return errEmptied(id, d.config.AdvertisePeerAddr)
 	case waiting.awaitsOperator:
-		return fmt.Errorf("coordinator %s is not a member of the group: to add it, run %s", id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr))
+		return fmt.Errorf("coordinator %s is not a member of the group: to add it, run %s",
+			id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr))
 	case waiting.awaitsPermit:
 		return d.dir.errNoPermit()
 	case len(waiting.missing) == 0:
@@ -82,29 +89,13 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
+
 	own := d.dir.record()
-	nextWarning := time.Now().Add(2 * time.Second) // a normal first start has finished by then
+	nextWarning := time.Now().Add(firstWaitWarning)
 	for {
-		d.updatePeers()
-		if _, err := d.peersRejecting(transport.RejectBinaryTooOld); err != nil {
-			return err // the cluster version never decreases
-		}
-		replies := d.askPeers() // earlier replies do not count: a member may have restarted with another directory
-		d.requests.addMissing(replies)
-		if anyInGroup(replies) {
-			if err := d.dir.removePermit(); err != nil {
-				return err
-			}
-		}
-		decision, err := decideGroup(own.identity(), d.config.InitialCluster, d.candidates(), replies)
+		decision, err := d.askAndDecide(own.identity())
 		if err != nil {
 			return err
-		}
-		if last := d.waiting.Load(); last != nil && last.awaitsOperator && !anyInGroup(replies) {
-			decision = *last // a group that has fallen silent still exists, so this coordinator must not bootstrap another
-		}
-		if decision.initialMembers != nil && !anyInGroup(replies) {
-			decision = d.checkNewGroup(decision, replies)
 		}
 		if decision.initialMembers != nil {
 			defer d.waiting.Store(nil)
@@ -114,14 +105,16 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 				m.InitialCluster = d.config.InitialCluster
 			})
 		}
+
 		d.waiting.Store(&decision)
 		if (timeout != noTimeout && d.allUnreachable(decision)) || ctx.Err() != nil {
 			return fmt.Errorf("%w: waiting for %v", errGroupIncomplete, decision.missing)
 		}
 		if time.Now().After(nextWarning) {
-			nextWarning = time.Now().Add(5 * time.Second)
+			nextWarning = time.Now().Add(waitWarningInterval)
 			d.log.Warn("waiting to bootstrap or join the group of coordinators", "reason", d.waitReason(own.ID).Error())
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-d.requests.wake:
@@ -130,9 +123,43 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
+// askAndDecide runs one round of discovery.
+func (d *Discovery) askAndDecide(self protocol.CoordinatorIdentity) (groupDecision, error) {
+	d.updatePeers()
+	if _, err := d.peersRejecting(transport.RejectBinaryTooOld); err != nil {
+		return groupDecision{}, err // waiting cannot help, because the cluster version never decreases
+	}
+
+	// The replies of earlier rounds do not count, because a member may have restarted with another directory.
+	replies := d.askPeers()
+	d.requests.addMissing(replies)
+	groupExists := anyInGroup(replies)
+	if groupExists {
+		if err := d.dir.removePermit(); err != nil {
+			return groupDecision{}, err
+		}
+	}
+
+	decision, err := decideGroup(self, d.config.InitialCluster, d.candidates(), replies)
+	if err != nil || groupExists {
+		return decision, err
+	}
+
+	// A group that has fallen silent still exists, so this coordinator must not bootstrap another one.
+	if last := d.waiting.Load(); last != nil && last.awaitsOperator {
+		decision = *last
+	}
+	if decision.initialMembers != nil {
+		decision = d.checkNewGroup(decision, replies)
+	}
+	return decision, nil
+}
+
 // checkNewGroup returns the decision to bootstrap a new group if nothing forbids it, and otherwise a decision to wait.
 // The permit comes last, so a coordinator asks for it only if it has found no sign of an existing cluster.
-func (d *Discovery) checkNewGroup(bootstrap groupDecision, replies map[string]protocol.DiscoveryResponse) groupDecision {
+func (d *Discovery) checkNewGroup(
+	bootstrap groupDecision, replies map[string]protocol.DiscoveryResponse,
+) groupDecision {
 	switch {
 	case !d.canBootstrapCluster(replies):
 		return groupDecision{}
@@ -142,8 +169,8 @@ func (d *Discovery) checkNewGroup(bootstrap groupDecision, replies map[string]pr
 	return bootstrap
 }
 
-// candidates returns the peer addresses of the coordinators that one without a group asks: those of
-// initial-cluster, and those of a cluster that have called. The flag may be older than the group.
+// candidates returns the peer addresses that a coordinator without a group should ask. Besides initial-cluster,
+// which may be outdated, they include every coordinator of an existing cluster that has called.
 func (d *Discovery) candidates() map[string]string {
 	addrs := maps.Clone(d.config.InitialCluster)
 	d.requests.mu.Lock()
@@ -152,10 +179,10 @@ func (d *Discovery) candidates() map[string]string {
 	return addrs
 }
 
-// anyInGroup reports whether any other member has a group.
+// anyInGroup reports whether any of the replies comes from a member of a group.
 func anyInGroup(replies map[string]protocol.DiscoveryResponse) bool {
-	for _, a := range replies {
-		if len(a.InitialMembers) > 0 {
+	for _, reply := range replies {
+		if len(reply.InitialMembers) > 0 {
 			return true
 		}
 	}
@@ -167,8 +194,9 @@ func (d *Discovery) allUnreachable(waiting groupDecision) bool {
 	for _, id := range waiting.missing {
 		p := d.peers.all()[id]
 		if p == nil {
-			return false // it has only just called
+			return false // the coordinator has only just called, so there is no link yet
 		}
+
 		select {
 		case <-p.dialFailed:
 		default:
@@ -182,13 +210,19 @@ func (d *Discovery) allUnreachable(waiting groupDecision) bool {
 func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
 	replies := make(map[string]protocol.DiscoveryResponse)
 	own := d.dir.record()
-	request := protocol.Encode(protocol.DiscoveryRequest{Self: own.identity(), ForeignNodes: d.ForeignCallers(), HasGroup: len(own.InitialMembers) > 0})
+	request := protocol.Encode(protocol.DiscoveryRequest{
+		Self:         own.identity(),
+		ForeignNodes: d.ForeignCallers(),
+		HasGroup:     len(own.InitialMembers) > 0,
+	})
+
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	for id, p := range d.peers.all() {
 		if !p.link.Connected() {
 			continue
 		}
+
 		wg.Add(1)
 		p.link.Call(request, time.Second, func(raw []byte, err error) {
 			defer wg.Done()
@@ -196,29 +230,39 @@ func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
 				return
 			}
 			m, err := protocol.Decode(raw)
-			if a, ok := m.(protocol.DiscoveryResponse); err == nil && ok {
+			if err != nil {
+				return
+			}
+			if reply, ok := m.(protocol.DiscoveryResponse); ok {
 				mu.Lock()
 				defer mu.Unlock()
-				replies[id] = a
+				replies[id] = reply
 			}
 		})
 	}
+
 	wg.Wait()
 	return replies
 }
 
-// discoveryRequests remembers the requests of other members. A member that asks has no group, so its
-// request says as much as a reply. The request often arrives earlier, because this member's own link may be
-// waiting to reconnect.
+// discoveryRequests remembers the requests of other members that lack a group. Such a request is as informative as
+// a reply, and it often arrives earlier, because this member's own link may be waiting to reconnect.
 type discoveryRequests struct {
-	wake    chan struct{} // wake is signalled after a request with new content
-	mu      sync.Mutex
-	replies map[string]protocol.DiscoveryResponse // each request as a reply
-	callers map[string]string                     // the peer addresses of coordinators that have called, and have a cluster
+	wake chan struct{} // wake is signalled after a request with new content
+
+	mu sync.Mutex
+	// replies stores each request, converted to the reply that its sender would give.
+	replies map[string]protocol.DiscoveryResponse
+	// callers stores the peer addresses of the coordinators of an existing cluster that have called.
+	callers map[string]string
 }
 
 func newDiscoveryRequests() *discoveryRequests {
-	return &discoveryRequests{wake: make(chan struct{}, 1), replies: make(map[string]protocol.DiscoveryResponse), callers: map[string]string{}}
+	return &discoveryRequests{
+		wake:    make(chan struct{}, 1),
+		replies: map[string]protocol.DiscoveryResponse{},
+		callers: map[string]string{},
+	}
 }
 
 // record remembers a request, and wakes discover if the request is new.
@@ -227,6 +271,7 @@ func (a *discoveryRequests) record(m protocol.DiscoveryRequest) {
 	previous, known := a.replies[m.Self.ID]
 	a.replies[m.Self.ID] = protocol.DiscoveryResponse{Self: m.Self, ForeignNodes: m.ForeignNodes}
 	a.mu.Unlock()
+
 	if known && previous.Self == m.Self && slices.Equal(previous.ForeignNodes, m.ForeignNodes) {
 		return // otherwise two waiting members would wake each other all the time
 	}
@@ -245,7 +290,7 @@ func (a *discoveryRequests) addCaller(id, addr string) {
 	}
 }
 
-// addMissing adds the requests of members that have not replied.
+// addMissing substitutes the remembered requests for the replies that are missing.
 func (a *discoveryRequests) addMissing(replies map[string]protocol.DiscoveryResponse) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -13,13 +13,16 @@ import (
 // errDiskStalled means that a write of Raft's log takes too long.
 var errDiskStalled = errors.New("the disk of the Raft log is stalled")
 
-// probeInterval is how long a leader writes nothing before it writes a probe.
+// probeInterval is how long a leader's disk may be idle before the leader writes a probe.
 const probeInterval = 500 * time.Millisecond
 
 // stallResetAfter is how long after giving up leadership the stall limit returns to its configured
 // value. Until then the limit doubles with each stall. Otherwise no coordinator could lead if all disks are
 // slow.
 const stallResetAfter = time.Minute
+
+// maxStallFactor caps the stall limit, as a multiple of its configured value.
+const maxStallFactor = 16
 
 // writeTimer measures the writes of Raft's log, term and vote. Raft itself does not notice a stalled
 // disk: its main loop waits for the write, while other goroutines continue sending heartbeats.
@@ -38,9 +41,11 @@ func newWriteTimer() *writeTimer {
 func (l *writeTimer) begin() (end func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.lastWrite++
 	number := l.lastWrite
 	l.pending[number] = time.Now()
+
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -49,11 +54,12 @@ func (l *writeTimer) begin() (end func()) {
 	}
 }
 
-// writeState returns for how long the oldest unfinished write has been waiting. If there is none, it
-// returns for how long nothing was written.
+// writeState returns how long the oldest unfinished write has been waiting or, if there is none, how
+// long the disk has been idle.
 func (l *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, since := range l.pending {
 		waiting = max(waiting, now.Sub(since))
 	}
@@ -67,44 +73,48 @@ func (l *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
 // followers lag.
 func (mb *Member) diskLoop() {
 	stallLimit := mb.config.DiskStallTimeout
-	yieldedAt := time.Time{}
+	var yieldedAt time.Time
 	for mb.scope.WaitTick(mb.config.TickInterval) {
 		g := mb.running.Load()
 		if g == nil {
 			continue
 		}
 		mb.updateFollowerLag(g)
+
 		waiting, idle := g.stores.writes.writeState(time.Now())
 		if idle > probeInterval && g.raft.State() == raft.Leader {
 			mb.scope.Go(g.stores.probe)
 		}
+
 		if time.Since(yieldedAt) > stallResetAfter {
 			stallLimit = mb.config.DiskStallTimeout
 		}
 		if waiting == 0 {
 			g.layer.resume()
 		}
+
 		switch {
 		case waiting > stallLimit:
 			if mb.yieldLeadership(g, waiting) {
-				stallLimit = min(2*stallLimit, 16*mb.config.DiskStallTimeout)
+				stallLimit = min(2*stallLimit, maxStallFactor*mb.config.DiskStallTimeout)
 				yieldedAt = time.Now()
 			}
 		case waiting == 0 && mb.leadership.diskStalled.Load():
 			select {
 			case mb.leadership.diskResumed <- struct{}{}:
-			default: // leadershipLoop has not handled the last one yet
+			default: // leadershipLoop has not handled the previous signal yet
 			}
 		}
 	}
 }
 
-// yieldLeadership marks the disk as stalled. It returns true if this coordinator led, and has now
-// stopped sending, so that the others elect another leader.
+// yieldLeadership marks the disk as stalled. If this coordinator is the leader, it also closes Raft's connections
+// so that the others elect a new one, and reports whether this call did so.
 func (mb *Member) yieldLeadership(g *runningRaft, waiting time.Duration) bool {
 	isLeader := g.raft.State() == raft.Leader
 	if mb.leadership.diskStalled.CompareAndSwap(false, true) {
-		mb.log.Error("the disk of the Raft log is stalled: this coordinator does not lead until it recovers", "waiting", waiting, "leading", isLeader)
+		mb.log.Error("the disk of the Raft log is stalled: this coordinator does not lead until it recovers",
+			"waiting", waiting, "leading", isLeader)
 	}
 	return isLeader && g.layer.pause()
 }
@@ -114,6 +124,7 @@ func (mb *Member) resumeAfterStall(g *runningRaft) {
 	if !mb.leadership.diskStalled.Load() {
 		return
 	}
+
 	mb.leadership.ready.Store(false)
 	mb.leadership.diskStalled.Store(false)
 	mb.log.Info("the disk of Raft's log responds again")
@@ -127,6 +138,7 @@ func (mb *Member) diskStallError() error {
 	if !mb.leadership.diskStalled.Load() {
 		return nil
 	}
+
 	waiting := mb.DiskWait()
 	if waiting == 0 {
 		return errors.New("the disk of Raft's log has only just responded again")
@@ -134,7 +146,7 @@ func (mb *Member) diskStallError() error {
 	return fmt.Errorf("%w: a write has been waiting for %v", errDiskStalled, waiting.Round(100*time.Millisecond))
 }
 
-// DiskWait returns for how long the oldest unfinished write of Raft's log has been waiting, or 0.
+// DiskWait returns how long the oldest unfinished write of Raft's log has been waiting, or 0.
 func (mb *Member) DiskWait() time.Duration {
 	g := mb.running.Load()
 	if g == nil {
@@ -150,20 +162,21 @@ const lagAfter = 3 * time.Second
 // followerLag is what a leader knows about the other coordinators' logs.
 type followerLag struct {
 	mu      sync.Mutex
-	awaited map[string]awaitedEntry // the key is the coordinator; only the leader has entries
+	awaited map[string]awaitedEntry // keyed by coordinator ID; empty unless this coordinator leads
 }
 
-// awaitedEntry is an entry that a follower should have soon.
+// awaitedEntry is an entry that a follower should store soon.
 type awaitedEntry struct {
 	index uint64
 	since time.Time
 }
 
-// update compares each follower's last entry with the one that it should have. A follower that has
-// the awaited entry must next get the newest committed one.
+// update compares each follower's last entry with the one that is awaited. Once a follower reaches
+// that entry, the newest committed entry becomes its next target.
 func (l *followerLag) update(now time.Time, followers []string, committed uint64, lastIndexes map[string]uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	awaited := make(map[string]awaitedEntry, len(followers))
 	for _, id := range followers {
 		entry, known := l.awaited[id]
@@ -189,6 +202,7 @@ func (mb *Member) updateFollowerLag(g *runningRaft) {
 		mb.leadership.followerLag.update(time.Now(), nil, 0, nil) // only a leader has followers
 		return
 	}
+
 	followers := slices.DeleteFunc(mb.Members().IDs(), func(id string) bool { return id == mb.config.ID })
 	mb.leadership.followerLag.update(time.Now(), followers, g.raft.CommitIndex(), g.transport.followerIndexes())
 }

@@ -15,10 +15,13 @@ import (
 var ErrDataDirEmptied = errors.New("the cluster knows this coordinator with another data directory; " +
 	"with an empty one it could elect a leader that lacks committed changes")
 
-// errEmptied returns ErrDataDirEmptied with the ways out.
+// errEmptied wraps ErrDataDirEmptied with instructions for the operator.
 func errEmptied(id, addr string) error {
-	return fmt.Errorf("the data directory of %[1]s is empty, but %[2]w. So it waits, without a vote. Restart it with the directory of %[1]s. If that is lost, run %[3]s. "+
-		"That needs a majority of the coordinators with their directories; otherwise see the runbook \"Most coordinators are lost\"", id, ErrDataDirEmptied, replaceCommand(id, addr))
+	return fmt.Errorf("the data directory of %[1]s is empty, but %[2]w. So it waits, without a vote. "+
+		"Restart it with the directory of %[1]s. If that is lost, run %[3]s. "+
+		"That needs a majority of the coordinators with their directories; "+
+		"otherwise see the runbook \"Most coordinators are lost\"",
+		id, ErrDataDirEmptied, replaceCommand(id, addr))
 }
 
 // replaceCommand returns the command that lets a coordinator with an empty data directory replace its lost one.
@@ -26,7 +29,7 @@ func replaceCommand(id, addr string) string {
 	return "holdfast coordinators replace " + id + " " + addr
 }
 
-// replaceSteps says how an operator replaces a data directory that is of no use.
+// replaceSteps describes how an operator replaces an unusable data directory.
 func (c *Config) replaceSteps() string {
 	return "start it with an empty directory, and run " + replaceCommand(c.ID, c.AdvertisePeerAddr)
 }
@@ -38,57 +41,74 @@ func AddCoordinatorCommand(id, addr string) string {
 
 // groupDecision is what a coordinator without Raft state does next.
 type groupDecision struct {
-	initialMembers Group    // the initial members of the group to bootstrap or join, or nil if the coordinator must wait
-	members        Group    // the members of that group, this coordinator among them
-	missing        []string // the coordinators to wait for, sorted
-	awaitsOperator bool     // the coordinator waits for an operator to add it
-	isEmptied      bool     // the coordinator awaits an operator, because the group has an earlier data directory of it
+	// These describe the group to bootstrap or join. They are nil if the coordinator must wait.
+	initialMembers Group
+	members        Group // the current members, including this coordinator
+
+	// These explain why the coordinator waits.
+	missing        []string // the coordinators that have not replied, sorted
+	awaitsOperator bool     // an operator must add the coordinator
+	isEmptied      bool     // the group knows the coordinator with an earlier data directory
 	awaitsPermit   bool     // the coordinator would bootstrap the group, but lacks permitFile
 }
 
-// decideGroup decides what a coordinator without Raft state does, from the replies of the others. asked holds the
+// decideGroup decides what a coordinator without Raft state does, given the replies of the others. asked contains the
 // coordinators in initial, and those that have called.
 //
-// A member writes the IDs of all initial data directories to disk before it starts Raft. So one
-// member with a group is enough to tell a late starter from a wiped member. The group names the current data
-// directory of a late starter, and an earlier one of a wiped member.
+// Because a member writes the IDs of all initial data directories to disk before it starts Raft, a single member of a
+// group is enough to tell a late starter from a wiped member. The group names the current data directory of a late
+// starter, but an earlier directory of a wiped member.
 //
-// A new group is bootstrapped only if all coordinators have replied and none has a group. One that did
-// not reply could have voted and committed in an existing one. A coordinator that is not in initial never
-// bootstraps a group.
-func decideGroup(self protocol.CoordinatorIdentity, initial, asked map[string]string, replies map[string]protocol.DiscoveryResponse) (groupDecision, error) {
+// A new group is bootstrapped only if all coordinators reply and none belongs to a group, since a silent one could
+// have voted and committed in an existing group. A coordinator that is not in initial never bootstraps a group.
+func decideGroup(
+	self protocol.CoordinatorIdentity,
+	initial, asked map[string]string,
+	replies map[string]protocol.DiscoveryResponse,
+) (groupDecision, error) {
 	if anyInGroup(replies) {
 		return existingGroup(self, initial, replies)
 	}
 	if _, isNamed := initial[self.ID]; !isNamed {
 		return groupDecision{awaitsOperator: true}, nil
 	}
+
 	group := Group{{ID: self.ID, Store: self.Store, Addr: initial[self.ID]}}
-	missing := []string(nil)
+	var missing []string
 	for _, id := range slices.Sorted(maps.Keys(asked)) {
-		switch a, replied := replies[id]; {
-		case id == self.ID:
+		if id == self.ID {
+			continue
+		}
+		switch reply, replied := replies[id]; {
 		case !replied:
 			missing = append(missing, id)
-		case a.Self.ID != id:
-			return groupDecision{}, fmt.Errorf("initial-cluster has %s=%s, but the coordinator at that address is %q", id, asked[id], a.Self.ID)
+		case reply.Self.ID != id:
+			return groupDecision{}, fmt.Errorf("initial-cluster has %s=%s, but the coordinator at that address is %q",
+				id, asked[id], reply.Self.ID)
 		case initial[id] != "":
-			group = append(group, GroupMember{ID: id, Store: a.Self.Store, Addr: initial[id]})
+			group = append(group, GroupMember{ID: id, Store: reply.Self.Store, Addr: initial[id]})
 		}
 	}
+
 	if len(missing) > 0 {
 		return groupDecision{missing: missing}, nil
 	}
 	if len(group)%2 == 0 {
-		return groupDecision{}, fmt.Errorf("initial-cluster has %d members: to bootstrap a group, want an odd number, such as three or five", len(group))
+		return groupDecision{}, fmt.Errorf("initial-cluster has %d members: "+
+			"to bootstrap a group, want an odd number, such as three or five", len(group))
 	}
 	group = sortGroup(group)
 	return groupDecision{initialMembers: group, members: group}, nil
 }
 
-// existingGroup is decideGroup if another coordinator has a group. The members may have applied different
-// changes. An ID is free before it is added again, so the directory counts as emptied only if all agree.
-func existingGroup(self protocol.CoordinatorIdentity, initial map[string]string, replies map[string]protocol.DiscoveryResponse) (groupDecision, error) {
+// existingGroup makes the decision when another coordinator already belongs to a group. The members may have applied
+// different changes, and an ID is freed before it is added again. The directory therefore counts as emptied only if
+// all members agree that the ID is taken.
+func existingGroup(
+	self protocol.CoordinatorIdentity, initial map[string]string, replies map[string]protocol.DiscoveryResponse,
+) (groupDecision, error) {
+	sameDirectory := func(a, b GroupMember) bool { return a.ID == b.ID && a.Store == b.Store }
+
 	var initialMembers, members Group
 	isFree := false
 	for _, id := range slices.Sorted(maps.Keys(replies)) {
@@ -97,19 +117,22 @@ func existingGroup(self protocol.CoordinatorIdentity, initial map[string]string,
 		if len(theirs) == 0 {
 			continue
 		}
-		if initialMembers != nil && !slices.EqualFunc(initialMembers, theirs, func(a, b GroupMember) bool { return a.ID == b.ID && a.Store == b.Store }) {
+		if initialMembers != nil && !slices.EqualFunc(initialMembers, theirs, sameDirectory) {
 			return groupDecision{}, errors.New("the others belong to different groups: check initial-cluster of each")
 		}
 		initialMembers = theirs
+
 		if _, isTaken := current.Find(self.ID); !isTaken {
 			isFree = true
 		} else if current.has(self) {
 			members = current
 		}
 	}
+
 	switch want := slices.Sorted(maps.Keys(initial)); {
 	case initialMembers.has(self) && !slices.Equal(initialMembers.IDs(), want):
-		return groupDecision{}, fmt.Errorf("initial-cluster names %s, but the others have bootstrapped a group of %s", strings.Join(want, ", "), strings.Join(initialMembers.IDs(), ", "))
+		return groupDecision{}, fmt.Errorf("initial-cluster names %s, but the others have bootstrapped a group of %s",
+			strings.Join(want, ", "), strings.Join(initialMembers.IDs(), ", "))
 	case initialMembers.has(self):
 		return groupDecision{initialMembers: initialMembers, members: initialMembers}, nil
 	case members != nil:

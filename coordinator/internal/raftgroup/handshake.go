@@ -19,10 +19,18 @@ func (d *Discovery) handshake() []byte {
 		m.ClusterID = applied.ClusterID
 		m.Application = applied.Application
 	}
+
 	h := protocol.Handshake{
-		Role: protocol.RoleCoordinator, Name: d.config.ID, Store: m.Store, Incarnation: d.incarnation,
-		ClusterID: m.ClusterID, Application: m.Application,
-		PeerAddr: d.config.AdvertisePeerAddr, HTTPAddr: d.httpAddr, ClusterVersions: partition.OwnClusterVersions(d.clusterVersion()), Generation: d.generation(),
+		Role:            protocol.RoleCoordinator,
+		Name:            d.config.ID,
+		Store:           m.Store,
+		Incarnation:     d.incarnation,
+		ClusterID:       m.ClusterID,
+		Application:     m.Application,
+		PeerAddr:        d.config.AdvertisePeerAddr,
+		HTTPAddr:        d.httpAddr,
+		ClusterVersions: partition.OwnClusterVersions(d.clusterVersion()),
+		Generation:      d.generation(),
 	}
 	if own, isMember := d.members().Find(h.Name); isMember {
 		h.PeerAddr = own.DialAddr()
@@ -30,28 +38,35 @@ func (d *Discovery) handshake() []byte {
 	return h.Encode()
 }
 
-// verifyCaller is verifyHandshake for the peer port.
+// verifyCaller checks the handshake of an incoming connection. While this coordinator lacks a group, it also
+// remembers the coordinators of an existing cluster, so that discovery asks them.
 func (d *Discovery) verifyCaller(raw []byte, peer *certs.Peer) (any, error) {
 	identity, err := d.verifyHandshake(raw, peer)
-	if h, _ := identity.(protocol.Handshake); h.Role == protocol.RoleCoordinator && h.ClusterID != "" && len(d.dir.record().InitialMembers) == 0 {
+	if err != nil {
+		return nil, err
+	}
+
+	h, _ := identity.(protocol.Handshake)
+	if h.Role == protocol.RoleCoordinator && h.ClusterID != "" && len(d.dir.record().InitialMembers) == 0 {
 		if p := d.peers.all()[h.Name]; p == nil || !p.link.Connected() {
 			d.requests.addCaller(h.Name, h.PeerAddr)
 		}
 	}
-	return identity, err
+	return identity, nil
 }
 
 // verifyHandshake checks the other side's handshake. Its error is sent to the other side.
 func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 	h, err := protocol.DecodeHandshake(raw)
-	if err == nil {
-		if err = checkOwner(h, peer); err != nil {
-			d.NoteRejection(peer.Identity.Name, err.Error())
-		}
-	}
 	if err != nil {
 		return nil, fmt.Errorf("coordinator %s: %w", d.config.ID, withVersionCode(err))
 	}
+
+	if err := checkOwner(h, peer); err != nil {
+		d.NoteRejection(peer.Identity.Name, err.Error())
+		return nil, fmt.Errorf("coordinator %s: %w", d.config.ID, err)
+	}
+
 	isNew := d.callers.record(h)
 	if d.IsForeign(h) {
 		if isNew {
@@ -59,16 +74,22 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 				"node", h.Name, "cluster", d.ClusterID(), "other_cluster", h.ClusterID)
 		}
 		if h.Role != protocol.RoleFollower { // a follower has no name, and no part in the cluster
-			d.NoteRejection(h.Name, fmt.Sprintf("it belongs to cluster %s. It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
+			d.NoteRejection(h.Name, fmt.Sprintf("it belongs to cluster %s. "+
+				"It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
 		}
-		// The error does not name this cluster's ID: a caller could use it to get in.
-		err := fmt.Errorf("coordinator %s belongs to another cluster than %s, which belongs to cluster %s", d.config.ID, h.Name, h.ClusterID)
+
+		// The error omits this cluster's ID, because the caller could use it to get in.
+		err := fmt.Errorf("coordinator %s belongs to another cluster than %s, which belongs to cluster %s",
+			d.config.ID, h.Name, h.ClusterID)
 		return nil, transport.WithRejectCode(transport.RejectOtherCluster, err)
 	}
+
 	if err := d.checkClusterVersions(h); err != nil {
 		d.NoteRejection(h.Name, err.Error())
 		return nil, fmt.Errorf("coordinator %s rejects %s: %w", d.config.ID, h.Name, withVersionCode(err))
 	}
+
+	// A newer generation suggests that this data directory is outdated. See checkGeneration.
 	if h.ClusterID == d.ClusterID() && h.Generation > d.generation() {
 		switch h.Role {
 		case protocol.RoleCoordinator:
@@ -83,22 +104,25 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 
 // withVersionCode adds RejectBinaryTooOld to an error that a newer binary would fix.
 func withVersionCode(err error) error {
-	if e, ok := errors.AsType[*partition.ClusterVersionError](err); ok && e.Needed.ClusterVersion >= partition.FirstClusterVersion {
+	versionErr, ok := errors.AsType[*partition.ClusterVersionError](err)
+	if ok && versionErr.Needed.ClusterVersion >= partition.FirstClusterVersion {
 		return transport.WithRejectCode(transport.RejectBinaryTooOld, err)
 	}
 	return err
 }
 
-// generation returns the newest generation of the group that this data directory has.
+// generation returns the newest generation of the group that this coordinator knows.
 func (d *Discovery) generation() uint64 { return max(d.dir.record().Generation, d.fsm.Generation()) }
 
-// certificateRoles are the roles in certificates that the roles in handshakes need.
+// certificateRoles maps each role in a handshake to the role that its certificate must have.
 var certificateRoles = map[protocol.Role]certs.Role{
-	protocol.RoleNode: certs.Node, protocol.RoleFollower: certs.Follower, protocol.RoleCoordinator: certs.Coordinator,
+	protocol.RoleNode:        certs.Node,
+	protocol.RoleFollower:    certs.Follower,
+	protocol.RoleCoordinator: certs.Coordinator,
 }
 
-// checkOwner returns an error if a handshake has a different role or name than the certificate of its
-// connection. Followers have names only in their certificates.
+// checkOwner returns an error if a handshake claims a different role or name than the certificate of its
+// connection. A follower's handshake contains no name.
 func checkOwner(h protocol.Handshake, peer *certs.Peer) error {
 	return peer.Check(certificateRoles[h.Role], h.Name)
 }
@@ -110,8 +134,8 @@ func (d *Discovery) IsForeign(sender protocol.Handshake) bool {
 	return own != "" && sender.ClusterID != "" && sender.ClusterID != own
 }
 
-// IsMember reports whether a caller is another coordinator of the group. Any other coordinator may only
-// send a discovery request. The reply shows what is wrong with its configuration.
+// IsMember reports whether a caller is another coordinator of the group. A coordinator outside the group may only
+// send a discovery request, whose reply shows it what is wrong with its configuration.
 func (d *Discovery) IsMember(sender protocol.Handshake) bool {
 	_, isNamed := d.members().Find(sender.Name)
 	return isNamed && sender.Name != d.config.ID && sender.Role == protocol.RoleCoordinator

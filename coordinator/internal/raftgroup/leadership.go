@@ -48,7 +48,7 @@ func (mb *Member) Leading() bool {
 	return mb.leadership.ready.Load() && !mb.leadership.diskStalled.Load()
 }
 
-// Term returns the latest Raft term that this coordinator knows, or 0 if Raft does not run.
+// Term returns the latest Raft term that this coordinator knows, or 0 if Raft is not running.
 func (mb *Member) Term() uint64 {
 	g := mb.running.Load()
 	if g == nil || g.raft.State() == raft.Shutdown {
@@ -67,6 +67,7 @@ func (mb *Member) leadershipLoop() {
 			return
 		}
 	}
+
 	g := mb.running.Load()
 	for {
 		select {
@@ -99,15 +100,18 @@ func (mb *Member) discoverGroup() error {
 // becomeLeader makes this coordinator ready to lead, once it has applied everything that was committed
 // before its election. The first leader of the group creates the cluster.
 func (mb *Member) becomeLeader(g *runningRaft) {
-	for g.raft.State() == raft.Leader && mb.scope.Context().Err() == nil {
+	isLeader := func() bool { return g.raft.State() == raft.Leader && mb.scope.Context().Err() == nil }
+	for isLeader() {
 		term := g.raft.CurrentTerm()
 		if err := mb.barrier(mb.scope.Context(), g); err != nil {
 			mb.log.Warn("new leader has not caught up; retrying", "err", err)
 			mb.scope.Sleep(RetryInterval)
 			continue
 		}
-		// This wait may last until an operator acts, and each barrier is an entry of Raft's log.
-		for mb.fsm.Map().ClusterID == "" && !mb.discovery.canCreateCluster() && g.raft.State() == raft.Leader && mb.scope.Context().Err() == nil {
+
+		// This wait may last until an operator acts. It is a separate loop so that it does not fill Raft's log
+		// with barriers.
+		for mb.fsm.Map().ClusterID == "" && !mb.discovery.canCreateCluster() && isLeader() {
 			mb.scope.Sleep(RetryInterval)
 		}
 		mb.detector.BecameLeader()
@@ -115,9 +119,11 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 			mb.scope.Sleep(RetryInterval)
 			continue
 		}
+
 		if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != term {
 			continue // this coordinator was elected again, and other leaders may have led in between
 		}
+
 		mb.leases.BecameLeader(term, mb.fsm.Owners())
 		mb.metrics.Elections.Inc()
 		mb.leadership.ready.Store(true)
@@ -133,6 +139,7 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 	if !mb.Leading() || votes.Add(mb.config.ID, mb.Term()) { // its own vote suffices if the group has one member
 		return mb.Leading() && mb.Term() == term
 	}
+
 	type vote struct {
 		member string
 		term   uint64
@@ -141,9 +148,11 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 	asked := 0
 	question := protocol.Encode(protocol.ConfirmTerm{})
 	for id, p := range mb.peers.all() {
-		if h, _ := p.link.Identity().(protocol.Handshake); !voters.has(protocol.CoordinatorIdentity{ID: id, Store: h.Store}) {
+		h, _ := p.link.Identity().(protocol.Handshake)
+		if !voters.has(protocol.CoordinatorIdentity{ID: id, Store: h.Store}) {
 			continue
 		}
+
 		asked++
 		p.link.Call(question, lifecycle.TimeLeft(ctx, ownership.Lease), func(raw []byte, err error) {
 			reply := protocol.Reply{}
@@ -153,6 +162,7 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 			replies <- vote{id, reply.Term}
 		})
 	}
+
 	for range asked {
 		select {
 		case v := <-replies:
@@ -173,9 +183,13 @@ const transferTimeout = 2 * time.Second
 // TransferLeadership hands leadership over to another member if this one leads. If that fails, the
 // others elect a leader by themselves. A member with a stalled disk has given up leadership already.
 func (mb *Member) TransferLeadership(ctx context.Context) {
-	if g := mb.running.Load(); g != nil && g.raft.State() == raft.Leader && !mb.leadership.diskStalled.Load() && ctx.Err() == nil {
-		ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, transferTimeout))
-		defer cancel()
-		_ = g.ask(ctx, func() raft.Future { return g.raft.LeadershipTransfer() })
+	g := mb.running.Load()
+	isLeader := g != nil && g.raft.State() == raft.Leader && !mb.leadership.diskStalled.Load()
+	if !isLeader || ctx.Err() != nil {
+		return
 	}
+
+	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, transferTimeout))
+	defer cancel()
+	_ = g.ask(ctx, func() raft.Future { return g.raft.LeadershipTransfer() })
 }

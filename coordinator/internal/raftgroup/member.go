@@ -52,11 +52,11 @@ type Config struct {
 	Leases   Leases
 }
 
-// Detector knows which maps the nodes have.
+// Detector is the failure detector, as far as a member needs it.
 type Detector interface {
 	// BecameLeader is called when a new leader has applied all earlier entries, before it commits any.
 	BecameLeader()
-	// AllMapsCompared reports whether the leader knows since then that no node has a newer map.
+	// AllMapsCompared reports whether the leader has verified, since its election, that no node holds a newer map.
 	AllMapsCompared(*partition.Map) bool
 	// LiveNodes returns the nodes whose heartbeats this coordinator receives.
 	LiveNodes() []partition.NodeID
@@ -92,14 +92,30 @@ type Member struct {
 // New returns a member that has opened nothing yet.
 func New(c Config) *Member {
 	mb := &Member{
-		config: &c, log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, metrics: c.Metrics, detector: c.Detector, leases: c.Leases,
-		peers: newPeers(),
+		config:   &c,
+		log:      c.Scope.Logger(),
+		scope:    c.Scope,
+		fsm:      c.FSM,
+		metrics:  c.Metrics,
+		detector: c.Detector,
+		leases:   c.Leases,
+		peers:    newPeers(),
 	}
+
 	mb.dir = &directory{config: mb.config, log: mb.log, scope: mb.scope}
 	mb.discovery = &Discovery{
-		config: mb.config, log: mb.log, scope: mb.scope, fsm: mb.fsm, dir: mb.dir, peers: mb.peers, requests: newDiscoveryRequests(),
-		members: mb.Members, updatePeers: mb.updatePeers, incarnation: partition.Incarnation{Number: 1, ID: partition.IncarnationID(newStoreID())},
+		config:      mb.config,
+		log:         mb.log,
+		scope:       mb.scope,
+		fsm:         mb.fsm,
+		dir:         mb.dir,
+		peers:       mb.peers,
+		requests:    newDiscoveryRequests(),
+		members:     mb.Members,
+		updatePeers: mb.updatePeers,
+		incarnation: partition.Incarnation{Number: 1, ID: partition.IncarnationID(newStoreID())},
 	}
+
 	mb.voters = &Voters{mb}
 	mb.leadership.diskResumed = make(chan struct{}, 1)
 	mb.leadership.committed = make(chan struct{}, 1)
@@ -109,7 +125,7 @@ func New(c Config) *Member {
 // Discovery returns what this member knows about its cluster and its callers.
 func (mb *Member) Discovery() *Discovery { return mb.discovery }
 
-// Voters returns the leader's means to change the group.
+// Voters returns the interface through which the leader changes the group.
 func (mb *Member) Voters() *Voters { return mb.voters }
 
 // OpenDir creates and locks the data directory, and reads member.json.
@@ -117,8 +133,11 @@ func (mb *Member) OpenDir() error {
 	if err := mb.dir.open(); err != nil {
 		return err
 	}
+
 	m := mb.dir.record()
-	mb.leases.Init(m.ClusterID == "" && !m.isAdded() && mb.config.ClusterID == "")
+	isNewCluster := m.ClusterID == "" && !m.isAdded() && mb.config.ClusterID == ""
+	mb.leases.Init(isNewCluster)
+
 	if err := mb.dir.checkSettings(m); err != nil {
 		return err
 	}
@@ -145,7 +164,8 @@ func (mb *Member) Join(ctx context.Context) error {
 		})
 		if errors.Is(err, errGroupIncomplete) {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -160,6 +180,7 @@ func (mb *Member) startGroup() error {
 	if mb.dir.record().isAdded() {
 		mb.leases.Init(false) // the coordinators that it joins may just have been restored
 	}
+
 	var g *runningRaft
 	err := mb.scope.Step("start Raft", func() (err error) {
 		g, err = mb.startRaft()
@@ -168,6 +189,7 @@ func (mb *Member) startGroup() error {
 	if err != nil {
 		return err
 	}
+
 	mb.running.Store(g)
 	return mb.scope.CloseOnStop(func() error { return mb.scope.Step("stop Raft", g.close) })
 }
@@ -181,19 +203,25 @@ func (mb *Member) Start() {
 	mb.scope.Go(mb.membersLoop)
 }
 
-// Ready returns why this coordinator cannot serve requests now, or nil. While the group is being bootstrapped,
+// Ready returns the reason why this coordinator cannot serve requests, or nil. While the group is being bootstrapped,
 // the error names the coordinators that are missing.
 func (mb *Member) Ready() error {
-	g := mb.running.Load()
-	switch {
-	case mb.scope.Context().Err() != nil:
+	if mb.scope.Context().Err() != nil {
 		return errors.New("the coordinator is shutting down")
-	case mb.discovery.BootstrapBlocked() != nil:
-		return mb.discovery.BootstrapBlocked()
-	case g == nil:
+	}
+	if err := mb.discovery.BootstrapBlocked(); err != nil {
+		return err
+	}
+
+	g := mb.running.Load()
+	if g == nil {
 		return mb.discovery.waitReason(mb.config.ID)
-	case mb.diskStallError() != nil:
-		return mb.diskStallError()
+	}
+	if err := mb.diskStallError(); err != nil {
+		return err
+	}
+
+	switch {
 	case mb.Leader() == "":
 		return errNoLeader
 	case mb.fsm.Map().ClusterID == "":

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// ErrRemoved means that the group has no member with this coordinator's data directory any more.
+// ErrRemoved means that this coordinator's data directory no longer belongs to any member of the group.
 var ErrRemoved = errors.New("the coordinator was removed from its group")
 
 // GroupMember is a coordinator in Raft's configuration.
@@ -24,10 +24,10 @@ type GroupMember struct {
 	ID    string            `json:"id"`
 	Store partition.StoreID `json:"store_id"`
 	Addr  string            `json:"peer_addr"`
-	// FlagAddr is another address that the operator has since written into this coordinator's initial-cluster,
-	// or "". It is cleared when Addr changes.
+	// FlagAddr overrides Addr if the operator has changed the member's address in this coordinator's
+	// initial-cluster. It is cleared when Addr changes.
 	FlagAddr string `json:"flag_addr,omitempty"`
-	Joining  bool   `json:"joining,omitempty"` // the member gets the log, and has no vote yet
+	Joining  bool   `json:"joining,omitempty"` // the member receives the log, but cannot vote yet
 }
 
 // DialAddr returns the address at which this coordinator calls the member.
@@ -36,12 +36,17 @@ func (m GroupMember) DialAddr() string { return cmp.Or(m.FlagAddr, m.Addr) }
 // CheckAddr returns an error if addr cannot be the peer address of a member.
 func CheckAddr(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
-	if ip := net.ParseIP(host); err == nil && (host == "" || (ip != nil && ip.IsUnspecified())) {
+	if err != nil {
+		return err
+	}
+
+	if host == "" || net.ParseIP(host).IsUnspecified() {
 		return errors.New("other coordinators cannot reach this address; want a host")
-	} else if err == nil && (port == "" || strings.Contains(addr, "/")) {
+	}
+	if port == "" || strings.Contains(addr, "/") {
 		return errors.New("want HOST:PORT")
 	}
-	return err
+	return nil
 }
 
 // Group is an immutable list of members, sorted by ID.
@@ -74,7 +79,7 @@ func (g Group) IDs() (ids []string) {
 	return ids
 }
 
-// Voting returns the members that have a vote.
+// Voting returns the members that can vote.
 func (g Group) Voting() Group {
 	return slices.DeleteFunc(slices.Clone(g), func(m GroupMember) bool { return m.Joining })
 }
@@ -93,15 +98,16 @@ func decodeGroup(members []protocol.GroupMember) (g Group) {
 	return sortGroup(g)
 }
 
-// Members returns the members in Raft's newest configuration. It returns those of member.json while Raft does
-// not run, or its configuration lacks this coordinator: a joining one passes through all earlier
-// configurations. The result is empty until the coordinator has a group.
+// Members returns the members in Raft's newest configuration. It falls back to member.json while Raft is not running
+// or its configuration lacks this coordinator, which happens while a joining coordinator replays the earlier
+// configurations. The result is empty until the coordinator belongs to a group.
 func (mb *Member) Members() Group {
 	own := mb.dir.record()
 	g := mb.running.Load()
 	if g == nil {
 		return own.Members
 	}
+
 	var members Group
 	for _, s := range g.raft.GetConfiguration().Configuration().Servers { // GetConfiguration neither blocks nor fails
 		m := GroupMember{Addr: string(s.Address), Joining: s.Suffrage != raft.Voter}
@@ -111,15 +117,16 @@ func (mb *Member) Members() Group {
 		}
 		members = append(members, m)
 	}
+
 	if !members.has(own.identity()) {
 		return own.Members
 	}
 	return sortGroup(members)
 }
 
-// withChangedFlags returns the members with the addresses that differ between two values of initial-cluster.
-// So unchanged flags never undo a move, and a group that was restored or copied to other machines does not call
-// the old ones. For that reason, flags that keep no member at its address must name all members.
+// withChangedFlags applies to the members those addresses that differ between two values of initial-cluster.
+// Unchanged flags thus never undo a move, while a group that was restored or copied to other machines never calls
+// the old ones. To guarantee the latter, flags that keep no member at its address must name all members.
 func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 	next := slices.Clone(g)
 	kept := 0
@@ -137,31 +144,36 @@ func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 			next[i].FlagAddr = addr
 		}
 	}
+
 	hasNewAddr := false // this includes an initial member that is no longer a member
 	for id, addr := range now {
 		hasNewAddr = hasNewAddr || addr != before[id]
 	}
 	if kept == 0 && hasNewAddr && len(unnamed) > 0 {
-		return nil, fmt.Errorf("initial-cluster has only new addresses, and lacks %s: name all members of the group with their present addresses", strings.Join(unnamed, ", "))
+		return nil, fmt.Errorf("initial-cluster has only new addresses, and lacks %s: "+
+			"name all members of the group with their present addresses", strings.Join(unnamed, ", "))
 	}
 	return next, nil
 }
 
-// applyChangedFlags writes the addresses to member.json that the operator has changed since the last start.
+// applyChangedFlags updates member.json with the addresses that the operator changed since the last start.
 func (d *directory) applyChangedFlags() error {
 	own := d.record()
 	if len(own.InitialMembers) == 0 || maps.Equal(own.InitialCluster, d.config.InitialCluster) {
 		return nil
 	}
+
 	members, err := own.Members.withChangedFlags(own.InitialCluster, d.config.InitialCluster)
 	if err != nil {
 		return err
 	}
 	for _, m := range members {
 		if m.FlagAddr != "" {
-			d.log.Warn("initial-cluster overrides the address that the group has for a coordinator; holdfast coordinators move records it", "peer", m.ID, "addr", m.FlagAddr)
+			d.log.Warn("initial-cluster overrides the address that the group has for a coordinator; "+
+				"holdfast coordinators move records it", "peer", m.ID, "addr", m.FlagAddr)
 		}
 	}
+
 	return d.update(func(m *memberRecord) {
 		m.Members = members
 		m.InitialCluster = d.config.InitialCluster
@@ -176,17 +188,9 @@ func (mb *Member) membersLoop() {
 		if mb.running.Load() == nil {
 			continue // discover manages the links
 		}
+
 		mb.updatePeers()
-		var err error
-		own := mb.dir.record()
-		members := mb.Members()
-		generation := mb.discovery.generation()
-		if !slices.Equal(members, own.Members) || generation != own.Generation {
-			err = mb.dir.update(func(m *memberRecord) {
-				m.Members = members
-				m.Generation = generation
-			})
-		}
+		err := mb.saveMembers()
 		if mb.Leader() != "" {
 			sawLeader = true
 			err = cmp.Or(err, mb.checkGeneration())
@@ -200,43 +204,73 @@ func (mb *Member) membersLoop() {
 	}
 }
 
-// checkGeneration returns an error if this coordinator leads, and another process knows a later generation. A node
-// counts only while no node sends heartbeats, so a stolen key cannot stop a leader that has work.
+// saveMembers writes the current members and generation to member.json if they have changed.
+func (mb *Member) saveMembers() error {
+	own := mb.dir.record()
+	members := mb.Members()
+	generation := mb.discovery.generation()
+	if slices.Equal(members, own.Members) && generation == own.Generation {
+		return nil
+	}
+
+	return mb.dir.update(func(m *memberRecord) {
+		m.Members = members
+		m.Generation = generation
+	})
+}
+
+// checkGeneration returns an error if this coordinator leads although another process knows a later generation. A
+// node is believed only while no node sends heartbeats, so that a stolen node key cannot stop a working leader.
 func (mb *Member) checkGeneration() error {
 	d := mb.discovery
 	if !mb.Leading() {
 		return nil
 	}
+
+	// A node's claim can be discarded after each check, because the node keeps calling.
 	named := d.coordinatorGeneration.Load()
-	if byNode := d.nodeGeneration.Swap(0); byNode > named && len(mb.detector.LiveNodes()) == 0 { // the node calls again
+	if byNode := d.nodeGeneration.Swap(0); byNode > named && len(mb.detector.LiveNodes()) == 0 {
 		named = byNode
 	}
-	// After the barrier, a leader has applied every generation of its own group.
-	if named <= d.generation() || mb.barrier(mb.scope.Context(), mb.running.Load()) != nil || named <= d.generation() {
+	if named <= d.generation() {
 		return nil
 	}
-	return fmt.Errorf("data directory %s is older than the last change or restore of the coordinators, and would lead a second group. Start %s with its present directory. If that is lost, and most other coordinators run: %s. "+
-		"Only if most coordinators are lost: %s", mb.config.DataDir, mb.config.ID, mb.config.replaceSteps(), recreateSteps(d.ClusterID()))
+
+	// Compare again after a barrier, when the leader has applied every generation of its own group.
+	isCaughtUp := mb.barrier(mb.scope.Context(), mb.running.Load()) == nil
+	if !isCaughtUp || named <= d.generation() {
+		return nil
+	}
+	return fmt.Errorf("data directory %s is older than the last change or restore of the coordinators, "+
+		"and would lead a second group. Start %s with its present directory. "+
+		"If that is lost, and most other coordinators run: %s. Only if most coordinators are lost: %s",
+		mb.config.DataDir, mb.config.ID, mb.config.replaceSteps(), recreateSteps(d.ClusterID()))
 }
 
-// checkMembership returns an error if a member says that this data directory is not a member. Unless this
-// coordinator has seen a leader, it also returns one if most members say that it belongs to another cluster.
+// checkMembership returns an error if a member reports that this data directory was removed from the group. Until
+// this coordinator has seen a leader, it also fails if most members reject it as belonging to another cluster.
 func (mb *Member) checkMembership(sawLeader bool) error {
 	d := mb.discovery
 	id := mb.config.ID
 	dir := mb.config.DataDir
-	if rejecting, _ := d.peersRejecting(transport.RejectOtherCluster); !sawLeader && len(rejecting) > len(mb.Members())/2 {
-		return fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
+
+	rejecting, _ := d.peersRejecting(transport.RejectOtherCluster)
+	if !sawLeader && len(rejecting) > len(mb.Members())/2 {
+		return fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: "+
+			"use the directory of their cluster, or correct initial-cluster",
 			dir, d.ClusterID(), strings.Join(rejecting, ", "))
 	}
-	for _, a := range d.askPeers() {
-		if !a.Removed {
+
+	for _, reply := range d.askPeers() {
+		if !reply.Removed {
 			continue
 		}
-		if _, isReplaced := decodeGroup(a.Members).Find(id); isReplaced {
-			return fmt.Errorf("data directory %s was replaced: the group says that %s votes with another one. Start it with that one. If that is lost: %s", dir, id, mb.config.replaceSteps())
+		if _, isReplaced := decodeGroup(reply.Members).Find(id); isReplaced {
+			return fmt.Errorf("data directory %s was replaced: the group says that %s votes with another one. "+
+				"Start it with that one. If that is lost: %s", dir, id, mb.config.replaceSteps())
 		}
-		return fmt.Errorf("%w. To add it again, start it with an empty directory instead of %s, and run %s", ErrRemoved, dir, AddCoordinatorCommand(id, mb.config.AdvertisePeerAddr))
+		return fmt.Errorf("%w. To add it again, start it with an empty directory instead of %s, and run %s",
+			ErrRemoved, dir, AddCoordinatorCommand(id, mb.config.AdvertisePeerAddr))
 	}
 	return nil
 }

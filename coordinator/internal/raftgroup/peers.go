@@ -56,13 +56,14 @@ func (ps *peers) close() (err error) {
 	ps.mu.Lock()
 	ps.mu.closed = true
 	ps.mu.Unlock()
+
 	for _, p := range ps.all() {
 		err = errors.Join(err, p.link.Close())
 	}
 	return err
 }
 
-// addresses returns the peer address of each member. Without a group, it returns those that discovery asks.
+// addresses returns the peer address of each member or, if there is no group yet, of each discovery candidate.
 func (mb *Member) addresses() map[string]string {
 	addrs := map[string]string{}
 	for _, m := range mb.Members() {
@@ -82,6 +83,7 @@ func (mb *Member) updatePeers() {
 		ps.mu.Unlock()
 		return
 	}
+
 	old := ps.all()
 	next := map[string]*peer{}
 	for id, addr := range mb.addresses() {
@@ -93,6 +95,7 @@ func (mb *Member) updatePeers() {
 	}
 	ps.current.Store(&next)
 	ps.mu.Unlock()
+
 	for id, p := range old {
 		if next[id] != p {
 			_ = p.link.Close()
@@ -100,12 +103,14 @@ func (mb *Member) updatePeers() {
 	}
 }
 
-// dialPeer opens a link to a coordinator. With certificates, the other side must prove that it has the ID.
+// dialPeer opens a link to a coordinator. With TLS, the other side's certificate must match the ID.
 func (mb *Member) dialPeer(id, addr string) *peer {
 	p := &peer{addr: addr, dialFailed: make(chan struct{})}
 	p.link = mb.config.Network.Dial(addr, transport.Options{
-		Certificates: mb.config.Certificates, Handshake: mb.discovery.handshake, Logger: mb.log,
-		OnDialError: func(error) { p.failOnce.Do(func() { close(p.dialFailed) }) },
+		Certificates: mb.config.Certificates,
+		Handshake:    mb.discovery.handshake,
+		Logger:       mb.log,
+		OnDialError:  func(error) { p.failOnce.Do(func() { close(p.dialFailed) }) },
 		Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
 			if err := peer.Check(certs.Coordinator, id); err != nil {
 				return nil, fmt.Errorf("want coordinator %s at %s, but %w", id, addr, err)
@@ -130,21 +135,29 @@ func (mb *Member) Connect(httpAddr string) (transport.Options, error) {
 	d := mb.discovery
 	d.httpAddr = httpAddr
 	mb.updatePeers()
-	return transport.Options{
-		Certificates: mb.config.Certificates, Handshake: d.handshake, Verify: d.verifyCaller, Logger: mb.log,
-		Streams: map[byte]func(net.Conn, *certs.Peer){raftStreamKind: mb.acceptRaftConn},
-	}, mb.scope.CloseOnStop(mb.peers.close)
+
+	options := transport.Options{
+		Certificates: mb.config.Certificates,
+		Handshake:    d.handshake,
+		Verify:       d.verifyCaller,
+		Logger:       mb.log,
+		Streams:      map[byte]func(net.Conn, *certs.Peer){raftStreamKind: mb.acceptRaftConn},
+	}
+	return options, mb.scope.CloseOnStop(mb.peers.close)
 }
 
-// acceptRaftConn passes a connection of the peer port to Raft, if it runs. With certificates, the other
+// acceptRaftConn passes a connection of the peer port to Raft, if Raft is running. With TLS, the other
 // side must be another member.
 func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
 	defer mb.scope.StopOnPanic()
+
 	if err := mb.checkRaftCaller(peer); err != nil {
-		mb.log.Warn("raft connection rejected", "addr", conn.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
+		mb.log.Warn("raft connection rejected", "addr", conn.RemoteAddr().String(),
+			"identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
 		_ = conn.Close()
 		return
 	}
+
 	if g := mb.running.Load(); g != nil {
 		g.layer.handleConn(conn)
 		return
@@ -152,8 +165,8 @@ func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
 	_ = conn.Close()
 }
 
-// checkRaftCaller returns an error unless a certificate belongs to another member. Without a leader, any
-// coordinator's certificate will do: the leader may have been added while this coordinator was down.
+// checkRaftCaller returns an error unless a certificate belongs to another member. While no leader is known, any
+// coordinator's certificate is accepted, because the leader may have been added while this coordinator was down.
 func (mb *Member) checkRaftCaller(peer *certs.Peer) error {
 	if err := peer.Check(certs.Coordinator, ""); err != nil || peer == nil {
 		return err
@@ -165,13 +178,14 @@ func (mb *Member) checkRaftCaller(peer *certs.Peer) error {
 }
 
 // dialRaft opens a connection for Raft to another member. The member must prove that it is the one
-// that the group has at that address.
+// that the group lists at that address.
 func (mb *Member) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
 	members := mb.Members()
 	i := slices.IndexFunc(members, func(m GroupMember) bool { return m.DialAddr() == addr })
 	if i < 0 {
 		return nil, fmt.Errorf("the group has no coordinator at %s", addr)
 	}
+
 	return mb.config.Network.DialStream(ctx, addr, raftStreamKind, mb.config.Certificates, func(p *certs.Peer) error {
 		return p.Check(certs.Coordinator, members[i].ID)
 	})
@@ -187,12 +201,12 @@ func (mb *Member) SendToPeers(m protocol.Message) {
 
 type operatorKey struct{}
 
-// WithOperator returns the context of an admin command with the name of its caller. Forward passes the name on.
+// WithOperator adds the name of an admin command's caller to its context. Forward passes the name on to the leader.
 func WithOperator(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, operatorKey{}, name)
 }
 
-// OperatorOf returns the name that WithOperator has set, or "".
+// OperatorOf returns the name that WithOperator set, or "".
 func OperatorOf(ctx context.Context) string {
 	name, _ := ctx.Value(operatorKey{}).(string)
 	return name
@@ -206,16 +220,24 @@ func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) p
 	if !ok {
 		return mb.NotLeaderReply()
 	}
+
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
+	forwarded := protocol.Encode(protocol.ForwardedRequest{
+		Timeout:           left,
+		Request:           request,
+		RBACPolicyVersion: version,
+		Operator:          OperatorOf(ctx),
+	})
 	replied := make(chan protocol.Reply, 1)
-	p.link.Call(protocol.Encode(protocol.ForwardedRequest{Timeout: left, Request: request, RBACPolicyVersion: version, Operator: OperatorOf(ctx)}), left, func(raw []byte, err error) {
+	p.link.Call(forwarded, left, func(raw []byte, err error) {
 		replied <- forwardedReply(leader, raw, err)
 	})
+
 	select {
 	case r := <-replied:
 		return r
 	case <-ctx.Done():
-		return protocol.Reply{Code: protocol.OutcomeUnknown, Text: fmt.Sprintf("ask coordinator %s, the leader: %v", leader, ctx.Err())}
+		return forwardedReply(leader, nil, ctx.Err())
 	}
 }
 
@@ -228,11 +250,15 @@ func forwardedReply(leader string, raw []byte, err error) protocol.Reply {
 			return r
 		}
 	}
-	r := protocol.Reply{Code: protocol.OutcomeUnknown, Text: fmt.Sprintf("ask coordinator %s, the leader: %v", leader, err)}
-	if errors.Is(err, transport.ErrDown) || errors.Is(err, transport.ErrBacklog) || errors.Is(err, transport.ErrTooLarge) {
-		r.Code = protocol.Retry
+
+	code := protocol.OutcomeUnknown
+	wasNotSent := errors.Is(err, transport.ErrDown) ||
+		errors.Is(err, transport.ErrBacklog) ||
+		errors.Is(err, transport.ErrTooLarge)
+	if wasNotSent {
+		code = protocol.Retry
 	}
-	return r
+	return protocol.Reply{Code: code, Text: fmt.Sprintf("ask coordinator %s, the leader: %v", leader, err)}
 }
 
 func decodeReply(raw []byte) (protocol.Reply, error) {
@@ -247,7 +273,7 @@ func decodeReply(raw []byte) (protocol.Reply, error) {
 	return r, nil
 }
 
-// NotLeaderReply returns Retry, with the reason why this coordinator reaches no leader.
+// NotLeaderReply returns Retry, with the reason why this coordinator cannot reach a leader.
 func (mb *Member) NotLeaderReply() protocol.Reply {
 	text := errNoLeader.Error()
 	if reason := mb.Ready(); reason != nil {
@@ -261,19 +287,22 @@ func (mb *Member) Coordinators() []mapjson.Coordinator {
 	leader := mb.Leader()
 	members := mb.Members()
 	addrs := mb.addresses()
+
 	var out []mapjson.Coordinator
 	for _, id := range slices.Sorted(maps.Keys(addrs)) {
 		v := mapjson.Coordinator{ID: id, PeerAddr: addrs[id], State: "follower"}
 		member, isMember := members.Find(id)
 		isEmpty := false
-		if id == mb.config.ID {
+		switch h, connected := mb.handshakeOf(id); {
+		case id == mb.config.ID:
 			v.HTTPAddr = mb.discovery.httpAddr
-		} else if h, connected := mb.handshakeOf(id); connected {
+		case connected:
 			v.HTTPAddr = h.HTTPAddr
 			isEmpty = isMember && h.Store != member.Store && h.ClusterID == ""
-		} else {
+		default:
 			v.State = "unreachable"
 		}
+
 		switch {
 		case isEmpty:
 			v.State = "empty"

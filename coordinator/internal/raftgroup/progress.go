@@ -20,12 +20,14 @@ func errDamaged(file string, cause error) error {
 	if errors.Is(cause, ErrDataDirDamaged) {
 		return cause
 	}
-	return fmt.Errorf(`%s is damaged or unreadable: %w; %w. Keep its directory, and follow the runbook "A coordinator's directory is damaged" in docs/operate/runbooks.md`,
+	return fmt.Errorf("%s is damaged or unreadable: %w; %w. Keep its directory, "+
+		`and follow the runbook "A coordinator's directory is damaged" in docs/operate/runbooks.md`,
 		file, cause, ErrDataDirDamaged)
 }
 
-// progress is what the other files of the directory must contain at least. It reveals a file that has valid
-// checksums, but went backwards. It rises after the other file is synced, and before the write is acknowledged.
+// progress is a lower bound on what the other files of the directory contain. It exposes a file that was rolled back
+// to an older version, which checksums cannot detect. The progress is raised after the other file is synced, and
+// before the write is acknowledged.
 type progress struct {
 	MemberRevision uint64             `json:"member_revision"`
 	VoteRevision   uint64             `json:"vote_revision"`
@@ -44,12 +46,13 @@ type progressTracker struct {
 	file    *os.File
 }
 
-// load reads the file. If it fails, the progress stays zero, which all files satisfy.
+// load reads the progress file. If that fails, the progress stays zero, a bound that every file satisfies.
 func (t *progressTracker) load(dir string) error {
 	raw, err := os.ReadFile(filepath.Join(dir, progressFile))
 	if err != nil {
 		return err
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return datadir.DecodeJSON(bytes.TrimRight(raw, " "), &t.current)
@@ -59,6 +62,7 @@ func (t *progressTracker) load(dir string) error {
 func (t *progressTracker) open(dir string) (err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.file, err = os.OpenFile(filepath.Join(dir, progressFile), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -76,6 +80,7 @@ func (t *progressTracker) get() progress {
 func (t *progressTracker) update(change func(*progress)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	next := t.current
 	change(&next)
 	if t.file != nil && next != t.current {
@@ -101,6 +106,7 @@ func (t *progressTracker) write(p progress) error {
 func (t *progressTracker) close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.file == nil {
 		return nil
 	}

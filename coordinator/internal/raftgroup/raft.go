@@ -38,26 +38,32 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 			return nil, fmt.Errorf("create Raft's files: %w", err)
 		}
 	}
+
 	files, err := openRaftFiles(mb.config.DataDir, &mb.dir.progress, log, mb.scope.Fail)
 	if err != nil {
 		return nil, err
 	}
-	stores := mb.config.WrapStores(Stores{Log: admittingLog{files.log, mb.dir}, Stable: files.log, Snapshots: admittingSnapshots{files.snapshots, mb.dir}})
+	stores := mb.config.WrapStores(Stores{
+		Log:       admittingLog{LogStore: files.log, dir: mb.dir},
+		Stable:    files.log,
+		Snapshots: admittingSnapshots{SnapshotStore: files.snapshots, dir: mb.dir},
+	})
 	disk := &failStop{
-		LogStore: stores.Log, StableStore: stores.Stable, writes: newWriteTimer(),
-		onFailure: mb.scope.Fail, applied: mb.appliedIndex, stopped: mb.scope.Context().Done(),
+		LogStore:    stores.Log,
+		StableStore: stores.Stable,
+		writes:      newWriteTimer(),
+		onFailure:   mb.scope.Fail,
+		applied:     mb.appliedIndex,
+		stopped:     mb.scope.Context().Done(),
 	}
+
 	layer := newStreamLayer(mb.config.AdvertisePeerAddr, m.groupToken(), m.Store, mb.dialRaft, mb.log)
-	transport := &raftTransport{NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: memberAddresses(mb.Members), Logger: log, Stream: layer,
-		MaxPool: 3, Timeout: time.Second,
-		// This turns Raft's pipeline off. After a rejected request, the pipeline stops reading responses, and may
-		// then block forever in its next request. Raft's Shutdown would wait for it.
-		MaxRPCsInFlight: 1,
-	}), lastIndexes: map[string]uint64{}}
-	r, err := newRaft(func() (*raft.Raft, error) { return raft.NewRaft(conf, mb.fsm, disk, disk, stores.Snapshots, transport) })
+	transport := newRaftTransport(layer, mb.Members, log)
+	r, err := newRaft(func() (*raft.Raft, error) {
+		return raft.NewRaft(conf, mb.fsm, disk, disk, stores.Snapshots, transport)
+	})
 	if first := disk.firstError(); first != nil {
-		err = first // the cause
+		err = first // a failure of the disk is the root cause of whatever Raft reports
 	}
 	if err != nil {
 		err = fmt.Errorf("start Raft: %w", err)
@@ -65,11 +71,35 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 	if r == nil {
 		return nil, errors.Join(err, transport.Close(), files.Close())
 	}
-	g := &runningRaft{raft: r, transport: transport, log: log, layer: layer, files: files, stores: disk, leaderCh: r.LeaderCh()}
+
+	// Raft may have started despite a failure of the disk, and must then be stopped again.
+	g := &runningRaft{
+		raft:      r,
+		transport: transport,
+		log:       log,
+		layer:     layer,
+		files:     files,
+		stores:    disk,
+		leaderCh:  r.LeaderCh(),
+	}
 	if err != nil {
 		return nil, errors.Join(err, g.close())
 	}
 	return g, nil
+}
+
+func newRaftTransport(layer *streamLayer, members memberAddresses, log *raftLogger) *raftTransport {
+	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		ServerAddressProvider: members,
+		Logger:                log,
+		Stream:                layer,
+		MaxPool:               3,
+		Timeout:               time.Second,
+		// This turns Raft's pipeline off. After a rejected request, the pipeline stops reading responses, and may
+		// then block forever in its next request. Raft's Shutdown would wait for it.
+		MaxRPCsInFlight: 1,
+	})
+	return &raftTransport{NetworkTransport: network, lastIndexes: map[string]uint64{}}
 }
 
 // newRaft calls start on a goroutine of its own, because failStop terminates the goroutine that reads a damaged
@@ -78,14 +108,17 @@ func newRaft(start func() (*raft.Raft, error)) (r *raft.Raft, err error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		err = guardFile(func() error { r, err = start(); return err })
+		err = guardFile(func() error {
+			r, err = start()
+			return err
+		})
 	}()
 	<-ended
 	return r, err
 }
 
-// appliedIndex returns the index of the last entry that Raft has applied. While Raft starts, it returns
-// the highest index.
+// appliedIndex returns the index of the last entry that Raft has applied, or the highest possible index while
+// Raft is still starting.
 func (mb *Member) appliedIndex() uint64 {
 	if g := mb.running.Load(); g != nil {
 		return g.raft.AppliedIndex()
@@ -112,12 +145,13 @@ func (d *directory) raftConfig(log *raftLogger) *raft.Config {
 // replyTimeout is how long close waits for the results of in-flight commands.
 const replyTimeout = 100 * time.Millisecond
 
-// close stops Raft, and waits until it has stopped. If the disk hangs, that takes until the disk responds.
+// close stops Raft, and waits until it has stopped. It blocks for as long as the disk hangs.
 func (g *runningRaft) close() error {
 	g.log.stopping.Store(true)
 	g.awaitReplies()
 	ended := g.raft.Shutdown()
 	_ = g.layer.Close() // this ends Raft's requests, which may be waiting for another member
+
 	err := ended.Error()
 	if err != nil {
 		err = fmt.Errorf("stop Raft: %w", err)
@@ -126,13 +160,15 @@ func (g *runningRaft) close() error {
 	return errors.Join(err, g.files.Close())
 }
 
-// awaitReplies waits for the results of in-flight requests. Once Raft stops, it never replies to a request
-// that it has queued, or committed and not applied. Raft can neither reply nor stop while it waits for its disk, so
-// that time does not count.
+// awaitReplies waits for the results of in-flight requests, because once Raft stops it never answers a request that
+// is queued, or committed but not applied. Time spent waiting for the disk does not count towards replyTimeout,
+// since Raft can neither reply nor stop then.
 func (g *runningRaft) awaitReplies() {
 	ticks := time.NewTicker(time.Millisecond)
 	defer ticks.Stop()
-	for since := time.Now(); g.pending.Load() > 0 && time.Since(since) < replyTimeout; <-ticks.C {
+
+	since := time.Now()
+	for g.pending.Load() > 0 && time.Since(since) < replyTimeout {
 		waiting, _ := g.stores.writes.writeState(time.Now())
 		if waiting > 0 {
 			since = time.Now()
@@ -140,6 +176,7 @@ func (g *runningRaft) awaitReplies() {
 		if waiting > replyTimeout {
 			g.layer.pause() // without heartbeats, the others elect another leader
 		}
+		<-ticks.C
 	}
 }
 
@@ -155,13 +192,12 @@ func (members memberAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress,
 	return "", fmt.Errorf("coordinator %s is not a member of the group", id)
 }
 
-// raftLogger writes Raft's log, which uses hclog, to slog. Raft's errors become warnings, because most
-// of them only say that another member is down. Errors that stop this coordinator are logged
-// separately.
+// raftLogger forwards Raft's log messages from hclog to slog. Raft's errors become warnings, because most of them
+// only mean that another member is down. Errors that stop this coordinator are logged separately.
 type raftLogger struct {
 	hclog.InterceptLogger
 	out      *slog.Logger
-	stopping atomic.Bool // Raft is stopping: its messages become debug messages
+	stopping atomic.Bool // while Raft is stopping, its messages are logged at debug level
 }
 
 func newRaftLogger(to *slog.Logger) *raftLogger {
@@ -177,10 +213,12 @@ func (l *raftLogger) Accept(_ string, level hclog.Level, msg string, args ...any
 	if l.stopping.Load() {
 		to = slog.LevelDebug
 	}
+
 	ctx := context.Background()
 	if !l.out.Enabled(ctx, to) {
 		return
 	}
+
 	for i := 1; i < len(args); i += 2 {
 		if f, ok := args[i].(hclog.Format); ok && len(f) > 0 {
 			args[i] = formatLazy(f)

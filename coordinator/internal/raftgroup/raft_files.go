@@ -20,9 +20,9 @@ type raftFiles struct {
 	snapshots *checkedSnapshots
 }
 
-// createRaftFiles creates Raft's files. It first deletes what an interrupted attempt has left: Raft has never
-// run here. All initial members write the same first configuration. In an added data directory the log stays
-// empty, and the leader sends the log and the configuration.
+// createRaftFiles creates Raft's files. It first deletes the remains of an interrupted attempt, which is safe because
+// Raft has never run here. All initial members write the same first configuration. A member that was added later
+// starts with an empty log, and receives the log and the configuration from the leader.
 func (d *directory) createRaftFiles(conf *raft.Config) error {
 	dir := d.config.DataDir
 	if err := os.Remove(filepath.Join(dir, raftFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -31,38 +31,52 @@ func (d *directory) createRaftFiles(conf *raft.Config) error {
 	if err := os.RemoveAll(filepath.Join(dir, snapshotsPath)); err != nil {
 		return err
 	}
+
 	store := &checkedLog{progress: &d.progress}
 	if err := store.open(dir, false); err != nil {
 		return err
 	}
-	var err error
-	if m := d.record(); m.isAdded() {
-		err = store.storeVote(voteRecord{})
-	} else {
-		var servers raft.Configuration
-		for _, g := range m.InitialMembers {
-			servers.Servers = append(servers.Servers, raft.Server{ID: serverID(g.ID, g.Store), Address: raft.ServerAddress(g.Addr)})
-		}
-		_, trans := raft.NewInmemTransport("")
-		err = raft.BootstrapCluster(conf, store, store, raft.NewDiscardSnapshotStore(), trans, servers)
-	}
+	err := initRaftLog(store, conf, d.record())
 	if err := errors.Join(err, store.Close(), datadir.SyncDir(dir)); err != nil {
 		return err
 	}
+
 	return d.update(func(m *memberRecord) { m.RaftStarted = true })
 }
 
-// openRaftFiles verifies and opens Raft's files. onDamage gets the error of a damaged snapshot, also later.
+// initRaftLog writes the first content of a new raft.db.
+func initRaftLog(store *checkedLog, conf *raft.Config, m memberRecord) error {
+	if m.isAdded() {
+		return store.storeVote(voteRecord{})
+	}
+
+	var group raft.Configuration
+	for _, member := range m.InitialMembers {
+		server := raft.Server{ID: serverID(member.ID, member.Store), Address: raft.ServerAddress(member.Addr)}
+		group.Servers = append(group.Servers, server)
+	}
+	_, trans := raft.NewInmemTransport("")
+	return raft.BootstrapCluster(conf, store, store, raft.NewDiscardSnapshotStore(), trans, group)
+}
+
+// openRaftFiles verifies and opens Raft's files. onDamage is called whenever a snapshot turns out to be damaged, even
+// after openRaftFiles has returned.
 func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDamage func(error)) (*raftFiles, error) {
-	// An older snapshot is of no use: the log after it is incomplete, or has entries that were never committed.
+	// Keep only one snapshot. The log after an older one is incomplete, or contains entries that were never committed.
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 1, log)
 	if err != nil {
 		return nil, fmt.Errorf("open Raft's snapshots in %s: %w", dir, err)
 	}
 	f := &raftFiles{
-		log:       &checkedLog{progress: tracker},
-		snapshots: &checkedSnapshots{store: store, dir: filepath.Join(dir, snapshotsPath), progress: tracker, onDamage: onDamage},
+		log: &checkedLog{progress: tracker},
+		snapshots: &checkedSnapshots{
+			store:    store,
+			dir:      filepath.Join(dir, snapshotsPath),
+			progress: tracker,
+			onDamage: onDamage,
+		},
 	}
+
 	// The first check is read-only, so a damaged file stays unchanged.
 	if err := f.log.open(dir, true); err != nil {
 		if info, errStat := os.Stat(filepath.Join(dir, raftFile)); errStat == nil && info.Size() == 0 {
@@ -73,13 +87,15 @@ func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDam
 	if err := errors.Join(f.verify(dir), f.log.Close()); err != nil {
 		return nil, err
 	}
+
 	if err := f.log.open(dir, false); err != nil {
 		return nil, fmt.Errorf("open Raft's log %s: %w", filepath.Join(dir, raftFile), err)
 	}
-	// Opening has written to the file. With a damaged list of free pages, that can overwrite a page in use.
+	// Verify again, because opening writes to the file, which can overwrite a used page if the free list is damaged.
 	if err := f.verify(dir); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+
 	// A killed process may have left writes that are not synced. The progress file must not get ahead of them.
 	err = errors.Join(f.log.Sync(), datadir.SyncDir(f.snapshots.dir), datadir.SyncDir(dir))
 	if err == nil {
@@ -101,6 +117,7 @@ func (f *raftFiles) verify(dir string) error {
 	if len(list) > 0 {
 		snapshot = state.RaftPosition{Term: list[0].Term, Index: list[0].Index}
 	}
+
 	err = guardFile(func() (err error) {
 		entry, err = f.log.verify(snapshot.Index)
 		return err
@@ -108,6 +125,7 @@ func (f *raftFiles) verify(dir string) error {
 	if err != nil {
 		return errDamaged(filepath.Join(dir, raftFile), err)
 	}
+
 	return f.log.progress.update(func(p *progress) {
 		p.VoteRevision = f.log.vote.Revision
 		p.LastEntry = entry

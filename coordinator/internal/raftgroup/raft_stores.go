@@ -24,7 +24,7 @@ type failStop struct {
 	raft.LogStore
 	raft.StableStore
 	writes    *writeTimer
-	onFailure func(err error) // onFailure gets the first failure, and must not block
+	onFailure func(err error) // onFailure is called with the first failure, and must not block
 	applied   func() uint64   // the index of the last entry that Raft has applied
 	stopped   <-chan struct{} // stopped is closed when the coordinator stops
 
@@ -55,6 +55,7 @@ func (s *failStop) write(what string, do func() error) error {
 	if err := s.firstError(); err != nil {
 		return err
 	}
+
 	end := s.writes.begin()
 	defer end()
 	if err := guardFile(do); err != nil {
@@ -63,7 +64,7 @@ func (s *failStop) write(what string, do func() error) error {
 	return nil
 }
 
-// read runs a read.
+// read runs a read, and stops the coordinator if it fails.
 func (s *failStop) read(what string, do func() error) error {
 	err := guardFile(do)
 	if err == nil {
@@ -74,31 +75,38 @@ func (s *failStop) read(what string, do func() error) error {
 
 // FirstIndex implements raft.LogStore.
 func (s *failStop) FirstIndex() (index uint64, err error) {
-	err = s.read("log", func() error { index, err = s.LogStore.FirstIndex(); return err })
+	err = s.read("log", func() error {
+		index, err = s.LogStore.FirstIndex()
+		return err
+	})
 	return index, err
 }
 
 // LastIndex implements raft.LogStore.
 func (s *failStop) LastIndex() (index uint64, err error) {
-	err = s.read("log", func() error { index, err = s.LogStore.LastIndex(); return err })
+	err = s.read("log", func() error {
+		index, err = s.LogStore.LastIndex()
+		return err
+	})
 	return index, err
 }
 
-// GetLog implements raft.LogStore. Raft panics if it cannot read an entry that it has to apply. So if an
-// entry is damaged, GetLog does not return: it terminates the goroutine. Raft then does nothing any more, and
+// GetLog implements raft.LogStore. Because Raft panics if it cannot read an entry that it must apply, GetLog does
+// not return when an entry is damaged, but terminates the calling goroutine. Raft then makes no more progress, and
 // the coordinator stops.
 func (s *failStop) GetLog(index uint64, log *raft.Log) error {
 	err := guardFile(func() error { return s.LogStore.GetLog(index, log) })
 	if err == nil || (errors.Is(err, raft.ErrLogNotFound) && !s.isMissing(index)) {
 		return err
 	}
+
 	_ = s.fail(fmt.Errorf("read entry %d of Raft's log: %w", index, errDamaged(raftFile, err)))
 	runtime.Goexit()
 	return nil
 }
 
-// isMissing reports whether an entry that was not found should be there. Raft deletes entries only after
-// it has applied them, or a snapshot with them.
+// isMissing reports whether an entry that was not found should exist. Raft deletes entries only after
+// applying them, or after installing a snapshot that contains them.
 func (s *failStop) isMissing(index uint64) bool {
 	last, err := s.LastIndex()
 	return err != nil || (index <= last && index > s.applied())
@@ -119,13 +127,19 @@ func (s *failStop) DeleteRange(from, to uint64) error {
 
 // Get implements raft.StableStore.
 func (s *failStop) Get(key []byte) (value []byte, err error) {
-	err = s.read("vote", func() error { value, err = s.StableStore.Get(key); return err })
+	err = s.read("vote", func() error {
+		value, err = s.StableStore.Get(key)
+		return err
+	})
 	return value, err
 }
 
 // GetUint64 implements raft.StableStore.
 func (s *failStop) GetUint64(key []byte) (value uint64, err error) {
-	err = s.read("term", func() error { value, err = s.StableStore.GetUint64(key); return err })
+	err = s.read("term", func() error {
+		value, err = s.StableStore.GetUint64(key)
+		return err
+	})
 	return value, err
 }
 
@@ -134,9 +148,9 @@ func (s *failStop) Set(key, value []byte) error {
 	return s.write("vote", func() error { return s.StableStore.Set(key, value) })
 }
 
-// SetUint64 implements raft.StableStore. Raft panics if the term cannot be written. So after a
-// failure SetUint64 blocks until the coordinator stops, and then returns nil. That is safe: Set and StoreLogs
-// fail from then on, so Raft can neither vote nor append.
+// SetUint64 implements raft.StableStore. Because Raft panics if the term cannot be written, SetUint64 reacts to a
+// failure by blocking until the coordinator stops, and then returns nil. That is safe, since Set and StoreLogs fail
+// from then on, and Raft can neither vote nor append.
 func (s *failStop) SetUint64(key []byte, value uint64) error {
 	if s.write("term", func() error { return s.StableStore.SetUint64(key, value) }) != nil {
 		<-s.stopped
@@ -144,7 +158,7 @@ func (s *failStop) SetUint64(key []byte, value uint64) error {
 	return nil
 }
 
-// probe writes a value that is never read.
+// probe writes a value that is never read, to find out whether the disk responds.
 func (s *failStop) probe() { _ = s.Set([]byte("probe"), []byte{1}) }
 
 // guardFile runs a function that uses bbolt's file. bbolt panics if a page is damaged. If the disk cannot

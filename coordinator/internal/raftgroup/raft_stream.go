@@ -19,6 +19,9 @@ import (
 // raftStreamKind is the first byte of Raft's connections to the peer port.
 const raftStreamKind = 'R'
 
+// streamHeaderTimeout is how long a caller may take to send the token and the store that it wants.
+const streamHeaderTimeout = 3 * time.Second
+
 // streamLayer implements raft.StreamLayer on the peer port. Its connections begin with raftStreamKind
 // and the group's token, so that members of two groups never vote together.
 type streamLayer struct {
@@ -38,15 +41,16 @@ type streamLayer struct {
 	}
 }
 
-// pause closes all connections, and rejects new ones until resume. So the others elect another
-// leader: Raft's own transfer of leadership would wait for a stalled disk. It returns false if the
-// connections were closed already.
+// pause closes all connections and rejects new ones until resume, which makes the others elect a new
+// leader. Raft's own leadership transfer is no alternative, because it would wait for a stalled disk.
+// pause returns false if the connections were already closed.
 func (s *streamLayer) pause() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.paused || s.mu.closed {
 		return false
 	}
+
 	s.mu.paused = true
 	for c := range s.mu.conns {
 		_ = c.Conn.Close()
@@ -69,10 +73,21 @@ func (a streamAddr) Network() string { return "tcp" }
 // String implements net.Addr.
 func (a streamAddr) String() string { return string(a) }
 
-func newStreamLayer(addr string, token uint64, store partition.StoreID, dial func(context.Context, string) (net.Conn, error), log *slog.Logger) *streamLayer {
+func newStreamLayer(
+	addr string,
+	token uint64,
+	store partition.StoreID,
+	dial func(context.Context, string) (net.Conn, error),
+	log *slog.Logger,
+) *streamLayer {
 	s := &streamLayer{
-		addr: streamAddr(addr), token: token, store: store, dial: dial, log: log,
-		accepted: make(chan net.Conn), closed: make(chan struct{}),
+		addr:     streamAddr(addr),
+		token:    token,
+		store:    store,
+		dial:     dial,
+		log:      log,
+		accepted: make(chan net.Conn),
+		closed:   make(chan struct{}),
 	}
 	s.mu.conns = make(map[*raftConn]struct{})
 	return s
@@ -85,18 +100,21 @@ func (s *streamLayer) handleConn(c net.Conn) {
 	if err != nil {
 		return
 	}
-	_ = c.SetReadDeadline(time.Now().Add(3 * time.Second))
+
+	_ = c.SetReadDeadline(time.Now().Add(streamHeaderTimeout))
 	var wanted [16]byte // the group's token, and the data directory that the caller wants
 	if _, err := io.ReadFull(c, wanted[:]); err != nil {
 		_ = tracked.Close()
 		return
 	}
 	if binary.LittleEndian.Uint64(wanted[:]) != s.token || binary.LittleEndian.Uint64(wanted[8:]) != uint64(s.store) {
-		s.log.Warn("raft connection closed: it is for another group, or for another data directory; check initial-cluster and data-dir", "addr", c.RemoteAddr().String())
+		s.log.Warn("raft connection closed: it is for another group, or for another data directory; "+
+			"check initial-cluster and data-dir", "addr", c.RemoteAddr().String())
 		_ = tracked.Close()
 		return
 	}
 	_ = c.SetReadDeadline(time.Time{})
+
 	select {
 	case s.accepted <- tracked:
 	case <-s.closed:
@@ -121,13 +139,17 @@ func (s *streamLayer) Addr() net.Addr { return s.addr }
 func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+
 	addr, store := splitStore(address)
 	c, err := s.dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
+
+	header := binary.LittleEndian.AppendUint64(nil, s.token)
+	header = binary.LittleEndian.AppendUint64(header, uint64(store))
 	_ = c.SetWriteDeadline(time.Now().Add(timeout))
-	if _, err := c.Write(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, s.token), uint64(store))); err != nil {
+	if _, err := c.Write(header); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	_ = c.SetWriteDeadline(time.Time{})
@@ -145,6 +167,7 @@ func (s *streamLayer) Close() error {
 	conns := s.mu.conns
 	s.mu.conns = nil
 	s.mu.Unlock()
+
 	close(s.closed)
 	for c := range conns {
 		_ = c.Conn.Close()
@@ -178,9 +201,9 @@ func (c *raftConn) Close() error {
 	return c.Conn.Close()
 }
 
-// raftTransport adds two things to Raft's network transport. It tracks the followers' progress. And it
-// stops heartbeats before Raft's store is closed: Raft handles them on the connections' goroutines, which its
-// Shutdown does not wait for, and panics if the store is closed.
+// raftTransport extends Raft's network transport. It tracks the followers' progress, and it stops heartbeats before
+// Raft's store is closed. Raft handles heartbeats on the connections' goroutines, which its Shutdown does not wait
+// for, and would panic on a closed store.
 type raftTransport struct {
 	*raft.NetworkTransport
 
@@ -201,6 +224,7 @@ func (t *raftTransport) SetHeartbeatHandler(handle func(raft.RPC)) {
 			return
 		}
 		defer t.heartbeatMu.Unlock()
+
 		t.mu.RLock()
 		defer t.mu.RUnlock()
 		if t.stopped {
@@ -226,7 +250,9 @@ func (t *raftTransport) followerIndexes() map[string]uint64 {
 }
 
 // AppendEntries implements raft.Transport.
-func (t *raftTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *raftTransport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	err := t.NetworkTransport.AppendEntries(id, target, args, resp)
 	if err == nil && resp.Success {
 		t.mu.Lock()

@@ -9,10 +9,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// RecordRestore freezes the map, as the leader. Only a member of release 0.2.0 asks for that, if its directory is marked
-// as restored.
+// RecordRestore freezes the map. It runs on the leader, at the request of a member of release 0.2.0 whose directory
+// is marked as restored.
 func (mb *Member) RecordRestore(ctx context.Context, m protocol.ReportRestoreRequest) protocol.Reply {
-	if _, err := mb.Commit(ctx, state.ReportRestore{LastEntry: state.RaftPosition{Term: m.Term, Index: m.Index}}); err != nil {
+	command := state.ReportRestore{LastEntry: state.RaftPosition{Term: m.Term, Index: m.Index}}
+	if _, err := mb.Commit(ctx, command); err != nil {
 		return ErrorReply("record a restore", err)
 	}
 	return protocol.Reply{Code: protocol.OK}
@@ -22,27 +23,33 @@ func (mb *Member) RecordRestore(ctx context.Context, m protocol.ReportRestoreReq
 const detectRestorePause = 100 * time.Millisecond
 
 // DetectRestore finds out whether the coordinators were restored from an old backup. It is called
-// when another process has a map that this coordinator does not know.
+// when another process holds a map that this coordinator does not know.
 //
-// A leader that has applied everything committed, and still does not know the map, belongs to another
-// history. That leader freezes the map. Processes with a newer map keep it.
+// If the leader has applied everything committed and still does not know that map, the two belong to
+// different histories, and the leader freezes its own map. Processes with a newer map keep theirs.
 func (mb *Member) DetectRestore(seen partition.Stamp) {
 	g := mb.running.Load()
 	if g == nil || !mb.Leading() {
 		return
 	}
-	if b := mb.fsm.FrozenMap(); (b.IsFrozen() && b.HighestVersion >= seen.Version) || !mb.leadership.detectingRestore.CompareAndSwap(false, true) {
+	if frozen := mb.fsm.FrozenMap(); frozen.IsFrozen() && frozen.HighestVersion >= seen.Version {
+		return // there is nothing new to record
+	}
+	if !mb.leadership.detectingRestore.CompareAndSwap(false, true) {
 		return
 	}
+
 	mb.scope.Go(func() {
 		defer mb.leadership.detectingRestore.Store(false)
 		if err := mb.barrier(mb.scope.Context(), g); err != nil {
 			return
 		}
+
 		version := mb.fsm.Map().Version
 		if mb.fsm.CompareStamp(seen) != state.KnownStamp {
 			if _, err := mb.CommitInternal(state.ReportForeignMap{Stamp: seen}); err == nil {
-				mb.log.Error("the coordinators have an older map than the nodes: it is frozen until holdfast recover map", "version", version, "seen", seen.Version)
+				mb.log.Error("the coordinators have an older map than the nodes: "+
+					"it is frozen until holdfast recover map", "version", version, "seen", seen.Version)
 			}
 		}
 		mb.scope.Sleep(detectRestorePause)

@@ -12,10 +12,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+const (
+	defaultPartitions        = 256
+	defaultReplicationFactor = 3
+)
+
 // SettingsWithDefaults returns the settings that a new cluster is created with.
 func SettingsWithDefaults(s partition.Settings) partition.Settings {
-	s.Partitions = cmp.Or(s.Partitions, 256)
-	s.ReplicationFactor = cmp.Or(s.ReplicationFactor, 3)
+	s.Partitions = cmp.Or(s.Partitions, defaultPartitions)
+	s.ReplicationFactor = cmp.Or(s.ReplicationFactor, defaultReplicationFactor)
 	s.FixedMinInSync = s.MinInSync != 0
 	s.MinInSync = cmp.Or(s.MinInSync, partition.Majority(s.ReplicationFactor))
 	s.ExpectNodes = cmp.Or(s.ExpectNodes, s.ReplicationFactor)
@@ -25,32 +30,40 @@ func SettingsWithDefaults(s partition.Settings) partition.Settings {
 // createCluster commits the cluster's ID and settings. It returns false if that failed.
 func (mb *Member) createCluster() bool {
 	command := state.CreateCluster{
-		ClusterID: mb.config.ClusterID, Recreated: mb.config.ClusterID != "", ClusterVersion: mb.bootstrapClusterVersion(),
-		Application: cmp.Or(mb.config.Application, state.DataNodeApplication), Settings: SettingsWithDefaults(mb.config.Settings),
+		ClusterID:      mb.config.ClusterID,
+		Recreated:      mb.config.ClusterID != "",
+		ClusterVersion: mb.bootstrapClusterVersion(),
+		Application:    cmp.Or(mb.config.Application, state.DataNodeApplication),
+		Settings:       SettingsWithDefaults(mb.config.Settings),
 	}
 	if command.ClusterID == "" {
 		var id [16]byte
 		_, _ = rand.Read(id[:]) // rand.Read never fails
 		command.ClusterID = hex.EncodeToString(id[:])
 	}
+
 	if _, err := mb.CommitInternal(command); err != nil {
 		mb.log.Warn("cluster not created; retrying", "err", err)
 		return false
 	}
+
 	_, unassigned := mb.discovery.callers.foreignTo(command.ClusterID)
 	if command.Recreated {
-		mb.log.Warn("coordinators recreated for an existing cluster: the map is frozen until holdfast recover map", "cluster", command.ClusterID)
+		mb.log.Warn("coordinators recreated for an existing cluster: the map is frozen until holdfast recover map",
+			"cluster", command.ClusterID)
 	}
-	mb.log.Info("cluster created", "cluster", command.ClusterID, "settings", command.Settings, "elapsed", mb.scope.Now(), "nodes", unassigned)
+	mb.log.Info("cluster created",
+		"cluster", command.ClusterID, "settings", command.Settings, "elapsed", mb.scope.Now(), "nodes", unassigned)
 	if s := command.Settings; s.MinInSync == s.ReplicationFactor {
-		mb.log.Warn("every replica must have a write before it is acknowledged: while a node is down, its partitions accept no writes",
+		mb.log.Warn("every replica must have a write before it is acknowledged: "+
+			"while a node is down, its partitions accept no writes",
 			"replication_factor", s.ReplicationFactor, "min_in_sync", s.MinInSync)
 	}
 	return true
 }
 
 // saveClusterSettings waits until this member has applied the cluster's creation, and writes the
-// settings to member.json. It stops the coordinator if a configured setting differs that cannot change.
+// settings to member.json. It stops the coordinator if its configuration contradicts an immutable setting.
 func (mb *Member) saveClusterSettings() {
 	for next := mb.fsm.NextMap(); mb.fsm.Map().ClusterID == ""; next = mb.fsm.NextMap() {
 		select {
@@ -60,10 +73,12 @@ func (mb *Member) saveClusterSettings() {
 		}
 	}
 	mb.scope.Go(mb.warnOfIgnoredSettings)
+
 	m := mb.fsm.Map()
 	if mb.dir.record().ClusterID == m.ClusterID {
 		return
 	}
+
 	err := mb.dir.update(func(v *memberRecord) {
 		v.ClusterID = m.ClusterID
 		v.Application = m.Application
@@ -77,21 +92,25 @@ func (mb *Member) saveClusterSettings() {
 	}
 }
 
-// ignoredSettingsDelay is the time in which a member that starts catches up with the leader's log.
+// ignoredSettingsDelay gives a starting member time to catch up with the leader's log.
 const ignoredSettingsDelay = 3 * time.Second
 
-// warnOfIgnoredSettings logs the configured settings that differ from the cluster's current ones. An operator
-// may have edited the flags, and expects an effect.
+// warnOfIgnoredSettings warns if the configured settings differ from the cluster's current ones, because an operator
+// who edited the flags may expect them to take effect.
 func (mb *Member) warnOfIgnoredSettings() {
 	for mb.scope.WaitTick(ignoredSettingsDelay) {
 		if mb.Ready() != nil {
 			continue
 		}
+
 		given := mb.config.Settings
-		is := mb.fsm.Map().Settings
-		if cmp.Or(given.ReplicationFactor, is.ReplicationFactor) != is.ReplicationFactor || cmp.Or(given.MinInSync, is.MinInSync) != is.MinInSync {
-			mb.log.Warn("replication-factor and min-in-sync ignored: they count only when the cluster is created; holdfast settings set changes them",
-				"replication_factor", is.ReplicationFactor, "min_in_sync", is.MinInSync)
+		current := mb.fsm.Map().Settings
+		factorDiffers := given.ReplicationFactor != 0 && given.ReplicationFactor != current.ReplicationFactor
+		minInSyncDiffers := given.MinInSync != 0 && given.MinInSync != current.MinInSync
+		if factorDiffers || minInSyncDiffers {
+			mb.log.Warn("replication-factor and min-in-sync ignored: "+
+				"they count only when the cluster is created; holdfast settings set changes them",
+				"replication_factor", current.ReplicationFactor, "min_in_sync", current.MinInSync)
 		}
 		return
 	}
@@ -103,8 +122,10 @@ func (d *directory) checkSettings(m memberRecord) error {
 	if m.ClusterID == "" {
 		return nil
 	}
+
 	if given := d.config.ClusterID; given != "" && given != m.ClusterID {
-		return fmt.Errorf("cluster-id is %s, but the data directory belongs to cluster %s: give all coordinators the same cluster-id, and empty directories", given, m.ClusterID)
+		return fmt.Errorf("cluster-id is %s, but the data directory belongs to cluster %s: "+
+			"give all coordinators the same cluster-id, and empty directories", given, m.ClusterID)
 	}
 	if err := compareSettings(d.config.Settings, m.Settings, d.config.Application, m.Application); err != nil {
 		return fmt.Errorf("join cluster %s: %w", m.ClusterID, err)
@@ -112,18 +133,20 @@ func (d *directory) checkSettings(m memberRecord) error {
 	return nil
 }
 
-// compareSettings returns an error that names every given setting which differs from the stored
-// one, and cannot change. A zero value counts as not given.
+// compareSettings returns an error that names every immutable setting whose given value differs from the
+// stored one. A zero value counts as not given.
 func compareSettings(given, stored partition.Settings, application, storedApplication string) error {
 	var errs []error
 	if given.Partitions != 0 && given.Partitions != stored.Partitions {
-		errs = append(errs, fmt.Errorf("partitions is %d, but the cluster was created with %d; for another number, restore a backup into a new cluster", given.Partitions, stored.Partitions))
+		errs = append(errs, fmt.Errorf("partitions is %d, but the cluster was created with %d; "+
+			"for another number, restore a backup into a new cluster", given.Partitions, stored.Partitions))
 	}
 	if given.Ephemeral && !stored.Ephemeral {
 		errs = append(errs, errors.New("ephemeral is set, but the cluster was created without it"))
 	}
 	if application != "" && application != storedApplication {
-		errs = append(errs, fmt.Errorf("application is %q, but the cluster was created for %q", application, storedApplication))
+		errs = append(errs, fmt.Errorf("application is %q, but the cluster was created for %q",
+			application, storedApplication))
 	}
 	return errors.Join(errs...)
 }

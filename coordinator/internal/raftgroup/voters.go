@@ -19,20 +19,20 @@ import (
 // MaxMembers limits the coordinators of a group: seven, and one that is about to replace another.
 const MaxMembers = 8
 
-// serverID returns a coordinator's name in Raft: its ID and its data directory. So a vote belongs to a
-// directory, and one that was replaced is not a member when it comes back.
+// serverID returns a coordinator's name in Raft, which combines its ID and its data directory. A vote thus belongs
+// to a directory, and a directory that was replaced is not a member if it comes back.
 func serverID(id string, store partition.StoreID) raft.ServerID {
 	return raft.ServerID(id + "/" + store.String())
 }
 
-// splitStore is the reverse of serverID. The store is zero if the text has none.
+// splitStore is the inverse of serverID. The store is zero if the text contains none.
 func splitStore[T ~string](text T) (name string, store partition.StoreID) {
 	name, rest, _ := strings.Cut(string(text), "/")
 	_ = store.UnmarshalText([]byte(rest))
 	return name, store
 }
 
-// Voters examines and changes the members of the group, as the leader. Its methods are safe for concurrent
+// Voters lets the leader examine and change the members of the group. Its methods are safe for concurrent
 // use. The errors of changes wrap ErrNotApplied or ErrOutcomeUnknown.
 type Voters struct{ mb *Member }
 
@@ -45,7 +45,7 @@ func (v *Voters) Stores() map[string]partition.StoreID {
 	return stores
 }
 
-// Put adds a member, or changes its address, or gives a joining one its vote.
+// Put adds a member, changes its address, or gives a joining member its vote.
 func (v *Voters) Put(ctx context.Context, m GroupMember) error {
 	return v.change(ctx, func(r *raft.Raft, timeout time.Duration) raft.Future {
 		if m.Joining {
@@ -68,11 +68,12 @@ func (v *Voters) change(ctx context.Context, request func(*raft.Raft, time.Durat
 	return g.ask(ctx, func() raft.Future { return request(g.raft, lifecycle.TimeLeft(ctx, enqueueTimeout)) })
 }
 
-// Probe returns the handshake of the coordinator id that runs at an address. It tries until ctx is done, or until
+// Probe connects to coordinator id at an address, and returns its handshake. It tries until ctx is done, or until
 // one side rejects the other.
 func (v *Voters) Probe(ctx context.Context, id, addr string) (protocol.Handshake, error) {
 	link := v.mb.dialPeer(id, addr).link
 	defer link.Close() //nolint:errcheck // the link has carried nothing
+
 	for {
 		h, connected := link.Identity().(protocol.Handshake)
 		switch err := link.Err(); {
@@ -107,15 +108,15 @@ func (v *Voters) IsRunning(m GroupMember) bool {
 // Replies are the latest replies of the members in a survey, by ID.
 type Replies map[string]protocol.DiscoveryResponse
 
-// IsReady reports whether a member is ready, and has applied the survey's entry. A member that is connected, but
-// paused or without a working disk, is not.
+// IsReady reports whether a member is ready and has applied the survey's entry. Being connected is not enough, as
+// the member may be paused or its disk may have stalled.
 func (a Replies) IsReady(id string) bool { return a[id].Applied != 0 }
 
-// Survey commits an entry, and then polls the other members. It calls check with their replies, and with one for
-// the leader.
+// Survey commits an entry, and then polls the other members. After each round it calls check with their replies and
+// the leader's own.
 //
-// Survey ends when check returns nil, or after the timeout: unmet is the last result of check. err means that
-// the entry was not committed, or that the term has ended.
+// Survey ends when check returns nil or the timeout expires, and returns the last result of check as unmet. err means
+// that the entry was not committed, or that the term has ended.
 func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(Replies) error) (unmet, err error) {
 	mb := v.mb
 	g := mb.running.Load()
@@ -125,6 +126,7 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(R
 	}
 	index := g.raft.CommitIndex()
 	mb.announceCommit()
+
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, timeout))
 	defer cancel()
 	for {
@@ -132,14 +134,15 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(R
 		members := mb.Members()
 		latest := mb.discovery.askPeers()
 		latest[mb.config.ID] = mb.describe()
-		for id, a := range latest {
-			if a.Applied < index {
-				a.Applied = 0
+		for id, reply := range latest {
+			if reply.Applied < index {
+				reply.Applied = 0 // see IsReady
 			}
-			if a.Self.ID == id && members.has(a.Self) {
-				replies[id] = a
+			if reply.Self.ID == id && members.has(reply.Self) {
+				replies[id] = reply
 			}
 		}
+
 		if mb.Term() != term { // another leader may have changed the group
 			return nil, fmt.Errorf("%w: leadership has changed", ErrNotApplied)
 		}
@@ -153,39 +156,54 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(R
 // describe returns what this coordinator tells others about itself and its group.
 func (mb *Member) describe() protocol.DiscoveryResponse {
 	own := mb.dir.record()
-	a := protocol.DiscoveryResponse{
-		Self: own.identity(), InitialMembers: own.InitialMembers.encode(), Members: mb.Members().encode(),
-		ClusterID: own.ClusterID, ExistingClusterID: mb.config.ClusterID, ForeignNodes: mb.discovery.ForeignCallers(),
+	response := protocol.DiscoveryResponse{
+		Self:              own.identity(),
+		InitialMembers:    own.InitialMembers.encode(),
+		Members:           mb.Members().encode(),
+		ClusterID:         own.ClusterID,
+		ExistingClusterID: mb.config.ClusterID,
+		ForeignNodes:      mb.discovery.ForeignCallers(),
 	}
-	if mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil { // wrong settings are about to stop it
-		a.Applied = mb.appliedIndex()
+
+	// A coordinator with wrong settings is about to stop, so it must not appear ready.
+	if mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil {
+		response.Applied = mb.appliedIndex()
 	}
-	a.LiveNodes = len(mb.detector.LiveNodes())
+	response.LiveNodes = len(mb.detector.LiveNodes())
+
 	addrs := mb.addresses()
 	for id, p := range mb.peers.all() {
 		if p.link.Connected() && p.addr == addrs[id] { // after a move, the old link lasts until the next tick
-			a.Connected = append(a.Connected, id)
+			response.Connected = append(response.Connected, id)
 		}
 	}
-	slices.Sort(a.Connected)
-	return a
+	slices.Sort(response.Connected)
+	return response
 }
 
 // HandleDiscovery replies to another coordinator's request. It does not block, and may call reply later.
 func (mb *Member) HandleDiscovery(request protocol.DiscoveryRequest, reply func(protocol.DiscoveryResponse)) {
-	if _, isNamed := mb.config.InitialCluster[request.Self.ID]; isNamed && !request.HasGroup && len(mb.dir.record().InitialMembers) == 0 {
+	_, isNamed := mb.config.InitialCluster[request.Self.ID]
+	if isNamed && !request.HasGroup && len(mb.dir.record().InitialMembers) == 0 {
 		mb.discovery.requests.record(request)
 	}
-	a := mb.describe()
-	// A coordinator with an old directory, or of a second group, lacks members that no command has removed.
+	response := mb.describe()
+
+	// That the requester is missing from our configuration proves nothing, because this coordinator may have an old
+	// directory or belong to a second group. There must also be a command that removed it.
 	begun, finished := mb.fsm.Removal(request.Self.Store)
 	isMissing := request.HasGroup && begun && !mb.Members().has(request.Self)
-	if a.Removed = isMissing && finished; a.Removed || !isMissing || !mb.Leading() {
-		reply(a)
+	response.Removed = isMissing && finished
+	if response.Removed || !isMissing || !mb.Leading() {
+		reply(response)
 		return
 	}
-	mb.scope.Go(func() { // the barrier proves that the configuration is committed, and that no newer leader exists
-		a.Removed = mb.barrier(mb.scope.Context(), mb.running.Load()) == nil && !mb.Members().has(request.Self)
-		reply(a)
+
+	// The removal is unfinished, so only the leader can confirm it. The barrier proves that the configuration is
+	// committed, and that no newer leader exists.
+	mb.scope.Go(func() {
+		isCommitted := mb.barrier(mb.scope.Context(), mb.running.Load()) == nil
+		response.Removed = isCommitted && !mb.Members().has(request.Self)
+		reply(response)
 	})
 }

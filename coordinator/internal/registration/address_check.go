@@ -27,39 +27,45 @@ const addressCheckTimeout = time.Second
 // errWrongProcess means that an advertised address belongs to another process.
 var errWrongProcess = errors.New("another process responds there")
 
-// checkAddresses connects to the addresses that a registering node advertises, if they are not in the
-// map yet. It returns an error if one does not lead to the node. Otherwise a node with a wrong address
-// could lock out the node that the address belongs to.
-//
-// Clients may reach an HTTP address that coordinators cannot, for example that of a load balancer. So
-// a wrong HTTP address is an error only if another node has it too.
+// checkAddresses connects to the addresses that a registering node advertises, unless they are already
+// in the map. It returns an error if one of them does not lead to the node, because a node with a wrong
+// address could lock out the node that the address belongs to.
 func (r *Registrar) checkAddresses(ctx context.Context, current *partition.Map, m *protocol.Register) error {
-	known, _ := current.Node(m.Node.ID)
 	if !m.ServesAddressChecks {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, addressCheckTimeout)
 	defer cancel()
+
 	n := &m.Node
+	known, _ := current.Node(n.ID)
 	if known == nil || known.PeerAddr != n.PeerAddr {
 		if err := r.checkPeerAddr(ctx, n); err != nil {
-			return fmt.Errorf("its peer address %s does not lead to it: %w. Correct --advertise-peer-addr, or the network", n.PeerAddr, err)
+			return fmt.Errorf("its peer address %s does not lead to it: %w. "+
+				"Correct --advertise-peer-addr, or the network", n.PeerAddr, err)
 		}
 	}
-	if known == nil || known.HTTPAddr != n.HTTPAddr {
-		err := checkHTTPAddr(ctx, n, r.Certificates)
-		if err != nil && !sharesHTTPAddr(current, n) {
-			r.Logger.Warn("coordinator cannot reach the HTTP address of a registering node; accepting it, because clients may", "node", n.ID, "addr", n.HTTPAddr, "err", err)
-		} else if err != nil {
-			return fmt.Errorf("its HTTP address %s does not lead to it: %w. Correct --advertise-http-addr, or the network", n.HTTPAddr, err)
+	if known != nil && known.HTTPAddr == n.HTTPAddr {
+		return nil
+	}
+
+	// Clients may be able to reach an HTTP address that coordinators cannot, such as that of a load balancer. A failed
+	// check is therefore an error only if another node advertises the same address.
+	if err := checkHTTPAddr(ctx, n, r.Certificates); err != nil {
+		if sharesHTTPAddr(current, n) {
+			return fmt.Errorf("its HTTP address %s does not lead to it: %w. "+
+				"Correct --advertise-http-addr, or the network", n.HTTPAddr, err)
 		}
+		r.Logger.Warn("coordinator cannot reach the HTTP address of a registering node; "+
+			"accepting it, because clients may", "node", n.ID, "addr", n.HTTPAddr, "err", err)
 	}
 	return nil
 }
 
-// sharesHTTPAddr reports whether another node of the map has the HTTP address of n. Nodes on different
-// machines may all have the same loopback address. It counts only if the peer address of n is a loopback
-// address too, because then all nodes run on one machine.
+// sharesHTTPAddr reports whether another node of the map uses the HTTP address of n. Nodes on different
+// machines may all use the same loopback address, so such an address conflicts only if the peer address
+// of n is a loopback address too, which means that all nodes run on one machine.
 func sharesHTTPAddr(m *partition.Map, n *partition.Node) bool {
 	if transport.IsLoopback(n.HTTPAddr) && !transport.IsLoopback(n.PeerAddr) {
 		return false
@@ -75,6 +81,7 @@ func (r *Registrar) checkPeerAddr(ctx context.Context, n *partition.Node) error 
 		return dialCause(err)
 	}
 	defer conn.Close()
+
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetReadDeadline(deadline)
 	var reply [protocol.AddressCheckSize]byte
@@ -88,8 +95,8 @@ func (r *Registrar) checkPeerAddr(ctx context.Context, n *partition.Node) error 
 }
 
 // checkHTTPAddr returns an error if another server, or none, responds at the node's HTTP address. Any
-// response with the node's name is enough. It follows no redirects and uses no proxy, so that it reaches
-// the address itself.
+// response that names the node is enough. The check follows no redirects and uses no proxy, so that it
+// reaches the address itself.
 func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.Store) error {
 	address := url.URL{Scheme: "http", Host: n.HTTPAddr, Path: protocol.AddressCheckPath}
 	client := http.Client{
@@ -100,6 +107,7 @@ func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.S
 		address.Scheme = "https"
 		client.Transport = &http.Transport{DisableKeepAlives: true, DialTLSContext: certificates.DialHTTP}
 	}
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
 	if err != nil {
 		return err
@@ -109,14 +117,15 @@ func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.S
 		return dialCause(err)
 	}
 	_ = reply.Body.Close()
+
 	if reply.Header.Get(protocol.AddressCheckHeader) != string(n.ID) {
 		return errWrongProcess
 	}
 	return nil
 }
 
-// dialCause returns why a connection failed, without the ports. They differ for each attempt, and the
-// node would log each text as a new reason.
+// dialCause returns the cause of a failed connection without the port numbers. These differ for each
+// attempt, so the node would log every failure as a new reason.
 func dialCause(err error) error {
 	var op *net.OpError
 	if errors.As(err, &op) {
@@ -124,6 +133,9 @@ func dialCause(err error) error {
 	}
 	return err
 }
+
+// maxSlowAddressChecks limits the remembered timeouts. Beyond it, all are forgotten.
+const maxSlowAddressChecks = 1000
 
 // slowAddressChecks remembers the incarnations whose address check has timed out. A first timeout is
 // common on a busy machine.
@@ -137,10 +149,13 @@ type slowAddressChecks struct {
 func (s *slowAddressChecks) replyCode(of partition.Incarnation, err error) protocol.Code {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if (!errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded)) || s.timedOut[of] {
+
+	isTimeout := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+	if !isTimeout || s.timedOut[of] {
 		return protocol.Wait
 	}
-	if len(s.timedOut) >= 1000 {
+
+	if len(s.timedOut) >= maxSlowAddressChecks {
 		clear(s.timedOut)
 	}
 	if s.timedOut == nil {

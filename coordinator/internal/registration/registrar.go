@@ -33,7 +33,9 @@ type State interface {
 
 // Detector knows which incarnations still run: see loops.Detector.
 type Detector interface {
-	EvaluateClaim(m *partition.Map, claimant *partition.Node, connected bool) (liveness.ClaimResult, partition.Incarnation)
+	EvaluateClaim(
+		m *partition.Map, claimant *partition.Node, connected bool,
+	) (liveness.ClaimResult, partition.Incarnation)
 	ReadyToLead(registering *partition.Node) []partition.NodeID
 }
 
@@ -47,7 +49,7 @@ type Connections interface {
 	IsConnected(*partition.Node) bool
 }
 
-// Config has what a Registrar needs.
+// Config contains the dependencies of a Registrar.
 type Config struct {
 	Network      transport.Network
 	Certificates *certs.Store
@@ -69,15 +71,16 @@ type Registrar struct {
 	rejections        rejections
 }
 
-// New returns a registrar that remembers no registration.
+// New returns a registrar.
 func New(c Config) *Registrar { return &Registrar{Config: c} }
 
-// Register adds a node's incarnation to the map, as the leader.
+// Register adds a node's incarnation to the map. Like the other methods, it runs on the leader.
 func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.Reply {
 	reply, cause := r.register(ctx, m)
 	if reply.Code == protocol.OK {
 		return reply
 	}
+
 	if r.needsOperator(reply.Code, cause) {
 		r.NoteRejection(string(m.Node.ID), reply.Text)
 	}
@@ -96,83 +99,116 @@ func (r *Registrar) needsOperator(code protocol.Code, cause error) bool {
 	return code == protocol.Rejected || code == protocol.Invalid
 }
 
-// register always returns a reply. If it has made the reply from an error, it also returns that error.
+// register checks and commits a registration. It always returns a reply, and also the error that caused it, if any.
 func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol.Reply, error) {
 	current := r.State.Map()
-	if err := errors.Join(partition.ValidateMetadata(m.Node.Metadata), checkSize(&m), checkReported(current, &m)); err != nil {
-		return protocol.Reply{Code: protocol.Invalid, Text: err.Error()}, err
+	invalid := errors.Join(partition.ValidateMetadata(m.Node.Metadata), checkSize(&m), checkReported(current, &m))
+	if invalid != nil {
+		return protocol.Reply{Code: protocol.Invalid, Text: invalid.Error()}, invalid
 	}
 	if rejection := checkIdentity(current, &m); rejection != nil {
 		return *rejection, nil
 	}
+
 	silent, rejection := r.checkPreviousIncarnation(&m.Node)
 	if rejection != nil {
 		return *rejection, nil
 	}
-	// A removed node learns that it was removed, even if its certificate is already revoked, and no address check
-	// reaches the node.
+
+	// A removed node skips the address check, which would fail if its certificate is already revoked. The node would
+	// then never learn that it was removed.
 	if !r.State.IsFrozen() && !r.State.IsRemoved(m.Node.ID, m.Node.Store) {
 		if err := r.checkAddresses(ctx, current, &m); err != nil {
-			return protocol.Reply{Code: r.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: err.Error()}, err
+			code := r.slowAddressChecks.replyCode(m.Node.Incarnation(), err)
+			return protocol.Reply{Code: code, Text: err.Error()}, err
 		}
 		// The earlier incarnation may have sent a heartbeat meanwhile.
 		if silent, rejection = r.checkPreviousIncarnation(&m.Node); rejection != nil {
 			return *rejection, nil
 		}
 	}
-	command := state.RegisterNode{
-		Node: m.Node, Replicas: m.Replicas, LiveNodes: r.Detector.ReadyToLead(&m.Node),
-		AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations,
-		SilentIncarnation: silent, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
-		ClusterVersion: m.ClusterVersion, Trial: true,
-	}
+
+	return r.commit(ctx, state.RegisterNode{
+		Node:                m.Node,
+		Replicas:            m.Replicas,
+		LiveNodes:           r.Detector.ReadyToLead(&m.Node),
+		AcceptedIncarnation: m.AcceptedIncarnation,
+		AcceptedMapVersion:  m.AcceptedMapVersion,
+		LaterIncarnations:   m.LaterIncarnations,
+		SilentIncarnation:   silent,
+		Stateless:           m.Stateless,
+		MapStamp:            m.MapStamp,
+		Settings:            m.Settings,
+		StartsEmpty:         m.StartsEmpty,
+		ClusterVersion:      m.ClusterVersion,
+		Trial:               true,
+	})
+}
+
+// commit commits a registration, unless the state machine is known to reject it. Its results are those of register.
+func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (protocol.Reply, error) {
+	node := &command.Node
 	if err := r.State.CheckLease(&command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: err.Error()}, err
 	}
 	situation := r.situationOf(command)
-	if reply, isDuplicate := r.rejections.get(m.Node.Store, situation); isDuplicate {
+	if reply, isDuplicate := r.rejections.get(node.Store, situation); isDuplicate {
 		return reply, nil
 	}
+
 	result, err := r.Member.Commit(ctx, command)
 	if errors.Is(err, state.ErrMapFrozen) {
 		r.Logger.Warn("node has reported its replicas, and waits for holdfast recover map",
-			"node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "err", err)
+			"node", node.ID, "store", node.Store.String(), "incarnation", node.Incarnation().String(), "err", err)
 	}
 	if err != nil {
-		reply := protocol.Reply{Code: registrationCode(err), Text: err.Error(), HighestIncarnation: result.HighestIncarnation}
+		reply := protocol.Reply{
+			Code:               registrationCode(err),
+			Text:               err.Error(),
+			HighestIncarnation: result.HighestIncarnation,
+		}
 		if reply.Code == protocol.Wait && r.situationOf(command) == situation {
-			r.rejections.set(m.Node.Store, situation, reply)
+			r.rejections.set(node.Store, situation, reply)
 		}
 		return reply, err
 	}
+
 	for _, v := range result.Partitions {
 		if v.Err != nil {
-			r.Logger.Warn("replica of a registered node not accepted", "node", m.Node.ID, "partition", v.Partition.String(), "err", v.Err)
+			r.Logger.Warn("replica of a registered node not accepted",
+				"node", node.ID, "partition", v.Partition.String(), "err", v.Err)
 		}
 	}
-	if !r.Leases.Registered(r.State.Map(), &m.Node) {
-		return protocol.Reply{Code: protocol.Retry, Text: "its lease has expired; the coordinators are removing it"}, nil
+	if !r.Leases.Registered(r.State.Map(), node) {
+		const text = "its lease has expired; the coordinators are removing it"
+		return protocol.Reply{Code: protocol.Retry, Text: text}, nil
 	}
-	r.Logger.Info("node registered", "node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "addr", m.Node.PeerAddr)
+
+	r.Logger.Info("node registered", "node", node.ID,
+		"store", node.Store.String(), "incarnation", node.Incarnation().String(), "addr", node.PeerAddr)
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}, nil
 }
 
-// checkPreviousIncarnation decides whether a registering incarnation may replace the one in the map.
-// It returns a reply if not. Otherwise it returns the incarnation in the map if that was found
-// silent, and may still run.
-func (r *Registrar) checkPreviousIncarnation(node *partition.Node) (silent partition.Incarnation, rejection *protocol.Reply) {
+// checkPreviousIncarnation returns a rejection unless a registering incarnation may replace the one in the
+// map. It also returns the incarnation in the map if that was merely found silent, and may still be running.
+func (r *Registrar) checkPreviousIncarnation(
+	node *partition.Node,
+) (silent partition.Incarnation, rejection *protocol.Reply) {
 	frozen := r.State.FrozenMap()
 	m := frozen.WithReported(r.State.Map(), node)
 	previous, found := m.Node(node.ID)
 	connected := found && r.Connections.IsConnected(previous)
 	verdict, silent := r.Detector.EvaluateClaim(m, node, connected)
+
 	switch verdict {
 	case liveness.ClaimPending:
-		return silent, &protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf(
-			"waiting until its incarnation %v at %s is silent; it may still run", previous.Incarnation(), previous.Address())}
+		text := fmt.Sprintf("waiting until its incarnation %v at %s is silent; it may still run",
+			previous.Incarnation(), previous.Address())
+		return silent, &protocol.Reply{Code: protocol.Retry, Text: text}
 	case liveness.ClaimRejected:
-		return silent, &protocol.Reply{Code: protocol.Rejected, Text: fmt.Sprintf(
-			"its incarnation %v runs at %s, or on a copy of the data directory: stop one of the two processes", previous.Incarnation(), previous.Address())}
+		text := fmt.Sprintf("its incarnation %v runs at %s, or on a copy of the data directory: "+
+			"stop one of the two processes", previous.Incarnation(), previous.Address())
+		return silent, &protocol.Reply{Code: protocol.Rejected, Text: text}
 	case liveness.ClaimGranted:
 	}
 	return silent, nil
@@ -180,17 +216,19 @@ func (r *Registrar) checkPreviousIncarnation(node *partition.Node) (silent parti
 
 const (
 	// maxRegistrationSize limits a registration as the leader encodes it, in bytes. An honest one is no larger than
-	// its message, which has the same limit. A hostile one omits fields, and would triple in Raft's log.
+	// its message, to which the same limit applies. A hostile one can omit fields, and would triple in Raft's log.
 	maxRegistrationSize = 16 << 20
-	// maxNodeSize limits the encoding of what a node says about itself, in bytes. That part stays in the map,
-	// and goes to every follower.
+	// maxNodeSize limits a node's encoded description of itself, in bytes. That part stays in the map, and is sent
+	// to every follower.
 	maxNodeSize = 64 << 10
 )
 
 // checkSize returns an error if a registration is too large for Raft's log or for the map.
 func checkSize(m *protocol.Register) error {
-	if size := len(protocol.EncodeAt(partition.LatestClusterVersion, protocol.Register{Node: m.Node})); size > maxNodeSize {
-		return fmt.Errorf("its addresses, zone, machine, services and metadata take %d bytes, want at most %d", size, maxNodeSize)
+	onlyNode := protocol.Register{Node: m.Node}
+	if size := len(protocol.EncodeAt(partition.LatestClusterVersion, onlyNode)); size > maxNodeSize {
+		return fmt.Errorf("its addresses, zone, machine, services and metadata take %d bytes, want at most %d",
+			size, maxNodeSize)
 	}
 	if size := len(protocol.Encode(*m)); size > maxRegistrationSize {
 		return fmt.Errorf("the registration takes %d bytes, want at most %d", size, maxRegistrationSize)
@@ -209,6 +247,7 @@ func checkReported(current *partition.Map, m *protocol.Register) error {
 	if err := m.ClusterVersion.Mark().Check(); err != nil {
 		return fmt.Errorf("the coordinators are too old: %w", err)
 	}
+
 	for i := range m.Replicas {
 		reported := &m.Replicas[i]
 		own := partition.Epoch(0)
@@ -233,23 +272,26 @@ func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply
 		return &protocol.Reply{Code: protocol.Rejected, Text: fmt.Sprintf(
 			"it is for application %q, but the cluster serves %q", m.Application, current.Application)}
 	}
+
 	if m.ClusterID != "" && m.ClusterID != current.ClusterID {
 		code := protocol.Rejected
 		if m.MapStamp.Version > 0 {
-			code = protocol.Retry // the node already runs in its cluster, and continues
+			code = protocol.Retry // the node is already serving its own cluster, and must not exit
 		}
 		return &protocol.Reply{Code: code, Text: fmt.Sprintf(
 			"its data directory belongs to cluster %s, but these coordinators belong to another one", m.ClusterID)}
 	}
+
 	if other, superseded := supersededBy(current, m); superseded {
 		return &protocol.Reply{Code: protocol.Rejected, Text: fmt.Sprintf(
-			"another incarnation of the node has replaced it: %v on store %v at %s; stop one of the two processes", other.Incarnation(), other.Store, other.Address())}
+			"another incarnation of the node has replaced it: %v on store %v at %s; stop one of the two processes",
+			other.Incarnation(), other.Store, other.Address())}
 	}
 	return nil
 }
 
-// supersededBy returns the incarnation that has replaced the sender's, if the sender asks for that. An
-// older map than the one that the sender saw proves nothing: the coordinators were restored since.
+// supersededBy returns the incarnation that replaced the sender's, if the sender is asking whether it was replaced.
+// A map older than the one that the sender saw proves nothing, because the coordinators must have been restored since.
 func supersededBy(current *partition.Map, m *protocol.Register) (*partition.Node, bool) {
 	n, known := current.Node(m.Node.ID)
 	if m.SupersededMapVersion == 0 || current.Version < m.SupersededMapVersion || !known {
@@ -258,8 +300,8 @@ func supersededBy(current *partition.Map, m *protocol.Register) (*partition.Node
 	return n, n.Store != m.Node.Store || m.Node.Incarnation().SupersededBy(n.Incarnation())
 }
 
-// registrationCode returns the reply code for a failed registration. coordinator/DESIGN.md says what the node does
-// for each code.
+// registrationCode returns the reply code for a failed registration. coordinator/DESIGN.md describes how the node
+// reacts to each code.
 func registrationCode(err error) protocol.Code {
 	switch {
 	case errors.Is(err, state.ErrMapFrozen), // an operator must recover the map
@@ -272,20 +314,27 @@ func registrationCode(err error) protocol.Code {
 	return raftgroup.ErrorReply("", err).Code
 }
 
-// SetMetadata changes the metadata of the sending node, as the leader.
+// SetMetadata changes the metadata of the sending node.
 func (r *Registrar) SetMetadata(ctx context.Context, m protocol.SetMetadataRequest) protocol.Reply {
 	operation := fmt.Sprintf("set the metadata of node %s", m.Sender.Node)
 	if err := partition.ValidateMetadata(m.Metadata); err != nil {
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
-	command := state.SetMetadata{Node: m.Sender.Node, Store: m.Sender.Store, Incarnation: m.Sender.Incarnation, Metadata: m.Metadata, Revision: m.Revision}
+
+	command := state.SetMetadata{
+		Node:        m.Sender.Node,
+		Store:       m.Sender.Store,
+		Incarnation: m.Sender.Incarnation,
+		Metadata:    m.Metadata,
+		Revision:    m.Revision,
+	}
 	if _, err := r.Member.Commit(ctx, command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
-// RecordBackup records the sending node's attempt at a scheduled backup, as the leader.
+// RecordBackup records the sending node's attempt at a scheduled backup.
 func (r *Registrar) RecordBackup(ctx context.Context, m protocol.RecordBackupRequest) protocol.Reply {
 	if _, err := r.Member.Commit(ctx, state.RecordBackup(m)); err != nil {
 		return raftgroup.ErrorReply("record a backup", err)
@@ -293,20 +342,20 @@ func (r *Registrar) RecordBackup(ctx context.Context, m protocol.RecordBackupReq
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
-// RecordDeletions records the events of a node's deletions, as the leader.
+// RecordDeletions records the events of a node's deletions.
 func (r *Registrar) RecordDeletions(ctx context.Context, m protocol.RecordDeletionsRequest) protocol.Reply {
 	if r.State.Map().ClusterVersion < partition.ClusterVersion3 { // the entry would stop a coordinator of 0.2.0
 		return protocol.Reply{Code: protocol.Rejected, Text: "record deletions: the cluster version is below 3"}
 	}
+
 	if _, err := r.Member.Commit(ctx, state.RecordDeletions(m)); err != nil {
 		return raftgroup.ErrorReply("record deletions", err)
 	}
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
-// rejections remembers the last registration of each store that must wait for an operator. The node registers
-// again each second, with up to 1.2 MB. While nothing has changed, the reply comes from here, without an entry in
-// Raft's log.
+// rejections caches the reply to the last registration of each store that must wait for an operator. Such a node
+// retries every second, with up to 1.2 MB. As long as nothing changes, the cache keeps these retries out of Raft's log.
 type rejections struct {
 	mu   sync.Mutex
 	last map[partition.StoreID]rejectedRegistration
@@ -320,9 +369,9 @@ type rejectedRegistration struct {
 // maxRejections limits the remembered registrations. Beyond it, all are forgotten.
 const maxRejections = 4096
 
-// situationOf returns a hash of a registration, and of all that its rejection depends on.
+// situationOf returns a hash of a registration and of everything that its rejection depends on.
 func (r *Registrar) situationOf(command state.RegisterNode) uint64 {
-	raw, _ := state.Encode(command) // Commit returns the error
+	raw, _ := state.Encode(command) // Commit will report any error
 	h := xxhash.New()
 	_, _ = h.Write(raw)
 	fmt.Fprint(h, r.State.Map().Stamp(), r.State.FrozenMap().Since, r.State.Unsettled())
@@ -339,6 +388,7 @@ func (r *rejections) get(store partition.StoreID, situation uint64) (protocol.Re
 func (r *rejections) set(store partition.StoreID, situation uint64, reply protocol.Reply) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.last == nil || len(r.last) >= maxRejections {
 		r.last = map[partition.StoreID]rejectedRegistration{}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// nodeConns has the connections of the nodes to this coordinator.
+// nodeConns tracks the connections of the nodes to this coordinator.
 type nodeConns struct {
 	mu     sync.Mutex
 	open   map[transport.Conn]*trackedConn
@@ -26,22 +26,24 @@ func newNodeConns() *nodeConns {
 	return &nodeConns{open: map[transport.Conn]*trackedConn{}, newest: map[protocol.NodeIncarnation]transport.Conn{}}
 }
 
-// add adds a connection, if it is that of a node.
+// add tracks a connection if it comes from a node.
 func (n *nodeConns) add(conn transport.Conn) {
 	sender, _ := conn.Identity().(protocol.Handshake)
 	if sender.Role != protocol.RoleNode {
 		return
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.open[conn] = &trackedConn{sender: sender, since: time.Now()}
 	n.newest[sender.NodeIncarnation()] = conn
 }
 
-// remove removes a connection. The node may have a newer one, which stays.
+// remove stops tracking a connection. A newer connection of the same node is unaffected.
 func (n *nodeConns) remove(conn transport.Conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if node := n.open[conn]; node != nil && n.newest[node.sender.NodeIncarnation()] == conn {
 		delete(n.newest, node.sender.NodeIncarnation())
 	}
@@ -57,8 +59,8 @@ func (n *nodeConns) isConnected(node *partition.Node) bool {
 	return n.newest[protocol.IncarnationOf(node)] != nil
 }
 
-// forward sends hints to the incarnation that they are for. It drops them if the incarnation is not connected
-// here, or reads too slowly: nodes resend their hints. So hints need neither a leader nor Raft.
+// forward sends hints to their recipient, without involving the leader or Raft. It drops them if the recipient is not
+// connected here or reads too slowly, which is harmless because nodes resend their hints.
 func (n *nodeConns) forward(sender protocol.Handshake, m protocol.CopyHints) {
 	n.mu.Lock()
 	conn := n.newest[m.To]
@@ -66,24 +68,26 @@ func (n *nodeConns) forward(sender protocol.Handshake, m protocol.CopyHints) {
 	if conn == nil {
 		return
 	}
-	m.From = sender.NodeIncarnation() // the real sender, whatever the message says
+
+	m.From = sender.NodeIncarnation() // the sender named in the message is not trusted
 	_ = conn.Send(protocol.Encode(m))
 }
 
-// removedNodeTime is how long a connection of a removed node lasts. Meanwhile the node learns that it was
-// removed, and exits by itself.
+// removedNodeTime is how long the connection of a removed node stays open, so that the node can learn that it was
+// removed and exit by itself.
 const removedNodeTime = time.Second
 
-// closeRemoved closes the connections whose node was removed before the last check, and returns them.
+// closeRemoved closes and returns the connections of nodes that the previous call already found removed.
 func (n *nodeConns) closeRemoved(isRemoved func(protocol.Handshake) bool) (closed []transport.Conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for conn, node := range n.open {
 		if !isRemoved(node.sender) {
 			continue
 		}
 		if node.wasRemoved {
-			_ = conn.Close() // Down follows
+			_ = conn.Close() // the transport then calls Down, which removes the connection
 			closed = append(closed, conn)
 		}
 		node.wasRemoved = true
@@ -91,10 +95,11 @@ func (n *nodeConns) closeRemoved(isRemoved func(protocol.Handshake) bool) (close
 	return closed
 }
 
-// connectedFor returns the names of the nodes that have been connected for this time.
+// connectedFor returns the names of the nodes that have been connected for at least d.
 func (n *nodeConns) connectedFor(d time.Duration) map[string]bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	out := map[string]bool{}
 	for _, node := range n.open {
 		if time.Since(node.since) >= d {
@@ -104,7 +109,7 @@ func (n *nodeConns) connectedFor(d time.Duration) map[string]bool {
 	return out
 }
 
-// isRemovedSender reports whether a handshake is that of a removed node.
+// isRemovedSender reports whether a handshake comes from a removed node.
 func (s *Streams) isRemovedSender(sender protocol.Handshake) bool {
 	return sender.Role == protocol.RoleNode && s.FSM.IsRemoved(partition.NodeID(sender.Name), sender.Store)
 }
@@ -114,7 +119,8 @@ func (s *Streams) removedNodesLoop() {
 	for s.Scope.WaitTick(removedNodeTime) {
 		for _, conn := range s.conns.closeRemoved(s.isRemovedSender) {
 			sender, _ := conn.Identity().(protocol.Handshake)
-			s.log.Info("connection closed: the node was removed from the cluster", "node", sender.Name, "addr", conn.RemoteAddr())
+			s.log.Info("connection closed: the node was removed from the cluster",
+				"node", sender.Name, "addr", conn.RemoteAddr())
 		}
 	}
 }

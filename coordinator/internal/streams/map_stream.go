@@ -15,7 +15,7 @@ import (
 
 const (
 	// maxDeltas limits the deltas that are kept for followers that were disconnected for a moment. Beyond
-	// the limit, the older half is dropped. A follower that is further behind gets a snapshot.
+	// the limit, the older half is dropped. A follower that is further behind receives a snapshot.
 	maxDeltas = 256
 	// slowFollowerRetry is the pause after a follower's connection was full.
 	slowFollowerRetry = 100 * time.Millisecond
@@ -27,15 +27,15 @@ const (
 	maxMessageSize = 1 << 20
 )
 
-// mapSource is what a mapStream gets from its coordinator.
+// mapSource connects a mapStream to its coordinator.
 type mapSource struct {
 	current      func() *partition.Map
 	keepalive    func(*partition.Map) protocol.Keepalive
 	compareStamp func(partition.Stamp) state.StampRelation
 	// onUnknownMap is called with the stamp of a follower's map that compareStamp does not know.
 	onUnknownMap func(from transport.Conn, have partition.Stamp)
-	// mayBeStale reports whether followers may have newer maps than current. While it returns true, only
-	// followers without a map get one.
+	// mayBeStale reports whether followers may hold newer maps than current. While it returns true, the map
+	// is sent only to followers that have none.
 	mayBeStale func() bool
 }
 
@@ -49,13 +49,14 @@ type mapStream struct {
 		sync.Mutex
 		followers map[transport.Conn]*follower
 	}
+
 	// The fields below belong to the sending goroutine.
 	last          *partition.Map
-	deltas        []encodedDelta // each continues the previous one
-	snapshot      []byte         // the encoded map that has snapshotStamp
+	deltas        []encodedDelta // each delta continues the previous one
+	snapshot      []byte         // the encoded map with snapshotStamp
 	snapshotStamp partition.Stamp
-	frozen        bool                      // the last keepalive said that the map is frozen
-	keepalive     []byte                    // the last one
+	frozen        bool                      // the last keepalive reported a frozen map
+	keepalive     []byte                    // the last keepalive, encoded
 	newKeepalive  time.Time                 // when keepalive last changed
 	translated    struct{ from, to []byte } // the last result of translate
 }
@@ -65,25 +66,26 @@ type encodedDelta struct {
 	body     []byte
 }
 
-// follower is a connection that gets the map, or only keepalives.
+// follower is a connection that receives the map, or only keepalives.
 type follower struct {
 	conn transport.Conn
 	// keepaliveOnly is set for a node that follows another coordinator. Keepalives show the node whether its
 	// own coordinator is behind.
 	keepaliveOnly bool
-	keepaliveAt   time.Time       // when the follower got the last keepalive
-	have          partition.Stamp // the stamp of the follower's map
-	clusterID     string          // the cluster of the follower's map, or "" if the follower has no map
-	verified      bool            // compareStamp has found the follower's map in this history
-	// foreign means that the follower's map belongs to another history. The follower then gets no maps. It gets
-	// keepalives only while the map is frozen, because others would say that its map is current.
+	keepaliveAt   time.Time // when the last keepalive was sent
+
+	have      partition.Stamp // the stamp of the follower's map
+	clusterID string          // the cluster of the follower's map, or "" if the follower has no map
+	verified  bool            // compareStamp has found the follower's map in this history
+	// foreign means that the follower's map belongs to another history, so it is sent no maps. It is sent keepalives
+	// only while the map is frozen, because a normal keepalive would suggest that its map is current.
 	foreign       bool
 	wantsSnapshot bool
-	// retryAt is set after the connection was full. The follower then gets a snapshot instead of
-	// deltas.
+
+	// retryAt is set after the connection was full. The retry sends a snapshot instead of deltas.
 	retryAt time.Time
-	// unsent is a message whose first unsentOffset bytes were sent in chunks. After the rest the
-	// follower has unsentStamp.
+	// unsent is a message whose first unsentOffset bytes were sent in chunks. Once the rest is sent,
+	// the follower holds the map with unsentStamp.
 	unsent       []byte
 	unsentOffset int
 	unsentStamp  partition.Stamp
@@ -117,17 +119,18 @@ func (s *mapStream) addKeepaliveOnly(conn transport.Conn) {
 	}
 }
 
-// unfollow sends nothing more to a connection.
+// unfollow stops sending to a connection.
 func (s *mapStream) unfollow(conn transport.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.mu.followers, conn)
 }
 
-// count returns the number of followers that get the map.
+// count returns the number of followers that receive the map.
 func (s *mapStream) count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n := 0
 	for _, f := range s.mu.followers {
 		if !f.keepaliveOnly {
@@ -144,12 +147,12 @@ func (s *mapStream) wakeUp() {
 	}
 }
 
-// run sends until ctx is done: changes at once when changed is signalled, and a keepalive at every
-// interval.
+// run sends each change as soon as changed is signalled, and a keepalive at every interval, until ctx is done.
 func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval time.Duration) {
 	s.last = s.source.current()
 	keepalives := time.NewTicker(interval)
 	defer keepalives.Stop()
+
 	var retry <-chan time.Time
 	for {
 		select {
@@ -169,6 +172,7 @@ func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval t
 			retry = s.sendAll(s.keepalive)
 			continue
 		}
+
 		s.update()
 		retry = s.sendAll(nil)
 	}
@@ -180,6 +184,7 @@ func (s *mapStream) update() {
 	if m == s.last {
 		return
 	}
+
 	if m.Version <= s.last.Version || s.last.ClusterID == "" {
 		s.deltas = nil // a restored map, or the first one
 		s.resetVerified()
@@ -202,35 +207,39 @@ func (s *mapStream) resetVerified() {
 	}
 }
 
-// sendAll sends every follower what it lacks, and then the keepalive, if there is one. If a follower reads
-// too slowly, the result says when to retry; otherwise it is nil.
+// sendAll brings every follower up to date, and then sends it the keepalive unless that is nil. If a follower reads
+// too slowly, sendAll returns a channel that fires when it is time to retry, and otherwise nil.
 func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now := time.Now()
 	mayBeStale := s.source.mayBeStale()
 	for conn, f := range s.mu.followers {
 		if !f.retryAt.IsZero() && now.Before(f.retryAt) {
 			continue
 		}
+
 		err := s.catchUp(f, mayBeStale)
 		if err == nil && keepalive != nil && s.needsKeepalive(f, now) {
 			if err = f.conn.Send(keepalive); err == nil {
 				f.keepaliveAt = now
 			}
 		}
+
 		switch {
 		case err == nil:
 			f.retryAt = time.Time{}
 		case errors.Is(err, transport.ErrBacklog):
 			f.retryAt = now.Add(slowFollowerRetry)
 		default:
-			// The connection is broken, or must not continue. When the follower connects again, it says
-			// which map it has.
+			// The connection is broken or must not continue. The follower will report its map again
+			// when it reconnects.
 			delete(s.mu.followers, conn)
 			_ = conn.Close()
 		}
 	}
+
 	for _, f := range s.mu.followers {
 		if !f.retryAt.IsZero() {
 			return time.After(slowFollowerRetry)
@@ -239,7 +248,7 @@ func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 	return nil
 }
 
-// needsKeepalive reports whether a follower gets the keepalive that is due now. The caller holds mu.
+// needsKeepalive reports whether the current keepalive should be sent to a follower. The caller holds mu.
 func (s *mapStream) needsKeepalive(f *follower, now time.Time) bool {
 	if f.keepaliveOnly {
 		return f.keepaliveAt.Before(s.newKeepalive) || now.Sub(f.keepaliveAt) >= unchangedKeepaliveInterval
@@ -254,22 +263,28 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 		return nil
 	}
 	if f.clusterID != "" && f.clusterID != s.last.ClusterID {
-		// The follower connected before this cluster was created. Its map has nothing to do with this one. The
-		// next handshake says why the follower is rejected.
+		// The follower connected before this cluster was created, and its map is unrelated to this one. Its
+		// next handshake will be rejected with an explanation.
 		return errOtherCluster
 	}
+
 	if f.unsent != nil {
 		if err := s.sendChunks(f); err != nil {
 			return err
 		}
 		f.retryAt = time.Time{} // later changes can follow as deltas
 	}
+
 	if f.have == newest && !f.wantsSnapshot {
 		return nil
 	}
-	if (!f.verified && !s.verify(f)) || (mayBeStale && f.have.Version > 0) {
+	if !f.verified && !s.verify(f) {
 		return nil
 	}
+	if mayBeStale && f.have.Version > 0 {
+		return nil
+	}
+
 	if f.retryAt.IsZero() && !f.wantsSnapshot {
 		for i := s.deltaIndex(f.have); i < len(s.deltas); i++ {
 			if err := s.send(f, s.deltas[i].body, s.deltas[i].to); err != nil {
@@ -280,18 +295,25 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 			return nil
 		}
 	}
+	return s.sendSnapshot(f)
+}
+
+// sendSnapshot sends a follower the whole map, which is encoded only once for all followers. The caller holds mu.
+func (s *mapStream) sendSnapshot(f *follower) error {
+	newest := s.last.Stamp()
 	if s.snapshot == nil || s.snapshotStamp != newest {
 		s.snapshot = protocol.EncodeAt(s.last.ClusterVersion, protocol.MapSnapshot{Map: s.last})
 		s.snapshotStamp = newest
 	}
+
 	err := s.send(f, s.snapshot, newest)
-	if err == nil || f.unsent != nil {
+	if err == nil || f.unsent != nil { // a partly sent snapshot is completed later
 		f.wantsSnapshot = false
 	}
 	return err
 }
 
-// verify compares the follower's map with this history, and reports whether the follower may get newer
+// verify compares the follower's map with this history, and reports whether the follower may receive newer
 // maps. The caller holds mu.
 func (s *mapStream) verify(f *follower) bool {
 	switch s.source.compareStamp(f.have) {
@@ -317,7 +339,7 @@ func (s *mapStream) deltaIndex(have partition.Stamp) int {
 	return len(s.deltas)
 }
 
-// send sends a snapshot or a delta, after which the follower has the map with this stamp. A large
+// send sends a snapshot or a delta, after which the follower holds the map with this stamp. A large
 // message is sent in chunks, and continued later if the connection is full. If the message restarted each time,
 // a map larger than the connection's buffer would never arrive. The caller holds mu.
 func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error {
@@ -325,12 +347,14 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 	if err != nil {
 		return err
 	}
+
 	if len(body) > s.messageLimit {
 		f.unsent = body
 		f.unsentOffset = 0
 		f.unsentStamp = stamp
 		return s.sendChunks(f)
 	}
+
 	if err := f.conn.Send(body); err != nil {
 		return err
 	}
@@ -338,34 +362,42 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 	return nil
 }
 
-// translate returns a snapshot or a delta encoded for a cluster version that the receiver knows. A node that is too
-// old gets the message as it is, and stops.
+// translate re-encodes a snapshot or a delta for a process that only follows the map and does not know its cluster
+// version. A node that is too old receives the message unchanged, and stops.
 func (s *mapStream) translate(body []byte, to transport.Conn) ([]byte, error) {
 	clusterVersion := partition.ClusterVersion(body[0])
 	if clusterVersion == partition.FirstClusterVersion {
 		return body, nil
 	}
+
 	h, _ := to.Identity().(protocol.Handshake)
 	if h.Role != protocol.RoleFollower || clusterVersion <= h.ClusterVersions.Highest {
 		return body, nil
 	}
-	if t := &s.translated; !bytes.Equal(t.from, body) || partition.ClusterVersion(t.to[0]) != h.ClusterVersions.Highest {
+
+	cache := &s.translated
+	isCached := bytes.Equal(cache.from, body) && partition.ClusterVersion(cache.to[0]) == h.ClusterVersions.Highest
+	if !isCached {
 		m, err := protocol.Decode(body)
 		if err != nil {
 			return nil, err
 		}
-		t.from = body
-		t.to = protocol.EncodeAt(h.ClusterVersions.Highest, m)
+		cache.from = body
+		cache.to = protocol.EncodeAt(h.ClusterVersions.Highest, m)
 	}
-	return s.translated.to, nil
+	return cache.to, nil
 }
 
 // sendChunks sends the rest of an unsent message. The caller holds mu.
 func (s *mapStream) sendChunks(f *follower) error {
 	for f.unsentOffset < len(f.unsent) {
 		to := min(f.unsentOffset+s.messageLimit, len(f.unsent))
-		err := f.conn.Send(protocol.Encode(protocol.Chunk{Offset: uint64(f.unsentOffset), Size: uint64(len(f.unsent)), Body: f.unsent[f.unsentOffset:to]}))
-		if err != nil {
+		chunk := protocol.Chunk{
+			Offset: uint64(f.unsentOffset),
+			Size:   uint64(len(f.unsent)),
+			Body:   f.unsent[f.unsentOffset:to],
+		}
+		if err := f.conn.Send(protocol.Encode(chunk)); err != nil {
 			if f.unsentOffset == 0 {
 				f.unsent = nil // nothing was sent, so a newer map can replace the message
 			}
@@ -373,6 +405,7 @@ func (s *mapStream) sendChunks(f *follower) error {
 		}
 		f.unsentOffset = to
 	}
+
 	f.unsent = nil
 	f.have = f.unsentStamp
 	return nil

@@ -23,6 +23,7 @@ func (s *Streams) HandleRBACPolicy(conn transport.Conn, sender protocol.Handshak
 	if s.isRemovedSender(sender) {
 		return
 	}
+
 	switch m := m.(type) {
 	case protocol.RBACPolicyVersion:
 		s.policies.setStored(conn, sender, m.Version)
@@ -31,7 +32,7 @@ func (s *Streams) HandleRBACPolicy(conn transport.Conn, sender protocol.Handshak
 	}
 }
 
-// adoptPolicy takes a newer policy back from a node, as the leader.
+// adoptPolicy lets the leader take a newer policy back from a node.
 func (s *Streams) adoptPolicy(node string, p *access.Policy) {
 	if s.Member.Leading() && s.FSM.HasLostRBACPolicy() {
 		s.policyOffers.add(partition.NodeID(node), p) // holdfast recover map decides
@@ -40,21 +41,24 @@ func (s *Streams) adoptPolicy(node string, p *access.Policy) {
 	if !s.Member.Leading() || s.FSM.CheckAdoptRBACPolicy(p) != nil || !s.adoptingPolicy.CompareAndSwap(false, true) {
 		return
 	}
+
 	s.Scope.Go(func() {
 		defer s.adoptingPolicy.Store(false)
 		if _, err := s.Member.CommitInternal(state.AdoptRBACPolicy{Policy: p}); err != nil {
 			s.log.Warn("newer RBAC policy of a node not adopted; retrying", "node", node, "err", err)
 			return
 		}
-		s.log.Warn("users, tokens and roles taken back from a node: the coordinators had an older RBAC policy", "node", node, "version", p.Version)
+		s.log.Warn("users, tokens and roles taken back from a node: the coordinators had an older RBAC policy",
+			"node", node, "version", p.Version)
 	})
 }
 
-// confirmPolicy tells the other coordinators which RBAC policy this one enforces, so that a change is
-// complete when all know it. It also confirms the policy while the coordinators have a leader.
+// confirmPolicy tells the other coordinators which RBAC policy this one enforces, so that a change can wait until
+// all of them enforce it. While there is a leader, it also confirms to the Authorizer that the policy is current.
 func (s *Streams) confirmPolicy() {
 	ticks := time.NewTicker(policyRetryInterval)
 	defer ticks.Stop()
+
 	for {
 		if s.Member.Ready() == nil {
 			s.Authorizer.ConfirmPolicy(time.Now())
@@ -62,6 +66,7 @@ func (s *Streams) confirmPolicy() {
 		if p := s.FSM.RBACPolicy(); p != nil {
 			s.Member.SendToPeers(protocol.RBACPolicyVersion{Version: p.Version}) // the message is resent every second
 		}
+
 		select {
 		case <-s.Scope.Context().Done():
 			return
@@ -71,11 +76,11 @@ func (s *Streams) confirmPolicy() {
 	}
 }
 
-// policyReportTime is how soon a data node says which RBAC policy it has. A node that has said nothing by then does
-// not authorize requests.
+// policyReportTime is how soon after connecting a data node reports its RBAC policy. A node that stays silent for
+// that long is taken to run without authorization.
 const policyReportTime = time.Second
 
-// ReportedNodes returns the connected nodes that have said which RBAC policy they have, or that have
+// ReportedNodes returns the connected nodes that have reported their RBAC policy, or that have
 // had policyReportTime to do so.
 func (s *Streams) ReportedNodes() map[string]bool {
 	nodes := s.policies.reported()
@@ -90,27 +95,30 @@ func (s *Streams) NodeWithNewerRBACPolicy(version uint64) string {
 }
 
 // WaitRBACPolicyStored waits until all connected servers have stored a version of the RBAC policy, or ctx
-// is done. It returns the servers that have not, and those of enforcers that are not connected.
-func (s *Streams) WaitRBACPolicyStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string) {
+// is done. It returns the servers that have not, including any enforcers that are not connected.
+func (s *Streams) WaitRBACPolicyStored(
+	ctx context.Context, version uint64, enforcers func() []string,
+) (missing []string) {
 	return s.policies.waitStored(ctx, version, enforcers)
 }
 
-// policyOffers has the RBAC policies of the nodes while the coordinators have lost theirs: see
-// state.Machine.HasLostRBACPolicy. Only the leader gets them.
+// policyOffers collects the RBAC policies of the nodes after the coordinators have lost theirs (see
+// state.Machine.HasLostRBACPolicy). Only the leader receives them.
 type policyOffers struct {
 	mu       sync.Mutex
 	policies map[partition.NodeID]*access.Policy
 }
 
-// maxOfferedVersion limits the versions of these policies. holdfast recover map continues above the version that it brings back.
-// Near the highest valid version, holdfast recover map would write a snapshot that no coordinator can read.
+// maxOfferedVersion limits the version of an offered policy. holdfast recover map continues above that version, so
+// one near the highest valid version would produce a snapshot that no coordinator can read.
 const maxOfferedVersion = 1 << 61
 
-// add notes the policy that a node has, unless its version cannot be real.
+// add records a node's policy, unless its version is implausible.
 func (o *policyOffers) add(node partition.NodeID, p *access.Policy) {
 	if p.Version > maxOfferedVersion {
 		return
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.policies == nil || len(o.policies) >= maxClaims {
@@ -119,11 +127,12 @@ func (o *policyOffers) add(node partition.NodeID, p *access.Policy) {
 	o.policies[node] = p
 }
 
-// choose returns the policy that most of these nodes have, and their names. On a tie, it
-// returns the newest. One node with a stolen key cannot outvote two others.
+// choose returns the policy that most of these nodes hold, and their names, so that one node with a stolen key
+// cannot outvote two others. On a tie, it returns the newest policy.
 func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from []partition.NodeID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	owners := map[string][]partition.NodeID{}
 	policies := map[string]*access.Policy{}
 	for _, id := range slices.Sorted(maps.Keys(o.policies)) {
@@ -136,13 +145,17 @@ func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from 
 	if len(policies) == 0 {
 		return nil, nil
 	}
+
 	best := slices.MaxFunc(slices.Sorted(maps.Keys(policies)), func(a, b string) int {
-		return cmp.Or(cmp.Compare(len(owners[a]), len(owners[b])), cmp.Compare(policies[a].Version, policies[b].Version))
+		return cmp.Or(
+			cmp.Compare(len(owners[a]), len(owners[b])),
+			cmp.Compare(policies[a].Version, policies[b].Version),
+		)
 	})
 	return policies[best], owners[best]
 }
 
-// version returns the version of the policy that a node has sent, or 0.
+// version returns the version of the policy that a node sent, or 0.
 func (o *policyOffers) version(node partition.NodeID) uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -152,8 +165,8 @@ func (o *policyOffers) version(node partition.NodeID) uint64 {
 	return 0
 }
 
-// unsentPolicies returns the connected nodes that have a newer RBAC policy than the coordinators, and have not
-// sent it.
+// unsentPolicies returns the connected nodes that claim a newer RBAC policy than the coordinators', but have not
+// sent it yet.
 func (s *Streams) unsentPolicies() (nodes []partition.NodeID) {
 	for name, version := range s.policies.newerVersions() {
 		if id := partition.NodeID(name); s.policyOffers.version(id) < version {
@@ -163,14 +176,17 @@ func (s *Streams) unsentPolicies() (nodes []partition.NodeID) {
 	return nodes
 }
 
-// WaitForOffers waits until the nodes with a newer RBAC policy have sent it. A coordinator that has just become
-// leader has none yet. The wait is short, because a node with a stolen key may never send its policy.
+// WaitForOffers waits until the nodes with a newer RBAC policy have sent it, because a new leader starts without any
+// offers. The wait is short, since a node with a stolen key may never send its policy.
 func (s *Streams) WaitForOffers(ctx context.Context) {
 	if !s.FSM.HasLostRBACPolicy() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(2*policyRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2))
+
+	timeout := min(2*policyRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	ticks := time.NewTicker(raftgroup.RetryInterval)
 	defer ticks.Stop()
 	for len(s.unsentPolicies()) > 0 {
@@ -182,13 +198,13 @@ func (s *Streams) WaitForOffers(ctx context.Context) {
 	}
 }
 
-// RBACPolicyChoice is what the nodes contribute to the RBAC policy after a recovery of the map. The recovery
-// overwrites the policies of all nodes. So it could undo a revocation unless Unknown and Newer are empty.
+// RBACPolicyChoice describes which RBAC policy would apply after a recovery of the map. Because the recovery
+// overwrites the policies of all nodes, it could undo a revocation unless Unknown and Newer are empty.
 type RBACPolicyChoice struct {
 	Policy  *access.Policy     // nil if the coordinators keep theirs
-	From    []partition.NodeID // the nodes that have Policy
+	From    []partition.NodeID // the nodes that hold Policy
 	Unknown []partition.NodeID // the nodes whose policy this leader has not seen
-	Newer   []partition.NodeID // the nodes with a newer policy than the one that would continue
+	Newer   []partition.NodeID // the nodes with a newer policy than the one that would apply
 }
 
 // ChooseRBACPolicy compares the RBAC policies of these nodes.
@@ -199,15 +215,18 @@ func (s *Streams) ChooseRBACPolicy(nodes []partition.NodeID) (c RBACPolicyChoice
 	if isLost {
 		c.Policy, c.From = s.policyOffers.choose(nodes)
 	}
+
 	for _, id := range nodes {
 		var sent uint64
 		if isLost { // otherwise an offer is from an earlier recovery
 			sent = s.policyOffers.version(id)
 		}
+
+		claimed := newer[string(id)]
 		switch {
-		case !isLost && newer[string(id)] > 0, c.Policy != nil && sent > c.Policy.Version:
+		case !isLost && claimed > 0, c.Policy != nil && sent > c.Policy.Version:
 			c.Newer = append(c.Newer, id)
-		case sent < newer[string(id)], sent == 0 && !connected[string(id)]:
+		case sent < claimed, sent == 0 && !connected[string(id)]:
 			c.Unknown = append(c.Unknown, id)
 		}
 	}

@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	// policyRetryInterval is the time after which a node gets a message again that its connection had no
-	// room for, or that it has not acknowledged.
+	// policyRetryInterval is the time after which a message is resent, if the connection was full or the node
+	// has not acknowledged it.
 	policyRetryInterval = time.Second
-	// adoptTimeout is how long changes wait for the newer policy that a node says it has. Without a limit, a
-	// node without such a policy could prevent the revocation of its own certificate.
+	// adoptTimeout is how long changes wait for the newer policy that a node claims to hold. Without a limit, a
+	// node could prevent the revocation of its own certificate with a false claim.
 	adoptTimeout = 3 * time.Second
 	// maxClaims limits how many nodes with such a claim are remembered.
 	maxClaims = 1000
 )
 
 // policyStream sends the RBAC policy to the data nodes. The policy is small, so it is always sent as a
-// whole. A node says which version it has stored, and gets only newer ones.
+// whole. Each node reports which version it has stored, and receives only newer ones.
 type policyStream struct {
 	current   func() *access.Policy // current returns nil before the cluster exists
 	isLeading func() bool
@@ -35,8 +35,7 @@ type policyStream struct {
 		sync.Mutex
 		nodes   map[transport.Conn]*policyNode
 		changed chan struct{} // changed is closed when a node has stored another version, or has disconnected
-		// claims records when each node first said that it has a newer policy. A new connection of the node does
-		// not change the time.
+		// claims records when each node first claimed a newer policy. Reconnecting does not reset the time.
 		claims map[string]time.Time
 	}
 }
@@ -44,13 +43,18 @@ type policyStream struct {
 // policyNode is a connected node or coordinator that authorizes requests.
 type policyNode struct {
 	name   string
-	stored uint64 // the version that the server has on disk
-	sent   uint64 // the version that the server got last on this connection
-	isPeer bool   // another coordinator, which gets the policy from Raft's log
+	stored uint64 // the version on the server's disk
+	sent   uint64 // the version that was last sent on this connection
+	isPeer bool   // the server is another coordinator, which learns the policy from Raft's log
 }
 
 func newPolicyStream(current func() *access.Policy, isLeading func() bool) *policyStream {
-	s := &policyStream{current: current, isLeading: isLeading, wake: make(chan struct{}, 1), published: make(chan struct{}, 1)}
+	s := &policyStream{
+		current:   current,
+		isLeading: isLeading,
+		wake:      make(chan struct{}, 1),
+		published: make(chan struct{}, 1),
+	}
 	s.mu.nodes = map[transport.Conn]*policyNode{}
 	s.mu.changed = make(chan struct{})
 	s.mu.claims = map[string]time.Time{}
@@ -61,6 +65,7 @@ func newPolicyStream(current func() *access.Policy, isLeading func() bool) *poli
 func (s *policyStream) setStored(conn transport.Conn, sender protocol.Handshake, version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n := s.mu.nodes[conn]
 	if n == nil {
 		n = &policyNode{name: sender.Name, isPeer: sender.Role == protocol.RoleCoordinator}
@@ -68,6 +73,7 @@ func (s *policyStream) setStored(conn transport.Conn, sender protocol.Handshake,
 	}
 	n.stored = version
 	s.noteClaim(n)
+
 	s.notify()
 	select {
 	case s.wake <- struct{}{}:
@@ -75,12 +81,14 @@ func (s *policyStream) setStored(conn transport.Conn, sender protocol.Handshake,
 	}
 }
 
-// noteClaim notes when a node first says that it has a newer policy. The caller holds mu.
+// noteClaim records when a node first claims a newer policy. The caller holds mu.
 func (s *policyStream) noteClaim(n *policyNode) {
 	p := s.current()
-	if _, known := s.mu.claims[n.name]; known || n.isPeer || p == nil || n.stored <= p.Version {
+	claimsNewer := !n.isPeer && p != nil && n.stored > p.Version
+	if _, known := s.mu.claims[n.name]; known || !claimsNewer {
 		return
 	}
+
 	if len(s.mu.claims) >= maxClaims {
 		clear(s.mu.claims)
 	}
@@ -107,6 +115,7 @@ func (s *policyStream) notify() {
 func (s *policyStream) run(ctx context.Context, changed <-chan struct{}) {
 	retries := time.NewTicker(policyRetryInterval)
 	defer retries.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -123,19 +132,22 @@ func (s *policyStream) run(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// sendAll sends the policy to all nodes that lack it. If a node has a newer one, the coordinators were
-// restored from a backup. The leader then asks for that policy.
+// sendAll sends the policy to all nodes that lack it. A node with a newer policy indicates that the
+// coordinators were restored from a backup, so the leader asks it for that policy.
 func (s *policyStream) sendAll() {
 	p := s.current()
 	if p == nil {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var policy []byte // the policy is encoded once for all nodes
 	for conn, n := range s.mu.nodes {
 		switch {
 		case n.isPeer:
+			continue
 		case n.stored > p.Version && s.isLeading():
 			// The message is resent until the node has replied.
 			_ = conn.Send(protocol.Encode(protocol.RBACPolicyVersion{Version: p.Version}))
@@ -146,17 +158,18 @@ func (s *policyStream) sendAll() {
 			if err := conn.Send(policy); err == nil {
 				n.sent = p.Version
 			} else if !errors.Is(err, transport.ErrBacklog) {
-				_ = conn.Close() // the connection is broken; the node connects again
+				_ = conn.Close() // the connection is broken, and the node will reconnect
 			}
 		}
 	}
 }
 
-// newerThan returns a node that has a newer policy than a version, or "". After adoptTimeout, the
-// coordinators would have adopted any policy that they had signed.
+// newerThan returns a node that claims a policy newer than version, or "". It ignores claims older than
+// adoptTimeout, by when the coordinators would have adopted any policy that they had signed.
 func (s *policyStream) newerThan(version uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, n := range s.mu.nodes {
 		if n.stored > version && !n.isPeer && time.Since(s.mu.claims[n.name]) < adoptTimeout {
 			return n.name
@@ -165,10 +178,11 @@ func (s *policyStream) newerThan(version uint64) string {
 	return ""
 }
 
-// reported returns the names of the connected nodes that have said which version they have.
+// reported returns the names of the connected nodes that have reported their version.
 func (s *policyStream) reported() map[string]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	out := map[string]bool{}
 	for _, n := range s.mu.nodes {
 		if !n.isPeer {
@@ -178,11 +192,12 @@ func (s *policyStream) reported() map[string]bool {
 	return out
 }
 
-// newerVersions returns the connected nodes that have a newer policy than the coordinators, with its version.
+// newerVersions returns the version of each connected node whose policy is newer than the coordinators'.
 func (s *policyStream) newerVersions() map[string]uint64 {
 	p := s.current()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	versions := map[string]uint64{}
 	for _, n := range s.mu.nodes {
 		if !n.isPeer && p != nil && n.stored > p.Version {
@@ -192,32 +207,18 @@ func (s *policyStream) newerVersions() map[string]uint64 {
 	return versions
 }
 
-// waitStored waits until all connected servers have stored a version, or ctx is done. It returns those that have
-// not, sorted, and those of enforcers that are not connected. A node with a newer policy than the coordinators'
-// does not enforce theirs.
-func (s *policyStream) waitStored(ctx context.Context, version uint64, enforcers func() []string) (missing []string) {
+// waitStored waits until all connected servers have stored a version, or ctx is done. It returns the sorted names
+// of those that have not, including any enforcers that are not connected.
+func (s *policyStream) waitStored(ctx context.Context, version uint64, enforcers func() []string) []string {
 	for {
-		s.mu.Lock()
-		changed := s.mu.changed
-		missing = []string{}
-		connected := map[string]bool{}
-		newest := version // the policy is read under the lock, so no node with one of the coordinators' policies is ahead
-		if p := s.current(); p != nil {
-			newest = max(newest, p.Version)
-		}
-		for _, n := range s.mu.nodes {
-			connected[n.name] = true
-			if n.stored < version || (n.stored > newest && !n.isPeer) {
-				missing = append(missing, n.name)
-			}
-		}
-		s.mu.Unlock()
+		missing, connected, changed := s.progress(version)
 		isComplete := len(missing) == 0
 		for _, name := range enforcers() {
 			if !connected[name] {
 				missing = append(missing, name)
 			}
 		}
+
 		if !isComplete {
 			select {
 			case <-changed:
@@ -225,7 +226,32 @@ func (s *policyStream) waitStored(ctx context.Context, version uint64, enforcers
 			case <-ctx.Done():
 			}
 		}
+
 		slices.Sort(missing)
 		return slices.Compact(missing)
 	}
+}
+
+// progress returns the connected servers that do not enforce a version yet, the set of all connected servers, and a
+// channel that is closed when either may have changed.
+func (s *policyStream) progress(version uint64) (missing []string, connected map[string]bool, changed <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	// The policy is read under the lock, so that a node with one of the coordinators' policies never seems ahead.
+	newest := version
+	if p := s.current(); p != nil {
+		newest = max(newest, p.Version)
+	}
+
+	missing = []string{}
+	connected = map[string]bool{}
+	for _, n := range s.mu.nodes {
+		connected[n.name] = true
+		isAhead := n.stored > newest && !n.isPeer // such a node ignores the coordinators' policy
+		if n.stored < version || isAhead {
+			missing = append(missing, n.name)
+		}
+	}
+	return missing, connected, s.mu.changed
 }

@@ -22,7 +22,7 @@ type Detector interface {
 	SuspectedNodes(*partition.Map) []partition.NodeID
 }
 
-// Config has what the streams need.
+// Config contains the settings and dependencies of the streams.
 type Config struct {
 	KeepaliveInterval time.Duration
 
@@ -48,9 +48,18 @@ type Streams struct {
 
 // New returns streams without connections.
 func New(c Config) *Streams {
-	s := &Streams{Config: c, log: c.Scope.Logger(), policies: newPolicyStream(c.FSM.RBACPolicyForNodes, c.Member.Leading), conns: newNodeConns()}
+	s := &Streams{
+		Config:   c,
+		log:      c.Scope.Logger(),
+		policies: newPolicyStream(c.FSM.RBACPolicyForNodes, c.Member.Leading),
+		conns:    newNodeConns(),
+	}
 	s.maps = newMapStream(mapSource{
-		current: c.FSM.Map, compareStamp: c.FSM.CompareStamp, keepalive: s.keepalive, onUnknownMap: s.checkFollowerMap, mayBeStale: c.FSM.IsFrozen,
+		current:      c.FSM.Map,
+		compareStamp: c.FSM.CompareStamp,
+		keepalive:    s.keepalive,
+		onUnknownMap: s.checkFollowerMap,
+		mayBeStale:   c.FSM.IsFrozen,
 	})
 	return s
 }
@@ -84,7 +93,7 @@ func (s *Streams) Follow(conn transport.Conn, m protocol.Follow) {
 	s.maps.follow(conn, m)
 }
 
-// SendKeepalives starts to send keepalives to a node, unless the node gets them already.
+// SendKeepalives starts sending keepalives to a node, unless it already receives them.
 func (s *Streams) SendKeepalives(conn transport.Conn) { s.maps.addKeepaliveOnly(conn) }
 
 // ForwardHints passes copy hints on to the node that they are for.
@@ -95,26 +104,34 @@ func (s *Streams) ForwardHints(sender protocol.Handshake, m protocol.CopyHints) 
 // IsConnected reports whether a node's incarnation is connected to this coordinator.
 func (s *Streams) IsConnected(n *partition.Node) bool { return s.conns.isConnected(n) }
 
-// Followers returns the number of connections that get the map.
+// Followers returns the number of connections that receive the map.
 func (s *Streams) Followers() int { return s.maps.count() }
 
 // keepalive returns the message that tells followers that the map stream works. It names the leader
-// only if this coordinator is ready. Otherwise followers look for another coordinator.
+// only if this coordinator is ready, so that followers otherwise look for another coordinator.
 func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
-	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: s.Detector.SuspectedNodes(m), FrozenSince: s.FSM.FrozenMap().Since, Generation: s.FSM.Generation()}
+	keepalive := protocol.Keepalive{
+		Version:        m.Version,
+		SuspectedNodes: s.Detector.SuspectedNodes(m),
+		FrozenSince:    s.FSM.FrozenMap().Since,
+		Generation:     s.FSM.Generation(),
+	}
 	if s.Member.Ready() == nil {
-		b.Leader = s.Member.Leader()
+		keepalive.Leader = s.Member.Leader()
 	}
-	for _, v := range s.Member.Coordinators() {
-		b.Coordinators = append(b.Coordinators, protocol.CoordinatorAddrs{ID: v.ID, PeerAddr: v.PeerAddr, HTTPAddr: v.HTTPAddr})
+
+	for _, c := range s.Member.Coordinators() {
+		addrs := protocol.CoordinatorAddrs{ID: c.ID, PeerAddr: c.PeerAddr, HTTPAddr: c.HTTPAddr}
+		keepalive.Coordinators = append(keepalive.Coordinators, addrs)
 	}
-	return b
+	return keepalive
 }
 
-// checkFollowerMap calls Member.DetectRestore for the map of a node. Processes that only follow the map may change
-// nothing, so they must not be able to freeze it.
+// checkFollowerMap calls Member.DetectRestore if an unknown map comes from a node. A process that only follows the
+// map is not allowed to change anything, so it must not be able to freeze the map either.
 func (s *Streams) checkFollowerMap(from transport.Conn, have partition.Stamp) {
-	if sender, _ := from.Identity().(protocol.Handshake); sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.FSM.Map().Version) {
+	sender, _ := from.Identity().(protocol.Handshake)
+	if sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.FSM.Map().Version) {
 		s.Member.DetectRestore(have)
 	}
 }
