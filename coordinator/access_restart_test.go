@@ -66,10 +66,11 @@ func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 		for i := range 50 {
 			requests.Go(func() {
 				var got string
-				status := requestWith(t, restarted, http.MethodPost, fmt.Sprintf("/v1/users/evil%d?timeout=10s", i), `{"role":"admin"}`, &got, func(r *http.Request) *http.Request {
-					r.Header.Set("Authorization", "Bearer "+text)
-					return r
-				})
+				status := requestWith(t, restarted, http.MethodPost, fmt.Sprintf("/v1/users/evil%d?timeout=10s", i),
+					`{"role":"admin"}`, &got, func(r *http.Request) *http.Request {
+						r.Header.Set("Authorization", "Bearer "+text)
+						return r
+					})
 				if status != http.StatusUnauthorized {
 					t.Errorf("command with a revoked token: got %d %s, want 401", status, got)
 				}

@@ -223,19 +223,23 @@ func TestRBACCommands(t *testing.T) {
 			{"/v1/certificates/revoke", `{"subject":"client/ci"}`, "", "", 200},
 			{"/v1/certificates/unrevoke", `{"subject":"client/ci"}`, "", "", 200},
 			{"/v1/certificates/revoke", `{"subject":"coordinator/c2"}`, "rejected", "serial number", 409}, // with another one, there would be no majority
-			{"/v1/certificates/revoke", `{"subject":"coordinator/c9"}`, "", "", 200}, {"/v1/certificates/unrevoke", `{"subject":"coordinator/c9"}`, "", "", 200},
+			{"/v1/certificates/revoke", `{"subject":"coordinator/c9"}`, "", "", 200},
+			{"/v1/certificates/unrevoke", `{"subject":"coordinator/c9"}`, "", "", 200},
 			{"/v1/certificates/revoke", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400}, // it is also a hexadecimal number
 			{"/v1/certificates/unrevoke", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400},
 			{"/v1/certificates/revoke", `{"subject":"0xc1"}`, "", "", 200},
 			{"/v1/tokens/none/revoke", ``, "rejected", "not found", 409},
 		} {
 			var p problem
-			if status := requestAsAdmin(t, leader, http.MethodPost, test.path, test.body, &p); status != test.status || p.Code != test.code || !strings.Contains(p.Detail, test.detail) {
+			if status := requestAsAdmin(t, leader, http.MethodPost, test.path, test.body, &p); status != test.status ||
+				p.Code != test.code || !strings.Contains(p.Detail, test.detail) {
 				t.Errorf("%s %s: got %d %+v, want %d %s with %q", test.path, test.body, status, p, test.status, test.code, test.detail)
 			}
 		}
 		for path, want := range map[string]string{
-			"/v1/users": `{"users":[{"name":"ci","role":"reader"}]}`, "/v1/tokens": `"id":"a","role":"reader","created_at":"2`, "/v1/roles": `"grants":[{"prefix":"a/","verbs":["read","list"]}`,
+			"/v1/users":        `{"users":[{"name":"ci","role":"reader"}]}`,
+			"/v1/tokens":       `"id":"a","role":"reader","created_at":"2`,
+			"/v1/roles":        `"grants":[{"prefix":"a/","verbs":["read","list"]}`,
 			"/v1/certificates": `{"revoked":[{"subject":"0xc1",`,
 		} {
 			var got string
@@ -244,7 +248,8 @@ func TestRBACCommands(t *testing.T) {
 				t.Errorf("%s: got %s, want %s in it, and no secret", path, got, want)
 			}
 		}
-		if result := changePolicy(t, leader, "/v1/roles/open", `{"grants":[{"prefix":"team1","verbs":["read"]}]}`); len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], `"team10"`) {
+		if result := changePolicy(t, leader, "/v1/roles/open", `{"grants":[{"prefix":"team1","verbs":["read"]}]}`); len(result.Warnings) != 1 ||
+			!strings.Contains(result.Warnings[0], `"team10"`) {
 			t.Errorf("a prefix without a separator: got warnings %q, want one that names team10", result.Warnings)
 		}
 		changePolicy(t, leader, "/v1/roles/reader/delete", `{"force":true}`)
@@ -282,7 +287,8 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			permission := openapitest.PermissionOf(t, method, route)
 			path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
 			var got string
-			if status := requestWith(t, leader, method, path, "", &got, func(r *http.Request) *http.Request { return r }); (status == http.StatusUnauthorized) != (permission != "none") {
+			if status := requestWith(t, leader, method, path, "", &got,
+				func(r *http.Request) *http.Request { return r }); (status == http.StatusUnauthorized) != (permission != "none") {
 				t.Errorf("%s %s without a credential: got %d %s, and it needs %s", method, route, status, got, permission)
 			}
 			for i, token := range tokens {
@@ -404,7 +410,14 @@ func TestFollowerGetsNoRBACPolicy(t *testing.T) {
 		for role, want := range map[protocol.Role]bool{protocol.RoleNode: true, protocol.RoleFollower: false} {
 			l := &policyListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-				Handshake: protocol.Handshake{Role: role, Name: "n9", Store: 9, Incarnation: numbered(1), ClusterVersions: ownClusterVersions}.Encode, Handler: l,
+				Handshake: protocol.Handshake{
+					Role:            role,
+					Name:            "n9",
+					Store:           9,
+					Incarnation:     numbered(1),
+					ClusterVersions: ownClusterVersions,
+				}.Encode,
+				Handler: l,
 			})
 			coordinatortest.Eventually(t, "a connection", link.Connected)
 			for _, m := range []protocol.Message{protocol.Follow{}, protocol.RBACPolicyVersion{}} {
@@ -438,7 +451,14 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		dial := func() (*policyListener, transport.Link) {
 			l := &policyListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-				Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n2", Store: 102, Incarnation: numbered(1), ClusterVersions: ownClusterVersions}.Encode, Handler: l,
+				Handshake: protocol.Handshake{
+					Role:            protocol.RoleNode,
+					Name:            "n2",
+					Store:           102,
+					Incarnation:     numbered(1),
+					ClusterVersions: ownClusterVersions,
+				}.Encode,
+				Handler: l,
 			})
 			t.Cleanup(func() { _ = link.Close() })
 			coordinatortest.Eventually(t, "a connection", link.Connected)

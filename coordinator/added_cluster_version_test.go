@@ -30,8 +30,16 @@ func listenAsC2(t *testing.T, g *coordinatortest.Group, rejection error) {
 	t.Helper()
 	o := silentCoordinator{}
 	l, err := g.Host("c2").Listen(coordinatortest.PeerAddr("c2"), transport.Options{
-		Handshake: protocol.Handshake{Role: protocol.RoleCoordinator, Name: "c2", Store: 2, ClusterVersions: partition.ClusterVersionRange{Highest: partition.FirstClusterVersion, Cluster: partition.FirstClusterVersion.Mark()}}.Encode,
-		Verify:    func([]byte, *certs.Peer) (any, error) { return o, rejection }, Handler: o,
+		Handshake: protocol.Handshake{
+			Role:  protocol.RoleCoordinator,
+			Name:  "c2",
+			Store: 2,
+			ClusterVersions: partition.ClusterVersionRange{
+				Highest: partition.FirstClusterVersion,
+				Cluster: partition.FirstClusterVersion.Mark(),
+			},
+		}.Encode,
+		Verify: func([]byte, *certs.Peer) (any, error) { return o, rejection }, Handler: o,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -71,7 +79,8 @@ func TestOldCoordinatorIsNotAdded(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Start()
 		listenAsC2(t, g, nil)
-		if w := send(t, g, http.MethodPost, "/v1/coordinators/c2/add", `{"peer_addr":"c2:7081"}`); w.Code != http.StatusConflict || !strings.Contains(w.Body.String(), "install that release") {
+		if w := send(t, g, http.MethodPost, "/v1/coordinators/c2/add", `{"peer_addr":"c2:7081"}`); w.Code != http.StatusConflict ||
+			!strings.Contains(w.Body.String(), "install that release") {
 			t.Errorf("got %d %s, want 409 with the version that is needed", w.Code, w.Body)
 		}
 	})
@@ -80,7 +89,10 @@ func TestOldCoordinatorIsNotAdded(t *testing.T) {
 // A coordinator with an empty directory learns the cluster version only from a member's rejection.
 func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 	t.Parallel()
-	withoutCode := &partition.ClusterVersionError{Needed: partition.ClusterVersionMark{ClusterVersion: 7, Release: "7.0.0"}, Highest: partition.HighestClusterVersion()}
+	withoutCode := &partition.ClusterVersionError{
+		Needed:  partition.ClusterVersionMark{ClusterVersion: 7, Release: "7.0.0"},
+		Highest: partition.HighestClusterVersion(),
+	}
 	tooOld := transport.WithRejectCode(transport.RejectBinaryTooOld, errors.New(`reworded: it needs holdfast release "7.0.0"`))
 	for name, c := range map[string]struct {
 		id        string
@@ -112,7 +124,8 @@ func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 					case <-time.After(c.delay + time.Minute):
 					}
 				}
-				if stops := errors.Is(c.rejection, tooOld); stops != (err != nil) || (stops && !strings.Contains(err.Error(), `needs holdfast release "7.0.0"`)) {
+				if stops := errors.Is(c.rejection, tooOld); stops != (err != nil) ||
+					(stops && !strings.Contains(err.Error(), `needs holdfast release "7.0.0"`)) {
 					t.Errorf("got %v after the rejection %q, want it to stop only if it is too old, with the version", err, c.rejection)
 				}
 			})

@@ -90,11 +90,12 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 			c.Store = 105
 			c.PeerAddr = "n1:1"
 		})
-		taken := joinRejected("the address of another node", "its peer address n2:1 does not lead to it: another process responds there", func(c *mapclient.Config) {
-			c.NodeID = "n6"
-			c.Store = 106
-			c.PeerAddr = "n2:1"
-		})
+		taken := joinRejected("the address of another node",
+			"its peer address n2:1 does not lead to it: another process responds there", func(c *mapclient.Config) {
+				c.NodeID = "n6"
+				c.Store = 106
+				c.PeerAddr = "n2:1"
+			})
 		late := joinRejected("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*mapclient.Config) {})
 		serveAddressChecks(t, g, "n4:1", 104, newIncarnation(1, 14))
 		if err := <-late; err != nil {

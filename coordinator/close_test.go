@@ -135,7 +135,8 @@ func TestCloseWhileDiskHangs(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
 		err = c.Close(ctx)
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "write Raft's log") || !strings.Contains(err.Error(), config.DataDir+" stays in use") {
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "write Raft's log") ||
+			!strings.Contains(err.Error(), config.DataDir+" stays in use") {
 			t.Errorf("got error %v, want one that says what hangs and what is left", err)
 		}
 		wantFreeAddrs(t, config)

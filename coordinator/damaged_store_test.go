@@ -83,7 +83,8 @@ func TestDamagedLogIsRejected(t *testing.T) {
 					t.Fatal(err)
 				}
 				spoil(t, filepath.Join(config.DataDir, "raft.db"))
-				if _, err := coordinator.Start(t.Context(), config); !errors.Is(err, coordinator.ErrDataDirDamaged) || (!strings.Contains(err.Error(), "raft.db") && !strings.Contains(err.Error(), "snapshots")) {
+				if _, err := coordinator.Start(t.Context(), config); !errors.Is(err, coordinator.ErrDataDirDamaged) ||
+					(!strings.Contains(err.Error(), "raft.db") && !strings.Contains(err.Error(), "snapshots")) {
 					t.Errorf("got error %v, want one that names the damaged file", err)
 				} else {
 					t.Log(err)

@@ -32,7 +32,8 @@ func TestLeaderWithStalledDiskGivesUpLeadership(t *testing.T) {
 			t.Errorf("%s and %s both lead", old.ID(), next.ID())
 		}
 		var ready struct{ Detail string }
-		if status := request(t, old, http.MethodGet, "/readyz", "", &ready); status != http.StatusServiceUnavailable || !strings.Contains(ready.Detail, "disk") {
+		if status := request(t, old, http.MethodGet, "/readyz", "", &ready); status != http.StatusServiceUnavailable ||
+			!strings.Contains(ready.Detail, "disk") {
 			t.Errorf("/readyz of %s: got %d %q, want 503 because of the disk", old.ID(), status, ready.Detail)
 		}
 		g.Disk(old.ID()).Repair()

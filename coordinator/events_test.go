@@ -64,7 +64,8 @@ func TestEventsOfFailover(t *testing.T) {
 		primaries := leader.Map().PrimaryCounts()["n2"]
 		g.Pause("n2")
 		failover := waitEvent(t, leader, "kind=failover&node=n2", "a new primary")
-		if took := time.Duration(failover.Took); took < time.Second || took > 2*time.Second || len(failover.Partitions) != primaries || time.Since(failover.Time) > time.Second {
+		if took := time.Duration(failover.Took); took < time.Second || took > 2*time.Second ||
+			len(failover.Partitions) != primaries || time.Since(failover.Time) > time.Second {
 			t.Errorf("got %+v, want %d partitions just now, after 1 to 2 s", failover, primaries)
 		}
 		if e := waitEvent(t, leader, "kind=node&node=n2", "Suspected: no heartbeat"); e.Code != "node-down" || e.ID > failover.ID {
@@ -239,7 +240,8 @@ func TestEventsQuery(t *testing.T) {
 			t.Errorf("with an old ETag: got %d, want 200", w.Code)
 		}
 		for query, want := range map[string]int{
-			"": 4, "limit=3": 3, fmt.Sprint("after=", elected.ID): 2, fmt.Sprint("after=", placed.ID): 0, "node=n1": 1, "kind=move": 0, "partition=partition-1": 0,
+			"": 4, "limit=3": 3, fmt.Sprint("after=", elected.ID): 2, fmt.Sprint("after=", placed.ID): 0,
+			"node=n1": 1, "kind=move": 0, "partition=partition-1": 0,
 		} {
 			if got := eventsAt(t, leader, query); len(got) != want || got == nil {
 				t.Errorf("%q: got %+v, want %d events", query, got, want)
@@ -300,7 +302,8 @@ func TestEventsOfFindings(t *testing.T) {
 		run := func(command string, d time.Duration) {
 			t.Helper()
 			var response string
-			if code := request(t, leader, http.MethodPost, "/v1/rebalance", fmt.Sprintf(`{"paused":%v}`, command == "pause"), &response); code != http.StatusOK {
+			if code := request(t, leader, http.MethodPost, "/v1/rebalance",
+				fmt.Sprintf(`{"paused":%v}`, command == "pause"), &response); code != http.StatusOK {
 				t.Fatalf("%s: got status %d: %s", command, code, response)
 			}
 			pass(d)

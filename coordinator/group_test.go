@@ -137,7 +137,8 @@ func waitEmptied(t *testing.T, g *coordinatortest.Group, id string) {
 	t.Helper()
 	coordinatortest.Eventually(t, id+" to wait for its replacement", func() bool {
 		err := g.Coordinator(id).Ready()
-		return errors.Is(err, coordinator.ErrDataDirEmptied) && strings.Contains(err.Error(), "holdfast coordinators replace "+id+" "+coordinatortest.PeerAddr(id))
+		return errors.Is(err, coordinator.ErrDataDirEmptied) &&
+			strings.Contains(err.Error(), "holdfast coordinators replace "+id+" "+coordinatortest.PeerAddr(id))
 	})
 }
 

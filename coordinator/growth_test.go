@@ -50,7 +50,8 @@ func startGrowingGroup(t *testing.T, initialMembers int) *growingGroup {
 // change sends a command to the leader, and checks its status and a part of its error.
 func (g *growingGroup) change(action, id, host string, status int, detail string) {
 	g.t.Helper()
-	if o := sendCommand(g.t, g.Leader(), "", "/v1/coordinators/"+id+"/"+action+"?timeout=20s", bodyOf(action, host)); o.status != status || !strings.Contains(o.Detail, detail) {
+	if o := sendCommand(g.t, g.Leader(), "", "/v1/coordinators/"+id+"/"+action+"?timeout=20s", bodyOf(action, host)); o.status != status ||
+		!strings.Contains(o.Detail, detail) {
 		g.t.Fatalf("%s %s: got %+v, want %d with %q", action, id, o, status, detail)
 	}
 }
@@ -141,7 +142,10 @@ func TestGroupGrowsAndShrinks(t *testing.T) {
 		g.waitFollows(restarted, g.IDs...)
 
 		// With other flags, or in another cluster, the process may be a copy.
-		for _, other := range []cluster.Config{{Coordinators: []string{"copy:7081"}}, {Coordinators: []string{coordinatortest.PeerAddr("c1")}, Protocol: &cluster.ProtocolConfig{ClusterID: "fork"}}} {
+		for _, other := range []cluster.Config{
+			{Coordinators: []string{"copy:7081"}},
+			{Coordinators: []string{coordinatortest.PeerAddr("c1")}, Protocol: &cluster.ProtocolConfig{ClusterID: "fork"}},
+		} {
 			config := g.ClusterConfig("n2")
 			config.Coordinators = other.Coordinators
 			config.Protocol = cmp.Or(other.Protocol, config.Protocol)

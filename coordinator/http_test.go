@@ -34,7 +34,8 @@ func TestHTTPBeforePlacement(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 		g.Start("c1")
 		var p problem
-		if status := request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); status != http.StatusServiceUnavailable || !strings.Contains(p.Detail, "c2") {
+		if status := request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); status != http.StatusServiceUnavailable ||
+			!strings.Contains(p.Detail, "c2") {
 			t.Errorf("/readyz without the others: got %d %+v, want 503 because c2 is missing", status, p)
 		}
 		if status := request(t, g.Coordinator("c1"), http.MethodGet, "/startupz", "", new(any)); status != http.StatusOK {
@@ -44,7 +45,8 @@ func TestHTTPBeforePlacement(t *testing.T) {
 		for _, id := range g.IDs {
 			c := g.Coordinator(id)
 			coordinatortest.Eventually(t, id+" to be ready", func() bool { return request(t, c, http.MethodGet, "/readyz", "", new(string)) == http.StatusOK })
-			if status := request(t, c, http.MethodGet, "/v1/locate/a", "", &p); status != http.StatusServiceUnavailable || !strings.Contains(p.Detail, "waits for 1 nodes, has 0") {
+			if status := request(t, c, http.MethodGet, "/v1/locate/a", "", &p); status != http.StatusServiceUnavailable ||
+				!strings.Contains(p.Detail, "waits for 1 nodes, has 0") {
 				t.Errorf("/v1/locate without nodes: got %d %+v, want 503 because a node is missing", status, p)
 			}
 		}
@@ -64,7 +66,8 @@ func TestHTTPAfterPlacement(t *testing.T) {
 			checkCluster(t, g, c, leader)
 			checkLocate(t, c)
 			var text string
-			if status := request(t, c, http.MethodGet, "/metrics", "", &text); status != http.StatusOK || !strings.Contains(text, `holdfast_coordinator_nodes{coordinator="`+id) {
+			if status := request(t, c, http.MethodGet, "/metrics", "", &text); status != http.StatusOK ||
+				!strings.Contains(text, `holdfast_coordinator_nodes{coordinator="`+id) {
 				t.Errorf("/metrics: got %d %s, want 200 with the metrics of %s", status, text, id)
 			}
 		}
@@ -94,7 +97,8 @@ func checkCluster(t *testing.T, g *coordinatortest.Group, c, leader *coordinator
 	})
 	var cluster mapjson.Cluster
 	request(t, c, http.MethodGet, "/v1/cluster", "", &cluster)
-	if cluster.Leader != leader.ID() || len(cluster.Coordinators) != 3 || cluster.Application != "holdfast" || cluster.ID == "" || cluster.Settings.Partitions != 4 {
+	if cluster.Leader != leader.ID() || len(cluster.Coordinators) != 3 ||
+		cluster.Application != "holdfast" || cluster.ID == "" || cluster.Settings.Partitions != 4 {
 		t.Errorf("/v1/cluster: got %+v, want leader %s, 3 coordinators and 4 partitions", cluster, leader.ID())
 	}
 	for _, v := range cluster.Coordinators {
@@ -168,7 +172,8 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 		}
 		// None of them is in Raft's log, where it would stop all coordinators.
 		var result coordinator.AdminResult
-		if status := request(t, leader, http.MethodPost, "/v1/rebalance", `{"throttle":65536}`, &result); status != http.StatusOK || result.Rebalance.Throttle != 65536 {
+		if status := request(t, leader, http.MethodPost, "/v1/rebalance", `{"throttle":65536}`, &result); status != http.StatusOK ||
+			result.Rebalance.Throttle != 65536 {
 			t.Errorf("the lowest throttle: got %d %+v, want 200 with 65536", status, result)
 		}
 	})
@@ -232,12 +237,14 @@ func TestRoutesAreGuarded(t *testing.T) {
 				if r, p := send(method, path, "", "Sec-Fetch-Site", "cross-site"); r.StatusCode != http.StatusForbidden || p.Code != "cross-origin" {
 					t.Errorf("%s %s from another origin: got %d %+v, want 403 cross-origin", method, path, r.StatusCode, p)
 				}
-				if r, p := send(method, path, "", "Content-Type", "text/plain"); r.StatusCode != http.StatusBadRequest || !strings.Contains(p.Detail, "application/json") {
+				if r, p := send(method, path, "", "Content-Type", "text/plain"); r.StatusCode != http.StatusBadRequest ||
+					!strings.Contains(p.Detail, "application/json") {
 					t.Errorf("%s %s with text: got %d %+v, want 400 because of the content type", method, path, r.StatusCode, p)
 				}
 			}
 			r, p := send(http.MethodPatch, path, "")
-			if r.StatusCode != http.StatusMethodNotAllowed || p.Code != "method-not-allowed" || !slices.Contains(strings.Split(r.Header.Get("Allow"), ", "), method) {
+			if r.StatusCode != http.StatusMethodNotAllowed || p.Code != "method-not-allowed" ||
+				!slices.Contains(strings.Split(r.Header.Get("Allow"), ", "), method) {
 				t.Errorf("PATCH %s: got %d %+v with Allow %q, want 405 with %s", path, r.StatusCode, p, r.Header.Get("Allow"), method)
 			}
 			if r, p := send(method, path, "evil.example"); r.StatusCode != http.StatusMisdirectedRequest || p.Code != "host-not-allowed" {
@@ -330,7 +337,8 @@ func TestSecureCoordinator(t *testing.T) {
 		}
 		server.SetRevocations(revokedAdmin{})
 		// An error means that the connection has just closed.
-		if status, body, err := request(http1, ""); err == nil && (status != http.StatusUnauthorized || !strings.Contains(body, `"code":"certificate-rejected"`)) {
+		if status, body, err := request(http1, ""); err == nil &&
+			(status != http.StatusUnauthorized || !strings.Contains(body, `"code":"certificate-rejected"`)) {
 			t.Errorf("revoked certificate: got %d %s, want 401", status, body)
 		}
 	})

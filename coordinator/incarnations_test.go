@@ -108,7 +108,8 @@ func TestOperatorChoosesHistory(t *testing.T) {
 		first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
 		_ = first.Close(t.Context())
 		var p problem
-		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &p); status != http.StatusConflict || !strings.Contains(p.Detail, "start the node with the right data directory") {
+		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &p); status != http.StatusConflict ||
+			!strings.Contains(p.Detail, "start the node with the right data directory") {
 			t.Fatalf("recover node without a rejected incarnation: got %d %+v, want 409", status, p)
 		}
 		rejected := wantRejected(t, nodeConfig(g, 1, newIncarnation(2, 88), newIncarnation(1, 77)), "holdfast recover node n1")
@@ -119,7 +120,8 @@ func TestOperatorChoosesHistory(t *testing.T) {
 			t.Fatalf("recover node with an unknown store: got %d, want 409", status)
 		}
 		var result coordinator.AdminResult
-		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000065"}`, &result); status != http.StatusOK || !result.Done {
+		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start",
+			`{"store_id":"0000000000000065"}`, &result); status != http.StatusOK || !result.Done {
 			t.Fatalf("recover node: got %d %+v, want it done", status, result)
 		}
 		chosen := mustJoin(t, nodeConfig(g, 1, newIncarnation(rejected.HighestIncarnation+1, 99), newIncarnation(1, 77), newIncarnation(2, 88)))

@@ -171,7 +171,8 @@ func TestCoordinatorIsNotRemovedWithoutMajority(t *testing.T) {
 		followers := others(g, leader.ID())
 		g.Stop(followers[0])
 		coordinatortest.Eventually(t, followers[0]+" to be unreachable", func() bool { return stateOf(t, leader, followers[0]) == "unreachable" })
-		if o := sendCommand(t, leader, "remove-1", "/v1/coordinators/"+followers[1]+"/remove", ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "want a majority") {
+		if o := sendCommand(t, leader, "remove-1", "/v1/coordinators/"+followers[1]+"/remove", ""); o.status != http.StatusConflict ||
+			!strings.Contains(o.Detail, "want a majority") {
 			t.Errorf("got %+v, want 409 because too few would remain", o)
 		}
 		if o := sendCommand(t, leader, "pause-1", "/v1/rebalance", `{"paused":true}`); o.status != http.StatusOK {
@@ -235,7 +236,8 @@ func TestRetriedRemovalIsNotAppliedAgain(t *testing.T) {
 			coordinatortest.Eventually(t, id+" to know the leader", func() bool { return g.Coordinator(id).Leader() == leader.ID() })
 			for operation, want := range map[string]commandResult{"remove-1": removed, "add-1": added} {
 				action, _, _ := strings.Cut(operation, "-")
-				if got := sendCommand(t, g.Coordinator(id), operation, path+"/"+action, bodyOf(action, lost)); got.status != http.StatusOK || got.AdminResult != want.AdminResult {
+				if got := sendCommand(t, g.Coordinator(id), operation, path+"/"+action, bodyOf(action, lost)); got.status != http.StatusOK ||
+					got.AdminResult != want.AdminResult {
 					t.Errorf("%s retried at %s: got %+v, want %+v", operation, id, got, want)
 				}
 			}

@@ -172,7 +172,8 @@ func TestCommandWithoutLeaderIsNeverApplied(t *testing.T) {
 		g.Stop(others(g, remaining.ID())...)
 		coordinatortest.Eventually(t, remaining.ID()+" to step down", func() bool { return !remaining.Leading() })
 		begin := time.Now()
-		if o := sendCommand(t, remaining, "drain-1", "/v1/nodes/n4/drain?timeout=200ms", ""); o.status != http.StatusServiceUnavailable || o.Code != "unavailable" {
+		if o := sendCommand(t, remaining, "drain-1", "/v1/nodes/n4/drain?timeout=200ms", ""); o.status != http.StatusServiceUnavailable ||
+			o.Code != "unavailable" {
 			t.Errorf("got %+v, want 503 unavailable", o)
 		}
 		wantQuick(t, begin)
@@ -200,7 +201,8 @@ func TestConcurrentCommandsAreBothApplied(t *testing.T) {
 			wg.Wait()
 			n, _ := leader.Map().Node("n4")
 			if drain.status != http.StatusOK || setWeight.status != http.StatusOK || n.Membership != partition.Draining || n.Weight != weight {
-				t.Fatalf("got status %d and %d, n4 %v with weight %v; want 200 and 200, draining with weight %v", drain.status, setWeight.status, n.Membership, n.Weight, weight)
+				t.Fatalf("got status %d and %d, n4 %v with weight %v; want 200 and 200, draining with weight %v",
+					drain.status, setWeight.status, n.Membership, n.Weight, weight)
 			}
 		}
 	})
@@ -257,7 +259,8 @@ func TestRemovalIsForPreviewedIncarnation(t *testing.T) {
 		_ = n4.Close(t.Context())
 		join(t, g, 4, 2)
 		confirm := `{"lost": true, "confirm": true, "incarnation": 1}`
-		if o := sendCommand(t, leader, "remove-1", "/v1/nodes/n4/remove", confirm); o.status != http.StatusConflict || !strings.Contains(o.Detail, "restarted") {
+		if o := sendCommand(t, leader, "remove-1", "/v1/nodes/n4/remove", confirm); o.status != http.StatusConflict ||
+			!strings.Contains(o.Detail, "restarted") {
 			t.Errorf("got %+v, want 409 because the node was restarted", o)
 		}
 		if _, known := leader.Map().Node("n4"); !known {

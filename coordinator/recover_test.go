@@ -38,7 +38,8 @@ func TestRecoverPartitions(t *testing.T) {
 		}
 		back := join(t, g, 1, 2, replicas...)
 		var p problem
-		if status := request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p); status != http.StatusConflict || !strings.Contains(p.Detail, "live primary") {
+		if status := request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p); status != http.StatusConflict ||
+			!strings.Contains(p.Detail, "live primary") {
 			t.Errorf("while n2 is live: got %d %+v, want 409 because of the live primary", status, p)
 		}
 		_ = n2.Close(t.Context())
@@ -57,7 +58,8 @@ func TestRecoverPartitions(t *testing.T) {
 		epoch := back.Map().Partitions[0].Epoch
 		_ = back.Close(t.Context())
 		coordinatortest.Eventually(t, "recover to be rejected", func() bool {
-			return request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p) == http.StatusConflict && strings.Contains(p.Detail, "no node is live")
+			return request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p) == http.StatusConflict &&
+				strings.Contains(p.Detail, "no node is live")
 		})
 		if got := leader.Map().Partitions[0].Epoch; got != epoch {
 			t.Errorf("after the rejection: got epoch %d, want %d", got, epoch)
@@ -70,7 +72,8 @@ func checkUnsafeRecovery(t *testing.T, c *coordinator.Coordinator, n1 *cluster.C
 	t.Helper()
 	before := n1.Map().Partitions[1]
 	var r coordinator.PartitionRecovery
-	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1"}`, &r); status != http.StatusOK || r.Done || r.MayLose == "" || r.Next == "" {
+	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1"}`, &r); status != http.StatusOK ||
+		r.Done || r.MayLose == "" || r.Next == "" {
 		t.Errorf("recover partition --allow-data-loss: got %d %+v, want a preview", status, r)
 	}
 	if status := request(t, c, http.MethodPost, "/v1/unsafe-recover", `{"partition":1,"node":"n1","confirm":true}`, &r); status != http.StatusOK || !r.Done {

@@ -30,7 +30,15 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 		drain := protocol.AdminRequest{Action: protocol.ActionDrain, Node: "n4", Operation: "drain-1"}
 		recovery := protocol.RecoverPartitionRequest{AllowDataLoss: true, Confirmed: true}
 		register := func(id partition.NodeID) protocol.Message {
-			return protocol.Register{Node: partition.Node{ID: id, Store: 9, IncarnationNumber: own.Number, IncarnationID: own.ID, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}}
+			return protocol.Register{Node: partition.Node{
+				ID:                id,
+				Store:             9,
+				IncarnationNumber: own.Number,
+				IncarnationID:     own.ID,
+				PeerAddr:          "n9:1",
+				HTTPAddr:          "n9:2",
+				Weight:            100,
+			}}
 		}
 		describe := func(sender protocol.Handshake, id string) protocol.Message {
 			sender.Name = id
@@ -123,7 +131,14 @@ func TestFollowerCannotFreezeMap(t *testing.T) {
 			follow := func(stamp partition.Stamp) *keepalives {
 				k := &keepalives{}
 				link := g.Host("other").Dial(coordinatortest.PeerAddr(leader.ID()), transport.Options{
-					Handshake: protocol.Handshake{Role: test.role, Name: "n9", Store: 9, Incarnation: numbered(1), ClusterVersions: ownClusterVersions}.Encode, Handler: k,
+					Handshake: protocol.Handshake{
+						Role:            test.role,
+						Name:            "n9",
+						Store:           9,
+						Incarnation:     numbered(1),
+						ClusterVersions: ownClusterVersions,
+					}.Encode,
+					Handler: k,
 				})
 				t.Cleanup(func() { _ = link.Close() })
 				coordinatortest.Eventually(t, "a connection", link.Connected)

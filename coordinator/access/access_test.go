@@ -118,7 +118,8 @@ func TestCredentials(t *testing.T) {
 		t.Errorf("a token without a policy: got %v, want %v", err, ErrNoPolicy)
 	}
 	c, err := policy.Authenticate(Identity{Name: "client/other"}, now)
-	if err != nil || c.CheckKey(Read, "a") == nil || c.CheckPrefix(List, "") == nil || c.CheckCapability(View) == nil || c.CheckCapability(NoCapability) != nil {
+	if err != nil || c.CheckKey(Read, "a") == nil || c.CheckPrefix(List, "") == nil ||
+		c.CheckCapability(View) == nil || c.CheckCapability(NoCapability) != nil {
 		t.Errorf("a client without a role: got %v or a permission, want none", err)
 	}
 }
@@ -275,7 +276,9 @@ func TestEncodeAndSignature(t *testing.T) {
 		t.Error("a changed policy still has the signature")
 	}
 	for _, bad := range []string{
-		"", "{}{}", `{"version":1,"other":2}`, `{"roles":[{"name":"x","grants":[{"verbs":["read"]}]}]}`, `{"roles":[{"name":"x","grants":[{"prefix":"","verbs":[]}]}]}`,
+		"", "{}{}", `{"version":1,"other":2}`,
+		`{"roles":[{"name":"x","grants":[{"verbs":["read"]}]}]}`,
+		`{"roles":[{"name":"x","grants":[{"prefix":"","verbs":[]}]}]}`,
 		`{"users":[{"name":"x","role":"typo"}]}`, `{"tokens":[{"id":"x","role":"viewer","secret_sha256":"00"}]}`,
 	} {
 		if got, err := Decode([]byte(bad)); !errors.Is(err, ErrInvalid) {
@@ -297,7 +300,8 @@ func TestCertificateSubjects(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"c1": "coordinator/c1 or node/c1 for a process, or 0xc1", "123456789abcdef": "0x123456789abcdef", "n3": "node/n3", "0x": "ROLE/NAME", "ab/c1": "ROLE/NAME", "": "ROLE/NAME",
+		"c1": "coordinator/c1 or node/c1 for a process, or 0xc1", "123456789abcdef": "0x123456789abcdef",
+		"n3": "node/n3", "0x": "ROLE/NAME", "ab/c1": "ROLE/NAME", "": "ROLE/NAME",
 	} {
 		var got CertificateSubject
 		if err := got.UnmarshalText([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
@@ -308,7 +312,16 @@ func TestCertificateSubjects(t *testing.T) {
 
 func TestOpenEndedPrefixes(t *testing.T) {
 	t.Parallel()
-	for prefix, want := range map[string]bool{"team1": true, "Team": true, "team1/": false, "": false, "a:": false, "équipé": true, "équipé:": false, "\xe9": false} {
+	for prefix, want := range map[string]bool{
+		"team1":   true,
+		"Team":    true,
+		"team1/":  false,
+		"":        false,
+		"a:":      false,
+		"équipé":  true,
+		"équipé:": false,
+		"\xe9":    false,
+	} {
 		if got := (Grant{Prefix: prefix}).IsOpenEnded(); got != want {
 			t.Errorf("%q: got %v, want %v", prefix, got, want)
 		}

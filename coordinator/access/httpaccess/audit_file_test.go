@@ -30,7 +30,10 @@ func TestAuditLogOnFullDisk(t *testing.T) {
 	var logged bytes.Buffer
 	disk := &smallDisk{room: 10}
 	lost := 0
-	audit := slog.New(slog.NewJSONHandler(newAuditFile(disk, &Server{Logger: slog.New(slog.NewTextHandler(&logged, nil)), OnAuditError: func() { lost++ }}), nil))
+	audit := slog.New(slog.NewJSONHandler(newAuditFile(disk, &Server{
+		Logger:       slog.New(slog.NewTextHandler(&logged, nil)),
+		OnAuditError: func() { lost++ },
+	}), nil))
 	audit.Info("torn")
 	audit.Info("lost")
 	disk.room = 1000

@@ -18,9 +18,12 @@ func TestCallerLearnsItsPermissions(t *testing.T) {
 	open := httptest.NewRecorder()
 	(*Authorizer)(nil).ServeCaller(open, httptest.NewRequest("GET", "/caller", http.NoBody))
 	for want, got := range map[string]*httptest.ResponseRecorder{
-		`{"authorization":false,"credential":"none","subject":"","role":"","capability":"admin","grants":[{"prefix":"","verbs":["read","write","list","watch"]}]}`:       open,
-		`{"authorization":true,"credential":"token","subject":"token/aeaaaaaa","role":"reader","capability":"view","grants":[{"prefix":"a/","verbs":["read","watch"]}]}`: s.do("GET", "/caller", "Bearer "+s.token),
-		`{"authorization":true,"credential":"certificate","subject":"client/ci","role":"","capability":"none","grants":[]}`: s.do("GET", "/caller", "", func(r *http.Request) {
+		`{"authorization":false,"credential":"none","subject":"","role":"",` +
+			`"capability":"admin","grants":[{"prefix":"","verbs":["read","write","list","watch"]}]}`: open,
+		`{"authorization":true,"credential":"token","subject":"token/aeaaaaaa","role":"reader",` +
+			`"capability":"view","grants":[{"prefix":"a/","verbs":["read","watch"]}]}`: s.do("GET", "/caller", "Bearer "+s.token),
+		`{"authorization":true,"credential":"certificate","subject":"client/ci","role":"",` +
+			`"capability":"none","grants":[]}`: s.do("GET", "/caller", "", func(r *http.Request) {
 			*r = *r.WithContext(WithIdentity(r.Context(), access.Identity{Name: "client/ci"}))
 		}),
 	} {

@@ -52,7 +52,12 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 	t.Cleanup(s.Close)
 	s.routes = s.Routes(s.router, http.NotFound)
 	ok := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") }
-	for route, permission := range map[string]Permission{"GET /public": Public, "GET /nodes/{id}": Identified, "GET /view": CanView, "POST /operate": CanOperate} {
+	for route, permission := range map[string]Permission{
+		"GET /public":     Public,
+		"GET /nodes/{id}": Identified,
+		"GET /view":       CanView,
+		"POST /operate":   CanOperate,
+	} {
 		s.routes.WithInput(httpguard.Input{Headers: []string{"Holdfast-Operation-Id"}}).Add(route, permission, ok)
 	}
 	s.routes.Add("GET /kv/*", PerKey, func(w http.ResponseWriter, r *http.Request) {
@@ -70,7 +75,11 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 		token.CreatedAt = access.TimeOf(time.Now())
 		token.ExpiresAt = access.TimeOf(time.Now().Add(ttl))
 	}
-	s.change(t, access.SetRole{Role: access.Role{Name: "reader", Capability: access.View, Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read | access.Watch}}}})
+	s.change(t, access.SetRole{Role: access.Role{
+		Name:       "reader",
+		Capability: access.View,
+		Grants:     []access.Grant{{Prefix: "a/", Verbs: access.Read | access.Watch}},
+	}})
 	s.change(t, access.CreateToken{Token: token})
 	return s
 }
@@ -188,7 +197,8 @@ func TestAuthorizationOff(t *testing.T) {
 		s := a.Session(r)
 		ctx, end := s.Follow(r.Context(), nil)
 		defer end()
-		called = s.CheckKey(access.Write, "k") == nil && s.CheckPrefix(access.List, "") == nil && s.MayRead("k") && s.MayView() && ctx == r.Context() && s.Role() == ""
+		called = s.CheckKey(access.Write, "k") == nil && s.CheckPrefix(access.List, "") == nil &&
+			s.MayRead("k") && s.MayView() && ctx == r.Context() && s.Role() == ""
 	}).ServeHTTP(nil, httptest.NewRequest("GET", "/", http.NoBody))
 	if !called {
 		t.Error("something is not allowed")
@@ -313,7 +323,9 @@ func TestAuditLog(t *testing.T) {
 	}
 	s.do("POST", "/operate", "", admin)
 	s.do("GET", "/view", "", admin)
-	if got := s.audited(t); strings.Count(got, "\n") != 1 || !strings.Contains(got, `"msg":"command","caller":"client/admin","addr":"192.0.2.1","method":"POST","path":"/operate","serial":"3f9a","operation":"op-1","status":200`) {
+	if got := s.audited(t); strings.Count(got, "\n") != 1 ||
+		!strings.Contains(got, `"msg":"command","caller":"client/admin","addr":"192.0.2.1",`+
+			`"method":"POST","path":"/operate","serial":"3f9a","operation":"op-1","status":200`) {
 		t.Errorf("got %s, want one line for the command", got)
 	}
 	before := len(s.audited(t))
@@ -439,7 +451,8 @@ func TestPolicyTimeout(t *testing.T) {
 		check("confirmed earlier", 503)
 		<-time.After(2 * time.Second)
 		if got := LostPermission(requests[0]); !errors.Is(got, errPolicyTimeout) || requests[1].Err() != nil {
-			t.Errorf("long-running requests with an old policy: got %v with a token and %v with a certificate, want only the first to end", got, requests[1].Err())
+			t.Errorf("long-running requests with an old policy: got %v with a token and %v with a certificate, want only the first to end",
+				got, requests[1].Err())
 		}
 	})
 }

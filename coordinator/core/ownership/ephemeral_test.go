@@ -12,12 +12,29 @@ import (
 // ephemeralMap returns the map of an ephemeral cluster with nodes n1 to n3. The listed partitions are
 // lost, and n1 is primary of the others.
 func ephemeralMap(partitions int, lost ...int) *partition.Map {
-	m := &partition.Map{Version: 1, ClusterID: "c", Settings: partition.Settings{Partitions: partitions, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 3, Ephemeral: true}}
+	m := &partition.Map{
+		Version:   1,
+		ClusterID: "c",
+		Settings:  partition.Settings{Partitions: partitions, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 3, Ephemeral: true},
+	}
 	for i := 1; i <= 3; i++ {
-		m.Nodes = append(m.Nodes, partition.Node{ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(i), IncarnationNumber: 1, IncarnationID: 5, Weight: 1})
+		m.Nodes = append(m.Nodes, partition.Node{
+			ID:                partition.NodeID(fmt.Sprint("n", i)),
+			Store:             partition.StoreID(i),
+			IncarnationNumber: 1,
+			IncarnationID:     5,
+			Weight:            1,
+		})
 	}
 	for i := range partitions {
-		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 1}}})
+		m.Partitions = append(m.Partitions, partition.Configuration{
+			ID:        partition.ID(i),
+			Epoch:     1,
+			Lineage:   1,
+			MinInSync: 1,
+			Primary:   "n1",
+			Replicas:  []partition.Replica{{Node: "n1", Store: 1}},
+		})
 	}
 	for _, i := range lost {
 		m.Partitions[i].Primary = ""

@@ -34,9 +34,16 @@ func newPair(t *testing.T) *pair {
 	p.lessor.BecameLeader(start, 1, p.state.Owners())
 	n := partition.Node{ID: "n1", Store: 9, IncarnationNumber: incarnation.Number, IncarnationID: incarnation.ID, PeerAddr: "a:1", Weight: 1}
 	in := []partition.Replica{{Node: "n1", Store: 9}}
-	p.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 2, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}})
+	p.apply(state.CreateCluster{
+		ClusterID:   "c",
+		Application: "a",
+		Settings:    partition.Settings{Partitions: 2, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1},
+	})
 	p.apply(state.RegisterNode{Node: n})
-	p.apply(state.PlacePartitions{Configurations: []partition.Configuration{{ID: 0, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: in}, {ID: 1, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: in}}})
+	p.apply(state.PlacePartitions{Configurations: []partition.Configuration{
+		{ID: 0, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: in},
+		{ID: 1, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: in},
+	}})
 	return p
 }
 

@@ -102,7 +102,12 @@ func TestLargeLossRepairsOnlyWrites(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newDiskCluster(t, test.nodes, partition.Settings{Partitions: 32, ReplicationFactor: test.factor, MinInSync: test.minInSync, ExpectNodes: test.nodes})
+			w := newDiskCluster(t, test.nodes, partition.Settings{
+				Partitions:        32,
+				ReplicationFactor: test.factor,
+				MinInSync:         test.minInSync,
+				ExpectNodes:       test.nodes,
+			})
 			for i := range test.lost {
 				w.suspect(nodeID(i + 1))
 			}

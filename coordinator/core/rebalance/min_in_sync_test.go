@@ -182,7 +182,11 @@ func TestRemovesNeededReplica(t *testing.T) {
 	t.Parallel()
 	corrupt := liveness.Health{CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Damaged}}}
 	health := NodeHealth{"n2": corrupt, "n3": corrupt}
-	c := &partition.Configuration{MinInSync: 2, Replicas: []partition.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}, Learners: []partition.Replica{{Node: "n4"}}}
+	c := &partition.Configuration{
+		MinInSync: 2,
+		Replicas:  []partition.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}},
+		Learners:  []partition.Replica{{Node: "n4"}},
+	}
 	for _, test := range []struct {
 		from, to partition.NodeID
 		want     bool

@@ -83,7 +83,11 @@ func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
 	case 7, 8:
 		w.restart(n.ID)
 	case 9:
-		w.apply(state.SetRebalance{Change: partition.RebalanceSettings{Paused: rapid.Bool().Draw(t, "paused"), MaxConcurrentMoves: 3, MaxConcurrentMovesPerNode: 1}.AsChange()})
+		w.apply(state.SetRebalance{Change: partition.RebalanceSettings{
+			Paused:                    rapid.Bool().Draw(t, "paused"),
+			MaxConcurrentMoves:        3,
+			MaxConcurrentMovesPerNode: 1,
+		}.AsChange()})
 	case 12:
 		w.apply(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(rapid.IntRange(1, 3).Draw(t, "new factor"))}})
 	case 13:

@@ -80,7 +80,8 @@ func TestScheduleHasNoSecret(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	for _, url := range []string{
-		"", "relative", "s3://id:secret@b/p", "s3://b/p?key=secret", "s3://b?endpoint=https://id:secret@host", "/" + strings.Repeat("a", partition.MaxBackupText),
+		"", "relative", "s3://id:secret@b/p", "s3://b/p?key=secret", "s3://b?endpoint=https://id:secret@host",
+		"/" + strings.Repeat("a", partition.MaxBackupText),
 		"s3://id:/secret@b/p", "s3://id:7/secret@b/p", "s3://b/p#secret", "s3://b?endpoint=https://host?token=secret",
 		"s3://b?endpoint=https://host&endpoint=https://id:secret@host", "s3://b?endpoint=https://host/secret", "s3://b?endpoint=host:9000",
 	} {

@@ -62,7 +62,17 @@ func TestSnapshotOfLargeCluster(t *testing.T) {
 	t.Parallel()
 	c, fail := largeCluster(t, 4096)
 	c.mustApply(fail)
-	c.mustApply(RegisterNode{Node: partition.Node{ID: "n1", Store: 100, HighestClusterVersion: partition.FirstClusterVersion, IncarnationNumber: 2, PeerAddr: "host1:7071", Weight: 1}, AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 1000}})
+	c.mustApply(RegisterNode{
+		Node: partition.Node{
+			ID:                    "n1",
+			Store:                 100,
+			HighestClusterVersion: partition.FirstClusterVersion,
+			IncarnationNumber:     2,
+			PeerAddr:              "host1:7071",
+			Weight:                1,
+		},
+		AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 1000},
+	})
 	m, err := Restore(c.m.Snapshot())
 	if err != nil {
 		t.Fatal(err)

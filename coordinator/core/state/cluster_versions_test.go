@@ -105,7 +105,8 @@ func TestLateProposalDoesNotRaiseClusterVersion(t *testing.T) {
 			if _, isDue := c.m.Upgrade().Due(c.m.Map(), 1000+day); isDue {
 				t.Error("the cluster version is still due")
 			}
-			if r := c.apply(finish); (r.Err == nil) != test.mayBeFinished || (c.m.Map().ClusterVersion == newClusterVersion) != test.mayBeFinished || c.m.Upgrade().Held {
+			if r := c.apply(finish); (r.Err == nil) != test.mayBeFinished ||
+				(c.m.Map().ClusterVersion == newClusterVersion) != test.mayBeFinished || c.m.Upgrade().Held {
 				t.Errorf("finish: got %v, cluster version %d and %+v", r.Err, c.m.Map().ClusterVersion, c.m.Upgrade())
 			}
 		})
@@ -133,7 +134,11 @@ func TestProcessCountsUntilItIsRemoved(t *testing.T) {
 // A coordinator must reject a SetClusterVersion like the others, and stop only at one that is applied.
 func TestOldCoordinatorStopsWhenClusterVersionIsRaised(t *testing.T) {
 	t.Parallel()
-	entry, err := Encode(AdminCommand{ID: "a", Command: SetClusterVersion{From: oldClusterVersion, To: partition.ClusterVersionMark{ClusterVersion: newClusterVersion + 1, Release: "7.0.0"}, ByOperator: true}})
+	entry, err := Encode(AdminCommand{ID: "a", Command: SetClusterVersion{
+		From:       oldClusterVersion,
+		To:         partition.ClusterVersionMark{ClusterVersion: newClusterVersion + 1, Release: "7.0.0"},
+		ByOperator: true,
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,15 @@ import (
 
 // sampleCommands returns commands of every kind, with every field set at least once.
 func sampleCommands() []Command {
-	change := partition.Change{Partition: 3, Epoch: 1 << 40, Primary: "n1", Replicas: replicas(1, 2), Promoted: []partition.Promoted{{Node: "n2", Incarnation: partition.Incarnation{Number: 3, ID: 1 << 60}}}, Proposer: "n2", Reason: "slow"}
+	change := partition.Change{
+		Partition: 3,
+		Epoch:     1 << 40,
+		Primary:   "n1",
+		Replicas:  replicas(1, 2),
+		Promoted:  []partition.Promoted{{Node: "n2", Incarnation: partition.Incarnation{Number: 3, ID: 1 << 60}}},
+		Proposer:  "n2",
+		Reason:    "slow",
+	}
 	full := node(1)
 	full.Zone = "z"
 	full.Weight = 0.4
@@ -25,9 +33,11 @@ func sampleCommands() []Command {
 	full.MetadataRevision = 3
 	return []Command{
 		CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 256, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 5}},
-		RegisterNode{Node: full, Replicas: []partition.StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3}, {Partition: 2, Epoch: 5, Lineage: 4, Configuration: &partition.Configuration{
-			ID: 2, Epoch: 5, Lineage: 4, Primary: "n1", Replicas: replicas(1), Learners: replicas(2), Eligible: replicas(2),
-		}}}, Stateless: true, StartsEmpty: true, AcceptedMapVersion: 77, MapStamp: partition.Stamp{Version: 1 << 40, History: 1 << 63}, LiveNodes: []partition.NodeID{"n1", "n2"}},
+		RegisterNode{Node: full, Replicas: []partition.StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3},
+			{Partition: 2, Epoch: 5, Lineage: 4, Configuration: &partition.Configuration{
+				ID: 2, Epoch: 5, Lineage: 4, Primary: "n1", Replicas: replicas(1), Learners: replicas(2), Eligible: replicas(2),
+			}}}, Stateless: true, StartsEmpty: true, AcceptedMapVersion: 77,
+			MapStamp: partition.Stamp{Version: 1 << 40, History: 1 << 63}, LiveNodes: []partition.NodeID{"n1", "n2"}},
 		RegisterNode{
 			Node: full, AcceptedIncarnation: partition.Incarnation{Number: 7, ID: 1 << 63}, SilentIncarnation: partition.Incarnation{Number: 1, ID: 2},
 			LaterIncarnations: []partition.Incarnation{{Number: 8, ID: 3}, {Number: 9, ID: 4}},
@@ -36,7 +46,13 @@ func sampleCommands() []Command {
 			ID: 1, Epoch: 2, Lineage: 3, Primary: "n1", Replicas: replicas(1), Learners: replicas(2), Eligible: replicas(2), Unavailable: replicas(3),
 		}}},
 		ChangePartitions{Changes: []partition.Change{change, {Partition: 4}}},
-		FailNode{Node: "n1", IncarnationNumber: 9, Changes: []partition.Change{change}, Suspicion: &Condition{Kind: NodeDown, Subject: "n1", Text: "Suspected"}, Silence: 1 << 30},
+		FailNode{
+			Node:              "n1",
+			IncarnationNumber: 9,
+			Changes:           []partition.Change{change},
+			Suspicion:         &Condition{Kind: NodeDown, Subject: "n1", Text: "Suspected"},
+			Silence:           1 << 30,
+		},
 		RecordEvents{
 			Begun:    []Condition{{Kind: ReplicaCorrupt, Subject: "n1", IncarnationNumber: 1, Text: "corrupt", Partitions: []partition.ID{0, 9}, Since: 5}},
 			Ended:    []ConditionEnd{{Kind: NodeDown, Subject: "n1", Ago: 1 << 30}},
@@ -52,19 +68,50 @@ func sampleCommands() []Command {
 		ReportRestore{LastEntry: RaftPosition{Term: 1 << 20, Index: 1 << 40}},
 		RecoverMap{ReportsRevision: 1 << 40, LostNodes: []partition.NodeID{"n1", "n2"}, RBACPolicy: samplePolicy()},
 		SetWeight{Node: "n1", Weight: 7},
-		SetMetadata{Node: "n1", Store: 1 << 60, Incarnation: partition.Incarnation{Number: 6, ID: 7}, Metadata: map[string]string{"role": "cache"}, Revision: 1 << 40},
-		SetMetadata{Node: "n1", Store: node(1).Store, Incarnation: partition.Incarnation{Number: 1, ID: 1000}, Metadata: map[string]string{"role": "cache"}, Revision: 1},
+		SetMetadata{
+			Node:        "n1",
+			Store:       1 << 60,
+			Incarnation: partition.Incarnation{Number: 6, ID: 7},
+			Metadata:    map[string]string{"role": "cache"},
+			Revision:    1 << 40,
+		},
+		SetMetadata{
+			Node:        "n1",
+			Store:       node(1).Store,
+			Incarnation: partition.Incarnation{Number: 1, ID: 1000},
+			Metadata:    map[string]string{"role": "cache"},
+			Revision:    1,
+		},
 		RemoveNode{Node: "n1", Store: 1 << 60, IncarnationNumber: 3, Membership: partition.Removing, DiskLost: true, LiveNodes: []partition.NodeID{"n2"}},
 		BeginMoves{Version: 9, Moves: []partition.Move{{Partition: 3, From: "n1", To: "n4", Reason: "uneven"}, {Partition: 4, Primary: "n2", StartVersion: 9}}},
-		AcceptIncarnation{Node: "n1", Store: 3, Incarnation: partition.Incarnation{Number: 6, ID: 7}, AcceptedIncarnation: partition.Incarnation{Number: 4, ID: 5}},
+		AcceptIncarnation{
+			Node:                "n1",
+			Store:               3,
+			Incarnation:         partition.Incarnation{Number: 6, ID: 7},
+			AcceptedIncarnation: partition.Incarnation{Number: 4, ID: 5},
+		},
 		EndMoves{Moves: []MoveEnd{{Partition: 3, StartVersion: 1 << 40}, {Partition: 4, StartVersion: 2, Cancel: true, Reason: "n4 is dead"}}},
 		NewLineage{Mask: 1 << 31},
 		RecordCoordinators{Coordinators: []ProcessClusterVersion{{Name: "c1", Highest: 1}}},
 		SetClusterVersion{To: partition.ClusterVersionMark{ClusterVersion: 1, Release: "0.2.0"}, Since: 5, ByOperator: true},
 		HoldClusterVersion{},
-		SetRestore{Step: partition.RestoreStep{Restore: partition.Restore{Backup: "b", Partitions: 3, ID: "r", Phase: partition.RestoreWriting}, Previous: "q"}, Mask: 5},
+		SetRestore{Step: partition.RestoreStep{
+			Restore:  partition.Restore{Backup: "b", Partitions: 3, ID: "r", Phase: partition.RestoreWriting},
+			Previous: "q",
+		}, Mask: 5},
 		RecordBackup{Report: partition.BackupReport{Node: "n1", URL: "/b", Made: partition.LastBackup{Name: "a", Time: 1, Bytes: 2}, Failure: "full"}},
-		AdminCommand{ID: "a", Fingerprint: 1 << 60, Command: SetWeight{Node: "n1", Weight: 2}, Unfinished: true, RemovedStore: 9, Node: "n1", Partition: 7, Note: "note", Operator: "token/a", Event: "event"},
+		AdminCommand{
+			ID:           "a",
+			Fingerprint:  1 << 60,
+			Command:      SetWeight{Node: "n1", Weight: 2},
+			Unfinished:   true,
+			RemovedStore: 9,
+			Node:         "n1",
+			Partition:    7,
+			Note:         "note",
+			Operator:     "token/a",
+			Event:        "event",
+		},
 		RecordDeletions{Node: "n1", Deletions: []partition.Deletion{{Caller: "client/a", Prefix: []byte("\xff"), Keys: 1 << 40, Requests: 2}}},
 		AdminCommand{ID: "b", Rejected: "no"},
 		SetRebalance{Change: partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 5, MaxConcurrentMovesPerNode: 2, Throttle: 1 << 40}.AsChange()},
@@ -81,7 +128,11 @@ func sampleCommands() []Command {
 		ChangeRBACPolicy{Change: access.DeleteUser{Name: "ci"}},
 		ChangeRBACPolicy{Change: access.CreateToken{Token: access.Token{ID: "a", Role: "viewer", Secret: access.Hash{2}, CreatedAt: 3, ExpiresAt: 1 << 42}}},
 		ChangeRBACPolicy{Change: access.RevokeToken{ID: "a"}},
-		ChangeRBACPolicy{Change: access.SetRole{Role: access.Role{Name: "r", Capability: access.Admin, Grants: []access.Grant{{Prefix: "\xff", Verbs: access.AllVerbs}, {Verbs: access.Read}}}}},
+		ChangeRBACPolicy{Change: access.SetRole{Role: access.Role{
+			Name:       "r",
+			Capability: access.Admin,
+			Grants:     []access.Grant{{Prefix: "\xff", Verbs: access.AllVerbs}, {Verbs: access.Read}},
+		}}},
 		ChangeRBACPolicy{Change: access.DeleteRole{Name: "r", Force: true}},
 		ChangeRBACPolicy{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "client/x", RevokedAt: 5}}},
 		ChangeRBACPolicy{Change: access.UnrevokeCertificate{Subject: "client/x"}},

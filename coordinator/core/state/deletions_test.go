@@ -19,7 +19,12 @@ func TestDeletionsNeedClusterVersion3(t *testing.T) {
 func TestFrequentDeletionsDisplaceOnlyTheirOwnEvents(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t, m: New()}
-	c.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}, ClusterVersion: partition.ClusterVersion3})
+	c.mustApply(CreateCluster{
+		ClusterID:      "c",
+		Application:    "holdfast",
+		Settings:       partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1},
+		ClusterVersion: partition.ClusterVersion3,
+	})
 	c.mustApply(deletionBy("client/operator"))
 	for range MaxEvents {
 		c.mustApply(deletionBy("client/cache"))

@@ -11,7 +11,11 @@ import (
 func ephemeralCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := &cluster{t: t, m: New()}
-	c.mustApply(CreateCluster{ClusterID: "c", Application: "cache", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1, Ephemeral: true}})
+	c.mustApply(CreateCluster{
+		ClusterID:   "c",
+		Application: "cache",
+		Settings:    partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1, Ephemeral: true},
+	})
 	for i := 1; i <= 2; i++ {
 		c.mustApply(RegisterNode{Node: node(i), StartsEmpty: true, Stateless: true})
 	}
@@ -27,7 +31,11 @@ func expire(i int) ExpireNode {
 func TestDataNodesAreNotEphemeral(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t, m: New()}
-	c.mustReject(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1, Ephemeral: true}}, ErrInvalid)
+	c.mustReject(CreateCluster{
+		ClusterID:   "c",
+		Application: "holdfast",
+		Settings:    partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1, Ephemeral: true},
+	}, ErrInvalid)
 }
 
 // The earlier incarnation may act until its lease has expired.
@@ -118,11 +126,17 @@ func TestExpiredIncarnationMayNotReturn(t *testing.T) {
 func TestEphemeralRecoveryLeavesNoRecord(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t, m: New()}
-	c.mustApply(CreateCluster{ClusterID: "c", Application: "cache", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2, ExpectNodes: 2, Ephemeral: true}})
+	c.mustApply(CreateCluster{
+		ClusterID:   "c",
+		Application: "cache",
+		Settings:    partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2, ExpectNodes: 2, Ephemeral: true},
+	})
 	for i := 1; i <= 2; i++ {
 		c.mustApply(RegisterNode{Node: node(i), StartsEmpty: true, Stateless: true})
 	}
-	c.mustApply(PlacePartitions{Configurations: []partition.Configuration{{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2)}}})
+	c.mustApply(PlacePartitions{Configurations: []partition.Configuration{
+		{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2)},
+	}})
 	c.mustApply(c.changePartition("n2", 2))
 	c.mustApply(expire(2))
 	c.mustApply(RecoverPartition{Partition: 0, Node: "n1", Epoch: c.partition(0).Epoch})
@@ -134,7 +148,8 @@ func TestEphemeralRecoveryLeavesNoRecord(t *testing.T) {
 // A restarted server is empty. If the moves were limited, it would take minutes to get its replicas.
 func TestEphemeralClusterDoesNotLimitMoves(t *testing.T) {
 	t.Parallel()
-	if r := ephemeralCluster(t).m.Map().Rebalance; r.MaxConcurrentMoves < partition.MaxPartitions || r.MaxConcurrentMovesPerNode < partition.MaxPartitions || r.Throttle != 0 {
+	if r := ephemeralCluster(t).m.Map().Rebalance; r.MaxConcurrentMoves < partition.MaxPartitions ||
+		r.MaxConcurrentMovesPerNode < partition.MaxPartitions || r.Throttle != 0 {
 		t.Errorf("got %+v, want no limits", r)
 	}
 }

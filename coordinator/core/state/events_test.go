@@ -24,7 +24,8 @@ func newEventFixture(t *testing.T, partitions int) *eventFixture {
 	c := newCluster(t, partition.Settings{Partitions: partitions, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 4)
 	var place PlacePartitions
 	for id := range partition.ID(partitions) {
-		place.Configurations = append(place.Configurations, partition.Configuration{ID: id, Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2, 3)})
+		place.Configurations = append(place.Configurations,
+			partition.Configuration{ID: id, Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2, 3)})
 	}
 	c.mustApply(place)
 	c.mustApply(ConfirmReplicas{Nodes: replicas(1, 2, 3, 4)})
@@ -82,7 +83,13 @@ func TestEventsOfFailureAndReturn(t *testing.T) {
 	t.Parallel()
 	s := newEventFixture(t, 1024)
 	down := Condition{Kind: NodeDown, Subject: "n1", IncarnationNumber: 1, Text: "Suspected: silent"}
-	fail := FailNode{Node: "n1", IncarnationNumber: 1, Changes: s.change(0, 1024, "silent", "n2", 2, 3).Changes, Suspicion: &down, Silence: 1400 * time.Millisecond}
+	fail := FailNode{
+		Node:              "n1",
+		IncarnationNumber: 1,
+		Changes:           s.change(0, 1024, "silent", "n2", 2, 3).Changes,
+		Suspicion:         &down,
+		Silence:           1400 * time.Millisecond,
+	}
 	s.wantEvents(fail,
 		"node warning n1: Suspected: silent [node-down]",
 		"failover warning n1: 1024 partitions have a new primary. Reason: n1 has failed [1.4s]",
@@ -157,9 +164,11 @@ func TestEventsOfOperators(t *testing.T) {
 		"replica warning n3: 1 replica is out of sync. Reason: n3 has restarted")
 	s.wantEvents(byAnna("g", s.removeLostNode("n1")), "node warning n1: Removed with its disk: its replicas are given up, by token/anna",
 		"failover critical n1: 1 partition has no primary. Reason: n1 was removed")
-	s.wantEvents(byAnna("h", s.unsafeRecoverPartition("n3", 9)), "recovery critical partition-0: Recovered on n3, with possible loss of acknowledged writes, by token/anna",
+	s.wantEvents(byAnna("h", s.unsafeRecoverPartition("n3", 9)),
+		"recovery critical partition-0: Recovered on n3, with possible loss of acknowledged writes, by token/anna",
 		"replica info n3: All its replicas are in sync again [2s]")
-	s.wantEvents(ReportForeignMap{Stamp: partition.Stamp{Version: 1000}}, "recovery critical cluster: The map is frozen until holdfast recover map: the coordinators have an old one")
+	s.wantEvents(ReportForeignMap{Stamp: partition.Stamp{Version: 1000}},
+		"recovery critical cluster: The map is frozen until holdfast recover map: the coordinators have an old one")
 	elected := RecordEvents{Election: Election{Leader: "c1", Term: 3, Leaderless: time.Second}}
 	s.wantEvents(elected, "coordinator info c1: Elected leader in term 3 [1s]")
 	s.wantEvents(elected)

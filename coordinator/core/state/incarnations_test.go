@@ -63,15 +63,27 @@ func TestIncarnationHistories(t *testing.T) {
 			return c.registration(3, 1, first.ID, partition.Incarnation{})
 		}, ErrOldIncarnation},
 		{"a number that does not rise", func(c *cluster) RegisterNode { return c.registration(3, 1, 55, first) }, ErrOldIncarnation},
-		{"a directory that names no accepted incarnation", func(c *cluster) RegisterNode { return c.registration(3, 2, 22, partition.Incarnation{}) }, ErrOldIncarnation},
-		{"coordinators from before the last incarnation", func(c *cluster) RegisterNode { return c.registration(3, 6, 66, newIncarnation(5, 55)) }, ErrMapFrozen},
+		{
+			"a directory that names no accepted incarnation",
+			func(c *cluster) RegisterNode { return c.registration(3, 2, 22, partition.Incarnation{}) },
+			ErrOldIncarnation,
+		},
+		{
+			"coordinators from before the last incarnation",
+			func(c *cluster) RegisterNode { return c.registration(3, 6, 66, newIncarnation(5, 55)) },
+			ErrMapFrozen,
+		},
 		{"coordinators from before the store", func(c *cluster) RegisterNode {
 			r := c.registration(3, 6, 66, newIncarnation(5, 55))
 			r.Node.Store = 777
 			return r
 		}, ErrMapFrozen},
 		{"coordinators from before the node", func(c *cluster) RegisterNode { return c.registration(9, 6, 66, newIncarnation(5, 55)) }, ErrMapFrozen},
-		{"two histories of the directory", func(c *cluster) RegisterNode { return c.registration(3, 2, 22, newIncarnation(1, 11)) }, ErrConflictingIncarnations},
+		{
+			"two histories of the directory",
+			func(c *cluster) RegisterNode { return c.registration(3, 2, 22, newIncarnation(1, 11)) },
+			ErrConflictingIncarnations,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -235,7 +247,12 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			c.mustApply(emptyStore(c, 2))
 			c.mustApply(emptyStore(c, 3))
 		}, "3 n1 [n1] [n2 n3] [] []", "4 n1 [n1] [n2 n3] [] []"},
-		{"no other in-sync replica is on a live node", func(c *cluster) { c.mustApply(c.changePartition("n1", 1, 2)) }, "2 n1 [n1 n2] [n3] [] []", "3 n1 [n1 n2] [n3] [] []"},
+		{
+			"no other in-sync replica is on a live node",
+			func(c *cluster) { c.mustApply(c.changePartition("n1", 1, 2)) },
+			"2 n1 [n1 n2] [n3] [] []",
+			"3 n1 [n1 n2] [n3] [] []",
+		},
 		{"eligible, and no replica in sync", func(c *cluster) {
 			c.mustApply(c.changePartition("n2", 2))
 			c.mustApply(emptyStore(c, 2))
@@ -261,7 +278,12 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			another.Node.IncarnationID = 4711
 			another.Node.PeerAddr = "third:7071"
 			c.mustReject(another, ErrOnlyReplica)
-			c.mustReject(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation}, ErrStale)
+			c.mustReject(AcceptIncarnation{
+				Node:                "n1",
+				Store:               r.Node.Store,
+				Incarnation:         r.Node.Incarnation(),
+				AcceptedIncarnation: r.AcceptedIncarnation,
+			}, ErrStale)
 			c.mustReject(r, ErrOnlyReplica) // it must be approved again, as the last one that tried to register
 			c.mustApply(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 			later := r
@@ -287,7 +309,12 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 		c.mustReject(r, ErrOnlyReplica)
 		c.mustApply(c.nextIncarnation(1))
 		c.wantPartition("4 n1 [n1] [n2 n3] [] []")
-		c.mustReject(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation}, ErrStale)
+		c.mustReject(AcceptIncarnation{
+			Node:                "n1",
+			Store:               r.Node.Store,
+			Incarnation:         r.Node.Incarnation(),
+			AcceptedIncarnation: r.AcceptedIncarnation,
+		}, ErrStale)
 	})
 }
 
@@ -299,7 +326,8 @@ func TestUnsettledIncarnationsAreInSnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := m.Apply(c.index+1, c.registration(3, 2, 22, newIncarnation(1, 11))); !errors.Is(r.Err, ErrConflictingIncarnations) || len(m.UnsettledIncarnations()) != 1 {
+	if r := m.Apply(c.index+1, c.registration(3, 2, 22, newIncarnation(1, 11))); !errors.Is(r.Err, ErrConflictingIncarnations) ||
+		len(m.UnsettledIncarnations()) != 1 {
 		t.Errorf("got %v and unsettled %+v, want %v and one", r.Err, m.UnsettledIncarnations(), ErrConflictingIncarnations)
 	}
 }

@@ -122,7 +122,12 @@ func TestNeededOwnerChanges(t *testing.T) {
 	c.mustApply(acquire(1))
 	command := ChangeOwners{Session: session(1), Acquire: []partition.ID{0}, Release: token(99), Revoke: token(100)}
 	got, any := c.m.NeededOwnerChanges(command)
-	if want := (ChangeOwners{Session: session(1), Acquire: []partition.ID{}, Release: []partition.OwnerToken{}, Revoke: token(100)}); !any || !reflect.DeepEqual(got, want) {
+	if want := (ChangeOwners{
+		Session: session(1),
+		Acquire: []partition.ID{},
+		Release: []partition.OwnerToken{},
+		Revoke:  token(100),
+	}); !any || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, any, want)
 	}
 	c.mustApply(command)

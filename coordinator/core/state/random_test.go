@@ -69,7 +69,11 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 		}
 		return a
 	case 16:
-		a := AdminCommand{ID: rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "operation"), Unfinished: rapid.Bool().Draw(t, "unfinished"), Node: drawNode(t)}
+		a := AdminCommand{
+			ID:         rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "operation"),
+			Unfinished: rapid.Bool().Draw(t, "unfinished"),
+			Node:       drawNode(t),
+		}
 		inner := drawCommand(t, m)
 		if rapid.Bool().Draw(t, "command inside") {
 			if _, again := inner.(AdminCommand); !again {
@@ -91,7 +95,11 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 		}
 		return r
 	case 20:
-		s := SetMetadata{Node: drawNode(t), Metadata: map[string]string{"role": rapid.SampledFrom([]string{"a", "b"}).Draw(t, "role")}, Revision: rapid.Uint64Range(0, 3).Draw(t, "revision")}
+		s := SetMetadata{
+			Node:     drawNode(t),
+			Metadata: map[string]string{"role": rapid.SampledFrom([]string{"a", "b"}).Draw(t, "role")},
+			Revision: rapid.Uint64Range(0, 3).Draw(t, "revision"),
+		}
 		if n, known := m.Node(s.Node); known {
 			s.Store = n.Store
 			s.Incarnation = n.Incarnation()
@@ -247,7 +255,11 @@ func drawEnds(t *rapid.T, m *partition.Map) []MoveEnd {
 	var out []MoveEnd
 	for _, v := range m.Moves {
 		if rapid.Bool().Draw(t, "ends") {
-			out = append(out, MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion - uint64(rapid.IntRange(0, 9).Draw(t, "since")/9), Cancel: rapid.Bool().Draw(t, "cancel")})
+			out = append(out, MoveEnd{
+				Partition:    v.Partition,
+				StartVersion: v.StartVersion - uint64(rapid.IntRange(0, 9).Draw(t, "since")/9),
+				Cancel:       rapid.Bool().Draw(t, "cancel"),
+			})
 		}
 	}
 	return out

@@ -60,10 +60,15 @@ func TestRecreatedCoordinators(t *testing.T) {
 		}, []int{1, 2}, true, ""},
 		"no reports": {func(*partition.Settings) {}, nil, true, "no node has reported a replica yet"},
 		"only a node without replicas has reported": {func(*partition.Settings) {}, []int{3}, true, "start the nodes"},
-		"only one node with replicas has reported":  {func(*partition.Settings) {}, []int{1}, true, "retry in a few seconds. If the error remains, start the nodes"},
-		"unknown settings":                          {func(*partition.Settings) {}, []int{1, 2}, false, ""},
-		"unknown settings, a node is missing":       {func(*partition.Settings) {}, []int{1}, false, "start the nodes that are missing"},
-		"unknown settings, more partitions":         {func(s *partition.Settings) { s.Partitions = 3 }, []int{1, 2}, false, "start the nodes that are missing"},
+		"only one node with replicas has reported": {
+			func(*partition.Settings) {},
+			[]int{1},
+			true,
+			"retry in a few seconds. If the error remains, start the nodes",
+		},
+		"unknown settings":                    {func(*partition.Settings) {}, []int{1, 2}, false, ""},
+		"unknown settings, a node is missing": {func(*partition.Settings) {}, []int{1}, false, "start the nodes that are missing"},
+		"unknown settings, more partitions":   {func(s *partition.Settings) { s.Partitions = 3 }, []int{1, 2}, false, "start the nodes that are missing"},
 	} {
 		s := settings
 		test.change(&s)

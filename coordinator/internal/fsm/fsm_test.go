@@ -12,7 +12,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-var createCluster = state.CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 256, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}}
+var createCluster = state.CreateCluster{
+	ClusterID:   "c",
+	Application: "a",
+	Settings:    partition.Settings{Partitions: 256, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3},
+}
 
 // applyEntry applies a command as Raft does.
 func applyEntry(t *testing.T, f *FSM, index uint64, c state.Command) state.Result {

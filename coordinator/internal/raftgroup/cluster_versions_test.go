@@ -57,8 +57,11 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 			if err := errors.Join(errRecord, d.lock.Unlock()); err != nil {
 				t.Fatal(err)
 			}
-			if isStored != isKnown || (err == nil) != isKnown || (record.ClusterVersionMark == partition.TrialClusterVersion.Mark()) != isKnown || (d.scope.Err() == nil) != isKnown {
-				t.Errorf("%s with %q: got stored %v, error %v, %+v in the directory, and the stop %v", name, data, isStored, err, record.ClusterVersionMark, d.scope.Err())
+			if isStored != isKnown || (err == nil) != isKnown ||
+				(record.ClusterVersionMark == partition.TrialClusterVersion.Mark()) != isKnown ||
+				(d.scope.Err() == nil) != isKnown {
+				t.Errorf("%s with %q: got stored %v, error %v, %+v in the directory, and the stop %v",
+					name, data, isStored, err, record.ClusterVersionMark, d.scope.Err())
 			}
 			d.scope.Stop(t.Context(), nil)
 			d.scope.Cancel()
@@ -69,7 +72,8 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 func TestDirectoryOfLaterClusterVersionIsRejected(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, memberFile), []byte(`{"cluster_version": 99, "release": "7.0.0", "id": ["of another type"]}`), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, memberFile),
+		[]byte(`{"cluster_version": 99, "release": "7.0.0", "id": ["of another type"]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := loadRecord(dir, "c1"); err == nil || !strings.Contains(err.Error(), `needs holdfast release "7.0.0"`) {

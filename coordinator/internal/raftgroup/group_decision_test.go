@@ -35,17 +35,45 @@ func TestDecideGroup(t *testing.T) {
 		emptied bool                // it waits, because the group has an earlier directory
 		err     string
 	}{
-		"no replies":              {store: 3, missing: []string{"c1", "c2"}},
-		"one new member":          {store: 3, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1)}, missing: []string{"c2"}},
-		"all members are new":     {store: 3, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1), "c2": response("c2", 2)}, want: []partition.StoreID{1, 2, 3}},
-		"a group exists":          {store: 3, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1, group...)}, want: []partition.StoreID{1, 2, 3}},
-		"another one is emptied":  {store: 3, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1, group...), "c2": response("c2", 22)}, want: []partition.StoreID{1, 2, 3}},
-		"c3 is emptied":           {store: 33, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1, group...)}, emptied: true},
-		"two are emptied":         {store: 33, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 11), "c2": response("c2", 2, group...)}, emptied: true},
-		"c3 was removed":          {store: 33, replies: map[string]protocol.DiscoveryResponse{"c1": removed, "c2": response("c2", 2, group...)}, waits: true},
-		"c3 was added again":      {store: 33, replies: map[string]protocol.DiscoveryResponse{"c1": removed, "c2": added}, want: []partition.StoreID{1, 2, 33}},
-		"a group without c3":      {store: 3, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1, member("c1", 1), member("c2", 2), member("c4", 4))}, waits: true},
-		"other initial members":   {store: 3, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1, member("c1", 1), member("c3", 3), member("c4", 4))}, err: "c1, c3, c4"},
+		"no replies":     {store: 3, missing: []string{"c1", "c2"}},
+		"one new member": {store: 3, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1)}, missing: []string{"c2"}},
+		"all members are new": {
+			store:   3,
+			replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1), "c2": response("c2", 2)},
+			want:    []partition.StoreID{1, 2, 3},
+		},
+		"a group exists": {
+			store:   3,
+			replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1, group...)},
+			want:    []partition.StoreID{1, 2, 3},
+		},
+		"another one is emptied": {
+			store:   3,
+			replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1, group...), "c2": response("c2", 22)},
+			want:    []partition.StoreID{1, 2, 3},
+		},
+		"c3 is emptied": {store: 33, replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 1, group...)}, emptied: true},
+		"two are emptied": {
+			store:   33,
+			replies: map[string]protocol.DiscoveryResponse{"c1": response("c1", 11), "c2": response("c2", 2, group...)},
+			emptied: true,
+		},
+		"c3 was removed":     {store: 33, replies: map[string]protocol.DiscoveryResponse{"c1": removed, "c2": response("c2", 2, group...)}, waits: true},
+		"c3 was added again": {store: 33, replies: map[string]protocol.DiscoveryResponse{"c1": removed, "c2": added}, want: []partition.StoreID{1, 2, 33}},
+		"a group without c3": {
+			store: 3,
+			replies: map[string]protocol.DiscoveryResponse{
+				"c1": response("c1", 1, member("c1", 1), member("c2", 2), member("c4", 4)),
+			},
+			waits: true,
+		},
+		"other initial members": {
+			store: 3,
+			replies: map[string]protocol.DiscoveryResponse{
+				"c1": response("c1", 1, member("c1", 1), member("c3", 3), member("c4", 4)),
+			},
+			err: "c1, c3, c4",
+		},
 		"c9 at the address of c1": {store: 3, replies: map[string]protocol.DiscoveryResponse{"c1": response("c9", 1)}, err: `"c9"`},
 		"two groups": {store: 3, err: "different groups", replies: map[string]protocol.DiscoveryResponse{
 			"c1": response("c1", 1, group...), "c2": response("c2", 22, member("c1", 1), member("c2", 22), member("c3", 3)),
@@ -64,7 +92,8 @@ func TestDecideGroup(t *testing.T) {
 					t.Errorf("%s: got address %s, want %s", g.ID, g.Addr, initial[g.ID])
 				}
 			}
-			if !slices.Equal(stores, test.want) || !slices.Equal(got.missing, test.missing) || got.awaitsOperator != (test.waits || test.emptied) || got.isEmptied != test.emptied {
+			if !slices.Equal(stores, test.want) || !slices.Equal(got.missing, test.missing) ||
+				got.awaitsOperator != (test.waits || test.emptied) || got.isEmptied != test.emptied {
 				t.Errorf("got %+v, want stores %v, missing %v, waiting %v", got, test.want, test.missing, test.waits)
 			}
 		})

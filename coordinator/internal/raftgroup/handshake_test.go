@@ -19,10 +19,12 @@ func TestHandshakeMustFitCertificate(t *testing.T) {
 		name      string
 		accepted  bool
 	}{
-		{node, certs.Node, "n1", true}, {node, certs.Node, "n2", false}, {node, certs.Node, "N1", false}, {node, certs.Follower, "n1", false}, {node, certs.Client, "n1", false},
+		{node, certs.Node, "n1", true}, {node, certs.Node, "n2", false}, {node, certs.Node, "N1", false},
+		{node, certs.Follower, "n1", false}, {node, certs.Client, "n1", false},
 		{protocol.Handshake{Role: protocol.RoleCoordinator, Name: "c1"}, certs.Coordinator, "c1", true},
 		{protocol.Handshake{Role: protocol.RoleCoordinator, Name: "n1"}, certs.Node, "n1", false},
-		{protocol.Handshake{Role: protocol.RoleFollower}, certs.Follower, "reports", true}, {protocol.Handshake{Role: protocol.RoleFollower}, certs.Node, "n1", false},
+		{protocol.Handshake{Role: protocol.RoleFollower}, certs.Follower, "reports", true},
+		{protocol.Handshake{Role: protocol.RoleFollower}, certs.Node, "n1", false},
 	} {
 		peer := &certs.Peer{Identity: certs.Identity{Cluster: "shop", Role: c.role, Name: c.name}}
 		if err := checkOwner(c.handshake, peer); (err == nil) != c.accepted {

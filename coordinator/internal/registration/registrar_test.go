@@ -61,8 +61,11 @@ func TestSupersededIncarnationIsRejected(t *testing.T) {
 func TestRegistrationCode(t *testing.T) {
 	t.Parallel()
 	for err, want := range map[error]protocol.Code{
-		raftgroup.ErrNotApplied: protocol.Retry, state.ErrNoCluster: protocol.Retry, state.ErrPreviousMayRun: protocol.Retry, raftgroup.ErrOutcomeUnknown: protocol.OutcomeUnknown,
-		state.ErrMapFrozen: protocol.Wait, state.ErrOnlyReplica: protocol.Wait, state.ErrAddressTaken: protocol.Wait,
+		raftgroup.ErrNotApplied:     protocol.Retry,
+		state.ErrNoCluster:          protocol.Retry,
+		state.ErrPreviousMayRun:     protocol.Retry,
+		raftgroup.ErrOutcomeUnknown: protocol.OutcomeUnknown,
+		state.ErrMapFrozen:          protocol.Wait, state.ErrOnlyReplica: protocol.Wait, state.ErrAddressTaken: protocol.Wait,
 		state.ErrOldIncarnation: protocol.Rejected, state.ErrConflictingIncarnations: protocol.Rejected, state.ErrNodeIDTaken: protocol.Rejected,
 		state.ErrStoreTaken: protocol.Rejected, state.ErrStoreRemoved: protocol.NodeRemoved, state.ErrInvalid: protocol.Invalid,
 	} {
@@ -86,12 +89,19 @@ func TestImpossibleReportsAreRejected(t *testing.T) {
 		report  protocol.Register
 		allowed bool
 	}{
-		"an ordinary report":        {9, protocol.Register{MapStamp: partition.Stamp{Version: 12}, AcceptedMapVersion: 11, Replicas: []partition.StoredReplica{adopted(10)}}, true},
-		"a map version":             {9, protocol.Register{MapStamp: partition.Stamp{Version: top}}, false},
-		"an accepted map version":   {9, protocol.Register{AcceptedMapVersion: top - 1<<20}, false},
-		"an epoch":                  {9, protocol.Register{Replicas: []partition.StoredReplica{epoch(top)}}, false},
-		"an adopted epoch":          {9, protocol.Register{Replicas: []partition.StoredReplica{adopted(top)}}, false},
-		"as high as the map itself": {1<<62 + 5, protocol.Register{MapStamp: partition.Stamp{Version: 1<<62 + 7}, Replicas: []partition.StoredReplica{epoch(1<<62 + 6)}}, true},
+		"an ordinary report": {9, protocol.Register{
+			MapStamp:           partition.Stamp{Version: 12},
+			AcceptedMapVersion: 11,
+			Replicas:           []partition.StoredReplica{adopted(10)},
+		}, true},
+		"a map version":           {9, protocol.Register{MapStamp: partition.Stamp{Version: top}}, false},
+		"an accepted map version": {9, protocol.Register{AcceptedMapVersion: top - 1<<20}, false},
+		"an epoch":                {9, protocol.Register{Replicas: []partition.StoredReplica{epoch(top)}}, false},
+		"an adopted epoch":        {9, protocol.Register{Replicas: []partition.StoredReplica{adopted(top)}}, false},
+		"as high as the map itself": {1<<62 + 5, protocol.Register{
+			MapStamp: partition.Stamp{Version: 1<<62 + 7},
+			Replicas: []partition.StoredReplica{epoch(1<<62 + 6)},
+		}, true},
 	} {
 		m := &partition.Map{Version: test.own, Partitions: []partition.Configuration{{Epoch: partition.Epoch(test.own)}}}
 		if err := checkReported(m, &test.report); (err == nil) != test.allowed {

@@ -16,8 +16,11 @@ func TestFollowerGetsMapInItsClusterVersion(t *testing.T) {
 	for version := range uint64(2) {
 		m := protocol.MapSnapshot{Map: &partition.Map{Version: version, ClusterVersion: trial, Nodes: []partition.Node{{ID: "n1", Trial: 1}}}}
 		for h, want := range map[protocol.Handshake]partition.ClusterVersion{
-			{Role: protocol.RoleFollower, ClusterVersions: partition.ClusterVersionRange{Highest: partition.FirstClusterVersion}}: partition.FirstClusterVersion,
-			{Role: protocol.RoleFollower, ClusterVersions: partition.OwnClusterVersions(trial)}:                                   trial,
+			{
+				Role:            protocol.RoleFollower,
+				ClusterVersions: partition.ClusterVersionRange{Highest: partition.FirstClusterVersion},
+			}: partition.FirstClusterVersion,
+			{Role: protocol.RoleFollower, ClusterVersions: partition.OwnClusterVersions(trial)}: trial,
 			{Role: protocol.RoleNode}: trial,
 		} {
 			got, err := s.translate(protocol.EncodeAt(trial, m), &nodeConn{handshake: h})

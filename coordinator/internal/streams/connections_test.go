@@ -42,7 +42,11 @@ func TestHintsReachTheirIncarnation(t *testing.T) {
 		r.add(c)
 	}
 	hintsTo := func(to *nodeConn) protocol.CopyHints { // with a wrong sender
-		return protocol.CopyHints{From: other.handshake.NodeIncarnation(), To: to.handshake.NodeIncarnation(), List: []protocol.CopyHint{{Kind: protocol.CopyRequested}}}
+		return protocol.CopyHints{
+			From: other.handshake.NodeIncarnation(),
+			To:   to.handshake.NodeIncarnation(),
+			List: []protocol.CopyHint{{Kind: protocol.CopyRequested}},
+		}
 	}
 	r.forward(sender.handshake, hintsTo(receiver))
 	r.forward(sender.handshake, hintsTo(follower))

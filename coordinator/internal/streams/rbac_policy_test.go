@@ -29,11 +29,26 @@ func TestChooseRBACPolicy(t *testing.T) {
 		want    *access.Policy
 		from    []partition.NodeID
 	}{
-		"a forged one":       {map[partition.NodeID]*access.Policy{"n1": genuine, "n2": {Version: 7}, "n3": forged}, []partition.NodeID{"n1", "n2", "n3"}, genuine, []partition.NodeID{"n1", "n2"}},
-		"one lags":           {map[partition.NodeID]*access.Policy{"n1": older, "n2": genuine}, []partition.NodeID{"n1", "n2"}, genuine, []partition.NodeID{"n2"}},
+		"a forged one": {
+			map[partition.NodeID]*access.Policy{"n1": genuine, "n2": {Version: 7}, "n3": forged},
+			[]partition.NodeID{"n1", "n2", "n3"},
+			genuine,
+			[]partition.NodeID{"n1", "n2"},
+		},
+		"one lags": {
+			map[partition.NodeID]*access.Policy{"n1": older, "n2": genuine},
+			[]partition.NodeID{"n1", "n2"},
+			genuine,
+			[]partition.NodeID{"n2"},
+		},
 		"one does not count": {map[partition.NodeID]*access.Policy{"n1": genuine, "n3": forged}, []partition.NodeID{"n1"}, genuine, []partition.NodeID{"n1"}},
-		"no real version":    {map[partition.NodeID]*access.Policy{"n1": older, "n3": {Version: 1<<62 - 1}}, []partition.NodeID{"n1", "n3"}, older, []partition.NodeID{"n1"}},
-		"none":               {nil, []partition.NodeID{"n1"}, nil, nil},
+		"no real version": {
+			map[partition.NodeID]*access.Policy{"n1": older, "n3": {Version: 1<<62 - 1}},
+			[]partition.NodeID{"n1", "n3"},
+			older,
+			[]partition.NodeID{"n1"},
+		},
+		"none": {nil, []partition.NodeID{"n1"}, nil, nil},
 	} {
 		var o policyOffers
 		for id, policy := range test.offers {
