@@ -180,7 +180,7 @@ type DeniedError struct {
 // Error implements error.
 func (e *DeniedError) Error() string {
 	if e.Role == "" {
-		return fmt.Sprintf("%s has no role, and needs %s", e.Caller, e.Missing)
+		return fmt.Sprintf("%s has no role, but needs %s", e.Caller, e.Missing)
 	}
 	return fmt.Sprintf("%s needs %s; its role %s does not have it", e.Caller, e.Missing, e.Role)
 }

@@ -32,6 +32,6 @@ func Restrict(dir string, log *slog.Logger) {
 	}
 
 	if err := os.Chmod(dir, 0o700); err != nil { //nolint:gosec // a directory needs its execute bits
-		log.Warn("cannot close the data directory to other users; continuing", "dir", dir, "err", err)
+		log.Warn("cannot make the data directory private; continuing", "dir", dir, "err", err)
 	}
 }

@@ -74,6 +74,6 @@ func MakeDir(path string) error {
 		return nil
 	}
 
-	err = fmt.Errorf("create %s before the start, because this process cannot sync its parent: %w", path, err)
+	err = fmt.Errorf("create %s in advance, because this process cannot sync its parent: %w", path, err)
 	return errors.Join(err, os.Remove(path))
 }

@@ -193,7 +193,7 @@ func encodeKey(key crypto.Signer) ([]byte, error) {
 func decodeKey(text []byte) (crypto.Signer, error) {
 	// The marker appears twice for each key, in its BEGIN and END lines.
 	if bytes.Count(text, []byte("PRIVATE KEY-----")) > 2 {
-		return nil, errors.New("the file has several private keys: want only the one that signs")
+		return nil, errors.New("the file contains several private keys: want only the signing key")
 	}
 
 	block, _ := pem.Decode(text)

@@ -79,7 +79,7 @@ func Open(keyFile string, dirs ...string) (*CA, error) {
 			return &CA{certificate: certificate, key: key}, nil
 		}
 	}
-	return nil, fmt.Errorf("%s has no certificate for the key %s", certificateBeside(keyFile), keyFile)
+	return nil, fmt.Errorf("%s contains no certificate for the key %s", certificateBeside(keyFile), keyFile)
 }
 
 // findKey returns the certificate of a public key from a PEM file, or nil.
@@ -120,7 +120,7 @@ func (a *CA) Write(
 	case errors.Is(err, fs.ErrNotExist):
 		err = writeFile(caFile, a.CertificatePEM())
 	case err == nil && !a.IsIn(text):
-		err = fmt.Errorf("%s does not have the CA that signs the new certificate: "+
+		err = fmt.Errorf("%s does not contain the CA that signs the new certificate: "+
 			"add its certificate to the file first", caFile)
 	}
 	if err != nil {

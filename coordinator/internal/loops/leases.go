@@ -100,7 +100,7 @@ func (l *Loops) ownersLoop() {
 
 		for _, command := range l.expiredLeases() {
 			if _, err := l.Member.CommitInternal(command); err != nil {
-				l.log.Warn("leases that expired are not removed; retrying",
+				l.log.Warn("expired leases not removed; retrying",
 					"command", fmt.Sprintf("%T", command), "err", err)
 			}
 		}

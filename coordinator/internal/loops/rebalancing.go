@@ -133,10 +133,10 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 	switch v := command.(type) {
 	case state.SetMembership:
 		if v.Membership == partition.Replaced {
-			l.log.Warn("node has been down for too long: other nodes get its replicas",
+			l.log.Warn("node has been down for too long: rebuilding its replicas on other nodes",
 				"node", v.Node, "incarnation_number", v.IncarnationNumber)
 		} else {
-			l.log.Info("replaced node is live again: it gets its share",
+			l.log.Info("replaced node is live again: moving replicas back to it",
 				"node", v.Node, "incarnation_number", v.IncarnationNumber)
 		}
 	case state.AcceptLogs:

@@ -20,7 +20,7 @@ var (
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 
 	errNotRunning     = errors.New("raft is not running on this coordinator")
-	errMapUnconfirmed = errors.New("the leader is new, and waits for each node to report which map it has")
+	errMapUnconfirmed = errors.New("the new leader is waiting for every node to report its map")
 )
 
 // enqueueTimeout limits the wait until Raft accepts a command.

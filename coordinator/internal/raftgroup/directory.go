@@ -155,7 +155,7 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 		return nil, fmt.Errorf("open %s: the directory belongs to coordinator %q, not to %q", dir, m.ID, id)
 	case m.RestoredThrough.Index != 0: // its map is old, and this release would not freeze it
 		return nil, fmt.Errorf("open %s: release 0.2.0 has marked the directory as restored, "+
-			"and later releases restore no coordinators from a backup. "+
+			"but later releases cannot restore coordinators from a backup. "+
 			"Finish the restore with 0.2.0, or %s", dir, recreateSteps(m.ClusterID))
 	}
 	return m, nil

@@ -141,7 +141,7 @@ func (mb *Member) diskStallError() error {
 
 	waiting := mb.DiskWait()
 	if waiting == 0 {
-		return errors.New("the disk of Raft's log has only just responded again")
+		return errors.New("the disk of Raft's log is recovering from a stall")
 	}
 	return fmt.Errorf("%w: a write has been waiting for %v", errDiskStalled, waiting.Round(100*time.Millisecond))
 }

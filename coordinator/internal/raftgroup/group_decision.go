@@ -17,9 +17,9 @@ var ErrDataDirEmptied = errors.New("the cluster knows this coordinator with anot
 
 // errEmptied wraps ErrDataDirEmptied with instructions for the operator.
 func errEmptied(id, addr string) error {
-	return fmt.Errorf("the data directory of %[1]s is empty, but %[2]w. So it waits, without a vote. "+
+	return fmt.Errorf("the data directory of %[1]s is empty, but %[2]w. It is waiting, and does not vote. "+
 		"Restart it with the directory of %[1]s. If that is lost, run %[3]s. "+
-		"That needs a majority of the coordinators with their directories; "+
+		"That requires a majority of coordinators with intact directories; "+
 		"otherwise see the runbook \"Most coordinators are lost\"",
 		id, ErrDataDirEmptied, replaceCommand(id, addr))
 }

@@ -150,8 +150,8 @@ func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 		hasNewAddr = hasNewAddr || addr != before[id]
 	}
 	if kept == 0 && hasNewAddr && len(unnamed) > 0 {
-		return nil, fmt.Errorf("initial-cluster has only new addresses, and lacks %s: "+
-			"name all members of the group with their present addresses", strings.Join(unnamed, ", "))
+		return nil, fmt.Errorf("initial-cluster contains only new addresses, and lacks %s: "+
+			"name all members of the group with their current addresses", strings.Join(unnamed, ", "))
 	}
 	return next, nil
 }
@@ -169,8 +169,8 @@ func (d *directory) applyChangedFlags() error {
 	}
 	for _, m := range members {
 		if m.FlagAddr != "" {
-			d.log.Warn("initial-cluster overrides the address that the group has for a coordinator; "+
-				"holdfast coordinators move records it", "peer", m.ID, "addr", m.FlagAddr)
+			d.log.Warn("initial-cluster overrides a coordinator's address in the group; "+
+				"run holdfast coordinators move to record it", "peer", m.ID, "addr", m.FlagAddr)
 		}
 	}
 
@@ -242,7 +242,7 @@ func (mb *Member) checkGeneration() error {
 		return nil
 	}
 	return fmt.Errorf("data directory %s is older than the last change or restore of the coordinators, "+
-		"and would lead a second group. Start %s with its present directory. "+
+		"and would lead a second group. Start %s with its current directory. "+
 		"If that is lost, and most other coordinators run: %s. Only if most coordinators are lost: %s",
 		mb.config.DataDir, mb.config.ID, mb.config.replaceSteps(), recreateSteps(d.ClusterID()))
 }
@@ -266,8 +266,8 @@ func (mb *Member) checkMembership(sawLeader bool) error {
 			continue
 		}
 		if _, isReplaced := decodeGroup(reply.Members).Find(id); isReplaced {
-			return fmt.Errorf("data directory %s was replaced: the group says that %s votes with another one. "+
-				"Start it with that one. If that is lost: %s", dir, id, mb.config.replaceSteps())
+			return fmt.Errorf("data directory %s was replaced: the group knows %s with a different directory. "+
+				"Start it with that directory. If that is lost: %s", dir, id, mb.config.replaceSteps())
 		}
 		return fmt.Errorf("%w. To add it again, start it with an empty directory instead of %s, and run %s",
 			ErrRemoved, dir, AddCoordinatorCommand(id, mb.config.AdvertisePeerAddr))

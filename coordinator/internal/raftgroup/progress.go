@@ -13,7 +13,7 @@ import (
 )
 
 // ErrDataDirDamaged means that a file of the data directory is corrupt, unreadable, missing or outdated.
-var ErrDataDirDamaged = errors.New("the coordinator exits, because it may have lost what it has acknowledged")
+var ErrDataDirDamaged = errors.New("the coordinator exits, because it may have lost acknowledged data")
 
 // errDamaged returns ErrDataDirDamaged with the file, the cause and the runbook.
 func errDamaged(file string, cause error) error {

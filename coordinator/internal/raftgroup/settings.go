@@ -55,7 +55,7 @@ func (mb *Member) createCluster() bool {
 	mb.log.Info("cluster created",
 		"cluster", command.ClusterID, "settings", command.Settings, "elapsed", mb.scope.Now(), "nodes", unassigned)
 	if s := command.Settings; s.MinInSync == s.ReplicationFactor {
-		mb.log.Warn("every replica must have a write before it is acknowledged: "+
+		mb.log.Warn("every replica must store a write before it is acknowledged: "+
 			"while a node is down, its partitions accept no writes",
 			"replication_factor", s.ReplicationFactor, "min_in_sync", s.MinInSync)
 	}
@@ -109,7 +109,7 @@ func (mb *Member) warnOfIgnoredSettings() {
 		minInSyncDiffers := given.MinInSync != 0 && given.MinInSync != current.MinInSync
 		if factorDiffers || minInSyncDiffers {
 			mb.log.Warn("replication-factor and min-in-sync ignored: "+
-				"they count only when the cluster is created; holdfast settings set changes them",
+				"they apply only when the cluster is created; change them with holdfast settings set",
 				"replication_factor", current.ReplicationFactor, "min_in_sync", current.MinInSync)
 		}
 		return

@@ -58,7 +58,7 @@ func (r *Registrar) checkAddresses(ctx context.Context, current *partition.Map, 
 				"Correct --advertise-http-addr, or the network", n.HTTPAddr, err)
 		}
 		r.Logger.Warn("coordinator cannot reach the HTTP address of a registering node; "+
-			"accepting it, because clients may", "node", n.ID, "addr", n.HTTPAddr, "err", err)
+			"accepting the node, because clients may still reach it", "node", n.ID, "addr", n.HTTPAddr, "err", err)
 	}
 	return nil
 }

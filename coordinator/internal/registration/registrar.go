@@ -202,7 +202,7 @@ func (r *Registrar) checkPreviousIncarnation(
 
 	switch verdict {
 	case liveness.ClaimPending:
-		text := fmt.Sprintf("waiting until its incarnation %v at %s is silent; it may still run",
+		text := fmt.Sprintf("waiting until its incarnation %v at %s is silent; it may still be running",
 			previous.Incarnation(), previous.Address())
 		return silent, &protocol.Reply{Code: protocol.Retry, Text: text}
 	case liveness.ClaimRejected:
