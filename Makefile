@@ -20,7 +20,7 @@ ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 KUBERNETES   := bin/tools/kubernetes/installed
 COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: help build run fmt clean test ci nightly soak lint fuzz-test process-test redis-suite applications simulate walk rules chaos upgrade examples powerloss damage overload bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
+.PHONY: help build run docs fmt clean test ci nightly soak lint lint-workflows fuzz-test process-test redis-suite applications simulate walk rules chaos upgrade examples powerloss damage overload bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
 
 ##@ Build and run
 
@@ -35,11 +35,15 @@ build: ## build bin/holdfast
 run: build ## show ten nodes while one is killed and others join; SECURE=1 adds TLS and tokens
 	@go run ./scripts/demo $(if $(SECURE),-secure)
 
+docs: docs/.vitepress/node_modules/.package-lock.json ## build the site in bin/docs; needs Node.js; SERVE=1 serves it
+	cd docs/.vitepress && npm run --silent build && npm test --silent
+	$(if $(SERVE),cd docs/.vitepress && npm run --silent preview)
+
 fmt: ## format the Go files
 	gofmt -w $$(git ls-files --cached --others --exclude-standard '*.go')
 
-clean: ## delete the binaries, but keep the tools
-	rm -rf bin/holdfast bin/dist
+clean: ## delete the binaries and the site, but keep the tools
+	rm -rf bin/holdfast bin/dist bin/docs
 
 ##@ Test
 
@@ -59,6 +63,9 @@ lint: $(LINTER) ## run gofmt and golangci-lint
 	@unformatted=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); \
 	if [[ -n "$$unformatted" ]]; then echo "not gofmt-ed:"; echo "$$unformatted"; exit 1; fi
 	$(LINTER) run ./...
+
+lint-workflows: ## check the GitHub workflows with actionlint
+	go tool -C .ci/actionlint actionlint
 
 fuzz-test: ## run every fuzz test briefly
 	@scripts/test.sh fuzz
@@ -176,6 +183,10 @@ release: ## check, write golden files, date the changelog, commit, tag and build
 	@scripts/release.sh '$(if $(filter command,$(origin VERSION)),$(VERSION))' $(CHECKS)
 
 # Tools, built once for each version.
+
+docs/.vitepress/node_modules/.package-lock.json: docs/.vitepress/package-lock.json
+	@command -v npm >/dev/null || { echo "make docs requires Node.js 20 or later, with npm" >&2; exit 1; }
+	cd docs/.vitepress && npm ci
 
 $(ETCD_SERVER):
 	@echo "building etcd $(ETCD_VERSION); this takes a few minutes, once"

@@ -190,6 +190,7 @@ source_checks() {
   export GOGC
   shift
   $run "lint" make lint &&
+    $run "workflows" make lint-workflows &&
     $run "other systems" other_systems &&
     $run "systemd units" unit_exposure &&
     $run "planted bugs" scripts/test.sh planted ${2:+"$2"} &&
@@ -261,6 +262,7 @@ nightly() {
     :php-redis :ruby-redis :ruby-activesupport :ruby-rack-attack :ruby-redis-rack :php-illuminate-cache :php-illuminate-redis \
     :php-symfony-cache :php-symfony-lock :php-symfony-http-foundation :prometheus-redis-exporter || finish 1
   source_checks stage 30 -race
+  stage "documentation site" make docs
   stage "unit tests" scripts/test.sh unit
   stage "large pages" scripts/test.sh pages -short
   stage "race detector" scripts/test.sh race
