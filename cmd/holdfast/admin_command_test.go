@@ -160,7 +160,8 @@ func TestAdminCommandWithoutCoordinatorsIsNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gone := memnet.FreeHTTPAddr()
 		server := newFakeNode(t, map[string]string{"GET /v1/cluster": fmt.Sprintf(clusterJSON, "c1", gone, "follower")}, 200)
-		if code, _, errOut := execute(t, "", "moves", "pause", "--server", server, "--timeout", "1s"); code != exitNotApplied || !strings.Contains(errOut, "nothing was changed") {
+		if code, _, errOut := execute(t, "", "moves", "pause", "--server", server, "--timeout", "1s"); code != exitNotApplied ||
+			!strings.Contains(errOut, "nothing was changed") {
 			t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 		}
 	})
@@ -180,7 +181,8 @@ func TestOperationIDIsSent(t *testing.T) {
 			t.Errorf("got operation IDs %q, want op-1 once", sent)
 		}
 		s = newFakeCoordinator(t, "", outcomeUnknown)
-		if code, _, _ = execute(t, "", "recover", "partition", "5", "--allow-data-loss", "--yes", "--server", s.URL, "--timeout", "500ms"); code != exitNotApplied {
+		code, _, _ = execute(t, "", "recover", "partition", "5", "--allow-data-loss", "--yes", "--server", s.URL, "--timeout", "500ms")
+		if code != exitNotApplied {
 			t.Errorf("preview without a response: got exit code %d, want %d", code, exitNotApplied)
 		}
 	})

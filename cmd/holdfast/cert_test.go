@@ -32,7 +32,8 @@ func TestCertCommands(t *testing.T) {
 		hosts         []string
 		role          certs.Role
 	}{
-		{"n1", "create-node", []string{"10.0.0.1", "127.0.0.1", "n1.example"}, certs.Node}, {"c1", "create-coordinator", []string{"c1.example"}, certs.Coordinator},
+		{"n1", "create-node", []string{"10.0.0.1", "127.0.0.1", "n1.example"}, certs.Node},
+		{"c1", "create-coordinator", []string{"c1.example"}, certs.Coordinator},
 		{"admin", "create-client", nil, certs.Client}, {"watcher", "create-follower", nil, certs.Follower},
 	} {
 		command := append([]string{"cert", c.command, c.name, "--certs-dir", at(c.name), "--ca-key", key}, c.hosts...)
@@ -67,7 +68,8 @@ func TestCertCommands(t *testing.T) {
 	if err := os.Chmod(filepath.Join(at("open"), "ca.key"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errOut := execute(t, "", "cert", "create-node", "n1", "--certs-dir", at("open")); code != exitUsage || !strings.Contains(errOut, "other users can read the key: run chmod 600") {
+	if code, _, errOut := execute(t, "", "cert", "create-node", "n1", "--certs-dir", at("open")); code != exitUsage ||
+		!strings.Contains(errOut, "other users can read the key: run chmod 600") {
 		t.Errorf("ca.key that others can read: got exit code %d, %s, want an error", code, errOut)
 	}
 	for name, args := range map[string][]string{

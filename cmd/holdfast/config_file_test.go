@@ -31,7 +31,8 @@ func writeConfig(t testing.TB, text string) string {
 
 // A flag overrides the environment, which overrides the file, which overrides the default.
 func TestPrecedenceOfSettings(t *testing.T) {
-	path := writeConfig(t, "id: from-file\ndata-dir: /file\nzone: from-file\nhttp-addr: 127.0.0.1:1\ncoordinators: [a:1, b:2]\nmemtable-size: 64MiB\ndisk-reserve: 1GiB\n")
+	path := writeConfig(t, "id: from-file\ndata-dir: /file\nzone: from-file\nhttp-addr: 127.0.0.1:1\n"+
+		"coordinators: [a:1, b:2]\nmemtable-size: 64MiB\ndisk-reserve: 1GiB\n")
 	t.Setenv("HOLDFAST_ID", "from-environment")
 	t.Setenv("HOLDFAST_DATA_DIR", "/environment")
 	line, err := parseArgs(t, "node", "--config", path, "--id", "from-flag")

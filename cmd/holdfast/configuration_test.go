@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	_ "embed"
 	"flag"
 	"fmt"
 	"os"
@@ -14,63 +15,10 @@ import (
 
 var update = flag.Bool("update", false, "write docs/reference/configuration.md")
 
-const configurationIntro = `# Configuration
-
-All flags of Holdfast's servers. The code generates this page: ` + "`go test ./cmd/holdfast -run Configuration -update`" + `.
-
-## Where a value comes from
-
-1. The flag on the command line.
-2. The environment variable.
-3. The YAML file that ` + "`--config` or `HOLDFAST_CONFIG`" + ` names. ` + "`holdfast dev`" + ` reads a file only with ` + "`--config`" + `.
-4. The default.
-
-The keys of the file are the names of the flags without dashes. A file for several servers has a section for each:
-
-` + "```yaml" + `
-node:
-  coordinators: [10.0.0.1:7081, 10.0.0.2:7081, 10.0.0.3:7081]
-  memtable-size: 512MiB
-coordinator:
-  initial-cluster: {c1: 10.0.0.1:7081, c2: 10.0.0.2:7081, c3: 10.0.0.3:7081}
-` + "```" + `
-
-Docker's ` + "`--env-file`" + ` and systemd's ` + "`EnvironmentFile`" + ` are not read by a shell. Holdfast treats the variables of its flags like this:
-
-| value | meaning |
-|---|---|
-| with blanks or a carriage return around it, or in one pair of quotes | the value without them; also for ` + "`HOLDFAST_TOKEN`" + ` and ` + "`AWS_*`" + ` |
-| empty | not set: the configuration file or the default applies |
-| with ` + "`# comment`" + ` after it, a misplaced quote, or an unexpanded ` + "`$NAME`" + `, ` + "`${NAME}`" + ` or ` + "`$(NAME)`" + ` | an error that names the variable. If you mean the text, pass it as a flag |
-
-No flag reads the variables that Kubernetes sets for services, such as ` + "`HOLDFAST_PORT`" + `.
-
-## Which cluster a command uses
-
-The first row that applies decides. ` + "`XDG_CONFIG_HOME`" + ` replaces ` + "`~/.config`" + `.
-
-| a command has | servers and certificates |
-|---|---|
-| ` + "`--cluster NAME`" + ` or ` + "`HOLDFAST_CLUSTER`" + ` | those of ` + "`~/.config/holdfast/NAME`" + `. ` + "`--server`" + ` and ` + "`--certs-dir`" + ` override them; their variables override only the variable |
-| ` + "`--certs-dir`" + ` or its variable | that directory, and ` + "`--server`" + ` or 127.0.0.1:7070 |
-| ` + "`--server`" + ` or its variable | those servers, with the certificates of the cluster that has their hosts |
-| a user with clusters | the only one. With several, the command asks for ` + "`--cluster`" + ` |
-| a machine with servers | those in ` + "`/etc/holdfast/holdfast.yaml`" + `, and the node's certificate. It needs root, and can only view: other commands need a token |
-| none of these | 127.0.0.1:7070, where ` + "`holdfast dev`" + ` listens |
-
-A command without flags asks which one you mean while ` + "`holdfast dev`" + ` runs beside a cluster. It also asks if the machine has servers of another cluster than the user's.
-
-## How to write values
-
-These forms hold for all commands.
-
-| type | examples |
-|---|---|
-| SIZE | ` + "`64KiB`, `512MiB`, `2GiB`" + `; a number without a unit is in bytes, and at least 1 MiB |
-| DURATION | ` + "`500ms`, `10s`, `1h30m`, `30d`" + ` |
-| list | ` + "`a:1,b:2`" + `; in the file also a YAML list |
-| text that looks like a number | in quotes in the file: ` + "`id: \"007\"`" + ` |
-`
+// configurationIntro is the hand-written part of the page.
+//
+//go:embed testdata/configuration_intro.txt
+var configurationIntro string
 
 // TestConfigurationIsDocumented checks that docs/reference/configuration.md describes the flags of the servers as
 // they are. With -update it writes the page.

@@ -41,7 +41,8 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "debug.zip")
 		began := time.Now()
 		code, out, errOut := execute(t, "", "debug", file, "--server", addrs[0], "--server", addrs[99], "--timeout", "5s")
-		if code != exitOK || time.Since(began) != 5*time.Second || !strings.Contains(out, "files of 60 processes") || !strings.Contains(out, "Missing: node-n39: ") ||
+		if code != exitOK || time.Since(began) != 5*time.Second ||
+			!strings.Contains(out, "files of 60 processes") || !strings.Contains(out, "Missing: node-n39: ") ||
 			!strings.Contains(out, "Missing: node-n40/") || views.Load() > maxNodeViews {
 			t.Errorf("got exit code %d after %v and %d requests for the status: %s %s", code, time.Since(began), views.Load(), out, errOut)
 		}

@@ -125,7 +125,8 @@ func TestKubernetesManifests(t *testing.T) {
 			for _, c := range line.Node.Coordinators {
 				named[c] = c
 			}
-			if needs := *line.Node.ShutdownDelay + line.Node.ShutdownTimeout; time.Duration(pod.TerminationGracePeriodSeconds)*time.Second < needs+5*time.Second {
+			needs := *line.Node.ShutdownDelay + line.Node.ShutdownTimeout
+			if time.Duration(pod.TerminationGracePeriodSeconds)*time.Second < needs+5*time.Second {
 				t.Errorf("got a grace period of %d s, but a node takes up to %v to shut down", pod.TerminationGracePeriodSeconds, needs)
 			}
 			// A probe without timeoutSeconds has one second.
@@ -208,7 +209,8 @@ func TestSystemdUnits(t *testing.T) {
 	machine := newComputer(t, "shop 10.0.0.1").asMachine(t, "shop-n1.tar")
 	parse := func(server string) *commandLine {
 		t.Helper()
-		line, err := parseArgs(t, strings.Fields(strings.Replace(setting(server, "ExecStart"), bundle.MachineDir, filepath.Join(machine.root, "etc"), 1))[1:]...)
+		command := strings.Replace(setting(server, "ExecStart"), bundle.MachineDir, filepath.Join(machine.root, "etc"), 1)
+		line, err := parseArgs(t, strings.Fields(command)[1:]...)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -121,7 +121,8 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	if got, err := conn.Do("FLUSHDB"); err != nil || got.String() != "+OK" {
 		t.Errorf("FLUSHDB: got %v, %v", got, err)
 	}
-	if got, err := conn.Do("CLUSTER", "SLOTS"); err != nil || !strings.Contains(got.Text, "cluster port, 127.0.0.1:") { // the coordinators have the cluster port
+	// The coordinators know the cluster port.
+	if got, err := conn.Do("CLUSTER", "SLOTS"); err != nil || !strings.Contains(got.Text, "cluster port, 127.0.0.1:") {
 		t.Errorf("CLUSTER SLOTS: got %v, %v, want the address of the cluster port", got, err)
 	}
 	conn.Close()

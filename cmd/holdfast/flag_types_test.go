@@ -72,7 +72,8 @@ func TestAllCommandsTakeOneFormOfDurationsAndSizes(t *testing.T) {
 		found := 0
 		visitValues(allCommands(), func(command *kong.Node, v *kong.Value) {
 			goType := v.Target.Type()
-			isOfKind := goType == form.goType || goType == reflect.PointerTo(form.goType) || v.Tag.PlaceHolder == form.placeholder || form.name.MatchString(v.Name)
+			isOfKind := goType == form.goType || goType == reflect.PointerTo(form.goType) ||
+				v.Tag.PlaceHolder == form.placeholder || form.name.MatchString(v.Name)
 			if !isOfKind || v.IsBool() {
 				return
 			}

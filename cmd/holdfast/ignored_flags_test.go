@@ -59,7 +59,11 @@ func TestIgnoredArgumentsAreUsageErrors(t *testing.T) {
 			t.Errorf("%s: got exit code %d and %q, want a usage error with %q", line, code, errOut, want)
 		}
 	}
-	for _, line := range []string{"list --after= --limit 0 --certs-dir= --server a:1 --server b:1", "backup restore /b n --prefix=", "moves --watch --json=false"} {
+	for _, line := range []string{
+		"list --after= --limit 0 --certs-dir= --server a:1 --server b:1",
+		"backup restore /b n --prefix=",
+		"moves --watch --json=false",
+	} {
 		if _, err := parseArgs(t, strings.Fields(line)...); err != nil {
 			t.Errorf("%s: %v", line, err)
 		}

@@ -89,7 +89,8 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 		for at, key := range map[int]string{3: "invalid", 300: "too large", 600: "lost once", 900: "always lost"} {
 			lines = slices.Insert(lines, at, line(key))
 		}
-		lines = append(lines, `{"key":"a\ud800","value":"not Unicode"}`, `{"key":"a","KEY":"b","value":""}`, `{"key":"a","value":"","expires_in":60}`, exportEnd)
+		lines = append(lines, `{"key":"a\ud800","value":"not Unicode"}`,
+			`{"key":"a","KEY":"b","value":""}`, `{"key":"a","value":"","expires_in":60}`, exportEnd)
 		code, out, errOut := execute(t, strings.Join(lines, "\n"), "import", "--server", server.URL)
 		want := append([]string{line("invalid"), line("too large"), line("always lost")}, lines[len(lines)-4:]...)
 		printed := strings.Split(strings.TrimSpace(out), "\n")
@@ -98,7 +99,8 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 		}
 		slices.Sort(want)
 		slices.Sort(printed)
-		if code != exitNotApplied || !slices.Equal(printed, want) || !strings.Contains(errOut, "1001 keys imported") || !strings.Contains(errOut, "6 lines failed") {
+		if code != exitNotApplied || !slices.Equal(printed, want) ||
+			!strings.Contains(errOut, "1001 keys imported") || !strings.Contains(errOut, "6 lines failed") {
 			t.Errorf("got exit code %d, the lines %q and %s; want code %d and the lines %q", code, printed, errOut, exitNotApplied, want)
 		}
 		for key, times := range node.written {
@@ -152,7 +154,9 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 		}))
 		defer target.Close()
 		code, _, errOut := execute(t, export, "import", "--server", target.URL)
-		if code != exitOK || !strings.Contains(errOut, "1 key imported.\n1 key has expired since the export. Expired lines are skipped") || !strings.Contains(string(batch), `"ttl":"52s"`) {
+		if code != exitOK ||
+			!strings.Contains(errOut, "1 key imported.\n1 key has expired since the export. Expired lines are skipped") ||
+			!strings.Contains(string(batch), `"ttl":"52s"`) {
 			t.Errorf("import of %s: got exit code %d, %q and the batch %s, want one key for 52 s", export, code, errOut, batch)
 		}
 	})

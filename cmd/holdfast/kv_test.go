@@ -207,7 +207,9 @@ func TestExitCodesForProxyResponses(t *testing.T) {
 				}{
 					{[]string{"get", "k"}, exitNotApplied}, {[]string{"get", "k", "--json"}, exitNotApplied}, {[]string{"locate", "k"}, exitNotApplied},
 					{[]string{"status"}, exitNotApplied}, {[]string{"moves"}, exitNotApplied},
-					{[]string{"put", "k", "v"}, exitOutcomeUnknown}, {[]string{"put", "k", "v", "--if-absent", "--json"}, exitOutcomeUnknown}, {[]string{"delete", "k"}, exitOutcomeUnknown},
+					{[]string{"put", "k", "v"}, exitOutcomeUnknown},
+					{[]string{"put", "k", "v", "--if-absent", "--json"}, exitOutcomeUnknown},
+					{[]string{"delete", "k"}, exitOutcomeUnknown},
 				} {
 					commands.Go(func() { // each retries its request until the timeout
 						code, out, errOut := execute(t, "", append(c.args, "--server", server.URL, "--timeout", "1s")...)

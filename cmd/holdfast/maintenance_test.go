@@ -65,7 +65,8 @@ func TestCompactWaitsForNodes(t *testing.T) {
 			t.Errorf("got exit code %d and %d requests, want 0 and 2: %s", code, commands.Load(), errOut)
 		}
 		code, out, errOut = execute(t, "", "compact", "--all", "--server", n1)
-		if code != exitNotApplied || !strings.Contains(out, "n1: freed 2 MiB") || !strings.Contains(errOut, elsewhere.URL) || !strings.Contains(errOut, "run it there") {
+		if code != exitNotApplied || !strings.Contains(out, "n1: freed 2 MiB") ||
+			!strings.Contains(errOut, elsewhere.URL) || !strings.Contains(errOut, "run it there") {
 			t.Errorf("--all: got exit code %d, want %d: %s%s", code, exitNotApplied, out, errOut)
 		}
 		if code, out, errOut = execute(t, "", "compact", "--json", "--server", n2); code != exitOK || !strings.Contains(out, `"bytes_after": 1048576`) {
@@ -81,7 +82,8 @@ func TestQuarantineListsAndDeletesFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		server := newCompactingNode(t, "n1", new(atomic.Int64))
-		if code, out, errOut := execute(t, "", "quarantine", "--server", server); code != exitOK || !strings.Contains(out, "n1    partition-7  2 KiB  2026-01-02 03:04:05  automatic  quarantine/00007.db") {
+		if code, out, errOut := execute(t, "", "quarantine", "--server", server); code != exitOK ||
+			!strings.Contains(out, "n1    partition-7  2 KiB  2026-01-02 03:04:05  automatic  quarantine/00007.db") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
 		if code, out, errOut := execute(t, "", "quarantine", "empty", "--server", server); code != exitOK || out != "n1: deleted 1 file, 2 KiB\n" {

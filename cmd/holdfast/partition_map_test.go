@@ -39,7 +39,8 @@ func TestPartitionsAndLocatePrintReplicas(t *testing.T) {
 			"GET /v1/partitions": fmt.Sprintf(partitionsJSON, "", `"n1","n2"`),
 			"GET /v1/locate/a/b": `{"key":"a/b","partition":1,"epoch":3,"primary":"","replicas":["n1","n2"]}`,
 		}, 200)
-		if code, out, _ := execute(t, "", "partitions", "--server", server); code != 0 || !strings.Contains(out, "partition-1  3      -        n1 n2     n3        -") {
+		if code, out, _ := execute(t, "", "partitions", "--server", server); code != 0 ||
+			!strings.Contains(out, "partition-1  3      -        n1 n2     n3        -") {
 			t.Errorf("got exit code %d:\n%s", code, out)
 		}
 		if code, out, _ := execute(t, "", "partitions", "--partition", "1", "--json", "--server", server); code != 0 || strings.Contains(out, `"id": 0`) {
@@ -48,7 +49,8 @@ func TestPartitionsAndLocatePrintReplicas(t *testing.T) {
 		if code, _, _ := execute(t, "", "partitions", "--partition", "2", "--server", server); code != exitFailure {
 			t.Errorf("partition that does not exist: got exit code %d, want %d", code, exitFailure)
 		}
-		if code, out, _ := execute(t, "", "locate", "a/b", "--server", server); code != 0 || !strings.Contains(out, `"a/b" is in partition-1: primary none, in sync n1 n2, epoch 3`) {
+		if code, out, _ := execute(t, "", "locate", "a/b", "--server", server); code != 0 ||
+			!strings.Contains(out, `"a/b" is in partition-1: primary none, in sync n1 n2, epoch 3`) {
 			t.Errorf("got exit code %d: %s", code, out)
 		}
 	})
@@ -59,7 +61,8 @@ func TestPlanSaysBalancedOnlyIfItIs(t *testing.T) {
 	for plan, want := range map[string]string{
 		`{}`:                "Nothing to move: the cluster is balanced.\n",
 		`{"in_progress":2}`: "No further move is planned, 2 in progress.\n",
-		`{"obstacles":["n5 has a full disk"],"unplaced":[{"partition":3,"bytes":2048,"reason":"why"}]}`: "partition-3 needs 2.0 KiB and fits on no other node (why)\n" +
+		`{"obstacles":["n5 has a full disk"],"unplaced":[{"partition":3,"bytes":2048,"reason":"why"}]}`: "partition-3 needs 2.0 KiB " +
+			"and fits on no other node (why)\n" +
 			"n5 has a full disk\nNothing can move now, and the cluster is not balanced.\n",
 	} {
 		synctest.Test(t, func(t *testing.T) {

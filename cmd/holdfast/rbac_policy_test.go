@@ -54,10 +54,14 @@ func TestRBACCommandsSendChanges(t *testing.T) {
 			"cert revoke 0A:1B":                       `POST /v1/certificates/revoke {"subject":"0xa1b"}`,
 			"cert unrevoke 0xc1":                      `POST /v1/certificates/unrevoke {"subject":"0xc1"}`,
 			"cert unrevoke holdfast://shop/client/ci": `POST /v1/certificates/unrevoke {"subject":"client/ci"}`,
-			"role set r --grant read,list:a,b: --grant write: --capability view": `POST /v1/roles/r {"capability":"view","grants":[{"prefix":"a,b:","verbs":["read","list"]},{"prefix":"","verbs":["write"]}]}`,
-			"role set r --database 0 --grant read: --grant list:a/":              `POST /v1/roles/r {"capability":"none","grants":[{"prefix":".holdfast/db/0/","verbs":["read"]},{"prefix":".holdfast/db/0/a/","verbs":["list"]}]}`,
-			"role set r --grant read:\xff\xfe":                                   `POST /v1/roles/r {"capability":"none","grants":[{"prefix_base64":"//4=","verbs":["read"]}]}`,
-			"role set r --grant read:a\u00a0":                                    `POST /v1/roles/r {"capability":"none","grants":[{"prefix":"a` + "\u00a0" + `","verbs":["read"]}]}`,
+			"role set r --grant read,list:a,b: --grant write: --capability view": `POST /v1/roles/r ` +
+				`{"capability":"view","grants":[{"prefix":"a,b:","verbs":["read","list"]},{"prefix":"","verbs":["write"]}]}`,
+			"role set r --database 0 --grant read: --grant list:a/": `POST /v1/roles/r ` +
+				`{"capability":"none","grants":[{"prefix":".holdfast/db/0/","verbs":["read"]},{"prefix":".holdfast/db/0/a/","verbs":["list"]}]}`,
+			"role set r --grant read:\xff\xfe": `POST /v1/roles/r ` +
+				`{"capability":"none","grants":[{"prefix_base64":"//4=","verbs":["read"]}]}`,
+			"role set r --grant read:a\u00a0": `POST /v1/roles/r ` +
+				`{"capability":"none","grants":[{"prefix":"a` + "\u00a0" + `","verbs":["read"]}]}`,
 		} {
 			code, _, errOut := execute(t, "", append(strings.Split(args, " "), "--server", server)...)
 			if code != exitOK || *last != want {
@@ -67,7 +71,17 @@ func TestRBACCommandsSendChanges(t *testing.T) {
 				t.Errorf("%s: got %q, want the node without the change, and the warning", args, errOut)
 			}
 		}
-		for _, args := range []string{"role set r --grant read", "role set r --grant reed:a", "role set r --capability all", "user set ci", "cert revoke n3", "cert revoke c1", "cert unrevoke c1", "token create --role r --ttl 30x", "token create --role r --ttl -1d"} {
+		for _, args := range []string{
+			"role set r --grant read",
+			"role set r --grant reed:a",
+			"role set r --capability all",
+			"user set ci",
+			"cert revoke n3",
+			"cert revoke c1",
+			"cert unrevoke c1",
+			"token create --role r --ttl 30x",
+			"token create --role r --ttl -1d",
+		} {
 			if code, _, errOut := execute(t, "", append(strings.Split(args, " "), "--server", server)...); code != exitUsage {
 				t.Errorf("%s: got exit code %d, want %d: %s", args, code, exitUsage, errOut)
 			}
@@ -95,7 +109,8 @@ func TestTokenCreatePrintsToken(t *testing.T) {
 			t.Fatal(err)
 		}
 		hash := sha256.Sum256([]byte(token[2]))
-		if sent.ID != token[1] || sent.Secret != hex.EncodeToString(hash[:]) || sent.Role != "reader" || sent.TTL != "720h0m0s" || strings.Contains(*last+errOut, token[2]) {
+		if sent.ID != token[1] || sent.Secret != hex.EncodeToString(hash[:]) || sent.Role != "reader" ||
+			sent.TTL != "720h0m0s" || strings.Contains(*last+errOut, token[2]) {
 			t.Errorf("got %s for the token %s", *last, out)
 		}
 		unknown, _ := newRBACCoordinator(t, http.StatusGatewayTimeout, `{"code":"outcome-unknown","detail":"no commit"}`)
@@ -112,7 +127,8 @@ func TestRBACLists(t *testing.T) {
 		for command, test := range map[string]struct{ body, want string }{
 			"user":  {`{"users":[{"name":"ci","role":"reader"}]}`, "ci    reader"},
 			"token": {`{"tokens":[{"id":"k3j9","role":"reader","created_at":"2030-01-02T03:04:05.006Z"}]}`, "k3j9   reader  2030-01-02 03:04:05  never"},
-			"role":  {`{"roles":[{"name":"r","capability":"view","grants":[{"prefix_base64":"/w==","verbs":["read"]},{"prefix":"","verbs":["list","watch"]}]}]}`, `r     view        read:"\xff" list,watch:`},
+			"role": {`{"roles":[{"name":"r","capability":"view","grants":[{"prefix_base64":"/w==","verbs":["read"]},{"prefix":"","verbs":["list","watch"]}]}]}`,
+				`r     view        read:"\xff" list,watch:`},
 		} {
 			server, _ := newRBACCoordinator(t, http.StatusOK, test.body)
 			if code, out, errOut := execute(t, "", command, "list", "--server", server); code != exitOK || !strings.Contains(out, test.want) {

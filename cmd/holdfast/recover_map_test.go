@@ -11,7 +11,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-const restoredMapJSON = `{"frozen":true,"reports_revision":77,"version":50,"reported":["n1","n2"],"missing":[%s],"waiting":["n2"],"lost":[],"frozen_partitions":[3],
+const restoredMapJSON = `{"frozen":true,"reports_revision":77,"version":50,"reported":["n1","n2"],"missing":[%s],
+"waiting":["n2"],"lost":[],"frozen_partitions":[3],
 	"partitions":[{"id":3,"epoch":5,"adopted":9,"primary":"n2","replicas":["n1","n2"],"learners":[],"eligible":[],"may_lose":"%s"}],"done":%v}`
 
 // newRestoredCoordinator starts a coordinator with an old partition map. requests returns the bodies of
@@ -43,13 +44,16 @@ func TestRecoverMapAsksForConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		url, requests := newRestoredCoordinator(t, "", "the last writes")
 		if code, out, _ := execute(t, "", "recover", "map", "--dry-run", "--server", url); code != 0 || !strings.Contains(out, "Nodes newer than the map:") ||
-			!strings.Contains(out, "epoch 5 in the map, 9 on the nodes; new primary n2, in sync n1, n2") || !strings.Contains(out, "possible data loss: the last writes") {
+			!strings.Contains(out, "epoch 5 in the map, 9 on the nodes; new primary n2, in sync n1, n2") ||
+			!strings.Contains(out, "possible data loss: the last writes") {
 			t.Errorf("--dry-run: got exit code %d: %s", code, out)
 		}
-		if code, _, errOut := execute(t, "no\n", "recover", "map", "--server", url); code != exitNotApplied || !strings.Contains(errOut, "possible data loss: the last writes") {
+		if code, _, errOut := execute(t, "no\n", "recover", "map", "--server", url); code != exitNotApplied ||
+			!strings.Contains(errOut, "possible data loss: the last writes") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}
-		if code, out, errOut := execute(t, "yes\n", "recover", "map", "--lost", "n7", "--lost", "n8", "--server", url); code != 0 || !strings.Contains(out, "recovered") {
+		if code, out, errOut := execute(t, "yes\n", "recover", "map", "--lost", "n7", "--lost", "n8", "--server", url); code != 0 ||
+			!strings.Contains(out, "recovered") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
 		want := strings.Join([]string{`{}`, `{}`, `{"lost":["n7","n8"]}`, `{"reports_revision":77,"lost":["n7","n8"],"confirm":true}`}, "\n")

@@ -19,7 +19,8 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		responses := map[string]string{
 			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memnet.FreeHTTPAddr(), "follower"),
-			"/v1/status":  `{"source":"c1","waiting_starts":[` + waitingStart("n1", 1, "address_changed") + "," + waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
+			"/v1/status": `{"source":"c1","waiting_starts":[` + waitingStart("n1", 1, "address_changed") + "," +
+				waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
 		}
 		var accepted []string
 		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -33,7 +34,8 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 			io.WriteString(w, applied.body)
 		}))
 		defer server.Close()
-		if code, _, errOut := execute(t, "no\n", "recover", "node", "--all", "--server", server.URL); code != exitNotApplied || accepted != nil || !strings.Contains(errOut, "must be permanently stopped") {
+		if code, _, errOut := execute(t, "no\n", "recover", "node", "--all", "--server", server.URL); code != exitNotApplied ||
+			accepted != nil || !strings.Contains(errOut, "must be permanently stopped") {
 			t.Errorf("not confirmed: got exit code %d, accepted %v: %s", code, accepted, errOut)
 		}
 		code, out, errOut := execute(t, "yes\n", "recover", "node", "--all", "--server", server.URL)

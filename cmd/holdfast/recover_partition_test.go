@@ -40,10 +40,13 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 		}))
 		defer server.Close()
 		url = server.URL
-		if code, out, errOut := execute(t, "", "recover", "partition", "5", "--server", url); code != 0 || !strings.Contains(out, "n2 is the primary, in epoch 8") {
+		if code, out, errOut := execute(t, "", "recover", "partition", "5", "--server", url); code != 0 ||
+			!strings.Contains(out, "n2 is the primary, in epoch 8") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
-		if code, _, errOut := execute(t, "no\n", "recover", "partition", "partition-5", "--allow-data-loss", "--server", url); code != exitNotApplied || !strings.Contains(errOut, tornTransactionsText) || !strings.Contains(errOut, "Possible data loss: the last writes") {
+		if code, _, errOut := execute(t, "no\n", "recover", "partition", "partition-5", "--allow-data-loss", "--server", url); code != exitNotApplied ||
+			!strings.Contains(errOut, tornTransactionsText) ||
+			!strings.Contains(errOut, "Possible data loss: the last writes") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}
 		if code, out, _ := execute(t, "yes\n", "recover", "partition", "5", "--allow-data-loss", "--server", url); code != 0 || !strings.Contains(out, "n2") {
@@ -59,7 +62,8 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 			t.Errorf("got requests\n%s\nwant\n%s", strings.Join(requests, "\n"), strings.Join(want, "\n"))
 		}
 		status = http.StatusConflict
-		if code, _, errOut := execute(t, "", "recover", "partition", "5", "--server", url); code != exitPrecondition || !strings.Contains(errOut, "not eligible") {
+		if code, _, errOut := execute(t, "", "recover", "partition", "5", "--server", url); code != exitPrecondition ||
+			!strings.Contains(errOut, "not eligible") {
 			t.Errorf("rejected: got exit code %d, want %d: %s", code, exitPrecondition, errOut)
 		}
 	})
@@ -112,7 +116,8 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 		l.url = server.URL
 		command := []string{"recover", "partition", "--all", "--allow-data-loss", "--operation-id", "op", "--server", l.url}
 		code, _, errOut := execute(t, "no\n", command...)
-		if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, tornTransactionsText) || !strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
+		if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, tornTransactionsText) ||
+			!strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
 			t.Errorf("not confirmed: got exit code %d, recovered %v: %s", code, l.done, errOut)
 		}
 		code, out, errOut := execute(t, "yes\n", command...)
@@ -122,7 +127,8 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 			t.Errorf("got exit code %d, recovered %v, want %d, %v: %s%s", code, l.done, exitPrecondition, want, out, errOut)
 		}
 		for name, args := range map[string][]string{"both": {"--all", "5"}, "neither": nil} {
-			if code, _, errOut := execute(t, "", append([]string{"recover", "partition", "--allow-data-loss", "--server", l.url}, args...)...); code != exitUsage {
+			args = append([]string{"recover", "partition", "--allow-data-loss", "--server", l.url}, args...)
+			if code, _, errOut := execute(t, "", args...); code != exitUsage {
 				t.Errorf("%s: got exit code %d, want %d: %s", name, code, exitUsage, errOut)
 			}
 		}

@@ -121,7 +121,8 @@ func TestGetPrintsRawValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeNode(t, map[string]string{"GET /v1/kv/k": "a\x00b\n"}, 200)
 		code, out, errOut := execute(t, "", "get", "k", "-v", "--server", memnet.FreeHTTPAddr(), "--server", server)
-		if code != 0 || out != "a\x00b\n" || !strings.HasPrefix(errOut, "received by n4, which has no replica of partition-12; forwarded to n2, the primary; read on n2; 2 attempts; ") {
+		if code != 0 || out != "a\x00b\n" ||
+			!strings.HasPrefix(errOut, "received by n4, which has no replica of partition-12; forwarded to n2, the primary; read on n2; 2 attempts; ") {
 			t.Errorf("got exit code %d: %q %q", code, out, errOut)
 		}
 		code, out, _ = execute(t, "", "get", "k", "--json", "--server", server)
@@ -185,9 +186,10 @@ func TestUsageErrors(t *testing.T) {
 		"port out of range":      {append(node, "--peer-addr", "localhost:99999"), "65535"},
 		"all interfaces, not advertised": {append(node, "--http-addr", "0.0.0.0:7070"),
 			"--advertise-http-addr"},
-		"all interfaces advertised":     {append(node, "--peer-addr", "0.0.0.0:1", "--advertise-peer-addr", "[::]:1"), "cannot connect"},
-		"coordinator's address":         {append(coordinator, "--initial-cluster", "c1=a", "--http-addr", ":7080"), "--advertise-http-addr"},
-		"settings":                      {append(coordinator, "--initial-cluster", "c1=127.0.0.1:1", "--replication-factor", "2", "--min-in-sync", "3"), "min-in-sync"},
+		"all interfaces advertised": {append(node, "--peer-addr", "0.0.0.0:1", "--advertise-peer-addr", "[::]:1"), "cannot connect"},
+		"coordinator's address":     {append(coordinator, "--initial-cluster", "c1=a", "--http-addr", ":7080"), "--advertise-http-addr"},
+		"settings": {append(coordinator, "--initial-cluster", "c1=127.0.0.1:1",
+			"--replication-factor", "2", "--min-in-sync", "3"), "min-in-sync"},
 		"a coordinator's name":          {append(coordinator, "--initial-cluster", "c1=a:1", "--id", "c 1"), "letters, digits"},
 		"a node's name":                 {append(node, "--id", "n1,n2"), "letters, digits"},
 		"all addresses of an interface": {append(node, "--peer-addr", "[::%eth0]:1"), "--advertise-peer-addr"},

@@ -44,10 +44,14 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 		{node, []string{"--cluster-name", "shop"}, "--cluster-name needs --certs-dir"},
 		{node, []string{"--certs-dir", dir, "--cluster-name", "shop"}, "ca.crt: no such file"},
 		// The certificates have only localhost. Nothing can listen at 192.0.2.1.
-		{node, []string{"--certs-dir", ofNode, "--cluster-name", "shop", "--http-addr", "192.0.2.1:7070"}, "clients use the host 192.0.2.1, which is not in the certificate"},
-		{node, []string{"--certs-dir", ofNode, "--cluster-name", "shop", "--http-addr", "192.0.2.1:7070", "--advertise-http-addr", "n1.example:7070"}, "clients use the host n1.example"},
+		{node, []string{"--certs-dir", ofNode, "--cluster-name", "shop", "--http-addr", "192.0.2.1:7070"},
+			"clients use the host 192.0.2.1, which is not in the certificate"},
+		{node, []string{"--certs-dir", ofNode, "--cluster-name", "shop", "--http-addr", "192.0.2.1:7070", "--advertise-http-addr", "n1.example:7070"},
+			"clients use the host n1.example"},
 		{node, []string{"--certs-dir", ofNode, "--cluster-name", "shop", "--redis-addr", "192.0.2.1:6379"}, "clients use the host 192.0.2.1"},
-		{coordinator, []string{"--certs-dir", ofCoordinator, "--cluster-name", "shop", "--http-addr", "192.0.2.1:7080", "--advertise-http-addr", "c1.example:7080"}, "clients use the host c1.example"},
+		{coordinator, []string{"--certs-dir", ofCoordinator, "--cluster-name", "shop",
+			"--http-addr", "192.0.2.1:7080", "--advertise-http-addr", "c1.example:7080"},
+			"clients use the host c1.example"},
 	} {
 		args := append(append([]string{}, c.server...), c.flags...)
 		if code, _, errOut := execute(t, "", args...); code != exitUsage || !strings.Contains(errOut, c.want) {
@@ -64,7 +68,8 @@ func TestCAKeyOnServer(t *testing.T) {
 			t.Fatalf("cert %q: got exit code %d: %s", args, code, errOut)
 		}
 	}
-	code, _, errOut := execute(t, "", "node", "--id", "n1", "--data-dir", t.TempDir(), "--coordinators", "127.0.0.1:1", "--certs-dir", dir, "--cluster-name", "shop")
+	code, _, errOut := execute(t, "", "node", "--id", "n1", "--data-dir", t.TempDir(), "--coordinators", "127.0.0.1:1",
+		"--certs-dir", dir, "--cluster-name", "shop")
 	if code != exitUsage || !strings.Contains(errOut, "Move it to a safe place") {
 		t.Errorf("got exit code %d, %s, want that ca.key must not be there", code, errOut)
 	}

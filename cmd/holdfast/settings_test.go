@@ -33,13 +33,14 @@ func TestSettingsSetWaits(t *testing.T) {
 			{Version: 12, AdoptedVersion: 11, Settings: three},
 			{Version: 15, AdoptedVersion: 12, Settings: three},
 		}, exitOK},
-		"min-in-sync needs no other replicas": {"min-in-sync majority", []mapjson.Settings{{Version: 9, AdoptedVersion: 9, Settings: three, TooFewReplicas: 8}}, exitOK},
-		"replaced by another command":         {"replication-factor 3", []mapjson.Settings{{Version: 10, Settings: old}}, exitPrecondition},
-		"detached":                            {"replication-factor 3 --detach", nil, exitOK},
-		"zero":                                {"min-in-sync 0", nil, exitUsage},
-		"a word":                              {"replication-factor majority", nil, exitUsage},
-		"a fixed setting":                     {"partitions 16", nil, exitUsage},
-		"an unknown setting":                  {"replicas 3", nil, exitUsage},
+		"min-in-sync needs no other replicas": {"min-in-sync majority",
+			[]mapjson.Settings{{Version: 9, AdoptedVersion: 9, Settings: three, TooFewReplicas: 8}}, exitOK},
+		"replaced by another command": {"replication-factor 3", []mapjson.Settings{{Version: 10, Settings: old}}, exitPrecondition},
+		"detached":                    {"replication-factor 3 --detach", nil, exitOK},
+		"zero":                        {"min-in-sync 0", nil, exitUsage},
+		"a word":                      {"replication-factor majority", nil, exitUsage},
+		"a fixed setting":             {"partitions 16", nil, exitUsage},
+		"an unknown setting":          {"replicas 3", nil, exitUsage},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

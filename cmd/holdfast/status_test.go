@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	clusterJSON = `{"id":"abc","application":"holdfast","map_version":7,"leader":"%s","coordinators":[{"id":"c1","state":"leader","http_addr":%q},{"id":"c2","state":"%s"}],
+	clusterJSON = `{"id":"abc","application":"holdfast","map_version":7,"leader":"%s",
+		"coordinators":[{"id":"c1","state":"leader","http_addr":%q},{"id":"c2","state":"%s"}],
 		"settings":{"partitions":2,"replication_factor":3,"min_in_sync":2,"expect_nodes":3}}`
 	partitionsJSON = `{"version":7,"partitions":[{"id":0,"epoch":1,"primary":"n1","replicas":["n1","n2","n3"],"learners":[],"eligible":[]},
 		{"id":1,"epoch":3,"primary":"%s","replicas":[%s],"learners":["n3"],"eligible":[]}]}`
@@ -51,7 +52,8 @@ Backups       no schedule
 					t.Errorf("got exit code %d and\n%s%s\nwant %d and\n%s", code, out, errOut, c.code, head+c.want)
 				}
 				var got status.Status
-				if code, out, _ := execute(t, "", "status", "--json", "--server", server); code != c.code || json.Unmarshal([]byte(out), &got) != nil || len(got.Nodes) != 2 {
+				if code, out, _ := execute(t, "", "status", "--json", "--server", server); code != c.code ||
+					json.Unmarshal([]byte(out), &got) != nil || len(got.Nodes) != 2 {
 					t.Errorf("--json: got exit code %d, want %d: %s", code, c.code, out)
 				}
 			})
@@ -61,7 +63,8 @@ Backups       no schedule
 
 func TestStatusWithoutServer(t *testing.T) {
 	t.Parallel()
-	if code, _, errOut := execute(t, "", "status", "--server", memnet.FreeHTTPAddr()); code != exitNotApplied || !strings.Contains(errOut, "connection refused") {
+	if code, _, errOut := execute(t, "", "status", "--server", memnet.FreeHTTPAddr()); code != exitNotApplied ||
+		!strings.Contains(errOut, "connection refused") {
 		t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 	}
 }

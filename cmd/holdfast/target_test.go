@@ -101,7 +101,8 @@ func TestTargetOfClientCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	handmade := one.asMachine(t, "shop-n1.tar")
-	if err := os.WriteFile(filepath.Join(handmade.root, "etc", bundle.ConfigFile), []byte("node: {http-addr: '0.0.0.0:80', coordinators: 'a:1'}"), 0o600); err != nil {
+	config := []byte("node: {http-addr: '0.0.0.0:80', coordinators: 'a:1'}")
+	if err := os.WriteFile(filepath.Join(handmade.root, "etc", bundle.ConfigFile), config, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	withUserOf := func(machine computer, cluster string) computer {
@@ -171,7 +172,8 @@ func TestCertCommandsFindTheUsersCA(t *testing.T) {
 		t.Errorf("got %q, want a certificate of shop", got)
 	}
 	c.mustRun(t, "bundle", "create", "blog", "b", "--out", c.root)
-	if got := c.mustRun(t, "cert", "create-client", "anna", "--certs-dir", t.TempDir(), "--cluster-name", "blog"); !strings.Contains(got, "holdfast://blog/client/anna") {
+	forBlog := []string{"cert", "create-client", "anna", "--certs-dir", t.TempDir(), "--cluster-name", "blog"}
+	if got := c.mustRun(t, forBlog...); !strings.Contains(got, "holdfast://blog/client/anna") {
 		t.Errorf("got %q, want a certificate of blog", got)
 	}
 	terminal, output := c.terminal("cert", "create-client", "anna", "--certs-dir", t.TempDir())

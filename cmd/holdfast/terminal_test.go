@@ -30,7 +30,8 @@ func TestPutLimitsStandardInput(t *testing.T) {
 		const largest = 8 << 20
 		var in endlessReader
 		var errOut bytes.Buffer
-		if code := runInMemory(t.Context(), []string{"put", "k", "-", "--server", s.URL}, &in, io.Discard, &errOut); code != exitUsage || !strings.Contains(errOut.String(), "8388608") {
+		if code := runInMemory(t.Context(), []string{"put", "k", "-", "--server", s.URL}, &in, io.Discard, &errOut); code != exitUsage ||
+			!strings.Contains(errOut.String(), "8388608") {
 			t.Errorf("got exit code %d, want %d and the largest size: %s", code, exitUsage, errOut.String())
 		}
 		if in.read.Load() > 4*largest {
@@ -77,7 +78,8 @@ func TestSignalEndsWaitForInput(t *testing.T) {
 				interrupt()
 			}()
 			var errOut bytes.Buffer
-			if code := runInMemory(ctx, append(args, "--server", server.URL), reader, io.Discard, &errOut); code != exitNotApplied || !strings.Contains(errOut.String(), "interrupted") {
+			if code := runInMemory(ctx, append(args, "--server", server.URL), reader, io.Discard, &errOut); code != exitNotApplied ||
+				!strings.Contains(errOut.String(), "interrupted") {
 				t.Errorf("%s: got exit code %d, want %d: %s", strings.Join(args, " "), code, exitNotApplied, errOut.String())
 			}
 		}

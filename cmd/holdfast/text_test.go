@@ -23,7 +23,8 @@ func TestExplainRoute(t *testing.T) {
 		{"n1", "replica", "n1 > n2 (primary)", false, "received by n1, a secondary of partition-12; forwarded to n2, the primary; read on n2; 1.2 ms"},
 		{"n1", "replica", "n1 (replica)", false, "received by n1, a secondary of partition-12; read on n1; 1.2 ms"},
 	} {
-		got := explainRoute(client.ResponseInfo{Node: c.node, Role: c.role, Route: c.route, Partition: "partition-12", Duration: 1200 * time.Microsecond, Attempts: 1}, c.wrote)
+		got := explainRoute(client.ResponseInfo{Node: c.node, Role: c.role, Route: c.route, Partition: "partition-12",
+			Duration: 1200 * time.Microsecond, Attempts: 1}, c.wrote)
 		if got != c.want {
 			t.Errorf("%s:\ngot  %s\nwant %s", c.route, got, c.want)
 		}

@@ -87,20 +87,23 @@ func watch(t *testing.T, until string, args ...string) (out, errOut string) {
 	defer cancel()
 	printed := &stopWriter{text: until, stop: cancel}
 	notes := &bytes.Buffer{}
-	if code := runInMemory(ctx, append([]string{"watch"}, args...), strings.NewReader(""), printed, notes); code != exitOK || !strings.Contains(printed.String(), until) {
+	if code := runInMemory(ctx, append([]string{"watch"}, args...), strings.NewReader(""), printed, notes); code != exitOK ||
+		!strings.Contains(printed.String(), until) {
 		t.Fatalf("%q: got exit code %d and %q, want 0 and %q in it: %s", args, code, printed, until, notes)
 	}
 	return printed.String(), notes.String()
 }
 
 const (
-	firstEvents = `{"events":[{"type":"item","key":"a","etag":"\"0badcafe-1\"","size":1,"value":"1"},{"type":"item","key":"b","etag":"\"0badcafe-2\"","size":1,"value":"2"}]}
+	firstEvents = `{"events":[{"type":"item","key":"a","etag":"\"0badcafe-1\"","size":1,"value":"1"},` +
+		`{"type":"item","key":"b","etag":"\"0badcafe-2\"","size":1,"value":"2"}]}
 {"events":[{"type":"synced"}],"cursor":"c1"}
 {"events":[{"type":"put","key":"a","etag":"\"0badcafe-3\"","size":1,"value":"3","partition":1,"sequence":3}],"cursor":"c2"}
 `
 	laterEvents = `{"events":[{"type":"bookmark"}],"cursor":"c2"}
 {"events":[{"type":"put","key":"a","etag":"\"0badcafe-4\"","size":1,"refreshed":true,"expires_in":5,"partition":1,"sequence":4}],"cursor":"c3"}
-{"events":[{"type":"delete","key":"a","reason":"expired","partition":1,"sequence":5},{"type":"delete","key_base64":"/w==","reason":"deleted","partition":1,"sequence":6}],"cursor":"c4"}
+{"events":[{"type":"delete","key":"a","reason":"expired","partition":1,"sequence":5},` +
+		`{"type":"delete","key_base64":"/w==","reason":"deleted","partition":1,"sequence":6}],"cursor":"c4"}
 `
 )
 
@@ -149,7 +152,8 @@ func TestWatchInJSON(t *testing.T) {
 func TestInvalidWatchIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		if code, _, errOut := execute(t, "", "watch", "--prefix", "a/", "--key", "a"); code != exitUsage || !strings.Contains(errOut, "are mutually exclusive") {
+		if code, _, errOut := execute(t, "", "watch", "--prefix", "a/", "--key", "a"); code != exitUsage ||
+			!strings.Contains(errOut, "are mutually exclusive") {
 			t.Errorf("got exit code %d and %q, want %d", code, errOut, exitUsage)
 		}
 		n := newWatchedNode(t)

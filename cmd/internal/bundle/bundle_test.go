@@ -237,7 +237,8 @@ func TestFailedWriteRestoresReplacedFiles(t *testing.T) {
 	old := filepath.Join(dir, "old")
 	must(t, os.WriteFile(old, []byte("before"), 0o600))
 	wantRejected(t, dir, "nothing was changed", func() error {
-		return writeAll([]file{{path: filepath.Join(dir, "a/b/new")}, {path: old, content: []byte("after"), replace: true}, {path: filepath.Join(old, "below")}})
+		return writeAll([]file{{path: filepath.Join(dir, "a/b/new")}, {path: old, content: []byte("after"), replace: true},
+			{path: filepath.Join(old, "below")}})
 	})
 }
 

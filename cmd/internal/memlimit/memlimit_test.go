@@ -10,7 +10,15 @@ const testMiB = 1 << 20
 
 func TestGOGCFollowsLiveMemory(t *testing.T) {
 	t.Parallel()
-	for live, want := range map[uint64]int{0: 400, 8 * testMiB: 400, 32 * testMiB: 200, 64 * testMiB: 50, 128 * testMiB: 50, 256 * testMiB: 50, 4096 * testMiB: 25} {
+	for live, want := range map[uint64]int{
+		0:              400,
+		8 * testMiB:    400,
+		32 * testMiB:   200,
+		64 * testMiB:   50,
+		128 * testMiB:  50,
+		256 * testMiB:  50,
+		4096 * testMiB: 25,
+	} {
 		if got := gogcFor(live); got != want {
 			t.Errorf("%d MiB live: got GOGC %d, want %d", live/testMiB, got, want)
 		}

@@ -77,7 +77,8 @@ func TestLossBesideDoubtfulReplica(t *testing.T) {
 // The old server may act until its lease has expired. The coordinators then remove it by themselves.
 func TestEphemeralClusterNeedsNoUnsafeCommands(t *testing.T) {
 	t.Parallel()
-	m := &partition.Map{Settings: partition.Settings{Ephemeral: true}, Nodes: []partition.Node{{ID: "n1", Store: 1}}, Partitions: make([]partition.Configuration, 1)}
+	m := &partition.Map{Settings: partition.Settings{Ephemeral: true}, Nodes: []partition.Node{{ID: "n1", Store: 1}},
+		Partitions: make([]partition.Configuration, 1)}
 	c := &Commands{}
 	if _, err := c.planDiskRemoval(m, &m.Nodes[0], &protocol.AdminRequest{DiskLost: true}, &adminjson.Result{}); !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("remove --lost: got %v, want a rejection", err)
