@@ -472,6 +472,6 @@ func TestMembersAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startGrowingGroup(t, 7)
 		g.add("c8")
-		g.change("add", "c9", "c9", http.StatusConflict, "may have no more")
+		g.change("add", "c9", "c9", http.StatusConflict, "already has the maximum")
 	})
 }

@@ -15,13 +15,13 @@ import (
 )
 
 type backupCommand struct {
-	Create   backupCreateCommand   `cmd:"" help:"Store all keys as they are at one point in time, while the cluster serves."`
-	Init     backupInitCommand     `cmd:"" help:"Mark a URL as the place of backups, so that an empty mount point is not mistaken for it."`
-	Schedule backupScheduleCommand `cmd:"" help:"Show or change when the cluster makes backups by itself."`
+	Create   backupCreateCommand   `cmd:"" help:"Make a point-in-time backup of all keys while the cluster stays online."`
+	Init     backupInitCommand     `cmd:"" help:"Mark a URL as a backup repository, so that backups never go to an unmounted directory by mistake."`
+	Schedule backupScheduleCommand `cmd:"" help:"Show or change the schedule of automatic backups."`
 	List     backupListCommand     `cmd:"" help:"List the backups at a URL."`
-	Verify   backupVerifyCommand   `cmd:"" help:"Read a whole backup, and check it."`
-	Restore  backupRestoreCommand  `cmd:"" help:"Fill an empty cluster of any size with a backup, or put one prefix into a cluster in use."`
-	Pin      backupPinCommand      `cmd:"" help:"Keep a backup until it is unpinned: neither the schedule nor a command deletes it."`
+	Verify   backupVerifyCommand   `cmd:"" help:"Read a whole backup and verify its integrity."`
+	Restore  backupRestoreCommand  `cmd:"" help:"Restore a backup into an empty cluster of any size, or restore one prefix into a live cluster."`
+	Pin      backupPinCommand      `cmd:"" help:"Protect a backup from scheduled and manual deletion until it is unpinned."`
 	Unpin    backupUnpinCommand    `cmd:"" help:"Allow the deletion of a pinned backup."`
 	Delete   backupDeleteCommand   `cmd:"" help:"Delete backups. Data that other backups need is kept."`
 }
@@ -48,8 +48,8 @@ func (f *keyFile) UnmarshalText(text []byte) (err error) {
 }
 
 type repositoryArgument struct {
-	EncryptionKeyFile keyFile   `placeholder:"FILE" computed:"no encryption" help:"File with the keys that encrypt and authenticate the backups. With it, plain backups are rejected."`
-	URL               bucketURL `arg:"" name:"url" help:"Where the backups are: a directory, or s3://BUCKET/PREFIX."`
+	EncryptionKeyFile keyFile   `placeholder:"FILE" computed:"no encryption" help:"File with the keys that encrypt and authenticate the backups. If set, unencrypted backups are rejected."`
+	URL               bucketURL `arg:"" name:"url" help:"Location of the backups: a directory, or s3://BUCKET/PREFIX."`
 }
 
 func (a repositoryArgument) repository() backup.Repository {
@@ -99,10 +99,10 @@ type backupCreateCommand struct {
 	serverFlags
 	repositoryArgument
 	Name        string   `env:"-" placeholder:"NAME" computed:"the current time, as in 2026-03-01T040000Z" help:"Name of the backup."`
-	Rate        byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
+	Rate        byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Maximum bytes to copy per second, across all nodes."`
 	Full        bool     `env:"-" help:"Also copy the partitions that have not changed since the last backup."`
-	Partial     bool     `env:"-" help:"Skip the partitions that are unavailable, and name them. The exit code is 6 if there are any."`
-	Initialized bool     `env:"-" help:"Fail unless holdfast backup init has marked the URL. Use it in jobs, which must not write to an empty mount point."`
+	Partial     bool     `env:"-" help:"Skip unavailable partitions and list them. The exit code is 6 if there are any."`
+	Initialized bool     `env:"-" help:"Fail unless holdfast backup init has marked the URL. Use it in scheduled jobs, to avoid writing to an unmounted directory."`
 }
 
 // Run makes a backup.
@@ -139,7 +139,7 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *adm
 		return backupError(fmt.Errorf("no backup was made: %w", err))
 	}
 
-	text := fmt.Sprintf("Backup %s has the cluster as it was at %s: %v, %v of them new (%s).",
+	text := fmt.Sprintf("Backup %s captures the cluster as of %s: %v, %v of them new (%s).",
 		m.Name, m.Time.Format(time.RFC3339), byteSize(m.Bytes), byteSize(m.NewBytes), speedText(m.NewBytes, began))
 	if err := c.printResult(t, m.Summary, text); err != nil {
 		return err
@@ -200,7 +200,7 @@ func (c *backupPinCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.repository().Pin(ctx, c.Name); err != nil {
 		return backupError(err)
 	}
-	text := fmt.Sprintf("Backup %s is pinned. It stays until holdfast backup unpin.", c.Name)
+	text := fmt.Sprintf("Backup %s is pinned. It is kept until you run holdfast backup unpin.", c.Name)
 	return c.printResult(t, map[string]any{"name": c.Name, "pinned": true}, text)
 }
 
@@ -219,7 +219,7 @@ type backupDeleteCommand struct {
 	outputFlags
 	repositoryArgument
 	Names   []string `arg:"" optional:"" name:"name" help:"Backups to delete. Without a name, the command only removes the files of deleted and failed backups."`
-	Orphans bool     `env:"-" help:"Also remove the objects that no manifest names, and that no deleted or failed backup is known to have left. This destroys a backup that is being copied to the URL."`
+	Orphans bool     `env:"-" help:"Also remove objects of unknown origin that no manifest refers to. This destroys any backup that is still being copied to the URL."`
 }
 
 // Run deletes backups.

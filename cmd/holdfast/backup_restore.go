@@ -19,13 +19,13 @@ type backupRestoreCommand struct {
 	serverFlags
 	repositoryArgument
 	Name        string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
-	RBACPolicy  bool    `env:"-" help:"Also restore the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
-	Prefix      *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
-	To          *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Replace --prefix with this text."`
-	Missing     bool    `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that the cluster lacks. A key that has a value keeps it."`
-	Overwrite   bool    `env:"-" help:"With --prefix: continue although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
+	RBACPolicy  bool    `env:"-" help:"Also restore the backup's roles, users and tokens. Tokens that were revoked after the backup become valid again."`
+	Prefix      *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys with this prefix. The cluster stays online."`
+	To          *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Restore the keys under this prefix instead of --prefix."`
+	Missing     bool    `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that are missing, and leave existing keys unchanged."`
+	Overwrite   bool    `env:"-" help:"With --prefix: overwrite existing keys. Keys that are not in the backup are kept."`
 	Partial     bool    `env:"-" help:"Accept a partial backup. The keys of its missing partitions are not restored."`
-	AllowWeaker bool    `env:"-" help:"Continue although the cluster has a lower replication factor, min-in-sync or cluster version than the backup's cluster had."`
+	AllowWeaker bool    `env:"-" help:"Allow a cluster whose replication factor, min-in-sync or cluster version is lower than that of the original."`
 	Abort       bool    `env:"-" excludes:"partial,allow-weaker" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
 
@@ -87,8 +87,8 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 
 	switch {
 	case errors.Is(err, restore.ErrComplete):
-		return c.printResult(t, written, fmt.Sprintf("The restore of backup %s is complete already. "+
-			"What clients have written since stays as it is.", manifest.Name))
+		return c.printResult(t, written, fmt.Sprintf("The restore of backup %s is already complete. "+
+			"Later writes were left unchanged.", manifest.Name))
 	case errors.Is(err, restore.ErrRejected):
 		return exitError{err, exitPrecondition}
 	case isInvalidRequest(err):
@@ -162,7 +162,7 @@ func (c *backupRestoreCommand) restoreAll(
 	default:
 		isPolicyPending = true
 		job.BeforeEnd = func(ctx context.Context) error {
-			fmt.Fprintf(t.err, "%v They are restored. Revoke again what you have revoked since %s.\n",
+			fmt.Fprintf(t.err, "%v Restoring them. Repeat any revocations that you have made since %s.\n",
 				names, manifest.Time.Format(time.RFC3339))
 			err := newPolicyRestore(t, cluster).Merge(ctx, &manifest.RBACPolicy)
 			isPolicyPending = err != nil
@@ -224,5 +224,5 @@ func (c *backupRestoreCommand) abort(
 		return err
 	}
 	return c.printResult(t, current,
-		"The restore is aborted. The cluster serves clients, and may lack keys of the backup.")
+		"The restore was aborted. The cluster is serving clients, but may lack some of the backup's keys.")
 }

@@ -47,8 +47,8 @@ func (c *backupInitCommand) Run(ctx context.Context, t *terminal) error {
 
 type backupScheduleCommand struct {
 	Show scheduleShowCommand `cmd:"" default:"withargs" help:"Show the schedule and its last backup."`
-	Set  scheduleSetCommand  `cmd:"" help:"Set the whole schedule. The URL needs holdfast backup init first."`
-	Off  scheduleOffCommand  `cmd:"" help:"End the scheduled backups. Existing backups stay."`
+	Set  scheduleSetCommand  `cmd:"" help:"Create or replace the schedule. First run holdfast backup init for the URL."`
+	Off  scheduleOffCommand  `cmd:"" help:"Turn off scheduled backups. Existing backups are kept."`
 }
 
 type scheduleShowCommand struct{ serverFlags }
@@ -78,11 +78,11 @@ func backupsText(s *status.Status) string {
 type scheduleSetCommand struct {
 	adminFlags
 	URL        string        `arg:"" name:"url" help:"s3://BUCKET/PREFIX, or the absolute path of a directory that the nodes share."`
-	Every      time.Duration `env:"-" placeholder:"DURATION" default:"24h" help:"Time between two backups, in whole seconds. They begin at its multiples in UTC: 24h means at midnight."`
-	Keep       int           `env:"-" placeholder:"N" default:"48" help:"Keep this many of the newest backups. If all three numbers are 0, no backup is deleted."`
-	KeepDaily  int           `env:"-" placeholder:"N" default:"0" help:"Also keep the newest backup of this many days."`
-	KeepWeekly int           `env:"-" placeholder:"N" default:"0" help:"Also keep the newest backup of this many weeks."`
-	Rate       byteSize      `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
+	Every      time.Duration `env:"-" placeholder:"DURATION" default:"24h" help:"Interval between backups, in whole seconds. Backups start at multiples of the interval, so 24h means midnight UTC."`
+	Keep       int           `env:"-" placeholder:"N" default:"48" help:"Keep this many of the newest backups. If all three --keep flags are 0, backups are never deleted."`
+	KeepDaily  int           `env:"-" placeholder:"N" default:"0" help:"Also keep one backup per day for this many days."`
+	KeepWeekly int           `env:"-" placeholder:"N" default:"0" help:"Also keep one backup per week for this many weeks."`
+	Rate       byteSize      `env:"-" placeholder:"SIZE" default:"32MiB" help:"Maximum bytes to copy per second, across all nodes."`
 
 	EncryptionKeyFile *string `placeholder:"FILE" computed:"no encryption" help:"Absolute path of the file with the encryption keys, on the nodes."`
 }
@@ -127,5 +127,5 @@ func (c *scheduleOffCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	if err != nil {
 		return err
 	}
-	return c.printResult(t, result, "The cluster makes no more backups.")
+	return c.printResult(t, result, "Scheduled backups are turned off.")
 }

@@ -21,7 +21,7 @@ type backupVerifyCommand struct {
 	outputFlags
 	repositoryArgument
 	Name    string `arg:"" optional:"" help:"Name of the backup. Default: the newest one."`
-	Restore bool   `env:"-" help:"Also restore the backup into a cluster of its own on this machine, and compare key by key. The cluster is in TMPDIR, and is deleted at the end."`
+	Restore bool   `env:"-" help:"Also restore the backup into a temporary cluster in TMPDIR, and compare every key."`
 }
 
 // verification is the JSON output of backup verify.
@@ -75,7 +75,7 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	}
 	if isDamaged {
 		result.Damaged = damage.Partitions
-		text := fmt.Sprintf("Backup %s is damaged in %d of %d partitions. The others have %s.",
+		text := fmt.Sprintf("Backup %s is damaged in %d of %d partitions. The others contain %s.",
 			m.Name, len(result.Damaged), len(m.Partitions), totalsText(totals))
 		return errors.Join(c.printResult(t, result, text), err)
 	}
@@ -86,7 +86,7 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 			return fmt.Errorf("backup %s is intact, but its restore on this machine has failed: %w", m.Name, err)
 		}
 		result.Restored = true
-		text += "\nA cluster on this machine was restored from the backup, and had every key."
+		text += "\nA cluster on this machine was restored from the backup, and contained every key."
 	}
 	return cmp.Or(c.printResult(t, result, text), partialError(m))
 }
@@ -100,12 +100,12 @@ func (v *verification) intactText(partitions int, began time.Time) string {
 
 	if len(v.InDoubt) > 0 {
 		text += fmt.Sprintf("\nThese keys may lack the write of a transaction, "+
-			"because a missing partition has its decision: %q.", v.InDoubt)
+			"because its outcome is recorded in a missing partition: %q.", v.InDoubt)
 	}
 	if v.Encrypted {
 		return text + "\nIt is encrypted, and the key authenticates it."
 	}
-	return text + "\nIt is not encrypted, so this check finds damage, but no deliberate change."
+	return text + "\nIt is not encrypted, so this check detects damage but not tampering."
 }
 
 func totalsText(t backup.Totals) string {
@@ -146,9 +146,9 @@ func (n policyNames) isEmpty() bool {
 // String lists the names in a sentence.
 func (n policyNames) String() string {
 	if n.isEmpty() {
-		return "The backup has no roles, users or tokens."
+		return "The backup contains no roles, users or tokens."
 	}
-	return fmt.Sprintf("The backup has the roles %v, the users %v, the tokens %v and the revoked certificates %v.",
+	return fmt.Sprintf("The backup contains roles %v, users %v, tokens %v and revoked certificates %v.",
 		n.Roles, n.Users, n.Tokens, n.Revoked)
 }
 

@@ -19,14 +19,14 @@ type bundleCommand struct {
 
 type bundleCreateCommand struct {
 	Name  string   `arg:"" help:"Name of the cluster, such as shop."`
-	Hosts []string `arg:"" optional:"" name:"host" help:"Host name or IP address of each machine, or HOST=ZONE. Each gets a node. Three machines of a new cluster also get a coordinator."`
+	Hosts []string `arg:"" optional:"" name:"host" help:"Host name or IP address of each machine, or HOST=ZONE. Every machine runs a node, and three machines of a new cluster also run a coordinator."`
 
 	Out        directory     `env:"-" placeholder:"DIR" computed:"the current directory" help:"Directory for the bundles. It is created if it does not exist."`
-	Renew      bool          `env:"-" help:"Write bundles with new certificates for the named machines. Without hosts: for all, and for the administrator."`
+	Renew      bool          `env:"-" help:"Write bundles with new certificates for the named machines or, if none is named, for all machines and the administrator."`
 	Partitions int           `env:"-" placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions of a new cluster."`
-	Kubernetes string        `env:"-" placeholder:"NAMESPACE" help:"Write the secrets for the Helm chart. The hosts are then further names of all pods, such as that of a load balancer."`
+	Kubernetes string        `env:"-" placeholder:"NAMESPACE" help:"Write the secrets for the Helm chart. Any hosts are added to every pod's certificate, for example the name of a load balancer."`
 	Nodes      int           `env:"-" placeholder:"N" computed:"3" limit:"1 to 1000" help:"Number of nodes in Kubernetes."`
-	CAKey      directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in ~/.config/holdfast/NAME, which a new cluster gets" help:"Key of the CA."`
+	CAKey      directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in ~/.config/holdfast/NAME, generated for a new cluster" help:"Key of the CA."`
 	Lifetime   time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificates expire."`
 }
 
@@ -61,11 +61,11 @@ func (c *bundleCreateCommand) Run(t *terminal) error {
 	if isNew {
 		fmt.Fprintf(t.out, "Created the new cluster %s in %s.\n", c.Name, dir)
 		if len(t.clusterNames()) > 1 {
-			fmt.Fprintln(t.out, "This user has several clusters, so commands now need --cluster or HOLDFAST_CLUSTER.")
+			fmt.Fprintln(t.out, "With several clusters, commands now require --cluster or HOLDFAST_CLUSTER.")
 		}
 		if c.CAKey == "" {
 			fmt.Fprintf(t.out,
-				"Back that directory up, and keep it off the servers: whoever has its %s can add nodes.\n",
+				"Back up that directory and keep it off the servers: anyone with its %s can add nodes.\n",
 				certs.CAKeyFile)
 		}
 		fmt.Fprintln(t.out)

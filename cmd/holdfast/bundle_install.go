@@ -23,9 +23,9 @@ import (
 )
 
 type bundleInstallCommand struct {
-	File    string        `arg:"" help:"A .tar file of holdfast bundle create, or - for standard input."`
-	Renew   bool          `env:"-" help:"Replace the certificates of an earlier bundle, and keep the configuration. Running servers take them within 10 seconds."`
-	Timeout time.Duration `placeholder:"DURATION" default:"30s" help:"Longest wait for the servers to start, and then for a healthy cluster."`
+	File    string        `arg:"" help:"A .tar file from holdfast bundle create, or - for standard input."`
+	Renew   bool          `env:"-" help:"Replace the certificates of an earlier bundle, and keep the configuration. Running servers load them within 10 seconds."`
+	Timeout time.Duration `placeholder:"DURATION" default:"30s" help:"Maximum time to wait for the servers to start, and again for the cluster to become healthy."`
 }
 
 // Run installs a bundle.
@@ -186,7 +186,7 @@ func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bu
 	defer cancel()
 	for _, server := range cluster.Servers() {
 		if err := serverStates["startup"].wait(waiting, server); err != nil {
-			return fmt.Errorf("%w\nThe bundle is installed, but a server does not start. For the reason, run: %s",
+			return fmt.Errorf("%w\nThe bundle is installed, but a server does not start. To see why, run: %s",
 				err, showLog)
 		}
 	}
@@ -216,7 +216,7 @@ func (c *bundleInstallCommand) showCluster(
 
 		if err != nil {
 			return fmt.Errorf("%w\nThe servers have started, but have not joined a cluster. "+
-				"Firewalls must allow the ports 7071 and 7081. For the reason, run: %s", err, showLog)
+				"Firewalls must allow the ports 7071 and 7081. To see why, run: %s", err, showLog)
 		}
 		printStatus(t.out, s)
 		return nil

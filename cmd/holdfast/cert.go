@@ -30,7 +30,7 @@ type certCommand struct {
 
 type certCreateCACommand struct {
 	CertsDir    directory     `required:"" env:"-" placeholder:"DIR" help:"Directory for ca.crt and ca.key. It is created if it does not exist."`
-	ClusterName string        `required:"" placeholder:"NAME" help:"Name of the cluster. All certificates have it."`
+	ClusterName string        `required:"" placeholder:"NAME" help:"Name of the cluster, which appears in all its certificates."`
 	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"10 years" help:"Time after which the CA expires."`
 }
 
@@ -42,7 +42,7 @@ func (c *certCreateCACommand) Run(t *terminal) error {
 	}
 
 	_, err := fmt.Fprintf(t.out,
-		"Created %s and %s. Whoever has the key can add nodes to the cluster: keep it off the servers.\n",
+		"Created %s and %s. Anyone with the key can add nodes to the cluster: keep it off the servers.\n",
 		filepath.Join(string(c.CertsDir), certs.CAFile), key)
 	return err
 }
@@ -53,7 +53,7 @@ type certFlags struct {
 	CAKey       directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir, or that of the user's cluster" help:"Key of the CA. Its certificate must be in ca.crt beside it, or in --certs-dir."`
 	ClusterName string        `placeholder:"NAME" computed:"the name in the CA's certificate" help:"Name of the cluster."`
 	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificate expires."`
-	Overwrite   bool          `env:"-" help:"Replace the certificate that is in --certs-dir. A running server takes the new one within 10 seconds."`
+	Overwrite   bool          `env:"-" help:"Replace the certificate that is in --certs-dir. A running server loads the new one within 10 seconds."`
 }
 
 // create signs a certificate and writes it.
@@ -96,7 +96,7 @@ func (f certFlags) caKey(t *terminal) (string, error) {
 	case len(names) == 0:
 		return inCertsDir, nil // opening it reports that the key is missing
 	case len(names) > 1:
-		return "", fmt.Errorf("this user has the clusters %s: choose one with --cluster-name",
+		return "", fmt.Errorf("several clusters are installed (%s): choose one with --cluster-name",
 			strings.Join(names, ", "))
 	}
 	return filepath.Join(t.configDir, names[0], certs.CAKeyFile), nil
@@ -179,7 +179,7 @@ func (s *certSubject) UnmarshalText(text []byte) error {
 
 type certRevokeCommand struct {
 	adminFlags
-	Subject certSubject `arg:"" help:"Whose certificates: ROLE/NAME, as in node/n3 or client/ci. Or the serial number of one certificate, as holdfast cert list shows it; a short one begins with 0x."`
+	Subject certSubject `arg:"" help:"An identity such as node/n3 or client/ci, to revoke all its certificates, or one serial number from holdfast cert list. Prefix a short serial number with 0x."`
 }
 
 // Run revokes the certificates.
@@ -191,9 +191,9 @@ func (c *certRevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin
 
 	text := fmt.Sprintf("The certificate %s is revoked.", c.Subject)
 	if isIdentity := strings.Contains(c.Subject.String(), "/"); isIdentity {
-		text = fmt.Sprintf("All certificates of %s are revoked, also those created from now on.", c.Subject)
+		text = fmt.Sprintf("All certificates of %s are revoked, including any created from now on.", c.Subject)
 	}
-	return c.printPolicyChange(t, result, fmt.Sprintf("%s holdfast cert unrevoke %s cancels that.", text, c.Subject))
+	return c.printPolicyChange(t, result, fmt.Sprintf("%s To undo this: holdfast cert unrevoke %s", text, c.Subject))
 }
 
 type certUnrevokeCommand struct {

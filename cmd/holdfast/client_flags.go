@@ -22,8 +22,8 @@ type clientCommand interface {
 
 // serverFlags are the flags of commands that any one server can answer.
 type serverFlags struct {
-	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" default:"127.0.0.1:7070" help:"Servers to ask, nodes or coordinators. The next one is asked if one does not respond."`
-	Timeout time.Duration `placeholder:"DURATION" default:"10s" help:"Longest wait for the response."`
+	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" default:"127.0.0.1:7070" help:"Addresses of nodes or coordinators, which are tried in order until one responds."`
+	Timeout time.Duration `placeholder:"DURATION" default:"10s" help:"Maximum time to wait for a response."`
 	outputFlags
 	credentialFlags
 }
@@ -38,7 +38,7 @@ type adminCommand interface {
 // adminFlags are the flags of an adminCommand.
 type adminFlags struct {
 	serverFlags
-	OperationID string `name:"operation-id" env:"-" placeholder:"ID" computed:"a random ID" help:"ID of this operation. The same command with the same ID is applied once, and returns the first result again."`
+	OperationID string `name:"operation-id" env:"-" placeholder:"ID" computed:"a random ID" help:"ID that makes retries safe: repeating the command with the same ID returns the first result."`
 }
 
 func (f adminFlags) operationID() string { return f.OperationID }

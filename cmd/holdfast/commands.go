@@ -17,19 +17,19 @@ type commandLine struct {
 	List   listCommand   `cmd:"" help:"List keys in order."`
 	Watch  watchCommand  `cmd:"" help:"Print the changes of keys as they happen."`
 	Export exportCommand `cmd:"" help:"Print keys with their values, for holdfast import."`
-	Import importCommand `cmd:"" help:"Set the keys that holdfast export has printed, or copy those of Redis."`
+	Import importCommand `cmd:"" help:"Import keys from an export file or from Redis."`
 	Txn    txnCommand    `cmd:"" help:"Check and change several keys atomically."`
 	Locate locateCommand `cmd:"" help:"Show the partition of a key, and its nodes."`
 
 	Bundle      bundleCommand      `cmd:"" help:"Set up a secure cluster, add machines, or renew their certificates."`
-	Coordinator coordinatorCommand `cmd:"" help:"Run a coordinator. A cluster has three."`
+	Coordinator coordinatorCommand `cmd:"" help:"Run a coordinator. A cluster normally runs three."`
 	Node        nodeCommand        `cmd:"" help:"Run a data node."`
 	WaitReady   waitReadyCommand   `cmd:"" help:"Wait until servers are in sync, ready or started."`
 	Upgrade     upgradeCommand     `cmd:"" help:"Finish an upgrade, or keep a rollback possible."`
 
 	Cert  certCommand  `cmd:"" help:"Create, list and revoke certificates for mutual TLS."`
 	Token tokenCommand `cmd:"" help:"Create, list or revoke bearer tokens for authentication."`
-	User  userCommand  `cmd:"" help:"Give roles to clients with certificates."`
+	User  userCommand  `cmd:"" help:"Assign roles to client certificates."`
 	Role  roleCommand  `cmd:"" help:"Define RBAC roles: the permissions of users and tokens."`
 
 	Status     statusCommand     `cmd:"" help:"Show the state of the cluster, and what needs attention."`
@@ -39,7 +39,7 @@ type commandLine struct {
 	Debug      debugCommand      `cmd:"" help:"Write an archive for a bug report, without keys, values or credentials."`
 
 	Drain    drainCommand    `cmd:"" help:"Move all replicas off a node. The node stays in the cluster."`
-	Undrain  undrainCommand  `cmd:"" help:"Cancel drain or remove: the node gets replicas again."`
+	Undrain  undrainCommand  `cmd:"" help:"Cancel a drain or a removal, so that the node receives replicas again."`
 	Remove   removeCommand   `cmd:"" help:"Drain a node and remove it from the cluster."`
 	Weight   weightCommand   `cmd:"" help:"Set a node's share of the data, relative to other nodes."`
 	Settings settingsCommand `cmd:"" help:"Show or change the replication factor and min-in-sync."`
@@ -48,12 +48,12 @@ type commandLine struct {
 
 	Moves movesCommand `cmd:"" help:"Show, limit, pause or cancel the moves of replicas between nodes."`
 
-	Compact    compactCommand    `cmd:"" help:"Return the disk space of deleted values now. Nodes also do this by themselves."`
+	Compact    compactCommand    `cmd:"" help:"Reclaim the disk space of deleted values now. Nodes also do this automatically."`
 	Quarantine quarantineCommand `cmd:"" help:"List or delete the files of corrupt replicas."`
 
 	Backup backupCommand `cmd:"" help:"Create, schedule, list, verify, restore or delete backups of all keys."`
 
-	Recover recoverCommand `cmd:"" help:"Recover from the loss of disks, nodes or coordinators. holdfast status says which command applies."`
+	Recover recoverCommand `cmd:"" help:"Recover from the loss of disks, nodes or coordinators. Run holdfast status to see which command applies."`
 
 	Help       helpCommand       `cmd:"" help:"Show the help of a command."`
 	Version    versionCommand    `cmd:"" help:"Print the version."`
@@ -66,13 +66,13 @@ type commandLine struct {
 // groups defines the headings under which the help lists related flags.
 var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "addresses", Title: "Addresses:"},
-	{Key: "redis", Title: "Redis clients:", Description: "Give all nodes --redis-addr, or none."},
+	{Key: "redis", Title: "Redis clients:", Description: "Set --redis-addr either on all nodes or on none."},
 	{
 		Key:   "cluster",
 		Title: "Cluster settings:",
-		Description: "They apply only when the cluster is created. " +
+		Description: "These flags apply only when the cluster is created. " +
 			"Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. " +
-			"A coordinator with another value of the others does not start.",
+			"A coordinator refuses to start if any other setting differs from the cluster's.",
 	},
 	{Key: "failures", Title: "Failures:"},
 	{Key: "memory", Title: "Memory:", Description: "A node lowers the defaults to fit the memory limit of its cgroup."},
@@ -83,7 +83,7 @@ var groups = kong.ExplicitGroups([]kong.Group{
 	{
 		Key:   "authorization",
 		Title: "Authorization:",
-		Description: "Authentication and RBAC need --certs-dir, and so do these flags. " +
+		Description: "Authentication and RBAC require --certs-dir, and so do these flags. " +
 			"Without it, every client may do everything.",
 	},
 	{

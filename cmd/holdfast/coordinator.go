@@ -16,10 +16,10 @@ import (
 
 type coordinatorCommand struct {
 	ID             string            `name:"id" required:"" placeholder:"ID" limit:"at most 255 letters, digits, '.', '_' and '-'" help:"Name of this coordinator, such as c1."`
-	DataDir        directory         `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
+	DataDir        directory         `required:"" placeholder:"DIR" help:"Data directory, which is created if necessary."`
 	HTTPAddr       string            `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7080" help:"Address for administration, status and metrics."`
 	PeerAddr       string            `placeholder:"HOST:PORT" default:"127.0.0.1:7081" help:"Address for the other coordinators and the nodes."`
-	InitialCluster map[string]string `required:"" mapsep:"," placeholder:"ID=HOST:PORT,..." limit:"at most 8; an odd number to bootstrap a cluster" help:"The coordinators that bootstrap the cluster, with their peer addresses. One that the list does not name waits for holdfast coordinators add. A single one, or a majority on one host, waits for holdfast coordinators bootstrap."`
+	InitialCluster map[string]string `required:"" mapsep:"," placeholder:"ID=HOST:PORT,..." limit:"at most 8; an odd number to bootstrap a cluster" help:"The coordinators that bootstrap the cluster, with their peer addresses. A coordinator that is not listed waits for holdfast coordinators add. If the list contains only one, or a majority on one host, the cluster waits for holdfast coordinators bootstrap."`
 
 	addressFlags       `group:"addresses"`
 	securityFlags      `group:"security"`
@@ -31,18 +31,18 @@ type coordinatorCommand struct {
 
 // clusterFlags are the initial settings of a cluster. A zero value means that the flag was not given.
 type clusterFlags struct {
-	Partitions        int    `placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions. For another number later, restore a backup into a new cluster."`
-	ReplicationFactor int    `placeholder:"N" computed:"3" limit:"at least 1" help:"Replicas of each partition."`
-	MinInSync         int    `placeholder:"N" computed:"the majority of --replication-factor" limit:"1 to --replication-factor" help:"Replicas that must have a write on disk before it is acknowledged."`
-	ExpectNodes       int    `placeholder:"N" computed:"the value of --replication-factor" limit:"at least --replication-factor" help:"Nodes that must have joined before partitions are placed."`
-	Ephemeral         bool   `help:"The servers keep their data in memory, or have none. Replicas on a server that has exited are gone, and partitions without replicas start empty. Not for data nodes."`
-	Application       string `placeholder:"NAME" computed:"holdfast" help:"Name of the servers that the cluster is for. Data nodes use holdfast. Applications built on the cluster library use a name of their own."`
+	Partitions        int    `placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions. To change it later, restore a backup into a new cluster."`
+	ReplicationFactor int    `placeholder:"N" computed:"3" limit:"at least 1" help:"Number of replicas per partition."`
+	MinInSync         int    `placeholder:"N" computed:"the majority of --replication-factor" limit:"1 to --replication-factor" help:"Number of replicas that must store a write on disk before it is acknowledged."`
+	ExpectNodes       int    `placeholder:"N" computed:"the value of --replication-factor" limit:"at least --replication-factor" help:"Number of nodes that must join before partitions are placed."`
+	Ephemeral         bool   `help:"Declare that the servers keep no data on disk. A server's replicas vanish when it exits, and a partition without replicas restarts empty. Cannot be used with data nodes."`
+	Application       string `placeholder:"NAME" computed:"holdfast" help:"Name of the application that the cluster serves. Data nodes use holdfast. Applications built on the cluster library use a name of their own."`
 }
 
 // failureFlags control how the cluster recovers from failures of nodes and coordinators.
 type failureFlags struct {
-	ReplaceAfter time.Duration `placeholder:"DURATION" default:"5m" limit:"above 0" help:"Time after which the replicas of a missing node are rebuilt on other nodes, and a node that has crashed stops waiting for it."`
-	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast coordinators bootstrap for one of them, and holdfast recover map."`
+	ReplaceAfter time.Duration `placeholder:"DURATION" default:"5m" limit:"above 0" help:"Time after which the replicas of a missing node are rebuilt elsewhere. It also limits how long a node that restarted after a crash waits for the missing one."`
+	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Recover the cluster with this ID after all coordinators lost their data directories. Pass it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast coordinators bootstrap for one of them, and holdfast recover map."`
 }
 
 // Run runs the coordinator until ctx is done or it fails.

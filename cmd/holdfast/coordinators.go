@@ -13,10 +13,10 @@ import (
 type coordinatorsCommand struct {
 	List      coordinatorsListCommand      `cmd:"" default:"withargs" help:"List the coordinators."`
 	Bootstrap coordinatorsBootstrapCommand `cmd:"" help:"Permit an empty data directory to create a cluster. Run it once, never in a start script."`
-	Add       coordinatorsAddCommand       `cmd:"" help:"Add a coordinator that runs with an empty data directory."`
-	Remove    coordinatorsRemoveCommand    `cmd:"" help:"Remove a coordinator. If it runs, it exits."`
-	Replace   coordinatorsReplaceCommand   `cmd:"" help:"Replace the lost data directory of a coordinator that runs with an empty one."`
-	Move      coordinatorsMoveCommand      `cmd:"" help:"Change the address of a coordinator that runs there with its data directory."`
+	Add       coordinatorsAddCommand       `cmd:"" help:"Add a coordinator. First start it with an empty data directory."`
+	Remove    coordinatorsRemoveCommand    `cmd:"" help:"Remove a coordinator. If it is running, it exits."`
+	Replace   coordinatorsReplaceCommand   `cmd:"" help:"Readmit a coordinator that lost its data directory. First start it with an empty one."`
+	Move      coordinatorsMoveCommand      `cmd:"" help:"Change a coordinator's address. First start it at the new address with its data directory."`
 }
 
 type coordinatorsListCommand struct {
@@ -65,7 +65,7 @@ func (c *coordinatorsAddCommand) Run(ctx context.Context, t *terminal, cluster *
 	if err != nil {
 		return err
 	}
-	return c.printResult(t, result, c.Coordinator+" was added, and votes")
+	return c.printResult(t, result, c.Coordinator+" was added as a voter")
 }
 
 type coordinatorsReplaceCommand struct {
@@ -83,7 +83,7 @@ func (c *coordinatorsReplaceCommand) Run(ctx context.Context, t *terminal, clust
 	if err != nil {
 		return err
 	}
-	return c.printResult(t, result, c.Coordinator+" votes with its present data directory")
+	return c.printResult(t, result, c.Coordinator+" is a voter with its current data directory")
 }
 
 type coordinatorsMoveCommand struct {
@@ -101,7 +101,7 @@ func (c *coordinatorsMoveCommand) Run(ctx context.Context, t *terminal, cluster 
 }
 
 type coordinatorsBootstrapCommand struct {
-	DataDir directory `required:"" env:"-" placeholder:"DIR" help:"The data directory of one coordinator in --initial-cluster. It is created if it does not exist. The coordinator may be waiting already."`
+	DataDir directory `required:"" env:"-" placeholder:"DIR" help:"The data directory of one coordinator in --initial-cluster. It is created if it does not exist. The coordinator may already be running."`
 	outputFlags
 }
 
@@ -116,6 +116,6 @@ func (c *coordinatorsBootstrapCommand) Run(_ context.Context, t *terminal) error
 	}
 
 	text := fmt.Sprintf("The coordinator with --data-dir %s may bootstrap a cluster, once. "+
-		"Start it, unless it runs already.", dir)
+		"Start it if it is not running yet.", dir)
 	return c.printResult(t, map[string]string{"data_dir": dir}, text)
 }

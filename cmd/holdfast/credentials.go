@@ -15,9 +15,9 @@ const tokenVariable = "HOLDFAST_TOKEN"
 
 // credentialFlags identify the user of a client command.
 type credentialFlags struct {
-	Cluster   string    `placeholder:"NAME" computed:"the user's only cluster, or this machine's" help:"Cluster of holdfast bundle. It supplies --server and --certs-dir."`
-	CertsDir  directory `placeholder:"DIR" help:"Directory with ca.crt, for servers with certificates. The command presents client.crt, if the directory has it."`
-	TokenFile directory `placeholder:"FILE" computed:"HOLDFAST_TOKEN" help:"File with the token to send, for servers with certificates. Without it, the token in HOLDFAST_TOKEN is sent."`
+	Cluster   string    `placeholder:"NAME" computed:"the user's only cluster, or this machine's" help:"Name of a cluster set up with holdfast bundle. Supplies the defaults of --server and --certs-dir."`
+	CertsDir  directory `placeholder:"DIR" help:"Directory containing ca.crt, to connect over TLS. If it also contains client.crt, that certificate identifies you."`
+	TokenFile directory `placeholder:"FILE" computed:"HOLDFAST_TOKEN" help:"File containing a bearer token, for servers that use TLS."`
 }
 
 func (f credentialFlags) credentials() credentialFlags { return f }

@@ -21,8 +21,8 @@ import (
 
 type debugCommand struct {
 	serverFlags
-	File       string        `arg:"" optional:"" help:"ZIP archive to create, or - for standard output. By default its name has the time."`
-	CPUProfile time.Duration `name:"cpu-profile" placeholder:"DURATION" default:"1s" limit:"0 to 30s, in whole seconds" help:"Duration of each CPU profile. 0: take none."`
+	File       string        `arg:"" optional:"" help:"ZIP archive to create, or - for standard output. The default name includes the current time."`
+	CPUProfile time.Duration `name:"cpu-profile" placeholder:"DURATION" default:"1s" limit:"0 to 30s, in whole seconds" help:"Duration of each CPU profile. 0 disables CPU profiling."`
 }
 
 const (
@@ -229,7 +229,7 @@ func (d *debugArchive) add(name string, content []byte, err error) (hasResponded
 	d.result.Missing[name] = err.Error()
 	hasResponded = responseStatus(err) != 0
 	if !hasResponded {
-		d.result.Missing[name] += "; the process got no further requests"
+		d.result.Missing[name] += "; its remaining files were skipped"
 	}
 	return hasResponded
 }

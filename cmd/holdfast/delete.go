@@ -10,8 +10,8 @@ import (
 type deleteCommand struct {
 	dataFlags
 	writeFlags
-	Prefix *string `env:"-" excludes:"verbose" placeholder:"PREFIX" computed:"none" limit:"not empty" help:"Delete all keys that begin with this text, instead of one key. Shows them and asks first."`
-	Yes    bool    `env:"-" help:"With --prefix: do not ask."`
+	Prefix *string `env:"-" excludes:"verbose" placeholder:"PREFIX" computed:"none" limit:"not empty" help:"Delete all keys with this prefix. Shows a sample and asks for confirmation."`
+	Yes    bool    `env:"-" help:"With --prefix: do not ask for confirmation."`
 	Key    string  `arg:"" optional:"" help:"The key."`
 }
 
@@ -52,7 +52,7 @@ func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, server *c
 	}
 	hasCondition := c.IfAbsent || len(c.IfMatch) > 0
 	if c.Key != "" || hasCondition || c.IdempotencyKey != nil {
-		return usageErrorf("--prefix deletes many keys, and takes no key, condition or --idempotency-key; " +
+		return usageErrorf("--prefix cannot be combined with a key, a condition or --idempotency-key; " +
 			"leave them out")
 	}
 

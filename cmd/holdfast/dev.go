@@ -27,11 +27,11 @@ import (
 
 type devCommand struct {
 	Nodes     int        `placeholder:"N" default:"3" limit:"at least 1" help:"Number of data nodes."`
-	DataDir   directory  `placeholder:"DIR" computed:"a temporary directory, which is deleted at the end" help:"Directory for the data. The next start continues the cluster in it."`
+	DataDir   directory  `placeholder:"DIR" computed:"a temporary directory, which is deleted at the end" help:"Data directory, which preserves the cluster across restarts."`
 	Secure    bool       `help:"Use TLS, with new certificates for all servers and for a client."`
 	Port      int        `hidden:"" env:"-" default:"7070" help:"First port to try."`
 	RedisPort int        `hidden:"" env:"-" default:"6379" help:"First port to try for Redis clients."`
-	LogLevel  slog.Level `placeholder:"LEVEL" default:"error" limit:"debug, info, warn or error" help:"Lowest level that is logged."`
+	LogLevel  slog.Level `placeholder:"LEVEL" default:"error" limit:"debug, info, warn or error" help:"Minimum log level."`
 
 	originFlags
 }
@@ -281,7 +281,7 @@ func (g devGuide) print(w io.Writer) {
 		fmt.Fprintln(w, "holdfast token create --role admin creates a token for other clients.")
 	}
 	if len(g.clusters) > 0 {
-		fmt.Fprintf(w, "\nThis user also has %s. So that holdfast commands in another terminal mean this cluster:\n\n",
+		fmt.Fprintf(w, "\nYou have also installed %s. To direct holdfast commands to this cluster instead:\n\n",
 			strings.Join(g.clusters, ", "))
 		fmt.Fprintf(w, "  export HOLDFAST_SERVER=%s\n", g.Nodes[0].HTTP)
 	}

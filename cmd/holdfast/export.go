@@ -43,9 +43,9 @@ func newExportLine(i *client.Item) exportLine {
 
 type exportCommand struct {
 	serverFlags
-	Prefix   string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Export only keys that begin with this text."`
-	Snapshot bool   `env:"-" help:"Export one point in time, from a temporary backup of all keys in TMPDIR. The keys are not sorted. The caller needs the capability backup."`
-	Partial  bool   `env:"-" help:"Like --snapshot, but skip the partitions that are unavailable, and name them. The exit code is 6 if there are any."`
+	Prefix   string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Export only keys with this prefix."`
+	Snapshot bool   `env:"-" help:"Export a consistent point in time by way of a temporary backup of all keys in TMPDIR. The output is unsorted. Requires the backup capability."`
+	Partial  bool   `env:"-" help:"Like --snapshot, but skip unavailable partitions and list them. The exit code is 6 if there are any."`
 }
 
 // Run prints one key with its value per line. Without --snapshot, a key that changes during the export may appear
@@ -179,7 +179,7 @@ func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 	case len(item.Bytes()) == 0, item.IsPrefix, item.Value == nil && item.ValueBase64 == nil:
 		err = fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", line)
 	case item.ExpiresIn != nil:
-		err = fmt.Errorf("line %.80q has expires_in, and does not say since when: "+
+		err = fmt.Errorf("line %.80q uses expires_in, which lacks a start time: "+
 			"use expires_at, as holdfast export does", line)
 	}
 	return item, false, err

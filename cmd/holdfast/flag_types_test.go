@@ -104,7 +104,8 @@ func TestAllCommandsTakePrefixAsFlag(t *testing.T) {
 	t.Parallel()
 	var got []string
 	visitValues(allCommands(), func(command *kong.Node, v *kong.Value) {
-		if !strings.Contains(v.Name, "prefix") && !strings.Contains(v.Help, "keys that begin with") {
+		selectsKeys := strings.Contains(v.Help, "keys with this prefix") || strings.Contains(v.Help, "keys that begin with")
+		if !strings.Contains(v.Name, "prefix") && !selectsKeys {
 			return
 		}
 		got = append(got, command.Path())

@@ -41,7 +41,7 @@ func ignoredFlags(parsed *kong.Context) (errs []error) {
 		}
 
 		if onCommandLine[flag.Name] > 1 && !flag.IsCumulative() {
-			errs = append(errs, fmt.Errorf("--%s is repeated, and takes one value; give it once", flag.Name))
+			errs = append(errs, fmt.Errorf("--%s is repeated, but accepts only one value", flag.Name))
 		}
 		if looksAbsent(flag) {
 			errs = append(errs, fmt.Errorf("--%s is empty or 0; give a value, or leave the flag out", flag.Name))

@@ -16,7 +16,7 @@ import (
 type importCommand struct {
 	serverFlags
 	redisSourceFlags
-	File string `arg:"" optional:"" help:"File that holdfast export has written, or several of them concatenated. Without it, or if it is -, the command reads standard input."`
+	File string `arg:"" optional:"" help:"Output of one or more runs of holdfast export. Omit it or use - to read standard input."`
 }
 
 // Run imports keys from an export file or from Redis.
@@ -52,7 +52,7 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, server *cli
 	fmt.Fprintf(t.err, "%s.\n", plural(progress.done, "key imported", "keys imported"))
 	if progress.expired > 0 {
 		fmt.Fprintf(t.err, "%s since the export. "+
-			"Expired lines are skipped: their keys keep any earlier value, also one from this import.\n",
+			"Expired lines were skipped, so their keys keep any earlier value, even one from this import.\n",
 			plural(progress.expired, "key has expired", "keys have expired"))
 	}
 
@@ -60,10 +60,10 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, server *cli
 	case err != nil:
 		return err
 	case progress.failed > 0:
-		return exitErrorf(exitNotApplied, "%s failed, and are printed: import these again; the first error: %w",
+		return exitErrorf(exitNotApplied, "%s failed; import this command's output to retry; first error: %w",
 			plural(progress.failed, "line", "lines"), progress.firstErr)
 	case !complete:
-		return fmt.Errorf("the file is incomplete: its last line is not %s; the keys that it has are imported",
+		return fmt.Errorf("the file is incomplete: its last line is not %s; the keys it contains were imported",
 			exportEnd)
 	}
 	return nil

@@ -146,7 +146,7 @@ func checkCommands(u *redissource.Usage) sourceCheck {
 		check.Result = checkUnknown
 		check.Summary = "INFO commandstats is not available. Compare the application with docs/use/redis.md#commands."
 	default:
-		check.Summary = "Holdfast has the commands that were called " + period + "."
+		check.Summary = "Holdfast supports the commands that were called " + period + "."
 	}
 
 	// Commands that belong to no feature are filed under "", which sorts first but should be listed last.
@@ -202,7 +202,7 @@ func checkEviction(u *redissource.Usage, withoutTTL int) sourceCheck {
 		check.Summary = fmt.Sprintf("The policy is %s, but Redis has evicted nothing.", u.Policy)
 	case u.Unknown.Eviction:
 		check.Result = checkUnknown
-		check.Summary = "INFO does not have the eviction policy."
+		check.Summary = "INFO does not report the eviction policy."
 	default:
 		return sourceCheck{Name: check.Name, Result: checkOK, Summary: "Redis evicts no keys."}
 	}

@@ -22,9 +22,9 @@ const (
 // redisSourceFlags select the Redis server to import from. They cannot be set through the environment, where they
 // would also affect the import of a file.
 type redisSourceFlags struct {
-	From             string    `group:"source" env:"-" placeholder:"URL" help:"Redis server, or any node of a Redis Cluster: redis://USER@HOST:PORT/DATABASE, or rediss:// for TLS. Only HOST is required. Without DATABASE, all are copied."`
-	DryRun           bool      `group:"source" env:"-" help:"Write nothing, and report whether the application will work: keys that do not fit, missing commands, eviction. It needs no Holdfast cluster."`
-	FromPasswordFile directory `group:"source" env:"-" placeholder:"FILE" computed:"HOLDFAST_FROM_PASSWORD" help:"File with the password, if the URL has none. HOLDFAST_FROM_USER may have the user."`
+	From             string    `group:"source" env:"-" placeholder:"URL" help:"Redis server, or any node of a Redis Cluster: redis://USER@HOST:PORT/DATABASE, or rediss:// for TLS. Only HOST is required. Without DATABASE, all databases are copied."`
+	DryRun           bool      `group:"source" env:"-" help:"Instead of importing, check for keys that do not fit, unsupported commands and eviction. Does not require a Holdfast cluster."`
+	FromPasswordFile directory `group:"source" env:"-" placeholder:"FILE" computed:"HOLDFAST_FROM_PASSWORD" help:"File containing the password, unless the URL includes it. HOLDFAST_FROM_USER can supply the user name."`
 	FromCA           directory `group:"source" env:"-" name:"from-ca" placeholder:"FILE" computed:"the CAs of the system" help:"CA certificate of the Redis servers."`
 	FromCert         directory `group:"source" env:"-" placeholder:"FILE" and:"client" help:"Client certificate for Redis."`
 	FromKey          directory `group:"source" env:"-" placeholder:"FILE" and:"client" help:"Key of that certificate."`
@@ -119,9 +119,9 @@ func (c *importCommand) runFromRedis(ctx context.Context, t *terminal, server *c
 	case err != nil:
 		return sourceError(fmt.Errorf("the import is incomplete: %w", err))
 	case errors.Is(p.firstErr, client.ErrPermissionDenied), errors.As(p.firstErr, new(redissource.ConfigError)):
-		return usageErrorf("%s not imported; the first error: %w", skipped, p.firstErr)
+		return usageErrorf("%s not imported; first error: %w", skipped, p.firstErr)
 	case p.failed > 0:
-		return exitErrorf(exitNotApplied, "%s not imported; repeat the import; the first error: %w",
+		return exitErrorf(exitNotApplied, "%s not imported; repeat the import; first error: %w",
 			skipped, p.firstErr)
 	case p.unfit > 0:
 		return exitErrorf(exitDegraded, "%s; see docs/use/migrate.md#keys-that-do-not-fit",

@@ -66,8 +66,8 @@ func printChecks(w io.Writer, checks []sourceCheck) error {
 	}
 
 	fmt.Fprintf(&b, "\n%s\n", verdictOf(checks))
-	b.WriteString("Statistics show no options of commands, and no sizes of transactions.\n")
-	b.WriteString("So test the application too: see docs/use/migrate.md.\n")
+	b.WriteString("Statistics reveal neither command options nor transaction sizes,\n")
+	b.WriteString("so test the application too: see docs/use/migrate.md.\n")
 	_, err := io.WriteString(w, b.String())
 	return err
 }

@@ -155,7 +155,7 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 		defer target.Close()
 		code, _, errOut := execute(t, export, "import", "--server", target.URL)
 		if code != exitOK ||
-			!strings.Contains(errOut, "1 key imported.\n1 key has expired since the export. Expired lines are skipped") ||
+			!strings.Contains(errOut, "1 key imported.\n1 key has expired since the export. Expired lines were skipped") ||
 			!strings.Contains(string(batch), `"ttl":"52s"`) {
 			t.Errorf("import of %s: got exit code %d, %q and the batch %s, want one key for 52 s", export, code, errOut, batch)
 		}

@@ -85,7 +85,7 @@ func newDataResult(key string, r client.ResponseInfo) dataResult {
 type getCommand struct {
 	dataFlags
 	Key   string `arg:"" help:"The key."`
-	Stale bool   `help:"Accept an old value from any replica."`
+	Stale bool   `help:"Read from any replica, even if its value may be stale."`
 }
 
 // Run prints the value, byte for byte.
@@ -142,8 +142,8 @@ func newGetResult(key string, v *client.Value, absent bool) dataResult {
 // writeFlags are the flags of put, touch and delete.
 type writeFlags struct {
 	IfMatch        []string `env:"-" placeholder:"ETAG" help:"Apply only if the value has one of these ETags. * matches every value."`
-	IfAbsent       bool     `env:"-" help:"Apply only if the key has no value."`
-	IdempotencyKey *string  `env:"-" placeholder:"NAME" computed:"a random name" help:"Name of this write. It is applied only once if it is retried with the same name within 10 minutes."`
+	IfAbsent       bool     `env:"-" help:"Apply only if the key does not exist."`
+	IdempotencyKey *string  `env:"-" placeholder:"NAME" computed:"a random name" help:"Name that makes retries safe: repeating the write with the same name within 10 minutes applies it only once."`
 }
 
 func (f writeFlags) options() (options []client.Option, err error) {
@@ -173,11 +173,11 @@ type putCommand struct {
 	dataFlags
 	writeFlags
 	TTL             *time.Duration `name:"ttl" env:"-" placeholder:"DURATION" computed:"none" limit:"1ms to 10 years" help:"Time after which the value expires."`
-	KeepTTL         bool           `name:"keep-ttl" env:"-" help:"The new value expires when the old one would have. Not with --ttl."`
-	ContentType     string         `env:"-" empty:"" placeholder:"TYPE" computed:"none" limit:"255 bytes" help:"What the value is, as in text/plain. Readers get it back."`
-	ContentEncoding string         `env:"-" empty:"" placeholder:"ENCODING" computed:"none" limit:"255 bytes" help:"How the value is encoded, as in gzip. Readers get it back."`
+	KeepTTL         bool           `name:"keep-ttl" env:"-" help:"Keep the key's current expiry time. Cannot be combined with --ttl."`
+	ContentType     string         `env:"-" empty:"" placeholder:"TYPE" computed:"none" limit:"255 bytes" help:"Media type to store with the value, such as text/plain."`
+	ContentEncoding string         `env:"-" empty:"" placeholder:"ENCODING" computed:"none" limit:"255 bytes" help:"Encoding to store with the value, such as gzip."`
 	Key             string         `arg:"" help:"The key."`
-	Value           *string        `arg:"" optional:"" help:"The value. With -, the command reads it from standard input."`
+	Value           *string        `arg:"" optional:"" help:"The value, or - to read it from standard input."`
 }
 
 // Run sets the key.
@@ -203,7 +203,7 @@ func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	// Reading standard input must be explicit. Otherwise, in a shell loop over a file, an empty variable would turn
 	// the rest of the file into the value.
 	if c.Value == nil {
-		return usageErrorf(`the value is missing: give one, or "" for an empty one, or - to read it from standard input`)
+		return usageErrorf(`the value is missing; use "" for an empty value, or - to read standard input`)
 	}
 	value := []byte(*c.Value)
 	if *c.Value == "-" {
@@ -226,7 +226,7 @@ type touchCommand struct {
 	dataFlags
 	writeFlags
 	Key string     `arg:"" help:"The key."`
-	TTL timeToLive `arg:"" name:"ttl" placeholder:"DURATION" help:"Time after which the value expires, as in 30s. With none, it does not expire."`
+	TTL timeToLive `arg:"" name:"ttl" placeholder:"DURATION" help:"Time after which the value expires, such as 30s, or none to remove the TTL."`
 }
 
 // Run changes when the value expires.
@@ -251,13 +251,13 @@ const maxTransactionBytes = 24<<20 + 1
 
 type txnCommand struct {
 	dataFlags
-	IdempotencyKey *string `env:"-" placeholder:"NAME" computed:"a random name" help:"Name of this transaction. It is applied only once if it is retried with the same name within 10 minutes."`
-	File           string  `arg:"" optional:"" help:"File with the transaction as JSON: checks, then and else. Without it, or if it is -, the command reads standard input."`
+	IdempotencyKey *string `env:"-" placeholder:"NAME" computed:"a random name" help:"Name that makes retries safe: repeating the transaction with the same name within 10 minutes applies it only once."`
+	File           string  `arg:"" optional:"" help:"File with the transaction as JSON: checks, then and else. Omit it or use - to read standard input."`
 }
 
 // Help returns the details for --help.
 func (*txnCommand) Help() string {
-	return `A transaction takes up to 4,096 keys of any partitions. If a check fails, the exit code is 3. Example:
+	return `A transaction can involve up to 4,096 keys in any partitions. If a check fails, the exit code is 3. Example:
 
   {"checks":[{"key":"ada","value":"100"}],
    "then":[{"op":"increment","key":"ada","delta":-70},

@@ -12,10 +12,10 @@ import (
 
 type listCommand struct {
 	serverFlags
-	Prefix    string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"List only keys that begin with this text."`
-	Delimiter string `env:"-" empty:"" placeholder:"TEXT" computed:"none" limit:"64 bytes" help:"Print one line for all keys that are equal up to this text, as for the files of a directory with /."`
+	Prefix    string `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"List only keys with this prefix."`
+	Delimiter string `env:"-" empty:"" placeholder:"TEXT" computed:"none" limit:"64 bytes" help:"Collapse keys that are identical up to this delimiter into one line. With /, this lists keys like a directory."`
 	After     string `env:"-" empty:"" placeholder:"KEY" computed:"the first key" help:"Start after this key."`
-	Limit     int    `env:"-" placeholder:"N" default:"0" help:"Number of lines. 0 means all."`
+	Limit     int    `env:"-" placeholder:"N" default:"0" help:"Maximum number of lines, or 0 for no limit."`
 	Values    bool   `env:"-" help:"Print the values too, after a tab."`
 }
 

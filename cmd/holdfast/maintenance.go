@@ -13,9 +13,9 @@ import (
 
 // nodeSetFlags are the flags of commands that address each of several nodes.
 type nodeSetFlags struct {
-	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" each:"" default:"127.0.0.1:7070" help:"Nodes to ask. compact and quarantine empty work only on the node's own machine."`
-	All     bool          `env:"-" help:"Ask every node of the cluster."`
-	Timeout time.Duration `placeholder:"DURATION" default:"30m" help:"Longest wait for all nodes together."`
+	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" each:"" default:"127.0.0.1:7070" help:"Addresses of the nodes. The commands compact and quarantine empty must run on the node's own machine."`
+	All     bool          `env:"-" help:"Run on every node of the cluster."`
+	Timeout time.Duration `placeholder:"DURATION" default:"30m" help:"Maximum total time to wait for the nodes."`
 	outputFlags
 	credentialFlags
 }
@@ -116,7 +116,7 @@ func compactionSummary(c *adminjson.CompactionStatus) string {
 
 type quarantineCommand struct {
 	List  quarantineListCommand  `cmd:"" default:"withargs" help:"List the quarantined files of corrupt and preserved replicas."`
-	Empty quarantineEmptyCommand `cmd:"" help:"Delete the quarantined files of partitions that have all replicas in sync."`
+	Empty quarantineEmptyCommand `cmd:"" help:"Delete the quarantined files of partitions whose replicas are all in sync."`
 }
 
 type quarantineListCommand struct{ nodeSetFlags }

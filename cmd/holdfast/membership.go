@@ -68,7 +68,7 @@ func (c *undrainCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cl
 	if err != nil {
 		return err
 	}
-	return c.printOutcome(t, result, "is active and gets replicas again")
+	return c.printOutcome(t, result, "is active and will receive replicas again")
 }
 
 type weightCommand struct {
@@ -90,7 +90,7 @@ type removeCommand struct {
 	Lost   bool `env:"-" help:"Remove the node at once, without draining it. Its process must be permanently stopped, and its disk must be lost."`
 	Yes    bool `env:"-" help:"With --lost: do not ask for confirmation."`
 	Detach bool `help:"Do not wait until the node is removed."`
-	Revoke bool `env:"-" help:"Then revoke the node's certificates, so that it cannot join again with an empty disk. holdfast cert unrevoke cancels that."`
+	Revoke bool `env:"-" help:"Also revoke the node's certificates, so that it cannot rejoin with an empty disk. To undo this, run holdfast cert unrevoke."`
 }
 
 // Run removes a node from the cluster.

@@ -17,8 +17,8 @@ type movesCommand struct {
 	List     movesListCommand     `cmd:"" default:"withargs" help:"List the moves in progress."`
 	Cancel   movesCancelCommand   `cmd:"" help:"Cancel moves in progress, and delete their unfinished replicas."`
 	Plan     movesPlanCommand     `cmd:"" help:"Show which moves rebalancing would make next."`
-	Pause    movesPauseCommand    `cmd:"" help:"Start no new moves. Moves in progress finish."`
-	Resume   movesResumeCommand   `cmd:"" help:"End a pause."`
+	Pause    movesPauseCommand    `cmd:"" help:"Pause rebalancing. Moves in progress still finish."`
+	Resume   movesResumeCommand   `cmd:"" help:"Resume rebalancing."`
 	Throttle movesThrottleCommand `cmd:"" help:"Limit the traffic and the number of moves."`
 }
 
@@ -67,14 +67,14 @@ func planSummary(plan *mapjson.Plan) string {
 		text += fmt.Sprintf(", %d in progress", plan.InProgress)
 	}
 	if plan.Paused {
-		text += "; moves are paused: holdfast moves resume ends the pause"
+		text += "; moves are paused: run holdfast moves resume to continue"
 	}
 	return text + "."
 }
 
 type movesListCommand struct {
 	serverFlags
-	Watch bool `short:"w" excludes:"json" help:"Show the moves until none is left."`
+	Watch bool `short:"w" excludes:"json" help:"Show progress until all moves have finished."`
 }
 
 // Run lists the moves.
@@ -108,7 +108,7 @@ func (c *movesListCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 	limits := moves.Rebalance
 	paused := ""
 	if limits.Paused {
-		paused = " New moves are paused: holdfast moves resume ends the pause."
+		paused = " New moves are paused: run holdfast moves resume to continue."
 	}
 	_, err = fmt.Fprintf(t.out, "%s in progress.%s Limits: %d moves at a time, %d for each node, %s.\n",
 		plural(len(moves.Moves), "move", "moves"), paused,
@@ -177,7 +177,7 @@ func progressText(move mapjson.Move) string {
 
 type movesCancelCommand struct {
 	adminFlags
-	Partitions []string `arg:"" optional:"" help:"Partitions whose moves are cancelled, such as 5 or partition-5. Without any: all."`
+	Partitions []string `arg:"" optional:"" help:"Partitions whose moves are cancelled, such as 5 or partition-5. By default, all moves are cancelled."`
 }
 
 // Run cancels moves.
@@ -223,9 +223,9 @@ func (c *movesResumeCommand) Run(ctx context.Context, t *terminal, cluster *admi
 
 type movesThrottleCommand struct {
 	adminFlags
-	Rate                      rateLimit `arg:"" placeholder:"SIZE" limit:"at least 64KiB, or 0 for no limit" help:"Bytes that each node sends for moves in a second, such as 32MiB. holdfast moves shows the current rate."`
-	MaxConcurrentMoves        int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress in the cluster. -1: no change."`
-	MaxConcurrentMovesPerNode int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress for each node. -1: no change."`
+	Rate                      rateLimit `arg:"" placeholder:"SIZE" limit:"at least 64KiB, or 0 for no limit" help:"Maximum rebalancing traffic per node and second, such as 32MiB. holdfast moves shows the current rate."`
+	MaxConcurrentMoves        int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress in the cluster. -1 keeps the current limit."`
+	MaxConcurrentMovesPerNode int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress for each node. -1 keeps the current limit."`
 }
 
 // Run sets the limits on moves.

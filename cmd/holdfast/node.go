@@ -19,13 +19,13 @@ import (
 
 type nodeCommand struct {
 	ID           string    `name:"id" required:"" placeholder:"ID" limit:"at most 255 letters, digits, '.', '_' and '-'" help:"Name of this node, such as n1."`
-	DataDir      directory `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
+	DataDir      directory `required:"" placeholder:"DIR" help:"Data directory, which is created if necessary."`
 	HTTPAddr     string    `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7070" help:"Address for HTTP clients, status and metrics."`
 	PeerAddr     string    `placeholder:"HOST:PORT" default:"127.0.0.1:7071" help:"Address for the other nodes and the coordinators."`
 	Coordinators []string  `required:"" placeholder:"HOST:PORT" help:"Peer addresses of the coordinators."`
 	Zone         string    `placeholder:"NAME" limit:"at most 255 bytes" help:"Zone of this node, such as a rack. Replicas of a partition are kept in different zones."`
 
-	MaxConnectionAge time.Duration `group:"addresses" placeholder:"DURATION" default:"10m" limit:"0, or at least 1s" help:"Time within which HTTP clients are told to reconnect, and watches to resume, so that a node that returns gets its share of them. 0: no limit."`
+	MaxConnectionAge time.Duration `group:"addresses" placeholder:"DURATION" default:"10m" limit:"0, or at least 1s" help:"Maximum age at which HTTP clients and watches are asked to reconnect, so that load spreads back to a restarted node. 0 means no limit."`
 
 	addressFlags       `group:"addresses"`
 	originFlags        `group:"addresses"`
@@ -43,13 +43,13 @@ type redisFlags struct {
 	RedisAddr                 string        `placeholder:"HOST:PORT" computed:"off" help:"Address for Redis clients, such as 127.0.0.1:6379. It serves all keys of the cluster."`
 	RedisClusterAddr          string        `placeholder:"HOST:PORT" computed:"--redis-addr, with its port + 10000" help:"Address for clients of Redis Cluster."`
 	AdvertiseRedisClusterAddr string        `placeholder:"HOST:PORT" computed:"the address of --redis-cluster-addr; for all interfaces, the advertised HTTP host" help:"Address that clients of Redis Cluster use for this node. Each node needs its own."`
-	RedisTimeout              time.Duration `placeholder:"DURATION" default:"2.9s" limit:"10ms to 1m" help:"Time within which a command gets a reply. Keep it below the timeout of the clients, because many then retry the command."`
-	RedisMaxConnectionAge     time.Duration `placeholder:"DURATION" default:"0" limit:"0, or at least 1s" help:"Like --max-connection-age, for --redis-addr. The protocol cannot announce a close, so a client that does not retry may see a command fail. 0: no limit."`
+	RedisTimeout              time.Duration `placeholder:"DURATION" default:"2.9s" limit:"10ms to 1m" help:"Deadline for replying to a command. Keep it below the clients' own timeout, after which many clients resend the command."`
+	RedisMaxConnectionAge     time.Duration `placeholder:"DURATION" default:"0" limit:"0, or at least 1s" help:"Like --max-connection-age, for --redis-addr. The protocol cannot announce a close, so a client that does not retry may see a command fail. 0 means no limit."`
 	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Maximum number of keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
 	RedisScriptWorkers        int           `placeholder:"N" default:"4" limit:"1 to 256" help:"Maximum number of processes that run Lua scripts. They start on demand, and each may use 128 MiB."`
 	RedisDisableScripts       bool          `help:"Reject EVAL, EVALSHA and SCRIPT. Most libraries for locks and rate limits need them."`
-	RedisAtomicMultiKey       bool          `help:"Make MGET, DEL and EXISTS of up to 4,096 keys atomic across hash slots, except on the cluster port. They become slower."`
-	RedisDisableFlush         bool          `help:"Reject FLUSHDB and FLUSHALL. Caches clear themselves with them, but database 0 also has the keys that were written over HTTP."`
+	RedisAtomicMultiKey       bool          `help:"Make MGET, DEL and EXISTS of up to 4,096 keys atomic across hash slots, except on the cluster port. This makes them slower."`
+	RedisDisableFlush         bool          `help:"Reject FLUSHDB and FLUSHALL. Cache libraries use these commands, but flushing database 0 also deletes keys written over HTTP."`
 	RedisAllowFlush           *bool         `hidden:"" help:"The opposite of --redis-disable-flush, for configurations of release 0.2.0."`
 }
 
@@ -58,37 +58,37 @@ func (f *redisFlags) disablesFlush() bool {
 }
 
 type memoryFlags struct {
-	MemtableSize    byteSize `placeholder:"SIZE" default:"256MiB" help:"Memory for values that are not in their partition's file yet. A node with few replicas and little data uses less."`
+	MemtableSize    byteSize `placeholder:"SIZE" default:"256MiB" help:"Memory for values that have not been flushed to their partition's file yet. A node with few replicas and little data uses less."`
 	WALRetention    byteSize `placeholder:"SIZE" default:"256MiB" help:"Disk space for the log that is retained while a replica is down. A replica that misses more needs a snapshot."`
-	RequestMemory   byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 8MiB" help:"Memory for request bodies. Above it, clients get status 429."`
-	ResponseMemory  byteSize `placeholder:"SIZE" default:"128MiB" limit:"at least 8MiB" help:"Memory for values over 64 KiB while clients read them. Above it, clients get status 429."`
-	InboxMemory     byteSize `placeholder:"SIZE" default:"64MiB" limit:"at least 16MiB" help:"Memory for waiting operations, for each executor. A node has one executor for two CPUs, and eight from ten CPUs on. Above the limit, clients get status 429."`
-	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can resume after a disconnect. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch, and outside backups, a node uses 1/32 of it."`
+	RequestMemory   byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 8MiB" help:"Memory for request bodies. When it is exhausted, requests fail with status 429."`
+	ResponseMemory  byteSize `placeholder:"SIZE" default:"128MiB" limit:"at least 8MiB" help:"Memory for values over 64 KiB while clients read them. When it is exhausted, requests fail with status 429."`
+	InboxMemory     byteSize `placeholder:"SIZE" default:"64MiB" limit:"at least 16MiB" help:"Memory for queued operations, per executor. A node runs one executor per two CPUs, or eight with ten or more CPUs. When it is exhausted, requests fail with status 429."`
+	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can resume after a disconnect. A watch or a partition's backup that falls further behind starts over. Until the first watch, and outside backups, a node uses 1/32 of it."`
 	MaxWatches      int      `placeholder:"N" default:"8000" limit:"above 0" help:"Maximum number of concurrent watches, including GETs that wait for a change. Above the limit, clients are told to use another node. A memory limit lowers the default; any other number reserves 320 KiB of that limit for each watch."`
-	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Maximum number of watches that read their initial contents, or many changes that they have missed, at a time. Others wait up to 2 s, and are then told to retry later."`
-	ClusterSize     int      `placeholder:"N" default:"20" limit:"above 0" help:"Number of nodes for whose connections the memory budgets leave room, 800 KiB each. It matters only under a memory limit, and does not limit the cluster."`
+	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Maximum number of watches that concurrently read their initial contents or a large backlog of changes. Others wait up to 2 s, and are then told to retry later."`
+	ClusterSize     int      `placeholder:"N" default:"20" limit:"above 0" help:"Expected number of nodes. The memory budgets reserve 800 KiB for the connections to each. It matters only under a memory limit, and does not limit the cluster."`
 }
 
 type diskFlags struct {
-	DiskReserve     byteSize `placeholder:"SIZE" default:"512MiB" help:"Disk space that stays free. Below it, the node stores no more PUTs."`
+	DiskReserve     byteSize `placeholder:"SIZE" default:"512MiB" help:"Disk space to keep free. With less free space, the node rejects PUTs."`
 	DiskResume      byteSize `placeholder:"SIZE" computed:"5/4 of --disk-reserve" limit:"at least --disk-reserve" help:"Free disk space at which PUTs are accepted again."`
-	DiskHeadroom    int      `placeholder:"PERCENT" default:"15" limit:"1 to 90" help:"Share of the node's usable disk space that is kept free for writes. Repairs and moves do not take it. A node that has used half of it gives replicas away."`
+	DiskHeadroom    int      `placeholder:"PERCENT" default:"15" limit:"1 to 90" help:"Share of the node's usable disk space that is kept free for writes. Repairs and moves do not use it. Once half of it is used, replicas move to other nodes."`
 	QuarantineLimit byteSize `placeholder:"SIZE" default:"1GiB" help:"Disk space for quarantined files of corrupt replicas. The oldest files are deleted first."`
 }
 
 type backgroundFlags struct {
-	CompactRate       byteSize      `placeholder:"SIZE" default:"16MiB" help:"Bytes that compaction writes per second. Compaction returns the disk space of deleted values. The rate is four times as high while the disk is full."`
-	MaintenanceRate   byteSize      `placeholder:"SIZE" default:"64MiB" limit:"at least 8MiB" help:"Bytes that moves, backups and compactions together read from the disk and write to it per second. A request counts as at least 64 KiB. Set it to half of the disk's throughput."`
-	MaxColdReads      int           `placeholder:"N" default:"16" limit:"1 to 1024" help:"Requests that read from the disk at a time. Others that need the disk wait."`
+	CompactRate       byteSize      `placeholder:"SIZE" default:"16MiB" help:"Bytes that compaction writes per second. Compaction reclaims the disk space of deleted values. The rate is four times as high while the disk is full."`
+	MaintenanceRate   byteSize      `placeholder:"SIZE" default:"64MiB" limit:"at least 8MiB" help:"Combined disk bandwidth of moves, backups and compactions, in bytes per second. A request counts as at least 64 KiB. Set it to half of the disk's throughput."`
+	MaxColdReads      int           `placeholder:"N" default:"16" limit:"1 to 1024" help:"Maximum number of requests that read from disk concurrently. Others wait in a queue."`
 	ScrubRate         byteSize      `placeholder:"SIZE" default:"2MiB" help:"Stored bytes that the node reads and verifies per second."`
 	ExpiryRate        int           `placeholder:"N" default:"4000" limit:"above 0" help:"Maximum number of expired values that the node deletes per second."`
 	HashCheckInterval time.Duration `placeholder:"DURATION" default:"1m" limit:"above 0" help:"Time between comparisons of a partition's replicas by their hashes."`
-	SlowReplicaAfter  time.Duration `placeholder:"DURATION" default:"10s" help:"Time after which writes no longer wait for a replica that is much slower than the others. 0: they always wait."`
+	SlowReplicaAfter  time.Duration `placeholder:"DURATION" default:"10s" help:"Time after which writes no longer wait for a replica that is much slower than the others. With 0, they always wait."`
 }
 
 type shutdownFlags struct {
 	ShutdownDelay   *time.Duration `placeholder:"DURATION" computed:"5s, or 0 if --http-addr is a loopback address" help:"Time after SIGTERM during which the node still serves requests, while /readyz returns 503. Load balancers must notice within this time."`
-	ShutdownTimeout time.Duration  `placeholder:"DURATION" default:"10s" help:"Longest time after --shutdown-delay for handing over partitions and finishing requests. 0: exit at once."`
+	ShutdownTimeout time.Duration  `placeholder:"DURATION" default:"10s" help:"Maximum time after --shutdown-delay for handing over partitions and finishing requests. With 0, the node exits immediately."`
 }
 
 // Run runs the node until ctx is done, its disk fails, or the coordinators reject it.

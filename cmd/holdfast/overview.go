@@ -25,7 +25,7 @@ var overview = []struct {
 		{"touch", "Change when a key expires."},
 		{"list, watch", "List keys, or print their changes as they happen."},
 		{"txn", "Check and change several keys atomically."},
-		{"export, import", "Copy keys as text, or import them from Redis."},
+		{"export, import", "Export keys, or import them from a file or Redis."},
 	}},
 	{"State of the cluster", []overviewRow{
 		{"status, events", "Show what needs attention, or what has happened."},
@@ -34,7 +34,7 @@ var overview = []struct {
 		{"debug", "Write an archive for a bug report."},
 	}},
 	{"Administration", []overviewRow{
-		{"drain, undrain, remove", "Empty a node, use it again, or remove it."},
+		{"drain, undrain, remove", "Drain, reactivate or remove a node."},
 		{"weight, settings", "Set a node's share, or the replication factor."},
 		{"moves", "Show, limit, pause or cancel rebalancing."},
 		{"coordinators", "List, bootstrap, add, remove or move coordinators."},

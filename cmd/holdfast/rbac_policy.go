@@ -32,7 +32,7 @@ func (t *terminal) printPolicyWarnings(result *adminjson.RBACPolicyResult) {
 }
 
 type userCommand struct {
-	Set    userSetCommand    `cmd:"" help:"Give a role to a client that has a certificate."`
+	Set    userSetCommand    `cmd:"" help:"Assign a role to a client certificate."`
 	List   userListCommand   `cmd:"" help:"List the users and their roles."`
 	Delete userDeleteCommand `cmd:"" help:"Remove the role of a client."`
 }
@@ -40,7 +40,7 @@ type userCommand struct {
 type userSetCommand struct {
 	adminFlags
 	Name string `arg:"" help:"Name in the client's certificate."`
-	Role string `required:"" env:"-" placeholder:"ROLE" help:"Role of the user. holdfast role list shows all."`
+	Role string `required:"" env:"-" placeholder:"ROLE" help:"Role of the user. See holdfast role list."`
 }
 
 // Run assigns a role to a user.
@@ -63,7 +63,7 @@ func (c *userDeleteCommand) Run(ctx context.Context, t *terminal, cluster *admin
 	if err != nil {
 		return err
 	}
-	return c.printPolicyChange(t, result, c.Name+" has no role any more.")
+	return c.printPolicyChange(t, result, c.Name+" no longer has a role.")
 }
 
 type userListCommand struct{ serverFlags }
@@ -113,7 +113,7 @@ type roleSetCommand struct {
 	Name       string      `arg:"" help:"Name of the role."`
 	Grant      []grantFlag `env:"-" sep:"none" placeholder:"VERBS:PREFIX" computed:"none" help:"Allow verbs for all keys with a prefix, as in read,list:users/. The verbs are read, write, list and watch. An empty prefix means all keys. The flag can be repeated."`
 	Database   *int        `env:"-" placeholder:"N" computed:"all for an empty prefix, otherwise 0" limit:"0 to 15" help:"Redis database that the grants are for. An empty prefix then means all keys of that database."`
-	Capability string      `env:"-" enum:"none,view,operate,admin,backup" default:"none" help:"What the role may do with the cluster. operate includes view, and admin includes all. backup allows only to make backups."`
+	Capability string      `env:"-" enum:"none,view,operate,admin,backup" default:"none" help:"What the role may do with the cluster. The capability operate includes view, admin includes everything, and backup only allows making backups."`
 }
 
 // Validate is called by kong.

@@ -7,10 +7,10 @@ import (
 )
 
 type recoverCommand struct {
-	Partition recoverPartitionCommand `cmd:"" help:"Serve partitions that wait for an absent node. Without --allow-data-loss, it loses no data of intact disks."`
+	Partition recoverPartitionCommand `cmd:"" help:"Bring back partitions that are waiting for an absent node. Without --allow-data-loss, no data on intact disks is lost."`
 	Map       recoverMapCommand       `cmd:"" help:"Rebuild the partition map from the nodes after the coordinators were lost."`
 	Node      recoverNodeCommand      `cmd:"" help:"Accept a node's data directory that the coordinators cannot verify."`
-	Lineage   recoverLineageCommand   `cmd:"" help:"Make earlier ETags and cursors invalid, after all data directories were restored from copies."`
+	Lineage   recoverLineageCommand   `cmd:"" help:"Invalidate earlier ETags and cursors after restoring all data directories from copies."`
 	Salvage   recoverSalvageCommand   `cmd:"" help:"Print the keys that remain in damaged data directories, for holdfast import."`
 }
 
@@ -23,5 +23,5 @@ func (c *recoverLineageCommand) Run(ctx context.Context, t *terminal, cluster *a
 		return err
 	}
 	return c.printResult(t, result,
-		"Every partition has a new lineage. Earlier ETags match nothing, and watches begin again.")
+		"Every partition has a new lineage. Earlier ETags no longer match, and watches start over.")
 }

@@ -13,8 +13,8 @@ import (
 
 type recoverMapCommand struct {
 	adminFlags
-	Lost   []partition.NodeID `env:"-" placeholder:"ID" help:"Nodes whose disks are permanently lost, or whose reports must not count."`
-	DryRun bool               `env:"-" help:"Show the result, and change nothing."`
+	Lost   []partition.NodeID `env:"-" placeholder:"ID" help:"Nodes whose disks are permanently lost, or whose reports should be ignored."`
+	DryRun bool               `env:"-" help:"Preview the recovery without changing anything."`
 	Yes    bool               `env:"-" help:"Do not ask for confirmation."`
 }
 
@@ -57,7 +57,7 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal, cluster *admin
 // checkReports returns an error if the recovery must wait for a node's report or for the operator's approval.
 func checkReports(p *adminjson.MapRecovery) error {
 	if len(p.Missing) > 0 {
-		return exitErrorf(exitPrecondition, "nodes have not reported yet: %s; if they run, retry in a few seconds. "+
+		return exitErrorf(exitPrecondition, "nodes have not reported yet: %s; if they are running, retry shortly. "+
 			"Otherwise start them, or name each node with --lost whose disk is permanently lost "+
 			"or whose certificate is revoked", sortedNodes(p.Missing))
 	}

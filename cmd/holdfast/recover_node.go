@@ -14,7 +14,7 @@ type recoverNodeCommand struct {
 	adminFlags
 	Node  string `arg:"" optional:"" help:"ID of the node, such as n1."`
 	Store string `env:"-" placeholder:"ID" limit:"16 hexadecimal digits" help:"Store ID of the data directory. Required if the coordinators rejected several directories."`
-	All   bool   `env:"-" help:"Accept all nodes that wait because their addresses have changed, instead of one node. Shows them and asks first."`
+	All   bool   `env:"-" help:"Accept all nodes that are waiting because their addresses changed. Lists them and asks for confirmation."`
 	Yes   bool   `env:"-" help:"With --all: do not ask for confirmation."`
 }
 
@@ -74,7 +74,7 @@ func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal, cluster
 
 	if len(starts) > 0 && !c.Yes {
 		fmt.Fprintln(t.err, "The processes at the earlier addresses must be permanently stopped. "+
-			"If they run, these nodes are a copy of the cluster.")
+			"If they are running, these nodes are a copy of the cluster.")
 		if err := t.confirm(ctx); err != nil {
 			return err
 		}

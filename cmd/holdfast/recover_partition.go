@@ -17,13 +17,13 @@ type recoverPartitionCommand struct {
 	Partition     string `arg:"" optional:"" help:"The partition: 5 or partition-5."`
 	All           bool   `env:"-" help:"Recover all partitions that have no live primary, or that wait for another replica after a restart."`
 	Node          string `env:"-" placeholder:"ID" computed:"the node with the best replica" help:"Node whose replica becomes the primary."`
-	AllowDataLoss bool   `env:"-" help:"Promote the best replica left, even if it may lack acknowledged writes. Shows what may be lost, and asks first."`
+	AllowDataLoss bool   `env:"-" help:"Promote the best remaining replica even if it may lack acknowledged writes. Shows what may be lost and asks for confirmation."`
 	Yes           bool   `env:"-" help:"With --allow-data-loss: do not ask for confirmation."`
 }
 
 // tornTransactionsText is the warning that follows the preview of an unsafe recovery.
 const tornTransactionsText = "If writes are lost, half of a transaction across partitions may remain, " +
-	"also in healthy partitions."
+	"even in healthy partitions."
 
 // Run brings one waiting partition, or all of them, back into service.
 func (c *recoverPartitionCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {

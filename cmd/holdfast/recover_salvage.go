@@ -14,7 +14,7 @@ import (
 )
 
 type recoverSalvageCommand struct {
-	Dirs      []directory `arg:"" name:"dir" help:"Data directories of all nodes, which must not run. The command changes nothing in them."`
+	Dirs      []directory `arg:"" name:"dir" help:"Data directories of all nodes, which must be stopped. The directories are not modified."`
 	Partition []string    `env:"-" placeholder:"N" computed:"all" help:"Salvage only these partitions: 5 or partition-5."`
 	Uncertain string      `env:"-" placeholder:"FILE" computed:"none" help:"New file for the values that may be stale, deleted or uncommitted, in the same format."`
 }

@@ -118,7 +118,7 @@ type originFlags struct {
 type securityFlags struct {
 	CertsDir    directory `placeholder:"DIR" help:"Directory with ca.crt, node.crt and node.key, as holdfast cert creates them. Enables mutual TLS, authentication and RBAC. Required if other machines can reach this server."`
 	ClusterName string    `placeholder:"NAME" help:"Name of the cluster in its certificates. Required with --certs-dir."`
-	Insecure    bool      `help:"Run without TLS, authentication and authorization, although other machines can reach this server."`
+	Insecure    bool      `help:"Run without TLS, authentication and authorization, even if other machines can reach this server."`
 }
 
 // warnInsecure warns that the server is unprotected. It bypasses --log-level, so that the operator sees the warning at
@@ -180,7 +180,7 @@ func (f securityFlags) openCertificates(
 type authorizationFlags struct {
 	AuditLog          string        `placeholder:"FILE" computed:"off" help:"File that records admin commands and denied requests, one JSON object on each line."`
 	TrustedProxies    []network     `placeholder:"ADDRESS" help:"Addresses or networks of proxies whose X-Forwarded-For header is trusted. The client's address is used in the audit log, and to delay clients with wrong tokens."`
-	RBACPolicyTimeout time.Duration `placeholder:"DURATION" default:"0" help:"Time without contact to the coordinators after which tokens are rejected with status 503, because they may be revoked. 0: they stay valid."`
+	RBACPolicyTimeout time.Duration `placeholder:"DURATION" default:"0" help:"Time without contact with the coordinators after which tokens are rejected with status 503, because they may have been revoked. With 0, they remain valid."`
 }
 
 // settings converts the flags. It leaves Enabled unset, because certificates turn authorization on by themselves.
@@ -194,7 +194,7 @@ func (f authorizationFlags) settings() httpaccess.Settings {
 
 // logFlags are the log flags of coordinators and nodes.
 type logFlags struct {
-	LogLevel  slog.Level `placeholder:"LEVEL" default:"info" limit:"debug, info, warn or error" help:"Lowest level that is logged. SIGHUP reloads it from the configuration file."`
+	LogLevel  slog.Level `placeholder:"LEVEL" default:"info" limit:"debug, info, warn or error" help:"Minimum log level. SIGHUP reloads it from the configuration file."`
 	LogFormat string     `placeholder:"FORMAT" default:"text" enum:"text,json" help:"Format of the log."`
 }
 

@@ -18,7 +18,7 @@ import (
 
 type settingsCommand struct {
 	List settingsListCommand `cmd:"" default:"withargs" help:"Show the settings of the cluster."`
-	Set  settingsSetCommand  `cmd:"" help:"Change a setting while the cluster serves, and wait until all partitions follow it."`
+	Set  settingsSetCommand  `cmd:"" help:"Change a setting online, and wait until it has taken effect in all partitions."`
 }
 
 type settingsListCommand struct{ serverFlags }
@@ -73,8 +73,8 @@ func partitionsLeft(s *mapjson.Settings, withReplicas bool) string {
 type settingsSetCommand struct {
 	adminFlags
 	Name   string `arg:"" help:"The setting: replication-factor, min-in-sync or expect-nodes."`
-	Value  string `arg:"" help:"A number. min-in-sync also takes majority: it then follows the replication factor, as it does by default."`
-	Detach bool   `help:"Do not wait until all partitions follow the setting."`
+	Value  string `arg:"" help:"A number. For min-in-sync, the value majority restores the default, which follows the replication factor."`
+	Detach bool   `help:"Do not wait for the setting to take effect."`
 }
 
 // Run changes a setting.
@@ -88,7 +88,7 @@ func (c *settingsSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 		return err
 	}
 	if c.Detach || change.ExpectNodes != nil {
-		text := fmt.Sprintf("%s is set to %s. To see whether all partitions follow: holdfast settings", c.Name, c.Value)
+		text := fmt.Sprintf("%s is set to %s. To follow the change: holdfast settings", c.Name, c.Value)
 		return c.printResult(t, done, text)
 	}
 
@@ -157,7 +157,7 @@ func (c *settingsSetCommand) wait(
 		case err != nil, s.Version < version:
 		// The coordinator is unreachable or lagging, so try again.
 		case !isInEffect(change, s.Settings):
-			return nil, fmt.Errorf("%s has another value now, because %w", c.Name, admin.ErrSuperseded)
+			return nil, fmt.Errorf("%s has a different value now, because %w", c.Name, admin.ErrSuperseded)
 		default:
 			respondedAt = time.Now()
 
@@ -181,7 +181,7 @@ func (c *settingsSetCommand) wait(
 
 func (c *settingsSetCommand) waitError(err error) error {
 	return exitErrorf(exitOutcomeUnknown,
-		"%s is set, but may not hold yet: %w; to follow the change: holdfast settings", c.Name, err)
+		"%s is set, but may not be in effect yet: %w; to follow the change: holdfast settings", c.Name, err)
 }
 
 // progressInterval is the minimum time between two progress lines.
@@ -201,7 +201,7 @@ func (p *settingsProgress) show(left string) {
 
 	fmt.Fprintf(p.out, "Waiting. Partitions: %s.\n", left)
 	if p.shown == "" {
-		fmt.Fprintln(p.out, "The cluster continues without this command. "+
+		fmt.Fprintln(p.out, "The change continues if you stop this command. "+
 			"If nothing changes, see holdfast status and holdfast moves.")
 	}
 	p.shown = left

@@ -111,8 +111,8 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 	case hasServer:
 		chosen.hint = ""
 	case len(chosen.servers) == 0:
-		chosen.hint = "No server runs at " + defaultServer + ", the default. " +
-			"Name one with --server, choose a cluster of holdfast bundle with --cluster, or start holdfast dev."
+		chosen.hint = "No server is running at " + defaultServer + ", the default. " +
+			"Specify one with --server, choose an installed cluster with --cluster, or start holdfast dev."
 	case server.Tag.Has("each") && chosen.nodes > 0:
 		// The command addresses every listed server rather than the first that responds, so list only the nodes.
 		server.Target.Set(reflect.ValueOf(chosen.servers[:chosen.nodes]))
@@ -215,15 +215,15 @@ func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
 	case 1:
 		if len(own.servers) > 0 && own.identity.Cluster != names[0] {
 			return target{}, fmt.Errorf(
-				"this user has the cluster %s, and this machine's servers may belong to another one: "+
+				"cluster %s is installed, but this machine's servers may belong to another one: "+
 					"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%s, or use their flags", names[0], own.servers[0])
 		}
 		chosen, err = t.namedTarget(names[0])
-		ambiguity = fmt.Sprintf("this user has the cluster %s, and another server runs at %s: "+
+		ambiguity = fmt.Sprintf("cluster %s is installed, but another server is running at %s: "+
 			"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%[2]s, or use their flags", names[0], defaultServer)
 	default:
-		return target{}, fmt.Errorf("this user has the clusters %s: choose one with --cluster or HOLDFAST_CLUSTER",
-			strings.Join(names, ", "))
+		return target{}, fmt.Errorf("several clusters are installed (%s): "+
+			"choose one with --cluster or HOLDFAST_CLUSTER", strings.Join(names, ", "))
 	}
 
 	// A command that is meant for holdfast dev must not change a production cluster.
@@ -284,7 +284,7 @@ func readMachineConfig(path string) (bundle.Config, error) {
 // targetOfConfig returns the servers in a machine's configuration. Commands present the certificate of the first
 // server, which grants them the viewer role.
 func targetOfConfig(config bundle.Config) target {
-	own := target{hint: "This machine's servers do not run. For the reason, run: " + showLog}
+	own := target{hint: "This machine's servers are not running. To see why, run: " + showLog}
 	add := func(s *bundle.ServerConfig, role certs.Role, port string) {
 		if len(own.servers) == 0 && s.CertsDir != "" {
 			own.identity = certs.Config{Dir: s.CertsDir, Cluster: s.ClusterName, Role: role, Name: s.ID}
@@ -327,10 +327,10 @@ func (c target) explain(err error) error {
 	case isNetErr && netErr.Op == "dial":
 		hint = c.hint
 	case actsAsServer && (status == http.StatusForbidden || errors.Is(err, client.ErrPermissionDenied)):
-		hint = "On a server, this command needs a token that allows it, in --token-file. " +
-			"Or run it on the administrator's computer."
+		hint = "On a server, this command requires a token with sufficient permissions in --token-file. " +
+			"Alternatively, run it on the administrator's computer."
 	case actsAsServer && status == http.StatusServiceUnavailable:
-		hint = "The log says what this machine's servers wait for: " + showLog
+		hint = "To see what this machine's servers are waiting for, run: " + showLog
 	}
 
 	if hint == "" {

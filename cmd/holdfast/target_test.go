@@ -128,7 +128,7 @@ func TestTargetOfClientCommands(t *testing.T) {
 		{withDev(one), "status", "set HOLDFAST_CLUSTER=shop or HOLDFAST_SERVER=127.0.0.1:7070"},
 		{withDev(one), "status --server 127.0.0.1:7072", "[127.0.0.1:7072] certs=."},
 		{withDev(one), "status --cluster shop", "certs=user/shop."},
-		{two, "status", "the clusters blog, shop: choose one"},
+		{two, "status", "installed (blog, shop): choose one"},
 		{two, "status --cluster blog", "[b:7070 c:7070 b:7080] certs=user/blog."},
 		{two, "status --server c:7070", "certs=user/blog."},
 		{two, "status --server b:7070", "certs=."},

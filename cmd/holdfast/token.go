@@ -18,7 +18,7 @@ type tokenCommand struct {
 
 type tokenCreateCommand struct {
 	serverFlags
-	Role string        `required:"" env:"-" placeholder:"ROLE" help:"Role of the token. holdfast role list shows all."`
+	Role string        `required:"" env:"-" placeholder:"ROLE" help:"Role of the token. See holdfast role list."`
 	TTL  time.Duration `name:"ttl" env:"-" placeholder:"DURATION" computed:"no expiry" limit:"1s to 10 years" help:"Time after which the token expires, such as 30d or 12h."`
 }
 
@@ -42,7 +42,7 @@ func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal, cluster *admi
 			"missing_nodes": token.MissingNodes,
 		})
 	}
-	fmt.Fprintf(t.err, "Token %s with the role %s. Store it now: it cannot be shown again.\n", token.ID, c.Role)
+	fmt.Fprintf(t.err, "Created token %s with role %s. Store it now: it cannot be shown again.\n", token.ID, c.Role)
 	_, err = fmt.Fprintln(t.out, token.Text)
 	return err
 }

@@ -8,8 +8,8 @@ import (
 )
 
 type upgradeCommand struct {
-	Finish upgradeFinishCommand `cmd:"" help:"Raise the cluster version now, and end a hold. After that, a rollback needs a backup."`
-	Hold   upgradeHoldCommand   `cmd:"" help:"Keep the cluster version until upgrade finish, so that the old release can still run."`
+	Finish upgradeFinishCommand `cmd:"" help:"Raise the cluster version now and release any hold. After that, a rollback requires a backup."`
+	Hold   upgradeHoldCommand   `cmd:"" help:"Pin the cluster version until you run upgrade finish, so that you can still roll back."`
 }
 
 type upgradeFinishCommand struct {
@@ -22,7 +22,7 @@ func (c *upgradeFinishCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("The cluster version is %d, the highest that all processes know. It is not held.",
+	text := fmt.Sprintf("The cluster version is %d, the highest that all servers support. It is not held.",
 		result.ClusterVersion)
 	return c.printResult(t, result, text)
 }

@@ -17,10 +17,10 @@ import (
 
 type watchCommand struct {
 	serverFlags
-	Prefix  string  `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Show only changes of keys that begin with this text."`
+	Prefix  string  `env:"-" empty:"" placeholder:"PREFIX" computed:"all keys" help:"Show only changes of keys with this prefix."`
 	Key     *string `env:"-" placeholder:"KEY" computed:"none" help:"Show changes of this key, instead of a prefix."`
 	Values  bool    `env:"-" help:"Print the values too, after a tab."`
-	Initial bool    `env:"-" help:"Begin with all keys that have a value."`
+	Initial bool    `env:"-" help:"List the existing keys before showing changes."`
 }
 
 // watchedEvent is the JSON output for an event. It uses the same field names as the HTTP API.
@@ -118,7 +118,7 @@ func (c *watchCommand) printText(t *terminal, out *bufio.Writer, e *client.Event
 		fmt.Fprintln(t.err, "Watching. Press Ctrl-C to stop.")
 		return nil
 	case e.Kind == client.EventResync:
-		fmt.Fprintln(t.err, "Changes may be missing here, because the cluster no longer knows them.")
+		fmt.Fprintln(t.err, "Changes may be missing here, because the cluster no longer retains them.")
 		return nil
 	case e.Refreshed:
 		change = "touch"

@@ -131,7 +131,7 @@ func checkCommandsOnServer(t *testing.T, m machine) {
 	t.Helper()
 	run(t, m.shell("holdfast status; holdfast bundle install shop-n1.tar"))
 	m.wantError(t, "setpriv --reuid 65534 --regid 65534 --clear-groups holdfast status", "run the command as root")
-	m.wantError(t, "holdfast get greeting", "needs a token")
+	m.wantError(t, "holdfast get greeting", "requires a token")
 	check(t, m.prints("find /etc/holdfast -type f -printf '%u %m\\n' | sort | uniq -c | xargs",
 		"3 holdfast 600 3 holdfast-coordinator 600 1 root 644"))
 	check(t, m.prints("systemctl is-enabled "+units+" | xargs", "enabled enabled"))
@@ -180,7 +180,7 @@ func (s site) reinstallWithArchive(t *testing.T, m machine) {
 	const clusterID = "holdfast status | sed -n 's/,.*//; 1p'"
 	before := run(t, s.admin.shell(clusterID+" || true"))
 	run(t, m.shell("systemctl stop "+units))
-	m.wantError(t, "holdfast status", "This machine's servers do not run")
+	m.wantError(t, "holdfast status", "This machine's servers are not running")
 	run(t, m.shell("apt purge -y holdfast; rm -r /etc/holdfast /var/lib/holdfast /var/log/holdfast"))
 	run(t, m.shell("userdel holdfast; userdel holdfast-coordinator"))
 	s.copy(t, "*_linux_"+runtime.GOARCH+".tar.gz", m)

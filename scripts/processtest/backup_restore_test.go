@@ -115,7 +115,7 @@ func TestRestoreSurvivesKilledAndPausedCommands(t *testing.T) {
 
 	// A command is paused before its last step. It must not end the next restore of the same backup.
 	s.wantError(s.restore(partition.RestoreComplete, func(send func() error) error {
-		runBackup(t, s.Nodes, 0, "may lack keys", "restore", s.dir, "a", "--abort")
+		runBackup(t, s.Nodes, 0, "may lack some of the backup's keys", "restore", s.dir, "a", "--abort")
 		s.takeKey("backup")
 		s.wantError(s.restore(partition.RestoreWriting, killAfterStep), "killed")
 		return send()
@@ -124,12 +124,12 @@ func TestRestoreSurvivesKilledAndPausedCommands(t *testing.T) {
 
 	// A command is paused before it writes. Another one completes the restore, but loses the last reply.
 	s.wantError(s.restore(partition.RestoreWriting, func(send func() error) error {
-		s.wantError(s.restore(partition.RestoreComplete, killAfterStep), "complete already")
+		s.wantError(s.restore(partition.RestoreComplete, killAfterStep), "already complete")
 		s.takeKey("backup")
 		mustRun(t, s.Nodes, "put", "k", "client")
 		return send()
-	}), "complete already")
-	runBackup(t, s.Nodes, 0, "complete already", "restore", s.dir, "a")
+	}), "already complete")
+	runBackup(t, s.Nodes, 0, "already complete", "restore", s.dir, "a")
 	s.takeKey("client")
 }
 

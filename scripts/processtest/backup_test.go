@@ -126,15 +126,15 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	mustDo(t, n, 204, "DELETE", "/v1/kv/deleted", "", once...)
 	mustDo(t, n, 404, "GET", "/v1/kv/expired", "")
 	cursor := firstEvent(t, old, "").Cursor
-	runBackup(t, old.Nodes, 0, "Backup first has", "create", dir, "--name", "first", "--rate", "1GiB")
-	runBackup(t, old.Coordinators, 0, "Backup second has", "create", dir, "--name", "second")
+	runBackup(t, old.Nodes, 0, "Backup first captures", "create", dir, "--name", "first", "--rate", "1GiB")
+	runBackup(t, old.Coordinators, 0, "Backup second captures", "create", dir, "--name", "second")
 	runBackup(t, old.Nodes, 3, "not empty", "restore", dir, "second")
 	mustDo(t, n, 200, "GET", "/v1/kv/changed", "")
 	lose(t, old)
 
 	runBackup(t, nil, 0, "1 backup deleted", "delete", dir, "first")
 	runBackup(t, nil, 0, "second", "list", dir)
-	runBackup(t, nil, 0, "had every key", "verify", dir, "--restore")
+	runBackup(t, nil, 0, "contained every key", "verify", dir, "--restore")
 	c := start(t, withRedis(cluster.Options{Nodes: 5, Partitions: 64}))
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys+collectionKeys+5), "restore", dir, "second")
 	checkFilled(t, c, "data/")
@@ -238,12 +238,12 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", left), "restore", dir, "a")
 	checkFilled(t, c, "data/")
 	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"put","key":"late","value":""}]}`, "Content-Type", "application/json", "Holdfast-Restore", seen.Restore.ID)
-	runBackup(t, c.Nodes, 0, "complete already", "restore", dir, "a")
+	runBackup(t, c.Nodes, 0, "already complete", "restore", dir, "a")
 
 	mustRun(t, c.Nodes, "delete", "--prefix", "data/", "--yes")
 	flipBit()
 	runBackup(t, c.Nodes, 1, "damaged", "restore", dir, "a")
-	runBackup(t, c.Nodes, 0, "may lack keys", "restore", dir, "a", "--abort")
+	runBackup(t, c.Nodes, 0, "may lack some of the backup's keys", "restore", dir, "a", "--abort")
 	writeAndRead(t, c, "open")
 	runBackup(t, c.Nodes, 1, "damaged partitions: [20]", "restore", dir, "a", "--prefix", "data/", "--to", "copy/")
 	has := map[string]bool{}
@@ -299,21 +299,21 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 		return nil
 	})
 	lose(t, old.Cluster)
-	name := strings.Fields(runBackup(t, nil, 0, "the roles [app], the users [ci=app], the tokens ["+idOf(token), "verify", dir))[1]
+	name := strings.Fields(runBackup(t, nil, 0, "roles [app], users [ci=app], tokens ["+idOf(token), "verify", dir))[1]
 
 	options.Nodes = 1
 	c := accessCluster{start(t, options), t}
 	c.run("backup", "schedule", "set", dir, "--every", "1s", "--keep", "2")
 	runBackup(t, c.Nodes, 3, "had replication-factor 3", "restore", dir, name, "--certs-dir", c.ClientCerts)
 	c.run("backup", "restore", dir, name, "--allow-weaker")
-	if out := c.run("backup", "restore", dir, name, "--rbac-policy"); !strings.Contains(out, "has not restored the RBAC policy") || strings.Contains(out, "They are restored") {
+	if out := c.run("backup", "restore", dir, name, "--rbac-policy"); !strings.Contains(out, "has not restored the RBAC policy") || strings.Contains(out, "Restoring them") {
 		t.Errorf("--rbac-policy after the end of the restore:\n%s", out)
 	}
 	if out := c.run("token", "list"); strings.Contains(out, idOf(token)) {
 		t.Fatalf("the old token is back:\n%s", out)
 	}
 	c.run("delete", "app/k")
-	if out := c.run("backup", "restore", dir, name, "--rbac-policy", "--allow-weaker"); !strings.Contains(out, "They are restored") || strings.Contains(out, "Warning") {
+	if out := c.run("backup", "restore", dir, name, "--rbac-policy", "--allow-weaker"); !strings.Contains(out, "Restoring them") || strings.Contains(out, "Warning") {
 		t.Errorf("--rbac-policy with an empty cluster:\n%s", out)
 	}
 	waitUntil(t, time.Minute, "the old token reads the key", func() error { // the restore ends with a new epoch

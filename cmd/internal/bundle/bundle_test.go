@@ -210,19 +210,19 @@ func TestRejectedRequestsChangeNothing(t *testing.T) {
 		"has no cluster new":               {Name: "new", Renew: true},
 		"want a namespace":                 {Name: "new", Namespace: "Prod"},
 		"want 1 to 1000":                   {Name: "new", Namespace: "prod", Pods: 1001},
-		"taken-n2.tar exists already":      {Name: "taken", Hosts: threeHosts},
+		"taken-n2.tar already exists":      {Name: "taken", Hosts: threeHosts},
 		"nothing was changed":              {Name: "new", Hosts: threeHosts, Out: "file/below"}, // the CA is written before
 		"already has 10.0.0.2 as node n2":  {Hosts: hosts("10.0.0.4 10.0.0.2")},
 		"for all machines, or for none":    {Hosts: hosts("10.0.0.4=x")},
 		"applies only to a new cluster":    {Hosts: hosts("10.0.0.4"), Partitions: 16},
-		"key of another CA":                {Hosts: hosts("10.0.0.4"), CAKey: c.path("foreign/ca.key")},
+		"does not belong to any CA":        {Hosts: hosts("10.0.0.4"), CAKey: c.path("foreign/ca.key")},
 		"with --ca-key":                    {Hosts: hosts("10.0.0.4"), CAKey: c.path("none")},
 		"has no machine 10.0.0.4":          {Hosts: hosts("10.0.0.4"), Renew: true},
-		"shop-n1.tar exists already":       {Renew: true},
+		"shop-n1.tar already exists":       {Renew: true},
 		"runs on machines":                 {Namespace: "prod"},
 		"is in the namespace prod":         {Name: "pods", Namespace: "test"},
 		"give a higher --nodes":            {Name: "pods", Pods: 2},
-		"have the further hosts":           {Name: "pods", Pods: 4, Hosts: hosts("a")},
+		"use the additional hosts":         {Name: "pods", Pods: 4, Hosts: hosts("a")},
 	} {
 		wantRejected(t, c.root, want, func() error {
 			_, err := c.try(r)
@@ -271,7 +271,7 @@ func TestInstallationOverwritesNothing(t *testing.T) {
 	wantRejected(t, dir, "needs an installed bundle", func() error { return c.read("shop-n1.tar").Renew(dir, nil) })
 	must(t, c.read("shop-n1.tar").Install(dir, nil))
 	must(t, os.Remove(filepath.Join(dir, "node/node.crt")), c.read("shop-n1.tar").Install(dir, nil)) // this is the retry after a crash
-	wantRejected(t, dir, "holdfast.yaml exists already", func() error { return c.read("shop-n2.tar").Install(dir, nil) })
+	wantRejected(t, dir, "holdfast.yaml already exists", func() error { return c.read("shop-n2.tar").Install(dir, nil) })
 	wantRejected(t, dir, "use --renew", func() error { return c.read("renewed/shop-n1.tar").Install(dir, nil) })
 	wantRejected(t, dir, "the bundle is for holdfast://shop/node/n2", func() error { return c.read("shop-n2.tar").Renew(dir, nil) })
 	wantRejected(t, dir, "a CA that is not valid", func() error { return namesake.read("shop-n1.tar").Renew(dir, nil) })
@@ -314,7 +314,7 @@ func TestKeyInTheCertificateFileOfTheCAIsRejected(t *testing.T) {
 	own := c.path("config/holdfast/shop")
 	must(t, os.WriteFile(own+"/ca.crt", append(readFile(t, own+"/ca.key"), readFile(t, own+"/ca.crt")...), 0o600))
 	for _, r := range []Request{{Hosts: []string{"10.0.0.4"}}, {Name: "blog", Hosts: threeHosts, CAKey: own + "/ca.key"}} {
-		wantRejected(t, c.root, "has a private key", func() error {
+		wantRejected(t, c.root, "contains a private key", func() error {
 			_, err := c.try(r)
 			return err
 		})

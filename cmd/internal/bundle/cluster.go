@@ -118,8 +118,8 @@ func encodeYAML(comment string, value any) []byte {
 }
 
 func (c *Cluster) encode() []byte {
-	const comment = "# Client commands ask these nodes, and new bundles name these coordinators. " +
-		"Delete a server that you have removed.\n"
+	const comment = "# Client commands connect to these nodes, and new bundles list these coordinators. " +
+		"Delete the entries of servers that you remove.\n"
 	return encodeYAML(comment, c)
 }
 

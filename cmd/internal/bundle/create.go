@@ -183,7 +183,7 @@ func (c *creation) loadCA() (err error) {
 		return err
 	}
 	if !c.ca.IsIn(c.trusted) {
-		return fmt.Errorf("%s is the key of another CA than those in %s", key, trustedFile)
+		return fmt.Errorf("%s does not belong to any CA in %s", key, trustedFile)
 	}
 	return nil
 }
@@ -196,7 +196,7 @@ func readTrusted(path string) ([]byte, error) {
 		return nil, err
 	}
 	if bytes.Contains(text, []byte("PRIVATE KEY-----")) {
-		return nil, fmt.Errorf("%s has a private key, which every machine would get: want only certificates", path)
+		return nil, fmt.Errorf("%s contains a private key, which must not be copied to every machine; remove it", path)
 	}
 	return text, nil
 }

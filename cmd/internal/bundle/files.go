@@ -29,7 +29,7 @@ type file struct {
 func writeAll(files []file) error {
 	for _, f := range files {
 		if _, err := os.Lstat(f.path); err == nil && !f.replace {
-			return fmt.Errorf("%s exists already, so nothing was written: move it away, or delete it", f.path)
+			return fmt.Errorf("%s already exists, so nothing was written: move it away, or delete it", f.path)
 		}
 	}
 

@@ -146,7 +146,7 @@ func (b *Bundle) Install(dir string, owners Owners) error {
 		case err != nil:
 			return err
 		case !bytes.Equal(content, f.content):
-			return fmt.Errorf("%s exists already, and differs from the bundle's, so nothing was written. "+
+			return fmt.Errorf("%s already exists and differs from the bundle's, so nothing was written. "+
 				"To replace only the certificates, use --renew", f.path)
 		}
 	}

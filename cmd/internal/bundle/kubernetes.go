@@ -82,7 +82,7 @@ func (c *creation) checkKubernetes() error {
 		return fmt.Errorf("cluster %s is in the namespace %s: give the cluster in %s another name",
 			c.Name, k.Namespace, c.Namespace)
 	case len(c.Hosts) > 0 && !slices.Equal(c.Hosts, k.Hosts):
-		return fmt.Errorf("the pods of cluster %s have the further hosts %q: "+
+		return fmt.Errorf("the pods of cluster %s use the additional hosts %q: "+
 			"to change them, edit %s in %s, and use --renew", c.Name, k.Hosts, ClusterFile, c.dir)
 	}
 	return nil

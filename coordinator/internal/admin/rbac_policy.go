@@ -192,8 +192,8 @@ func (c *Commands) checkRevocation(change access.Change) error {
 			access.ErrInvalid, subject, certs.CAFile)
 	}
 	if c.Certificates != nil && c.Certificates.HasIssuer(subject) {
-		return fmt.Errorf("%w: %s is the certificate of a CA that has signed that of coordinator %s: "+
-			"first give all coordinators certificates of another one", access.ErrInvalid, subject, c.ID)
+		return fmt.Errorf("%w: %s is the CA that signed the certificate of coordinator %s: "+
+			"first give all coordinators certificates from another CA", access.ErrInvalid, subject, c.ID)
 	}
 
 	id, isCoordinator := strings.CutPrefix(subject, string(certs.Coordinator)+"/")

@@ -23,11 +23,11 @@ import (
 var (
 	errNothingToRecover  = errors.New("the partition has a live primary: there is nothing to recover")
 	errCorruptReplica    = errors.New("the eligible replica is corrupt")
-	errDamagedLog        = errors.New("the replica cannot show that its WAL and its file are intact")
+	errDamagedLog        = errors.New("the replica cannot prove that its WAL and its file are intact")
 	errUnknownState      = errors.New("the coordinators have just started, and do not know yet which nodes run")
 	errStillComparing    = errors.New("the replica is still looking for other logs")
 	errNoLiveNode        = errors.New("no node is live")
-	errUnreportedReplica = errors.New("nodes that may have a better replica have not reported how much it has")
+	errUnreportedReplica = errors.New("nodes that may have a better replica have not reported their progress")
 )
 
 // recoverPartition applies or previews the recovery of a partition on the leader.
@@ -52,7 +52,7 @@ func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverParti
 	case previewOnly && err != nil:
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	case previewOnly:
-		preview.Next = "resend it with confirm: true to do it"
+		preview.Next = "resend the request with confirm: true to apply it"
 		return okReply(current.Version, preview)
 	case err != nil:
 		recorded, err = c.recordRejection(ctx, &op, err)

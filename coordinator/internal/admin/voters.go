@@ -190,8 +190,8 @@ func (c *Commands) replaceCoordinator(
 		progress, err = c.addCoordinator(ctx, op, progress, addr)
 		return progress, markPartlyApplied(err)
 	case m.Addr != addr:
-		return progress, rejectf("it runs there with its data directory: run holdfast coordinators move %s %s",
-			m.ID, addr)
+		return progress, rejectf("it is running there with its original data directory: "+
+			"run holdfast coordinators move %s %s", m.ID, addr)
 	case !m.Joining && !progress.Unfinished:
 		return c.applyOperation(ctx, op, state.AdminCommand{}) // nothing is left to do
 	}
@@ -222,7 +222,7 @@ func (c *Commands) checkAddition(
 ) (raftgroup.GroupMember, error) {
 	var none raftgroup.GroupMember
 	if len(members) >= raftgroup.MaxMembers {
-		return none, rejectf("the group has %d members, and may have no more: remove one first", len(members))
+		return none, rejectf("the group already has the maximum of %d members: remove one first", len(members))
 	}
 	for _, m := range members {
 		if m.FlagAddr != "" { // the new member would learn only m's old address
@@ -236,7 +236,7 @@ func (c *Commands) checkAddition(
 		return none, err
 	}
 	if running.ClusterID != "" {
-		return none, rejectf("its data directory has been in a group: start it with an empty one")
+		return none, rejectf("its data directory was already used in a group: start it with an empty one")
 	}
 	return raftgroup.GroupMember{ID: id, Store: running.Store, Addr: addr, Joining: true}, nil
 }
@@ -306,8 +306,8 @@ func (c *Commands) moveCoordinator(
 	case err != nil:
 		return progress, err
 	case running.Store != m.Store:
-		return progress, rejectf("it runs there with another data directory: "+
-			"bring its own along, or run holdfast coordinators replace %s %s", m.ID, addr)
+		return progress, rejectf("it is running there with another data directory: "+
+			"move its original one there, or run holdfast coordinators replace %s %s", m.ID, addr)
 	case c.voters.RunsElsewhere(running):
 		return progress, rejectf("another process runs with a copy of its data directory at %s: stop one of them",
 			m.DialAddr())
