@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
-	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -37,31 +37,15 @@ type StorageAdmin interface {
 	EmptyQuarantine() ([]QuarantinedFile, error)
 }
 
-// CompactionStatus describes the last compaction that was requested.
-type CompactionStatus struct {
-	Number      uint64 `json:"number"` // counts compactions since the node's start, and is 0 before the first
-	Running     bool   `json:"running"`
-	Files       int    `json:"files"`        // counts the files that are compacted so far
-	Candidates  int    `json:"candidates"`   // counts the files with enough free space to be compacted
-	Skipped     int    `json:"skipped"`      // counts the files that failed, or for which the disk had no space
-	BytesBefore int64  `json:"bytes_before"` // the size of the compacted files before the compaction
-	BytesAfter  int64  `json:"bytes_after"`  // the size of the compacted files now
-	Reclaimable int64  `json:"reclaimable"`  // an estimate of the bytes that a compaction would free now
-}
+// The admin client shares these response bodies.
+type (
+	// CompactionStatus describes the last compaction that was requested.
+	CompactionStatus = adminjson.CompactionStatus
+	// QuarantinedFile is a file of a corrupt replica.
+	QuarantinedFile = adminjson.QuarantinedFile
 
-// QuarantinedFile is a file of a corrupt replica.
-type QuarantinedFile struct {
-	Partition partition.ID `json:"partition"`
-	Path      string       `json:"path"` // relative to the data directory
-	Bytes     int64        `json:"bytes"`
-	Modified  time.Time    `json:"modified"`
-	Preserved bool         `json:"preserved,omitempty"` // only an operator removes the file
-}
-
-type quarantineResponse struct {
-	Files []QuarantinedFile `json:"files"`
-	Bytes int64             `json:"bytes"`
-}
+	quarantineResponse = adminjson.Quarantine
+)
 
 func addStorageRoutes(routes httpaccess.Routes, s StorageAdmin) {
 	getCompaction := func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.CompactionStatus()) }
