@@ -23,7 +23,7 @@ const (
 	// a burst of large values.
 	minLearnerMemory = 96 << 20
 
-	// The in-memory log for learners is a multiple of the memtable or the retained WAL, whichever is larger.
+	// The in-memory log for learners is a multiple of the memtable size.
 	normalLearnerFactor  = 3
 	reducedLearnerFactor = 2
 
