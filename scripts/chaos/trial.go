@@ -136,6 +136,9 @@ func (t *trial) build(ctx context.Context, f *commonFlags, dir string) (binary s
 	if f.Race || (t.bug != nil && t.bug.isRace) {
 		flags = []string{"-race"}
 	}
+	if len(edits) > 0 {
+		flags = append(flags, "-tags", overlay.NoAssertions)
+	}
 	if t.example != "" {
 		if err := overlay.Build(ctx, dir, slices.Concat(edits, recordOwners), "./"+exampleSources+t.example, filepath.Join(dir, serverFile), flags...); err != nil {
 			return "", err

@@ -97,7 +97,11 @@ func (u *upgrade) findBinaries(ctx context.Context, o *cluster.Options, b *bug) 
 	u.new = binary{name: "new", path: o.Binary}
 	if u.flags.Old == "" {
 		u.new.path = filepath.Join(o.Dir, "holdfast-next")
-		if err := overlay.Build(ctx, o.Dir, b.edits, "./cmd/holdfast", u.new.path, "-tags=nextclusterversion", fmt.Sprint("-race=", u.flags.Race)); err != nil {
+		tags := "-tags=nextclusterversion"
+		if len(b.edits) > 0 {
+			tags += "," + overlay.NoAssertions
+		}
+		if err := overlay.Build(ctx, o.Dir, b.edits, "./cmd/holdfast", u.new.path, tags, fmt.Sprint("-race=", u.flags.Race)); err != nil {
 			return err
 		}
 	}

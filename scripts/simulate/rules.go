@@ -94,7 +94,8 @@ func (r *rule) buildWithout(binary string, build []string) error {
 	if err != nil {
 		return err
 	}
-	args := slices.Concat(build[:1], []string{"-overlay", edited, "-o", binary}, build[1:])
+	flags := []string{"-overlay", edited, "-tags", overlay.NoAssertions, "-o", binary}
+	args := slices.Concat(build[:1], flags, build[1:])
 	if out, err := exec.CommandContext(context.Background(), "go", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("build the simulator: %w\n%s", err, out)
 	}

@@ -14,6 +14,10 @@ import (
 	"strings"
 )
 
+// NoAssertions is the build tag that removes the product's assertions. Every build with a planted bug sets it, because
+// the build must show that a test notices the bug without their help.
+const NoAssertions = "noassertions"
+
 // Edit replaces a text that the file must have exactly once.
 type Edit struct{ File, Old, New string }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -125,6 +126,8 @@ func (r *replica) adopt(c *partition.Configuration) {
 
 // switchTo takes the role that a configuration gives this replica.
 func (r *replica) switchTo(c *partition.Configuration) {
+	invariant.Assert(c.Epoch >= r.adopted, "a replica's epoch never decreases (W4)", r)
+
 	r.wake()
 	old := r.conf
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
@@ -365,6 +368,8 @@ func (r *replica) isWriting() bool {
 
 // forgetCopy forgets the log, the state and the mark. The adopted epoch stays.
 func (r *replica) forgetCopy() {
+	invariant.Assert(r.role == Idle || r.role == Learner, "an in-sync copy is never discarded (C9, K3)", r)
+
 	r.clearDirtyKeys(r.applied + 1)
 	r.transactions.reset(nil)
 	r.localData = localData{

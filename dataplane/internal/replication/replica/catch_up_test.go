@@ -58,7 +58,7 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	request := c.snapshotRequests[0]
 	meta := SnapshotMeta{Epoch: request.Epoch, Lineage: 7, ID: request.ID, Applied: c.nodes["n1"].state.applied}
 	n3 := c.nodes["n3"]
-	if !n3.group.WantsSnapshot(meta) {
+	if !n3.group.StartSnapshotInstall(meta) {
 		t.Fatal("the learner rejects the snapshot")
 	}
 	n3.state = newTestState()

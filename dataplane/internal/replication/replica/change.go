@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -112,6 +113,8 @@ func (r *replica) proposeAddition(learners []*progress) {
 func (r *replica) proposeChange(
 	replicas []partition.Replica, primary partition.NodeID, reason string, addsReplica bool,
 ) {
+	invariant.Assert(r.change == nil, "only one change is in flight (C1)", r)
+
 	var promoted []partition.Promoted
 	for _, c := range replicas {
 		if pr := r.progressOf(c.Node); pr != nil && !pr.inSync {

@@ -104,15 +104,20 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 	return upTo, wait
 }
 
-// maybeCommit commits and applies the entries that commitLimit allows, and responds to their operations.
+// maybeCommit commits the entries that commitLimit allows.
 func (r *replica) maybeCommit() {
 	upTo, wait := r.commitLimit()
 	if wait.Cause == WaitGrants {
 		r.commitBlocked = true
 	}
-	if upTo <= r.committed {
-		return
+	if upTo > r.committed {
+		r.commit(upTo)
 	}
+}
+
+// commit commits and applies the entries up to upTo, and responds to their operations.
+func (r *replica) commit(upTo uint64) {
+	r.assertMayCommit(upTo)
 
 	r.applyTo(upTo)
 	r.unindexUpTo(upTo)

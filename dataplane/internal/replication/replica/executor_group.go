@@ -335,6 +335,10 @@ func (r *replica) respond(response Response) {
 }
 
 func (r *replica) send(to partition.NodeID, m Message) {
+	if m.Kind == Ack {
+		r.assertMayAck(m.Last.Sequence)
+	}
+
 	m.Partition = r.id
 	if m.Epoch == noEpoch {
 		m.Epoch = r.conf.Epoch

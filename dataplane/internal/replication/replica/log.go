@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -24,6 +25,8 @@ import (
 
 // appendEntry adds an entry to the log in memory, and hands it to the disk.
 func (r *replica) appendEntry(e *entry.Entry) {
+	r.assertMayAppend(e)
+
 	r.clock.observeEntry(e.LoggedAt, r.group.now)
 	r.dirtyKeys.add(e)
 	r.transactions.appended(e)
@@ -42,6 +45,8 @@ func (r *replica) logBytes() int { return r.log.bytes(r.log.base.Sequence, r.log
 // truncateFrom removes the entries from sequence on. The entries stay on disk until the next entry
 // replaces them.
 func (r *replica) truncateFrom(sequence uint64) {
+	invariant.Assert(sequence > r.committed, "a committed entry is never truncated (T2)", r)
+
 	r.clearDirtyKeys(max(sequence, r.applied+1))
 	r.clock = loggedClock{at: r.group.now} // the removed entries may be ahead of those that replace them (Q5)
 	r.log.truncate(sequence - 1)
@@ -90,6 +95,8 @@ func (g *ExecutorGroup) writeRecords(
 // Synced reports that the records numbered after+1 to upTo are on disk. The records of one
 // partition are synced in order. The records of different partitions may overtake each other.
 func (g *ExecutorGroup) Synced(now Time, after, upTo uint64) {
+	invariant.Assert(upTo <= g.lastRecord, "a synced record was handed to the WAL (W2)", g)
+
 	g.advanceClock(now)
 	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(run unsynced, record uint64) int {
 		return cmp.Compare(run.record, record)

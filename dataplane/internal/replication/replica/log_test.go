@@ -64,6 +64,7 @@ func TestLoggedTimeFollowsReplacedEntries(t *testing.T) { // Q5, T2
 		r.appendEntry(e)
 	}
 	add(1, began+60_000)
+	r.conf.Epoch = 2
 	r.truncateFrom(2)
 	add(2, began+10)
 	if got := r.loggedNow(); got != began+10 {
@@ -80,6 +81,7 @@ func TestLoggedTimeFollowsNextPrimary(t *testing.T) { // Q5
 	r := c.nodes["n3"].group.replicas[0]
 	began := r.clock.entry
 	r.clock.observeUpdate(began+60_000, r.group.now)
+	r.conf.Epoch = 2
 	r.appendEntry(&entry.Entry{Kind: entry.Put, Key: []byte("k"), LoggedAt: began + 10, Position: entry.Position{Sequence: 2, Epoch: 2}})
 	if got := r.loggedNow(); got != began+10 {
 		t.Errorf("got logged time %d, want that of the new primary's entry, %d", got, began+10)
@@ -96,6 +98,9 @@ func TestLateAppendDoesNotSetLoggedTimeBack(t *testing.T) { // Q5
 	c, meta := clusterWithLearner(t)
 	n3 := c.nodes["n3"]
 	meta.LoggedAt = 60_000
+	if !n3.group.StartSnapshotInstall(meta) {
+		t.Fatal("n3 rejects the snapshot")
+	}
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
 	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)

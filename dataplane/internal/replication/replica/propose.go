@@ -202,6 +202,8 @@ func (r *replica) respondToKnownRequest(op *Operation) bool {
 // appendOwnEntry gives an entry of this primary its position and time, and logs it. op is nil if no operation
 // asked for the entry.
 func (r *replica) appendOwnEntry(op *Operation, e *entry.Entry) {
+	r.assertMayCreate(e)
+
 	e.ClusterVersion = r.group.clusterVersion
 	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.group.now))
 	r.appendEntry(e)

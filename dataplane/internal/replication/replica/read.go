@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -273,6 +274,8 @@ func (r *replica) respondUnlogged(op *Operation, sequence uint64, verdict Respon
 
 // respondUnderLease gives a verdict now, or when the primary has a lease.
 func (r *replica) respondUnderLease(w waiter) {
+	invariant.Assert(w.sequence <= r.committed, "a verdict or a vote relies only on committed entries (W5, X1)", r)
+
 	if !r.hasLease() {
 		r.leaseWaiters = append(r.leaseWaiters, w)
 		return

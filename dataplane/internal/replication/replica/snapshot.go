@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -189,6 +190,7 @@ func (g *ExecutorGroup) AbortSnapshotInstall(id partition.ID) {
 func (g *ExecutorGroup) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
 	g.advanceClock(now)
 	r := g.replica(meta.Partition)
+	invariant.Assert(r.installingSnapshot || g.fenced, "a snapshot replaces only a copy that accepted it (K1)", r)
 	r.wake()
 
 	at := meta.Applied.Sequence

@@ -2,6 +2,7 @@ package twophase
 
 import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
@@ -71,6 +72,8 @@ func (d *Driver) beginLaterTry() {
 func (d *Driver) isWide() bool { return d.hasClusterVersion3() && d.node.IsWide(len(d.members)) }
 
 func (d *Driver) beginTry() {
+	invariant.Assert(d.result == nil, "no try follows the result (X6)", d)
+
 	d.tries++
 	d.step.ID = d.node.NewTransactionID()
 	d.step.HomeEpoch = max(d.step.HomeEpoch, d.configuration(d.step.Home).Epoch)
@@ -140,6 +143,10 @@ func (d *Driver) takeVotes(asked []member, verdicts []routing.Decision) bool {
 
 // decide asks the home to commit.
 func (d *Driver) decide() {
+	for _, m := range d.participants() {
+		invariant.Assert(m.mayHaveLock && m.vote != nil, "a Decide requires the vote of every participant (X4)", d)
+	}
+
 	part := *d.home().part
 	part.Votes = mergeVotes(d.participants())
 	part.Votes.OmitValues(noValues)
@@ -177,6 +184,8 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 // abort removes the try's locks and its turn, and leaves any that it cannot remove to recovery. Another try follows
 // unless there is a result.
 func (d *Driver) abort() {
+	invariant.Assert(d.step.Branch == entry.Abort, "a committed try is never aborted (X6)", d)
+
 	for i := range d.members {
 		if m := &d.members[i]; m.mayHaveLock {
 			m.mayHaveLock = false

@@ -6,6 +6,7 @@
 package twophase
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -172,6 +173,11 @@ func (d *Driver) Advance(verdicts []routing.Decision) {
 // Result returns the result, or nil until the client may learn it. A driver from Begin always produces one before it
 // ends. The rounds after the result use only the keys of the request.
 func (d *Driver) Result() *Result { return d.result }
+
+// String describes the driver in the message of a failed assertion.
+func (d *Driver) String() string {
+	return fmt.Sprintf("try %d across %d partitions: %+v", d.tries, len(d.members), d.step)
+}
 
 func (d *Driver) home() *member { return &d.members[len(d.members)-1] }
 
