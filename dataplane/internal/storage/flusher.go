@@ -353,6 +353,8 @@ func (f *flusher) truncateWAL() {
 
 // truncateBefore removes the WAL segments before a batch, and reports whether the removal succeeded.
 func (f *flusher) truncateBefore(first uint64) bool {
+	f.engine.retention.assertMayTruncate(first, f.engine.wal.LastIndex())
+
 	err := f.engine.wal.TruncateBefore(first)
 	if errors.Is(err, disk.ErrTransient) {
 		f.engine.options.Logger.Warn("WAL not truncated; the next truncation also removes these batches",
