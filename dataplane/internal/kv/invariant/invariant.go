@@ -2,7 +2,8 @@
 // directly before steps that cannot be undone, so that a bug panics instead of losing an acknowledged write.
 //
 // An assertion must hold whatever clients, peers and files supply, because the same input could otherwise crash every
-// replica. Validate such input and return an error instead. The section "Assertions" in replica/DESIGN.md lists them.
+// replica. Validate such input and return an error instead. All assertions are listed in
+// dataplane/internal/replication/replica/DESIGN.md.
 package invariant
 
 import "fmt"
