@@ -3,6 +3,7 @@ package partitionfile
 import (
 	"errors"
 	"io"
+	"math/bits"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -44,6 +45,16 @@ func TestColdCopyIsPreloaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, pages := newAgedFile(t, faultfiles.DiskDir(t))
 		size := int64(pages * pageSize)
+
+		minDuration := 80 * time.Millisecond
+		if pageSize >= minRequestBytes { // a sweep skips most free pages of this size instead of reading through them
+			used := 0
+			for _, word := range f.sweepUsedPages().pages {
+				used += bits.OnesCount64(word)
+			}
+			minDuration = minDuration * time.Duration(used) / time.Duration(pages)
+		}
+
 		var requests atomic.Int64
 		f.ObserveWaits(func(Reader, time.Duration) { requests.Add(1) })
 		for what, copyFile := range copies {
@@ -65,7 +76,7 @@ func TestColdCopyIsPreloaded(t *testing.T) {
 				if isWhole := cached[1] > windowBytes*5/4; isWhole != (room == size) {
 					t.Errorf("%s with room for %d bytes: %d of %d are preloaded", what, room, cached[1], size)
 				}
-				if took := time.Since(began); took < 80*time.Millisecond {
+				if took := time.Since(began); took < minDuration {
 					t.Errorf("%s took %v at 10 files a second", what, took)
 				}
 				if !pacer.cache.TryAcquire(room) {
