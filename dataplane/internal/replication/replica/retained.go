@@ -31,8 +31,8 @@ type retainedSend struct {
 	learnerEnd entry.Position // the learner's log matches up to here at most
 
 	// These fields are set when the message is sent.
-	previous, last entry.Position
-	deadline       Time
+	previous, last   entry.Position
+	sentAt, deadline Time
 }
 
 func (s *retainedSend) isSent() bool { return s.deadline != NoTime }
@@ -43,7 +43,16 @@ type retainedQueue struct {
 	current RetainedRead
 	waiting []RetainedRead
 	pacer   pacer // delays the reads for a learner whose flushes are behind
+
+	// backoff doubles the timeout of messages that many times, so that a slow link does not fill with duplicates.
+	backoff int
 }
+
+const (
+	maxRetainedBackoff = 4
+	// maxSkippedReads limits the work of one output while learners are short of memory.
+	maxSkippedReads = 16
+)
 
 // updateRetention tells storage whether another replica is missing. Secondaries retain entries too, because any of
 // them may be the primary when that replica returns.
@@ -51,7 +60,12 @@ func (r *replica) updateRetention() {
 	if r.state == nil || r.conf == nil {
 		return
 	}
-	isOther := func(c partition.Replica) bool { return c.Node != r.self() }
+
+	incoming := noNode
+	if move, isMoving := r.group.current.Move(r.id); isMoving {
+		incoming = move.To // a new replica begins with a snapshot
+	}
+	isOther := func(c partition.Replica) bool { return c.Node != r.self() && c.Node != incoming }
 	r.state.RetainLog(slices.ContainsFunc(r.conf.Learners, isOther) || slices.ContainsFunc(r.conf.Eligible, isOther))
 }
 
@@ -96,7 +110,7 @@ func (g *ExecutorGroup) ownerOf(read RetainedRead) (*replica, *progress) {
 // startRetainedRead hands the next read to the driver once the current one has ended.
 func (g *ExecutorGroup) startRetainedRead() {
 	q := &g.retainedReads
-	for len(q.waiting) > 0 {
+	for skipped := 0; skipped < min(len(q.waiting), maxSkippedReads); {
 		if _, busy := g.ownerOf(q.current); busy != nil {
 			return
 		}
@@ -112,7 +126,8 @@ func (g *ExecutorGroup) startRetainedRead() {
 		isSlowed := pressure.Slowdown() != NoSlowdown && !q.pacer.isDue(g.now)
 		if isSlowed || pressure&LargeValuePressure != 0 {
 			q.waiting = append(q.waiting, read)
-			return
+			skipped++
+			continue
 		}
 
 		q.current = read
@@ -143,7 +158,10 @@ func (g *ExecutorGroup) FinishRetainedRead(now Time, read RetainedRead, run entr
 	entries := log.after(from, g.cfg.MaxAppendBytes)
 	send.previous, _ = log.position(from)
 	send.last = entries[len(entries)-1].Position
-	send.deadline = g.now.Add(g.cfg.Timings.SecondaryTimeout + transferTime(log.bytes(from, send.last.Sequence)))
+
+	timeout := g.cfg.Timings.SecondaryTimeout + transferTime(log.bytes(from, send.last.Sequence))
+	send.sentAt = g.now
+	send.deadline = g.now.Add(timeout << g.retainedReads.backoff)
 
 	slowdown := g.backpressureOf(pr.node).Slowdown()
 	for _, e := range entries {
@@ -169,16 +187,24 @@ func (r *replica) onRetainedReply(pr *progress, m *Message) {
 
 	switch {
 	case m.Kind == Ack && m.Last.Sequence >= send.last.Sequence:
+		if q := &r.group.retainedReads; r.group.now.Sub(send.sentAt) < send.deadline.Sub(send.sentAt)/4 {
+			q.backoff = max(0, q.backoff-1)
+		}
 		r.startReplicating(pr, send.last)
 	case m.Kind == Reject && m.Previous == send.previous:
 		r.startReplicating(pr, m.Last)
 	}
 }
 
-// checkRetainedSend gives up a message without a reply, so that other learners get their turn. A probe then finds out
-// how much has arrived.
+// checkRetainedSend gives up on a silent learner or on a message without a reply, so that other learners get their
+// turn. A probe then finds out how much has arrived.
 func (r *replica) checkRetainedSend(pr *progress) {
-	if pr.retainedSend.isSent() && r.group.now >= pr.retainedSend.deadline {
+	g := r.group
+	switch {
+	case g.ranSince(pr.lease.repliedAt) > g.cfg.Timings.SecondaryTimeout:
 		pr.state = stateProbe
+	case pr.retainedSend.isSent() && g.now >= pr.retainedSend.deadline:
+		pr.state = stateProbe
+		g.retainedReads.backoff = min(g.retainedReads.backoff+1, maxRetainedBackoff)
 	}
 }

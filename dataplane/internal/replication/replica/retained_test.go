@@ -69,9 +69,9 @@ func TestLostRetainedEntriesAreSentAgain(t *testing.T) { // K4
 	c := clusterWithRetainedLog(t)
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n1" && e.Message.Kind == Append }
 	c.restart("n1")
-	c.advance(900 * time.Millisecond)
-	if len(c.held) != 1 {
-		t.Errorf("got %d messages in flight, want 1", len(c.held))
+	c.advance(6 * time.Second)
+	if len(c.held) != 3 {
+		t.Errorf("got %d messages, want 3: at once, after 1 s, and after 2 s more", len(c.held))
 	}
 
 	c.hold = nil
@@ -96,5 +96,22 @@ func TestRetainedEntriesWaitForLearnersMemory(t *testing.T) { // K4
 
 		c.nodes["n1"].group.SetBackpressure(c.now, NoBackpressure)
 		c.wantN1CaughtUp()
+	}
+}
+
+func TestDeadLearnerLeavesQueueOfRetainedReads(t *testing.T) { // K4
+	t.Parallel()
+	c := clusterWithRetainedLog(t)
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n1" && e.Message.Kind == Append }
+	c.restart("n1")
+	c.nodes["n1"].group.SetBackpressure(c.now, BacklogPressure(1))
+	c.advance(2 * time.Second)
+
+	q := &c.nodes["n2"].group.retainedReads
+	before := len(q.waiting)
+	c.kill("n1")
+	c.advance(2 * time.Second)
+	if before != 1 || len(q.waiting) != 0 {
+		t.Errorf("got %d waiting reads before the kill and %d after it, want 1 and 0", before, len(q.waiting))
 	}
 }

@@ -25,6 +25,7 @@ type Log struct {
 	skipUpTo  uint64    // Append ignores the entries up to this sequence
 	segments  []segment // in order, without gaps
 	bytes     int64     // the disk space of the segments
+	readFrom  uint64    // the sequence of the latest Read; its learner no longer needs earlier entries
 	isCut     bool      // the limit has evicted the oldest segments
 }
 
@@ -214,6 +215,10 @@ func (l *Log) segmentsFrom(sequence uint64) (segments []segment, bytes int64) {
 // until use returns. The run is empty if the entry is not retained, or if its segment is unreadable, which also stops
 // the log.
 func (l *Log) Read(sequence uint64, use func(entry.Run)) {
+	l.store.mu.Lock()
+	l.readFrom = sequence
+	l.store.mu.Unlock()
+
 	segments, bytes := l.segmentsFrom(sequence)
 	release := l.store.options.Reserve(bytes + segmentBytes)
 	defer release()

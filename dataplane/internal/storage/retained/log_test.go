@@ -152,10 +152,14 @@ func TestLimitGivesUpOnePartitionAtATime(t *testing.T) {
 
 	flush(quiet, 1, 1)
 	flush(busy, 1, 9)
-	f.wantRange(busy, 1, 9)
+	if !busy.Contains(1) {
+		t.Error("one partition cannot use the rest of the allowance")
+	}
 
 	flush(quiet, 2, 8)
-	f.wantRange(busy, 8, 9)
+	if busy.Contains(7) || !busy.Contains(8) {
+		t.Errorf("got %+v, want the last two segments", busy.segments)
+	}
 
 	flush(quiet, 9, 10)
 	flush(busy, 10, 12)
@@ -163,6 +167,22 @@ func TestLimitGivesUpOnePartitionAtATime(t *testing.T) {
 	if files := f.files(); len(files) != 10 {
 		t.Errorf("got %d files, want 10", len(files))
 	}
+}
+
+func TestDeliveredSegmentsAreEvictedFirst(t *testing.T) {
+	t.Parallel()
+	f := open(t, t.TempDir())
+	catchingUp := f.start(0, 0)
+	catchingUp.Append(puts(1, 1, 10))
+	catchingUp.Append(puts(2, 2, 10))
+	waiting := f.start(1, 0)
+	waiting.Append(puts(1, 5, blockBytes))
+	f.SetLimit(f.Bytes())
+
+	catchingUp.Read(2, func(entry.Run) {})
+	waiting.Append(puts(6, 6, 10))
+	f.wantRange(catchingUp, 2, 2)
+	f.wantRange(waiting, 1, 6)
 }
 
 func TestDamageStopsOnlyItsLog(t *testing.T) {

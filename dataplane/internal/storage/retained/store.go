@@ -94,6 +94,17 @@ func (s *Store) SetLimit(bytes int64) {
 
 // evictLocked drops segments until the rest fits the limit.
 func (s *Store) evictLocked() {
+	if s.bytes <= s.limit {
+		return
+	}
+
+	// Segments that a learner has received go first, so that writes during a catch-up do not evict what it still needs.
+	for log := range s.logs {
+		for len(log.segments) > 0 && log.segments[0].last < log.readFrom {
+			log.dropLocked(1)
+		}
+	}
+
 	for s.bytes > s.limit {
 		victim := s.victimLocked()
 		victim.isCut = true
