@@ -27,8 +27,8 @@ const (
 	commandUnknown    // the command may have been applied, or may still be
 )
 
-// adminCommand is an admin command. Each attempt sends the same operation ID, until one of
-// them has a result.
+// adminCommand tracks a command that the operator has issued. Every attempt carries the same
+// operation ID, and attempts continue until one of them returns a result.
 type adminCommand struct {
 	w       *world
 	id      string
@@ -45,12 +45,16 @@ type adminCommand struct {
 // runAdminCommand sends an admin command, and retries the command until it has a result or it times out.
 func (w *world) runAdminCommand(command state.Command) *adminCommand {
 	a := &adminCommand{
-		w: w, id: fmt.Sprintf("op-%d", len(w.commands)), command: command, seenMap: cmp.Or(w.operatorMap, w.raft.machine.Map()),
+		w:        w,
+		id:       fmt.Sprintf("op-%d", len(w.commands)),
+		command:  command,
+		seenMap:  cmp.Or(w.operatorMap, w.raft.machine.Map()),
 		deadline: w.now.add(adminCommandTimeout),
 	}
 	w.commands[a.id] = a
 	w.coverage[adminCommands]++
 	w.logf("admin command %s: %T %+v", a.id, command, command)
+
 	a.attempt()
 	return a
 }
@@ -64,12 +68,14 @@ func (a *adminCommand) attempt() {
 		a.retryOrGiveUp(false)
 		return
 	}
+
 	replied := false
 	reply := func(applied *state.OperationRecord, maybeApplied bool) {
 		if !w.healed && w.chance(w.profile.unreliableAdmin) {
 			w.coverage[adminRepliesLost]++
 			return
 		}
+
 		first := !replied
 		replied = true
 		switch {
@@ -79,12 +85,14 @@ func (a *adminCommand) attempt() {
 			a.retryOrGiveUp(maybeApplied)
 		}
 	}
+
 	w.after(adminAttemptTimeout, func() {
 		if !replied {
 			replied = true
 			a.retryOrGiveUp(true)
 		}
 	})
+
 	send := func() { a.forward(via, reply) }
 	switch {
 	case w.healed || !w.chance(w.profile.unreliableAdmin):
@@ -128,8 +136,9 @@ func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(*state.Ope
 		reply(&o, false)
 		return
 	}
+
 	c := state.AdminCommand{ID: a.id, Command: a.command, Node: nodeOf(a.command)}
-	if p, of := partitionOf(a.command); of {
+	if p, ok := partitionOf(a.command); ok {
 		c.Partition = p
 	}
 	leader.propose(c, func(result *state.Result) {
@@ -165,19 +174,21 @@ func partitionOf(c state.Command) (partition.ID, bool) {
 	return 0, false
 }
 
-// handleResult takes the result of the operation, which may come from an earlier attempt.
+// handleResult records the result of the operation, which may come from an earlier attempt.
 func (a *adminCommand) handleResult(o *state.OperationRecord) {
 	// Coordinators that were restored from a backup have forgotten their replies.
 	remembered := a.w.restore.count == 0
 	if remembered && a.result != nil && *o != *a.result {
 		a.w.fail("%s has the result %+v, and had %+v before", a, *o, *a.result)
 	}
+
 	a.result = o
 	outcome := commandApplied
 	if o.Rejected != "" {
 		outcome = commandRejected
 		a.w.coverage[adminRejected]++
 	}
+
 	switch a.outcome {
 	case commandPending, commandUnknown:
 		a.outcome = outcome
@@ -188,6 +199,7 @@ func (a *adminCommand) handleResult(o *state.OperationRecord) {
 		}
 	case commandApplied, commandRejected:
 	}
+
 	if a.maybeApplied {
 		a.w.coverage[adminResultsLate]++
 	}

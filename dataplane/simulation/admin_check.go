@@ -21,6 +21,7 @@ func (w *world) checkCommand(c state.Command, before, after *partition.Map) {
 	if before == after {
 		return
 	}
+
 	switch v := c.(type) {
 	case state.LoseReplicas:
 		w.coverage[markedReplicasLost]++
@@ -44,7 +45,8 @@ func (w *world) checkCommand(c state.Command, before, after *partition.Map) {
 	case state.SetMembership:
 		w.checkNodeChange(v.Node, before, after, func(n *partition.Node) { n.Membership = v.Membership })
 		if n, known := before.Node(v.Node); known && !byOperator && n.Membership != v.PreviousMembership {
-			w.fail("the rebalancer changes %s from %v to %v, but it was %v", v.Node, v.PreviousMembership, v.Membership, n.Membership)
+			w.fail("the rebalancer changes %s from %v to %v, but it was %v",
+				v.Node, v.PreviousMembership, v.Membership, n.Membership)
 		}
 		w.checkActiveNodes(v, after)
 	case state.SetRebalance:
@@ -80,8 +82,7 @@ func (w *world) checkRecovery(id partition.ID, seenMap, before *partition.Map) {
 	}
 }
 
-// checkNodeChange checks that a command changed one setting of a node, and nothing else of
-// it.
+// checkNodeChange checks that a command changed one setting of a node and left the rest alone.
 func (w *world) checkNodeChange(id partition.NodeID, before, after *partition.Map, change func(*partition.Node)) {
 	was, _ := before.Node(id)
 	is, known := after.Node(id)
@@ -89,9 +90,12 @@ func (w *world) checkNodeChange(id partition.NodeID, before, after *partition.Ma
 		w.fail("a command that changes a setting of %s adds or removes the node", id)
 		return
 	}
+
 	want := *was
 	change(&want)
-	if want.Membership != is.Membership || want.Weight != is.Weight || want.Store != is.Store || want.IncarnationNumber != is.IncarnationNumber {
+	sameSettings := want.Membership == is.Membership && want.Weight == is.Weight
+	sameProcess := want.Store == is.Store && want.IncarnationNumber == is.IncarnationNumber
+	if !sameSettings || !sameProcess {
 		w.fail("%s is %v with weight %v, want %v with %v", id, is.Membership, is.Weight, want.Membership, want.Weight)
 	}
 }
@@ -104,7 +108,9 @@ func (w *world) checkActiveNodes(v state.SetMembership, after *partition.Map) {
 			active++
 		}
 	}
+
 	if v.Membership != partition.Active && active < after.Settings.ReplicationFactor {
-		w.fail("%s becomes %v, and leaves %d active nodes for %d replicas", v.Node, v.Membership, active, after.Settings.ReplicationFactor)
+		w.fail("%s becomes %v, and leaves %d active nodes for %d replicas",
+			v.Node, v.Membership, active, after.Settings.ReplicationFactor)
 	}
 }

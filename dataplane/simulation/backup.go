@@ -25,7 +25,7 @@ var (
 	errNotDone  = errors.New("no attempt has ended")
 )
 
-// runBackups makes attempts at random nodes until the faults end. The attempts may overlap.
+// runBackups keeps looking for a point in time from random nodes until the faults end. The attempts may overlap.
 func (w *world) runBackups() {
 	if !w.healed {
 		w.findPointInTime(func(error) {})
@@ -47,10 +47,12 @@ func (w *world) probeBackup(failed int) {
 func (w *world) findPointInTime(done func(error)) {
 	n := w.nodes[w.pick(w.profile.nodes)]
 	p := n.process
-	if !n.up || p.isFenced() || p.currentMap == nil || !p.currentMap.Placed() {
+	canDrive := n.up && !p.isFenced()
+	if !canDrive || p.currentMap == nil || !p.currentMap.Placed() {
 		done(errNoDriver)
 		return
 	}
+
 	var began uint64
 	id := w.random.Uint64()
 	attempt, requests := hold.Begin(id, p.currentMap)
@@ -62,6 +64,7 @@ func (w *world) findPointInTime(done func(error)) {
 		if !attempt.IsDone() {
 			return
 		}
+
 		points, err := attempt.Result()
 		w.logf("%s ends a hold: %v, error %v", n.id, points, err)
 		if err == nil {
@@ -70,6 +73,7 @@ func (w *world) findPointInTime(done func(error)) {
 		}
 		done(err)
 	}
+
 	p.later(0, func() { // a paused driver begins later, with its old map
 		began = w.coverage[entriesCommitted]
 		send(requests)
@@ -87,11 +91,13 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 			reply(replies, err)
 		}
 	}
+
 	carry := w.net.sendOnce
 	if q.To == p.n.id {
 		to = p.n.index
 		carry = func(_, _ int, arrive func()) { arrive() }
 	}
+
 	timeout := q.Timeout()
 	delay := time.Duration(0)
 	if !w.healed && w.chance(slowHolds) {
@@ -99,6 +105,7 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 		timeout += delay
 	}
 	p.later(timeout, func() { once(nil, errNoReply) })
+
 	carry(p.n.index, to, func() {
 		if !w.nodes[to].up {
 			return
@@ -121,6 +128,7 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 				w.tails[heldPartition{q.ID, id}] = tail
 			}
 		})
+
 		switch replies[i].Result {
 		case replica.HoldOver:
 			w.coverage[holdsOver]++
@@ -129,13 +137,14 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 		default:
 		}
 	}
+
 	w.logf("%s replies to %+v with %+v", p.n.id, *q, replies)
 	return replies
 }
 
-// checkPointInTime checks that all partitions were at the points at the same time, during the attempt. Time is counted
-// in the commits of all partitions here, because several may have the same virtual instant. The attempt began
-// after the commit with the number began. The result is the first such time.
+// checkPointInTime checks that there was a moment during the attempt when every partition stood at its point, and
+// returns the first such moment. Because several commits may share a virtual instant, time is measured here by
+// numbering the commits of all partitions. The attempt started after commit number began.
 func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began uint64) uint64 {
 	w.coverage[pointsInTimeFound]++
 	from := began
@@ -146,6 +155,7 @@ func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began u
 		if t.recoveredAt != never {
 			continue // an unsafe recovery has replaced the partition's history
 		}
+
 		if tail := w.tails[heldPartition{attempt, t.id}]; tail != nil {
 			w.coverage[tailsHeld]++
 			first, next := t.commitsAroundTail(tail, at)
@@ -153,18 +163,24 @@ func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began u
 			until = min(until, next)
 			continue
 		}
-		if at == 0 || at > uint64(len(t.log)) || t.log[at-1].Position != p.Position || t.log[at-1].LoggedAt > p.Now ||
-			(t.hashes[at-1] != p.Hash && !w.hadCorruptHash(t.id)) {
+
+		inLog := at > 0 && at <= uint64(len(t.log)) && t.log[at-1].Position == p.Position
+		hashMatches := inLog && (t.hashes[at-1] == p.Hash || w.hadCorruptHash(t.id))
+		if !hashMatches || t.log[at-1].LoggedAt > p.Now {
 			w.fail("a backup has %s at %+v, which is no committed state", t.id, p)
 			return 0
 		}
+
 		from = max(from, t.commitNumbers[at-1])
 		if at < uint64(len(t.log)) {
 			until = min(until, t.commitNumbers[at])
 		}
 	}
+
 	if from >= until {
-		w.fail("a backup has the partitions at %+v, where they never stood together during its hold: it needs commit %d of the cluster, and lacks commit %d", points, from, until)
+		w.fail("a backup has the partitions at %+v, where they never stood together during its hold: "+
+			"it needs commit %d of the cluster, and lacks commit %d",
+			points, from, until)
 	}
 	return from
 }
@@ -175,19 +191,22 @@ type heldPartition struct {
 	id      partition.ID
 }
 
-// commitsAroundTail returns the numbers of two commits, for a backup of a stranded primary up to the sequence end: the
-// last applied one, and the first one that the backup lacks. The tail itself may commit later, or never (B4).
+// commitsAroundTail locates the backup of a stranded primary, which reaches up to sequence end, among the cluster's
+// commits. It returns the numbers of the last commit that the primary applied and of the first that the backup lacks.
+// The tail itself may commit later, or never (B4).
 func (t *groundTruth) commitsAroundTail(tail []*entry.Entry, end uint64) (applied, lacked uint64) {
 	committed := uint64(len(t.log))
 	at := min(tail[0].Sequence-1, committed)
 	if at > 0 {
 		applied = t.commitNumbers[at-1]
 	}
+
 	for _, e := range tail {
 		if at < min(end, committed) && t.log[at].Position == e.Position {
 			at++
 		}
 	}
+
 	if at == committed {
 		return applied, math.MaxUint64
 	}
@@ -197,6 +216,7 @@ func (t *groundTruth) commitsAroundTail(tail []*entry.Entry, end uint64) (applie
 // checkBackupProbe checks that a backup was possible after the faults.
 func (w *world) checkBackupProbe() {
 	if w.backupErr != nil && !w.needsOperator() {
-		w.fail("NOT SERVING: no backup found a point in time %v after the last fault: %v", w.recoveryPeriod, w.backupErr)
+		w.fail("NOT SERVING: no backup found a point in time %v after the last fault: %v",
+			w.recoveryPeriod, w.backupErr)
 	}
 }

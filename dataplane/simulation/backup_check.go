@@ -15,12 +15,13 @@ type dataBackup struct {
 	decisions entry.Decisions
 }
 
-// checkBackup checks that a backup has each transaction wholly or not at all (rule B5). The partitions have stood at
-// the points at a moment of the reference store.
+// checkBackup checks that a backup contains each transaction either completely or not at all (rule B5). The given
+// moment is the one at which, in the reference store, all partitions stood at their points.
 func (w *world) checkBackup(attempt uint64, points []replica.Point, decisions entry.Decisions, moment uint64) {
 	if w.reference.isVoid || w.hasFailed() {
 		return
 	}
+
 	b := dataBackup{w: w, decisions: decisions}
 	hasTail := false
 	for id, t := range w.truth {
@@ -31,6 +32,7 @@ func (w *world) checkBackup(attempt uint64, points []replica.Point, decisions en
 			b.logs = append(b.logs, t.log[:points[id].Position.Sequence])
 		}
 	}
+
 	for _, t := range w.truth {
 		if hasTail {
 			b.checkBranches(t) // a tail may never commit, so the reference store may never have these values (B4)
@@ -53,20 +55,25 @@ func (b *dataBackup) checkValues(t *groundTruth, store contents) {
 			w.coverage[backupLocksApplied]++
 		}
 	}
+
 	for _, write := range restored.unfinished.CommittedWrites(b.decisions) {
 		restored.write(&write)
 	}
+
 	for _, k := range w.keys {
 		if k.partition != t.id {
 			continue
 		}
-		if got, want := restored.find(k.name), store(k.name); (got != nil) != want.present || (got != nil && !bytes.Equal(got.value, want.value)) {
-			w.fail("a backup has %+v in %s, want %q (present: %t) as in the reference store", got, k.name, want.value, want.present)
+		got, want := restored.find(k.name), store(k.name)
+		present := got != nil
+		if present != want.present || (present && !bytes.Equal(got.value, want.value)) {
+			w.fail("a backup has %+v in %s, want %q (present: %t) as in the reference store",
+				got, k.name, want.value, want.present)
 		}
 	}
 }
 
-// checkBranches checks that a partition's transactions have the same branch at their homes and their participants.
+// checkBranches checks that each of a partition's transactions took the same branch at its home and its participants.
 func (b *dataBackup) checkBranches(t *groundTruth) {
 	for _, e := range b.logs[t.id] {
 		s := e.Step()
@@ -86,7 +93,8 @@ func (b *dataBackup) checkBranches(t *groundTruth) {
 				want = decide.Step().Branch
 			}
 			if got != want {
-				b.w.fail("a backup ends %s of %s with branch %d, want %d as at its home", describeEntry(e), t.id, got, want)
+				b.w.fail("a backup ends %s of %s with branch %d, want %d as at its home",
+					describeEntry(e), t.id, got, want)
 			}
 		default:
 		}

@@ -12,6 +12,22 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The parts of the workload that are the same in every schedule. The profile decides the rest.
+const (
+	callBurstChance        = 0.1 // several calls start at the same instant
+	listChance             = 0.1
+	shortTimeoutChance     = 0.4
+	localTransactionChance = 0.1 // a call becomes a transaction within one partition
+	deleteShare            = 0.12
+	deleteOrTouchShare     = 0.2
+	earlierKeyChance       = 0.6 // an idempotent write takes the Idempotency-Key of a recent call
+	misusedKeyChance       = 0.1 // such a write is a different request rather than a retry
+
+	maxCallBurst    = 10
+	recentCalls     = 12 // how far back a write looks for an Idempotency-Key
+	rememberedETags = 4
+)
+
 // key is one of the few keys that the clients use.
 type key struct {
 	name      []byte
@@ -40,12 +56,12 @@ type call struct {
 	action    replica.Action
 	value     []byte
 	condition replica.Condition
-	// transaction is that of a Transact. Its home is the partition of key, or that of a hot key.
+	// transaction is set if the action is Transact. Its home is the partition of key, or that of a hot key.
 	transaction *transaction.Transaction
 	ttl         time.Duration
 	keepTTL     bool // puts and increments keep the expiry; ttl is zero then
 	format      entry.Format
-	// idempotency is shared with the calls that retry this one; nil: no Idempotency-Key.
+	// idempotency is shared with the calls that retry this one. It is nil without an Idempotency-Key.
 	idempotency *entry.Idempotency
 	timeout     time.Duration
 	node        *node
@@ -68,7 +84,8 @@ type call struct {
 }
 
 func (c *call) String() string {
-	s := fmt.Sprintf("call %d %s %s (%s)", c.index, actionNames[c.action], c.key.name, c.key.partition) + describeTransaction(c.transaction)
+	s := fmt.Sprintf("call %d %s %s (%s)", c.index, actionNames[c.action], c.key.name, c.key.partition)
+	s += describeTransaction(c.transaction)
 	if c.request.Counter != 0 {
 		s += fmt.Sprintf(" request %d", c.request.Counter)
 	}
@@ -81,6 +98,7 @@ func (c *call) String() string {
 	if c.keepTTL {
 		s += " keep ttl"
 	}
+
 	switch {
 	case c.condition.IfMatchAny:
 		s += " if there is a value"
@@ -98,16 +116,18 @@ func (w *world) runClients() {
 	if w.healed {
 		return
 	}
+
 	mean := w.profile.callInterval
-	if w.chance(0.1) {
-		for range w.pick(10) {
+	if w.chance(callBurstChance) {
+		for range w.pick(maxCallBurst) {
 			w.startCall()
 		}
 	}
 	w.startCall()
-	if w.chance(0.1) {
+	if w.chance(listChance) {
 		w.startList()
 	}
+
 	w.after(w.exponential(mean), w.runClients)
 }
 
@@ -116,20 +136,22 @@ func (w *world) startCall() {
 	c := &call{
 		w: w, index: len(w.calls), key: &w.keys[w.pick(len(w.keys))], timeout: 10 * time.Second,
 	}
-	if w.chance(0.4) && !w.profile.longTimeouts {
+	if w.chance(shortTimeoutChance) && !w.profile.longTimeouts {
 		c.timeout = w.between(50*time.Millisecond, 3*time.Second)
 	}
+
 	switch x := w.random.Float64(); {
 	case x < w.profile.reads:
 		c.action = replica.Get
-	case x < w.profile.reads+0.12:
+	case x < w.profile.reads+deleteShare:
 		c.action = replica.Delete
-	case x < w.profile.reads+0.2:
+	case x < w.profile.reads+deleteOrTouchShare:
 		c.action = replica.Touch
 	default:
 		c.action = replica.Put
 		c.format = [...]entry.Format{"", "text/plain", "text/html\ngzip"}[w.pick(3)]
 	}
+
 	if c.action != replica.Get && w.chance(w.profile.conditional) {
 		c.condition = c.randomCondition()
 	}
@@ -138,14 +160,18 @@ func (w *world) startCall() {
 	} else if c.action == replica.Put {
 		c.keepTTL = w.chance(w.profile.ttls)
 	}
-	if maySpan := w.profile.spanning > 0 && w.chance(w.profile.spanning); maySpan || w.chance(0.1) {
+
+	maySpan := w.profile.spanning > 0 && w.chance(w.profile.spanning)
+	if maySpan || w.chance(localTransactionChance) {
 		c.condition = replica.Condition{}
 		c.format = ""
 		c.drawTransaction(maySpan)
 	}
+
 	if !c.isRead() && w.chance(w.profile.idempotent) {
 		c.setIdempotencyKey()
 	}
+
 	at := w.nodes[w.pick(len(w.nodes))]
 	if !at.up {
 		at = w.nodes[w.pick(w.profile.nodes)]
@@ -159,17 +185,19 @@ func (w *world) startCall() {
 func (c *call) setIdempotencyKey() {
 	w := c.w
 	var earlier *call
-	if n := len(w.idempotentCalls); n > 0 && w.chance(0.6) {
-		earlier = w.idempotentCalls[max(0, n-1-w.pick(12))]
+	if n := len(w.idempotentCalls); n > 0 && w.chance(earlierKeyChance) {
+		earlier = w.idempotentCalls[max(0, n-1-w.pick(recentCalls))]
 	}
+
 	id := new(entry.Idempotency)
 	binary.BigEndian.PutUint64(id.ID[:], uint64(len(w.idempotentCalls)+1))
-	w.fingerprints++ // the call's index would not do: a call to a node that is down does not take place
+	w.fingerprints++ // the call's index is not unique, because a call to a node that is down is never recorded
 	binary.BigEndian.PutUint64(id.Fingerprint[:], w.fingerprints)
+
 	switch {
 	case earlier == nil:
 		w.idempotentCalls = append(w.idempotentCalls, c)
-	case w.chance(0.1):
+	case w.chance(misusedKeyChance):
 		c.key = earlier.key
 		c.condition = replica.Condition{} // c's ETags belong to another key
 		id.ID = earlier.idempotency.ID
@@ -193,6 +221,7 @@ func (c *call) setIdempotencyKey() {
 	c.idempotency = id
 }
 
+// randomCondition draws a precondition for a write. The thresholds are cumulative probabilities.
 func (c *call) randomCondition() replica.Condition {
 	w := c.w
 	etags := c.key.etags
@@ -216,18 +245,21 @@ func (w *world) sendCall(c *call, n *node) {
 	if !n.up {
 		return
 	}
+
 	if c.action == replica.Put && c.value == nil {
 		c.value = fmt.Appendf(nil, "value-%d", c.index)
 		if w.profile.spanning > 0 && c.index%8 != 0 {
 			c.value = fmt.Append(nil, c.index) // otherwise increments would reject most transactions
 		}
 	}
+
 	c.startedAt = w.now
 	c.startMoment = w.reference.now()
 	c.minSequence = w.truth[c.key.partition].key(c.key.name).lastSeen
 	c.partitionSequence = w.truth[c.key.partition].lastSeen
 	w.calls = append(w.calls, c)
 	w.coverage[callsMade]++
+
 	p := n.process
 	p.later(w.between(50*time.Microsecond, time.Millisecond), func() { p.handleCall(c) })
 }
@@ -276,6 +308,7 @@ func (c *call) handleResponse(v routing.Verdict, a replica.Response) {
 	if w.trace.text {
 		w.logf("%s ends: %s, sequence %d", c, callOutcomeNames[c.outcome], c.sequence)
 	}
+
 	w.reference.checkResponse(c, &a)
 	if c.transaction != nil {
 		if (c.outcome == callApplied || c.outcome == callDecided) && !c.spansPartitions() {
@@ -283,10 +316,11 @@ func (c *call) handleResponse(v routing.Verdict, a replica.Response) {
 		}
 		return
 	}
+
 	if c.outcome != callUnknown && c.outcome != callNotApplied {
 		if c.sequence != 0 && !w.mayChangeLineage() {
 			c.key.etags = append(c.key.etags, entry.ETag{Lineage: a.Lineage, Sequence: c.sequence})
-			if len(c.key.etags) > 4 {
+			if len(c.key.etags) > rememberedETags {
 				c.key.etags = c.key.etags[1:]
 			}
 		}

@@ -19,10 +19,10 @@ func (w *world) regularNodes() []*node { return w.nodes[:w.profile.nodes] }
 // spare returns the machine that clones run on.
 func (w *world) spare() *node { return w.nodes[w.profile.nodes] }
 
-// isIdle reports whether the machine has no node. Only the spare machine may have none.
+// isIdle reports whether no node is assigned to the machine, which happens only to the spare machine.
 func (n *node) isIdle() bool { return n.id == "" }
 
-// newAddress returns an address that no process has had.
+// newAddress returns an address that no process has used before.
 func (w *world) newAddress() int {
 	w.addressCount++
 	return w.addressCount
@@ -32,7 +32,8 @@ func (n *node) peerAddr() string { return fmt.Sprintf("%s-%d:7071", n.id, n.addr
 
 // machineOf returns the machine where a node runs according to the coordinators' map.
 func (w *world) machineOf(id partition.NodeID) *node {
-	if mapped, known := w.raft.machine.Map().Node(id); known && w.spare().id == id && mapped.PeerAddr == w.spare().peerAddr() {
+	mapped, known := w.raft.machine.Map().Node(id)
+	if known && w.spare().id == id && mapped.PeerAddr == w.spare().peerAddr() {
 		return w.spare()
 	}
 	return w.nodes[w.nodeIndex(id)]
@@ -54,19 +55,20 @@ func (p *process) machineOf(id partition.NodeID) int {
 // to a newer map.
 func (p *process) disconnectMoved() {
 	for to, other := range p.n.w.nodes {
-		if p.links[to].up && !other.isIdle() && other.id != p.n.id && p.machineOf(other.id) != to {
+		isPeer := !other.isIdle() && other.id != p.n.id
+		if p.links[to].up && isPeer && p.machineOf(other.id) != to {
 			p.disconnect(to)
 		}
 	}
 }
 
-// isAtMappedAddress reports whether the map has the node's address.
+// isAtMappedAddress reports whether the node runs at the address that the map lists for it, if any.
 func (n *node) isAtMappedAddress() bool {
 	mapped, known := n.w.raft.machine.Map().Node(n.id)
 	return !known || mapped.PeerAddr == n.peerAddr()
 }
 
-// useMappedAddress gives the node the address that the map has.
+// useMappedAddress moves the node to the address that the map lists for it.
 func (n *node) useMappedAddress() {
 	if mapped, known := n.w.raft.machine.Map().Node(n.id); known {
 		_, _ = fmt.Sscanf(mapped.PeerAddr, string(n.id)+"-%d:7071", &n.address)
@@ -76,25 +78,33 @@ func (n *node) useMappedAddress() {
 // startClone starts a copy of a running node's directory on the spare machine.
 func (w *world) startClone(n *node) {
 	s := w.spare()
-	if !s.isIdle() || !n.up || n.isReplaced() || n.process.shuttingDown || w.profile.unsafeRecovery || !n.isLatestIn(w.raft.machine.Map()) || !w.canMove(n) {
+	if !s.isIdle() || w.profile.unsafeRecovery {
 		return
 	}
+	isRunning := n.up && !n.isReplaced() && !n.process.shuttingDown
+	if !isRunning || !n.isLatestIn(w.raft.machine.Map()) || !w.canMove(n) {
+		return
+	}
+
 	w.coverage[faultClonedDirectory]++
 	s.id = n.id
 	s.disk = n.disk.clone()
 	s.address = w.newAddress()
 	w.logf("a clone of %s is started at %s", n.id, s.peerAddr())
+
 	switch w.pick(3) {
 	case 0:
 		n.pause(w.between(w.timings.Lease, 4*time.Second))
 	case 1:
 		w.isolateNode(n)
 	}
+
 	for _, other := range w.regularNodes() {
 		if other.up && other.id != s.id {
 			other.process.dial(s.index)
 		}
 	}
+
 	w.after(w.between(0, 300*time.Millisecond), s.start)
 	w.after(w.between(2*time.Second, 8*time.Second), w.resolveClone)
 }
@@ -107,6 +117,7 @@ func (w *world) resolveClone() {
 	if s.isIdle() {
 		return
 	}
+
 	base := w.nodes[w.nodeIndex(s.id)]
 	accepted := s.isAcceptedClone()
 	s.crash(false)
@@ -118,6 +129,7 @@ func (w *world) resolveClone() {
 		base.stoppedClones = append(base.stoppedClones, s.disk)
 		base.cloneStoppedAt = w.now
 	}
+
 	s.id = ""
 	s.disk = w.newDisk()
 	base.start()
@@ -129,6 +141,7 @@ func (n *node) adoptDisk(d *disk) {
 	w := n.w
 	w.logf("%s uses its cloned directory from now on", n.id)
 	n.crash(false)
+
 	w.lostDisks = append(w.lostDisks, n.disk)
 	n.disk = d
 	n.backup = nil
@@ -138,15 +151,18 @@ func (n *node) adoptDisk(d *disk) {
 	n.start()
 }
 
-// correctAddresses does what an operator does about a node with an empty disk that the
-// coordinators reject at its address: the operator restarts the node at the address that the map has.
+// correctAddresses plays the operator for nodes with an empty disk that the coordinators reject
+// because of their address. It restarts them at the address listed in the map.
 func (w *world) correctAddresses() {
 	m := w.raft.machine.Map()
 	for _, n := range w.regularNodes() {
 		mapped, known := m.Node(n.id)
-		if !known || !n.up || n.paused || n.process.isRegistered() || mapped.Store == n.disk.store || n.isAtMappedAddress() || w.now < n.startedAt.add(3*time.Second) {
+		isRegistering := n.up && !n.paused && !n.process.isRegistered()
+		isMisplaced := known && mapped.Store != n.disk.store && !n.isAtMappedAddress()
+		if !isRegistering || !isMisplaced || w.now < n.startedAt.add(3*time.Second) {
 			continue
 		}
+
 		w.logf("%s starts at the address that the map has", n.id)
 		n.crash(false)
 		n.useMappedAddress()
@@ -162,21 +178,31 @@ const maxRegistrationDelay = 5 * time.Second
 // clone's registration is on its way. The node's copies would no longer count.
 func (w *world) cloneMayRegister() bool {
 	return slices.ContainsFunc(w.regularNodes(), func(n *node) bool {
-		return len(n.stoppedClones) > 0 && (w.now < n.cloneStoppedAt.add(maxRegistrationDelay) || w.raft.isRegistrationPending(n.id))
+		if len(n.stoppedClones) == 0 {
+			return false
+		}
+		return w.now < n.cloneStoppedAt.add(maxRegistrationDelay) || w.raft.isRegistrationPending(n.id)
 	})
 }
 
 // adoptLateClones handles clones that were stopped, but whose registration arrived later and
-// replaced their node. It gives the node the directory that has the map's incarnation. That may be an earlier
-// clone than the last one.
+// replaced their node. The node adopts the directory of the incarnation that the map names, which need not
+// belong to the most recent clone.
 func (w *world) adoptLateClones() {
 	m := w.raft.machine.Map()
 	for _, n := range w.regularNodes() {
 		mapped, known := m.Node(n.id)
-		if !known || n.originalDisk != nil || !w.spare().isIdle() || mapped.Store != n.disk.store || n.disk.incarnations.contains(mapped.Incarnation()) {
+		if !known || n.originalDisk != nil || !w.spare().isIdle() {
 			continue
 		}
-		if i := slices.IndexFunc(n.stoppedClones, func(d *disk) bool { return d.store == mapped.Store && d.incarnations.contains(mapped.Incarnation()) }); i >= 0 {
+		if mapped.Store != n.disk.store || n.disk.incarnations.contains(mapped.Incarnation()) {
+			continue
+		}
+
+		isMapped := func(d *disk) bool {
+			return d.store == mapped.Store && d.incarnations.contains(mapped.Incarnation())
+		}
+		if i := slices.IndexFunc(n.stoppedClones, isMapped); i >= 0 {
 			w.coverage[clonesAcceptedLate]++
 			n.adoptDisk(n.stoppedClones[i])
 		}
@@ -187,28 +213,37 @@ func (w *world) adoptLateClones() {
 func (n *node) isAcceptedClone() bool {
 	mapped, known := n.w.raft.machine.Map().Node(n.id)
 	base := n.w.nodes[n.w.nodeIndex(n.id)]
-	return known && n.disk.incarnations.contains(mapped.Incarnation()) && !base.disk.incarnations.contains(mapped.Incarnation())
+	return known && n.disk.incarnations.contains(mapped.Incarnation()) &&
+		!base.disk.incarnations.contains(mapped.Incarnation())
 }
 
-// stopIfReplacedByClone stops a process that a clone has replaced, and reports whether one
-// has. The operator does not start the process again: see resolveClone.
+// stopIfReplacedByClone stops the process if a clone has replaced it, and reports whether it did.
+// The operator does not restart the process: see resolveClone.
 func (p *process) stopIfReplacedByClone() bool {
 	w := p.n.w
 	if w.spare().id != p.n.id || p.n == w.spare() || !w.spare().isAcceptedClone() {
 		return false
 	}
+
 	w.coverage[processesReplacedByClone]++
 	p.later(w.between(0, time.Second), func() { p.n.crash(false) })
 	return true
 }
 
-// acceptIncarnations does what an operator does about directories that hold the only copy
-// of a partition: the operator accepts those that are the node's own.
+// acceptIncarnations plays the operator for moved directories that hold the only copy of a partition.
+// It approves those that really belong to their node.
 func (w *world) acceptIncarnations(asked *coordinator) {
 	for _, u := range asked.machine.UnsettledIncarnations() {
-		if n := w.nodes[w.nodeIndex(u.Node)]; u.AddressChanged && !u.Approved && n.up && n.peerAddr() == u.PeerAddr && n.disk.store == u.Store {
+		n := w.nodes[w.nodeIndex(u.Node)]
+		isGenuine := n.up && n.peerAddr() == u.PeerAddr && n.disk.store == u.Store
+		if u.AddressChanged && !u.Approved && isGenuine {
 			w.coverage[incarnationsApproved]++
-			w.runAdminCommand(state.AcceptIncarnation{Node: u.Node, Store: u.Store, Incarnation: u.Incarnation, AcceptedIncarnation: u.AcceptedIncarnation})
+			w.runAdminCommand(state.AcceptIncarnation{
+				Node:                u.Node,
+				Store:               u.Store,
+				Incarnation:         u.Incarnation,
+				AcceptedIncarnation: u.AcceptedIncarnation,
+			})
 		}
 	}
 }

@@ -15,7 +15,7 @@ const (
 	coordinatorCount   = 3
 )
 
-// coordinator is one of the three coordinators. It has a Raft member with a state machine,
+// coordinator is one of the three coordinators. It consists of a Raft member with a state machine,
 // and its own list of live nodes.
 type coordinator struct {
 	w     *world
@@ -25,7 +25,7 @@ type coordinator struct {
 	raftMember
 	binary                partition.ClusterVersion // the highest cluster version of the installed binary
 	highestClusterVersion partition.ClusterVersion // the same for the running binary
-	isLeading             bool                     // the coordinator is Raft's leader, and has applied all earlier entries
+	isLeading             bool                     // Raft elected the coordinator, which has since caught up
 	isVerifying           bool                     // the coordinator verifies its leadership, to compare a node's map
 	restoreMark           state.RaftPosition       // the last entry of a restored and marked directory, or notMarked
 	clock                 clock
@@ -45,12 +45,13 @@ func (w *world) newCoordinator(i int) *coordinator {
 
 func (c *coordinator) now() time.Duration { return time.Duration(c.clock.read(c.w.now)) }
 
-// start begins a process. The process knows nothing about the nodes, and not which entries after its
+// start starts a new process, which knows neither which nodes are alive nor which entries after its
 // snapshot are committed.
 func (c *coordinator) start() {
 	if c.isDiskLost {
 		return
 	}
+
 	c.up = true
 	c.highestClusterVersion = c.binary
 	c.detector = liveness.New(leaderTickInterval)
@@ -59,6 +60,7 @@ func (c *coordinator) start() {
 	c.applyPausedUntil = 0
 	c.writesDoneAt = 0
 	c.isVerifying = false
+
 	c.restoreSnapshot(c.snapshot, c.snapshotIndex)
 	c.resetElectionTimer()
 }
@@ -83,11 +85,17 @@ func (c *coordinator) runLeader(term uint64) {
 	if !c.up || !c.isLeading || c.term != term {
 		return
 	}
+
 	propose := func(command state.Command) { c.propose(command, func(*state.Result) {}) }
 	m := c.machine.Map()
 	switch {
 	case m.ClusterID == "":
-		propose(state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, ClusterVersion: oldBinary})
+		propose(state.CreateCluster{
+			ClusterID:      "simulated",
+			Application:    "holdfast",
+			Settings:       w.settings,
+			ClusterVersion: oldBinary,
+		})
 	case !m.Placed():
 		w.proposePlacement(m)
 	case c.machine.FrozenMap().Since != 0: // a frozen map must not change
@@ -105,6 +113,7 @@ func (c *coordinator) runLeader(term uint64) {
 			}
 		}
 	}
+
 	d := leaderTickInterval
 	if !w.healed && w.chance(w.profile.lateTicks) {
 		d = w.between(100*time.Millisecond, 900*time.Millisecond)
@@ -117,11 +126,13 @@ func (w *world) proposePlacement(m *partition.Map) {
 	if len(m.Nodes) < w.settings.ExpectNodes || w.placementProposed {
 		return
 	}
+
 	placed, err := partition.Place(m.Nodes, w.settings, w.random.Uint32)
 	if err != nil {
 		w.fail("the partitions cannot be placed: %v", err)
 		return
 	}
+
 	w.placementProposed = true
 	w.after(time.Second, func() { w.placementProposed = false })
 	w.raft.propose(state.PlacePartitions{Configurations: placed})

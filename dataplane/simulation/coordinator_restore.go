@@ -9,6 +9,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// How the operator restores the coordinators.
+const (
+	recreateChance = 0.35 // there is no backup, so the cluster is recreated from its ID and settings
+	markChance     = 0.8  // an operator who marks the first directory as restored also marks a further one
+)
+
 // notMarked is the restoreMark of a directory that is not marked as restored.
 var notMarked state.RaftPosition
 
@@ -18,7 +24,7 @@ type coordinatorRestore struct {
 	pending          bool    // a backup has been made, and will be restored
 	mapBehind        bool    // the backup was restored, and the map is not recovered yet
 	marked           int     // the number of directories that were marked as restored
-	mustFreeze       bool    // some mark counts, because no earlier restore is newer
+	mustFreeze       bool    // at least one mark takes effect, because no earlier restore supersedes it
 	reported         bool    // the map has been frozen since the restore
 	lastTerm         uint64  // the latest term in the backup
 	undisturbedUntil instant // no other fault is injected before this instant
@@ -35,42 +41,55 @@ type backup struct {
 func (r *raftGroup) backUp() backup {
 	b := backup{machine: r.machine.Snapshot(), log: slices.Clip(r.log)}
 	for i, c := range r.w.coordinators {
-		b.members[i] = raftDirectory{term: c.term, log: slices.Clip(c.log), snapshot: c.snapshot, snapshotIndex: c.snapshotIndex}
+		b.members[i] = raftDirectory{
+			term:          c.term,
+			log:           slices.Clip(c.log),
+			snapshot:      c.snapshot,
+			snapshotIndex: c.snapshotIndex,
+		}
 	}
 	return b
 }
 
-// restoreFromBackup makes a backup of all coordinators now, and restores it up to some
-// seconds later. The coordinators then have an earlier map and log.
+// restoreFromBackup backs up all coordinators now and restores them a few seconds later, which
+// takes them back to an earlier map and log.
 func (w *world) restoreFromBackup() {
-	if !w.profile.restoredCoordinators || w.restore.pending || w.restore.mapBehind || !w.raft.machine.Map().Placed() {
+	inProgress := w.restore.pending || w.restore.mapBehind
+	if !w.profile.restoredCoordinators || inProgress || !w.raft.machine.Map().Placed() {
 		return
 	}
+
 	w.restore.pending = true
 	b := w.raft.backUp()
 	marked := w.chance(0.5)
-	recreate := w.chance(0.35)
+	recreate := w.chance(recreateChance)
 	if recreate {
 		b = w.recreatedBackup()
 		marked = false
 	}
+
 	last := w.now.add(9 * time.Second)
 	var try func()
 	try = func() {
-		if !marked && !recreate && !w.isUndisturbed() && w.now < last {
+		// Without marks, only the nodes can reveal the restore, so wait until they are all reachable.
+		reliesOnNodes := !marked && !recreate
+		if reliesOnNodes && !w.isUndisturbed() && w.now < last {
 			w.after(50*time.Millisecond, try)
 			return
 		}
+
 		w.restore.pending = false
 		if w.healed || w.hasFailed() {
 			return
 		}
+
 		marked = marked || (!recreate && !w.isUndisturbed())
 		w.coverage[faultCoordinatorsRestored]++
 		if recreate {
 			w.coverage[faultCoordinatorsRecreated]++
 		}
-		w.logf("the coordinators are restored from a backup (marked: %v): the log goes back from entry %d to %d", marked, len(w.raft.log), len(b.log))
+		w.logf("the coordinators are restored from a backup (marked: %v): the log goes back from entry %d to %d",
+			marked, len(w.raft.log), len(b.log))
 		w.startFromBackup(&b, marked)
 	}
 	w.after(w.between(300*time.Millisecond, 6*time.Second), try)
@@ -79,17 +98,25 @@ func (w *world) restoreFromBackup() {
 // recreatedBackup returns directories for coordinators that have lost all of theirs: they
 // hold only the cluster's ID and settings, as an operator gives them.
 func (w *world) recreatedBackup() backup {
-	create := state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, Recreated: true, ClusterVersion: partition.FirstClusterVersion}
+	create := state.CreateCluster{
+		ClusterID:      "simulated",
+		Application:    "holdfast",
+		Settings:       w.settings,
+		Recreated:      true,
+		ClusterVersion: partition.FirstClusterVersion,
+	}
 	raw, err := state.Encode(create)
 	if err != nil {
 		w.fail("encode the command that creates the cluster again: %v", err)
 		return backup{}
 	}
+
 	m := state.New()
 	e := &logEntry{term: 1, command: raw}
 	m.Apply(1, create)
 	e.mapStamp = m.Map().Stamp()
 	e.lastEvent = m.LastEvent()
+
 	b := backup{machine: m.Snapshot(), log: []*logEntry{e}}
 	for i := range b.members {
 		b.members[i] = raftDirectory{term: 1, log: slices.Clip(b.log)}
@@ -107,11 +134,13 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 		w.fail("restore the backup of the coordinators: %v", err)
 		return
 	}
+
 	for _, c := range w.coordinators {
 		c.stop()
 	}
 	w.suspendLeadership(w.between(300*time.Millisecond, time.Second))
 	w.restore.count++
+
 	newest := r.machine.Map()
 	r.machine = m
 	r.log = b.log
@@ -125,6 +154,7 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	if !marked {
 		w.restore.undisturbedUntil = w.now.add(undisturbedTime)
 	}
+
 	w.restore.marked = 0
 	w.restore.reported = false
 	w.restore.lastTerm = 0
@@ -137,7 +167,7 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 		c.snapshot = d.snapshot
 		c.snapshotIndex = d.snapshotIndex
 		c.restoreMark = notMarked
-		if marked && (i == 0 || w.chance(0.8)) {
+		if marked && (i == 0 || w.chance(markChance)) {
 			w.restore.marked++
 			w.restore.mustFreeze = w.restore.mustFreeze || len(c.log) >= lastReportIndex(b.log)
 			c.restoreMark = state.RaftPosition{Term: c.lastLogTerm(), Index: uint64(len(c.log))}
@@ -173,9 +203,18 @@ func (w *world) allowsFaults() bool { return !w.healed && w.now >= w.restore.und
 
 // isUndisturbed reports whether every node runs, is not about to exit, and has no delayed heartbeats.
 func (w *world) isUndisturbed() bool {
-	return !slices.ContainsFunc(w.nodes, func(n *node) bool {
-		return n.disk.incarnations.latest.Number > 0 && (!n.up || n.paused || n.pendingCrash != nil || n.process.shuttingDown)
-	}) && !w.net.hasFaults() && !slices.ContainsFunc(w.coordinators, func(c *coordinator) bool { return c.stalledUntil > w.now })
+	isDisturbed := func(n *node) bool {
+		if n.disk.incarnations.latest.Number == 0 {
+			return false // the node has never started
+		}
+		isRunning := n.up && !n.paused
+		return !isRunning || n.pendingCrash != nil || n.process.shuttingDown
+	}
+	isStalled := func(c *coordinator) bool { return c.stalledUntil > w.now }
+
+	return !slices.ContainsFunc(w.nodes, isDisturbed) &&
+		!w.net.hasFaults() &&
+		!slices.ContainsFunc(w.coordinators, isStalled)
 }
 
 // checkRestoreMarks checks a command that was applied. If all coordinators are marked as
@@ -183,7 +222,8 @@ func (w *world) isUndisturbed() bool {
 // the logs of the backup are not new.
 func (w *world) checkRestoreMarks(c state.Command, term uint64, before, after *partition.Map) {
 	w.restore.reported = w.restore.reported || w.raft.machine.FrozenMap().Since != 0
-	if w.restore.marked == coordinatorCount && !w.restore.reported && before != after && term > w.restore.lastTerm {
+	isNewChange := before != after && term > w.restore.lastTerm
+	if w.restore.marked == coordinatorCount && !w.restore.reported && isNewChange {
 		w.fail("the coordinators are marked as restored, and apply %T before they freeze the map", c)
 	}
 }
@@ -195,13 +235,14 @@ func (w *world) checkRestoreReported() {
 	}
 }
 
-// reportRestored has the leader commit the mark of this coordinator's directory. It retries
-// that until the mark is committed.
+// reportRestored asks the leader to commit the mark of this coordinator's directory, and retries
+// until the mark is committed.
 func (c *coordinator) reportRestored() {
 	last := c.restoreMark
 	if last.Index == 0 {
 		return
 	}
+
 	if c.up {
 		c.forwardToLeader(func(leader *coordinator) {
 			leader.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
@@ -222,10 +263,12 @@ func (p *process) reportIfMapFrozen() {
 	if p.mapCoordinator == noCoordinator || p.currentMap == nil {
 		return
 	}
+
 	c := w.coordinators[p.mapCoordinator-len(w.nodes)]
 	if !c.up || !w.net.isConnected(p.n.index, c.index) {
 		return
 	}
+
 	if b := c.machine.FrozenMap(); b.Since != 0 && p.isRegistered() && !p.hasReportedTo(&b) {
 		p.reportCopies(c.machine.Map().Version)
 	}
@@ -238,9 +281,14 @@ func (p *process) reportIfMapFrozen() {
 func (c *coordinator) compareMap(node partition.NodeID, have partition.Stamp) {
 	isKnown := c.machine.CompareStamp(have) == state.KnownStamp
 	c.detector.RecordMapComparison(c.now(), node, isKnown)
-	if b := c.machine.FrozenMap(); isKnown || !c.isLeading || c.isVerifying || (b.Since != 0 && b.HighestVersion >= have.Version) {
+
+	frozen := c.machine.FrozenMap()
+	isReported := frozen.Since != 0 && frozen.HighestVersion >= have.Version
+	canVerify := c.isLeading && !c.isVerifying
+	if isKnown || isReported || !canVerify {
 		return
 	}
+
 	c.isVerifying = true
 	c.barrier(func(caughtUp *state.Result) {
 		c.isVerifying = false
@@ -250,8 +298,8 @@ func (c *coordinator) compareMap(node partition.NodeID, have partition.Stamp) {
 	})
 }
 
-// mayPropose reports whether a leader may propose a command now. Before the leader has compared the
-// maps of all nodes, the leader may not change the map.
+// mayPropose reports whether a leader may propose a command now. A leader must not change the map
+// until it has compared the maps of all nodes.
 func (c *coordinator) mayPropose(command state.Command) bool {
 	switch command.(type) {
 	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap:
@@ -260,7 +308,7 @@ func (c *coordinator) mayPropose(command state.Command) bool {
 	return c.machine.FrozenMap().Since != 0 || (c.isLeading && c.detector.AllMapsCompared(c.now(), c.machine.Map()))
 }
 
-// advanceBeyond has the restored coordinators apply commands until their map reaches a
+// advanceBeyond makes the restored coordinators apply commands until their map reaches a
 // version, while they hear from no node. The map's version then no longer shows that they
 // were restored.
 func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
@@ -270,14 +318,17 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 	for i := range b.members {
 		term = max(term, b.members[i].term+1)
 	}
+
 	id := m.Map().Nodes[r.w.pick(len(m.Map().Nodes))].ID
 	for m.Map().Version < version {
 		n, _ := m.Map().Node(id)
-		raw, err := state.EncodeAt(m.Map().ClusterVersion, state.SetWeight{Node: id, Weight: partition.Weight(int(n.Weight)%2 + 1)})
+		toggle := state.SetWeight{Node: id, Weight: partition.Weight(int(n.Weight)%2 + 1)}
+		raw, err := state.EncodeAt(m.Map().ClusterVersion, toggle)
 		if err != nil {
 			r.w.fail("encode a weight for %s: %v", id, err)
 			return
 		}
+
 		e := &logEntry{term: term, command: raw}
 		r.log = append(r.log, e)
 		if result := m.Apply(uint64(len(r.log)), r.w.decodeCommand(e)); result.Err != nil {
@@ -287,6 +338,7 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 		e.mapStamp = m.Map().Stamp()
 		e.lastEvent = m.LastEvent()
 	}
+
 	for i := range b.members {
 		b.members[i].term = term
 		b.members[i].log = slices.Clip(r.log)
@@ -311,12 +363,14 @@ func (p *process) reportCopies(frozen uint64) {
 	if p.currentMap != nil {
 		frozenUpTo = max(frozenUpTo, p.currentMap.Version)
 	}
+
 	p.forEachGroup(func(g *replica.ExecutorGroup, _ replica.Time) {
 		g.Freeze(frozenUpTo)
 		g.Copies(func(c replica.Copy) {
 			p.reportedCopies = append(p.reportedCopies, c.Stored())
 		})
 	})
+
 	r := p.registration()
 	p.sendToLeader(func(c *coordinator) {
 		r.LiveNodes = c.detector.Live(c.now(), c.machine.Map())
@@ -324,7 +378,7 @@ func (p *process) reportCopies(frozen uint64) {
 	})
 }
 
-// recoverMap does what an operator does about a frozen map: the operator runs holdfast recover map once all
+// recoverMap plays the operator for a frozen map, by running holdfast recover map once all
 // nodes have reported. It returns false if the map is not frozen.
 func (w *world) recoverMap() bool {
 	leader := w.raft.leader()

@@ -22,11 +22,12 @@ func (c *diskCopy) isCorrupt() bool {
 	return c.hashCorruption != intactHash || c.unreadable || c.isForeign
 }
 
-// pickIntactCopy returns a copy of the node that may become corrupt; nil if none may. One copy at a time is
-// corrupt, and only while another disk has everything.
+// pickIntactCopy returns one of the node's copies that can safely be corrupted, or nil if there is none. Only one
+// copy is corrupt at a time, and only while another disk holds every acknowledged write.
 func (w *world) pickIntactCopy(n *node, fault string) *diskCopy {
 	id := partition.ID(w.pick(w.settings.Partitions))
-	if !n.up || !n.disk.copies[id].exists || n.disk.isDropping(id) || !w.canWipe(n) {
+	holdsCopy := n.disk.copies[id].exists && !n.disk.isDropping(id)
+	if !n.up || !holdsCopy || !w.canWipe(n) {
 		return nil
 	}
 	for id := range w.settings.Partitions {
@@ -34,6 +35,7 @@ func (w *world) pickIntactCopy(n *node, fault string) *diskCopy {
 			return nil
 		}
 	}
+
 	w.logf("the copy of %s at %s has %s from now on", id, n.id, fault)
 	return &n.disk.copies[id]
 }
@@ -56,21 +58,25 @@ func (w *world) damageFile(n *node) {
 	}
 }
 
-// hearCopy lets a copy of the cluster reach the node just before a map does, if that fault is pending. The
-// map makes the node a learner. The copy's configuration of that epoch has no primary: with two primaries
-// in one epoch, no promise would hold.
+// hearCopy injects a pending fault: just before the node receives a map that makes it a learner, it receives a
+// configuration of the same epoch from a copy of the cluster. That configuration names no primary, because no
+// guarantee would hold with two primaries in one epoch.
 func (p *process) hearCopy(m *partition.Map) {
 	n := p.n
 	w := n.w
 	if !n.hearsCopy || w.healed || !p.isRegistered() {
 		return
 	}
+
 	for _, c := range m.Partitions {
 		_, eligible := partition.FindReplica(c.Eligible, n.id)
 		d := &n.disk.copies[c.ID]
-		if !n.hearsCopy || !c.IsLearner(n.id) || eligible || c.Primary == "" || !d.exists || n.disk.isDropping(c.ID) || d.adopted >= c.Epoch {
+		becomesLearner := c.IsLearner(n.id) && !eligible && c.Primary != ""
+		holdsOlderCopy := d.exists && !n.disk.isDropping(c.ID) && d.adopted < c.Epoch
+		if !n.hearsCopy || !becomesLearner || !holdsOlderCopy {
 			continue
 		}
+
 		foreign := c.Clone()
 		foreign.Primary = ""
 		foreign.Replicas = nil
@@ -80,6 +86,7 @@ func (p *process) hearCopy(m *partition.Map) {
 		w.foreignConfigurations = append(w.foreignConfigurations, foreign)
 		w.coverage[faultForeignConfiguration]++
 		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
+
 		p.group(c.ID).input(func(g *replica.ExecutorGroup, now replica.Time) {
 			if s, _ := g.Status(c.ID); s.Epoch >= c.Epoch || p.states[c.ID] == nil || n.disk.isDropping(c.ID) {
 				return // the replica has moved on while this input waited
@@ -102,9 +109,12 @@ func (s *replicaState) readFile(key []byte) error {
 	if p.n.disk.isDropping(s.id) {
 		return nil // the damage is in the file of an earlier replica
 	}
+
 	p.later(0, func() {
 		if p.states[s.id] == s {
-			p.group(s.id).input(func(g *replica.ExecutorGroup, now replica.Time) { g.MarkDamaged(now, s.id, errDamagedFile.Error()) })
+			p.group(s.id).input(func(g *replica.ExecutorGroup, now replica.Time) {
+				g.MarkDamaged(now, s.id, errDamagedFile.Error())
+			})
 		}
 	})
 	return errDamagedFile
@@ -116,11 +126,12 @@ func isInIntactPart(key []byte) bool { return len(key) > 0 && key[len(key)-1]%2 
 // so the partition gets no further replica.
 func (w *world) hasOnlyDamagedReplicas(id partition.ID) bool {
 	inSync := w.raft.machine.Map().Partitions[id].Replicas
-	return len(inSync) > 0 && !slices.ContainsFunc(inSync, func(r partition.Replica) bool { return !w.machineOf(r.Node).disk.copies[id].unreadable })
+	isReadable := func(r partition.Replica) bool { return !w.machineOf(r.Node).disk.copies[id].unreadable }
+	return len(inSync) > 0 && !slices.ContainsFunc(inSync, isReadable)
 }
 
-// staysBelowMinInSync reports whether a partition needs a replica that it cannot get. Then writes wait, and
-// reads may wait too (rule T3).
+// staysBelowMinInSync reports whether a partition requires another replica but cannot seed one. In that case writes
+// block, and reads may block too (rule T3).
 func (w *world) staysBelowMinInSync(id partition.ID) bool {
 	c := &w.raft.machine.Map().Partitions[id]
 	return w.hasOnlyDamagedReplicas(id) && len(c.Replicas) < c.MinInSync
@@ -143,16 +154,21 @@ func (p *process) scrub() {
 	}
 }
 
-// checkCorruptRemoved checks at the end that no corrupt copy has stayed in sync without need (rule C9). A
-// wrong hash needs a majority against it.
+// checkCorruptRemoved checks at the end that every corrupt copy that could leave the in-sync set has left it
+// (rule C9). A copy with a wrong hash can be removed only if a majority disagrees with it.
 func (w *world) checkCorruptRemoved() {
 	for _, c := range w.raft.machine.Map().Partitions {
-		if w.hasOnlyDamagedReplicas(c.ID) || w.mapNamesMissingProcess || w.now < w.configuredAt[c.ID].add(replacementTime) {
+		recentlyChanged := w.now < w.configuredAt[c.ID].add(replacementTime)
+		if w.hasOnlyDamagedReplicas(c.ID) || w.mapNamesMissingProcess || recentlyChanged {
 			continue
 		}
+
 		for _, r := range c.Replicas {
-			if d := &w.machineOf(r.Node).disk.copies[c.ID]; d.unreadable || (d.hashCorruption != intactHash && len(c.Replicas) > 2) {
-				w.fail("CORRUPT COPY IN SYNC: %v after the last fault, at %s: %s", w.recoveryPeriod, r.Node, w.describePartition(c.ID))
+			d := &w.machineOf(r.Node).disk.copies[c.ID]
+			isOutvoted := d.hashCorruption != intactHash && len(c.Replicas) > 2
+			if d.unreadable || isOutvoted {
+				w.fail("CORRUPT COPY IN SYNC: %v after the last fault, at %s: %s",
+					w.recoveryPeriod, r.Node, w.describePartition(c.ID))
 			}
 		}
 	}
@@ -162,7 +178,9 @@ func (w *world) checkCorruptRemoved() {
 func (p *process) handleObservation(o replica.Observation) {
 	w := p.n.w
 	n := p.n
-	w.logf("%s observation %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q", n.id, o.Kind, o.Partition, o.Sequence, o.HashCount, o.CorruptNode, o.Slow)
+	w.logf("%s observation %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q",
+		n.id, o.Kind, o.Partition, o.Sequence, o.HashCount, o.CorruptNode, o.Slow)
+
 	switch o.Kind {
 	case replica.HoldEnded: // only the metrics of a node use it
 	case replica.HashesEqual:

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// acknowledgedCopy is what a disk had of a partition at the last acknowledgement of one process in one epoch.
+// acknowledgedCopy is the state of a copy on disk when a process sent its last acknowledgement of an epoch.
 // The disk may be lost or the copy deleted before a primary counts the acknowledgement.
 type acknowledgedCopy struct {
 	diskCopy
@@ -16,7 +16,7 @@ type acknowledgedCopy struct {
 	epoch partition.Epoch
 }
 
-// recordAck records what the disk has when its process sends an acknowledgement.
+// recordAck records the contents of the disk at the moment when its process sends an acknowledgement.
 func (t *groundTruth) recordAck(p *process, epoch partition.Epoch) {
 	copies := t.acknowledged[p.n.id]
 	if last := len(copies) - 1; last >= 0 && copies[last].by == p && copies[last].epoch == epoch {
@@ -25,7 +25,7 @@ func (t *groundTruth) recordAck(p *process, epoch partition.Epoch) {
 	t.acknowledged[p.n.id] = append(copies, acknowledgedCopy{p.n.disk.copies[t.id], p, epoch})
 }
 
-// checkReplicaCount checks that as many other nodes as a response says had its entry on disk (rule W6).
+// checkReplicaCount checks that a response does not overstate how many other nodes stored its entry (rule W6).
 func (t *groundTruth) checkReplicaCount(by *process, a *replica.Response) {
 	if a.Result.Sequence == 0 || a.Outcome != replica.Done {
 		if a.Replicas != 0 {
@@ -36,6 +36,7 @@ func (t *groundTruth) checkReplicaCount(by *process, a *replica.Response) {
 	if t.recoveredAt != never && a.Lineage != t.lineage {
 		return // the copies may have entries that an unsafe recovery has lost
 	}
+
 	have := 0
 	for node, copies := range t.acknowledged {
 		if node != by.n.id && t.anyHas(copies, a.Result.Sequence) {
@@ -43,11 +44,12 @@ func (t *groundTruth) checkReplicaCount(by *process, a *replica.Response) {
 		}
 	}
 	if a.Replicas > have {
-		t.w.fail("%s says that %d other replicas have sequence %d of %s, but %d had it on disk", by.n.id, a.Replicas, a.Result.Sequence, t.id, have)
+		t.w.fail("%s says that %d other replicas have sequence %d of %s, but %d had it on disk",
+			by.n.id, a.Replicas, a.Result.Sequence, t.id, have)
 	}
 }
 
-// anyHas reports whether one of the copies has the committed log up to a sequence.
+// anyHas reports whether one of the copies contains the committed log up to a sequence.
 func (t *groundTruth) anyHas(copies []acknowledgedCopy, sequence uint64) bool {
 	for i := range slices.Backward(copies) {
 		if copies[i].matchCommitted(t) >= sequence {
@@ -57,7 +59,7 @@ func (t *groundTruth) anyHas(copies []acknowledgedCopy, sequence uint64) bool {
 	return false
 }
 
-// checkExisted checks that a committed write says whether its key had a value. Storage counts keys with that.
+// checkExisted checks the Existed flag of a committed write, which storage relies on to count keys.
 func (t *groundTruth) checkExisted(k *keyHistory, write *entry.Entry) {
 	if had := len(k.versions) > 0 && k.versions[len(k.versions)-1].present; write.Existed != had {
 		t.w.fail("%s of %s says that its key had a value: %t, want %t", describeEntry(write), t.id, write.Existed, had)

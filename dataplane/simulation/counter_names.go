@@ -1,6 +1,6 @@
 package simulation
 
-// counterNames has the names for reports. They are plural nouns, because a number precedes them.
+// counterNames labels the counters in reports. The labels are plural nouns, because a number precedes them.
 var counterNames = [counters]string{
 	faultPause:                "short pauses of nodes",
 	faultLongPause:            "long pauses of nodes",

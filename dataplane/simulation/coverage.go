@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// Coverage counts the events that schedules met: faults, messages, responses and checks.
+// Coverage counts the events that occurred in schedules: faults, messages, responses and checks.
 type Coverage [counters]uint64
 
 // Add adds the counts of another schedule.
@@ -19,7 +19,7 @@ func (c *Coverage) Add(d *Coverage) {
 	}
 }
 
-// String lists one count a line, and then the names of all events that never happened.
+// String lists one count per line, followed by the names of all events that never happened.
 func (c *Coverage) String() string {
 	var b, zero strings.Builder
 	for i, n := range c {
@@ -29,6 +29,7 @@ func (c *Coverage) String() string {
 		}
 		fmt.Fprintf(&b, "%12d %s\n", n, counterNames[i])
 	}
+
 	if zero.Len() > 0 {
 		fmt.Fprintf(&b, "never:%s\n", strings.TrimSuffix(zero.String(), ";"))
 	}
@@ -122,6 +123,7 @@ func (c *Coverage) countCommand(_ state.Command, r state.Result) {
 		}
 		return
 	}
+
 	for _, v := range r.Partitions {
 		if v.Err != nil {
 			c[commandsRejected]++

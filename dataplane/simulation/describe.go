@@ -28,6 +28,7 @@ func describe(from partition.NodeID, e *replica.Envelope) string {
 		return s
 	default:
 	}
+
 	s += fmt.Sprintf(" %s epoch %d previous %d/%d last %d/%d committed %d", m.Partition, m.Epoch,
 		m.Previous.Sequence, m.Previous.Epoch, m.Last.Sequence, m.Last.Epoch, m.Committed)
 	if m.Mismatch {
@@ -47,10 +48,20 @@ func describeEntry(e *entry.Entry) string {
 }
 
 var kindNames = map[replica.MessageKind]string{
-	replica.Probe: "probe", replica.ProbeReply: "probe reply", replica.Fetch: "fetch", replica.FetchReply: "fetch reply",
-	replica.Append: "append", replica.Ack: "ack", replica.Reject: "reject", replica.WrongEpoch: "wrong epoch", replica.ReleasePromise: "release promise",
-	replica.BeaconMessage: "beacon", replica.BeaconReplyMessage: "beacon reply",
-	replica.HashCheck: "hash check", replica.HashReply: "hash reply", replica.MarkCorrupt: "mark corrupt",
+	replica.Probe:              "probe",
+	replica.ProbeReply:         "probe reply",
+	replica.Fetch:              "fetch",
+	replica.FetchReply:         "fetch reply",
+	replica.Append:             "append",
+	replica.Ack:                "ack",
+	replica.Reject:             "reject",
+	replica.WrongEpoch:         "wrong epoch",
+	replica.ReleasePromise:     "release promise",
+	replica.BeaconMessage:      "beacon",
+	replica.BeaconReplyMessage: "beacon reply",
+	replica.HashCheck:          "hash check",
+	replica.HashReply:          "hash reply",
+	replica.MarkCorrupt:        "mark corrupt",
 }
 
 var entryNames = map[entry.Kind]string{
@@ -59,8 +70,17 @@ var entryNames = map[entry.Kind]string{
 }
 
 var actionNames = map[replica.Action]string{
-	replica.Get: "get", replica.Put: "put", replica.Delete: "delete", replica.Touch: "touch", replica.Transact: "transact",
-	replica.Inspect: "inspect", replica.Prepare: "prepare", replica.Decide: "decide", replica.Resolve: "resolve", replica.Finish: "finish", replica.Forget: "forget",
+	replica.Get:      "get",
+	replica.Put:      "put",
+	replica.Delete:   "delete",
+	replica.Touch:    "touch",
+	replica.Transact: "transact",
+	replica.Inspect:  "inspect",
+	replica.Prepare:  "prepare",
+	replica.Decide:   "decide",
+	replica.Resolve:  "resolve",
+	replica.Finish:   "finish",
+	replica.Forget:   "forget",
 }
 
 func (q *request) String() string {

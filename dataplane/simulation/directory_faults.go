@@ -9,12 +9,21 @@ import (
 
 // clone returns a copy of the directory, as an operator makes one while no process uses the directory.
 func (d *disk) clone() *disk {
-	return &disk{w: d.w, store: d.store, clusterVersion: d.clusterVersion, incarnations: d.incarnations, heldPromise: d.heldPromise, verifiedLogs: d.verifiedLogs, copies: slices.Clone(d.copies)}
+	return &disk{
+		w:              d.w,
+		store:          d.store,
+		clusterVersion: d.clusterVersion,
+		incarnations:   d.incarnations,
+		heldPromise:    d.heldPromise,
+		verifiedLogs:   d.verifiedLogs,
+		copies:         slices.Clone(d.copies),
+	}
 }
 
 // maybeBackUp copies the directory before some of the starts.
 func (n *node) maybeBackUp() {
-	if n.originalDisk == nil && n.disk.incarnations.latest.Number > 0 && (n.backup == nil || n.w.chance(0.5)) {
+	canBackUp := n.originalDisk == nil && n.disk.incarnations.latest.Number > 0
+	if canBackUp && (n.backup == nil || n.w.chance(0.5)) {
 		n.backup = n.disk.clone()
 	}
 }
@@ -45,16 +54,23 @@ func (w *world) hasDisputedDisk() bool {
 // the operator puts the original directory back.
 func (w *world) restoreDirectory(n *node) {
 	b := n.backup
-	if b == nil || !n.up || n.isReplaced() || w.hasDisputedDisk() || b.store != n.disk.store || w.profile.unsafeRecovery ||
-		n.disk.incarnations.accepted != n.disk.incarnations.latest || n.process.shuttingDown {
+	if b == nil || b.store != n.disk.store || w.profile.unsafeRecovery {
 		return
 	}
+	isRunning := n.up && !n.isReplaced() && !n.process.shuttingDown
+	isAccepted := n.disk.incarnations.accepted == n.disk.incarnations.latest
+	if !isRunning || !isAccepted || w.hasDisputedDisk() {
+		return
+	}
+
 	w.coverage[faultRestoredDirectory]++
 	n.crash(false)
 	n.originalDisk = n.disk
 	n.disk = b.clone()
-	w.logf("the directory of %s is restored from a copy made before incarnation %v", n.id, n.originalDisk.incarnations.latest)
+	w.logf("the directory of %s is restored from a copy made before incarnation %v",
+		n.id, n.originalDisk.incarnations.latest)
 	w.restart(n, w.between(10*time.Millisecond, 500*time.Millisecond))
+
 	original := n.originalDisk
 	w.after(w.between(time.Second, 6*time.Second), func() {
 		if n.originalDisk == original {
@@ -79,9 +95,11 @@ func (n *node) restoreOriginalDisk() {
 // moveDirectory stops a node's process, and starts the next one on the same directory at
 // another address.
 func (w *world) moveDirectory(n *node) {
-	if !n.up || n.isReplaced() || !n.isLatestIn(w.raft.machine.Map()) || !w.canMove(n) {
+	isCurrent := n.up && !n.isReplaced() && n.isLatestIn(w.raft.machine.Map())
+	if !isCurrent || !w.canMove(n) {
 		return
 	}
+
 	w.coverage[faultMovedDirectory]++
 	n.crash(w.chance(0.5))
 	n.address = w.newAddress()

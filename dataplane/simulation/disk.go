@@ -17,7 +17,7 @@ type disk struct {
 	store          partition.StoreID
 	incarnations   incarnations
 	clusterVersion partition.ClusterVersion // a binary needs this cluster version to read the disk
-	heldPromise    time.Duration            // the longest promise given by a process on this disk, as store.json records it
+	heldPromise    time.Duration            // the longest promise of any process, as store.json records it
 	settings       partition.Settings       // the cluster's settings, as store.json records them
 	verifiedLogs   []partition.ID           // what a clean stop has recorded in store.json
 	copies         []diskCopy               // indexed by partition
@@ -47,9 +47,9 @@ type diskCopy struct {
 	damaged bool // the copy was damaged and is gone
 	lineage uint32
 	adopted partition.Epoch
-	// configuration is that of the adopted epoch.
+	// configuration belongs to the adopted epoch.
 	configuration  *partition.Configuration
-	file           *replicaState  // the state never changes
+	file           *replicaState  // an immutable state
 	log            []*entry.Entry // the log has no gaps, and may begin before the end of file
 	matched        uint64         // this copy is known to equal the committed log up to here
 	unreadable     bool           // a part of the file is damaged: see damageFile
@@ -62,18 +62,24 @@ func (w *world) newDisk() *disk {
 	return &disk{w: w, store: partition.StoreID(w.random.Uint64() | 1), copies: make([]diskCopy, w.settings.Partitions)}
 }
 
-// append writes records of an executor group, and starts a sync. ticket is that of the last record.
+// append writes an executor group's records and starts a sync. The ticket belongs to the last record.
 func (d *disk) append(p *process, g *executorGroup, records []entry.Record, ticket uint64) {
 	if len(d.pending) == 0 {
 		d.oldestPending = d.w.now
 	}
+
 	for i, r := range records {
 		if r.Entry != nil && r.Entry.ClusterVersion > d.clusterVersion {
 			d.w.coverage[entriesBeforeMap]++
 			d.raiseClusterVersion(r.Entry.ClusterVersion)
 		}
-		d.pending = append(d.pending, pendingRecord{Record: d.w.recodeRecord(r), group: g, ticket: ticket - uint64(len(records)-1-i)})
+		d.pending = append(d.pending, pendingRecord{
+			Record: d.w.recodeRecord(r),
+			group:  g,
+			ticket: ticket - uint64(len(records)-1-i),
+		})
 	}
+
 	if crash := p.n.pendingCrash; crash != nil && !d.w.healed {
 		p.n.pendingCrash = nil
 		d.w.after(d.w.between(0, 4*time.Millisecond), crash)
@@ -98,10 +104,12 @@ func (d *disk) dropCopy(p *process, id partition.ID) {
 	d.sync(p)
 }
 
-// isDropping reports whether the deletion or replacement of a copy is not synced yet. Until then, copies has the
-// deleted copy, and the process may have a new replica.
+// isDropping reports whether the deletion or replacement of a copy is still waiting for its sync. Meanwhile d.copies
+// contains the deleted copy, although the process may already run a new replica.
 func (d *disk) isDropping(id partition.ID) bool {
-	return slices.ContainsFunc(d.pending, func(r pendingRecord) bool { return (r.dropped || r.opened) && r.Partition == id })
+	return slices.ContainsFunc(d.pending, func(r pendingRecord) bool {
+		return (r.dropped || r.opened) && r.Partition == id
+	})
 }
 
 // neutralizeRecords changes the pending records of a copy so that they have no effect, because a
@@ -124,6 +132,7 @@ func (d *disk) reorderPending() int {
 	if w.healed || !w.chance(w.profile.reorderedSyncs) {
 		return len(d.pending)
 	}
+
 	large := w.pick(len(d.pending))
 	var now, later []pendingRecord
 	for i, r := range d.pending {
@@ -136,6 +145,7 @@ func (d *disk) reorderPending() int {
 		}
 		now = append(now, r)
 	}
+
 	if len(now) == 0 {
 		return len(d.pending)
 	}
@@ -169,6 +179,7 @@ func (d *disk) sync(p *process) {
 	if d.syncing || len(d.pending) == 0 {
 		return
 	}
+
 	d.syncing = true
 	w := d.w
 	n := p.n
@@ -178,6 +189,7 @@ func (d *disk) sync(p *process) {
 		if !n.up || n.pid != pid || n.disk != d {
 			return
 		}
+
 		d.syncing = false
 		synced := make([][]ticketRange, len(p.groups))
 		for i, group := range p.groups {
@@ -188,6 +200,7 @@ func (d *disk) sync(p *process) {
 		}
 		d.pending = append(d.pending[:0], d.pending[batch:]...)
 		d.oldestPending = w.now
+
 		for i, group := range p.groups {
 			if len(synced[i]) == 0 {
 				continue
@@ -205,7 +218,7 @@ func (d *disk) sync(p *process) {
 }
 
 // discardEntries removes the entries from the partition's pending records, because the copy
-// that follows does not have them.
+// that replaces this one does not contain them.
 func (d *disk) discardEntries(id partition.ID) {
 	for i := range d.pending {
 		if d.pending[i].Partition == id {
@@ -242,13 +255,16 @@ func (d *disk) pendingTime() time.Duration {
 
 // crash keeps a random prefix of the records that were not synced, and loses the rest.
 func (d *disk) crash() {
+	const partialSyncChance = 0.7
+
 	keep := 0
-	if len(d.pending) > 0 && d.w.chance(0.7) {
+	if len(d.pending) > 0 && d.w.chance(partialSyncChance) {
 		keep = d.w.pick(len(d.pending) + 1)
 	}
 	if keep < len(d.pending) {
 		d.w.coverage[unsyncedWritesLost]++
 	}
+
 	for i := range d.pending[:keep] {
 		d.write(&d.pending[i])
 	}
@@ -264,13 +280,16 @@ func (d *disk) write(r *pendingRecord) {
 		*c = diskCopy{}
 		return
 	}
+
 	if !c.exists || r.opened {
 		*c = diskCopy{exists: true, file: &replicaState{w: d.w, id: r.Partition, lineage: r.Lineage}}
 	}
 	c.lineage = r.Lineage
-	// A foreign configuration is left out. If a crash made that configuration the last record, the next start would freeze
-	// the map, and only schedules with restored coordinators have an operator for that.
-	if r.Adopted > 0 && r.Adopted >= c.adopted && !slices.ContainsFunc(d.w.foreignConfigurations, r.Configuration.Equal) {
+
+	// A foreign configuration is left out. If a crash made it the last record, the next start would freeze the map,
+	// and only schedules with restored coordinators include an operator who recovers from that.
+	isNewest := r.Adopted > 0 && r.Adopted >= c.adopted
+	if isNewest && !slices.ContainsFunc(d.w.foreignConfigurations, r.Configuration.Equal) {
 		c.adopted = r.Adopted
 		c.configuration = r.Configuration
 	}
@@ -287,12 +306,13 @@ func (c *diskCopy) append(d *disk, e *entry.Entry) {
 	if len(c.log) > 0 {
 		first = c.log[0].Sequence
 	}
+
 	switch end := first + uint64(len(c.log)); {
-	case e.Sequence > end && e.Sequence <= c.file.applied.Sequence+1: // the file has the entries between
+	case e.Sequence > end && e.Sequence <= c.file.applied.Sequence+1: // the file covers the gap
 		c.log = []*entry.Entry{e}
 	case e.Sequence > end:
 		d.w.fail("the log of %s has a gap: sequence %d follows %d", c.file.id, e.Sequence, end-1)
-	case e.Sequence < first: // the file has it already
+	case e.Sequence < first: // the file already contains the entry
 		c.log = nil
 	default:
 		c.log = append(c.log[:e.Sequence-first:e.Sequence-first], e)
@@ -300,7 +320,7 @@ func (c *diskCopy) append(d *disk, e *entry.Entry) {
 	c.matched = min(c.matched, e.Sequence-1)
 }
 
-// setFile replaces the partition's file, and removes log entries that the file has, except
+// setFile replaces the partition's file, and removes the log entries that the file covers, except
 // the last keep ones.
 func (c *diskCopy) setFile(t *replicaState, keep uint64) {
 	c.file = t
@@ -316,12 +336,15 @@ func (c *diskCopy) matchCommitted(t *groundTruth) uint64 {
 	if !c.exists {
 		return 0
 	}
-	if at := c.file.applied; at.Sequence > c.matched && at.Sequence <= uint64(len(t.log)) && t.log[at.Sequence-1].Position == at {
+
+	at := c.file.applied
+	if at.Sequence > c.matched && at.Sequence <= uint64(len(t.log)) && t.log[at.Sequence-1].Position == at {
 		c.matched = at.Sequence
 	}
 	if len(c.log) == 0 {
 		return c.matched
 	}
+
 	for first := c.log[0].Sequence; c.matched < uint64(len(t.log)); c.matched++ {
 		at := c.matched + 1 - first
 		if c.matched+1 < first || at >= uint64(len(c.log)) || !model.SameEntry(c.log[at], t.log[c.matched]) {
@@ -339,16 +362,25 @@ func (d *disk) loadCopies(p *process) []replica.Copy {
 		if !c.exists {
 			continue
 		}
+
 		state := c.file.clone(p)
 		state.lineage = c.lineage
 		from := 0
 		for from < len(c.log) && c.log[from].Sequence <= state.applied.Sequence {
 			from++
 		}
+
 		out = append(out, replica.Copy{
-			Partition: partition.ID(id), Lineage: c.lineage, Adopted: c.adopted, Configuration: c.configuration,
-			Applied: state.applied, LoggedAt: state.logged, Log: append([]*entry.Entry(nil), c.log[from:]...), State: state, Mark: c.mark,
-			Verified: slices.Contains(d.verifiedLogs, partition.ID(id)),
+			Partition:     partition.ID(id),
+			Lineage:       c.lineage,
+			Adopted:       c.adopted,
+			Configuration: c.configuration,
+			Applied:       state.applied,
+			LoggedAt:      state.logged,
+			Log:           append([]*entry.Entry(nil), c.log[from:]...),
+			State:         state,
+			Mark:          c.mark,
+			Verified:      slices.Contains(d.verifiedLogs, partition.ID(id)),
 		})
 	}
 	return out

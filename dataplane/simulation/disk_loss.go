@@ -7,13 +7,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// canWipe reports whether no acknowledged write is lost with a node's disk: for every
-// partition, another in-sync or eligible copy has everything.
+// canWipe reports whether a node's disk can be lost without losing an acknowledged write. That is the
+// case if another in-sync or eligible copy of every partition is complete.
 //
 // One disk is lost at a time. Until the coordinators have noticed the first loss, they could
 // remove the replicas that still have the data, and keep the lost one.
 func (w *world) canWipe(n *node) bool {
-	return !w.restore.mapBehind && !w.cloneMayRegister() && w.hasOtherCopies(n, func(*partition.Configuration) bool { return false })
+	noExcuse := func(*partition.Configuration) bool { return false }
+	return !w.restore.mapBehind && !w.cloneMayRegister() && w.hasOtherCopies(n, noExcuse)
 }
 
 // canMove reports whether a node may start at another address. Its copies do not count after
@@ -30,6 +31,7 @@ func (w *world) hasOtherCopies(n *node, excused func(c *partition.Configuration)
 	if !m.Placed() || w.hasDisputedDisk() {
 		return false
 	}
+
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		others := 0
@@ -37,7 +39,10 @@ func (w *world) hasOtherCopies(n *node, excused func(c *partition.Configuration)
 			for _, r := range list {
 				other := w.machineOf(r.Node)
 				d := &other.disk.copies[i]
-				if other.disk.store != r.Store || d.damaged || (d.isCorrupt() && other != n) || !other.isAtMappedAddress() || other.isReplaced() {
+				isLost := other.disk.store != r.Store || d.damaged
+				isDisplaced := !other.isAtMappedAddress() || other.isReplaced()
+				isOtherCorrupt := other != n && d.isCorrupt()
+				if isLost || isDisplaced || isOtherCorrupt {
 					return false
 				}
 				if other != n && d.exists {
@@ -45,12 +50,14 @@ func (w *world) hasOtherCopies(n *node, excused func(c *partition.Configuration)
 				}
 			}
 		}
+
 		// A learner may already be in the in-sync set that is about to be committed.
 		for _, r := range c.Learners {
 			if other := w.machineOf(r.Node); other.disk.store != r.Store || other.disk.copies[i].damaged {
 				return false
 			}
 		}
+
 		if others == 0 && !excused(c) {
 			return false
 		}
@@ -84,6 +91,7 @@ func (w *world) damageCopy(n *node) {
 	if !n.up || !n.disk.copies[id].exists || !w.canWipe(n) {
 		return
 	}
+
 	w.coverage[faultDamagedCopy]++
 	n.crash(false)
 	w.lostDisks = append(w.lostDisks, &disk{w: w, copies: slices.Clone(n.disk.copies)})
@@ -92,18 +100,21 @@ func (w *world) damageCopy(n *node) {
 	w.restart(n, w.drawDuration(3*time.Second))
 }
 
-// loseAllInSync damages all in-sync copies of a partition that has another copy. That one
-// may lack acknowledged writes.
+// loseAllInSync damages all in-sync copies of a partition, provided that another copy exists. The
+// surviving copy may lack acknowledged writes.
 func (w *world) loseAllInSync() {
 	m := w.raft.machine.Map()
 	id := w.pick(w.settings.Partitions)
 	if !m.Placed() || w.hasDisputedDisk() {
 		return
 	}
+
 	c := &m.Partitions[id]
-	if !slices.ContainsFunc(w.nodes, func(n *node) bool { return !c.InSync(n.id) && c.Contains(n.id) && n.disk.copies[id].exists }) {
+	survives := func(n *node) bool { return !c.InSync(n.id) && c.Contains(n.id) && n.disk.copies[id].exists }
+	if !slices.ContainsFunc(w.nodes, survives) {
 		return
 	}
+
 	w.coverage[faultAllInSyncLost]++
 	w.logf("all in-sync copies of %s are lost", c.ID)
 	for _, r := range c.Replicas {

@@ -7,25 +7,29 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// drawProfile draws the schedule's profile and settings. Another order of the draws would give
-// every seed another schedule.
+// drawProfile draws the schedule's profile and settings. Reordering the draws would change the
+// schedule of every seed.
 func (w *world) drawProfile() {
 	p := &w.profile
 	p.nodes = 3 + w.pick(5)
 	p.keys = 2 + w.pick(5)
 	p.clockSkew = w.chance(0.8)
+
 	w.drawNetwork(&p.networkProfile)
 	w.drawProcesses(&p.processProfile)
 	w.drawReplication(&p.replicationProfile)
 	w.drawClients(&p.clientProfile)
 	w.drawFaults(p)
 	w.drawSettings(p)
-	if p.restoredCoordinators = w.chance(0.2) && !p.unsafeRecovery; p.restoredCoordinators {
+
+	p.restoredCoordinators = w.chance(0.2) && !p.unsafeRecovery
+	if p.restoredCoordinators {
 		p.faultWeights[kindCoordinatorsRestored] = max(1, p.faultWeights[kindCoordinatorsRestored])
 	}
 	p.upgrades = w.chance(0.3)
 	p.faultWeights[kindUpgrade] = w.oneOf(10, 30) // an upgrade takes many steps
 	p.dropImpossibleFaults()
+
 	p.historyBytes = int64(w.oneOf(1000, 10_000, 1<<20, 1<<20))
 	w.timings = replica.DefaultTimings()
 	w.timings.HashCheckInterval = time.Duration(w.oneOf(1, 3) * float64(time.Second))
@@ -40,6 +44,7 @@ func (w *world) drawTwoPhase(p *profile) {
 	p.lateSteps = w.oneOf(0, 0.01, 0.05)
 	p.stoppedDrivers = w.oneOf(0, 0, 0.01)
 	p.earlyRecoveries = w.oneOf(0, 0.2, 0.8)
+
 	switch w.pick(4) {
 	case 0:
 		p.spanning = 0.1
@@ -51,8 +56,8 @@ func (w *world) drawTwoPhase(p *profile) {
 	}
 }
 
-// stressTransactions makes many transactions compete. Each needs dozens of messages, so the network is better between
-// the faults. Otherwise few would commit.
+// stressTransactions makes many transactions compete. Each takes dozens of messages, so few would commit unless the
+// network were made more reliable between faults.
 func (w *world) stressTransactions() {
 	p := &w.profile
 	p.spanning = 0.4
@@ -64,7 +69,7 @@ func (w *world) stressTransactions() {
 	w.settings.Partitions = max(w.settings.Partitions, 2+w.pick(3))
 }
 
-// oneOf draws one of the values.
+// oneOf draws one of the values. Listing a value twice makes it twice as likely.
 func (w *world) oneOf(values ...float64) float64 { return values[w.pick(len(values))] }
 
 func (w *world) drawNetwork(p *networkProfile) {
@@ -115,18 +120,29 @@ func (w *world) drawFaults(p *profile) {
 	for i := range p.faultWeights {
 		p.faultWeights[i] = w.oneOf(0, 0.3, 1, 1, 3)
 	}
-	for kind, factor := range map[int]float64{ // these faults cost the cluster the most time
-		kindCrashAll: 0.15, kindRemove: 0.3,
-		kindCoordinatorOutage: 0.4, kindAllCoordinatorsCrash: 0.4, kindCoordinatorDiskLost: 0.4, kindLeaderStalled: 0.4,
-		kindWipedDisk: 0.6, kindDuplicateNode: 0.6, kindDamagedCopy: 0.6,
-	} {
+
+	// The faults that take longest to recover from are made rarer.
+	costlyFaults := map[int]float64{
+		kindCrashAll:             0.15,
+		kindRemove:               0.3,
+		kindCoordinatorOutage:    0.4,
+		kindAllCoordinatorsCrash: 0.4,
+		kindCoordinatorDiskLost:  0.4,
+		kindLeaderStalled:        0.4,
+		kindWipedDisk:            0.6,
+		kindDuplicateNode:        0.6,
+		kindDamagedCopy:          0.6,
+	}
+	for kind, factor := range costlyFaults {
 		p.faultWeights[kind] *= factor
 	}
+
 	p.unsafeRecovery = w.chance(0.1)
 	p.newLineages = w.chance(0.1)
 	p.replaceAfter = time.Duration(w.oneOf(1, 3, 8) * float64(time.Second))
 	p.unreliableAdmin = w.oneOf(0, 0.1, 0.4)
 	p.rebalancing = w.chance(0.6)
+
 	p.burstInterval = time.Duration(w.oneOf(1, 2.5, 5) * float64(time.Second))
 	p.burstSize = 1 + w.pick(8)
 	p.faultGap = time.Duration(w.oneOf(0.02, 0.15, 0.6) * float64(time.Second))
@@ -144,6 +160,7 @@ func (w *world) drawSettings(p *profile) {
 	case x < 0.25 && p.nodes >= 5:
 		w.settings.ReplicationFactor = 5
 	}
+
 	rf := w.settings.ReplicationFactor
 	w.settings.MinInSync = rf/2 + 1
 	switch x := w.random.Float64(); {
@@ -152,6 +169,7 @@ func (w *world) drawSettings(p *profile) {
 	case x < 0.2:
 		w.settings.MinInSync = rf
 	}
+
 	if w.chance(0.3) {
 		w.settings.ExpectNodes = rf
 	}

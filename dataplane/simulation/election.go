@@ -22,6 +22,7 @@ func (w *world) tickRaft() {
 			c.sendRaftHeartbeats()
 		}
 	}
+
 	for _, c := range w.coordinators {
 		if c.up {
 			c.apply()
@@ -49,6 +50,7 @@ func (c *coordinator) sendRaftHeartbeats() {
 			reached++
 			continue
 		}
+
 		p := &c.peers[i]
 		if o.up && !w.net.isCut(c.index, o.index) {
 			accepts := o.acceptLeader(c)
@@ -68,6 +70,7 @@ func (c *coordinator) sendRaftHeartbeats() {
 			reached++
 		}
 	}
+
 	if reached <= all/2 && !c.isBlocked() {
 		w.coverage[raftLeasesLost]++
 		w.logf("%s has lost its majority", c.name())
@@ -90,7 +93,7 @@ func (c *coordinator) acceptLeader(leader *coordinator) bool {
 	return true
 }
 
-// resetElectionTimer starts the time after which the member stands for election.
+// resetElectionTimer restarts the timeout after which the member campaigns.
 func (c *coordinator) resetElectionTimer() {
 	c.lastHeard = c.w.now
 	c.electionTimeout = c.w.between(raftElectionTimeout, 2*raftElectionTimeout)
@@ -102,11 +105,13 @@ func (c *coordinator) campaign() {
 	if c.isRaftLeader || !c.voter || w.now <= c.lastHeard.add(c.electionTimeout) {
 		return
 	}
+
 	c.raftLeader = nil
 	c.resetElectionTimer()
 	if c.stalledUntil > w.now || w.now < w.raft.noElectionBefore {
 		return
 	}
+
 	var voters []*coordinator
 	term := c.term
 	all := 0
@@ -115,7 +120,8 @@ func (c *coordinator) campaign() {
 			continue
 		}
 		all++
-		if o == c || (o.up && w.net.isConnected(c.index, o.index) && o.grantsVote(c)) {
+		isReachable := o.up && w.net.isConnected(c.index, o.index)
+		if o == c || (isReachable && o.grantsVote(c)) {
 			voters = append(voters, o)
 			term = max(term, o.term)
 		}
@@ -123,6 +129,7 @@ func (c *coordinator) campaign() {
 	if len(voters) <= all/2 {
 		return
 	}
+
 	for _, o := range voters {
 		o.term = term + 1
 		o.raftLeader = nil
@@ -161,11 +168,13 @@ func (c *coordinator) becomeRaftLeader() {
 			w.logf("%s has not stepped down yet", o.name())
 		}
 	}
+
 	c.isRaftLeader = true
 	c.raftLeader = c
 	for i := range c.peers {
 		c.peers[i] = peer{lastHeard: w.now}
 	}
+
 	term := c.term
 	c.barrier(func(done *state.Result) { c.startLeading(term, done) })
 }
@@ -183,6 +192,7 @@ func (c *coordinator) startLeading(term uint64, caughtUp *state.Result) {
 		}))
 		return
 	}
+
 	c.detector.BecameLeader(c.now())
 	if last := c.restoreMark; last.Index != 0 {
 		c.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
@@ -194,6 +204,7 @@ func (c *coordinator) startLeading(term uint64, caughtUp *state.Result) {
 		})
 		return
 	}
+
 	w.coverage[leadersElected]++
 	w.logf("%s leads", c.name())
 	c.isLeading = true
@@ -205,10 +216,12 @@ func (c *coordinator) stepDown() {
 	if !c.isRaftLeader {
 		return
 	}
+
 	c.isRaftLeader = false
 	c.isLeading = false
 	c.raftLeader = nil
 	c.resetElectionTimer()
+
 	waiting := c.pendingResults
 	writes := c.pendingWrites
 	c.pendingResults = nil

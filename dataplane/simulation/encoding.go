@@ -12,7 +12,7 @@ import (
 )
 
 // Everything that processes exchange, or write to disk, is encoded and decoded, as in the
-// product. So schedules notice a field that an encoding lacks, and processes share no memory.
+// product. This exposes any field that an encoding omits, and keeps processes from sharing memory.
 
 // decodeMessage decodes a message between replicas at its receiver.
 func (w *world) decodeMessage(body []byte) replica.Message {
@@ -23,7 +23,7 @@ func (w *world) decodeMessage(body []byte) replica.Message {
 	return m
 }
 
-// decodeOperation decodes a forwarded operation at its receiver. The deadline is by the
+// decodeOperation decodes a forwarded operation at its receiver. The deadline is converted to the
 // receiver's clock.
 func (w *world) decodeOperation(body []byte, now replica.Time) replica.Operation {
 	op, err := wire.DecodeOperation(body, now)
@@ -53,6 +53,7 @@ func (w *world) recodeRecord(r entry.Record) entry.Record {
 		}
 		r.Entry = &e
 	}
+
 	if r.Configuration != nil {
 		c, rest, err := wire.DecodeConfiguration(wire.AppendConfiguration(nil, r.Configuration))
 		if err != nil || len(rest) > 0 {
@@ -70,7 +71,8 @@ func recode[M protocol.Message](w *world, m M) M {
 
 // recodeAt is recode in the format of a cluster version.
 func recodeAt[M protocol.Message](w *world, clusterVersion partition.ClusterVersion, m M) M {
-	decoded, err := protocol.Decode(recordMessage(w, "protocol", reflect.TypeFor[M](), protocol.EncodeAt(clusterVersion, m)))
+	body := recordMessage(w, "protocol", reflect.TypeFor[M](), protocol.EncodeAt(clusterVersion, m))
+	decoded, err := protocol.Decode(body)
 	if err != nil {
 		w.fail("decode a %T: %v", m, err)
 		return m
@@ -81,20 +83,43 @@ func recodeAt[M protocol.Message](w *world, clusterVersion partition.ClusterVers
 // recodeRegistration encodes a registration, decodes it, and turns it into the coordinators' command.
 func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 	m := protocol.Register{
-		Node: r.Node, Replicas: r.Replicas, AcceptedIncarnation: r.AcceptedIncarnation, AcceptedMapVersion: r.AcceptedMapVersion, LaterIncarnations: r.LaterIncarnations, Stateless: r.Stateless, MapStamp: r.MapStamp, Settings: r.Settings, StartsEmpty: r.StartsEmpty, ClusterVersion: r.ClusterVersion,
+		Node:                r.Node,
+		Replicas:            r.Replicas,
+		AcceptedIncarnation: r.AcceptedIncarnation,
+		AcceptedMapVersion:  r.AcceptedMapVersion,
+		LaterIncarnations:   r.LaterIncarnations,
+		Stateless:           r.Stateless,
+		MapStamp:            r.MapStamp,
+		Settings:            r.Settings,
+		StartsEmpty:         r.StartsEmpty,
+		ClusterVersion:      r.ClusterVersion,
 	}
 	m = recodeAt(w, oldBinary, m) // a node encodes a registration in the newest format that both sides know
+
 	return state.RegisterNode{
-		Node: m.Node, Replicas: m.Replicas, AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty, ClusterVersion: m.ClusterVersion, Trial: true, LiveNodes: r.LiveNodes, SilentIncarnation: r.SilentIncarnation,
+		Node:                m.Node,
+		Replicas:            m.Replicas,
+		AcceptedIncarnation: m.AcceptedIncarnation,
+		AcceptedMapVersion:  m.AcceptedMapVersion,
+		LaterIncarnations:   m.LaterIncarnations,
+		Stateless:           m.Stateless,
+		MapStamp:            m.MapStamp,
+		Settings:            m.Settings,
+		StartsEmpty:         m.StartsEmpty,
+		ClusterVersion:      m.ClusterVersion,
+		Trial:               true,
+		LiveNodes:           r.LiveNodes,
+		SilentIncarnation:   r.SilentIncarnation,
 	}
 }
 
 // recodeMap returns a streamed map as the node decodes it. The stream sends the whole map,
-// or a delta to the one that the node has.
+// or a delta from the node's current one.
 func (w *world) recodeMap(have, m *partition.Map, full bool) *partition.Map {
 	if have == nil || full {
 		return recodeAt(w, m.ClusterVersion, protocol.MapSnapshot{Map: m}).Map
 	}
+
 	d := recodeAt(w, m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(have, m)}).Delta
 	next, err := have.Apply(d)
 	if err != nil {

@@ -8,6 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// veryBusyChance is the probability that an executor takes unusually long over a batch of inputs.
+const veryBusyChance = 0.02
+
 // executorGroup is a group of a process's replicas that one executor owns. All nodes have the same
 // number of executor groups.
 type executorGroup struct {
@@ -15,11 +18,11 @@ type executorGroup struct {
 	number     int
 	replicas   *replica.ExecutorGroup
 	isBatching bool // the output of earlier inputs is not processed yet
-	// responsesAllowed: the next output may still have responses, because its inputs came before
+	// responsesAllowed is set if the next output may still contain responses, because its inputs came before
 	// the map that superseded the process.
 	responsesAllowed bool
 
-	// justDropped has the corrupt copies that were deleted or replaced since the last output. The next
+	// justDropped lists the corrupt copies that were deleted or replaced since the last output. The next
 	// output may still report them.
 	justDropped []partition.ID
 }
@@ -30,10 +33,17 @@ func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *execu
 	w := p.n.w
 	g := &executorGroup{p: p, number: number}
 	g.replicas = replica.NewExecutorGroup(replica.Config{
-		Self:    p.self,
-		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention,
-		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p, DetectSlow: p.slowDetector.Update,
-		Owns: func(id partition.ID) bool { return p.group(id) == g }, Reserve: p.reserve,
+		Self:             p.self,
+		Timings:          w.timings,
+		MaxAppendBytes:   w.profile.maxAppendBytes,
+		MaxInflightBytes: w.profile.maxUnackedBytes,
+		LogRetention:     w.profile.logRetention,
+		StartedAt:        p.now(),
+		EarlierPromise:   heldPromise,
+		Driver:           p,
+		DetectSlow:       p.slowDetector.Update,
+		Owns:             func(id partition.ID) bool { return p.group(id) == g },
+		Reserve:          p.reserve,
 	})
 	return g
 }
@@ -45,6 +55,7 @@ func (p *process) reserve(op replica.Operation, _ replica.Copies) bool {
 	if w.healed || !w.chance(w.profile.batchedInputs/10) { // only a busy executor lacks memory
 		return true
 	}
+
 	p.later(w.between(0, 20*time.Millisecond), func() {
 		if w.chance(0.5) {
 			p.execute(op)
@@ -92,6 +103,7 @@ func (g *executorGroup) input(do func(g *replica.ExecutorGroup, now replica.Time
 	w := p.n.w
 	do(g.replicas, p.now())
 	p.checkRenewals()
+
 	switch {
 	case g.isBatching:
 		w.coverage[inputsBatched]++
@@ -100,8 +112,8 @@ func (g *executorGroup) input(do func(g *replica.ExecutorGroup, now replica.Time
 	default:
 		g.isBatching = true
 		d := w.between(0, 2*time.Millisecond)
-		if !w.healed && w.chance(0.02) {
-			d = w.between(0, 50*time.Millisecond) // a very busy executor
+		if !w.healed && w.chance(veryBusyChance) {
+			d = w.between(0, 50*time.Millisecond)
 		}
 		p.later(d, func() {
 			g.isBatching = false
@@ -115,11 +127,14 @@ func (g *executorGroup) processOutput() {
 	w := p.n.w
 	var out replica.Output
 	g.replicas.TakeOutput(&out)
-	w.trace.mix(uint64(w.now), uint64(p.n.index), uint64(g.number), uint64(len(out.Records)), uint64(len(out.Messages)), uint64(len(out.Responses)))
+	w.trace.mix(uint64(w.now), uint64(p.n.index), uint64(g.number), uint64(len(out.Records)),
+		uint64(len(out.Messages)), uint64(len(out.Responses)))
 	g.checkFencedOutput(&out)
+
 	if len(out.Records) > 0 {
 		p.n.disk.append(p, g, out.Records, out.LastRecord)
 	}
+
 	for i := range out.Messages {
 		m := &out.Messages[i].Message
 		if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
@@ -130,6 +145,7 @@ func (g *executorGroup) processOutput() {
 		}
 		p.send(&out.Messages[i])
 	}
+
 	for _, a := range out.Responses {
 		p.settleResponse(a)
 	}
@@ -148,6 +164,7 @@ func (g *executorGroup) processOutput() {
 	for _, o := range out.Overdue {
 		p.handleOverdue(o)
 	}
+
 	g.justDropped = nil
 	w.checkCommitted(p)
 }

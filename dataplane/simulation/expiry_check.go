@@ -26,18 +26,23 @@ func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
 	if !isExpiry(e) {
 		return
 	}
+
 	w.coverage[valuesExpired]++
 	if len(k.versions) < 2 {
 		return // an unsafe recovery discarded the value
 	}
+
 	was := &k.versions[len(k.versions)-2]
 	if !was.present || was.put.Expires == 0 {
-		w.fail("%s: %q expires at sequence %d, but has no value with a TTL (value present: %v)", t.id, e.Key, e.Sequence, was.present)
+		w.fail("%s: %q expires at sequence %d, but has no value with a TTL (value present: %v)",
+			t.id, e.Key, e.Sequence, was.present)
 		return
 	}
 	if was.put.Expires > e.LoggedAt {
-		w.fail("%s: %q expires at sequence %d in logged time %d, want %d or later", t.id, e.Key, e.Sequence, e.LoggedAt, was.put.Expires)
+		w.fail("%s: %q expires at sequence %d in logged time %d, want %d or later",
+			t.id, e.Key, e.Sequence, e.LoggedAt, was.put.Expires)
 	}
+
 	c := was.ttlFrom
 	if c == nil {
 		return
@@ -60,8 +65,10 @@ func (t *groundTruth) checkHorizon(reader *process, v *replica.View) {
 		if !primary.MayRead(now) || primary.Lineage != v.Lineage || primary.Epoch < v.Epoch {
 			continue
 		}
+
 		if logged := primary.LoggedAt(now); v.IsUnexpired(logged, reader.now()) {
-			t.w.fail("%s: %s would serve a value that has expired at primary %s, in logged time %d", t.id, reader.n.id, n.id, logged)
+			t.w.fail("%s: %s would serve a value that has expired at primary %s, in logged time %d",
+				t.id, reader.n.id, n.id, logged)
 		}
 	}
 }
@@ -88,20 +95,24 @@ func (t *groundTruth) checkRefreshed(k *keyHistory, e *entry.Entry) {
 	if !e.Refreshed || n == 0 {
 		return
 	}
+
 	t.w.coverage[valuesRefreshed]++
 	if was := &k.versions[n-1]; !was.present || !bytes.Equal(was.value, e.Value) || was.put.Format != e.Format {
-		t.w.fail("%s: sequence %d changes only the expiry of %q, but its value is %q of format %q, and was %q of format %q (value present: %v)",
+		t.w.fail("%s: sequence %d changes only the expiry of %q, but its value is %q of format %q, "+
+			"and was %q of format %q (value present: %v)",
 			t.id, e.Sequence, e.Key, e.Value, e.Format, was.value, was.put.Format, was.present)
 	}
 }
 
-// checkKeptExpiry checks that a write with keepTTL has the expiry of the value before it, or none if there
-// was no value. The method returns the call that chose the expiry. e is a write of the entry whole.
+// checkKeptExpiry checks that a write with keepTTL inherits the expiry of the previous value, or never expires if
+// there was none. It returns the call that chose the expiry. The write e is part of the log entry whole.
 func (t *groundTruth) checkKeptExpiry(k *keyHistory, whole, e *entry.Entry) *call {
 	c := t.w.callOf(whole)
-	if c == nil || !c.keepTTL || e.Kind != entry.Put || e.Refreshed {
+	isPut := e.Kind == entry.Put && !e.Refreshed
+	if c == nil || !c.keepTTL || !isPut {
 		return c
 	}
+
 	want := entry.Never
 	from := c
 	if n := len(k.versions); n > 0 && k.versions[n-1].present {
@@ -111,6 +122,7 @@ func (t *groundTruth) checkKeptExpiry(k *keyHistory, whole, e *entry.Entry) *cal
 	if e.Expires != want {
 		t.w.fail("%s: %s gives %q the expiry %d at sequence %d, want %d", t.id, c, e.Key, e.Expires, e.Sequence, want)
 	}
+
 	if want != entry.Never {
 		t.w.coverage[expiriesKept]++
 		evaluated := whole
@@ -118,7 +130,8 @@ func (t *groundTruth) checkKeptExpiry(k *keyHistory, whole, e *entry.Entry) *cal
 			evaluated = findStep(t.log, entry.Prepare, whole.Step().ID)
 		}
 		if evaluated == nil || want <= evaluated.LoggedAt {
-			t.w.fail("%s: %s keeps the expiry %d of %q, which has passed in logged time %d", t.id, c, want, e.Key, e.LoggedAt)
+			t.w.fail("%s: %s keeps the expiry %d of %q, which has passed in logged time %d",
+				t.id, c, want, e.Key, e.LoggedAt)
 		}
 	}
 	return from
@@ -136,6 +149,7 @@ func (w *world) isOverdue(t *groundTruth, s *keyVersion, at instant) bool {
 	if !s.present || s.put.Expires == 0 || !w.healed {
 		return false
 	}
+
 	c := s.ttlFrom
 	since := max(s.at, max(w.healedAt, t.lastCopyStartedAt).add(expiryGrace))
 	return c != nil && at > since.add(time.Duration(float64(c.ttl)/minClockRate)+300*time.Millisecond)
@@ -152,7 +166,8 @@ func (n *node) recordLastCopyStart() {
 		if _, ok := partition.FindReplica(counted, n.id); !ok {
 			continue
 		}
-		if !slices.ContainsFunc(counted, func(r partition.Replica) bool { return r.Node != n.id && w.machineOf(r.Node).up }) {
+		runsElsewhere := func(r partition.Replica) bool { return r.Node != n.id && w.machineOf(r.Node).up }
+		if !slices.ContainsFunc(counted, runsElsewhere) {
 			w.truth[i].lastCopyStartedAt = w.now
 		}
 	}
@@ -164,7 +179,12 @@ func (w *world) checkExpiredRemoved() {
 		name := w.keys[i].name
 		t := w.truth[w.keys[i].partition]
 		k := t.key(name)
-		if n := len(k.versions); n > 0 && !t.needsOperator() && w.isOverdue(t, &k.versions[n-1], w.now) && !w.waitsForLostHome(&w.keys[i]) {
+		if len(k.versions) == 0 || t.needsOperator() {
+			continue
+		}
+
+		latest := &k.versions[len(k.versions)-1]
+		if w.isOverdue(t, latest, w.now) && !w.waitsForLostHome(&w.keys[i]) {
 			w.fail("%s: the value of %q has not expired, though its TTL has passed", t.id, name)
 		}
 	}
@@ -177,12 +197,20 @@ func (w *world) expirySpans(k *key) (out []*span) {
 	if t.recoveredAt != never {
 		return nil
 	}
+
 	for _, s := range t.key(k.name).versions {
 		if !isExpiry(t.log[s.sequence-1]) {
 			continue
 		}
 		c := &call{
-			w: w, index: -1, key: k, action: replica.Delete, outcome: callApplied, sequence: s.sequence, existed: true, returnedAt: s.at,
+			w:          w,
+			index:      -1,
+			key:        k,
+			action:     replica.Delete,
+			outcome:    callApplied,
+			sequence:   s.sequence,
+			existed:    true,
+			returnedAt: s.at,
 		}
 		out = append(out, &span{call: c, start: 0, end: int64(s.at) << tieBits})
 	}

@@ -81,10 +81,16 @@ var faultTable = [faultKinds]faultKind{
 	kindDamagedFile:    {name: "file damaged while in use", atNode: (*world).damageFile},
 	kindNewLineage:     {name: "new lineage of all partitions", anywhere: (*world).newLineage},
 	kindSlowDisk:       {name: "slow disk", atNode: (*world).injectSlowDisk},
-	kindSlowNode:       {name: "slow node", atNode: func(w *world, n *node) { w.slowNode(n, w.between(4*time.Second, 15*time.Second)) }},
-	kindBackpressure:   {name: "backpressure", atNode: (*world).applyBackpressure},
+	kindSlowNode: {
+		name:   "slow node",
+		atNode: func(w *world, n *node) { w.slowNode(n, w.between(4*time.Second, 15*time.Second)) },
+	},
+	kindBackpressure: {name: "backpressure", atNode: (*world).applyBackpressure},
 
-	kindForeignConfiguration: {name: "configuration from a copy of the cluster", atNode: func(_ *world, n *node) { n.hearsCopy = true }},
+	kindForeignConfiguration: {
+		name:   "configuration from a copy of the cluster",
+		atNode: func(_ *world, n *node) { n.hearsCopy = true },
+	},
 
 	kindRestoredDirectory: {name: "restored data directory", atNode: (*world).restoreDirectory},
 	kindMovedDirectory:    {name: "data directory moved to another address", atNode: (*world).moveDirectory},
@@ -100,26 +106,50 @@ var faultTable = [faultKinds]faultKind{
 	kindSlowLearner:         {name: "throttled link to a learner", atNode: (*world).slowLearner},
 	kindSnapshotInterrupted: {name: "interrupted snapshot", anywhere: func(w *world) { w.pendingInterruptions++ }},
 
-	kindLeaderChange:           {name: "forced leader election", anywhere: (*world).forceElection},
-	kindCoordinatorOutage:      {name: "seconds without a leader", anywhere: (*world).injectCoordinatorOutage},
-	kindCoordinatorCrash:       {name: "crash of a coordinator", anywhere: func(w *world) { w.crashCoordinator(w.coordinators[w.pick(coordinatorCount)]) }},
-	kindAllCoordinatorsCrash:   {name: "crash of all coordinators", anywhere: (*world).crashAllCoordinators},
-	kindCoordinatorDiskLost:    {name: "lost disk of a coordinator", anywhere: (*world).loseCoordinator},
-	kindCoordinatorCutOneWay:   {name: "one-way cut between coordinators", anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorCutOneWay) }},
-	kindCoordinatorCutBothWays: {name: "two-way cut between coordinators", anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorCutBothWays) }},
-	kindCoordinatorIsolated:    {name: "isolated coordinator", anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorIsolated) }},
+	kindLeaderChange:      {name: "forced leader election", anywhere: (*world).forceElection},
+	kindCoordinatorOutage: {name: "seconds without a leader", anywhere: (*world).injectCoordinatorOutage},
+	kindCoordinatorCrash: {
+		name:     "crash of a coordinator",
+		anywhere: func(w *world) { w.crashCoordinator(w.coordinators[w.pick(coordinatorCount)]) },
+	},
+	kindAllCoordinatorsCrash: {name: "crash of all coordinators", anywhere: (*world).crashAllCoordinators},
+	kindCoordinatorDiskLost:  {name: "lost disk of a coordinator", anywhere: (*world).loseCoordinator},
+	kindCoordinatorCutOneWay: {
+		name:     "one-way cut between coordinators",
+		anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorCutOneWay) },
+	},
+	kindCoordinatorCutBothWays: {
+		name:     "two-way cut between coordinators",
+		anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorCutBothWays) },
+	},
+	kindCoordinatorIsolated: {
+		name:     "isolated coordinator",
+		anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorIsolated) },
+	},
 
-	kindStaleLeader:          {name: "isolated leader with a stalled disk", anywhere: (*world).isolateStalledLeader},
-	kindFollowerStalled:      {name: "stalled disk of a follower", anywhere: func(w *world) { w.stallCoordinator(false) }},
-	kindLeaderStalled:        {name: "stalled disk of the leader", anywhere: func(w *world) { w.stallCoordinator(true) }},
+	kindStaleLeader: {name: "isolated leader with a stalled disk", anywhere: (*world).isolateStalledLeader},
+	kindFollowerStalled: {
+		name:     "stalled disk of a follower",
+		anywhere: func(w *world) { w.stallCoordinator(false) },
+	},
+	kindLeaderStalled: {
+		name:     "stalled disk of the leader",
+		anywhere: func(w *world) { w.stallCoordinator(true) },
+	},
 	kindCoordinatorsRestored: {name: "coordinators restored from a backup", anywhere: (*world).restoreFromBackup},
 
-	kindMovePrimary:    {name: "unneeded move of a primary", anywhere: func(w *world) { w.injectSpuriousChange(false) }},
-	kindFalseSuspicion: {name: "unneeded removal of a replica", anywhere: func(w *world) { w.injectSpuriousChange(true) }},
-	kindDrain:          {name: "drain", atNode: func(w *world, n *node) { w.drain(n, false) }},
-	kindRemove:         {name: "removal", atNode: func(w *world, n *node) { w.drain(n, true) }},
-	kindPauseMoves:     {name: "paused rebalancing", anywhere: (*world).pauseMoves},
-	kindUpgrade:        {name: "step of an upgrade", atNode: (*world).stepUpgrade},
-	kindWeight:         {name: "changed weight", atNode: (*world).changeWeight},
-	kindSettings:       {name: "changed replication factor or min-in-sync", anywhere: (*world).changeSettings},
+	kindMovePrimary: {
+		name:     "unneeded move of a primary",
+		anywhere: func(w *world) { w.injectSpuriousChange(false) },
+	},
+	kindFalseSuspicion: {
+		name:     "unneeded removal of a replica",
+		anywhere: func(w *world) { w.injectSpuriousChange(true) },
+	},
+	kindDrain:      {name: "drain", atNode: func(w *world, n *node) { w.drain(n, false) }},
+	kindRemove:     {name: "removal", atNode: func(w *world, n *node) { w.drain(n, true) }},
+	kindPauseMoves: {name: "paused rebalancing", anywhere: (*world).pauseMoves},
+	kindUpgrade:    {name: "step of an upgrade", atNode: (*world).stepUpgrade},
+	kindWeight:     {name: "changed weight", atNode: (*world).changeWeight},
+	kindSettings:   {name: "changed replication factor or min-in-sync", anywhere: (*world).changeSettings},
 }

@@ -19,7 +19,7 @@ type Fault struct {
 type faultSchedule struct {
 	faultRandom    *rand.Rand // this source draws the times of faults
 	nextFault      int        // number of the next fault
-	onlyFaults     []int      // the numbers of the faults to inject; nil: all
+	onlyFaults     []int      // the numbers of the faults to inject, or nil for all
 	injectedFaults []Fault
 }
 
@@ -40,6 +40,7 @@ func (w *world) scheduleFaults() {
 	if w.healed {
 		return
 	}
+
 	w.withRandom(w.faultRandom, func() {
 		gap := time.Duration(0)
 		for range 1 + w.pick(w.profile.burstSize) {
@@ -68,6 +69,7 @@ func (w *world) drawFaultKind() int {
 	if sum == 0 {
 		w.fail("the weights of all kinds of fault are 0, want at least one above 0")
 	}
+
 	x := w.random.Float64() * sum
 	for kind, weight := range w.profile.faultWeights {
 		if x < weight {

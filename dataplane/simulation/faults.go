@@ -9,18 +9,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// pickNode draws the node that a fault may harm. It prefers primaries, above all those that
-// are taking over.
+// pickNode draws the target of a fault. It prefers primaries, especially those that are taking over.
 func (w *world) pickNode() *node {
-	if w.chance(0.2) {
+	const takeoverChance, primaryChance = 0.2, 0.5
+
+	if w.chance(takeoverChance) {
 		for _, n := range w.nodes {
 			if n.up && n.process.isTakingOver() {
 				return n
 			}
 		}
 	}
+
 	m := w.raft.machine.Map()
-	if m.Placed() && w.chance(0.5) {
+	if m.Placed() && w.chance(primaryChance) {
 		if p := m.Partitions[w.pick(len(m.Partitions))].Primary; p != "" {
 			return w.machineOf(p)
 		}
@@ -51,6 +53,7 @@ func (w *world) injectFault(number int) {
 		f.What += " at " + string(n.id)
 	}
 	w.injectedFaults = append(w.injectedFaults, f)
+
 	if kind.atNode != nil {
 		kind.atNode(w, n)
 		return
@@ -66,6 +69,7 @@ func (w *world) injectPause(n *node, long bool) {
 		c = faultLongPause
 		d = w.between(w.timings.Lease, 4*time.Second)
 	}
+
 	if n.up && !n.paused {
 		w.coverage[c]++
 		n.pause(d)
@@ -87,6 +91,7 @@ func (w *world) injectCrash(n *node, powerLoss bool) {
 		n.crash(powerLoss)
 		w.restart(n, w.drawDuration(5*time.Second))
 	}
+
 	if w.chance(0.5) {
 		n.pendingCrash = crash
 		return
@@ -129,8 +134,7 @@ func (w *world) injectSlowDisk(n *node) {
 	n.disk.slowUntil = w.now.add(d)
 }
 
-// applyBackpressure gives a node too little memory or disk space for a while. A restart does
-// not end that.
+// applyBackpressure leaves a node short of memory or disk space for a while, even across restarts.
 func (w *world) applyBackpressure(n *node) {
 	w.coverage[faultBackpressure]++
 	n.pressedSince = w.now
@@ -139,6 +143,7 @@ func (w *world) applyBackpressure(n *node) {
 	if w.pick(2) == 0 { // simulated clients write too little for the lower levels
 		n.backpressure = replica.NoBackpressure.WithSlowdown(replica.MaxSlowdown - replica.Slowdown(w.pick(2)))
 	}
+
 	w.logf("%s is short of memory or disk space (%d) for %v", n.id, n.backpressure, d)
 	n.reportBackpressure()
 	w.after(d, func() {
@@ -157,12 +162,14 @@ func (n *node) isTouchOnFullDisk(q *request) bool {
 func (n *node) reportBackpressure() {
 	if n.up {
 		n.process.later(0, func() {
-			n.process.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetBackpressure(now, n.backpressure) })
+			n.process.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) {
+				g.SetBackpressure(now, n.backpressure)
+			})
 		})
 	}
 }
 
-// injectSpuriousChange has the coordinators change a partition without need: they move its
+// injectSpuriousChange makes the coordinators change a partition needlessly: they move its
 // primary, or remove a replica that works.
 func (w *world) injectSpuriousChange(remove bool) {
 	m := w.raft.machine.Map()
@@ -173,7 +180,13 @@ func (w *world) injectSpuriousChange(remove bool) {
 	if len(c.Replicas) < 2 {
 		return
 	}
-	change := partition.Change{Partition: c.ID, Epoch: c.Epoch, Replicas: slices.Clone(c.Replicas), Reason: "injected fault"}
+
+	change := partition.Change{
+		Partition: c.ID,
+		Epoch:     c.Epoch,
+		Replicas:  slices.Clone(c.Replicas),
+		Reason:    "injected fault",
+	}
 	at := w.pick(len(c.Replicas))
 	if remove {
 		w.coverage[faultFalseSuspicion]++
@@ -181,6 +194,7 @@ func (w *world) injectSpuriousChange(remove bool) {
 	} else {
 		w.coverage[faultMovePrimary]++
 	}
+
 	change.Primary = change.Replicas[w.pick(len(change.Replicas))].Node
 	if _, stays := partition.FindReplica(change.Replicas, c.Primary); stays && remove {
 		change.Primary = c.Primary
@@ -196,6 +210,7 @@ func (w *world) heal() {
 	w.healedAt = w.now
 	w.net.heal()
 	w.healCoordinators()
+
 	for _, n := range w.nodes {
 		n.restoreOriginalDisk()
 		if n == w.spare() {

@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A process is superseded when it has a map that names another incarnation of its node. From
+// A process is superseded when it receives a map that names another incarnation of its node. From
 // then on the process must neither serve, acknowledge, grant, release, propose nor write anything
 // (rule F1). It must not wait for the coordinators to confirm that.
 
@@ -17,12 +17,18 @@ import (
 // registers again, which shows that the map is old.
 func (p *process) detectSuperseded(m *partition.Map) {
 	mapped, known := m.Node(p.n.id)
-	if p.superseded || !p.wasRegistered || !known || (mapped.Store == p.self.Store && mapped.Incarnation() == p.self.Incarnation) {
+	if p.superseded || !p.wasRegistered || !known {
 		return
 	}
-	if p.n.w.restore.count > 0 && mapped.Store == p.self.Store && !p.self.Incarnation.SupersededBy(mapped.Incarnation()) {
+
+	sameStore := mapped.Store == p.self.Store
+	if sameStore && mapped.Incarnation() == p.self.Incarnation {
 		return
 	}
+	if sameStore && p.n.w.restore.count > 0 && !p.self.Incarnation.SupersededBy(mapped.Incarnation()) {
+		return
+	}
+
 	p.superseded = true
 	for _, g := range p.groups {
 		g.responsesAllowed = g.isBatching
@@ -38,17 +44,21 @@ func (g *executorGroup) checkFencedOutput(out *replica.Output) {
 	if !p.superseded {
 		return
 	}
+
 	if len(out.Messages)+len(out.Records)+len(out.Changes)+len(out.SnapshotRequests) > 0 {
-		p.n.w.fail("%s is superseded, but sends %d messages, %d records, %d proposals and %d snapshots, want none", p.n.id,
-			len(out.Messages), len(out.Records), len(out.Changes), len(out.SnapshotRequests))
+		p.n.w.fail("%s is superseded, but sends %d messages, %d records, %d proposals and %d snapshots, want none",
+			p.n.id, len(out.Messages), len(out.Records), len(out.Changes), len(out.SnapshotRequests))
 	}
+
 	if g.responsesAllowed {
 		g.responsesAllowed = false
 		return
 	}
 	for i := range out.Responses {
-		if a := &out.Responses[i]; a.Outcome != replica.Unknown && a.Outcome != replica.NotPrimary && a.Outcome != replica.TimedOut {
-			p.n.w.fail("%s is superseded, but responds to an operation on %s with outcome %d", p.n.id, a.Partition, a.Outcome)
+		a := &out.Responses[i]
+		if a.Outcome != replica.Unknown && a.Outcome != replica.NotPrimary && a.Outcome != replica.TimedOut {
+			p.n.w.fail("%s is superseded, but responds to an operation on %s with outcome %d",
+				p.n.id, a.Partition, a.Outcome)
 		}
 	}
 }
@@ -96,10 +106,15 @@ func (w *world) pauseOrIsolate(n *node) {
 // the node's address. The second process exits at once. The operator starts the first one
 // again after it has found out.
 func (w *world) replaceProcess(n *node) {
-	if _, known := w.raft.machine.Map().Node(n.id); !known || !n.up || n == w.spare() || !n.process.isRegistered() ||
-		n.process.superseded || n.process.shuttingDown || w.profile.unsafeRecovery || !w.canWipe(n) {
+	_, known := w.raft.machine.Map().Node(n.id)
+	if !known || !n.up || n == w.spare() {
 		return
 	}
+	isServing := n.process.isRegistered() && !n.process.superseded && !n.process.shuttingDown
+	if !isServing || w.profile.unsafeRecovery || !w.canWipe(n) {
+		return
+	}
+
 	w.coverage[faultDuplicateNode]++
 	n.replacedPID = n.pid
 	w.logf("a second process with another disk registers as %s", n.id)
@@ -120,12 +135,14 @@ func (w *world) registerSecondProcess(n *node, copied bool) {
 	mapped, _ := w.raft.machine.Map().Node(n.id)
 	second := *mapped
 	second.IncarnationID = partition.IncarnationID(w.random.Uint64() | 1)
+
 	r := state.RegisterNode{}
 	for _, other := range w.nodes {
 		if other.up && other.id != n.id {
 			r.LiveNodes = append(r.LiveNodes, other.id)
 		}
 	}
+
 	if copied {
 		w.mapNamesMissingProcess = true
 		r.AcceptedIncarnation = mapped.Incarnation()
@@ -133,12 +150,17 @@ func (w *world) registerSecondProcess(n *node, copied bool) {
 		second.IncarnationNumber = mapped.IncarnationNumber + 1
 		second.PeerAddr = "elsewhere:7071"
 		for _, c := range n.process.reportedCopies {
-			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.Partition, Epoch: c.Epoch, Lineage: c.Lineage})
+			r.Replicas = append(r.Replicas, partition.StoredReplica{
+				Partition: c.Partition,
+				Epoch:     c.Epoch,
+				Lineage:   c.Lineage,
+			})
 		}
 	} else {
 		second.Store = partition.StoreID(w.random.Uint64() | 1)
 		second.IncarnationNumber = 1
 	}
+
 	r.Node = second
 	w.raft.propose(r)
 }

@@ -29,10 +29,12 @@ func (w *world) checkFinalState() {
 		w.checkHistories()
 		return
 	}
+
 	w.checkProbes(w.calls, w.recoveryPeriod.String()+" after the last fault")
 	if w.hasFailed() {
 		return
 	}
+
 	w.checkTransactionsEnded()
 	w.reference.checkComplete()
 	w.checkBackupProbe()
@@ -46,11 +48,13 @@ func (w *world) checkFinalState() {
 	w.checkHistories()
 }
 
-// checkProbes checks that the probes among the calls have got a response.
+// checkProbes checks that every probe among the calls received a response.
 func (w *world) checkProbes(calls []*call, when string) {
 	for _, c := range calls {
-		if c.probe && (c.outcome == callUnknown || c.outcome == callNotApplied) && !w.mayFail(c) {
-			w.fail("NOT SERVING: %s through %s, %s, ended with %q, want a response; %s", c, c.node.id, when, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
+		failed := c.outcome == callUnknown || c.outcome == callNotApplied
+		if c.probe && failed && !w.mayFail(c) {
+			w.fail("NOT SERVING: %s through %s, %s, ended with %q, want a response; %s",
+				c, c.node.id, when, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
 			return
 		}
 	}
@@ -68,14 +72,16 @@ func (w *world) mayFail(c *call) bool {
 // request had been applied. holdfast recover map may then fail permanently, because no node has a replica of some
 // partition. The operator creates a new cluster.
 func (w *world) isRestoredBeforeData() bool {
-	return w.restore.count > 0 && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, func(c *call) bool { return c.outcome == callApplied })
+	isApplied := func(c *call) bool { return c.outcome == callApplied }
+	return w.restore.count > 0 && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, isApplied)
 }
 
 // isRecoveryLeftToOperator reports whether holdfast recover map fails because a partition has never had a replica. The
 // coordinators cannot tell that from a lost disk.
 func (w *world) isRecoveryLeftToOperator() bool {
 	_, err := w.raft.machine.PlanRecovery(nil)
-	return errors.Is(err, state.ErrNoReplica) && slices.ContainsFunc(w.truth, func(t *groundTruth) bool { return len(t.log) == 0 })
+	isEmpty := func(t *groundTruth) bool { return len(t.log) == 0 }
+	return errors.Is(err, state.ErrNoReplica) && slices.ContainsFunc(w.truth, isEmpty)
 }
 
 // dataLossExpected reports whether a partition may have lost all copies that count, by the
@@ -90,7 +96,9 @@ func (w *world) dataLossExpected(id partition.ID) bool {
 	if len(c.Replicas) > 0 || len(c.Eligible) > 0 {
 		return false
 	}
-	if w.restore.count > 0 && c.Epoch >= 1<<20 {
+
+	const firstRecoveredEpoch = 1 << 20 // only a recovery of the map raises an epoch this far
+	if w.restore.count > 0 && c.Epoch >= firstRecoveredEpoch {
 		w.coverage[partitionsLeftToUnsafeRecover]++
 		return true
 	}
@@ -115,8 +123,11 @@ func (w *world) countRemovals(old, now *partition.Configuration) {
 // isReadmissionDelayed reports whether the partition lacks only replicas that were removed
 // more than once. Their primary delays them (rule K3).
 func (w *world) isReadmissionDelayed(c *partition.Configuration) bool {
-	waiting := slices.DeleteFunc(slices.Clone(c.Learners), func(r partition.Replica) bool { return w.removals[removal{c.ID, r.Node}] < 2 })
-	return len(c.Replicas)+len(waiting) >= min(w.replicationFactor(), len(c.Replicas)+len(c.Learners)) && len(waiting) > 0
+	waiting := slices.DeleteFunc(slices.Clone(c.Learners), func(r partition.Replica) bool {
+		return w.removals[removal{c.ID, r.Node}] < 2
+	})
+	want := min(w.replicationFactor(), len(c.Replicas)+len(c.Learners))
+	return len(waiting) > 0 && len(c.Replicas)+len(waiting) >= want
 }
 
 // checkFullyReplicated checks that every partition has all its replicas in sync, if there
@@ -125,12 +136,19 @@ func (w *world) checkFullyReplicated() {
 	if w.mapNamesMissingProcess {
 		return
 	}
+
 	m := w.raft.machine.Map()
 	want := min(m.Settings.ReplicationFactor, m.ActiveNodes())
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		if len(c.Replicas) < want && !w.dataLossExpected(c.ID) && !w.hasOnlyDamagedReplicas(c.ID) && !w.isReadmissionDelayed(c) && !w.hasDelayedLearner(c) && w.now > w.corruptAt[c.ID].add(recoveryTime) {
-			w.fail("NOT FULLY REPLICATED: %v after the last fault, %d replicas are in sync, want %d: %s", w.recoveryPeriod, len(c.Replicas), want, w.describePartition(c.ID))
+		if len(c.Replicas) >= want || w.dataLossExpected(c.ID) || w.hasOnlyDamagedReplicas(c.ID) {
+			continue
+		}
+
+		isDelayed := w.isReadmissionDelayed(c) || w.hasDelayedLearner(c)
+		if !isDelayed && w.now > w.corruptAt[c.ID].add(recoveryTime) {
+			w.fail("NOT FULLY REPLICATED: %v after the last fault, %d replicas are in sync, want %d: %s",
+				w.recoveryPeriod, len(c.Replicas), want, w.describePartition(c.ID))
 			return
 		}
 	}

@@ -11,9 +11,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// groundTruth is what really happened to one partition: its committed log, as the first
-// replica to apply each entry showed that log. The checks compare every replica and every response
-// with the ground truth.
+// groundTruth records what really happened to one partition. Its committed log is defined by whichever
+// replica applies each entry first, and the checks compare every replica and every response with it.
 type groundTruth struct {
 	w      *world
 	id     partition.ID
@@ -27,7 +26,7 @@ type groundTruth struct {
 	keys          map[string]*keyHistory
 	acknowledged  map[partition.NodeID][]acknowledgedCopy
 	lastSeen      uint64   // the newest sequence in a response that reached a client
-	committedBy   *process // the process that committed an entry in this step; nil: none
+	committedBy   *process // the process that committed an entry in this step, if any
 
 	// The last unsafe recovery. Guarantees from before that recovery no longer hold.
 	recoverySource      partition.NodeID // the node whose copy was chosen
@@ -50,11 +49,11 @@ type keyHistory struct {
 // keyVersion is one committed write of a key.
 type keyVersion struct {
 	sequence uint64
-	present  bool // false: the key was deleted
+	present  bool // false if the write deleted the key
 	value    []byte
 	at       instant // when the first replica applied the write
 	put      *entry.Entry
-	ttlFrom  *call // the call that chose when the value expires; nil: there is none
+	ttlFrom  *call // the call that chose when the value expires, if any
 }
 
 // whenCommitted is the event for checkCopies at a commit.
@@ -62,8 +61,13 @@ const whenCommitted = "at a commit"
 
 func newGroundTruth(w *world, id partition.ID) *groundTruth {
 	return &groundTruth{
-		w: w, id: id, requests: map[entry.RequestID]uint64{}, idempotent: map[entry.IdempotencyID][]*entry.Entry{},
-		notApplied: map[entry.RequestID]*call{}, keys: map[string]*keyHistory{}, acknowledged: map[partition.NodeID][]acknowledgedCopy{},
+		w:            w,
+		id:           id,
+		requests:     map[entry.RequestID]uint64{},
+		idempotent:   map[entry.IdempotencyID][]*entry.Entry{},
+		notApplied:   map[entry.RequestID]*call{},
+		keys:         map[string]*keyHistory{},
+		acknowledged: map[partition.NodeID][]acknowledgedCopy{},
 	}
 }
 
@@ -86,16 +90,20 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	if t.recoveredAt != never && by.lineage != t.lineage && by.owner.n.id != t.recoverySource {
 		return // the replica does not know about the recovery yet
 	}
+
 	if err := model.CheckApplied(t.log, e); err != nil {
 		w.fail("%s applies %s to %s: %v", by.owner.n.id, describeEntry(e), t.id, err)
 		return
 	}
 	if e.Sequence <= uint64(len(t.log)) {
 		if t.hashes[e.Sequence-1] != by.hash {
-			w.fail("%s has a different state of %s after sequence %d than other replicas", by.owner.n.id, t.id, e.Sequence)
+			w.fail("%s has a different state of %s after sequence %d than other replicas",
+				by.owner.n.id, t.id, e.Sequence)
 		}
 		return
 	}
+
+	// This replica is the first to apply the entry, which extends the committed log.
 	t.log = append(t.log, e)
 	t.hashes = append(t.hashes, by.hash)
 	t.committedBy = by.owner
@@ -104,33 +112,44 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	if e.Kind == entry.Noop {
 		w.coverage[noOpEntries]++
 	}
+
 	for i := range e.WriteCount() {
 		write := e.Write(i)
 		k := t.key(write.Key)
 		t.checkExisted(k, write)
 		t.checkRefreshed(k, write)
 		ttlFrom := t.checkKeptExpiry(k, e, write)
-		k.versions = append(k.versions, keyVersion{e.Sequence, write.Kind == entry.Put, write.Value, w.now, write, ttlFrom})
+		k.versions = append(k.versions, keyVersion{
+			sequence: e.Sequence,
+			present:  write.Kind == entry.Put,
+			value:    write.Value,
+			at:       w.now,
+			put:      write,
+			ttlFrom:  ttlFrom,
+		})
 		t.checkExpiry(k, e)
 	}
+
 	w.reference.commit(t.id, e)
 	w.maybeRecoverEarly(t.id, e)
 	t.checkIdempotency(e)
 	if !e.Request.IsZero() {
 		if at, twice := t.requests[e.Request]; twice {
-			w.fail("request %d of store %s is applied twice to %s: at sequences %d and %d", e.Request.Counter, e.Request.Origin, t.id, at, e.Sequence)
+			w.fail("request %d of store %s is applied twice to %s: at sequences %d and %d",
+				e.Request.Counter, e.Request.Origin, t.id, at, e.Sequence)
 		}
 		if c := t.notApplied[e.Request]; c != nil && c.startedAt >= t.recoveredAt {
 			w.fail("%s returned \"not applied\", but is applied at sequence %d", c, e.Sequence)
 		}
 		t.requests[e.Request] = e.Sequence
 	}
+
 	t.checkCopies(whenCommitted)
 }
 
-// checkCopies checks that every in-sync and eligible replica has all committed entries on
-// disk. At a commit, at least min-in-sync disks must have them. when names the event in the
-// text of a failure.
+// checkCopies checks that every in-sync and eligible replica stores all committed entries on
+// disk. At a commit, they must also be on at least min-in-sync disks. The argument names the event
+// for the failure message.
 func (t *groundTruth) checkCopies(when string) {
 	w := t.w
 	m := w.raft.machine.Map()
@@ -138,6 +157,7 @@ func (t *groundTruth) checkCopies(when string) {
 	if !ok || len(t.log) == 0 {
 		return
 	}
+
 	err := model.CheckComplete(c, uint64(len(t.log)), func(r partition.Replica) (uint64, bool) {
 		d := w.machineOf(r.Node).mappedDisk()
 		if w.restore.mapBehind || d.store != r.Store || d.copies[t.id].damaged {
@@ -151,6 +171,7 @@ func (t *groundTruth) checkCopies(when string) {
 	if when != whenCommitted {
 		return
 	}
+
 	disks := 0
 	for _, n := range w.nodes {
 		if n.mappedDisk().copies[t.id].matchCommitted(t) == uint64(len(t.log)) {
@@ -162,6 +183,7 @@ func (t *groundTruth) checkCopies(when string) {
 			disks++ // the disk had the entry before the disk was lost
 		}
 	}
+
 	want := c.MinInSync // the number holds for a primary of an earlier epoch too (rule C10)
 	if w.restore.mapBehind {
 		want = w.lowestMinInSync
@@ -178,6 +200,7 @@ func (w *world) checkCommitted(p *process) {
 		if t.committedBy == nil {
 			continue
 		}
+
 		by := t.committedBy
 		t.committedBy = nil
 		s, ok := by.replicasWith(t.id).Status(t.id)
@@ -198,11 +221,13 @@ func (t *groundTruth) checkExclusive(p *process, epoch partition.Epoch) {
 		if !n.up || n.process == p {
 			continue
 		}
+
 		logEnd := uint64(len(t.log))
 		if s, ok := n.process.replicasWith(t.id).Status(t.id); ok && t.recoveredAt == never {
 			logEnd = s.Last
 		}
-		if err := model.CheckReader(n.process.views[t.id], n.process.now(), logEnd, epoch, uint64(len(t.log))); err != nil {
+		err := model.CheckReader(n.process.views[t.id], n.process.now(), logEnd, epoch, uint64(len(t.log)))
+		if err != nil {
 			w.fail("%s serves %s beside %s: %v", p.n.id, t.id, n.id, err)
 		}
 	}
@@ -216,18 +241,20 @@ func (t *groundTruth) checkView(p *process, v *replica.View) {
 }
 
 // checkResponse checks a primary's response to a write: the write must be committed, with the
-// result that the response has.
+// result that the response reports.
 func (t *groundTruth) checkResponse(q *request, a replica.Response) {
 	w := t.w
 	if a.Outcome != replica.Done || a.Result.Sequence == 0 {
 		return
 	}
+
 	at, ok := t.requests[q.op.Request]
 	if e := t.idempotentEntry(q.op.Idempotency, a.Result.Sequence); e != nil && e.Request != q.op.Request {
 		w.coverage[responsesReplayed]++
 		at = e.Sequence
 		ok = true
 	}
+
 	if !ok && q.call.startedAt < t.recoveredAt {
 		return // an old primary replays the result of a write that an unsafe recovery has lost
 	}
@@ -262,19 +289,26 @@ func (t *groundTruth) checkReturned(c *call) {
 		t.lastSeen = max(t.lastSeen, c.sequence)
 		return // checkResponse has checked the write
 	}
+
 	// Find the newest version that fits the response, and the sequence that replaced that version.
 	fits := false
 	until := ^uint64(0)
 	for i := len(k.versions) - 1; i >= 0 && !fits; i-- {
 		s := &k.versions[i]
-		fits = (s.present && s.sequence == c.sequence) || (!s.present && c.sequence == 0)
-		if fits && c.outcome == callFound && (!bytes.Equal(s.value, c.readValue) || s.put.Format != c.readFormat) {
-			w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q", c, c.readValue, c.readFormat, s.sequence, s.value, s.put.Format)
+		fits = c.sequence == 0
+		if s.present {
+			fits = c.sequence == s.sequence
+		}
+		sameValue := bytes.Equal(s.value, c.readValue) && s.put.Format == c.readFormat
+		if fits && c.outcome == callFound && !sameValue {
+			w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q",
+				c, c.readValue, c.readFormat, s.sequence, s.value, s.put.Format)
 		}
 		if !fits {
 			until = s.sequence
 		}
 	}
+
 	k.lastSeen = max(k.lastSeen, c.sequence)
 	t.lastSeen = max(t.lastSeen, c.sequence)
 	if c.probe && c.outcome == callFound && c.sequence != 0 {
@@ -284,21 +318,35 @@ func (t *groundTruth) checkReturned(c *call) {
 			}
 		}
 	}
+
 	switch {
 	case !fits && c.sequence != 0:
 		w.fail("%s returns sequence %d, which was never committed", c, c.sequence)
 	case until <= c.minSequence: // a client had seen the newer version before the call
-		w.fail("%s returns sequence %d, but a client had seen sequence %d before the call, and %d replaced it", c, c.sequence, c.minSequence, until)
+		w.fail("%s returns sequence %d, but a client had seen sequence %d before the call, and %d replaced it",
+			c, c.sequence, c.minSequence, until)
 	}
 }
 
 // recordFinished records the end of a request at the node that received it. After "not
 // applied" the write must never be applied.
 func (w *world) recordFinished(q *request, v routing.Verdict, a replica.Response) {
-	notApplied := v == routing.Unavailable || (v == routing.Responded &&
-		(a.Outcome == replica.NotFound || a.Outcome == replica.PreconditionFailed || a.Outcome == replica.InProgress || a.Outcome == replica.KeyReused || a.Outcome == replica.Decided || a.Outcome == replica.Overloaded || a.Outcome == replica.DiskFull || (a.Outcome == replica.Done && a.Result.Sequence == 0)))
+	notApplied := v == routing.Unavailable || (v == routing.Responded && wroteNothing(&a))
 	if notApplied && !q.call.isRead() {
 		w.truth[q.op.Partition].recordNotApplied(q.call)
+	}
+}
+
+// wroteNothing reports whether a response promises that the request changed nothing.
+func wroteNothing(a *replica.Response) bool {
+	switch a.Outcome {
+	case replica.NotFound, replica.PreconditionFailed, replica.Decided,
+		replica.InProgress, replica.KeyReused, replica.Overloaded, replica.DiskFull:
+		return true
+	case replica.Done:
+		return a.Result.Sequence == 0
+	default:
+		return false
 	}
 }
 
@@ -309,8 +357,8 @@ func (w *world) checkDisks(n *node) {
 	}
 }
 
-// maxMessagesPerSecond is many times what the calls of a second need. Only messages that
-// cause ever more messages reach it.
+// maxMessagesPerSecond is far above what the clients' calls generate. Only a feedback loop, in which
+// messages cause ever more messages, can reach it.
 const maxMessagesPerSecond = 20_000
 
 // checkMessageRate checks the number of messages between replicas in the current second.

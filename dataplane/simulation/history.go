@@ -27,6 +27,7 @@ var registerModel = porcupine.Model{
 		if s.isPlaced && s.previousWrite != now.latest {
 			return false, now
 		}
+
 		switch s.outcome {
 		case callFound:
 			return now.sequence == s.sequence, now
@@ -60,6 +61,7 @@ func (c *call) conditionHolds(sequence uint64) bool {
 	case c.condition.IfNoneMatchAny:
 		return sequence == 0
 	}
+
 	for _, e := range c.condition.IfMatch {
 		if e.Sequence == sequence {
 			return true
@@ -78,7 +80,8 @@ func (w *world) checkHistories() {
 		if w.truth[c.key.partition].recoveredAt != never || c.transaction != nil {
 			continue // an unsafe recovery discarded some of the history; transactions follow below
 		}
-		if c.outcome == callApplied && c.sequence != 0 && w.truth[c.key.partition].log[c.sequence-1].Request != c.request {
+
+		if s.isWrite() && w.truth[c.key.partition].log[c.sequence-1].Request != c.request {
 			// Another call with the same Idempotency-Key was applied, and is in the history.
 			// This call may have been applied too, after the result had been forgotten.
 			s.end = math.MaxInt64
@@ -92,13 +95,17 @@ func (w *world) checkHistories() {
 			}
 			s.end = math.MaxInt64
 		}
+
 		if c.outcome != callNotApplied {
 			histories[c.key] = append(histories[c.key], s)
 		}
 	}
+
 	for i := range w.keys {
 		k := &w.keys[i]
-		histories[k] = append(append(histories[k], w.expirySpans(k)...), w.transactionSpans(k)...)
+		histories[k] = append(histories[k], w.expirySpans(k)...)
+		histories[k] = append(histories[k], w.transactionSpans(k)...)
+
 		verdict := checkHistory(histories[k])
 		w.coverage[historiesChecked]++
 		if verdict == porcupine.Unknown {
@@ -108,7 +115,8 @@ func (w *world) checkHistories() {
 			w.fail("the history of %s is not linearizable", k.name)
 			for _, s := range histories[k] {
 				c := s.call
-				w.logf("  %v to %v: %s: %s, sequence %d", time.Duration(c.startedAt), time.Duration(c.returnedAt), c, callOutcomeNames[c.outcome], c.sequence)
+				w.logf("  %v to %v: %s: %s, sequence %d",
+					time.Duration(c.startedAt), time.Duration(c.returnedAt), c, callOutcomeNames[c.outcome], c.sequence)
 			}
 			return
 		}
@@ -122,6 +130,7 @@ func checkHistory(history []*span) porcupine.CheckResult {
 	if !narrowSpans(history, writes) {
 		return porcupine.Illegal
 	}
+
 	guess := make([]*span, len(history))
 	for i, s := range history {
 		c := *s
@@ -132,6 +141,7 @@ func checkHistory(history []*span) porcupine.CheckResult {
 	if narrowSpans(guess, guessed) && runPorcupine(guess) == porcupine.Ok {
 		return porcupine.Ok
 	}
+
 	return runPorcupine(history)
 }
 
@@ -151,6 +161,7 @@ func (c *call) resolveOutcome() bool {
 	if !applied || c.request.IsZero() {
 		return false
 	}
+
 	c.outcome = callApplied
 	c.sequence = at
 	c.existed = t.log[at-1].Existed

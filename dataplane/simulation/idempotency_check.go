@@ -5,8 +5,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 )
 
-// checkIdempotency checks that an entry has the Idempotency-Key of its request, and that no two
-// committed entries have the same one within the time for which keys are remembered (rule Q2).
+// checkIdempotency checks that an entry carries the Idempotency-Key of its request, and that no two
+// committed entries share a key within the time for which keys are remembered (rule Q2).
 func (t *groundTruth) checkIdempotency(e *entry.Entry) {
 	if c := t.w.callsByRequest[e.Request]; c != nil && !model.SameIdempotency(e.Idempotency, c.idempotency) {
 		t.w.fail("%s is applied at sequence %d of %s without its Idempotency-Key", c, e.Sequence, t.id)
@@ -14,11 +14,14 @@ func (t *groundTruth) checkIdempotency(e *entry.Entry) {
 	if e.Idempotency == nil {
 		return
 	}
+
 	all := t.idempotent[e.Idempotency.ID]
 	if n := len(all); n > 0 && all[n-1].LoggedAt+idempotencyRetention > e.LoggedAt {
 		was := all[n-1]
-		t.w.fail("%s: idempotency key %x is applied twice: at sequence %d (logged time %d) and %d (logged time %d)", t.id, e.Idempotency.ID[:8], was.Sequence, was.LoggedAt, e.Sequence, e.LoggedAt)
+		t.w.fail("%s: idempotency key %x is applied twice: at sequence %d (logged time %d) and %d (logged time %d)",
+			t.id, e.Idempotency.ID[:8], was.Sequence, was.LoggedAt, e.Sequence, e.LoggedAt)
 	}
+
 	t.idempotent[e.Idempotency.ID] = append(all, e)
 	if e.Kind == entry.Decide && !t.w.reference.isVoid {
 		t.checkOtherHomes(e)
@@ -34,13 +37,14 @@ func (t *groundTruth) checkOtherHomes(decide *entry.Entry) {
 		for _, was := range other.idempotent[decide.Idempotency.ID] {
 			isRemembered := lock != nil && was.LoggedAt+idempotencyRetention > lock.LoggedAt
 			if isRemembered && was.Idempotency.Fingerprint == decide.Idempotency.Fingerprint {
-				t.w.fail("idempotency key %x is applied twice: with the homes %s and %s", decide.Idempotency.ID[:8], id, t.id)
+				t.w.fail("idempotency key %x is applied twice: with the homes %s and %s",
+					decide.Idempotency.ID[:8], id, t.id)
 			}
 		}
 	}
 }
 
-// partitionsOf returns the partitions of a transaction's keys. A partition may come several times.
+// partitionsOf returns the partitions of a transaction's keys, possibly with duplicates.
 func (w *world) partitionsOf(c *call) (all []*groundTruth) {
 	for key := range c.transaction.Keys {
 		all = append(all, w.truth[w.keyNamed(key).partition])

@@ -11,30 +11,36 @@ import (
 const (
 	// lastingShare is the share of schedules that end with a fault that is never healed.
 	lastingShare = 0.4
-	// lastingRecoveryTime is how long the cluster may need to serve beside that fault. Restarted coordinators
-	// suspect a node that they have never heard only after 10 s.
+	// lastingRecoveryTime is how long the cluster may take to serve again despite that fault. Restarted
+	// coordinators wait 10 s before they suspect a node that they have never heard from.
 	lastingRecoveryTime = 12*time.Second + recoveryTime
 	// forever outlasts every schedule.
 	forever = time.Hour
+
+	// The probabilities of the lasting faults that only some clusters can suffer.
+	sharedMachineLossChance = 0.7
+	severalNodesLossChance  = 0.3
 )
 
-// runLastingFault injects a last fault into a cluster that has recovered. A cluster that needs all its parts to
-// recover passes every other check.
+// runLastingFault injects one permanent fault into a cluster that has recovered. No other check would catch a
+// cluster that recovers only once all of its parts are back.
 func (w *world) runLastingFault() {
 	if w.hasFailed() || !w.chance(lastingShare) || !w.toleratesOneFault() {
 		return
 	}
+
 	w.hasLastingFault = true
 	for i := range w.keys {
 		w.keys[i].etags = nil
 	}
 	w.idempotentCalls = nil
+
 	nodes := slices.Clone(w.regularNodes())
 	w.random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	switch s := w.raft.machine.Map().Settings; {
-	case w.profile.machines > 0 && w.chance(0.7):
+	case w.profile.machines > 0 && w.chance(sharedMachineLossChance):
 		w.checkServing(w.loseSharedMachine(nodes), "a shared machine stays down")
-	case len(nodes) > s.ReplicationFactor && w.chance(0.3):
+	case len(nodes) > s.ReplicationFactor && w.chance(severalNodesLossChance):
 		w.checkServing(w.loseSeveralNodes(nodes), "several nodes stay down")
 	case w.chance(0.5):
 		w.checkServing(w.loseMachine(nodes), "one machine stays down")
@@ -45,7 +51,8 @@ func (w *world) runLastingFault() {
 
 // toleratesOneFault reports whether each partition has two intact disks for each write, and one to spare.
 func (w *world) toleratesOneFault() bool {
-	if w.needsOperator() || w.reference.isVoid || w.mapNamesMissingProcess || w.restore.mapBehind {
+	mapIsWrong := w.mapNamesMissingProcess || w.restore.mapBehind
+	if w.needsOperator() || w.reference.isVoid || mapIsWrong {
 		return false
 	}
 	for _, n := range w.regularNodes() {
@@ -53,6 +60,7 @@ func (w *world) toleratesOneFault() bool {
 			return false
 		}
 	}
+
 	m := w.raft.machine.Map()
 	return !slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool {
 		return c.MinInSync < 2 || min(len(c.Replicas), m.Settings.ReplicationFactor) <= c.MinInSync
@@ -70,6 +78,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 			coordinators[w.nodes[i]] = c
 		}
 	}
+
 	for _, n := range nodes {
 		w.runCallsFor(w.drawDuration(4 * time.Second))
 		n.staysDown = true
@@ -96,12 +105,14 @@ func (w *world) loseMachine(nodes []*node) []*node {
 		}
 		w.runFor(w.drawDuration(2 * time.Second))
 	}
+
 	if !isClean || len(coordinators) > 0 {
 		for range 6 { // the coordinators may have no leader yet, or the epoch may change first
 			w.runFor(time.Second)
 			w.recoverFrom(absent)
 		}
 	}
+
 	w.runFor(lastingRecoveryTime)
 	if isClean && w.coverage[logsAccepted] > accepted {
 		w.fail("NOT SERVING: a partition has waited for %s after a clean stop", absent.id)
@@ -115,23 +126,26 @@ func (w *world) loseSeveralNodes(nodes []*node) []*node {
 	w.coverage[severalNodesLostForever]++
 	w.profile.rebalancing = true
 	w.runCallsFor(time.Second)
+
 	count := len(nodes)
 	for _, c := range w.raft.machine.Map().Partitions {
 		count = min(count, len(c.Replicas)-1, len(nodes)-c.MinInSync)
 	}
+
 	for _, n := range nodes[:count] {
 		w.logf("%s stays down", n.id)
 		n.staysDown = true
 		n.crash(true)
 		w.runCallsFor(w.drawDuration(500 * time.Millisecond))
 	}
+
 	w.runCallsFor(w.profile.replaceAfter)
 	w.runFor(lastingRecoveryTime)
 	return nodes[count:]
 }
 
-// recoverFrom runs holdfast recover partition where the node is the only in-sync replica. The coordinators have not seen it
-// exit, so only an operator knows that it serves no reads (rule C5).
+// recoverFrom runs holdfast recover partition wherever the absent node is the only in-sync replica. The
+// coordinators have not seen it exit, so only an operator knows that it serves no reads (rule C5).
 func (w *world) recoverFrom(absent *node) {
 	for _, c := range w.raft.machine.Map().Partitions {
 		if len(c.Replicas) == 1 && c.Primary == absent.id && len(c.Eligible) > 0 {
@@ -149,11 +163,13 @@ func (w *world) loseLink(nodes []*node) []*node {
 	b := nodes[1]
 	w.profile.spanning = 0.4
 	w.runCallsFor(time.Second)
+
 	w.logf("the link between %s and %s stays cut", a.id, b.id)
 	w.net.cut(a.index, b.index, forever)
 	w.net.cut(b.index, a.index, forever)
 	a.process.later(w.drawDuration(3*time.Second), func() { a.process.disconnect(b.index) })
 	b.process.later(w.drawDuration(3*time.Second), func() { b.process.disconnect(a.index) })
+
 	w.runCallsFor(2 * time.Second)
 	w.runFor(lastingRecoveryTime)
 	if !w.profile.rebalancing {

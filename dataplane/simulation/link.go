@@ -22,22 +22,22 @@ type link struct {
 // redialInterval bounds the time between two attempts to connect.
 const redialInterval = 150 * time.Millisecond
 
-// dial connects to another machine's process. dial tries until it succeeds or this process
-// exits.
+// dial connects to another machine's process, retrying until it succeeds or this process exits.
 func (p *process) dial(to int) {
 	w := p.n.w
 	p.later(w.between(redialInterval/10, redialInterval), func() {
 		l := &p.links[to]
 		other := w.nodes[to]
-		switch {
-		case l.up:
+		if l.up || other.isIdle() {
 			return
-		case other.isIdle():
-			return
-		case !other.up || !w.net.isConnected(p.n.index, to) || other.paused || p.machineOf(other.id) != to:
+		}
+
+		accepts := other.up && !other.paused && w.net.isConnected(p.n.index, to)
+		if !accepts || p.machineOf(other.id) != to {
 			p.dial(to)
 			return
 		}
+
 		w.connectionCount++
 		l.up = true
 		l.pid = other.pid
@@ -53,11 +53,13 @@ func (p *process) disconnect(to int) {
 	if !l.up {
 		return
 	}
+
 	w := p.n.w
 	l.up = false
 	l.downAt = w.now
 	w.coverage[linksBroken]++
 	w.logf("%s loses its connection to %s", p.n.id, l.node)
+
 	// The node may already be connected from another machine.
 	if !slices.ContainsFunc(p.links, func(o link) bool { return o.up && o.node == l.node }) {
 		p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetConnected(now, l.node, false) })
@@ -70,10 +72,11 @@ func (p *process) disconnect(to int) {
 			o.handleDisconnect()
 		}
 	}
+
 	p.dial(to)
 }
 
-// reaches reports whether a node is this one, or has a link from it.
+// reaches reports whether the process is connected to a node. It always reaches its own node.
 func (p *process) reaches(id partition.NodeID) bool {
 	return id == p.n.id || slices.ContainsFunc(p.links, func(l link) bool { return l.up && l.node == id })
 }
@@ -81,7 +84,8 @@ func (p *process) reaches(id partition.NodeID) bool {
 // unreachableNodes returns the nodes whose links have been down for some seconds.
 func (p *process) unreachableNodes() (ids []partition.NodeID) {
 	for _, n := range p.n.w.regularNodes() {
-		if !n.isIdle() && !p.reaches(n.id) && p.n.w.now > max(p.links[n.index].downAt, p.n.startedAt).add(3*time.Second) {
+		downSince := max(p.links[n.index].downAt, p.n.startedAt)
+		if !n.isIdle() && !p.reaches(n.id) && p.n.w.now > downSince.add(3*time.Second) {
 			ids = append(ids, n.id)
 		}
 	}
@@ -97,6 +101,7 @@ func (w *world) disconnectPeers(dead *node, silent bool) {
 		if other == dead || !other.up {
 			continue
 		}
+
 		p := other.process
 		d := w.between(100*time.Microsecond, 5*time.Millisecond)
 		if silent || !w.net.isConnected(dead.index, other.index) {
@@ -116,12 +121,15 @@ func (w *world) breakCutLinks(a, b int, d time.Duration) {
 	if a >= len(w.nodes) || b >= len(w.nodes) {
 		return
 	}
+
+	const survivalChance = 0.3
 	for _, pair := range [2][2]int{{a, b}, {b, a}} {
 		n := w.nodes[pair[0]]
 		to := pair[1]
-		if !n.up || w.chance(0.3) {
+		if !n.up || w.chance(survivalChance) {
 			continue
 		}
+
 		p := n.process
 		pid := n.process.links[to].pid
 		p.later(w.between(10*time.Millisecond, d+d/4), func() {

@@ -1,11 +1,12 @@
 package simulation
 
 import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// startList lists the keys of a random partition at a random node. The list must have all keys as they
-// were at one moment, and all writes that a client had seen before.
+// startList lists the keys of a random partition at a random node. The list must show all keys as they
+// were at one moment, and include every write that a client had seen before.
 func (w *world) startList() {
 	n := w.nodes[w.pick(len(w.nodes))]
 	id := partition.ID(w.pick(w.settings.Partitions))
@@ -15,22 +16,23 @@ func (w *world) startList() {
 }
 
 // list does what Published.List does for one partition. It checks the view, takes the state, and checks
-// the view again. The process may pause before the last two.
+// the view again. The process may pause between these steps.
 func (p *process) list(id partition.ID, seen uint64) {
 	w := p.n.w
 	before := p.views[id]
-	if before == nil || p.isFenced() || (!before.Serving && (before.GrantUntil() == 0 || !before.DirtyKeys.AllClean())) {
+	if !allowsList(before) || p.isFenced() {
 		return
 	}
+
 	t := p.states[id]
 	p.maybePauseBefore(func() {
 		listed := t.clone(nil)
 		p.maybePauseBefore(func() {
 			after := p.views[id]
-			now := p.now()
-			if p.states[id] != t || after.Epoch != before.Epoch || (!after.MayRead(now) && !after.MayReadClean(now)) || p.isFenced() {
+			if p.states[id] != t || !stillAllowsRead(before, after, p.now()) || p.isFenced() {
 				return
 			}
+
 			w.coverage[listsMade]++
 			if !after.Serving {
 				w.coverage[secondaryLists]++
@@ -40,14 +42,30 @@ func (p *process) list(id partition.ID, seen uint64) {
 	})
 }
 
+// allowsList reports whether a list may begin under a view: at a serving primary, or at a secondary with a read grant
+// and no dirty keys.
+func allowsList(v *replica.View) bool {
+	if v == nil {
+		return false
+	}
+	return v.Serving || (v.GrantUntil() != 0 && v.DirtyKeys.AllClean())
+}
+
+// stillAllowsRead reports whether data that was read between two views may be returned to a client.
+func stillAllowsRead(before, after *replica.View, now replica.Time) bool {
+	return after.Epoch == before.Epoch && (after.MayRead(now) || after.MayReadClean(now))
+}
+
 // checkList checks a list. seen is the newest sequence of the partition that a client had seen before.
 func (t *groundTruth) checkList(by *process, listed *replicaState, seen uint64) {
 	if t.recoveredAt != never {
 		return // an unsafe recovery discarded what clients had seen
 	}
 	if listed.applied.Sequence < seen {
-		t.w.fail("%s lists %s as it was at sequence %d, but a client had seen sequence %d before", by.n.id, t.id, listed.applied.Sequence, seen)
+		t.w.fail("%s lists %s as it was at sequence %d, but a client had seen sequence %d before",
+			by.n.id, t.id, listed.applied.Sequence, seen)
 	}
+
 	present := 0
 	for name, k := range t.keys {
 		versions := k.versionsUpTo(listed.applied.Sequence)
@@ -56,10 +74,13 @@ func (t *groundTruth) checkList(by *process, listed *replicaState, seen uint64) 
 		}
 		present++
 		if v := listed.find([]byte(name)); v == nil || v.version.Sequence != versions[len(versions)-1].sequence {
-			t.w.fail("%s lists %s as it was at sequence %d, without the value of %s from sequence %d", by.n.id, t.id, listed.applied.Sequence, name, versions[len(versions)-1].sequence)
+			t.w.fail("%s lists %s as it was at sequence %d, without the value of %s from sequence %d",
+				by.n.id, t.id, listed.applied.Sequence, name, versions[len(versions)-1].sequence)
 		}
 	}
+
 	if present != len(listed.values) {
-		t.w.fail("%s lists %d keys of %s at sequence %d, want %d", by.n.id, len(listed.values), t.id, listed.applied.Sequence, present)
+		t.w.fail("%s lists %d keys of %s at sequence %d, want %d",
+			by.n.id, len(listed.values), t.id, listed.applied.Sequence, present)
 	}
 }

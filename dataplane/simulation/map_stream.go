@@ -7,6 +7,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// missedDeltaChance is the probability that a node misses a delta and receives the whole map instead.
+const missedDeltaChance = 0.3
+
 // publishMap sends the coordinator's map to all nodes that follow that coordinator.
 func (c *coordinator) publishMap() {
 	for _, n := range c.w.nodes {
@@ -24,19 +27,27 @@ func (c *coordinator) sendMap(p *process) {
 		p.later(w.between(10*time.Millisecond, time.Second), func() { p.closeMapStream(c.index) })
 		return
 	}
+
 	m := c.machine.Map()
-	if m.ClusterID == "" || (p.currentMap != nil && (c.machine.CompareStamp(p.currentMap.Stamp()) != state.KnownStamp || c.machine.FrozenMap().Since != 0 || c.restoreMark.Index != 0)) {
-		return // this map may not be a successor of the node's
+	if m.ClusterID == "" {
+		return
+	}
+	if p.currentMap != nil {
+		isRestored := c.machine.FrozenMap().Since != 0 || c.restoreMark.Index != 0
+		if isRestored || c.machine.CompareStamp(p.currentMap.Stamp()) != state.KnownStamp {
+			return // this map might not be a successor of the node's
+		}
 	}
 	if m.Version < w.raft.machine.Map().Version {
 		w.coverage[oldMapsStreamed]++
 	}
+
 	p.mapArrives = max(p.mapArrives, w.now.add(w.net.delay()))
 	session := p.mapSession
 	p.later(time.Duration(p.mapArrives-w.now), func() {
 		switch {
 		case p.mapSession != session:
-		case w.chance(0.3): // the node missed a delta, and gets the whole map
+		case w.chance(missedDeltaChance):
 			p.receiveMap(c.machine.Map(), true)
 		default:
 			p.receiveMap(m, false)
@@ -76,6 +87,7 @@ func (p *process) checkMapStream() {
 	if p.mapCoordinator == noCoordinator {
 		return
 	}
+
 	c := w.coordinators[p.mapCoordinator-len(w.nodes)]
 	if c.raftLeader != nil {
 		p.mapSource.hadLeaderAt = w.now
@@ -83,14 +95,14 @@ func (p *process) checkMapStream() {
 	if p.currentMap == nil || c.machine.Map().Version >= p.currentMap.Version || c.machine.FrozenMap().Since != 0 {
 		p.mapSource.caughtUpAt = w.now
 	}
+
 	if w.now > p.mapSource.hadLeaderAt.add(maxLeaderless) || w.now > p.mapSource.caughtUpAt.add(maxMapBehind) {
 		w.coverage[mapStreamsMoved]++
 		p.closeMapStream(c.index)
 	}
 }
 
-// knownLeader returns the leader that the coordinator knows, which may be itself; nil:
-// none.
+// knownLeader returns the leader that the coordinator knows of, which may be itself, or nil.
 func (c *coordinator) knownLeader() *coordinator {
 	if c.isRaftLeader && !c.isLeading {
 		return nil

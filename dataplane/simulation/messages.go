@@ -16,6 +16,7 @@ func (p *process) send(e *replica.Envelope) {
 	if w.trace.text {
 		w.logf("%s", describe(p.n.id, e))
 	}
+
 	l := p.links[to]
 	if !l.up {
 		w.coverage[messagesWithoutLink]++
@@ -23,6 +24,7 @@ func (p *process) send(e *replica.Envelope) {
 	}
 	w.coverage.countMessage(&m)
 	w.checkMessageRate()
+
 	index := p.n.index
 	body := recordMessage(w, "message", m.Kind, wire.AppendMessage(nil, &m))
 	p.withBeaconFaults(&m, func() {
@@ -58,10 +60,12 @@ func (p *process) delivery(body []byte, l link, to int) func() {
 	pid := p.n.pid
 	index := p.n.index
 	other := w.nodes[to]
+
 	return func() {
 		if !other.up || other.pid != l.pid {
 			return
 		}
+
 		q := other.process
 		q.later(0, func() {
 			if pid < q.newestPIDs[index] {
@@ -69,6 +73,7 @@ func (p *process) delivery(body []byte, l link, to int) func() {
 				return
 			}
 			q.newestPIDs[index] = pid
+
 			m := w.decodeMessage(body) // a duplicate must be a separate value
 			if !q.checkClusterVersion(m.ClusterVersion, "a message") {
 				return

@@ -5,6 +5,13 @@ import (
 	"time"
 )
 
+const (
+	// slowMessageShare is the share of messages that take longer than usual, including the profile's delayed ones.
+	slowMessageShare = 0.2
+	// inOrderShare is the share of messages that keep their order on a network that may reorder them.
+	inOrderShare = 0.8
+)
+
 // network carries all messages between machines. The nodes have the first indexes, the
 // coordinators the last. It delays, loses, duplicates and reorders messages. A cut loses
 // everything from one machine to another while it lasts.
@@ -53,19 +60,20 @@ func (n *network) delay() time.Duration {
 	if w.now < n.stormUntil {
 		return w.between(time.Millisecond, w.profile.stormDelay)
 	}
+
 	switch x := w.random.Float64(); {
 	case x < w.profile.delayed/8:
 		return w.between(0, 3*time.Second)
 	case x < w.profile.delayed:
 		return w.between(0, 500*time.Millisecond)
-	case x < 0.2:
+	case x < slowMessageShare:
 		return w.between(2*time.Millisecond, 30*time.Millisecond)
 	default:
 		return w.between(200*time.Microsecond, 3*time.Millisecond)
 	}
 }
 
-// send calls arrive after a delay. Sometimes send never calls arrive, and sometimes twice.
+// send calls arrive after a delay, unless the message is lost. A duplicated message arrives twice.
 func (n *network) send(from, to int, arrive func()) {
 	w := n.w
 	if n.isCut(from, to) {
@@ -76,6 +84,7 @@ func (n *network) send(from, to int, arrive func()) {
 		w.coverage[messagesLost]++
 		return
 	}
+
 	n.deliver(from, to, arrive)
 	if !w.healed && w.chance(w.profile.duplicate) {
 		w.coverage[messagesDuplicated]++
@@ -95,7 +104,7 @@ func (n *network) sendOnce(from, to int, arrive func()) {
 
 func (n *network) deliver(from, to int, arrive func()) {
 	at := n.w.now.add(n.delay())
-	if n.w.profile.inOrder || n.w.healed || n.w.chance(0.8) {
+	if n.w.profile.inOrder || n.w.healed || n.w.chance(inOrderShare) {
 		last := &n.lastArrival[from*n.size+to]
 		at = max(at, *last)
 		*last = at

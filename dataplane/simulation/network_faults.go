@@ -8,6 +8,7 @@ func (w *world) cutLink(from int, both bool) {
 	if to == from {
 		to = (to + 1) % w.net.size
 	}
+
 	d := w.drawDuration(5 * time.Second)
 	if both {
 		w.coverage[faultCutBothWays]++
@@ -20,6 +21,7 @@ func (w *world) cutLink(from int, both bool) {
 		}
 		w.net.cut(from, to, d)
 	}
+
 	w.logf("cut from %s to %s (both ways: %v) for %v", w.machineName(from), w.machineName(to), both, d)
 	w.breakCutLinks(from, to, d)
 }
@@ -27,22 +29,31 @@ func (w *world) cutLink(from int, both bool) {
 // isolateNode cuts a node off from all other nodes: what it sends, what it receives, or
 // both. Usually the node is cut off from the coordinators too.
 func (w *world) isolateNode(n *node) {
+	const nodesOnlyChance = 0.4
+	const inbound, outbound, both = 0, 1, 2
+	effects := [...]string{
+		inbound:  "it receives nothing",
+		outbound: "it sends nothing",
+		both:     "it sends and receives nothing",
+	}
+
 	w.coverage[faultIsolated]++
 	d := w.drawDuration(5 * time.Second)
-	direction := w.pick(3)
+	direction := w.pick(len(effects))
 	size := w.net.size
-	if w.chance(0.4) {
+	if w.chance(nodesOnlyChance) {
 		size = len(w.nodes) // the node still reaches the coordinators
 	}
-	w.logf("%s is isolated for %v: %s", n.id, d, [...]string{"it receives nothing", "it sends nothing", "it sends and receives nothing"}[direction])
+	w.logf("%s is isolated for %v: %s", n.id, d, effects[direction])
+
 	for other := range size {
 		if other == n.index {
 			continue
 		}
-		if direction != 0 {
+		if direction != inbound {
 			w.net.cut(n.index, other, d)
 		}
-		if direction != 1 {
+		if direction != outbound {
 			w.net.cut(other, n.index, d)
 		}
 		w.breakCutLinks(n.index, other, d)
@@ -59,6 +70,7 @@ func (w *world) splitNetwork(n *node) {
 	for range 1 + w.pick(len(w.nodes)/2) {
 		side[w.pick(len(w.nodes))] = true
 	}
+
 	w.logf("network split for %v: one side is %v", d, side)
 	for a := range w.net.size {
 		for b := range a {

@@ -66,21 +66,25 @@ func (n *node) start() {
 	if n.up || n.staysDown || n.isIdle() {
 		return
 	}
+
 	w := n.w
 	n.up = true
 	n.paused = false
 	n.deferred = nil
 	n.pid++
 	n.startedAt = w.now
+
 	w.replaceIfTooOld(n.binary, &n.binary, n.disk.clusterVersion)
 	n.chooseMachine()
 	n.maybeBackUp()
 	n.disk.incarnations.startNext(w.random.Uint64())
+
 	p := n.newProcess()
 	n.process = p
 	p.loadCopies()
 	n.recordLastCopyStart()
 	w.logf("%s starts: store %s, incarnation %v", n.id, p.self.Store, p.self.Incarnation)
+
 	for _, g := range p.groups {
 		g.replicas.SetBackpressure(p.now(), n.backpressure)
 		g.processOutput()
@@ -90,6 +94,7 @@ func (n *node) start() {
 			p.dial(to)
 		}
 	}
+
 	p.later(w.between(0, tickInterval), p.tick)
 	p.later(w.between(time.Millisecond, 50*time.Millisecond), p.register)
 	p.later(w.between(0, w.profile.flushInterval), p.flushOne)
@@ -103,12 +108,14 @@ func (n *node) crash(powerLoss bool) {
 	if !n.up {
 		return
 	}
+
 	w := n.w
 	w.logf("%s crashes", n.id)
 	n.up = false
 	n.paused = false
 	n.deferred = nil
 	n.disk.crash()
+
 	for _, q := range n.process.requests {
 		q.loseConnection()
 	}
@@ -121,6 +128,7 @@ func (n *node) pause(d time.Duration) {
 	if !n.up || n.paused {
 		return
 	}
+
 	n.paused = true
 	pid := n.pid
 	n.w.logf("%s pauses for %v", n.id, d)
@@ -136,11 +144,13 @@ func (n *node) resume() {
 	if !n.up || !n.paused {
 		return
 	}
+
 	w := n.w
 	n.paused = false
 	deferred := n.deferred
 	n.deferred = nil
 	w.logf("%s resumes; %d events are waiting", n.id, len(deferred))
+
 	spread := time.Duration(0)
 	if !w.profile.inOrder && w.chance(0.5) {
 		spread = 2 * time.Millisecond

@@ -7,18 +7,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// runOperator does periodically what an operator does after faults: the operator recovers the map,
-// accepts directories and corrects addresses. It also recovers partitions that have no usable
-// in-sync or eligible replica.
+// runOperator periodically cleans up after faults as an operator would. It recovers the map, accepts
+// directories, corrects addresses, and recovers partitions without a usable in-sync or eligible replica.
 func (w *world) runOperator() {
 	w.after(300*time.Millisecond, w.runOperator)
 	asked := w.coordinators[w.pick(coordinatorCount)]
 	if !asked.up {
 		return
 	}
+
 	m := asked.machine.Map()
 	w.operatorMap = m
 	defer func() { w.operatorMap = nil }()
+
 	if w.healed {
 		w.undrainAll(m)
 	}
@@ -28,9 +29,11 @@ func (w *world) runOperator() {
 	w.acceptIncarnations(asked)
 	w.adoptLateClones()
 	w.correctAddresses()
+
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		unusable := w.onlyUnusableReplica(c)
+		canIntervene := w.healed && w.raft.leader() != nil
 		switch {
 		case len(c.Eligible) > 0:
 			r := c.Eligible[w.pick(len(c.Eligible))]
@@ -39,7 +42,7 @@ func (w *world) runOperator() {
 			}
 		case len(c.Replicas) == 0 && w.profile.unsafeRecovery:
 			w.recoverUnsafely(c)
-		case unusable != nil && c.MinInSync == 1 && w.healed && w.raft.leader() != nil:
+		case unusable != nil && c.MinInSync == 1 && canIntervene:
 			w.profile.unsafeRecovery = true // with min-in-sync 1 no replica is eligible, so this is the only way
 			w.stopForRecovery(unusable)
 			w.recoverUnsafely(c)
@@ -53,6 +56,7 @@ func (w *world) stopReplacedSolePrimary(old, now *partition.Configuration) {
 	if len(old.Replicas) != 1 || len(now.Replicas) > 0 || len(now.Eligible) == 0 {
 		return
 	}
+
 	n := w.machineOf(old.Replicas[0].Node)
 	w.after(0, func() {
 		if n.up && n.isReplaced() {
@@ -73,10 +77,14 @@ func (w *world) onlyUnusableReplica(c *partition.Configuration) *node {
 	if len(c.Replicas) != 1 {
 		return nil
 	}
-	if n := w.machineOf(c.Replicas[0].Node); n.up {
-		if s, ok := n.process.replicasWith(c.ID).Status(c.ID); ok && s.Epoch == c.Epoch && s.Mark == partition.Diverged {
-			return n
-		}
+	n := w.machineOf(c.Replicas[0].Node)
+	if !n.up {
+		return nil
+	}
+
+	s, ok := n.process.replicasWith(c.ID).Status(c.ID)
+	if ok && s.Epoch == c.Epoch && s.Mark == partition.Diverged {
+		return n
 	}
 	return nil
 }

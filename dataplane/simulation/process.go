@@ -39,19 +39,32 @@ type process struct {
 // tickInterval is the minimum time between two ticks of a process's replicas.
 const tickInterval = 30 * time.Millisecond
 
+// unthrottledTickChance is the probability that a tick ignores the limit on catch-up traffic.
+const unthrottledTickChance = 0.001
+
 // newProcess makes a process with its executor groups, and without copies.
 func (n *node) newProcess() *process {
 	w := n.w
 	starts := &n.disk.incarnations
 	p := &process{
-		n: n, highestClusterVersion: n.binary, self: replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
-		states: make([]*replicaState, w.settings.Partitions), views: make([]*replica.View, w.settings.Partitions),
-		leases: make([]replica.Time, w.settings.Partitions),
-		links:  make([]link, len(w.nodes)), newestPIDs: make([]uint64, len(w.nodes)), mapClient: mapClient{mapCoordinator: noCoordinator},
-		registrationState: registrationState{accepted: starts.accepted, acceptedVersion: starts.acceptedVersion, unaccepted: slices.Clone(starts.unaccepted)},
+		n:                     n,
+		highestClusterVersion: n.binary,
+		self:                  replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
+		states:                make([]*replicaState, w.settings.Partitions),
+		views:                 make([]*replica.View, w.settings.Partitions),
+		leases:                make([]replica.Time, w.settings.Partitions),
+		links:                 make([]link, len(w.nodes)),
+		newestPIDs:            make([]uint64, len(w.nodes)),
+		mapClient:             mapClient{mapCoordinator: noCoordinator},
+		registrationState: registrationState{
+			accepted:        starts.accepted,
+			acceptedVersion: starts.acceptedVersion,
+			unaccepted:      slices.Clone(starts.unaccepted),
+		},
 	}
 	p.watches = w.newWatchFeeds()
 	p.slowDetector = replica.NewSlowDetector(p.self, w.timings)
+
 	heldPromise := n.disk.heldPromise
 	n.disk.heldPromise = max(heldPromise, w.timings.Promise) // the disk syncs this value before the first promise
 	for number := range w.profile.groups {
@@ -69,6 +82,7 @@ func (p *process) loadCopies() {
 		p.replicasWith(c.Partition).Load(c)
 		p.checkUnfinished(p.states[c.Partition])
 	}
+
 	for id := range d.copies {
 		if d.copies[id].damaged {
 			p.reportedCopies = append(p.reportedCopies, partition.StoredReplica{Partition: partition.ID(id)})
@@ -106,6 +120,7 @@ func (p *process) tick() {
 		if err := g.CheckSkipped(now); err != nil {
 			w.fail("%s: %v", p.n.id, err)
 		}
+
 		p.checkLearnerLimit(g)
 		p.throttleLearners(g, now)
 		g.PlanTick(now.Add(2 * tickInterval)) // only a pause delays the next tick for longer
@@ -121,8 +136,9 @@ func (p *process) throttleLearners(g *replica.ExecutorGroup, now replica.Time) {
 	if backlog > 0 {
 		w.coverage[learnersThrottled]++
 	}
+
 	allowed := w.profile.backlogPerTick
-	if w.healed || allowed == noLimit || w.chance(0.001) {
+	if w.healed || allowed == noLimit || w.chance(unthrottledTickChance) {
 		g.AllowCatchUp(now, replica.Unlimited)
 		return
 	}
@@ -149,8 +165,8 @@ func (p *process) Drop(id partition.ID) {
 	p.states[id] = nil
 }
 
-// Preserve implements replica.Driver. No disk of the simulator loses synced data, so the copy has only entries that
-// were never committed.
+// Preserve implements replica.Driver. Simulated disks never lose synced data, so the entries that the copy would
+// preserve were never committed.
 func (p *process) Preserve(partition.ID) bool {
 	p.n.w.coverage[copiesPreserved]++
 	return true
@@ -159,11 +175,13 @@ func (p *process) Preserve(partition.ID) bool {
 // endCopy checks and records the deletion or replacement of a copy.
 func (p *process) endCopy(id partition.ID) {
 	p.n.w.logf("%s deletes its copy of %s", p.n.id, id)
-	if c, placed := p.n.w.raft.machine.Map().Partition(id); placed && !p.n.w.restore.mapBehind && p.n.isLatestIn(p.n.w.raft.machine.Map()) {
+	m := p.n.w.raft.machine.Map()
+	if c, placed := m.Partition(id); placed && !p.n.w.restore.mapBehind && p.n.isLatestIn(m) {
 		if err := model.CheckDiscard(c, partition.Replica{Node: p.n.id, Store: p.self.Store}); err != nil {
 			p.n.w.fail("%s: %v", id, err)
 		}
 	}
+
 	if p.n.disk.copies[id].hashCorruption != intactHash {
 		p.n.w.lostWrongHash[id] = true
 	}
@@ -182,17 +200,19 @@ func (p *process) Publish(id partition.ID, view *replica.View) {
 	w := p.n.w
 	old := p.views[id]
 	p.views[id] = view
+
 	if old != nil && view != nil && view.Epoch < old.Epoch {
 		w.fail("%s publishes epoch %d of %s after epoch %d", p.n.id, view.Epoch, id, old.Epoch)
 	}
-	if view != nil && view.Serving && (old == nil || !old.Serving) {
+	wasServing := old != nil && old.Serving
+	if view != nil && view.Serving && !wasServing {
 		w.coverage[takeovers]++
 		w.logf("%s serves %s as primary in epoch %d", p.n.id, id, view.Epoch)
 	}
 	w.truth[id].checkView(p, view)
 }
 
-// checkRenewals checks each view whose lease has changed. A replica publishes no new view for that.
+// checkRenewals checks each view whose lease has changed, because a renewal does not publish a new view.
 func (p *process) checkRenewals() {
 	for id, v := range p.views {
 		if v != nil && v.LeaseUntil() != p.leases[id] {
@@ -207,21 +227,27 @@ func (p *process) checkRenewals() {
 func (p *process) flushOne() {
 	w := p.n.w
 	p.later(w.between(w.profile.flushInterval/4, w.profile.flushInterval), p.flushOne)
+
 	id := partition.ID(w.pick(w.settings.Partitions))
 	state := p.states[id]
 	if state == nil || state.applied.Sequence == 0 {
 		return
 	}
+
 	p.checkUnfinished(state)
 	image := state.clone(nil)
 	disk := p.n.disk
 	n := p.n
 	pid := n.pid
 	w.after(w.between(time.Millisecond, 50*time.Millisecond), func() {
+		if !n.up || n.pid != pid {
+			return
+		}
 		c := &disk.copies[id]
-		if !n.up || n.pid != pid || p.states[id] != state || c.lineage != state.lineage || c.file.applied.Sequence > image.applied.Sequence {
+		if p.states[id] != state || c.lineage != state.lineage || c.file.applied.Sequence > image.applied.Sequence {
 			return // a snapshot has replaced the file or the copy meanwhile
 		}
+
 		w.coverage[flushes]++
 		c.setFile(image, uint64(w.pick(4)))
 		p.later(0, func() { p.replicasWith(id).Trim(id, image.applied.Sequence) })

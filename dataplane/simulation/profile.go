@@ -7,15 +7,14 @@ import (
 // noLimit is the value of a limit that does not apply.
 const noLimit = 0
 
-// profile has the properties of a schedule, drawn from its seed. Each schedule leaves out
-// some kinds of fault and has others often (swarm testing), because in an even mixture one
-// fault hides another.
+// profile holds the properties of a schedule, which are drawn from its seed. Each schedule omits some
+// kinds of fault and injects others often (swarm testing), because in an even mixture one fault hides another.
 type profile struct {
 	nodes     int
-	machines  int // the nodes share so many machines; 0: no node names its machine
+	machines  int // how many machines the nodes share, or 0 if no node names its machine
 	keys      int
 	clockSkew bool // the nodes' clocks run at different rates
-	upgrades  bool // machines have old and new binaries
+	upgrades  bool // the cluster mixes old and new binaries
 	networkProfile
 	processProfile
 	replicationProfile
@@ -81,9 +80,9 @@ type operatorProfile struct {
 	unreliableAdmin float64       // share of admin attempts that are lost or late, and of replies that are lost
 	rebalancing     bool          // the leader runs a rebalancer
 	replaceAfter    time.Duration // the time after which a silent node is replaced
-	// restoredCoordinators: the coordinators may be restored from old backups.
+	// restoredCoordinators allows the coordinators to be restored from old backups.
 	restoredCoordinators bool
-	// unsafeRecovery: all in-sync copies of a partition may be lost, and the operator then
+	// unsafeRecovery allows all in-sync copies of a partition to be lost, in which case the operator
 	// recovers another copy.
 	unsafeRecovery bool
 	newLineages    bool // the operator gives new lineages, so clients use no ETags

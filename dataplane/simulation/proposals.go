@@ -19,8 +19,10 @@ func (p *process) sendProposals(changes []partition.Change) {
 		if c.Primary != c.Proposer {
 			w.coverage[handoversRequested]++
 		}
-		w.logf("%s proposes a change of %s in epoch %d: primary %s, in sync %v (%s)", p.n.id, c.Partition, c.Epoch, c.Primary, partition.NodeIDs(c.Replicas), c.Reason)
+		w.logf("%s proposes a change of %s in epoch %d: primary %s, in sync %v (%s)",
+			p.n.id, c.Partition, c.Epoch, c.Primary, partition.NodeIDs(c.Replicas), c.Reason)
 	}
+
 	if p.isProposalDropped() {
 		p.dropProposals(changes)
 		return
@@ -45,6 +47,7 @@ func (c *coordinator) reviewChanges(changes []partition.Change) {
 		}
 		reviewed = append(reviewed, verdict)
 	}
+
 	if len(reviewed) > 0 {
 		c.propose(state.ChangePartitions{Changes: reviewed}, func(*state.Result) {})
 	}
@@ -56,7 +59,9 @@ func (c *coordinator) reviewChanges(changes []partition.Change) {
 // coordinator receives.
 func (p *process) isProposalDropped() bool {
 	w := p.n.w
-	connected := slices.ContainsFunc(w.coordinators, func(c *coordinator) bool { return c.up && w.net.isConnected(p.n.index, c.index) })
+	connected := slices.ContainsFunc(w.coordinators, func(c *coordinator) bool {
+		return c.up && w.net.isConnected(p.n.index, c.index)
+	})
 	if !connected {
 		return !w.chance(w.profile.unreceivedProposals)
 	}
@@ -71,6 +76,7 @@ func (p *process) dropProposals(changes []partition.Change) {
 	if w.chance(0.5) {
 		d = w.between(0, 600*time.Millisecond)
 	}
+
 	p.later(d, func() {
 		for _, c := range changes {
 			w.coverage[proposalsDropped]++

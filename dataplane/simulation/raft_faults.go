@@ -6,13 +6,22 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
+const (
+	splitNodesChance  = 0.3 // the isolation of a coordinator splits the nodes too
+	isolatedNodeShare = 0.3 // the share of nodes that end up on that coordinator's side
+)
+
 // cutCoordinators cuts a coordinator, usually the leader, off from one of the others or from
 // both.
 func (w *world) cutCoordinators(kind int) {
 	c := w.pickCoordinator()
 	d := w.drawDuration(5 * time.Second)
-	others := []*coordinator{w.coordinators[(c.position()+1)%coordinatorCount], w.coordinators[(c.position()+2)%coordinatorCount]}
+	others := []*coordinator{
+		w.coordinators[(c.position()+1)%coordinatorCount],
+		w.coordinators[(c.position()+2)%coordinatorCount],
+	}
 	first := w.pick(2)
+
 	switch kind {
 	case kindCoordinatorCutOneWay:
 		w.coverage[faultCoordinatorCutOneWay]++
@@ -30,7 +39,7 @@ func (w *world) cutCoordinators(kind int) {
 		for _, o := range others {
 			w.disconnectCoordinators(c, o, d)
 		}
-		if w.chance(0.3) {
+		if w.chance(splitNodesChance) {
 			w.splitNodesBetween(c, others, d)
 		}
 	}
@@ -56,13 +65,15 @@ func (w *world) disconnectCoordinators(a, b *coordinator, d time.Duration) {
 func (w *world) splitNodesBetween(c *coordinator, others []*coordinator, d time.Duration) {
 	isolated := make([]bool, len(w.nodes))
 	for i := range isolated {
-		isolated[i] = w.chance(0.3)
+		isolated[i] = w.chance(isolatedNodeShare)
 	}
+
 	cut := func(a, b int) {
 		w.net.cut(a, b, d)
 		w.net.cut(b, a, d)
 		w.breakCutLinks(a, b, d)
 	}
+
 	for i := range w.nodes {
 		if !isolated[i] {
 			cut(i, c.index)
@@ -87,6 +98,7 @@ func (w *world) isolateStalledLeader() {
 	if leader == nil {
 		return
 	}
+
 	w.coverage[faultStaleLeader]++
 	d := w.between(500*time.Millisecond, 4*time.Second)
 	w.stallDisk(leader, d)
@@ -101,6 +113,7 @@ func (w *world) crashCoordinator(c *coordinator) {
 	if !c.up {
 		return
 	}
+
 	w.coverage[faultCoordinatorCrash]++
 	w.logf("%s crashes", c.name())
 	c.stop()

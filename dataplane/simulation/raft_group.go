@@ -21,11 +21,12 @@ type raftGroup struct {
 
 func newRaftGroup(w *world) *raftGroup { return &raftGroup{w: w, machine: state.New()} }
 
-// leader returns the coordinator that leads in the latest term; nil: none. A leader of an
+// leader returns the coordinator that leads in the latest term, or nil. A leader of an
 // earlier term may not have stepped down yet.
 func (r *raftGroup) leader() (newest *coordinator) {
 	for _, c := range r.w.coordinators {
-		if c.up && c.isLeading && (newest == nil || c.term > newest.term) {
+		isNewer := newest == nil || c.term > newest.term
+		if c.up && c.isLeading && isNewer {
 			newest = c
 		}
 	}
@@ -69,6 +70,7 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 		r.w.fail("two leaders commit different entries at index %d", known)
 		return
 	}
+
 	for len(r.log) < len(log) && !r.w.hasFailed() {
 		e := log[len(r.log)]
 		r.log = append(r.log, e)
@@ -78,6 +80,7 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 			}
 			r.applyCommitted(e)
 		}
+
 		e.mapStamp = r.machine.Map().Stamp()
 		e.lastEvent = r.machine.LastEvent()
 		e.snapshotHash = notHashed
@@ -90,7 +93,8 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 // checkLeader checks that a new leader has all committed entries.
 func (r *raftGroup) checkLeader(c *coordinator) {
 	if n := len(r.log); n > 0 && (len(c.log) < n || c.log[n-1] != r.log[n-1]) {
-		r.w.fail("%s is elected, but its log of %d entries lacks some of the %d committed ones", c.name(), len(c.log), n)
+		r.w.fail("%s is elected, but its log of %d entries lacks some of the %d committed ones",
+			c.name(), len(c.log), n)
 	}
 }
 
@@ -101,6 +105,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	before := r.machine.Map()
 	upgrade := r.machine.Upgrade()
 	frozen := r.machine.FrozenMap()
+
 	result, err := r.machine.ApplyEntry(e.term, uint64(len(r.log)), e.time, e.command)
 	if err != nil {
 		w.fail("apply %T: %v", c, err)
@@ -110,9 +115,11 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	if w.trace.text {
 		w.logf("coordinators apply %T %s", c, describeResult(result))
 	}
+
 	w.coverage[logsAccepted] += uint64(len(after.Switchpoints) - len(before.Switchpoints))
 	w.coverage.countCommand(c, result)
 	w.coverage.countMoves(c, before, after, result)
+
 	w.checkCommand(c, before, after)
 	w.checkRestoreMarks(c, e.term, before, after)
 	if w.restore.count == 0 && r.machine.FrozenMap().Since != 0 {
@@ -121,6 +128,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	if after == before {
 		return
 	}
+
 	_, recovers := c.(state.RecoverMap)
 	if recovers {
 		w.recordMapRecovered(after)
@@ -130,6 +138,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	if err := after.Validate(); err != nil {
 		w.fail("the map is invalid after %T: %v", c, err)
 	}
+
 	for i := range after.Partitions {
 		now := &after.Partitions[i]
 		if i >= len(before.Partitions) {
@@ -148,6 +157,7 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 	if w.trace.text {
 		w.logf("map: %s", describeConfiguration(now))
 	}
+
 	switch {
 	case now.Epoch < old.Epoch:
 		w.fail("the epoch of %s goes back from %d to %d", now.ID, old.Epoch, now.Epoch)
@@ -161,8 +171,10 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 		w.coverage[unsafeRecoveries]++
 		w.truth[now.ID].startLineage(old, now)
 	}
+
 	w.configuredAt[now.ID] = w.now
 	w.stopReplacedSolePrimary(old, now)
+
 	switch {
 	case now.Primary != old.Primary:
 		w.coverage[primariesMoved]++
@@ -179,6 +191,7 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 	if len(now.Replicas) == 0 {
 		w.coverage[configurationsWithoutReplica]++
 	}
+
 	w.checkMinInSyncChange(old, now, recovers)
 	w.countRemovals(old, now)
 	w.truth[now.ID].checkCopies("after a change of the map")
@@ -198,8 +211,10 @@ func describeResult(r state.Result) string {
 }
 
 func describeConfiguration(c *partition.Configuration) string {
-	return fmt.Sprintf("%s epoch %d min-in-sync %d primary %q in sync %v learners %v eligible %v unavailable %v", c.ID, c.Epoch, c.MinInSync, c.Primary,
-		partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Learners), partition.NodeIDs(c.Eligible), partition.NodeIDs(c.Unavailable))
+	return fmt.Sprintf("%s epoch %d min-in-sync %d primary %q in sync %v learners %v eligible %v unavailable %v",
+		c.ID, c.Epoch, c.MinInSync, c.Primary,
+		partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Learners), partition.NodeIDs(c.Eligible),
+		partition.NodeIDs(c.Unavailable))
 }
 
 // describePartition returns a partition's configuration, and the status of each replica.
@@ -209,6 +224,7 @@ func (w *world) describePartition(id partition.ID) string {
 	if !ok {
 		return "not placed"
 	}
+
 	s := describeConfiguration(c)
 	for _, n := range w.nodes {
 		if !n.up {
@@ -216,7 +232,8 @@ func (w *world) describePartition(id partition.ID) string {
 		}
 		if status, ok := n.process.replicasWith(id).Status(id); ok {
 			s += fmt.Sprintf("; %s: %s epoch %d %v log %d to %d durable %d committed %d queued %d", n.id, status.Role,
-				status.Epoch, status.Mark, status.FirstSequence, status.Last, status.Durable, status.Committed, status.QueuedOperations)
+				status.Epoch, status.Mark, status.FirstSequence, status.Last, status.Durable,
+				status.Committed, status.QueuedOperations)
 			if status.CommitWait.Cause != replica.NoWait {
 				s += fmt.Sprintf(" commits wait for %+v", status.CommitWait)
 			}

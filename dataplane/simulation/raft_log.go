@@ -25,11 +25,13 @@ func (c *coordinator) propose(command state.Command, reply func(*state.Result)) 
 		reply(nil)
 		return
 	}
+
 	raw, err := state.EncodeAt(c.machine.Map().ClusterVersion, command)
 	if err != nil {
 		w.fail("encode %T: %v", command, err)
 		return
 	}
+
 	e := &logEntry{command: raw}
 	if register, is := command.(state.RegisterNode); is {
 		e.registeredNode = register.Node.ID
@@ -50,9 +52,16 @@ func (c *coordinator) enqueue(e *logEntry, reply func(*state.Result)) {
 	if !w.healed && w.chance(w.profile.slowCommits) {
 		d += w.between(0, 600*time.Millisecond)
 	}
+
 	// Commands that have waited for longer are dropped, and take no disk time.
 	c.writesDoneAt = min(max(c.writesDoneAt, w.now), w.now.add(enqueueTimeout)).add(d)
-	c.pendingWrites = append(c.pendingWrites, pendingWrite{entry: e, proposedAt: w.now, doneAt: c.writesDoneAt, isFirst: len(c.pendingWrites) == 0, reply: reply})
+	c.pendingWrites = append(c.pendingWrites, pendingWrite{
+		entry:      e,
+		proposedAt: w.now,
+		doneAt:     c.writesDoneAt,
+		isFirst:    len(c.pendingWrites) == 0,
+		reply:      reply,
+	})
 	w.at(c.writesDoneAt, c.whileRunning(c.completeWrites))
 }
 
@@ -78,11 +87,13 @@ func (c *coordinator) completeWrites() {
 			next.reply(nil)
 			continue
 		}
+
 		next.entry.term = c.term
 		next.entry.time = access.Time(time.Duration(w.now).Milliseconds())
 		c.log = append(c.log, next.entry)
 		c.pendingResults = append(c.pendingResults, pendingResult{len(c.log), next.reply})
 	}
+
 	if len(c.log) > before {
 		for _, to := range w.coordinators {
 			c.replicate(to)
@@ -98,6 +109,7 @@ func (c *coordinator) replicate(to *coordinator) {
 	if to == c || !to.voter || p.inFlight {
 		return
 	}
+
 	p.inFlight = true
 	term := c.term
 	pid := c.pid
@@ -106,8 +118,11 @@ func (c *coordinator) replicate(to *coordinator) {
 		if c.pid == pid {
 			p.inFlight = false
 		}
+
 		// The message arrives even if the leader has exited or stepped down meanwhile.
-		if c.term == term && to.up && to.pid == receiver && to.stalledUntil <= w.now && !w.net.isCut(c.index, to.index) && to.acceptLeader(c) {
+		canReceive := to.up && to.pid == receiver && to.stalledUntil <= w.now
+		arrives := canReceive && !w.net.isCut(c.index, to.index)
+		if c.term == term && arrives && to.acceptLeader(c) {
 			to.acceptLog(c)
 			c.handleAppendReply(to, len(c.log))
 		}
@@ -122,6 +137,7 @@ func (c *coordinator) acceptLog(leader *coordinator) {
 		c.countOverwritten(leader.log)
 		c.log = leader.log[:n:n]
 	}
+
 	if c.applied < leader.snapshotIndex && leader.snapshotIndex-c.applied > snapshotThreshold {
 		c.w.coverage[raftSnapshots]++
 		c.restoreSnapshot(leader.snapshot, leader.snapshotIndex)
@@ -143,7 +159,7 @@ func (c *coordinator) countOverwritten(by []*logEntry) {
 }
 
 // handleAppendReply handles a member's reply at the leader. The leader commits an entry
-// when a majority has the entry, and the entry's term is the leader's own.
+// from its own term once a majority has stored it.
 func (c *coordinator) handleAppendReply(by *coordinator, n int) {
 	w := c.w
 	term := c.term
@@ -151,6 +167,7 @@ func (c *coordinator) handleAppendReply(by *coordinator, n int) {
 		if !c.isRaftLeader || c.term != term || w.net.isCut(by.index, c.index) {
 			return
 		}
+
 		p := &c.peers[by.position()]
 		p.lastHeard = w.now
 		p.matched = max(p.matched, n)

@@ -53,7 +53,7 @@ type raftDirectory struct {
 	snapshotIndex int    // number of entries that the snapshot covers
 }
 
-// raftLeaderState is what only a leader has.
+// raftLeaderState is the state that only a leader keeps.
 type raftLeaderState struct {
 	peers          [coordinatorCount]peer
 	pendingWrites  []pendingWrite // the entries that are not on the leader's disk yet
@@ -97,6 +97,7 @@ func (w *world) loseCoordinator() {
 			return
 		}
 	}
+
 	c := w.coordinators[w.pick(coordinatorCount)]
 	w.coverage[faultCoordinatorDiskLost]++
 	w.logf("%s loses its disk", c.name())
@@ -115,8 +116,12 @@ func (r *raftGroup) canChangeMembers(leader, except *coordinator) bool {
 	if leader == nil || leader == except || leader.committed < len(r.log) {
 		return false
 	}
+
 	for i, o := range r.w.coordinators {
-		if o != leader && o != except && o.voter && (!o.up || !r.w.net.isConnected(leader.index, o.index) || leader.peers[i].matched < len(r.log)) {
+		if o == leader || o == except || !o.voter {
+			continue
+		}
+		if !o.up || !r.w.net.isConnected(leader.index, o.index) || leader.peers[i].matched < len(r.log) {
 			return false
 		}
 	}
@@ -131,6 +136,7 @@ func (w *world) removeCoordinator(c *coordinator) {
 		w.after(300*time.Millisecond, func() { w.removeCoordinator(c) })
 		return
 	}
+
 	c.voter = false
 	w.coverage[coordinatorRemoved]++
 	w.logf("%s is removed", c.name())
@@ -138,13 +144,14 @@ func (w *world) removeCoordinator(c *coordinator) {
 }
 
 // addCoordinator adds a coordinator with an empty directory to the group. It counts as a
-// voter at once, and has the log a little later.
+// voter at once, and receives the log a little later.
 func (w *world) addCoordinator(c *coordinator) {
 	leader := w.raft.leader()
 	if !w.raft.canChangeMembers(leader, c) {
 		w.after(300*time.Millisecond, func() { w.addCoordinator(c) })
 		return
 	}
+
 	w.coverage[coordinatorAdded]++
 	w.logf("%s is added", c.name())
 	c.voter = true
@@ -160,13 +167,16 @@ func (w *world) checkCoordinatorsEqual() {
 			w.fail("NOT SERVING: the lost coordinator %s was not replaced", c.name())
 		}
 		if behind := len(w.raft.log) - c.applied; behind > fullCheckInterval {
-			w.fail("NOT SERVING: %s has not applied %d of %d entries, want at most %d", c.name(), behind, len(w.raft.log), fullCheckInterval)
+			w.fail("NOT SERVING: %s has not applied %d of %d entries, want at most %d",
+				c.name(), behind, len(w.raft.log), fullCheckInterval)
 		}
+
 		for c.applied < len(w.raft.log) && !w.hasFailed() {
 			e := w.raft.log[c.applied]
 			c.applied++
 			if e.command != nil {
-				_, _ = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command) // applyCommitted checked the entry
+				// applyCommitted has already checked that the entry applies.
+				_, _ = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command)
 			}
 		}
 		if !w.hasFailed() && snapshotHash(c.machine) != snapshotHash(w.raft.machine) {

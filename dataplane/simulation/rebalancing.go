@@ -20,6 +20,7 @@ func (w *world) drain(n *node, remove bool) {
 	if _, known := m.Node(n.id); !known || !m.Placed() || others < m.Settings.ReplicationFactor {
 		return
 	}
+
 	if remove {
 		w.coverage[faultRemove]++
 		w.runAdminCommand(state.SetMembership{Node: n.id, Membership: partition.Removing})
@@ -28,6 +29,7 @@ func (w *world) drain(n *node, remove bool) {
 		}
 		return
 	}
+
 	w.coverage[faultDrain]++
 	w.runAdminCommand(state.SetMembership{Node: n.id, Membership: partition.Draining})
 	w.after(w.drawDuration(8*time.Second), func() {
@@ -39,7 +41,8 @@ func (w *world) drain(n *node, remove bool) {
 // replicas any more.
 func (w *world) cancelRemovalLate(id partition.NodeID, until instant) {
 	m := w.raft.machine.Map()
-	if n, known := m.Node(id); !known || n.Membership != partition.Removing || slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool { return c.Contains(id) }) {
+	hostsReplica := slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool { return c.Contains(id) })
+	if n, known := m.Node(id); !known || n.Membership != partition.Removing || hostsReplica {
 		if w.now < until {
 			w.after(5*time.Millisecond, func() { w.cancelRemovalLate(id, until) })
 		}
@@ -77,24 +80,33 @@ func (w *world) pauseMoves() {
 	if w.raft.machine.Map().ClusterID == "" {
 		return
 	}
+
 	w.coverage[faultPauseMoves]++
 	limits := partition.RebalanceSettings{MaxConcurrentMoves: 1 + w.pick(3), MaxConcurrentMovesPerNode: 1}
 	paused := true
 	resumed := false
+
 	// Two commands at the same time change different settings: neither may undo the other.
 	w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{Paused: &paused}})
-	w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{MaxConcurrentMoves: &limits.MaxConcurrentMoves, MaxConcurrentMovesPerNode: &limits.MaxConcurrentMovesPerNode}})
-	w.after(w.drawDuration(4*time.Second), func() { w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{Paused: &resumed}}) })
+	w.runAdminCommand(state.SetRebalance{
+		Change: partition.RebalanceChange{
+			MaxConcurrentMoves:        &limits.MaxConcurrentMoves,
+			MaxConcurrentMovesPerNode: &limits.MaxConcurrentMovesPerNode,
+		},
+	})
+	w.after(w.drawDuration(4*time.Second), func() {
+		w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{Paused: &resumed}})
+	})
 }
 
 // isRemoved reports whether the leader knows that this disk was removed from the cluster.
 func (p *process) isRemoved() bool {
 	leader := p.n.w.raft.leader()
-	return leader != nil && slices.Contains(leader.machine.RemovedStores(), partition.Replica{Node: p.n.id, Store: p.self.Store})
+	self := partition.Replica{Node: p.n.id, Store: p.self.Store}
+	return leader != nil && slices.Contains(leader.machine.RemovedStores(), self)
 }
 
-// rejoinWithEmptyDisk does what an operator does about a removed node: the operator starts the node
-// with an empty disk.
+// rejoinWithEmptyDisk plays the operator for a removed node, by restarting it with an empty disk.
 func (p *process) rejoinWithEmptyDisk() {
 	n := p.n
 	p.later(time.Second, func() {
@@ -112,6 +124,7 @@ func (c *Coverage) countMoves(command state.Command, before, after *partition.Ma
 	if a, admin := command.(state.AdminCommand); admin {
 		command = a.Command
 	}
+
 	begun := 0
 	ended := 0
 	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
@@ -123,6 +136,7 @@ func (c *Coverage) countMoves(command state.Command, before, after *partition.Ma
 		}
 	}
 	c[movesBegun] += uint64(begun)
+
 	switch v := command.(type) {
 	case state.SetMembership:
 		if v.Membership == partition.Replaced && r.Err == nil {

@@ -7,11 +7,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// Recording is what the processes of a schedule have written. A release keeps some, for later builds to read.
+// Recording contains what the processes of a schedule wrote. Each release archives a few, which later builds must read.
 type Recording struct {
 	Commands []RecordedCommand // the coordinators' committed log, without barriers
 	Logs     [][]*entry.Entry  // the committed log of each partition
-	// Messages has the first encodings of each kind. The key begins with "message", "operation", "response" or
+	// Messages holds the first few encodings of each kind. The key begins with "message", "operation", "response" or
 	// "protocol".
 	Messages map[string][][]byte
 }
@@ -36,15 +36,21 @@ func recordMessage[K any](w *world, family string, kind K, body []byte) []byte {
 	return body
 }
 
-// finishRecording adds the logs. It returns nil if the schedule is not recorded, or has had the trial cluster version.
+// finishRecording adds the logs. It returns nil if the schedule is not recorded or reached the trial cluster version.
 func (w *world) finishRecording() *Recording {
 	r := w.recording
 	if r == nil || w.highestClusterVersion != oldBinary {
 		return nil
 	}
+
 	for i, e := range w.raft.log {
 		if e.command != nil {
-			r.Commands = append(r.Commands, RecordedCommand{Term: e.term, Index: uint64(i + 1), Time: e.time, Entry: e.command})
+			r.Commands = append(r.Commands, RecordedCommand{
+				Term:  e.term,
+				Index: uint64(i + 1),
+				Time:  e.time,
+				Entry: e.command,
+			})
 		}
 	}
 	for _, t := range w.truth {

@@ -13,13 +13,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// reference is one store with all keys, without partitions or locks. A write takes effect in it when its entry
+// reference is a single store of all keys, without partitions or locks. A write takes effect in it when its entry
 // commits, and a transaction when its home's entry does. The store evaluates the client's transaction itself. Each
 // response must fit the store at some moment between call and response: that is strict serializability.
 type reference struct {
 	w        *world
 	versions map[string][]*referenceVersion
-	// commits has the writes of each committed transaction, by its entry in the ground truth.
+	// commits maps the entry that committed a transaction, as stored in the ground truth, to its writes.
 	commits map[*entry.Entry][]*referenceVersion
 	isVoid  bool // an unsafe recovery may have lost a part of any transaction
 }
@@ -52,11 +52,12 @@ func (r *reference) at(moment uint64) contents {
 	}
 }
 
-// commit takes the next committed entry of any partition.
+// commit applies the next committed entry of any partition.
 func (r *reference) commit(id partition.ID, e *entry.Entry) {
 	if r.isVoid {
 		return
 	}
+
 	switch e.Kind {
 	case entry.Put, entry.Delete:
 		r.write(keyVersion{sequence: e.Sequence, present: e.Kind == entry.Put, value: e.Value, put: e})
@@ -87,15 +88,20 @@ func (r *reference) write(v keyVersion) *referenceVersion {
 func (r *reference) transact(e *entry.Entry) {
 	w := r.w
 	c := w.callOf(e)
-	isReplayed := c.outcome == callApplied && e.Kind == entry.Transaction // a late attempt may outlive the remembered result
+
+	// A late attempt may arrive after the remembered result has expired.
+	isReplayed := c.outcome == callApplied && e.Kind == entry.Transaction
 	if c.committedAs != nil || (c.outcome != callUnknown && !isReplayed) {
-		w.fail("%s commits with %s, but has committed or ended before: %s", c, describeEntry(e), callOutcomeNames[c.outcome])
+		w.fail("%s commits with %s, but has committed or ended before: %s",
+			c, describeEntry(e), callOutcomeNames[c.outcome])
 	}
 	c.committedAs = e
+
 	want, writes := r.at(r.now()).evaluate(c.transaction)
 	if got, err := transaction.DecodeResult([]byte(e.Result().Details)); err != nil || !sameResult(got, want) {
 		w.fail("%s commits with the result %+v (error %v), want %+v", c, got, err, want)
 	}
+
 	for _, v := range writes {
 		v.sequence = awaitsFinish
 		r.commits[e] = append(r.commits[e], r.write(v))
@@ -105,8 +111,8 @@ func (r *reference) transact(e *entry.Entry) {
 	}
 }
 
-// checkPart checks that an entry has exactly its partition's part of a transaction's writes, and gives them its
-// sequence. A try that has not committed has no writes.
+// checkPart checks that an entry contains exactly those writes of a transaction that belong to its partition, and
+// assigns them its sequence. A try that did not commit must write nothing.
 func (r *reference) checkPart(id partition.ID, e *entry.Entry, writes []*referenceVersion) {
 	var want []keyVersion
 	for _, v := range writes {
@@ -123,7 +129,8 @@ func (r *reference) checkResponse(c *call, a *replica.Response) {
 	switch {
 	case r.isVoid || c.outcome == callUnknown:
 	case c.committedAs != nil && c.outcome != callApplied:
-		r.w.fail("%s ends with %q, but has committed with %s", c, callOutcomeNames[c.outcome], describeEntry(c.committedAs))
+		r.w.fail("%s ends with %q, but has committed with %s",
+			c, callOutcomeNames[c.outcome], describeEntry(c.committedAs))
 	case c.outcome == callNotApplied:
 	case c.outcome == callDecided:
 		r.checkDecided(c, a)
@@ -165,28 +172,33 @@ func (r *reference) checkDecided(c *call, a *replica.Response) {
 		return len(writes) == 0 && sameResult(got, want)
 	})
 	if !fits {
-		r.w.fail("%s has the result %+v (error %v), which the reference store has not given since the call", c, got, err)
+		r.w.fail("%s has the result %+v (error %v), which the reference store has not given since the call",
+			c, got, err)
 	}
+
 	if c.idempotency == nil {
 		return
 	}
 	for _, home := range r.w.partitionsOf(c) {
 		for _, first := range home.idempotent[c.idempotency.ID] {
-			if home.commitNumbers[first.Sequence-1] <= c.startMoment && first.LoggedAt+idempotencyRetention > home.log[len(home.log)-1].LoggedAt {
+			committedBeforeCall := home.commitNumbers[first.Sequence-1] <= c.startMoment
+			isRemembered := first.LoggedAt+idempotencyRetention > home.log[len(home.log)-1].LoggedAt
+			if committedBeforeCall && isRemembered {
 				r.w.fail("%s is evaluated, but %s has committed with its Idempotency-Key", c, describeEntry(first))
 			}
 		}
 	}
 }
 
-// checkAcknowledged checks a transaction that has committed, or retries one that has. From now on, lists and watches
-// must have all its writes (rule X8).
+// checkAcknowledged checks the acknowledgement of a committed transaction, or of a retry of one. From now on, lists
+// and watches must show all its writes (rule X8).
 func (r *reference) checkAcknowledged(c *call, a *replica.Response) {
 	w := r.w
 	e := cmp.Or(w.truth[a.Partition].idempotentEntry(c.idempotency, c.sequence), c.committedAs)
 	if e == nil || e.Result() != a.Result {
 		w.fail("%s is acknowledged with %+v, but has not committed with that result", c, a.Result)
 	}
+
 	for _, v := range r.commits[e] {
 		if v.sequence == awaitsFinish {
 			w.fail("%s is acknowledged, but a list of %s would lack its write of %s", c, v.key.partition, v.key.name)
@@ -195,7 +207,7 @@ func (r *reference) checkAcknowledged(c *call, a *replica.Response) {
 	}
 }
 
-// checkComplete checks at the end that the partitions have all writes of the store.
+// checkComplete checks at the end that every write of the store has reached its partition.
 func (r *reference) checkComplete() {
 	if r.isVoid || r.w.needsOperator() {
 		return

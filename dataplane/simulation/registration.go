@@ -34,7 +34,7 @@ func (p *process) sendToLeader(run func(c *coordinator)) {
 	})
 }
 
-// register asks the leader to add this incarnation to the map, until the map has the incarnation.
+// register asks the leader to add this incarnation to the map, and retries until the map names it.
 func (p *process) register() {
 	w := p.n.w
 	if p.mapCoordinator == noCoordinator {
@@ -47,35 +47,54 @@ func (p *process) register() {
 		p.rejoinWithEmptyDisk()
 		return
 	}
+
 	r := p.registration()
 	p.sendToLeader(func(c *coordinator) {
 		frozen := c.machine.FrozenMap()
-		verdict, silent := c.detector.EvaluateClaim(c.now(), frozen.WithReported(c.machine.Map(), &r.Node), &r.Node, c.hasConnectionTo(&r.Node))
+		m := frozen.WithReported(c.machine.Map(), &r.Node)
+		verdict, silent := c.detector.EvaluateClaim(c.now(), m, &r.Node, c.hasConnectionTo(&r.Node))
 		switch verdict {
 		case liveness.ClaimPending:
 			return
 		case liveness.ClaimRejected:
 			c.w.coverage[clonesRejected]++
-			c.w.logf("incarnation %v of %s at %s is rejected: the coordinators still hear from the earlier one", p.self.Incarnation, p.n.id, r.Node.PeerAddr)
+			c.w.logf("incarnation %v of %s at %s is rejected: the coordinators still hear from the earlier one",
+				p.self.Incarnation, p.n.id, r.Node.PeerAddr)
 			if p.n == c.w.spare() {
 				c.w.after(c.w.between(0, 100*time.Millisecond), c.w.resolveClone)
 			}
 			return
 		case liveness.ClaimGranted:
 		}
+
 		r.SilentIncarnation = silent
 		r.LiveNodes = c.detector.Live(c.now(), c.machine.Map())
 		c.propose(r, func(*state.Result) {})
 	})
+
 	p.later(w.between(100*time.Millisecond, 400*time.Millisecond), p.register)
 }
 
 // registration returns what the node registers with.
 func (p *process) registration() state.RegisterNode {
-	r := state.RegisterNode{Node: partition.Node{
-		ID: p.n.id, Store: p.self.Store, IncarnationNumber: p.self.Incarnation.Number, IncarnationID: p.self.Incarnation.ID,
-		HTTPAddr: fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address), PeerAddr: p.n.peerAddr(), Machine: p.n.machine, Weight: 1, HighestClusterVersion: p.highestClusterVersion,
-	}, ClusterVersion: p.n.disk.clusterVersion, AcceptedIncarnation: p.accepted, AcceptedMapVersion: p.acceptedVersion, LaterIncarnations: p.unaccepted}
+	r := state.RegisterNode{
+		Node: partition.Node{
+			ID:                    p.n.id,
+			Store:                 p.self.Store,
+			IncarnationNumber:     p.self.Incarnation.Number,
+			IncarnationID:         p.self.Incarnation.ID,
+			HTTPAddr:              fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address),
+			PeerAddr:              p.n.peerAddr(),
+			Machine:               p.n.machine,
+			Weight:                1,
+			HighestClusterVersion: p.highestClusterVersion,
+		},
+		ClusterVersion:      p.n.disk.clusterVersion,
+		AcceptedIncarnation: p.accepted,
+		AcceptedMapVersion:  p.acceptedVersion,
+		LaterIncarnations:   p.unaccepted,
+	}
+
 	if p.currentMap != nil {
 		r.MapStamp = p.currentMap.Stamp()
 		r.ClusterVersion = max(r.ClusterVersion, p.currentMap.ClusterVersion)
@@ -91,7 +110,11 @@ func (c *coordinator) hasConnectionTo(newcomer *partition.Node) bool {
 	w := c.w
 	mapped, known := c.machine.Map().Node(newcomer.ID)
 	return known && slices.ContainsFunc(w.nodes, func(n *node) bool {
-		return n.up && n.id == mapped.ID && n.process.self.Store == mapped.Store && n.process.self.Incarnation == mapped.Incarnation() && w.net.isConnected(n.index, c.index)
+		if !n.up || n.id != mapped.ID {
+			return false
+		}
+		isMapped := n.process.self.Store == mapped.Store && n.process.self.Incarnation == mapped.Incarnation()
+		return isMapped && w.net.isConnected(n.index, c.index)
 	})
 }
 
@@ -114,9 +137,10 @@ func (p *process) openMapStream() {
 	if !c.up || !w.net.isConnected(p.n.index, c.index) {
 		return // the next heartbeat retries
 	}
+
 	p.mapCoordinator = c.index
 	p.mapSession++
-	p.mapSource = mapSource{w.now, w.now}
+	p.mapSource = mapSource{hadLeaderAt: w.now, caughtUpAt: w.now}
 	c.sendMap(p)
 }
 
@@ -141,22 +165,27 @@ func (p *process) adoptMap(m *partition.Map) {
 	if p.currentMap != nil && m.Version <= p.currentMap.Version {
 		return
 	}
+
 	p.currentMap = m
 	p.n.disk.settings = m.Settings
 	p.n.w.logf("%s has map version %d", p.n.id, m.Version)
+
 	if p.isRegistered() {
 		if p.n.originalDisk != nil {
-			p.n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v", p.n.id, p.self.Incarnation, p.n.originalDisk.incarnations.latest)
+			p.n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v",
+				p.n.id, p.self.Incarnation, p.n.originalDisk.incarnations.latest)
 		}
 		p.n.disk.raiseClusterVersion(m.ClusterVersion)
 		p.n.disk.verifiedLogs = nil
 		p.n.disk.incarnations.acceptLatest(m.Version) // the disk syncs the incarnation before the replicas get the map
 	}
+
 	p.detectSuperseded(m)
 	p.hearCopy(m)
 	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetMap(now, m) })
 	p.abandonRequests()
 	p.disconnectMoved()
+
 	switch {
 	case p.isRegistered():
 		p.wasRegistered = true
@@ -178,6 +207,7 @@ func (p *process) restartUnregistered() {
 	if p.stopIfReplacedByClone() {
 		return
 	}
+
 	n.w.coverage[lateRegistrations]++
 	p.later(time.Second, func() {
 		n.crash(false)
@@ -192,14 +222,21 @@ func (p *process) heartbeat() {
 	if p.isFenced() {
 		return // a fenced process must not act as the node
 	}
-	if s := p.mapCoordinator; s != noCoordinator && (!w.coordinators[s-len(w.nodes)].up || !w.net.isConnected(s, p.n.index)) && w.chance(0.4) {
-		p.closeMapStream(s)
+
+	// It may take the node several heartbeats to notice that its map stream is dead.
+	const noticeChance = 0.4
+	if source := p.mapCoordinator; source != noCoordinator {
+		isDead := !w.coordinators[source-len(w.nodes)].up || !w.net.isConnected(source, p.n.index)
+		if isDead && w.chance(noticeChance) {
+			p.closeMapStream(source)
+		}
 	}
 	p.checkMapStream()
 	if p.mapCoordinator == noCoordinator {
 		p.openMapStream()
 	}
 	p.reportIfMapFrozen()
+
 	report := recodeAt(w, oldBinary, protocol.Heartbeat{Report: p.healthReport()}).Report
 	for _, c := range w.coordinators {
 		w.net.send(p.n.index, c.index, func() {
@@ -215,10 +252,16 @@ func (p *process) heartbeat() {
 func (p *process) healthReport() liveness.Report {
 	pending := p.n.disk.pendingTime()
 	// A record may have waited for the end of the previous sync too.
-	r := liveness.Report{OldestFsync: pending, OldestUnsynced: 2 * pending, Leaving: p.grantsReleased, Resigned: p.grantsReleased}
+	r := liveness.Report{
+		OldestFsync:    pending,
+		OldestUnsynced: 2 * pending,
+		Leaving:        p.grantsReleased,
+		Resigned:       p.grantsReleased,
+	}
 	r.Load.Operations = uint64(time.Duration(p.n.w.now).Milliseconds()) // the cluster is never idle, so moves are paced
 	r.IntactWAL = p.n.w.mayChangeLineage()
 	r.UnreachableNodes = p.unreachableNodes()
+
 	if p.currentMap != nil {
 		r.MapVersion = p.currentMap.Version
 		r.MapHistory = p.currentMap.History

@@ -46,7 +46,7 @@ type idempotencyResult struct {
 // time. It is short enough for a schedule to see them expire.
 const idempotencyRetention entry.LoggedTime = 6000
 
-// requestLog holds the results of one incarnation's requests from its lowest open one on.
+// requestLog holds the results of one incarnation's requests, starting at its lowest open request.
 type requestLog struct {
 	store         partition.StoreID
 	incarnation   uint64
@@ -74,6 +74,7 @@ func (s *replicaState) clone(owner *process) *replicaState {
 		c.history = owner.watches.log.Begin(c.applied.Sequence)
 	}
 	c.isRetaining = false
+
 	c.retained.Entries = slices.Clip(s.retained.Entries)
 	c.unfinished = maps.Clone(s.unfinished)
 	c.values = append([]storedValue(nil), s.values...)
@@ -161,6 +162,7 @@ func (s *replicaState) Request(id entry.RequestID) (result entry.Result, applied
 	if id.Counter < o.lowestOpen {
 		return entry.Result{}, false, true
 	}
+
 	for _, r := range o.results {
 		if r.counter == id.Counter {
 			return r.result, true, false
@@ -171,14 +173,20 @@ func (s *replicaState) Request(id entry.RequestID) (result entry.Result, applied
 
 func (s *replicaState) requestLog(id entry.RequestID, create bool) *requestLog {
 	for i := range s.requests {
-		if s.requests[i].store == id.Origin && s.requests[i].incarnation == id.Incarnation && s.requests[i].incarnationID == id.IncarnationID {
-			return &s.requests[i]
+		log := &s.requests[i]
+		if log.store == id.Origin && log.incarnation == id.Incarnation && log.incarnationID == id.IncarnationID {
+			return log
 		}
 	}
+
 	if !create {
 		return nil
 	}
-	s.requests = append(s.requests, requestLog{store: id.Origin, incarnation: id.Incarnation, incarnationID: id.IncarnationID})
+	s.requests = append(s.requests, requestLog{
+		store:         id.Origin,
+		incarnation:   id.Incarnation,
+		incarnationID: id.IncarnationID,
+	})
 	return &s.requests[len(s.requests)-1]
 }
 
@@ -197,9 +205,11 @@ func (s *replicaState) Apply(entries []*entry.Entry) {
 	if model.IsPreserved(s.owner.views[s.id], s.owner.currentMap, s.id) {
 		return
 	}
+
 	for _, e := range entries {
 		if e.Sequence != s.applied.Sequence+1 {
-			s.w.fail("%s applies sequence %d of %s after sequence %d", s.owner.n.id, e.Sequence, s.id, s.applied.Sequence)
+			s.w.fail("%s applies sequence %d of %s after sequence %d",
+				s.owner.n.id, e.Sequence, s.id, s.applied.Sequence)
 			return
 		}
 		s.retain(e)
@@ -217,14 +227,18 @@ func (s *replicaState) apply(e *entry.Entry) {
 			Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result(),
 		}})
 	}
+
 	s.hash = hashEntry(s.hash, e)
 	s.unfinished.Apply(e)
 	for i := range e.WriteCount() {
 		s.write(e.Write(i))
 	}
+
 	if e.Request.IsZero() {
 		return
 	}
+
+	// Remember the result, and forget those of requests that their origin has closed.
 	o := s.requestLog(e.Request, true)
 	if e.LowestOpen > o.lowestOpen {
 		o.lowestOpen = e.LowestOpen
@@ -265,7 +279,9 @@ func hashEntry(hash uint64, e *entry.Entry) uint64 {
 	if e.Refreshed {
 		results |= 2
 	}
-	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind)|uint64(e.ClusterVersion)<<8, results, e.LowestOpen, uint64(e.LoggedAt), uint64(e.Expires))
+
+	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind)|uint64(e.ClusterVersion)<<8, results, e.LowestOpen,
+		uint64(e.LoggedAt), uint64(e.Expires))
 	t.mixBytes([]byte(e.Format))
 	t.mix(uint64(e.Request.Origin), e.Request.Incarnation, uint64(e.Request.IncarnationID), e.Request.Counter)
 	if i := e.Idempotency; i != nil {

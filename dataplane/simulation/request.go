@@ -10,12 +10,17 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 )
 
+const (
+	localReadChance    = 0.85 // a read first tries the local replica
+	delayedCheckChance = 0.1  // the last check of a response is delayed by a few milliseconds
+)
+
 // request is a client's request at the node that received it, or an operation of a transactionDriver. The request
 // does what the gateway does around routing.Request.
 type request struct {
 	p             *process
 	call          *call                  // nil in a recovery
-	onVerdict     func(routing.Decision) // nil: the client gets the verdict
+	onVerdict     func(routing.Decision) // if nil, the verdict goes to the client
 	op            replica.Operation
 	routing       routing.Request
 	attempt       *attempt // the attempt in progress, or nil
@@ -34,13 +39,24 @@ type attempt struct {
 func (p *process) handleCall(c *call) {
 	now := p.now()
 	q := &request{p: p, call: c, op: replica.Operation{
-		Action: c.action, Partition: c.key.partition, Key: c.key.name, Value: c.value, Condition: c.condition,
-		TTL: c.ttl, KeepTTL: c.keepTTL && c.action == replica.Put, Format: c.format, Idempotency: c.idempotency, Deadline: now.Add(c.timeout),
+		Action:      c.action,
+		Partition:   c.key.partition,
+		Key:         c.key.name,
+		Value:       c.value,
+		Condition:   c.condition,
+		TTL:         c.ttl,
+		KeepTTL:     c.keepTTL && c.action == replica.Put,
+		Format:      c.format,
+		Idempotency: c.idempotency,
+		Deadline:    now.Add(c.timeout),
 	}}
 	if c.transaction != nil {
 		c.setTransaction(&q.op)
 	}
-	if w := p.n.w; w.profile.turns > 0 && !c.isRead() && !c.probe && w.chance(w.profile.turns) {
+
+	w := p.n.w
+	mayTakeTurn := w.profile.turns > 0 && !c.isRead() && !c.probe
+	if mayTakeTurn && w.chance(w.profile.turns) {
 		q.startInTurn()
 		return
 	}
@@ -55,6 +71,7 @@ func (q *request) start() {
 		p.beginTransaction(c, q.op)
 		return
 	}
+
 	action := replica.Get
 	if !c.isRead() {
 		action = c.action
@@ -62,15 +79,16 @@ func (q *request) start() {
 		c.request = q.op.Request
 		p.n.w.callsByRequest[c.request] = c
 	}
+
 	q.open(action)
-	if c.action == replica.Get && p.n.w.chance(0.85) {
+	if c.action == replica.Get && p.n.w.chance(localReadChance) {
 		p.readLocally(q)
 		return
 	}
 	q.advance()
 }
 
-// open adds the request to those of its process. Routing takes it for an operation with that action.
+// open registers the request with its process, and prepares to route it as the given action.
 func (q *request) open(action replica.Action) {
 	q.p.requests = append(q.p.requests, q)
 	q.routing.Reset(q.op.Partition, action, q.op.Deadline)
@@ -78,12 +96,18 @@ func (q *request) open(action replica.Action) {
 
 func (p *process) newRequestID() entry.RequestID {
 	p.lastRequest++
-	return entry.RequestID{Origin: p.self.Store, Incarnation: p.self.Incarnation.Number, IncarnationID: p.self.Incarnation.ID, Counter: p.lastRequest}
+	return entry.RequestID{
+		Origin:        p.self.Store,
+		Incarnation:   p.self.Incarnation.Number,
+		IncarnationID: p.self.Incarnation.ID,
+		Counter:       p.lastRequest,
+	}
 }
 
 // readLocally serves a read without the executor (rules L3, R1 and R2). It reads the published
 // view, the value, the view again, and then the clock. A secondary first checks that the key is
-// clean, and each replica that it is not locked (rule X3). The process may pause before the value is read, and before the last check.
+// clean, and every replica checks that it is not locked (rule X3). The process may pause before the value is
+// read, and before the last check.
 func (p *process) readLocally(q *request) {
 	w := p.n.w
 	id := q.op.Partition
@@ -101,6 +125,7 @@ func (p *process) readLocally(q *request) {
 		q.advance()
 		return
 	}
+
 	t := p.states[id]
 	p.maybePauseBefore(func() {
 		value, version, found, err := t.Get(q.op.Key)
@@ -108,6 +133,7 @@ func (p *process) readLocally(q *request) {
 			q.advance()
 			return
 		}
+
 		a := replica.Response{Outcome: replica.NotFound, Partition: id, Epoch: before.Epoch, Lineage: before.Lineage}
 		if found {
 			a.Outcome = replica.Found
@@ -115,11 +141,12 @@ func (p *process) readLocally(q *request) {
 			a.Format = version.Format
 			a.Result.Sequence = version.Sequence
 		}
+
 		p.maybePauseBefore(func() {
 			after := p.views[id]
 			now := p.now()
 			switch {
-			case p.states[id] != t || after.Epoch != before.Epoch || (!after.MayRead(now) && !after.MayReadClean(now)):
+			case p.states[id] != t || !stillAllowsRead(before, after, now):
 				w.coverage[localReadsRejected]++
 				q.advance()
 				return
@@ -132,6 +159,7 @@ func (p *process) readLocally(q *request) {
 			default:
 				w.coverage[secondaryReads]++
 			}
+
 			p.checkFencedRead(q)
 			w.truth[id].checkHorizon(p, after)
 			if found && version.Expires != entry.Never {
@@ -151,7 +179,7 @@ func (p *process) maybePauseBefore(check func()) {
 		w.coverage[faultPause]++
 		p.n.pause(w.between(0, 4*time.Second))
 		p.later(0, check)
-	case w.chance(0.1):
+	case w.chance(delayedCheckChance):
 		p.later(w.exponential(5*time.Millisecond), check)
 	default:
 		check()
@@ -163,6 +191,7 @@ func (q *request) advance() {
 	if q.done || q.abandonIfFenced() {
 		return
 	}
+
 	q.wakeID++
 	d := q.routing.Next(q.p.now(), q.p.currentMap)
 	switch d.Step {
@@ -202,16 +231,19 @@ func (q *request) send(d routing.Decision) {
 	op.Attempt = d.Attempt
 	op.LowestOpen = p.lowestOpen()
 	op.Tag = a
+
 	w.logf("%s sends %s to %s in epoch %d", p.n.id, q, d.To, d.Epoch)
 	if d.To == p.n.id {
 		p.later(0, func() { p.execute(op) })
 		return
 	}
+
 	l := p.links[a.to]
 	if !l.up {
 		q.endAttempt(a, func(now replica.Time) { q.routing.Failed(now, false) })
 		return
 	}
+
 	body := recordMessage(w, "operation", op.Action, wire.AppendOperation(nil, &op, op.Deadline.Sub(p.now())))
 	other := w.nodes[a.to]
 	w.coverage[callsForwarded]++
@@ -226,6 +258,7 @@ func (q *request) send(d routing.Decision) {
 			o.execute(op)
 		})
 	}
+
 	if w.interceptForward != nil && w.interceptForward(q, arrive) {
 		return
 	}
@@ -258,6 +291,7 @@ func (p *process) deliverResponse(a replica.Response) {
 	if a.Outcome == replica.Done && p.n.isTouchOnFullDisk(t.q) {
 		w.coverage[valuesRenewedOnFullDisk]++
 	}
+
 	truth := w.truth[a.Partition]
 	if t.q.op.Action.IsTwoPhase() {
 		truth.checkStepResponse(p, t.q, a)
@@ -265,10 +299,12 @@ func (p *process) deliverResponse(a replica.Response) {
 		truth.checkResponse(t.q, a)
 		truth.checkReplicaCount(p, &a)
 	}
+
 	if t.q.p == p {
 		p.later(0, func() { t.q.handleResponse(t, a) })
 		return
 	}
+
 	q := t.q
 	a = w.recodeResponse(a)
 	w.net.sendOnce(p.n.index, q.p.n.index, func() {
@@ -339,6 +375,7 @@ func (q *request) finish(v routing.Verdict, a replica.Response) {
 	if i := slices.Index(p.requests, q); i >= 0 {
 		p.requests = slices.Delete(p.requests, i, i+1)
 	}
+
 	if q.onVerdict != nil {
 		q.onVerdict(routing.Decision{Step: routing.Finish, Verdict: v, Response: a})
 		return

@@ -12,17 +12,49 @@ type requirement struct {
 
 // requirements lists all conditions.
 var requirements = []requirement{
-	{[]int{kindDrain, kindRemove, kindPauseMoves, kindWeight, kindSettings}, func(p *profile) bool { return p.rebalancing }, "rebalancing"},
-	{[]int{kindUpgrade}, func(p *profile) bool { return p.upgrades }, "upgrades"},
-	{[]int{kindClockRate}, func(p *profile) bool { return p.clockSkew }, "clocks with different rates"},
-	{[]int{kindAllInSyncLost}, func(p *profile) bool { return p.unsafeRecovery }, "unsafe recoveries"},
-	{[]int{kindRestoredDirectory, kindClonedDirectory, kindDuplicateNode}, func(p *profile) bool { return !p.unsafeRecovery }, "no unsafe recoveries"},
-	{[]int{kindNewLineage}, func(p *profile) bool { return p.newLineages && !p.unsafeRecovery && !p.restoredCoordinators }, "new lineages, and no recoveries"},
-	{[]int{kindCoordinatorsRestored}, func(p *profile) bool { return p.restoredCoordinators }, "restored coordinators"},
 	{
-		// These need a map that is up to date, or an operator who knows the true one.
-		[]int{kindRestoredDirectory, kindMovedDirectory, kindClonedDirectory, kindDuplicateNode, kindHashCorruption, kindDamagedFile, kindForeignConfiguration, kindCoordinatorDiskLost, kindRemove},
-		func(p *profile) bool { return !p.restoredCoordinators }, "no restored coordinators",
+		name:  "rebalancing",
+		kinds: []int{kindDrain, kindRemove, kindPauseMoves, kindWeight, kindSettings},
+		isMet: func(p *profile) bool { return p.rebalancing },
+	},
+	{
+		name:  "upgrades",
+		kinds: []int{kindUpgrade},
+		isMet: func(p *profile) bool { return p.upgrades },
+	},
+	{
+		name:  "clocks with different rates",
+		kinds: []int{kindClockRate},
+		isMet: func(p *profile) bool { return p.clockSkew },
+	},
+	{
+		name:  "unsafe recoveries",
+		kinds: []int{kindAllInSyncLost},
+		isMet: func(p *profile) bool { return p.unsafeRecovery },
+	},
+	{
+		name:  "no unsafe recoveries",
+		kinds: []int{kindRestoredDirectory, kindClonedDirectory, kindDuplicateNode},
+		isMet: func(p *profile) bool { return !p.unsafeRecovery },
+	},
+	{
+		name:  "new lineages, and no recoveries",
+		kinds: []int{kindNewLineage},
+		isMet: func(p *profile) bool { return p.newLineages && !p.unsafeRecovery && !p.restoredCoordinators },
+	},
+	{
+		name:  "restored coordinators",
+		kinds: []int{kindCoordinatorsRestored},
+		isMet: func(p *profile) bool { return p.restoredCoordinators },
+	},
+	{
+		// These faults require a map that is up to date, or an operator who knows the true one.
+		name: "no restored coordinators",
+		kinds: []int{
+			kindRestoredDirectory, kindMovedDirectory, kindClonedDirectory, kindDuplicateNode, kindHashCorruption,
+			kindDamagedFile, kindForeignConfiguration, kindCoordinatorDiskLost, kindRemove,
+		},
+		isMet: func(p *profile) bool { return !p.restoredCoordinators },
 	},
 }
 
@@ -38,7 +70,7 @@ func (p *profile) dropImpossibleFaults() {
 	}
 }
 
-// checkRequirements fails a schedule that has a weight for a fault without effect.
+// checkRequirements fails a schedule that enables a fault which cannot have any effect.
 // Otherwise the schedule would seem to survive that fault.
 func (w *world) checkRequirements() {
 	for _, n := range requirements {
@@ -56,6 +88,7 @@ func (w *world) checkRequirements() {
 // checkOnlyFaults fails a schedule that was asked for a fault number that does not exist.
 func (w *world) checkOnlyFaults() {
 	if len(w.onlyFaults) > 0 && slices.Max(w.onlyFaults) >= w.nextFault {
-		w.fail("there is no fault %d: the schedule's faults have the numbers 0 to %d", slices.Max(w.onlyFaults), w.nextFault-1)
+		w.fail("there is no fault %d: the schedule's faults have the numbers 0 to %d",
+			slices.Max(w.onlyFaults), w.nextFault-1)
 	}
 }

@@ -24,10 +24,10 @@ const (
 // Options selects the schedule to run.
 type Options struct {
 	Seed  uint64
-	Trace bool // Result.Trace gets the last events
-	// OnlyFaults has the numbers of the faults to inject. nil means all, empty means none.
+	Trace bool // keep the last events in Result.Trace
+	// OnlyFaults lists the numbers of the faults to inject. A nil slice means all, and an empty one none.
 	OnlyFaults []int
-	Record     bool // Result.Recording gets logs and messages
+	Record     bool // keep logs and messages in Result.Recording
 }
 
 // Result is the outcome of a schedule.
@@ -49,6 +49,7 @@ func (r *Result) Replay() string {
 	if r.onlyFaults == nil {
 		return command
 	}
+
 	list := make([]string, len(r.onlyFaults))
 	for i, n := range r.onlyFaults {
 		list[i] = strconv.Itoa(n)
@@ -66,6 +67,7 @@ func run(o Options, adjust func(w *world)) Result {
 	w := newWorld(o, adjust)
 	w.start()
 	defer w.stopWatchers()
+
 	end := instant(faultsEnd + w.recoveryPeriod + probeTime)
 	w.runAndCheck(end, w.checkFinalState)
 	if len(w.pausedLearners) > 0 { // the end of the last pause counts as the last fault
@@ -75,9 +77,16 @@ func run(o Options, adjust func(w *world)) Result {
 	if adjust == nil { // a scenario has its own faults
 		w.runLastingFault()
 	}
+
 	return Result{
-		Seed: o.Seed, Failure: w.failure, Hash: w.trace.hash, Trace: w.trace.recent(), Coverage: w.coverage,
-		Faults: w.injectedFaults, Recording: w.finishRecording(), onlyFaults: o.OnlyFaults,
+		Seed:       o.Seed,
+		Failure:    w.failure,
+		Hash:       w.trace.hash,
+		Trace:      w.trace.recent(),
+		Coverage:   w.coverage,
+		Faults:     w.injectedFaults,
+		Recording:  w.finishRecording(),
+		onlyFaults: o.OnlyFaults,
 	}
 }
 

@@ -22,8 +22,8 @@ type event struct {
 	run   func()
 }
 
-// scheduler has virtual time, the scheduled events, and the schedule's random source. So
-// the same seed always gives the same schedule.
+// scheduler owns virtual time, the scheduled events and the random source, which is why
+// the same seed always produces the same schedule.
 type scheduler struct {
 	now       instant
 	order     uint64
@@ -47,6 +47,8 @@ func (s *scheduler) after(d time.Duration, run func()) { s.at(s.now.add(d), run)
 func (s *scheduler) at(t instant, run func()) {
 	s.order++
 	h := append(s.events, event{at: max(t, s.now), order: s.order, run: run})
+
+	// Sift the new event up the heap.
 	i := len(h) - 1
 	for i > 0 {
 		up := (i - 1) / 2
@@ -66,6 +68,8 @@ func (s *scheduler) step(end instant) bool {
 	if len(h) == 0 || h[0].at > end.add(s.suspended) {
 		return false
 	}
+
+	// Pop the earliest event: move the last one to the root, and sift it down.
 	next := h[0]
 	last := len(h) - 1
 	h[0] = h[last]
@@ -85,6 +89,7 @@ func (s *scheduler) step(end instant) bool {
 		i = least
 	}
 	s.events = h
+
 	s.now = next.at
 	next.run()
 	return true

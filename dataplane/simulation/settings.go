@@ -15,29 +15,33 @@ func (w *world) changeSettings() {
 	if !m.Placed() {
 		return
 	}
+
+	const factorChance, bothChance = 0.6, 0.3
 	var change partition.SettingsChange
 	factor := m.Settings.ReplicationFactor
-	if w.chance(0.6) {
+	if w.chance(factorChance) {
 		factor = 1 + w.pick(min(maxFactor, len(m.Nodes)))
 		change.ReplicationFactor = &factor
 	}
-	if change.ReplicationFactor == nil || w.chance(0.3) {
+	if change.ReplicationFactor == nil || w.chance(bothChance) {
 		change.MinInSync = new(w.pick(factor + 1)) // 0 is partition.FollowMajority
 	}
+
 	w.coverage[faultSettings]++
 	w.runAdminCommand(state.ChangeSettings{Change: change})
 }
 
-// replicationFactor returns the factor that the map has now. world.settings has the initial one.
+// replicationFactor returns the map's current factor, whereas world.settings keeps the initial one.
 func (w *world) replicationFactor() int { return w.raft.machine.Map().Settings.ReplicationFactor }
 
-// checkMinInSyncChange checks a partition's next configuration (rule C10). After a recovery of the map, any number
-// of the lost history may come back.
+// checkMinInSyncChange checks the min-in-sync of a partition's next configuration (rule C10). A recovery of the map
+// may bring back any value from the lost history.
 func (w *world) checkMinInSyncChange(old, now *partition.Configuration, recovers bool) {
 	w.lowestMinInSync = min(w.lowestMinInSync, now.MinInSync)
 	if len(old.Replicas)+len(old.Eligible) > 0 {
 		w.truth[now.ID].lastMinInSync = old.MinInSync
 	}
+
 	switch want := w.raft.machine.Map().Settings.MinInSync; {
 	case now.MinInSync == old.MinInSync || recovers:
 	case now.MinInSync != want:
@@ -66,8 +70,14 @@ func (w *world) checkSettingsFollowed() {
 	m := w.raft.machine.Map()
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		isSettled := len(c.Replicas) >= m.Settings.ReplicationFactor && w.now > w.configuredAt[c.ID].add(replacementTime) && !w.mapNamesMissingProcess
-		if _, moving := m.Move(c.ID); isSettled && (c.MinInSync != m.Settings.MinInSync || (!moving && w.profile.rebalancing && len(c.Replicas) > m.Settings.ReplicationFactor)) {
+		isSettled := w.now > w.configuredAt[c.ID].add(replacementTime) && !w.mapNamesMissingProcess
+		if !isSettled || len(c.Replicas) < m.Settings.ReplicationFactor {
+			continue
+		}
+
+		_, moving := m.Move(c.ID)
+		hasExcess := !moving && w.profile.rebalancing && len(c.Replicas) > m.Settings.ReplicationFactor
+		if c.MinInSync != m.Settings.MinInSync || hasExcess {
 			w.fail("SETTINGS NOT FOLLOWED: %+v: %s", m.Settings, w.describePartition(c.ID))
 		}
 	}

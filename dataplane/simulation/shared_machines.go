@@ -18,8 +18,8 @@ const (
 	spreadTime = time.Minute
 )
 
-// drawMachines draws how many machines the nodes share. It has a random source of its own, so it changes no
-// schedule without them.
+// drawMachines draws how many machines the nodes share. It uses its own random source, so that schedules without
+// shared machines are unaffected.
 func (w *world) drawMachines() {
 	w.withRandom(rand.New(rand.NewPCG(w.seed, 0xd6e8feb86659fd93)), func() {
 		if w.chance(sharedMachinesShare) {
@@ -31,13 +31,18 @@ func (w *world) drawMachines() {
 // chooseMachine sets the machine of a node's next process.
 func (n *node) chooseMachine() {
 	w := n.w
-	if w.profile.machines > 0 && (n.machine == "" || (!w.healed && w.chance(machineChanges))) {
+	if w.profile.machines == 0 {
+		return
+	}
+
+	if n.machine == "" || (!w.healed && w.chance(machineChanges)) {
 		n.machine = fmt.Sprintf("m%d", 1+w.pick(w.profile.machines))
 		w.logf("%s runs on %s", n.id, n.machine)
 	}
 }
 
-// lacksMachine reports whether the map names this incarnation without its machine, although the cluster version has machines.
+// lacksMachine reports whether the map names this incarnation without its machine, although the cluster version
+// supports machines.
 func (p *process) lacksMachine() bool {
 	self, _ := p.currentMap.Node(p.n.id)
 	return self.Machine == "" && p.n.machine != "" && p.currentMap.ClusterVersion >= partition.ClusterVersion3
@@ -45,7 +50,9 @@ func (p *process) lacksMachine() bool {
 
 // neighbors returns the other nodes on a node's machine.
 func (n *node) neighbors() []*node {
-	return slices.DeleteFunc(slices.Clone(n.w.regularNodes()), func(o *node) bool { return o == n || o.machine == "" || o.machine != n.machine })
+	return slices.DeleteFunc(slices.Clone(n.w.regularNodes()), func(o *node) bool {
+		return o == n || o.machine == "" || o.machine != n.machine
+	})
 }
 
 // cutPowerOfNeighbors crashes the other nodes on the machine of a node that loses power.
@@ -59,12 +66,13 @@ func (w *world) cutPowerOfNeighbors(n *node) {
 	}
 }
 
-// machineLimit returns how many replicas of a partition one machine must be able to have.
+// machineLimit returns the lowest limit on a partition's replicas per machine that leaves room for all of them.
 func (w *world) machineLimit() int {
 	nodesOn := map[string]int{}
 	for _, n := range w.regularNodes() {
 		nodesOn[n.machine]++
 	}
+
 	for limit := 1; ; limit++ {
 		room := 0
 		for _, count := range nodesOn {
@@ -92,7 +100,8 @@ func (w *world) findCrowded() string {
 	for _, c := range w.raft.machine.Map().Partitions {
 		for _, n := range w.regularNodes() {
 			if count := w.countReplicasOn(&c, n.machine); count > limit {
-				return fmt.Sprintf("%s has %d replicas, want at most %d: %s", n.machine, count, limit, w.describePartition(c.ID))
+				return fmt.Sprintf("%s has %d replicas, want at most %d: %s",
+					n.machine, count, limit, w.describePartition(c.ID))
 			}
 		}
 	}
@@ -109,18 +118,21 @@ func (w *world) loseSharedMachine(nodes []*node) []*node {
 	if crowded := w.findCrowded(); crowded != "" {
 		w.fail("NOT SPREAD: %s", crowded)
 	}
+
 	lost := nodes[0]
 	for _, c := range w.raft.machine.Map().Partitions {
 		if len(c.Replicas)-w.countReplicasOn(&c, lost.machine) < c.MinInSync {
 			return nodes
 		}
 	}
+
 	w.coverage[sharedMachinesLostForever]++
 	w.logf("%s stays down", lost.machine)
 	for _, n := range append(lost.neighbors(), lost) {
 		n.staysDown = true
 		n.crash(true)
 	}
+
 	w.runCallsFor(2 * time.Second)
 	w.runFor(lastingRecoveryTime)
 	return slices.DeleteFunc(nodes, func(n *node) bool { return n.staysDown })

@@ -6,7 +6,7 @@ import "slices"
 // smaller groups of faults while some check still fails (delta debugging, Zeller and
 // Hildebrandt 2002). It returns the last schedule that failed, and how many schedules it
 // ran. If o does not fail, it returns the result of o. The random behaviour of messages and
-// disks stays.
+// disks is not reduced.
 func Shrink(o Options) (r Result, runs int) { return shrink(o, nil) }
 
 func shrink(o Options, adjust func(w *world)) (r Result, runs int) {
@@ -15,6 +15,7 @@ func shrink(o Options, adjust func(w *world)) (r Result, runs int) {
 	if r.Failure == "" {
 		return r, 1
 	}
+
 	runs = 1
 	remaining := faultNumbers(r.Faults)
 	for size := max(1, len(remaining)/2); len(remaining) > 0; {
@@ -27,11 +28,13 @@ func shrink(o Options, adjust func(w *world)) (r Result, runs int) {
 				at += size
 				continue
 			}
+
 			// Faults after the failure are not needed either.
 			r = smaller
 			remaining = faultNumbers(smaller.Faults)
 			shrunk = true
 		}
+
 		if size == 1 && !shrunk {
 			break
 		}

@@ -14,7 +14,7 @@ const (
 )
 
 // shutDown begins a graceful shutdown. The node revokes its read grants, and its
-// heartbeats say that it leaves. The process exits when the node is in no in-sync set, or
+// heartbeats announce that it is leaving. The process exits when the node is in no in-sync set, or
 // after shutdownTimeout.
 func (n *node) shutDown() {
 	w := n.w
@@ -22,6 +22,7 @@ func (n *node) shutDown() {
 	if !n.up || p.shuttingDown {
 		return
 	}
+
 	w.logf("%s begins a graceful shutdown", n.id)
 	w.coverage[faultShutdown]++
 	p.shuttingDown = true
@@ -34,8 +35,11 @@ func (p *process) awaitHandover(until instant) {
 	w := p.n.w
 	p.later(shutdownPollInterval, func() {
 		if !p.grantsReleased {
-			p.grantsReleased = !slices.ContainsFunc(p.groups, func(g *executorGroup) bool { return !g.replicas.GrantsSettled(p.now()) })
+			p.grantsReleased = !slices.ContainsFunc(p.groups, func(g *executorGroup) bool {
+				return !g.replicas.GrantsSettled(p.now())
+			})
 		}
+
 		switch {
 		case p.grantsReleased && p.isOutOfSync():
 			w.coverage[gracefulShutdowns]++
@@ -43,6 +47,7 @@ func (p *process) awaitHandover(until instant) {
 			p.awaitHandover(until)
 			return
 		}
+
 		p.n.disk.verifiedLogs = p.verifiedLogs()
 		p.n.crash(false)
 		w.restart(p.n, w.drawDuration(4*time.Second))

@@ -23,6 +23,7 @@ func (w *world) slowLearner(n *node) {
 	if !m.Placed() {
 		return
 	}
+
 	learner := false
 	for i := range m.Partitions {
 		for _, r := range m.Partitions[i].Learners {
@@ -30,9 +31,11 @@ func (w *world) slowLearner(n *node) {
 			learner = true
 		}
 	}
+
 	w.coverage[faultSlowLearner]++
 	n.throttle = learnerThrottle{until: w.now.add(w.drawDuration(8 * time.Second)), bytesPerSecond: 200 + w.pick(5000)}
-	w.logf("learners at %s receive %d bytes per second until %v", n.id, n.throttle.bytesPerSecond, time.Duration(n.throttle.until))
+	w.logf("learners at %s receive %d bytes per second until %v",
+		n.id, n.throttle.bytesPerSecond, time.Duration(n.throttle.until))
 	if !learner {
 		w.removeReplica(m, n.id)
 	}
@@ -42,9 +45,11 @@ func (w *world) slowLearner(n *node) {
 func (w *world) removeReplica(m *partition.Map, id partition.NodeID) {
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		if !c.InSync(id) || c.Primary == id || len(c.Replicas) <= c.MinInSync || w.restore.mapBehind {
+		isSpareSecondary := c.InSync(id) && c.Primary != id && len(c.Replicas) > c.MinInSync
+		if !isSpareSecondary || w.restore.mapBehind {
 			continue
 		}
+
 		change := partition.Change{Partition: c.ID, Epoch: c.Epoch, Primary: c.Primary, Reason: "injected fault"}
 		for _, r := range c.Replicas {
 			if r.Node != id {
@@ -59,17 +64,20 @@ func (w *world) removeReplica(m *partition.Map, id partition.NodeID) {
 // learnerDelay returns how long a message to a learner is delayed by the throttle.
 func (n *node) learnerDelay(m *replica.Message) time.Duration {
 	w := n.w
-	if m.Kind != replica.Append || len(m.Entries) == 0 || w.healed || w.now >= n.throttle.until {
+	carriesEntries := m.Kind == replica.Append && len(m.Entries) > 0
+	if !carriesEntries || w.healed || w.now >= n.throttle.until {
 		return 0
 	}
 	if c, placed := w.raft.machine.Map().Partition(m.Partition); !placed || !c.IsLearner(n.id) {
 		return 0
 	}
+
 	size := 0
 	for _, e := range m.Entries {
 		size += e.Size()
 	}
-	n.throttle.busyUntil = max(n.throttle.busyUntil, w.now).add(time.Duration(size) * time.Second / time.Duration(n.throttle.bytesPerSecond))
+	transferTime := time.Duration(size) * time.Second / time.Duration(n.throttle.bytesPerSecond)
+	n.throttle.busyUntil = max(n.throttle.busyUntil, w.now).add(transferTime)
 	w.coverage[entriesSlowed]++
 	return time.Duration(n.throttle.busyUntil - w.now)
 }
@@ -91,10 +99,12 @@ func (p *process) checkLearnerLimit(g *replica.ExecutorGroup) {
 	if w.healed || limit == noLimit {
 		return
 	}
+
 	g.Statuses(func(s replica.Status) {
 		for _, l := range s.Learners {
 			if l.RetainedBytes > limit && !l.Promoting {
-				w.fail("%s keeps %d bytes of the log of %s for learner %s, want at most %d", p.n.id, l.RetainedBytes, s.Partition, l.Node, limit)
+				w.fail("%s keeps %d bytes of the log of %s for learner %s, want at most %d",
+					p.n.id, l.RetainedBytes, s.Partition, l.Node, limit)
 			}
 		}
 	})
@@ -108,6 +118,7 @@ func (w *world) notePausedLearners() {
 		if c.Primary == "" || !w.machineOf(c.Primary).up {
 			continue
 		}
+
 		p := w.machineOf(c.Primary).process
 		s, _ := p.replicasWith(c.ID).Status(c.ID)
 		for _, l := range s.Learners {

@@ -14,25 +14,34 @@ func (t *groundTruth) checkSnapshot(by *process, image *replicaState) {
 	w := t.w
 	at := image.applied.Sequence
 	log := t.log
-	switch old := t.recoveredAt != never && image.lineage != t.lineage; {
-	case old && (image.lineage != t.before.lineage || (by.n.id != t.recoverySource && at > uint64(len(t.before.log)))):
-		return // the snapshot has an older lineage, whose history is not kept
-	case old && by.n.id != t.recoverySource:
+
+	// After an unsafe recovery, a snapshot of the old lineage is compared with the history from before.
+	old := t.recoveredAt != never && image.lineage != t.lineage
+	atSource := by.n.id == t.recoverySource
+	isKept := image.lineage == t.before.lineage && (atSource || at <= uint64(len(t.before.log)))
+	switch {
+	case old && !isKept:
+		return // the history of this snapshot is no longer known
+	case old && !atSource:
 		log = t.before.log
 	case old:
 		if s, ok := by.replicasWith(t.id).Status(t.id); ok && s.Lineage == t.lineage {
-			w.fail("%s installs a snapshot of %s with lineage %08x, but has adopted lineage %08x", by.n.id, t.id, image.lineage, t.lineage)
+			w.fail("%s installs a snapshot of %s with lineage %08x, but has adopted lineage %08x",
+				by.n.id, t.id, image.lineage, t.lineage)
 			return
 		}
 		t.extendRecovered(at)
 		log = t.log
 	}
+
 	if at > uint64(len(log)) {
-		w.fail("%s installs a snapshot of %s at sequence %d, but the last committed one is %d", by.n.id, t.id, at, len(log))
+		w.fail("%s installs a snapshot of %s at sequence %d, but the last committed one is %d",
+			by.n.id, t.id, at, len(log))
 		return
 	}
 	if difference := t.stateAfter(log[:at]).difference(image); difference != "" {
-		w.fail("%s installs a snapshot of %s at sequence %d that differs from the committed state in %s", by.n.id, t.id, at, difference)
+		w.fail("%s installs a snapshot of %s at sequence %d that differs from the committed state in %s",
+			by.n.id, t.id, at, difference)
 	}
 }
 
@@ -45,7 +54,7 @@ func (t *groundTruth) stateAfter(log []*entry.Entry) *replicaState {
 	return state
 }
 
-// difference names something in which two states differ; empty if they are equal.
+// difference names one respect in which two states differ, or returns "" if they are equal.
 func (s *replicaState) difference(other *replicaState) string {
 	switch {
 	case s.hash != other.hash:
@@ -58,11 +67,10 @@ func (s *replicaState) difference(other *replicaState) string {
 		return "the locks and commit records"
 	case !slices.Equal(s.idempotency, other.idempotency):
 		return "the idempotency results"
-	case !slices.EqualFunc(s.requests, other.requests, func(a, b requestLog) bool {
-		return a.store == b.store && a.incarnation == b.incarnation && a.lowestOpen == b.lowestOpen && slices.Equal(a.results, b.results)
-	}):
+	case !slices.EqualFunc(s.requests, other.requests, sameRequestLog):
 		return "the request results"
 	}
+
 	for i := range s.values {
 		a := &s.values[i]
 		if b := other.find([]byte(a.key)); b == nil || a.version != b.version || !bytes.Equal(a.value, b.value) {
@@ -70,4 +78,9 @@ func (s *replicaState) difference(other *replicaState) string {
 		}
 	}
 	return ""
+}
+
+func sameRequestLog(a, b requestLog) bool {
+	sameOrigin := a.store == b.store && a.incarnation == b.incarnation
+	return sameOrigin && a.lowestOpen == b.lowestOpen && slices.Equal(a.results, b.results)
 }

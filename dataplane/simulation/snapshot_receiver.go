@@ -8,6 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// slowInstallChance is the probability that a busy disk delays the installation of a snapshot by seconds.
+const slowInstallChance = 0.1
+
 // incomingSnapshot is a snapshot that a learner has received in part.
 type incomingSnapshot struct {
 	key        snapshotKey
@@ -20,23 +23,33 @@ type incomingSnapshot struct {
 // receivePart handles the next part of a snapshot. The last part installs the snapshot.
 func (p *process) receivePart(o *outgoingSnapshot, connection uint64, number snapshotPart) error {
 	if number == partBegin {
-		p.incoming = slices.DeleteFunc(p.incoming, func(other *incomingSnapshot) bool { return other.key.partition == o.request.Partition })
+		p.incoming = slices.DeleteFunc(p.incoming, func(other *incomingSnapshot) bool {
+			return other.key.partition == o.request.Partition
+		})
 		if !p.replicasWith(o.meta.Partition).WantsSnapshot(o.meta) {
 			return errUnwanted
 		}
-		p.incoming = append(p.incoming, &incomingSnapshot{key: o.key(), meta: o.meta, connection: connection, received: 1})
+		p.incoming = append(p.incoming, &incomingSnapshot{
+			key:        o.key(),
+			meta:       o.meta,
+			connection: connection,
+			received:   1,
+		})
 		return nil
 	}
+
 	in := p.findIncoming(o.key())
 	if in == nil || in.connection != connection {
 		return errUnknownSnapshot
 	}
-	if err := in.addPart(o, number); err != nil || number != partEnd {
-		if err != nil {
-			p.dropIncoming(in)
-		}
+	if err := in.addPart(o, number); err != nil {
+		p.dropIncoming(in)
 		return err
 	}
+	if number != partEnd {
+		return nil
+	}
+
 	p.dropIncoming(in)
 	if !p.replicasWith(in.meta.Partition).WantsSnapshot(in.meta) {
 		return errUnwanted
@@ -52,6 +65,7 @@ func (in *incomingSnapshot) addPart(o *outgoingSnapshot, number snapshotPart) er
 	if number != in.received {
 		return errSnapshotBroken
 	}
+
 	from := o.image.clone(nil)
 	switch number {
 	case partFirstValues:
@@ -67,6 +81,7 @@ func (in *incomingSnapshot) addPart(o *outgoingSnapshot, number snapshotPart) er
 		in.image.idempotency = from.idempotency
 	case partBegin, partEnd:
 	}
+
 	for i := range from.values {
 		if v := &from.values[i]; v.part() == number {
 			in.image.values = append(in.image.values, *v)
@@ -112,6 +127,7 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 		w.fail("%s wants a snapshot of %s, but does not start to install it", p.n.id, meta.Partition)
 	}
 	w.truth[meta.Partition].checkSnapshot(p, image)
+
 	p.n.disk.discardEntries(meta.Partition)
 	c := &p.n.disk.copies[meta.Partition]
 	if c.isCorrupt() {
@@ -121,6 +137,7 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	if c.hashCorruption != intactHash {
 		w.lostWrongHash[meta.Partition] = true
 	}
+
 	if !c.exists || c.lineage != meta.Lineage {
 		*c = diskCopy{exists: true, lineage: meta.Lineage}
 	}
@@ -132,19 +149,24 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	c.unreadable = false
 	c.isForeign = false
 	c.matched = min(c.matched, meta.Applied.Sequence)
+
 	w.coverage[snapshotsInstalled]++
-	w.logf("%s installs a snapshot of %s at sequence %d epoch %d", p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)
+	w.logf("%s installs a snapshot of %s at sequence %d epoch %d",
+		p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)
 	w.truth[meta.Partition].checkCopies("after the installation of a snapshot")
+
 	p.states[meta.Partition] = nil // the old state must not be flushed any more
 	d := w.between(0, 5*time.Millisecond)
-	if w.chance(0.1) {
-		d = w.between(0, 3*time.Second) // a busy disk
+	if w.chance(slowInstallChance) {
+		d = w.between(0, 3*time.Second)
 	}
 	p.later(d, func() {
 		t := image.clone(p)
 		meta.LoggedAt = t.logged
 		p.states[meta.Partition] = t
-		p.group(meta.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { g.FinishSnapshotInstall(now, meta, t) })
+		p.group(meta.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
+			g.FinishSnapshotInstall(now, meta, t)
+		})
 		p.checkUnfinished(t)
 	})
 }

@@ -31,23 +31,35 @@ func (p *process) sendSnapshot(o replica.SnapshotRequest) {
 	w.coverage[snapshotsRequested]++
 	p.later(w.between(0, w.profile.snapshotTime/4), func() {
 		isWanted := false
-		p.group(o.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { isWanted = g.StartSnapshotSend(now, o) })
+		p.group(o.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
+			isWanted = g.StartSnapshotSend(now, o)
+		})
 		s := &outgoingSnapshot{p: p, request: o, to: p.machineOf(o.To)}
 		if !isWanted {
 			s.finish(errUnwanted)
 			return
 		}
+
 		t := p.states[o.Partition]
 		if t == nil || !p.links[s.to].up || t.readFile(nil) != nil {
 			s.finish(errSnapshotBroken)
 			return
 		}
+
 		s.image = t.clone(nil)
 		s.image.RetainLog(false)
 		status, _ := p.replicasWith(o.Partition).Status(o.Partition)
 		s.image.lineage = status.Lineage
-		s.meta = replica.SnapshotMeta{Partition: o.Partition, Epoch: o.Epoch, Lineage: status.Lineage, ID: o.ID, Applied: t.applied}
-		w.logf("%s sends snapshot %d of %s at sequence %d to %s", p.n.id, o.ID, o.Partition, s.meta.Applied.Sequence, o.To)
+		s.meta = replica.SnapshotMeta{
+			Partition: o.Partition,
+			Epoch:     o.Epoch,
+			Lineage:   status.Lineage,
+			ID:        o.ID,
+			Applied:   t.applied,
+		}
+
+		w.logf("%s sends snapshot %d of %s at sequence %d to %s",
+			p.n.id, o.ID, o.Partition, s.meta.Applied.Sequence, o.To)
 		p.outgoing = append(p.outgoing, s)
 		s.connection = p.links[s.to].id
 		s.sendNext()
@@ -65,12 +77,14 @@ func (o *outgoingSnapshot) sendNext() {
 		o.sendPart(w.net.delay())
 		return
 	}
+
 	pause := w.between(0, w.profile.snapshotTime/2)
 	d := w.net.delay() + w.between(0, w.profile.snapshotTime/2)
 	if w.pendingInterruptions > 0 && !w.healed {
 		w.pendingInterruptions--
 		w.after(w.between(0, (pause+d)*5/4), o.injectInterruption)
 	}
+
 	o.isThrottled = true
 	o.p.later(pause, func() {
 		o.isThrottled = false
@@ -78,6 +92,7 @@ func (o *outgoingSnapshot) sendNext() {
 			o.finish(errUnwanted)
 			return
 		}
+
 		l := &o.p.links[o.to]
 		if !l.up {
 			o.handleDisconnect()
@@ -96,6 +111,7 @@ func (o *outgoingSnapshot) sendPart(d time.Duration) {
 	connection := o.connection
 	number := o.nextPart
 	pid := p.links[o.to].pid
+
 	p.sendReliably(o.to, pid, d, func(q *process) {
 		err := q.receivePart(o, connection, number)
 		p.replyReliably(o.to, pid, func() {
@@ -122,6 +138,7 @@ func (o *outgoingSnapshot) injectInterruption() {
 	if !p.isAlive() || o.connection == noConnection || w.healed {
 		return
 	}
+
 	w.coverage[faultSnapshotInterrupted]++
 	w.logf("the snapshot of %s to %s is interrupted", o.request.Partition, to.id)
 	if to.up && w.chance(0.5) {
@@ -138,12 +155,14 @@ func (o *outgoingSnapshot) handleDisconnect() {
 	if o.connection == noConnection || o.isThrottled {
 		return // the sender already waits for another connection, or sendNext will notice
 	}
+
 	w.coverage[snapshotsInterrupted]++
 	o.connection = noConnection
 	if o.nextPart == partBegin {
 		o.finish(errSnapshotBroken)
 		return
 	}
+
 	if !o.isQuerying {
 		o.isQuerying = true
 		o.brokenAt = w.now
@@ -168,6 +187,7 @@ func (o *outgoingSnapshot) queryProgress() {
 		o.queryLater()
 		return
 	}
+
 	connection := l.id
 	o.connection = connection
 	p.sendReliably(o.to, l.pid, w.net.delay(), func(q *process) {
@@ -180,7 +200,7 @@ func (o *outgoingSnapshot) queryProgress() {
 	})
 }
 
-// resume continues after the parts that the receiver has. The reply to the last part may
+// resume continues after the parts that have reached the receiver. The reply to the last part may
 // have been lost.
 func (o *outgoingSnapshot) resume(received snapshotPart, err error) {
 	o.isQuerying = false
@@ -194,6 +214,7 @@ func (o *outgoingSnapshot) resume(received snapshotPart, err error) {
 		o.finish(errSnapshotBroken)
 		return
 	}
+
 	o.p.n.w.coverage[snapshotsResumed]++
 	o.sendNext()
 }
@@ -205,6 +226,8 @@ func (o *outgoingSnapshot) finish(err error) {
 	p.outgoing = slices.DeleteFunc(p.outgoing, func(other *outgoingSnapshot) bool { return other == o })
 	o.connection = noConnection
 	p.later(0, func() {
-		p.group(o.request.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { g.FinishSnapshotSend(now, o.request, err) })
+		p.group(o.request.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
+			g.FinishSnapshotSend(now, o.request, err)
+		})
 	})
 }

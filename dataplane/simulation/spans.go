@@ -9,6 +9,9 @@ import (
 // calls at the same instant can be ordered.
 const tieBits = 20
 
+// endOfTime is later than any time in a history.
+const endOfTime int64 = 1 << 62
+
 // span is a call, and the time within which it took effect.
 type span struct {
 	*call
@@ -31,6 +34,8 @@ func narrowSpans(history, writes []*span) bool {
 			reads[s.previousWrite] = append(reads[s.previousWrite], s)
 		}
 	}
+
+	// Forward pass: no call takes effect before those that must precede it have started.
 	earliest := int64(0)
 	follow := func(sequence uint64) {
 		for _, r := range reads[sequence] {
@@ -46,7 +51,9 @@ func narrowSpans(history, writes []*span) bool {
 		earliest = s.start
 		follow(s.sequence)
 	}
-	latest := int64(1) << 62
+
+	// Backward pass: no call takes effect after those that must follow it have ended.
+	latest := endOfTime
 	precede := func(sequence uint64) {
 		before := latest
 		for _, r := range reads[sequence] {
@@ -60,6 +67,7 @@ func narrowSpans(history, writes []*span) bool {
 		latest = s.end
 	}
 	precede(0)
+
 	return !slices.ContainsFunc(history, func(s *span) bool { return s.start > s.end })
 }
 
@@ -75,6 +83,7 @@ func orderWrites(history []*span) (writes []*span) {
 			s.isPlaced = true
 		}
 	}
+
 	slices.SortFunc(writes, func(a, b *span) int { return cmp.Compare(a.sequence, b.sequence) })
 	for i, s := range writes {
 		s.isPlaced = true
@@ -92,16 +101,20 @@ func guessPositions(history, writes []*span) {
 		if s.isPlaced {
 			continue
 		}
+
+		// Try the gap after each write. The index -1 stands for the gap before the first one.
 		for i := -1; i < len(writes); i++ {
 			begins := int64(0)
-			ends := int64(1) << 62
+			ends := endOfTime
 			if i >= 0 {
 				begins = writes[i].start
 			}
 			if i+1 < len(writes) {
 				ends = writes[i+1].end
 			}
-			if (i < 0 || writes[i].isDelete()) && begins < s.end && s.start < ends {
+
+			isAbsent := i < 0 || writes[i].isDelete()
+			if isAbsent && begins < s.end && s.start < ends {
 				s.isPlaced = true
 				s.previousWrite = 0
 				if i >= 0 {

@@ -13,6 +13,7 @@ func (c *coordinator) commit(n int) {
 	if n <= c.committed {
 		return
 	}
+
 	c.committed = n
 	if w := c.w; !c.isRaftLeader && !w.healed && w.chance(w.profile.slowCommits) {
 		c.applyPausedUntil = w.now.add(w.between(0, time.Second))
@@ -27,6 +28,7 @@ func (c *coordinator) apply() {
 	if c.applied >= c.committed || c.applyPausedUntil > w.now {
 		return
 	}
+
 	before := c.machine.Map()
 	for c.applied < c.committed && !w.hasFailed() {
 		e := c.log[c.applied]
@@ -39,6 +41,7 @@ func (c *coordinator) apply() {
 				return
 			}
 		}
+
 		c.checkMachine(e)
 		if len(c.pendingResults) > 0 && c.pendingResults[0].index == c.applied {
 			next := c.pendingResults[0]
@@ -46,6 +49,7 @@ func (c *coordinator) apply() {
 			next.reply(&result)
 		}
 	}
+
 	c.checkOwnClusterVersion()
 	if c.applied-c.snapshotIndex >= c.snapshotInterval {
 		c.snapshot = c.machine.Snapshot()
@@ -59,8 +63,11 @@ func (c *coordinator) apply() {
 // checkMachine checks that the state after an entry is the same as at the other
 // coordinators.
 func (c *coordinator) checkMachine(e *logEntry) {
-	if s := c.machine.Map().Stamp(); s != e.mapStamp || c.machine.LastEvent() != e.lastEvent || (e.snapshotHash != notHashed && e.snapshotHash != snapshotHash(c.machine)) {
-		c.w.fail("%s has a different state than the other coordinators after entry %d: map %v, want %v", c.name(), c.applied, s, e.mapStamp)
+	s := c.machine.Map().Stamp()
+	hashDiffers := e.snapshotHash != notHashed && e.snapshotHash != snapshotHash(c.machine)
+	if s != e.mapStamp || c.machine.LastEvent() != e.lastEvent || hashDiffers {
+		c.w.fail("%s has a different state than the other coordinators after entry %d: map %v, want %v",
+			c.name(), c.applied, s, e.mapStamp)
 	}
 }
 
@@ -85,6 +92,7 @@ func (c *coordinator) restoreSnapshot(snapshot []byte, covered int) {
 			return
 		}
 	}
+
 	c.machine = m
 	c.snapshot = snapshot
 	c.snapshotIndex = covered

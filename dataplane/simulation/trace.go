@@ -25,7 +25,7 @@ func (t *trace) mix(words ...uint64) {
 	}
 }
 
-// mixBytes adds bytes and their number to the hash.
+// mixBytes adds a slice's length and contents to the hash.
 func (t *trace) mixBytes(b []byte) {
 	t.mix(uint64(len(b)))
 	for _, c := range b {

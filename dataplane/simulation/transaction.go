@@ -11,22 +11,35 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
+// The shape of random transactions.
+const (
+	meanSpanningKeys = 3   // about this many keys are drawn from all partitions
+	readOnlyChance   = 0.3 // applied to a whole transaction across partitions, and to each branch
+	skippedKeyChance = 0.4 // a branch leaves out one of the transaction's keys
+)
+
 // drawTransaction makes the call a random transaction on any keys, or on those of its key's partition.
 func (c *call) drawTransaction(maySpan bool) {
 	w := c.w
 	var keys []*key
 	for i := range w.keys {
-		if k := &w.keys[i]; k == c.key || (!maySpan && k.partition == c.key.partition) || (maySpan && w.pick(len(w.keys)) < 3) {
+		k := &w.keys[i]
+		included := k.partition == c.key.partition
+		if maySpan {
+			included = k == c.key || w.pick(len(w.keys)) < meanSpanningKeys
+		}
+		if included {
 			keys = append(keys, k)
 		}
 	}
+
 	t := &transaction.Transaction{}
 	for range w.pick(3) {
 		t.Checks = append(t.Checks, w.drawCheck(keys[w.pick(len(keys))]))
 	}
-	isReadOnly := maySpan && w.chance(0.3)
-	t.Then = c.drawBranch(keys, isReadOnly || w.chance(0.3))
-	t.Else = c.drawBranch(keys, isReadOnly || w.chance(0.3))
+	isReadOnly := maySpan && w.chance(readOnlyChance)
+	t.Then = c.drawBranch(keys, isReadOnly || w.chance(readOnlyChance))
+	t.Else = c.drawBranch(keys, isReadOnly || w.chance(readOnlyChance))
 	t.ReturnCurrent = !transaction.Writes(t.Else) && w.chance(0.5)
 	c.useTransaction(t)
 }
@@ -59,9 +72,10 @@ func (w *world) drawCheck(k *key) transaction.Check {
 func (c *call) drawBranch(keys []*key, reads bool) (branch []transaction.Op) {
 	w := c.w
 	for _, k := range keys {
-		if w.chance(0.4) {
+		if w.chance(skippedKeyChance) {
 			continue
 		}
+
 		o := transaction.Op{Action: transaction.Get, Key: k.name}
 		if !reads {
 			o = transaction.Op{Action: transaction.Action(2 + w.pick(4)), Key: k.name, TTL: c.ttl}
@@ -85,7 +99,7 @@ func (c *call) isRead() bool {
 	return c.action == replica.Get || (c.transaction != nil && c.transaction.IsReadOnly())
 }
 
-// setTransaction makes the operation that of the call's transaction, as the node's gateway does.
+// setTransaction stores the call's transaction in an operation, as the node's gateway does.
 func (c *call) setTransaction(op *replica.Operation) {
 	op.Key = nil
 	op.Value = c.transaction.Encode()
@@ -95,15 +109,16 @@ func (c *call) setTransaction(op *replica.Operation) {
 	}
 }
 
-// checkTransaction checks a transaction in one partition, also while the reference store is void.
-// If the transaction was logged, the result must be what the committed
-// state before its entry gives, and the entry must have exactly its writes. Otherwise the result must be what
-// the committed state gives at some moment since the call.
+// checkTransaction checks a transaction within one partition, even while the reference store is void.
+// If the transaction was logged, evaluating it against the committed state before its entry must yield the same
+// result and exactly the entry's writes. Otherwise the result must match the committed state at some moment
+// since the call began.
 func (t *groundTruth) checkTransaction(c *call, a *replica.Response) {
 	w := t.w
 	if t.recoveredAt != never {
 		return // an unsafe recovery discarded some of the history
 	}
+
 	encoded := a.Value
 	if a.Outcome == replica.Done {
 		encoded = []byte(a.Result.Details)
@@ -113,6 +128,7 @@ func (t *groundTruth) checkTransaction(c *call, a *replica.Response) {
 		w.fail("%s: decode the result: %v", c, err)
 		return
 	}
+
 	if a.Outcome == replica.Done {
 		w.coverage[transactionsApplied]++
 		want, writes := t.contentsAt(a.Result.Sequence - 1).evaluate(c.transaction)
@@ -125,6 +141,7 @@ func (t *groundTruth) checkTransaction(c *call, a *replica.Response) {
 		}
 		return
 	}
+
 	w.coverage[transactionsDecided]++
 	for at := c.partitionSequence; at <= uint64(len(t.log)); at++ {
 		want, writes := t.contentsAt(at).evaluate(c.transaction)
@@ -136,7 +153,8 @@ func (t *groundTruth) checkTransaction(c *call, a *replica.Response) {
 		}
 		return
 	}
-	w.fail("%s has result %+v, which no committed state between sequences %d and %d gives", c, got, c.partitionSequence, len(t.log))
+	w.fail("%s has result %+v, which no committed state between sequences %d and %d gives",
+		c, got, c.partitionSequence, len(t.log))
 }
 
 // sawKey notes that a client has seen a key as it was at a sequence.
@@ -155,10 +173,14 @@ func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
 		if i >= e.WriteCount() {
 			break
 		}
-		if w := e.Write(i); (w.Kind == entry.Put) != want[i].present || !bytes.Equal(w.Value, want[i].value) || !bytes.Equal(w.Key, want[i].put.Key) {
-			t.w.fail("%s writes %s %q to %q at sequence %d, want %q (present: %v) in %q", c, entryNames[w.Kind], w.Value, w.Key, e.Sequence, want[i].value, want[i].present, want[i].put.Key)
+		w := e.Write(i)
+		sameKind := (w.Kind == entry.Put) == want[i].present
+		if !sameKind || !bytes.Equal(w.Value, want[i].value) || !bytes.Equal(w.Key, want[i].put.Key) {
+			t.w.fail("%s writes %s %q to %q at sequence %d, want %q (present: %v) in %q",
+				c, entryNames[w.Kind], w.Value, w.Key, e.Sequence, want[i].value, want[i].present, want[i].put.Key)
 		}
 	}
+
 	if e.WriteCount() != len(want) {
 		t.w.fail("%s has %d writes at sequence %d, want %d", c, e.WriteCount(), e.Sequence, len(want))
 	}
@@ -176,6 +198,8 @@ func (t *groundTruth) contentsAt(sequence uint64) contents {
 // of its branch. The function is independent of the product's code.
 func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Result, []keyVersion) {
 	result := &transaction.Result{FailedCheck: -1}
+
+	// The first check that fails selects the Else branch.
 	branch := tx.Then
 	for i := range tx.Checks {
 		c := &tx.Checks[i]
@@ -200,6 +224,8 @@ func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Re
 			break
 		}
 	}
+
+	// A branch uses each key at most once, so every operation sees the state from before the transaction.
 	var writes []keyVersion
 	for i := range branch {
 		o := &branch[i]
@@ -223,25 +249,30 @@ func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Re
 				text = string(now.value)
 			}
 			old, err := strconv.ParseInt(text, 10, 64)
+			if err != nil {
+				return rejected(result, transaction.NotAnInteger, i), nil
+			}
 			sum := old + o.Delta
-			if err != nil || ((sum > old) != (o.Delta > 0) && o.Delta != 0) {
-				rejection := transaction.Overflow
-				if err != nil {
-					rejection = transaction.NotAnInteger
-				}
-				return &transaction.Result{FailedCheck: result.FailedCheck, Rejection: rejection, Rejected: i}, nil
+			if overflows := (sum > old) != (o.Delta > 0); overflows {
+				return rejected(result, transaction.Overflow, i), nil
 			}
 			r.Sum = sum
 			next.present = true
 			next.value = []byte(strconv.FormatInt(sum, 10))
 		case transaction.Delete:
 		}
+
 		result.Operations = append(result.Operations, r)
 		if o.Writes() {
 			writes = append(writes, next)
 		}
 	}
 	return result, writes
+}
+
+// rejected returns the result of a transaction that is rejected because of the operation at an index.
+func rejected(partial *transaction.Result, why transaction.Rejection, index int) *transaction.Result {
+	return &transaction.Result{FailedCheck: partial.FailedCheck, Rejection: why, Rejected: index}
 }
 
 // versionAt returns the version of a key after a sequence. The zero version has no value.
@@ -253,9 +284,12 @@ func (t *groundTruth) versionAt(name []byte, at uint64) keyVersion {
 }
 
 func sameResult(a, b *transaction.Result) bool {
-	if a.FailedCheck != b.FailedCheck || a.Rejection != b.Rejection || a.Rejected != b.Rejected || len(a.Operations) != len(b.Operations) || !sameValue(a.Current, b.Current) {
+	sameChecks := a.FailedCheck == b.FailedCheck && sameValue(a.Current, b.Current)
+	sameRejection := a.Rejection == b.Rejection && a.Rejected == b.Rejected
+	if !sameChecks || !sameRejection || len(a.Operations) != len(b.Operations) {
 		return false
 	}
+
 	for i := range a.Operations {
 		x, y := &a.Operations[i], &b.Operations[i]
 		if x.Existed != y.Existed || x.Sum != y.Sum || !sameValue(x.Value, y.Value) {
@@ -266,7 +300,10 @@ func sameResult(a, b *transaction.Result) bool {
 }
 
 func sameValue(a, b *transaction.Value) bool {
-	return a == b || (a != nil && b != nil && a.Sequence == b.Sequence && bytes.Equal(a.Data, b.Data))
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Sequence == b.Sequence && bytes.Equal(a.Data, b.Data)
 }
 
 // transactionSpans returns the writes of committed transactions to a key, as calls of their own.
@@ -275,6 +312,7 @@ func (w *world) transactionSpans(k *key) (out []*span) {
 	if t.recoveredAt != never {
 		return nil
 	}
+
 	for _, e := range t.log {
 		c := w.callOf(e)
 		if c == nil || c.transaction == nil {
@@ -285,6 +323,7 @@ func (w *world) transactionSpans(k *key) (out []*span) {
 			if !bytes.Equal(write.Key, k.name) {
 				continue
 			}
+
 			action := replica.Put
 			end := int64(math.MaxInt64)
 			if write.Kind == entry.Delete {
@@ -294,7 +333,17 @@ func (w *world) transactionSpans(k *key) (out []*span) {
 				end = int64(c.returnedAt) << tieBits
 			}
 			out = append(out, &span{
-				call:  &call{w: w, index: c.index, key: k, action: action, outcome: callApplied, sequence: e.Sequence, existed: write.Existed, startedAt: c.startedAt, returnedAt: c.returnedAt},
+				call: &call{
+					w:          w,
+					index:      c.index,
+					key:        k,
+					action:     action,
+					outcome:    callApplied,
+					sequence:   e.Sequence,
+					existed:    write.Existed,
+					startedAt:  c.startedAt,
+					returnedAt: c.returnedAt,
+				},
 				start: int64(c.startedAt) << tieBits, end: end,
 			})
 		}
@@ -306,6 +355,7 @@ func describeTransaction(t *transaction.Transaction) string {
 	if t == nil {
 		return ""
 	}
+
 	s := ""
 	for i := range t.Checks {
 		s += fmt.Sprintf(" check %s %d", t.Checks[i].Key, t.Checks[i].Condition)

@@ -13,13 +13,16 @@ import (
 // startInTurn takes a turn for a write's keys, as a node does for a contended command. The write then ends the turn,
 // or follows its cancellation. Sometimes the node abandons both. No check knows about turns, because they only delay.
 func (q *request) startInTurn() {
+	// These probabilities are cumulative.
+	const abandonBelow, cancelBelow = 0.1, 0.3
+
 	w := q.p.n.w
 	id := w.random.Uint64() | 1
 	q.routeInOrder(q.turnOperations(replica.Turn{ID: id, Step: replica.TakeTurn}), func() {
 		switch x := w.random.Float64(); {
-		case x < 0.1 && w.allowsFaults():
+		case x < abandonBelow && w.allowsFaults():
 			w.coverage[turnsAbandoned]++
-		case x < 0.3:
+		case x < cancelBelow:
 			w.coverage[turnsCancelled]++
 			q.routeInOrder(q.turnOperations(replica.Turn{ID: id, Step: replica.CancelTurn}), q.start)
 		default:
@@ -36,10 +39,18 @@ func (q *request) turnOperations(turn replica.Turn) (ops []replica.Operation) {
 	if q.op.Transaction != nil {
 		keys = slices.Collect(q.op.Transaction.Keys)
 	}
+
 	parts := transaction.ReadOf(slices.Values(keys)).Split(q.p.n.w.settings.Partitions)
 	for _, id := range slices.Sorted(maps.Keys(parts)) {
 		t := &parts[id].Transaction
-		ops = append(ops, replica.Operation{Action: replica.Transact, Partition: id, Transaction: t, Value: t.Encode(), Turn: turn, Deadline: q.op.Deadline})
+		ops = append(ops, replica.Operation{
+			Action:      replica.Transact,
+			Partition:   id,
+			Transaction: t,
+			Value:       t.Encode(),
+			Turn:        turn,
+			Deadline:    q.op.Deadline,
+		})
 	}
 	return ops
 }
@@ -50,7 +61,13 @@ func (q *request) routeInOrder(ops []replica.Operation, done func()) {
 		done()
 		return
 	}
-	next := &request{p: q.p, call: q.call, op: ops[0], onVerdict: func(routing.Decision) { q.routeInOrder(ops[1:], done) }}
+
+	next := &request{
+		p:         q.p,
+		call:      q.call,
+		op:        ops[0],
+		onVerdict: func(routing.Decision) { q.routeInOrder(ops[1:], done) },
+	}
 	next.open(replica.Get)
 	next.advance()
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// wideChance is the probability that a driver treats a transaction as wide.
+const wideChance = 0.3
+
 // transactionDriver does what the request layer does around a twophase.Driver.
 type transactionDriver struct {
 	p            *process
@@ -34,7 +37,7 @@ func (d *transactionDriver) HotKey(t *transaction.Transaction) []byte {
 }
 
 // IsWide implements twophase.Node. Any choice must be safe.
-func (d *transactionDriver) IsWide(int) bool { return d.p.n.w.chance(0.3) }
+func (d *transactionDriver) IsWide(int) bool { return d.p.n.w.chance(wideChance) }
 
 // Now implements twophase.Node.
 func (d *transactionDriver) Now() replica.Time { return d.p.now() }
@@ -93,9 +96,13 @@ func (p *process) handleOverdue(o replica.Overdue) {
 // outcome may depend on a timeout. Tries with a doubled timeout are spared, or their locks would outlast the schedule.
 func (w *world) maybeRecoverEarly(id partition.ID, e *entry.Entry) {
 	isUnfinished := e.Kind == entry.Prepare || e.Kind == entry.Decide
-	if !isUnfinished || e.Step().Timeout > twophase.LockTimeout || !w.allowsFaults() || !w.chance(w.profile.earlyRecoveries) {
+	if !isUnfinished || e.Step().Timeout > twophase.LockTimeout {
 		return
 	}
+	if !w.allowsFaults() || !w.chance(w.profile.earlyRecoveries) {
+		return
+	}
+
 	w.after(w.drawDuration(60*time.Millisecond), func() {
 		if n := w.nodes[w.pick(w.profile.nodes)]; n.up {
 			w.coverage[recoveriesEarly]++
@@ -110,6 +117,7 @@ func (d *transactionDriver) runRound() {
 	if r := d.driver.Result(); r != nil && !d.hasResponded {
 		d.respond(r)
 	}
+
 	round := d.driver.Round()
 	if len(round) == 0 && d.call != nil && !d.hasResponded {
 		w.fail("the driver of %s ends without a result", d.call)
@@ -118,6 +126,7 @@ func (d *transactionDriver) runRound() {
 		w.coverage[driversStopped]++
 		return
 	}
+
 	verdicts := make([]routing.Decision, len(round))
 	open := len(round)
 	for i, op := range round {
@@ -140,6 +149,7 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 	if w.allowsFaults() && w.chance(w.profile.lateSteps) {
 		delay = w.drawDuration(1500 * time.Millisecond)
 	}
+
 	p.later(delay, func() {
 		if op.Action == replica.Get {
 			w.coverage[transactionGets]++
@@ -148,6 +158,7 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 			p.readLocally(q)
 			return
 		}
+
 		if op.Action == replica.Transact { // a step of a turn
 			w.coverage[turnsOfDrivers]++
 			q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
@@ -155,6 +166,7 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 			q.advance()
 			return
 		}
+
 		op.Request = p.newRequestID()
 		if op.Action == replica.Decide {
 			w.callsByRequest[op.Request] = d.call
@@ -169,6 +181,7 @@ func (d *transactionDriver) respond(r *twophase.Result) {
 	w := d.p.n.w
 	d.hasResponded = true
 	d.call.tries = r.Tries
+
 	if r.Tries > 1 {
 		w.coverage[transactionsRetried]++
 	}
@@ -179,6 +192,7 @@ func (d *transactionDriver) respond(r *twophase.Result) {
 			w.coverage[readsWithLocks]++
 		}
 	}
+
 	d.call.respond(r.Decision.Verdict, r.Decision.Response)
 }
 
@@ -188,6 +202,7 @@ func (t *groundTruth) checkStepResponse(by *process, q *request, a replica.Respo
 	if w.trace.text {
 		w.logf("%s responds to %s with outcome %d, sequence %d", by.n.id, q, a.Outcome, a.Result.Sequence)
 	}
+
 	switch step := &q.op.Part.Step; {
 	case q.op.Action.EndsTransaction() && (a.Outcome == replica.Overloaded || a.Outcome == replica.DiskFull):
 		w.fail("backpressure at %s rejects %s, so keys stay locked", by.n.id, q)
@@ -206,7 +221,7 @@ func (t *groundTruth) checkStepResponse(by *process, q *request, a replica.Respo
 	t.checkReplicaCount(by, &a)
 }
 
-// findStep returns a try's entry of a kind; nil if the log has none.
+// findStep returns the entry of the given kind that belongs to a try, or nil if the log contains none.
 func findStep(log []*entry.Entry, kind entry.Kind, id entry.TransactionID) *entry.Entry {
 	for _, e := range slices.Backward(log) {
 		if e.Kind == kind && e.Step().ID == id {
@@ -221,6 +236,7 @@ func (w *world) probeTransactions(n *node) {
 	if w.profile.spanning == 0 || w.needsOperator() {
 		return
 	}
+
 	for _, action := range [2]transaction.Action{transaction.Touch, transaction.Get} {
 		t := new(transaction.Transaction)
 		for i := range w.keys {
@@ -237,7 +253,7 @@ func (t *groundTruth) needsOperator() bool {
 	return t.w.dataLossExpected(t.id) || t.w.hasOnlyDamagedReplicas(t.id)
 }
 
-// needsOperator reports whether any partition does.
+// needsOperator reports whether any partition needs an operator.
 func (w *world) needsOperator() bool {
 	return !w.raft.machine.Map().Placed() || slices.ContainsFunc(w.truth, (*groundTruth).needsOperator)
 }
@@ -246,7 +262,8 @@ func (w *world) needsOperator() bool {
 func (w *world) waitsForLostHome(k *key) bool {
 	t := w.truth[k.partition]
 	return slices.ContainsFunc(t.stateAfter(t.log).Unfinished(), func(e *entry.Entry) bool {
-		return e.Kind == entry.Prepare && w.truth[e.Step().Home].needsOperator() && slices.ContainsFunc(e.Lock().Keys, k.hasName)
+		return e.Kind == entry.Prepare && w.truth[e.Step().Home].needsOperator() &&
+			slices.ContainsFunc(e.Lock().Keys, k.hasName)
 	})
 }
 
@@ -269,7 +286,10 @@ func (p *process) checkUnfinished(state *replicaState) {
 	if !ok || s.Applied != state.applied.Sequence {
 		return
 	}
-	if others := s.Transactions.Locks + s.Transactions.CommitRecords - len(state.unfinished); others < 0 || uint64(others) > s.Last-s.Applied {
-		p.n.w.fail("%s has %+v in %s, but %d locks and commit records in its state, and %d unapplied entries", p.n.id, s.Transactions, state.id, len(state.unfinished), s.Last-s.Applied)
+
+	others := s.Transactions.Locks + s.Transactions.CommitRecords - len(state.unfinished)
+	if others < 0 || uint64(others) > s.Last-s.Applied {
+		p.n.w.fail("%s has %+v in %s, but %d locks and commit records in its state, and %d unapplied entries",
+			p.n.id, s.Transactions, state.id, len(state.unfinished), s.Last-s.Applied)
 	}
 }

@@ -12,22 +12,25 @@ import (
 // operatorTimeout is how long the operator waits for the effect of an unsafe recovery.
 const operatorTimeout = 5 * time.Second
 
-// recoverUnsafely does what an operator does as the last resort: the operator recovers the copy with
-// the longest log. The operator waits for the effect of one recovery before the next,
-// because the second could choose a copy that the first one has just made invalid.
+// recoverUnsafely plays the operator's last resort, which is to recover the copy with the longest log.
+// It waits for one recovery to take effect before it requests the next, because the second could
+// choose a copy that the first has just invalidated.
 func (w *world) recoverUnsafely(c *partition.Configuration) {
 	t := w.truth[c.ID]
 	if t.recoveryRequestedAt != 0 && w.now < t.recoveryRequestedAt.add(operatorTimeout) {
 		return
 	}
+
 	var best *node
 	at := uint64(0)
 	for _, n := range w.nodes {
 		d := &n.disk.copies[c.ID]
 		r, learner := partition.FindReplica(c.Learners, n.id)
-		if !learner || !n.up || n.disk.store != r.Store || !d.exists {
+		holdsCopy := learner && n.disk.store == r.Store && d.exists
+		if !n.up || !holdsCopy {
 			continue
 		}
+
 		has := d.matchCommitted(w.truth[c.ID])
 		state := n.process.states[c.ID]
 		if state == nil || state.applied.Sequence > has {
@@ -38,9 +41,15 @@ func (w *world) recoverUnsafely(c *partition.Configuration) {
 			at = has
 		}
 	}
+
 	if best != nil {
 		t.recoveryRequestedAt = w.now
-		w.runAdminCommand(state.UnsafeRecoverPartition{Partition: c.ID, Node: best.id, Lineage: w.random.Uint32() | 1, Epoch: c.Epoch})
+		w.runAdminCommand(state.UnsafeRecoverPartition{
+			Partition: c.ID,
+			Node:      best.id,
+			Lineage:   w.random.Uint32() | 1,
+			Epoch:     c.Epoch,
+		})
 	}
 }
 
@@ -60,11 +69,20 @@ func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	n := w.nodes[w.nodeIndex(c.Primary)]
 	has := n.disk.copies[t.id].matchCommitted(t)
 	w.logf("%s is recovered from %s: %d of %d committed entries remain", t.id, n.id, has, len(t.log))
+
 	t.recoverySource = n.id
 	t.lineage = c.Lineage
 	t.recoveredAt = w.now
 	w.reference.isVoid = true
-	t.before = beforeRecovery{lineage: old.Lineage, kept: has, log: t.log, hashes: t.hashes, versions: map[*keyHistory][]keyVersion{}}
+	t.before = beforeRecovery{
+		lineage:  old.Lineage,
+		kept:     has,
+		log:      t.log,
+		hashes:   t.hashes,
+		versions: map[*keyHistory][]keyVersion{},
+	}
+
+	// Forget everything that the recovered copy lacks.
 	for _, e := range t.log[has:] {
 		delete(t.requests, e.Request)
 	}
@@ -81,6 +99,7 @@ func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 		k.versions = k.versionsUpTo(has)
 		k.lastSeen = 0
 	}
+
 	for _, other := range w.nodes {
 		d := &other.disk.copies[t.id]
 		d.matched = min(d.matched, has)
@@ -116,6 +135,7 @@ func (t *groundTruth) extendRecovered(at uint64) {
 	if at <= has || at > uint64(len(t.before.log)) {
 		return
 	}
+
 	t.before.kept = at
 	t.w.coverage[recoveriesExtended]++
 	t.w.logf("%s: %d of %d committed entries remain after late messages", t.id, at, len(t.before.log))
@@ -127,6 +147,7 @@ func (t *groundTruth) extendRecovered(at uint64) {
 			t.idempotent[e.Idempotency.ID] = append(t.idempotent[e.Idempotency.ID], e)
 		}
 	}
+
 	t.log = t.before.log[:at:at]
 	t.hashes = t.before.hashes[:at:at]
 	for k, changes := range t.before.versions {

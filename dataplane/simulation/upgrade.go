@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The simulator is a binary of the next cluster version. It stands for both builds: a process of the old one says that it
-// knows only oldBinary, and accepts no data of a higher cluster version.
+// The simulator is compiled with support for the next cluster version, and plays both the old and the new build. A
+// process of the old build announces that it supports only oldBinary, and rejects data of a higher cluster version.
 func init() { partition.EnableTrialClusterVersion() }
 
 // The highest cluster versions of the two binaries.
@@ -19,34 +19,50 @@ const (
 	newBinary = partition.TrialClusterVersion
 )
 
-// drawBinary returns the binary that a machine has when the schedule begins.
+const (
+	startsUpgradedChance  = 0.8 // a machine runs the new binary from the start
+	gracefulRestartChance = 0.7 // a node is shut down for an installation, rather than killed
+)
+
+// The cumulative probabilities with which stepUpgrade chooses a step.
+const (
+	rollBackNodeBelow        = 0.1
+	rollBackCoordinatorBelow = 0.15
+	holdVersionBelow         = 0.3
+	finishUpgradeBelow       = 0.65
+)
+
+// drawBinary returns the binary that is installed on a machine when the schedule begins.
 func (w *world) drawBinary() partition.ClusterVersion {
-	if w.profile.upgrades && w.chance(0.8) {
+	if w.profile.upgrades && w.chance(startsUpgradedChance) {
 		return newBinary
 	}
 	return oldBinary
 }
 
-// stepUpgrade does what the operator of an upgrade does next, or lets a day pass.
+// stepUpgrade takes one step of a rolling upgrade. Occasionally it rolls a machine back, and otherwise it upgrades
+// the next one. Once all machines run the new binary, the operator holds the cluster version, finishes the upgrade,
+// or waits until the coordinators raise the version themselves.
 func (w *world) stepUpgrade(n *node) {
 	w.coverage[faultUpgrade]++
 	m := w.raft.machine.Map()
 	u := w.raft.machine.Upgrade()
 	oldNode := slices.IndexFunc(w.regularNodes(), func(n *node) bool { return n.binary == oldBinary })
 	oldCoordinator := slices.IndexFunc(w.coordinators, func(c *coordinator) bool { return c.binary == oldBinary })
+
 	switch x := w.random.Float64(); {
-	case x < 0.1:
+	case x < rollBackNodeBelow:
 		w.install(n, oldBinary)
-	case x < 0.15:
+	case x < rollBackCoordinatorBelow:
 		w.installAtCoordinator(w.pickCoordinator(), oldBinary)
 	case oldNode >= 0:
 		w.install(w.nodes[oldNode], newBinary)
 	case oldCoordinator >= 0:
 		w.installAtCoordinator(w.coordinators[oldCoordinator], newBinary)
-	case m.ClusterID == "":
-	case x < 0.3:
+	case m.ClusterID == "": // the cluster does not exist yet
+	case x < holdVersionBelow:
 		w.runAdminCommand(state.HoldClusterVersion{})
-	case x < 0.65:
+	case x < finishUpgradeBelow:
 		if finish, err := u.Finish(m); err == nil {
 			w.runAdminCommand(finish)
 		}
@@ -61,7 +77,7 @@ func (w *world) stepUpgrade(n *node) {
 func (w *world) install(n *node, binary partition.ClusterVersion) {
 	w.logf("%s gets the binary of cluster version %d", n.id, binary)
 	n.binary = binary
-	if w.chance(0.7) {
+	if w.chance(gracefulRestartChance) {
 		n.shutDown()
 	} else {
 		w.injectCrash(n, false)
@@ -75,7 +91,11 @@ func (w *world) installAtCoordinator(c *coordinator, binary partition.ClusterVer
 }
 
 // replaceIfTooOld reports whether a binary is too old for a cluster version. The operator then installs the new one.
-func (w *world) replaceIfTooOld(running partition.ClusterVersion, installed *partition.ClusterVersion, needed partition.ClusterVersion) bool {
+func (w *world) replaceIfTooOld(
+	running partition.ClusterVersion,
+	installed *partition.ClusterVersion,
+	needed partition.ClusterVersion,
+) bool {
 	if needed <= running {
 		return false
 	}
@@ -91,6 +111,7 @@ func (p *process) rejectsMap(m *partition.Map) bool {
 	if !n.w.replaceIfTooOld(p.highestClusterVersion, &n.binary, m.ClusterVersion) {
 		return false
 	}
+
 	p.checkClusterVersion(m.ClusterVersion, "a map")
 	p.later(100*time.Millisecond, func() {
 		n.crash(false)
@@ -99,14 +120,17 @@ func (p *process) rejectsMap(m *partition.Map) bool {
 	return true
 }
 
-// checkClusterVersion reports whether the process knows the cluster version of what it receives. If it does not,
-// the coordinators must not have accepted the process. Only restored coordinators may have.
+// checkClusterVersion reports whether the process supports the cluster version of something that it receives. If it
+// does not, the coordinators should never have accepted the process, which is excused only after they were restored.
 func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, what string) bool {
 	if clusterVersion <= p.highestClusterVersion {
 		return true
 	}
+
 	w := p.n.w
-	if n, known := w.raft.machine.Map().Node(p.n.id); known && n.Incarnation() == p.self.Incarnation && w.restore.count == 0 {
+	n, known := w.raft.machine.Map().Node(p.n.id)
+	isAccepted := known && n.Incarnation() == p.self.Incarnation
+	if isAccepted && w.restore.count == 0 {
 		w.fail("%s is in the map with the old binary, and gets %s of cluster version %d", p.n.id, what, clusterVersion)
 	}
 	return false
@@ -116,12 +140,13 @@ func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, w
 // format before the cluster has reached that format's version.
 func (d *disk) raiseClusterVersion(clusterVersion partition.ClusterVersion) {
 	if clusterVersion > d.w.highestClusterVersion {
-		d.w.fail("a node writes the format of cluster version %d, but the cluster has had at most %d", clusterVersion, d.w.highestClusterVersion)
+		d.w.fail("a node writes the format of cluster version %d, but the cluster has had at most %d",
+			clusterVersion, d.w.highestClusterVersion)
 	}
 	d.clusterVersion = max(d.clusterVersion, clusterVersion)
 }
 
-// recordClusterVersions proposes the coordinators' cluster versions if they have changed, as the leader.
+// recordClusterVersions runs at the leader, and proposes the coordinators' cluster versions if they have changed.
 func (c *coordinator) recordClusterVersions() {
 	w := c.w
 	recorded := c.machine.Upgrade().Coordinators
@@ -134,6 +159,7 @@ func (c *coordinator) recordClusterVersions() {
 			clusterVersions[i] = recorded[i]
 		}
 	}
+
 	if !slices.Equal(clusterVersions, recorded) {
 		c.propose(state.RecordCoordinators{Coordinators: clusterVersions}, func(*state.Result) {})
 	}
@@ -153,28 +179,41 @@ func (c *coordinator) checkOwnClusterVersion() {
 }
 
 // checkClusterVersion checks what a command did to the cluster version. u and frozen are from before the command.
-func (w *world) checkClusterVersion(c state.Command, u state.Upgrade, frozen state.FrozenMap, before, after *partition.Map) {
+func (w *world) checkClusterVersion(
+	c state.Command,
+	u state.Upgrade,
+	frozen state.FrozenMap,
+	before, after *partition.Map,
+) {
 	w.highestClusterVersion = max(w.highestClusterVersion, after.ClusterVersion)
 	if _, recovers := c.(state.RecoverMap); recovers && after != before {
-		if slices.ContainsFunc(frozen.Reports, func(r state.RecoveryReport) bool { return r.ClusterVersion > after.ClusterVersion }) {
-			w.fail("recover map leaves the cluster version at %d, but a node has reported a higher one", after.ClusterVersion)
+		reportsHigher := func(r state.RecoveryReport) bool { return r.ClusterVersion > after.ClusterVersion }
+		if slices.ContainsFunc(frozen.Reports, reportsHigher) {
+			w.fail("recover map leaves the cluster version at %d, but a node has reported a higher one",
+				after.ClusterVersion)
 		}
 		if after.ClusterVersion > before.ClusterVersion {
 			w.coverage[clusterVersionsRecovered]++
 		}
 		return
 	}
+
 	_, byOperator := c.(state.AdminCommand)
 	switch {
 	case after.ClusterVersion < before.ClusterVersion:
 		w.fail("%T lowers the cluster version", c)
 	case after.ClusterVersion > before.ClusterVersion && before.ClusterID != "":
 		w.coverage[clusterVersionsRaised]++
-		if (u.Held && !byOperator) || len(u.Coordinators) == 0 || slices.ContainsFunc(u.Coordinators, func(p state.ProcessClusterVersion) bool { return p.Highest < after.ClusterVersion }) {
+		isBehind := func(p state.ProcessClusterVersion) bool { return p.Highest < after.ClusterVersion }
+		coordinatorsReady := len(u.Coordinators) > 0 && !slices.ContainsFunc(u.Coordinators, isBehind)
+		ignoresHold := u.Held && !byOperator
+		if ignoresHold || !coordinatorsReady {
 			w.fail("the cluster version is raised, although it is held or a coordinator does not know it: %+v", u)
 		}
 	}
-	if w.restore.count == 0 && slices.ContainsFunc(after.Nodes, func(n partition.Node) bool { return n.HighestClusterVersion < after.ClusterVersion }) {
+
+	isTooOld := func(n partition.Node) bool { return n.HighestClusterVersion < after.ClusterVersion }
+	if w.restore.count == 0 && slices.ContainsFunc(after.Nodes, isTooOld) {
 		w.fail("after %T, the map has a node that does not know its cluster version", c)
 	}
 }

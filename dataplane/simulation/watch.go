@@ -32,9 +32,11 @@ var errStopped = errors.New("the node has exited")
 
 // startWatchers starts the clients that watch: one with all keys, and one with one key.
 func (w *world) startWatchers() {
+	const initialContentsChance, ignoreTTLChance = 0.7, 0.2
+
 	for i := range 2 {
-		t := &watcher{w: w, initial: w.chance(0.7)}
-		t.target.IgnoreTTL = w.chance(0.2)
+		t := &watcher{w: w, initial: w.chance(initialContentsChance)}
+		t.target.IgnoreTTL = w.chance(ignoreTTLChance)
 		if i == 1 {
 			t.target.IsKey = true
 			t.target.Text = string(w.keys[w.pick(len(w.keys))].name)
@@ -52,6 +54,7 @@ func (t *watcher) connect() {
 		w.after(100*time.Millisecond, t.connect)
 		return
 	}
+
 	t.p = n.process
 	request := watch.Request{Target: t.target, Initial: t.initial}
 	if t.cursor != "" {
@@ -63,6 +66,8 @@ func (t *watcher) connect() {
 		w.coverage[watchesResumed]++
 	}
 	t.seen.connect(t)
+
+	// The product's watch blocks, so it runs as a coroutine that yields to the scheduler whenever it waits.
 	p := t.p
 	var next func() (step, bool)
 	next, t.stop = iter.Pull(func(yield func(step) bool) {
@@ -81,6 +86,7 @@ func (t *watcher) connect() {
 		t.disconnect()
 	}
 	p.later(0, drive)
+
 	w.after(w.exponential(4*time.Second), func() { // the connection breaks
 		if t.p == p && !w.healed {
 			t.disconnect()
@@ -117,7 +123,7 @@ func (w *world) stopWatchers() {
 	}
 }
 
-// watchReader does for a watch what a node does. Each wait is a step of the schedule.
+// watchReader provides a watch with the reads that a real node would perform. Each wait is a step of the schedule.
 type watchReader struct {
 	t     *watcher
 	p     *process
@@ -169,6 +175,7 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 			}
 			r.p.askForEntries(r.p.machineOf(c.Node), id, from, once)
 		})
+
 		switch {
 		case err != nil:
 			return nil, err
@@ -180,6 +187,7 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 		}
 		replied++
 	}
+
 	if replied == 0 {
 		return nil, errStopped // the client tries another node
 	}
@@ -189,16 +197,25 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 // Page reads each partition at some moment, as lists do, and merges what it found.
 func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 	w := r.p.n.w
-	q := &listing.Query{Prefix: []byte(r.t.target.Text), IsKey: r.t.target.IsKey, After: after, Limit: 2, MaxBytes: 1 << 20, Values: true}
+	q := &listing.Query{
+		Prefix:   []byte(r.t.target.Text),
+		IsKey:    r.t.target.IsKey,
+		After:    after,
+		Limit:    2,
+		MaxBytes: 1 << 20,
+		Values:   true,
+	}
 	if one {
 		q.Limit = 1
 	}
+
 	first := partition.ID(0)
 	count := w.settings.Partitions
 	if q.IsKey {
 		first = partition.Of(q.Prefix, count)
 		count = 1
 	}
+
 	var sources []listing.Source
 	var offsets []listing.PartitionOffset
 	for id := first; id < first+partition.ID(count); id++ {
@@ -207,8 +224,13 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 			return listing.Page{}, err
 		}
 		sources = append(sources, newStateSource(state, lineage))
-		offsets = append(offsets, listing.PartitionOffset{Partition: id, Lineage: lineage, Sequence: state.applied.Sequence})
+		offsets = append(offsets, listing.PartitionOffset{
+			Partition: id,
+			Lineage:   lineage,
+			Sequence:  state.applied.Sequence,
+		})
 	}
+
 	page, err := listing.Merge(q, sources)
 	page.Offsets = offsets
 	return page, err
@@ -216,14 +238,17 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 
 // scan returns a partition as it is, at this node or at another one that may serve reads.
 func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32, err error) {
+	const maxAttempts = 200
+
 	w := r.p.n.w
-	for range 200 {
+	for range maxAttempts {
 		q := r.p
 		if !q.canList(id) {
 			if at := w.nodes[w.pick(w.profile.nodes)]; at.up {
 				q = at.process
 			}
 		}
+
 		if q.canList(id) {
 			before := q.views[id]
 			t := q.states[id]
@@ -232,12 +257,14 @@ func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32
 				return nil, 0, err
 			}
 			after := q.views[id]
-			now := q.now()
-			if q.isAlive() && q.states[id] == t && after.Epoch == before.Epoch && (after.MayRead(now) || after.MayReadClean(now)) && !q.isFenced() {
+			sameReplica := q.isAlive() && q.states[id] == t
+			if sameReplica && stillAllowsRead(before, after, q.now()) && !q.isFenced() {
 				return listed, after.Lineage, nil
 			}
 		}
-		if err := r.await(func(resume func()) { r.p.later(w.between(time.Millisecond, 50*time.Millisecond), resume) }); err != nil {
+
+		backOff := func(resume func()) { r.p.later(w.between(time.Millisecond, 50*time.Millisecond), resume) }
+		if err := r.await(backOff); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -246,11 +273,11 @@ func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32
 
 // canList reports whether the process may begin a list of a partition.
 func (p *process) canList(id partition.ID) bool {
-	v := p.views[id]
-	return p.isAlive() && !p.n.paused && p.states[id] != nil && v != nil && !p.isFenced() && (v.Serving || (v.GrantUntil() != 0 && v.DirtyKeys.AllClean()))
+	isRunning := p.isAlive() && !p.n.paused && !p.isFenced()
+	return isRunning && p.states[id] != nil && allowsList(p.views[id])
 }
 
-// stateSource has the values of a replica's state in the order of their keys.
+// stateSource iterates over the values of a replica's state in key order.
 type stateSource struct {
 	values  []storedValue
 	lineage uint32
@@ -264,11 +291,16 @@ func newStateSource(s *replicaState, lineage uint32) *stateSource {
 }
 
 func (s *stateSource) Seek(key []byte) error {
-	s.at, _ = slices.BinarySearchFunc(s.values, string(key), func(v storedValue, k string) int { return cmp.Compare(v.key, k) })
+	s.at, _ = slices.BinarySearchFunc(s.values, string(key), func(v storedValue, k string) int {
+		return cmp.Compare(v.key, k)
+	})
 	return nil
 }
 
-func (s *stateSource) Next() error { s.at++; return nil }
+func (s *stateSource) Next() error {
+	s.at++
+	return nil
+}
 
 func (s *stateSource) Key() []byte {
 	if s.at >= len(s.values) {
@@ -279,5 +311,9 @@ func (s *stateSource) Key() []byte {
 
 func (s *stateSource) Item(int) (listing.Item, error) {
 	v := &s.values[s.at]
-	return listing.Item{Name: s.Key(), ETag: entry.ETag{Lineage: s.lineage, Sequence: v.version.Sequence}, Value: v.value}, nil
+	return listing.Item{
+		Name:  s.Key(),
+		ETag:  entry.ETag{Lineage: s.lineage, Sequence: v.version.Sequence},
+		Value: v.value,
+	}, nil
 }

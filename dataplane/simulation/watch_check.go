@@ -13,7 +13,7 @@ import (
 // watchHistory is what a watching client knows, and what the checks remember of that client.
 type watchHistory struct {
 	have      map[string]uint64 // the sequence of each key's value
-	isSynced  bool              // the client has had all contents, and follows the changes
+	isSynced  bool              // the client has received the initial contents and now follows changes
 	seen      []seenChanges     // indexed by partition
 	notBefore []uint64          // what another client had seen of each partition when the watch was asked for
 }
@@ -21,7 +21,7 @@ type watchHistory struct {
 // seenChanges is how far a client has seen a partition's changes.
 type seenChanges struct {
 	upTo  uint64
-	shown []string // keys whose changes at upTo the client has had; more such keys may follow
+	shown []string // the keys whose changes at upTo were delivered; more may follow
 	isAll bool     // the client has been told that no more keys follow
 }
 
@@ -32,8 +32,13 @@ func (h *watchHistory) connect(t *watcher) {
 	for id := range h.notBefore {
 		h.notBefore[id] = w.truth[id].lastSeen
 	}
+
 	if t.cursor == "" {
-		*h = watchHistory{have: map[string]uint64{}, seen: make([]seenChanges, w.settings.Partitions), notBefore: h.notBefore}
+		*h = watchHistory{
+			have:      map[string]uint64{},
+			seen:      make([]seenChanges, w.settings.Partitions),
+			notBefore: h.notBefore,
+		}
 		return
 	}
 	for i, at := range t.at.List { // the changes after the cursor are replayed
@@ -46,6 +51,7 @@ func (t *watcher) receive(c *watch.Content) error {
 	if t.p == nil {
 		return errStopped
 	}
+
 	h := &t.seen
 	for i := range c.Events {
 		e := &c.Events[i]
@@ -64,6 +70,7 @@ func (t *watcher) receive(c *watch.Content) error {
 		default:
 		}
 	}
+
 	if c.Offsets != nil {
 		t.checkLineages(c.Offsets)
 		t.checkOffsets(c.Offsets)
@@ -86,21 +93,26 @@ func (t *watcher) checkChange(e *watch.Event) {
 	if e.Write.Kind == entry.Delete {
 		delete(h.have, string(e.Write.Key))
 	}
+
 	if !t.isChecked(e.Partition) {
 		return
 	}
 	truth := w.truth[e.Partition]
 	if sequence > uint64(len(truth.log)) || !hasWrite(truth.log[sequence-1], e.Write) {
-		w.fail("a watch at %s shows a change of %q at sequence %d of %s that is not committed", t.p.n.id, e.Write.Key, sequence, e.Partition)
+		w.fail("a watch at %s shows a change of %q at sequence %d of %s that is not committed",
+			t.p.n.id, e.Write.Key, sequence, e.Partition)
 		return
 	}
+
 	if !h.isSynced {
 		return
 	}
 	s := &h.seen[e.Partition]
 	key := string(e.Write.Key)
-	if sequence < s.upTo || (sequence == s.upTo && (s.isAll || slices.Contains(s.shown, key))) {
-		w.fail("a watch at %s shows %q at sequence %d of %s again: the client has seen sequence %d", t.p.n.id, key, sequence, e.Partition, s.upTo)
+	isRepeated := sequence == s.upTo && (s.isAll || slices.Contains(s.shown, key))
+	if sequence < s.upTo || isRepeated {
+		w.fail("a watch at %s shows %q at sequence %d of %s again: the client has seen sequence %d",
+			t.p.n.id, key, sequence, e.Partition, s.upTo)
 	}
 	if sequence > s.upTo {
 		t.checkNothingMissed(e.Partition, sequence-1)
@@ -128,17 +140,20 @@ func (t *watcher) checkNothingMissed(id partition.ID, upTo uint64) {
 		for i := range e.WriteCount() {
 			isSeen := s == seen.upTo && (seen.isAll || slices.Contains(seen.shown, string(e.Write(i).Key)))
 			if t.isWatched(e.Write(i)) && !isSeen {
-				t.w.fail("a watch of %q at %s misses the change of %q at sequence %d of %s", t.target.Text, t.p.n.id, e.Write(i).Key, s, id)
+				t.w.fail("a watch of %q at %s misses the change of %q at sequence %d of %s",
+					t.target.Text, t.p.n.id, e.Write(i).Key, s, id)
 				return
 			}
 		}
 	}
 }
 
-// isWatched is independent of the product's code.
+// isWatched reports whether the watch must deliver a write. It deliberately shares no code with the product.
 func (t *watcher) isWatched(w *entry.Entry) bool {
-	switch {
-	case t.target.IsKey && string(w.Key) != t.target.Text, w.Refreshed && t.target.IgnoreTTL:
+	if t.target.IsKey && string(w.Key) != t.target.Text {
+		return false
+	}
+	if w.Refreshed && t.target.IgnoreTTL {
 		return false
 	}
 	return w.Kind == entry.Put || w.Existed
@@ -158,6 +173,7 @@ func (t *watcher) checkOffsets(p *watch.Offsets) {
 	if !t.seen.isSynced {
 		return
 	}
+
 	for i, at := range p.List {
 		id := p.First + partition.ID(i)
 		if !t.isChecked(id) {
@@ -177,6 +193,7 @@ func (t *watcher) checkSynced(p *watch.Offsets) {
 	w := t.w
 	h := &t.seen
 	h.isSynced = true
+
 	for i, at := range p.List {
 		id := p.First + partition.ID(i)
 		h.seen[id] = seenChanges{upTo: at.Sequence, isAll: true}
@@ -184,8 +201,10 @@ func (t *watcher) checkSynced(p *watch.Offsets) {
 			continue
 		}
 		if at.Sequence < h.notBefore[id] {
-			w.fail("a watch at %s begins at sequence %d of %s, but a client had seen sequence %d before", t.p.n.id, at.Sequence, id, h.notBefore[id])
+			w.fail("a watch at %s begins at sequence %d of %s, but a client had seen sequence %d before",
+				t.p.n.id, at.Sequence, id, h.notBefore[id])
 		}
+
 		if !t.initial {
 			continue
 		}
@@ -194,12 +213,14 @@ func (t *watcher) checkSynced(p *watch.Offsets) {
 			if w.keys[k].partition != id || (t.target.IsKey && name != t.target.Text) {
 				continue
 			}
+
 			want := uint64(0)
 			if v := w.truth[id].versionAt([]byte(name), at.Sequence); v.present {
 				want = v.sequence
 			}
 			if got := h.have[name]; got != want && !(t.target.IgnoreTTL && want != 0) {
-				w.fail("a watch at %s is synced at sequence %d of %s with %s from sequence %d, want %d", t.p.n.id, at.Sequence, id, name, got, want)
+				w.fail("a watch at %s is synced at sequence %d of %s with %s from sequence %d, want %d",
+					t.p.n.id, at.Sequence, id, name, got, want)
 			}
 		}
 	}
@@ -226,13 +247,23 @@ func (w *world) checkWatchersFollow() {
 		if t.p == nil || !t.seen.isSynced || t.isBlocked() {
 			continue
 		}
+
 		for id, truth := range w.truth {
 			if !t.isChecked(partition.ID(id)) {
 				continue
 			}
 			for name, k := range truth.keys {
-				if n := len(k.versions); n > 0 && t.isWatched(k.versions[n-1].put) && k.versions[n-1].sequence > t.seen.seen[id].upTo && w.now > k.versions[n-1].at.add(watchGrace) {
-					w.fail("NOT FOLLOWING: a watch of %q at %s has not seen the change of %q at sequence %d of %s after %v", t.target.Text, t.p.n.id, name, k.versions[n-1].sequence, partition.ID(id), time.Duration(w.now-k.versions[n-1].at))
+				if len(k.versions) == 0 {
+					continue
+				}
+
+				latest := &k.versions[len(k.versions)-1]
+				isMissing := t.isWatched(latest.put) && latest.sequence > t.seen.seen[id].upTo
+				if isMissing && w.now > latest.at.add(watchGrace) {
+					w.fail("NOT FOLLOWING: a watch of %q at %s has not seen the change of %q "+
+						"at sequence %d of %s after %v",
+						t.target.Text, t.p.n.id, name, latest.sequence, partition.ID(id),
+						time.Duration(w.now-latest.at))
 					return
 				}
 			}

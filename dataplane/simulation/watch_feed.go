@@ -21,8 +21,10 @@ const feedTimeout = 500 * time.Millisecond
 
 func (w *world) newWatchFeeds() watchFeeds {
 	return watchFeeds{
-		hub: watch.NewHub(w.settings.Partitions, 1<<20), log: history.NewLog(w.profile.historyBytes), sources: watch.NewSources(),
-		asked: make([]instant, w.settings.Partitions),
+		hub:     watch.NewHub(w.settings.Partitions, 1<<20),
+		log:     history.NewLog(w.profile.historyBytes),
+		sources: watch.NewSources(),
+		asked:   make([]instant, w.settings.Partitions),
 	}
 }
 
@@ -35,10 +37,12 @@ func (p *process) feedWatches() {
 	if p.currentMap == nil || len(p.currentMap.Partitions) == 0 || p.isFenced() {
 		return
 	}
+
 	for _, f := range p.watches.hub.Followed(nil) {
 		if at := p.watches.asked[f.Partition]; at != never && w.now < at.add(feedTimeout) {
 			continue
 		}
+
 		node, ok := p.watches.sources.Choose(&p.currentMap.Partitions[f.Partition], p.n.id, p.serves(f.Partition))
 		switch {
 		case !ok:
@@ -52,6 +56,7 @@ func (p *process) feedWatches() {
 			})
 		}
 	}
+
 	p.watches.hub.Flush(p.wallTime())
 }
 
@@ -63,7 +68,8 @@ func (p *process) serves(id partition.ID) bool {
 
 func (p *process) takeBatch(f watch.Followed, b *watch.Batch) {
 	if b != nil {
-		p.watches.sources.Take(p.watches.hub, f, b, &p.currentMap.Partitions[f.Partition], p.n.id, p.serves(f.Partition))
+		c := &p.currentMap.Partitions[f.Partition]
+		p.watches.sources.Take(p.watches.hub, f, b, c, p.n.id, p.serves(f.Partition))
 	}
 }
 

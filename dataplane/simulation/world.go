@@ -84,14 +84,14 @@ type checkState struct {
 	truth         []*groundTruth        // indexed by partition
 	lostDisks     []*disk               // each lost disk, with its contents at the time of the loss
 	lostWrongHash map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
-	// foreignConfigurations came from a copy of the cluster. Their records may wait for a sync longer than the copy exists.
+	// foreignConfigurations came from a copy of the cluster. Their unsynced records may outlive the replica.
 	foreignConfigurations []*partition.Configuration
 	corruptAt             []instant       // for each partition, when a copy was last found corrupt
 	configuredAt          []instant       // for each partition, when its epoch last changed
 	removals              map[removal]int // how often each replica was removed from an in-sync set
-	// mapNamesMissingProcess: the map names a process that does not exist in the schedule.
+	// mapNamesMissingProcess is set if the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool
-	highestClusterVersion  partition.ClusterVersion // the highest cluster version that the cluster has had, in any history
+	highestClusterVersion  partition.ClusterVersion // the highest version ever reached, even before a restore
 
 	currentSecond    instant // the second of the latest message between replicas
 	sentBeforeSecond uint64  // messages before that second
@@ -109,6 +109,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	if o.Record {
 		w.recording = &Recording{Messages: map[string][][]byte{}}
 	}
+
 	w.drawProfile()
 	w.drawMachines()
 	w.startFaults = func() {
@@ -121,10 +122,12 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	if w.profile.faultWeights[kindHashCorruption]+w.profile.faultWeights[kindDamagedFile] > 0 {
 		w.recoveryPeriod += replacementTime
 	}
+
 	if adjust != nil {
 		adjust(w)
 	}
 	w.checkRequirements()
+
 	w.corruptAt = make([]instant, w.settings.Partitions)
 	w.configuredAt = make([]instant, w.settings.Partitions)
 	w.profile.groups = max(1, w.profile.groups)
@@ -138,6 +141,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	for i := range coordinatorCount {
 		w.coordinators = append(w.coordinators, w.newCoordinator(i))
 	}
+
 	for id := range w.settings.Partitions {
 		w.truth = append(w.truth, newGroundTruth(w, partition.ID(id)))
 	}
@@ -145,6 +149,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 		name := fmt.Appendf(nil, "key-%d", i)
 		w.keys = append(w.keys, key{name: name, partition: partition.Of(name, w.settings.Partitions)})
 	}
+
 	w.logf("seed %d: %d nodes, %+v, %+v", o.Seed, w.profile.nodes, w.settings, w.profile)
 	return w
 }

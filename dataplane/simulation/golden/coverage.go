@@ -17,17 +17,21 @@ func checkCoverage(logs []raftLog) error {
 			before := m.Map()
 			owners := m.Owners()
 			command, err := state.Decode(c.Entry)
-			if err == nil {
-				_, err = m.ApplyEntry(c.Term, c.Index, c.Time, c.Entry)
-			}
 			if err != nil {
 				return err
 			}
+			if _, err := m.ApplyEntry(c.Term, c.Index, c.Time, c.Entry); err != nil {
+				return err
+			}
+
 			if m.Map() != before || !slices.Equal(m.Owners(), owners) {
-				missing = slices.DeleteFunc(missing, func(name string) bool { return name == fmt.Sprintf("%T", command) })
+				missing = slices.DeleteFunc(missing, func(name string) bool {
+					return name == fmt.Sprintf("%T", command)
+				})
 			}
 		}
 	}
+
 	if len(missing) > 0 {
 		return fmt.Errorf("no log of the coordinators has an effect of %v: add one to scripted.go", missing)
 	}

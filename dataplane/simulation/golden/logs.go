@@ -27,11 +27,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Schedules is how many schedules of the simulator give their Raft logs. Each has different faults, and so
-// different commands.
+// Schedules is the number of simulated schedules whose Raft logs are recorded. Each injects different faults, and
+// therefore produces different commands.
 const Schedules = 16
 
-// Logs are what a release has written and computed. Archives have these types, so their fields stay.
+// Logs contains what a release wrote and computed. These types are stored in archives, so their fields must not change.
 type Logs struct {
 	Raft       []raftLog
 	Partitions []partitionLog
@@ -57,35 +57,26 @@ type partitionLog struct {
 // Record runs the simulator. It keeps the Raft logs of all schedules, and the longest log of a partition of every
 // fourth one. It adds the scripted Raft logs.
 func Record(schedules int, dir string) (*Logs, error) {
-	l := &Logs{Samples: samples(), Messages: map[string][][]byte{"handshake": {protocol.Handshake{Role: protocol.RoleNode, Name: "n1", ClusterVersions: partition.OwnClusterVersions(partition.LatestClusterVersion)}.Encode()}}}
+	handshake := protocol.Handshake{
+		Role:            protocol.RoleNode,
+		Name:            "n1",
+		ClusterVersions: partition.OwnClusterVersions(partition.LatestClusterVersion),
+	}
+	l := &Logs{Samples: samples(), Messages: map[string][][]byte{"handshake": {handshake.Encode()}}}
+
 	for seed := uint64(1); len(l.Raft) < schedules; seed++ {
 		result := simulation.Run(simulation.Options{Seed: seed, Record: true})
-		r := result.Recording
 		if result.Failure != "" {
 			return nil, fmt.Errorf("%s: %s", result.Replay(), result.Failure)
-		} else if r == nil {
+		}
+		if result.Recording == nil {
 			continue
 		}
-		maps.Copy(l.Messages, r.Messages)
-		raft := raftLog{Commands: r.Commands}
-		p := partitionLog{}
-		err := raft.addPolicyChanges()
-		if err == nil {
-			raft.Hashes, raft.Snapshot, err = raft.replay()
-		}
-		if len(l.Raft)%4 == 0 && err == nil {
-			longest := slices.MaxFunc(r.Logs, func(a, b []*entry.Entry) int { return len(a) - len(b) })
-			for _, e := range slices.Concat(longest, rareEntries(longest[len(longest)-1])) {
-				p.Entries = append(p.Entries, e.AppendTo(nil))
-			}
-			err = p.replay(dir)
-			l.Partitions = append(l.Partitions, p)
-		}
-		if err != nil {
+		if err := l.addSchedule(result.Recording, dir); err != nil {
 			return nil, fmt.Errorf("seed %d: %w", seed, err)
 		}
-		l.Raft = append(l.Raft, raft)
 	}
+
 	scripted, err := scriptedLogs()
 	if err != nil {
 		return nil, fmt.Errorf("scripted logs: %w", err)
@@ -94,7 +85,36 @@ func Record(schedules int, dir string) (*Logs, error) {
 	return l, checkCoverage(l.Raft)
 }
 
-// addPolicyChanges appends commands that the simulator does not have.
+// addSchedule adds the messages and logs of one schedule.
+func (l *Logs) addSchedule(r *simulation.Recording, dir string) (err error) {
+	maps.Copy(l.Messages, r.Messages)
+
+	raft := raftLog{Commands: r.Commands}
+	if err := raft.addPolicyChanges(); err != nil {
+		return err
+	}
+	if raft.Hashes, raft.Snapshot, err = raft.replay(); err != nil {
+		return err
+	}
+
+	const schedulesPerPartitionLog = 4
+	if len(l.Raft)%schedulesPerPartitionLog == 0 {
+		var p partitionLog
+		longest := slices.MaxFunc(r.Logs, func(a, b []*entry.Entry) int { return len(a) - len(b) })
+		for _, e := range slices.Concat(longest, rareEntries(longest[len(longest)-1])) {
+			p.Entries = append(p.Entries, e.AppendTo(nil))
+		}
+		if err := p.replay(dir); err != nil {
+			return err
+		}
+		l.Partitions = append(l.Partitions, p)
+	}
+
+	l.Raft = append(l.Raft, raft)
+	return nil
+}
+
+// addPolicyChanges appends RBAC commands, which the simulator never issues.
 func (l *raftLog) addPolicyChanges() error {
 	for _, change := range []access.Change{
 		access.SetRole{Role: access.Role{Name: "r", Grants: []access.Grant{{Prefix: "a/", Verbs: access.Read}}}},
@@ -104,10 +124,15 @@ func (l *raftLog) addPolicyChanges() error {
 		access.RevokeToken{ID: "t"},
 	} {
 		next := l.Commands[len(l.Commands)-1]
-		encoded, err := state.EncodeAt(partition.LatestClusterVersion, state.ChangeRBACPolicy{Change: change, Time: 3, SigningKey: access.SigningKey{1}})
+		encoded, err := state.EncodeAt(partition.LatestClusterVersion, state.ChangeRBACPolicy{
+			Change:     change,
+			Time:       3,
+			SigningKey: access.SigningKey{1},
+		})
 		if err != nil {
 			return err
 		}
+
 		next.Index++
 		next.Entry = encoded
 		l.Commands = append(l.Commands, next)
@@ -117,9 +142,11 @@ func (l *raftLog) addPolicyChanges() error {
 
 // Check returns the first difference between what this build computes and what the release has computed.
 func (l *Logs) Check(dir string) error {
-	if len(l.Raft) == 0 || len(l.Partitions) == 0 || len(l.Messages) == 0 || len(l.Samples) == 0 {
+	lacksLogs := len(l.Raft) == 0 || len(l.Partitions) == 0
+	if lacksLogs || len(l.Messages) == 0 || len(l.Samples) == 0 {
 		return errors.New("the archive lacks logs or messages")
 	}
+
 	for i := range l.Raft {
 		if err := l.Raft[i].check(); err != nil {
 			return fmt.Errorf("log %d of the coordinators: %w", i, err)
@@ -169,6 +196,7 @@ func (l *raftLog) check() error {
 		c, _ := state.Decode(l.Commands[i].Entry)
 		return fmt.Errorf("the state differs after entry %d: %T %+v", l.Commands[i].Index, c, c)
 	}
+
 	m, err := state.Restore(l.Snapshot)
 	if err == nil && !bytes.Equal(m.Snapshot(), l.Snapshot) {
 		err = errors.New("its snapshot is restored as another state")
@@ -212,6 +240,7 @@ func (l *partitionLog) replay(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	return withEngine(dir, func(engine *storage.Engine, dir string) error {
 		p := engine.CreatePartition(partitionID, lineage)
 		records := []entry.Record{}
@@ -225,6 +254,7 @@ func (l *partitionLog) replay(dir string) error {
 		case <-time.After(time.Minute):
 			return errors.New("the WAL is not written")
 		}
+
 		for i := range entries {
 			p.Apply(entries[i : i+1])
 			hash, err := hashState(p, entries[i])
@@ -233,20 +263,25 @@ func (l *partitionLog) replay(dir string) error {
 			}
 			l.Hashes = append(l.Hashes, hash)
 		}
+
 		s, err := engine.Snapshot(partitionID)
 		if err != nil {
 			return err
 		}
-		defer s.Close()                                                         //nolint:errcheck // the snapshot was only read
-		l.File, err = os.ReadFile(filepath.Join(dir, "partitions", "00000.db")) // the snapshot has flushed all entries
+		defer s.Close() //nolint:errcheck // the snapshot was only read
+
+		// Taking the snapshot has flushed all entries to the file.
+		l.File, err = os.ReadFile(filepath.Join(dir, "partitions", "00000.db"))
 		if err != nil {
 			return err
 		}
+
 		for {
 			chunk, err := s.Next()
 			if errors.Is(err, io.EOF) {
 				return nil
-			} else if err != nil {
+			}
+			if err != nil {
 				return err
 			}
 			l.Chunks = append(l.Chunks, chunk)
@@ -261,6 +296,7 @@ func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 	expired, err := p.Expired(p.Logged(), 1000)
 	slices.SortFunc(expired, bytes.Compare)
 	fmt.Fprintln(h, p.Hash(), uint64(p.Logged()), expired)
+
 	for i := range e.WriteCount() {
 		value, v, found, errGet := p.Get(e.Write(i).Key)
 		err = errors.Join(err, errGet)
@@ -271,12 +307,14 @@ func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 	for _, u := range p.Unfinished() {
 		fmt.Fprintln(h, string(u.AppendTo(nil)))
 	}
+
 	result, applied, forgotten := p.Request(e.Request)
 	fmt.Fprintln(h, result.Sequence, result.Existed, result.Details, applied, forgotten)
 	if e.Idempotency != nil {
 		r, found, errResult := p.IdempotencyResult(e.Idempotency.ID)
 		err = errors.Join(err, errResult)
-		fmt.Fprintln(h, found, string(r.Fingerprint[:]), uint64(r.LoggedAt), r.Result.Sequence, r.Result.Existed, r.Result.Details)
+		fmt.Fprintln(h, found, string(r.Fingerprint[:]), uint64(r.LoggedAt), r.Result.Sequence,
+			r.Result.Existed, r.Result.Details)
 	}
 	return h.Sum64(), err
 }
@@ -286,10 +324,12 @@ func (l *partitionLog) check(dir string) error {
 	if err := own.replay(dir); err != nil {
 		return err
 	}
+
 	entries, _ := l.decode()
 	if i, differs := firstDifference(own.Hashes, l.Hashes); differs {
 		return fmt.Errorf("the state differs after entry %+v", *entries[i])
 	}
+
 	last := entries[len(entries)-1]
 	return withEngine(dir, func(engine *storage.Engine, dir string) error {
 		installer, err := engine.Receive(partitionID, lineage, last.Position)
@@ -302,6 +342,7 @@ func (l *partitionLog) check(dir string) error {
 				return err
 			}
 		}
+
 		p, err := installer.Commit()
 		if err != nil {
 			return err
@@ -323,6 +364,7 @@ func (l *partitionLog) checkFile(dir string, want []*entry.Entry) error {
 	if err != nil {
 		return fmt.Errorf("open its file: %w", err)
 	}
+
 	got, err := f.Transactions()
 	isEqual := func(a, b *entry.Entry) bool { return bytes.Equal(a.AppendTo(nil), b.AppendTo(nil)) }
 	if err != nil || !slices.EqualFunc(got.Entries(), want, isEqual) {

@@ -21,66 +21,158 @@ import (
 )
 
 // samples returns messages between nodes, the numbers of constants in messages, and the commit records of a
-// backup. A name begins with a family of recode. Archives have the samples, so a sample never changes: add another one.
+// backup. The first word of a name selects the decoder in recode. Because the samples are stored in archives, never
+// change one: add another instead.
 func samples() map[string][]byte {
 	ids := []partition.ID{1, 300}
 	tag := entry.ETag{Lineage: 2, Sequence: 3}
 	key := []byte("key")
-	put := &entry.Entry{Position: entry.Position{Sequence: 4, Epoch: 5}, Kind: entry.Put, Key: key, Value: []byte("value")}
+	put := &entry.Entry{
+		Position: entry.Position{Sequence: 4, Epoch: 5},
+		Kind:     entry.Put,
+		Key:      key,
+		Value:    []byte("value"),
+	}
 	value := &transaction.Value{Lineage: 2, Sequence: 4, Format: "text/plain", ExpiresIn: 5, Data: []byte("value")}
-	effect := transaction.Effect{OperationResult: transaction.OperationResult{Existed: true, Sum: -2, Value: value}, Index: 3, Writes: true, Size: 5}
-	vote := &transaction.Vote{FailedCheck: 1, Current: effect, Then: []transaction.Effect{effect}, Else: []transaction.Effect{{Rejection: transaction.Overflow, IsOmitted: true}}}
+	effect := transaction.Effect{
+		OperationResult: transaction.OperationResult{Existed: true, Sum: -2, Value: value},
+		Index:           3,
+		Writes:          true,
+		Size:            5,
+	}
+	vote := &transaction.Vote{
+		FailedCheck: 1,
+		Current:     effect,
+		Then:        []transaction.Effect{effect},
+		Else:        []transaction.Effect{{Rejection: transaction.Overflow, IsOmitted: true}},
+	}
+
 	all := map[string][]byte{
 		"list of values": wire.AppendListRequest(nil, &listing.Query{
-			Prefix: []byte("a/"), Delimiter: []byte("/"), After: []byte("a/b"), Values: true, Stale: true, Limit: 4, MaxBytes: 5,
+			Prefix:    []byte("a/"),
+			Delimiter: []byte("/"),
+			After:     []byte("a/b"),
+			Values:    true,
+			Stale:     true,
+			Limit:     4,
+			MaxBytes:  5,
 		}, ids),
-		"list with offsets":   wire.AppendListRequest(nil, &listing.Query{Prefix: key, Stale: true, Offsets: true, Limit: 4, MaxBytes: 5}, ids),
-		"list that counts":    wire.AppendListRequest(nil, &listing.Query{Count: true, Limit: 1, MaxBytes: 1}, ids),
-		"list by database":    wire.AppendListRequest(nil, &listing.Query{Count: true, ByDatabase: true, Limit: 1, MaxBytes: 1}, ids),
+		"list with offsets": wire.AppendListRequest(nil, &listing.Query{
+			Prefix:   key,
+			Stale:    true,
+			Offsets:  true,
+			Limit:    4,
+			MaxBytes: 5,
+		}, ids),
+		"list that counts": wire.AppendListRequest(nil, &listing.Query{Count: true, Limit: 1, MaxBytes: 1}, ids),
+		"list by database": wire.AppendListRequest(nil, &listing.Query{
+			Count:      true,
+			ByDatabase: true,
+			Limit:      1,
+			MaxBytes:   1,
+		}, ids),
 		"page with databases": wire.AppendPage(nil, &listing.Page{Databases: &database.Sizes{1, 300, 15: 2}}, ids),
-		"list of expiring":    wire.AppendListRequest(nil, &listing.Query{Count: true, ByDatabase: true, Expiring: true, Limit: 1, MaxBytes: 1}, ids),
-		"page with expiring":  wire.AppendPage(nil, &listing.Page{Databases: &database.Sizes{1, 300}, Expiring: &database.Sizes{1: 200}}, ids),
-		"page with a count":   wire.AppendPage(nil, &listing.Page{Count: 300}, ids),
-		"page": wire.AppendPage(nil, &listing.Page{More: true, Offsets: []listing.PartitionOffset{{Partition: 4, Lineage: 5, Sequence: 6}}, Items: []listing.Item{
-			{Name: []byte("a/"), IsPrefix: true},
-			{Name: key, ETag: tag, Size: 5, HasTTL: true, ExpiresIn: 7, Format: "text/plain", Value: []byte("value")},
-			{Name: []byte("large"), ETag: tag, Size: 1 << 20, IsOmitted: true},
-		}}, ids),
-		"poll": wire.AppendPoll(nil, &watch.Poll{Wait: 4, Partitions: []watch.Followed{{Partition: 5}, {Partition: 6, IsKnown: true, At: watch.Offset(tag)}}}),
+		"list of expiring": wire.AppendListRequest(nil, &listing.Query{
+			Count:      true,
+			ByDatabase: true,
+			Expiring:   true,
+			Limit:      1,
+			MaxBytes:   1,
+		}, ids),
+		"page with expiring": wire.AppendPage(nil, &listing.Page{
+			Databases: &database.Sizes{1, 300},
+			Expiring:  &database.Sizes{1: 200},
+		}, ids),
+		"page with a count": wire.AppendPage(nil, &listing.Page{Count: 300}, ids),
+		"page": wire.AppendPage(nil, &listing.Page{
+			More:    true,
+			Offsets: []listing.PartitionOffset{{Partition: 4, Lineage: 5, Sequence: 6}},
+			Items: []listing.Item{
+				{Name: []byte("a/"), IsPrefix: true},
+				{
+					Name:      key,
+					ETag:      tag,
+					Size:      5,
+					HasTTL:    true,
+					ExpiresIn: 7,
+					Format:    "text/plain",
+					Value:     []byte("value"),
+				},
+				{Name: []byte("large"), ETag: tag, Size: 1 << 20, IsOmitted: true},
+			},
+		}, ids),
+		"poll": wire.AppendPoll(nil, &watch.Poll{
+			Wait:       4,
+			Partitions: []watch.Followed{{Partition: 5}, {Partition: 6, IsKnown: true, At: watch.Offset(tag)}},
+		}),
 		"changes": wire.AppendPollResult(nil, &watch.PollResult{Others: ids, Batches: []watch.Batch{
-			{Partition: 2, Lineage: 3, Last: 4, IsServing: true, Entries: []*entry.Entry{put}}, {Partition: 5, IsMissing: true},
+			{Partition: 2, Lineage: 3, Last: 4, IsServing: true, Entries: []*entry.Entry{put}},
+			{Partition: 5, IsMissing: true},
 		}}),
 		"transaction": (&transaction.Transaction{ReturnCurrent: true, Checks: []transaction.Check{
 			{Key: key, Condition: transaction.Absent}, {Key: key, Condition: transaction.Exists},
-			{Key: key, Condition: transaction.HasETag, ETag: tag}, {Key: key, Condition: transaction.HasValue, Value: []byte("old")},
+			{Key: key, Condition: transaction.HasETag, ETag: tag},
+			{Key: key, Condition: transaction.HasValue, Value: []byte("old")},
 		}, Then: []transaction.Op{
-			{Action: transaction.Put, Key: key, KeepTTL: true, HasFormat: true, Format: "text/plain", Value: []byte("value")},
-			{Action: transaction.Delete, Key: key}, {Action: transaction.Touch, Key: key, TTL: 4}, {Action: transaction.Increment, Key: key, Delta: -5},
+			{
+				Action:    transaction.Put,
+				Key:       key,
+				KeepTTL:   true,
+				HasFormat: true,
+				Format:    "text/plain",
+				Value:     []byte("value"),
+			},
+			{Action: transaction.Delete, Key: key},
+			{Action: transaction.Touch, Key: key, TTL: 4},
+			{Action: transaction.Increment, Key: key, Delta: -5},
 		}, Else: []transaction.Op{{Action: transaction.Get, Key: key}}}).Encode(),
-		"result":                  (&transaction.Result{FailedCheck: 1, Current: value, Operations: []transaction.OperationResult{{Existed: true, Sum: -2, Value: value}}}).Encode(),
-		"result with a rejection": (&transaction.Result{FailedCheck: transaction.NoFailedCheck, Rejection: transaction.Overflow, Rejected: 3}).Encode(),
+		"result": (&transaction.Result{
+			FailedCheck: 1,
+			Current:     value,
+			Operations:  []transaction.OperationResult{{Existed: true, Sum: -2, Value: value}},
+		}).Encode(),
+		"result with a rejection": (&transaction.Result{
+			FailedCheck: transaction.NoFailedCheck,
+			Rejection:   transaction.Overflow,
+			Rejected:    3,
+		}).Encode(),
 
 		"vote": vote.Encode(),
 		"part": (&transaction.Part{
-			Step:        entry.Step{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Home: 5, HomeEpoch: 6, Timeout: 7, Branch: entry.Else, Participants: ids},
+			Step: entry.Step{
+				ID:           entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4},
+				Home:         5,
+				HomeEpoch:    6,
+				Timeout:      7,
+				Branch:       entry.Else,
+				Participants: ids,
+			},
 			Transaction: transaction.Transaction{Then: []transaction.Op{{Action: transaction.Get, Key: key}}},
 			ThenIndexes: []int{8}, MaxValueSize: 9, MayWait: true, Votes: vote,
 		}).Encode(),
 
 		"numbers of branches": numbers(entry.Abort, entry.Then, entry.Else),
-		"numbers of messages": numbers(replica.Probe, replica.ProbeReply, replica.Fetch, replica.FetchReply, replica.Append, replica.Ack, replica.Reject,
-			replica.WrongEpoch, replica.ReleasePromise, replica.BeaconMessage, replica.BeaconReplyMessage, replica.HashCheck, replica.HashReply, replica.MarkCorrupt),
-		"numbers of actions": numbers(replica.Get, replica.Put, replica.Delete, replica.Touch, replica.Transact, replica.Remember,
+		"numbers of messages": numbers(replica.Probe, replica.ProbeReply, replica.Fetch, replica.FetchReply,
+			replica.Append, replica.Ack, replica.Reject,
+			replica.WrongEpoch, replica.ReleasePromise, replica.BeaconMessage, replica.BeaconReplyMessage,
+			replica.HashCheck, replica.HashReply, replica.MarkCorrupt),
+		"numbers of actions": numbers(replica.Get, replica.Put, replica.Delete, replica.Touch,
+			replica.Transact, replica.Remember,
 			replica.Inspect, replica.Prepare, replica.Decide, replica.Resolve, replica.Finish, replica.Forget),
-		"numbers of outcomes": numbers(replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed, replica.NotPrimary, replica.TimedOut, replica.Unknown,
-			replica.Forgotten, replica.StorageFailed, replica.LeaseExpired, replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused, replica.Decided,
+		"numbers of outcomes": numbers(replica.Done, replica.Found, replica.NotFound, replica.PreconditionFailed,
+			replica.NotPrimary, replica.TimedOut, replica.Unknown,
+			replica.Forgotten, replica.StorageFailed, replica.LeaseExpired, replica.Overloaded, replica.DiskFull,
+			replica.InProgress, replica.KeyReused, replica.Decided,
 			replica.Voted, replica.Aborted, replica.Duplicate),
-		"numbers of holds":       numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver, replica.HoldNoLease, replica.Held),
-		"numbers of rejections":  numbers(transaction.NotAnInteger, transaction.Overflow, transaction.TooLarge, transaction.WrongType),
+		"numbers of holds": numbers(replica.HoldNotServing, replica.HoldBusy, replica.HoldOver,
+			replica.HoldNoLease, replica.Held),
+		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow,
+			transaction.TooLarge, transaction.WrongType),
 		"numbers of turns":       numbers(replica.KeepTurn, replica.TakeTurn, replica.EndTurn, replica.CancelTurn),
 		"numbers of later turns": numbers(replica.TryTurn),
-		"numbers of pressures":   numbers(replica.MemoryPressure, replica.DiskPressure, replica.LargeValuePressure, replica.LowDiskSpace),
-		"numbers of requests":    {wire.CaptureRequest, wire.ScriptRequest},
+		"numbers of pressures": numbers(replica.MemoryPressure, replica.DiskPressure,
+			replica.LargeValuePressure, replica.LowDiskSpace),
+		"numbers of requests": {wire.CaptureRequest, wire.ScriptRequest},
 
 		"manifest with a commit record": commitRecords(&backup.Manifest{Decisions: entry.Decisions{
 			5: {{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Branch: entry.Else}},
@@ -173,6 +265,7 @@ func recode(kind string, b []byte) ([]byte, error) {
 		h, err := protocol.DecodeHandshake(b)
 		return h.Encode(), err
 	}
+
 	m, err := protocol.Decode(b)
 	if err != nil {
 		return nil, err

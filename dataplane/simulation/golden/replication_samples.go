@@ -21,22 +21,54 @@ func replicationSamples() map[string][]byte {
 		m.ClusterVersion = partition.FirstClusterVersion
 		return wire.AppendMessage(nil, &m)
 	}
+
 	return map[string][]byte{
 		"message with entries": message(replica.Message{
-			Kind: replica.Append, Partition: 9, Epoch: 10, Configuration: configuration, First: 11, Committed: 12, Mismatch: true, Logged: 13,
-			Previous: entry.Position{Sequence: 14, Epoch: 15}, Last: entry.Position{Sequence: 16, Epoch: 17},
-			Entries: rareEntries(&entry.Entry{ClusterVersion: partition.FirstClusterVersion, Position: entry.Position{Sequence: 20, Epoch: 18}, LoggedAt: 19}),
+			Kind:          replica.Append,
+			Partition:     9,
+			Epoch:         10,
+			Configuration: configuration,
+			First:         11,
+			Committed:     12,
+			Mismatch:      true,
+			Logged:        13,
+			Previous:      entry.Position{Sequence: 14, Epoch: 15},
+			Last:          entry.Position{Sequence: 16, Epoch: 17},
+			Entries: rareEntries(&entry.Entry{
+				ClusterVersion: partition.FirstClusterVersion,
+				Position:       entry.Position{Sequence: 20, Epoch: 18},
+				LoggedAt:       19,
+			}),
 		}),
 		"message with a hash": message(replica.Message{Kind: replica.HashReply, Hash: 1}),
 		"message with a beacon": message(replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
-			ID: 1, Lease: 2, LastReply: 3, SentAt: 4, Claims: []replica.Claim{{Partition: 5, Epoch: 6, Configuration: configuration, Grant: 7, LoggedOrigin: 8}},
+			ID:        1,
+			Lease:     2,
+			LastReply: 3,
+			SentAt:    4,
+			Claims: []replica.Claim{{
+				Partition:     5,
+				Epoch:         6,
+				Configuration: configuration,
+				Grant:         7,
+				LoggedOrigin:  8,
+			}},
 		}}),
-		"message with a beacon's reply": message(replica.Message{Kind: replica.BeaconReplyMessage, Reply: &replica.BeaconReply{
-			ID: 3, Backpressure: 2, Starting: true, Rejected: []replica.RejectedClaim{{Partition: 4, Configuration: configuration}},
-		}}),
+		"message with a beacon's reply": message(replica.Message{
+			Kind: replica.BeaconReplyMessage,
+			Reply: &replica.BeaconReply{
+				ID:           3,
+				Backpressure: 2,
+				Starting:     true,
+				Rejected:     []replica.RejectedClaim{{Partition: 4, Configuration: configuration}},
+			},
+		}),
 		"message with a slowdown": wire.AppendMessage(nil, &replica.Message{
 			Kind: replica.BeaconReplyMessage, ClusterVersion: partition.ClusterVersion3,
-			Reply: &replica.BeaconReply{ID: 3, Backpressure: replica.DiskPressure.WithSlowdown(replica.MaxSlowdown - 1)},
+			Reply: &replica.BeaconReply{
+				ID:           3,
+				Backpressure: replica.DiskPressure.WithSlowdown(replica.MaxSlowdown - 1),
+			},
 		}),
 		"operation": wire.AppendOperation(nil, &replica.Operation{
 			Action: replica.Put, Partition: 3, Epoch: 4, LowestOpen: 5, Attempt: 6, TTL: 7, MaxValueSize: 8,
@@ -47,11 +79,22 @@ func replicationSamples() map[string][]byte {
 			Format:      "text/plain", Key: []byte("key"), Value: []byte("value"),
 		}, 16),
 		"response": wire.AppendResponse(nil, &replica.Response{
-			Outcome: replica.Found, Partition: 3, Epoch: 4, Lineage: 5, Configuration: configuration, Replicas: 6, OmittedSize: 7, ExpiresIn: 8,
-			Result: entry.Result{Sequence: 9, Existed: true, Details: "details"},
-			Format: "text/plain", Value: []byte("value"),
+			Outcome:       replica.Found,
+			Partition:     3,
+			Epoch:         4,
+			Lineage:       5,
+			Configuration: configuration,
+			Replicas:      6,
+			OmittedSize:   7,
+			ExpiresIn:     8,
+			Result:        entry.Result{Sequence: 9, Existed: true, Details: "details"},
+			Format:        "text/plain",
+			Value:         []byte("value"),
 		}),
-		"response for a locked key": wire.AppendResponse(nil, &replica.Response{Outcome: replica.TimedOut, IsLocked: true}),
+		"response for a locked key": wire.AppendResponse(nil, &replica.Response{
+			Outcome:  replica.TimedOut,
+			IsLocked: true,
+		}),
 	}
 }
 
@@ -59,8 +102,8 @@ func sampleIdempotency() *entry.Idempotency {
 	return &entry.Idempotency{ID: entry.IdempotencyID{1}, Fingerprint: entry.Fingerprint{2}}
 }
 
-// rareEntries continues a log with the kinds of entries that a schedule may lack. They leave a lock and a commit record.
-// A sample has these entries, so they never change.
+// rareEntries continues a log with the kinds of entries that a schedule may lack, leaving a lock and a commit record
+// behind. The entries are part of an archived sample, so they must never change.
 func rareEntries(last *entry.Entry) []*entry.Entry {
 	step := func(counter uint64, branch entry.Branch) entry.Step {
 		id := entry.TransactionID{Origin: 5, Incarnation: 6, IncarnationID: 7, Counter: counter}
@@ -69,12 +112,25 @@ func rareEntries(last *entry.Entry) []*entry.Entry {
 	key := []byte("locked")
 	lock := entry.Lock{
 		Keys: [][]byte{key},
-		Then: []entry.Entry{{Kind: entry.Put, Key: key, Value: []byte("value"), Format: "text/plain", Expires: 1 << 50}},
+		Then: []entry.Entry{{
+			Kind:    entry.Put,
+			Key:     key,
+			Value:   []byte("value"),
+			Format:  "text/plain",
+			Expires: 1 << 50,
+		}},
 		Else: []entry.Entry{{Kind: entry.Delete, Key: key, Existed: true}},
 	}
 	homeWrites := []entry.Entry{{Kind: entry.Put, Key: []byte("home"), Value: []byte("value")}}
+
 	entries := []*entry.Entry{
-		{Kind: entry.Remember, Idempotency: sampleIdempotency(), Existed: true, Value: []byte("details"), Expires: 1 << 50},
+		{
+			Kind:        entry.Remember,
+			Idempotency: sampleIdempotency(),
+			Existed:     true,
+			Value:       []byte("details"),
+			Expires:     1 << 50,
+		},
 		entry.NewTransaction("details", homeWrites),
 		entry.NewPrepare(step(1, entry.Abort), lock),
 		entry.NewFinish(step(1, entry.Then), lock.Then),
@@ -83,6 +139,7 @@ func rareEntries(last *entry.Entry) []*entry.Entry {
 		entry.NewPrepare(step(3, entry.Abort), lock),
 		entry.NewDecide(step(4, entry.Else), "details", homeWrites),
 	}
+
 	at := last.Position
 	for _, e := range entries {
 		at.Sequence++

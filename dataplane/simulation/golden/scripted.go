@@ -11,17 +11,22 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The simulator has only data nodes, which own no partitions and are never ephemeral. So scripts write the Raft logs
-// with those commands, and with effects that a schedule has only by chance. Scripts also have commands that must be
-// rejected or skipped.
+// The simulator runs only data nodes, which own no partitions and are never ephemeral. The scripts in this file
+// therefore write Raft logs with the missing commands, and with effects that a schedule produces only by chance. They
+// also include commands that must be rejected or skipped.
 
 // scriptTerm is the term of all entries of a script.
 const scriptTerm = 3
 
 func scriptNode(i int) partition.Node {
 	return partition.Node{
-		ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(100 + i), IncarnationNumber: 1, IncarnationID: partition.IncarnationID(1000 * i),
-		PeerAddr: fmt.Sprint("host", i, ":7071"), Weight: 1, HighestClusterVersion: partition.LatestClusterVersion,
+		ID:                    partition.NodeID(fmt.Sprint("n", i)),
+		Store:                 partition.StoreID(100 + i),
+		IncarnationNumber:     1,
+		IncarnationID:         partition.IncarnationID(1000 * i),
+		PeerAddr:              fmt.Sprint("host", i, ":7071"),
+		Weight:                1,
+		HighestClusterVersion: partition.LatestClusterVersion,
 	}
 }
 
@@ -36,14 +41,34 @@ func scriptPartition(id partition.ID, epoch partition.Epoch, lineage uint32, nod
 
 // startScript creates a cluster of three nodes. n1 is the primary of two partitions, and n2 of the other two.
 func startScript(isEphemeral bool) []state.Command {
-	settings := partition.Settings{Partitions: 4, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 3, Ephemeral: isEphemeral}
-	script := []state.Command{state.CreateCluster{ClusterID: "golden", Application: "library", Settings: settings, ClusterVersion: partition.LatestClusterVersion}}
+	settings := partition.Settings{
+		Partitions:        4,
+		ReplicationFactor: 2,
+		MinInSync:         1,
+		ExpectNodes:       3,
+		Ephemeral:         isEphemeral,
+	}
+	script := []state.Command{
+		state.CreateCluster{
+			ClusterID:      "golden",
+			Application:    "library",
+			Settings:       settings,
+			ClusterVersion: partition.LatestClusterVersion,
+		},
+	}
 	for i := 1; i <= 3; i++ {
-		script = append(script, state.RegisterNode{Node: scriptNode(i), StartsEmpty: isEphemeral, Stateless: isEphemeral})
+		script = append(script, state.RegisterNode{
+			Node:        scriptNode(i),
+			StartsEmpty: isEphemeral,
+			Stateless:   isEphemeral,
+		})
 	}
 	return append(script,
 		state.PlacePartitions{Configurations: []partition.Configuration{
-			scriptPartition(0, 1, 7, 1, 2), scriptPartition(1, 1, 7, 1, 3), scriptPartition(2, 1, 7, 2, 1), scriptPartition(3, 1, 7, 2, 3),
+			scriptPartition(0, 1, 7, 1, 2),
+			scriptPartition(1, 1, 7, 1, 3),
+			scriptPartition(2, 1, 7, 2, 1),
+			scriptPartition(3, 1, 7, 2, 3),
 		}},
 		state.ConfirmReplicas{Nodes: scriptPartition(0, 1, 7, 1, 2, 3).Replicas},
 	)
@@ -51,7 +76,11 @@ func startScript(isEphemeral bool) []state.Command {
 
 func acquire(node int, clock uint64, ids ...partition.ID) state.ChangeOwners {
 	n := scriptNode(node)
-	return state.ChangeOwners{Session: partition.OwnerSession{ID: uint64(node), Node: n.ID, Incarnation: n.Incarnation()}, Acquire: ids, Time: clock}
+	return state.ChangeOwners{
+		Session: partition.OwnerSession{ID: uint64(node), Node: n.ID, Incarnation: n.Incarnation()},
+		Acquire: ids,
+		Time:    clock,
+	}
 }
 
 func token(id partition.ID, value uint64) []partition.OwnerToken {
@@ -67,6 +96,7 @@ func ownersScript() []state.Command {
 	restarted := scriptNode(2)
 	restarted.IncarnationNumber++
 	restarted.IncarnationID++
+
 	return append(startScript(false),
 		acquire(1, 100, 0, 1, 2), // n1 is not the primary of the last one
 		acquire(2, 50, 2, 3),     // the clock has gone back
@@ -78,7 +108,11 @@ func ownersScript() []state.Command {
 		state.EndOwners{Term: scriptTerm, Tokens: token(1, 101)},
 		acquire(1, 300, 0, 1),
 		expire(1, scriptTerm), // the cluster is not ephemeral
-		state.RegisterNode{Node: restarted, AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 2000}, LiveNodes: []partition.NodeID{"n1", "n3"}},
+		state.RegisterNode{
+			Node:                restarted,
+			AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 2000},
+			LiveNodes:           []partition.NodeID{"n1", "n3"},
+		},
 	)
 }
 
@@ -87,6 +121,7 @@ func ephemeralScript() []state.Command {
 	successor.Store = 201
 	successor.IncarnationID++
 	join := state.RegisterNode{Node: successor, StartsEmpty: true, Stateless: true}
+
 	return append(startScript(true),
 		acquire(1, 100, 0, 1),
 		state.RegisterNode{Node: scriptNode(4)}, // the node has a store
@@ -106,10 +141,19 @@ func ephemeralScript() []state.Command {
 	)
 }
 
-// deletionsScript has the events of deletions, which no schedule of the simulator has.
+// deletionsScript records deletion events, which no simulated schedule produces.
 func deletionsScript() []state.Command {
 	script := append(startScript(false), state.RecordDeletions{Node: "n1", Deletions: []partition.Deletion{
-		{Caller: "client/a", Address: "10.0.0.1", Prefix: []byte("a/\xff"), Keys: 5, Requests: 2, Failed: 1, Ago: 2 * time.Second, Took: time.Second},
+		{
+			Caller:   "client/a",
+			Address:  "10.0.0.1",
+			Prefix:   []byte("a/\xff"),
+			Keys:     5,
+			Requests: 2,
+			Failed:   1,
+			Ago:      2 * time.Second,
+			Took:     time.Second,
+		},
 	}})
 	for i := range state.MaxDeletionEvents/2 + 2 { // two callers with equally many events exceed the limit
 		script = append(script, state.RecordDeletions{Node: "n2", Deletions: []partition.Deletion{
@@ -140,16 +184,26 @@ func resignationScript() []state.Command {
 	resigned.Replicas = nil
 	resigned.Primary = ""
 	resigned.MinInSync = 2
+
 	withoutDisk := scriptNode(1)
 	withoutDisk.Store = 201
 	withoutDisk.IncarnationID++
 	withDisk := scriptNode(1)
 	withDisk.IncarnationNumber++
 	withDisk.IncarnationID += 2
+
 	return append(startScript(false),
 		state.ChangeSettings{Change: partition.SettingsChange{MinInSync: new(2)}},
 		state.AdjustMinInSync{Partitions: []partition.ID{0}},
-		state.ChangePartitions{Changes: []partition.Change{{Partition: 0, Epoch: 2, Proposer: "n1", Primary: "n1", Replicas: resigned.Eligible[:1]}}},
+		state.ChangePartitions{
+			Changes: []partition.Change{{
+				Partition: 0,
+				Epoch:     2,
+				Proposer:  "n1",
+				Primary:   "n1",
+				Replicas:  resigned.Eligible[:1],
+			}},
+		},
 		state.ChangePartitions{Changes: []partition.Change{{Partition: 0, Epoch: 3}}},
 		state.RegisterNode{Node: withoutDisk},
 		state.RegisterNode{
@@ -172,7 +226,11 @@ func machineScript() []state.Command {
 
 // scriptedLogs returns the logs of all scripts.
 func scriptedLogs() (logs []raftLog, _ error) {
-	for _, script := range [][]state.Command{ownersScript(), ephemeralScript(), deletionsScript(), acceptedLogsScript(), resignationScript(), machineScript()} {
+	scripts := [][]state.Command{
+		ownersScript(), ephemeralScript(), deletionsScript(), acceptedLogsScript(),
+		resignationScript(), machineScript(),
+	}
+	for _, script := range scripts {
 		l, err := scriptedLog(script)
 		if err != nil {
 			return nil, err
@@ -188,8 +246,14 @@ func scriptedLog(script []state.Command) (l raftLog, err error) {
 		if err != nil {
 			return l, err
 		}
-		l.Commands = append(l.Commands, simulation.RecordedCommand{Term: scriptTerm, Index: uint64(i + 1), Time: access.Time(1000 * (i + 1)), Entry: encoded})
+		l.Commands = append(l.Commands, simulation.RecordedCommand{
+			Term:  scriptTerm,
+			Index: uint64(i + 1),
+			Time:  access.Time(1000 * (i + 1)),
+			Entry: encoded,
+		})
 	}
+
 	l.Hashes, l.Snapshot, err = l.replay()
 	return l, err
 }

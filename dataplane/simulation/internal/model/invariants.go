@@ -1,5 +1,5 @@
-// Package model has what the simulator and the random walk share: the invariants of replication, and the heartbeat
-// of a modelled node. It knows neither driver, and has no state.
+// Package model contains what the simulator and the random walk share: the invariants of replication, and the
+// heartbeat of a modelled node. It is stateless and depends on neither of its callers.
 package model
 
 import (
@@ -16,14 +16,25 @@ func SameEntry(a, b *entry.Entry) bool {
 	if a == b {
 		return true
 	}
-	return a.Position == b.Position && a.Kind == b.Kind && a.Existed == b.Existed && a.Refreshed == b.Refreshed &&
-		a.Format == b.Format && a.Request == b.Request && a.LowestOpen == b.LowestOpen && a.LoggedAt == b.LoggedAt &&
-		a.Expires == b.Expires && SameIdempotency(a.Idempotency, b.Idempotency) && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
+
+	sameHeader := a.Position == b.Position && a.Kind == b.Kind && a.LoggedAt == b.LoggedAt
+	sameRequest := a.Request == b.Request && a.LowestOpen == b.LowestOpen &&
+		SameIdempotency(a.Idempotency, b.Idempotency)
+	if !sameHeader || !sameRequest {
+		return false
+	}
+
+	sameEffect := a.Existed == b.Existed && a.Refreshed == b.Refreshed && a.Expires == b.Expires
+	sameData := a.Format == b.Format && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
+	return sameEffect && sameData
 }
 
 // SameIdempotency reports whether both are nil, or have the same key and fingerprint.
 func SameIdempotency(a, b *entry.Idempotency) bool {
-	return a == b || (a != nil && b != nil && *a == *b)
+	if a == nil || b == nil {
+		return a == b
+	}
+	return *a == *b
 }
 
 // CheckApplied checks an entry that a replica applies: it is in the committed log, or continues that log (W3, Q5).
@@ -43,7 +54,8 @@ func CheckApplied(committed []*entry.Entry, e *entry.Entry) error {
 // IsPreserved reports whether a copy may apply uncommitted entries: its lineage has ended at a switchpoint, and no
 // reader sees it (T5).
 func IsPreserved(v *replica.View, m *partition.Map, id partition.ID) bool {
-	return v != nil && v.Diverged && len(m.SwitchpointsOf(id)) > 0 && v.Lineage != m.Partitions[id].Lineage
+	isDiverged := v != nil && v.Diverged
+	return isDiverged && len(m.SwitchpointsOf(id)) > 0 && v.Lineage != m.Partitions[id].Lineage
 }
 
 // CheckComplete checks that each in-sync and eligible replica has all committed entries on disk (W3, C5). onDisk
@@ -77,7 +89,8 @@ func CheckReader(v *replica.View, now replica.Time, logEnd uint64, epoch partiti
 	case v.MayRead(now) && v.Epoch < epoch:
 		return fmt.Errorf("it may read as the primary of epoch %d, but epoch %d is served", v.Epoch, epoch)
 	case v.MayReadClean(now) && logEnd < committed:
-		return fmt.Errorf("it may read under a grant of epoch %d with %d of %d committed entries", v.Epoch, logEnd, committed)
+		return fmt.Errorf("it may read under a grant of epoch %d with %d of %d committed entries",
+			v.Epoch, logEnd, committed)
 	}
 	return nil
 }
