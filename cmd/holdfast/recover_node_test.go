@@ -17,11 +17,17 @@ import (
 func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		starts := []string{
+			waitingStart("n1", 1, "address_changed"),
+			waitingStart("n2", 2, "address_changed"),
+			waitingStart("n3", 3, "conflicting"),
+		}
 		responses := map[string]string{
 			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memnet.FreeHTTPAddr(), "follower"),
 			"/v1/status": `{"source":"c1","waiting_starts":[` + waitingStart("n1", 1, "address_changed") + "," +
 				waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
 		}
+
 		var accepted []string
 		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Holdfast-Coordinator", "c1")
@@ -38,9 +44,19 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 			accepted != nil || !strings.Contains(errOut, "must be permanently stopped") {
 			t.Errorf("not confirmed: got exit code %d, accepted %v: %s", code, accepted, errOut)
 		}
+		if accepted != nil {
+			t.Errorf("not confirmed: accepted %v, want nothing", accepted)
+		}
+		if want := "must be permanently stopped"; !strings.Contains(errOut, want) {
+			t.Errorf("got the prompt %q, want %q in it", errOut, want)
+		}
+
 		code, out, errOut := execute(t, "yes\n", "recover", "node", "--all", "--server", server.URL)
-		if want := []string{"/v1/nodes/n1/accept-start", "/v1/nodes/n2/accept-start"}; code != exitOK || !slices.Equal(accepted, want) {
-			t.Errorf("got exit code %d, accepted %v, want %v: %s%s", code, accepted, want, out, errOut)
+		if code != exitOK {
+			t.Errorf("confirmed: got exit code %d, want %d: %s%s", code, exitOK, out, errOut)
+		}
+		if want := []string{"/v1/nodes/n1/accept-start", "/v1/nodes/n2/accept-start"}; !slices.Equal(accepted, want) {
+			t.Errorf("confirmed: accepted %v, want %v", accepted, want)
 		}
 	})
 }

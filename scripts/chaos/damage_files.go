@@ -28,7 +28,9 @@ const (
 )
 
 // damageModes lists a mode twice if it keeps the file's name and size: such damage is harder to detect.
-var damageModes = []damageMode{flippedBit, flippedBit, zeroedBlock, zeroedBlock, olderVersion, olderVersion, truncation, deletion}
+var damageModes = []damageMode{
+	flippedBit, flippedBit, zeroedBlock, zeroedBlock, olderVersion, olderVersion, truncation, deletion,
+}
 
 const (
 	blockSize      = 4096
@@ -42,7 +44,7 @@ var fileWeights = map[string]int{
 	"coordinator raft.db": 8, "coordinator member.json": 2,
 }
 
-// image has the contents of a data directory's files, by their paths in the directory.
+// An image holds the contents of a data directory's files, indexed by their paths in the directory.
 type image map[string][]byte
 
 func readImage(dir string) (image, error) {
@@ -66,6 +68,7 @@ func (files image) write(dir string, present image) (err error) {
 	if len(files) == 0 {
 		return os.RemoveAll(dir)
 	}
+
 	for path := range present {
 		if _, stays := files[path]; !stays {
 			err = errors.Join(err, os.Remove(filepath.Join(dir, path)))
@@ -111,9 +114,15 @@ func roleOf(m *cluster.Member) string {
 	return "coordinator"
 }
 
-// drawDamage returns a random damage, and the image with that damage. The image differs from files, which must
-// have a file. If only is set, it is the kind of the damaged file.
-func drawDamage(random *rand.Rand, m *cluster.Member, files image, earlier []image, only string) (damage, image, error) {
+// drawDamage draws a random damage and returns it together with the resulting image, which always differs from files.
+// files must not be empty. If only is set, it selects the kind of file to damage.
+func drawDamage(
+	random *rand.Rand,
+	m *cluster.Member,
+	files image,
+	earlier []image,
+	only string,
+) (damage, image, error) {
 	paths := files.byKind(roleOf(m))
 	names := slices.Sorted(maps.Keys(paths))
 	var weighted []string
@@ -125,6 +134,7 @@ func drawDamage(random *rand.Rand, m *cluster.Member, files image, earlier []ima
 	if len(weighted) == 0 {
 		return damage{}, nil, fmt.Errorf("-only %q: %s has only %s", only, m.Name, strings.Join(names, ", "))
 	}
+
 	d := damage{member: m, kind: pick(random, weighted)}
 	for { // a deletion always changes the image
 		d.mode = pick(random, damageModes)
@@ -151,6 +161,7 @@ func (d *damage) apply(random *rand.Rand, files, older image) image {
 		}
 		return files
 	}
+
 	files = maps.Clone(files)
 	content := bytes.Clone(files[d.path])
 	switch {
@@ -175,37 +186,44 @@ func (d *damage) apply(random *rand.Rand, files, older image) image {
 		}
 		d.detail = fmt.Sprintf(" at byte %d of %d", at, len(files[d.path]))
 	}
+
 	files[d.path] = content
 	return files
 }
 
 // drawOffset prefers the bytes that matter, without knowing the file's format. Most of a file is reserved space, which
-// has zeros, and the structure of a page is at its start.
+// is filled with zeros, and the structure of a page is at its start.
 func drawOffset(random *rand.Rand, content []byte, isTail bool) int {
-	var used [][2]int // start and length of the part of each block that precedes its last zeros
+	const edgeSize = 64 // the bytes at the start of a page, or at the end of the WAL
+
+	// Find the part of each block that precedes its trailing zeros.
+	type extent struct{ start, length int }
+	var used []extent
 	for start := 0; start < len(content); start += blockSize {
 		block := content[start:min(start+blockSize, len(content))]
 		if length := len(bytes.TrimRight(block, "\x00")); length > 0 {
-			used = append(used, [2]int{start, length})
+			used = append(used, extent{start, length})
 		}
 	}
+
 	if len(used) == 0 {
 		return random.IntN(len(content))
 	}
 	if isTail {
 		last := used[len(used)-1]
-		return max(0, last[0]+last[1]-1-random.IntN(64))
+		return max(0, last.start+last.length-1-random.IntN(edgeSize))
 	}
+
 	block := pick(random, used)
 	switch random.IntN(8) {
 	case 0:
 		return random.IntN(len(content))
 	case 1: // the header of the file
 		block = pick(random, used[:min(2, len(used))])
-	case 2, 3, 4:
-		block[1] = min(block[1], 64)
+	case 2, 3, 4: // the header of the page
+		block.length = min(block.length, edgeSize)
 	}
-	return block[0] + random.IntN(block[1])
+	return block.start + random.IntN(block.length)
 }
 
 func pick[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }

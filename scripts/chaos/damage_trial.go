@@ -50,11 +50,13 @@ func (t *damageTest) runIn(ctx context.Context, dir string) error {
 		return err
 	}
 	defer steps.Close()
+
 	data, err := os.MkdirTemp(t.flags.Data, "holdfast-data-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(data)
+
 	t.earlier = map[*cluster.Member][]image{}
 	t.outcomes = map[*cluster.Member]outcome{}
 	one := trial{prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
@@ -64,9 +66,13 @@ func (t *damageTest) runIn(ctx context.Context, dir string) error {
 		o.Partitions = damagePartitions
 		o.CoordinatorFlags = nil
 		// With small limits, few writes make the nodes flush memtables and remove WAL segments.
-		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "128KiB", "--wal-retention", "1MiB", "--shutdown-timeout", "1s"}
+		o.NodeFlags = []string{
+			"--hash-check-interval", "500ms", "--memtable-size", "128KiB", "--wal-retention", "1MiB",
+			"--shutdown-timeout", "1s",
+		}
 		return t.run, nil
 	}}
+
 	err = one.run(ctx, &t.flags.commonFlags, dir)
 	if err != nil {
 		fmt.Fprintln(steps, err)
@@ -87,11 +93,18 @@ func (t *damageTest) run(ctx context.Context) error {
 		t.flags.Only = walTail
 	}
 	t.isLastStanding = t.flags.Only == walTail
+
 	// No client writes these keys after the damage, so no later write hides a loss.
-	t.workload = &workload.Workload{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Pause: 50 * time.Millisecond}
+	t.workload = &workload.Workload{
+		Nodes:   t.cluster.Nodes,
+		Start:   t.start,
+		History: t.history,
+		Pause:   50 * time.Millisecond,
+	}
 	for i := range canaryKeys {
 		t.workload.FixedKeys = append(t.workload.FixedKeys, fmt.Sprintf("witness-%d", i))
 	}
+
 	err := t.damageUnderLoad(ctx)
 	if err == nil {
 		err = t.checkCluster(ctx)
@@ -99,6 +112,7 @@ func (t *damageTest) run(ctx context.Context) error {
 	if err != nil && len(t.damages) > 0 {
 		err = errors.Join(violation("%v", err), t.saveViews(ctx))
 	}
+
 	operations := t.history.Operations()
 	t.acknowledged = countAcknowledged(operations)
 	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, visualizationFile))
@@ -113,10 +127,20 @@ func (t *damageTest) damageUnderLoad(ctx context.Context) (err error) {
 		stop()
 		err = errors.Join(err, load.Wait())
 	}()
-	busy := &workload.Workload{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "busy", Keys: 12, ValueSize: 500, Pause: 100 * time.Millisecond}
+
+	busy := &workload.Workload{
+		Nodes:     t.cluster.Nodes,
+		Start:     t.start,
+		History:   t.history,
+		Prefix:    "busy",
+		Keys:      12,
+		ValueSize: 500,
+		Pause:     100 * time.Millisecond,
+	}
 	for number := range 3 {
 		load.Go(func() error { return busy.RunClient(loading, number, t.flags.Seed) })
 	}
+
 	if err := t.fill(ctx); err != nil {
 		return err
 	}
@@ -127,6 +151,7 @@ func (t *damageTest) damageUnderLoad(ctx context.Context) (err error) {
 	if err := t.damageMachine(); err != nil {
 		return err
 	}
+
 	load.Go(func() error { return t.workload.RunReader(loading, 3, t.flags.Seed, t.node) })
 	if err := t.startProcesses(ctx, stopped); err != nil {
 		return err
@@ -141,12 +166,15 @@ func (t *damageTest) fill(ctx context.Context) error {
 	if err := errors.Join(t.awaitFollowers(ctx), t.putAll(ctx, keys, 6000), t.keepImages(ctx)); err != nil {
 		return err
 	}
+
 	if t.random.IntN(4) == 0 { // the first images are then from another incarnation
 		t.log("restart %s", namesOf(t.machine()))
-		if err := errors.Join(forEach(t.machine(), (*cluster.Member).Kill), t.cluster.Start(), t.awaitHealthy(ctx)); err != nil {
+		err := errors.Join(forEach(t.machine(), (*cluster.Member).Kill), t.cluster.Start(), t.awaitHealthy(ctx))
+		if err != nil {
 			return err
 		}
 	}
+
 	if err := errors.Join(t.putAll(ctx, keys[:len(keys)/2], 6000), t.keepImages(ctx)); err != nil {
 		return err
 	}
@@ -194,9 +222,13 @@ func (t *damageTest) stopProcesses(ctx context.Context) (stopped []*cluster.Memb
 		t.sleepBetween(ctx, 0, 400*time.Millisecond)
 		return t.cluster.Nodes, errors.Join(err, t.node.Kill())
 	}
+
 	nodes := append(slices.Clone(t.cluster.Nodes), t.coordinator)
 	two := append(t.machine(), t.anyOf(without(t.cluster.Nodes, t.node)))
-	stopped = t.shuffled(pick(t.random, [][]*cluster.Member{t.machine(), two, nodes, nodes, nodes, t.cluster.Members(), t.cluster.Members()}))
+	all := t.cluster.Members()
+	stopped = t.shuffled(pick(t.random, [][]*cluster.Member{t.machine(), two, nodes, nodes, nodes, all, all}))
+
+	// Usually the processes die at the same time. Otherwise they stop one after another.
 	if t.random.IntN(3) > 0 {
 		t.log("kill -9 %s", namesOf(stopped))
 		var killing errgroup.Group
@@ -206,6 +238,7 @@ func (t *damageTest) stopProcesses(ctx context.Context) (stopped []*cluster.Memb
 		err = killing.Wait()
 		return stopped, err
 	}
+
 	isClean := t.random.IntN(2) == 0
 	err = forEach(stopped, func(m *cluster.Member) error { // the in-sync sets shrink meanwhile
 		if isClean {
@@ -230,6 +263,7 @@ func (t *damageTest) shuffled(members []*cluster.Member) (out []*cluster.Member)
 
 // damageMachine damages up to three files. It keeps the images from before and after as evidence.
 func (t *damageTest) damageMachine() error {
+	// Each pair is the number of files to damage at the node and at the coordinator.
 	counts := pick(t.random, [][2]int{{1, 0}, {1, 0}, {1, 1}, {1, 1}, {1, 1}, {2, 1}, {2, 0}, {0, 1}})
 	switch {
 	case strings.HasPrefix(t.flags.Only, roleOf(t.coordinator)):
@@ -237,11 +271,13 @@ func (t *damageTest) damageMachine() error {
 	case t.flags.Only != "":
 		counts = [2]int{1, 0}
 	}
+
 	for i, m := range t.machine() {
 		intact, err := readImage(m.Data)
 		if err != nil {
 			return err
 		}
+
 		files := intact
 		for left := counts[i]; left > 0 && len(files) > 0; left-- {
 			// The number of draws depends on the files, and must not change the seed's later steps.
@@ -251,13 +287,20 @@ func (t *damageTest) damageMachine() error {
 			if err != nil {
 				return err
 			}
+
 			t.log("damage %s: %s%s", filepath.Join(m.Name, d.path), d.mode, d.detail)
 			t.damages = append(t.damages, d)
 			t.damaged = append(t.damaged, m)
 			t.outcomes[m] = rejoined
 			m.ExpectExit(cluster.AnyExit)
 		}
-		if err := errors.Join(files.write(m.Data, intact), intact.write(m.Data+".intact", nil), files.write(m.Data+".damaged", nil)); err != nil {
+
+		err = errors.Join(
+			files.write(m.Data, intact),
+			intact.write(m.Data+".intact", nil),
+			files.write(m.Data+".damaged", nil),
+		)
+		if err != nil {
 			return err
 		}
 	}
@@ -273,6 +316,7 @@ func (t *damageTest) startProcesses(ctx context.Context, stopped []*cluster.Memb
 		t.log("start %s", m.Name)
 		return m.Start()
 	}
+
 	if t.random.IntN(2) == 0 || t.isLastStanding {
 		isLate := func(m *cluster.Member) bool { return m.Node && m != t.node }
 		if err := forEach(slices.DeleteFunc(slices.Clone(stopped), isLate), start); err != nil {
@@ -286,6 +330,7 @@ func (t *damageTest) startProcesses(ctx context.Context, stopped []*cluster.Memb
 		}
 		stopped = slices.DeleteFunc(stopped, func(m *cluster.Member) bool { return !isLate(m) })
 	}
+
 	for _, m := range stopped {
 		longest := pick(t.random, []time.Duration{100 * time.Millisecond, 3 * time.Second})
 		if err := errors.Join(start(m), t.leaveGap(ctx, 0, longest)); err != nil {

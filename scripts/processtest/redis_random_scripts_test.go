@@ -22,7 +22,9 @@ var wrappers = []string{
 
 const constantScript = `return {1, "two", 3.5, true, false}`
 
-func digestOf(script string) string { return fmt.Sprintf("%x", sha1.Sum([]byte(script))) } //nolint:gosec // as above
+func digestOf(script string) string {
+	return fmt.Sprintf("%x", sha1.Sum([]byte(script))) //nolint:gosec // Redis identifies scripts by their SHA-1
+}
 
 func loadScripts() (steps []step) {
 	for _, script := range append([]string{constantScript}, wrappers...) {
@@ -57,7 +59,8 @@ var canBeKey = func() map[string]bool {
 	return all
 }()
 
-// The interpreter's tests expect recorded replies. A node gives the same, and so does Redis 7.0, whose Lua Holdfast has.
+// The interpreter's unit tests compare against recorded replies. This test checks that the recordings match both a real
+// node and Redis 7.0, whose version of Lua Holdfast implements.
 func TestRecordedScriptsEqualThoseOfRedis(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
@@ -66,12 +69,17 @@ func TestRecordedScriptsEqualThoseOfRedis(t *testing.T) {
 	if isAMD64 {
 		conns = append(conns, redis.comparedConn)
 	}
+
 	file, err := os.ReadFile("../../dataplane/internal/api/redis/interpreter/testdata/scripts.txt")
 	must(t, err)
-	for _, test := range regexp.MustCompile(`(.*)\n  -> (.*)`).FindAllStringSubmatch(string(file), -1) {
+
+	recording := regexp.MustCompile(`(.*)\n  -> (.*)`)
+	for _, match := range recording.FindAllStringSubmatch(string(file), -1) {
+		script := match[1]
+		want := match[2]
 		for _, conn := range conns {
-			if got := conn.ask("EVAL", test[1], "0"); got.String() != test[2] {
-				t.Errorf("%s at %s: got %s, want %s", test[1], conn.RemoteAddr(), got, test[2])
+			if got := conn.ask("EVAL", script, "0"); got.String() != want {
+				t.Errorf("%s at %s: got %s, want %s", script, conn.RemoteAddr(), got, want)
 			}
 		}
 	}

@@ -35,6 +35,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 			o := smallOptions(t.TempDir())
 			limit(&o)
 			f := open(t, o)
+
 			var mu sync.Mutex
 			flushed := map[partition.ID]uint64{}
 			f.SetOnFlushed(func(id partition.ID, sequence uint64) {
@@ -45,6 +46,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 				}
 				flushed[id] = sequence
 			})
+
 			partitions := map[partition.ID]*Partition{}
 			const rounds = 40
 			for id := range partition.ID(4) {
@@ -53,6 +55,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 			idle := f.CreatePartition(9, lineage)
 			f.sync(entry.Record{Partition: 9, Lineage: lineage, Adopted: 5})
 			f.write(9, idle, puts(1, 1, 10)...)
+
 			for n := uint64(1); n <= rounds*10; n += 10 {
 				for id, p := range partitions {
 					f.write(id, p, puts(n, n+9, 100)...)
@@ -61,8 +64,10 @@ func TestFlusherKeepsLimits(t *testing.T) {
 			waittest.Eventually(t, "the limits are kept, and OnFlushed is called", func() bool {
 				mu.Lock()
 				defer mu.Unlock()
-				return len(flushed) > 0 && f.MemtableBytes() < f.options.MemtableSize && f.retention.bytes() < f.options.WALRetention
+				return len(flushed) > 0 && f.MemtableBytes() < f.options.MemtableSize &&
+					f.retention.bytes() < f.options.WALRetention
 			})
+
 			f.close()
 			f = open(t, o)
 			mu.Lock()
@@ -85,7 +90,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 	}
 }
 
-// TestUncommittedEntriesAreRewritten has entries that cannot be flushed, because they are not
+// TestUncommittedEntriesAreRewritten writes entries that cannot be flushed, because they are not
 // committed. They must not block WAL truncation for other partitions.
 func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	t.Parallel()
@@ -93,10 +98,12 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	o.WALRetention = 128 << 10
 	o.segmentBytes = 4 << 10
 	f := open(t, o)
+
 	stuck := f.CreatePartition(1, lineage)
 	f.write(1, stuck, puts(1, 5, 10)...)
 	f.sync(records(1, puts(6, 12, 10)...)...)
 	f.sync(records(1, inEpoch(2, put(8, "replaced", "x")), inEpoch(2, put(9, "too", "y")))...)
+
 	busy := f.CreatePartition(2, lineage)
 	n := uint64(0)
 	waittest.Eventually(t, "the WAL is truncated after the uncommitted entries", func() bool {
@@ -106,6 +113,7 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 		}
 		return f.wal.FirstIndex() > 10
 	})
+
 	f.flusher.stop() // files must not change while they are copied
 	f.sync()
 	for _, dir := range []string{crashImage(t, f.dir), f.dir} {
@@ -124,7 +132,7 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	}
 }
 
-// TestWALOfUncommittedEntriesIsBounded has partitions whose uncommitted entries together exceed
+// TestWALOfUncommittedEntriesIsBounded creates partitions whose uncommitted entries together exceed
 // WALRetention. The WAL must stay within a multiple of their size while another partition writes.
 func TestWALOfUncommittedEntriesIsBounded(t *testing.T) {
 	t.Parallel()
@@ -134,21 +142,26 @@ func TestWALOfUncommittedEntriesIsBounded(t *testing.T) {
 		o.segmentBytes = 4 << 10
 		o.ScrubRate = -1
 		f := open(t, o)
+
 		const stuck, each = 8, 20 << 10
 		for id := partition.ID(1); id <= stuck; id++ {
 			f.CreatePartition(id, lineage)
 			f.sync(records(id, puts(1, 20, each/20)...)...)
 		}
+
 		busy := f.CreatePartition(100, lineage)
 		largest := int64(0)
 		for n := uint64(1); n <= 1000; n++ {
 			f.write(100, busy, put(n, "key", fmt.Sprintf("%05000d", n)))
 			if n%20 == 0 { // the flusher needs time between its steps
-				waittest.Eventually(t, "the WAL is truncated", func() bool { return f.retention.bytes() < 4*stuck*each })
+				waittest.Eventually(t, "the WAL is truncated", func() bool {
+					return f.retention.bytes() < 4*stuck*each
+				})
 			}
 			largest = max(largest, f.retention.bytes())
 		}
 		t.Logf("at most %d KiB of WAL for %d KiB of uncommitted entries", largest>>10, stuck*each>>10)
+
 		f.flusher.stop()
 		dir := crashImage(t, f.dir)
 		g := open(t, smallOptions(dir))
@@ -172,6 +185,7 @@ func TestIdleRecordProtectsLastBatch(t *testing.T) {
 		if got := f.wal.LastIndex(); got != before+2 {
 			t.Errorf("%d batches written while idle, want 2", got-before)
 		}
+
 		dir := crashImage(t, f.dir)
 		path := segmentPaths(t, dir)[0]
 		all := batchOffsets(t, path)
@@ -193,6 +207,7 @@ func TestReadsDuringFlush(t *testing.T) {
 		first = append(first, put(i+1, string(key(i)), "0"))
 	}
 	f.write(1, p, first...)
+
 	var stop atomic.Bool
 	var readers sync.WaitGroup
 	for r := range uint64(3) {
@@ -213,6 +228,7 @@ func TestReadsDuringFlush(t *testing.T) {
 			}
 		})
 	}
+
 	n := uint64(keys)
 	for range rounds {
 		var batch []*entry.Entry
@@ -225,6 +241,7 @@ func TestReadsDuringFlush(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	stop.Store(true)
 	readers.Wait()
 	if f.MemtableBytes() != 0 {
@@ -264,11 +281,13 @@ func TestFailedWALWriteStopsEngine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := e.CreatePartition(1, lineage)
 	synced := make(chan struct{})
 	e.Append(records(1, puts(1, 1, 1)...), func() { close(synced) })
 	<-synced
 	p.Apply(puts(1, 1, 1))
+
 	isBroken.Store(true)
 	for n := uint64(2); n < 5; n++ {
 		e.Append(records(1, puts(n, n, 1)...), func() { t.Error("acknowledged after a failure") })
@@ -276,6 +295,7 @@ func TestFailedWALWriteStopsEngine(t *testing.T) {
 	if err := <-failed; err == nil {
 		t.Error("OnFailure called without an error")
 	}
+
 	if err := e.flush(1, false); err == nil {
 		t.Error("a flush creates a file after the WAL failed")
 	}
@@ -284,6 +304,7 @@ func TestFailedWALWriteStopsEngine(t *testing.T) {
 		t.Errorf("flush after a failed one: %v", err)
 	}
 	wantValue(t, p, "key-000001", "1", 1)
+
 	if err := errors.Join(e.Drop(1)); !errors.Is(err, ErrClosed) {
 		t.Errorf("drop after a failed WAL write: %v, want ErrClosed", err)
 	}
@@ -303,6 +324,7 @@ func TestMetrics(t *testing.T) {
 	o.Registerer = registry
 	f := open(t, o)
 	f.write(1, f.CreatePartition(1, lineage), puts(1, 3, 10)...)
+
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -319,6 +341,7 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("%s is %v, want more than 0", name, found[name])
 		}
 	}
+
 	f.close()
 	open(t, o) // this engine registers the same metrics
 }
@@ -330,15 +353,18 @@ func TestFlushReleasesOnlyItsGeneration(t *testing.T) {
 	f := open(t, smallOptions(t.TempDir()))
 	old := f.CreatePartition(1, lineage)
 	f.write(1, old, puts(1, 10, 10)...)
-	f.writer.append(appendRequest{internal: &record{kind: createdRecord, partition: 1, lineage: lineage, generation: old.generation + 1}})
+	f.writer.append(appendRequest{
+		internal: &record{kind: createdRecord, partition: 1, lineage: lineage, generation: old.generation + 1},
+	})
 	f.sync(records(1, puts(1, 3, 10)...)...)
+
 	f.flusher.handleFlushDone(flushDone{id: 1, generation: old.generation, sequence: 10})
 	if kept, _ := f.retention.unflushedEntries(1); len(kept) != 3 {
 		t.Errorf("the WAL keeps %d entries of the new replica, want 3", len(kept))
 	}
 }
 
-// A secondary keeps the replaced entries in its heap of expiries. After a failover, no sweep goes through all.
+// A secondary keeps replaced entries in its heap of expiries. After a failover, no single sweep may process them all.
 func TestFirstSweepIsBounded(t *testing.T) {
 	t.Parallel()
 	p := open(t, smallOptions(t.TempDir())).CreatePartition(1, lineage)

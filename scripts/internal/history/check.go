@@ -46,11 +46,14 @@ func (v *Verdict) Print(w io.Writer) {
 func Check(operations []Operation, timeout time.Duration, visualization string) Verdict {
 	units := collect(operations)
 	out := Verdict{Result: porcupine.Ok, Violations: reusedETags(operations)}
+
 	for _, name := range slices.Sorted(maps.Keys(units)) {
+		// The likely order is much faster to check, but only a failure in the promised order proves a bug.
 		model := units[name].model()
 		if porcupine.CheckOperationsTimeout(model, units[name].steps(likelyOrder), timeout) == porcupine.Ok {
 			continue
 		}
+
 		result, info := porcupine.CheckOperationsVerbose(model, units[name].steps(promisedOrder), timeout)
 		switch result {
 		case porcupine.Ok:
@@ -82,12 +85,17 @@ func reusedETags(operations []Operation) []string {
 			if o.WritesValue() {
 				value = o.Value
 			}
-			if o.ETag == "" || o.Outcome != Applied || o.Blind || o.Kind == Delete || o.Kind == Touch || (o.Kind == Get && !o.Found) {
+			hasETag := o.ETag != "" && o.Outcome == Applied
+			omitsValue := o.Blind || o.Kind == Delete || o.Kind == Touch
+			foundNothing := o.Kind == Get && !o.Found
+			if !hasETag || omitsValue || foundNothing {
 				continue
 			}
+
 			before, ok := values[named{o.Key, o.ETag}]
 			if ok && before != value {
-				out = append(out, fmt.Sprintf("ETag %s of %s stands for two values: %q and %q", o.ETag, o.Key, before, value))
+				out = append(out,
+					fmt.Sprintf("ETag %s of %s stands for two values: %q and %q", o.ETag, o.Key, before, value))
 			}
 			values[named{o.Key, o.ETag}] = value
 		}

@@ -54,7 +54,8 @@ func (s content) agrees(o *Operation) bool {
 // is at its call or later. Clocks may be 10 % fast.
 func (s content) written(o *Operation) content {
 	next := content{exists: true, value: o.Value, etag: o.ETag}
-	foundNothing := o.Kind == Put && o.Outcome != Unknown && !o.Blind && !o.Found
+	reportsExistence := o.Kind == Put && o.Outcome != Unknown && !o.Blind
+	foundNothing := reportsExistence && !o.Found
 	if o.TTL > 0 {
 		next.mayExpire = o.Call + o.TTL*9/10
 	} else if o.KeepTTL && !foundNothing {
@@ -64,8 +65,8 @@ func (s content) written(o *Operation) content {
 }
 
 // step returns the state after an operation. It returns false if the operation's response does not fit the
-// state. An operation of unknown outcome has no return time. The checker may take it after the end of
-// the run, which is the same as never. So step always applies it, if its condition holds.
+// state. An operation of unknown outcome is always applied if its condition holds. That loses no generality: because
+// it never returns, the checker may place it after the end of the run, which is the same as not applying it.
 func (s content) step(o *Operation) (bool, content) {
 	known := o.Outcome != Unknown
 	switch o.Kind {
@@ -84,19 +85,7 @@ func (s content) step(o *Operation) (bool, content) {
 	case Delete:
 		return !known || s.agrees(o), content{}
 	case Touch:
-		switch {
-		case !known && !s.exists:
-			return true, s
-		case known && !o.Found:
-			return s.maybeAbsent(o), content{}
-		case !s.exists:
-			return false, s
-		}
-		next := content{exists: true, value: s.value, etag: o.ETag, touched: o.ETag == unknownETag, mayExpire: s.written(o).mayExpire}
-		if !known && s.mayExpire != never && (next.mayExpire == never || s.mayExpire < next.mayExpire) {
-			next.mayExpire = s.mayExpire // the touch may have come too late
-		}
-		return true, next
+		return s.touch(o)
 	case Increment:
 		return s.increment(o)
 	case Create:
@@ -109,6 +98,32 @@ func (s content) step(o *Operation) (bool, content) {
 	}
 }
 
+// touch is the step of a touch, which keeps the value and replaces its TTL.
+func (s content) touch(o *Operation) (bool, content) {
+	known := o.Outcome != Unknown
+	switch {
+	case !known && !s.exists:
+		return true, s
+	case known && !o.Found:
+		return s.maybeAbsent(o), content{}
+	case !s.exists:
+		return false, s
+	}
+
+	next := content{
+		exists:    true,
+		value:     s.value,
+		etag:      o.ETag,
+		touched:   o.ETag == unknownETag,
+		mayExpire: s.written(o).mayExpire,
+	}
+	extendsLife := s.mayExpire != never && (next.mayExpire == never || s.mayExpire < next.mayExpire)
+	if !known && extendsLife {
+		next.mayExpire = s.mayExpire // the touch may have come too late
+	}
+	return true, next
+}
+
 // increment is the step of an increment. Its key must never have a TTL.
 func (s content) increment(o *Operation) (bool, content) {
 	old := int64(0)
@@ -118,9 +133,11 @@ func (s content) increment(o *Operation) (bool, content) {
 			return o.Outcome == Unknown, s // the increment was rejected
 		}
 	}
+
 	sum := strconv.FormatInt(old+o.Delta, 10)
 	known := o.Outcome != Unknown
-	return !known || (s.agrees(o) && o.Read == sum), content{exists: true, value: sum, etag: o.ETag, touched: o.ETag == unknownETag}
+	next := content{exists: true, value: sum, etag: o.ETag, touched: o.ETag == unknownETag}
+	return !known || (s.agrees(o) && o.Read == sum), next
 }
 
 // conditional is the step of a conditional write. Both mayHold and mayFail are true if the

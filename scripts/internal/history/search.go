@@ -11,8 +11,8 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// order names a queue for an operation, and its rank there. The operations of a queue must take effect in
-// the order of their ranks. An empty name means no queue.
+// An order assigns an operation to a queue, and gives it a rank within that queue. The operations of a queue must take
+// effect in the order of their ranks. An empty name leaves the operation unconstrained.
 type order func(*input) (queue string, rank uint64)
 
 // promisedOrder is all that clients are promised besides real-time order: the order of their pipelines.
@@ -35,6 +35,7 @@ func likelyOrder(in *input) (queue string, rank uint64) {
 	case !in.IsAcknowledged():
 		return fmt.Sprintf("read %q %s", in.Key, in), uint64(in.Call)
 	}
+
 	for _, p := range in.Parts() {
 		if lineage, sequence, ok := ParseETag(p.ETag); ok && p.IsWrite() {
 			return "lineage " + lineage, sequence
@@ -46,8 +47,8 @@ func likelyOrder(in *input) (queue string, rank uint64) {
 // step is an operation of a search.
 type step struct {
 	*input      // nil for the end of the run, after which operations of unknown outcome have no effect
-	waits  bool // it must follow the operation before it in its queue
-	next   int  // the place of the step that waits for this one; 0: none
+	waits  bool // the step must follow its predecessor in its queue
+	next   int  // the place of the step that waits for this one, or 0
 	place  int  // counted from 1
 }
 
@@ -64,15 +65,24 @@ func (u *unit) steps(by order) []porcupine.Operation {
 		*step
 		rank uint64
 	}
+
+	// The first step marks the end of the run. Only operations of unknown outcome can follow it.
 	queues := map[string][]queued{}
 	out := []porcupine.Operation{{Input: &step{}, Call: math.MaxInt64 - 1, Return: math.MaxInt64 - 1}}
 	for _, in := range u.operations {
 		s := &step{input: in, place: len(out)}
-		out = append(out, porcupine.Operation{ClientId: in.Client, Input: s, Call: int64(in.Call), Return: int64(in.Return)})
+		out = append(out, porcupine.Operation{
+			ClientId: in.Client,
+			Input:    s,
+			Call:     int64(in.Call),
+			Return:   int64(in.Return),
+		})
 		if name, rank := by(in); name != "" {
 			queues[name] = append(queues[name], queued{s, rank})
 		}
 	}
+
+	// Chain the concurrent neighbors of each queue, so that take rejects any other order.
 	for _, q := range queues {
 		slices.SortStableFunc(q, func(a, b queued) int { return cmp.Compare(a.rank, b.rank) })
 		for i := 1; i < len(q); i++ {
@@ -90,6 +100,7 @@ func (u *unit) take(s state, st *step) (bool, state) {
 	if st.input == nil || s.hasEnded {
 		return true, state{hasEnded: true}
 	}
+
 	due := s.due
 	if st.waits {
 		i, isDue := slices.BinarySearch(due, st.place)
@@ -98,11 +109,13 @@ func (u *unit) take(s state, st *step) (bool, state) {
 		}
 		due = slices.Concat(due[:i], due[i+1:])
 	}
+
 	ok, contents := u.apply(s.contents, st.input)
 	// An operation of unknown outcome that changes nothing here may as well come after the end.
 	if !ok || (st.Outcome == Unknown && slices.Equal(contents, s.contents)) {
 		return false, s
 	}
+
 	if st.next != 0 {
 		i, _ := slices.BinarySearch(due, st.next)
 		due = slices.Concat(due[:i], []int{st.next}, due[i:])
@@ -130,6 +143,7 @@ func (u *unit) model() porcupine.Model {
 			if s.(state).hasEnded {
 				return ""
 			}
+
 			text := ""
 			for _, key := range slices.Sorted(maps.Keys(u.keys)) {
 				value := "(none)"

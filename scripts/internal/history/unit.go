@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// unit has the operations that are checked together: those on the keys with one hash tag, or on a single
+// A unit contains the operations that are checked together: those on the keys with one hash tag, or on a single
 // key without a tag.
 type unit struct {
 	keys       map[string]int // the index of each key's content in the state
@@ -42,10 +42,10 @@ func unitOf(key string) string {
 	return key
 }
 
-// collect sorts operations by unit.
+// collect groups operations by unit.
 func collect(operations []Operation) map[string]*unit {
 	units := map[string]*unit{}
-	values := map[Item]string{} // lists without values find them here, by key and ETag
+	values := map[Item]string{} // by key and ETag, to complete the lists that omit values
 	for i := range operations {
 		for _, key := range operations[i].Keys() {
 			u := units[unitOf(key)]
@@ -67,21 +67,23 @@ func collect(operations []Operation) map[string]*unit {
 			}
 		}
 	}
+
 	var keys []string
 	for _, u := range units {
 		keys = slices.AppendSeq(keys, maps.Keys(u.keys))
 	}
 	slices.Sort(keys)
+
 	for i := range operations {
 		o := &operations[i]
 		switch {
 		case o.Outcome == NotApplied || (!o.IsWrite() && o.Outcome != Applied):
-			// It had no effect. If a write had one after all, later reads do not fit.
+			// The operation had no effect. If a write was applied nonetheless, later reads will not fit.
 		case o.Page != nil:
 			addPage(units, keys, values, o)
 		case o.Outcome == Unknown:
 			endless := *o
-			endless.Return = math.MaxInt64 // the write may take effect at any time, also after an expiry
+			endless.Return = math.MaxInt64 // the write may take effect at any time, even after an expiry
 			units[unitOf(o.Key)].add(&input{Operation: &endless})
 		default:
 			units[unitOf(o.Key)].add(&input{Operation: o})
@@ -99,6 +101,7 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 	for i := range o.Page.Items {
 		found[o.Page.Items[i].Key] = &o.Page.Items[i]
 	}
+
 	reads := map[string][]Operation{}
 	first, _ := slices.BinarySearch(keys, max(o.Page.After, o.Page.Prefix))
 	for _, key := range keys[first:] {
@@ -108,6 +111,7 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 		if !o.Page.Covers(key) {
 			continue
 		}
+
 		get := o.read(key, found[key])
 		if value, ok := values[Item{Key: key, ETag: get.ETag}]; get.Blind && ok {
 			get.Read = value
@@ -119,6 +123,7 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 		}
 		reads[unitOf(key)] = append(reads[unitOf(key)], get)
 	}
+
 	for name, r := range reads {
 		units[name].add(&input{Operation: o, reads: r})
 	}
@@ -154,9 +159,9 @@ func (u *unit) run(s []content, operations []Operation) (bool, []content) {
 	return true, next
 }
 
-// transact is the step of a transaction. If its outcome is unknown, a check that may hold does. That is
-// right for a key that may have expired only if Else writes nothing: then the transaction may as well
-// never have been run.
+// transact is the step of a transaction. If the outcome is unknown, every check that may hold is assumed to hold. For a
+// key that may have expired, this is sound only if Else writes nothing, because a failed check is then
+// indistinguishable from a transaction that never ran.
 func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 	t := o.Transaction
 	branch := o.Transaction.Then
@@ -166,12 +171,16 @@ func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 		key := &now[u.keys[c.Key]]
 		mayHold, mayFail := key.meets(c, o)
 		fails := i+1 == t.Failed
-		if o.Outcome == Unknown {
+		switch {
+		case o.Outcome == Unknown:
 			fails = !mayHold
-		} else if (fails && !mayFail) || (!fails && !mayHold) {
+		case fails && !mayFail, !fails && !mayHold:
 			return false, s
 		}
-		if o.Outcome != Unknown && fails != c.Absent && (c.Absent || c.Value+c.ETag == "") {
+
+		testsExistence := c.Absent || (c.Value == "" && c.ETag == "")
+		foundAbsent := testsExistence && fails != c.Absent
+		if o.Outcome != Unknown && foundAbsent {
 			*key = content{} // the value has expired, if the key had one
 		}
 		if fails {
@@ -179,6 +188,7 @@ func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 			break
 		}
 	}
+
 	operations := slices.Clone(branch)
 	for i := range operations {
 		operations[i].Call = o.Call

@@ -1,8 +1,9 @@
 // Package ledger records transfers between accounts, and checks states of a cluster against them. The keys have no
 // hash tags, so the transfers are transactions across partitions. Package workload sends them.
 //
-// Each transfer also increments its receipt: one decimal digit of a third key. So a state says how often each transfer
-// was applied, even if its outcome is unknown, and that determines every balance. A missing key counts as 0.
+// Each transfer also increments its receipt, which is one decimal digit of a third key. A state therefore reveals how
+// often each transfer was applied, even if its outcome is unknown, and that determines every balance. For example, the
+// value 101 means that a client's first and third transfers were applied. A missing key counts as 0.
 package ledger
 
 import (
@@ -49,13 +50,14 @@ type Transfer struct {
 
 // String describes the transfer.
 func (t *Transfer) String() string {
-	return fmt.Sprintf("the transfer of %d from %s to %s at %s (Redis: %t, receipt %v)", t.Amount, t.From, t.To, t.began.Format(time.StampMilli), t.IsRedis, t.Receipt)
+	return fmt.Sprintf("the transfer of %d from %s to %s at %s (Redis: %t, receipt %v)",
+		t.Amount, t.From, t.To, t.began.Format(time.StampMilli), t.IsRedis, t.Receipt)
 }
 
-// State has the values of keys at one point in time.
+// State contains the values of keys at one point in time.
 type State map[string]int64
 
-// Ledger has all transfers of a run. It is safe for concurrent use, and its zero value is empty.
+// Ledger records all transfers of a run. It is safe for concurrent use, and its zero value is empty.
 type Ledger struct {
 	mu         sync.Mutex
 	transfers  []*Transfer
@@ -68,14 +70,18 @@ type Ledger struct {
 func (l *Ledger) Begin(t *Transfer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.last == nil {
 		l.last = map[int]Receipt{}
 	}
+
+	// Use the next digit of the client's current key, or start a new key if that one is full.
 	t.Receipt = Receipt{fmt.Sprintf("%sreceipts-%d", Prefix, len(l.transfers)), 1}
 	if last, ok := l.last[t.Client]; ok && last.Unit < lastUnit {
 		t.Receipt = Receipt{last.Key, 10 * last.Unit}
 	}
 	l.last[t.Client] = t.Receipt
+
 	t.outcome = history.Unknown
 	t.began = time.Now()
 	l.transfers = append(l.transfers, t)
@@ -93,6 +99,7 @@ func (l *Ledger) End(t *Transfer, outcome history.Outcome) {
 func (l *Ledger) Keys() (keys []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for i := range Groups {
 		keys = append(keys, Group(i)...)
 	}
@@ -108,6 +115,7 @@ func (l *Ledger) Keys() (keys []string) {
 func (l *Ledger) CheckGroup(group State) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.groupReads++
 	var sum int64
 	for _, balance := range group {
@@ -119,12 +127,15 @@ func (l *Ledger) CheckGroup(group State) error {
 	return nil
 }
 
-// Audit checks a state of all keys, which was requested at a time.
+// Audit checks a state of all keys. It must include every transfer that was acknowledged before it was requested.
 func (l *Ledger) Audit(state State, requested time.Time) error {
 	keys := l.Keys()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.audits++
+
+	// Replay the transfers whose receipts are in the state.
 	want := State{}
 	for _, t := range l.transfers {
 		switch times := state[t.Receipt.Key] / t.Receipt.Unit % 10; {
@@ -140,9 +151,12 @@ func (l *Ledger) Audit(state State, requested time.Time) error {
 			want[t.Receipt.Key] += t.Receipt.Unit
 		}
 	}
+
+	// Any difference means that a transfer was applied only in part.
 	for _, key := range keys {
 		if state[key] != want[key] {
-			return fmt.Errorf("%s has %d, but its receipts add up to %d%s", key, state[key], want[key], l.explain(key, state[key]-want[key]))
+			return fmt.Errorf("%s has %d, but its receipts add up to %d%s",
+				key, state[key], want[key], l.explain(key, state[key]-want[key]))
 		}
 	}
 	return nil
@@ -169,6 +183,7 @@ type Summary struct {
 func (l *Ledger) Summarize(since time.Time) Summary {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	s := Summary{GroupReads: l.groupReads, Audits: l.audits}
 	for _, t := range l.transfers {
 		switch {
@@ -188,6 +203,7 @@ func (l *Ledger) Summarize(since time.Time) Summary {
 
 // String returns a line of a report.
 func (s Summary) String() string {
-	return fmt.Sprintf("%d transfers acknowledged over HTTP and %d over Redis, %d not applied, %d of unknown outcome; %d sums of groups, %d audits of all accounts",
+	return fmt.Sprintf("%d transfers acknowledged over HTTP and %d over Redis, %d not applied, "+
+		"%d of unknown outcome; %d sums of groups, %d audits of all accounts",
 		s.HTTP, s.Redis, s.NotApplied, s.Unknown, s.GroupReads, s.Audits)
 }

@@ -12,7 +12,10 @@ func (w *watcher) between(id int, from, to uint64) (out []change) {
 	if !p.isKnown() {
 		return nil
 	}
-	first, _ := slices.BinarySearchFunc(p.changes, from, func(c change, s uint64) int { return cmp.Compare(c.sequence, s) })
+
+	first, _ := slices.BinarySearchFunc(p.changes, from, func(c change, s uint64) int {
+		return cmp.Compare(c.sequence, s)
+	})
 	for _, c := range p.changes[first:] {
 		if c.sequence > to {
 			break
@@ -27,19 +30,29 @@ func (w *watcher) between(id int, from, to uint64) (out []change) {
 // checkNothingMissed checks that the stream has shown all known changes up to a sequence.
 func (w *watcher) checkNothingMissed(id int, upTo uint64) {
 	for _, c := range w.between(id, w.upTo[id], upTo) {
-		isShown := c.sequence == w.upTo[id] && (len(w.shown[id]) == 0 || slices.Contains(w.shown[id], c.key))
-		if !isShown {
+		if !w.wasShown(id, c.sequence, c.key) {
 			w.fail("it misses the change of %s at sequence %d of partition %d (%s)", c.key, c.sequence, id, c.content())
 			return
 		}
 	}
 }
 
+// wasShown reports whether the stream has already delivered the change of a key at a sequence. An empty list of shown
+// keys means that a cursor has confirmed the whole sequence.
+func (w *watcher) wasShown(id int, sequence uint64, key string) bool {
+	if sequence != w.upTo[id] {
+		return sequence < w.upTo[id]
+	}
+	return len(w.shown[id]) == 0 || slices.Contains(w.shown[id], key)
+}
+
 // checkTransaction checks that all changes of a transaction are in one message.
 func (w *watcher) checkTransaction(m *Message, e *Event) {
 	for _, c := range w.between(e.Partition, e.Sequence, e.Sequence) {
-		if !slices.ContainsFunc(m.Events, func(o Event) bool { return o.isChange() && o.Key == c.key && o.Sequence == c.sequence }) {
-			w.fail("a message has the change of %s at sequence %d of partition %d, but not that of %s, which is part of the same transaction", e.Key, e.Sequence, e.Partition, c.key)
+		isSame := func(o Event) bool { return o.isChange() && o.Key == c.key && o.Sequence == c.sequence }
+		if !slices.ContainsFunc(m.Events, isSame) {
+			w.fail("a message has the change of %s at sequence %d of partition %d, "+
+				"but not that of %s, which is part of the same transaction", e.Key, e.Sequence, e.Partition, c.key)
 			return
 		}
 	}
@@ -69,9 +82,11 @@ func (w *watcher) synced(positions map[int]uint64) {
 	for id, at := range positions {
 		w.newest[id] = max(w.newest[id], at)
 		if before := w.log.partitions[id].seenBefore(w.stream.Call); w.log.partitions[id].isKnown() && at < before {
-			w.fail("it begins at sequence %d of partition %d, but a client had seen sequence %d before it was asked for", at, id, before)
+			w.fail("it begins at sequence %d of partition %d, but a client had seen sequence %d before it was asked for",
+				at, id, before)
 		}
 	}
+
 	first, _ := slices.BinarySearch(w.log.sorted, w.stream.Prefix)
 	for _, name := range w.log.sorted[first:] {
 		if !strings.HasPrefix(name, w.stream.Prefix) {
@@ -82,15 +97,19 @@ func (w *watcher) synced(positions map[int]uint64) {
 		if !ok || !w.log.partitions[k.partition].isKnown() {
 			continue
 		}
+
 		want, _ := k.at(at)
 		got, has := w.have[name]
+		wantsValue := want != nil && !want.isRemoval
 		switch {
-		case want == nil && !has, want != nil && want.isRemoval && !has, want != nil && !want.isRemoval && has && got == want.sequence:
+		case !wantsValue && !has:
+		case wantsValue && has && got == want.sequence:
 		case want != nil && !has && w.log.mayBeRemoved(k, span{want.sequence, at}):
 		case want == nil:
 			w.fail("it is synced at sequence %d of partition %d with %s from sequence %d", at, k.partition, name, got)
 		default:
-			w.fail("it is synced at sequence %d of partition %d with %s from sequence %d (0: none), want %s from sequence %d", at, k.partition, name, got, want.content(), want.sequence)
+			w.fail("it is synced at sequence %d of partition %d with %s from sequence %d (0: none), want %s from sequence %d",
+				at, k.partition, name, got, want.content(), want.sequence)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 // maxViolations limits the violations that a Log describes. The first ones are enough to find a bug.
 const maxViolations = 20
 
-// Log has the known writes of all partitions.
+// Log contains the known writes of all partitions.
 type Log struct {
 	Violations []string // responses that contradict each other
 
@@ -43,7 +43,7 @@ type change struct {
 	isRemoval    bool // the key has no value now
 	hasValue     bool // value is known
 	value        string
-	acknowledged *history.Operation // nil: the writer got no response, or a response without a sequence
+	acknowledged *history.Operation // nil unless the writer received a response with the sequence
 }
 
 // key is what is known of a key.
@@ -57,22 +57,28 @@ type key struct {
 	isIncremented bool                 // the key's values are numbers, which are not unique
 }
 
-// span is a range of sequences: after from, up to to.
+// span is the range of sequences (from, to].
 type span struct{ from, to uint64 }
 
 // New returns what the operations and watches of a run tell about a cluster with that many partitions.
 func New(partitions int, operations []history.Operation, streams []*Stream) *Log {
-	l := &Log{partitions: make([]partitionState, partitions), keys: map[string]*key{}, ran: map[string]history.Outcome{}}
+	l := &Log{
+		partitions: make([]partitionState, partitions),
+		keys:       map[string]*key{},
+		ran:        map[string]history.Outcome{},
+	}
 	for i := range l.partitions {
 		l.partitions[i].lineages = map[string]bool{}
 		l.partitions[i].writers = map[uint64]*history.Operation{}
 	}
+
 	for i := range operations {
 		l.addOperation(&operations[i])
 	}
 	for _, s := range streams {
 		l.addStream(s)
 	}
+
 	for name, k := range l.keys {
 		l.sorted = append(l.sorted, name)
 		l.merge(k)
@@ -80,9 +86,12 @@ func New(partitions int, operations []history.Operation, streams []*Stream) *Log
 		p.changes = append(p.changes, k.changes...)
 	}
 	slices.Sort(l.sorted)
+
 	for i := range l.partitions {
 		p := &l.partitions[i]
-		slices.SortFunc(p.changes, func(a, b change) int { return cmp.Or(cmp.Compare(a.sequence, b.sequence), cmp.Compare(a.key, b.key)) })
+		slices.SortFunc(p.changes, func(a, b change) int {
+			return cmp.Or(cmp.Compare(a.sequence, b.sequence), cmp.Compare(a.key, b.key))
+		})
 		p.followed = mergeSpans(p.followed)
 	}
 	return l
@@ -124,16 +133,25 @@ func (l *Log) addOperation(o *history.Operation) {
 		if part.Outcome != history.Applied || !ok {
 			continue
 		}
+
 		p := &l.partitions[k.partition]
 		p.lineages[lineage] = true
-		c := change{sequence: sequence, key: part.Key, isRemoval: part.Kind == history.Delete, value: part.Read, hasValue: !part.Blind && part.Kind != history.Touch}
+		c := change{
+			sequence:  sequence,
+			key:       part.Key,
+			isRemoval: part.Kind == history.Delete,
+			value:     part.Read,
+			hasValue:  !part.Blind && part.Kind != history.Touch,
+		}
 		if part.WritesValue() {
 			c.value = part.Value
 		}
+
 		if part.IsWrite() {
 			c.acknowledged = o
 			if other := p.writers[sequence]; other != nil && other != o {
-				l.fail("sequence %d of partition %d belongs to two writes: %s %s, and %s %s", sequence, k.partition, o.Key, o, other.Key, other)
+				l.fail("sequence %d of partition %d belongs to two writes: %s %s, and %s %s",
+					sequence, k.partition, o.Key, o, other.Key, other)
 			}
 			p.writers[sequence] = o
 		}
@@ -153,6 +171,7 @@ func (l *Log) noteRequest(o *history.Operation) {
 	if o.Page != nil {
 		return
 	}
+
 	for i := range requests {
 		r := &requests[i]
 		k := l.key(r.Key)
@@ -162,6 +181,7 @@ func (l *Log) noteRequest(o *history.Operation) {
 		if o.Outcome == history.NotApplied || o.Outcome == history.ConditionFailed {
 			continue
 		}
+
 		if o.IsRedis && r.Kind == history.Delete {
 			k.redisDeletes = append(k.redisDeletes, o)
 		}
@@ -181,13 +201,17 @@ func (l *Log) merge(k *key) {
 			merged = append(merged, c)
 			continue
 		}
+
 		m := &merged[len(merged)-1]
-		if m.isRemoval != c.isRemoval || (m.hasValue && c.hasValue && m.value != c.value) {
+		valuesDiffer := m.hasValue && c.hasValue && m.value != c.value
+		if m.isRemoval != c.isRemoval || valuesDiffer {
 			if l.partitions[k.partition].isKnown() {
-				l.fail("%s has two contents at sequence %d of partition %d: %s and %s", c.key, c.sequence, k.partition, m.content(), c.content())
+				l.fail("%s has two contents at sequence %d of partition %d: %s and %s",
+					c.key, c.sequence, k.partition, m.content(), c.content())
 			}
 			continue
 		}
+
 		if !m.hasValue {
 			m.hasValue = c.hasValue
 			m.value = c.value
@@ -204,12 +228,15 @@ func (c *change) content() string {
 	return strconv.Quote(c.value)
 }
 
-// at returns the newest known change of a key up to a sequence, and the next one after it; nil: none.
+// at returns the newest known change of a key up to a sequence, and the change that follows it. Either may be nil.
 func (k *key) at(sequence uint64) (newest, next *change) {
-	i, found := slices.BinarySearchFunc(k.changes, sequence, func(c change, s uint64) int { return cmp.Compare(c.sequence, s) })
+	i, found := slices.BinarySearchFunc(k.changes, sequence, func(c change, s uint64) int {
+		return cmp.Compare(c.sequence, s)
+	})
 	if found {
 		i++
 	}
+
 	if i > 0 {
 		newest = &k.changes[i-1]
 	}
@@ -236,7 +263,8 @@ func (l *Log) mayBeRemoved(k *key, s span) bool {
 // Redis commands at one node do that, and the log has only their last value.
 func (k *key) maySeeUnloggedDelete(o *history.Operation) bool {
 	return o.IsRedis && slices.ContainsFunc(k.redisDeletes, func(d *history.Operation) bool {
-		return d != o && d.Node == o.Node && d.Call <= o.Return && (o.Call <= d.Return || d.Outcome == history.Unknown)
+		overlaps := d.Call <= o.Return && (o.Call <= d.Return || d.Outcome == history.Unknown)
+		return d != o && d.Node == o.Node && overlaps
 	})
 }
 

@@ -11,33 +11,38 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 )
 
-// response is what an operation tells about one partition. It stands for one moment of the partition,
-// between its call and its return: a position in the log.
+// A response is what one operation reveals about one partition. If the cluster is correct, the operation took effect
+// at a single position of the partition's log, at some time between its call and its return.
 type response struct {
 	call, end time.Duration
-	operation *history.Operation // nil: a message of a watch
-	write     uint64             // the sequence of the response's write; 0: the request only read
+	operation *history.Operation // nil if the response is a message of a watch
+	write     uint64             // the sequence at which the operation wrote, or 0 if it only read
 	reads     []read
-	seen      uint64 // the position is not before this one
-	low       uint64 // the highest position that another client had seen before the call
-	high      uint64 // the lowest sequence of a write that was asked for after the return
+
+	// The bounds of the response's position.
+	seen uint64 // the sequence that a watch delivered
+	low  uint64 // the highest position that any client had seen before the call
+	high uint64 // the lowest sequence among the writes that were called after the return
 }
 
-// read is a key as a client saw it: its value from that sequence; 0: no value.
+// A read records which version of a key a client saw.
 type read struct {
 	key      string
-	sequence uint64
+	sequence uint64 // the sequence that wrote the value, or 0 if the key was absent
 }
 
-// low is a position that clients know from a time on.
+// A low records the time at which some client first saw a position. No later call may see an earlier one.
 type low struct {
 	from     time.Duration
 	sequence uint64
 }
 
-// CheckOrder checks that the responses about each partition fit into one order: each stands for one
-// moment of its log, and not for one before a position that was seen before its call. This covers
-// lists, which show many keys at one moment. It returns the number of responses that were checked.
+// CheckOrder checks that the responses about each partition are consistent with real time, and returns how many it
+// checked. Every response must match a single position of the log, which must not precede any position that a client
+// had seen before the call. This includes lists, which show many keys at the same position.
+//
+// For example, suppose that key a is written at sequences 3 and 7, and key b at 8. A list that shows a from 3 and b
+// from 8 matches no position. A read of a from 3 is valid only if nobody had seen 7 or 8 when the read was called.
 func (l *Log) CheckOrder(operations []history.Operation, streams []*Stream) (checked int) {
 	responses := make([][]*response, len(l.partitions))
 	for i := range operations {
@@ -45,16 +50,19 @@ func (l *Log) CheckOrder(operations []history.Operation, streams []*Stream) (che
 			l.addResponses(responses, &operations[i])
 		}
 	}
+
 	for _, s := range streams {
 		for i := range s.Messages {
 			for j := range s.Messages[i].Events {
 				if e := &s.Messages[i].Events[j]; e.isChange() && e.Partition < len(responses) {
 					at := s.Messages[i].At
-					responses[e.Partition] = append(responses[e.Partition], &response{call: at, end: at, seen: e.Sequence})
+					delivery := &response{call: at, end: at, seen: e.Sequence}
+					responses[e.Partition] = append(responses[e.Partition], delivery)
 				}
 			}
 		}
 	}
+
 	for i := range l.partitions {
 		if l.partitions[i].isKnown() {
 			l.checkPartition(i, responses[i])
@@ -64,7 +72,7 @@ func (l *Log) CheckOrder(operations []history.Operation, streams []*Stream) (che
 	return checked
 }
 
-// addResponses adds what an operation tells about each partition.
+// addResponses splits an operation into one response for each partition that it touched.
 func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 	byPartition := map[int]*response{}
 	get := func(id int) *response {
@@ -76,6 +84,7 @@ func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 		}
 		return a
 	}
+
 	listed := map[string]bool{}
 	for _, p := range o.Parts() {
 		id := l.keys[p.Key].partition
@@ -84,6 +93,7 @@ func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 		case p.IsWrite() && ok:
 			get(id).write = sequence
 		case p.Kind == history.Get && !p.Found && l.keys[p.Key].maySeeUnloggedDelete(o):
+			// The key may have been absent between two commands of one commit, which is no position of the log.
 		case p.Kind == history.Get && (ok || !p.Found):
 			listed[p.Key] = true
 			a := get(id)
@@ -93,6 +103,8 @@ func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 	if o.Page == nil {
 		return
 	}
+
+	// A page also implies that every key in its range that it does not list was absent.
 	first, _ := slices.BinarySearch(l.sorted, max(o.Page.After, o.Page.Prefix))
 	for _, name := range l.sorted[first:] {
 		if !strings.HasPrefix(name, o.Page.Prefix) {
@@ -105,24 +117,40 @@ func (l *Log) addResponses(responses [][]*response, o *history.Operation) {
 	}
 }
 
-// checkPartition goes through the calls and returns of all responses in real-time order. It gives each
-// read the first position that fits: a later position could only leave less room for the other reads.
-func (l *Log) checkPartition(id int, responses []*response) {
-	type event struct {
-		at       time.Duration
-		isReturn bool
-		response *response
-	}
-	events := make([]event, 0, 2*len(responses))
+// An endpoint is the call or the return of a response.
+type endpoint struct {
+	at       time.Duration
+	isReturn bool
+	response *response
+}
+
+// timeline returns the calls and returns of all responses in real-time order. At equal times the calls come first, so
+// that the operations count as concurrent.
+func timeline(responses []*response) []endpoint {
+	events := make([]endpoint, 0, 2*len(responses))
 	for _, a := range responses {
-		events = append(events, event{a.call, false, a}, event{a.end, true, a})
+		events = append(events, endpoint{at: a.call, response: a}, endpoint{at: a.end, isReturn: true, response: a})
 	}
-	slices.SortStableFunc(events, func(a, b event) int {
-		if a.at == b.at && a.isReturn != b.isReturn {
-			return map[bool]int{false: -1, true: 1}[a.isReturn] // the two operations were concurrent
+
+	slices.SortStableFunc(events, func(a, b endpoint) int {
+		switch {
+		case a.at != b.at || a.isReturn == b.isReturn:
+			return cmp.Compare(a.at, b.at)
+		case a.isReturn:
+			return 1
+		default:
+			return -1
 		}
-		return cmp.Compare(a.at, b.at)
 	})
+	return events
+}
+
+// checkPartition assigns a position to every response about a partition. It requires no search, because the earliest
+// position that fits a read is always the best choice: a later one could only constrain the following reads further.
+func (l *Log) checkPartition(id int, responses []*response) {
+	events := timeline(responses)
+
+	// Walk backwards to find the upper bounds: no response can reflect a write that was called after it returned.
 	next := uint64(math.MaxUint64)
 	for _, e := range slices.Backward(events) {
 		if e.isReturn {
@@ -131,14 +159,18 @@ func (l *Log) checkPartition(id int, responses []*response) {
 			next = min(next, e.response.write)
 		}
 	}
-	now := uint64(0)
+
+	// Walk forwards, tracking the highest position that has been returned to a client. That position is the lower
+	// bound of every later call.
+	highestSeen := uint64(0)
 	p := &l.partitions[id]
 	for _, e := range events {
 		a := e.response
 		if !e.isReturn {
-			a.low = now
+			a.low = highestSeen
 			continue
 		}
+
 		position := a.write
 		wrong := ""
 		if a.write == 0 {
@@ -146,25 +178,31 @@ func (l *Log) checkPartition(id int, responses []*response) {
 		} else if a.write <= a.low {
 			wrong = fmt.Sprintf("it was written at sequence %d", a.write)
 		}
+
 		if wrong != "" {
-			l.fail("a response does not fit: %s, but a client had seen sequence %d of partition %d before: client %d at %s, %.3f to %.3f s: %s %.400s",
-				wrong, a.low, id, a.operation.Client, a.operation.Node, a.call.Seconds(), a.end.Seconds(), a.operation.Key, a.operation)
+			o := a.operation
+			l.fail("a response does not fit: %s, but a client had seen sequence %d of partition %d before: "+
+				"client %d at %s, %.3f to %.3f s: %s %.400s",
+				wrong, a.low, id, o.Client, o.Node, a.call.Seconds(), a.end.Seconds(), o.Key, o)
 			continue
 		}
-		if position > now {
-			now = position
-			p.lows = append(p.lows, low{e.at, now})
+		if position > highestSeen {
+			highestSeen = position
+			p.lows = append(p.lows, low{from: e.at, sequence: position})
 		}
 	}
 }
 
-// position returns the first position that fits what a read shows, and what was seen before. If
-// there is none, wrong says why.
+// position returns the earliest position, at or above the response's lower bounds, at which all its reads hold. If
+// there is none, wrong explains why.
 func (l *Log) position(a *response) (position uint64, wrong string) {
 	position = max(a.low, a.seen)
 	for _, r := range a.reads {
 		position = max(position, r.sequence)
 	}
+
+	// An absent key can push the position forward to its next removal, which may in turn invalidate a read that was
+	// already checked. Repeat until the position stops moving.
 	for before := uint64(0); before != position; {
 		before = position
 		for _, r := range a.reads {
@@ -177,7 +215,8 @@ func (l *Log) position(a *response) (position uint64, wrong string) {
 				}
 				position = absent
 			} else if newest != nil && newest.sequence > r.sequence {
-				return 0, fmt.Sprintf("it has %s from sequence %d, although there is a change at %d, and it has another key from sequence %d or later",
+				return 0, fmt.Sprintf("it has %s from sequence %d, although there is a change at %d, "+
+					"and it has another key from sequence %d or later",
 					r.key, r.sequence, newest.sequence, position)
 			}
 		}
@@ -185,7 +224,8 @@ func (l *Log) position(a *response) (position uint64, wrong string) {
 	return position, ""
 }
 
-// absentFrom returns the first position, from the given one on, where a key may have no value.
+// absentFrom returns the first position, starting at the given one, at which a key may be absent. It returns false if
+// the key is known to keep a value forever.
 func (l *Log) absentFrom(k *key, position uint64) (uint64, bool) {
 	newest, next := k.at(position)
 	for newest != nil && !newest.isRemoval {
@@ -193,6 +233,8 @@ func (l *Log) absentFrom(k *key, position uint64) (uint64, bool) {
 		if next != nil {
 			end = next.sequence - 1
 		}
+
+		// An expiry, or a delete of unknown outcome, may have removed the value without anyone learning the sequence.
 		if l.mayBeRemoved(k, span{newest.sequence, end}) {
 			break
 		}

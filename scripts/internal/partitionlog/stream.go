@@ -17,7 +17,7 @@ type Stream struct {
 	Client   int           `json:"client"`
 	Node     string        `json:"node"`
 	Prefix   string        `json:"prefix"`
-	Cursor   string        `json:"cursor,omitempty"` // the stream continues there; without a cursor, the stream begins with all keys
+	Cursor   string        `json:"cursor,omitempty"` // where to resume; if empty, the stream begins with all keys
 	Call     time.Duration `json:"call"`             // the time counts from the start of the run
 	Messages []Message     `json:"messages,omitempty"`
 	End      string        `json:"end,omitempty"` // why the client ended the stream
@@ -47,26 +47,38 @@ type Event struct {
 func (e *Event) isChange() bool { return e.Type == "put" || e.Type == "delete" }
 
 func (e *Event) change() change {
-	return change{sequence: e.Sequence, key: e.Key, isRemoval: e.Type == "delete", value: e.Value, hasValue: e.Type == "put" && !e.Refreshed}
+	return change{
+		sequence:  e.Sequence,
+		key:       e.Key,
+		isRemoval: e.Type == "delete",
+		value:     e.Value,
+		hasValue:  e.Type == "put" && !e.Refreshed,
+	}
 }
 
 var errBadCursor = errors.New("the cursor is not a version byte, eight bytes, and a varint for each partition, in base64")
 
-// positions returns how far a cursor says that the client has seen each partition: those of the watched
-// keys. Clients treat cursors as opaque; only tests look inside.
+// cursorHeaderSize is the number of bytes that precede the positions in a cursor.
+const cursorHeaderSize = 9
+
+// positions decodes a cursor into the sequence that the client has reached in each watched partition. Real clients
+// treat cursors as opaque.
 func (l *Log) positions(s *Stream, cursor string) (map[int]uint64, error) {
 	b, err := base64.RawURLEncoding.DecodeString(cursor)
-	if err != nil || len(b) < 9 {
+	if err != nil || len(b) < cursorHeaderSize {
 		return nil, fmt.Errorf("%w: %q", errBadCursor, cursor)
 	}
+
+	// A prefix with a complete hash tag confines the watch to one partition.
 	id := 0
 	count := len(l.partitions)
 	if open := strings.IndexByte(s.Prefix, '{'); open >= 0 && strings.IndexByte(s.Prefix[open+1:], '}') > 0 {
 		id = PartitionOf(s.Prefix, count)
 		count = 1
 	}
+
 	positions := map[int]uint64{}
-	for b = b[9:]; len(b) > 0; id++ {
+	for b = b[cursorHeaderSize:]; len(b) > 0; id++ {
 		sequence, size := binary.Uvarint(b)
 		if size <= 0 {
 			return nil, fmt.Errorf("%w: %q", errBadCursor, cursor)

@@ -13,7 +13,7 @@ type WatchSummary struct {
 	Streams, Changes int
 	Resumed          int             // streams that continued at a cursor
 	Restarted        int             // streams whose changes were no longer in memory
-	Delays           []time.Duration // the sorted times from a write's acknowledgement until a connected watch showed the write
+	Delays           []time.Duration // from the acknowledgement of a write to its delivery, sorted
 }
 
 // watcher is what a client that watches has seen, over all its streams.
@@ -56,13 +56,19 @@ func (l *Log) addStream(s *Stream) {
 			case e.Type == "item":
 				if _, sequence, ok := history.ParseETag(e.ETag); ok {
 					k := l.key(e.Key)
-					k.changes = append(k.changes, change{sequence: sequence, key: e.Key, value: e.Value, hasValue: true})
+					k.changes = append(k.changes, change{
+						sequence: sequence,
+						key:      e.Key,
+						value:    e.Value,
+						hasValue: true,
+					})
 				}
 			}
 			if lineage, _, ok := history.ParseETag(e.ETag); ok {
 				l.partitions[l.key(e.Key).partition].lineages[lineage] = true
 			}
 		}
+
 		if !isSynced || next == nil {
 			continue
 		}
@@ -82,6 +88,7 @@ func (l *Log) CheckWatches(streams []*Stream) *WatchSummary {
 	out := &WatchSummary{}
 	others := l.Violations
 	l.Violations = nil
+
 	watchers := map[int]*watcher{}
 	for _, s := range streams {
 		w := watchers[s.Client]
@@ -91,13 +98,15 @@ func (l *Log) CheckWatches(streams []*Stream) *WatchSummary {
 		}
 		w.follow(s)
 	}
+
 	slices.Sort(out.Delays)
 	l.Violations = append(l.Violations, others...) // a watch that misses a delete makes reads look wrong
 	return out
 }
 
 func (w *watcher) fail(format string, args ...any) {
-	w.log.fail("watch of %q by client %d at %s, %.3f s: "+format, append([]any{w.stream.Prefix, w.stream.Client, w.stream.Node, w.at.Seconds()}, args...)...)
+	w.log.fail("watch of %q by client %d at %s, %.3f s: "+format,
+		append([]any{w.stream.Prefix, w.stream.Client, w.stream.Node, w.at.Seconds()}, args...)...)
 }
 
 // restart forgets everything: the stream begins with all keys.
@@ -117,6 +126,7 @@ func (w *watcher) follow(s *Stream) {
 	w.at = s.Call
 	w.last = map[int]uint64{}
 	w.summary.Streams++
+
 	if s.Cursor == "" {
 		w.restart()
 	} else {
@@ -125,12 +135,16 @@ func (w *watcher) follow(s *Stream) {
 		if len(s.Messages) > 0 {
 			first := &s.Messages[0]
 			w.summary.Resumed++
-			if first.Events[0].Type != "resync" && first.Events[0].Type != "end" && (first.Events[0].Type != "bookmark" || first.Cursor != s.Cursor) {
+			kind := first.Events[0].Type
+			confirmsCursor := kind == "bookmark" && first.Cursor == s.Cursor
+			if kind != "resync" && kind != "end" && !confirmsCursor {
 				w.at = first.At
-				w.fail("it continues at cursor %s, but begins with %q at cursor %q, want a bookmark of the same cursor", s.Cursor, first.Events[0].Type, first.Cursor)
+				w.fail("it continues at cursor %s, but begins with %q at cursor %q, want a bookmark of the same cursor",
+					s.Cursor, first.Events[0].Type, first.Cursor)
 			}
 		}
 	}
+
 	for i := range s.Messages {
 		m := &s.Messages[i]
 		w.at = m.At
@@ -183,15 +197,19 @@ func (w *watcher) take(m *Message, i int) {
 func (w *watcher) checkValue(e *Event) {
 	k := w.log.keys[e.Key]
 	outcome, wasSent := w.log.ran[e.Key+" "+e.Value]
+	mayHaveExpired := e.Reason == "expired" && k.isExpiring
+	mayBeDeleted := e.Reason == "deleted" && k.isDeleted
+
 	switch {
 	case !strings.HasPrefix(e.Key, w.stream.Prefix):
 		w.fail("it shows %q", e.Key)
-	case e.Type == "delete" && ((e.Reason == "expired" && !k.isExpiring) || (e.Reason == "deleted" && !k.isDeleted) || (e.Reason != "expired" && e.Reason != "deleted")):
+	case e.Type == "delete" && !mayHaveExpired && !mayBeDeleted:
 		w.fail("%s is gone (%q), but no client has done that", e.Key, e.Reason)
 	case e.Type == "delete" || e.Refreshed || k.isIncremented:
 	case !wasSent || outcome == history.NotApplied || outcome == history.ConditionFailed:
 		w.fail("it shows %s = %q, which was never applied (%s)", e.Key, e.Value, outcome)
 	}
+
 	if e.isChange() && e.Partition != k.partition {
 		w.fail("it shows %s in partition %d, want %d", e.Key, e.Partition, k.partition)
 	}
@@ -205,8 +223,9 @@ func (w *watcher) change(m *Message, e *Event) {
 		w.fail("it shows sequence %d of partition %d after %d", e.Sequence, id, w.last[id])
 	}
 	w.last[id] = max(w.last[id], e.Sequence)
+
 	if w.isSynced {
-		if e.Sequence < w.upTo[id] || (e.Sequence == w.upTo[id] && (len(w.shown[id]) == 0 || slices.Contains(w.shown[id], e.Key))) {
+		if w.wasShown(id, e.Sequence, e.Key) {
 			w.fail("it shows %s at sequence %d of partition %d again", e.Key, e.Sequence, id)
 		}
 		if e.Sequence > w.upTo[id] {
@@ -219,18 +238,29 @@ func (w *watcher) change(m *Message, e *Event) {
 			w.checkTransaction(m, e)
 		}
 	}
+
 	_, had := w.have[e.Key]
-	if w.isSynced && isNew && w.hasAll && ((e.Type == "delete" && !had) || (e.Type == "put" && e.Created == had)) {
-		w.fail("%s of %s (created: %t) at sequence %d of partition %d, but the client had a value: %t", e.Type, e.Key, e.Created, e.Sequence, id, had)
+	isLive := w.isSynced && isNew
+	deletesNothing := e.Type == "delete" && !had
+	wrongCreated := e.Type == "put" && e.Created == had
+	contradictsClient := deletesNothing || wrongCreated
+	if isLive && w.hasAll && contradictsClient {
+		w.fail("%s of %s (created: %t) at sequence %d of partition %d, but the client had a value: %t",
+			e.Type, e.Key, e.Created, e.Sequence, id, had)
 	}
 	if !isNew && w.isSynced {
 		return // a stream replays what follows its cursor
 	}
+
 	w.have[e.Key] = e.Sequence
 	if e.Type == "delete" {
 		delete(w.have, e.Key)
 	}
-	if c := w.log.find(e); c != nil && c.acknowledged != nil && w.isSynced && isNew && c.acknowledged.Return > w.stream.Messages[0].At {
+
+	// A delay is meaningful only for a write that was acknowledged while the watch was connected.
+	c := w.log.find(e)
+	isAcknowledged := c != nil && c.acknowledged != nil
+	if isLive && isAcknowledged && c.acknowledged.Return > w.stream.Messages[0].At {
 		w.summary.Delays = append(w.summary.Delays, max(0, w.at-c.acknowledged.Return))
 	}
 }

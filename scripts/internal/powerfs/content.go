@@ -35,7 +35,7 @@ func (i *inode) read(to []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// recordWrite notes the size, and what the file has from offset to end, before a change.
+// recordWrite saves the file's size and its bytes from offset to end, so that a change can be undone.
 // It must be called with i.mu held.
 func (i *inode) recordWrite(offset, end, bytes int64) error {
 	w := write{number: i.mu.lastChange + 1, offset: offset, sizeBefore: i.mu.size, bytes: bytes}
@@ -45,6 +45,7 @@ func (i *inode) recordWrite(offset, end, bytes int64) error {
 			return err
 		}
 	}
+
 	i.mu.lastChange++
 	i.mu.writes = append(i.mu.writes, w)
 	i.mu.modified = time.Now()
@@ -57,6 +58,7 @@ func (i *inode) write(data []byte, offset int64) syscall.Errno {
 	if i.mu.content == nil {
 		return syscall.ESTALE
 	}
+
 	end := offset + int64(len(data))
 	if errno := i.reserve(end); errno != 0 {
 		return errno
@@ -64,6 +66,7 @@ func (i *inode) write(data []byte, offset int64) syscall.Errno {
 	if err := i.recordWrite(offset, end, int64(len(data))); err != nil {
 		return fs.ToErrno(err)
 	}
+
 	if _, err := i.mu.content.WriteAt(data, offset); err != nil {
 		return fs.ToErrno(err)
 	}
@@ -81,6 +84,7 @@ func (i *inode) resize(size int64) syscall.Errno {
 	if size == i.mu.size {
 		return 0
 	}
+
 	if errno := i.reserve(size); errno != 0 {
 		return errno
 	}
@@ -114,6 +118,7 @@ func (i *inode) setSize(size int64) error {
 func (i *inode) syncContent(last uint64) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
 	n := 0
 	for n < len(i.mu.writes) && i.mu.writes[n].number <= last {
 		n++
@@ -134,12 +139,14 @@ func (i *inode) loseWrites(survives func() bool) (lost int64, err error) {
 				return lost, err
 			}
 		}
+
 		bytes, err := i.undo(w, survives)
 		lost += bytes
 		if err != nil {
 			return lost, err
 		}
 	}
+
 	i.mu.writes = nil
 	return lost, nil
 }
@@ -149,12 +156,15 @@ func (i *inode) loseWrites(survives func() bool) (lost int64, err error) {
 func (i *inode) undo(w *write, survives func() bool) (lost int64, err error) {
 	length := max(int64(len(w.before)), w.bytes)
 	for from := int64(0); from < length; {
+		// The range [from, to) is relative to the write, and ends at the next sector boundary of the file.
 		to := min(length, from+sectorSize-(w.offset+from)%sectorSize)
 		if !survives() {
 			before := make([]byte, to-from)
 			if from < int64(len(w.before)) {
 				copy(before, w.before[from:])
 			}
+
+			// Restoring a sector must not extend a file whose size was already rolled back.
 			if within := i.mu.size - w.offset - from; within > 0 {
 				if _, err := i.mu.content.WriteAt(before[:min(within, to-from)], w.offset+from); err != nil {
 					return lost, err

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// entryChange is a change of a directory that is not synced: the inodes that names had
-// before, or nil. A rename changes two names. A disk has the whole change or nothing of it.
+// entryChange is an unsynced change of a directory. It records the inode that each name referred to before, or nil
+// for a new name. A rename changes two names, and survives a power loss either completely or not at all.
 type entryChange struct {
 	number uint64
 	before map[string]*inode
@@ -23,11 +23,13 @@ func (i *inode) setEntries(entries map[string]*inode) {
 			before[name].pinned++
 		}
 	}
+
 	i.mu.Lock()
 	i.mu.lastChange++
 	i.changes = append(i.changes, entryChange{i.mu.lastChange, before})
 	i.mu.modified = time.Now()
 	i.mu.Unlock()
+
 	i.applyEntries(entries)
 }
 
@@ -101,6 +103,7 @@ func (i *inode) rename(from, to string) syscall.Errno {
 	case replaced != nil && len(replaced.entries) > 0:
 		return syscall.ENOTEMPTY
 	}
+
 	i.setEntries(map[string]*inode{from: nil, to: moved})
 	return 0
 }

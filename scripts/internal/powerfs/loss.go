@@ -36,6 +36,7 @@ func (f *FS) Restore() { f.gate.set(powerOn, nil) }
 func (f *FS) lose(survives func() bool, losses map[string]Loss) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	var errs []error
 	for _, i := range f.inodes() {
 		loss := losses[i.process]
@@ -49,6 +50,7 @@ func (f *FS) lose(survives func() bool, losses map[string]Loss) error {
 		i.mu.Unlock()
 		losses[i.process] = loss
 	}
+
 	f.renumber()
 	return errors.Join(errs...)
 }
@@ -67,6 +69,8 @@ func (f *FS) renumber() {
 		i.links = 0
 		i.pinned = 0
 	}
+
+	// Walk the directories that survived, breadth first.
 	f.mu.root.links = 1
 	reached := map[*inode]bool{f.mu.root: true}
 	for queue := []*inode{f.mu.root}; len(queue) > 0; queue = queue[1:] {
@@ -81,6 +85,7 @@ func (f *FS) renumber() {
 			}
 		}
 	}
+
 	for _, i := range all {
 		switch {
 		case !reached[i]:

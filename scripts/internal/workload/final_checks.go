@@ -30,6 +30,7 @@ func (w *Workload) ReadKeys(ctx context.Context, number int, keys []string) erro
 		return err
 	}
 	defer c.Close()
+
 	for _, key := range keys {
 		if err := errors.Join(c.mustApply(&history.Operation{Kind: history.Get, Key: key}), ctx.Err()); err != nil {
 			return err
@@ -39,25 +40,45 @@ func (w *Workload) ReadKeys(ctx context.Context, number int, keys []string) erro
 }
 
 // CheckNode checks one node with a new client of that number. The node must list all keys, and read and write
-// the keys in use. A value with a TTL must expire there, also after a write that keeps the TTL.
+// the keys in use. A value with a TTL must expire there, even after a write that keeps the TTL.
 func (w *Workload) CheckNode(ctx context.Context, number int, m *cluster.Member) error {
 	c, err := w.newClientOf(m, number, 0)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	expiring := history.Operation{Kind: history.Put, Key: "expires-" + m.Name, Value: c.NewValue(), TTL: 200 * time.Millisecond}
+
+	expiring := history.Operation{
+		Kind:  history.Put,
+		Key:   "expires-" + m.Name,
+		Value: c.NewValue(),
+		TTL:   200 * time.Millisecond,
+	}
 	if err := c.mustApply(&expiring); err != nil {
 		return fmt.Errorf("at %s: %w", m.Name, err)
 	}
+
 	// The condition fails if the value has expired already.
-	keeping := history.Operation{Client: c.Number, Kind: history.Swap, Key: expiring.Key, Expected: expiring.Value, IfMatch: expiring.ETag, Value: c.NewValue(), KeepTTL: true}
+	keeping := history.Operation{
+		Client:   c.Number,
+		Kind:     history.Swap,
+		Key:      expiring.Key,
+		Expected: expiring.Value,
+		IfMatch:  expiring.ETag,
+		Value:    c.NewValue(),
+		KeepTTL:  true,
+	}
 	if err := c.execute(&keeping, false); err != nil {
 		return fmt.Errorf("at %s: %w", m.Name, err)
 	}
+
 	var operations []history.Operation
 	for _, key := range w.keys(time.Since(w.Start)).Keys {
-		operations = append(operations, history.Operation{Kind: history.Get, Key: key}, history.Operation{Kind: history.Put, Key: key, Value: c.NewValue()})
+		operations = append(operations, history.Operation{Kind: history.Get, Key: key}, history.Operation{
+			Kind:  history.Put,
+			Key:   key,
+			Value: c.NewValue(),
+		})
 	}
 	for i := range operations {
 		if err := c.mustApply(&operations[i]); err != nil {
@@ -67,6 +88,7 @@ func (w *Workload) CheckNode(ctx context.Context, number int, m *cluster.Member)
 	if err := NewSeveralKeys(w, number, 0).listThrough(m.Name, m.URL(), w.UncheckedUpTo); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	return wait.Until(ctx, expiring.Key+" has expired", func(context.Context) error {
@@ -97,6 +119,7 @@ func (w *Workload) WriteLast(number int) func(key string) (string, error) {
 func WaitForHashChecks(ctx context.Context, c *cluster.Cluster, partitions int, damaged ...*cluster.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+
 	const quarantined = "holdfast_replicas_quarantined_total"
 	before := -1.0
 	return c.Wait(ctx, "all replicas are compared", func(ctx context.Context) error {
@@ -118,9 +141,12 @@ func WaitForHashChecks(ctx context.Context, c *cluster.Cluster, partitions int, 
 				corrupt += metrics.Sum(quarantined)
 			}
 		}
+
 		if different+corrupt > 0 {
-			return fmt.Errorf("replicas differ: %v hash checks found a difference, %v corrupt replicas were quarantined", different, corrupt)
+			return fmt.Errorf("replicas differ: %v hash checks found a difference, %v corrupt replicas were quarantined",
+				different, corrupt)
 		}
+
 		if before < 0 {
 			before = equal
 		}

@@ -45,6 +45,7 @@ func (c *SeveralKeys) listThrough(name, address, after string) error {
 			failed = &o
 		}
 	}
+
 	err := c.listPages(listQuery{after: after, hasValues: true, pages: math.MaxInt})
 	if err == nil && failed != nil {
 		err = fmt.Errorf("list all keys through %s, after all faults have ended: %s", name, failed.Detail)
@@ -70,15 +71,20 @@ func (c *SeveralKeys) listPages(q listQuery) error {
 	if q.limit > 0 {
 		query.Set("limit", strconv.Itoa(q.limit))
 	}
+
 	read := c.readPage
 	if q.isStream {
 		read = c.readStream
 	}
+
 	for range q.pages {
 		if q.after != "" {
 			query.Set("after", q.after)
 		}
-		o := history.Operation{Kind: history.List, Page: &history.Page{Prefix: q.prefix, After: q.after, IsStream: q.isStream}}
+		o := history.Operation{
+			Kind: history.List,
+			Page: &history.Page{Prefix: q.prefix, After: q.after, IsStream: q.isStream},
+		}
 		next, err := read(&o, query, q.hasValues)
 		if o.Outcome == history.Applied {
 			if next != "" && next <= q.after {
@@ -86,6 +92,7 @@ func (c *SeveralKeys) listPages(q listQuery) error {
 			}
 			o.Page.Last = next
 		}
+
 		c.Record(o)
 		if err != nil || o.Outcome != history.Applied || next == "" {
 			return err
@@ -109,7 +116,12 @@ func addItem(o *history.Operation, i *jsonItem, hasValues bool) error {
 	if i.Key <= last || !strings.HasPrefix(i.Key, o.Page.Prefix) {
 		return contradiction(o, fmt.Sprintf("it has %q behind %q", i.Key, last))
 	}
-	o.Page.Items = append(o.Page.Items, history.Item{Key: i.Key, ETag: i.ETag, Value: unpad(i.value()), HasValue: hasValues})
+	o.Page.Items = append(o.Page.Items, history.Item{
+		Key:      i.Key,
+		ETag:     i.ETag,
+		Value:    unpad(i.value()),
+		HasValue: hasValues,
+	})
 	return nil
 }
 
@@ -123,6 +135,7 @@ func (c *SeveralKeys) readPage(o *history.Operation, query url.Values, hasValues
 	if o.Outcome != history.Applied {
 		return "", nil
 	}
+
 	var page struct {
 		Items []jsonItem `json:"items"`
 		Next  string     `json:"next"`
@@ -130,6 +143,7 @@ func (c *SeveralKeys) readPage(o *history.Operation, query url.Values, hasValues
 	if err := json.Unmarshal(r.body, &page); err != nil {
 		return "", contradiction(o, err.Error())
 	}
+
 	for i := range page.Items {
 		if err := addItem(o, &page.Items[i], hasValues); err != nil {
 			return "", err
@@ -148,6 +162,7 @@ func (c *SeveralKeys) readStream(o *history.Operation, query url.Values, hasValu
 	if o.Outcome != history.Applied {
 		return "", nil
 	}
+
 	for d := json.NewDecoder(strings.NewReader(string(r.body))); d.More(); {
 		var line struct {
 			jsonItem

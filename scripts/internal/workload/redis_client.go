@@ -20,14 +20,14 @@ import (
 // redisClient sends Redis commands for the keys of the HTTP clients. It retries no command, not even after
 // MOVED: each attempt has a value of its own, so the checks notice a rejected write that is applied.
 //
-// The maps have single keys, and the hash tags of groups.
+// The maps moved, turns and isInDoubt are indexed by a single key, or by the hash tag of a group.
 type redisClient struct {
 	*Session // Client is not used
 	w        *Workload
 	conns    map[*cluster.Member]*redistest.Conn
 	moved    map[string]*cluster.Member // the node that MOVED has named
 	turns    map[string]int             // the last history.Operation.Turn
-	// isInDoubt has the keys with a write of unknown outcome. The client only reads them from then on, because
+	// isInDoubt marks the keys with a write of unknown outcome. The client only reads them from then on, because
 	// each such write may double the time of the check.
 	isInDoubt map[string]bool
 }
@@ -70,6 +70,7 @@ func (c *redisClient) useKey(key string) error {
 		}
 		commands[i] = c.drawCommand(o)
 	}
+
 	return c.exchange(c.nodeOf(key), commands)
 }
 
@@ -81,8 +82,14 @@ func (c *redisClient) useGroup(g group) error {
 		t = &history.Transaction{Then: []history.Operation{{Kind: history.Increment, Key: string(g) + count, Delta: 1}}}
 	}
 	if c.isInDoubt[g.tag()] {
-		t = &history.Transaction{Then: []history.Operation{{Kind: history.Get, Key: string(g) + left}, {Kind: history.Get, Key: string(g) + right}}}
+		t = &history.Transaction{
+			Then: []history.Operation{
+				{Kind: history.Get, Key: string(g) + left},
+				{Kind: history.Get, Key: string(g) + right},
+			},
+		}
 	}
+
 	if len(t.Checks) > 0 {
 		check := t.Checks[0]
 		read := []redisCommand{c.plainCommand(history.Operation{Kind: history.Get, Key: check.Key})}
@@ -91,6 +98,7 @@ func (c *redisClient) useGroup(g group) error {
 			c.disconnect(m) // the connection may still watch the key
 			return err
 		}
+
 		if read[0].Found == check.Absent {
 			t.Then = t.Else
 		}
@@ -110,6 +118,8 @@ func (c *redisClient) nodeOf(keyOrTag string) *cluster.Member {
 
 // exchange sends commands for one key or group in a pipeline, and records them.
 func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (contradictions error) {
+	report := func(err error) { contradictions = errors.Join(contradictions, err) }
+
 	call := time.Since(c.Start)
 	conn, broken := c.connect(m)
 	for i := 0; conn != nil && i < len(commands); i++ {
@@ -118,6 +128,7 @@ func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (cont
 		}
 		conn.Send(commands[i].words...)
 	}
+
 	for i := range commands {
 		o := &commands[i]
 		o.Client = c.Number
@@ -126,10 +137,9 @@ func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (cont
 		o.IsRedis = true
 		o.Outcome = history.NotApplied
 		if broken == nil {
-			var wrong error
-			broken, wrong = c.receive(conn, o)
-			contradictions = errors.Join(contradictions, wrong)
+			broken = c.receive(conn, o, report)
 		}
+
 		o.Return = time.Since(c.Start)
 		if broken != nil {
 			o.Detail = broken.Error()
@@ -139,6 +149,7 @@ func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (cont
 		}
 		c.record(&o.Operation, len(commands) > 1)
 	}
+
 	if broken != nil {
 		c.disconnect(m)
 	}
@@ -148,35 +159,45 @@ func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (cont
 	return contradictions
 }
 
-// receive reads the replies for a command. broken is an error of the connection, and wrong a contradiction.
-func (c *redisClient) receive(conn *redistest.Conn, o *redisCommand) (broken, wrong error) {
+// receive reads the replies for a command, and returns an error if the connection fails. Replies that contradict the
+// documentation are passed to report, because the rest of the pipeline can still be read.
+func (c *redisClient) receive(conn *redistest.Conn, o *redisCommand, report func(error)) error {
 	var rejection redistest.Reply
 	for _, words := range o.queued {
 		r, err := conn.Receive()
 		switch {
 		case err != nil:
-			return err, wrong
+			return err
 		case isRejection(r):
 			rejection = r
 		case r.Type != '+':
-			wrong = unexpectedReply(&o.Operation, words, r)
+			report(unexpectedReply(&o.Operation, words, r))
 		}
 	}
+
 	r, err := conn.Receive()
 	if err != nil {
-		return err, wrong
+		return err
 	}
 	if rejection.Code() != "" && (o.Kind == history.Get || r.Code() == "EXECABORT") {
 		r = rejection // the read is of no use without its WATCH
 	}
+
 	if r.Code() == "MOVED" {
-		i := slices.IndexFunc(c.w.Nodes, func(m *cluster.Member) bool { return strings.HasSuffix(r.Text, " "+m.RedisClusterAddr) })
+		i := slices.IndexFunc(c.w.Nodes, func(m *cluster.Member) bool {
+			return strings.HasSuffix(r.Text, " "+m.RedisClusterAddr)
+		})
 		if i < 0 || !c.usesClusterPort() {
-			return nil, unexpectedReply(&o.Operation, o.words, r)
+			report(unexpectedReply(&o.Operation, o.words, r))
+			return nil
 		}
 		c.moved[o.Key] = c.w.Nodes[i]
 	}
-	return nil, errors.Join(wrong, o.noteReply(r))
+
+	if err := o.noteReply(r); err != nil {
+		report(err)
+	}
+	return nil
 }
 
 // record adds an operation to the history. A write of unknown outcome has no turn: it may be applied at any time.
@@ -188,6 +209,7 @@ func (c *redisClient) record(o *history.Operation, isPipelined bool) {
 		c.turns[o.Key]++
 		o.Turn = c.turns[o.Key]
 	}
+
 	for _, p := range o.Parts() {
 		c.remember(&p)
 	}
@@ -201,6 +223,7 @@ func (c *redisClient) connect(m *cluster.Member) (*redistest.Conn, error) {
 	if conn := c.conns[m]; conn != nil {
 		return conn, nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), operationTimeout)
 	defer cancel()
 	address := m.RedisAddr
@@ -211,13 +234,16 @@ func (c *redisClient) connect(m *cluster.Member) (*redistest.Conn, error) {
 	if c.w.Certificates != nil {
 		dial = c.w.Certificates.DialHTTP
 	}
+
 	raw, err := dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
+
 	conn := redistest.NewConn(raw)
 	conn.Timeout = operationTimeout
-	if r, err := conn.Do("HELLO", strconv.Itoa(2+c.Number/2%2)); err != nil || r.Code() != "" {
+	protocol := 2 + c.Number/2%2 // both ports see both RESP2 and RESP3
+	if r, err := conn.Do("HELLO", strconv.Itoa(protocol)); err != nil || r.Code() != "" {
 		raw.Close()
 		return nil, cmp.Or(err, fmt.Errorf("HELLO: %s", r))
 	}

@@ -35,6 +35,7 @@ func (w *Workload) RunTeller(ctx context.Context, l *ledger.Ledger, number int, 
 		return err
 	}
 	defer c.Close()
+
 	var via teller = httpTeller{c}
 	isRedis := number%2 == 0 && w.Nodes[0].RedisAddr != ""
 	if isRedis {
@@ -42,8 +43,10 @@ func (w *Workload) RunTeller(ctx context.Context, l *ledger.Ledger, number int, 
 		defer r.close()
 		via = redisTeller{r}
 	}
+
 	for err == nil && wait.Sleep(ctx, Between(c.Random, 0, 2*w.Pause+time.Millisecond)) {
-		keys := ledger.Group(c.Random.IntN(2) * c.Random.IntN(ledger.Groups)) // half of all requests compete for group 0
+		// half of all requests compete for group 0
+		keys := ledger.Group(c.Random.IntN(2) * c.Random.IntN(ledger.Groups))
 		if c.Random.IntN(4) == 0 {
 			var state ledger.State
 			if state, err = via.readGroup(keys); err == nil && state != nil {
@@ -51,12 +54,20 @@ func (w *Workload) RunTeller(ctx context.Context, l *ledger.Ledger, number int, 
 			}
 			continue
 		}
+
 		order := c.Random.Perm(len(keys))
-		t := &ledger.Transfer{Client: number, From: keys[order[0]], To: keys[order[1]], Amount: 1 + c.Random.Int64N(1e9), IsRedis: isRedis}
+		t := &ledger.Transfer{
+			Client:  number,
+			From:    keys[order[0]],
+			To:      keys[order[1]],
+			Amount:  1 + c.Random.Int64N(1e9),
+			IsRedis: isRedis,
+		}
 		transfer := via.increment
 		if c.Random.IntN(3) == 0 {
 			transfer = via.update
 		}
+
 		l.Begin(t)
 		var outcome history.Outcome
 		outcome, err = transfer(t)
@@ -76,6 +87,7 @@ func (c httpTeller) do(operation func(context.Context, *client.Client) error) (h
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+
 	var e *client.Error
 	switch err := operation(ctx, c.chooseClient()); {
 	case err == nil:
@@ -100,7 +112,8 @@ func (c httpTeller) readGroup(keys []string) (state ledger.State, err error) {
 
 func (c httpTeller) increment(t *ledger.Transfer) (history.Outcome, error) {
 	return c.do(func(ctx context.Context, via *client.Client) error {
-		_, err := via.Txn().Then(client.IncrementOp(t.From, -t.Amount), client.IncrementOp(t.To, t.Amount), client.IncrementOp(t.Receipt.Key, t.Receipt.Unit)).Do(ctx)
+		_, err := via.Txn().Then(client.IncrementOp(t.From, -t.Amount), client.IncrementOp(t.To, t.Amount),
+			client.IncrementOp(t.Receipt.Key, t.Receipt.Unit)).Do(ctx)
 		return err
 	})
 }
@@ -136,6 +149,7 @@ func (w *Workload) ReadLedger(ctx context.Context, l *ledger.Ledger) (ledger.Sta
 		return nil, err
 	}
 	defer c.Close()
+
 	for last := ledger.State(nil); ; {
 		state, err := readInBatches(ctx, c.chooseClient(), l.Keys())
 		if err != nil || (last != nil && maps.Equal(state, last)) {
@@ -171,7 +185,9 @@ func withoutLedger(operations []history.Operation) []history.Operation {
 	for i := range operations {
 		if o := &operations[i]; o.Page != nil && o.Page.Prefix == "" {
 			page := *o.Page
-			page.Items = slices.DeleteFunc(slices.Clone(page.Items), func(item history.Item) bool { return strings.HasPrefix(item.Key, ledger.Prefix) })
+			page.Items = slices.DeleteFunc(slices.Clone(page.Items), func(item history.Item) bool {
+				return strings.HasPrefix(item.Key, ledger.Prefix)
+			})
 			o.Page = &page
 		}
 	}
