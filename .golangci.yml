@@ -20,6 +20,7 @@ linters:
     - forbidigo
     - gocritic
     - gosec
+    - lll
     - misspell
     - noctx
     - nolintlint
@@ -61,6 +62,9 @@ linters:
         - G115 # conversions of integers: the decoders check ranges, and are fuzzed
         - G304 # paths come from the operator's flags and from our own directories
         - G404 # random numbers here spread load and retries; they guard nothing
+    lll: # the hard limit; most lines stay within 120 columns
+      line-length: 160
+      tab-width: 4
     nolintlint:
       require-explanation: true
       require-specific: true
@@ -332,6 +336,8 @@ linters:
       - path: (^scripts/|_test\.go$)
         linters: [revive]
         text: exported|package-comments
+      - source: '^\s+\w.*\s`\w+:".*"`$' # a struct tag cannot be broken
+        linters: [lll]
       - source: ^\s*// # such a line may continue a sentence
         linters: [gocritic]
         text: a trailing comment needs a subject

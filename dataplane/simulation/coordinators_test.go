@@ -56,7 +56,8 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 		result, replied := leader.proposeWeight(7)
 		w.after(raftLease+2*raftTick, func() {
 			if leader.isRaftLeader || !*replied || *result != nil {
-				t.Errorf("seed %d: after its lease: leads %v, proposal replied %v with %v, want a leader that has stepped down and an unknown outcome", w.seed, leader.isRaftLeader, *replied, *result)
+				t.Errorf("seed %d: after its lease: leads %v, proposal replied %v with %v, want a leader that has stepped down and an unknown outcome",
+					w.seed, leader.isRaftLeader, *replied, *result)
 			}
 		})
 		w.after(3*time.Second, func() {
@@ -134,7 +135,8 @@ func TestStalledIsolatedLeaderKeepsOldMap(t *testing.T) {
 		w.after(3*time.Second, func() {
 			next := w.raft.leader()
 			if !leader.isLeading || next == leader || leader.weight() != 1 || next.weight() != 5 {
-				t.Errorf("seed %d: old leader: leads %v with weight %v, new leader: weight %v; want true, 1 and 5", w.seed, leader.isLeading, leader.weight(), next.weight())
+				t.Errorf("seed %d: old leader: leads %v with weight %v, new leader: weight %v; want true, 1 and 5",
+					w.seed, leader.isLeading, leader.weight(), next.weight())
 			}
 		})
 		w.after(5*time.Second, func() {

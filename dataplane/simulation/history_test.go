@@ -15,7 +15,11 @@ func TestCheckHistory(t *testing.T) {
 		return &span{start: from << tieBits, end: to << tieBits, call: &call{action: replica.Put, outcome: callApplied, sequence: sequence, existed: existed}}
 	}
 	remove := func(from, to int64, sequence uint64) *span {
-		return &span{start: from << tieBits, end: to << tieBits, call: &call{action: replica.Delete, outcome: callApplied, sequence: sequence, existed: sequence != 0}}
+		return &span{
+			start: from << tieBits,
+			end:   to << tieBits,
+			call:  &call{action: replica.Delete, outcome: callApplied, sequence: sequence, existed: sequence != 0},
+		}
 	}
 	get := func(from, to int64, sequence uint64) *span {
 		c := &call{action: replica.Get, outcome: callFound, sequence: sequence}

@@ -59,7 +59,8 @@ func TestRollingRestartCausesNoPause(t *testing.T) {
 		w.profile.callInterval = 10 * time.Millisecond
 	}, func(w *world, r *Result) {
 		if r.Coverage[gracefulShutdowns] < 5 || r.Coverage[handoversRequested] == 0 {
-			t.Errorf("seed %d: %d graceful shutdowns and %d handovers, want at least 5 and 1", r.Seed, r.Coverage[gracefulShutdowns], r.Coverage[handoversRequested])
+			t.Errorf("seed %d: %d graceful shutdowns and %d handovers, want at least 5 and 1",
+				r.Seed, r.Coverage[gracefulShutdowns], r.Coverage[handoversRequested])
 		}
 		for _, c := range w.calls {
 			// Clients of the node that restarts ask another node.

@@ -74,12 +74,20 @@ var scenarios = []scenario{
 	{"partitions move while nodes crash", elastic(only(kindDrain, kindRemove, kindCrash, kindPowerLoss)), movesDone},
 	{"partitions move while links are cut", elastic(only(kindDrain, kindCutOneWay, kindIsolation)), copiesDropped},
 	{"min-in-sync changes while replicas fail", elastic(only(kindSettings, kindCrash, kindIsolation, kindFalseSuspicion)), minInSyncRaised},
-	{"lost disks of coordinators are replaced", elastic(only(kindCoordinatorDiskLost, kindLeaderChange, kindCoordinatorCrash, kindCrash, kindDrain)), coordinatorAdded},
+	{
+		"lost disks of coordinators are replaced",
+		elastic(only(kindCoordinatorDiskLost, kindLeaderChange, kindCoordinatorCrash, kindCrash, kindDrain)),
+		coordinatorAdded,
+	},
 	{"an admin command is reported as not applied, but is applied", elastic(func(w *world) {
 		only(kindDrain, kindRemove, kindWeight, kindPauseMoves, kindLeaderChange, kindCoordinatorOutage, kindCoordinatorCrash)(w)
 		w.profile.unreliableAdmin = 0.4
 	}), adminUnknown},
-	{"a primary hands over while coordinators fail", elastic(only(kindDrain, kindLeaderChange, kindCoordinatorOutage, kindCoordinatorCrash)), handoversRequested},
+	{
+		"a primary hands over while coordinators fail",
+		elastic(only(kindDrain, kindLeaderChange, kindCoordinatorOutage, kindCoordinatorCrash)),
+		handoversRequested,
+	},
 	{"a driver dies between Decide and Finish", transactional(only(kindCrash, kindPowerLoss)), commitRecordsOverdue},
 	{"a paused driver commits after recovery has aborted its try", transactional(only(kindLongPause, kindMovePrimary)), responsesAborted},
 	{"values are renewed on a full disk", func(w *world) {

@@ -109,15 +109,20 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 		t.Errorf("%d schedules have %d calls and %d faults, want at least 200 and 10 in each", schedules, sum.Calls(), sum.Faults())
 	}
 	for _, c := range []counter{
-		takeovers, primariesMoved, replicasRemoved, replicasAdded, configurationsWithEligible, snapshotsInstalled, snapshotsResumed, snapshotsReconnected, faultSnapshotInterrupted, learnersThrottled, unsyncedWritesLost, callsForwarded, localReads,
-		sentFetches, sentRejects, sentReleases, accusationsReversed, responsesFailed, responsesBackpressure, callsOutcomeUnknown, callsUnavailable, faultCoordinatorsRestored, faultCoordinatorsRecreated, faultHistoryOvertaken, faultRestoredMarked, inputsBatched, recordsReordered, commandsDeferred, mapsRecovered,
+		takeovers, primariesMoved, replicasRemoved, replicasAdded, configurationsWithEligible, snapshotsInstalled,
+		snapshotsResumed, snapshotsReconnected, faultSnapshotInterrupted, learnersThrottled, unsyncedWritesLost,
+		callsForwarded, localReads,
+		sentFetches, sentRejects, sentReleases, accusationsReversed, responsesFailed, responsesBackpressure,
+		callsOutcomeUnknown, callsUnavailable, faultCoordinatorsRestored, faultCoordinatorsRecreated,
+		faultHistoryOvertaken, faultRestoredMarked, inputsBatched, recordsReordered, commandsDeferred, mapsRecovered,
 		faultCoordinatorCutOneWay, faultCoordinatorCutBothWays, faultCoordinatorIsolated, faultStaleLeader, faultFollowerStalled, faultLeaderStalled,
 		staleLeaders, staleProposals, raftLeasesLost, commandsLost, oldMapsStreamed, mapStreamsMoved,
 		proposalsDropped, entriesSlowed, learnersPaused, slowNodesFound, slowDisksFound,
 		valuesExpired, localReadsWithTTL, readsNearExpiry, valuesRefreshed, expiriesKept, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
 		watchesSynced, watchesResumed, watchesRestarted, changesWatched, pointsInTimeFound, holdsOver, holdsWithoutLease,
 		transactionsSpanning, transactionsRetried, readsWithoutLocks, readsWithLocks, lockedKeyReads, responsesVoted, responsesAborted, responsesDuplicate,
-		locksAborted, locksOverdue, locksPreempted, transactionGets, commitRecordsOverdue, recoveriesEarly, driversStopped, backupLocksApplied, backupLocksDropped, turnsUsed, turnsCancelled, turnsAbandoned,
+		locksAborted, locksOverdue, locksPreempted, transactionGets, commitRecordsOverdue, recoveriesEarly,
+		driversStopped, backupLocksApplied, backupLocksDropped, turnsUsed, turnsCancelled, turnsAbandoned,
 		adminRetried, adminRepliesLost, adminAttemptsLate, adminResultsLate, adminRejected, adminUnknown,
 	} {
 		if sum[c] == 0 {

@@ -152,7 +152,8 @@ func TestSuspendedCluster(t *testing.T) {
 			}
 			after++
 			if c.outcome == callUnknown || c.outcome == callNotApplied {
-				t.Errorf("seed %d: %s, %v after the cluster resumed, ended with %q, want a response", r.Seed, c, time.Duration(c.startedAt-resumedAt), callOutcomeNames[c.outcome])
+				t.Errorf("seed %d: %s, %v after the cluster resumed, ended with %q, want a response",
+					r.Seed, c, time.Duration(c.startedAt-resumedAt), callOutcomeNames[c.outcome])
 			}
 			slowest = max(slowest, time.Duration(c.returnedAt-c.startedAt))
 		}

@@ -65,7 +65,12 @@ func (b *backups) writeNumbers(ctx context.Context) error {
 	for keys := keysInTurn(b.cluster.Options.Partitions); ctx.Err() == nil; {
 		n := b.acknowledged.Load() + 1
 		o := history.Operation{
-			Client: numberWriter, Kind: history.Put, Key: keys[n%numberKeys], Value: strconv.FormatInt(n, 10), Call: time.Since(b.start), Outcome: history.Unknown,
+			Client:  numberWriter,
+			Kind:    history.Put,
+			Key:     keys[n%numberKeys],
+			Value:   strconv.FormatInt(n, 10),
+			Call:    time.Since(b.start),
+			Outcome: history.Unknown,
 		}
 		for ctx.Err() == nil && o.Outcome != history.Applied { // all attempts are one write
 			if w, err := c.Put(ctx, o.Key, []byte(o.Value), client.IdempotencyKey(o.Value)); err == nil {
@@ -97,7 +102,8 @@ func (b *backups) run(ctx context.Context) (err error) {
 	attempts := 0
 	lastAt := time.Now()
 	defer func() {
-		fmt.Printf("%d backups had %d consecutive numbers, of %d in all; %d attempts ended without a backup\n", b.made.Load(), numberKeys, b.acknowledged.Load(), attempts-int(b.made.Load()))
+		fmt.Printf("%d backups had %d consecutive numbers, of %d in all; %d attempts ended without a backup\n",
+			b.made.Load(), numberKeys, b.acknowledged.Load(), attempts-int(b.made.Load()))
 	}()
 	for wait.Sleep(ctx, 10*time.Millisecond) {
 		name := strconv.Itoa(attempts)

@@ -89,12 +89,21 @@ var powerBugs = []bug{
 
 var damageBugs = []bug{
 	// A restarted node trusts the end of its WAL: rule T4 is left out.
-	{name: "trusted-wal", noticedBy: walTail, edits: edit("dataplane/internal/replication/replica/executor_group.go", "r.unverified = !c.Verified", "r.unverified = false")},
+	{
+		name:      "trusted-wal",
+		noticedBy: walTail,
+		edits: edit("dataplane/internal/replication/replica/executor_group.go",
+			"r.unverified = !c.Verified", "r.unverified = false"),
+	},
 }
 
 var upgradeBugs = []bug{
 	// A node prevents a rollback as soon as it runs the new binary.
-	{name: "converts-at-start", edits: edit("dataplane/cluster.go", "RaiseClusterVersion(m.ClusterVersion)", "RaiseClusterVersion(partition.HighestClusterVersion())")},
+	{
+		name: "converts-at-start",
+		edits: edit("dataplane/cluster.go", "RaiseClusterVersion(m.ClusterVersion)",
+			"RaiseClusterVersion(partition.HighestClusterVersion())"),
+	},
 }
 
 var exampleBugs = []bug{

@@ -13,7 +13,10 @@ import (
 
 func TestLiesMatchTheirFiles(t *testing.T) {
 	t.Parallel()
-	files := []string{"n1/wal/0001.wal", "n1/wal/0001.start", "n1/wal/", "n1/partitions/00042.db", "c1/raft.db", "n1/store.json.tmp", "n1/store.json", "n1/", "/"}
+	files := []string{
+		"n1/wal/0001.wal", "n1/wal/0001.start", "n1/wal/", "n1/partitions/00042.db", "c1/raft.db",
+		"n1/store.json.tmp", "n1/store.json", "n1/", "/",
+	}
 	want := map[string]string{
 		"wal": "n1/wal/0001.wal", "directories": "n1/wal/ n1/ /", "partitions": "n1/partitions/00042.db",
 		"raft": "c1/raft.db", "store": "n1/store.json.tmp n1/store.json",
@@ -65,7 +68,8 @@ func TestInconclusiveRunIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	var r powerLosses
-	if got, want := r.add(map[string]powerfs.Loss{"n1": {Bytes: 7, Names: 1}, "c2": {Names: 2}}, c.Members()), "c2 lost 0 bytes, 2 names; n1 lost 7 bytes, 1 names"; got != want {
+	losses := map[string]powerfs.Loss{"n1": {Bytes: 7, Names: 1}, "c2": {Names: 2}}
+	if got, want := r.add(losses, c.Members()), "c2 lost 0 bytes, 2 names; n1 lost 7 bytes, 1 names"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if err := r.checkEnough(1000); err == nil || !strings.Contains(err.Error(), "no coordinator lost a byte") {

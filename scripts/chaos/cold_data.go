@@ -35,7 +35,12 @@ var wantedColdReads = map[string]float64{"request": 1000, "list": 100}
 func saveBallast(ctx context.Context, like *cluster.Options, dir string) error {
 	keys := int(like.Machine.Memory) * 3 / 2 * like.Nodes / min(3, like.Nodes) / ballastValueSize
 	fmt.Printf("write %d MiB of ballast\n", keys*ballastValueSize>>20)
-	o := cluster.Options{Binary: like.Binary, Nodes: like.Nodes, Partitions: like.Partitions, NodeFlags: []string{"--memtable-size", "32MiB", "--wal-retention", "32MiB"}}
+	o := cluster.Options{
+		Binary:     like.Binary,
+		Nodes:      like.Nodes,
+		Partitions: like.Partitions,
+		NodeFlags:  []string{"--memtable-size", "32MiB", "--wal-retention", "32MiB"},
+	}
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		if err := c.LiftThrottle(ctx); err != nil { // a repair must end within recoveryTimeout
 			return err

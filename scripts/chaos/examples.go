@@ -72,7 +72,13 @@ func (c *examplesCommand) newTrial(name string) trial {
 			if n.isEphemeral {
 				m.ExpectExit(removedText)
 			}
-			return append([]string{cmp.Or(c.Server, filepath.Join(n.dir, serverFile)), "-id", m.Name, "-coordinators", strings.Join(coordinators, ",")}, e.arguments(m)...)
+			return append([]string{
+				cmp.Or(c.Server, filepath.Join(n.dir, serverFile)),
+				"-id",
+				m.Name,
+				"-coordinators",
+				strings.Join(coordinators, ","),
+			}, e.arguments(m)...)
 		}
 		n.longestPause = 8 * time.Second // a lease is shorter
 		n.awaitRecovery = func(ctx context.Context) error {

@@ -327,7 +327,8 @@ func (t *faultsTest) checkEnoughOfEach(f *workload.Findings) error {
 	const want = 20
 	switch {
 	case t.flags.Lists > 0 && min(f.Pages, f.GroupReads, f.Transactions, f.BatchOperations) < want:
-		return inconclusive("%d pages of lists, %d reads of keys that are written together, %d transactions and %d operations in batches, want at least %d of each",
+		return inconclusive("%d pages of lists, %d reads of keys that are written together, "+
+			"%d transactions and %d operations in batches, want at least %d of each",
 			f.Pages, f.GroupReads, f.Transactions, f.BatchOperations, want)
 	case t.flags.Redis > 0 && min(f.RedisTransactions, f.Pipelined) < want:
 		return inconclusive("%d Redis transactions and %d Redis commands in pipelines, want at least %d of each", f.RedisTransactions, f.Pipelined, want)

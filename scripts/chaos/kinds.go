@@ -92,7 +92,13 @@ var kinds = []kind{
 	{name: "failed disk of a coordinator", weight: 8, needs: failingDisks, inject: (*nemesis).failCoordinatorDisk},
 	{name: "slow disk of a coordinator", weight: 6, needs: failingDisks, inject: slowDisk(oneCoordinator)},
 	{name: "stalled disk of the leader", weight: 8, needs: failingDisks, inject: stallLeader(noMember)},
-	{name: "stalled disk of the leader, kill node", weight: 8, needs: failingDisks, inject: stallLeader(oneNode), outage: outageLimit{longest: 5 * time.Second}},
+	{
+		name:   "stalled disk of the leader, kill node",
+		weight: 8,
+		needs:  failingDisks,
+		inject: stallLeader(oneNode),
+		outage: outageLimit{longest: 5 * time.Second},
+	},
 	{name: powerLoss, needs: failingDisks, inject: (*nemesis).cutPower, outage: outageLimit{10 * time.Second, true}},
 
 	{name: "stale requests", isLong: true, inject: (*nemesis).sendStaleRequests},

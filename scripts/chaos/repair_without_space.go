@@ -127,7 +127,8 @@ func (n *nemesis) waitsForSpace(ctx context.Context, m *cluster.Member, before i
 	}
 	id := partition.NodeID(m.Name)
 	if counts[id] <= before || len(moves.Moves) > 0 || len(moves.Unplaced) == 0 {
-		return fmt.Errorf("%s had %d replicas, and has %d; %d moves are under way; partitions that fit nowhere: %v", id, before, counts[id], len(moves.Moves), moves.Unplaced)
+		return fmt.Errorf("%s had %d replicas, and has %d; %d moves are under way; partitions that fit nowhere: %v",
+			id, before, counts[id], len(moves.Moves), moves.Unplaced)
 	}
 	return nil
 }

@@ -94,7 +94,9 @@ func checkOutages(outages []outage, longest time.Duration) error {
 	var errs []error
 	for _, o := range outages {
 		if o.isTooLong(longest) {
-			errs = append(errs, fmt.Errorf("%s took no write for %.1f s from %.1f s on: %s", o.key, o.length().Seconds(), o.start.Seconds(), o.fault.description))
+			errs = append(errs,
+				fmt.Errorf("%s took no write for %.1f s from %.1f s on: %s",
+					o.key, o.length().Seconds(), o.start.Seconds(), o.fault.description))
 		}
 	}
 	return errors.Join(errs...)
@@ -188,7 +190,11 @@ func (n *nemesis) watchStarvation(ctx context.Context) (starved []*fault) {
 		now := time.Since(n.start)
 		if late := now - last - interval; late > 300*time.Millisecond {
 			starved = append(starved, &fault{
-				kind: starvation, description: fmt.Sprintf("the machine was too busy for %v", late.Round(time.Millisecond)), start: last, end: now, recovered: now,
+				kind:        starvation,
+				description: fmt.Sprintf("the machine was too busy for %v", late.Round(time.Millisecond)),
+				start:       last,
+				end:         now,
+				recovered:   now,
 			})
 		}
 		last = now

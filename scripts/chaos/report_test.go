@@ -26,8 +26,16 @@ func TestReport(t *testing.T) {
 	printReport(&out, []history.Operation{
 		operation(0, 1, history.Operation{Kind: history.Put, Value: "1"}),
 		operation(100, 2101, history.Operation{Kind: history.Put, Value: "2", Found: true, Node: "n3"}),
-		operation(5, 6, history.Operation{Kind: history.Get, Outcome: history.NotApplied, Detail: `get "k": no result: partition-1 had no primary within 9.7s (503 unavailable); given up: context deadline exceeded`}),
-		operation(5, 6, history.Operation{Kind: history.Put, Outcome: history.NotApplied, Detail: `put "k": not applied: never sent: dial tcp 127.0.0.1:1: connect: connection refused`}),
+		operation(5, 6, history.Operation{
+			Kind:    history.Get,
+			Outcome: history.NotApplied,
+			Detail:  `get "k": no result: partition-1 had no primary within 9.7s (503 unavailable); given up: context deadline exceeded`,
+		}),
+		operation(5, 6, history.Operation{
+			Kind:    history.Put,
+			Outcome: history.NotApplied,
+			Detail:  `put "k": not applied: never sent: dial tcp 127.0.0.1:1: connect: connection refused`,
+		}),
 		operation(5, 6, history.Operation{Kind: history.Put, Value: "3", Outcome: history.Unknown}),
 	}, []*fault{{start: 50 * time.Millisecond, end: 90 * time.Millisecond, kind: "kill node"}}, 3*time.Second)
 	for _, want := range []string{"2 writes acknowledged", "1 of unknown outcome", "1 503 unavailable", "1 connection refused",

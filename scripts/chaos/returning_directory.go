@@ -40,7 +40,8 @@ func (n *nemesis) returnDirectory(ctx context.Context, kind string, round int) e
 	if err := errors.Join(behind.Kill(), n.sendUntilApplied(cluster.Throttle(throttle))); err != nil {
 		return err
 	}
-	if err := errors.Join(current.Kill(), replaced.Kill(), os.Rename(replaced.Data, replacement), os.Rename(old, replaced.Data), behind.Start(), replaced.Start()); err != nil {
+	if err := errors.Join(current.Kill(), replaced.Kill(), os.Rename(replaced.Data, replacement),
+		os.Rename(old, replaced.Data), behind.Start(), replaced.Start()); err != nil {
 		return err
 	}
 	if err := n.checkNoLeader(ctx, behind, replaced); err != nil {

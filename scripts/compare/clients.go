@@ -160,7 +160,8 @@ func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users 
 
 // reportResults prints the results of each application with Holdfast and with Redis, and returns Holdfast's failures.
 func reportResults(ours, theirs []*user) error {
-	fmt.Println("\n| client | mode | retries | requests: Holdfast; Redis | errors | refused at the only address | writes lost | INCRs beyond those sent |\n|---|---|---|---|---|---|---|---|")
+	fmt.Println("\n| client | mode | retries | requests: Holdfast; " +
+		"Redis | errors | refused at the only address | writes lost | INCRs beyond those sent |\n|---|---|---|---|---|---|---|---|")
 	var failures []error
 	for i, u := range ours {
 		r := theirs[i]

@@ -26,7 +26,8 @@ var productTerms = map[string]string{
 // have kept their names.
 func TestNoOldCommands(t *testing.T) {
 	t.Parallel()
-	old := regexp.MustCompile(`holdfast (plan|pause|resume|throttle|salvage|fork|unsafe-recover|recover-map|accept-start|new-lineage|coordinators mark-restored)\b`)
+	old := regexp.MustCompile(`holdfast (plan|pause|resume|throttle|salvage|fork|` +
+		`unsafe-recover|recover-map|accept-start|new-lineage|coordinators mark-restored)\b`)
 	for _, path := range sourceFiles(t, ".js", ".json") {
 		if path == "CHANGELOG.md" || strings.Contains(path, "old_names") {
 			continue

@@ -40,7 +40,9 @@ func (c *writeCommand) Run(ctx context.Context) error {
 	path := filepath.Join(archives, c.Version+".zip")
 	first := partition.LatestClusterVersion.Mark().Release
 	if _, err := os.Stat(filepath.Join(archives, first+".zip")); err != nil && c.Version != first {
-		return fmt.Errorf("cluster version %d says that it begins with release %s, which is not released: release that, or change the name in partition/cluster_version.go", partition.LatestClusterVersion, first)
+		return fmt.Errorf("cluster version %d says that it begins with release %s, "+
+			"which is not released: release that, or change the name in partition/cluster_version.go",
+			partition.LatestClusterVersion, first)
 	}
 	if _, err := os.Stat(path); err == nil {
 		return fmt.Errorf("%s exists, and the files of a release never change", path)
@@ -137,7 +139,8 @@ func checkArchive(ctx context.Context, binary, dir string, archive []byte) error
 	}
 	var logs golden.Logs
 	var responses responses
-	if err := errors.Join(os.CopyFS(dir, r), readJSON(filepath.Join(dir, logsFile), &logs), readJSON(filepath.Join(dir, responsesFile), &responses)); err != nil {
+	if err := errors.Join(os.CopyFS(dir, r), readJSON(filepath.Join(dir, logsFile), &logs),
+		readJSON(filepath.Join(dir, responsesFile), &responses)); err != nil {
 		return err
 	}
 	if err := logs.Check(dir); err != nil {

@@ -65,7 +65,12 @@ func buildImage(t *testing.T, roots string) v1.Image {
 				config.Volumes[path] = struct{}{}
 			}
 		case *instructions.HealthCheckCommand:
-			config.Healthcheck = &v1.HealthConfig{Test: c.Health.Test, Interval: c.Health.Interval, Timeout: c.Health.Timeout, StartPeriod: c.Health.StartPeriod}
+			config.Healthcheck = &v1.HealthConfig{
+				Test:        c.Health.Test,
+				Interval:    c.Health.Interval,
+				Timeout:     c.Health.Timeout,
+				StartPeriod: c.Health.StartPeriod,
+			}
 		case *instructions.EntrypointCommand:
 			config.Entrypoint = commandLine(c.ShellDependantCmdLine)
 		case *instructions.CmdCommand:

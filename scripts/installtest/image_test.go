@@ -39,7 +39,8 @@ func testHealthCheck(t *testing.T, image unpackedImage) {
 		t.Fatal("the image has no health check")
 	}
 	succeeds(t, func() *exec.Cmd { return c.healthCheck(t, image.Healthcheck.Test) })
-	if status := readFile(t, "/proc", fmt.Sprint(c.cmd.Process.Pid), "status"); strings.Contains(status, "\nUid:\t0\t") || !strings.Contains(status, "Name:\tholdfast\n") {
+	status := readFile(t, "/proc", fmt.Sprint(c.cmd.Process.Pid), "status")
+	if strings.Contains(status, "\nUid:\t0\t") || !strings.Contains(status, "Name:\tholdfast\n") {
 		t.Errorf("got the process\n%s\nwant holdfast, not as root", status)
 	}
 	c.env = append(c.env, "HOLDFAST_SERVER=127.0.0.1:7080")

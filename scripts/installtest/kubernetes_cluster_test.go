@@ -160,12 +160,14 @@ const createVolumes = `
 const createS3Certificates = `
 	for trust in public private; do
 		mkdir -p "$1/$trust"
-		openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=$trust -addext subjectAltName=IP:10.0.0.4 -keyout "$1/$trust/private.key" -out "$1/$trust/public.crt"
+		openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=$trust -addext subjectAltName=IP:10.0.0.4 \
+			-keyout "$1/$trust/private.key" -out "$1/$trust/public.crt"
 	done`
 
 func startKubernetes(t *testing.T) kubernetes {
 	t.Helper()
-	debian := newDebian(t, "containerd", "runc", "containernetworking-plugins", "catatonit", "iproute2", "iptables", "conntrack", "openssl", "curl", "redis-tools")
+	debian := newDebian(t, "containerd", "runc", "containernetworking-plugins", "catatonit", "iproute2", "iptables",
+		"conntrack", "openssl", "curl", "redis-tools")
 	home := filepath.Join(debian, "root")
 	run(t, shell(createS3Certificates, filepath.Join(home, "s3")))
 	writeImages(t, debian, buildImage(t, filepath.Join(home, "s3/public/public.crt")))
@@ -180,7 +182,8 @@ func startKubernetes(t *testing.T) kubernetes {
 		machines = append(machines, k.machine)
 	}
 	run(t, shell(`
-		cp "$1"/{etcd,coredns,kube-apiserver,kube-controller-manager,kube-scheduler,kube-proxy,kubectl,helm,minio} "$2/bin/tools/cert-manager" "$3/usr/local/bin"
+		cp "$1"/{etcd,coredns,kube-apiserver,kube-controller-manager,kube-scheduler,kube-proxy,kubectl,helm,minio} \
+			"$2/bin/tools/cert-manager" "$3/usr/local/bin"
 		mkdir "$3/root/scripts"
 		cp -rL "$2/scripts/deploy" "$3/root/scripts"`, kubernetesTool(""), repository, k.root))
 	run(t, k.shell(startControlPlane))

@@ -46,7 +46,9 @@ func (k kubernetes) useNamespace(t *testing.T) {
 				kubectl get pods -o wide
 				kubectl events --types Warning | tail -20
 				kubectl exec coordinator-0 -- holdfast status
-				for pod in $(kubectl get pods -o name); do kubectl logs --prefix --all-containers --ignore-errors $pod | grep -v component=raft | tail; done; true`))
+				for pod in $(kubectl get pods -o name); do
+					kubectl logs --prefix --all-containers --ignore-errors $pod | grep -v component=raft | tail
+				done; true`))
 			t.Log(out, err)
 		}
 		run(t, k.shell(`
@@ -243,7 +245,8 @@ func testBackups(t *testing.T, k kubernetes, c *serviceClient) {
 	public := k.startS3(t, "public", 9000)
 	private := k.startS3(t, "private", 9001)
 	c.during(t, func() {
-		k.follow(t, "(umask 077; openssl rand", "=ID", "=minioadmin", "=SECRET", "=minioadmin", "--from-file=backup.key", "--from-file=backup.key --from-file=ca.crt=s3/private/public.crt",
+		k.follow(t, "(umask 077; openssl rand", "=ID", "=minioadmin", "=SECRET", "=minioadmin",
+			"--from-file=backup.key", "--from-file=backup.key --from-file=ca.crt=s3/private/public.crt",
 			"s3://shop-backups/production", "'"+private+"'")
 		k.awaitHealthy(t)
 	})
@@ -272,14 +275,16 @@ func testMonitoring(t *testing.T, k kubernetes) {
 		kubectl get pods -l app=holdfast --no-headers -o "custom-columns=:status.podIP,:spec.containers[0].ports[?(@.name==\"$(field port)\")].containerPort" |
 			while read -r ip port; do curl -fsS --cacert scrape.crt --oauth2-bearer "$token" --connect-to "::$ip:$port" -H "Host: $ip:$port" $url; done |
 			grep -c '^holdfast_certificate_reload_failed 0'`, run(t, k.shell("kubectl get pods -l app=holdfast -o name | wc -l")))
-	check(t, k.prints("kubectl get prometheusrule holdfast -o jsonpath={..alert} | wc -w", run(t, k.shell("grep -c -- '- alert:' scripts/deploy/monitoring/alerts.yml"))))
+	check(t, k.prints("kubectl get prometheusrule holdfast -o jsonpath={..alert} | wc -w",
+		run(t, k.shell("grep -c -- '- alert:' scripts/deploy/monitoring/alerts.yml"))))
 	check(t, k.prints(`kubectl get configmap holdfast-dashboard -o 'jsonpath={.data.holdfast\.json}' | cmp - scripts/deploy/monitoring/dashboard.json`, ""))
 }
 
 // A cluster in three zones gets its certificates from cert-manager. Neither a renewal nor another node restarts a pod.
 func testCertManager(t *testing.T, k kubernetes) {
 	const definitions = "deploy/crds/cert-manager.io_"
-	k.installDefinitions(t, "github.com/cert-manager/cert-manager", definitions+"issuers.yaml", definitions+"clusterissuers.yaml", definitions+"certificates.yaml", definitions+"certificaterequests.yaml")
+	k.installDefinitions(t, "github.com/cert-manager/cert-manager", definitions+"issuers.yaml",
+		definitions+"clusterissuers.yaml", definitions+"certificates.yaml", definitions+"certificaterequests.yaml")
 	run(t, k.shell(defineDaemon+"\ndaemon cert-manager cert-manager"))
 	zones := map[string]string{"m1": "a", "m2": "a", "m3": "b", "m4": "c"}
 	for machine, zone := range zones {
@@ -345,7 +350,8 @@ func testTrial(t *testing.T, k kubernetes) {
 
 // Five nodes share four machines. The cluster shrinks as documented, grows again, and survives shrinking without a drain.
 func testScale(t *testing.T, k kubernetes) {
-	run(t, k.shell(install+"--set trial=true,flags.coordinator.partitions=32,flags.coordinator.replace-after=30s --set nodes=5,flags.coordinator.expect-nodes=5"))
+	run(t, k.shell(install+"--set trial=true,flags.coordinator.partitions=32,flags.coordinator.replace-after=30s "+
+		"--set nodes=5,flags.coordinator.expect-nodes=5"))
 	k.awaitHealthy(t)
 	k.awaitSpread(t)
 	c := k.newClient(t)

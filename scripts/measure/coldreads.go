@@ -75,7 +75,14 @@ func (r *coldReadsCommand) read(ctx context.Context, at *cluster.Member) (reads 
 	var writes *load.Result
 	var group errgroup.Group
 	group.Go(func() (err error) {
-		writes, err = load.Run(ctx, load.Config{Targets: []string{at.HTTP}, Connections: 1, Rate: 20, Duration: r.Duration, Keys: ycsb.Partitions, KeyPrefix: "hot-"})
+		writes, err = load.Run(ctx, load.Config{
+			Targets:     []string{at.HTTP},
+			Connections: 1,
+			Rate:        20,
+			Duration:    r.Duration,
+			Keys:        ycsb.Partitions,
+			KeyPrefix:   "hot-",
+		})
 		return err
 	})
 	reads, err = load.RepeatDespiteErrors(ctx, load.Pace{Duration: r.Duration}, readers)

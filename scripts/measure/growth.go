@@ -58,7 +58,8 @@ func (g *growthCommand) Run(ctx context.Context) error {
 	}
 	fmt.Println("CPU is that of all servers; a PUT's includes its flushes. Memory and disk are sums, too. x: against the first line.")
 	fmt.Println("\n                         | PUT                                  flushed | GET                                  |   memory, MiB      disk")
-	fmt.Println("    keys    value  parts.|    /s   CPU µs       x  p99 ms      x    keys |    /s   CPU µs       x  p99 ms      x | resident  anon.     MiB   took")
+	fmt.Println("    keys    value  parts.|    /s   CPU µs       x  p99 ms      x    keys |    /s   CPU µs       x " +
+		" p99 ms      x | resident  anon.     MiB   took")
 	var first *cost
 	for _, w := range g.sizes() {
 		o := g.Options(workNodes)

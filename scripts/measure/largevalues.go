@@ -153,7 +153,8 @@ func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, be
 	putP99 := puts.All.Milliseconds(99)
 	fmt.Printf("  beside %2d: GET %6.0f/s p99 %.1f ms, PUT %5.0f/s p50 %.1f p95 %.1f p99 %.1f ms, %d failed; ",
 		beside, gets.Rate(), getP99, puts.Rate(), putP50, puts.All.Milliseconds(95), putP99, gets.Failed()+puts.Failed())
-	fmt.Printf("large %5.2f/s p99 %.0f ms, %d failed, %.0f MiB allocated for each; ", large.Rate(), large.All.Milliseconds(99), large.Failed(), allocatedEach/(1<<20))
+	fmt.Printf("large %5.2f/s p99 %.0f ms, %d failed, %.0f MiB allocated for each; ",
+		large.Rate(), large.All.Milliseconds(99), large.Failed(), allocatedEach/(1<<20))
 	fmt.Printf("%d map changes, %.1f cores, %d MiB resident\n", mapChanges, cpu.Seconds()/gets.Elapsed.Seconds(), memory>>20)
 	for i, statistic := range [largeValuesColumns]float64{getP99, putP50, putP99, gets.Rate(), puts.Rate(), large.Rate(), float64(mapChanges)} {
 		row[i] = append(row[i], statistic)

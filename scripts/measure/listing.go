@@ -41,7 +41,8 @@ func (l *listingCommand) Run(ctx context.Context) error {
 
 func (l *listingCommand) measure(ctx context.Context, c *cluster.Cluster, keys int) error {
 	start := time.Now()
-	if err := bench.FillStore(ctx, c.HTTPAddresses(), bench.NewHoldfastStore, bench.SpreadPrefix, keys, 1000, []byte(strings.Repeat("v", l.ValueSize))); err != nil {
+	if err := bench.FillStore(ctx, c.HTTPAddresses(), bench.NewHoldfastStore, bench.SpreadPrefix, keys, 1000,
+		[]byte(strings.Repeat("v", l.ValueSize))); err != nil {
 		return err
 	}
 	fmt.Printf("%d keys, values of %d bytes, written in %.0f s\n", keys, l.ValueSize, time.Since(start).Seconds())
@@ -102,7 +103,8 @@ func printStream(ctx context.Context, c *cluster.Cluster, from *cluster.Member, 
 	if lines != keys+1 {
 		return fmt.Errorf("%s: got %d lines, want %d and the end", path, lines, keys)
 	}
-	fmt.Printf("%-18s %7.0f %11.2f µs %10d MiB %6d MiB\n", path, float64(keys)/elapsed.Seconds(), float64(cpu.Nanoseconds())/1000/float64(keys), before>>20, largest>>20)
+	fmt.Printf("%-18s %7.0f %11.2f µs %10d MiB %6d MiB\n",
+		path, float64(keys)/elapsed.Seconds(), float64(cpu.Nanoseconds())/1000/float64(keys), before>>20, largest>>20)
 	return nil
 }
 

@@ -112,7 +112,12 @@ func (j *maintenanceJob) time(ctx context.Context, c *cluster.Cluster, r *ycsb.R
 	start := time.Now()
 	err = j.run(ctx, c)
 	used := disk.Counters().Since(before)
-	return []string{fmt.Sprintf("%.1f s", time.Since(start).Seconds()), humanize.Comma(used.Reads), humanize.Comma(used.Writes), humanize.Bytes(uint64(used.Bytes))}, err
+	return []string{
+		fmt.Sprintf("%.1f s", time.Since(start).Seconds()),
+		humanize.Comma(used.Reads),
+		humanize.Comma(used.Writes),
+		humanize.Bytes(uint64(used.Bytes)),
+	}, err
 }
 
 func crashNode(ctx context.Context, c *cluster.Cluster, r *ycsb.Runner) error {

@@ -44,7 +44,8 @@ func (t *transactionsCommand) Run(ctx context.Context) error {
 				return err
 			}
 		}
-		fmt.Printf("\n%d clients on %d accounts. A share is the transfers of a client, or of a node's mean client, over the mean of all.\n", t.Clients, t.Accounts)
+		fmt.Printf("\n%d clients on %d accounts. A share is the transfers of a client, or of a node's mean client, over the mean of all.\n",
+			t.Clients, t.Accounts)
 		fmt.Printf("%-11s%s     slowest   least share: client   node\n", "transfer", bench.StatsHeader)
 		if err := t.compete(ctx, c, "increments", transferByIncrements); err != nil {
 			return err
@@ -117,7 +118,10 @@ func (t *transactionsCommand) compete(ctx context.Context, c *cluster.Cluster, n
 	counts := make([]float64, t.Clients)
 	var calls []load.Call
 	for i := range clients {
-		if clients[i], err = client.New(client.Config{Servers: []string{c.Nodes[i%len(c.Nodes)].HTTP}, Timeout: t.Contention + bench.RequestTimeout}); err != nil {
+		if clients[i], err = client.New(client.Config{
+			Servers: []string{c.Nodes[i%len(c.Nodes)].HTTP},
+			Timeout: t.Contention + bench.RequestTimeout,
+		}); err != nil {
 			return err
 		}
 		defer clients[i].Close()
@@ -132,7 +136,9 @@ func (t *transactionsCommand) compete(ctx context.Context, c *cluster.Cluster, n
 	if err := stats.Add(c.Processes(), func() (*load.Round, error) { return load.Repeat(ctx, load.Pace{Duration: t.Contention}, calls) }); err != nil {
 		return err
 	}
-	fmt.Printf("%-10s%v %8.0f ms %21.2f %6.2f\n", name, &stats, stats.Latencies.Milliseconds(100), leastShare(counts, len(counts)), leastShare(counts, len(c.Nodes)))
+	fmt.Printf("%-10s%v %8.0f ms %21.2f %6.2f\n",
+		name, &stats, stats.Latencies.Milliseconds(100), leastShare(counts, len(counts)),
+		leastShare(counts, len(c.Nodes)))
 	return clients[0].Update(ctx, accounts, func(values map[string]*client.Value) ([]client.Op, error) {
 		sum := 0
 		for _, v := range values {

@@ -112,7 +112,9 @@ func (w *watchesCommand) printCost(ctx context.Context, c *cluster.Cluster, name
 		if err != nil {
 			return err
 		}
-		fmt.Printf("%5d %-22s %10d KiB %14.0f µs\n", count, name, (after-before)/int64(count)>>10, float64((f.CPU-idle).Microseconds())/float64(f.Latencies.Count()))
+		fmt.Printf("%5d %-22s %10d KiB %14.0f µs\n",
+			count, name, (after-before)/int64(count)>>10,
+			float64((f.CPU-idle).Microseconds())/float64(f.Latencies.Count()))
 		return nil
 	})
 }

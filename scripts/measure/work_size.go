@@ -82,7 +82,8 @@ func (w workSize) repeatForCycle(ctx context.Context, c *cluster.Cluster, longes
 
 // writeCycle writes batches of random keys for a cycle, and returns the batches a second.
 func (w workSize) writeCycle(ctx context.Context, c *cluster.Cluster, connections int, longest time.Duration) (rate float64, err error) {
-	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, connections, func(s bench.Store) load.Call { return withRetries(w.randomBatch(s)) })
+	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, connections,
+		func(s bench.Store) load.Call { return withRetries(w.randomBatch(s)) })
 	defer closeAll()
 	var batches int64
 	start := time.Now()

@@ -41,7 +41,8 @@ func (y *ycsbCommand) Run(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", build.Name, err)
 		}
 	}
-	report.Host = fmt.Sprintf("Measured with %s, for %v each. Servers, disks and clients share %d cores.", strings.Join(versions, " and "), y.Duration, runtime.NumCPU())
+	report.Host = fmt.Sprintf("Measured with %s, for %v each. Servers, disks and clients share %d cores.",
+		strings.Join(versions, " and "), y.Duration, runtime.NumCPU())
 	fmt.Printf("\n%s\nThe results and the plot are in %s\n", report.Markdown(), y.Out)
 	if err := report.Save(y.Out); err != nil || !y.Publish {
 		return err

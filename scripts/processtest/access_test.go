@@ -145,7 +145,8 @@ func TestPermissionsOfClients(t *testing.T) {
 		if got := statusOf(t, m, token, "other"); got != http.StatusForbidden {
 			t.Errorf("other key at %s: got %d, want 403", m.Name, got)
 		}
-		if r, err := m.Do(t.Context(), http.MethodGet, "/v1/kv/app/k", "", "Authorization", "Bearer hf_a_b"); err != nil || r.Status != http.StatusUnauthorized {
+		r, err := m.Do(t.Context(), http.MethodGet, "/v1/kv/app/k", "", "Authorization", "Bearer hf_a_b")
+		if err != nil || r.Status != http.StatusUnauthorized {
 			t.Errorf("wrong token at %s: got %v, %v, want 401", m.Name, r, err)
 		}
 	}
@@ -214,8 +215,18 @@ func checkNodeIsNoClient(t *testing.T, m *processes.Member) {
 	t.Helper()
 	own, err := tls.LoadX509KeyPair(filepath.Join(m.Certs, certs.NodeFile), filepath.Join(m.Certs, certs.NodeKeyFile))
 	must(t, err)
-	asNode := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{Certificates: []tls.Certificate{own}, InsecureSkipVerify: true}}}
-	for path, want := range map[string]int{"/v1/kv/app/k": http.StatusForbidden, "/v1/debug/settings": http.StatusForbidden, "/metrics": http.StatusOK, "/v1/partitions": http.StatusOK} {
+	asNode := &http.Client{
+		Transport: &http.Transport{
+			DisableKeepAlives: true,
+			TLSClientConfig:   &tls.Config{Certificates: []tls.Certificate{own}, InsecureSkipVerify: true},
+		},
+	}
+	for path, want := range map[string]int{
+		"/v1/kv/app/k":       http.StatusForbidden,
+		"/v1/debug/settings": http.StatusForbidden,
+		"/metrics":           http.StatusOK,
+		"/v1/partitions":     http.StatusOK,
+	} {
 		response, err := asNode.Get(m.URL() + path)
 		must(t, err)
 		response.Body.Close()

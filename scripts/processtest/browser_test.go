@@ -107,7 +107,8 @@ func TestWebPagesCannotReachCluster(t *testing.T) {
 	titleOf := func(page string) string { return evaluate[string](b.openForeign(page), "document.title") }
 	put := func(key, value, contentType string) {
 		t.Helper()
-		if r, err := node.Do(t.Context(), http.MethodPut, "/v1/kv/"+key, value, "Content-Type", contentType); err != nil || (r.Status != http.StatusOK && r.Status != http.StatusCreated) {
+		r, err := node.Do(t.Context(), http.MethodPut, "/v1/kv/"+key, value, "Content-Type", contentType)
+		if err != nil || (r.Status != http.StatusOK && r.Status != http.StatusCreated) {
 			t.Fatalf("put %s: got %+v, %v", key, r, err)
 		}
 	}

@@ -37,7 +37,8 @@ func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 		all[i] = byte(i)
 	}
 	for i, key := range []string{
-		"\xff", "\xfe", "\ufffd", "\xff\xfe\xfd", "a\xffb", "\xed\xa0\x80", "a b", "a+b", "a%2Fb", "a/b", "//", "..", "a/../b", "?#", "{t}x", string(all[1:]), string(all),
+		"\xff", "\xfe", "\ufffd", "\xff\xfe\xfd", "a\xffb", "\xed\xa0\x80", "a b", "a+b", "a%2Fb", "a/b", "//", "..",
+		"a/../b", "?#", "{t}x", string(all[1:]), string(all),
 	} {
 		value := "value of " + key
 		if strings.Contains(key, "\x00") { // not possible in a command line
@@ -63,12 +64,18 @@ func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 	_, err := clients[0].Put(t.Context(), "whole", []byte("the whole value"))
 	must(t, err)
 	for _, n := range c.Nodes {
-		for name, value := range map[string]string{"Content-Range": "bytes 4-8/15", "If-Range": `"0badcafe-1"`, "If-Unmodified-Since": "Mon, 30 Nov 2026 00:00:00 GMT"} {
-			if r, err := n.Do(t.Context(), http.MethodPut, "/v1/kv/whole", "whole", name, value); err != nil || r.Status/100 != 4 || r.Header.Get("Holdfast-Node") != n.Name {
+		for name, value := range map[string]string{
+			"Content-Range":       "bytes 4-8/15",
+			"If-Range":            `"0badcafe-1"`,
+			"If-Unmodified-Since": "Mon, 30 Nov 2026 00:00:00 GMT",
+		} {
+			if r, err := n.Do(t.Context(), http.MethodPut, "/v1/kv/whole", "whole", name, value); err != nil ||
+				r.Status/100 != 4 || r.Header.Get("Holdfast-Node") != n.Name {
 				t.Errorf("PUT with %s at %s: got %+v, %v, want a rejection", name, n.Name, r, err)
 			}
 		}
-		if r, err := n.Do(t.Context(), http.MethodGet, "/v1/kv/whole", "", "Range", "bytes=4-8"); err != nil || r.Status != http.StatusOK || r.Body != "the whole value" {
+		if r, err := n.Do(t.Context(), http.MethodGet, "/v1/kv/whole", "", "Range", "bytes=4-8"); err != nil ||
+			r.Status != http.StatusOK || r.Body != "the whole value" {
 			t.Errorf("GET with Range at %s: got %+v, %v, want the whole value", n.Name, r, err)
 		}
 	}
@@ -289,7 +296,10 @@ func sendMalformedRequests(t *testing.T, address string) {
 // sendRandomBytes sends random bytes to every port, some after a valid beginning.
 func sendRandomBytes(t *testing.T, c *cluster.Cluster) {
 	random := rand.New(rand.NewPCG(1, 2))
-	beginnings := []string{"", "GET /v1/kv/", "PUT /v1/kv/a HTTP/1.1\r\nContent-Length: ", "\x00\x00\x00\x10", "\x01", "\x02\x00\x00\x00\x00", "\xff\xff\xff\xff"}
+	beginnings := []string{
+		"", "GET /v1/kv/", "PUT /v1/kv/a HTTP/1.1\r\nContent-Length: ", "\x00\x00\x00\x10", "\x01",
+		"\x02\x00\x00\x00\x00", "\xff\xff\xff\xff",
+	}
 	for _, m := range c.Members() {
 		for _, address := range []string{m.HTTP, m.Peer} {
 			for i := range 40 {

@@ -67,7 +67,8 @@ func TestEmptyCoordinatorIsReplacedByOneCommand(t *testing.T) {
 	waitForExitCode(t, c.Nodes, 0, nil, "moves", "pause") // the commit needs the vote of c2
 	must(t, c3.Kill(), c1.Wipe(), c3.Wipe(), c1.Start(), c3.Start())
 	waitForExitCode(t, c.Nodes, 6, []string{"No coordinator leads", "Runbook: Most coordinators are lost"}, "status")
-	if code, out := holdfast(t, c.Nodes, "coordinators", "replace", "c1", c1.Peer, "--timeout", "3s"); code == 0 || !strings.Contains(out, "Most coordinators are lost") {
+	if code, out := holdfast(t, c.Nodes, "coordinators", "replace", "c1", c1.Peer, "--timeout", "3s"); code == 0 ||
+		!strings.Contains(out, "Most coordinators are lost") {
 		t.Errorf("replace without a majority: got exit code %d: %s", code, out)
 	}
 	writeAndRead(t, c, "without a leader")

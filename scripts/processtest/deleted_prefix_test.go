@@ -40,7 +40,8 @@ func TestDeletedPrefixIsRestored(t *testing.T) {
 		}
 	}
 
-	run(c.Nodes, "Restored 2 missing keys from backup night, and kept the values of 1 key", "backup", "restore", dir, "night", "--prefix", "users/", "--missing")
+	run(c.Nodes, "Restored 2 missing keys from backup night, and kept the values of 1 key", "backup", "restore", dir,
+		"night", "--prefix", "users/", "--missing")
 	for key, want := range map[string]string{"users/0": "old", "users/1": "new"} {
 		r := mustDo(t, c.Nodes[0], 200, "GET", "/v1/kv/"+key, "")
 		if hasTTL := r.Header.Get("Holdfast-Expires-In") != ""; r.Body != want || hasTTL != (want == "old") {

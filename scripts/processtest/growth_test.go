@@ -39,7 +39,8 @@ func TestClusterGrowsUnderLoad(t *testing.T) {
 		waitUntilReady(t, joined)
 		b.add(joined)
 	}
-	if out := mustRun(t, c.Nodes, "settings", "set", "replication-factor", "3"); !strings.Contains(out, "Each partition has 3 replicas. A write needs 2 in sync.") {
+	const confirmation = "Each partition has 3 replicas. A write needs 2 in sync."
+	if out := mustRun(t, c.Nodes, "settings", "set", "replication-factor", "3"); !strings.Contains(out, confirmation) {
 		t.Errorf("got %q, want three replicas and their majority", out)
 	}
 	c.Options.Nodes = 3

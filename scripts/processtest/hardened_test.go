@@ -92,7 +92,10 @@ func TestStartErrorsNameTheObstacle(t *testing.T) {
 	t.Parallel()
 	j := newJail(t, "mkdir -m 700 closed closed/data; chown 65532 closed/data; ln -s closed/data link; mkdir -m 733 unreadable")
 	const closed = "runs as user 65532, and /volume/closed belongs to user 0 and has mode 0700"
-	for _, server := range []string{"node --id n1 --coordinators 127.0.0.1:1", "coordinator --id c1 --initial-cluster c1=127.0.0.1:1 --advertise-peer-addr 127.0.0.1:1"} {
+	for _, server := range []string{
+		"node --id n1 --coordinators 127.0.0.1:1",
+		"coordinator --id c1 --initial-cluster c1=127.0.0.1:1 --advertise-peer-addr 127.0.0.1:1",
+	} {
 		for flags, want := range map[string]string{
 			"--data-dir /volume/closed/data":                                 closed,
 			"--data-dir /volume/link":                                        closed,

@@ -12,7 +12,17 @@ import (
 
 func TestStatusNamesLargeCollectionsThatCallerMayList(t *testing.T) {
 	t.Parallel()
-	c := accessCluster{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, Secure: true, NodeFlags: []string{"--redis-timeout", "1m"}}), t}
+	c := accessCluster{
+		start(t, cluster.Options{
+			Coordinators: 1,
+			Nodes:        1,
+			Partitions:   4,
+			Redis:        true,
+			Secure:       true,
+			NodeFlags:    []string{"--redis-timeout", "1m"},
+		}),
+		t,
+	}
 	c.run("role", "set", "app", "--capability", "view", "--grant", "list:app/")
 	token := c.newToken()
 	member := strings.Repeat("x", 600<<10)

@@ -95,11 +95,13 @@ func TestMigrateFromEtcd(t *testing.T) {
 	etcd := nightlyTool(t, "etcd")
 	target := startImportTarget(t)
 	addr := "127.0.0.1:" + freePort(t)
-	startServer(t, t.TempDir(), addr, etcd, "--listen-client-urls", "http://"+addr, "--advertise-client-urls", "http://"+addr, "--listen-peer-urls", "http://127.0.0.1:"+freePort(t))
+	startServer(t, t.TempDir(), addr, etcd, "--listen-client-urls", "http://"+addr, "--advertise-client-urls",
+		"http://"+addr, "--listen-peer-urls", "http://127.0.0.1:"+freePort(t))
 	s := startClientShell(t, target.nodes[0].HTTP)
 	s.want("export ETCDCTL_ENDPOINTS=" + addr + " PATH=$PATH:" + filepath.Dir(etcd))
 	s.waitForOutput("etcdctl put greeting hello", "OK")
-	s.want(`etcdctl put empty ''; printf '\0\377' | etcdctl put $'\xff'; etcdctl put leader me --lease $(etcdctl lease grant 600 | cut -d' ' -f2)`, "OK", "OK", "OK")
+	s.want(`etcdctl put empty ''; printf '\0\377' | etcdctl put $'\xff'; `+
+		`etcdctl put leader me --lease $(etcdctl lease grant 600 | cut -d' ' -f2)`, "OK", "OK", "OK")
 	s.runSection("From etcd")
 	wantStrings(t, target, map[string]string{"greeting": "hello", "empty": "", "\xff": "\x00\xff"})
 }
@@ -109,7 +111,8 @@ func TestMigrateFromConsul(t *testing.T) {
 	consul := nightlyTool(t, "consul")
 	target := startImportTarget(t)
 	port := freePort(t)
-	settings := fmt.Sprintf("disable_update_check = true\nports { http = %s, server = %s, serf_lan = %s, serf_wan = -1, dns = -1, grpc = -1 }", port, freePort(t), freePort(t))
+	settings := fmt.Sprintf("disable_update_check = true\nports { http = %s, server = %s, serf_lan = %s, serf_wan = -1, dns = -1, grpc = -1 }",
+		port, freePort(t), freePort(t))
 	startServer(t, t.TempDir(), "127.0.0.1:"+port, consul, "agent", "-dev", "-hcl", settings)
 	s := startClientShell(t, target.nodes[0].HTTP)
 	s.want("export CONSUL_HTTP_ADDR=127.0.0.1:" + port + " PATH=$PATH:" + filepath.Dir(consul))

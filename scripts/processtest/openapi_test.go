@@ -62,7 +62,8 @@ func TestResponsesMatchOpenAPIDocument(t *testing.T) {
 		other = c.Coordinators[1]
 	}
 	successful := map[string]bool{}
-	for _, e := range slices.Concat(keyExchanges(c.Nodes[0]), mapExchanges(c.Nodes[0]), mapExchanges(other), nodeExchanges(c.Nodes[0]), coordinatorExchanges(leader, other.Name)) {
+	for _, e := range slices.Concat(keyExchanges(c.Nodes[0]), mapExchanges(c.Nodes[0]), mapExchanges(other),
+		nodeExchanges(c.Nodes[0]), coordinatorExchanges(leader, other.Name)) {
 		if strings.HasSuffix(e.operation, "/coordinators/{id}/remove") { // another one may lead by now
 			leads := c.Leader(t.Context(), nil)
 			for _, m := range c.Coordinators {
@@ -137,10 +138,34 @@ func keyExchanges(n *cluster.Member) []exchange {
 		{n, "GET " + watch, "", "?key=a&values=maybe", "", 400, nil},
 		{n, "POST " + watch, "", "", `{"prefix_base64":"/w==","initial":true}`, 200, append([]string{"Accept", "application/x-ndjson"}, jsonBody...)},
 		{n, "POST " + watch, "", "", `{"key":"a","prefix":"a"}`, 400, jsonBody},
-		{n, "POST /v1/batch", "", "?timeout=5s", `{"operations":[{"op":"put","key":"b","value":"1","ttl":"1h"},{"op":"get","key":"a"},{"op":"touch","key_base64":"/w==","ttl":"none"}]}`, 200, jsonBody},
+		{
+			n,
+			"POST /v1/batch",
+			"",
+			"?timeout=5s",
+			`{"operations":[{"op":"put","key":"b","value":"1","ttl":"1h"},{"op":"get","key":"a"},{"op":"touch","key_base64":"/w==","ttl":"none"}]}`,
+			200,
+			jsonBody,
+		},
 		{n, "POST /v1/batch", "", "", `{"operations":[{"op":"put","key":"b","KEY":"c","value":"1"}]}`, 400, jsonBody},
-		{n, "POST /v1/txn", "", "", `{"checks":[{"key":"b","value":"1"}],"then":[{"op":"increment","key":"b","delta":41}]}`, 200, append([]string{"Idempotency-Key", "add"}, jsonBody...)},
-		{n, "POST /v1/txn", "", "", `{"checks":[{"key":"b","absent":true}],"else":[{"op":"get","key":"b"}],"return_current":true}`, 200, append([]string{"Holdfast-Explain", "1"}, jsonBody...)},
+		{
+			n,
+			"POST /v1/txn",
+			"",
+			"",
+			`{"checks":[{"key":"b","value":"1"}],"then":[{"op":"increment","key":"b","delta":41}]}`,
+			200,
+			append([]string{"Idempotency-Key", "add"}, jsonBody...),
+		},
+		{
+			n,
+			"POST /v1/txn",
+			"",
+			"",
+			`{"checks":[{"key":"b","absent":true}],"else":[{"op":"get","key":"b"}],"return_current":true}`,
+			200,
+			append([]string{"Holdfast-Explain", "1"}, jsonBody...),
+		},
 		{n, "POST /v1/txn", "", "", `{"checks":[{"key":"b","absnet":true}]}`, 400, jsonBody},
 		{n, "POST /v1/txn", "", "", `{"then":[{"op":"delete","key":"{a}"},{"op":"delete","key":"{b}"}]}`, 200, jsonBody},
 		{n, "POST /v1/txn", "", "", `{"then":[{"op":"delete","key":"{a}"},{"op":"increment","key":"b","delta":9223372036854775807}]}`, 422, jsonBody},
@@ -187,7 +212,16 @@ func nodeExchanges(n *cluster.Member) []exchange {
 		{n, "GET /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 403, []string{"Via", "1.1 proxy"}},
-		{n, "POST /v1/capture", "", "", "\x82\x02\x01\x00\x00\x7f\x00", 200, []string{"Content-Type", "application/octet-stream"}}, // the request asks for the replicas, and knows all cluster versions
+		// the request asks for the replicas, and knows all cluster versions
+		{
+			n,
+			"POST /v1/capture",
+			"",
+			"",
+			"\x82\x02\x01\x00\x00\x7f\x00",
+			200,
+			[]string{"Content-Type", "application/octet-stream"},
+		},
 		{n, "POST /v1/capture", "", "", "", 400, nil},
 		{n, "GET /v1/quarantine", "", "", "", 200, nil},
 		{n, "POST /v1/quarantine/empty", "", "", "", 200, nil},

@@ -39,7 +39,10 @@ func startPrometheus(t *testing.T, c *cluster.Cluster, quickAlerts []string) *pr
 	dir := t.TempDir()
 	p := &prometheusServer{Member: &cluster.Member{HTTP: addresses[0], Process: &cluster.Process{
 		Name: "prometheus", Log: filepath.Join(c.Options.Dir, "logs", "prometheus.log"),
-		Args: []string{binary, "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", addresses[0]},
+		Args: []string{
+			binary, "--config.file", filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path",
+			filepath.Join(dir, "data"), "--web.listen-address", addresses[0],
+		},
 	}}}
 	if c.Options.Secure {
 		p.token = strings.TrimSpace(regexp.MustCompile(`(?m)^\S+$`).FindString(

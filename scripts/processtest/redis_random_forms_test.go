@@ -35,7 +35,12 @@ var formsByType = map[string][]string{
 		"SDIFF set+", "SINTERCARD sets limitOption*", "SUNIONSTORE set set+", "SINTERSTORE set set+", "SDIFFSTORE set set+",
 	},
 	"zset": {
-		"ZADD zset scored+ scored+", "ZADD zset zaddOption+ scored scored?", "ZADD zset zaddOption INCR small field", "ZINCRBY zset score member", "ZREM zset member+", "ZCARD zset",
+		"ZADD zset scored+ scored+",
+		"ZADD zset zaddOption+ scored scored?",
+		"ZADD zset zaddOption INCR small field",
+		"ZINCRBY zset score member",
+		"ZREM zset member+",
+		"ZCARD zset",
 		"ZSCORE zset field", "ZMSCORE zset member+", "ZRANK zset field WITHSCORE?", "ZREVRANK zset field WITHSCORE?",
 		"ZCOUNT zset low high", "ZLEXCOUNT zset first last", "ZRANGE zset range WITHSCORES?", "ZRANGE zset range rangeOption*", "ZRANGESTORE zset zset range",
 		"ZREVRANGE zset index index WITHSCORES?", "ZRANGEBYSCORE zset low high WITHSCORES? limit?", "ZREVRANGEBYSCORE zset high low limit? WITHSCORES?",
@@ -120,7 +125,10 @@ var phrases = map[string][]string{
 	"index":       {"0", "0", "-1", "small", "small", "integer"},
 	"score":       {"small", "float", "oddScore"},
 	"bound":       {"small", "score", "openBound"},
-	"command":     {"MSET pair+", "GET key", "ZUNIONSTORE zset zsets", "LMPOP lists LEFT", "SORT list store?", "MSETEX pairs", "EVAL source sets", "COPY key key", "PING"},
+	"command": {
+		"MSET pair+", "GET key", "ZUNIONSTORE zset zsets", "LMPOP lists LEFT", "SORT list store?", "MSETEX pairs",
+		"EVAL source sets", "COPY key key", "PING",
+	},
 }
 
 // keysByType has the keys that usually have a type. Some share a slot, and some a partition.
@@ -161,7 +169,8 @@ var words = map[string][]string{
 	"skipped":   {"0", "0", "1", "2", "100", "x", "9223372036854775807"},
 	"cursor":    {"0", "0", "0", "0", "0", "0", "0", "x"},
 	"pattern": {
-		"*", "*", "?", "{a}*", "*[12]", "*[^1]", "[a-c]", "[c-a]", `\[c\]\*`, "[[]*", "*[", "[b", `*\`, "[]", "[^]", "**b**", "{a}?", "b", `[\b]`, "x*\n", "m1*", "",
+		"*", "*", "?", "{a}*", "*[12]", "*[^1]", "[a-c]", "[c-a]", `\[c\]\*`, "[[]*", "*[", "[b", `*\`, "[]", "[^]",
+		"**b**", "{a}?", "b", `[\b]`, "x*\n", "m1*", "",
 	},
 	"place":     {"BEFORE", "AFTER", "after"},
 	"end":       {"LEFT", "RIGHT", "left", "right"},
@@ -173,7 +182,13 @@ var words = map[string][]string{
 	"switch":    {"ON", "off", "FOO"},
 	"attribute": {"LIB-NAME", "lib-ver", "FOO"},
 	"digest":    {digestOf(constantScript), strings.ToUpper(digestOf(constantScript)), digestOf("unknown"), "short"},
-	"source":    {constantScript, "return ARGV", "return {#ARGV, tonumber(ARGV[1]), {ok = 'fine'}}", "return redis.error_reply('MINE no')", "return cjson.encode(ARGV)"},
+	"source": {
+		constantScript,
+		"return ARGV",
+		"return {#ARGV, tonumber(ARGV[1]), {ok = 'fine'}}",
+		"return redis.error_reply('MINE no')",
+		"return cjson.encode(ARGV)",
+	},
 }
 
 var databases = []string{"0", "1", "15"}

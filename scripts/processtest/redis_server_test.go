@@ -85,7 +85,10 @@ func startRedisBinary(t *testing.T, binary string, flags ...string) *redisServer
 	t.Helper()
 	r := &redisServer{port: freePort(t), dir: t.TempDir()}
 	r.addr = "127.0.0.1:" + r.port
-	startServer(t, r.dir, r.addr, append([]string{binary, "--bind", "127.0.0.1", "--port", r.port, "--save", "", "--repl-diskless-sync-delay", "0"}, flags...)...)
+	startServer(t, r.dir, r.addr,
+		append([]string{
+			binary, "--bind", "127.0.0.1", "--port", r.port, "--save", "", "--repl-diskless-sync-delay", "0",
+		}, flags...)...)
 	r.comparedConn = dialCompared(t, r.addr)
 	return r
 }
@@ -152,7 +155,13 @@ type redisValue struct {
 
 // contents returns the keys of the databases 0 to 15, as "DATABASE/NAME".
 func (r *redisServer) contents() map[string]redisValue {
-	reads := map[string][]string{"string": {"get"}, "hash": {"hgetall"}, "list": {"lrange", "0", "-1"}, "set": {"smembers"}, "zset": {"zrange", "0", "-1", "withscores"}}
+	reads := map[string][]string{
+		"string": {"get"},
+		"hash":   {"hgetall"},
+		"list":   {"lrange", "0", "-1"},
+		"set":    {"smembers"},
+		"zset":   {"zrange", "0", "-1", "withscores"},
+	}
 	all := map[string]redisValue{}
 	for database := 0; database < 16 && r.text("select", strconv.Itoa(database)) == "OK"; database++ {
 		for _, name := range r.scan("*") {

@@ -47,7 +47,8 @@ func TestClientsNoticeRestoredCluster(t *testing.T) {
 		}
 		return nil
 	})
-	if r, err := c.Nodes[0].Do(t.Context(), http.MethodPut, "/v1/kv/k", "v", "If-Match", lost.Header.Get("ETag")); err != nil || r.Status != http.StatusPreconditionFailed {
+	if r, err := c.Nodes[0].Do(t.Context(), http.MethodPut, "/v1/kv/k", "v", "If-Match",
+		lost.Header.Get("ETag")); err != nil || r.Status != http.StatusPreconditionFailed {
 		t.Errorf("If-Match with the ETag of the lost write: got %+v, %v, want 412", r, err)
 	}
 	if r, err := c.Nodes[0].Do(t.Context(), http.MethodGet, "/v1/kv/k", "", "If-None-Match", lost.Header.Get("ETag")); err != nil || r.Body != "other" {

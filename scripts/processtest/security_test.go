@@ -183,7 +183,8 @@ func replaceCA(t *testing.T, c *processes.Cluster, hangup bool) {
 	outdated, err := certs.Open(certs.Config{Dir: oldClient, Role: certs.Client})
 	must(t, err)
 	defer outdated.Close()
-	if _, err := newClient(t, client.Config{Certificates: outdated, FailFast: true, Timeout: 5 * time.Second}, c.Nodes[0]).Get(t.Context(), "key-0"); err == nil || errors.Is(err, client.ErrNotFound) {
+	outdatedClient := newClient(t, client.Config{Certificates: outdated, FailFast: true, Timeout: 5 * time.Second}, c.Nodes[0])
+	if _, err := outdatedClient.Get(t.Context(), "key-0"); err == nil || errors.Is(err, client.ErrNotFound) {
 		t.Errorf("client of the old CA: got %v, want a rejection", err)
 	}
 	outdatedNode, err := certs.Open(certs.Config{Dir: oldClient, Cluster: processes.ClusterName, Role: certs.Node})
@@ -379,7 +380,14 @@ func TestMissingAndBadCertificates(t *testing.T) {
 	t.Parallel()
 	c := start(t, processes.Options{Partitions: 16, Secure: true})
 	waitForExitCode(t, c.Nodes, 0, nil, "status", "--certs-dir", c.ClientCerts)
-	for _, args := range [][]string{{"put", "a", "b"}, {"get", "a"}, {"moves", "throttle", "64MiB"}, {"quarantine", "--all"}, {"wait-ready"}, {"coordinators"}} {
+	for _, args := range [][]string{
+		{"put", "a", "b"},
+		{"get", "a"},
+		{"moves", "throttle", "64MiB"},
+		{"quarantine", "--all"},
+		{"wait-ready"},
+		{"coordinators"},
+	} {
 		if code, out := holdfast(t, c.Nodes, append(args, "--certs-dir", c.ClientCerts)...); code != 0 {
 			t.Errorf("holdfast %q: got exit code %d: %s", args, code, out)
 		}

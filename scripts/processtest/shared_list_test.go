@@ -68,7 +68,8 @@ func (p listTab) add(text string) {
 // waitForItems waits until the list has exactly these items. An item that is done ends with "!".
 func (p listTab) waitForItems(items ...string) {
 	p.t.Helper()
-	p.waitFor(fmt.Sprintf(`[...document.querySelectorAll('li')].map((e) => e.querySelector('.text').value + (e.querySelector('.done').checked ? '!' : '')).join() === %q`,
+	p.waitFor(fmt.Sprintf(`[...document.querySelectorAll('li')].map((e) => e.querySelector('.text').value + `+
+		`(e.querySelector('.done').checked ? '!' : '')).join() === %q`,
 		strings.Join(items, ",")))
 }
 
@@ -81,7 +82,9 @@ func (p listTab) node() string {
 // outcome returns the status and the error code that the page can read after a fetch, or "blocked".
 func (p listTab) outcome(address, options string) string {
 	p.t.Helper()
-	return evaluate[string](p.tab, fmt.Sprintf(`fetch(%q, %s).then(async (r) => r.ok ? String(r.status) : r.status + ' ' + (await r.json()).code, () => 'blocked')`, address, options))
+	return evaluate[string](p.tab,
+		fmt.Sprintf(`fetch(%q, %s).then(async (r) => r.ok ? String(r.status) : r.status + ' ' + (await r.json()).code, () => 'blocked')`,
+			address, options))
 }
 
 // editTogether has two tabs edit the list, with a conflict, and then kills the node of the first tab.
@@ -137,7 +140,9 @@ func TestSharedListStaysLive(t *testing.T) {
 
 	own := listTab{b.openForeign(app.origin + "/own")}
 	own.waitForText("#log", "item notes/1: hello again")
-	evaluate[bool](own.tab, fmt.Sprintf(`new Promise((done) => new EventSource(%q).onmessage = (e) => { e.target.close(); done(true); })`, node+"/v1/watch?prefix=notes/"))
+	evaluate[bool](own.tab,
+		fmt.Sprintf(`new Promise((done) => new EventSource(%q).onmessage = (e) => { e.target.close(); done(true); })`,
+			node+"/v1/watch?prefix=notes/"))
 	for _, test := range [][3]string{
 		{node + "/v1/kv/notes/1", `{}`, "200"},
 		{node + "/v1/kv/notes/1", `{}`, "200"}, // the browser revalidates its copy
@@ -167,7 +172,15 @@ func TestSharedListWithToken(t *testing.T) {
 	t.Parallel()
 	b := newBrowser(t)
 	app := newWebApp(t)
-	c := &accessCluster{t: t, Cluster: start(t, cluster.Options{Coordinators: 1, Partitions: 16, Secure: true, NodeFlags: []string{"--allowed-origins", app.origin}})}
+	c := &accessCluster{
+		t: t,
+		Cluster: start(t, cluster.Options{
+			Coordinators: 1,
+			Partitions:   16,
+			Secure:       true,
+			NodeFlags:    []string{"--allowed-origins", app.origin},
+		}),
+	}
 	app.serve(t, c.Nodes)
 	c.run("role", "set", "list", "--grant", "read,write,list,watch:list/")
 	token := tokenText.FindString(c.run("token", "create", "--role", "list", "--ttl", "1h"))
@@ -220,7 +233,14 @@ func checkCertificateIsIgnored(t *testing.T, b *browser, page listTab, node *clu
 	page.outcome(proxy.URL+"/v1/txn", `{ credentials: 'include', mode: 'no-cors', method: 'POST', body: '{}' }`)
 	evaluate[bool](page.tab, fmt.Sprintf(`new Promise((done) => document.body.append(Object.assign(document.createElement('iframe'),
 		{ src: %q, onload: (e) => { e.target.remove(); done(true); } })))`, proxy.URL+"/v1/kv/framed"))
-	for path, want := range map[string]int{"/v1/caller": 200, "/v1/kv/simple": 401, "/v1/kv/preflighted": 401, "/v1/kv/opaque": 403, "/v1/txn": 401, "/v1/kv/framed": 401} {
+	for path, want := range map[string]int{
+		"/v1/caller":         200,
+		"/v1/kv/simple":      401,
+		"/v1/kv/preflighted": 401,
+		"/v1/kv/opaque":      403,
+		"/v1/txn":            401,
+		"/v1/kv/framed":      401,
+	} {
 		if got, _ := statuses.Load(path); got != want {
 			t.Errorf("%s with the certificate of admin: got %v, want %d", path, got, want)
 		}

@@ -52,7 +52,9 @@ func (c *counters) use(t *testing.T, stopping <-chan struct{}) {
 		c.mu.Lock()
 		c.failure = cmp.Or(c.failure, err)
 		if err == nil && text(read.Results[0].Value) != text(read.Results[1].Value) {
-			c.violations = append(c.violations, fmt.Errorf("%s is %s and %s is %s at one moment, want the same", a, text(read.Results[0].Value), b, text(read.Results[1].Value)))
+			c.violations = append(c.violations,
+				fmt.Errorf("%s is %s and %s is %s at one moment, want the same",
+					a, text(read.Results[0].Value), b, text(read.Results[1].Value)))
 		}
 		c.mu.Unlock()
 		added, err := c.client.Txn().Then(client.IncrementOp(a, 1), client.IncrementOp(b, 1)).Do(t.Context())
@@ -208,7 +210,10 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 			t.Errorf("operation %d: got error %v; its partition has no primary: %t", i, e, isLost[i])
 		}
 	}
-	read, err := user.Batch(t.Context(), []client.Op{client.GetOp(fmt.Sprintf("batch-%d", existing)), client.GetOp(fmt.Sprintf("batch-%d", slices.Index(isLost, true)))})
+	read, err := user.Batch(t.Context(), []client.Op{
+		client.GetOp(fmt.Sprintf("batch-%d", existing)),
+		client.GetOp(fmt.Sprintf("batch-%d", slices.Index(isLost, true))),
+	})
 	if !errors.As(err, &failed) || len(read) != 2 || read[0].Value == nil || !errors.Is(read[1].Err, client.ErrUnavailable) {
 		t.Errorf("reads: got %+v, %v, want only the first value", read, err)
 	}
@@ -266,7 +271,8 @@ func TestChangeOfTTLKeepsValue(t *testing.T) {
 		must(t, err)
 		if !bytes.Equal(v.Data, value) || v.ContentType != "text/x" || v.ContentEncoding != "gzip" || v.ETag != first.ETag || retried.ETag != first.ETag ||
 			v.ExpiresIn <= time.Duration(i)*time.Minute || v.ExpiresIn > time.Duration(i+1)*time.Minute {
-			t.Fatalf("change %d: got %d bytes, type %s, encoding %s, ETags %s, %s and %s, %v left", i, len(v.Data), v.ContentType, v.ContentEncoding, first.ETag, retried.ETag, v.ETag, v.ExpiresIn)
+			t.Fatalf("change %d: got %d bytes, type %s, encoding %s, ETags %s, %s and %s, %v left",
+				i, len(v.Data), v.ContentType, v.ContentEncoding, first.ETag, retried.ETag, v.ETag, v.ExpiresIn)
 		}
 	}
 }

@@ -84,5 +84,6 @@ func (s *search) report(r simulation.Result) {
 func (s *search) progress() {
 	elapsed := time.Since(s.startedAt)
 	fmt.Printf("%d schedules in %v (%.0f per minute), %d calls, %d writes acknowledged, %d faults, %d failures\n",
-		s.started, elapsed.Round(time.Second), float64(s.started)/elapsed.Minutes(), s.coverage.Calls(), s.coverage.Acknowledged(), s.coverage.Faults(), s.failures)
+		s.started, elapsed.Round(time.Second), float64(s.started)/elapsed.Minutes(), s.coverage.Calls(),
+		s.coverage.Acknowledged(), s.coverage.Faults(), s.failures)
 }

@@ -29,7 +29,9 @@ const (
 )
 
 func allRules() []rule {
-	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules, transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules, libraryWriteRules, storageRules)
+	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules,
+		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules,
+		libraryWriteRules, storageRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
@@ -49,10 +51,16 @@ var nodeRules = []rule{
 	{"W5 a condition is compared with an entry that is not committed", []edit{{replicaDir + "read.go",
 		"	if sequence > r.committed {\n", "	if false {\n"}}},
 	{"W5 the primary responds to an unlogged write without a lease", []edit{{replicaDir + "read.go",
-		"	if !r.hasLease() {\n		r.leaseWaiters = append(r.leaseWaiters, w)\n		return\n	}\n	r.respondLeased(*w.verdict)", "	r.respond(*w.verdict)"}}},
+		"	if !r.hasLease() {\n		r.leaseWaiters = append(r.leaseWaiters, w)\n		return\n	}\n" +
+			"	r.respondLeased(*w.verdict)", "	r.respond(*w.verdict)"}}},
 	{"W5 a primary responds to unlogged writes from before another primary", []edit{
 		{replicaDir + "adopt.go", "	r.rejectUnlogged()\n	r.follower = follower{}\n", "	r.follower = follower{}\n"},
-		{replicaDir + "adopt.go", "		r.respond(Response{Tag: w.tag, Outcome: Unknown})\n", "		if w.verdict != nil {\n			r.leaseWaiters = append(r.leaseWaiters, w)\n			continue\n		}\n		r.respond(Response{Tag: w.tag, Outcome: Unknown})\n"},
+		{
+			replicaDir + "adopt.go",
+			"		r.respond(Response{Tag: w.tag, Outcome: Unknown})\n",
+			"		if w.verdict != nil {\n			r.leaseWaiters = append(r.leaseWaiters, w)\n" +
+				"			continue\n		}\n		r.respond(Response{Tag: w.tag, Outcome: Unknown})\n",
+		},
 		{replicaDir + "replica.go", "removals: r.removals}", "removals: r.removals, leaseWaiters: r.leaseWaiters}"},
 	}},
 	{"W6 a response counts replicas that lack the entry", []edit{{replicaDir + "commit.go",
@@ -65,7 +73,9 @@ var nodeRules = []rule{
 	{"C2 a commit needs the replicas of the old set only", []edit{{replicaDir + "commit.go",
 		"	if r.change == nil {\n		return false\n	}\n	_, ok", "	if true {\n		return false\n	}\n	_, ok"}}},
 	{"C2 min-in-sync is compared with the new set only", []edit{{replicaDir + "commit.go",
-		"	if r.change == nil || r.change.allRespond {\n		return len(r.conf.Replicas)\n	}", "	if r.change == nil || r.change.allRespond {\n		return len(r.conf.Replicas)\n	}\n	if true {\n		return len(r.change.Replicas)\n	}"}}},
+		"	if r.change == nil || r.change.allRespond {\n		return len(r.conf.Replicas)\n	}",
+		"	if r.change == nil || r.change.allRespond {\n		return len(r.conf.Replicas)\n	}\n" +
+			"	if true {\n		return len(r.change.Replicas)\n	}"}}},
 	{"C5 removed replicas are not remembered as eligible", []edit{{stateDir + "txn.go",
 		"	return exclude(union(cur.Eligible, removed), replicas)", "	return nil"}}},
 	{"C5 replicas stay eligible despite enough in-sync replicas", []edit{{stateDir + "txn.go",
@@ -148,7 +158,8 @@ var nodeRules = []rule{
 	{"R1 a secondary lists keys while it has unapplied entries", []edit{{replicaDir + "log.go",
 		"bool { return d.total.Load() == 0 }", "bool { return true }"}}},
 	{"W1 a touch logs an old value again", []edit{{replicaDir + "propose.go",
-		"	if e := r.uncommitted[string(key)]; e != nil {\n		return e.Value,", "	if e := r.uncommitted[string(key)]; e != nil && false {\n		return e.Value,"}}},
+		"	if e := r.uncommitted[string(key)]; e != nil {\n		return e.Value,",
+		"	if e := r.uncommitted[string(key)]; e != nil && false {\n		return e.Value,"}}},
 	{"W1 a touch creates a value", []edit{{replicaDir + "propose.go",
 		"if op.Action == Touch && !ok {", "if false {"}}},
 	{"W1 a transaction changes only its first key", []edit{{entryDir + "entry.go",
@@ -166,7 +177,9 @@ var nodeRules = []rule{
 	{"Q2 a transaction is not remembered under its Idempotency-Key", []edit{{replicaDir + "transact.go",
 		"	e.Idempotency = op.Idempotency\n", ""}}},
 	{"Q4 backpressure rejects a request before its ID is looked up", []edit{{replicaDir + "propose.go",
-		"	if r.respondToKnownRequest(&op) ||", "	if outcome := r.rejection(&op); outcome != 0 {\n		r.respond(Response{Tag: op.Tag, Outcome: outcome})\n		return\n	}\n	if r.respondToKnownRequest(&op) ||"}}},
+		"	if r.respondToKnownRequest(&op) ||",
+		"	if outcome := r.rejection(&op); outcome != 0 {\n" +
+			"		r.respond(Response{Tag: op.Tag, Outcome: outcome})\n		return\n	}\n	if r.respondToKnownRequest(&op) ||"}}},
 	{"Q4 a primary accepts a forwarded write of another epoch", []edit{{replicaDir + "propose.go",
 		"case op.Epoch < r.conf.Epoch || r.role < Waiting:", "case r.role < Waiting:"}}},
 	{"Q4 a logged write is reported as not applied", []edit{{replicaDir + "adopt.go",
@@ -174,7 +187,9 @@ var nodeRules = []rule{
 	{"Q4 a rejection in the same epoch settles an attempt of unknown outcome", []edit{{routingDir + "request.go",
 		"d.Attempt = r.attempts", "d.Attempt = 0"}}},
 	{"Q4 a write is reported as not applied after an attempt of unknown outcome", []edit{{routingDir + "request.go",
-		"if r.isWrite() && r.inDoubt != notInDoubt {\n		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown", "if false {\n		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown"}}},
+		"if r.isWrite() && r.inDoubt != notInDoubt {\n		return r.finish(Decision{Step: Finish, " +
+			"Verdict: OutcomeUnknown",
+		"if false {\n		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown"}}},
 	{"W4 a node acts before the map names its incarnation", []edit{{replicaDir + "adopt.go",
 		"	if !g.registered {\n		return\n	}\n\n	for i := range m.Partitions", "	for i := range m.Partitions"}}},
 	{"K2 a learner counts as caught up when everything was sent to it", []edit{{replicaDir + "promotion.go",
@@ -190,7 +205,11 @@ var nodeRules = []rule{
 		"	r.sendQueued = false\n	r.publish()\n", "	r.sendQueued = false\n"}}},
 	{"F1 a fenced process acknowledges writes", []edit{
 		{replicaDir + "adopt.go", "		r.fence()\n", "		_ = r\n"},
-		{replicaDir + "adopt.go", "	g.sendQueue = nil\n	g.unsynced = nil\n	g.beacons.due = false\n	g.out = Output{Responses: g.out.Responses}\n", ""},
+		{
+			replicaDir + "adopt.go",
+			"	g.sendQueue = nil\n	g.unsynced = nil\n	g.beacons.due = false\n	g.out = Output{Responses: g.out.Responses}\n",
+			"",
+		},
 	}},
 
 	// A backup has one point in time.
@@ -213,14 +232,20 @@ var nodeRules = []rule{
 	{"10 a watch replays the last change before its cursor", []edit{{watchDir + "offsets.go",
 		"Offset{now.List[i].Lineage, c.sequences[i]}", "Offset{now.List[i].Lineage, max(c.sequences[i], 1) - 1}"}}},
 	{"10 a cursor is sent before changes that wait", []edit{{watchDir + "hub.go",
-		"		if len(g.pending) > 0 {\n			h.flush(g, now)\n			hadChanges = true", "		if len(g.pending) > 0 && !g.needsCursor {\n			h.flush(g, now)\n			hadChanges = true"}}},
+		"		if len(g.pending) > 0 {\n			h.flush(g, now)\n			hadChanges = true",
+		"		if len(g.pending) > 0 && !g.needsCursor {\n			h.flush(g, now)\n			hadChanges = true"}}},
 	{"10 a cursor of another lineage is accepted", []edit{{watchDir + "offsets.go",
 		" || c.lineages != now.lineages() {", " {"}}},
 	{"10 changes between two pages of the initial contents are lost", []edit{{watchDir + "run.go",
 		"if known[i] && next.Sequence > at.List[i].Sequence {", "if false {"}}},
 	{"10 a watch does not notice that a replica skipped changes with a snapshot", []edit{{watchDir + "feed.go",
 		"	case b.IsMissing:\n		return true\n", "	case b.IsMissing:\n		h.skip(b.Partition, b.Last)\n"},
-		{watchDir + "hub.go", "// Watches returns the number", "func (h *Hub) skip(id partition.ID, to uint64) {\n	h.mu.Lock()\n	defer h.mu.Unlock()\n	h.feeds[id].at.Sequence, h.all = to, nil\n}\n\n// Watches returns the number"}}},
+		{
+			watchDir + "hub.go",
+			"// Watches returns the number",
+			"func (h *Hub) skip(id partition.ID, to uint64) {\n	h.mu.Lock()\n	defer h.mu.Unlock()\n" +
+				"	h.feeds[id].at.Sequence, h.all = to, nil\n}\n\n// Watches returns the number",
+		}}},
 	{"10 a watch begins before a change that another client has seen", []edit{{watchDir + "catch_up.go",
 		"if now != nil && (at == nil || now.covers(at)) {", "if now != nil {"}}},
 }
@@ -233,7 +258,14 @@ var lateDuplicateRules = []rule{
 
 // slowNodeRules has the rules for slow nodes. Their absence loses no data, so only tests notice it.
 var slowNodeRules = []rule{
-	{"C7 only slow seconds in a row add up", []edit{{replicaDir + "slow_detector.go", "d.round - slowWindowFactor*d.slowRounds()", "d.round - d.slowRounds()"}}},
+	{
+		"C7 only slow seconds in a row add up",
+		[]edit{{
+			replicaDir + "slow_detector.go",
+			"d.round - slowWindowFactor*d.slowRounds()",
+			"d.round - d.slowRounds()",
+		}},
+	},
 	{"C7 a node is slow although the others stall as often", []edit{{replicaDir + "slow_detector.go", "otherStallWeight = 4", "otherStallWeight = 0"}}},
 	{"C7 a node is compared with old times of others", []edit{{replicaDir + "slow_detector.go", " && d.round-o.latest().number < recentRounds", ""}}},
 	{"C7 a slow replica is removed only while a write waits for it", []edit{{replicaDir + "slow.go",

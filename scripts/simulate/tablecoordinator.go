@@ -15,15 +15,19 @@ var coordinatorRules = []rule{
 	{"4 a change is applied to another epoch than it was proposed for", []edit{{stateDir + "changes.go",
 		"case epoch != cur.Epoch, cur.Epoch != before.Epoch:", "case cur.Epoch != before.Epoch:"}}},
 	{"4 a new incarnation does not raise the epochs of its partitions", []edit{{stateDir + "register.go",
-		"	next := *cur\n	next.Epoch++\n	if next.Primary == b.node.ID {", "	next := *cur\n	if true {\n		return next\n	}\n	if next.Primary == b.node.ID {"}}},
+		"	next := *cur\n	next.Epoch++\n	if next.Primary == b.node.ID {",
+		"	next := *cur\n	if true {\n		return next\n	}\n	if next.Primary == b.node.ID {"}}},
 	{"4 a wiped disk counts as the earlier one", []edit{{stateDir + "register.go",
 		"lostDisk := exists && known.Store != n.Store", "lostDisk := false"}}},
 	{"4 a directory restored from an earlier copy registers", []edit{{stateDir + "incarnations.go",
-		"	case last.Number > c.AcceptedIncarnation.Number:\n", "	case last.Number > c.AcceptedIncarnation.Number && n.IncarnationNumber > last.Number:\n		return nil\n	case last.Number > c.AcceptedIncarnation.Number:\n"}}},
+		"	case last.Number > c.AcceptedIncarnation.Number:\n",
+		"	case last.Number > c.AcceptedIncarnation.Number && n.IncarnationNumber > last.Number:\n" +
+			"		return nil\n	case last.Number > c.AcceptedIncarnation.Number:\n"}}},
 	{"4 a moved node with the only copy registers without approval", []edit{{stateDir + "register.go",
 		"only && !t.isApproved(c) {", "only && false {"}}},
 	{"4 the failure detector identifies processes by their incarnation number only", []edit{{"coordinator/core/liveness/detector.go",
-		"return NodeIncarnation{n.ID, n.Store, n.Incarnation()}", "return NodeIncarnation{n.ID, n.Store, partition.Incarnation{Number: n.IncarnationNumber}}"}}},
+		"return NodeIncarnation{n.ID, n.Store, n.Incarnation()}",
+		"return NodeIncarnation{n.ID, n.Store, partition.Incarnation{Number: n.IncarnationNumber}}"}}},
 	{"4 a damaged copy counts as present", []edit{{stateDir + "register.go",
 		"usable := reported && !replica.IsLost() && ", "usable := true || reported && "}}},
 	{"4 recover map ignores configurations newer than the coordinators' map", []edit{{stateDir + "recover_map_plan.go",
@@ -96,9 +100,21 @@ var ownerRules = []rule{
 var libraryWriteRules = []rule{
 	{"C10 a primary of the library uses the min-in-sync of an earlier epoch", []edit{
 		{libraryDir + "leadership.go", "type leadership struct {\n", "type leadership struct {\n	minInSync int\n"},
-		{libraryDir + "leadership.go", "	l.mu.changed = make(chan struct{})\n	l.mu.open", "	l.mu.changed, l.minInSync = make(chan struct{}), p.Configuration.MinInSync\n	l.mu.open"},
-		{libraryDir + "write.go", "case len(p.Configuration.Replicas) < p.Configuration.MinInSync:", "case len(p.Configuration.Replicas) < min(l.minInSync, p.Configuration.MinInSync):"},
-		{libraryDir + "write.go", "if len(p.Configuration.Replicas) < p.Configuration.MinInSync {", "if len(p.Configuration.Replicas) < min(l.minInSync, p.Configuration.MinInSync) {"},
+		{
+			libraryDir + "leadership.go",
+			"	l.mu.changed = make(chan struct{})\n	l.mu.open",
+			"	l.mu.changed, l.minInSync = make(chan struct{}), p.Configuration.MinInSync\n	l.mu.open",
+		},
+		{
+			libraryDir + "write.go",
+			"case len(p.Configuration.Replicas) < p.Configuration.MinInSync:",
+			"case len(p.Configuration.Replicas) < min(l.minInSync, p.Configuration.MinInSync):",
+		},
+		{
+			libraryDir + "write.go",
+			"if len(p.Configuration.Replicas) < p.Configuration.MinInSync {",
+			"if len(p.Configuration.Replicas) < min(l.minInSync, p.Configuration.MinInSync) {",
+		},
 	}},
 }
 

@@ -4,10 +4,13 @@ package main
 var twoPhaseRules = []rule{
 	{"X1 a key that is not written gets no lock", []edit{{replicaDir + "two_phase.go",
 		"\te := entry.NewPrepare(op.Part.Step, b.lock)\n",
-		"\tb.lock.Keys = slices.DeleteFunc(b.lock.Keys, func(k []byte) bool { return !slices.ContainsFunc(slices.Concat(b.lock.Then, b.lock.Else), func(w entry.Entry) bool { return bytes.Equal(w.Key, k) }) })\n\te := entry.NewPrepare(op.Part.Step, b.lock)\n"}}},
+		"\tb.lock.Keys = slices.DeleteFunc(b.lock.Keys, func(k []byte) bool { return " +
+			"!slices.ContainsFunc(slices.Concat(b.lock.Then, b.lock.Else), " +
+			"func(w entry.Entry) bool { return bytes.Equal(w.Key, k) }) })\n\te := entry.NewPrepare(op.Part.Step, b.lock)\n"}}},
 	{"X1 an absent key gets no lock", []edit{{replicaDir + "two_phase.go",
 		"\te := entry.NewPrepare(op.Part.Step, b.lock)\n",
-		"\tb.lock.Keys = slices.DeleteFunc(b.lock.Keys, func(k []byte) bool { _, ok, _ := p.newestVersion(k); return !ok })\n\te := entry.NewPrepare(op.Part.Step, b.lock)\n"}}},
+		"\tb.lock.Keys = slices.DeleteFunc(b.lock.Keys, func(k []byte) bool { _, ok, _ := p.newestVersion(k); " +
+			"return !ok })\n\te := entry.NewPrepare(op.Part.Step, b.lock)\n"}}},
 	{"X1 a participant votes before its lock is committed", []edit{{replicaDir + "two_phase.go",
 		"\tp.respondVote(op, b.vote, e.Sequence)\n",
 		"\tif true {\n\t\tp.respondVote(op, b.vote, b.newest)\n\t\treturn\n\t}\n\tp.respondVote(op, b.vote, e.Sequence)\n"}}},
@@ -18,16 +21,20 @@ var twoPhaseRules = []rule{
 		"case outcome == replica.Aborted:", "case outcome == replica.Aborted, outcome == 0:"}}},
 	{"X2 a snapshot lacks locks", []edit{{replicaDir + "snapshot.go",
 		"r.transactions.reset(state.Unfinished())\n",
-		"r.transactions.reset(state.Unfinished())\n\tfor id, u := range r.transactions.byID {\n\t\tif u.Kind == entry.Prepare {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
+		"r.transactions.reset(state.Unfinished())\n\tfor id, u := range r.transactions.byID {\n" +
+			"\t\tif u.Kind == entry.Prepare {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
 	{"X2 a snapshot lacks commit records", []edit{{replicaDir + "snapshot.go",
 		"r.transactions.reset(state.Unfinished())\n",
-		"r.transactions.reset(state.Unfinished())\n\tfor id, u := range r.transactions.byID {\n\t\tif u.Kind == entry.Decide {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
+		"r.transactions.reset(state.Unfinished())\n\tfor id, u := range r.transactions.byID {\n" +
+			"\t\tif u.Kind == entry.Decide {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
 	{"X2 a restart loses locks", []edit{{replicaDir + "executor_group.go",
 		"r.transactions.reset(c.State.Unfinished())\n",
-		"r.transactions.reset(c.State.Unfinished())\n\tfor id, u := range r.transactions.byID {\n\t\tif u.Kind == entry.Prepare {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
+		"r.transactions.reset(c.State.Unfinished())\n\tfor id, u := range r.transactions.byID {\n" +
+			"\t\tif u.Kind == entry.Prepare {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
 	{"X2 a restart loses commit records", []edit{{replicaDir + "executor_group.go",
 		"r.transactions.reset(c.State.Unfinished())\n",
-		"r.transactions.reset(c.State.Unfinished())\n\tfor id, u := range r.transactions.byID {\n\t\tif u.Kind == entry.Decide {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
+		"r.transactions.reset(c.State.Unfinished())\n\tfor id, u := range r.transactions.byID {\n" +
+			"\t\tif u.Kind == entry.Decide {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
 	{"X3 a primary's executor reads locked keys", []edit{{replicaDir + "read.go",
 		"if r.transactions.locks.mayChange(op.Key) &&", "if false &&"}}},
 	{"X3 a read ignores the writes of the else branch", []edit{{replicaDir + "locks.go",
@@ -52,7 +59,9 @@ var twoPhaseRules = []rule{
 		"\tcase op.Action.IsTwoPhase():\n\t\tr.respond(", "\tcase false:\n\t\tr.respond("}}},
 	{"X5 the request's result serves as the commit record", []edit{{replicaDir + "two_phase.go",
 		"\t\tp.respondUnlogged(op, record.Sequence,",
-		"\t\tif _, _, forgotten := p.state.Request(record.Request); forgotten {\n\t\t\tp.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Aborted})\n\t\t\treturn\n\t\t}\n\t\tp.respondUnlogged(op, record.Sequence,"}}},
+		"\t\tif _, _, forgotten := p.state.Request(record.Request); forgotten {\n" +
+			"\t\t\tp.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Aborted})\n\t\t\treturn\n" +
+			"\t\t}\n\t\tp.respondUnlogged(op, record.Sequence,"}}},
 	{"X5 a Resolve frees the locks before the home's vote holds", []edit{{replicaDir + "two_phase.go",
 		"\t\tp.votedOn = max(p.votedOn, b.newest)\n", ""}}},
 	{"X6 the driver aborts when its Decide times out", []edit{{twoPhaseDir + "commit.go",

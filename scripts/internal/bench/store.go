@@ -121,7 +121,12 @@ func (s *HoldfastStore) Put(_ context.Context, key string, value []byte) error {
 // PutAll implements Store with a batch.
 func (s *HoldfastStore) PutAll(_ context.Context, keys []string, value []byte) error {
 	body := appendPuts([]byte(`{"operations":[`), value, keys...)
-	response, err := s.Conn.Do(&load.Request{Method: http.MethodPost, Path: "/v1/batch?timeout=30s", Header: "Content-Type: application/json\r\n", Body: append(body, "]}"...)})
+	response, err := s.Conn.Do(&load.Request{
+		Method: http.MethodPost,
+		Path:   "/v1/batch?timeout=30s",
+		Header: "Content-Type: application/json\r\n",
+		Body:   append(body, "]}"...),
+	})
 	if err != nil {
 		return err
 	}

@@ -54,14 +54,15 @@ type Operation struct {
 	Call     time.Duration `json:"call"`               // the times count from the start of the run
 	Return   time.Duration `json:"return"`
 	Outcome  Outcome       `json:"outcome"`
-	Found    bool          `json:"found,omitempty"`    // get and touch: the key has a value; put and delete: the key had one before
-	Read     string        `json:"read,omitempty"`     // get: the value; increment: the new value
-	Blind    bool          `json:"blind,omitempty"`    // get: the response lacks the value; put, delete and increment: the response does not say whether there was one
-	ETag     string        `json:"etag,omitempty"`     // the ETag of the value that was read or written
-	Detail   string        `json:"detail,omitempty"`   // the error's text
-	Delta    int64         `json:"delta,omitempty"`    // increment: what is added
-	IsBatch  bool          `json:"is_batch,omitempty"` // the operation was part of a batch
-	IsRedis  bool          `json:"is_redis,omitempty"` // the operation was a command of the Redis protocol, so it has no ETag
+	Found    bool          `json:"found,omitempty"` // get and touch: the key has a value; put and delete: the key had one before
+	Read     string        `json:"read,omitempty"`  // get: the value; increment: the new value
+	// get: the response lacks the value; put, delete and increment: the response does not say whether there was one
+	Blind   bool   `json:"blind,omitempty"`
+	ETag    string `json:"etag,omitempty"`     // the ETag of the value that was read or written
+	Detail  string `json:"detail,omitempty"`   // the error's text
+	Delta   int64  `json:"delta,omitempty"`    // increment: what is added
+	IsBatch bool   `json:"is_batch,omitempty"` // the operation was part of a batch
+	IsRedis bool   `json:"is_redis,omitempty"` // the operation was a command of the Redis protocol, so it has no ETag
 	// Turn orders the commands of pipelines, which overlap in time. It counts, from 1, the client's commands in
 	// pipelines on this key that were applied or failed their condition. 0: the operation has no such order.
 	Turn int `json:"turn,omitempty"`

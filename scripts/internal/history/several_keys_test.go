@@ -75,7 +75,14 @@ func TestCheckOperationsOnSeveralKeys(t *testing.T) {
 		"an unknown transaction takes effect":     {[]Operation{at(0, 1, with(Unknown, pair("1"))), at(2, 3, reads("", "")), at(4, 5, reads("1", "1"))}, true},
 		"a transaction was not applied, but read": {[]Operation{at(0, 1, with(NotApplied, pair("1"))), at(2, 3, reads("1", "1"))}, false},
 
-		"money moves":               {[]Operation{at(0, 1, sums(-5, 5, "-5", "5", false)), at(2, 3, sums(-2, 2, "-7", "7", true)), at(4, 5, reads("-7", "7"))}, true},
+		"money moves": {
+			[]Operation{
+				at(0, 1, sums(-5, 5, "-5", "5", false)),
+				at(2, 3, sums(-2, 2, "-7", "7", true)),
+				at(4, 5, reads("-7", "7")),
+			},
+			true,
+		},
 		"an increment is lost":      {[]Operation{at(0, 1, sums(-5, 5, "-5", "5", false)), at(2, 3, sums(-2, 2, "-2", "7", true))}, false},
 		"an increment counts twice": {[]Operation{at(0, 1, sums(-5, 5, "-5", "5", false)), at(2, 3, reads("-10", "10"))}, false},
 		"an unknown increment": {[]Operation{at(0, 1, with(Unknown, sums(-5, 5, "", "", false))),
@@ -93,23 +100,47 @@ func TestCheckOperationsOnSeveralKeys(t *testing.T) {
 			at(2, 3, pair("2", Condition{Key: "{t}a", Value: "1", ETag: "y"}))}, false},
 		"an unknown transaction whose check fails": {[]Operation{at(0, 1, pair("1")),
 			at(2, 3, with(Unknown, pair("2", Condition{Key: "{t}a", Absent: true}))), at(4, 5, reads("2", "2"))}, false},
-		"an unknown transaction that only reads in the end": {[]Operation{at(0, 1, pair("1")), at(2, 3, with(Unknown, Operation{Kind: Transact, Key: "{t}", Transaction: &Transaction{
-			Checks: []Condition{{Key: "{t}a", Absent: true}}, Then: []Operation{{Kind: Put, Key: "{t}a", Value: "2"}}, Else: []Operation{{Kind: Get, Key: "{t}a"}},
-		}})), at(4, 5, reads("1", "1"))}, true},
+		"an unknown transaction that only reads in the end": {
+			[]Operation{
+				at(0, 1, pair("1")),
+				at(2, 3, with(Unknown, Operation{Kind: Transact, Key: "{t}", Transaction: &Transaction{
+					Checks: []Condition{{Key: "{t}a", Absent: true}},
+					Then:   []Operation{{Kind: Put, Key: "{t}a", Value: "2"}},
+					Else:   []Operation{{Kind: Get, Key: "{t}a"}},
+				}})),
+				at(4, 5, reads("1", "1")),
+			},
+			true,
+		},
 		"a value expires, and its lock is taken again": {[]Operation{at(0, 1, Operation{Kind: Put, Key: "{t}a", Value: "1", TTL: time.Second}),
 			at(1001, 1002, pair("2", Condition{Key: "{t}a", Absent: true}))}, true},
 		"a value that had expired is read again": {[]Operation{at(0, 1, Operation{Kind: Put, Key: "{t}a", Value: "1", TTL: time.Second}),
 			at(1001, 1002, failed(1, pair("2", Condition{Key: "{t}a"}))), at(1003, 1004, reads("1", ""))}, false},
 
-		"a list lacks an acknowledged key":        {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, page(all))}, false},
-		"a page ends before the key":              {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, page(Page{Last: "j"}))}, true},
-		"a page begins behind the key":            {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, page(Page{After: "k"}))}, true},
-		"a page has the key that ends it":         {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, page(Page{Last: "k"}))}, false},
-		"a list has a deleted key":                {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, Operation{Kind: Delete, Found: true}), at(4, 5, page(all, "k=1"))}, false},
-		"a list has an old value":                 {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, Operation{Kind: Put, Value: "2", Found: true}), at(4, 5, page(all, "k=1"))}, false},
+		"a list lacks an acknowledged key": {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, page(all))}, false},
+		"a page ends before the key":       {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, page(Page{Last: "j"}))}, true},
+		"a page begins behind the key":     {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, page(Page{After: "k"}))}, true},
+		"a page has the key that ends it":  {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1"}), at(2, 3, page(Page{Last: "k"}))}, false},
+		"a list has a deleted key": {
+			[]Operation{
+				at(0, 1, Operation{Kind: Put, Value: "1"}),
+				at(2, 3, Operation{Kind: Delete, Found: true}),
+				at(4, 5, page(all, "k=1")),
+			},
+			false,
+		},
+		"a list has an old value": {
+			[]Operation{
+				at(0, 1, Operation{Kind: Put, Value: "1"}),
+				at(2, 3, Operation{Kind: Put, Value: "2", Found: true}),
+				at(4, 5, page(all, "k=1")),
+			},
+			false,
+		},
 		"a list has a value that was not written": {[]Operation{at(4, 5, page(all, "k=1"))}, false},
 		"a list without values has an old ETag": {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1", ETag: "x"}),
-			at(2, 3, Operation{Kind: Put, Value: "2", ETag: "y", Found: true}), at(4, 5, Operation{Kind: List, Page: &Page{Items: []Item{{Key: "k", ETag: "x"}}}})}, false},
+			at(2, 3, Operation{Kind: Put, Value: "2", ETag: "y", Found: true}),
+			at(4, 5, Operation{Kind: List, Page: &Page{Items: []Item{{Key: "k", ETag: "x"}}}})}, false},
 		"a list without values": {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1", ETag: "x"}),
 			at(4, 5, Operation{Kind: List, Page: &Page{Items: []Item{{Key: "k", ETag: "x"}}}})}, true},
 		"a list has the same ETag for another value": {[]Operation{at(0, 9, Operation{Kind: Put, Value: "1", ETag: "x"}),

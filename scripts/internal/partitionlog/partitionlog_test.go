@@ -223,8 +223,17 @@ func TestCheckWatches(t *testing.T) {
 		streams []*Stream
 		want    string // a part of the violation; empty: there is none
 	}{
-		"all changes":                {stream(rest...), ""},
-		"changes during the start":   {[]*Stream{{Messages: []Message{message(6, "item a 1"), message(11, "put a 3", "item e 2"), message(12, "synced", "@3")}}}, ""},
+		"all changes": {stream(rest...), ""},
+		"changes during the start": {
+			[]*Stream{{
+				Messages: []Message{
+					message(6, "item a 1"),
+					message(11, "put a 3", "item e 2"),
+					message(12, "synced", "@3"),
+				},
+			}},
+			"",
+		},
 		"a change of unknown origin": {stream(append(rest[:4:4], message(18, "put a 7"))...), ""},
 		"unordered":                  {stream(rest[1], rest[0]), "shows sequence 3 of partition 3 after 4"},
 		"a change is missing":        {stream(rest[1]), "misses the change of a at sequence 3"},
@@ -240,10 +249,16 @@ func TestCheckWatches(t *testing.T) {
 		"a delete that was not asked for": {stream(append(rest[:4:4], message(18, "delete a 6 deleted"))...), "no client has done that"},
 		"created, but it had a value":     {stream(message(12, "put a 3 created")), "but the client had a value: true"},
 		"the start lacks a key":           {[]*Stream{{Messages: []Message{begin[0], begin[2]}}}, `(0: none), want "e2" from sequence 2`},
-		"the start has an old value":      {[]*Stream{{Messages: []Message{begin[0], begin[1], message(8, "synced", "@3")}}}, `with a from sequence 1 (0: none), want "a3"`},
-		"the start has a deleted key":     {[]*Stream{{Messages: []Message{message(14, "item a 4", "item e 2"), message(14, "synced", "@4")}}}, "want no value from sequence 4"},
-		"the start is old":                {[]*Stream{{Call: 12 * time.Millisecond, Messages: begin}}, "had seen sequence 3 before it was asked for"},
-		"synced without a cursor":         {[]*Stream{{Messages: []Message{begin[0], begin[1], message(8, "synced")}}}, "synced has no cursor"},
+		"the start has an old value": {
+			[]*Stream{{Messages: []Message{begin[0], begin[1], message(8, "synced", "@3")}}},
+			`with a from sequence 1 (0: none), want "a3"`,
+		},
+		"the start has a deleted key": {
+			[]*Stream{{Messages: []Message{message(14, "item a 4", "item e 2"), message(14, "synced", "@4")}}},
+			"want no value from sequence 4",
+		},
+		"the start is old":        {[]*Stream{{Call: 12 * time.Millisecond, Messages: begin}}, "had seen sequence 3 before it was asked for"},
+		"synced without a cursor": {[]*Stream{{Messages: []Message{begin[0], begin[1], message(8, "synced")}}}, "synced has no cursor"},
 
 		"continued":                        {resumed(5, message(21, "bookmark", "@5")), ""},
 		"continued with replays":           {resumed(3, message(21, "bookmark", "@3"), rest[1], rest[2], message(22, "bookmark", "@5")), ""},
@@ -253,9 +268,22 @@ func TestCheckWatches(t *testing.T) {
 		"continued elsewhere":              {resumed(4, message(21, "bookmark", "@5")), "want a bookmark of the same cursor"},
 		"begun again":                      {resumed(4, message(21, "resync"), message(22, "item a 4", "item e 5"), message(23, "synced", "@5")), ""},
 		"begun again without some content": {resumed(4, message(21, "resync"), message(22, "item a 4"), message(23, "synced", "@5")), `want "e5"`},
-		"another client":                   {append(stream(rest...), &Stream{Client: 2, Messages: []Message{message(14, "item a 4"), message(14, "synced", "@4")}}), ""},
+		"another client": {
+			append(stream(rest...), &Stream{
+				Client:   2,
+				Messages: []Message{message(14, "item a 4"), message(14, "synced", "@4")},
+			}),
+			"",
+		},
 		"two clients see different changes": {append(stream(append(rest[:4:4], message(18, "put a 7"))...),
-			&Stream{Client: 2, Messages: []Message{message(18, "item a 4", "item e 5"), message(18, "synced", "@6"), message(19, "put e 7")}}), "never applied"},
+			&Stream{
+				Client: 2,
+				Messages: []Message{
+					message(18, "item a 4", "item e 5"),
+					message(18, "synced", "@6"),
+					message(19, "put e 7"),
+				},
+			}), "never applied"},
 		"a cursor of another kind": {stream(Message{Events: []Event{{Type: "bookmark"}}, Cursor: "AQAA"}), "the cursor is not"},
 		"an unknown event":         {stream(message(12, "surprise")), "unknown event"},
 	} {
@@ -287,7 +315,14 @@ func TestWatchKnowsRemovals(t *testing.T) {
 	for name, c := range map[string]struct {
 		change, want string
 	}{"deleted": {"delete a 2 deleted", ""}, "not deleted": {"bookmark", "it has no a"}} {
-		streams := []*Stream{{Messages: []Message{message(1, "item a 1", "synced", "@1"), message(10, c.change), message(11, "put e 3 created"), message(12, "put a 4", "@4")}}}
+		streams := []*Stream{{
+			Messages: []Message{
+				message(1, "item a 1", "synced", "@1"),
+				message(10, c.change),
+				message(11, "put e 3 created"),
+				message(12, "put a 4", "@4"),
+			},
+		}}
 		l := New(4, operations, streams)
 		l.CheckOrder(operations, streams)
 		compare(t, name, l.Violations, c.want)

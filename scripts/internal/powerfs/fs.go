@@ -57,7 +57,13 @@ func Mount(dir string) (*FS, error) {
 	options := &fs.Options{
 		AttrTimeout: &always, EntryTimeout: &never, NegativeTimeout: &never, RootStableAttr: &fs.StableAttr{Ino: f.mu.root.number},
 		MountOptions: fuse.MountOptions{
-			FsName: "powerfs", Name: "powerfs", DirectMountStrict: true, MaxWrite: 1 << 20, DisableXAttrs: true, DisableSplice: true, ExplicitDataCacheControl: true,
+			FsName:                   "powerfs",
+			Name:                     "powerfs",
+			DirectMountStrict:        true,
+			MaxWrite:                 1 << 20,
+			DisableXAttrs:            true,
+			DisableSplice:            true,
+			ExplicitDataCacheControl: true,
 		},
 	}
 	var err error

@@ -86,7 +86,14 @@ func (r *Report) MeasureNodes(ctx context.Context, dir string) (err error) {
 	var setups []setup
 	for _, store := range r.Stores {
 		for _, nodes := range r.Nodes {
-			setups = append(setups, setup{store: store, nodes: nodes, spec: spec, workloads: nodesWorkloads, connections: nodes * r.Connections, duration: r.Duration})
+			setups = append(setups, setup{
+				store:       store,
+				nodes:       nodes,
+				spec:        spec,
+				workloads:   nodesWorkloads,
+				connections: nodes * r.Connections,
+				duration:    r.Duration,
+			})
 		}
 	}
 	r.byNodes, err = r.measure(ctx, dir, setups)
@@ -99,7 +106,15 @@ func (r *Report) MeasureZones(ctx context.Context, dir string) (err error) {
 	spec.RoundTrip = r.RoundTrip
 	var setups []setup
 	for _, store := range r.Stores {
-		setups = append(setups, setup{store: store, nodes: zones, spec: spec, workloads: zonesWorkloads, connections: zones, duration: r.Duration / 3, isSerial: true})
+		setups = append(setups, setup{
+			store:       store,
+			nodes:       zones,
+			spec:        spec,
+			workloads:   zonesWorkloads,
+			connections: zones,
+			duration:    r.Duration / 3,
+			isSerial:    true,
+		})
 	}
 	r.acrossZones, err = r.measure(ctx, dir, setups)
 	return err

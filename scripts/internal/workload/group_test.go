@@ -13,9 +13,20 @@ func TestCheckGroups(t *testing.T) {
 	t.Parallel()
 	const g = "k-{k-0}"
 	read := func(call int, values ...string) history.Operation {
-		o := history.Operation{Kind: history.Transact, Call: time.Duration(call), Return: time.Duration(call) + 1, Outcome: history.Applied, Transaction: &history.Transaction{}}
+		o := history.Operation{
+			Kind:        history.Transact,
+			Call:        time.Duration(call),
+			Return:      time.Duration(call) + 1,
+			Outcome:     history.Applied,
+			Transaction: &history.Transaction{},
+		}
 		for i := 0; i < len(values); i += 2 {
-			o.Transaction.Then = append(o.Transaction.Then, history.Operation{Kind: history.Get, Key: g + values[i], Read: values[i+1], Found: values[i+1] != ""})
+			o.Transaction.Then = append(o.Transaction.Then, history.Operation{
+				Kind:  history.Get,
+				Key:   g + values[i],
+				Read:  values[i+1],
+				Found: values[i+1] != "",
+			})
 		}
 		return o
 	}

@@ -33,7 +33,14 @@ func TestClientErrorsBecomeOutcomes(t *testing.T) {
 		{kind: history.Put, err: &client.Error{Kind: client.ErrUnavailable}, wantError: true},
 		{kind: history.Put, err: unknown, want: history.Unknown},
 		{kind: history.Get, err: unknown, wantError: true},
-		{kind: history.Create, err: &client.Error{Kind: client.ErrOutcomeUnknown, Cause: &client.Error{Kind: client.ErrPreconditionFailed}}, want: history.Unknown},
+		{
+			kind: history.Create,
+			err: &client.Error{
+				Kind:  client.ErrOutcomeUnknown,
+				Cause: &client.Error{Kind: client.ErrPreconditionFailed},
+			},
+			want: history.Unknown,
+		},
 		{kind: history.Put, err: fmt.Errorf("never sent: %w", context.DeadlineExceeded), want: history.NotApplied},
 		{kind: history.Put, err: errors.New("not an error of the client"), wantError: true},
 	} {

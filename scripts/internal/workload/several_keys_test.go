@@ -134,11 +134,22 @@ func TestLists(t *testing.T) {
 	}{
 		"pages": {pages: []string{`{"items":[{"key":"k-1","etag":"x","value":"v"}],"next":"k-1"}`, `{"items":[{"key":"k-2","etag":"y","value":"v"}]}`},
 			want: `list "" after "" to "k-1" -> k-1=v, list "" after "k-1" to "" -> k-2=v`},
-		"not in order":    {pages: []string{`{"items":[{"key":"k-2","etag":"x"},{"key":"k-1","etag":"y"}]}`}, want: `it has "k-1" behind "k-2"`},
-		"next goes back":  {pages: []string{`{"items":[{"key":"k-2","etag":"x"}],"next":"k-2"}`, `{"items":[],"next":"k-1"}`}, want: `next is "k-1"`},
-		"stream":          {lines: true, pages: []string{`{"key":"k-1","etag":"x","value":"v"}` + "\n" + `{"end":true}`}, want: `list "" after "" to "" -> k-1=v`},
-		"a cut stream":    {lines: true, pages: []string{`{"key":"k-1","etag":"x","value":"v"}`}, want: "no last line"},
-		"a broken stream": {lines: true, pages: []string{`{"key":"k-1","etag":"x","value":"v"}` + "\n" + `{"error":{"detail":"d"},"next":"k-1"}`, `{"end":true}`}, want: `list "" after "" to "k-1" -> k-1=v, list "" after "k-1" to "" ->`},
+		"not in order":   {pages: []string{`{"items":[{"key":"k-2","etag":"x"},{"key":"k-1","etag":"y"}]}`}, want: `it has "k-1" behind "k-2"`},
+		"next goes back": {pages: []string{`{"items":[{"key":"k-2","etag":"x"}],"next":"k-2"}`, `{"items":[],"next":"k-1"}`}, want: `next is "k-1"`},
+		"stream": {
+			lines: true,
+			pages: []string{`{"key":"k-1","etag":"x","value":"v"}` + "\n" + `{"end":true}`},
+			want:  `list "" after "" to "" -> k-1=v`,
+		},
+		"a cut stream": {lines: true, pages: []string{`{"key":"k-1","etag":"x","value":"v"}`}, want: "no last line"},
+		"a broken stream": {
+			lines: true,
+			pages: []string{
+				`{"key":"k-1","etag":"x","value":"v"}` + "\n" + `{"error":{"detail":"d"},"next":"k-1"}`,
+				`{"end":true}`,
+			},
+			want: `list "" after "" to "k-1" -> k-1=v, list "" after "k-1" to "" ->`,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

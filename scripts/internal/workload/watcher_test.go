@@ -52,7 +52,8 @@ func TestWatcher(t *testing.T) {
 		if s.Cursor != "" { // the watcher forgets some cursors
 			continued++
 		}
-		if want := fmt.Sprintf("c%d", i); (s.Cursor != "" && s.Cursor != want) || cursors[i] != s.Cursor || len(s.Messages) != 1 || s.Messages[0].Events[0].Sequence != uint64(i+1) {
+		if want := fmt.Sprintf("c%d", i); (s.Cursor != "" && s.Cursor != want) || cursors[i] != s.Cursor ||
+			len(s.Messages) != 1 || s.Messages[0].Events[0].Sequence != uint64(i+1) {
 			t.Errorf("stream %d began at %q and got %+v, want %q and one message", i, cursors[i], s, want)
 		}
 	}

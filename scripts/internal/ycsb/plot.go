@@ -40,7 +40,15 @@ type column struct {
 
 var columns = []column{
 	{heading: "Operations a second", left: barsLeft, width: 156, hint: "longer is better", value: (*Result).rate, format: count},
-	{heading: "Share of the disk's limit", left: 524, width: 124, hint: "at 100 %, the disk sets the rate", value: func(r *Result) float64 { return r.Utilization }, format: percent, limit: 1},
+	{
+		heading: "Share of the disk's limit",
+		left:    524,
+		width:   124,
+		hint:    "at 100 %, the disk sets the rate",
+		value:   func(r *Result) float64 { return r.Utilization },
+		format:  percent,
+		limit:   1,
+	},
 	{heading: "p99 of a cached key", left: 718, width: 86, hint: "shorter is better", value: (*Result).cachedP99, format: milliseconds},
 }
 

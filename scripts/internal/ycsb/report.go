@@ -78,11 +78,14 @@ func (r *Report) Markdown() string {
 				percent(result.Utilization), count(float64(result.Failed())), count(float64(result.MapChanges)),
 			})
 			if row.Name == churn.Name {
-				fmt.Fprintf(&notes, "- %s: expiry was %.1f s behind at the end of TTL. Expired keys not yet deleted: %d.\n", build, float64(result.overdue)/churnRate, result.overdue)
+				fmt.Fprintf(&notes,
+					"- %s: expiry was %.1f s behind at the end of TTL. Expired keys not yet deleted: %d.\n",
+					build, float64(result.overdue)/churnRate, result.overdue)
 			}
 		}
 	}
-	return fmt.Sprintf("![Rate, use of the disk and p99 of a cached key for each workload; the table has the figures](%s)\n\n%s\n%s- %s\n", plotName, table, &notes, r.Host)
+	return fmt.Sprintf("![Rate, use of the disk and p99 of a cached key for each workload; the table has the figures](%s)\n\n%s\n%s- %s\n",
+		plotName, table, &notes, r.Host)
 }
 
 // Save writes the table and the plot into a directory.

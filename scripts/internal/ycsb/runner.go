@@ -42,7 +42,8 @@ func (r *Result) Failed() uint64 { return r.Load.Failed() + r.Cached.Failed() }
 
 // String returns a line with the effects of the load.
 func (r *Result) String() string {
-	line := fmt.Sprintf("disks %5s   cached p99 %7s   %d failovers, %d map changes, %d failed", percent(r.Utilization), milliseconds(r.cachedP99()), r.Failovers, r.MapChanges, r.Failed())
+	line := fmt.Sprintf("disks %5s   cached p99 %7s   %d failovers, %d map changes, %d failed",
+		percent(r.Utilization), milliseconds(r.cachedP99()), r.Failovers, r.MapChanges, r.Failed())
 	if r.Failed() > 0 {
 		line += fmt.Sprintf(": %v, for the cached key %v", r.Load.Errors, r.Cached.Errors)
 	}

@@ -53,7 +53,14 @@ func TestPublishReplacesTableAndPlot(t *testing.T) {
 		sent := &load.Result{Round: load.Round{Elapsed: elapsed}, Errors: map[string]uint64{"timeout": 7}}
 		sent.All.Record(time.Millisecond)
 		for _, w := range Workloads {
-			report.Add(w, &Result{Load: sent, Cached: new(load.Result), Disk: machine.Counters{Reads: 2, Writes: 3}, Utilization: 0.5, MapChanges: 4, overdue: 9 * churnRate})
+			report.Add(w, &Result{
+				Load:        sent,
+				Cached:      new(load.Result),
+				Disk:        machine.Counters{Reads: 2, Writes: 3},
+				Utilization: 0.5,
+				MapChanges:  4,
+				overdue:     9 * churnRate,
+			})
 		}
 	}
 	dir := t.TempDir()
