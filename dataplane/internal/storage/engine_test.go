@@ -6,10 +6,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
@@ -259,4 +264,89 @@ func TestBitFlipsInStoreFile(t *testing.T) {
 		}
 		writeByte(t, path, at, whole[at])
 	}
+}
+
+// TestFailedWALWriteStopsEngine lets a WAL write fail. The engine must report that once and
+// acknowledge nothing more. Reads still work.
+func TestFailedWALWriteStopsEngine(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	var isBroken atomic.Bool
+	files := faultfiles.New()
+	files.At = func(string) error {
+		if isBroken.Load() {
+			return syscall.EIO
+		}
+		return nil
+	}
+	o.WALFiles = files
+	failed := make(chan error, 10)
+	o.OnFailure = func(err error) { failed <- err }
+	e, err := Open(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	p := e.CreatePartition(1, lineage)
+	synced := make(chan struct{})
+	e.Append(records(1, puts(1, 1, 1)...), func() { close(synced) })
+	<-synced
+	p.Apply(puts(1, 1, 1))
+
+	isBroken.Store(true)
+	for n := uint64(2); n < 5; n++ {
+		e.Append(records(1, puts(n, n, 1)...), func() { t.Error("acknowledged after a failure") })
+	}
+	if err := <-failed; err == nil {
+		t.Error("OnFailure called without an error")
+	}
+
+	if err := e.flush(1, false); err == nil {
+		t.Error("a flush creates a file after the WAL failed")
+	}
+	wantValue(t, p, "key-000001", "1", 1)
+	if err := e.flush(1, false); err != nil {
+		t.Errorf("flush after a failed one: %v", err)
+	}
+	wantValue(t, p, "key-000001", "1", 1)
+
+	if err := errors.Join(e.Drop(1)); !errors.Is(err, ErrClosed) {
+		t.Errorf("drop after a failed WAL write: %v, want ErrClosed", err)
+	}
+	if err := e.Close(); err != nil {
+		t.Errorf("close: %v", err)
+	}
+	if len(failed) > 0 {
+		t.Errorf("OnFailure called again with %v", <-failed)
+	}
+	wantValue(t, p, "key-000001", "1", 1)
+}
+
+func TestMetrics(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	registry := prometheus.NewRegistry()
+	o.Registerer = registry
+	f := open(t, o)
+	f.write(1, f.CreatePartition(1, lineage), puts(1, 3, 10)...)
+
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := map[string]float64{}
+	for _, m := range families {
+		found[m.GetName()] = m.GetMetric()[0].GetGauge().GetValue() + m.GetMetric()[0].GetCounter().GetValue()
+	}
+	for _, name := range []string{
+		"holdfast_storage_wal_commits_total", "holdfast_storage_wal_bytes",
+		"holdfast_storage_memtable_bytes", "holdfast_storage_wal_written_bytes_total",
+	} {
+		if found[name] <= 0 {
+			t.Errorf("%s is %v, want more than 0", name, found[name])
+		}
+	}
+
+	f.close()
+	open(t, o) // this engine registers the same metrics
 }

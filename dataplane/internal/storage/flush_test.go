@@ -1,20 +1,14 @@
 package storage
 
 import (
-	"errors"
 	"fmt"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
@@ -173,27 +167,6 @@ func TestWALOfUncommittedEntriesIsBounded(t *testing.T) {
 	})
 }
 
-// TestIdleRecordProtectsLastBatch corrupts the last batch with entries after the WAL was idle.
-// The idle record after it must make that visible.
-func TestIdleRecordProtectsLastBatch(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		f := open(t, smallOptions(t.TempDir()))
-		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
-		before := f.wal.LastIndex()
-		waittest.Eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
-		if got := f.wal.LastIndex(); got != before+2 {
-			t.Errorf("%d batches written while idle, want 2", got-before)
-		}
-
-		dir := crashImage(t, f.dir)
-		path := segmentPaths(t, dir)[0]
-		all := batchOffsets(t, path)
-		editFile(t, path, flipBit(all[len(all)-3][1]-1))
-		wantOpenRejected(t, dir, filepath.Base(path))
-	})
-}
-
 // TestReadsDuringFlush reads keys while they are applied and flushed. Each read must find the
 // key, with a version that never goes back.
 func TestReadsDuringFlush(t *testing.T) {
@@ -249,103 +222,6 @@ func TestReadsDuringFlush(t *testing.T) {
 	}
 }
 
-func TestApplyPanicsOnGap(t *testing.T) {
-	t.Parallel()
-	f := open(t, smallOptions(t.TempDir()))
-	p := f.CreatePartition(1, lineage)
-	defer func() {
-		if recover() == nil {
-			t.Error("no panic for entry 2 without entry 1")
-		}
-	}()
-	p.Apply(puts(2, 2, 1))
-}
-
-// TestFailedWALWriteStopsEngine lets a WAL write fail. The engine must report that once and
-// acknowledge nothing more. Reads still work.
-func TestFailedWALWriteStopsEngine(t *testing.T) {
-	t.Parallel()
-	o := smallOptions(t.TempDir())
-	var isBroken atomic.Bool
-	files := faultfiles.New()
-	files.At = func(string) error {
-		if isBroken.Load() {
-			return syscall.EIO
-		}
-		return nil
-	}
-	o.WALFiles = files
-	failed := make(chan error, 10)
-	o.OnFailure = func(err error) { failed <- err }
-	e, err := Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	p := e.CreatePartition(1, lineage)
-	synced := make(chan struct{})
-	e.Append(records(1, puts(1, 1, 1)...), func() { close(synced) })
-	<-synced
-	p.Apply(puts(1, 1, 1))
-
-	isBroken.Store(true)
-	for n := uint64(2); n < 5; n++ {
-		e.Append(records(1, puts(n, n, 1)...), func() { t.Error("acknowledged after a failure") })
-	}
-	if err := <-failed; err == nil {
-		t.Error("OnFailure called without an error")
-	}
-
-	if err := e.flush(1, false); err == nil {
-		t.Error("a flush creates a file after the WAL failed")
-	}
-	wantValue(t, p, "key-000001", "1", 1)
-	if err := e.flush(1, false); err != nil {
-		t.Errorf("flush after a failed one: %v", err)
-	}
-	wantValue(t, p, "key-000001", "1", 1)
-
-	if err := errors.Join(e.Drop(1)); !errors.Is(err, ErrClosed) {
-		t.Errorf("drop after a failed WAL write: %v, want ErrClosed", err)
-	}
-	if err := e.Close(); err != nil {
-		t.Errorf("close: %v", err)
-	}
-	if len(failed) > 0 {
-		t.Errorf("OnFailure called again with %v", <-failed)
-	}
-	wantValue(t, p, "key-000001", "1", 1)
-}
-
-func TestMetrics(t *testing.T) {
-	t.Parallel()
-	o := smallOptions(t.TempDir())
-	registry := prometheus.NewRegistry()
-	o.Registerer = registry
-	f := open(t, o)
-	f.write(1, f.CreatePartition(1, lineage), puts(1, 3, 10)...)
-
-	families, err := registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	found := map[string]float64{}
-	for _, m := range families {
-		found[m.GetName()] = m.GetMetric()[0].GetGauge().GetValue() + m.GetMetric()[0].GetCounter().GetValue()
-	}
-	for _, name := range []string{
-		"holdfast_storage_wal_commits_total", "holdfast_storage_wal_bytes",
-		"holdfast_storage_memtable_bytes", "holdfast_storage_wal_written_bytes_total",
-	} {
-		if found[name] <= 0 {
-			t.Errorf("%s is %v, want more than 0", name, found[name])
-		}
-	}
-
-	f.close()
-	open(t, o) // this engine registers the same metrics
-}
-
 // The end of a flush may be handled after the WAL has the records of the partition's next replica. A received
 // snapshot is in that state until its file is renamed. The flush must not release the entries of that replica.
 func TestFlushReleasesOnlyItsGeneration(t *testing.T) {
@@ -361,22 +237,6 @@ func TestFlushReleasesOnlyItsGeneration(t *testing.T) {
 	f.flusher.handleFlushDone(flushDone{id: 1, generation: old.generation, sequence: 10})
 	if kept, _ := f.retention.unflushedEntries(1); len(kept) != 3 {
 		t.Errorf("the WAL keeps %d entries of the new replica, want 3", len(kept))
-	}
-}
-
-// A secondary keeps replaced entries in its heap of expiries. After a failover, no single sweep may process them all.
-func TestFirstSweepIsBounded(t *testing.T) {
-	t.Parallel()
-	p := open(t, smallOptions(t.TempDir())).CreatePartition(1, lineage)
-	for _, e := range puts(1, 3*maxPops, 1) {
-		e.Key = []byte("session")
-		e.Expires = entry.LoggedTime(e.Sequence)
-		p.Apply([]*entry.Entry{e})
-	}
-	for sweep := 1; sweep <= 3; sweep++ {
-		if keys, err := p.Expired(3*maxPops, 10); err != nil || len(keys) != sweep/3 {
-			t.Errorf("sweep %d: got %q, %v, want the key in the third", sweep, keys, err)
-		}
 	}
 }
 

@@ -211,3 +211,31 @@ func TestFlushBacklog(t *testing.T) {
 		}
 	}
 }
+
+func TestApplyPanicsOnGap(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	p := f.CreatePartition(1, lineage)
+	defer func() {
+		if recover() == nil {
+			t.Error("no panic for entry 2 without entry 1")
+		}
+	}()
+	p.Apply(puts(2, 2, 1))
+}
+
+// A secondary keeps replaced entries in its heap of expiries. After a failover, no single sweep may process them all.
+func TestFirstSweepIsBounded(t *testing.T) {
+	t.Parallel()
+	p := open(t, smallOptions(t.TempDir())).CreatePartition(1, lineage)
+	for _, e := range puts(1, 3*maxPops, 1) {
+		e.Key = []byte("session")
+		e.Expires = entry.LoggedTime(e.Sequence)
+		p.Apply([]*entry.Entry{e})
+	}
+	for sweep := 1; sweep <= 3; sweep++ {
+		if keys, err := p.Expired(3*maxPops, 10); err != nil || len(keys) != sweep/3 {
+			t.Errorf("sweep %d: got %q, %v, want the key in the third", sweep, keys, err)
+		}
+	}
+}

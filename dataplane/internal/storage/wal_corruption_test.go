@@ -10,8 +10,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // multiFileDir returns a crashed data directory whose WAL has several segments. Each batch has one entry
@@ -301,4 +303,25 @@ func TestWALWithoutLastBatchIsRejected(t *testing.T) {
 		}
 		t.Errorf("open returns %v, want ErrCorrupt", err)
 	}
+}
+
+// TestIdleRecordProtectsLastBatch corrupts the last batch with entries after the WAL was idle.
+// The idle record after it must make that visible.
+func TestIdleRecordProtectsLastBatch(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := open(t, smallOptions(t.TempDir()))
+		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
+		before := f.wal.LastIndex()
+		waittest.Eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
+		if got := f.wal.LastIndex(); got != before+2 {
+			t.Errorf("%d batches written while idle, want 2", got-before)
+		}
+
+		dir := crashImage(t, f.dir)
+		path := segmentPaths(t, dir)[0]
+		all := batchOffsets(t, path)
+		editFile(t, path, flipBit(all[len(all)-3][1]-1))
+		wantOpenRejected(t, dir, filepath.Base(path))
+	})
 }
