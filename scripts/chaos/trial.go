@@ -140,7 +140,8 @@ func (t *trial) build(ctx context.Context, f *commonFlags, dir string) (binary s
 		flags = append(flags, "-tags", overlay.NoAssertions)
 	}
 	if t.example != "" {
-		if err := overlay.Build(ctx, dir, slices.Concat(edits, recordOwners), "./"+exampleSources+t.example, filepath.Join(dir, serverFile), flags...); err != nil {
+		if err := overlay.Build(ctx, dir, slices.Concat(edits, recordOwners), "./"+exampleSources+t.example,
+			filepath.Join(dir, serverFile), flags...); err != nil {
 			return "", err
 		}
 		edits = nil

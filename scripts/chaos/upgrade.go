@@ -204,7 +204,8 @@ func (u *upgrade) roll(ctx context.Context, p *binary, clusterVersion partition.
 		switch pending := got.Upgrade; {
 		case got.ClusterVersion > clusterVersion:
 			return violation("the cluster version was raised to %d while a node was behind", got.ClusterVersion)
-		case got.ClusterVersion < clusterVersion, (pending != nil) != (p.clusterVersion > clusterVersion), pending != nil && (len(pending.Behind) > 0 || time.Until(pending.RaiseAt) < 23*time.Hour):
+		case got.ClusterVersion < clusterVersion, (pending != nil) != (p.clusterVersion > clusterVersion),
+			pending != nil && (len(pending.Behind) > 0 || time.Until(pending.RaiseAt) < 23*time.Hour):
 			return fmt.Errorf("all run the %s binary: got cluster version %d and %+v", p.name, got.ClusterVersion, pending)
 		}
 		return nil

@@ -196,7 +196,9 @@ func (s site) checkSingleMachine(t *testing.T) {
 	t.Helper()
 	m := s.admin // it has the package
 	const otherUser = "export XDG_CONFIG_HOME=/root/other\n"
-	output := run(t, m.shell(otherUser+"echo 127.0.1.1 solo.example >>/etc/hosts; holdfast bundle create solo solo.example; holdfast bundle install solo-n1.tar"))
+	output := run(t,
+		m.shell(otherUser+
+			"echo 127.0.1.1 solo.example >>/etc/hosts; holdfast bundle create solo solo.example; holdfast bundle install solo-n1.tar"))
 	m.wantError(t, otherUser+"holdfast wait-ready --timeout 5s", "is not in sync")
 	_, bootstrap, found := strings.Cut(output, "run once on its machine: ")
 	if !found {

@@ -40,7 +40,10 @@ type restoreFixture struct {
 func (s restoreFixture) restore(phase partition.RestorePhase, hook stepHook) error {
 	files, err := bucket.Open(s.dir)
 	must(s.t, err)
-	r := restore.Restore{Repository: backup.Repository{Bucket: files}, Client: client.Config{Servers: []string{s.Nodes[0].HTTP}, Certificates: s.Client, Timeout: time.Minute}}
+	r := restore.Restore{
+		Repository: backup.Repository{Bucket: files},
+		Client:     client.Config{Servers: []string{s.Nodes[0].HTTP}, Certificates: s.Client, Timeout: time.Minute},
+	}
 	r.Manifest, err = r.Repository.Open(s.t.Context(), "a")
 	must(s.t, err)
 	r.Step = func(ctx context.Context, step partition.RestoreStep) error {

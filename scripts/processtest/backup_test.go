@@ -142,7 +142,8 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	waitUntil(t, time.Minute, "the node serves", func() error { return n.Get(t.Context(), "/v1/kv/page", nil) })
 	must(t, c.RunRedis(t.Context(), n, collectionReads))
 	h := mustDo(t, n, 200, "GET", "/v1/kv/page", "").Header
-	if left, _ := strconv.ParseFloat(h.Get("Holdfast-Expires-In"), 64); left <= 0 || left >= 3600 || h.Get("Content-Type") != "text/html" || h.Get("Content-Encoding") != "br" {
+	if left, _ := strconv.ParseFloat(h.Get("Holdfast-Expires-In"), 64); left <= 0 || left >= 3600 ||
+		h.Get("Content-Type") != "text/html" || h.Get("Content-Encoding") != "br" {
 		t.Errorf("the restored page has %v", h)
 	}
 	mustDo(t, n, 412, "PUT", "/v1/kv/page", "", "If-Match", etag)
@@ -214,7 +215,13 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	killAll(t, c.Members()...)
 	must(t, c.Start())
 	waitForReplicas(t, c)
-	for _, request := range [][2]string{{"GET", "/v1/kv/" + backupKey(0)}, {"GET", "/v1/kv/k?consistency=stale"}, {"PUT", "/v1/kv/k"}, {"GET", "/v1/kv"}, {"DELETE", "/v1/kv?prefix=d"}} {
+	for _, request := range [][2]string{
+		{"GET", "/v1/kv/" + backupKey(0)},
+		{"GET", "/v1/kv/k?consistency=stale"},
+		{"PUT", "/v1/kv/k"},
+		{"GET", "/v1/kv"},
+		{"DELETE", "/v1/kv?prefix=d"},
+	} {
 		if r := mustDo(t, n, 503, request[0], request[1], ""); !strings.Contains(r.Body, "being restored") {
 			t.Errorf("%v: got %s", request, r.Body)
 		}
@@ -237,7 +244,8 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	flipBit()
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", left), "restore", dir, "a")
 	checkFilled(t, c, "data/")
-	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"put","key":"late","value":""}]}`, "Content-Type", "application/json", "Holdfast-Restore", seen.Restore.ID)
+	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"put","key":"late","value":""}]}`, "Content-Type",
+		"application/json", "Holdfast-Restore", seen.Restore.ID)
 	runBackup(t, c.Nodes, 0, "already complete", "restore", dir, "a")
 
 	mustRun(t, c.Nodes, "delete", "--prefix", "data/", "--yes")
@@ -306,14 +314,17 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	c.run("backup", "schedule", "set", dir, "--every", "1s", "--keep", "2")
 	runBackup(t, c.Nodes, 3, "had replication-factor 3", "restore", dir, name, "--certs-dir", c.ClientCerts)
 	c.run("backup", "restore", dir, name, "--allow-weaker")
-	if out := c.run("backup", "restore", dir, name, "--rbac-policy"); !strings.Contains(out, "has not restored the RBAC policy") || strings.Contains(out, "Restoring them") {
+	if out := c.run("backup", "restore", dir, name,
+		"--rbac-policy"); !strings.Contains(out, "has not restored the RBAC policy") ||
+		strings.Contains(out, "Restoring them") {
 		t.Errorf("--rbac-policy after the end of the restore:\n%s", out)
 	}
 	if out := c.run("token", "list"); strings.Contains(out, idOf(token)) {
 		t.Fatalf("the old token is back:\n%s", out)
 	}
 	c.run("delete", "app/k")
-	if out := c.run("backup", "restore", dir, name, "--rbac-policy", "--allow-weaker"); !strings.Contains(out, "Restoring them") || strings.Contains(out, "Warning") {
+	if out := c.run("backup", "restore", dir, name, "--rbac-policy",
+		"--allow-weaker"); !strings.Contains(out, "Restoring them") || strings.Contains(out, "Warning") {
 		t.Errorf("--rbac-policy with an empty cluster:\n%s", out)
 	}
 	waitUntil(t, time.Minute, "the old token reads the key", func() error { // the restore ends with a new epoch

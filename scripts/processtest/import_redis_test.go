@@ -64,7 +64,8 @@ func (r *redisServer) addSessions() {
 func (r *redisServer) addAllTypes() {
 	for _, database := range []string{"15", "1", "0"} {
 		r.run("select "+database, "set \xff\x00{k}\n \x00\xfe"+database, "set empty ", "rpush list b a b \xff base64:YQ== \"\\\n ",
-			"hset hash \xff \xfe  empty é \u2028", "sadd set 1 a \xff ", "zadd zset 1.1 a -inf \xff inf c 1e300 d 1.1 b -0 e 1e-320 f 0.30000000000000004 g 9007199254740993 h 0 ",
+			"hset hash \xff \xfe  empty é \u2028", "sadd set 1 a \xff ",
+			"zadd zset 1.1 a -inf \xff inf c 1e300 d 1.1 b -0 e 1e-320 f 0.30000000000000004 g 9007199254740993 h 0 ",
 			"expire list 1000", "expire set 2000", "expire zset 3000", "expire hash 315359000")
 	}
 }
@@ -164,7 +165,8 @@ func TestImportReadsChangingKeysConsistently(t *testing.T) {
 	target := startImportTarget(t)
 	source.run("set retyped x", "set deleted x", "set expired x", "set volatile x", "set grown x", "rpush long x")
 	url := startInterceptor(t, source, func() bool {
-		source.run("del retyped deleted", "hset retyped a b", "expire retyped 1000", "pexpireat expired 1", "set volatile y ex 1000", "setrange grown 9000000 x")
+		source.run("del retyped deleted", "hset retyped a b", "expire retyped 1000", "pexpireat expired 1",
+			"set volatile y ex 1000", "setrange grown 9000000 x")
 		source.addLarge("rpush", "long", 400000, "''")
 		return true
 	})
@@ -259,7 +261,9 @@ func TestImportFromClusterWithTLS(t *testing.T) {
 	t.Parallel()
 	serverFlags, clientFlags := writeRedisCertificates(t)
 	port := freePort(t)
-	source := startRedis(t, append(serverFlags, "--tls-port", port, "--tls-cluster", "yes", "--cluster-enabled", "yes", "--cluster-port", freePort(t), "--cluster-announce-ip", "127.0.0.1")...)
+	source := startRedis(t,
+		append(serverFlags, "--tls-port", port, "--tls-cluster", "yes", "--cluster-enabled", "yes", "--cluster-port",
+			freePort(t), "--cluster-announce-ip", "127.0.0.1")...)
 	source.run("cluster addslotsrange 0 16383")
 	source.waitFor("cluster_state:ok", "cluster", "info")
 	source.run("set k v")
@@ -390,7 +394,8 @@ func TestImportWithTLSAndPasswords(t *testing.T) {
 	port := freePort(t)
 	source := startRedis(t, append(serverFlags, "--tls-port", port)...)
 	target := startImportTarget(t)
-	source.run("set k v", "acl setuser reader on >secret/1 ~* +@read +multi +exec +select", "acl setuser weak on >secret ~* +@read +multi +exec +select -pttl", "config set requirepass secret")
+	source.run("set k v", "acl setuser reader on >secret/1 ~* +@read +multi +exec +select",
+		"acl setuser weak on >secret ~* +@read +multi +exec +select -pttl", "config set requirepass secret")
 	withoutAuth := startRedis(t, "--rename-command", "auth", "", "--rename-command", "hello", "")
 	for _, test := range []struct {
 		args string
@@ -399,7 +404,12 @@ func TestImportWithTLSAndPasswords(t *testing.T) {
 	}{
 		{"rediss://:secret@localhost:" + port + both, 0, "1 key imported"},
 		{"rediss://reader:secret%2F1@127.0.0.1:" + port + both, 0, "1 key imported"},
-		{"redis://reader@" + source.addr + " --from-password-file " + writeTestFile(t, filepath.Join(t.TempDir(), "password"), "secret/1\n"), 0, "1 key imported"},
+		{
+			"redis://reader@" + source.addr + " --from-password-file " +
+				writeTestFile(t, filepath.Join(t.TempDir(), "password"), "secret/1\n"),
+			0,
+			"1 key imported",
+		},
 		{"rediss://:secret@localhost:" + port, 2, "unknown authority"},
 		{"redis://:secret@localhost:" + port, 4, "if the server needs TLS"},
 		{"redis://:secret@" + source.addr + "/16", 2, "out of range"},
@@ -413,7 +423,8 @@ func TestImportWithTLSAndPasswords(t *testing.T) {
 			t.Errorf("import --from %s prints the password: %s", test.args, output)
 		}
 	}
-	startClientShell(t, target.nodes[0].HTTP).want("HOLDFAST_FROM_USER=reader HOLDFAST_FROM_PASSWORD=secret/1 holdfast import --from "+source.url(), "...", "1 key imported.")
+	startClientShell(t, target.nodes[0].HTTP).want("HOLDFAST_FROM_USER=reader HOLDFAST_FROM_PASSWORD=secret/1 holdfast import --from "+source.url(),
+		"...", "1 key imported.")
 }
 
 func TestImportFromMissingServer(t *testing.T) {
@@ -432,7 +443,8 @@ func TestImportWithoutAdministrativeCommands(t *testing.T) {
 	}
 	source := startRedis(t, flags...)
 	source.addAllTypes()
-	wantImport(t, nil, "--dry-run --from "+source.url(), 0, "18 keys fit", "Commands unknown", "Eviction unknown", "Notifications unknown", "3 results are unknown")
+	wantImport(t, nil, "--dry-run --from "+source.url(), 0, "18 keys fit", "Commands unknown", "Eviction unknown",
+		"Notifications unknown", "3 results are unknown")
 }
 
 func TestDryRunFindsWhatApplicationsRelyOn(t *testing.T) {
@@ -446,7 +458,8 @@ func TestDryRunFindsWhatApplicationsRelyOn(t *testing.T) {
 	}
 	source.run("config set maxmemory 1gb maxmemory-policy volatile-lru", "eval return(1) 0")
 	wantImport(t, nil, dryRun, 0, "Eviction note", "Scripts unknown", "1 result is unknown")
-	source.run("config set maxmemory-policy allkeys-lru notify-keyspace-events Ex", "blpop list 1", "publish a b", "pfadd visitors a", "setbit bits 1 1", "del visitors bits", "client tracking off", "dump hash")
+	source.run("config set maxmemory-policy allkeys-lru notify-keyspace-events Ex", "blpop list 1", "publish a b",
+		"pfadd visitors a", "setbit bits 1 1", "del visitors bits", "client tracking off", "dump hash")
 	wantImport(t, nil, dryRun, 6, "allkeys-lru may evict", "6 keys have no TTL", "notifications are on", "blocking commands: blpop (1)", "pub/sub: publish (1)",
 		"client-side caching: client|tracking (1)", "other: dump (1)", "HyperLogLog: pfadd (1)", "bitmaps: setbit (1)", "3 problems")
 	source.run("config set maxmemory-policy volatile-lru maxmemory 1", "ping", "config set maxmemory 0", "xadd \xff * a b")

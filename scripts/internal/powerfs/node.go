@@ -112,7 +112,13 @@ func (n *node) Mkdir(ctx context.Context, name string, mode uint32, out *fuse.En
 	})
 }
 
-func (n *node) Create(ctx context.Context, name string, _ uint32, mode uint32, out *fuse.EntryOut) (created *fs.Inode, h fs.FileHandle, flags uint32, errno syscall.Errno) {
+func (n *node) Create(
+	ctx context.Context,
+	name string,
+	_ uint32,
+	mode uint32,
+	out *fuse.EntryOut,
+) (created *fs.Inode, h fs.FileHandle, flags uint32, errno syscall.Errno) {
 	errno = n.changeEntry(name, func() (errno syscall.Errno) {
 		var i *inode
 		if i, created, errno = n.create(ctx, name, modeFile, mode, out); errno == 0 {

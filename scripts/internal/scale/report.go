@@ -52,7 +52,10 @@ func (r *Report) speedup(store, workload string, nodes int) float64 {
 }
 
 func (r *Report) nodesTable() string {
-	table := results.Table{{"request", "store", "nodes", "rate", fmt.Sprint("times ", r.Nodes[0], " nodes"), "lowest and highest rate", "share used", "most forgiven", "failed", "map changes in each run"}}
+	table := results.Table{{
+		"request", "store", "nodes", "rate", fmt.Sprint("times ", r.Nodes[0], " nodes"), "lowest and highest rate",
+		"share used", "most forgiven", "failed", "map changes in each run",
+	}}
 	var warnings strings.Builder
 	for _, workload := range []string{"put", "get"} {
 		for i, store := range r.Stores {
@@ -65,7 +68,9 @@ func (r *Report) nodesTable() string {
 					s.spread((*sample).rate, count), percent(busy), percent(forgiven), s.failed(), s.changes(),
 				})
 				if i == 0 && busy < leastBusy {
-					fmt.Fprintf(&warnings, "\n**Warning:** %s, %d nodes: the CPU share did not limit the rate. Lower `-cpu`, or raise `-connections`.\n", titles[workload], nodes)
+					fmt.Fprintf(&warnings,
+						"\n**Warning:** %s, %d nodes: the CPU share did not limit the rate. Lower `-cpu`, or raise `-connections`.\n",
+						titles[workload], nodes)
 				}
 			}
 		}
@@ -197,7 +202,8 @@ func (r *Report) summary() (rows [][]string) {
 	for workload, label := range labels {
 		rows = append(rows, []string{
 			label,
-			milliseconds(r.acrossZones[subject{ours, zones, workload}].p50()), theirs + ": " + milliseconds(r.acrossZones[subject{theirs, zones, workload}].p50()),
+			milliseconds(r.acrossZones[subject{ours, zones, workload}].p50()),
+			theirs + ": " + milliseconds(r.acrossZones[subject{theirs, zones, workload}].p50()),
 		})
 	}
 	return rows
