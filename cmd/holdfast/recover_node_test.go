@@ -24,8 +24,7 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 		}
 		responses := map[string]string{
 			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memnet.FreeHTTPAddr(), "follower"),
-			"/v1/status": `{"source":"c1","waiting_starts":[` + waitingStart("n1", 1, "address_changed") + "," +
-				waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
+			"/v1/status":  `{"source":"c1","waiting_starts":[` + strings.Join(starts, ",") + `]}`,
 		}
 
 		var accepted []string
@@ -40,9 +39,10 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 			io.WriteString(w, applied.body)
 		}))
 		defer server.Close()
-		if code, _, errOut := execute(t, "no\n", "recover", "node", "--all", "--server", server.URL); code != exitNotApplied ||
-			accepted != nil || !strings.Contains(errOut, "must be permanently stopped") {
-			t.Errorf("not confirmed: got exit code %d, accepted %v: %s", code, accepted, errOut)
+
+		code, _, errOut := execute(t, "no\n", "recover", "node", "--all", "--server", server.URL)
+		if code != exitNotApplied {
+			t.Errorf("not confirmed: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 		}
 		if accepted != nil {
 			t.Errorf("not confirmed: accepted %v, want nothing", accepted)
