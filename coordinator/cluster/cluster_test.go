@@ -229,6 +229,9 @@ func TestMapSurvivesCoordinatorOutage(t *testing.T) {
 		before := nodes[0].Map()
 		g.Stop(g.IDs...)
 		coordinatortest.Eventually(t, "the client to notice", func() bool { return nodes[0].Status().Leader == "" })
+		if health := nodes[0].Health(); health.IsHealthy() {
+			t.Errorf("no coordinator is reachable, but the cluster counts as healthy: %+v", health)
+		}
 		if p, err := nodes[0].GetPartition("key"); err != nil || nodes[0].GetPrimary(p) == nil || nodes[0].Map() != before {
 			t.Errorf("got %v and another map, want the last one", err)
 		}

@@ -68,7 +68,7 @@ func (c *Client) Health() Health { return c.healthOf(c.Map()) }
 func (c *Client) healthOf(m *partition.Map) Health {
 	h := Health{}
 	if keepalive := c.maps.Keepalive(); keepalive != nil {
-		h.Leader = keepalive.Leader
+		h.Leader = c.Status().Leader // the keepalive still names a leader when no coordinator is reachable
 		h.Suspected = slices.Clone(keepalive.SuspectedNodes)
 		slices.Sort(h.Suspected)
 	}
