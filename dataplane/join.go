@@ -163,7 +163,10 @@ func (n *DataNode) loadRBACPolicy() {
 func (n *DataNode) setRBACPolicy(p *access.Policy) error {
 	n.requestService.Authorizer.SetPolicy(p) // this comes first, so that a full disk cannot keep a revoked token valid
 	encoded, err := p.Encode()
-	return errors.Join(err, n.storage.SaveRBACPolicy(encoded))
+	if err != nil {
+		return err
+	}
+	return n.storage.SaveRBACPolicy(encoded)
 }
 
 // confirmRBACPolicy confirms the policy while the node has contact with coordinators that have a leader.
