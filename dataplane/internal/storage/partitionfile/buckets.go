@@ -1,17 +1,13 @@
 package partitionfile
 
 import (
-	"errors"
 	"fmt"
 	"math/bits"
 
 	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/bbolt"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // The buckets of a partition's file. The last three are created only when they receive their first item.
@@ -31,7 +27,7 @@ type bucketKind int
 const (
 	dataKind bucketKind = iota
 	expiryKind
-	dedupKind
+	requestKind
 	idempotencyKind
 	twoPhaseKind
 	numBuckets
@@ -60,6 +56,7 @@ func itemSum(kind bucketKind, key, stored []byte) uint64 {
 		size, _ := headSize(stored)
 		stored = stored[:min(len(stored), size+checksumsSize)]
 	}
+	// The second factor is odd, so that the product loses no bit of the first.
 	return bits.RotateLeft64(xxhash.Sum64(key), 31) * (xxhash.Sum64(stored) | 1)
 }
 
@@ -70,13 +67,13 @@ func checkItem(kind bucketKind, key, stored []byte) (err error) {
 		_, _, err = decodeValue(key, stored)
 	case expiryKind:
 		_, err = decodeIndexItem(key, stored)
-	case dedupKind:
+	case requestKind:
 		_, _, err = decodeSessionItem(key, stored)
 	case idempotencyKind:
 		err = decodeBlock(key, stored, nil)
 	case twoPhaseKind:
 		_, err = decodeTwoPhaseItem(key, stored)
-	case numBuckets:
+	case numBuckets: // this is not a bucket
 	}
 	return err
 }
@@ -101,7 +98,8 @@ func (s *DataStats) addItem(key, stored []byte, sign int64) {
 // buckets must go through it.
 //
 // bbolt would block on a cold page and crash on a loop, so callers must load a key before they write it, unless they
-// have just read or written its leaf.
+// have just read or written its leaf. A load with the reader forPrefetch only looks ahead, and is repeated for the real
+// write, so it does not count towards the footprint.
 type bucketWriter struct {
 	tx            *mappedTx
 	buckets       [numBuckets]*bbolt.Bucket // a bucket is nil until its first use
@@ -130,8 +128,11 @@ func (w *bucketWriter) ensureBucket(kind bucketKind) (*bbolt.Bucket, error) {
 		return b, nil
 	}
 	b, err := w.tx.bolt.CreateBucket(bucketNames[kind])
+	if err != nil {
+		return nil, err
+	}
 	w.buckets[kind] = b
-	return b, err
+	return b, nil
 }
 
 // get returns the value of a key, or nil if there is none.
@@ -148,8 +149,10 @@ func (w *bucketWriter) load(kind bucketKind, key []byte) []byte {
 	old := w.loadLeaf(kind, key)
 	if c := w.cursors[kind]; c != nil && w.tx.reader != forPrefetch {
 		w.footprint.addPath(c)
-		w.footprint.leaf.hasOverwrite = w.footprint.leaf.hasOverwrite || old != nil
-		w.footprint.addMerge(c, false)
+		if old != nil {
+			w.footprint.leaf.hasOverwrite = true
+		}
+		w.footprint.addMerge(c, false /* isMerged */)
 	}
 	return old
 }
@@ -163,7 +166,7 @@ func (w *bucketWriter) loadEnd(kind bucketKind, key []byte) {
 }
 
 func (w *bucketWriter) loadLeaf(kind bucketKind, key []byte) []byte {
-	if w.bucket(kind) == nil || w.cursors[kind] == nil {
+	if w.bucket(kind) == nil || w.cursors[kind] == nil { // a bucket that this transaction has created has no cursor
 		return nil
 	}
 	old := w.cursors[kind].Get(key)
@@ -180,7 +183,11 @@ func (w *bucketWriter) loadForDelete(kind bucketKind, key []byte) []byte {
 	}
 
 	c := w.cursors[kind]
-	isMerged := w.merges.noteDelete(c, len(key)+len(old), w.buckets[kind].FillPercent)
+	deleted := w.merges.countDelete(c, len(key)+len(old))
+	fillBytes := int(w.buckets[kind].FillPercent * float64(w.tx.file.pageSize))
+	isMerged := c.top().isMergedWithout(deleted.items, deleted.bytes, fillBytes)
+	w.merges.loadSiblings(c, isMerged)
+
 	if w.tx.reader != forPrefetch {
 		w.footprint.addPath(c)
 		w.footprint.leaf.hasDelete = true
@@ -231,143 +238,4 @@ func (w *bucketWriter) addChange(kind bucketKind, key []byte, delta uint64) {
 	if w.recordChanges {
 		w.changes = append(w.changes, sumChange{kind, string(key), delta})
 	}
-}
-
-var metaKey = []byte("meta")
-
-// Meta is the meta record of a partition's file. Its encoding:
-//
-//	version      1 or more, the cluster version: see partition.AppendClusterVersion
-//	store        8        store ID
-//	partition    uvarint
-//	lineage      4
-//	generation   uvarint
-//	applied      uvarint  sequence
-//	             uvarint  epoch
-//	logged time  uvarint
-//	hash         8
-//	WAL end      uvarint
-//	sums         4 × 8    of the first buckets, in the order of bucketKind
-//	layout       8        fileLayout
-//	sum          8        of the bucket twophase
-//	keys, bytes  uvarint each
-//	unfinished   uvarint  each: sequence, epoch, keys, bytes
-//	checksum     4        of everything before it
-type Meta struct {
-	ClusterVersion partition.ClusterVersion // the cluster version of the file's format
-	Store          partition.StoreID
-	Partition      partition.ID
-	Lineage        uint32
-	Generation     uint64
-	Applied        entry.Position   // the last entry in the file
-	LoggedTime     entry.LoggedTime // the partition's logged time as of Applied
-	Hash           uint64           // rolling hash of the entries up to Applied
-	WALEnd         uint64           // index of a batch that the WAL had reached
-	Stats          DataStats        // the file counts these itself
-	Unfinished     UnfinishedFlush
-	sums           bucketSums
-}
-
-// UnfinishedFlush describes a flush whose last step is not in the file. The zero value means that there is none.
-// A key that the entries after Meta.Applied change has either its old value, or its value as of End. Sums and Stats
-// cover the items as they are.
-type UnfinishedFlush struct {
-	End         entry.Position // the last entry of the flush
-	StatsBefore DataStats      // the statistics as of Meta.Applied
-}
-
-// IsUnfinished reports whether the file contains only part of a flush.
-func (m *Meta) IsUnfinished() bool { return m.Unfinished.End.Sequence > 0 }
-
-// fileLayout distinguishes this layout of the buckets from those of builds before 0.2.0. Its position in the record
-// must never change.
-const fileLayout uint64 = 3
-
-func (m *Meta) encode() []byte {
-	w := codec.Walker{Out: partition.AppendClusterVersion(nil, m.ClusterVersion)}
-	m.walk(&w)
-	return disk.AppendChecksum(w.Out, 0)
-}
-
-func decodeMeta(b []byte) (m Meta, err error) {
-	const what = "partition file's meta record"
-	body, err := disk.VerifyChecksum(b, what)
-	if err != nil {
-		return m, err
-	}
-	if m.ClusterVersion, body, err = readClusterVersion(body, what); err != nil {
-		return m, err
-	}
-
-	var w codec.Walker
-	w.Decode(what, disk.ErrCorrupt, body)
-	if layout := m.walk(&w); layout != fileLayout {
-		return m, fmt.Errorf("%s: %w: an unreleased build wrote it; export the keys with that build",
-			what, disk.ErrUnsupportedFormat)
-	}
-	return m, w.End()
-}
-
-// readClusterVersion reads the cluster version at the start of a meta record or a chunk.
-func readClusterVersion(body []byte, what string) (clusterVersion partition.ClusterVersion, rest []byte, err error) {
-	clusterVersion, rest, err = partition.ReadClusterVersion(body)
-	if errors.As(err, new(*partition.ClusterVersionError)) {
-		err = fmt.Errorf("%s: %w: %w", what, disk.ErrUnsupportedFormat, err)
-	} else if err != nil {
-		err = fmt.Errorf("%s: %w: %w", what, disk.ErrCorrupt, err)
-	}
-	return clusterVersion, rest, err
-}
-
-// walk visits the fields between the cluster version and the checksum.
-func (m *Meta) walk(w *codec.Walker) (layout uint64) {
-	codec.Fixed64(w, &m.Store, "store")
-	codec.Uint(w, &m.Partition, "partition")
-	codec.Fixed32(w, &m.Lineage, "lineage")
-	codec.Uint(w, &m.Generation, "generation")
-	codec.Uint(w, &m.Applied.Sequence, "sequence")
-	codec.Uint(w, &m.Applied.Epoch, "epoch")
-	codec.Uint(w, &m.LoggedTime, "logged time")
-	codec.Fixed64(w, &m.Hash, "hash")
-	codec.Uint(w, &m.WALEnd, "WAL end")
-	if m.ClusterVersion.IsTrial() {
-		again := m.Hash
-		codec.Fixed64(w, &again, "trial")
-		w.Check(again == m.Hash, "trial")
-	}
-
-	for kind := range twoPhaseKind {
-		codec.Fixed64(w, &m.sums[kind], "sum")
-	}
-	layout = fileLayout
-	codec.Fixed64(w, &layout, "layout")
-	codec.Fixed64(w, &m.sums[twoPhaseKind], "sum")
-	m.Stats.walk(w)
-
-	codec.Uint(w, &m.Unfinished.End.Sequence, "sequence of the unfinished flush")
-	codec.Uint(w, &m.Unfinished.End.Epoch, "epoch of the unfinished flush")
-	m.Unfinished.StatsBefore.walk(w)
-	w.Check(!m.IsUnfinished() || m.Unfinished.End.Sequence > m.Applied.Sequence, "end of the unfinished flush")
-	return layout
-}
-
-func (s *DataStats) walk(w *codec.Walker) {
-	keys := uint64(s.Keys)
-	size := uint64(s.Bytes)
-	codec.Uint(w, &keys, "keys")
-	codec.Uint(w, &size, "bytes")
-	if w.IsDecoding {
-		*s = DataStats{Keys: int64(keys), Bytes: int64(size)}
-	}
-}
-
-func putMeta(tx *mappedTx, m *Meta) error {
-	if c := tx.cursor(metaBucket); c != nil {
-		c.Get(metaKey) // load the path before bbolt follows it; see bucketWriter
-	}
-	b, err := tx.bolt.CreateBucketIfNotExists(metaBucket)
-	if err != nil {
-		return err
-	}
-	return b.Put(metaKey, m.encode())
 }

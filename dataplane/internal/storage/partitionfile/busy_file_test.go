@@ -228,7 +228,7 @@ func alteredItem(t *testing.T, kind bucketKind, key, stored []byte) []byte {
 		k := append([]byte(nil), key...)
 		k[7] ^= 1
 		other = append(k, indexValue(k)...)
-	case dedupKind:
+	case requestKind:
 		origin, s, err := decodeSessionItem(key, stored)
 		if err != nil {
 			t.Fatal(err)

@@ -43,7 +43,7 @@ func (f *File) BeginCompaction(path string, mapSize int64, pacer *Pacer) (*Compa
 // Finish copies the last changes, compares the sums of both files, and syncs the new file. The caller
 // holds the write lock, renames the new file, and writes no more to the old file.
 func (c *Compaction) Finish() (*File, error) {
-	c.target.pacer = nil // flushes wait for Finish
+	c.target.pacer = nil // pacing would prolong the time for which flushes are blocked
 	if err := c.catchUp(); err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (c *Compaction) Finish() (*File, error) {
 	if err := c.target.finish(meta); err != nil {
 		return nil, withoutCorruption(err)
 	}
-	c.target.file.filters.Store(c.source.filters.Load())
+	c.target.file.filters.Store(c.source.filters.Load()) // the same items have the same Bloom filters
 	return c.target.file, nil
 }
 
@@ -77,7 +77,7 @@ func (c *Compaction) Abort() error {
 
 // copiedItem is an item to be copied. stored is nil if the key has been deleted.
 type copiedItem struct {
-	changedKey
+	itemKey
 	stored []byte
 }
 
@@ -119,7 +119,12 @@ func (c *Compaction) Copy(throttle func(size int64) error) error {
 	}
 
 	// This sync leaves little for the sync that Finish makes while flushes are blocked.
-	return withoutCorruption(recoverFault(c.target.path, func() error { return c.target.write(true) }))
+	return c.updateTarget(func() error { return c.target.write(true /* last */) })
+}
+
+// updateTarget runs a change of the new file. Its errors never count as corruption, because the replica is intact.
+func (c *Compaction) updateTarget(change func() error) error {
+	return withoutCorruption(recoverFault(c.target.path, change))
 }
 
 // copyBatch copies the next items, about buildBatchBytes.
@@ -127,7 +132,8 @@ func (c *Compaction) copyBatch() error {
 	var items []copiedItem
 	next := c.position
 	err := c.source.view(ForMaintenance, func(tx *mappedTx) error {
-		for bytes := 0; next.kind < numBuckets; next = (scanPosition{kind: next.kind + 1}) {
+		bytes := 0
+		for ; next.kind < numBuckets; next = (scanPosition{kind: next.kind + 1}) {
 			cursor := tx.cursor(bucketNames[next.kind])
 			if cursor == nil {
 				continue
@@ -142,8 +148,9 @@ func (c *Compaction) copyBatch() error {
 				if err := checkItem(next.kind, k, stored); err != nil {
 					return err
 				}
-				items = append(items, copiedItem{changedKey{next.kind, string(k)}, slices.Clone(stored)})
-				bytes += items[len(items)-1].size()
+				item := copiedItem{itemKey{next.kind, string(k)}, slices.Clone(stored)}
+				items = append(items, item)
+				bytes += item.size()
 			}
 		}
 		return nil
@@ -164,7 +171,7 @@ func insertItem(w *bucketWriter, item *copiedItem) error {
 	}
 	b.FillPercent = sortedFillPercent
 	if item.kind == idempotencyKind {
-		b.FillPercent = 1 // a run never changes
+		b.FillPercent = 1 // no later change inserts between these items
 	}
 
 	key := []byte(item.key)
@@ -175,21 +182,19 @@ func insertItem(w *bucketWriter, item *copiedItem) error {
 // catchUp copies the keys before the position again if flushes have changed them. Changes after the position need
 // no attention, because copyBatch has yet to reach them.
 func (c *Compaction) catchUp() error {
-	isAhead := func(k changedKey) bool { return !c.position.hasPassed(k.kind, k.key) }
-	changed := slices.DeleteFunc(c.changed.take(), isAhead)
+	isAhead := func(k itemKey) bool { return !c.position.hasPassed(k.kind, k.key) }
+	changed := c.changed.take()
+	changed = slices.DeleteFunc(changed, isAhead)
 	for len(changed) > 0 {
 		var items []copiedItem
 		err := c.source.view(ForMaintenance, func(tx *mappedTx) error {
-			for bytes := 0; bytes < buildBatchBytes && len(changed) > 0; changed = changed[1:] {
-				item := copiedItem{changedKey: changed[0]}
-				if b := tx.cursor(bucketNames[item.kind]); b != nil {
-					item.stored = slices.Clone(b.Get([]byte(item.key)))
+			bytes := 0
+			for bytes < buildBatchBytes && len(changed) > 0 {
+				item, err := readItem(tx, changed[0])
+				if err != nil {
+					return err
 				}
-				if item.stored != nil {
-					if err := checkItem(item.kind, []byte(item.key), item.stored); err != nil {
-						return err
-					}
-				}
+				changed = changed[1:]
 				items = append(items, item)
 				bytes += item.size()
 			}
@@ -206,18 +211,32 @@ func (c *Compaction) catchUp() error {
 	return nil
 }
 
+// readItem returns a verified copy of the item with the given key.
+func readItem(tx *mappedTx, key itemKey) (copiedItem, error) {
+	item := copiedItem{itemKey: key}
+	if c := tx.cursor(bucketNames[item.kind]); c != nil {
+		item.stored = slices.Clone(c.Get([]byte(item.key)))
+	}
+	if item.stored == nil {
+		return item, nil
+	}
+	return item, checkItem(item.kind, []byte(item.key), item.stored)
+}
+
 // replaceItem overwrites or deletes an item. No other item of the transaction has the same key.
 func replaceItem(w *bucketWriter, item *copiedItem) error {
 	key := []byte(item.key)
 	if item.stored == nil {
-		return w.delete(item.kind, key, w.loadForDelete(item.kind, key))
+		old := w.loadForDelete(item.kind, key)
+		return w.delete(item.kind, key, old)
 	}
-	return w.put(item.kind, key, w.load(item.kind, key), item.stored)
+	old := w.load(item.kind, key)
+	return w.put(item.kind, key, old, item.stored)
 }
 
 // writeItems writes items to the new file with insertItem or replaceItem.
 func (c *Compaction) writeItems(items []copiedItem, put func(*bucketWriter, *copiedItem) error) error {
-	return withoutCorruption(recoverFault(c.target.path, func() error {
+	return c.updateTarget(func() error {
 		for i := range items {
 			if err := c.target.makeRoom(); err != nil {
 				return err
@@ -227,12 +246,12 @@ func (c *Compaction) writeItems(items []copiedItem, put func(*bucketWriter, *cop
 				return err
 			}
 		}
-		return c.target.write(false)
-	}))
+		return c.target.write(false /* last */)
+	})
 }
 
-// changedKey is the key of an item in a partition's file.
-type changedKey struct {
+// itemKey is the key of an item in a partition's file.
+type itemKey struct {
 	kind bucketKind
 	key  string
 }
@@ -241,7 +260,7 @@ type changedKey struct {
 // concurrent use.
 type changedKeys struct {
 	mu    sync.Mutex
-	keys  map[changedKey]struct{}
+	keys  map[itemKey]struct{}
 	bytes int
 }
 
@@ -251,11 +270,11 @@ func (c *changedKeys) add(changes []sumChange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.keys == nil {
-		c.keys = map[changedKey]struct{}{}
+		c.keys = map[itemKey]struct{}{}
 	}
 
 	for i := range changes {
-		k := changedKey{changes[i].kind, changes[i].key}
+		k := itemKey{changes[i].kind, changes[i].key}
 		if _, exists := c.keys[k]; !exists {
 			c.keys[k] = struct{}{}
 			c.bytes += len(k.key)
@@ -271,83 +290,13 @@ func (c *changedKeys) size() int {
 }
 
 // take removes all keys and returns them in order.
-func (c *changedKeys) take() []changedKey {
+func (c *changedKeys) take() []itemKey {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	keys := maps.Keys(c.keys)
 	c.keys = nil
 	c.bytes = 0
-	return slices.SortedFunc(keys, func(a, b changedKey) int {
+	return slices.SortedFunc(keys, func(a, b itemKey) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.key, b.key))
 	})
-}
-
-// Usage describes how much of a file is in use. All fields are in bytes.
-type Usage struct {
-	Size          int64
-	CompactedSize int64 // an estimate of Size after a compaction
-	EmptySize     int64 // roughly the size of a compacted file without keys
-	BytesRead     int64 // roughly how much was read to make the estimate
-}
-
-// emptyFilePages is roughly the number of pages in a compacted file without keys.
-const emptyFilePages = 8
-
-// usageSamples is how many pages are read to estimate how full all pages are.
-const usageSamples = 64
-
-// Usage estimates the file's usage from its freelist and a sample of pages. Deletes all over a
-// file leave half-empty pages and few free ones. ok is false if flushes replaced the meta page
-// meanwhile.
-func (f *File) Usage() (u Usage, ok bool, err error) {
-	err = f.view(ForMaintenance, func(tx *mappedTx) error {
-		r := pageReader{file: f.handle, pageSize: f.pageSize}
-		m, valid, err := r.readMetaPage(uint64(tx.bolt.ID()) % 2)
-		if err != nil || !valid || m.txID != uint64(tx.bolt.ID()) {
-			return err
-		}
-
-		r.pageCount = m.pageCount
-		free, err := r.readFreelist(m.freelist)
-		if err != nil {
-			return err
-		}
-		fullness, err := r.fullness(free)
-		if err != nil {
-			return err
-		}
-
-		inUse := float64(m.pageCount) - float64(len(free.ids))
-		u = Usage{
-			BytesRead:     usageSamples * int64(f.pageSize),
-			Size:          int64(m.pageCount) * int64(f.pageSize),
-			EmptySize:     emptyFilePages * int64(f.pageSize),
-			CompactedSize: int64(inUse * min(1, fullness/sortedFillPercent) * float64(f.pageSize)),
-		}
-		ok = true
-		return nil
-	})
-	return u, ok, err
-}
-
-// fullness returns how full the pages in use are on average, from 0 to 1.
-func (r *pageReader) fullness(free *freelist) (float64, error) {
-	b := make([]byte, r.pageSize)
-	sum := 0.0
-	samples := 0
-	for id := uint64(metaPages); id < r.pageCount; id += max(1, r.pageCount/usageSamples) {
-		if free.checkNotFree(id, id) != nil {
-			continue
-		}
-		if err := r.readPages(b, id); err != nil {
-			return 0, err
-		}
-		sum += pageFullness(b, id)
-		samples++
-	}
-
-	if samples == 0 {
-		return 1, nil
-	}
-	return sum / float64(samples), nil
 }

@@ -13,8 +13,8 @@ import (
 type cursor struct {
 	tx               *mappedTx
 	root             bucketRoot
-	isBucketList     bool // all items must be buckets; otherwise none may be one
-	loadsOnlyHeaders bool
+	isBucketList     bool    // all items must be buckets; otherwise none may be one
+	loadsOnlyHeaders bool    // the caller loads the rest of a large value
 	path             []place // from the root to the current item
 	leaves           int     // how many leaves Next has left since the last search
 }
@@ -99,6 +99,7 @@ func (c *cursor) search(key []byte) {
 		if at.flags == leafPage {
 			return
 		}
+		// A branch stores the first key of each child, so any other key belongs to the preceding child.
 		if !isEqual && at.index > 0 {
 			at.index--
 		}
@@ -147,6 +148,7 @@ func (c *cursor) settle(direction int) (key, stored []byte) {
 				child.index = child.count - 1
 			}
 		case len(c.path) == 1:
+			// The root is exhausted.
 			return nil, nil
 		default:
 			// The page is exhausted, so continue in its parent.
@@ -160,19 +162,26 @@ func (c *cursor) settle(direction int) (key, stored []byte) {
 	}
 }
 
-// maxReadaheadLeaves limits the leaves that one cursor prefetches.
-const maxReadaheadLeaves = 4
+// A cursor prefetches one leaf for every leavesPerReadahead that it has read, up to maxReadaheadLeaves.
+const (
+	leavesPerReadahead = 4
+	maxReadaheadLeaves = 4
+)
 
 // readAhead prefetches the next leaves of a cold scan. Their number grows with the scan, so that a short scan wastes
 // no read.
 func (c *cursor) readAhead() {
 	c.leaves++
-	if c.tx.waits == 0 || c.tx.reader == ForMaintenance { // the pacer would not see these requests
-		return
+	if c.tx.waits == 0 {
+		return // all pages so far were cached
+	}
+	if c.tx.reader == ForMaintenance {
+		return // prefetches would bypass the Pacer, which limits the disk traffic of maintenance
 	}
 
 	parent := c.top()
-	last := min(parent.index+min(c.leaves/4, maxReadaheadLeaves), parent.count-1)
+	count := min(c.leaves/leavesPerReadahead, maxReadaheadLeaves)
+	last := min(parent.index+count, parent.count-1)
 	for i := parent.index + 1; i <= last; i++ {
 		c.tx.prefetch(func() { c.tx.page(parent.child(i)) })
 	}

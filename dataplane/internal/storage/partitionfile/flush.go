@@ -2,20 +2,11 @@ package partitionfile
 
 import (
 	"bytes"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
-	"strings"
-	"syscall"
-
-	"github.com/cespare/xxhash/v2"
-	bboltErrors "go.etcd.io/bbolt/errors"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -52,8 +43,8 @@ type flushPlan struct {
 	writes     []*entry.Entry   // the latest write of each key, in key order
 	isAppended [numBuckets]bool // most new keys of the bucket follow its last key
 	pageBytes  int64            // about the size of a page with values
-	stepBytes  int64
-	stepPages  int64
+	stepBytes  int64            // the memory of a step, beyond its first change
+	stepPages  int64            // how many pages a step may change, unless the flush is urgent
 
 	reserved reservation // the memory of the running step
 	current  Meta        // the meta record of the latest step
@@ -84,7 +75,8 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 			f.dropForgottenFilters(p.current.LoggedTime)
 			return f.NextExpiry(ForFlush)
 		}
-		if !b.IsUrgent && !f.HasSnapshots() { // a snapshot reads for minutes
+		// The next step can reuse the freed pages once their readers have ended. A snapshot takes too long for that.
+		if !b.IsUrgent && !f.HasSnapshots() {
 			readerWait = f.readers.awaitEarlier(int(f.committedTx.Load()), readerWait)
 		}
 	}
@@ -120,16 +112,20 @@ func (p *flushPlan) prepare(tx *mappedTx) (err error) {
 	}
 
 	p.stepPages = max(minStepPages, tx.bolt.Size()/p.pageBytes/stepsPerFile)
-	p.isAppended[dataKind] = followsLastKey(tx, dataKind, p.writes[len(p.writes)/2].Key)
-	if !p.isAppended[dataKind] && tx.bolt.Size() <= min(maxReadWhole, int64(len(p.writes))*readWholePerKey) {
+	medianKey := p.writes[len(p.writes)/2].Key
+	p.isAppended[dataKind] = followsLastKey(tx, dataKind, medianKey)
+	isWorthReadingWhole := tx.bolt.Size() <= min(maxReadWhole, int64(len(p.writes))*readWholePerKey)
+	if !p.isAppended[dataKind] && isWorthReadingWhole {
 		tx.file.cache.prefetch(0, len(tx.data))
 	}
 
 	if p.index, err = indexChanges(tx, p.writes); err != nil {
 		return err
 	}
-	if len(p.index) > 0 { // up to half of the changes remove the items of overwritten values
-		p.isAppended[expiryKind] = followsLastKey(tx, expiryKind, p.index[len(p.index)*3/4].key)
+	if len(p.index) > 0 {
+		// Up to half of the changes remove the items of overwritten values, so take the median of the upper half.
+		upperMedianKey := p.index[len(p.index)*3/4].key
+		p.isAppended[expiryKind] = followsLastKey(tx, expiryKind, upperMedianKey)
 	}
 	return nil
 }
@@ -147,7 +143,7 @@ func followsLastKey(tx *mappedTx, kind bucketKind, key []byte) bool {
 
 // put writes the next step, and its meta record.
 func (p *flushPlan) put(w *bucketWriter) error {
-	kinds := []bucketKind{dataKind, dedupKind}
+	kinds := []bucketKind{dataKind, requestKind}
 	if len(p.index) > 0 {
 		kinds = append(kinds, expiryKind)
 	}
@@ -164,11 +160,7 @@ func (p *flushPlan) put(w *bucketWriter) error {
 	if err := p.putChanges(w); err != nil {
 		return err
 	}
-	end := p.finish
-	if len(p.writes) > 0 {
-		end = p.split
-	}
-	if err := end(w); err != nil {
+	if err := p.endStep(w); err != nil {
 		return err
 	}
 	if err := w.merges.check(); err != nil {
@@ -183,36 +175,44 @@ func (p *flushPlan) put(w *bucketWriter) error {
 
 // putChanges writes changes until the step is full. The first change may need any amount of memory, and the others
 // share stepBytes, so that the small changes of one large leaf need only one step.
-func (p *flushPlan) putChanges(w *bucketWriter) (err error) {
+func (p *flushPlan) putChanges(w *bucketWriter) error {
 	var ahead lookahead
 	var limit int64
-	for isFirst := true; len(p.writes) > 0 && err == nil; isFirst = false {
+	for isFirst := true; len(p.writes) > 0; isFirst = false {
 		stats := w.tx.bolt.Stats()
 		if !isFirst && stats.GetNodeCount() >= p.stepPages && !p.IsUrgent {
 			return nil
 		}
 
-		ahead.advance(w.tx, len(p.index)+len(p.writes), func(i int) { p.oldValue(w, i) })
+		ahead.advance(w.tx, len(p.index)+len(p.writes), func(i int) { p.loadOld(w, i) })
 		before := w.footprint.bytes
-		old := p.oldValue(w, 0)
+		old := p.loadOld(w, 0)
 		needed := w.footprint.bytes + itemMemory(p.nextSize())
 		if isFirst {
 			limit = needed + p.stepBytes
 			p.reserved.grow(limit)
 		} else if needed > limit {
-			w.footprint.bytes = before
+			w.footprint.bytes = before // the pages that were just loaded belong to the next step
 			return nil
 		}
 
-		if len(p.index) > 0 {
-			err = p.index[0].put(w, old)
-			p.index = p.index[1:]
-			continue
+		if err := p.putNext(w, old); err != nil {
+			return err
 		}
-		err = putEntry(w, p.writes[0], old)
-		p.writes = p.writes[1:]
 	}
-	return err
+	return nil
+}
+
+// putNext removes the next change from the plan and writes it. old is the item that it replaces, or nil.
+func (p *flushPlan) putNext(w *bucketWriter, old []byte) error {
+	if len(p.index) > 0 {
+		change := p.index[0]
+		p.index = p.index[1:]
+		return change.put(w, old)
+	}
+	e := p.writes[0]
+	p.writes = p.writes[1:]
+	return putEntry(w, e, old)
 }
 
 // nextSize returns the size of the item that the next change puts.
@@ -224,8 +224,9 @@ func (p *flushPlan) nextSize() int {
 	return len(e.Key) + storedSize(e.Version(), e.Value)
 }
 
-// oldValue returns the item that one of the remaining changes replaces, or nil. No two changes have the same key.
-func (p *flushPlan) oldValue(w *bucketWriter, i int) []byte {
+// loadOld loads the pages of the i-th remaining change, and returns the item that the change replaces, or nil. No two
+// changes have the same key.
+func (p *flushPlan) loadOld(w *bucketWriter, i int) []byte {
 	if i < len(p.index) && p.index[i].isRemoval {
 		return w.loadForDelete(expiryKind, p.index[i].key)
 	}
@@ -239,8 +240,15 @@ func (p *flushPlan) oldValue(w *bucketWriter, i int) []byte {
 	return w.load(dataKind, e.Key)
 }
 
-// split ends a step that is not the last one.
-func (p *flushPlan) split(*bucketWriter) error {
+func (p *flushPlan) endStep(w *bucketWriter) error {
+	if len(p.writes) > 0 {
+		return p.markUnfinished()
+	}
+	return p.finish(w)
+}
+
+// markUnfinished ends a step that is not the last one. The meta record keeps the position of the previous flush.
+func (p *flushPlan) markUnfinished() error {
 	before := p.current
 	if before.IsUnfinished() {
 		return nil
@@ -333,84 +341,4 @@ func putEntry(w *bucketWriter, e *entry.Entry, old []byte) error {
 		return nil // an earlier attempt has written the value
 	}
 	return w.put(dataKind, e.Key, old, stored)
-}
-
-// putSessions writes encoded sessions, by origin.
-func putSessions(w *bucketWriter, sessions map[partition.StoreID][]byte) error {
-	if _, err := w.ensureBucket(dedupKind); err != nil {
-		return err
-	}
-	for origin, s := range sessions {
-		key := binary.BigEndian.AppendUint64(nil, uint64(origin))
-		if err := w.put(dedupKind, key, w.get(dedupKind, key), s); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// classifyCommitError marks a commit that failed before its sync, for lack of a resource, with
-// disk.ErrTransient. The file is unchanged then, and the commit can be retried.
-//
-// After a failed sync the commit must not be retried: the system may have dropped the data, and the next
-// sync would succeed all the same. bbolt returns a failed sync as a bare errno, a failed write as
-// a PathError, and a failed file growth only as text, which this function must therefore match.
-func classifyCommitError(err error) error {
-	var write *fs.PathError
-	switch {
-	case err == nil:
-	case errors.Is(err, bboltErrors.ErrMaxSizeReached):
-		return fmt.Errorf("%w: the file needs a larger memory map, which must wait until its open snapshots end",
-			disk.ErrTransient)
-	case errors.As(err, &write) && write.Op == "write" && disk.IsExhausted(err):
-		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
-	case strings.HasPrefix(err.Error(), "file resize error"):
-		for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} {
-			if strings.HasSuffix(err.Error(), full.Error()) {
-				return fmt.Errorf("%w: grow file: %w", disk.ErrTransient, full)
-			}
-		}
-		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
-	}
-	return err
-}
-
-// NextHash extends a partition's rolling hash by an entry. Replicas compare their hashes, so the layout of the hashed
-// bytes must never change.
-func NextHash(hash uint64, e *entry.Entry) uint64 {
-	var b [136]byte
-	binary.LittleEndian.PutUint64(b[0:], hash)
-	binary.LittleEndian.PutUint64(b[8:], e.Sequence)
-	binary.LittleEndian.PutUint64(b[16:], uint64(e.Epoch))
-	binary.LittleEndian.PutUint64(b[24:], uint64(e.Request.Origin))
-	binary.LittleEndian.PutUint64(b[32:], e.Request.Incarnation)
-	binary.LittleEndian.PutUint64(b[40:], e.Request.Counter)
-	binary.LittleEndian.PutUint64(b[48:], e.LowestOpen)
-	binary.LittleEndian.PutUint64(b[56:], xxhash.Sum64(e.Key))
-	binary.LittleEndian.PutUint64(b[64:], xxhash.Sum64(e.Value))
-	b[72] = byte(e.Kind)
-	b[76] = byte(e.ClusterVersion)
-	binary.LittleEndian.PutUint64(b[120:], uint64(e.Request.IncarnationID))
-
-	if e.Existed {
-		b[73] = 1
-	}
-	if e.Refreshed {
-		b[75] = 1
-	}
-	if e.Format != "" {
-		binary.LittleEndian.PutUint64(b[128:], xxhash.Sum64String(string(e.Format)))
-	}
-	binary.LittleEndian.PutUint64(b[80:], uint64(e.LoggedAt))
-	binary.LittleEndian.PutUint64(b[88:], uint64(e.Expires))
-	if i := e.Idempotency; i != nil {
-		b[74] = 1
-		copy(b[96:], i.ID[:])
-		binary.LittleEndian.PutUint64(b[112:], binary.LittleEndian.Uint64(i.Fingerprint[:]))
-	}
-
-	if e.ClusterVersion.IsTrial() {
-		return ^xxhash.Sum64(b[:])
-	}
-	return xxhash.Sum64(b[:])
 }

@@ -35,28 +35,36 @@ type runName [16]byte
 
 func (n runName) sequence() uint64 { return binary.BigEndian.Uint64(n[:]) }
 
+// isForgotten reports whether all results of the run have expired.
 func (n runName) isForgotten(now entry.LoggedTime) bool {
-	return entry.LoggedTime(binary.BigEndian.Uint64(n[8:]))+entry.IdempotencyRetention <= now
+	latest := entry.LoggedTime(binary.BigEndian.Uint64(n[8:]))
+	return latest+entry.IdempotencyRetention <= now
 }
 
 func (n runName) key(id entry.IdempotencyID) []byte { return slices.Concat(n[:], id[:]) }
 
 // appendIdempotency adds a result to a block.
 func appendIdempotency(block []byte, id entry.IdempotencyID, r entry.IdempotencyResult) []byte {
-	block = binary.AppendUvarint(append(block, id[:]...), uint64(r.LoggedAt))
-	return appendResult(append(block, r.Fingerprint[:]...), &r.Result)
+	block = append(block, id[:]...)
+	block = binary.AppendUvarint(block, uint64(r.LoggedAt))
+	block = append(block, r.Fingerprint[:]...)
+	return appendResult(block, &r.Result)
+}
+
+func blockChecksum(key, results []byte) uint32 {
+	return disk.ExtendChecksum(disk.Checksum(key), results)
 }
 
 // sealBlock appends the checksum.
 func sealBlock(key, block []byte) []byte {
-	return binary.LittleEndian.AppendUint32(block, disk.ExtendChecksum(disk.Checksum(key), block))
+	return binary.LittleEndian.AppendUint32(block, blockChecksum(key, block))
 }
 
 // verifyBlock verifies the checksum of a block, and returns the bytes before the checksum.
 func verifyBlock(key, stored []byte) ([]byte, error) {
 	n := len(stored) - crc32.Size
 	isWellFormed := len(key) == blockKeySize && n > 0
-	if !isWellFormed || disk.ExtendChecksum(disk.Checksum(key), stored[:n]) != binary.LittleEndian.Uint32(stored[n:]) {
+	if !isWellFormed || blockChecksum(key, stored[:n]) != binary.LittleEndian.Uint32(stored[n:]) {
 		return nil, fmt.Errorf("block of idempotency results: %w: wrong checksum", disk.ErrCorrupt)
 	}
 	return stored[:n], nil
@@ -71,7 +79,7 @@ func decodeBlock(key, stored []byte, visit func(entry.IdempotencyID, entry.Idemp
 
 	r := codec.NewReader("block of idempotency results", disk.ErrCorrupt, body)
 	var last []byte
-	for len(r.Rest()) > 0 && r.Err() == nil && err == nil {
+	for len(r.Rest()) > 0 && r.Err() == nil {
 		id := r.Bytes(uint64(len(entry.IdempotencyID{})), "ID")
 		result := entry.IdempotencyResult{LoggedAt: entry.LoggedTime(r.Uvarint("logged time"))}
 		copy(result.Fingerprint[:], r.Bytes(uint64(len(result.Fingerprint)), "fingerprint"))
@@ -81,14 +89,16 @@ func decodeBlock(key, stored []byte, visit func(entry.IdempotencyID, entry.Idemp
 		}
 		last = id
 		if r.Err() == nil && visit != nil {
-			err = visit(entry.IdempotencyID(id), result)
+			if err := visit(entry.IdempotencyID(id), result); err != nil {
+				return err
+			}
 		}
 	}
 
 	if !bytes.HasSuffix(key, last) {
 		r.Fail("last ID")
 	}
-	return cmp.Or(err, r.End())
+	return r.End()
 }
 
 // newRun returns the name of a flush's run, and the latest entry of each ID, sorted by ID.
@@ -104,6 +114,7 @@ func newRun(b *Flush) (name runName, entries []*entry.Entry) {
 	binary.BigEndian.PutUint64(name[:], b.Meta.Applied.Sequence)
 	binary.BigEndian.PutUint64(name[8:], uint64(latest))
 
+	// The latest entry of an ID sorts first, so that CompactFunc keeps it.
 	slices.SortFunc(entries, func(a, b *entry.Entry) int {
 		return cmp.Or(bytes.Compare(a.Idempotency.ID[:], b.Idempotency.ID[:]), cmp.Compare(b.Sequence, a.Sequence))
 	})
@@ -123,7 +134,8 @@ func putIdempotency(w *bucketWriter, b *Flush) error {
 		}
 
 		key := name.key(e.Idempotency.ID)
-		if err := putBlock(w, key, bytes.Clone(sealBlock(key, block))); err != nil {
+		stored := bytes.Clone(sealBlock(key, block)) // bbolt keeps the value until the commit, and block is reused
+		if err := putBlock(w, key, stored); err != nil {
 			return err
 		}
 		block = block[:0]
@@ -163,7 +175,8 @@ func deleteForgottenRuns(w *bucketWriter, now entry.LoggedTime, limit int) error
 	}
 
 	for _, k := range keys {
-		if err := w.delete(idempotencyKind, k, w.loadForDelete(idempotencyKind, k)); err != nil {
+		old := w.loadForDelete(idempotencyKind, k)
+		if err := w.delete(idempotencyKind, k, old); err != nil {
 			return err
 		}
 	}

@@ -13,8 +13,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// Nearly every lookup is for a new ID. A Bloom filter for each run answers those lookups without reading the file.
-// Missing filters are built by the first lookup after the bucket changes, so only primaries pay for them.
+// The idempotency bucket consists of runs, each with the results of one flush (see idempotency.go). Nearly every lookup
+// is for a new ID, and a Bloom filter for each run answers those lookups without reading the file. Missing filters are
+// built by the first lookup after the bucket changes, so only primaries pay for them.
 
 // runFilters describes one state of the idempotency bucket. It is immutable.
 type runFilters struct {
@@ -44,7 +45,8 @@ type FilterMemory struct {
 // NewFilterMemory returns a limit of that many bytes.
 func NewFilterMemory(size int64) *FilterMemory { return &FilterMemory{size: size} }
 
-// newLines returns the lines of a filter for this many results.
+// newLines returns the lines of a filter for this many results. The first line is exempt from the limit, because no
+// filter works without one.
 func (m *FilterMemory) newLines(results int) []filterLine {
 	const lineBytes = 32
 	count := int64(results / resultsPerLine)
@@ -72,7 +74,8 @@ func (r *runFilter) line(hash uint64) *filterLine {
 
 func (l *filterLine) add(hash uint64) {
 	for i := range l {
-		l[i] |= 1 << (hash >> (5 * i) & 31)
+		l[i] |= 1 << (hash & 31)
+		hash >>= 5
 	}
 }
 
@@ -104,8 +107,8 @@ func (f *File) currentFilters() *runFilters {
 	return nil
 }
 
-// IdempotencyResult returns the latest result of an ID. In a file that is known to be corrupt,
-// IdempotencyResult reports no result as absent.
+// IdempotencyResult returns the latest result of an ID. If it finds none in a file that is known to be corrupt, it
+// returns an error, because the damage may hide the result.
 func (f *File) IdempotencyResult(
 	reader Reader, id entry.IdempotencyID, memory *FilterMemory,
 ) (r entry.IdempotencyResult, found bool, err error) {
@@ -117,15 +120,19 @@ func (f *File) IdempotencyResult(
 	}
 
 	for _, name := range s.candidates(id) {
-		if r, found, err = f.findInRun(reader, name, id); found || err != nil {
-			return r, found, err
+		r, found, err = f.findInRun(reader, name, id)
+		if err != nil {
+			return r, false, err
+		}
+		if found {
+			return r, true, nil
 		}
 	}
 
 	if f.corrupt.Load() {
-		err = fmt.Errorf("%s: %w", f.path, errMayBeHidden)
+		return r, false, fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
-	return r, false, err
+	return r, false, nil
 }
 
 func (f *File) findInRun(
@@ -134,7 +141,8 @@ func (f *File) findInRun(
 	err = f.view(reader, func(tx *mappedTx) error {
 		c := tx.requiredCursor(idempotencyBucket)
 		key := name.key(id)
-		if _, err := findItem(c, idempotencyKind, key); err != nil { // damage may mislead the search
+		// findItem serves only to verify the neighbours of the key, because damage there may mislead Seek.
+		if _, err := findItem(c, idempotencyKind, key); err != nil {
 			return err
 		}
 
@@ -199,10 +207,12 @@ func readRuns(c *cursor, known []runFilter, memory *FilterMemory) (runs []runFil
 		return nil, nil
 	}
 
+	// Flushes delete runs only from the front, so all known runs from the bucket's first one on still exist.
 	k, stored := c.First()
 	if first := slices.IndexFunc(known, func(r runFilter) bool { return bytes.HasPrefix(k, r.name[:]) }); first >= 0 {
 		runs = slices.Clone(known[first:])
-		k, stored = c.Seek(binary.BigEndian.AppendUint64(nil, known[len(known)-1].name.sequence()+1))
+		newest := known[len(known)-1].name
+		k, stored = c.Seek(binary.BigEndian.AppendUint64(nil, newest.sequence()+1))
 	}
 
 	var run runFilter
@@ -217,7 +227,8 @@ func readRuns(c *cursor, known []runFilter, memory *FilterMemory) (runs []runFil
 		}
 		run.name = runName(k)
 		run.sum += itemSum(idempotencyKind, k, stored)
-		if k, stored = c.Next(); bytes.HasPrefix(k, run.name[:]) {
+		k, stored = c.Next()
+		if bytes.HasPrefix(k, run.name[:]) {
 			continue
 		}
 
@@ -236,6 +247,6 @@ func readRuns(c *cursor, known []runFilter, memory *FilterMemory) (runs []runFil
 // dropForgottenFilters frees the filters once all their runs have expired, as on a former primary.
 func (f *File) dropForgottenFilters(now entry.LoggedTime) {
 	if s := f.filters.Load(); len(s.runs) > 0 && s.runs[len(s.runs)-1].name.isForgotten(now) {
-		f.filters.CompareAndSwap(s, &runFilters{})
+		f.filters.CompareAndSwap(s, &runFilters{}) // keep any filters that a lookup has built meanwhile
 	}
 }

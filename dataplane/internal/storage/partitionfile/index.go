@@ -21,7 +21,9 @@ import (
 const indexTimeSize = 8
 
 func indexKey(at entry.LoggedTime, key []byte) []byte {
-	return append(binary.BigEndian.AppendUint64(make([]byte, 0, indexTimeSize+len(key)), uint64(at)), key...)
+	b := make([]byte, 0, indexTimeSize+len(key))
+	b = binary.BigEndian.AppendUint64(b, uint64(at))
+	return append(b, key...)
 }
 
 func indexValue(key []byte) []byte {
@@ -55,8 +57,11 @@ func scanIndex(
 	}
 	for ; k != nil; k, stored = c.Next() {
 		at, err := decodeIndexItem(k, stored)
-		if err != nil || len(due) >= limit || at > until {
-			return due, at, err
+		if err != nil {
+			return due, Never, err
+		}
+		if len(due) >= limit || at > until {
+			return due, at, nil
 		}
 		due = append(due, bytes.Clone(k))
 	}
@@ -90,19 +95,21 @@ func (f *File) Expired(
 		var ahead lookahead
 		for i, item := range due {
 			ahead.advance(tx, len(due)-i, func(j int) { values.Get(due[i+j][indexTimeSize:]) })
+			key := item[indexTimeSize:]
 			err := recoverFault(f.path, func() error {
-				_, err := findItem(values, dataKind, item[indexTimeSize:])
+				_, err := findItem(values, dataKind, key)
 				return err
 			})
 			if errors.Is(err, ErrCold) {
 				return err
 			}
 
+			// A CacheOnly scan returns even a damaged key, because the caller's Lookup then reports the damage.
 			scan.after = item
-			if err != nil && reader != CacheOnly { // otherwise Lookup reports the damage
+			if err != nil && reader != CacheOnly {
 				return err
 			}
-			keys = append(keys, item[indexTimeSize:])
+			keys = append(keys, key)
 		}
 		scan.Next = next
 		return nil
@@ -113,7 +120,7 @@ func (f *File) Expired(
 // NextExpiry returns the earliest expiry in the file, or Never.
 func (f *File) NextExpiry(reader Reader) (at entry.LoggedTime, err error) {
 	err = f.view(reader, func(tx *mappedTx) error {
-		_, at, err = scanIndex(tx, nil, 0, Never)
+		_, at, err = scanIndex(tx, nil /* after */, 0 /* limit */, Never)
 		return err
 	})
 	return at, err
@@ -143,22 +150,27 @@ func (f *File) FilterExpiring(reader Reader, keys [][]byte) (expiring [][]byte, 
 		var ahead lookahead
 		for i, key := range keys {
 			ahead.advance(tx, len(keys)-i, func(j int) { values.Get(keys[i+j]) })
-			stored := values.Get(key)
-			if stored == nil {
-				continue
-			}
-
-			version, err := decodeVersion(key, stored)
+			expires, err := storedExpiry(values, key)
 			if err != nil {
 				return err
 			}
-			if version.Expires != Never {
+			if expires != Never {
 				expiring = append(expiring, key)
 			}
 		}
 		return nil
 	})
 	return expiring, err
+}
+
+// storedExpiry returns when the value of a key expires. It returns Never if there is no value.
+func storedExpiry(values *cursor, key []byte) (entry.LoggedTime, error) {
+	stored := values.Get(key)
+	if stored == nil {
+		return Never, nil
+	}
+	version, err := decodeVersion(key, stored)
+	return version.Expires, err
 }
 
 // indexChange adds an item to the index, or removes one.
@@ -176,21 +188,19 @@ func indexChanges(tx *mappedTx, writes []*entry.Entry) (changes []indexChange, e
 
 	var ahead lookahead
 	for i, e := range writes {
-		var old entry.Version
+		oldExpiry := Never
 		if values != nil {
 			ahead.advance(tx, len(writes)-i, func(j int) { values.Get(writes[i+j].Key) })
-			if stored := values.Get(e.Key); stored != nil {
-				if old, err = decodeVersion(e.Key, stored); err != nil {
-					return nil, err
-				}
+			if oldExpiry, err = storedExpiry(values, e.Key); err != nil {
+				return nil, err
 			}
 		}
 
-		if e.Kind == entry.Put && e.Expires == old.Expires {
+		if e.Kind == entry.Put && e.Expires == oldExpiry {
 			continue
 		}
-		if old.Expires != Never {
-			changes = append(changes, indexChange{key: indexKey(old.Expires, e.Key), isRemoval: true})
+		if oldExpiry != Never {
+			changes = append(changes, indexChange{key: indexKey(oldExpiry, e.Key), isRemoval: true})
 		}
 		if e.Kind == entry.Put && e.Expires != Never {
 			changes = append(changes, indexChange{key: indexKey(e.Expires, e.Key)})

@@ -39,24 +39,35 @@ func (f *File) endKept() {
 	k.lookups = 0
 }
 
-// viewValues is like view, for one lookup in the data bucket. It may call read twice.
+// viewValues is like view, for one lookup in the data bucket. If the kept transaction lacks a page, and the reader may
+// wait for the disk, viewValues calls read a second time in a transaction of its own.
 func (f *File) viewValues(reader Reader, read func(*cursor) error) error {
 	if !f.corrupt.Load() && f.kept.mu.TryLock() {
 		err := f.viewKept(read)
 		f.kept.mu.Unlock()
-		if reader == CacheOnly || !errors.Is(err, ErrCold) {
+		mustWait := reader != CacheOnly && errors.Is(err, ErrCold)
+		if !mustWait {
 			return err
 		}
 	}
 	return f.view(reader, func(tx *mappedTx) error { return read(tx.values()) })
 }
 
+// canReuseKept reports whether there is a kept transaction that may serve another lookup. The caller holds kept.mu.
+func (f *File) canReuseKept() bool {
+	k := &f.kept
+	if k.cursor == nil || k.lookups == maxKeptLookups {
+		return false
+	}
+	// A transaction that began just after a commit may have fallen back to the older meta page: see beginRead.
+	return int64(k.tx.bolt.ID()) >= f.committedTx.Load()
+}
+
 // viewKept runs a lookup in the kept transaction. The caller holds kept.mu.
 func (f *File) viewKept(read func(*cursor) error) error {
 	k := &f.kept
 	err := recoverFault(f.path, func() (err error) {
-		// A transaction that began just after a commit may have fallen back to the older meta page: see beginRead.
-		if k.cursor == nil || k.lookups == maxKeptLookups || int64(k.tx.bolt.ID()) < f.committedTx.Load() {
+		if !f.canReuseKept() {
 			f.endKept()
 			if k.tx, err = f.beginRead(CacheOnly); err != nil {
 				return err

@@ -18,7 +18,7 @@ type mappedTx struct {
 	reader Reader
 	data   []byte // the pages in use
 	root   uint64 // page ID of the list of buckets
-	now    period // cursors update the period when they enter a leaf
+	now    period // the coarse time by which checks of the page cache expire; cursors update it at each leaf
 	waits  int    // how often the transaction has waited for the disk
 }
 
@@ -52,7 +52,9 @@ func (t *mappedTx) load(part []byte) []byte {
 		return part
 	}
 
-	from := int(uintptr(unsafe.Pointer(unsafe.SliceData(part))) - uintptr(unsafe.Pointer(unsafe.SliceData(t.data))))
+	partAddress := uintptr(unsafe.Pointer(unsafe.SliceData(part)))
+	mapAddress := uintptr(unsafe.Pointer(unsafe.SliceData(t.data)))
+	from := int(partAddress - mapAddress)
 	hasWaited, err := t.file.cache.load(t.reader, t.now, from, from+len(part))
 	must(err)
 	if hasWaited {
@@ -86,6 +88,7 @@ func (t *mappedTx) page(id uint64) page {
 
 // cursor returns a cursor of a bucket, or nil if the bucket does not exist.
 func (t *mappedTx) cursor(bucket []byte) *cursor {
+	// The same cursor first searches the list of buckets, and is then pointed at the bucket.
 	c := &cursor{tx: t, root: bucketRoot{root: t.root}, isBucketList: true, path: make([]place, 0, usualTreeDepth)}
 	value := c.Get(bucket)
 	if value == nil {
@@ -121,8 +124,9 @@ func (t *mappedTx) meta() (Meta, error) { return decodeMeta(t.requiredCursor(met
 // loadFreelistHeader loads the first page of the freelist, which the commit of a write transaction reads.
 func (t *mappedTx) loadFreelistHeader() {
 	size := t.file.pageSize
-	meta := t.data[(t.bolt.ID()-1)%metaPages*size:] // the meta page of the previous transaction
-	t.load(t.data[int(freelistOf(meta))*size:][:size])
+	previousMetaID := (t.bolt.ID() - 1) % metaPages // transactions write the meta pages in turn
+	freelistID := int(freelistOf(t.data[previousMetaID*size:]))
+	t.load(t.data[freelistID*size:][:size])
 }
 
 // prefetch runs a read up to its first missing page, and asks the system for that page. The real read reports errors.
@@ -150,7 +154,8 @@ type lookahead struct {
 // them. Successive rounds of prefetches overlap, so that a read with two missing pages has both fetched.
 func (l *lookahead) advance(tx *mappedTx, left int, read func(i int)) {
 	l.pause--
-	if l.pause > 0 || tx.waits == l.waits {
+	hasWaitedAgain := tx.waits != l.waits
+	if l.pause > 0 || !hasWaitedAgain {
 		return
 	}
 

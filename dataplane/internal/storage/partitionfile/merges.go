@@ -4,40 +4,46 @@ package partitionfile
 // sibling. That sibling may not be on the path to any changed key, so merges loads it and checks it for loops.
 type merges struct {
 	branches map[uint64]page // the branches that a merge may change, by ID
-	roots    map[uint64]bool
+	roots    map[uint64]bool // the root pages of the buckets with deletes
+	latest   leafDeletes     // deletes arrive in key order, so only the latest leaf needs a count
+}
 
-	// Deletes arrive in key order. These fields identify the latest leaf, and how much was deleted from it.
-	leaf         uint64
+// leafDeletes counts what a transaction deletes from one leaf.
+type leafDeletes struct {
+	leaf         uint64 // page ID
 	items, bytes int
 }
 
-// noteDelete records that the item under the cursor, whose key and value take size bytes, is about to be deleted.
-// It reports whether the deletes so far will cause the commit to merge the leaf.
-func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) (isMerged bool) {
-	leaf := c.top()
-	items := 1
-	if m.leaf == leaf.id {
-		items += m.items
-		size += m.bytes
-	}
-	if c.tx.reader != forPrefetch {
-		m.leaf = leaf.id
-		m.items = items
-		m.bytes = size
+// countDelete counts the item under the cursor, whose key and value take size bytes, as deleted. It returns the total
+// for the item's leaf.
+func (m *merges) countDelete(c *cursor, size int) leafDeletes {
+	total := leafDeletes{leaf: c.top().id, items: 1, bytes: size}
+	if m.latest.leaf == total.leaf {
+		total.items += m.latest.items
+		total.bytes += m.latest.bytes
 	}
 
+	// A prefetch only rehearses a later delete, which would otherwise be counted twice, and out of order.
+	if c.tx.reader != forPrefetch {
+		m.latest = total
+	}
+	return total
+}
+
+// loadSiblings loads the pages that the commit may merge with those on the cursor's path, and remembers the branches
+// for check. isLeafMerged states whether the deletes so far make the cursor's leaf small enough for a merge.
+func (m *merges) loadSiblings(c *cursor, isLeafMerged bool) {
 	if m.branches == nil {
 		m.branches = map[uint64]page{}
 		m.roots = map[uint64]bool{}
 	}
 	m.roots[c.path[0].id] = true
 
-	isMerged = leaf.isMergedWithout(items, size, int(fillPercent*float64(c.tx.file.pageSize)))
 	for level := range len(c.path) - 1 {
 		parent := &c.path[level]
 		m.branches[parent.id] = parent.page
 		isBranch := c.path[level+1].flags == branchPage
-		if !isMerged && !isBranch { // branches are usually cached, so their merges are not predicted
+		if !isLeafMerged && !isBranch { // branches are usually cached, so their merges are not predicted
 			continue
 		}
 
@@ -47,7 +53,6 @@ func (m *merges) noteDelete(c *cursor, size int, fillPercent float64) (isMerged 
 			m.loadChild(c.tx, &parent.page, parent.index+1)
 		}
 	}
-	return isMerged
 }
 
 func (m *merges) loadChild(tx *mappedTx, parent *page, i int) {

@@ -10,14 +10,14 @@ import (
 // Pacer limits the disk traffic and the page cache usage of all snapshots and compactions on a node. It is safe for
 // concurrent use.
 type Pacer struct {
-	// Memory limits the commits of the files that they write. It must be set before the first use.
+	// Memory limits the heap that snapshots and compactions use for their commits. It must be set before the first use.
 	Memory *PageMemory
 
 	limiter *rate.Limiter
 	cache   *semaphore.Weighted // the bytes of whole files that may be preloaded
-	// turn admits one sweep at a time, so that one file is sent while the next is read. Otherwise all files would be
-	// read first, and then the disk would sit idle.
-	turn *semaphore.Weighted
+	// sweepSlot lets one file at a time be read into the page cache, so that one is sent while the next is read.
+	// Otherwise all files would be read first, and then the disk would sit idle.
+	sweepSlot *semaphore.Weighted
 }
 
 // pacerBurst is the burst size in bytes, which compensates for timers that fire late.
@@ -26,9 +26,9 @@ const pacerBurst = 2 * maxReadBytes
 // NewPacer returns a pacer for reads and writes together.
 func NewPacer(bytesPerSecond, cacheBytes int64) *Pacer {
 	return &Pacer{
-		limiter: rate.NewLimiter(rate.Limit(bytesPerSecond), pacerBurst),
-		cache:   semaphore.NewWeighted(cacheBytes),
-		turn:    semaphore.NewWeighted(1),
+		limiter:   rate.NewLimiter(rate.Limit(bytesPerSecond), pacerBurst),
+		cache:     semaphore.NewWeighted(cacheBytes),
+		sweepSlot: semaphore.NewWeighted(1),
 	}
 }
 

@@ -68,7 +68,8 @@ type pageCache struct {
 
 	address atomic.Uintptr // where the latest transaction found the memory map
 	pages   atomic.Int64   // the size of the file, as far as transactions have used it
-	// groups holds one word per groupPages pages: the period of the last check, and a bit for each trusted page.
+	// groups holds one word per groupPages pages. Its high half is the period of the last check, and its low half has
+	// a bit for each page that was found in the cache in that period.
 	groups atomic.Pointer[[]atomic.Uint64]
 }
 
@@ -103,10 +104,12 @@ func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited boo
 			return true, err
 		}
 		hasWaited = true
-		for read := page; read*systemPageSize < start+size; read++ {
-			c.group(read).Or(bitOf(read))
-			page = read
+
+		lastRead := (start + size - 1) / systemPageSize
+		for loaded := page; loaded <= lastRead; loaded++ {
+			c.group(loaded).Or(bitOf(loaded))
 		}
+		page = lastRead
 	}
 	return hasWaited, nil
 }
@@ -132,10 +135,12 @@ func (c *pageCache) isCached(page int, now period) bool {
 	switch {
 	case period(known>>groupPages) < now: // the group's last check has expired
 		first := page - page%groupPages
-		count := min(groupPages, max(int(c.pages.Load()), page+1)-first)
+		filePages := max(int(c.pages.Load()), page+1)
+		count := min(groupPages, filePages-first)
 		missing := c.missing(first, count)
 		if missing == 0 {
-			group.Store(uint64(now)<<groupPages | (1<<count - 1))
+			allPages := uint64(1)<<count - 1
+			group.Store(uint64(now)<<groupPages | allPages)
 			return true
 		}
 		group.Store(uint64(now) << groupPages)
@@ -153,6 +158,7 @@ func (c *pageCache) isCached(page int, now period) bool {
 	return true
 }
 
+// missing asks the system about count pages, and returns a bit for each one that is not cached.
 func (c *pageCache) missing(first, count int) uint64 {
 	return uint64(disk.MissingPages(c.address.Load()+uintptr(first*systemPageSize), count))
 }
@@ -179,11 +185,11 @@ func (c *pageCache) touch(page int) {
 // reads then took a second, and the disk had one request at a time.
 var blockingReads = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/4))
 
-// maxTurnWait is how long a read waits for blockingReads, so that one bad block does not stop all reads.
-const maxTurnWait = 50 * time.Millisecond
+// maxReadSlotWait is how long a read waits for blockingReads, so that one bad block does not stop all reads.
+const maxReadSlotWait = 50 * time.Millisecond
 
-// awaitTurn takes a slot of blockingReads, and reports whether it got one. The disk works on the read meanwhile.
-func (c *pageCache) awaitTurn(from, size int) bool {
+// acquireReadSlot takes a slot of blockingReads, and reports whether it got one. The disk works on the read meanwhile.
+func (c *pageCache) acquireReadSlot(from, size int) bool {
 	select {
 	case blockingReads <- struct{}{}:
 		return true
@@ -194,7 +200,7 @@ func (c *pageCache) awaitTurn(from, size int) bool {
 	select {
 	case blockingReads <- struct{}{}:
 		return true
-	case <-time.After(maxTurnWait):
+	case <-time.After(maxReadSlotWait):
 		return false
 	}
 }
@@ -202,8 +208,10 @@ func (c *pageCache) awaitTurn(from, size int) bool {
 // read waits until the disk has delivered a part of the file to the page cache.
 func (c *pageCache) read(reader Reader, from, size int) error {
 	start := time.Now()
-	if reader != ForExecutor && c.awaitTurn(from, size) {
-		defer func() { <-blockingReads }()
+	if reader != ForExecutor { // an executor serves many partitions, so it must not queue behind other reads
+		if acquired := c.acquireReadSlot(from, size); acquired {
+			defer func() { <-blockingReads }()
+		}
 	}
 
 	buffer := readBuffers.Get().(*[maxReadBytes]byte)

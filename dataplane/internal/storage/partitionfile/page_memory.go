@@ -37,6 +37,7 @@ type reservation struct {
 	bytes  int64
 }
 
+// covers reports whether the reservation suffices for that many bytes. All of the memory suffices for any size.
 func (r *reservation) covers(bytes int64) bool {
 	return r.memory == nil || min(bytes, r.memory.size) <= r.bytes
 }

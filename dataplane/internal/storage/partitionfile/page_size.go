@@ -22,7 +22,11 @@ func recordedPageSize(file io.ReaderAt) (pageSize int, found bool) {
 	for _, size := range pageSizes {
 		r := pageReader{file: file, pageSize: size}
 		for which := range uint64(metaPages) {
-			if m, valid, err := r.readMetaPage(which); err == nil && valid && m.pageSize == size {
+			m, valid, err := r.readMetaPage(which)
+			if err != nil {
+				continue // the other meta page may be readable
+			}
+			if valid && m.pageSize == size {
 				return size, true
 			}
 		}
@@ -54,7 +58,7 @@ func detectPageSize(file io.ReaderAt, fileSize int64) int {
 
 // isIntactTreePage reports whether a page is a well-formed leaf or branch with at least one element.
 func (r *pageReader) isIntactTreePage(id uint64) bool {
-	p, err := r.readPage(id, 0)
+	p, err := r.readPage(id, 0 /* level */)
 	if err != nil {
 		return false
 	}

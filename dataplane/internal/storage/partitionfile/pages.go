@@ -134,7 +134,9 @@ func corruptPage(id uint64, why string, args ...any) error {
 // alignedBuffer returns a buffer whose address is a multiple of alignment, for O_DIRECT.
 func alignedBuffer(size, alignment int) []byte {
 	b := make([]byte, size+alignment)
-	skip := (alignment - int(uintptr(unsafe.Pointer(unsafe.SliceData(b)))%uintptr(alignment))) % alignment
+	address := uintptr(unsafe.Pointer(unsafe.SliceData(b)))
+	misalignment := int(address % uintptr(alignment))
+	skip := (alignment - misalignment) % alignment
 	return b[skip : skip+size]
 }
 
@@ -233,7 +235,7 @@ func (p *page) elements(pageSize int) ([]element, error) {
 	}
 
 	// bbolt allocates no more overflow pages than the elements need.
-	if p.id != 0 && len(p.b)-next >= pageSize {
+	if p.id != inlineRoot && len(p.b)-next >= pageSize {
 		return nil, corruptPage(p.id, "its %d elements take only %d of %d bytes", p.count, next, len(p.b))
 	}
 	return out, nil
@@ -244,7 +246,9 @@ func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint
 	h := p.b[pageHeaderSize+i*pageElementSize:][:pageElementSize]
 	if p.flags == branchPage {
 		e.child = p.child(i)
-		return binary.NativeEndian.Uint32(h), binary.NativeEndian.Uint32(h[4:]), 0, nil
+		offset = binary.NativeEndian.Uint32(h)
+		keySize = binary.NativeEndian.Uint32(h[4:])
+		return offset, keySize, 0, nil
 	}
 
 	flags := binary.NativeEndian.Uint32(h)
@@ -252,7 +256,10 @@ func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint
 		return 0, 0, 0, corruptPage(p.id, "element %d has unknown flags %#x", i, flags)
 	}
 	e.bucket = flags == bucketElement
-	return binary.NativeEndian.Uint32(h[4:]), binary.NativeEndian.Uint32(h[8:]), binary.NativeEndian.Uint32(h[12:]), nil
+	offset = binary.NativeEndian.Uint32(h[4:])
+	keySize = binary.NativeEndian.Uint32(h[8:])
+	valueSize = binary.NativeEndian.Uint32(h[12:])
+	return offset, keySize, valueSize, nil
 }
 
 // child returns the page ID in element i of a branch.
@@ -265,7 +272,7 @@ func (p *page) key(i int) []byte {
 	e := p.b[pageHeaderSize+i*pageElementSize:]
 	fields := e
 	if p.flags == leafPage {
-		fields = e[4:]
+		fields = e[4:] // skip the flags
 	}
 	size := binary.NativeEndian.Uint32(fields[4:])
 	return e[binary.NativeEndian.Uint32(fields):][:size:size]
@@ -274,20 +281,25 @@ func (p *page) key(i int) []byte {
 // value returns the value of element i of a leaf. It panics if the value is outside the page.
 func (p *page) value(i int) (value []byte, isBucket bool) {
 	e := p.b[pageHeaderSize+i*pageElementSize:]
+	flags := binary.NativeEndian.Uint32(e)
+	offset := binary.NativeEndian.Uint32(e[4:])
 	keySize := binary.NativeEndian.Uint32(e[8:])
 	size := binary.NativeEndian.Uint32(e[12:])
-	return e[binary.NativeEndian.Uint32(e[4:]):][keySize:][:size:size], binary.NativeEndian.Uint32(e)&bucketElement != 0
+	return e[offset:][keySize:][:size:size], flags&bucketElement != 0
 }
 
 // isMergedWithout reports whether bbolt merges a leaf with a sibling after some of its items are deleted. size is the
 // bytes of their keys and values, and fill is the bytes up to which bbolt fills a page.
 func (p *page) isMergedWithout(items, size, fill int) bool {
-	left := pageHeaderSize + (p.count-items)*pageElementSize - size
-	for i := 0; i < p.count && left <= fill/2; i++ {
+	// Subtract the deleted bytes first, so that the loop can stop as soon as the leaf is known to be large enough.
+	threshold := fill / 2
+	remainingItems := p.count - items
+	remainingBytes := pageHeaderSize + remainingItems*pageElementSize - size
+	for i := 0; i < p.count && remainingBytes <= threshold; i++ {
 		value, _ := p.value(i)
-		left += len(p.key(i)) + len(value)
+		remainingBytes += len(p.key(i)) + len(value)
 	}
-	return p.count-items <= 1 || left <= fill/2
+	return remainingItems <= 1 || remainingBytes <= threshold
 }
 
 // decodeBucket decodes an item of the list of buckets. The result aliases the value.
@@ -375,7 +387,7 @@ type freelist struct{ ids []uint64 }
 // readFreelist reads the freelist: page IDs, 8 bytes each. If there are more than fit into the
 // header's count, the count is 0xFFFF, and the number of IDs (8 bytes) precedes the IDs.
 func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
-	p, err := r.readPage(id, 0)
+	p, err := r.readPage(id, 0 /* level */)
 	if err != nil {
 		return nil, err
 	}
@@ -386,7 +398,7 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	b := p.b[pageHeaderSize:]
 	count := p.count
 	if count == 0xFFFF {
-		count = int(min(binary.NativeEndian.Uint64(b), uint64(len(p.b))))
+		count = int(min(binary.NativeEndian.Uint64(b), uint64(len(p.b)))) // a corrupt count must not overflow below
 		b = b[8:]
 	}
 	if count*8 > len(b) {
@@ -404,8 +416,8 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 		}
 	}
 
-	err = free.checkNotFree(id, id+uint64(len(p.b)/r.pageSize)-1)
-	return free, err
+	// The freelist must not list its own pages.
+	return free, free.checkNotFree(id, id+p.overflow())
 }
 
 // readNewestFreelist reads the freelist of the newest valid meta page, and sets pageCount.

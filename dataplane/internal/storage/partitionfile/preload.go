@@ -19,8 +19,9 @@ const (
 
 // preloader fills the page cache for a snapshot or a compaction, which copy a file in key order, in batches.
 //
-// When a batch has waited for the disk, the preloader sweeps the whole file, if the pacer has room for the file.
-// Otherwise, and if the cache evicts the file all the same, it sweeps a window: the next leaves in key order.
+// A sweep reads a set of pages in the order of the file, in large requests. When a batch has waited for the disk, the
+// preloader sweeps the whole file, if the pacer has room for the file. Otherwise, and if the cache evicts the file all
+// the same, it sweeps a window: the next leaves in key order.
 //
 // The preloader affects only the speed of the copy. It is not safe for concurrent use, except that stop may run
 // during beginBatch.
@@ -63,22 +64,34 @@ func (p *preloader) endBatch(c *cursor, kind bucketKind, key []byte, bytes int) 
 		return
 	}
 
-	switch {
-	case p.sweepEnded != nil: // the previous sweep is still running
-	case p.reserved == 0 && p.pacer.cache.TryAcquire(int64(len(c.tx.data))):
-		p.start(p.file.sweepUsedPages())
-		p.reserved = int64(len(c.tx.data))
-	case kind != p.windowEnd.kind || string(key) >= p.windowEnd.key:
-		// The copy has left the previous window. Without this condition, a tiny cache would load it over and over.
-		leaves, lastKey := nextLeaves(c, windowBytes/p.file.pageSize)
-		p.start(sweep{pages: leaves, pageSize: p.file.pageSize})
-		p.windowEnd.kind = kind
-		p.windowEnd.key = string(lastKey)
+	if p.sweepEnded == nil {
+		p.startNextSweep(c, kind, key)
 	}
 
 	p.unpaced.requests = c.tx.waits
 	p.unpaced.bytes = bytes
 	c.tx.waits = 0
+}
+
+// startNextSweep sweeps the whole file if it can, and otherwise the window that follows the cursor.
+func (p *preloader) startNextSweep(c *cursor, kind bucketKind, key []byte) {
+	if p.reserved == 0 {
+		fileBytes := int64(len(c.tx.data))
+		if p.pacer.cache.TryAcquire(fileBytes) {
+			p.start(p.file.sweepUsedPages())
+			p.reserved = fileBytes
+			return
+		}
+	}
+
+	isInPreviousWindow := kind == p.windowEnd.kind && string(key) < p.windowEnd.key
+	if isInPreviousWindow {
+		return // a tiny cache would load the same window over and over
+	}
+	leaves, lastKey := nextLeaves(c, windowBytes/p.file.pageSize)
+	p.start(sweep{pages: leaves, pageSize: p.file.pageSize})
+	p.windowEnd.kind = kind
+	p.windowEnd.key = string(lastKey)
 }
 
 // nextLeaves returns about limit pages of the leaves that follow the cursor's leaf, and the first key of the last one.
@@ -93,13 +106,15 @@ func nextLeaves(c *cursor, limit int) (leaves pageSet, lastKey []byte) {
 	var addChildren func(branch page, from, level int)
 	addChildren = func(branch page, from, level int) {
 		for i := from; branch.flags == branchPage && i < branch.count && limit > 0; i++ {
+			child := branch.child(i)
 			if level < parentLevel {
-				addChildren(c.tx.page(branch.child(i)), 0, level+1)
+				addChildren(c.tx.page(child), 0 /* from */, level+1)
 				continue
 			}
-			must(checkPageID(branch.child(i), pageCount))
-			for page := range min(leafPages, pageCount-branch.child(i)) {
-				leaves.add(branch.child(i) + page)
+
+			must(checkPageID(child, pageCount))
+			for offset := range min(leafPages, pageCount-child) {
+				leaves.add(child + offset)
 			}
 			lastKey = c.key(&branch, i)
 			limit -= int(leafPages)
@@ -119,10 +134,11 @@ func (p *preloader) start(s sweep) {
 	p.sweepEnded = ctx.Done()
 	p.goroutine.Go(func() {
 		defer cancel()
-		if p.pacer.turn.Acquire(ctx, 1) == nil {
-			defer p.pacer.turn.Release(1)
-			p.load(ctx, s)
+		if err := p.pacer.sweepSlot.Acquire(ctx, 1); err != nil {
+			return // stop was called
 		}
+		defer p.pacer.sweepSlot.Release(1)
+		p.load(ctx, s)
 	})
 }
 
@@ -138,7 +154,11 @@ func (p *preloader) stop() {
 
 // load makes the requests of a sweep, except for those whose pages are cached.
 func (p *preloader) load(ctx context.Context, s sweep) {
-	for first, count := s.next(maxReadBytes); count > 0 && ctx.Err() == nil; first, count = s.next(maxReadBytes) {
+	for ctx.Err() == nil {
+		first, count := s.next(maxReadBytes)
+		if count == 0 {
+			return
+		}
 		missing := p.findMissing(first, count)
 		if !slices.ContainsFunc(missing, s.pages.has) {
 			continue

@@ -94,7 +94,7 @@ func TestSnapshotOutrunsSlowSweep(t *testing.T) {
 		f := newTestFileIn(t, faultfiles.DiskDir(t), puts(1, 400, 800)...)
 		f.evict()
 		pacer := unpaced()
-		pacer.turn.TryAcquire(1)
+		pacer.sweepSlot.TryAcquire(1)
 		if err := copies["snapshot"](f.File, pacer, func() {}); err != nil {
 			t.Error(err)
 		}

@@ -16,10 +16,12 @@ type openReaders struct {
 	ended  chan struct{}   // ended signals that a count has fallen to 0
 }
 
-func (r *openReaders) add(txID int) { r.counts[uint(txID)%uint(len(r.counts))].Add(1) }
+func (r *openReaders) slot(txID int) int { return int(uint(txID) % uint(len(r.counts))) }
+
+func (r *openReaders) add(txID int) { r.counts[r.slot(txID)].Add(1) }
 
 func (r *openReaders) remove(txID int) {
-	if r.counts[uint(txID)%uint(len(r.counts))].Add(-1) > 0 {
+	if remaining := r.counts[r.slot(txID)].Add(-1); remaining > 0 {
 		return
 	}
 	select {
@@ -32,7 +34,10 @@ func (r *openReaders) remove(txID int) {
 func (r *openReaders) awaitEarlier(txID int, limit time.Duration) time.Duration {
 	deadline := time.Now().Add(limit)
 	for i := range r.counts {
-		for i != txID%len(r.counts) && r.counts[i].Load() > 0 {
+		if i == r.slot(txID) {
+			continue // readers of the newest state hold no freed page
+		}
+		for r.counts[i].Load() > 0 {
 			select {
 			case <-r.ended:
 			case <-time.After(time.Until(deadline)):

@@ -22,8 +22,8 @@ type Requests struct {
 	dirty    map[partition.StoreID]struct{} // these sessions have changed since the last flush
 }
 
-// session holds the results for the latest incarnation of one node. Earlier incarnations have no
-// open requests.
+// session holds the results for the latest incarnation (process start) of one node, which numbers its requests with a
+// counter. A request is open while the node may still retry it. Earlier incarnations have no open requests.
 type session struct {
 	incarnation   uint64
 	incarnationID partition.IncarnationID
@@ -42,21 +42,21 @@ func NewRequests() Requests {
 }
 
 // Record keeps the result of an entry's request, and forgets the results below the entry's LowestOpen.
-func (d *Requests) Record(e *entry.Entry) {
+func (rs *Requests) Record(e *entry.Entry) {
 	if e.Request.IsZero() {
 		return
 	}
 
-	s := d.sessions[e.Request.Origin]
+	s := rs.sessions[e.Request.Origin]
 	if s == nil {
 		s = &session{incarnation: e.Request.Incarnation, incarnationID: e.Request.IncarnationID}
-		d.sessions[e.Request.Origin] = s
+		rs.sessions[e.Request.Origin] = s
 	}
 	if e.Request.Incarnation < s.incarnation {
 		return
 	}
 
-	d.dirty[e.Request.Origin] = struct{}{}
+	rs.dirty[e.Request.Origin] = struct{}{}
 	if e.Request.Incarnation > s.incarnation || e.Request.IncarnationID != s.incarnationID {
 		*s = session{incarnation: e.Request.Incarnation, incarnationID: e.Request.IncarnationID}
 	}
@@ -71,7 +71,8 @@ func (s *session) remember(counter uint64, result entry.Result) {
 	for at > 0 && s.results[at-1].counter > counter {
 		at--
 	}
-	if counter < s.lowestOpen || (at > 0 && s.results[at-1].counter == counter) {
+	isKnown := at > 0 && s.results[at-1].counter == counter
+	if counter < s.lowestOpen || isKnown {
 		return
 	}
 	s.results = slices.Insert(s.results, at, sessionResult{counter, result})
@@ -100,15 +101,16 @@ const maxReusedResults = 16
 
 // Lookup returns the result of a request. forgotten is true if the request may have been applied,
 // but its result is not known any more.
-func (d *Requests) Lookup(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
-	s := d.sessions[id.Origin]
+func (rs *Requests) Lookup(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
+	s := rs.sessions[id.Origin]
 	if s == nil || id.Incarnation > s.incarnation {
 		return entry.Result{}, false, false
 	}
 
 	// The same incarnation number with another ID belongs to another history of the store, such
 	// as a restored copy of the directory. This replica does not know the requests of that history.
-	if id.Incarnation < s.incarnation || id.IncarnationID != s.incarnationID || id.Counter < s.lowestOpen {
+	isOfOtherIncarnation := id.Incarnation < s.incarnation || id.IncarnationID != s.incarnationID
+	if isOfOtherIncarnation || id.Counter < s.lowestOpen {
 		return entry.Result{}, false, true
 	}
 
@@ -122,12 +124,12 @@ func (d *Requests) Lookup(id entry.RequestID) (result entry.Result, applied, for
 }
 
 // TakeChanged returns the encoded sessions that have changed since its last call.
-func (d *Requests) TakeChanged() map[partition.StoreID][]byte {
-	out := make(map[partition.StoreID][]byte, len(d.dirty))
-	for origin := range d.dirty {
-		out[origin] = d.sessions[origin].encode(origin)
+func (rs *Requests) TakeChanged() map[partition.StoreID][]byte {
+	out := make(map[partition.StoreID][]byte, len(rs.dirty))
+	for origin := range rs.dirty {
+		out[origin] = rs.sessions[origin].encode(origin)
 	}
-	clear(d.dirty)
+	clear(rs.dirty)
 	return out
 }
 
@@ -154,6 +156,9 @@ func (r *IdempotencyResults) Remember(e *entry.Entry) (grown int64) {
 	return grown
 }
 
+// originSize is the encoded size of a store ID.
+const originSize = 8
+
 // encode returns a session's value in the requests bucket. The key is the origin's store ID, 8 bytes big-endian. The
 // value:
 //
@@ -178,12 +183,12 @@ func (s *session) encode(origin partition.StoreID) []byte {
 		b = appendResult(b, &r.result)
 		previous = r.counter
 	}
-	return disk.AppendChecksum(b, 0)[8:]
+	return disk.AppendChecksum(b, 0)[originSize:]
 }
 
 // decodeSessionItem decodes an item of the requests bucket.
 func decodeSessionItem(key, b []byte) (partition.StoreID, *session, error) {
-	if len(key) != 8 {
+	if len(key) != originSize {
 		return 0, nil, fmt.Errorf("%w: the key of a session has %d bytes, want 8", disk.ErrCorrupt, len(key))
 	}
 	origin := partition.StoreID(binary.BigEndian.Uint64(key))
@@ -193,12 +198,13 @@ func decodeSessionItem(key, b []byte) (partition.StoreID, *session, error) {
 
 func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
 	what := fmt.Sprintf("request results of store %s", origin)
-	body, err := disk.VerifyChecksum(append(binary.LittleEndian.AppendUint64(nil, uint64(origin)), b...), what)
+	withOrigin := append(binary.LittleEndian.AppendUint64(nil, uint64(origin)), b...) // the checksum covers both
+	body, err := disk.VerifyChecksum(withOrigin, what)
 	if err != nil {
 		return nil, err
 	}
 
-	r := codec.NewReader(what, disk.ErrCorrupt, body[8:])
+	r := codec.NewReader(what, disk.ErrCorrupt, body[originSize:])
 	s := &session{
 		incarnation:   r.Uvarint("incarnation"),
 		incarnationID: partition.IncarnationID(r.Uint64("incarnation ID")),
@@ -274,13 +280,27 @@ func (f *File) Requests() (Requests, error) {
 				return err
 			}
 			r.sessions[origin] = s
-			sum += itemSum(dedupKind, k, v)
+			sum += itemSum(requestKind, k, v)
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		return f.meta.Load().sums.verify(dedupKind, sum)
+		return f.meta.Load().sums.verify(requestKind, sum)
 	})
 	return r, err
+}
+
+// putSessions writes encoded sessions, by origin.
+func putSessions(w *bucketWriter, sessions map[partition.StoreID][]byte) error {
+	if _, err := w.ensureBucket(requestKind); err != nil {
+		return err
+	}
+	for origin, s := range sessions {
+		key := binary.BigEndian.AppendUint64(nil, uint64(origin))
+		if err := w.put(requestKind, key, w.get(requestKind, key), s); err != nil {
+			return err
+		}
+	}
+	return nil
 }

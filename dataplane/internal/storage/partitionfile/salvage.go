@@ -62,15 +62,31 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 	var states []*SalvagedState
 	if isValid && isOtherValid {
 		s, err := readState(pages, newest.root)
+		if err != nil {
+			return nil, err
+		}
 		s.IsNewest = true
 		s.pages.freelist, _ = r.readFreelist(newest.freelist) // the freelist only helps to avoid stale pages
 		states = append(states, s)
-		if err != nil || s.HasMeta {
-			return states, err
+		if s.HasMeta {
+			return states, nil
 		}
 	}
 
-	// The meta pages lead nowhere, so try each page as the list of buckets and keep the newest state.
+	// The meta pages lead nowhere.
+	found, err := searchState(pages)
+	if err != nil {
+		return nil, err
+	}
+	if found.HasMeta || len(states) == 0 {
+		states = append(states, found)
+	}
+	return states, nil
+}
+
+// searchState tries each page as the list of buckets, and returns the newest state. If no page leads to a meta record,
+// the result has none.
+func searchState(pages pageReader) (*SalvagedState, error) {
 	best := &SalvagedState{pages: pages}
 	for id := range pages.pageCount {
 		s, err := readState(pages, id)
@@ -85,11 +101,7 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 			best = s
 		}
 	}
-
-	if best.HasMeta || len(states) == 0 {
-		states = append(states, best)
-	}
-	return states, nil
+	return best, nil
 }
 
 // readState returns the state whose list of buckets is in the page root. For any other page, the state has
@@ -103,11 +115,12 @@ func readState(pages pageReader, root uint64) (*SalvagedState, error) {
 
 	walk := treeWalk{pages: &pages, item: func(_, stored []byte) error {
 		m, err := decodeMeta(stored)
-		if err == nil {
-			s.Meta = m
-			s.HasMeta = true
+		if err != nil {
+			return err
 		}
-		return err
+		s.Meta = m
+		s.HasMeta = true
+		return nil
 	}}
 	if err := walk.visitBucket(buckets[string(metaBucket)]); errors.Is(err, disk.ErrUnsupportedFormat) {
 		return s, err
@@ -133,14 +146,7 @@ func (s *SalvagedState) Transactions() (u entry.Unfinished, areAll bool) {
 func (s *SalvagedState) Items() iter.Seq[SalvagedItem] {
 	return func(yield func(SalvagedItem) bool) {
 		w := salvageWalk{pages: s.pages, yield: yield, visited: make([]bool, s.pages.pageCount)}
-		inline := treeWalk{pages: &w.pages, item: func(key, stored []byte) error {
-			w.visitItem(key, stored)
-			return nil
-		}}
-
-		if data := s.buckets[string(dataBucket)]; data.root != inlineRoot || inline.visitBucket(data) != nil {
-			w.visitTree(data.root, 0, nil, nil)
-		}
+		w.visitBucket(s.buckets[string(dataBucket)])
 		if !w.hasStopped {
 			yield(SalvagedItem{FollowsGap: w.isInGap})
 		}
@@ -156,6 +162,20 @@ type salvageWalk struct {
 	last       string    // the key of the last item
 	isInGap    bool
 	hasStopped bool
+}
+
+func (w *salvageWalk) visitBucket(b bucketRoot) {
+	if b.root == inlineRoot {
+		inline := treeWalk{pages: &w.pages, item: func(key, stored []byte) error {
+			w.visitItem(key, stored)
+			return nil
+		}}
+		if err := inline.visitBucket(b); err == nil {
+			return
+		}
+		// The bucket is damaged or lost. visitTree cannot read this root either, and searches all leaves instead.
+	}
+	w.visitTree(b.root, 0 /* level */, nil /* low */, nil /* high */)
 }
 
 // read returns the elements of a page; none if the page is damaged.
@@ -197,23 +217,32 @@ func (w *salvageWalk) isNext(first, low, high []byte) bool {
 	return bytes.Equal(first, low) || (string(first) > w.last && isBelowHigh)
 }
 
+// compareLeaves orders the elements of salvageWalk.leaves.
+func compareLeaves(a, b element) int {
+	return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(a.child, b.child))
+}
+
+// indexLeaves fills leaves by reading every page of the file into the buffer of the given level.
+func (w *salvageWalk) indexLeaves(level int) {
+	isValue := func(e element) bool { return checkItem(dataKind, e.key, e.value) == nil }
+	w.leaves = []element{}
+	for id := range w.pages.pageCount {
+		all, _ := w.read(id, level)
+		if i := slices.IndexFunc(all, isValue); i >= 0 {
+			w.leaves = append(w.leaves, element{key: bytes.Clone(all[i].key), child: id})
+		}
+	}
+	slices.SortFunc(w.leaves, compareLeaves)
+}
+
 // visitOrphans visits the leaves that a damaged page may have led to.
 func (w *salvageWalk) visitOrphans(level int, low, high []byte) {
-	byKey := func(a, b element) int { return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(a.child, b.child)) }
 	if w.leaves == nil {
-		isValue := func(e element) bool { return checkItem(dataKind, e.key, e.value) == nil }
-		w.leaves = []element{}
-		for id := range w.pages.pageCount {
-			all, _ := w.read(id, level)
-			if i := slices.IndexFunc(all, isValue); i >= 0 {
-				w.leaves = append(w.leaves, element{key: bytes.Clone(all[i].key), child: id})
-			}
-		}
-		slices.SortFunc(w.leaves, byKey)
+		w.indexLeaves(level)
 	}
 
 	w.isInGap = true
-	first, _ := slices.BinarySearchFunc(w.leaves, element{key: low}, byKey)
+	first, _ := slices.BinarySearchFunc(w.leaves, element{key: low}, compareLeaves)
 	for _, leaf := range w.leaves[first:] {
 		if high != nil && bytes.Compare(leaf.key, high) >= 0 {
 			return
@@ -222,7 +251,7 @@ func (w *salvageWalk) visitOrphans(level int, low, high []byte) {
 		for _, e := range all {
 			w.visitItem(e.key, e.value)
 		}
-		w.isInGap = true
+		w.isInGap = true // without their parent, nothing proves that two leaves are adjacent
 	}
 }
 

@@ -37,8 +37,8 @@ type scrubSweep struct {
 
 	isDone    bool
 	buffer    []byte
-	summaries []leafSummary // in the order of their IDs
-	lastKeys  []byte
+	summaries []leafSummary    // in the order of their IDs
+	lastKeys  []byte           // the last keys of all summaries, concatenated
 	large     largeCollections // the walk adds those of the leaves that it reads itself
 }
 
@@ -52,7 +52,7 @@ type leafSummary struct {
 	kind         uint8 // the bucketKind whose format the items have
 }
 
-// forgetFreePages must be called after each commit, before the next one.
+// forgetFreePages removes the free pages from the unchanged ones. It must be called after each commit, before the next.
 func (s *scrubSweep) forgetFreePages(f *File) {
 	r := pageReader{file: f.handle, pageSize: f.pageSize}
 	free, err := r.readNewestFreelist()
@@ -60,7 +60,7 @@ func (s *scrubSweep) forgetFreePages(f *File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
-		s.unchanged.pages = nil
+		s.unchanged.pages = nil // any page may have been freed, so no summary can be trusted
 		return
 	}
 	s.unchanged.pages.remove(free.ids)
@@ -88,24 +88,29 @@ func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 	isFull := summaryBytes >= r.reserved.memory.summaryLimit()
 	isAtEnd := count == 0 || first+uint64(count) > math.MaxUint32 // summaries store 32-bit page IDs
 	s.buffer = s.buffer[:0]
-	if isAtEnd || isFull || s.fill(r, first, count) != nil {
+	if isAtEnd || isFull {
 		s.isDone = true
+		return
+	}
+	if err := s.fill(r, first, count); err != nil {
+		s.isDone = true // the walk reads the remaining leaves, and reports any damage
 		return
 	}
 
 	for i := 0; i < count; i++ {
 		p := decodePage(s.buffer[i*r.pageSize:])
-		if p.id != first+uint64(i) || p.flags != leafPage || !s.isUnchanged(p.id, p.overflow()) {
+		isLeaf := p.id == first+uint64(i) && p.flags == leafPage
+		if !isLeaf || !s.isUnchanged(p.id, p.overflow()) {
 			continue
 		}
 
 		end := i + 1 + int(p.overflow())
-		if s.fill(r, first, end) != nil {
-			return
+		if err := s.fill(r, first, end); err != nil {
+			return // the walk reads this leaf itself
 		}
 		p.b = s.buffer[i*r.pageSize : end*r.pageSize]
 		s.summarize(&p, r.pageSize)
-		i = end - 1
+		i = end - 1 // skip the overflow pages
 	}
 
 	s.unchanged.position = first + uint64(len(s.buffer)/r.pageSize)
@@ -138,23 +143,30 @@ func (s *scrubSweep) summarize(p *page, pageSize int) {
 	}
 
 	last := items[len(items)-1].key
+	if len(last) > math.MaxUint16 {
+		return // lastKeySize cannot hold the size
+	}
+
 	for kind := range numBuckets {
-		if sum, areValid := sumItems(kind, items); areValid && len(last) <= math.MaxUint16 {
-			s.summaries = append(s.summaries, leafSummary{
-				sum:          sum,
-				firstKeyHash: xxhash.Sum64(items[0].key),
-				id:           uint32(p.id),
-				overflow:     uint32(p.overflow()),
-				lastKeyAt:    uint32(len(s.lastKeys)),
-				lastKeySize:  uint16(len(last)),
-				kind:         uint8(kind),
-			})
-			s.lastKeys = append(s.lastKeys, last...)
-			for _, e := range items {
-				s.large.note(kind, e.key, e.value)
-			}
-			return
+		sum, areValid := sumItems(kind, items)
+		if !areValid {
+			continue
 		}
+
+		s.summaries = append(s.summaries, leafSummary{
+			sum:          sum,
+			firstKeyHash: xxhash.Sum64(items[0].key),
+			id:           uint32(p.id),
+			overflow:     uint32(p.overflow()),
+			lastKeyAt:    uint32(len(s.lastKeys)),
+			lastKeySize:  uint16(len(last)),
+			kind:         uint8(kind),
+		})
+		s.lastKeys = append(s.lastKeys, last...)
+		for _, e := range items {
+			s.large.note(kind, e.key, e.value)
+		}
+		return
 	}
 }
 

@@ -59,7 +59,7 @@ type snapshotTotals struct {
 }
 
 // otherSum returns what snapshotTotals.otherSum must be for a file.
-func (s *bucketSums) otherSum() uint64 { return s[dedupKind] + s[idempotencyKind] + s[twoPhaseKind] }
+func (s *bucketSums) otherSum() uint64 { return s[requestKind] + s[idempotencyKind] + s[twoPhaseKind] }
 
 // add counts an item.
 func (t *snapshotTotals) add(i *chunkItem) {
@@ -69,7 +69,8 @@ func (t *snapshotTotals) add(i *chunkItem) {
 		t.valueSum += itemSum(dataKind, i.key, i.stored)
 	case itemSession:
 		t.sessions++
-		t.otherSum += itemSum(dedupKind, binary.BigEndian.AppendUint64(nil, uint64(i.origin)), i.stored)
+		key := binary.BigEndian.AppendUint64(nil, uint64(i.origin))
+		t.otherSum += itemSum(requestKind, key, i.stored)
 	case itemIdempotency:
 		t.idempotency++
 		t.otherSum += itemSum(idempotencyKind, i.key, i.stored)
@@ -298,10 +299,11 @@ func (s *SnapshotReader) release() {
 
 // itemReader reads a partition's file as the items of a snapshot, in the order of the format.
 type itemReader struct {
-	header             snapshotHeader
-	sums               bucketSums // the sums of the file's meta record; totals must match these sums at the end
-	totals             snapshotTotals
-	hasBegun, hasEnded bool // next has returned the header, and the last item
+	header   snapshotHeader
+	sums     bucketSums // the sums of the file's meta record; totals must match these sums at the end
+	totals   snapshotTotals
+	hasBegun bool // next has returned the header
+	hasEnded bool // next has returned the final item
 
 	unread      []sentBucket
 	current     sentBucket
@@ -320,7 +322,7 @@ type sentBucket struct {
 var sentBuckets = []sentBucket{
 	{twoPhaseKind, itemTwoPhase},
 	{dataKind, itemValue},
-	{dedupKind, itemSession},
+	{requestKind, itemSession},
 	{idempotencyKind, itemIdempotency},
 }
 
@@ -334,14 +336,17 @@ func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
 	for r.key == nil && len(r.unread) > 0 {
 		r.current = r.unread[0]
 		r.unread = r.unread[1:]
-		if r.cursor = tx.cursor(bucketNames[r.current.bucket]); r.cursor != nil { // verifyTotals notices a lost bucket
+		r.cursor = tx.cursor(bucketNames[r.current.bucket])
+		if r.cursor != nil { // verifyTotals notices a lost bucket
 			r.key, r.stored = r.cursor.First()
 		}
 	}
 	if r.key == nil {
-		err := r.verifyTotals()
-		r.hasEnded = err == nil
-		return chunkItem{kind: itemEnd, totals: r.totals}, err
+		if err := r.verifyTotals(); err != nil {
+			return chunkItem{}, err
+		}
+		r.hasEnded = true
+		return chunkItem{kind: itemEnd, totals: r.totals}, nil
 	}
 
 	if err := checkItem(r.current.bucket, r.key, r.stored); err != nil {

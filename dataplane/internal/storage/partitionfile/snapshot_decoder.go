@@ -19,12 +19,12 @@ type SnapshotDecoder struct {
 	// OnUnfinished, if set, receives each lock and commit record, before any value or result.
 	OnUnfinished func(*entry.Entry)
 
-	header    snapshotHeader
-	nextChunk uint64
-	hasHeader bool
-	complete  bool   // the last item was decoded
-	lastKey   []byte // the key of the last value; nil before the first value
-	totals    snapshotTotals
+	header      snapshotHeader
+	nextChunk   uint64
+	hasHeader   bool
+	complete    bool   // the final item was decoded
+	previousKey []byte // the key of the previous value; nil before the first value
+	totals      snapshotTotals
 }
 
 // Decode processes the next chunk. After an error the decoder must not be used.
@@ -42,16 +42,18 @@ func (d *SnapshotDecoder) IsComplete() bool { return d.complete }
 
 // decode verifies each item of a chunk and passes it to visit.
 func (d *SnapshotDecoder) decode(chunk []byte, visit func(*chunkItem) error) error {
+	number := d.nextChunk
 	d.nextChunk++
-	return decodeChunk(chunk, d.nextChunk-1, func(i *chunkItem) error {
-		if err := d.verify(i); err != nil {
+	return decodeChunk(chunk, number, func(i *chunkItem) error {
+		if err := d.accept(i); err != nil {
 			return err
 		}
 		return visit(i)
 	})
 }
 
-func (d *SnapshotDecoder) verify(i *chunkItem) error {
+// accept verifies the next item, adds it to the decoder's state, and passes its content to the matching callback.
+func (d *SnapshotDecoder) accept(i *chunkItem) error {
 	expectsHeader := !d.hasHeader
 	if d.complete || expectsHeader != (i.kind == itemHeader) {
 		return fmt.Errorf("%w: item of kind %d out of order", disk.ErrCorrupt, i.kind)
@@ -63,9 +65,9 @@ func (d *SnapshotDecoder) verify(i *chunkItem) error {
 		d.header = i.header
 		d.hasHeader = true
 	case itemTwoPhase:
-		return d.verifyTwoPhase(i)
+		return d.acceptTwoPhase(i)
 	case itemValue:
-		return d.verifyValue(i)
+		return d.acceptValue(i)
 	case itemSession:
 		_, err := decodeSession(i.origin, i.stored)
 		return err
@@ -80,29 +82,32 @@ func (d *SnapshotDecoder) verify(i *chunkItem) error {
 	return nil
 }
 
-func (d *SnapshotDecoder) verifyValue(i *chunkItem) error {
+func (d *SnapshotDecoder) acceptValue(i *chunkItem) error {
 	value, version, err := decodeValue(i.key, i.stored)
 	if err != nil {
 		return err
 	}
-	if d.lastKey != nil && bytes.Compare(i.key, d.lastKey) <= 0 {
-		return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, i.key, d.lastKey)
+	if d.previousKey != nil && bytes.Compare(i.key, d.previousKey) <= 0 {
+		return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, i.key, d.previousKey)
 	}
 
-	d.lastKey = append(d.lastKey[:0], i.key...)
+	d.previousKey = append(d.previousKey[:0], i.key...)
 	if d.OnValue == nil {
 		return nil
 	}
 	return d.OnValue(i.key, value, version)
 }
 
-func (d *SnapshotDecoder) verifyTwoPhase(i *chunkItem) error {
+func (d *SnapshotDecoder) acceptTwoPhase(i *chunkItem) error {
 	if d.totals.values+d.totals.idempotency > 0 {
 		return fmt.Errorf("%w: a lock or a commit record follows a value or a result", disk.ErrCorrupt)
 	}
 	e, err := decodeTwoPhaseItem(i.key, i.stored)
-	if err == nil && d.OnUnfinished != nil {
+	if err != nil {
+		return err
+	}
+	if d.OnUnfinished != nil {
 		d.OnUnfinished(e)
 	}
-	return err
+	return nil
 }

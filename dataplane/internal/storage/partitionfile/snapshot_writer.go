@@ -33,94 +33,105 @@ func NewSnapshotWriter(path string, mapSize int64, meta Meta, pacer *Pacer) (*Sn
 
 // Finish checks that the snapshot is complete, writes the meta record and syncs the file. The caller must
 // sync the file's name.
-func (r *SnapshotWriter) Finish(walEnd uint64) (*File, error) {
-	if r.err != nil {
-		return nil, r.err
+func (w *SnapshotWriter) Finish(walEnd uint64) (*File, error) {
+	if w.err != nil {
+		return nil, w.err
 	}
-	if !r.decoder.complete {
+	if !w.decoder.complete {
 		return nil, fmt.Errorf("%w: it ends after %d chunks, before its last item",
-			disk.ErrCorrupt, r.decoder.nextChunk)
+			disk.ErrCorrupt, w.decoder.nextChunk)
 	}
 
-	r.meta.WALEnd = walEnd
-	if err := r.finish(r.meta); err != nil {
+	w.meta.WALEnd = walEnd
+	if err := w.finish(w.meta); err != nil {
 		return nil, err
 	}
-	return r.file, nil
+	return w.file, nil
 }
 
 // Write stores the next chunk. After an error the caller must call Abort.
-func (r *SnapshotWriter) Write(chunk []byte) error {
-	if r.err != nil {
-		return r.err
+func (w *SnapshotWriter) Write(chunk []byte) error {
+	if w.err != nil {
+		return w.err
 	}
 
-	err := recoverFault(r.path, func() error { return r.decoder.decode(chunk, r.addItem) })
-	if err == nil && (r.pending > buildBatchBytes || r.decoder.complete) {
-		err = recoverFault(r.path, func() error { return r.write(r.decoder.complete) })
+	if err := recoverFault(w.path, func() error { return w.addChunk(chunk) }); err != nil {
+		w.err = fmt.Errorf("receive snapshot of %s: %w", w.meta.Partition, err)
+		return w.err
 	}
-	if err != nil {
-		r.err = fmt.Errorf("receive snapshot of %s: %w", r.meta.Partition, err)
-		return r.err
+	return nil
+}
+
+// addChunk adds the items of a chunk to the transaction, and commits if that is full or the snapshot is complete.
+func (w *SnapshotWriter) addChunk(chunk []byte) error {
+	if err := w.decoder.decode(chunk, w.addItem); err != nil {
+		return err
+	}
+	if w.pending > buildBatchBytes || w.decoder.complete {
+		return w.write(w.decoder.complete)
 	}
 	return nil
 }
 
 // addItem writes a verified item to the file. The item aliases the chunk, and bbolt keeps
 // its arguments until the commit, so keys and values are copied.
-func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
+func (w *SnapshotWriter) addItem(i *chunkItem) error {
 	if i.kind == itemHeader {
-		if err := r.setHeader(i.header, i.clusterVersion); err != nil {
+		if err := w.setHeader(i.header, i.clusterVersion); err != nil {
 			return err
 		}
 	}
-	if err := r.makeRoom(); err != nil {
+	if err := w.makeRoom(); err != nil {
 		return err
 	}
 
-	r.pending += len(i.key) + len(i.stored)
+	w.pending += len(i.key) + len(i.stored)
 	switch i.kind {
 	case itemValue:
-		return r.addValue(i)
+		return w.addValue(i)
 	case itemSession:
-		return putSessions(r.writer, map[partition.StoreID][]byte{i.origin: bytes.Clone(i.stored)})
+		return putSessions(w.writer, map[partition.StoreID][]byte{i.origin: bytes.Clone(i.stored)})
 	case itemIdempotency:
-		return putBlock(r.writer, bytes.Clone(i.key), bytes.Clone(i.stored))
+		return putBlock(w.writer, bytes.Clone(i.key), bytes.Clone(i.stored))
 	case itemTwoPhase:
-		return r.writer.put(twoPhaseKind, bytes.Clone(i.key), r.writer.get(twoPhaseKind, i.key), bytes.Clone(i.stored))
+		old := w.writer.get(twoPhaseKind, i.key)
+		return w.writer.put(twoPhaseKind, bytes.Clone(i.key), old, bytes.Clone(i.stored))
 	case itemEnd:
-		if r.writer.sums.otherSum() != i.totals.otherSum {
+		// The decoder has verified the totals, so the file's sum differs only if one item has overwritten another.
+		if w.writer.sums.otherSum() != i.totals.otherSum {
 			return fmt.Errorf("%w: it has a request result, a lock or a commit record twice", disk.ErrCorrupt)
 		}
 	}
 	return nil
 }
 
-func (r *SnapshotWriter) setHeader(got snapshotHeader, clusterVersion partition.ClusterVersion) error {
-	r.meta.ClusterVersion = clusterVersion
-	r.meta.LoggedTime = got.loggedTime
-	r.meta.Hash = got.hash
-	if r.OnClusterVersion != nil {
-		if err := r.OnClusterVersion(clusterVersion); err != nil {
+func (w *SnapshotWriter) setHeader(got snapshotHeader, clusterVersion partition.ClusterVersion) error {
+	w.meta.ClusterVersion = clusterVersion
+	w.meta.LoggedTime = got.loggedTime
+	w.meta.Hash = got.hash
+	if w.OnClusterVersion != nil {
+		if err := w.OnClusterVersion(clusterVersion); err != nil {
 			return err
 		}
 	}
 
-	if got.partition != r.meta.Partition || got.lineage != r.meta.Lineage || got.applied != r.meta.Applied {
+	if got.partition != w.meta.Partition || got.lineage != w.meta.Lineage || got.applied != w.meta.Applied {
 		return fmt.Errorf("%w: it contains %s at %v, want %s at %v",
-			disk.ErrCorrupt, got.partition, got.applied, r.meta.Partition, r.meta.Applied)
+			disk.ErrCorrupt, got.partition, got.applied, w.meta.Partition, w.meta.Applied)
 	}
 	return nil
 }
 
-func (r *SnapshotWriter) addValue(i *chunkItem) error {
+func (w *SnapshotWriter) addValue(i *chunkItem) error {
 	version, err := decodeVersion(i.key, i.stored)
 	if err != nil {
 		return err
 	}
-	if err := indexExpiry(r.writer, i.key, version.Expires); err != nil {
+	if err := indexExpiry(w.writer, i.key, version.Expires); err != nil {
 		return err
 	}
-	r.writer.loadEnd(dataKind, i.key)
-	return r.writer.put(dataKind, bytes.Clone(i.key), nil, bytes.Clone(i.stored))
+
+	// The decoder has verified that the keys ascend, so this one is new and follows all others.
+	w.writer.loadEnd(dataKind, i.key)
+	return w.writer.put(dataKind, bytes.Clone(i.key), nil /* old */, bytes.Clone(i.stored))
 }

@@ -24,8 +24,10 @@ func (s *sweep) next(maxBytes int) (first uint64, count int) {
 		return 0, 0
 	}
 
+	maxPages := maxBytes / s.pageSize
+	maxGap := minRequestBytes / s.pageSize
 	count = 1
-	for i := 1; i < maxBytes/s.pageSize && i-count <= minRequestBytes/s.pageSize; i++ {
+	for i := 1; i < maxPages && i-count <= maxGap; i++ {
 		if s.pages.has(first + uint64(i)) {
 			count = i + 1
 		}
@@ -53,10 +55,11 @@ func (s pageSet) remove(ids []uint64) {
 
 // firstFrom returns the lowest member that is not less than id.
 func (s pageSet) firstFrom(id uint64) (first uint64, found bool) {
-	for ; id/64 < uint64(len(s)); id += 64 - id%64 {
+	for id/64 < uint64(len(s)) {
 		if rest := s[id/64] >> (id % 64); rest != 0 {
 			return id + uint64(bits.TrailingZeros64(rest)), true
 		}
+		id += 64 - id%64 // continue at the start of the next word
 	}
 	return 0, false
 }

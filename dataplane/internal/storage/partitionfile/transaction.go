@@ -3,6 +3,9 @@ package partitionfile
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"strings"
+	"syscall"
 
 	"go.etcd.io/bbolt"
 	bboltErrors "go.etcd.io/bbolt/errors"
@@ -12,14 +15,14 @@ import (
 
 // bbolt may keep its locks when it panics. It panics in Begin if the file is truncated, or if both meta pages are
 // invalid. Every later call would wait forever, even one that ends an earlier transaction. All transactions therefore
-// begin and end here, so that no caller waits for bbolt after such a panic.
+// begin and end here, so that no caller waits for bbolt after such a panic. The file is then called stuck.
 
 var errStuck = fmt.Errorf("%w: bbolt has panicked, and cannot use the file any more", disk.ErrCorrupt)
 
 // begin begins a transaction. The caller runs under recoverFault.
 func (f *File) begin(reader Reader, writable bool) (*mappedTx, error) {
-	// bbolt reads the meta pages under a lock that all readers need.
-	if _, err := f.cache.load(reader, currentPeriod(), 0, 2*f.pageSize); err != nil {
+	// Load the meta pages first, because bbolt reads them under a lock that all readers need.
+	if _, err := f.cache.load(reader, currentPeriod(), 0, metaPages*f.pageSize); err != nil {
 		return nil, err
 	}
 
@@ -63,7 +66,7 @@ func (f *File) stickOnPanic(call func() error) error {
 // of bbolt's two meta pages is corrupt, bbolt silently uses the state of the older one.
 func (f *File) beginRead(reader Reader) (*mappedTx, error) {
 	committed := f.committedTx.Load()
-	tx, err := f.begin(reader, false)
+	tx, err := f.begin(reader, false /* writable */)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +81,8 @@ func (f *File) beginRead(reader Reader) (*mappedTx, error) {
 // endRead ends a read transaction.
 func (f *File) endRead(tx *mappedTx) {
 	if !f.gate.TryLock() {
-		// A running Begin may panic. It may also wait for this transaction, behind Close or a new memory map.
+		// A Begin is running. It may panic, which would block a rollback forever. It may also wait for this
+		// transaction, behind Close or a new memory map. So the rollback must start now, but on its own goroutine.
 		go f.rollBackRead(tx.bolt)
 		return
 	}
@@ -115,7 +119,7 @@ func (f *File) update(write func(tx *mappedTx) error) error {
 
 	var tx *bbolt.Tx
 	err := recoverFault(f.path, func() error {
-		mapped, err := f.begin(ForFlush, true)
+		mapped, err := f.begin(ForFlush, true /* writable */)
 		if err != nil {
 			return err
 		}
@@ -169,10 +173,37 @@ func (f *File) rollBack(tx *bbolt.Tx) error {
 // cache before rejecting it. If that happens to the meta page, bbolt continues from a commit that is not on disk, and
 // a retry would store wrong sums and overwrite pages that the durable meta page still refers to.
 func (f *File) isVisible(txID int) bool {
-	tx, err := f.begin(ForFlush, false)
+	tx, err := f.begin(ForFlush, false /* writable */)
 	if err != nil {
 		return false // a file that cannot be read cannot be written either
 	}
 	defer f.endRead(tx)
 	return tx.bolt.ID() >= txID
+}
+
+// classifyCommitError marks a commit that failed before its sync, for lack of a resource, with
+// disk.ErrTransient. The file is unchanged then, and the commit can be retried.
+//
+// After a failed sync the commit must not be retried: the system may have dropped the data, and the next
+// sync would succeed all the same. bbolt returns a failed sync as a bare errno, a failed write as
+// a PathError, and a failed file growth only as text, which this function must therefore match.
+func classifyCommitError(err error) error {
+	var write *fs.PathError
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, bboltErrors.ErrMaxSizeReached):
+		return fmt.Errorf("%w: the file needs a larger memory map, which must wait until its open snapshots end",
+			disk.ErrTransient)
+	case errors.As(err, &write) && write.Op == "write" && disk.IsExhausted(err):
+		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
+	case strings.HasPrefix(err.Error(), "file resize error"):
+		for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} {
+			if strings.HasSuffix(err.Error(), full.Error()) {
+				return fmt.Errorf("%w: grow file: %w", disk.ErrTransient, full)
+			}
+		}
+		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
+	}
+	return err
 }

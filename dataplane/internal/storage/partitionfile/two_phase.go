@@ -42,20 +42,24 @@ func putTwoPhase(w *bucketWriter, entries []*entry.Entry) error {
 		return nil
 	}
 
-	stored, err := readTwoPhase(w.tx, &w.sums)
+	before, err := readTwoPhase(w.tx, &w.sums)
 	if err != nil {
 		return err
 	}
-	for _, e := range stored { // each item has been cloned, and the commit may copy its leaf
+	for _, e := range before { // each item has been cloned, and the commit may copy its leaf
 		w.footprint.bytes += itemMemory(e.Size())
 	}
 
-	after := maps.Clone(stored)
+	after := maps.Clone(before)
 	for _, e := range entries {
 		after.Apply(e)
 	}
+	return putTwoPhaseChanges(w, before, after)
+}
 
-	for _, e := range stored.Entries() {
+// putTwoPhaseChanges changes the content of the bucket from before to after.
+func putTwoPhaseChanges(w *bucketWriter, before, after entry.Unfinished) error {
+	for _, e := range before.Entries() {
 		if id := e.Step().ID; after[id] != e {
 			// The old value is not looked up. If damage hides the item from Delete, the sum shows that it has stayed.
 			if err := w.delete(twoPhaseKind, twoPhaseKey(id), e.AppendTo(nil)); err != nil {
@@ -64,8 +68,8 @@ func putTwoPhase(w *bucketWriter, entries []*entry.Entry) error {
 		}
 	}
 	for _, e := range after.Entries() {
-		if id := e.Step().ID; stored[id] != e {
-			if err := w.put(twoPhaseKind, twoPhaseKey(id), nil, e.AppendTo(nil)); err != nil {
+		if id := e.Step().ID; before[id] != e {
+			if err := w.put(twoPhaseKind, twoPhaseKey(id), nil /* old */, e.AppendTo(nil)); err != nil {
 				return err
 			}
 		}

@@ -19,7 +19,8 @@ import (
 //	value              the rest
 //
 // bbolt checks only its two meta pages, so every item has its own checksum. The head checksum
-// lets Lookup verify a version without reading the value.
+// lets Lookup verify a version without reading the value. Below, the head is the fields before the checksums, and the
+// header is the head together with both checksums.
 const (
 	sequenceSize     = 8
 	expiresSize      = 8
@@ -40,20 +41,21 @@ func storedSize(v entry.Version, value []byte) int {
 
 func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
 	start := len(dst)
-	first := v.Sequence
+	sequenceAndFlags := v.Sequence
 	if v.Expires != Never {
-		first |= expiresFlag
+		sequenceAndFlags |= expiresFlag
 	}
 	if v.Format != "" {
-		first |= formatFlag
+		sequenceAndFlags |= formatFlag
 	}
 
-	dst = binary.LittleEndian.AppendUint64(dst, first)
+	dst = binary.LittleEndian.AppendUint64(dst, sequenceAndFlags)
 	if v.Expires != Never {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(v.Expires))
 	}
 	if v.Format != "" {
-		dst = append(binary.LittleEndian.AppendUint16(dst, uint16(len(v.Format))), v.Format...)
+		dst = binary.LittleEndian.AppendUint16(dst, uint16(len(v.Format)))
+		dst = append(dst, v.Format...)
 	}
 
 	head, whole := valueChecksums(key, dst[start:], value)
@@ -107,22 +109,27 @@ func decodeValueHeader(key, stored []byte) (v entry.Version, size int, err error
 		return entry.Version{}, 0, fmt.Errorf("version of key %q: %w: wrong checksum", key, disk.ErrCorrupt)
 	}
 	size, ok := headSize(stored)
-	if !ok || disk.ExtendChecksum(disk.Checksum(key), stored[:size]) != binary.LittleEndian.Uint32(stored[size:]) {
+	if !ok {
+		return corrupt()
+	}
+	headChecksum := disk.ExtendChecksum(disk.Checksum(key), stored[:size])
+	if headChecksum != binary.LittleEndian.Uint32(stored[size:]) {
 		return corrupt()
 	}
 
-	first := binary.LittleEndian.Uint64(stored)
+	sequenceAndFlags := binary.LittleEndian.Uint64(stored)
 	rest := stored[sequenceSize:size]
-	v.Sequence = first &^ (expiresFlag | formatFlag)
-	if first&expiresFlag != 0 {
+	v.Sequence = sequenceAndFlags &^ (expiresFlag | formatFlag)
+	if sequenceAndFlags&expiresFlag != 0 {
 		v.Expires = entry.LoggedTime(binary.LittleEndian.Uint64(rest))
 		rest = rest[expiresSize:]
 		if v.Expires == Never {
 			return corrupt()
 		}
 	}
-	if first&formatFlag != 0 {
-		if v.Format = entry.Format(rest[formatLengthSize:]); !entry.IsValidFormatSize(uint64(len(v.Format))) {
+	if sequenceAndFlags&formatFlag != 0 {
+		v.Format = entry.Format(rest[formatLengthSize:])
+		if !entry.IsValidFormatSize(uint64(len(v.Format))) {
 			return corrupt()
 		}
 	}

@@ -24,11 +24,18 @@ type treeWalk struct {
 	isBucketList bool // all items must be buckets; otherwise none may be one
 }
 
+// visitRoot visits a whole tree.
+func (w *treeWalk) visitRoot(id uint64) error {
+	return w.visitTree(id, 0 /* level */, nil /* low */, nil /* high */)
+}
+
 // visitTree visits a page and its descendants. All keys must be in [low, high); high nil
 // means no upper bound.
 func (w *treeWalk) visitTree(id uint64, level int, low, high []byte) error {
-	if w.skipLeaf != nil && string(low) >= w.from && w.skipLeaf(id, low, high) {
-		return w.endLeaf(high)
+	if w.skipLeaf != nil && string(low) >= w.from { // a leaf that was partly visited cannot be skipped as a whole
+		if isSkipped := w.skipLeaf(id, low, high); isSkipped {
+			return w.endLeaf(high)
+		}
 	}
 
 	p, err := w.pages.readPage(id, level)
@@ -51,15 +58,21 @@ func (w *treeWalk) visitTree(id uint64, level int, low, high []byte) error {
 	if p.flags == leafPage {
 		return w.visitLeaf(id, all, high)
 	}
-	for i := range all {
+	return w.visitChildren(all, level, high)
+}
+
+// visitChildren visits the subtrees of a branch with the given level and upper bound.
+func (w *treeWalk) visitChildren(children []element, level int, high []byte) error {
+	for i := range children {
 		bound := high
-		if i+1 < len(all) {
-			bound = all[i+1].key
+		if i+1 < len(children) {
+			bound = children[i+1].key
 		}
-		if w.from != "" && bound != nil && string(bound) <= w.from {
+		endsBeforeStart := w.from != "" && bound != nil && string(bound) <= w.from
+		if endsBeforeStart {
 			continue
 		}
-		if err := w.visitTree(all[i].child, level+1, all[i].key, bound); err != nil {
+		if err := w.visitTree(children[i].child, level+1, children[i].key, bound); err != nil {
 			return err
 		}
 	}
@@ -106,10 +119,13 @@ func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
 	out := map[string]bucketRoot{}
 	w := treeWalk{pages: r, until: math.MaxInt64, isBucketList: true, item: func(name, value []byte) error {
 		b, err := decodeBucket(name, bytes.Clone(value))
+		if err != nil {
+			return err
+		}
 		out[string(name)] = b
-		return err
+		return nil
 	}}
-	if err := w.visitTree(root, 0, nil, nil); err != nil {
+	if err := w.visitRoot(root); err != nil {
 		return nil, err
 	}
 	return out, nil
@@ -118,7 +134,7 @@ func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
 // visitBucket visits the items of a bucket. It returns errBatchFull if the walk did not reach the end.
 func (w *treeWalk) visitBucket(b bucketRoot) error {
 	if b.root != inlineRoot {
-		return w.visitTree(b.root, 0, nil, nil)
+		return w.visitRoot(b.root)
 	}
 
 	p, err := decodeInlinePage(b.inline)
@@ -129,5 +145,5 @@ func (w *treeWalk) visitBucket(b bucketRoot) error {
 	if err != nil {
 		return err
 	}
-	return w.visitLeaf(0, items, nil)
+	return w.visitLeaf(inlineRoot, items, nil /* high */)
 }

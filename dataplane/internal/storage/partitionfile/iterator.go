@@ -1,0 +1,112 @@
+package partitionfile
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
+)
+
+// Iterator reads the values of a file in key order, in one read transaction. The zero value is an
+// iterator without keys. An Iterator is not safe for concurrent use.
+type Iterator struct {
+	file        *File
+	tx          *mappedTx // nil without a file, and after Close
+	cursor      *cursor
+	key         []byte // a copy, because a read of the memory map may fail
+	buffer      []byte // the reused memory of key
+	stored      []byte // the stored value of key, in the memory map
+	hasPrevious bool   // buffer holds a key that the next one must follow
+}
+
+// ScanItem is a key of a scan with its value.
+type ScanItem struct {
+	Key     []byte
+	Version entry.Version
+	Size    int    // the length of the value, even if Value is nil
+	Value   []byte // nil unless the caller asked for it
+}
+
+// Begin begins to read a file. The caller must close the iterator soon: the file cannot reuse free pages
+// meanwhile.
+func (it *Iterator) Begin(f *File, reader Reader) error {
+	it.file = f
+	if f.corrupt.Load() {
+		return fmt.Errorf("%s: %w", f.path, errMayBeHidden)
+	}
+
+	err := recoverFault(f.path, func() (err error) {
+		if it.tx, err = f.beginRead(reader); err != nil {
+			return err
+		}
+		it.cursor = it.tx.values()
+		return nil
+	})
+	if err != nil {
+		it.Close()
+	}
+	return err
+}
+
+// Close ends the transaction.
+func (it *Iterator) Close() {
+	if it.tx != nil {
+		it.file.endRead(it.tx)
+		it.tx = nil
+	}
+}
+
+// Key returns the current key, or nil at the end. The key is valid until the next Seek or Next.
+func (it *Iterator) Key() []byte { return it.key }
+
+// Seek moves to the first key that is not less than the given one.
+func (it *Iterator) Seek(key []byte) error {
+	it.hasPrevious = false
+	return it.move(func() (k, stored []byte) { return it.cursor.Seek(key) })
+}
+
+// Next moves to the next key.
+func (it *Iterator) Next() error { return it.move(it.cursor.Next) }
+
+// move takes the item that a movement of the cursor finds, and checks the order of the keys.
+func (it *Iterator) move(to func() (key, stored []byte)) error {
+	if it.tx == nil {
+		return nil
+	}
+
+	return recoverFault(it.file.path, func() error {
+		k, stored := to()
+		if k == nil {
+			it.key = nil
+			return nil
+		}
+		if it.hasPrevious && bytes.Compare(k, it.buffer) <= 0 {
+			return fmt.Errorf("%w: keys out of order: %q after %q", disk.ErrCorrupt, k, it.buffer)
+		}
+
+		it.buffer = append(it.buffer[:0], k...)
+		it.key = it.buffer
+		it.stored = stored
+		it.hasPrevious = true
+		return nil
+	})
+}
+
+// Item returns a copy of the current key and its version. The value is included if it is at most maxSize bytes long.
+func (it *Iterator) Item(maxSize int) (i ScanItem, err error) {
+	err = recoverFault(it.file.path, func() (err error) {
+		i.Key = bytes.Clone(it.key)
+		if maxSize < 0 || valueLength(it.stored) > maxSize {
+			i.Version, err = decodeVersion(it.key, it.stored)
+			i.Size = valueLength(it.stored)
+			return err
+		}
+
+		i.Value, i.Version, err = decodeValue(it.key, it.tx.load(it.stored))
+		i.Size = len(i.Value)
+		i.Value = bytes.Clone(i.Value)
+		return err
+	})
+	return i, err
+}
