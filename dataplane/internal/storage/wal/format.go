@@ -40,7 +40,8 @@ const (
 
 func segmentHeader(salt uint64, size int64) []byte {
 	b := binary.LittleEndian.AppendUint64(nil, salt)
-	return disk.AppendChecksum(binary.LittleEndian.AppendUint64(b, uint64(size)), 0)
+	b = binary.LittleEndian.AppendUint64(b, uint64(size))
+	return disk.AppendChecksum(b, 0)
 }
 
 // batchHeader is the header of a batch, or an end mark.
@@ -62,7 +63,7 @@ func (h batchHeader) appendTo(b []byte) []byte {
 func putBatchHeader(batch []byte, salt, index uint64) {
 	payload := batch[HeaderSize:]
 	header := batchHeader{salt: salt, index: index, length: uint32(len(payload)), checksum: disk.Checksum(payload)}
-	header.appendTo(batch[:0])
+	header.appendTo(batch[:0]) // the append writes in place
 }
 
 func endMark(salt, next uint64) []byte {
@@ -81,7 +82,8 @@ func decodeBatchHeader(b []byte, salt uint64) (h batchHeader, isValid bool) {
 		length:   binary.LittleEndian.Uint32(b[16:]),
 		checksum: binary.LittleEndian.Uint32(b[20:]),
 	}
-	return h, h.salt == salt && binary.LittleEndian.Uint32(b[24:]) == disk.Checksum(b[:24])
+	hasValidChecksum := binary.LittleEndian.Uint32(b[24:]) == disk.Checksum(b[:24])
+	return h, h.salt == salt && hasValidChecksum
 }
 
 // findLater searches b for a batch or an end mark with an index greater than above.
@@ -108,24 +110,24 @@ var errEndMark = errors.New("end mark")
 // segmentReader verifies a segment batch by batch. Its errors wrap disk.ErrCorrupt if the segment's content is
 // the cause.
 type segmentReader struct {
-	in     *bufio.Reader
-	length int64 // the actual size of the file
+	in       *bufio.Reader
+	fileSize int64 // the actual size of the file
 
-	salt       uint64 // the salt in the file's header
-	size       int64  // the size in the file's header
-	index      uint64 // the index of the next batch
-	start, end int64  // the byte range of the last valid batch
-	header     [HeaderSize]byte
-	payload    []byte
+	salt        uint64 // the salt in the file's header
+	createdSize int64  // the size in the file's header
+	index       uint64 // the index of the next batch
+	start, end  int64  // the byte range of the last valid batch
+	header      [HeaderSize]byte
+	payload     []byte
 }
 
-// newSegmentReader reads the header of a segment, given the file's length and the index of its first batch.
-func newSegmentReader(file io.Reader, length int64, first uint64) (*segmentReader, error) {
+// newSegmentReader reads the header of a segment, given the file's size and the index of its first batch.
+func newSegmentReader(file io.Reader, fileSize int64, first uint64) (*segmentReader, error) {
 	r := &segmentReader{
-		in:     bufio.NewReaderSize(file, int(min(length, readBytes))),
-		length: length,
-		index:  first,
-		end:    segmentHeaderSize,
+		in:       bufio.NewReaderSize(file, int(min(fileSize, readBytes))),
+		fileSize: fileSize,
+		index:    first,
+		end:      segmentHeaderSize,
 	}
 
 	header := r.header[:segmentHeaderSize]
@@ -137,9 +139,10 @@ func newSegmentReader(file io.Reader, length int64, first uint64) (*segmentReade
 	}
 
 	r.salt = binary.LittleEndian.Uint64(header)
-	r.size = int64(binary.LittleEndian.Uint64(header[8:]))
-	if length < r.size {
-		return nil, fmt.Errorf("%w: the file has %d bytes, but was created with %d", disk.ErrCorrupt, length, r.size)
+	r.createdSize = int64(binary.LittleEndian.Uint64(header[8:]))
+	if fileSize < r.createdSize {
+		return nil, fmt.Errorf("%w: the file has %d bytes, but was created with %d",
+			disk.ErrCorrupt, fileSize, r.createdSize)
 	}
 	return r, nil
 }
@@ -157,7 +160,7 @@ func (r *segmentReader) next() ([]byte, error) {
 		return nil, r.invalid("has no valid header")
 	case h.length == endMarkLength:
 		return nil, errEndMark
-	case int64(h.length) > r.length-r.end-HeaderSize:
+	case int64(h.length) > r.fileSize-r.end-HeaderSize:
 		return nil, r.invalid("exceeds the file")
 	}
 
@@ -171,7 +174,7 @@ func (r *segmentReader) next() ([]byte, error) {
 
 	r.index++
 	r.start = r.end
-	r.end = r.end + HeaderSize + int64(h.length)
+	r.end += HeaderSize + int64(h.length)
 	return r.payload, nil
 }
 

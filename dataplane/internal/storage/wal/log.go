@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// Options configure a Log. All fields must be set.
+// Options configure a Log. All fields except OnDamagedEnd must be set.
 type Options struct {
 	Dir         string
 	Salt        uint64 // random ID of the WAL; the caller stores it, and hides it from the authors of payloads
@@ -72,7 +72,7 @@ func (l *Log) Append(batch []byte) error {
 	index := l.last.Load() + 1
 	putBatchHeader(batch, l.options.Salt, index)
 	if err := l.tail.append(batch); err != nil {
-		return l.writeFailed(index, err)
+		return l.noteWriteError(index, err)
 	}
 	l.last.Store(index)
 	return nil
@@ -87,14 +87,14 @@ func (l *Log) BeginSegment(batch []byte) (err error) {
 	}
 
 	index := l.last.Load() + 1
-	if l.begun == nil {
+	if l.begun == nil { // otherwise this call is a retry, and only the end mark is missing
 		if l.begun, err = createSegment(&l.options, index, batch); err != nil {
-			return l.writeFailed(index, err)
+			return l.noteWriteError(index, err)
 		}
 	}
 
 	if err := writeSynced(l.tail.file, endMark(l.options.Salt, index), l.tail.end); err != nil {
-		return l.writeFailed(index, err)
+		return l.noteWriteError(index, err)
 	}
 	_ = l.tail.file.Close() // the file is synced
 	l.tail = l.begun
@@ -107,7 +107,8 @@ func (l *Log) BeginSegment(batch []byte) (err error) {
 	return nil
 }
 
-func (l *Log) writeFailed(index uint64, err error) error {
+// noteWriteError adds context to the error of a write. Unless the error is transient, all later writes fail with it.
+func (l *Log) noteWriteError(index uint64, err error) error {
 	err = fmt.Errorf("write WAL batch %d in %s: %w", index, l.options.Dir, err)
 	if !errors.Is(err, disk.ErrTransient) {
 		l.failed = err
@@ -121,26 +122,30 @@ func (l *Log) TruncateBefore(first uint64) error {
 	l.truncateMu.Lock()
 	defer l.truncateMu.Unlock()
 
-	err := l.moveStart(first)
-	if err == nil {
-		err = l.removeTruncated()
-	}
-	if err != nil {
+	if err := l.truncateLocked(first); err != nil {
 		return fmt.Errorf("truncate WAL in %s before batch %d: %w", l.options.Dir, first, disk.MarkTransient(err))
 	}
 	return nil
 }
 
-// moveStart renames the start marker, which works even without a free inode. The caller holds truncateMu.
+func (l *Log) truncateLocked(first uint64) error {
+	if err := l.moveStart(first); err != nil {
+		return err
+	}
+	return l.removeTruncated()
+}
+
+// moveStart renames the start marker, the empty file whose name records the WAL's first batch. A rename works even
+// without a free inode. The caller holds truncateMu.
 func (l *Log) moveStart(first uint64) error {
 	l.mu.Lock()
 	from := l.firsts[0]
-	files := slices.Index(l.firsts, first)
+	firstKept := slices.Index(l.firsts, first)
 	l.mu.Unlock()
 	if first <= from {
 		return nil
 	}
-	if files < 0 {
+	if firstKept < 0 {
 		return errors.New("no segment begins with that batch")
 	}
 
@@ -154,7 +159,7 @@ func (l *Log) moveStart(first uint64) error {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.firsts = l.firsts[files:]
+	l.firsts = l.firsts[firstKept:]
 	return nil
 }
 

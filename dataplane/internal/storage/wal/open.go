@@ -15,6 +15,9 @@ import (
 // ErrNotEmpty is returned by Create if the directory contains a WAL that has been used.
 var ErrNotEmpty = errors.New("has batches")
 
+// initialIndex is the index of the batch that Create writes.
+const initialIndex = 1
+
 // Create durably creates a WAL that contains one batch, laid out as for Log.Append. It replaces an existing WAL only
 // if that contains nothing beyond such a batch, which is what an interrupted first start leaves behind.
 func Create(o Options, batch []byte) error {
@@ -28,7 +31,7 @@ func Create(o Options, batch []byte) error {
 		if err != nil {
 			return err
 		}
-		if first != 1 || len(trimZeros(rest)) > 0 {
+		if first != initialIndex || len(trimZeros(rest)) > 0 {
 			return fmt.Errorf("%s %w", path, ErrNotEmpty)
 		}
 	}
@@ -36,10 +39,10 @@ func Create(o Options, batch []byte) error {
 	if err := datadir.MakeDir(o.Dir); err != nil {
 		return err
 	}
-	if err := createStart(&o, 1); err != nil {
+	if err := createStart(&o, initialIndex); err != nil {
 		return err
 	}
-	tail, err := createSegment(&o, 1, batch)
+	tail, err := createSegment(&o, initialIndex, batch)
 	if err != nil {
 		return err
 	}
@@ -129,14 +132,8 @@ func (r *recovery) readSegments() error {
 	// The start marker proves that the first segment must exist, as an end mark does for the next segment.
 	previous := foundSegment{next: starts[0], stop: errEndMark}
 	for i, first := range firsts {
-		path := r.options.path(first, segmentSuffix)
-		switch {
-		case first < previous.next:
-			return fmt.Errorf("%s: %w: %w: %s covers that batch", path, disk.ErrCorrupt, ErrUnexpectedFile, previous.path)
-		case first > previous.next && previous.hasEndMark():
-			return r.missingSegment(previous.next)
-		case first > previous.next:
-			return fmt.Errorf("%s: %w, and the next file is %s", previous.path, previous.stop, path)
+		if err := r.checkFollows(&previous, first); err != nil {
+			return err
 		}
 
 		f, err := r.readSegment(first)
@@ -162,6 +159,21 @@ func (r *recovery) readSegments() error {
 	return checkUnfinished(&previous, r.options.Salt)
 }
 
+// checkFollows returns an error unless the segment that begins with batch first directly follows the previous one.
+func (r *recovery) checkFollows(previous *foundSegment, first uint64) error {
+	path := r.options.path(first, segmentSuffix)
+	switch {
+	case first == previous.next:
+		return nil
+	case first < previous.next:
+		return fmt.Errorf("%s: %w: %w: %s covers that batch", path, disk.ErrCorrupt, ErrUnexpectedFile, previous.path)
+	case previous.hasEndMark():
+		return r.missingSegment(previous.next)
+	default:
+		return fmt.Errorf("%s: %w, and the next file is %s", previous.path, previous.stop, path)
+	}
+}
+
 // missingSegment returns the error for a WAL that lacks the segment beginning with batch first.
 func (r *recovery) missingSegment(first uint64) error {
 	return fmt.Errorf("%s: %w: the file is missing", r.options.path(first, segmentSuffix), disk.ErrCorrupt)
@@ -178,31 +190,39 @@ func (r *recovery) readSegment(first uint64) (foundSegment, error) {
 	defer file.Close()
 
 	in, err := readHeader(file, first)
-	if err == nil && in.salt != r.options.Salt {
+	if err != nil {
+		return f.stoppedBy(err)
+	}
+	if in.salt != r.options.Salt {
 		return f, errOtherWAL
 	}
 
-	for err == nil {
-		var payload []byte
-		if payload, err = in.next(); err != nil {
-			break
+	for {
+		payload, err := in.next()
+		if err != nil {
+			return f.stoppedBy(err)
 		}
 		if err := r.yield(StoredBatch{Index: f.next, BeginsSegment: f.next == first, Payload: payload}); err != nil {
 			return f, fmt.Errorf("batch %d at byte %d: %w", f.next, in.start, err)
 		}
 
 		f.next = in.index
-		f.size = in.size
+		f.size = in.createdSize
 		f.start = in.start
 		f.end = in.end
-		r.lastBatch = append(append(r.lastBatch[:0], in.header[:]...), payload...)
+		r.lastBatch = append(r.lastBatch[:0], in.header[:]...)
+		r.lastBatch = append(r.lastBatch, payload...)
 	}
+}
 
+// stoppedBy returns the segment with the end mark or the corruption that ends its valid part. Any other error of the
+// reader reveals nothing about the content, and is returned as an error.
+func (f *foundSegment) stoppedBy(err error) (foundSegment, error) {
 	if !errors.Is(err, errEndMark) && !errors.Is(err, disk.ErrCorrupt) {
-		return f, err
+		return *f, err
 	}
 	f.stop = err
-	return f, nil
+	return *f, nil
 }
 
 var errOtherWAL = fmt.Errorf("%w: the file belongs to another WAL", disk.ErrCorrupt)
@@ -257,7 +277,8 @@ func (r *recovery) repair(l *Log) error {
 	if err != nil {
 		return disk.MarkTransient(err)
 	}
-	return disk.JoinClose(writeSynced(file, endMark(r.options.Salt, previous.next), previous.end), file)
+	err = writeSynced(file, endMark(r.options.Salt, previous.next), previous.end)
+	return disk.JoinClose(err, file)
 }
 
 // rewriteTail writes the last batch again, and overwrites an unfinished write after it with zeros. It does

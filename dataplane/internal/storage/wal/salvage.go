@@ -11,7 +11,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// Paths returns the paths of the files in the WAL's directory, by the index of their first batch.
+// Paths returns the paths of the files in the WAL's directory, by the index of their first batch. After an error, it
+// still returns those that it has found.
 func Paths(o Options) (map[uint64]string, error) {
 	firsts, err := o.list(segmentSuffix)
 	paths := map[uint64]string{}
@@ -58,6 +59,7 @@ func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(Salv
 			last = h.index
 		}
 
+		// Only the result for the last segment counts. Earlier damage shows as FollowsGap.
 		_, headerErr := newSegmentReader(bytes.NewReader(content), int64(len(content)), first)
 		hasEnd = isReadable && headerErr == nil && len(trimZeros(content[end:])) == 0
 	}
@@ -104,10 +106,13 @@ func readBlocks(path string) (content []byte, isReadable bool, err error) {
 
 	content = make([]byte, info.Size())
 	isReadable = true
-	for at := 0; at < len(content); at += blockSize {
+	for at := 0; at < len(content); {
 		n, err := file.ReadAt(content[at:], int64(at))
-		isReadable = isReadable && err == nil
-		at += n
+		if err == nil {
+			break // ReadAt has read all the rest
+		}
+		isReadable = false
+		at += n + blockSize // continue after the unreadable block
 	}
 	return content, isReadable, nil
 }

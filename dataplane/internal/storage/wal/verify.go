@@ -48,8 +48,8 @@ func (l *Log) verifyNames() error {
 	defer l.truncateMu.Unlock()
 
 	starts, startsErr := l.options.list(startSuffix)
-	firsts, err := l.options.list(segmentSuffix)
-	if err := errors.Join(startsErr, err); err != nil {
+	firsts, firstsErr := l.options.list(segmentSuffix)
+	if err := errors.Join(startsErr, firstsErr); err != nil {
 		return classifyReadError(err)
 	}
 
@@ -61,7 +61,9 @@ func (l *Log) verifyNames() error {
 		}
 	}
 	for _, first := range firsts {
-		if first > l.firsts[0] && first != l.last.Load()+1 && !slices.Contains(l.firsts, first) {
+		isTruncated := first < l.firsts[0]
+		isBeingCreated := first == l.last.Load()+1
+		if !isTruncated && !isBeingCreated && !slices.Contains(l.firsts, first) {
 			return fmt.Errorf("%s: %w", l.options.path(first, segmentSuffix), ErrUnexpectedFile)
 		}
 	}
@@ -113,16 +115,23 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 	switch _, err := in.next(); {
 	case err == nil:
 		return fmt.Errorf("%w: the file has batch %d, which belongs to the next file", disk.ErrCorrupt, next)
-	case !errors.Is(err, errEndMark):
+	case errors.Is(err, errEndMark):
+		return nil
+	default:
 		return classifyReadError(err)
 	}
-	return nil
 }
 
 // classifyReadError marks a read error as corruption, unless the system ran out of a resource.
 func classifyReadError(err error) error {
-	if err == nil || errors.Is(err, disk.ErrCorrupt) || disk.IsExhausted(err) {
+	switch {
+	case err == nil:
+		return nil
+	case disk.IsExhausted(err):
 		return disk.MarkTransient(err)
+	case errors.Is(err, disk.ErrCorrupt):
+		return err
+	default:
+		return fmt.Errorf("%w: %w", disk.ErrCorrupt, err)
 	}
-	return fmt.Errorf("%w: %w", disk.ErrCorrupt, err)
 }
