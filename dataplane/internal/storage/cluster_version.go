@@ -45,7 +45,10 @@ func (e *Engine) storeQueuedClusterVersion() error {
 func raise(v *atomic.Uint32, clusterVersion partition.ClusterVersion) {
 	for {
 		old := v.Load()
-		if old >= uint32(clusterVersion) || v.CompareAndSwap(old, uint32(clusterVersion)) {
+		if old >= uint32(clusterVersion) {
+			return
+		}
+		if v.CompareAndSwap(old, uint32(clusterVersion)) {
 			return
 		}
 	}

@@ -28,12 +28,16 @@ var ErrCold = partitionfile.ErrCold
 func (p *Partition) Load(reader Reader, key []byte, withValue bool) bool {
 	for {
 		_, f := p.lookupMemory(key)
-		if f == nil {
+		if f == nil { // the key is in a memtable, or there is no file
 			return true
 		}
-		if err := f.Load(reader, key, withValue); !p.wasCompacted(f, err) {
-			return !errors.Is(p.reportError("look up", err), ErrCold)
+
+		err := f.Load(reader, key, withValue)
+		if p.wasCompacted(f, err) {
+			continue
 		}
+		err = p.reportError("look up", err)
+		return !errors.Is(err, ErrCold)
 	}
 }
 

@@ -52,22 +52,28 @@ func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
 	if c.source == nil {
 		return nil, errReplaced
 	}
-	if c.copy, err = c.source.BeginCompaction(compactingPath(e.partitionsDir(), id), e.mapSize(), e.pacer); err != nil {
+	path := compactingPath(e.partitionsDir(), id)
+	if c.copy, err = c.source.BeginCompaction(path, e.mapSize(), e.pacer); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
 func (c *compaction) run(throttle func(size int64) error) error {
-	err := c.copy.Copy(throttle)
-	if err == nil {
-		err = c.install()
+	if err := c.copy.Copy(throttle); err != nil {
+		return c.abort(err)
 	}
-	if err != nil {
-		return errors.Join(c.partition.reportError("compact", err), c.copy.Abort())
+	if err := c.install(); err != nil {
+		return c.abort(err)
 	}
 	c.engine.closeCompacted(c.source, c.partition.id)
 	return nil
+}
+
+// abort reports why the compaction failed, and discards the new file.
+func (c *compaction) abort(cause error) error {
+	cause = c.partition.reportError("compact", cause)
+	return errors.Join(cause, c.copy.Abort())
 }
 
 // install copies the last changes, verifies the new file and replaces the old one. It blocks
@@ -88,7 +94,7 @@ func (c *compaction) install() error {
 	path := partitionPath(c.engine.partitionsDir(), c.partition.id)
 	old, _ := os.Stat(path) // after an error old is nil, and SameFile returns false
 	if err := f.Rename(path); err != nil {
-		if now, _ := os.Stat(path); os.SameFile(old, now) {
+		if current, _ := os.Stat(path); os.SameFile(old, current) {
 			return err // the old file still has its name
 		}
 		return c.failRename(err)
@@ -150,7 +156,7 @@ func (e *Engine) Compact() CompactionStatus {
 	defer c.mu.Unlock()
 	if !c.status.Running {
 		c.status = CompactionStatus{Number: c.status.Number + 1, Running: true}
-		c.requests <- struct{}{}
+		c.requests <- struct{}{} // the buffer has room, because Running admits one request at a time
 	}
 	return c.status
 }
@@ -163,10 +169,4 @@ func (e *Engine) CompactionStatus() CompactionStatus {
 	status := c.status
 	status.Reclaimable = c.reclaimable.Load()
 	return status
-}
-
-func (c *compactor) updateStatus(change func(*CompactionStatus)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	change(&c.status)
 }

@@ -74,27 +74,29 @@ func (c *compactor) run() {
 	tick := time.NewTicker(compactPollInterval)
 	defer tick.Stop()
 
-	var next time.Time
+	var nextCheck time.Time
 	for {
 		select {
 		case <-c.quit:
 			return
 		case <-c.requests:
 			c.flushAll()
-			c.compactFiles(urgentThreshold, c.updateStatus)
+			c.compactFiles(urgentThreshold, true /* requested */)
 			c.updateStatus(func(t *CompactionStatus) { t.Running = false })
 		case now := <-tick.C:
+			if !c.automatic {
+				continue
+			}
 			switch {
-			case !c.automatic:
 			case c.engine.DiskFull():
 				if time.Since(c.lastFlush) >= fullDiskFlushInterval {
 					c.flushAll()
 				}
-				c.compactFiles(urgentThreshold, nil)
-			case !now.Before(next):
+				c.compactFiles(urgentThreshold, false /* requested */)
+			case !now.Before(nextCheck):
 				c.warnedNoSpace = false
-				c.compactFiles(normalThreshold, nil)
-				next = time.Now().Add(compactInterval)
+				c.compactFiles(normalThreshold, false /* requested */)
+				nextCheck = time.Now().Add(compactInterval)
 			}
 		}
 	}
@@ -103,15 +105,17 @@ func (c *compactor) run() {
 // flushAll flushes all partitions, the smallest memtable first, until the next one does not fit
 // on the disk. It also waits for a flush that is running.
 func (c *compactor) flushAll() {
-	c.chooseKeepFree(0)
+	c.chooseKeepFree(0 /* need */)
 	defer func() { c.lastFlush = time.Now() }()
 
 	bytes := map[partition.ID]int64{}
 	for _, id := range c.engine.partitionIDs() {
-		if _, p, err := c.engine.lookup(id); err == nil {
-			if n, unflushed := p.unflushedSize(); unflushed || p.isFlushing() {
-				bytes[id] = n
-			}
+		_, p, err := c.engine.lookup(id)
+		if err != nil {
+			continue // the replica is gone
+		}
+		if n, unflushed := p.unflushedSize(); unflushed || p.isFlushing() {
+			bytes[id] = n
 		}
 	}
 
@@ -120,7 +124,7 @@ func (c *compactor) flushAll() {
 		if c.isStopped() || bytes[id] > c.freeSpace() {
 			return
 		}
-		_ = c.engine.flush(id, false) // the flusher retries and logs a failed flush
+		_ = c.engine.flush(id, false /* force */) // the flusher retries and logs a failed flush
 	}
 }
 
@@ -133,7 +137,7 @@ func (c *compactor) isStopped() bool {
 	}
 }
 
-// freeSpace returns how many bytes compactions may use now.
+// freeSpace returns how many bytes compactions may use now, which is none if the disk cannot be measured.
 func (c *compactor) freeSpace() int64 {
 	free, err := c.engine.options.FreeSpace(c.engine.options.Dir)
 	if err != nil {
@@ -153,13 +157,15 @@ func (c *compactor) chooseKeepFree(need int64) {
 }
 
 // compactFiles compacts the files that meet a threshold. It begins with the smallest, which frees space for the
-// next one. report records the progress of a requested compaction, and is nil for an automatic one.
-func (c *compactor) compactFiles(threshold compactionThreshold, report func(func(*CompactionStatus))) {
-	files := c.findCandidates(threshold)
-	requested := report != nil
-	if !requested {
-		report = func(func(*CompactionStatus)) {}
+// next one. Only a compaction that was requested by Compact records its progress in the status.
+func (c *compactor) compactFiles(threshold compactionThreshold, requested bool) {
+	report := func(change func(*CompactionStatus)) {
+		if requested {
+			c.updateStatus(change)
+		}
 	}
+
+	files := c.findCandidates(threshold)
 	report(func(t *CompactionStatus) { t.Candidates = len(files) })
 
 	var done CompactionStatus
@@ -172,9 +178,8 @@ func (c *compactor) compactFiles(threshold compactionThreshold, report func(func
 		}
 
 		candidate := c.candidates[id]
-		margin := candidate.CompactedSize/8 + partitionfile.GrowStep // CompactedSize is only an estimate
-		need := candidate.CompactedSize + margin
-		if i == 0 {
+		need := candidate.neededSpace()
+		if i == 0 { // only the smallest file decides how much of the reserve may be used
 			c.chooseKeepFree(need)
 		}
 		if need > c.freeSpace() {
@@ -221,10 +226,35 @@ func (c *compactor) warnNoSpace(files int, need int64) {
 func (c *compactor) compact(
 	id partition.ID, candidate *compactionCandidate, requested bool,
 ) (before, after int64, err error) {
+	defer c.unfinishedBytes.Store(0)
+	err = c.engine.compactFile(id, c.newBatchThrottle(requested))
+	if err != nil {
+		candidate.notBefore = time.Now().Add(compactRetryDelay)
+		isObsolete := errors.Is(err, errReplaced) || errors.Is(err, ErrClosed) || partitionfile.IsClosed(err)
+		if !isObsolete {
+			c.engine.options.Logger.Warn("partition file not compacted; retrying in a minute or later",
+				"partition", id.String(), "err", err)
+		}
+		return 0, 0, err
+	}
+
+	before = candidate.Size
+	if compacted := c.refreshCandidate(id); compacted != nil {
+		compacted.calibrate()
+		after = compacted.Size
+	}
+
+	c.updateReclaimable()
+	c.engine.metrics.compactions.Inc()
+	c.engine.metrics.compactedBytes.Add(float64(max(0, before-after)))
+	return before, after, nil
+}
+
+// newBatchThrottle returns the function that one compaction calls after each batch, with the size of its new file.
+func (c *compactor) newBatchThrottle(requested bool) func(size int64) error {
 	began := time.Now()
 	written := int64(0)
-	defer c.unfinishedBytes.Store(0)
-	err = c.engine.compactFile(id, func(size int64) error {
+	return func(size int64) error {
 		c.unfinishedBytes.Store(size)
 		if c.freeSpace() < 0 {
 			return errNoSpace
@@ -240,27 +270,7 @@ func (c *compactor) compact(
 		began = time.Now()
 		written = size
 		return nil
-	})
-	if err != nil {
-		candidate.notBefore = time.Now().Add(compactRetryDelay)
-		isObsolete := errors.Is(err, errReplaced) || errors.Is(err, ErrClosed) || partitionfile.IsClosed(err)
-		if !isObsolete {
-			c.engine.options.Logger.Warn("partition file not compacted; retrying in a minute or later",
-				"partition", id.String(), "err", err)
-		}
-		return 0, 0, err
 	}
-
-	before = candidate.Size
-	if now := c.inspect(id); now != nil {
-		now.excess = max(0, float64(now.Size-now.EmptySize)/float64(max(1, now.CompactedSize))-1)
-		after = now.Size
-	}
-
-	c.updateReclaimable()
-	c.engine.metrics.compactions.Inc()
-	c.engine.metrics.compactedBytes.Add(float64(max(0, before-after)))
-	return before, after, nil
 }
 
 // throttle sleeps until the bytes written since began are within the rate. It returns false if the engine
@@ -306,6 +316,20 @@ func (c *compactionCandidate) reclaimableBytes() int64 {
 	return max(0, c.Size-c.EmptySize-int64((1+c.excess)*float64(c.CompactedSize)))
 }
 
+// neededSpace returns the free disk space that a compaction of the file requires, in bytes.
+func (c *compactionCandidate) neededSpace() int64 {
+	margin := c.CompactedSize/8 + partitionfile.GrowStep // CompactedSize is only an estimate
+	return c.CompactedSize + margin
+}
+
+// calibrate records how far a file that was just compacted exceeds its estimate, so that the difference does not
+// count as reclaimable.
+func (c *compactionCandidate) calibrate() {
+	actual := float64(c.Size - c.EmptySize)
+	estimated := float64(max(1, c.CompactedSize))
+	c.excess = max(0, actual/estimated-1)
+}
+
 // updateReclaimable updates the sum over all candidates.
 func (c *compactor) updateReclaimable() {
 	total := int64(0)
@@ -325,7 +349,7 @@ func (c *compactor) findCandidates(threshold compactionThreshold) (files []parti
 			return nil
 		}
 		present[id] = true
-		candidate := c.inspect(id)
+		candidate := c.refreshCandidate(id)
 		if candidate == nil {
 			continue
 		}
@@ -345,9 +369,9 @@ func (c *compactor) findCandidates(threshold compactionThreshold) (files []parti
 	return files
 }
 
-// inspect returns the candidate for a partition's file, measuring the file again if it has changed. It returns nil
-// if the file is missing or corrupt.
-func (c *compactor) inspect(id partition.ID) *compactionCandidate {
+// refreshCandidate returns the candidate for a partition's file, measuring the file again if it has changed. It
+// returns nil if the file is missing or corrupt.
+func (c *compactor) refreshCandidate(id partition.ID) *compactionCandidate {
 	_, p, err := c.engine.lookup(id)
 	if err != nil {
 		return nil
@@ -373,10 +397,16 @@ func (c *compactor) inspect(id partition.ID) *compactionCandidate {
 		_ = p.reportError("measure", err) // corruption goes to Options.OnCorruption
 		return nil
 	}
-	if ok {
+	if ok { // otherwise flushes have interfered, and the next call measures again
 		candidate.Usage = u
 		candidate.measuredAt = &meta
 		c.throttle(began, u.BytesRead, c.rate*urgentRateFactor)
 	}
 	return candidate
+}
+
+func (c *compactor) updateStatus(change func(*CompactionStatus)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change(&c.status)
 }

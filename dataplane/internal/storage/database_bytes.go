@@ -18,8 +18,8 @@ import (
 const (
 	// estimatePoints is the number of points, and so the most replicas that one estimate scans.
 	estimatePoints = 16
-	// estimateStep is how many keys one scan reads. A longer scan could delay a flush.
-	estimateStep = 1000
+	// keysPerScan is how many keys one scan reads. A longer scan could delay a flush.
+	keysPerScan = 1000
 	// The pause after an estimate is estimatePauseFactor times its duration, but at least minEstimatePause.
 	estimatePauseFactor = 50
 	minEstimatePause    = 10 * time.Second
@@ -40,7 +40,7 @@ type databaseEstimator struct {
 func (e *Engine) DatabaseBytes() *database.Sizes {
 	select {
 	case e.estimator.wanted <- struct{}{}:
-	default:
+	default: // a request is already pending
 	}
 	return e.estimator.latest.Load()
 }
@@ -70,11 +70,11 @@ func (d *databaseEstimator) run() {
 func (d *databaseEstimator) estimate() *database.Sizes {
 	var estimate database.Sizes
 	spacing := max(1, d.engine.dataStats().Bytes/estimatePoints)
-	offset := spacing / 2
+	sinceLastPoint := spacing / 2 // each point lies in the middle of the bytes that it represents
 	for id, size := range d.engine.Sizes {
-		offset += size.Bytes
-		points := offset / spacing
-		offset %= spacing
+		sinceLastPoint += size.Bytes
+		points := sinceLastPoint / spacing
+		sinceLastPoint %= spacing
 		if points == 0 {
 			continue
 		}
@@ -92,22 +92,28 @@ func (d *databaseEstimator) estimate() *database.Sizes {
 	return &estimate
 }
 
-// measure returns the bytes of a replica's reserved keys and their values. ok is false if the engine is closing, or
-// the replica is gone or unreadable. The scan itself reports any corruption.
+// measure returns the bytes of a replica's keys and values under the reserved prefix, which holds all databases but 0.
+// ok is false if the engine is closing, or the replica is gone or unreadable. The scan itself reports any corruption.
 func (d *databaseEstimator) measure(id partition.ID) (found database.Sizes, ok bool) {
 	_, p, err := d.engine.lookup(id)
-	for from := []byte(database.Reserved); err == nil && from != nil; {
+	if err != nil {
+		return found, false
+	}
+
+	for from := []byte(database.Reserved); from != nil; {
 		select {
 		case <-d.quit:
 			return found, false
 		default:
-			from, err = p.addReservedBytes(&found, from)
+		}
+		if from, err = p.addReservedBytes(&found, from); err != nil {
+			return found, false
 		}
 	}
-	return found, err == nil
+	return found, true
 }
 
-// addReservedBytes adds the bytes of up to estimateStep reserved keys, and returns the next key, or nil at the end.
+// addReservedBytes adds the bytes of up to keysPerScan reserved keys, and returns the next key, or nil at the end.
 func (p *Partition) addReservedBytes(sum *database.Sizes, from []byte) (next []byte, _ error) {
 	s, err := p.Scan(partitionfile.ForMaintenance, []byte(database.ReservedEnd))
 	if err != nil {
@@ -118,8 +124,8 @@ func (p *Partition) addReservedBytes(sum *database.Sizes, from []byte) (next []b
 		return nil, err
 	}
 
-	for i := 0; i < estimateStep && s.Key() != nil; i++ {
-		item, err := s.Item(0)
+	for i := 0; i < keysPerScan && s.Key() != nil; i++ {
+		item, err := s.Item(0 /* maxSize */)
 		if err != nil {
 			return nil, err
 		}

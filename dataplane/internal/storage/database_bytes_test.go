@@ -27,7 +27,7 @@ func TestDatabaseBytesAreEstimated(t *testing.T) {
 		add(0, 50, 10)
 		add(1, 1, 2000)
 		if id == 5 {
-			add(2, 3*estimateStep, 0)
+			add(2, 3*keysPerScan, 0)
 		}
 		f.CreatePartition(id, lineage).Apply(entries)
 	}

@@ -8,14 +8,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// countStep is how many keys one scan counts. A longer scan could delay a flush.
-const countStep = 10_000
+// The keys of the Redis databases 1 to 15 are stored under the prefix database.Reserved, and are called reserved keys.
+// Only these need counting, because database 0 contains all other keys.
+
+// keysPerCount is how many keys one scan counts. A longer scan could delay a flush.
+const keysPerCount = 10_000
 
 // reservedCount counts the reserved keys of a partition by database. Because no file stores these numbers, a series
 // of short scans counts each key once, while Apply keeps the range that is already counted up to date.
-// Partition.mu guards all fields except step.
+// Partition.mu guards all fields except scanMu.
 type reservedCount struct {
-	step sync.Mutex // step serializes the scans, and is locked before Partition.mu
+	scanMu sync.Mutex // scanMu serializes the scans, and is locked before Partition.mu
 
 	keys       database.Sizes // element 0 counts the reserved keys that belong to no database
 	next       []byte         // the reserved keys below this one are counted
@@ -33,8 +36,8 @@ type keyChange struct {
 
 // record updates the count for a write that belongs to the entry with the given sequence.
 func (c *reservedCount) record(w *entry.Entry, sequence uint64) {
-	changesCount := w.Existed != (w.Kind == entry.Put) // the write creates or deletes its key
-	if !database.IsReserved(w.Key) || !changesCount {
+	existsNow := w.Kind == entry.Put
+	if !database.IsReserved(w.Key) || existsNow == w.Existed {
 		return
 	}
 
@@ -42,7 +45,8 @@ func (c *reservedCount) record(w *entry.Entry, sequence uint64) {
 	if w.Existed {
 		change.delta = -1
 	}
-	if !c.apply(change) && c.isScanning {
+	isCounted := c.apply(change)
+	if !isCounted && c.isScanning {
 		c.missed = append(c.missed, change)
 	}
 }
@@ -77,11 +81,11 @@ func (p *Partition) databaseSizesLocked() (sizes database.Sizes, ok bool) {
 // CountDatabases counts the next reserved keys for DatabaseSizes. It returns false at once if another call is counting.
 func (p *Partition) CountDatabases(reader Reader) (hasCounted bool, _ error) {
 	c := &p.reserved
-	if !c.step.TryLock() {
+	if !c.scanMu.TryLock() {
 		return false, nil
 	}
-	defer c.step.Unlock()
-	if c.isComplete { // only the holder of step changes isComplete and next
+	defer c.scanMu.Unlock()
+	if c.isComplete { // only the holder of scanMu changes isComplete and next
 		return true, nil
 	}
 
@@ -93,15 +97,17 @@ func (p *Partition) CountDatabases(reader Reader) (hasCounted bool, _ error) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err == nil {
-		c.extend(&found)
-	}
+	missed := c.missed
 	c.isScanning = false
 	c.missed = nil
-	return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	c.extend(&found, missed)
+	return true, nil
 }
 
-// countedRange is the result of one step.
+// countedRange is the result of one scan.
 type countedRange struct {
 	keys    database.Sizes
 	next    []byte // nil if no reserved key follows
@@ -109,18 +115,18 @@ type countedRange struct {
 }
 
 // extend adds a scanned range to the count, together with the changes that came too late for the scan.
-func (c *reservedCount) extend(found *countedRange) {
+func (c *reservedCount) extend(found *countedRange, missed []keyChange) {
 	c.keys.Add(&found.keys)
 	c.next = found.next
 	c.isComplete = found.next == nil
-	for _, change := range c.missed {
+	for _, change := range missed {
 		if change.sequence > found.applied {
 			c.apply(change)
 		}
 	}
 }
 
-// scanReserved counts up to countStep reserved keys, starting at from, or at the first one if from is nil.
+// scanReserved counts up to keysPerCount reserved keys, starting at from, or at the first one if from is nil.
 func (p *Partition) scanReserved(reader Reader, from []byte) (found countedRange, _ error) {
 	s, err := p.Scan(reader, []byte(database.ReservedEnd))
 	if err != nil {
@@ -134,7 +140,7 @@ func (p *Partition) scanReserved(reader Reader, from []byte) (found countedRange
 	if err := s.Seek(from); err != nil {
 		return found, err
 	}
-	for i := 0; s.Key() != nil && i < countStep; i++ {
+	for i := 0; s.Key() != nil && i < keysPerCount; i++ {
 		n, _, _ := database.Split(s.Key())
 		found.keys[n]++
 		if err := s.Next(); err != nil {

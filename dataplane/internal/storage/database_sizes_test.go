@@ -24,7 +24,7 @@ func TestDatabaseSizes(t *testing.T) {
 	create := func(sequence uint64, key string) *entry.Entry { return put(sequence, key, "") }
 	replace := func(sequence uint64, key string) *entry.Entry { return overwrite(sequence, key, "") }
 	const one, two = ".holdfast/db/1/", ".holdfast/db/2/"
-	for i := range countStep {
+	for i := range keysPerCount {
 		write(create, fmt.Sprint(one, i))
 	}
 	write(create, "a", database.ReservedEnd, database.Reserved+"none", two+"a", two+"b")
@@ -44,11 +44,11 @@ func TestDatabaseSizes(t *testing.T) {
 	}
 	write(create, two+"after the scan", one+"after the scan", two+"c")
 	write(remove, two+"b")
-	p.reserved.extend(&found)
+	p.reserved.extend(&found, p.reserved.missed)
 
 	write(create, "b", ".holdfast/db/15/a")
 	write(replace, "b", two+"c")
-	want := database.Sizes{0: 3, 1: countStep, 2: 3, 15: 1}
+	want := database.Sizes{0: 3, 1: keysPerCount, 2: 3, 15: 1}
 	if got, ok := p.DatabaseSizes(); !ok || got != want {
 		t.Errorf("got %v, %t, want %v", got, ok, want)
 	}

@@ -3,7 +3,6 @@ package storage
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -53,7 +52,8 @@ func (e *Engine) DiskExhausted() bool {
 	if !e.DiskFull() {
 		return false
 	}
-	return e.hasRunOutOfSpace() || e.DiskFree()+e.compactor.unfinishedBytes.Load() < e.options.DiskReserve/8
+	freeAfterCompaction := e.DiskFree() + e.compactor.unfinishedBytes.Load()
+	return e.hasRunOutOfSpace() || freeAfterCompaction < e.options.DiskReserve/8
 }
 
 // hasRunOutOfSpace reports whether a write has recently failed for lack of space.
@@ -93,9 +93,11 @@ func (e *Engine) DiskSize() int64 { return e.disk.size.Load() }
 
 func (e *Engine) measureDiskSize() {
 	var s unix.Statfs_t
-	if unix.Statfs(e.options.Dir, &s) == nil { // a disk that does not work fails the next write
-		e.disk.size.Store(int64((s.Blocks - s.Bfree + s.Bavail) * uint64(s.Bsize)))
+	if err := unix.Statfs(e.options.Dir, &s); err != nil {
+		return // a disk that does not work fails the next write
 	}
+	usedBlocks := s.Blocks - s.Bfree
+	e.disk.size.Store(int64((usedBlocks + s.Bavail) * uint64(s.Bsize)))
 }
 
 // SpaceForSnapshot returns how many bytes are available to a partition's snapshot of the given size, or a negative
@@ -179,18 +181,19 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 	for {
 		interval := diskCheckInterval
 		idleEnded := e.writer.whileIdle()
+		isIdle := idleEnded != nil
 		hasAmpleSpace := !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace
-		if idleEnded != nil && hasAmpleSpace {
+		if isIdle && hasAmpleSpace {
 			interval = idlePollInterval
 		}
 
 		select {
 		case <-quit:
 			return
-		case <-idleEnded:
+		case <-idleEnded: // writes have resumed, so measure the free space at once
 		case now := <-time.After(interval):
 			maxAge := fileBytesInterval
-			if idleEnded == nil {
+			if !isIdle {
 				maxAge = busyFileBytesInterval
 			}
 			if now.Sub(filesMeasured) >= maxAge {
@@ -215,37 +218,6 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 	}
 }
 
-// watchedPath identifies a file or directory that must stay at its path.
-type watchedPath struct {
-	path string
-	info os.FileInfo
-}
-
-func (e *Engine) recordWatchedPaths() error {
-	for _, name := range []string{"lock", "wal", "partitions"} {
-		path := filepath.Join(e.options.Dir, name)
-		info, err := os.Stat(path)
-		if err != nil {
-			return err
-		}
-		e.disk.watchedPaths = append(e.disk.watchedPaths, watchedPath{path, info})
-	}
-	return nil
-}
-
-// checkWatchedPaths returns an error if the data directory was removed, moved or replaced. Open
-// files would still work, but the next start would not find what was written to these files.
-func (e *Engine) checkWatchedPaths() error {
-	for _, f := range e.disk.watchedPaths {
-		info, err := os.Stat(f.path)
-		if errors.Is(err, os.ErrNotExist) || (err == nil && !os.SameFile(f.info, info)) {
-			return fmt.Errorf("data directory %s: %s was removed or replaced while the node runs",
-				e.options.Dir, f.path)
-		}
-	}
-	return nil
-}
-
 // onWALBlocked handles a WAL write that failed for lack of space or another resource. The WAL
 // writer retries the write after wait. If the disk is full, removing the reserve file makes room for that retry.
 func (e *Engine) onWALBlocked(wait time.Duration, err error) {
@@ -253,7 +225,8 @@ func (e *Engine) onWALBlocked(wait time.Duration, err error) {
 		e.noteDiskFull()
 		e.releaseReserve()
 	}
-	if wait == minWALRetryDelay {
+	isFirstRetry := wait == minWALRetryDelay
+	if isFirstRetry {
 		e.options.Logger.Warn("WAL write failed; retrying, and all writes wait for it", "err", err)
 	}
 }
@@ -317,4 +290,9 @@ func (e *Engine) releaseReserve() bool {
 	_ = datadir.SyncDir(e.options.Dir) // some file systems free the blocks only then
 	e.options.Logger.Warn("disk full: reserve file removed to free space for the WAL", "file", e.options.reservePath())
 	return true
+}
+
+// isRetriableWithSpace reports whether an operation has failed on a full disk, and is safe to retry.
+func isRetriableWithSpace(err error) bool {
+	return errors.Is(err, disk.ErrTransient) && disk.IsFull(err)
 }

@@ -130,8 +130,8 @@ func (e *Engine) SetOnFlushed(f func(id partition.ID, sequence uint64)) { e.onFl
 // WALQueueAge returns how long the oldest append has waited for its fsync; 0 if none waits.
 func (e *Engine) WALQueueAge() time.Duration { return e.writer.queueAge() }
 
-// WALStall returns how long the disk seems to hang. The result is the larger of two times: the age of the
-// running group commit, and the age of the oldest append minus 3 s. The result is 0 if nothing waits.
+// WALStall returns how long the disk seems to hang. The result is the larger of two times: the age of the running
+// group commit, and the age of the oldest append minus queueAllowance. The result is 0 if nothing waits.
 func (e *Engine) WALStall() time.Duration { return e.writer.stall() }
 
 // MemtableBytes returns the size of all memtables.
@@ -146,7 +146,8 @@ const minHeadroom = 64 << 20
 func (e *Engine) FlushBacklog() float64 {
 	limit := e.options.MemtableSize
 	excess := max(0, e.retention.unflushedBytes.Load()-limit)
-	return float64(excess) / float64(max(limit/2, minHeadroom))
+	headroom := max(limit/2, minHeadroom)
+	return float64(excess) / float64(headroom)
 }
 
 // SlowsWrites reports whether the rate of writes is limited, because flushes are behind.
@@ -177,22 +178,28 @@ func (e *Engine) CloseVerified(verified []partition.ID) error {
 	e.closed = true
 	e.mu.Unlock()
 
+	// The flusher may be waiting for the WAL writer, so the writer must first give up any wait for disk space.
 	close(e.writer.stopped)
 	e.flusher.stop()
 	e.writer.stop()
 	e.tasks.Wait()
 
-	errs := []error{e.closeFiles()}
-	errs = append(errs, e.identity.update(func(s *storeState) error {
+	filesErr := e.closeFiles()
+	recordErr := e.recordStop(verified)
+	e.metrics.registry.Close()
+	walErr := e.wal.Close()
+	return errors.Join(filesErr, recordErr, walErr, e.lock.Unlock())
+}
+
+// recordStop stores the end of the WAL in store.json, together with the verified logs unless the engine has failed.
+func (e *Engine) recordStop(verified []partition.ID) error {
+	return e.identity.update(func(s *storeState) error {
 		s.WALEnd = e.wal.LastIndex()
 		if len(verified) > 0 && !e.failed.Load() && s.ClusterVersion >= partition.ClusterVersion3 {
 			s.VerifiedLogs = verified
 		}
 		return nil
-	}))
-
-	e.metrics.registry.Close()
-	return errors.Join(append(errs, e.wal.Close(), e.lock.Unlock())...)
+	})
 }
 
 // sleep waits for d. It returns false if quit is closed first.

@@ -12,11 +12,11 @@ import (
 
 // expiringCount counts the keys with a TTL in each database, starting when the count is first requested. An entry
 // does not record whether the value that it replaces had a TTL, and Apply must not read the file. Apply therefore only
-// notes such a key, and the next request or flush looks it up. Partition.mu guards all fields except step.
+// notes such a key, and the next request or flush looks it up. Partition.mu guards all fields except readMu.
 type expiringCount struct {
-	// step is held while the count reads the file. A flush acquires it before writing, so that the file keeps the
-	// values that the count has yet to read. step is locked before Partition.mu.
-	step sync.Mutex
+	// readMu is held while the count reads the file. A flush acquires it before writing, so that the file keeps the
+	// values that the count has yet to read. readMu is locked before Partition.mu.
+	readMu sync.Mutex
 
 	isActive   bool           // Apply records the writes
 	isComplete bool           // keys includes the file's index
@@ -39,13 +39,13 @@ func (p *Partition) recordExpiring(w *entry.Entry) {
 	if !c.isActive {
 		return
 	}
-	n, _, ok := database.Split(w.Key)
+	db, _, ok := database.Split(w.Key)
 	if !ok {
-		return
+		return // the key belongs to no database
 	}
 
-	mayHaveTTL := !c.isComplete || c.keys[n] > 0
-	if w.Existed && mayHaveTTL {
+	oldMayHaveTTL := !c.isComplete || c.keys[db] > 0
+	if w.Existed && oldMayHaveTTL {
 		old := p.mutable.entries[string(w.Key)]
 		if old == nil {
 			old = p.immutable.entries[string(w.Key)]
@@ -53,12 +53,12 @@ func (p *Partition) recordExpiring(w *entry.Entry) {
 		if old == nil {
 			c.replaced = append(c.replaced, w.Key)
 		} else if hasTTL(old) {
-			c.keys[n]--
+			c.keys[db]--
 		}
 	}
 
 	if hasTTL(w) {
-		c.keys[n]++
+		c.keys[db]++
 	}
 }
 
@@ -66,12 +66,12 @@ func (p *Partition) recordExpiring(w *entry.Entry) {
 // ok is false until CountDatabases has finished, and while another call or a flush is counting.
 func (p *Partition) ExpiringSizes(reader Reader) (keys, expiring database.Sizes, ok bool, _ error) {
 	c := &p.expiring
-	if !c.step.TryLock() {
+	if !c.readMu.TryLock() {
 		return keys, expiring, false, nil
 	}
-	defer c.step.Unlock()
+	defer c.readMu.Unlock()
 
-	if !c.isComplete { // only the holder of step changes isComplete
+	if !c.isComplete { // only the holder of readMu changes isComplete
 		if err := p.beginExpiringCount(reader); err != nil {
 			p.resetExpiringCount()
 			return keys, expiring, false, err
@@ -93,7 +93,7 @@ func (p *Partition) ExpiringSizes(reader Reader) (keys, expiring database.Sizes,
 }
 
 // beginExpiringCount counts the memtables, and the keys of the file's index that the memtables do not hide. A running
-// flush changes only hidden keys. The caller holds step.
+// flush changes only hidden keys. The caller holds readMu.
 func (p *Partition) beginExpiringCount(reader Reader) error {
 	c := &p.expiring
 	p.mu.Lock()
@@ -104,7 +104,7 @@ func (p *Partition) beginExpiringCount(reader Reader) error {
 
 	var found database.Sizes
 	err := p.readFile("count the keys with a TTL", func(f *partitionfile.File) error {
-		found = database.Sizes{}
+		found = database.Sizes{} // readFile may call this function again
 		return f.ExpiringKeys(reader, func(key []byte) {
 			if mutable[string(key)] == nil && immutable[string(key)] == nil {
 				countKey(&found, key, 1)
@@ -134,9 +134,9 @@ func (p *Partition) beginExpiringCount(reader Reader) error {
 }
 
 // subtractReplaced looks up keys, which must be a prefix of expiringCount.replaced, and removes those whose old value
-// had a TTL from the count. It returns the resulting change. The caller holds step.
+// had a TTL from the count. It returns the resulting change. The caller holds readMu.
 func (p *Partition) subtractReplaced(reader Reader, keys [][]byte) (change database.Sizes, _ error) {
-	for chunk := range slices.Chunk(keys, countStep) {
+	for chunk := range slices.Chunk(keys, keysPerCount) {
 		var expiring [][]byte
 		err := p.readFile("look up replaced values", func(f *partitionfile.File) (err error) {
 			expiring, err = f.FilterExpiring(reader, chunk)
@@ -162,8 +162,8 @@ func (p *Partition) subtractReplaced(reader Reader, keys [][]byte) (change datab
 // settleExpiringCount looks up the replaced values before a flush overwrites them. The flush reads the same pages next.
 func (p *Partition) settleExpiringCount() {
 	c := &p.expiring
-	c.step.Lock()
-	defer c.step.Unlock()
+	c.readMu.Lock()
+	defer c.readMu.Unlock()
 
 	p.mu.RLock()
 	replaced := c.replaced
@@ -173,7 +173,7 @@ func (p *Partition) settleExpiringCount() {
 	}
 }
 
-// resetExpiringCount makes the next request count again. The caller holds step.
+// resetExpiringCount makes the next request count again. The caller holds readMu.
 func (p *Partition) resetExpiringCount() {
 	c := &p.expiring
 	p.mu.Lock()
@@ -182,19 +182,4 @@ func (p *Partition) resetExpiringCount() {
 	c.isComplete = false
 	c.keys = database.Sizes{}
 	c.replaced = nil
-}
-
-// readFile calls read with the partition's file, if there is one. It retries if a compaction replaces the file.
-func (p *Partition) readFile(operation string, read func(*partitionfile.File) error) error {
-	for {
-		p.mu.RLock()
-		f := p.file
-		p.mu.RUnlock()
-		if f == nil {
-			return nil
-		}
-		if err := read(f); !p.wasCompacted(f, err) {
-			return p.reportError(operation, err)
-		}
-	}
 }

@@ -9,7 +9,8 @@ import (
 )
 
 // Values with a TTL are indexed by their expiry: those in memtables by an expiryHeap, and those in the
-// file by the file's own index.
+// file by the file's own index. A sweep is one call of Partition.Expired, which reads both. It never waits for the
+// disk, but asks the expiry loader, a goroutine of the engine, to read missing pages for a later sweep.
 
 // maxPops limits how long a sweep blocks the partition.
 const maxPops = 1000
@@ -76,12 +77,12 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	}
 
 	found, scan, err := f.Expired(CacheOnly, scan, until, limit-len(keys))
-	if p.wasCompacted(f, err) {
+	switch {
+	case p.wasCompacted(f, err):
 		return keys, nil // the next call reads the new file
-	}
-	if errors.Is(err, ErrCold) {
+	case errors.Is(err, ErrCold): // found and scan are valid, and end before the first cold key
 		p.requestLoad(expiryLoad{partition: p, until: until, keys: max(expiryLoadKeys, limit)})
-	} else if err != nil {
+	case err != nil:
 		return keys, p.reportError("look for expired values", err)
 	}
 
@@ -93,7 +94,7 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 			keys = append(keys, k)
 		}
 	}
-	if p.flushCount == flushes {
+	if p.flushCount == flushes { // a flush would have invalidated the scan
 		p.fileExpiries = scan
 	}
 	return keys, nil
@@ -111,7 +112,7 @@ type expiryLoad struct {
 
 // requestLoad queues a request for the expiry loader, unless one is already pending for the partition.
 func (p *Partition) requestLoad(l expiryLoad) {
-	if p.isLoadingExpired.Swap(true) {
+	if wasPending := p.isLoadingExpired.Swap(true); wasPending {
 		return
 	}
 	select {
@@ -121,8 +122,8 @@ func (p *Partition) requestLoad(l expiryLoad) {
 	}
 }
 
-// loadExpired is the expiry loader. It serves one partition at a time, so that requests keep their share of the disk.
-func loadExpired(loads <-chan expiryLoad, quit <-chan struct{}) {
+// runExpiryLoader serves one partition at a time, so that requests keep their share of the disk.
+func runExpiryLoader(loads <-chan expiryLoad, quit <-chan struct{}) {
 	for {
 		select {
 		case l := <-loads:
@@ -145,7 +146,8 @@ func (l expiryLoad) run() {
 
 	loaded, rest, err := f.Expired(partitionfile.ForExpiry, scan, l.until, l.keys)
 	err = p.reportError("look for expired values", err)
-	if !errors.Is(err, ErrCorrupt) || len(loaded) > 0 {
+	isFirstKeyUnreadable := errors.Is(err, ErrCorrupt) && len(loaded) == 0
+	if !isFirstKeyUnreadable {
 		return
 	}
 
@@ -161,10 +163,12 @@ func (l expiryLoad) run() {
 func (p *Partition) NextExpiry() entry.LoggedTime {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return earliest(earliest(p.mutable.expiries.earliest(), p.immutable.expiries.earliest()), p.fileExpiries.Next)
+	inMemory := earlierExpiry(p.mutable.expiries.earliest(), p.immutable.expiries.earliest())
+	return earlierExpiry(inMemory, p.fileExpiries.Next)
 }
 
-func earliest(a, b entry.LoggedTime) entry.LoggedTime {
+// earlierExpiry is like min, except that it treats Never, which is zero, as the latest time.
+func earlierExpiry(a, b entry.LoggedTime) entry.LoggedTime {
 	if a == partitionfile.Never || (b != partitionfile.Never && b < a) {
 		return b
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -40,13 +39,12 @@ func (e *Engine) flush(id partition.ID, force bool) error {
 		if !ok {
 			return p.checkFlushable()
 		}
-		retry := b.retry
 		if err := e.writeFlush(h, p, &b); err != nil {
-			return e.flushFailed(p, &b, err)
+			return e.handleFlushError(p, &b, err)
 		}
 
 		// A retried flush lacks the entries that were applied since its first attempt, so a forced flush runs again.
-		if !retry || !force {
+		if !b.retry || !force {
 			return nil
 		}
 	}
@@ -70,7 +68,37 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		f.ObserveWaits(e.options.onDiskWait)
 	}
 
-	// Once the file contains the entries, a restart no longer recovers them from the WAL.
+	err = e.writeFile(p, f, b)
+	if err == nil && created {
+		err = e.syncPartitions() // a new file is useless until its name is durable
+	}
+	if err != nil {
+		if created {
+			err = disk.MarkTransient(disk.JoinClose(err, f)) // the retry creates another file
+		}
+		return err
+	}
+
+	h.fileGeneration = p.generation
+	b.stats = f.Meta().Stats
+	retired := p.finishFlush(f, b)
+	if retired && created { // no other goroutine knows the new file
+		return f.Close()
+	}
+	e.metrics.flushDone(b.keys, time.Since(start))
+
+	done := flushDone{id: p.id, generation: p.generation, sequence: b.Meta.Applied.Sequence}
+	e.writer.append(appendRequest{
+		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.Meta.Applied},
+		done:     func() { e.notifyFlushDone(done) },
+	})
+	return nil
+}
+
+// writeFile completes the meta record of a flush, and writes the flush to f.
+func (e *Engine) writeFile(p *Partition, f *partitionfile.File, b *flushBatch) (err error) {
+	// Once the file contains the entries, a restart no longer recovers them from the WAL, so the log that is retained
+	// for missing replicas must receive them first.
 	p.retained.Append(entry.Run{Previous: b.previous, Entries: b.Entries})
 
 	meta, _ := e.manifest.get(p.id)
@@ -86,29 +114,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	before := f.FlushedBytes()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
 	e.metrics.flushedBytes.Add(float64(f.FlushedBytes() - before))
-	if err == nil && created {
-		err = e.syncPartitions()
-	}
-	if err != nil {
-		if created {
-			err = disk.MarkTransient(disk.JoinClose(err, f)) // the retry creates another file
-		}
-		return err
-	}
-
-	h.fileGeneration = p.generation
-	b.stats = f.Meta().Stats
-	if retired := p.finishFlush(f, b); retired && created {
-		return f.Close()
-	}
-	e.metrics.flushDone(b.keys, time.Since(start))
-
-	done := flushDone{id: p.id, generation: p.generation, sequence: b.Meta.Applied.Sequence}
-	e.writer.append(appendRequest{
-		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.Meta.Applied},
-		done:     func() { e.notifyFlushDone(done) },
-	})
-	return nil
+	return err
 }
 
 // errNotLogged postpones a flush. The WAL waits for disk space, or a learner has applied entries before appending them.
@@ -117,9 +123,12 @@ var errNotLogged = fmt.Errorf("%w: the WAL may lack entries of the flush", disk.
 // awaitLogged waits until the WAL has synced a partition's entries up to a position. Recovery needs them for an
 // unfinished flush.
 func (e *Engine) awaitLogged(id partition.ID, last entry.Position) error {
-	for range 2 { // the entry may be in the writer's queue at first
-		found, _ := e.retention.entriesFrom(id, last.Sequence, 1)
-		if err := e.writer.barrierUnlessBlocked(id); err != nil { // retention learns of an entry before its sync
+	// Retention learns of an entry before its sync, so a barrier must follow the lookup. If the entry is still in the
+	// writer's queue, only the lookup after the first barrier finds it.
+	const attempts = 2
+	for range attempts {
+		found, _ := e.retention.entriesFrom(id, last.Sequence, 1 /* maxBytes */)
+		if err := e.writer.barrierUnlessBlocked(id); err != nil {
 			return err
 		}
 		if len(found) > 0 && found[0].Position == last {
@@ -129,35 +138,12 @@ func (e *Engine) awaitLogged(id partition.ID, last entry.Position) error {
 	return errNotLogged
 }
 
-// resumeFlush restores the flush that a crash left unfinished, if there is one. It applies the flush's entries, which
-// are known to be committed, and returns the rest of the log. This leaves the partition in the same state as a failed
-// flush does. ok is false if the log lacks an entry of the flush.
-func (p *Partition) resumeFlush(log []*entry.Entry) (rest []*entry.Entry, ok bool) {
-	if p.file == nil {
-		return log, true
+// handleFlushError handles an error of writeFlush and returns the error of the flush.
+func (e *Engine) handleFlushError(p *Partition, b *flushBatch, err error) error {
+	if cause := p.checkFlushable(); cause != nil {
+		return cause // the replica was dropped or replaced, and its file closed
 	}
-	m := p.file.Meta()
-	if !m.IsUnfinished() {
-		return log, true
-	}
-
-	n := m.Unfinished.End.Sequence - m.Applied.Sequence
-	if n > uint64(len(log)) || log[n-1].Position != m.Unfinished.End {
-		return log, false
-	}
-
-	p.fileStats = m.Unfinished.StatsBefore
-	p.Apply(log[:n])
-	b, _ := p.beginFlush(false)
-	p.postponeFlush(&b)
-	return slices.Clone(log[n:]), true
-}
-
-// flushFailed handles an error of writeFlush and returns the error of the flush.
-func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
-	switch retired := p.checkFlushable(); {
-	case retired != nil: // the replica was dropped or replaced, and its file closed
-		return retired
+	switch {
 	case errors.Is(err, ErrClosed):
 		return err
 	case disk.IsCorrupt(err):
@@ -209,152 +195,4 @@ func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionfile
 	}
 	h.fileGeneration = noFile
 	return partitionfile.Create(path, e.mapSize())
-}
-
-// beginFlush makes the mutable memtable immutable and returns what the flush must write. After a
-// failed flush beginFlush returns the same content again; the memtable has stayed immutable and readable.
-// ok is false if there is nothing to flush, or if a flush has found the file corrupt. force makes
-// a flush create the partition's file even if nothing was applied.
-func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	if p.flushErr != nil {
-		return flushBatch{}, false
-	}
-	if p.postponed != nil && !p.retired {
-		b := *p.postponed
-		p.postponed = nil
-		return b, true
-	}
-
-	hasWork := p.applied != p.flushed || (force && p.file == nil)
-	if p.retired || p.immutable.entries != nil || !hasWork {
-		return flushBatch{}, false
-	}
-
-	p.immutable = p.mutable
-	p.mutable = memtable{entries: map[string]*entry.Entry{}}
-	return flushBatch{previous: p.flushed, keys: len(p.immutable.entries), Flush: partitionfile.Flush{
-		Meta: partitionfile.Meta{
-			Partition:  p.id,
-			Generation: p.generation,
-			Applied:    p.applied,
-			LoggedTime: p.loggedTime,
-			Hash:       p.hash,
-		},
-		Entries:  p.immutable.log,
-		Sessions: p.requests.TakeChanged(),
-	}}, true
-}
-
-// finishFlush ends a flush whose content is durable in f. It reports whether the partition was
-// retired in the meantime, in which case the caller must close f if the flush created it.
-func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	p.file = f
-	p.flushed = b.Meta.Applied
-	p.fileStats = b.stats
-	p.fileExpiries = partitionfile.ExpiryScan{Next: b.nextExpiry}
-	p.flushCount++
-	p.skips.Store(0)
-	if !p.retired {
-		p.total.Add(-p.immutable.bytes)
-	}
-	p.immutable = memtable{}
-	return p.retired
-}
-
-// postponeFlush ends a failed flush that is to be retried.
-func (p *Partition) postponeFlush(b *flushBatch) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	b.retry = true
-	p.postponed = b
-}
-
-// disableFlush makes all later flushes fail with err. The memtables stay readable until another
-// replica replaces this one.
-func (p *Partition) disableFlush(err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.flushErr = err
-}
-
-// checkFlushable returns why no flush is possible any more, or nil.
-func (p *Partition) checkFlushable() error {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	if p.retired {
-		return fmt.Errorf("%s: %w", p.id, ErrNoReplica)
-	}
-	return p.flushErr
-}
-
-func (p *Partition) isFlushing() bool {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	return p.immutable.entries != nil && p.flushErr == nil
-}
-
-// unflushedSize returns the memory that a flush would free. unflushed is false if there is
-// nothing to flush, or if a flush is running or has found the file corrupt.
-func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	if p.postponed != nil {
-		return p.immutable.bytes, true
-	}
-	return p.mutable.bytes, p.applied != p.flushed && p.immutable.entries == nil
-}
-
-// load initializes the partition from a file and its meta record.
-func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
-	f.ObserveWaits(o.onDiskWait)
-
-	m := f.Meta()
-	p.applied = m.Applied
-	p.flushed = m.Applied
-	p.loggedTime = m.LoggedTime
-	p.hash = m.Hash
-	p.file = f
-	p.fileStats = m.Stats
-
-	if p.requests, err = f.Requests(); err != nil {
-		return err
-	}
-	if p.unfinished, err = f.Transactions(); err != nil {
-		return err
-	}
-
-	p.loggedSince = time.Now()
-	p.history = o.History.Begin(m.Applied.Sequence)
-	p.fileExpiries.Next, err = f.NextExpiry(partitionfile.ForMaintenance)
-	return err
-}
-
-// replaceFile switches to the compacted file. It returns false if the partition is retired. The caller
-// holds the handle's fileMu.
-func (p *Partition) replaceFile(f *partitionfile.File) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.retired {
-		return false
-	}
-	p.file = f
-	return true
-}
-
-// retire takes the partition out of use and returns its file, if any, for the caller to close. The memtables stay
-// readable for callers that still hold a reference to the partition.
-func (p *Partition) retire() *partitionfile.File {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.retired {
-		p.retired = true
-		p.total.Add(-p.mutable.bytes - p.immutable.bytes)
-	}
-	return p.file
 }

@@ -22,7 +22,7 @@ type flushWorkers struct {
 // flushJob is a flush for a worker.
 type flushJob struct {
 	id      partition.ID
-	urgency float64 // the pressure at the start: 0 at minFlushPressure and below, 1 from pressure 1 on
+	urgency float64 // how urgent the flush was when it began, from 0 to 1; see flushUrgency
 
 	// The worker sets these fields.
 	took time.Duration
@@ -54,7 +54,7 @@ func (w *flushWorkers) stop() {
 func (w *flushWorkers) work() {
 	for job := range w.begun {
 		start := time.Now()
-		job.err = w.engine.flush(job.id, false)
+		job.err = w.engine.flush(job.id, false /* force */)
 		job.took = time.Since(start)
 		w.ended <- job
 	}
@@ -64,7 +64,8 @@ func (w *flushWorkers) work() {
 // because early flushes are small, which makes them cost more per key, and compete with the WAL for the disk.
 func (w *flushWorkers) hasRoom(urgency float64) bool {
 	count := w.engine.options.flushWorkers
-	return len(w.running) < min(1+int(urgency*float64(count)), count)
+	allowed := min(1+int(urgency*float64(count)), count)
+	return len(w.running) < allowed
 }
 
 // begin passes a flush to a free worker. It returns false if the replica is gone.
@@ -87,9 +88,10 @@ func (w *flushWorkers) isFlushing(id partition.ID) bool {
 	return isRunning
 }
 
-func (w *flushWorkers) isFlushingAny(holders map[partition.ID]uint64) bool {
+// isFlushingAny reports whether any of the partitions is being flushed. It ignores the values of the map.
+func (w *flushWorkers) isFlushingAny(partitions map[partition.ID]uint64) bool {
 	for id := range w.running {
-		if _, isHolder := holders[id]; isHolder {
+		if _, found := partitions[id]; found {
 			return true
 		}
 	}

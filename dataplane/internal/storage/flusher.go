@@ -9,6 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// Flushes are driven by pressure, which is the use of memory or of the WAL relative to its limit, so that 1 means full.
+// A holder is a partition whose unflushed entries keep the oldest WAL segment from being removed.
+
 const (
 	flushTick = 20 * time.Millisecond
 	// idleFlushTick replaces flushTick while there is nothing to flush.
@@ -108,7 +111,6 @@ func (f *flusher) run() {
 			walCorrupt = nil // each repair preallocates a segment, so a request waits for the running repair
 		}
 
-		var err error
 		select {
 		case <-f.quit:
 			return
@@ -123,18 +125,18 @@ func (f *flusher) run() {
 			tick.Reset(flushTick)
 			continue
 		case job := <-f.workers.ended:
-			err = f.endFlush(job)
+			if err := f.endFlush(job); err != nil {
+				f.engine.fail(err)
+				return
+			}
 		case now := <-tick.C:
 			f.engine.writer.writeIdleRecord(now)
-		}
-		if err != nil {
-			f.engine.fail(err)
-			return
 		}
 
 		f.beginDueWork()
 		next := f.nextTick()
-		if idleEnded = f.engine.writer.whileIdle(); idleEnded != nil && next == idleFlushTick {
+		idleEnded = f.engine.writer.whileIdle()
+		if idleEnded != nil && next == idleFlushTick { // the next append cuts the longer sleep short
 			next = idlePollInterval
 		}
 		tick.Reset(next)
@@ -144,7 +146,8 @@ func (f *flusher) run() {
 // nextTick returns the time until the next check of the pressure.
 func (f *flusher) nextTick() time.Duration {
 	memory, wal := f.pressure()
-	if max(memory, wal) < minFlushPressure && f.repairBefore == noRepair && len(f.unchecked) == 0 {
+	hasWork := max(memory, wal) >= minFlushPressure || f.repairBefore != noRepair || len(f.unchecked) > 0
+	if !hasWork {
 		return idleFlushTick
 	}
 	return flushTick
@@ -153,8 +156,9 @@ func (f *flusher) nextTick() time.Duration {
 // pressure returns the size of the unflushed entries relative to memoryLimit, and the size of the WAL relative to
 // walLimit.
 func (f *flusher) pressure() (memory, wal float64) {
-	return float64(f.engine.retention.unflushedBytes.Load()) / float64(f.memoryLimit),
-		float64(f.engine.retention.bytes()) / float64(f.engine.options.walLimit())
+	memory = float64(f.engine.retention.unflushedBytes.Load()) / float64(f.memoryLimit)
+	wal = float64(f.engine.retention.bytes()) / float64(f.engine.options.walLimit())
+	return memory, wal
 }
 
 // usefulMemory returns the limit of unflushed entries in memory for the current replicas, in bytes.
@@ -192,41 +196,57 @@ func (f *flusher) beginNextFlush() (hasBegun bool) {
 		memory, wal = f.pressure()
 	}
 
-	urgency := min(max(0, (max(memory, wal)-minFlushPressure)/(1-minFlushPressure)), 1)
+	urgency := flushUrgency(max(memory, wal))
 	if !f.workers.hasRoom(urgency) {
 		return false
 	}
-	id, found := f.choose(memory, wal)
-	return found && f.workers.begin(id, urgency)
+	id, found := f.chooseOrRewrite(memory, wal)
+	if !found {
+		return false
+	}
+	return f.workers.begin(id, urgency)
 }
 
-// choose returns the partition to flush at these pressures. If no flush can shorten a WAL that is too long,
-// choose rewrites the oldest entries.
-func (f *flusher) choose(memory, wal float64) (id partition.ID, found bool) {
+// maxUrgency is the urgency at which all workers flush without a pause.
+const maxUrgency = 1
+
+// flushUrgency rises linearly from 0 at minFlushPressure to maxUrgency at pressure 1.
+func flushUrgency(pressure float64) float64 {
+	urgency := (pressure - minFlushPressure) / (1 - minFlushPressure)
+	return min(max(0, urgency), maxUrgency)
+}
+
+// chooseOrRewrite returns the partition to flush at these pressures. If no flush can shorten a WAL that is too long,
+// it rewrites the oldest entries.
+func (f *flusher) chooseOrRewrite(memory, wal float64) (partition.ID, bool) {
+	// Overdue memtables go first until a limit is reached, and last from then on.
 	pressure := max(memory, wal)
 	if pressure < 1 {
-		id, found = f.nextOverdue()
+		if id, found := f.nextOverdue(); found {
+			return id, true
+		}
 	}
-	if found || pressure < minFlushPressure {
-		return id, found
+	if pressure < minFlushPressure {
+		return 0, false
 	}
 
-	if wal >= min(memory, rewritePressure) {
+	if wal >= memory || wal >= rewritePressure {
 		_, holders := f.engine.retention.oldestHolders()
-		id, found = f.largestHolder(holders)
+		if id, found := f.largestHolder(holders); found {
+			return id, true
+		}
 		// A running flush of a holder is about to release its entries, which makes a rewrite unnecessary.
-		if !found && wal >= rewritePressure && !f.workers.isFlushingAny(holders) {
+		if wal >= rewritePressure && !f.workers.isFlushingAny(holders) {
 			f.rewriteOldest()
 		}
 	}
 
-	if !found && memory >= minFlushPressure {
-		id, found = f.largestMemtable()
+	if memory >= minFlushPressure {
+		if id, found := f.largestMemtable(); found {
+			return id, true
+		}
 	}
-	if !found {
-		return f.nextOverdue()
-	}
-	return id, true
+	return f.nextOverdue()
 }
 
 // endFlush handles the result of a flush and sets the pause that follows it. It returns only errors that must stop
@@ -235,7 +255,7 @@ func (f *flusher) endFlush(job flushJob) error {
 	f.workers.release(job)
 	switch err := job.err; {
 	case errors.Is(err, disk.ErrTransient):
-		if _, known := f.retryAt[job.id]; !known && !errors.Is(err, errNotLogged) {
+		if _, hasFailedBefore := f.retryAt[job.id]; !hasFailedBefore && !errors.Is(err, errNotLogged) {
 			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds",
 				"partition", job.id.String(), "err", err)
 		}
@@ -335,7 +355,8 @@ func (f *flusher) handleFlushDone(n flushDone) {
 		return
 	}
 
-	f.engine.retention.flushed(n.id, n.generation, n.sequence) // the partition may have been created again meanwhile
+	// Retention checks the generation once more, because the partition may have been created again meanwhile.
+	f.engine.retention.releaseFlushed(n.id, n.generation, n.sequence)
 	if onFlushed := f.engine.onFlushed.Load(); onFlushed != nil {
 		(*onFlushed)(n.id, n.sequence)
 	}
@@ -346,7 +367,10 @@ func (f *flusher) handleFlushDone(n flushDone) {
 func (f *flusher) truncateWAL() {
 	first := f.engine.retention.firstNeeded()
 	isSynced := first <= f.engine.wal.LastIndex()
-	if isSynced && f.engine.retention.dropBefore(first) {
+	if !isSynced {
+		return
+	}
+	if hasDropped := f.engine.retention.dropBefore(first); hasDropped {
 		f.truncateBefore(first)
 	}
 }
@@ -356,11 +380,14 @@ func (f *flusher) truncateBefore(first uint64) bool {
 	f.engine.retention.assertMayTruncate(first, f.engine.wal.LastIndex())
 
 	err := f.engine.wal.TruncateBefore(first)
-	if errors.Is(err, disk.ErrTransient) {
+	switch {
+	case err == nil:
+		return true
+	case errors.Is(err, disk.ErrTransient):
 		f.engine.options.Logger.Warn("WAL not truncated; the next truncation also removes these batches",
 			"batch", first, "err", err)
-	} else if err != nil {
+	default:
 		f.engine.fail(err)
 	}
-	return err == nil
+	return false
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -18,10 +19,10 @@ import (
 // foundFiles are the files that Open finds in partitions/. Which of them are valid is known only once Open has gone
 // on to read the WAL.
 type foundFiles struct {
-	main      map[partition.ID]*foundFile
-	receiving map[partition.ID][]*foundFile
-	errs      map[partition.ID]error  // why a main file could not be opened
-	retained  map[partition.ID]uint64 // generations of lost replicas, whose files are kept
+	main      map[partition.ID]*foundFile   // the files under their final names
+	receiving map[partition.ID][]*foundFile // the files of snapshots that were being received
+	errs      map[partition.ID]error        // why a main file could not be opened
+	retained  map[partition.ID]uint64       // generations of lost replicas, whose files are kept
 }
 
 type foundFile struct {
@@ -60,7 +61,7 @@ func (f *foundFiles) read(path string, mapSize int64) error {
 	}
 	id, receiving, ok := parseFileName(filepath.Base(path))
 	if !ok {
-		return nil
+		return nil // the file is not a partition's
 	}
 
 	opened, err := partitionfile.Open(path, mapSize)
@@ -85,15 +86,24 @@ func (f *foundFiles) read(path string, mapSize int64) error {
 // parseFileName returns the partition that a file in partitions/ belongs to. receiving is true
 // for the file of a snapshot that was being received.
 func parseFileName(name string) (id partition.ID, receiving, ok bool) {
-	base, rest, found := strings.Cut(name, ".db")
-	n, err := strconv.ParseUint(base, 10, 32)
-	if !found || err != nil || partitionPath("", partition.ID(n)) != base+".db" {
+	base, suffix, found := strings.Cut(name, ".db")
+	if !found {
 		return 0, false, false
 	}
-	if rest == "" {
-		return partition.ID(n), false, true
+	n, err := strconv.ParseUint(base, 10, 32)
+	if err != nil {
+		return 0, false, false
 	}
-	return partition.ID(n), true, strings.HasPrefix(rest, ".") && strings.HasSuffix(rest, ".receiving")
+
+	id = partition.ID(n)
+	isCanonical := partitionPath("", id) == base+".db"
+	if !isCanonical {
+		return 0, false, false
+	}
+	if suffix == "" {
+		return id, false, true
+	}
+	return id, true, strings.HasPrefix(suffix, ".") && strings.HasSuffix(suffix, ".receiving")
 }
 
 // applied returns the last sequence in the file of a generation; 0 if there is no such file.
@@ -138,6 +148,8 @@ func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 	if err := found.file.Sync(); err != nil {
 		return nil, err
 	}
+
+	// Unless the WAL confirms the last flush, its sync may have failed, and another sync would not write its meta page.
 	isConfirmedByWAL := !found.meta.IsUnfinished() && found.meta.Applied.Sequence <= meta.flushed.Sequence
 	if !isConfirmedByWAL {
 		if err := found.file.RewriteMetaPages(); err != nil {
@@ -173,11 +185,7 @@ func (f *foundFiles) install(dir string, id partition.ID, found *foundFile) erro
 			return err
 		}
 	}
-	for i, r := range f.receiving[id] {
-		if r == found {
-			f.receiving[id] = append(f.receiving[id][:i:i], f.receiving[id][i+1:]...)
-		}
-	}
+	f.receiving[id] = slices.DeleteFunc(f.receiving[id], func(r *foundFile) bool { return r == found })
 	return nil
 }
 
@@ -215,10 +223,10 @@ func (f *foundFiles) removeUnclaimed(dir string, handles map[partition.ID]*parti
 
 		path := filepath.Join(dir, n.Name())
 		generation, isRetained := f.retained[id]
-		if isRetained && (!receiving || path == receivingPath(dir, id, generation)) {
-			continue
-		}
-		if h := handles[id]; !receiving && h != nil && h.fileGeneration != noFile {
+		isOfLostReplica := isRetained && (!receiving || path == receivingPath(dir, id, generation))
+		h := handles[id]
+		isInUse := !receiving && h != nil && h.fileGeneration != noFile
+		if isOfLostReplica || isInUse {
 			continue
 		}
 

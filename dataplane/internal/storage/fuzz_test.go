@@ -59,7 +59,7 @@ func FuzzReplay(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, b []byte) {
 		r := &replay{manifest: newManifest(), retention: newRetention(), logs: map[partition.ID]*recoveredLog{},
 			applied: func(partition.ID, uint64) uint64 { return 1 }}
-		_ = r.batch(wal.StoredBatch{Index: 1, BeginsSegment: true, Payload: b})
+		_ = r.applyBatch(wal.StoredBatch{Index: 1, BeginsSegment: true, Payload: b})
 	})
 }
 

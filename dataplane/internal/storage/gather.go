@@ -31,7 +31,9 @@ func gather(previousAppends int) {
 		before := time.Now()
 		yieldThread()
 		runtime.Gosched()
-		if now := time.Now(); now.Sub(before) < idleYield || now.Sub(start) >= maxGather {
+		now := time.Now()
+		isCPUIdle := now.Sub(before) < idleYield
+		if isCPUIdle || now.Sub(start) >= maxGather {
 			return
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // maxLargeCollections is how many large collections a replica remembers.
 const maxLargeCollections = 8
 
-// LargeCollection is a collection above entry.LargeCollectionBytes.
+// LargeCollection is a Redis hash, list, set or sorted set that exceeds entry.LargeCollectionBytes.
 type LargeCollection struct {
 	Key   string
 	Bytes int
@@ -22,14 +22,14 @@ type LargeCollection struct {
 // and the scrub finds those that have not been written since the replica was opened.
 type largeCollections struct {
 	largest []LargeCollection // the largest comes first
-	// measured is the key that the scrub is looking up. A write clears it, because the result may then be outdated.
-	measured string
+	// pendingKey is the key that the scrub is looking up. A write clears it, because the result may then be outdated.
+	pendingKey string
 }
 
 // record notes the new value of a key. The size of a deleted key is 0.
 func (l *largeCollections) record(key []byte, format entry.Format, size int) {
-	if l.measured == string(key) {
-		l.measured = ""
+	if l.pendingKey == string(key) {
+		l.pendingKey = ""
 	}
 	if len(l.largest) > 0 {
 		l.largest = slices.DeleteFunc(l.largest, func(c LargeCollection) bool { return c.Key == string(key) })
@@ -44,14 +44,17 @@ func (l *largeCollections) record(key []byte, format entry.Format, size int) {
 // measureCollection records the current value of a key that the scrub has found in the file.
 func (p *Partition) measureCollection(key string) {
 	p.mu.Lock()
-	p.large.measured = key
+	p.large.pendingKey = key
 	p.mu.Unlock()
 
 	_, size, version, _, err := p.GetUpTo(partitionfile.ForMaintenance, []byte(key), partitionfile.OnlySize)
+	if err != nil {
+		return // GetUpTo reports corruption itself
+	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err == nil && p.large.measured == key { // GetUpTo reports corruption itself
+	if p.large.pendingKey == key {
 		p.large.record([]byte(key), version.Format, size)
 	}
 }
@@ -61,7 +64,7 @@ func (e *Engine) LargeCollections(yield func(partition.ID, LargeCollection) bool
 	for _, id := range e.partitionIDs() {
 		_, p, err := e.lookup(id)
 		if err != nil {
-			continue
+			continue // the replica is gone
 		}
 		p.mu.RLock()
 		largest := slices.Clone(p.large.largest)

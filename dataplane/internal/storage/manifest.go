@@ -33,9 +33,9 @@ type replicaMeta struct {
 	lineage       uint32
 	adoptedEpoch  partition.Epoch
 	configuration *partition.Configuration // the configuration of adoptedEpoch; nil if it is unknown
-	mark          partition.Mark
-	hasFile       bool           // the partition's file must exist
-	flushed       entry.Position // the file contains at least the entries up to here
+	mark          partition.Mark           // whether the replica is known to be corrupt
+	hasFile       bool                     // the partition's file must exist
+	flushed       entry.Position           // the file contains at least the entries up to here
 }
 
 const (
@@ -142,7 +142,7 @@ func (m *manifest) apply(r *record) effect {
 		for _, meta := range r.replicas {
 			m.replicas[meta.partition] = meta
 		}
-	case idleRecord, partRecord:
+	case idleRecord, partRecord: // the caller applies the entry that the parts add up to
 	}
 	return noEffect
 }

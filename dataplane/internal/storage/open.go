@@ -7,7 +7,6 @@ import (
 	"runtime/debug"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
@@ -45,11 +44,7 @@ func Open(o Options) (*Engine, error) {
 		return nil, err
 	}
 	if err := e.load(); err != nil {
-		retry, err := e.closeAfterFailedLoad(err)
-		if retry {
-			return Open(o)
-		}
-		return nil, err
+		return e.handleLoadError(o, err)
 	}
 
 	e.start()
@@ -57,23 +52,15 @@ func Open(o Options) (*Engine, error) {
 }
 
 // load reads the directory and prepares all components. It starts no goroutine.
-func (e *Engine) load() (err error) {
-	o := &e.options
-	var found bool
-	if e.identity, found, err = readIdentity(o.Dir, o.NodeID); err != nil {
+func (e *Engine) load() error {
+	if err := e.loadIdentity(); err != nil {
 		return err
 	}
-	e.identity.releaseReserve = e.releaseReserve
-	raise(&e.clusterVersions.stored, e.identity.get().ClusterVersion)
-	if !found {
-		if err := e.createWAL(); err != nil {
-			return err
-		}
-	}
 
+	o := &e.options
 	e.pacer = partitionfile.NewPacer(o.MaintenanceRate, o.MemoryLimit/2)
 	e.pacer.Memory = partitionfile.NewPageMemory(o.pageMemory())
-	e.options.filterMemory = partitionfile.NewFilterMemory(max(o.MemtableSize/2, minFilterMemory))
+	o.filterMemory = partitionfile.NewFilterMemory(max(o.MemtableSize/2, minFilterMemory))
 	o.retained = e.newRetainedStore()
 	e.metrics = newMetrics(o.Registerer)
 	o.onDiskWait = e.metrics.observeDiskWait
@@ -97,28 +84,58 @@ func (e *Engine) load() (err error) {
 	e.enforceQuarantineLimit()
 	e.measureDisk()
 
-	if err := e.identity.update(func(s *storeState) error {
-		s.nextIncarnation()
-		s.WALEnd = e.wal.LastIndex()
-		return nil
-	}); err != nil {
+	if err := e.beginIncarnation(); err != nil {
 		return err
 	}
 	return e.metrics.register(e)
 }
 
-// closeAfterFailedLoad closes what load opened. retry is true if load failed because the disk was
-// full, and the reserve has been freed.
-func (e *Engine) closeAfterFailedLoad(err error) (retry bool, _ error) {
-	errs := []error{err, e.closeFiles()}
+// loadIdentity reads store.json. If there is none, the store is new, and loadIdentity creates its WAL.
+func (e *Engine) loadIdentity() error {
+	identity, found, err := readIdentity(e.options.Dir, e.options.NodeID)
+	if err != nil {
+		return err
+	}
+	e.identity = identity
+	e.identity.releaseReserve = e.releaseReserve
+	raise(&e.clusterVersions.stored, e.identity.get().ClusterVersion)
+
+	if !found {
+		return e.createWAL()
+	}
+	return nil
+}
+
+// beginIncarnation durably records this start in store.json.
+func (e *Engine) beginIncarnation() error {
+	return e.identity.update(func(s *storeState) error {
+		s.nextIncarnation()
+		s.WALEnd = e.wal.LastIndex()
+		return nil
+	})
+}
+
+// handleLoadError closes what load has opened. If the disk was full, it removes the reserve file and opens the
+// directory again. That happens at most once, because only a running engine recreates the file.
+func (e *Engine) handleLoadError(o Options, loadErr error) (*Engine, error) {
+	errs := []error{loadErr, e.closeFiles()}
 	if e.metrics != nil {
 		e.metrics.registry.Close()
 	}
 	if e.wal != nil {
 		errs = append(errs, e.wal.Close())
 	}
-	retry = errors.Is(err, disk.ErrTransient) && disk.IsFull(err) && e.releaseReserve()
-	return retry, errors.Join(append(errs, e.lock.Unlock())...)
+
+	hasFreedSpace := false
+	if isRetriableWithSpace(loadErr) {
+		hasFreedSpace = e.releaseReserve()
+	}
+	errs = append(errs, e.lock.Unlock())
+
+	if hasFreedSpace {
+		return Open(o)
+	}
+	return nil, errors.Join(errs...)
 }
 
 // start starts the engine's goroutines, all of which exit in Close.
@@ -129,7 +146,7 @@ func (e *Engine) start() {
 	e.tasks.Go(e.compactor.run)
 	e.estimator = &databaseEstimator{engine: e, quit: e.flusher.quit, wanted: make(chan struct{}, 1)}
 	e.tasks.Go(e.estimator.run)
-	e.tasks.Go(func() { loadExpired(e.options.expiryLoads, e.flusher.quit) })
+	e.tasks.Go(func() { runExpiryLoader(e.options.expiryLoads, e.flusher.quit) })
 	if e.options.ScrubRate > 0 {
 		scrub := scrubber{engine: e, rate: e.options.ScrubRate, quit: e.flusher.quit}
 		e.tasks.Go(scrub.run)

@@ -130,9 +130,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 
 	for _, v := range []struct {
-		name  string
-		value *int64
-		unset int64
+		name      string
+		value     *int64
+		byDefault int64
 	}{
 		{"memtable size", &o.MemtableSize, defaultMemtableSize},
 		{"WAL retention", &o.WALRetention, defaultWALRetention},
@@ -146,7 +146,7 @@ func (o Options) withDefaults() (Options, error) {
 			errs = append(errs, fmt.Errorf("%s is %d bytes, must not be negative", v.name, *v.value))
 		}
 		if *v.value == 0 {
-			*v.value = v.unset
+			*v.value = v.byDefault
 		}
 	}
 
@@ -158,6 +158,15 @@ func (o Options) withDefaults() (Options, error) {
 			o.DiskResume, o.DiskReserve))
 	}
 
+	o.setTuningDefaults()
+	if len(errs) > 0 {
+		return o, fmt.Errorf("storage options: %w", errors.Join(errs...))
+	}
+	return o.withDefaultHooks(), nil
+}
+
+// setTuningDefaults fills in the sizes and rates that need no validation. MemtableSize and WALRetention must be set.
+func (o *Options) setTuningDefaults() {
 	if o.segmentBytes == 0 {
 		o.segmentBytes = min(max(o.walLimit()/32, minSegmentBytes), maxSegmentBytes)
 	}
@@ -178,15 +187,10 @@ func (o Options) withDefaults() (Options, error) {
 	if o.CompactRate == 0 {
 		o.CompactRate = defaultCompactRate
 	}
-
-	if len(errs) > 0 {
-		return o, fmt.Errorf("storage options: %w", errors.Join(errs...))
-	}
-	return o.withDefaultHooks(), nil
 }
 
-// defaultFlushWorkers returns one worker for each two CPUs. The workers share the memory for steps, and each step costs
-// two syncs, so little memory means fewer workers.
+// defaultFlushWorkers returns one worker for each two CPUs. The workers share the memory for steps, which are the
+// transactions of a flush. Because each step costs two syncs, little memory means fewer workers, not smaller steps.
 func defaultFlushWorkers(cpus int, stepMemory int64) int {
 	return max(1, min(cpus/2, int(stepMemory/minWorkerMemory)))
 }

@@ -34,9 +34,9 @@ func (p *Partition) isOverdue(now time.Time, holdsWAL bool) bool {
 	t := &p.mutable
 	age := now.Sub(t.since)
 	switch {
-	case p.flushErr != nil:
+	case p.flushErr != nil: // no flush is possible
 		return false
-	case p.postponed != nil:
+	case p.postponed != nil: // a failed flush awaits its retry
 		return true
 	case len(t.log) == 0:
 		return false
@@ -70,7 +70,11 @@ func (f *flusher) nextOverdue() (id partition.ID, found bool) {
 		id = f.unchecked[0]
 		f.unchecked = f.unchecked[1:]
 		_, p, err := f.engine.lookup(id)
-		if err == nil && f.canFlush(id, now) && p.isOverdue(now, f.engine.retention.needsOldSegment(id)) {
+		if err != nil || !f.canFlush(id, now) {
+			continue // the replica is gone, is being flushed, or waits for a retry
+		}
+		holdsWAL := f.engine.retention.needsOldSegment(id)
+		if p.isOverdue(now, holdsWAL) {
 			return id, true
 		}
 	}

@@ -1,17 +1,11 @@
 package storage
 
 import (
-	"bytes"
-	"container/heap"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/tidwall/btree"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
@@ -29,7 +23,7 @@ type Partition struct {
 
 	id               partition.ID
 	generation       uint64
-	total            *atomic.Int64 // size of all memtables of the engine, in bytes
+	totalBytes       *atomic.Int64 // size of all memtables of the engine
 	filterMemory     *partitionfile.FilterMemory
 	onCorruption     func(partition.ID, error)
 	history          *history.History
@@ -44,80 +38,27 @@ type Partition struct {
 	applied      entry.Position // the last applied entry
 	flushed      entry.Position // the last entry in the file
 	loggedTime   entry.LoggedTime
-	loggedSince  time.Time // when the partition's logged time was loggedTime
-	hash         uint64    // rolling hash of all applied entries
-	requests     partitionfile.Requests
-	unfinished   entry.Unfinished
-	reserved     reservedCount
-	expiring     expiringCount
-	large        largeCollections
-	fileExpiries partitionfile.ExpiryScan
-	fileStats    partitionfile.DataStats // the file's statistics as of the last flush
-	flushCount   uint64                  // how many flushes have ended
-	postponed    *flushBatch             // a failed flush that is to be retried
-	flushErr     error                   // why no flush is possible any more
-	file         *partitionfile.File     // nil until the first flush
-	retired      bool                    // the replica was dropped or replaced, and total does not count its memtables
+	loggedSince  time.Time                // when the partition's logged time was loggedTime
+	hash         uint64                   // rolling hash of all applied entries
+	requests     partitionfile.Requests   // the results of applied requests, for their retries
+	unfinished   entry.Unfinished         // the locks and commit records of transactions across partitions
+	reserved     reservedCount            // the number of keys in each Redis database
+	expiring     expiringCount            // how many of those keys have a TTL
+	large        largeCollections         // the largest Redis collections
+	fileExpiries partitionfile.ExpiryScan // how far Expired has read the file's expiry index
+	fileStats    partitionfile.DataStats  // the file's statistics as of the last flush
+	flushCount   uint64                   // how many flushes have ended
+	postponed    *flushBatch              // a failed flush that is to be retried
+	flushErr     error                    // why no flush is possible any more
+	file         *partitionfile.File      // nil until the first flush
+	retired      bool                     // the replica was dropped or replaced, and totalBytes excludes it
 }
 
-// memtable holds the entries that were applied since the last flush began.
-type memtable struct {
-	entries     map[string]*entry.Entry     // the latest entry of each key; keys alias the entries
-	sorted      *btree.BTreeG[*entry.Entry] // the same entries by key, for scans; nil until sort is called
-	log         []*entry.Entry              // all applied entries, in order, for the flush
-	bytes       int64                       // memory of log, including replaced entries, and of idempotency
-	idempotency partitionfile.IdempotencyResults
-	expiries    expiryHeap
-	change      sizeChange
-	since       time.Time // when the first entry was applied
-	deletes     int64     // how many of entries are deletes
-}
-
-// put sets the latest entry of a key.
-func (t *memtable) put(e *entry.Entry) {
-	old := t.entries[string(e.Key)]
-	t.change.record(old, e)
-	if old != nil && old.Kind == entry.Delete {
-		t.deletes--
-	}
-	if e.Kind == entry.Delete {
-		t.deletes++
-	}
-
-	t.entries[e.KeyString()] = e
-	if t.sorted != nil {
-		t.sorted.Set(e)
-	} else if len(t.entries) > maxUnsorted {
-		t.sort()
-	}
-	if e.Expires != partitionfile.Never {
-		heap.Push(&t.expiries, e)
-	}
-}
-
-// maxUnsorted is how many entries a memtable leaves unsorted until a scan needs their order. Sorting each entry
-// at once takes a tenth of the CPU time of a PUT in a batch, and a flush sorts the keys itself.
-// Sorting maxUnsorted entries for a scan takes about 1 ms, and blocks the partition.
-const maxUnsorted = 4096
-
-// sort sorts the entries. From then on, put keeps them sorted.
-func (t *memtable) sort() {
-	if t.sorted != nil || len(t.entries) == 0 {
-		return
-	}
-	less := func(a, b *entry.Entry) bool { return bytes.Compare(a.Key, b.Key) < 0 }
-	t.sorted = btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
-	byKey := func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) }
-	for _, e := range slices.SortedFunc(maps.Values(t.entries), byKey) {
-		t.sorted.Load(e)
-	}
-}
-
-func newPartition(id partition.ID, generation uint64, total *atomic.Int64, o *Options) *Partition {
+func newPartition(id partition.ID, generation uint64, totalBytes *atomic.Int64, o *Options) *Partition {
 	return &Partition{
 		id:           id,
 		generation:   generation,
-		total:        total,
+		totalBytes:   totalBytes,
 		filterMemory: o.filterMemory,
 		onCorruption: o.OnCorruption,
 		history:      o.History.Begin(0),
@@ -205,11 +146,12 @@ func (p *Partition) GetUpTo(
 // wasCompacted reports whether an operation on f failed only because a compaction has replaced f.
 // The caller retries the operation with the new file.
 func (p *Partition) wasCompacted(f *partitionfile.File, err error) bool {
-	if err == nil || (!partitionfile.IsClosed(err) && !errors.Is(err, ErrClosed)) {
+	wasClosed := err != nil && (partitionfile.IsClosed(err) || errors.Is(err, ErrClosed))
+	if !wasClosed {
 		return false
 	}
-	now := p.currentFile()
-	return now != nil && now != f
+	current := p.currentFile()
+	return current != nil && current != f
 }
 
 // currentFile returns the partition's file, or nil if there is none or the partition is retired.
@@ -333,7 +275,8 @@ func (p *Partition) apply(entries []*entry.Entry) {
 		p.hash = partitionfile.NextHash(p.hash, e)
 		p.requests.Record(e)
 		p.unfinished.Apply(e)
-		grown += unflushedCost(e) + p.mutable.idempotency.Remember(e)
+		resultBytes := p.mutable.idempotency.Remember(e)
+		grown += unflushedCost(e) + resultBytes
 
 		for i := range e.WriteCount() {
 			w := e.Write(i)
@@ -351,7 +294,7 @@ func (p *Partition) apply(entries []*entry.Entry) {
 	p.mutable.log = append(p.mutable.log, entries...)
 	p.mutable.bytes += grown
 	if !p.retired {
-		p.total.Add(grown)
+		p.totalBytes.Add(grown)
 	}
 }
 
@@ -383,6 +326,71 @@ func (p *Partition) idempotencyResult(
 				return entry.IdempotencyResult{}, false, p.reportError("look up an idempotency key", err)
 			}
 		}
-		return r, found && r.LoggedAt+entry.IdempotencyRetention > logged, nil
+		hasExpired := r.LoggedAt+entry.IdempotencyRetention <= logged
+		return r, found && !hasExpired, nil
+	}
+}
+
+// load initializes the partition from a file and its meta record.
+func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
+	f.ObserveWaits(o.onDiskWait)
+
+	m := f.Meta()
+	p.applied = m.Applied
+	p.flushed = m.Applied
+	p.loggedTime = m.LoggedTime
+	p.hash = m.Hash
+	p.file = f
+	p.fileStats = m.Stats
+
+	if p.requests, err = f.Requests(); err != nil {
+		return err
+	}
+	if p.unfinished, err = f.Transactions(); err != nil {
+		return err
+	}
+
+	p.loggedSince = time.Now()
+	p.history = o.History.Begin(m.Applied.Sequence)
+	p.fileExpiries.Next, err = f.NextExpiry(partitionfile.ForMaintenance)
+	return err
+}
+
+// replaceFile switches to the compacted file. It returns false if the partition is retired. The caller
+// holds the handle's fileMu.
+func (p *Partition) replaceFile(f *partitionfile.File) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.retired {
+		return false
+	}
+	p.file = f
+	return true
+}
+
+// retire takes the partition out of use and returns its file, if any, for the caller to close. The memtables stay
+// readable for callers that still hold a reference to the partition.
+func (p *Partition) retire() *partitionfile.File {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.retired {
+		p.retired = true
+		p.totalBytes.Add(-p.mutable.bytes - p.immutable.bytes)
+	}
+	return p.file
+}
+
+// readFile calls read with the partition's file, if there is one. It retries if a compaction replaces the file.
+func (p *Partition) readFile(operation string, read func(*partitionfile.File) error) error {
+	for {
+		p.mu.RLock()
+		f := p.file
+		p.mu.RUnlock()
+		if f == nil {
+			return nil
+		}
+		if err := read(f); !p.wasCompacted(f, err) {
+			return p.reportError(operation, err)
+		}
 	}
 }

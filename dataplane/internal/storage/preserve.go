@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -43,13 +44,14 @@ func (e *Engine) Preserve(id partition.ID) bool {
 		return true
 	}
 
-	if !p.preservation.isRunning.Swap(true) {
-		e.tasks.Go(func() { e.preserve(h, p, sequence) })
+	if wasRunning := p.preservation.isRunning.Swap(true); !wasRunning {
+		e.tasks.Go(func() { e.preserveWithRetries(h, p, sequence) })
 	}
 	return false
 }
 
-func (e *Engine) preserve(h *partitionHandle, p *Partition, sequence uint64) {
+// preserveWithRetries calls tryPreserve until it succeeds, the replica is gone, or the engine closes.
+func (e *Engine) preserveWithRetries(h *partitionHandle, p *Partition, sequence uint64) {
 	defer p.preservation.isRunning.Store(false)
 	for {
 		err := e.tryPreserve(h, p)
@@ -73,9 +75,11 @@ func (e *Engine) preserve(h *partitionHandle, p *Partition, sequence uint64) {
 	p.preservation.sequence.Store(sequence)
 }
 
+// tryPreserve flushes a replica, and links its file into the quarantine, even if the file is corrupt.
 func (e *Engine) tryPreserve(h *partitionHandle, p *Partition) error {
-	flushErr := e.flush(p.id, true)
-	if flushErr != nil && !disk.IsCorrupt(flushErr) {
+	flushErr := e.flush(p.id, true /* force */)
+	isCorrupt := disk.IsCorrupt(flushErr)
+	if flushErr != nil && !isCorrupt {
 		return flushErr
 	}
 
@@ -88,7 +92,7 @@ func (e *Engine) tryPreserve(h *partitionHandle, p *Partition) error {
 		return err
 	}
 
-	if flushErr != nil { // the file is corrupt, so the latest entries are only in the WAL
+	if isCorrupt { // the flush has failed, so the latest entries are only in the WAL
 		e.quarantineWAL(p.id)
 	}
 	return e.quarantine(p.id, p.generation)
@@ -96,4 +100,10 @@ func (e *Engine) tryPreserve(h *partitionHandle, p *Partition) error {
 
 func (e *Engine) preservedPath(id partition.ID) string {
 	return filepath.Join(e.options.Dir, QuarantineDir, fmt.Sprintf(preservedName, uint32(id)))
+}
+
+// isPreserved reports whether Preserve has left its marker for a partition. In doubt, the marker counts as present.
+func (e *Engine) isPreserved(id partition.ID) bool {
+	_, err := os.Stat(e.preservedPath(id))
+	return !errors.Is(err, os.ErrNotExist)
 }

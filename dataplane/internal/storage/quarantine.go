@@ -34,18 +34,24 @@ func parseQuarantineName(format, name string) (id partition.ID, number uint64, o
 // unflushed entries of a lost replica. An error does not stop the node: a salvage notices the gap.
 func (e *Engine) quarantineWAL(id partition.ID) {
 	dir := filepath.Join(e.options.Dir, QuarantineDir)
-	paths, err := wal.Paths(e.options.walOptions(0))
-	for first, path := range paths {
-		linkErr := os.Link(path, filepath.Join(dir, fmt.Sprintf(quarantineWALName, uint32(id), first)))
-		if linkErr != nil && !errors.Is(linkErr, os.ErrExist) {
-			err = linkErr
-		}
-	}
-
-	if err := errors.Join(err, datadir.SyncDir(dir)); err != nil {
+	linkErr := e.linkWALSegments(dir, id)
+	syncErr := datadir.SyncDir(dir)
+	if err := errors.Join(linkErr, syncErr); err != nil {
 		e.options.Logger.Warn("WAL of a lost replica not kept in the quarantine; "+
 			"a later salvage may lack its last writes", "partition", id.String(), "err", err)
 	}
+}
+
+// linkWALSegments links as many segments into dir as it can, and returns the last error.
+func (e *Engine) linkWALSegments(dir string, id partition.ID) (lastErr error) {
+	paths, lastErr := wal.Paths(e.options.walOptions(0 /* salt */))
+	for first, path := range paths {
+		err := os.Link(path, filepath.Join(dir, fmt.Sprintf(quarantineWALName, uint32(id), first)))
+		if err != nil && !errors.Is(err, os.ErrExist) {
+			lastErr = err
+		}
+	}
+	return lastErr
 }
 
 // quarantine durably links the partition's file into the quarantine. A missing or already linked file is no error.
@@ -84,15 +90,18 @@ func (e *Engine) quarantineDiscarded(h *partitionHandle, id partition.ID) {
 		return
 	}
 
-	err := e.quarantine(id, h.fileGeneration)
-	if err == nil {
-		h.fileGeneration = noFile
-		err = os.Remove(partitionPath(e.partitionsDir(), id))
-	}
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := e.moveToQuarantine(h, id); err != nil && !errors.Is(err, os.ErrNotExist) {
 		e.options.Logger.Warn("file of a discarded replica not moved to the quarantine; the new replica replaces it",
 			"partition", id.String(), "err", err)
 	}
+}
+
+func (e *Engine) moveToQuarantine(h *partitionHandle, id partition.ID) error {
+	if err := e.quarantine(id, h.fileGeneration); err != nil {
+		return err
+	}
+	h.fileGeneration = noFile
+	return os.Remove(partitionPath(e.partitionsDir(), id))
 }
 
 // QuarantinedFile is a file in the quarantine.
@@ -118,18 +127,20 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 		if !ok {
 			id, _, ok = parseQuarantineName(quarantineWALName, n.Name())
 		}
-		info, err := n.Info()
-		if !ok || err != nil { // the file belongs to no partition, or was removed meanwhile
+		if !ok {
 			continue
 		}
+		info, err := n.Info()
+		if err != nil {
+			continue // the file was removed meanwhile
+		}
 
-		_, err = os.Stat(e.preservedPath(id))
 		files = append(files, QuarantinedFile{
 			Partition: id,
 			Path:      filepath.Join(QuarantineDir, n.Name()),
 			Bytes:     info.Size(),
 			Modified:  info.ModTime(),
-			Preserved: !errors.Is(err, os.ErrNotExist),
+			Preserved: e.isPreserved(id),
 		})
 	}
 
@@ -144,22 +155,25 @@ func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
 		return nil, fmt.Errorf("empty quarantine: %w", err)
 	}
 
+	var errs []error
 	for _, f := range files {
 		if !e.options.IsFullyReplicated(f.Partition) {
 			continue
 		}
-		if removeErr := ignoreMissing(os.Remove(filepath.Join(e.options.Dir, f.Path))); removeErr != nil {
-			err = errors.Join(err, removeErr)
+		if err := ignoreMissing(os.Remove(filepath.Join(e.options.Dir, f.Path))); err != nil {
+			errs = append(errs, err)
 			continue
 		}
-		err = errors.Join(err, ignoreMissing(os.Remove(e.preservedPath(f.Partition))))
+		if err := ignoreMissing(os.Remove(e.preservedPath(f.Partition))); err != nil {
+			errs = append(errs, err)
+		}
 		removed = append(removed, f)
 	}
 
-	if err != nil {
-		err = fmt.Errorf("empty quarantine: %w", err)
+	if len(errs) > 0 {
+		return removed, fmt.Errorf("empty quarantine: %w", errors.Join(errs...))
 	}
-	return removed, err
+	return removed, nil
 }
 
 // enforceQuarantineLimit removes the oldest files of fully replicated partitions until the quarantine is within
@@ -168,6 +182,7 @@ func (e *Engine) enforceQuarantineLimit() {
 	files, err := e.QuarantinedFiles()
 	if err != nil {
 		e.options.Logger.Warn("quarantine cannot be read; its limit is not enforced", "err", err)
+		return
 	}
 
 	total := totalBytes(files)

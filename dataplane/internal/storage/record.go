@@ -23,8 +23,8 @@ const (
 	// entryRecord is an entry of the partition's log. The entry replaces all entries from its sequence
 	// on. Fields: lineage 4, the entry as package entry encodes it.
 	entryRecord recordKind = iota + 1
-	// adoptedRecord states that the replica has adopted an epoch, its configuration and its
-	// lineage, or has been marked. Fields: lineage 4, epoch uvarint, configuration (see appendConfiguration), mark 1.
+	// adoptedRecord states that the replica has adopted an epoch, its configuration and its lineage, or has been
+	// marked as corrupt. Fields: lineage 4, epoch uvarint, configuration (see appendConfiguration), mark 1.
 	adoptedRecord
 	// createdRecord begins an empty replica. Earlier records of the partition are void. Fields:
 	// lineage 4, generation uvarint.
@@ -38,8 +38,8 @@ const (
 	// flushedRecord states that the partition's file exists and contains all entries up to a position.
 	// Fields: generation uvarint, that position.
 	flushedRecord
-	// copyRecord duplicates an entry of the partition's log during a rewrite. A copy replaces no
-	// entry. Fields: as for entryRecord.
+	// copyRecord repeats an unflushed entry at the end of the WAL, so that older segments can be removed (see
+	// rewrite.go). A copy replaces no entry. Fields: as for entryRecord.
 	copyRecord
 	// checkpointRecord contains the state of all replicas that results from the earlier records. A checkpoint is
 	// the first record of every WAL segment. Fields: count uvarint, replicas (see replicaMeta).
@@ -115,8 +115,9 @@ func (r *record) appendBody(dst []byte) []byte {
 			dst = r.replicas[i].appendTo(dst)
 		}
 	case partRecord:
-		dst = codec.AppendString(binary.AppendUvarint(dst, r.offset), r.part)
-	case idleRecord:
+		dst = binary.AppendUvarint(dst, r.offset)
+		dst = codec.AppendString(dst, r.part)
+	case idleRecord: // the record has no fields
 	}
 	return dst
 }
@@ -174,8 +175,9 @@ func (r *record) decodeBody(body []byte) error {
 		}
 	case partRecord:
 		r.offset = b.Uvarint("offset")
-		r.part = b.Bytes(b.Uvarint("part"), "part")
-	case idleRecord:
+		length := b.Uvarint("part")
+		r.part = b.Bytes(length, "part")
+	case idleRecord: // the record has no fields
 	default:
 		b.Fail("kind") // this is corruption: a newer format would have raised the cluster version in store.json
 	}
@@ -189,7 +191,10 @@ func (r *record) decodeEntry(b *codec.Reader) error {
 		return fmt.Errorf("WAL record: %w: %w", ErrCorrupt, err)
 	}
 	r.entry = &e
-	b.Bytes(uint64(len(b.Rest())-len(rest)), "entry")
+
+	// Skip the entry, so that End rejects any bytes after it.
+	entrySize := len(b.Rest()) - len(rest)
+	b.Bytes(uint64(entrySize), "entry")
 	return b.End()
 }
 

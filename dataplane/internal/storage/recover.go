@@ -38,7 +38,7 @@ func (e *Engine) recoverReplicas() (err error) {
 	walEnd := max(e.identity.get().WALEnd, files.walEnd(e.identity.get().StoreID))
 	options := e.options.walOptions(e.identity.get().WALSalt)
 	options.OnDamagedEnd = e.distrustWAL
-	e.wal, err = wal.Open(options, walEnd, r.batch)
+	e.wal, err = wal.Open(options, walEnd, r.applyBatch)
 	if disk.IsCorrupt(err) {
 		return fmt.Errorf("open WAL: %w; %s", err, corruptWALHelp)
 	}
@@ -56,7 +56,7 @@ func (e *Engine) recoverReplicas() (err error) {
 // removes files that no replica uses.
 func (e *Engine) recoverPartitions(r *replay, files *foundFiles) error {
 	for _, meta := range e.manifest.sorted() {
-		h := e.handleLocked(meta.partition)
+		h := e.handleLocked(meta.partition) // mu is not needed, because no other goroutine runs yet
 		h.generation = meta.generation
 		if !meta.exists {
 			continue
@@ -80,17 +80,10 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 	}
 
 	if lost != nil {
-		e.lost = append(e.lost, LostReplica{Partition: meta.partition, Lineage: meta.lineage, Reason: lost})
-		e.retention.forget(meta.partition)
-		files.retain(meta.partition, meta.generation)
-		err := e.quarantine(meta.partition, meta.generation)
-		if err == nil && (l.hasGap || len(l.entries) > 0) {
-			e.quarantineWAL(meta.partition)
-		}
-		return err
+		return e.addLostReplica(meta, l, files, lost)
 	}
 
-	e.retention.flushed(meta.partition, meta.generation, p.flushed.Sequence)
+	e.retention.releaseFlushed(meta.partition, meta.generation, p.flushed.Sequence)
 	h.current = p
 	if p.postponed != nil {
 		e.options.Logger.Info("unfinished flush found; continuing it from the WAL",
@@ -120,6 +113,22 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		Mark:          meta.mark,
 		Verified:      e.wasVerified(meta.partition),
 	})
+	return nil
+}
+
+// addLostReplica records that a replica cannot be used, and keeps what remains of it in the quarantine.
+func (e *Engine) addLostReplica(meta replicaMeta, l *recoveredLog, files *foundFiles, reason error) error {
+	e.lost = append(e.lost, LostReplica{Partition: meta.partition, Lineage: meta.lineage, Reason: reason})
+	e.retention.forget(meta.partition)
+	files.retain(meta.partition, meta.generation)
+	if err := e.quarantine(meta.partition, meta.generation); err != nil {
+		return err
+	}
+
+	hasEntriesInWAL := l.hasGap || len(l.entries) > 0
+	if hasEntriesInWAL {
+		e.quarantineWAL(meta.partition)
+	}
 	return nil
 }
 
@@ -180,8 +189,8 @@ type recoveredLog struct {
 	hasGap  bool           // the WAL lacks the next entry, although it contains a later one
 }
 
-// batch applies the next batch. It keeps no reference to the payload.
-func (r *replay) batch(batch wal.StoredBatch) error {
+// applyBatch applies the next batch. It keeps no reference to the payload.
+func (r *replay) applyBatch(batch wal.StoredBatch) error {
 	if len(batch.Payload) == 0 {
 		return fmt.Errorf("%w: the batch has no records", ErrCorrupt)
 	}
@@ -190,11 +199,9 @@ func (r *replay) batch(batch wal.StoredBatch) error {
 		r.parts.reset() // the parts of an entry are in one segment
 	}
 
-	for b, wantCheckpoint := batch.Payload, batch.BeginsSegment; len(b) > 0; wantCheckpoint = false {
-		rec, rest, err := decodeRecord(b)
-		if err == nil && rec.kind == partRecord {
-			rec, err = r.parts.join(&rec)
-		}
+	wantCheckpoint := batch.BeginsSegment
+	for b := batch.Payload; len(b) > 0; {
+		rec, rest, err := r.parts.decode(b)
 		if err != nil {
 			return err
 		}
@@ -203,6 +210,7 @@ func (r *replay) batch(batch wal.StoredBatch) error {
 			return fmt.Errorf("WAL record: %w: a checkpoint is missing, or is not the first record of its file",
 				ErrCorrupt)
 		}
+		wantCheckpoint = false
 
 		switch r.manifest.apply(&rec) {
 		case noEffect:
@@ -231,7 +239,7 @@ func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
 	base := r.applied(id, meta.generation)
 	end := base + uint64(len(l.entries))
 	switch {
-	case isCopy && e.Sequence <= end:
+	case isCopy && e.Sequence <= end: // the original has been replayed or flushed
 		return
 	case e.Sequence > end+1:
 		// The WAL lacks the entries in between. If a rewrite copied these entries before the
@@ -239,7 +247,7 @@ func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
 		// stays, and the replica is lost.
 		l.hasGap = true
 		return
-	case e.Sequence <= base:
+	case e.Sequence <= base: // the file contains this sequence, and the entry replaces all that were collected
 		l.entries = nil
 		r.retention.forget(id)
 	default:

@@ -46,7 +46,7 @@ type remainingFile struct {
 type Copy struct {
 	Lineage       uint32
 	Configuration *partition.Configuration // the last one that the copy is known to have adopted, or nil
-	Mark          partition.Mark
+	Mark          partition.Mark           // whether the copy was known to be corrupt
 	Flushed       entry.Position
 	// Runs contains the entries in the WAL, including replaced ones. Within a run, no record is missing.
 	Runs [][]*entry.Entry
@@ -56,7 +56,7 @@ type Copy struct {
 	States        []*partitionfile.SalvagedState
 
 	generation uint64 // 0 if it is unknown
-	isInRun    bool
+	isInRun    bool   // the next entry continues the last of Runs
 }
 
 // OpenRemains locks a data directory, and lists its files.
@@ -98,6 +98,7 @@ func readRemainingIdentity(path string) (storeState, error) {
 	if errors.Is(err, os.ErrPermission) {
 		return storeState{}, err
 	}
+	// After any other error, b is incomplete and fails the checksum.
 
 	// The checksum covers the file with its checksum field set to 0.
 	covered := checksumField.ReplaceAll(bytes.TrimSuffix(b, []byte("\n")), []byte(`"checksum": 0`))
@@ -111,7 +112,7 @@ func readRemainingIdentity(path string) (storeState, error) {
 	case errors.Is(err, ErrUnsupportedFormat):
 		return s, fmt.Errorf("store identity %s: %w", path, err)
 	case err != nil:
-		s = storeState{}
+		return storeState{}, nil
 	}
 	return s, nil
 }
@@ -129,8 +130,8 @@ func ignoreMissing(err error) error {
 func (r *Remains) list() error {
 	paths, walErr := wal.Paths(r.wal)
 	quarantined, quarantineErr := os.ReadDir(filepath.Join(r.Dir, QuarantineDir))
-	current, err := os.ReadDir(filepath.Join(r.Dir, partitionsDirName))
-	if err := errors.Join(ignoreMissing(walErr), ignoreMissing(quarantineErr), ignoreMissing(err)); err != nil {
+	current, currentErr := os.ReadDir(filepath.Join(r.Dir, partitionsDirName))
+	if err := errors.Join(ignoreMissing(walErr), ignoreMissing(quarantineErr), ignoreMissing(currentErr)); err != nil {
 		return err
 	}
 
@@ -204,189 +205,24 @@ func (f *remainingFile) states(store partition.StoreID) ([]*partitionfile.Salvag
 // Copies returns the copies of the wanted partitions, the oldest first. Their log entries are in memory.
 func (r *Remains) Copies(isWanted func(partition.ID) bool) (map[partition.ID][]*Copy, error) {
 	p := remainsReplay{isWanted: isWanted, copies: map[partition.ID][]*Copy{}, unlogged: map[partition.ID][]*Copy{}}
-	reached := r.walEnd
+	knownWALEnd := r.walEnd
 	for _, f := range r.files {
 		states, err := f.states(r.Store)
 		if err != nil {
 			return nil, err
 		}
 		for _, s := range states {
-			reached = max(reached, s.Meta.WALEnd)
+			knownWALEnd = max(knownWALEnd, s.Meta.WALEnd)
 		}
 		if isWanted(f.partition) && len(states) > 0 {
 			p.addFile(f, states)
 		}
 	}
 
-	hasEnd, err := wal.Salvage(r.wal, r.walPaths, reached, p.batch)
+	hasEnd, err := wal.Salvage(r.wal, r.walPaths, knownWALEnd, p.applyBatch)
 	if !hasEnd {
-		p.gap()
+		p.noteGap()
 	}
-
-	for id, unlogged := range p.unlogged {
-		for _, c := range unlogged {
-			if last := p.current(id); last != nil && !c.IsQuarantined { // the file may belong to that copy
-				c.Mark = last.Mark
-			}
-		}
-		p.copies[id] = append(unlogged, p.copies[id]...)
-	}
+	p.prependUnlogged()
 	return p.copies, err
-}
-
-// remainsReplay assigns records to copies. Unlike replay, it continues after a gap, and keeps void entries.
-type remainsReplay struct {
-	isWanted func(partition.ID) bool
-	copies   map[partition.ID][]*Copy // in the order of the WAL
-	unlogged map[partition.ID][]*Copy // the copies with a file that the WAL has not named yet
-	parts    partJoiner
-}
-
-func (p *remainsReplay) addFile(f remainingFile, states []*partitionfile.SalvagedState) {
-	c := &Copy{generation: f.generation, IsQuarantined: f.isQuarantined, States: states}
-	if s := states[len(states)-1]; s.HasMeta {
-		c.generation = s.Meta.Generation
-		c.Lineage = s.Meta.Lineage
-	}
-	if same := p.takeUnlogged(f.partition, c.generation); same != nil { // a lost file is also in the quarantine
-		c.IsQuarantined = c.IsQuarantined || same.IsQuarantined
-		c.States = append(c.States, same.States...)
-	}
-	p.unlogged[f.partition] = append(p.unlogged[f.partition], c)
-}
-
-func (p *remainsReplay) takeUnlogged(id partition.ID, generation uint64) *Copy {
-	for i, c := range p.unlogged[id] {
-		if c.generation == generation {
-			p.unlogged[id] = slices.Delete(p.unlogged[id], i, i+1)
-			return c
-		}
-	}
-	return nil
-}
-
-func (p *remainsReplay) current(id partition.ID) *Copy {
-	if all := p.copies[id]; len(all) > 0 {
-		return all[len(all)-1]
-	}
-	return nil
-}
-
-// begin makes the copy of a generation the current one.
-func (p *remainsReplay) begin(id partition.ID, generation uint64, lineage uint32) *Copy {
-	c := p.current(id)
-	if c == nil || c.generation != generation {
-		c = p.takeUnlogged(id, generation)
-		if c == nil {
-			c = &Copy{generation: generation}
-		}
-		p.copies[id] = append(p.copies[id], c)
-	}
-	c.Lineage = lineage
-	return c
-}
-
-// owner returns the copy that a record without a generation belongs to. After a gap, a different lineage may mean
-// that the record which began a new copy was lost.
-func (p *remainsReplay) owner(rec *record) *Copy {
-	c := p.current(rec.partition)
-	if c == nil || (c.Lineage != rec.lineage && !c.HasEnd) {
-		c = &Copy{Lineage: rec.lineage}
-		p.copies[rec.partition] = append(p.copies[rec.partition], c)
-	}
-	return c
-}
-
-// gap notes that records of any partition may be missing.
-func (p *remainsReplay) gap() {
-	p.parts.reset()
-	for id := range p.copies {
-		c := p.current(id)
-		c.HasEnd = false
-		c.isInRun = false
-	}
-}
-
-func (p *remainsReplay) batch(batch wal.SalvagedBatch) {
-	if batch.FollowsGap {
-		p.gap()
-	}
-
-	for b := batch.Payload; len(b) > 0; {
-		rec, rest, err := decodeRecord(b)
-		if err == nil && rec.kind == partRecord {
-			rec, err = p.parts.join(&rec)
-		}
-		b = rest
-		switch {
-		case err != nil:
-			p.gap()
-		case rec.kind == checkpointRecord:
-			p.checkpoint(rec.replicas, batch.BeginsWAL)
-		case rec.kind.hasPartition() && p.isWanted(rec.partition):
-			p.apply(&rec)
-		}
-	}
-}
-
-func (p *remainsReplay) checkpoint(replicas []replicaMeta, beginsWAL bool) {
-	for _, m := range replicas {
-		if !p.isWanted(m.partition) {
-			continue
-		}
-		c := p.begin(m.partition, m.generation, m.lineage)
-		c.Configuration = m.configuration
-		c.Mark = m.mark
-		c.Flushed = m.flushed
-
-		// A truncation removes only entries that are in the file, unless the replica was lost.
-		hasFile := slices.ContainsFunc(c.States, func(s *partitionfile.SalvagedState) bool {
-			return s.IsNewest && s.HasMeta
-		})
-		wasNeverFlushed := !m.hasFile && len(c.States) == 0
-		hasTruncatedEntries := hasFile || wasNeverFlushed
-		if beginsWAL && !c.IsQuarantined && hasTruncatedEntries {
-			c.HasEnd = true
-		}
-	}
-}
-
-func (p *remainsReplay) apply(rec *record) {
-	previous := p.current(rec.partition)
-	switch rec.kind {
-	case entryRecord, copyRecord:
-		if c := p.owner(rec); c.Lineage == rec.lineage {
-			c.add(rec.entry.Clone())
-			c.HasEnd = c.HasEnd || rec.kind == entryRecord
-		}
-	case adoptedRecord:
-		if c := p.owner(rec); c.Configuration == nil || rec.epoch >= c.Configuration.Epoch {
-			c.Lineage = rec.lineage
-			c.Configuration = rec.configuration
-			c.Mark = rec.mark
-		}
-	case flushedRecord:
-		if previous != nil && previous.generation == rec.generation {
-			previous.Flushed = rec.applied
-		}
-	default: // the record begins or ends a replica
-		if previous != nil && rec.generation < previous.generation {
-			return
-		}
-		c := p.begin(rec.partition, rec.generation, rec.lineage)
-		c.Flushed = rec.applied
-		c.HasEnd = true
-		if rec.kind == installedRecord && previous != nil {
-			c.Configuration = previous.Configuration
-			c.Mark = previous.Mark
-		}
-	}
-}
-
-func (c *Copy) add(e *entry.Entry) {
-	if !c.isInRun {
-		c.Runs = append(c.Runs, nil)
-		c.isInRun = true
-	}
-	c.Runs[len(c.Runs)-1] = append(c.Runs[len(c.Runs)-1], e)
 }

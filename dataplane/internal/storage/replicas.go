@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -193,10 +192,10 @@ func (e *Engine) removeDropped(h *partitionHandle, id partition.ID, generation u
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	if err == nil {
-		err = e.syncPartitions()
-	}
 	if err != nil {
+		return fmt.Errorf("drop %s: %w", id, err)
+	}
+	if err := e.syncPartitions(); err != nil {
 		return fmt.Errorf("drop %s: %w", id, err)
 	}
 	return nil
@@ -223,7 +222,9 @@ func receivingPath(dir string, id partition.ID, generation uint64) string {
 
 // mapSize returns the size of a file's memory map: one partition's share of the address space.
 func (e *Engine) mapSize() int64 {
-	// The number of partitions is unknown before BindCluster.
-	partitions := cmp.Or(e.identity.get().Settings.Partitions, partition.MaxPartitions)
+	partitions := e.identity.get().Settings.Partitions
+	if partitions == 0 { // the number is unknown before BindCluster
+		partitions = partition.MaxPartitions
+	}
 	return e.options.AddressSpace / int64(partitions)
 }

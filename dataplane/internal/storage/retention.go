@@ -69,7 +69,8 @@ func (r *retention) add(id partition.ID, e *entry.Entry) {
 		u = &unflushedLog{}
 		r.unflushed[id] = u
 	}
-	r.unflushedBytes.Add(unflushedCost(e) - u.truncate(e.Sequence))
+	freed := u.truncate(e.Sequence)
+	r.unflushedBytes.Add(unflushedCost(e) - freed)
 
 	current := r.segments[len(r.segments)-1].first
 	if last := len(u.spans) - 1; last >= 0 && u.spans[last].segment == current {
@@ -121,14 +122,15 @@ func (r *retention) beginGeneration(id partition.ID, generation uint64) {
 
 func (r *retention) forgetLocked(id partition.ID) {
 	if u := r.unflushed[id]; u != nil {
-		r.unflushedBytes.Add(-u.truncate(0))
+		freed := u.truncate(0)
+		r.unflushedBytes.Add(-freed)
 		delete(r.unflushed, id)
 	}
 }
 
-// flushed removes a partition's entries up to sequence, which are now in its file. It ignores a flush of an earlier
-// generation, whose sequences refer to different entries.
-func (r *retention) flushed(id partition.ID, generation, sequence uint64) {
+// releaseFlushed removes a partition's entries up to sequence, which are now in its file. It ignores a flush of an
+// earlier generation, whose sequences refer to different entries.
+func (r *retention) releaseFlushed(id partition.ID, generation, sequence uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	u := r.unflushed[id]
@@ -150,6 +152,7 @@ func (r *retention) flushed(id partition.ID, generation, sequence uint64) {
 		r.unflushedBytes.Add(-unflushedCost(u.entries[done]))
 		done++
 	}
+	// Copy the rest, because the old array would keep the flushed entries in memory.
 	u.entries = append([]*entry.Entry(nil), u.entries[done:]...)
 }
 
@@ -185,8 +188,8 @@ func (r *retention) entriesFrom(id partition.ID, sequence uint64, maxBytes int) 
 	return entries, i < len(u.entries)
 }
 
-// rewritten records that all unflushed entries of a partition are now in segment first or later ones.
-func (r *retention) rewritten(id partition.ID, first uint64) {
+// markRewritten records that all unflushed entries of a partition are now in segment first or later ones.
+func (r *retention) markRewritten(id partition.ID, first uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if u := r.unflushed[id]; u != nil {

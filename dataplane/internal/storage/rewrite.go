@@ -22,12 +22,8 @@ type rewriteProgress struct {
 	finished   bool
 }
 
-// rewriteOldest rewrites the entries of the partitions that need the oldest WAL segment, and
+// rewriteOldest rewrites the entries of the holders, the partitions that need the oldest WAL segment, and
 // truncates the WAL.
-//
-// Except during a WAL repair, it does nothing until the WAL is twice as large as those entries. That bounds the WAL at
-// three times their size, or twice walLimit, and each entry is written twice on average. No rewrite begins
-// without space for the copies, because a full WAL stops all partitions.
 func (f *flusher) rewriteOldest() {
 	oldest := f.engine.retention.firstNeeded()
 	if !f.engine.writer.barrier() {
@@ -40,10 +36,27 @@ func (f *flusher) rewriteOldest() {
 	}
 	defer f.pauseFor(rewriteInterval)
 
+	if !f.shouldRewrite(oldest, holders) {
+		return
+	}
+	for id := range holders {
+		if !f.rewrite(&rewriteProgress{partition: id, batchBytes: groupCommitBytes}) {
+			return
+		}
+	}
+	f.truncateWAL()
+}
+
+// shouldRewrite reports whether the entries of the oldest segment's holders should be rewritten now.
+//
+// Except during a WAL repair, a rewrite waits until the WAL is twice as large as those entries. That bounds the WAL at
+// three times their size, or twice walLimit, and each entry is written twice on average. No rewrite begins
+// without space for the copies, because a full WAL stops all partitions.
+func (f *flusher) shouldRewrite(oldest uint64, holders map[partition.ID]uint64) bool {
 	var total int64
 	for id := range holders {
 		if _, hasFailed := f.retryAt[id]; hasFailed && f.engine.DiskFull() {
-			return // the check of DiskFree below would miss an exhausted quota
+			return false // the check of DiskFree below would miss an exhausted quota
 		}
 		_, bytes := f.engine.retention.unflushedEntries(id)
 		total += bytes
@@ -51,19 +64,8 @@ func (f *flusher) rewriteOldest() {
 
 	isRepair := oldest < f.repairBefore
 	isWorthwhile := total <= max(f.engine.options.walLimit(), f.engine.retention.bytes())/2
-	if !isRepair && !isWorthwhile {
-		return
-	}
-	if total+2*f.engine.options.reserveFileBytes > f.engine.DiskFree() {
-		return
-	}
-
-	for id := range holders {
-		if !f.rewrite(&rewriteProgress{partition: id, batchBytes: groupCommitBytes}) {
-			return
-		}
-	}
-	f.truncateWAL()
+	hasSpace := total+2*f.engine.options.reserveFileBytes <= f.engine.DiskFree()
+	return (isRepair || isWorthwhile) && hasSpace
 }
 
 // rewrite rewrites the entries of one partition. It returns false if the WAL has failed.
@@ -75,7 +77,7 @@ func (f *flusher) rewrite(r *rewriteProgress) bool {
 			return false
 		}
 	}
-	f.engine.retention.rewritten(r.partition, first)
+	f.engine.retention.markRewritten(r.partition, first)
 	return true
 }
 
@@ -134,7 +136,7 @@ func (f *flusher) continueWALRepair() {
 	}
 
 	if id, found := f.largestHolder(holders); found {
-		f.workers.begin(id, 1)
+		f.workers.begin(id, maxUrgency)
 		return
 	}
 	f.rewriteOldest()

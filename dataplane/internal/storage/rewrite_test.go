@@ -15,7 +15,7 @@ import (
 // failFlushes puts a partition into the state after a flush that found its file corrupt.
 func failFlushes(f *fixture, p *Partition) {
 	b, _ := p.beginFlush(true)
-	_ = f.flushFailed(p, &b, ErrCorrupt) // flushFailed returns the corruption
+	_ = f.handleFlushError(p, &b, ErrCorrupt) // handleFlushError returns the corruption
 }
 
 // wantLog checks the entries that a restart recovers for partition 1.

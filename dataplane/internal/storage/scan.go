@@ -68,7 +68,7 @@ func (s *Scan) copyTables(f *partitionfile.File, flushes uint64) bool {
 		t.sort()
 		if t.sorted != nil {
 			s.tables[i].iterator = t.sorted.Copy().Iter()
-			s.tables[i].exists = true
+			s.tables[i].hasEntries = true
 		}
 	}
 	return true
@@ -99,44 +99,51 @@ func (s *Scan) Seek(key []byte) error {
 
 // Next moves to the next key.
 func (s *Scan) Next() error {
-	if err := s.pass(); err != nil {
+	if err := s.advanceCursors(); err != nil {
 		return err
 	}
 	return s.skipDeleted()
 }
 
-// skipDeleted moves to the smallest key under the cursors that is not deleted. For equal keys, the newest source wins.
+// skipDeleted moves to the smallest key under the cursors that is not deleted.
 func (s *Scan) skipDeleted() error {
 	for {
-		s.key = nil
-		s.entry = nil
-		for i := range s.tables {
-			if e := s.tables[i].current; e != nil && (s.key == nil || bytes.Compare(e.Key, s.key) < 0) {
-				s.key = e.Key
-				s.entry = e
-			}
-		}
-		if k := s.file.Key(); k != nil && (s.key == nil || bytes.Compare(k, s.key) < 0) {
-			s.key = k
-			s.entry = nil
-		}
-
-		if s.end != nil && bytes.Compare(s.key, s.end) >= 0 {
-			s.key = nil
-			s.entry = nil
-		}
-		if s.entry == nil || s.entry.Kind == entry.Put {
+		s.selectSmallest()
+		isDeleted := s.entry != nil && s.entry.Kind != entry.Put
+		if !isDeleted {
 			return nil
 		}
+
 		s.skips++
-		if err := s.pass(); err != nil {
+		if err := s.advanceCursors(); err != nil {
 			return err
 		}
 	}
 }
 
-// pass moves all cursors beyond the current key.
-func (s *Scan) pass() error {
+// selectSmallest makes the smallest key under the cursors the current one. For equal keys, the newest source wins.
+func (s *Scan) selectSmallest() {
+	s.key = nil
+	s.entry = nil
+	for i := range s.tables {
+		if e := s.tables[i].current; e != nil && (s.key == nil || bytes.Compare(e.Key, s.key) < 0) {
+			s.key = e.Key
+			s.entry = e
+		}
+	}
+	if k := s.file.Key(); k != nil && (s.key == nil || bytes.Compare(k, s.key) < 0) {
+		s.key = k
+		s.entry = nil
+	}
+
+	if s.end != nil && bytes.Compare(s.key, s.end) >= 0 {
+		s.key = nil
+		s.entry = nil
+	}
+}
+
+// advanceCursors moves all cursors beyond the current key.
+func (s *Scan) advanceCursors() error {
 	inFile := s.file.Key() != nil && bytes.Equal(s.file.Key(), s.key)
 	for i := range s.tables {
 		if t := &s.tables[i]; t.current != nil && bytes.Equal(t.current.Key, s.key) {
@@ -165,20 +172,20 @@ func (s *Scan) Item(maxSize int) (partitionfile.ScanItem, error) {
 
 // tableCursor reads a copy of a memtable.
 type tableCursor struct {
-	exists   bool
-	iterator btree.IterG[*entry.Entry]
-	current  *entry.Entry // nil at the end
+	hasEntries bool // otherwise iterator is not initialized
+	iterator   btree.IterG[*entry.Entry]
+	current    *entry.Entry // nil at the end
 }
 
 func (t *tableCursor) seek(key []byte) {
-	if t.exists {
-		t.take(t.iterator.Seek(&entry.Entry{Key: key}))
+	if t.hasEntries {
+		t.setCurrent(t.iterator.Seek(&entry.Entry{Key: key}))
 	}
 }
 
-func (t *tableCursor) next() { t.take(t.iterator.Next()) }
+func (t *tableCursor) next() { t.setCurrent(t.iterator.Next()) }
 
-func (t *tableCursor) take(found bool) {
+func (t *tableCursor) setCurrent(found bool) {
 	t.current = nil
 	if found {
 		t.current = t.iterator.Item()

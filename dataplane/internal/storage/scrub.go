@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"errors"
 	"time"
 
@@ -56,8 +55,12 @@ func (s *scrubber) run() {
 
 // rest returns the pause between two passes.
 func (s *scrubber) rest() time.Duration {
-	wanted := cmp.Or(s.engine.options.ScrubRest, scrubRestBytes*time.Second/time.Duration(s.rate))
-	return min(max(wanted, minScrubRest, time.Duration(s.pass.replicas)*minScrubRestPerReplica), maxScrubRest)
+	wanted := s.engine.options.ScrubRest
+	if wanted == 0 {
+		wanted = scrubRestBytes * time.Second / time.Duration(s.rate)
+	}
+	shortest := max(minScrubRest, time.Duration(s.pass.replicas)*minScrubRestPerReplica)
+	return min(max(wanted, shortest), maxScrubRest)
 }
 
 // runPass reads everything once: partition files, the WAL, store.json. It returns false if the
@@ -94,7 +97,8 @@ func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 		return true
 	}
 
-	pause := min(s.owedPause, max(s.owedPause/2, time.Until(s.due)))
+	catchUpPause := max(s.owedPause/2, time.Until(s.due))
+	pause := min(s.owedPause, catchUpPause)
 	pause = max(pause, s.readTime)
 	s.owedPause = 0
 	s.readTime = 0
@@ -104,17 +108,28 @@ func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 // scrubPartition verifies a partition's file. It starts over if a compaction replaces the file.
 func (s *scrubber) scrubPartition(id partition.ID) bool {
 	for {
-		compacted, running := s.scrubFile(id)
-		if !compacted || !running {
-			return running
+		if outcome := s.scrubFile(id); outcome != fileCompacted {
+			return outcome != engineClosed
 		}
 	}
 }
 
-func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
+// scrubOutcome is the reason why the scrub of a file ended.
+type scrubOutcome int
+
+const (
+	fileDone      scrubOutcome = iota // the file is verified, was reported as corrupt, or does not exist
+	fileCompacted                     // a compaction has replaced the file
+	engineClosed
+)
+
+func (s *scrubber) scrubFile(id partition.ID) scrubOutcome {
 	h, p, err := s.engine.lookup(id)
+	if errors.Is(err, ErrClosed) {
+		return engineClosed
+	}
 	if err != nil {
-		return false, !errors.Is(err, ErrClosed)
+		return fileDone
 	}
 
 	// fileMu excludes a running flush, which would not announce its changes.
@@ -122,37 +137,39 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 	f := p.currentFile()
 	if f == nil {
 		h.fileMu.Unlock()
-		return false, true
+		return fileDone
 	}
-	w, err := f.BeginScrub(id, p.generation, s.engine.pacer.Memory)
+	scrub, err := f.BeginScrub(id, p.generation, s.engine.pacer.Memory)
 	h.fileMu.Unlock()
 	if err != nil {
 		s.reportCorruption(p, err)
-		return false, true
+		return fileDone
 	}
-	defer w.Close()
+	defer scrub.Close()
 
+	outcome := fileDone
 	for done := false; !done; {
 		began := time.Now()
 		var read int64
-		read, done, err = w.Step(scrubBatchBytes)
+		read, done, err = scrub.Step(scrubBatchBytes)
 		switch {
 		case p.wasCompacted(f, err):
-			compacted = true
+			outcome = fileCompacted
 			done = true
 		case err != nil:
 			s.reportCorruption(p, err)
 			done = true
 		}
 
-		for _, key := range w.LargeCollections() {
+		// Even a step that has failed may have read something.
+		for _, key := range scrub.LargeCollections() {
 			p.measureCollection(key)
 		}
 		if !s.throttle(read, time.Since(began)) {
-			return false, false
+			return engineClosed
 		}
 	}
-	return compacted, true
+	return outcome
 }
 
 // reportCorruption marks a partition's file as corrupt, and calls Options.OnCorruption. The scrub leaves the file
@@ -199,5 +216,5 @@ func (s *scrubber) scrubIdentity() bool {
 		s.engine.metrics.scrubErrors.Inc()
 		s.engine.options.Logger.Error("store identity is corrupt; rewriting it from memory", "err", err)
 	}
-	return s.throttle(read, 0)
+	return s.throttle(read, 0 /* took */)
 }

@@ -25,9 +25,11 @@ func (c *sizeChange) record(old, e *entry.Entry) {
 		c.add(e, 1)
 	case e.Kind == entry.Delete:
 		c.deleted++
+	default: // the entry overwrites a value below the memtable, and is assumed to keep its size
 	}
 }
 
+// add counts the value of an entry with sign 1, or removes it from the count with sign -1.
 func (c *sizeChange) add(e *entry.Entry, sign int64) {
 	if e.Kind == entry.Put {
 		c.added.Keys += sign
@@ -55,13 +57,18 @@ func (p *Partition) Size() partitionfile.DataStats {
 }
 
 func (p *Partition) sizeLocked() partitionfile.DataStats {
-	return p.mutable.change.appliedTo(p.immutable.change.appliedTo(p.fileStats))
+	belowMutable := p.immutable.change.appliedTo(p.fileStats)
+	return p.mutable.change.appliedTo(belowMutable)
 }
 
 // Sizes calls yield with the Size of each replica, in the order of the partitions.
 func (e *Engine) Sizes(yield func(partition.ID, partitionfile.DataStats) bool) {
 	for _, id := range e.partitionIDs() {
-		if _, p, err := e.lookup(id); err == nil && !yield(id, p.Size()) {
+		_, p, err := e.lookup(id)
+		if err != nil {
+			continue // the replica is gone
+		}
+		if !yield(id, p.Size()) {
 			return
 		}
 	}

@@ -27,7 +27,7 @@ type Snapshot struct {
 // Snapshot begins a snapshot of a partition. It flushes the memtable first, so it waits for the
 // disk.
 func (e *Engine) Snapshot(id partition.ID) (*Snapshot, error) {
-	if err := e.flush(id, true); err != nil {
+	if err := e.flush(id, true /* force */); err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
 	h, p, err := e.lookup(id)
@@ -118,45 +118,48 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 }
 
 // Write stores the next chunk. After an error the caller must call Abort.
-func (r *Installer) Write(chunk []byte) error { return r.writer.Write(chunk) }
+func (in *Installer) Write(chunk []byte) error { return in.writer.Write(chunk) }
 
 // Commit durably installs a complete snapshot as the partition's replica. It waits for the disk, and ends the
 // installer whether or not it succeeds. After an error the earlier replica remains, unless the engine has failed, in
 // which case the next start may recover either replica.
-func (r *Installer) Commit() (*Partition, error) {
-	p, err := r.commit()
+func (in *Installer) Commit() (*Partition, error) {
+	p, err := in.commit()
 	if err != nil {
-		r.Abort()
-		return nil, fmt.Errorf("install snapshot of %s: %w", r.id, err)
+		in.Abort()
+		return nil, fmt.Errorf("install snapshot of %s: %w", in.id, err)
 	}
 	return p, nil
 }
 
-func (r *Installer) commit() (*Partition, error) {
-	e := r.engine
-	f, err := r.writer.Finish(e.wal.LastIndex())
+func (in *Installer) commit() (*Partition, error) {
+	e := in.engine
+	f, err := in.writer.Finish(e.wal.LastIndex())
 	if err != nil {
 		return nil, err
 	}
 
-	p := newPartition(r.id, f.Meta().Generation, &e.memtableBytes, &e.options)
+	p := newPartition(in.id, f.Meta().Generation, &e.memtableBytes, &e.options)
 	if err := p.load(f, &e.options); err != nil {
 		return nil, err
 	}
-	if err = r.install(p); err != nil && r.isLogged {
-		err = disk.JoinClose(err, f)
+	if err := in.install(p); err != nil {
+		if in.isLogged { // Abort leaves such a file alone, so it must be closed here
+			err = disk.JoinClose(err, f)
+		}
+		return nil, err
 	}
-	return p, err
+	return p, nil
 }
 
-// Abort ends the installer and removes what it has received.
-func (r *Installer) Abort() {
-	if r.writer == nil || r.isLogged {
+// Abort ends the installer and removes what it has received, unless the WAL may already refer to the file.
+func (in *Installer) Abort() {
+	if in.writer == nil || in.isLogged {
 		return
 	}
-	if err := r.writer.Abort(); err != nil {
-		r.engine.options.Logger.Warn("unfinished snapshot not removed; the next start removes it",
-			"partition", r.id.String(), "err", err)
+	if err := in.writer.Abort(); err != nil {
+		in.engine.options.Logger.Warn("unfinished snapshot not removed; the next start removes it",
+			"partition", in.id.String(), "err", err)
 	}
 }
 
@@ -168,8 +171,8 @@ func (r *Installer) Abort() {
 //     replica: after a crash, Open finishes the installation. Without the record, Open removes
 //     the file.
 //  3. It renames the file to the partition's path and syncs the name.
-func (r *Installer) install(p *Partition) error {
-	e := r.engine
+func (in *Installer) install(p *Partition) error {
+	e := in.engine
 	if err := e.syncPartitions(); err != nil {
 		return err
 	}
@@ -177,9 +180,10 @@ func (r *Installer) install(p *Partition) error {
 	e.mu.Lock()
 	h := e.handleLocked(p.id)
 	e.mu.Unlock()
+
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
-	if err := r.appendInstalled(h, p); err != nil {
+	if err := in.appendInstalled(h, p); err != nil {
 		return err
 	}
 	if err := e.renameReceived(h, p); err != nil {
@@ -201,8 +205,8 @@ func (r *Installer) install(p *Partition) error {
 var errSuperseded = errors.New("a later replica of the partition has replaced it")
 
 // appendInstalled appends the installedRecord and waits for its sync.
-func (r *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
-	e := r.engine
+func (in *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
+	e := in.engine
 	synced := make(chan struct{})
 	e.mu.Lock()
 	if e.closed {
@@ -214,7 +218,7 @@ func (r *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
 		return errSuperseded
 	}
 
-	r.isLogged = true
+	in.isLogged = true
 	e.writer.append(appendRequest{
 		internal: &record{
 			kind:       installedRecord,

@@ -6,6 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// After a crash, a replica's log may have lost its tail. It counts as verified again once it has been compared with the
+// log of another replica. store.json carries that knowledge across restarts.
+
 // wasVerified reports whether the partition's log was recorded as verified at the last clean stop.
 func (e *Engine) wasVerified(id partition.ID) bool {
 	_, found := slices.BinarySearch(e.identity.get().VerifiedLogs, id)

@@ -45,22 +45,29 @@ func (w *walWriter) writeLarge(r appendRequest) error {
 			}
 		}
 		w.added = append(w.added, appendRequest{done: r.done, queuedAt: r.queuedAt})
-		if w.isBatchFull(&r) || !w.takeLarge(&r) {
-			return w.commitWithOvertakers(&r)
+
+		if w.isBatchFull(&r) {
+			break
 		}
+		next, found := w.takeLarge()
+		if !found {
+			break
+		}
+		r = next
 	}
+	return w.commitWithOvertakers(&r)
 }
 
-// takeLarge moves the first request of the queue to r, if that request is large.
-func (w *walWriter) takeLarge(r *appendRequest) bool {
+// takeLarge removes and returns the first request of the queue, if that request is large.
+func (w *walWriter) takeLarge() (r appendRequest, found bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.queue) == 0 || !w.queue[0].large {
-		return false
+		return appendRequest{}, false
 	}
-	*r = w.queue[0]
+	r = w.queue[0]
 	w.queue = slices.Delete(w.queue, 0, 1)
-	return true
+	return r, true
 }
 
 // addInParts adds a record of a large request: whole, or in parts if it has a large value. All parts are in one
@@ -76,8 +83,9 @@ func (w *walWriter) addInParts(r *appendRequest, rec record) error {
 
 	w.whole = appendRecord(w.whole[:0], &rec)
 	parts := (len(rec.entry.Value) + w.largeBytes - 1) / w.largeBytes
+	partSize := len(w.whole)/parts + 1
 	offset := uint64(0)
-	for part := range slices.Chunk(w.whole, len(w.whole)/parts+1) {
+	for part := range slices.Chunk(w.whole, partSize) {
 		if err := w.makeRoom(r); err != nil {
 			return err
 		}
@@ -108,7 +116,7 @@ func (w *walWriter) isBatchFull(large *appendRequest) bool {
 		return true
 	}
 
-	if max(time.Since(large.queuedAt), time.Since(w.lastSmall)) > maxPartsAge {
+	if time.Since(large.queuedAt) > maxPartsAge || time.Since(w.lastSmall) > maxPartsAge {
 		return len(w.buf) >= groupCommitBytes
 	}
 	return len(w.buf) >= w.largeBytes/2 // every part is at least this large
@@ -169,6 +177,18 @@ type partJoiner struct{ whole []byte }
 
 func (j *partJoiner) reset() { j.whole = j.whole[:0] }
 
+// decode is like decodeRecord, but passes a part through join.
+func (j *partJoiner) decode(b []byte) (rec record, rest []byte, err error) {
+	rec, rest, err = decodeRecord(b)
+	if err != nil {
+		return rec, nil, err
+	}
+	if rec.kind == partRecord {
+		rec, err = j.join(&rec)
+	}
+	return rec, rest, err
+}
+
 // join takes the next part. It returns the whole record for the last part, and otherwise the part itself, which has
 // no effect. The result is valid until the next call. A first part replaces the parts that a crash has left.
 func (j *partJoiner) join(part *record) (record, error) {
@@ -186,8 +206,11 @@ func (j *partJoiner) join(part *record) (record, error) {
 
 	whole, rest, err := decodeRecord(j.whole)
 	j.reset()
-	if err == nil && (len(rest) > 0 || whole.kind != entryRecord) {
-		err = fmt.Errorf("WAL record: %w: its parts are not one entry", ErrCorrupt)
+	if err != nil {
+		return whole, err
 	}
-	return whole, err
+	if len(rest) > 0 || whole.kind != entryRecord {
+		return whole, fmt.Errorf("WAL record: %w: its parts are not one entry", ErrCorrupt)
+	}
+	return whole, nil
 }

@@ -35,7 +35,7 @@ func (w *walWriter) append(r appendRequest) {
 	}
 
 	r.queuedAt = time.Now()
-	if w.commitStart.IsZero() {
+	if w.commitStart.IsZero() { // the writer is idle, so a stall is measured from this append
 		w.commitStart = r.queuedAt
 		w.oldestAppend = r.queuedAt
 	}
@@ -73,7 +73,7 @@ func (w *walWriter) barrierUnlessBlocked(id partition.ID) error {
 			return nil
 		case <-w.done:
 			return ErrClosed
-		case <-time.After(minWALRetryDelay):
+		case <-time.After(minWALRetryDelay): // check again whether the writer is blocked
 		}
 	}
 	return errNotLogged
@@ -108,6 +108,7 @@ func (w *walWriter) takeQueue(spare []appendRequest) []appendRequest {
 		w.wake.Wait()
 	}
 	if len(w.queue) > 0 {
+		// Let more appends join this commit.
 		w.mu.Unlock()
 		gather(len(spare))
 		w.mu.Lock()
@@ -135,17 +136,21 @@ func (w *walWriter) stop() {
 // nextCommit splits the queue into what is written now and what is deferred. A large request is written
 // alone, after the requests before it.
 func nextCommit(queue []appendRequest) (next, deferred []appendRequest) {
-	first := slices.IndexFunc(queue, func(r appendRequest) bool { return r.large })
-	if first < 0 {
+	switch firstLarge := slices.IndexFunc(queue, func(r appendRequest) bool { return r.large }); firstLarge {
+	case -1:
 		return queue, nil
+	case 0:
+		return queue[:1], queue[1:]
+	default:
+		return queue[:firstLarge], queue[firstLarge:]
 	}
-	return queue[:max(first, 1)], queue[max(first, 1):]
 }
 
 // partitions returns the partitions of a request; none if the request concerns the whole WAL.
 func (r *appendRequest) partitions() (ids []partition.ID) {
 	switch {
 	case r.rewrite != nil || r.newSegment:
+		return nil
 	case r.after != nil:
 		return r.after
 	case r.internal != nil && r.internal.kind.hasPartition():

@@ -58,12 +58,14 @@ type walWriter struct {
 	done    chan struct{} // the writer closes this channel when it exits
 }
 
-func newWALWriter(log *wal.Log, c *manifest, r *retention, m *storageMetrics, onFailure func(error)) *walWriter {
+func newWALWriter(
+	log *wal.Log, manifest *manifest, retention *retention, metrics *storageMetrics, onFailure func(error),
+) *walWriter {
 	w := &walWriter{
 		wal:         log,
-		manifest:    c,
-		retention:   r,
-		metrics:     m,
+		manifest:    manifest,
+		retention:   retention,
+		metrics:     metrics,
 		onFailure:   onFailure,
 		onBlocked:   func(time.Duration, error) {},
 		beforeWrite: func() error { return nil },
@@ -81,12 +83,12 @@ func (w *walWriter) run() {
 	defer close(w.done)
 	var spare []appendRequest
 	for {
-		batch := w.takeQueue(spare)
-		if len(batch) == 0 {
+		requests := w.takeQueue(spare)
+		if len(requests) == 0 {
 			return
 		}
 
-		if err := w.write(batch); err != nil {
+		if err := w.write(requests); err != nil {
 			w.mu.Lock()
 			w.closing = true
 			w.queue = nil // appends that came since are never written
@@ -97,40 +99,40 @@ func (w *walWriter) run() {
 			return
 		}
 
-		clear(batch)
-		spare = batch
+		clear(requests)
+		spare = requests
 	}
 }
 
 // write writes the requests, as one batch unless the batch would be too large. write calls each request's
 // done once its last record is synced.
-func (w *walWriter) write(batch []appendRequest) error {
-	if len(batch) == 1 && batch[0].large {
-		return w.writeLarge(batch[0])
+func (w *walWriter) write(requests []appendRequest) error {
+	if len(requests) == 1 && requests[0].large {
+		return w.writeLarge(requests[0])
 	}
 
 	reported := 0
-	// commitUpTo commits what was gathered so far, which completes the requests before batch[i].
+	// commitUpTo commits what was gathered so far, which completes the requests before requests[i].
 	commitUpTo := func(i int) error {
 		if err := w.commit(); err != nil {
 			return err
 		}
-		notifySynced(batch[reported:i])
+		notifySynced(requests[reported:i])
 		reported = i
 		if !w.isInLarge {
 			w.mu.Lock()
-			w.oldestAppend = batch[i].queuedAt
+			w.oldestAppend = requests[i].queuedAt
 			w.mu.Unlock()
 		}
 		return nil
 	}
 
-	for i := range batch {
-		if len(batch[i].records) > 0 {
-			w.lastSmall = batch[i].queuedAt
+	for i := range requests {
+		if len(requests[i].records) > 0 {
+			w.lastSmall = requests[i].queuedAt
 		}
-		for j := range batch[i].records {
-			w.add(newRecord(&batch[i].records[j]))
+		for j := range requests[i].records {
+			w.add(newRecord(&requests[i].records[j]))
 			if len(w.buf) < groupCommitBytes {
 				continue
 			}
@@ -138,7 +140,7 @@ func (w *walWriter) write(batch []appendRequest) error {
 				return err
 			}
 		}
-		if err := w.addInternal(&batch[i]); err != nil {
+		if err := w.addInternal(&requests[i]); err != nil {
 			return err
 		}
 	}
@@ -146,7 +148,7 @@ func (w *walWriter) write(batch []appendRequest) error {
 	if err := w.commit(); err != nil {
 		return err
 	}
-	notifySynced(batch[reported:])
+	notifySynced(requests[reported:])
 	return nil
 }
 
@@ -169,18 +171,27 @@ const (
 // retention.
 func (w *walWriter) add(r record) {
 	if len(w.buf) == 0 {
-		w.buf = beginBatch(w.buf)
-		w.beginsSegment = w.beginsSegment || (w.wal.IsSegmentFull() && !w.isInParts)
-		if w.beginsSegment {
-			w.retention.beginSegment(w.wal.LastIndex() + 1)
-			w.buf = appendRecord(w.buf, &record{kind: checkpointRecord, replicas: w.manifest.sorted()})
-		}
+		w.startBatch()
 	}
 
 	w.buf = appendRecord(w.buf, &r)
 	w.recordCount++
-	w.hasContent = w.hasContent || r.kind != idleRecord
+	if r.kind != idleRecord {
+		w.hasContent = true
+	}
 	w.apply(&r)
+}
+
+// startBatch begins to gather a batch. The first batch of a WAL segment starts with a checkpoint.
+func (w *walWriter) startBatch() {
+	w.buf = beginBatch(w.buf)
+	if w.wal.IsSegmentFull() && !w.isInParts {
+		w.beginsSegment = true
+	}
+	if w.beginsSegment {
+		w.retention.beginSegment(w.wal.LastIndex() + 1)
+		w.buf = appendRecord(w.buf, &record{kind: checkpointRecord, replicas: w.manifest.sorted()})
+	}
 }
 
 // apply applies a record of the batch that is being gathered to manifest and retention.
@@ -270,14 +281,7 @@ func (w *walWriter) commit() error {
 // writeBatch writes and syncs the batch. It retries as long as the system lacks a resource.
 func (w *walWriter) writeBatch() error {
 	for wait := minWALRetryDelay; ; wait = min(2*wait, maxWALRetryDelay) {
-		err := w.beforeWrite()
-		switch {
-		case err != nil:
-		case w.beginsSegment:
-			err = w.wal.BeginSegment(w.buf)
-		default:
-			err = w.wal.Append(w.buf)
-		}
+		err := w.tryWriteBatch()
 		if !errors.Is(err, disk.ErrTransient) {
 			w.isBlocked.Store(false)
 			return err
@@ -293,52 +297,12 @@ func (w *walWriter) writeBatch() error {
 	}
 }
 
-const (
-	// idleAfter is how long the WAL must be idle before idle records are written.
-	idleAfter = time.Second
-	// idlePollInterval is the time between two checks of the flusher, and of the disk, while the WAL is idle.
-	idlePollInterval = time.Second
-	// diskBlockSize is how many bytes a disk may lose at once.
-	diskBlockSize = 4096
-)
-
-// idleTimer measures the time since the last batch was written.
-type idleTimer struct {
-	last      uint64 // index of the last batch, as last seen
-	since     time.Time
-	requested uint64 // the batch after which the last idle record was requested
-}
-
-// whileIdle returns a channel that the next append closes, or nil unless the WAL ends with its idle records. It lets
-// goroutines that watch the effects of writes sleep for idlePollInterval at a time.
-func (w *walWriter) whileIdle() <-chan struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.wal.LastIndex() != w.lastIdle.Load() || !w.commitStart.IsZero() {
-		return nil
+func (w *walWriter) tryWriteBatch() error {
+	if err := w.beforeWrite(); err != nil {
+		return err
 	}
-	if w.idleEnded == nil {
-		w.idleEnded = make(chan struct{})
+	if w.beginsSegment {
+		return w.wal.BeginSegment(w.buf)
 	}
-	return w.idleEnded
-}
-
-// writeIdleRecord appends idle records if nothing was written for idleAfter. The flusher's
-// goroutine calls writeIdleRecord regularly.
-func (w *walWriter) writeIdleRecord(now time.Time) {
-	last := w.wal.LastIndex()
-	if last != w.idle.last {
-		w.idle.last = last
-		w.idle.since = now
-	}
-	if last == w.lastIdle.Load() || last == w.idle.requested || now.Sub(w.idle.since) < idleAfter {
-		return
-	}
-
-	w.idle.requested = last
-
-	// The filler pushes the second batch into a later disk block than the end of the last write, so that one damaged
-	// block cannot hide both.
-	w.append(appendRequest{fillsBlock: true})
-	w.append(appendRequest{internal: &record{kind: idleRecord}, newBatch: true})
+	return w.wal.Append(w.buf)
 }

@@ -160,10 +160,10 @@ func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
 }
 
 // Sync implements wal.WritableFile.
-func (w *writer) Sync() error { return w.sync(true) }
+func (w *writer) Sync() error { return w.sync(true /* withMetadata */) }
 
 // SyncData implements wal.WritableFile. It leaves the size of a new file unsynced, beyond the written bytes.
-func (w *writer) SyncData() error { return w.sync(false) }
+func (w *writer) SyncData() error { return w.sync(false /* withMetadata */) }
 
 // sync does not call the operating system, because Forget alone decides what survives a crash.
 func (w *writer) sync(withMetadata bool) error {
@@ -200,10 +200,24 @@ func (f *Files) Forget(image, original string, keep func() bool) error {
 	defer f.mu.Unlock()
 	inImage := func(path string) string { return filepath.Join(image, strings.TrimPrefix(path, original)) }
 
+	if err := f.forgetNames(inImage, keep); err != nil {
+		return err
+	}
+	if err := f.forgetWrites(inImage, keep); err != nil {
+		return err
+	}
+	return f.forgetSizes(inImage, keep)
+}
+
+// forgetNames undoes the unsynced creations, removals and renames for which keep returns false.
+func (f *Files) forgetNames(inImage func(path string) string, keep func() bool) error {
 	for _, n := range slices.Backward(f.names) {
+		if keep() {
+			continue
+		}
+
 		var err error
 		switch {
-		case keep():
 		case n.from == "":
 			err = os.Remove(inImage(n.to))
 		case n.to == "":
@@ -215,7 +229,11 @@ func (f *Files) Forget(image, original string, keep func() bool) error {
 			return err
 		}
 	}
+	return nil
+}
 
+// forgetWrites undoes the sectors of unsynced writes for which keep returns false.
+func (f *Files) forgetWrites(inImage func(path string) string, keep func() bool) error {
 	for path, writes := range f.unsynced {
 		file, err := os.OpenFile(inImage(path), os.O_RDWR, 0)
 		if os.IsNotExist(err) {
@@ -233,7 +251,7 @@ func (f *Files) Forget(image, original string, keep func() bool) error {
 			return err
 		}
 	}
-	return f.forgetSizes(inImage, keep)
+	return nil
 }
 
 // forgetSizes shrinks the files that were never fully synced, unless keep returns true.
@@ -252,7 +270,8 @@ func (f *Files) forgetSizes(inImage func(path string) string, keep func() bool) 
 // undo writes the earlier content of the sectors for which keep returns false.
 func (u *unsyncedWrite) undo(file *os.File, keep func() bool) error {
 	for from := 0; from < len(u.after); {
-		to := min(len(u.after), from+Sector-int((u.offset+int64(from))%Sector))
+		offsetInSector := int((u.offset + int64(from)) % Sector)
+		to := min(len(u.after), from+Sector-offsetInSector)
 		if !keep() {
 			if _, err := file.WriteAt(u.before[from:to], u.offset+int64(from)); err != nil {
 				return err

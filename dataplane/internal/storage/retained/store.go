@@ -124,7 +124,7 @@ func (s *Store) evictLocked() {
 // partition after another, beginning with the one that frees the most space.
 func (s *Store) victimLocked() (victim *Log) {
 	for log := range s.logs {
-		if log.isCut {
+		if log.isCut { // the log has already lost its beginning
 			return log
 		}
 		if victim == nil || log.bytes > victim.bytes {

@@ -120,17 +120,23 @@ func JoinClose(err error, c io.Closer) error { return errors.Join(err, c.Close()
 // space. Create syncs nothing. If the space cannot be reserved, Create removes the file.
 func Create(path string, size int64) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
-	if err != nil || size == 0 {
-		return f, err
+	if err != nil {
+		return nil, err
+	}
+	if size == 0 {
+		return f, nil
 	}
 
-	if err = reserveBlocks(f.Fd(), size); err != nil {
-		err = &fs.PathError{Op: "allocate", Path: path, Err: err}
-	} else {
-		err = f.Truncate(size)
-	}
-	if err != nil {
+	if err := allocate(f, size); err != nil {
 		return nil, errors.Join(err, f.Close(), os.Remove(path))
 	}
 	return f, nil
+}
+
+// allocate reserves disk space for an empty file, and extends the file to that size.
+func allocate(f *os.File, size int64) error {
+	if err := reserveBlocks(f.Fd(), size); err != nil {
+		return &fs.PathError{Op: "allocate", Path: f.Name(), Err: err}
+	}
+	return f.Truncate(size)
 }

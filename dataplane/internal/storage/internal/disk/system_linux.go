@@ -18,11 +18,12 @@ func OpenDirect(f *os.File) *os.File {
 	}
 
 	var direct *os.File
+	var openErr error
 	err = raw.Control(func(fd uintptr) {
 		// The path under /proc always leads to this file. Another file may have taken its name.
-		direct, err = os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_DIRECT, 0)
+		direct, openErr = os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_DIRECT, 0)
 	})
-	if err != nil || direct == nil {
+	if err != nil || openErr != nil {
 		return nil
 	}
 	return direct
@@ -31,7 +32,8 @@ func OpenDirect(f *os.File) *os.File {
 // DropPageCache asks the system to drop a file's synced pages from the page cache.
 func DropPageCache(f *os.File) { DropPages(f, 0, 0) }
 
-// DropPages is like DropPageCache, for a range of bytes. Size 0 means the rest of the file.
+// DropPages is like DropPageCache, for a range of bytes. Size 0 means the rest of the file. Errors are ignored,
+// because the call is only a hint.
 func DropPages(f *os.File, from, size int64) {
 	if raw, err := f.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { _ = unix.Fadvise(int(fd), from, size, unix.FADV_DONTNEED) })
@@ -56,8 +58,9 @@ func SyncData(f *os.File) error {
 // reserveBlocks reserves disk space for the first size bytes of a file, if the file system can.
 func reserveBlocks(fd uintptr, size int64) error {
 	for {
-		switch err := unix.Fallocate(int(fd), 0, 0, size); {
+		switch err := unix.Fallocate(int(fd), 0 /* mode */, 0 /* offset */, size); {
 		case errors.Is(err, unix.EINTR):
+			continue
 		case errors.Is(err, errors.ErrUnsupported):
 			return nil
 		default:
