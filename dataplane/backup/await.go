@@ -29,6 +29,7 @@ func AwaitFile[T any](
 			done <- err
 		}()
 	case <-ctx.Done():
+		// The call never starts, so the waits below end with the timeout's error.
 	}
 
 	select {

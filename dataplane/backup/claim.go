@@ -52,28 +52,28 @@ func readClaim(ctx context.Context, b Bucket, path string, file File) (*claim, e
 		return nil, err
 	}
 	c := &claim{storedAt: file.Modified}
-	if isClaim := json.Unmarshal(data, c) == nil && path == claimPath(c.ID); !isClaim {
+	if err := json.Unmarshal(data, c); err != nil || path != claimPath(c.ID) {
 		return nil, nil
 	}
 	return c, nil
 }
 
 var (
-	// newObject matches the path of an object, and captures the ID of the backup that has stored it.
-	newObject = regexp.MustCompile(`^objects/(.+)-\d{6,}\.blocks$`)
+	// objectPathPattern matches the path of an object, and captures the ID of the backup that has stored it.
+	objectPathPattern = regexp.MustCompile(`^objects/(.+)-\d{6,}\.blocks$`)
 	// temporaryFile matches the path of a file that is being written, and captures the two parts of its final path.
 	temporaryFile = regexp.MustCompile(`^(\w+/)\d+-(.+)\.partial$`)
 )
 
-// claims is an index for finding the claims that cover a file.
-type claims struct {
+// claimIndex finds the claims that cover a file.
+type claimIndex struct {
 	all    []*claim
 	byID   map[string]*claim
 	byPath map[string][]*claim // by the paths of the listed objects, and of the manifests
 }
 
-func indexClaims(all []*claim) claims {
-	index := claims{all: all, byID: map[string]*claim{}, byPath: map[string][]*claim{}}
+func indexClaims(all []*claim) claimIndex {
+	index := claimIndex{all: all, byID: map[string]*claim{}, byPath: map[string][]*claim{}}
 	for _, c := range all {
 		index.byID[c.ID] = c
 		index.byPath[manifestPath(c.Name)] = append(index.byPath[manifestPath(c.Name)], c)
@@ -85,19 +85,22 @@ func indexClaims(all []*claim) claims {
 	return index
 }
 
-// of returns a claim that covers an object or a temporary file, or nil. The claim of a deletion does not cover a file
-// that was stored after it, because such a file means that the backup is being copied back.
-func (index claims) of(path string, file File) *claim {
+// covering returns a claim that covers an object or a temporary file, or nil. The claim of a deletion does not cover a
+// file that was stored after it, because such a file means that the backup is being copied back.
+func (index claimIndex) covering(path string, file File) *claim {
 	if strings.HasSuffix(path, PartialSuffix) {
-		path = temporaryFile.ReplaceAllString(path, "$1$2")
+		path = temporaryFile.ReplaceAllString(path, "$1$2") // claims refer to the final path
 	}
 
 	var candidates []*claim
-	if match := newObject.FindStringSubmatch(path); match != nil && index.byID[match[1]] != nil {
+	if match := objectPathPattern.FindStringSubmatch(path); match != nil && index.byID[match[1]] != nil {
 		candidates = append(candidates, index.byID[match[1]])
 	}
-	for _, c := range append(candidates, index.byPath[path]...) {
-		if !c.isDeletion() || c.storedAt.IsZero() || !file.Modified.After(c.storedAt) {
+	candidates = append(candidates, index.byPath[path]...)
+
+	for _, c := range candidates {
+		isCopiedBack := c.isDeletion() && !c.storedAt.IsZero() && file.Modified.After(c.storedAt)
+		if !isCopiedBack {
 			return c
 		}
 	}

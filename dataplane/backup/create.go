@@ -54,7 +54,7 @@ const (
 )
 
 // Create makes a backup. The manifest is stored last, so a backup is complete or does not exist. After an error,
-// Create tries to remove what it has stored. Its claim lets the next deletion remove the rest.
+// Create tries to remove what it has stored. Its claim file lets a later deletion remove the rest.
 func (r Repository) Create(ctx context.Context, source Source, o Options) (*Manifest, error) {
 	s := defaultSizes
 	if o.IsScheduled {
@@ -89,9 +89,8 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	}
 
 	// As long as the pending file is renewed, no deletion removes objects that this backup may need.
-	pending := backupsDir + c.writer.id + pendingSuffix
 	c.renewedAt.Store(time.Now().UnixNano())
-	if err := r.Bucket.Put(ctx, pending, nil); err != nil {
+	if err := r.Bucket.Put(ctx, c.pendingPath(), nil); err != nil {
 		return nil, err
 	}
 
@@ -99,10 +98,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
 		for wait.Sleep(running, pendingInterval) {
-			began := time.Now()
-			if r.Bucket.Put(ctx, pending, nil) == nil && !c.hasLapsed() {
-				c.renewedAt.Store(began.UnixNano())
-			}
+			c.renewPending(ctx)
 		}
 	})
 
@@ -114,13 +110,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	renewing.Wait()
 	_ = c.writer.wait() // a Put can still be running only if run has failed
 
-	cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(cleanupGrace, cancel) })()
-	if m != nil || !c.mayBeComplete {
-		c.removeUnused(cleaning, m)
-	}
-	_ = r.Bucket.Delete(cleaning, pending) // otherwise the file expires after pendingTimeout
+	c.cleanUp(ctx, m)
 	return m, err
 }
 
@@ -136,6 +126,33 @@ type creation struct {
 	// renewedAt is when the pending file was last renewed in time. It uses the wall clock, which keeps running while
 	// the machine is suspended.
 	renewedAt atomic.Int64
+}
+
+// pendingPath is the empty file that shows other processes that this backup is being made.
+func (c *creation) pendingPath() string { return backupsDir + c.writer.id + pendingSuffix }
+
+func (c *creation) renewPending(ctx context.Context) {
+	began := time.Now()
+	if err := c.Bucket.Put(ctx, c.pendingPath(), nil); err != nil {
+		return // commit fails if renewals keep failing for pendingTimeout
+	}
+	if !c.hasLapsed() { // a lapse is final, because a deletion may have begun during it
+		c.renewedAt.Store(began.UnixNano())
+	}
+}
+
+// cleanUp removes the files that are no longer needed, even if ctx is done. m is nil after a failure.
+func (c *creation) cleanUp(ctx context.Context, m *Manifest) {
+	cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	stopWatching := context.AfterFunc(ctx, func() { time.AfterFunc(cleanupGrace, cancel) })
+	defer stopWatching()
+
+	isOutcomeKnown := m != nil || !c.mayBeComplete
+	if isOutcomeKnown {
+		c.removeUnused(cleaning, m)
+	}
+	_ = c.Bucket.Delete(cleaning, c.pendingPath()) // otherwise the file expires after pendingTimeout
 }
 
 // removeUnused removes the new objects that the manifest does not name, and then the claim. m is nil after a failure.
@@ -225,11 +242,14 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 
 func (c *creation) describe(ctx context.Context) (Cluster, error) {
 	cluster, err := c.source.Describe(ctx)
-	if err == nil && cluster.Restore.IsRunning() {
-		err = fmt.Errorf("the cluster contains only some of its keys, "+
+	if err != nil {
+		return cluster, err
+	}
+	if cluster.Restore.IsRunning() {
+		return cluster, fmt.Errorf("the cluster contains only some of its keys, "+
 			"because the restore of backup %s is not complete", cluster.Restore.Backup)
 	}
-	return cluster, err
+	return cluster, nil
 }
 
 // checkNameIsFree returns the listing of backupsDir, or ErrExists if the backup's name is taken.
@@ -244,9 +264,9 @@ func (c *creation) checkNameIsFree(ctx context.Context) (map[string]File, error)
 	return files, nil
 }
 
-// continueFrom hands the blocks of an earlier backup to the writer, and returns their points. It leaves out any
-// partition with a block in an object that is missing or less than half in use, so that a few unchanged partitions
-// cannot keep many old objects alive.
+// continueFrom hands the blocks of an earlier backup to the writer, and returns the state of each partition in that
+// backup. It leaves out any partition with a block in an object that is missing or less than half in use, so that a
+// few unchanged partitions cannot keep many old objects alive.
 func (c *creation) continueFrom(ctx context.Context, base *Manifest) (*capture.Result, error) {
 	stored, err := c.Bucket.List(ctx, objectsDir)
 	if err != nil {
@@ -330,12 +350,10 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 		}
 	}
 
-	data, err := m.encode(c.writer.sizes.manifest)
-	if err == nil {
-		data, err = m.key.sealManifest(m.Name, data)
-	}
-	if _, errName := c.checkNameIsFree(ctx); err != nil || errName != nil {
-		return errors.Join(err, errName)
+	data, errEncode := c.encodeAndSeal(m)
+	_, errName := c.checkNameIsFree(ctx) // another process may have taken the name meanwhile
+	if err := errors.Join(errEncode, errName); err != nil {
+		return err
 	}
 	if c.hasLapsed() {
 		return fmt.Errorf("the backup was paused or cut off from its URL for %v, "+
@@ -348,4 +366,13 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 			"holdfast backup delete URL removes it unless a backup needs it", err)
 	}
 	return nil
+}
+
+// encodeAndSeal returns the content of the manifest's file.
+func (c *creation) encodeAndSeal(m *Manifest) ([]byte, error) {
+	data, err := m.encode(c.writer.sizes.manifest)
+	if err != nil {
+		return nil, err
+	}
+	return m.key.sealManifest(m.Name, data)
 }

@@ -7,10 +7,12 @@ import (
 	"io/fs"
 	"maps"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 )
+
+// An object that no manifest names may belong to a backup that is being copied in. It is garbage only if it is covered
+// by a claim, a file that a process stores before it creates or deletes a backup. Otherwise the object is an orphan.
 
 // Deletion is the result of a deletion.
 type Deletion struct {
@@ -64,17 +66,20 @@ func (s *sweep) deleteAll(ctx context.Context, names []string) (Deletion, error)
 	}
 
 	for _, name := range names {
-		m, err := s.open(ctx, files, name)
-		if err == nil {
-			err = s.deleteBackup(ctx, files, deletionClaim(m))
-		} else { // the objects of an unreadable manifest are unknown, and become orphans
-			err = s.deleteManifest(ctx, files, name)
-		}
-		if err != nil {
+		if err := s.deleteByName(ctx, files, name); err != nil {
 			return Deletion{}, err
 		}
 	}
 	return s.run(ctx)
+}
+
+func (s *sweep) deleteByName(ctx context.Context, files map[string]File, name string) error {
+	m, err := s.open(ctx, files, name)
+	if err != nil {
+		// The objects of an unreadable manifest are unknown, so they get no claim and become orphans.
+		return s.deleteManifest(ctx, files, name)
+	}
+	return s.deleteBackup(ctx, files, deletionClaim(m))
 }
 
 // deleteBackup stores a claim, and deletes its manifest. Because a deletion must work on a full disk, it tolerates a
@@ -105,19 +110,24 @@ func (s *sweep) run(ctx context.Context) (Deletion, error) {
 		return Deletion{IsPostponed: true}, nil
 	}
 
-	unreadAt, errUnread := s.removeNamed(ctx, before, unnamed)
-	err = s.readClaims(ctx, before)
-	if errors.Is(errUnread, ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
+	// An unreadable manifest only limits what is removed, and is reported at the end.
+	unreadAt, errUnread := s.excludeNamed(ctx, before, unnamed)
+	errClaims := s.readClaims(ctx, before)
+	hasFileVanished := errors.Is(errUnread, ErrNotFound) || errors.Is(errClaims, fs.ErrNotExist)
+	if hasFileVanished { // another process is changing the repository
 		return Deletion{IsPostponed: true}, nil
 	}
-	if err != nil {
-		return Deletion{}, err
+	if errClaims != nil {
+		return Deletion{}, errClaims
 	}
 
 	// If another process has changed anything in the meantime, what was read may be out of date.
 	after, err := s.Bucket.List(ctx, backupsDir)
-	if err != nil || !maps.EqualFunc(before, after, func(a, b File) bool { return a.Modified.Equal(b.Modified) }) {
+	if err != nil {
 		return Deletion{IsPostponed: true}, err
+	}
+	if !maps.EqualFunc(before, after, func(a, b File) bool { return a.Modified.Equal(b.Modified) }) {
+		return Deletion{IsPostponed: true}, nil
 	}
 
 	d, garbage := s.findGarbage(unnamed, before, unreadAt)
@@ -133,13 +143,15 @@ func (s *sweep) run(ctx context.Context) (Deletion, error) {
 	return d, nil
 }
 
-// removeNamed removes from objects those that a manifest refers to. If some manifests cannot be read, it returns the
-// modification time of the newest of them, and their errors.
-func (s *sweep) removeNamed(ctx context.Context, files, objects map[string]File) (unreadAt time.Time, errUnread error) {
+// excludeNamed drops the objects that a manifest refers to from the listing objects. If some manifests cannot be read,
+// it returns the modification time of the newest of them, and their errors.
+func (s *sweep) excludeNamed(
+	ctx context.Context, files, objects map[string]File,
+) (unreadAt time.Time, errUnread error) {
 	for _, name := range backupNames(files) {
 		m, err := s.open(ctx, files, name)
 		if err != nil {
-			if errUnread == nil {
+			if errUnread == nil { // the newest manifest comes first
 				unreadAt = files[manifestPath(name)].Modified
 			}
 			errUnread = errors.Join(errUnread, err)
@@ -178,7 +190,7 @@ func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) 
 	index := indexClaims(s.claims)
 	var orphanAt time.Time // the time of the newest orphan
 	for path, file := range unnamed {
-		if !s.removesOrphans && isObject(path) && index.of(path, file) == nil {
+		if !s.removesOrphans && isObject(path) && index.covering(path, file) == nil {
 			d.Orphans++
 			d.KeptBytes += file.Size
 			if file.Modified.After(orphanAt) {
@@ -190,8 +202,13 @@ func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) 
 	// Collect the objects. A claim is still needed if any object that it covers has to stay.
 	isNeeded := map[*claim]bool{}
 	for path, file := range unnamed {
-		switch c := index.of(path, file); {
-		case c == nil && (!s.removesOrphans || !isObject(path)): // an orphan or a foreign file stays
+		c := index.covering(path, file)
+		isRemovableOrphan := s.removesOrphans && isObject(path)
+		if c == nil && !isRemovableOrphan {
+			continue // an orphan or a foreign file stays
+		}
+
+		switch {
 		case mayBeNamed(path, file, unreadAt):
 			isNeeded[c] = true
 		case c != nil && c.isDeletion() && mayBeNamed(path, file, orphanAt): // the orphan's manifest may still arrive
@@ -202,14 +219,24 @@ func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) 
 		}
 	}
 
-	// Collect the files that crashed processes have left in backupsDir.
+	garbage = append(garbage, leftoverFiles(files, index)...)
+	garbage = append(garbage, spentClaims(files, index, isNeeded)...)
+	return d, garbage
+}
+
+// leftoverFiles returns the files that crashed processes have left in backupsDir.
+func leftoverFiles(files map[string]File, index claimIndex) (garbage []string) {
 	for path, file := range files {
-		isClaimed := strings.HasSuffix(path, PartialSuffix) && index.of(path, file) != nil
+		isClaimed := strings.HasSuffix(path, PartialSuffix) && index.covering(path, file) != nil
 		if hasExpired(files, path) || (isClaimed && time.Since(file.Modified) >= pendingTimeout) {
 			garbage = append(garbage, path)
 		}
 	}
+	return garbage
+}
 
+// spentClaims returns the paths of the stored claims that have served their purpose.
+func spentClaims(files map[string]File, index claimIndex, isNeeded map[*claim]bool) (garbage []string) {
 	for _, c := range index.all {
 		_, hasManifest := files[manifestPath(c.Name)]
 		isDeleting := hasManifest && c.isDeletion() && time.Since(c.storedAt) < pendingTimeout // in another process
@@ -217,7 +244,7 @@ func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) 
 			garbage = append(garbage, claimPath(c.ID))
 		}
 	}
-	return d, garbage
+	return garbage
 }
 
 func isObject(path string) bool {
@@ -233,17 +260,24 @@ func mayBeNamed(path string, object File, at time.Time) bool {
 	}
 	name := strings.TrimPrefix(path, objectsDir)
 	planned, err := time.Parse(nameLayout, name[:min(len(name), len(nameLayout))])
-	return err != nil || !planned.After(at) || !object.Modified.After(at)
+	if err != nil {
+		return true // the name contains no time
+	}
+	return !planned.After(at) || !object.Modified.After(at)
 }
 
 // isBusy reports whether a process may need objects that no manifest names.
 func isBusy(files map[string]File) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Keys(files)), func(path string) bool {
+	for path, file := range files {
 		protected := protectedBy(path)
 		_, hasManifest := files[manifestPath(protected)]
-		isWaiting := strings.HasSuffix(path, pendingSuffix) || (protected != "" && !hasManifest)
-		return isWaiting && time.Since(files[path].Modified) < pendingTimeout
-	})
+		protectsDeletedBackup := protected != "" && !hasManifest
+		isBeingMade := strings.HasSuffix(path, pendingSuffix)
+		if (isBeingMade || protectsDeletedBackup) && time.Since(file.Modified) < pendingTimeout {
+			return true
+		}
+	}
+	return false
 }
 
 // transientFile matches the files that hold no data, and count only while they are young: a pending file, a reader's
@@ -253,7 +287,7 @@ var transientFile = regexp.MustCompile(`[.-][A-Z2-7]{10}\.(pending|reader|(pendi
 // hasExpired reports whether a file in backupsDir is transient and no longer has any effect.
 func hasExpired(files map[string]File, path string) bool {
 	timeout := pendingTimeout
-	if _, isRead := files[manifestPath(protectedBy(path))]; isRead {
+	if _, protectsBackup := files[manifestPath(protectedBy(path))]; protectsBackup {
 		timeout = readerGrace
 	}
 	return transientFile.MatchString(path) && time.Since(files[path].Modified) >= timeout

@@ -124,7 +124,8 @@ func (k key) open(path string, offset int64, sealed []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.Open(nil, nil, sealed, binary.BigEndian.AppendUint64(nil, uint64(offset)))
+	additionalData := binary.BigEndian.AppendUint64(nil, uint64(offset))
+	return c.Open(nil /* dst */, nil /* nonce */, sealed, additionalData)
 }
 
 // sealManifest returns the file of an encoded manifest. The checksum only distinguishes damage from a wrong key.
@@ -142,14 +143,10 @@ func (k key) sealManifest(name string, data []byte) ([]byte, error) {
 // openManifest decodes the file of a manifest. The manifest remembers the key of its blocks.
 func (keys Keys) openManifest(name string, file []byte, limit int) (*Manifest, error) {
 	end := len(file) - crc32.Size
+	isEncrypted := end >= 0 && bytes.HasPrefix(file[:end], []byte(encryptedMagic))
 	switch {
-	case end < 0 || !bytes.HasPrefix(file[:end], []byte(encryptedMagic)):
-		m, err := decodeWithin(file, limit)
-		if err == nil && len(keys) > 0 {
-			return nil, fmt.Errorf("%w: the backup is not encrypted, so it may be forged; "+
-				"if you trust it, read it without a key", ErrKey)
-		}
-		return m, err
+	case !isEncrypted:
+		return keys.openPlainManifest(file, limit)
 	case crc32.Checksum(file[:end], castagnoli) != binary.BigEndian.Uint32(file[end:]):
 		return nil, fmt.Errorf("%w: its manifest: wrong checksum", ErrCorrupt)
 	case len(keys) == 0:
@@ -169,4 +166,18 @@ func (keys Keys) openManifest(name string, file []byte, limit int) (*Manifest, e
 		return m, nil
 	}
 	return nil, fmt.Errorf("%w: the backup uses a different key, or its manifest was renamed or forged", ErrKey)
+}
+
+// openPlainManifest decodes a manifest that is not encrypted, which is acceptable only without keys. It decodes
+// first, so that a damaged file is reported as such.
+func (keys Keys) openPlainManifest(file []byte, limit int) (*Manifest, error) {
+	m, err := decodeWithin(file, limit)
+	if err != nil {
+		return nil, err
+	}
+	if len(keys) > 0 {
+		return nil, fmt.Errorf("%w: the backup is not encrypted, so it may be forged; "+
+			"if you trust it, read it without a key", ErrKey)
+	}
+	return m, nil
 }

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"errors"
@@ -63,7 +62,8 @@ type Manifest struct {
 	Objects    []Object      `json:"objects"`
 	Partitions []Partition   `json:"partitions"`
 	Settings   Settings      `json:"settings"`
-	// Decisions resolve the locks of all partitions, even if the copy of a home is damaged.
+	// Decisions are the commit records of transactions across partitions. They resolve the locks of all partitions,
+	// even if the partition that decided a transaction is damaged in the backup.
 	Decisions entry.Decisions `json:"commit_records,omitempty"`
 
 	key key // the key of the manifest and of all its blocks
@@ -83,7 +83,8 @@ type Object struct {
 
 func (o Object) path() string { return objectsDir + o.Name + objectSuffix }
 
-// Partition is the copy of a partition: its capture.Point, and the blocks with its two lists of pieces.
+// Partition describes a partition's state at the time of the backup, and the blocks that contain it: a snapshot, and
+// the log entries that follow the snapshot.
 type Partition struct {
 	Lineage  uint32           `json:"lineage"`
 	Sequence uint64           `json:"sequence"`
@@ -132,27 +133,32 @@ func CheckName(name string) error {
 // checkSize limits both the size of a manifest's JSON and the number of its list elements, because two bytes of JSON
 // can decode into a whole struct.
 func checkSize(text []byte, limit int) error {
+	maxElements := limit / elementBytes
+	if len(text) > limit || countListElements(text) > maxElements {
+		return fmt.Errorf("%w: more than %d bytes of JSON, or more than %d list elements",
+			errManifestSize, limit, maxElements)
+	}
+	return nil
+}
+
+// countListElements estimates the number of list elements in JSON without decoding it.
+func countListElements(text []byte) int {
 	elements := 0
 	isInString := false
-	for i := 0; i < len(text) && len(text) <= limit; i++ {
+	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case c == '"':
 			isInString = !isInString
 		case c == '\\':
-			i++
-		case isInString:
+			i++ // skip the escaped character
+		case isInString: // punctuation has no meaning here
 		case c == '[', c == '{', c == ',':
 			elements++
 		case c == ':': // the last item counted was an object's field, not a list element
 			elements--
 		}
 	}
-
-	if len(text) > limit || elements > limit/elementBytes {
-		return fmt.Errorf("%w: more than %d bytes of JSON, or more than %d list elements",
-			errManifestSize, limit, limit/elementBytes)
-	}
-	return nil
+	return elements
 }
 
 func manifestSizeError(cause error) error {
@@ -223,7 +229,10 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	if err := json.Unmarshal(text, m); err != nil {
 		return nil, corrupt(err)
 	}
-	if err := cmp.Or(m.Check(), m.validate()); err != nil {
+	if err := m.Check(); err != nil {
+		return nil, corrupt(err)
+	}
+	if err := m.validate(); err != nil {
 		return nil, corrupt(err)
 	}
 	return m, nil
@@ -234,7 +243,9 @@ func isUnknownVersion(err error) bool { return errors.As(err, new(*partition.Clu
 // checkClusterVersionAtStart returns a *partition.ClusterVersionError if the text begins like a manifest of a later
 // cluster version. Such a manifest is not damaged, however long it is.
 func checkClusterVersionAtStart(text []byte) error {
-	start, _, _ := bytes.Cut(text[:min(len(text), 1<<10)], []byte(`,"name":`))
+	// Every manifest begins with its cluster version and release, followed by its name. Decode just that part.
+	const maxStartBytes = 1 << 10
+	start, _, _ := bytes.Cut(text[:min(len(text), maxStartBytes)], []byte(`,"name":`))
 	var mark partition.ClusterVersionMark
 	_ = json.Unmarshal(slices.Concat(start, []byte("}")), &mark) // any other start leaves no cluster version
 	return mark.Check()
@@ -243,7 +254,9 @@ func checkClusterVersionAtStart(text []byte) error {
 var validObjectName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 func (m *Manifest) validate() error {
-	if n := len(m.Partitions); bits.OnesCount(uint(n)) != 1 || n > partition.Slots || m.ID == "" {
+	n := len(m.Partitions)
+	isPowerOfTwo := bits.OnesCount(uint(n)) == 1
+	if !isPowerOfTwo || n > partition.Slots || m.ID == "" {
 		return fmt.Errorf("it has the ID %q and %d partitions, want an ID and a power of two up to %d",
 			m.ID, n, partition.Slots)
 	}

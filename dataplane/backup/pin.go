@@ -12,6 +12,9 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
+// Two kinds of empty files protect a backup from deletion. A pin stays until an operator removes it. A reader's file
+// belongs to a restore or a verification, and expires unless that process keeps renewing it.
+
 // readerGrace is how long pruning spares a backup after its reader was last seen, so that a restore that failed
 // in the evening can continue in the morning.
 const readerGrace = 24 * time.Hour
@@ -79,8 +82,11 @@ func (r Repository) protect(ctx context.Context, name, file string) error {
 func (r Repository) deleteManifest(ctx context.Context, files map[string]File, name string) error {
 	file := manifestPath(name)
 	data, errRead := r.Bucket.Get(ctx, file, 0, min(files[file].Size, maxManifestBytes))
-	if err := r.Bucket.Delete(ctx, file); err != nil || errRead != nil { // an unreadable backup can be deleted too
+	if err := r.Bucket.Delete(ctx, file); err != nil {
 		return err
+	}
+	if errRead != nil {
+		return nil // an unreadable manifest can be deleted too, but cannot be put back
 	}
 
 	files, err := r.Bucket.List(ctx, backupsDir)

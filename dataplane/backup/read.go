@@ -60,6 +60,9 @@ func (m *Manifest) EachPartition(ctx context.Context, first int, do func(context
 	if err := group.Wait(); err != nil {
 		return err
 	}
+	if err := ctx.Err(); err != nil {
+		return err // some partitions may not have been visited
+	}
 
 	var damage DamageError
 	for id, err := range causes {
@@ -68,8 +71,8 @@ func (m *Manifest) EachPartition(ctx context.Context, first int, do func(context
 			damage.causes = append(damage.causes, err)
 		}
 	}
-	if len(damage.causes) == 0 || ctx.Err() != nil {
-		return ctx.Err()
+	if len(damage.causes) == 0 {
+		return nil
 	}
 	return &damage
 }
@@ -89,7 +92,8 @@ func (r Repository) Read(ctx context.Context, m *Manifest, id partition.ID, v ca
 	return nil
 }
 
-// pieces returns the pieces in the given blocks. It keeps one block in memory at a time.
+// pieces returns the pieces in the given blocks, which are the units that package capture delivered. It keeps one block
+// in memory at a time.
 func (r Repository) pieces(ctx context.Context, m *Manifest, blocks []Block) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		for _, b := range blocks {
@@ -149,7 +153,8 @@ func decodeBlock(block []byte) (pieces [][]byte, err error) {
 
 	r := codec.NewReader("block", errMalformed, block)
 	for len(r.Rest()) > 0 && r.Err() == nil {
-		pieces = append(pieces, r.Bytes(r.Uvarint("length"), "piece"))
+		length := r.Uvarint("length")
+		pieces = append(pieces, r.Bytes(length, "piece"))
 	}
 	return pieces, r.End()
 }
@@ -170,10 +175,10 @@ func (t *Totals) Add(more Totals) {
 
 // Verify reads a whole backup. It compares all checksums, and each partition with its primary's rolling hash.
 // With a *DamageError, the totals are those of the intact partitions. inDoubt lists the keys that may lack a committed
-// write, because a partial backup lacks the home of their transaction.
+// write, because a partial backup lacks their transaction's home, the partition that decides whether it commits.
 func (r Repository) Verify(ctx context.Context, m *Manifest) (all Totals, inDoubt []string, err error) {
 	undecided := make([][]string, len(m.Partitions))
-	err = m.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
+	err = m.EachPartition(ctx, 0 /* first */, func(ctx context.Context, id partition.ID) error {
 		var own Totals
 		err := r.Read(ctx, m, id, capture.Visitor{
 			Value: func(v capture.Value) error {
@@ -194,11 +199,11 @@ func (r Repository) Verify(ctx context.Context, m *Manifest) (all Totals, inDoub
 				}
 			},
 		})
-
-		if err == nil {
-			all.Add(own)
+		if err != nil {
+			return err
 		}
-		return err
+		all.Add(own)
+		return nil
 	})
 	return all, slices.Concat(undecided...), err
 }

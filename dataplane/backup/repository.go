@@ -158,6 +158,7 @@ func (r Repository) checkKeys(ctx context.Context, files map[string]File) (errKe
 			return nil
 		case errors.Is(err, ErrKey):
 			errKey = err
+		default: // a manifest that is unreadable for another reason reveals nothing about the keys
 		}
 	}
 	return errKey
@@ -172,10 +173,12 @@ func (r Repository) List(ctx context.Context) (all []Summary, err error) {
 	}
 
 	for _, name := range backupNames(files) {
-		if m, errOpen := r.open(ctx, files, name); errOpen == nil {
-			all = append(all, m.Summary)
-		} else if !errors.Is(errOpen, ErrNotFound) {
+		switch m, errOpen := r.open(ctx, files, name); {
+		case errors.Is(errOpen, ErrNotFound): // the backup was deleted after the listing
+		case errOpen != nil:
 			err = errors.Join(err, errOpen)
+		default:
+			all = append(all, m.Summary)
 		}
 	}
 	slices.SortFunc(all, func(a, b Summary) int { return a.Time.Compare(b.Time) })

@@ -26,15 +26,8 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 
 	const day = 24 * time.Hour
 	isKept := make([]bool, len(all))
-	for period, left := range map[time.Duration]int{day: k.Daily, 7 * day: k.Weekly} {
-		for i := len(all) - 1; i >= 0 && left > 0; i-- {
-			// Truncate counts from the zero time, which is a Monday.
-			if i == len(all)-1 || !all[i].Time.Truncate(period).Equal(all[i+1].Time.Truncate(period)) {
-				isKept[i] = true
-				left--
-			}
-		}
-	}
+	keepNewestPerPeriod(all, isKept, day, k.Daily)
+	keepNewestPerPeriod(all, isKept, 7*day, k.Weekly)
 
 	for i, b := range all {
 		if !isKept[i] && i < len(all)-k.Last {
@@ -42,6 +35,18 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 		}
 	}
 	return old
+}
+
+// keepNewestPerPeriod sets isKept for the newest backup in each of the last count periods that contain a backup.
+func keepNewestPerPeriod(all []Summary, isKept []bool, period time.Duration, count int) {
+	for i := len(all) - 1; i >= 0 && count > 0; i-- {
+		// Truncate counts from the zero time, which is a Monday.
+		isNewest := i == len(all)-1 || !all[i].Time.Truncate(period).Equal(all[i+1].Time.Truncate(period))
+		if isNewest {
+			isKept[i] = true
+			count--
+		}
+	}
 }
 
 // maxClockSkew is how far in the future the time of a backup may be.
@@ -66,23 +71,24 @@ var errIncomplete = errors.New("a backup lacks objects")
 // its name. It leaves out and reports those that cannot be read, or that lack an object: they may still be arriving.
 func (r Repository) listScheduled(
 	ctx context.Context, files map[string]File, clusterID string,
-) (all []Summary, claims map[string]*claim, errSkipped error) {
+) (all []Summary, claims map[string]*claim, _ error) {
 	objects, err := r.Bucket.List(ctx, objectsDir)
 	if err != nil {
 		return nil, nil, err
 	}
 
+	isMissing := func(o Object) bool { return objects[o.path()].Size != o.Size }
 	claims = map[string]*claim{}
+	var problems []error
 	for _, name := range backupNames(files) {
 		switch m, err := r.open(ctx, files, name); {
-		case errors.Is(err, ErrNotFound):
+		case errors.Is(err, ErrNotFound): // the backup was deleted after the listing
 		case err != nil:
-			errSkipped = cmp.Or(errSkipped, err)
-		case !m.IsScheduled || m.ClusterID != clusterID:
-		case slices.ContainsFunc(m.Objects, func(o Object) bool { return objects[o.path()].Size != o.Size }):
-			err = fmt.Errorf("%w: unless %s is being copied in, run holdfast backup delete URL %[2]s",
-				errIncomplete, name)
-			errSkipped = cmp.Or(errSkipped, err)
+			problems = append(problems, err)
+		case !m.IsScheduled || m.ClusterID != clusterID: // this cluster's schedule has not made the backup
+		case slices.ContainsFunc(m.Objects, isMissing):
+			problems = append(problems, fmt.Errorf(
+				"%w: unless %s is being copied in, run holdfast backup delete URL %[2]s", errIncomplete, name))
 		default:
 			all = append(all, m.Summary)
 			claims[name] = deletionClaim(m)
@@ -90,7 +96,10 @@ func (r Repository) listScheduled(
 	}
 
 	slices.SortFunc(all, func(a, b Summary) int { return a.Time.Compare(b.Time) })
-	return all, claims, errSkipped
+	if len(problems) > 0 {
+		return all, claims, problems[0]
+	}
+	return all, claims, nil
 }
 
 // Prune deletes a cluster's expired scheduled backups, and its garbage. Regardless of the retention, it keeps:
@@ -105,6 +114,8 @@ func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Re
 	if err != nil {
 		return Deletion{}, err
 	}
+
+	// These two errors only shorten the list, so the rest is pruned before they are reported.
 	all, claims, errList := r.listScheduled(ctx, files, clusterID)
 	all, errClock := withoutFuture(all)
 	if files, err = r.Bucket.List(ctx, backupsDir); err != nil { // a pin may have come meanwhile
@@ -114,7 +125,8 @@ func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Re
 	s := sweep{Repository: r, clusterID: clusterID}
 	for _, b := range keep.expired(all) {
 		_, exists := files[manifestPath(b.Name)]
-		if !exists || b.Name == newest || checkUnprotected(files, b.Name, readerGrace) != nil {
+		isProtected := checkUnprotected(files, b.Name, readerGrace) != nil
+		if !exists || b.Name == newest || isProtected {
 			continue
 		}
 		if err := s.deleteBackup(ctx, files, claims[b.Name]); err != nil && !errors.Is(err, ErrProtected) {

@@ -19,13 +19,18 @@ import (
 // match none of the backups: a forgotten or wrong key must not produce a backup that is plain, or unreadable.
 func (c *creation) findBase(ctx context.Context, files map[string]File, clusterID string) (*Manifest, error) {
 	for _, name := range backupNames(files) {
-		switch m, err := c.open(ctx, files, name); {
-		case err != nil, m.ClusterID != clusterID, m.Check() != nil:
-		case bytes.Equal(m.key, c.writer.key):
-			return m, nil
-		default:
-			return nil, nil
+		m, err := c.open(ctx, files, name)
+		if err != nil {
+			continue // a base only saves work, and checkKeys below reports wrong keys
 		}
+		isKnownVersion := m.Check() == nil
+		if m.ClusterID != clusterID || !isKnownVersion {
+			continue
+		}
+		if !bytes.Equal(m.key, c.writer.key) {
+			return nil, nil // the key was rotated, and all blocks of a backup must use the key of its manifest
+		}
+		return m, nil
 	}
 
 	if err := c.checkKeys(ctx, files); err != nil {
@@ -45,8 +50,11 @@ func (c *creation) capture(ctx context.Context, o capture.Options) (*capture.Res
 	}
 
 	isBad, cause := c.verifyReused(ctx, len(result.Points))
-	if cause == nil || ctx.Err() != nil {
-		return result, ctx.Err()
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	if cause == nil {
+		return result, nil
 	}
 	if o.Logger != nil {
 		o.Logger.Warn("earlier backups have unreadable blocks; copying their partitions again",
@@ -55,7 +63,7 @@ func (c *creation) capture(ctx context.Context, o capture.Options) (*capture.Res
 
 	for id := range result.Points {
 		if isBad[id] {
-			result.Points[id] = capture.Point{}
+			result.Points[id] = capture.Point{} // without a previous state, the partition is copied in full
 		}
 	}
 	o.Previous = result
@@ -74,7 +82,7 @@ func (c *creation) verifyReused(ctx context.Context, partitions int) ([]bool, er
 		group.Go(func() error {
 			for _, b := range slices.Concat(c.writer.blocks[snapshotList(id)], c.writer.blocks[entryList(id)]) {
 				if b.Object >= c.firstNew {
-					continue
+					continue // this backup has written the block
 				}
 				if isDown.Load() {
 					isBad[id] = true
@@ -82,12 +90,15 @@ func (c *creation) verifyReused(ctx context.Context, partitions int) ([]bool, er
 				}
 				if _, err := c.readBlock(ctx, c.writer.key, c.writer.objects[b.Object], b); err != nil {
 					isBad[id] = true
-					isDown.CompareAndSwap(false, !errors.Is(err, ErrCorrupt))
+					if !errors.Is(err, ErrCorrupt) {
+						isDown.Store(true)
+					}
 					return err
 				}
 			}
 			return nil
 		})
 	}
-	return isBad, group.Wait()
+	cause := group.Wait()
+	return isBad, cause
 }

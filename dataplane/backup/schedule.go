@@ -36,7 +36,8 @@ type Node interface {
 	RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool)
 }
 
-// Scheduler makes the backups of the map's schedule, while it is its node's turn. Run owns the mutable fields.
+// Scheduler makes the backups of the map's schedule. Every node runs one, but the map names a single node whose turn
+// it is, and passes the turn to the next node after a failure. Run owns the mutable fields.
 type Scheduler struct {
 	// BufferBytes is Options.BufferBytes for all backups. It must be set before Run.
 	BufferBytes int
@@ -53,6 +54,10 @@ type Scheduler struct {
 	readKeys func(path string) (Keys, error)
 	keyFile  string
 	keyReads chan struct{} // this semaphore is held while a read of keyFile runs or hangs
+
+	done    job       // the last job that succeeded
+	failed  job       // the last job that failed
+	retryAt time.Time // when failed may be attempted again
 }
 
 // job is a planned backup. A job that differs from the last one needs an attempt.
@@ -87,37 +92,49 @@ func (s *Scheduler) currentJob() (job, bool) {
 
 // Run makes backups until ctx is done. If several were missed, it makes up only for the latest.
 func (s *Scheduler) Run(ctx context.Context) {
-	var done, failed job
-	var retryAt time.Time
 	var unsent *partition.BackupReport
 	for wait.Sleep(ctx, checkInterval) {
-		switch j, isMine := s.currentJob(); {
-		case !isMine:
-			done = job{} // if the turn returns, another node may have left a failure in the map
-		case j == done, j == failed && time.Now().Before(retryAt):
-		default:
-			made, err := s.whileResponsible(ctx, j)
-			unsent = &partition.BackupReport{Node: s.node.Self(), URL: j.URL, Made: made}
-			switch {
-			case err == nil:
-				done = j
-			case ctx.Err() != nil, errors.Is(err, errSuperseded):
-				unsent = nil
-			default:
-				failed = j
-				retryAt = time.Now().Add(retryInterval)
-				text := err.Error()
-				unsent.Failure = strings.ToValidUTF8(text[:min(len(text), partition.MaxBackupText)], "")
-				s.failures.Inc()
-				s.log.Error("scheduled backup failed; the nodes retry in turn",
-					slog.String("backup", j.name), slog.Any("err", err))
-			}
+		j, isMine := s.currentJob()
+		if !isMine {
+			s.done = job{} // if the turn returns, another node may have left a failure in the map
+		} else if s.isDue(j) {
+			unsent = s.attempt(ctx, j)
 		}
 
-		if unsent != nil && s.report(ctx, *unsent) {
-			unsent = nil
+		if unsent != nil {
+			if isSettled := s.report(ctx, *unsent); isSettled {
+				unsent = nil
+			}
 		}
 	}
+}
+
+func (s *Scheduler) isDue(j job) bool {
+	awaitsRetry := j == s.failed && time.Now().Before(s.retryAt)
+	return j != s.done && !awaitsRetry
+}
+
+// attempt runs a job, and returns the report for the coordinators. An interrupted attempt has no report.
+func (s *Scheduler) attempt(ctx context.Context, j job) *partition.BackupReport {
+	made, err := s.makeWhileResponsible(ctx, j)
+	report := &partition.BackupReport{Node: s.node.Self(), URL: j.URL, Made: made}
+	if err == nil {
+		s.done = j
+		return report
+	}
+	if ctx.Err() != nil || errors.Is(err, errSuperseded) {
+		return nil
+	}
+
+	s.failed = j
+	s.retryAt = time.Now().Add(retryInterval)
+	s.failures.Inc()
+	s.log.Error("scheduled backup failed; the nodes retry in turn", slog.String("backup", j.name), slog.Any("err", err))
+
+	text := err.Error()
+	text = text[:min(len(text), partition.MaxBackupText)]
+	report.Failure = strings.ToValidUTF8(text, "") // the cut may have split a character
+	return report
 }
 
 func (s *Scheduler) report(ctx context.Context, r partition.BackupReport) (isSettled bool) {
@@ -128,14 +145,15 @@ func (s *Scheduler) report(ctx context.Context, r partition.BackupReport) (isSet
 
 var errSuperseded = errors.New("the schedule has changed, or it is another node's turn")
 
-// whileResponsible makes a backup, but gives up with errSuperseded if the schedule changes or the turn passes.
-func (s *Scheduler) whileResponsible(ctx context.Context, j job) (partition.LastBackup, error) {
+// makeWhileResponsible makes a backup, but gives up with errSuperseded if the schedule changes or the turn passes.
+func (s *Scheduler) makeWhileResponsible(ctx context.Context, j job) (partition.LastBackup, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer stop(nil)
 	watching.Go(func() {
 		for wait.Sleep(ctx, checkInterval) {
+			// Once the turn has passed, currentJob returns the zero job, whose schedule differs too.
 			if current, _ := s.currentJob(); current.BackupSchedule != j.BackupSchedule {
 				stop(errSuperseded)
 			}
@@ -218,17 +236,24 @@ func (s *Scheduler) makeAndPrune(
 	}
 
 	made = partition.LastBackup{Name: name, Time: m.Time.UnixMilli(), Bytes: m.Bytes}
+	return made, s.prune(ctx, r, schedule, cluster.ID, name)
+}
+
+// prune deletes the backups that the schedule no longer keeps, now that the named one is complete.
+func (s *Scheduler) prune(
+	ctx context.Context, r Repository, schedule partition.BackupSchedule, clusterID, name string,
+) error {
 	keep := Retention{Last: schedule.KeepLast, Daily: schedule.KeepDaily, Weekly: schedule.KeepWeekly}
-	pruned, err := r.Prune(ctx, cluster.ID, name, keep)
+	pruned, err := r.Prune(ctx, clusterID, name, keep)
 	if err != nil {
-		return made, fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
+		return fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
 	}
 	if pruned.Orphans > 0 {
 		s.log.Warn("backup URL has objects without a manifest; "+
 			"keeping them until it arrives, or until holdfast backup delete URL --orphans",
 			slog.String("backup", name), slog.Int64("bytes", pruned.KeptBytes))
 	}
-	return made, nil
+	return nil
 }
 
 // createOrOpen makes a backup, or returns the manifest of the existing one with that name.

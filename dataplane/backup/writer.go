@@ -39,7 +39,8 @@ var errUnmounted = errors.New("the files of the running backup are gone: " +
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// list names one of the two lists of pieces of a partition.
+// list names one of the two lists of pieces that a capture delivers for a partition: the chunks of its snapshot, or the
+// log entries that follow the snapshot.
 type list struct {
 	partition partition.ID
 	isEntries bool
@@ -85,15 +86,17 @@ func (w *writer) add(ctx context.Context, p capture.Piece) error {
 	case len(w.buffers[l]) >= w.sizes.block:
 		return w.pack(ctx, l)
 	case w.buffered > w.sizes.buffered:
-		return w.packAll(ctx, w.buffered/len(w.buffers)) // small blocks would make the manifest long
+		// Pack only the larger buffers, because small blocks would make the manifest long.
+		averageSize := w.buffered / len(w.buffers)
+		return w.packBuffers(ctx, averageSize)
 	}
 	return nil
 }
 
-// packAll turns each buffer of at least size bytes into a block.
-func (w *writer) packAll(ctx context.Context, size int) error {
+// packBuffers turns each buffer of at least minSize bytes into a block.
+func (w *writer) packBuffers(ctx context.Context, minSize int) error {
 	for l, buffer := range w.buffers {
-		if len(buffer) >= size {
+		if len(buffer) >= minSize {
 			if err := w.pack(ctx, l); err != nil {
 				return err
 			}
@@ -153,13 +156,16 @@ func (w *writer) nextObject() Object {
 
 // store waits until the previous object is stored, and then begins to store the current one.
 func (w *writer) store(ctx context.Context) error {
-	if err := w.wait(); err != nil || len(w.object) == 0 {
+	if err := w.wait(); err != nil {
 		return err
 	}
+	if len(w.object) == 0 {
+		return nil
+	}
 
-	// Check that the claim is still there. After an unmount, a Put would recreate the path below the empty mount point
-	// and fill the root disk.
-	_, err := w.bucket.Get(ctx, claimPath(w.id), 0, 0)
+	// Check that the claim, a file that the backup stored at its start, is still there. After an unmount, a Put would
+	// recreate the path below the empty mount point and fill the root disk.
+	_, err := w.bucket.Get(ctx, claimPath(w.id), 0 /* offset */, 0 /* size */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errUnmounted
 	}
@@ -188,7 +194,7 @@ func (w *writer) wait() (err error) {
 
 // flush stores all pieces.
 func (w *writer) flush(ctx context.Context) error {
-	if err := w.packAll(ctx, 0); err != nil {
+	if err := w.packBuffers(ctx, 0 /* minSize */); err != nil {
 		return err
 	}
 	if err := w.store(ctx); err != nil {

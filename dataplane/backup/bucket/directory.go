@@ -49,7 +49,8 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	err = datadir.WriteAndRename(ctx, f, path, data) // once ctx is done, the caller may have cleaned up
+	// Once ctx is done, the rename is skipped, because the caller may already have cleaned up after a failure.
+	err = datadir.WriteAndRename(ctx, f, path, data)
 	if err == nil {
 		return nil
 	}
@@ -62,9 +63,15 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 
 // makeDirectory is like os.MkdirAll, but syncs the new names.
 func makeDirectory(path string) error {
-	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path) {
+	_, err := os.Stat(path)
+	if err == nil {
+		return nil
+	}
+	isRoot := path == filepath.Dir(path)
+	if !errors.Is(err, fs.ErrNotExist) || isRoot {
 		return err
 	}
+
 	if err := makeDirectory(filepath.Dir(path)); err != nil {
 		return err
 	}
@@ -101,11 +108,14 @@ func (d directory) List(_ context.Context, dir string) (map[string]backup.File, 
 
 	files := map[string]backup.File{}
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil {
-			files[dir+e.Name()] = backup.File{Size: info.Size(), Modified: info.ModTime()}
-		} else if !errors.Is(err, fs.ErrNotExist) {
+		info, err := e.Info()
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // the file was deleted meanwhile
+		}
+		if err != nil {
 			return nil, err
 		}
+		files[dir+e.Name()] = backup.File{Size: info.Size(), Modified: info.ModTime()}
 	}
 	return files, nil
 }

@@ -50,22 +50,49 @@ func openS3(text string) (backup.Bucket, error) {
 		return nil, errors.New("the URL has a #, which would end it: write %23")
 	}
 
-	query, err := url.ParseQuery(u.RawQuery)
-	if len(query["region"]) > 1 || len(query["endpoint"]) > 1 {
-		return nil, errors.New("the URL repeats a parameter: want at most one endpoint and one region")
+	region, address, err := parseS3Query(u.RawQuery)
+	if err != nil {
+		return nil, err
 	}
-	region := cmp.Or(query.Get("region"), os.Getenv("AWS_REGION"))
-	address := cmp.Or(
+	client, err := newS3Client(address, region)
+	if err != nil {
+		return nil, err
+	}
+
+	prefix := strings.Trim(u.Path, "/")
+	if prefix != "" {
+		prefix += "/"
+	}
+	s := &s3{client: client, bucket: u.Host, prefix: prefix}
+
+	// Calls may hang, because the client reads credential files, and runs a credential_process, without a context.
+	return detach(s, "s3://"+s.bucket+"/"+s.prefix, callTimeout), nil
+}
+
+// parseS3Query returns the region and the address of the endpoint, from the URL's query or else from the environment.
+func parseS3Query(rawQuery string) (region, address string, _ error) {
+	query, err := url.ParseQuery(rawQuery)
+	isMalformed := err != nil // query still contains the valid parameters
+	if len(query["region"]) > 1 || len(query["endpoint"]) > 1 {
+		return "", "", errors.New("the URL repeats a parameter: want at most one endpoint and one region")
+	}
+
+	region = cmp.Or(query.Get("region"), os.Getenv("AWS_REGION"))
+	address = cmp.Or(
 		query.Get("endpoint"),
 		os.Getenv("AWS_ENDPOINT_URL_S3"),
 		os.Getenv("AWS_ENDPOINT_URL"),
 		"https://s3.amazonaws.com")
+
 	query.Del("region")
 	query.Del("endpoint")
-	if err != nil || len(query) > 0 {
-		return nil, errors.New("the URL has an unknown parameter: want only endpoint and region")
+	if isMalformed || len(query) > 0 {
+		return "", "", errors.New("the URL has an unknown parameter: want only endpoint and region")
 	}
+	return region, address, nil
+}
 
+func newS3Client(address, region string) (*minio.Client, error) {
 	if strings.ContainsAny(address, "@?#") { // the address may contain a secret
 		return nil, errors.New("the endpoint has a user, a query or a fragment: " +
 			"want https://HOST:PORT or http://HOST:PORT")
@@ -89,10 +116,7 @@ func openS3(text string) (backup.Bucket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", address, err)
 	}
-
-	s := &s3{client: client, bucket: u.Host, prefix: strings.TrimLeft(strings.Trim(u.Path, "/")+"/", "/")}
-	// The client reads credential files, and runs a credential_process, without a context.
-	return detach(s, "s3://"+s.bucket+"/"+s.prefix, callTimeout), nil
+	return client, nil
 }
 
 // retry sends a request until it succeeds, or the service rejects it permanently.
@@ -106,25 +130,29 @@ func (s *s3) retry(ctx context.Context, verb, name string, request func(context.
 	_, err := backoff.Retry(ctx, func() (none struct{}, err error) {
 		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
-		err = request(ctx)
-
-		switch s3Err := minio.ToErrorResponse(err); {
-		case s3Err.Code == minio.NoSuchKey:
-			err = backoff.Permanent(fs.ErrNotExist)
-		case s3Err.StatusCode == http.StatusRequestedRangeNotSatisfiable:
-			err = backoff.Permanent(io.ErrUnexpectedEOF)
-		case s3Err.StatusCode == http.StatusTooManyRequests,
-			s3Err.Code == "RequestTimeout", s3Err.Code == "IncompleteBody":
-			// Unlike other client errors, these are worth a retry.
-		case s3Err.StatusCode/100 == 4, s3Err.StatusCode == http.StatusInsufficientStorage:
-			err = backoff.Permanent(err)
-		}
-		return none, err
+		return none, classifyS3Error(request(ctx))
 	}, backoff.WithBackOff(delays), backoff.WithMaxTries(maxAttempts))
 	if err != nil {
 		return fmt.Errorf("%s s3://%s/%s%s: %w", verb, s.bucket, s.prefix, name, err)
 	}
 	return nil
+}
+
+// classifyS3Error marks the errors that a retry cannot cure as permanent, and translates those that backup.Bucket
+// specifies.
+func classifyS3Error(err error) error {
+	switch s3Err := minio.ToErrorResponse(err); {
+	case s3Err.Code == minio.NoSuchKey:
+		return backoff.Permanent(fs.ErrNotExist)
+	case s3Err.StatusCode == http.StatusRequestedRangeNotSatisfiable:
+		return backoff.Permanent(io.ErrUnexpectedEOF)
+	case s3Err.StatusCode == http.StatusTooManyRequests, s3Err.Code == "RequestTimeout", s3Err.Code == "IncompleteBody":
+		return err // unlike other client errors, these are worth a retry
+	case s3Err.StatusCode/100 == 4, s3Err.StatusCode == http.StatusInsufficientStorage:
+		return backoff.Permanent(err)
+	default:
+		return err
+	}
 }
 
 // Put implements backup.Bucket. The service compares the MD5 of what it receives.
@@ -139,7 +167,7 @@ func (s *s3) Put(ctx context.Context, name string, data []byte) error {
 // Get implements backup.Bucket.
 func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, error) {
 	if size == 0 {
-		return nil, nil
+		return nil, nil // HTTP cannot express an empty range
 	}
 
 	data := make([]byte, size)
@@ -158,7 +186,8 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 			return backoff.Permanent(io.ErrUnexpectedEOF)
 		}
 		if _, err := io.ReadFull(body, data); err != nil {
-			return errors.New("the response was cut short: " + err.Error()) // io.ErrUnexpectedEOF would mean a short file
+			// The error is not wrapped, because callers take io.ErrUnexpectedEOF to mean that the file is too short.
+			return errors.New("the response was cut short: " + err.Error())
 		}
 		return nil
 	})

@@ -1,7 +1,6 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -23,13 +22,14 @@ const progressInterval = 5 * time.Second
 // ErrComplete means that the restore is complete, although the call has not seen its last step succeed.
 var ErrComplete = errors.New("the restore is complete already")
 
-// run is one call of All. Several calls may work on the same restore.
-type run struct {
+// fullRestore is the state of one call of All. Several calls may work on the same restore.
+type fullRestore struct {
 	*Restore
-	id, previous   string // the IDs of the restore and of the one before
-	user, restorer *client.Client
-	tags           []string // one hash tag for each partition of the cluster
-	written        backup.Totals
+	id, previous string         // the IDs of the restore and of the one before
+	user         *client.Client // an ordinary client, which may not access keys during the restore
+	restorer     *client.Client // a client that sends the restore's ID, and is therefore admitted
+	tags         []string       // one hash tag for each partition of the cluster
+	written      backup.Totals
 }
 
 // All restores the backup into an empty cluster, or continues an earlier restore of it. Meanwhile the cluster
@@ -45,17 +45,20 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 	if err != nil {
 		return backup.Totals{}, err
 	}
-	state, err := r.choose(ctx, user, cluster.Restore)
+	state, err := r.resumeOrCreate(ctx, user, cluster.Restore)
 	if err != nil {
 		return backup.Totals{}, err
 	}
 	if !cluster.Restore.IsRunning() {
-		if err := cmp.Or(r.checkClusterVersion(cluster.ClusterVersion), r.checkSettings(cluster.Settings)); err != nil {
+		if err := r.checkClusterVersion(cluster.ClusterVersion); err != nil {
+			return backup.Totals{}, err
+		}
+		if err := r.checkSettings(cluster.Settings); err != nil {
 			return backup.Totals{}, err
 		}
 	}
 
-	u := run{
+	f := fullRestore{
 		Restore:  r,
 		id:       state.ID,
 		previous: cluster.Restore.ID,
@@ -63,27 +66,27 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 		tags:     hashTags(cluster.Settings.Partitions),
 	}
 	config := r.Client
-	config.Header = http.Header{"Holdfast-Restore": {u.id}}
-	if u.restorer, err = client.New(config); err != nil {
+	config.Header = http.Header{"Holdfast-Restore": {f.id}}
+	if f.restorer, err = client.New(config); err != nil {
 		return backup.Totals{}, err
 	}
-	defer u.restorer.Close()
+	defer f.restorer.Close()
 
 	if state.Phase == partition.RestoreChecking {
-		if err := u.begin(ctx); err != nil {
-			return u.written, u.explain(ctx, err)
+		if err := f.begin(ctx); err != nil {
+			return f.written, f.explain(ctx, err)
 		}
 	}
-	if err := u.writeAll(ctx, min(state.Partitions, len(r.Manifest.Partitions))); err != nil {
-		return u.written, u.explain(ctx, err)
+	if err := f.writeAll(ctx, min(state.Partitions, len(r.Manifest.Partitions))); err != nil {
+		return f.written, f.explain(ctx, err)
 	}
 
 	_, _ = firstKey(ctx, user, "") // this only waits until a node has received the new map
-	return u.written, nil
+	return f.written, nil
 }
 
 // explain adds the state of the cluster, and what the operator can do about it, to the error of a restore.
-func (u *run) explain(ctx context.Context, err error) error {
+func (f *fullRestore) explain(ctx context.Context, err error) error {
 	switch {
 	case errors.As(err, new(*backup.DamageError)):
 		return fmt.Errorf("%w. All other partitions are restored and verified, but the cluster serves no clients yet. "+
@@ -96,15 +99,18 @@ func (u *run) explain(ctx context.Context, err error) error {
 		return err
 	}
 
-	if ended := u.checkRunning(ctx); ended != nil {
+	if ended := f.checkRunning(ctx); ended != nil {
 		return ended
 	}
 	return fmt.Errorf("%w. The cluster serves no clients until the restore is complete: "+
 		"retry the command, and the restore continues", err)
 }
 
-// choose returns the restore to continue, or a new one. It looks for keys, so that a cluster in use is not disturbed.
-func (r *Restore) choose(ctx context.Context, user *client.Client, last partition.Restore) (partition.Restore, error) {
+// resumeOrCreate returns the restore to continue, or a new one. It looks for keys, so that a cluster in use is not
+// disturbed.
+func (r *Restore) resumeOrCreate(
+	ctx context.Context, user *client.Client, last partition.Restore,
+) (partition.Restore, error) {
 	switch {
 	case last.Phase == partition.RestoreUnknown:
 		return last, fmt.Errorf("%w: the map was recovered, so clients may have written "+
@@ -116,81 +122,94 @@ func (r *Restore) choose(ctx context.Context, user *client.Client, last partitio
 		return last, nil
 	}
 
-	err := checkEmpty(ctx, user, "")
-	if errors.Is(err, ErrRejected) && last.Phase == partition.RestoreComplete && last.Backup == r.Manifest.ID {
-		err = ErrComplete
+	if err := checkEmpty(ctx, user, ""); err != nil {
+		isRestored := last.Phase == partition.RestoreComplete && last.Backup == r.Manifest.ID
+		if isRestored && errors.Is(err, ErrRejected) {
+			return last, ErrComplete
+		}
+		return last, err
 	}
-	return partition.Restore{ID: rand.Text(), Phase: partition.RestoreChecking}, err
+	return partition.Restore{ID: rand.Text(), Phase: partition.RestoreChecking}, nil
 }
 
 // checkSettings rejects a cluster that survives fewer failures than the backup's did.
-func (r *Restore) checkSettings(has partition.Settings) error {
-	had := r.Manifest.Settings
-	if had.ReplicationFactor == 0 {
+func (r *Restore) checkSettings(target partition.Settings) error {
+	source := r.Manifest.Settings
+	if source.ReplicationFactor == 0 {
 		return fmt.Errorf("%w: the manifest has no settings, so it is in an earlier format; "+
 			`restore its keys with --prefix ""`, ErrRejected)
 	}
-	if r.AllowsWeaker || (has.ReplicationFactor >= had.ReplicationFactor && has.MinInSync >= had.MinInSync) {
+	isAsDurable := target.ReplicationFactor >= source.ReplicationFactor && target.MinInSync >= source.MinInSync
+	if r.AllowsWeaker || isAsDurable {
 		return nil
 	}
 	return fmt.Errorf("%w: the backup's cluster had replication-factor %d and min-in-sync %d, "+
 		"and this one has %d and %d. "+
 		"Raise them with holdfast settings set, or add --allow-weaker",
-		ErrRejected, had.ReplicationFactor, had.MinInSync, has.ReplicationFactor, has.MinInSync)
+		ErrRejected, source.ReplicationFactor, source.MinInSync, target.ReplicationFactor, target.MinInSync)
 }
 
-func (u *run) step(ctx context.Context, phase partition.RestorePhase, partitions int) error {
-	return u.Step(ctx, partition.RestoreStep{
-		Restore:  partition.Restore{Backup: u.Manifest.ID, Partitions: partitions, ID: u.id, Phase: phase},
-		Previous: u.previous,
+// step has the coordinators record the phase of the restore, and how many partitions are complete.
+func (f *fullRestore) step(ctx context.Context, phase partition.RestorePhase, partitions int) error {
+	return f.Step(ctx, partition.RestoreStep{
+		Restore:  partition.Restore{Backup: f.Manifest.ID, Partitions: partitions, ID: f.id, Phase: phase},
+		Previous: f.previous,
 	})
 }
 
 // checkRunning returns an error if a node knows that the restore has ended.
-func (u *run) checkRunning(ctx context.Context) error {
-	cluster, err := u.user.Cluster(ctx)
+func (f *fullRestore) checkRunning(ctx context.Context) error {
+	cluster, err := f.user.Cluster(ctx)
 	if err != nil {
-		return nil
+		return nil // without a response, the restore counts as running
 	}
 
-	switch now := cluster.Restore; {
-	case now.ID != u.id && now.ID != u.previous && now.IsRunning():
+	switch current := cluster.Restore; {
+	case current.ID != f.id && current.ID != f.previous && current.IsRunning():
 		return errors.New("another restore has replaced this one, " +
 			"for example because an unsafe recovery has lost restored keys; retry the command")
-	case now.ID != u.id, now.Admits(u.id):
+	case current.ID != f.id: // the node may not have received the map with this restore yet
 		return nil
-	case now.Phase == partition.RestoreComplete:
+	case current.Admits(f.id):
+		return nil
+	case current.Phase == partition.RestoreComplete:
 		return ErrComplete
 	default:
-		return fmt.Errorf("the restore cannot continue, because it is in the phase %q", now.Phase)
+		return fmt.Errorf("the restore cannot continue, because it is in the phase %q", current.Phase)
 	}
 }
 
-func (u *run) newBatcher() batcher { return batcher{client: u.restorer, mayRetry: u.checkRunning} }
+func (f *fullRestore) newBatcher() batcher {
+	return batcher{client: f.restorer, checkRetry: f.checkRunning}
+}
 
 // begin closes the cluster to its clients, and opens it again if a client has written a key by then.
-func (u *run) begin(ctx context.Context) error {
-	if err := u.step(ctx, partition.RestoreChecking, 0); err != nil {
+func (f *fullRestore) begin(ctx context.Context) error {
+	if err := f.step(ctx, partition.RestoreChecking, 0 /* partitions */); err != nil {
 		return err
 	}
-	if err := u.fenceClients(ctx); err != nil {
+	if err := f.fenceClients(ctx); err != nil {
 		return err
 	}
 
-	err := checkEmpty(ctx, u.restorer, "")
+	err := checkEmpty(ctx, f.restorer, "")
 	if errors.Is(err, ErrRejected) {
-		return cmp.Or(u.step(context.WithoutCancel(ctx), partition.RestoreRejected, 0), err)
+		errReopen := f.step(context.WithoutCancel(ctx), partition.RestoreRejected, 0 /* partitions */)
+		if errReopen != nil {
+			return errReopen
+		}
 	}
 	return err
 }
 
 // fenceClients commits an entry without a key in each partition, in an epoch of the restore. Any write by a
 // client is then committed before that entry, or never. The entry also waits for the locks of transactions.
-func (u *run) fenceClients(ctx context.Context) error {
-	b := u.newBatcher()
+func (f *fullRestore) fenceClients(ctx context.Context) error {
+	b := f.newBatcher()
+	// Storing the result of a random idempotency key produces such an entry.
 	result := capture.Remembered{TTL: time.Second}
 	_, _ = rand.Read(result.ID[:]) // it never fails
-	for _, tag := range u.tags {
+	for _, tag := range f.tags {
 		if err := b.remember(ctx, tag, result); err != nil {
 			return err
 		}
@@ -198,43 +217,37 @@ func (u *run) fenceClients(ctx context.Context) error {
 	return b.flush(ctx)
 }
 
-// writeAll writes the keys of the partitions from first on, verifies all keys, writes the results, and ends the
-// restore unless partitions are damaged. The results come last, because they expire soon.
-func (u *run) writeAll(ctx context.Context, first int) error {
-	count := len(u.Manifest.Partitions)
-	if err := u.step(ctx, partition.RestoreWriting, first); err != nil {
+// writeAll writes the keys of the partitions from first on, verifies all keys, writes the results of idempotency keys,
+// and ends the restore unless partitions are damaged. The results come last, because they expire soon.
+func (f *fullRestore) writeAll(ctx context.Context, first int) error {
+	count := len(f.Manifest.Partitions)
+	if err := f.step(ctx, partition.RestoreWriting, first); err != nil {
 		return err
 	}
 
-	began := time.Now()
-	all := newPasses(u.Restore, u.newBatcher())
-	p := progress{run: u, complete: first, isDone: make([]bool, count), recordedAt: began}
-	err := all.run(ctx, stageKeys, first, func(ctx context.Context, b batcher, id partition.ID) error {
-		err := u.writeKeys(ctx, b, id, selection{}, &u.written)
-		if err == nil {
-			p.add(ctx, id)
-		}
-		return err
-	})
-	if err == nil {
-		err = u.verify(ctx, all, first, began)
-	}
+	all := newPasses(f.Restore, f.newBatcher())
+	complete, errKeys := f.writeAndVerifyKeys(ctx, all, first)
 
 	// Record the progress even after a failure. The step also keeps BeforeEnd from running after another call has
 	// ended the restore.
-	err = cmp.Or(err, u.step(context.WithoutCancel(ctx), partition.RestoreWriting, p.complete))
-	if err != nil {
-		return err
+	errStep := f.step(context.WithoutCancel(ctx), partition.RestoreWriting, complete)
+	if errKeys != nil {
+		return errKeys
 	}
-	if u.BeforeEnd != nil {
-		if err := u.BeforeEnd(ctx); err != nil {
+	if errStep != nil {
+		return errStep
+	}
+
+	if f.BeforeEnd != nil {
+		if err := f.BeforeEnd(ctx); err != nil {
 			return err
 		}
 	}
 
-	if u.timeLeft(time.Duration(entry.IdempotencyRetention)*time.Millisecond) > 0 {
-		err := all.run(ctx, stageResults, 0, func(ctx context.Context, b batcher, id partition.ID) error {
-			return u.writeResults(ctx, b, id, u.tags, &u.written)
+	mayHaveLiveResults := f.timeLeft(time.Duration(entry.IdempotencyRetention)*time.Millisecond) > 0
+	if mayHaveLiveResults {
+		err := all.run(ctx, stageResults, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
+			return f.writeResults(ctx, b, id, f.tags, &f.written)
 		})
 		if err != nil {
 			return err
@@ -244,12 +257,30 @@ func (u *run) writeAll(ctx context.Context, first int) error {
 		return all.damage
 	}
 
-	return u.step(ctx, partition.RestoreComplete, count)
+	return f.step(ctx, partition.RestoreComplete, count)
+}
+
+// writeAndVerifyKeys writes the keys of the partitions from first on, and verifies all keys. Even after an error, all
+// partitions before complete are written.
+func (f *fullRestore) writeAndVerifyKeys(ctx context.Context, all *passes, first int) (complete int, err error) {
+	began := time.Now()
+	p := progress{run: f, complete: first, isDone: make([]bool, len(f.Manifest.Partitions)), recordedAt: began}
+	err = all.run(ctx, stageKeys, first, func(ctx context.Context, b batcher, id partition.ID) error {
+		if err := f.writeKeys(ctx, b, id, selection{}, &f.written); err != nil {
+			return err
+		}
+		p.add(ctx, id)
+		return nil
+	})
+	if err != nil {
+		return p.complete, err
+	}
+	return p.complete, f.verify(ctx, all, first, began)
 }
 
 // progress counts the partitions whose keys are restored. Its methods are safe for concurrent use.
 type progress struct {
-	run *run
+	run *fullRestore
 
 	mu         sync.Mutex
 	isDone     []bool

@@ -33,8 +33,8 @@ type batcher struct {
 	check func([]client.OpResult) error
 	// keepsValues makes put skip keys that already have a value.
 	keepsValues bool
-	// mayRetry, if set, returns an error if a batch that has failed can never succeed.
-	mayRetry func(context.Context) error
+	// checkRetry, if set, returns an error if a batch that has failed can never succeed.
+	checkRetry func(context.Context) error
 	// added, if set, counts the operations.
 	added *atomic.Int64
 	// kept, if set, counts the keys that put has skipped.
@@ -100,21 +100,29 @@ func (b *batcher) flush(ctx context.Context) error {
 		cancel()
 		b.countKept(results)
 
-		switch {
-		case err == nil && b.check != nil:
-			return b.check(results)
-		case err == nil, len(results) > 0 && !slices.ContainsFunc(results, hasFailed):
+		if err == nil {
+			if b.check != nil {
+				return b.check(results)
+			}
 			return nil
+		}
+
+		switch {
+		case len(results) > 0 && !slices.ContainsFunc(results, needsRetry):
+			return nil // all rejections were expected
 		case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrPermissionDenied):
 			return err
 		case time.Since(began) > batchRetryTimeout:
 			return fmt.Errorf("the cluster has not accepted a batch for %v: %w", batchRetryTimeout, err)
-		case len(results) > 0 && b.check == nil: // a client may have changed the other keys since
-			operations = failedOf(operations, results)
+		case len(results) > 0 && b.check == nil:
+			// Retry only what has failed, because a client may have changed the other keys since.
+			operations = failedOperations(operations, results)
+		default:
+			// Retry the whole batch, because its outcome is unknown, or because check needs all results at once.
 		}
 
-		if b.mayRetry != nil {
-			if err := b.mayRetry(ctx); err != nil {
+		if b.checkRetry != nil {
+			if err := b.checkRetry(ctx); err != nil {
 				return err
 			}
 		}
@@ -133,19 +141,19 @@ func (b *batcher) countKept(results []client.OpResult) {
 	}
 }
 
-func failedOf(operations []client.Op, results []client.OpResult) (failed []client.Op) {
+func failedOperations(operations []client.Op, results []client.OpResult) (failed []client.Op) {
 	for i, r := range results {
-		if hasFailed(r) {
+		if needsRetry(r) {
 			failed = append(failed, operations[i])
 		}
 	}
 	return failed
 }
 
-// hasFailed reports whether an operation must be retried. A key that kept its existing value, whether a client's or
+// needsRetry reports whether an operation has failed. A key that kept its existing value, whether a client's or
 // that of an earlier attempt, has not failed. Neither has a second result for one Idempotency-Key, which two
-// different transactions may have stored in two homes.
-func hasFailed(r client.OpResult) bool {
+// different transactions may have stored in two partitions.
+func needsRetry(r client.OpResult) bool {
 	var rejection *client.Error
 	if errors.As(r.Err, &rejection) && rejection.Code == "idempotency-key-reused" {
 		return false

@@ -18,7 +18,7 @@ import (
 // ErrDiffers means that the contents of a cluster differ from those of a backup.
 var ErrDiffers = errors.New("the restored cluster differs from the backup")
 
-// unknownAge is the age of the values that another call has written.
+// unknownAge stands for the age of the values that another call has written. It is so high that any may have expired.
 const unknownAge = 100 * 365 * 24 * time.Hour
 
 // keyCounts counts the keys without and with a TTL.
@@ -29,13 +29,16 @@ func (r *Restore) compareKeys(
 	ctx context.Context, b batcher, id partition.ID, s selection,
 	compare func(got *client.Value, want capture.Value) error,
 ) (counts keyCounts, err error) {
-	var want []capture.Value
-	b.check = func(results []client.OpResult) (err error) {
-		for i := 0; i < len(results) && err == nil; i++ {
-			err = compare(results[i].Value, want[i])
-		}
+	var want []capture.Value // the values whose reads are pending, in order
+	b.check = func(results []client.OpResult) error {
+		batch := want[:len(results)]
 		want = want[len(results):]
-		return err
+		for i := range results {
+			if err := compare(results[i].Value, batch[i]); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 
 	_, err = r.read(ctx, id, s, func(key string, v capture.Value) error {
@@ -58,38 +61,58 @@ func (r *Restore) compareKeys(
 // verify compares value, format and TTL of each key with the cluster. It writes a partition that differs once more,
 // because the recorded progress would keep a retried command from doing so. Then it checks that the cluster has no
 // other keys. This call has written the partitions from first on, since began.
-func (u *run) verify(ctx context.Context, p *passes, first int, began time.Time) error {
+func (f *fullRestore) verify(ctx context.Context, p *passes, first int, began time.Time) error {
 	var lasting, expiring atomic.Int64
-	err := p.run(ctx, stageVerification, 0, func(ctx context.Context, b batcher, id partition.ID) error {
+	err := p.run(ctx, stageVerification, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
 		compare := func(got *client.Value, want capture.Value) error {
 			if int(id) < first {
 				return compareValue(got, want, unknownAge)
 			}
 			return compareValue(got, want, time.Since(began)*11/10) // clock rates may differ by 10 %
 		}
-		counts, err := u.compareKeys(ctx, b, id, selection{}, compare)
-		if errors.Is(err, ErrDiffers) {
-			if err = u.writeKeys(ctx, b, id, selection{}, new(backup.Totals)); err == nil {
-				counts, err = u.compareKeys(ctx, b, id, selection{}, compare)
-			}
-		}
+		counts, err := f.compareOrRewrite(ctx, b, id, compare)
 		lasting.Add(counts.lasting)
 		expiring.Add(counts.expiring)
 		return err
 	})
-	if err != nil || p.damage != nil { // a damaged partition has an unknown number of keys
+	if err != nil {
 		return err
 	}
+	if p.damage != nil {
+		return nil // a damaged partition has an unknown number of keys
+	}
+	return f.checkNoExtraKeys(ctx, keyCounts{lasting: lasting.Load(), expiring: expiring.Load()})
+}
 
-	for item, err := range u.restorer.List(ctx, "", client.PageSize(10_000)) {
+// compareOrRewrite compares a partition with the cluster. If they differ, it writes and compares it once more.
+func (f *fullRestore) compareOrRewrite(
+	ctx context.Context, b batcher, id partition.ID, compare func(got *client.Value, want capture.Value) error,
+) (keyCounts, error) {
+	counts, err := f.compareKeys(ctx, b, id, selection{}, compare)
+	if !errors.Is(err, ErrDiffers) {
+		return counts, err
+	}
+
+	var uncounted backup.Totals
+	if err := f.writeKeys(ctx, b, id, selection{}, &uncounted); err != nil {
+		return counts, err
+	}
+	return f.compareKeys(ctx, b, id, selection{}, compare)
+}
+
+// checkNoExtraKeys returns ErrDiffers if the cluster contains more keys of either kind than the backup.
+func (f *fullRestore) checkNoExtraKeys(ctx context.Context, want keyCounts) error {
+	var got keyCounts
+	for item, err := range f.restorer.List(ctx, "", client.PageSize(10_000)) {
 		if err != nil {
 			return err
 		}
-		left := &lasting
 		if item.HasTTL {
-			left = &expiring
+			got.expiring++
+		} else {
+			got.lasting++
 		}
-		if left.Add(-1) < 0 {
+		if got.expiring > want.expiring || got.lasting > want.lasting {
 			return fmt.Errorf("%w: it has more keys", ErrDiffers)
 		}
 	}
@@ -104,7 +127,7 @@ func compareValue(got *client.Value, want capture.Value, age time.Duration) erro
 	difference := ""
 	switch {
 	case got == nil && want.TTL > 0 && want.TTL <= age:
-		return nil
+		return nil // the value may have expired
 	case got == nil:
 		difference = "is missing"
 	case !bytes.Equal(got.Data, want.Value):
@@ -112,10 +135,18 @@ func compareValue(got *client.Value, want capture.Value, age time.Duration) erro
 	case got.ContentType != wantType || got.ContentEncoding != want.Format.ContentEncoding():
 		difference = fmt.Sprintf("has the type %q and the encoding %q, want %q",
 			got.ContentType, got.ContentEncoding, want.Format)
-	case (got.ExpiresIn == 0) != (want.TTL == 0) || got.ExpiresIn > want.TTL || got.ExpiresIn < want.TTL-age:
+	case !isPlausibleTTL(got.ExpiresIn, want.TTL, age):
 		difference = fmt.Sprintf("expires in %v, and had %v left", got.ExpiresIn, want.TTL)
 	default:
 		return nil
 	}
 	return fmt.Errorf("%w: the key %q %s", ErrDiffers, want.Key, difference)
+}
+
+// isPlausibleTTL reports whether got can remain of a TTL that was written at most age ago. Zero means no TTL.
+func isPlausibleTTL(got, written, age time.Duration) bool {
+	if got == 0 || written == 0 {
+		return got == written
+	}
+	return written-age <= got && got <= written
 }

@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
@@ -41,14 +40,14 @@ type Restore struct {
 
 // checkClusterVersion rejects a cluster whose nodes may misread the backup's keys. For example, those of cluster
 // version 2 mistake a set for a string.
-func (r *Restore) checkClusterVersion(has partition.ClusterVersion) error {
-	if r.AllowsWeaker || has >= r.Manifest.ClusterVersion {
+func (r *Restore) checkClusterVersion(target partition.ClusterVersion) error {
+	if r.AllowsWeaker || target >= r.Manifest.ClusterVersion {
 		return nil
 	}
 	return fmt.Errorf("%w: the backup has cluster version %d, and this cluster has %d, "+
 		"so its nodes may misread values. "+
 		"Upgrade it and run holdfast upgrade finish, or add --allow-weaker",
-		ErrRejected, r.Manifest.ClusterVersion, has)
+		ErrRejected, r.Manifest.ClusterVersion, target)
 }
 
 // firstKey returns the first key with a prefix, or "".
@@ -61,8 +60,10 @@ func firstKey(ctx context.Context, c *client.Client, prefix string) (string, err
 
 func checkEmpty(ctx context.Context, c *client.Client, prefix string) error {
 	switch key, err := firstKey(ctx, c, prefix); {
-	case err != nil || key == "":
+	case err != nil:
 		return err
+	case key == "":
+		return nil
 	case prefix == "":
 		return fmt.Errorf("%w: the cluster is not empty: it has the key %q. "+
 			"Use a new cluster, or restore a --prefix", ErrRejected, key)
@@ -81,7 +82,7 @@ func (r *Restore) read(
 ) (totals backup.Totals, err error) {
 	prefix := []byte(s.prefix)
 	if only, isInOne := partition.OfPrefix(prefix, len(r.Manifest.Partitions)); isInOne && id != only {
-		return totals, nil
+		return totals, nil // a hash tag in the prefix confines the keys to another partition
 	}
 
 	err = r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Value: func(v capture.Value) error {
@@ -113,17 +114,19 @@ const clockMargin = 5 * time.Minute
 
 // timeLeft returns how long a client may still retry a request whose result had a TTL at the backup's point in time.
 func (r *Restore) timeLeft(ttl time.Duration) time.Duration {
-	return (ttl - max(0, time.Since(r.Manifest.Time)-clockMargin)).Truncate(time.Millisecond)
+	age := max(0, time.Since(r.Manifest.Time)-clockMargin)
+	return (ttl - age).Truncate(time.Millisecond)
 }
 
-// writeResults writes the results of a partition that a client may still ask for. tags holds a hash tag for each
-// partition of the cluster.
+// writeResults writes a partition's results of idempotency keys, as far as clients may still retry their requests.
+// tags holds a hash tag for each partition of the cluster.
 func (r *Restore) writeResults(
 	ctx context.Context, b batcher, id partition.ID, tags []string, written *backup.Totals,
 ) error {
 	var own backup.Totals
 	err := r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Remembered: func(m capture.Remembered) error {
-		if m.TTL = r.timeLeft(m.TTL); m.TTL <= 0 {
+		m.TTL = r.timeLeft(m.TTL)
+		if m.TTL <= 0 {
 			return nil
 		}
 		own.Results++
@@ -148,78 +151,4 @@ func hashTags(partitions int) []string {
 		}
 	}
 	return tags
-}
-
-// Existing determines what Prefix does if the cluster already contains keys with the prefix.
-type Existing uint8
-
-// These are the choices. Only OverwriteExisting replaces a value: the others write each key on the condition that it is
-// absent, which its primary checks.
-const (
-	RejectExisting Existing = iota
-	KeepExisting
-	OverwriteExisting
-)
-
-// Prefix restores the keys that begin with prefix into a cluster that is serving clients, replacing the prefix with
-// to. It never deletes a key. selected counts the matching keys in the backup, and kept counts those that were not
-// written because they already had a value.
-//
-// At the end, Prefix checks that each key exists. It skips this check with KeepExisting, because clients are using
-// those keys: some expire or are deleted in the meantime, and a retry would bring them back.
-func (r *Restore) Prefix(
-	ctx context.Context, prefix, to string, existing Existing,
-) (selected backup.Totals, kept int64, err error) {
-	c, err := client.New(r.Client)
-	if err != nil {
-		return selected, kept, err
-	}
-	defer c.Close()
-
-	cluster, err := c.Cluster(ctx)
-	if err != nil {
-		return selected, kept, err
-	}
-	if err := r.checkClusterVersion(cluster.ClusterVersion); err != nil {
-		return selected, kept, err
-	}
-	if existing == RejectExisting {
-		if err := checkEmpty(ctx, c, to); err != nil {
-			return selected, kept, err
-		}
-	}
-
-	s := selection{prefix, to}
-	began := time.Now()
-	var keptKeys atomic.Int64
-	p := newPasses(r, batcher{client: c, keepsValues: existing != OverwriteExisting, kept: &keptKeys})
-	err = p.run(ctx, stageKeys, 0, func(ctx context.Context, b batcher, id partition.ID) error {
-		return r.writeKeys(ctx, b, id, s, &selected)
-	})
-	kept = keptKeys.Load()
-
-	if err == nil && existing != KeepExisting {
-		err = p.run(ctx, stageVerification, 0, func(ctx context.Context, b batcher, id partition.ID) error {
-			_, err := r.compareKeys(ctx, b, id, s, func(got *client.Value, want capture.Value) error {
-				if got != nil { // a client may have written any value
-					return nil
-				}
-				return compareValue(nil, want, time.Since(began))
-			})
-			return err
-		})
-	}
-
-	if errors.Is(err, ErrDiffers) {
-		err = fmt.Errorf("%w: the cluster has lost it, or a client has deleted it", err)
-	}
-	switch {
-	case err != nil && existing == RejectExisting:
-		err = fmt.Errorf("%w. Some keys may be restored: retry the command with --missing", err)
-	case err != nil:
-		err = fmt.Errorf("%w. Some keys may be restored: retry the command", err)
-	case p.damage != nil:
-		err = fmt.Errorf("%w. The keys of all other partitions are restored", p.damage)
-	}
-	return selected, kept, err
 }

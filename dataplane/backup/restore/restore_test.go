@@ -70,7 +70,7 @@ func TestPassContinuesAfterDamageAndShowsProgress(t *testing.T) {
 			Manifest: &backup.Manifest{Partitions: make([]backup.Partition, 64)},
 			Progress: func(p Progress) { seen = append(seen, p) },
 		}, batcher{})
-		err := p.run(t.Context(), stageKeys, 0, func(ctx context.Context, b batcher, id partition.ID) error {
+		err := p.run(t.Context(), stageKeys, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
 			b.put(ctx, "k", capture.Value{})
 			if id == 5 {
 				<-time.After(progressInterval + time.Second)
@@ -255,7 +255,7 @@ func TestBatchOfEndedRestoreIsNotRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	b := batcher{client: c, mayRetry: func(context.Context) error { return ErrComplete }}
+	b := batcher{client: c, checkRetry: func(context.Context) error { return ErrComplete }}
 	if err := errors.Join(b.put(t.Context(), "a", capture.Value{}), b.flush(t.Context())); !errors.Is(err, ErrComplete) {
 		t.Errorf("got %v, want %v", err, ErrComplete)
 	}

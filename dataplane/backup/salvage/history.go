@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// storedCopy is a copy with its directory.
+// storedCopy is what remains of one replica, its file and its WAL entries, together with its data directory.
 type storedCopy struct {
 	*storage.Copy
 	dir *storage.Remains
@@ -52,11 +52,11 @@ func (c storedCopy) hasData() bool { return len(c.Runs)+len(c.States) > 0 }
 
 // history is a partition's log, as far as it can be reconstructed. As in a takeover, the newest log wins.
 type history struct {
-	all           []storedCopy
+	all           []storedCopy             // every copy; those of one directory are in order, the oldest first
 	copies        []storedCopy             // the copies that count
 	obsolete      []storedCopy             // the copies with data of another lineage
 	configuration *partition.Configuration // the newest one, or nil
-	head          entry.Position
+	head          entry.Position           // the newest position that any of copies has reached
 	// reach maps each epoch to a sequence up to which the epoch's entries are known to lead to head.
 	reach   map[partition.Epoch]uint64
 	entries []*entry.Entry // the log in order; entries up to gap are a guess
@@ -73,17 +73,20 @@ func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 		if end := c.end(); h.head.Less(end) {
 			h.head = end
 		}
+		if !c.isTrusted() {
+			continue
+		}
 		for _, p := range c.applied() {
-			if c.isTrusted() {
-				h.confirm(p)
-				h.commit = max(h.commit, p.Sequence)
-			}
+			h.confirm(p)
+			h.commit = max(h.commit, p.Sequence)
 		}
 	}
 	h.confirm(h.head)
 
 	h.chooseEntries()
-	h.warning = cmp.Or(h.warning, h.warningAboutEnd(dirs))
+	if h.warning == "" {
+		h.warning = h.warningAboutEnd(dirs)
+	}
 	if h.warning == "" {
 		h.commit = max(h.commit, h.sharedSequence())
 	}
@@ -133,10 +136,9 @@ func (h *history) chooseCopies(copies []storedCopy) {
 	}
 }
 
-// chooseEntries follows the log backwards from head. Two logs with the same position are equal up to that
-// position, so any copy may supply an entry, or show which entry precedes it.
-func (h *history) chooseEntries() {
-	// Index the entries of all copies, with the predecessor of each where an unbroken run shows it.
+// indexEntries returns the entries of all copies, with the predecessor of each where an unbroken run shows it. It sets
+// the warning if two copies disagree about an entry.
+func (h *history) indexEntries() (map[entry.Position]*entry.Entry, map[entry.Position]entry.Position) {
 	byPosition := map[entry.Position]*entry.Entry{}
 	previous := map[entry.Position]entry.Position{}
 	for _, c := range h.copies {
@@ -144,7 +146,7 @@ func (h *history) chooseEntries() {
 			latest := map[uint64]entry.Position{}
 			for _, e := range run {
 				same := byPosition[e.Position]
-				if same != nil && partitionfile.NextHash(0, same) != partitionfile.NextHash(0, e) {
+				if same != nil && entryHash(same) != entryHash(e) {
 					h.warning = fmt.Sprintf("the copies differ in entry %d", e.Sequence)
 				}
 				byPosition[e.Position] = e
@@ -155,6 +157,15 @@ func (h *history) chooseEntries() {
 			}
 		}
 	}
+	return byPosition, previous
+}
+
+func entryHash(e *entry.Entry) uint64 { return partitionfile.NextHash(0, e) }
+
+// chooseEntries follows the log backwards from head. Two logs with the same position are equal up to that
+// position, so any copy may supply an entry, or show which entry precedes it.
+func (h *history) chooseEntries() {
+	byPosition, previous := h.indexEntries()
 
 	// Pick at most one entry per sequence. The gap moves back only while the entries are confirmed and consecutive.
 	newestFirst := slices.SortedFunc(maps.Keys(byPosition), func(a, b entry.Position) int {
@@ -201,7 +212,7 @@ func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 	}
 
 	minInSync := h.configuration.MinInSync
-	hasWitness := false
+	hasIntactHolder := false
 	unknown := map[partition.NodeID]bool{}
 	for _, r := range h.holders() {
 		i := slices.IndexFunc(dirs, func(d *storage.Remains) bool { return d.Store == r.Store })
@@ -210,7 +221,7 @@ func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 		}
 		minInSync = min(minInSync, dirs[i].Settings.MinInSync)
 		if hasEnd, wasComplete := h.endOf(r); hasEnd && wasComplete {
-			hasWitness = true
+			hasIntactHolder = true
 		} else {
 			unknown[r.Node] = true
 		}
@@ -221,7 +232,7 @@ func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 		}
 	}
 
-	if !hasWitness || len(unknown) >= max(1, minInSync) {
+	if !hasIntactHolder || len(unknown) >= max(1, minInSync) {
 		return fmt.Sprintf("the WALs of %v may have lost later writes", slices.Sorted(maps.Keys(unknown)))
 	}
 	return ""
@@ -261,8 +272,8 @@ func (h *history) sharedSequence() uint64 {
 	return shared
 }
 
-// isCommitted reports whether the writes of an entry have taken effect. The writes of a Finish always have, because
-// their Decide committed them.
+// isCommitted reports whether the writes of an entry have taken effect. Those of a Finish entry always have, because
+// it only applies a transaction whose commit was already decided.
 func (h *history) isCommitted(sequence uint64) bool {
 	if sequence <= h.commit {
 		return true

@@ -8,22 +8,26 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// transactions returns the locks and commit records at head. Unless areAll is true, those up to gap are a guess.
-func (h *history) transactions() (u entry.Unfinished, areAll bool) {
-	u, after, areAll := h.flushedTransactions()
+// A transaction across partitions leaves a lock with its pending writes in each participant, until a Finish entry
+// releases the lock. Its home, the partition that decides it, keeps a commit record if it has committed.
+
+// transactions returns the locks and commit records at the end of the log. Unless isComplete is true, those that
+// precede the log's last missing entry are a guess.
+func (h *history) transactions() (u entry.Unfinished, isComplete bool) {
+	u, after, isComplete := h.flushedTransactions()
 	for _, e := range h.entries {
 		if e.Sequence > after {
 			u.Apply(e)
 		}
 	}
-	return u, areAll
+	return u, isComplete
 }
 
 // flushedTransactions returns the locks and commit records as of a sequence. It prefers a file that contains all of
 // them and that the log continues without a gap. Otherwise it uses the newest file.
-func (h *history) flushedTransactions() (u entry.Unfinished, sequence uint64, areAll bool) {
+func (h *history) flushedTransactions() (u entry.Unfinished, sequence uint64, isComplete bool) {
 	if h.gap == 0 {
-		return nil, 0, true
+		return nil, 0, true // the log is complete, so no file is needed
 	}
 
 	for i, f := range h.files() {
@@ -56,10 +60,10 @@ func (s *Source) readDecisions(ctx context.Context) (*decisions, error) {
 		uncommitted: map[entry.TransactionID]bool{},
 		isKnown:     map[partition.ID]bool{},
 	}
-	err := s.eachHistory(ctx, nil, func(id partition.ID, h *history) error {
-		u, areAll := h.transactions()
+	err := s.eachHistory(ctx, nil /* only */, func(id partition.ID, h *history) error {
+		u, isComplete := h.transactions()
 		d.records[id] = u.Decisions()
-		d.isKnown[id] = areAll && h.warning == ""
+		d.isKnown[id] = isComplete && h.warning == ""
 		for _, record := range d.records[id] {
 			d.uncommitted[record.ID] = u[record.ID].Sequence > h.commit
 		}
@@ -80,7 +84,7 @@ func (m *merger) resolveLocks(u entry.Unfinished, later map[string]*entry.Entry)
 			return err
 		}
 
-		// A later write shows that the Finish of a guessed lock is in a gap.
+		// A later write of a key shows that its lock was released by an entry that is lost.
 		isLocked := func(key []byte) bool {
 			return later[string(key)] == nil || later[string(key)].Sequence < e.Sequence
 		}

@@ -24,14 +24,18 @@ type fileState struct {
 func (h *history) files() (files []fileState) {
 	for _, c := range h.copies {
 		for _, s := range c.States {
-			files = append(files, fileState{s, cmp.Or(s.Meta.Applied.Sequence, c.Flushed.Sequence), c.isTrusted()})
+			sequence := s.Meta.Applied.Sequence
+			if sequence == 0 { // the meta record may be lost, so rely on the last flush that the WAL records
+				sequence = c.Flushed.Sequence
+			}
+			files = append(files, fileState{SalvagedState: s, sequence: sequence, isTrusted: c.isTrusted()})
 		}
 	}
 	slices.SortStableFunc(files, func(a, b fileState) int { return cmp.Compare(b.sequence, a.sequence) })
 	return files
 }
 
-// merger writes the keys of one partition: the state of one file, and the entries after that state.
+// merger writes the keys of one partition: the state of one file, called the base, and the entries after that state.
 type merger struct {
 	*history
 	id  partition.ID
@@ -49,24 +53,19 @@ func (m *merger) merge(ctx context.Context) error {
 		return err
 	}
 
-	unfinished, areAll := h.transactions()
-	if !areAll {
-		baseWarning = cmp.Or(baseWarning,
-			"the locks and commit records are damaged in all copies, so keys may lack the writes of a transaction")
+	unfinished, isComplete := h.transactions()
+	if !isComplete && baseWarning == "" {
+		baseWarning = "the locks and commit records are damaged in all copies, " +
+			"so keys may lack the writes of a transaction"
 	}
-	m.report("", h.warning)
-	m.report("", baseWarning)
+	m.report(wholePartition, h.warning)
+	m.report(wholePartition, baseWarning)
 	for _, c := range h.obsolete {
-		m.report("", fmt.Sprintf("a copy of an earlier lineage in %s is left out", c.dir.Dir))
+		m.report(wholePartition, fmt.Sprintf("a copy of an earlier lineage in %s is left out", c.dir.Dir))
 	}
 
-	after := h.gap // the entries after the gap are known, whatever the files contain
-	if len(files) == 0 {
-		after = 0
-	} else if baseWarning == "" || files[0].sequence < after {
-		after = files[0].sequence
-	}
-	later := h.writes(after, h.head.Sequence)
+	isBaseIntact := baseWarning == ""
+	later := h.writes(m.replayAfter(files, isBaseIntact), h.head.Sequence)
 	if err := m.resolveLocks(unfinished, later); err != nil {
 		return err
 	}
@@ -75,11 +74,26 @@ func (m *merger) merge(ctx context.Context) error {
 		if later[item.Key] != nil {
 			continue
 		}
-		if err := m.write(item, baseWarning == ""); err != nil {
+		if err := m.write(item, isBaseIntact); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(m.writeLater(later, baseWarning == ""), ctx.Err())
+	if err := m.writeLater(later, isBaseIntact); err != nil {
+		return err
+	}
+	return ctx.Err() // a cancellation ends rebuild early, without an error
+}
+
+// replayAfter returns the sequence after which the log takes precedence over the files.
+func (m *merger) replayAfter(files []fileState, isBaseIntact bool) uint64 {
+	switch {
+	case len(files) == 0:
+		return 0
+	case isBaseIntact:
+		return files[0].sequence
+	default: // the entries after the gap are known, whatever the files contain
+		return min(files[0].sequence, m.gap)
+	}
 }
 
 // writeLater writes the keys that entries and locks have changed. With an intact base, no gap hides a later change.
@@ -93,13 +107,18 @@ func (m *merger) writeLater(later map[string]*entry.Entry, isBaseIntact bool) er
 		if e.Kind != entry.Put {
 			continue
 		}
-		if err := m.write(partitionfile.ItemOf(e), isCommitted && (isBaseIntact || m.gap < e.Sequence)); err != nil {
+		isLatest := isBaseIntact || m.gap < e.Sequence
+		if err := m.write(partitionfile.ItemOf(e), isCommitted && isLatest); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// wholePartition is the key of a warning that concerns no single key.
+const wholePartition = ""
+
+// report passes a warning to the output, unless reason is empty.
 func (m *merger) report(key, reason string) {
 	if reason != "" {
 		m.out.Warn(Warning{Partition: m.id, Key: key, Reason: reason})
@@ -140,7 +159,7 @@ func (m *merger) chooseBase(ctx context.Context) (files []fileState, warning str
 			break
 		}
 
-		ordered := slices.Concat(files[i:i+1], files[:i], files[i+1:])
+		ordered := slices.Concat(files[i:i+1], files[:i], files[i+1:]) // the base moves to the front
 		var sum uint64
 		for item := range m.rebuild(ctx, ordered) {
 			sum += item.Sum
@@ -183,7 +202,11 @@ func (m *merger) rebuild(ctx context.Context, files []fileState) iter.Seq[partit
 
 		logged := m.writes(0, files[0].sequence)
 		loggedKeys := slices.Sorted(maps.Keys(logged))
-		for key := lowestKey(cursors, loggedKeys); key != "" && ctx.Err() == nil; key = lowestKey(cursors, loggedKeys) {
+		for ctx.Err() == nil {
+			key := lowestKey(cursors, loggedKeys)
+			if key == "" {
+				return
+			}
 			item, exists := chooseVersion(key, cursors, logged[key])
 			if exists && !yield(withValue(item, cursors, logged[key])) {
 				return
@@ -219,10 +242,13 @@ func lowestKey(cursors []*cursor, loggedKeys []string) (key string) {
 func chooseVersion(key string, cursors []*cursor, logged *entry.Entry) (item partitionfile.SalvagedItem, exists bool) {
 	for _, c := range cursors {
 		if logged != nil && (c.sequence < logged.Sequence || c.sequence > cursors[0].sequence) {
-			continue
+			continue // the file predates the logged write, or is ahead of the base
 		}
-		if c.item.Key == key || !c.item.FollowsGap {
-			return c.item, c.item.Key == key
+		if c.item.Key == key {
+			return c.item, true
+		}
+		if !c.item.FollowsGap {
+			return c.item, false // the file is intact here, and lacks the key
 		}
 	}
 

@@ -63,7 +63,7 @@ func Open(dirs []string) (*Source, error) {
 		if err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
-		if err := s.checkFits(r); err != nil {
+		if err := s.checkCompatible(r); err != nil {
 			return nil, errors.Join(err, r.Close(), s.Close())
 		}
 
@@ -76,7 +76,8 @@ func Open(dirs []string) (*Source, error) {
 	return s, nil
 }
 
-func (s *Source) checkFits(r *storage.Remains) error {
+// checkCompatible rejects a directory that duplicates an earlier one, or belongs to another cluster.
+func (s *Source) checkCompatible(r *storage.Remains) error {
 	for _, other := range s.dirs {
 		if r.Store != 0 && r.Store == other.Store {
 			return fmt.Errorf("%s and %s are the same store: give only the newer one", other.Dir, r.Dir)
@@ -99,9 +100,17 @@ func (s *Source) Close() (err error) {
 
 // Run salvages the partitions in only, or all if only is empty.
 func (s *Source) Run(ctx context.Context, only []partition.ID, out Output) error {
-	homes := sync.OnceValues(func() (*decisions, error) { return s.readDecisions(ctx) })
+	// Reading the commit records takes another pass over all WALs, so it waits until a lock needs them.
+	readDecisions := sync.OnceValues(func() (*decisions, error) { return s.readDecisions(ctx) })
 	return s.eachHistory(ctx, only, func(id partition.ID, h *history) error {
-		m := merger{history: h, id: id, out: out, now: h.loggedTime(), decisions: homes, isInDoubt: map[string]bool{}}
+		m := merger{
+			history:   h,
+			id:        id,
+			out:       out,
+			now:       h.loggedTime(),
+			decisions: readDecisions,
+			isInDoubt: map[string]bool{},
+		}
 		return m.merge(ctx)
 	})
 }
@@ -127,14 +136,16 @@ func (s *Source) eachHistory(ctx context.Context, only []partition.ID, visit fun
 	return nil
 }
 
-// read returns the copies of a pass. The result also includes the partitions without a copy.
+// read returns what each directory holds of the partitions of a pass. The result also includes the partitions of which
+// nothing remains, so that they get a warning.
 func (s *Source) read(
 	ctx context.Context, only []partition.ID, isInPass func(partition.ID) bool,
 ) (map[partition.ID][]storedCopy, error) {
 	isWanted := func(id partition.ID) bool { return isInPass(id) && (len(only) == 0 || slices.Contains(only, id)) }
 	all := map[partition.ID][]storedCopy{}
 	for id := range partition.ID(partition.MaxPartitions) {
-		if isWanted(id) && (int(id) < max(1, s.Partitions) || len(only) > 0) {
+		isKnownToExist := int(id) < max(1, s.Partitions) // even a cluster of unknown size has partition 0
+		if isWanted(id) && (isKnownToExist || len(only) > 0) {
 			all[id] = nil
 		}
 	}

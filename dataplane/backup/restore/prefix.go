@@ -1,0 +1,100 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Existing determines what Prefix does if the cluster already contains keys with the prefix.
+type Existing uint8
+
+// These are the choices. Only OverwriteExisting replaces a value: the others write each key on the condition that it is
+// absent, which its primary checks.
+const (
+	RejectExisting Existing = iota
+	KeepExisting
+	OverwriteExisting
+)
+
+// Prefix restores the keys that begin with prefix into a cluster that is serving clients, replacing the prefix with
+// to. It never deletes a key. selected counts the matching keys in the backup, and kept counts those that were not
+// written because they already had a value.
+//
+// At the end, Prefix checks that each key exists. It skips this check with KeepExisting, because clients are using
+// those keys: some expire or are deleted in the meantime, and a retry would bring them back.
+func (r *Restore) Prefix(
+	ctx context.Context, prefix, to string, existing Existing,
+) (selected backup.Totals, kept int64, err error) {
+	c, err := client.New(r.Client)
+	if err != nil {
+		return selected, kept, err
+	}
+	defer c.Close()
+
+	cluster, err := c.Cluster(ctx)
+	if err != nil {
+		return selected, kept, err
+	}
+	if err := r.checkClusterVersion(cluster.ClusterVersion); err != nil {
+		return selected, kept, err
+	}
+	if existing == RejectExisting {
+		if err := checkEmpty(ctx, c, to); err != nil {
+			return selected, kept, err
+		}
+	}
+
+	s := selection{prefix, to}
+	began := time.Now()
+	var keptKeys atomic.Int64
+	p := newPasses(r, batcher{client: c, keepsValues: existing != OverwriteExisting, kept: &keptKeys})
+	err = p.run(ctx, stageKeys, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
+		return r.writeKeys(ctx, b, id, s, &selected)
+	})
+	kept = keptKeys.Load()
+	if err != nil {
+		return selected, kept, explainPrefixError(err, existing)
+	}
+
+	if existing != KeepExisting {
+		if err := r.verifyPresent(ctx, p, s, began); err != nil {
+			return selected, kept, explainPrefixError(err, existing)
+		}
+	}
+	if p.damage != nil {
+		return selected, kept, fmt.Errorf("%w. The keys of all other partitions are restored", p.damage)
+	}
+	return selected, kept, nil
+}
+
+// verifyPresent checks that each selected key exists, unless it may have expired since the restore began.
+func (r *Restore) verifyPresent(ctx context.Context, p *passes, s selection, began time.Time) error {
+	return p.run(ctx, stageVerification, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
+		_, err := r.compareKeys(ctx, b, id, s, func(got *client.Value, want capture.Value) error {
+			if got != nil { // a client may have written any value
+				return nil
+			}
+			return compareValue(nil, want, time.Since(began))
+		})
+		return err
+	})
+}
+
+// explainPrefixError tells the operator how to continue after Prefix has failed midway.
+func explainPrefixError(err error, existing Existing) error {
+	if errors.Is(err, ErrDiffers) {
+		err = fmt.Errorf("%w: the cluster has lost it, or a client has deleted it", err)
+	}
+	if existing == RejectExisting {
+		return fmt.Errorf("%w. Some keys may be restored: retry the command with --missing", err)
+	}
+	return fmt.Errorf("%w. Some keys may be restored: retry the command", err)
+}
