@@ -33,8 +33,12 @@ type element struct {
 	score float64
 }
 
-// placed is the JSON of a member with a new score after Sort has moved it. Until then it is the zero span.
-var placed = span{1, 1}
+// These values of element.json are markers, which refer to no JSON.
+var (
+	unsortedMark = span{}                 // the member has a new score, and Sort has not moved it yet
+	sortedMark   = span{start: 1, end: 1} // the member has a new score, and is at its position
+	deletedMark  = span{start: 1, end: 0} // DeleteAt is about to remove the element
+)
 
 // span is a part of the concatenation of Collection.decoded and Collection.added.
 type span struct{ start, end uint32 }
@@ -75,7 +79,7 @@ func (c *Collection) Value(i int) []byte {
 		json = json[nameEnd+bytes.IndexByte(json[nameEnd:], '"'):]
 	}
 
-	text := json[1 : len(json)-1 : len(json)-1]
+	text := slices.Clip(json[1 : len(json)-1]) // drop the quotes
 	if bytes.IndexByte(text, '\\') < 0 && !hasBinaryPrefix(text) {
 		return text
 	}
@@ -121,7 +125,7 @@ func (c *Collection) setJSON(e *element, json span) {
 // member keeps its position, and a new one comes last.
 func (c *Collection) SetScore(member []byte, score float64) {
 	e := c.findOrAdd(member)
-	c.setJSON(e, span{})
+	c.setJSON(e, unsortedMark)
 	e.score = score
 	c.needsSort = true
 }
@@ -142,25 +146,25 @@ func (c *Collection) Delete(from, to int) {
 	for _, e := range c.elements[from:to] {
 		c.jsonBytes -= c.maxSize(e)
 	}
-	c.keep(slices.Delete(c.elements, from, to))
+	c.shrinkTo(slices.Delete(c.elements, from, to))
 }
 
 // DeleteAt deletes the elements at positions, which may repeat. It returns how many it has deleted.
 func (c *Collection) DeleteAt(positions ...int) int {
-	deleted := span{start: 1} // no other span ends before its start
 	for _, i := range positions {
-		if e := &c.elements[i]; e.json != deleted {
+		if e := &c.elements[i]; e.json != deletedMark {
 			c.jsonBytes -= c.maxSize(*e)
-			e.json = deleted
+			e.json = deletedMark
 		}
 	}
 
 	before := len(c.elements)
-	c.keep(slices.DeleteFunc(c.elements, func(e element) bool { return e.json == deleted }))
+	c.shrinkTo(slices.DeleteFunc(c.elements, func(e element) bool { return e.json == deletedMark }))
 	return before - len(c.elements)
 }
 
-func (c *Collection) keep(elements []element) {
+// shrinkTo takes the elements that remain after a deletion, which counts as a change only if it has removed any.
+func (c *Collection) shrinkTo(elements []element) {
 	if len(elements) < len(c.elements) {
 		c.elements = elements
 		c.dropIndex()
@@ -178,8 +182,8 @@ func (c *Collection) Sort() {
 	var moved []element
 	kept := c.elements[:0]
 	for _, e := range c.elements {
-		if e.json == (span{}) {
-			e.json = placed
+		if e.json == unsortedMark {
+			e.json = sortedMark
 			moved = append(moved, e)
 		} else {
 			kept = append(kept, e)

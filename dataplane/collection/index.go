@@ -35,7 +35,7 @@ func (c *Collection) Find(name []byte) (i int, ok bool) {
 	}
 
 	if len(c.index) < indexSlots(len(c.elements)) {
-		c.buildIndex()
+		c.buildIndex() // the names are distinct, because Decode and findOrAdd admit no duplicates
 	}
 	slot := *c.slotOf(name)
 	return int(slot) - 1, slot != 0
@@ -49,7 +49,7 @@ func (c *Collection) findOrAdd(name []byte) *element {
 
 	e := element{name: c.extend(append(c.added, name...))}
 	c.elements = append(c.elements, e)
-	if c.index != nil {
+	if c.index != nil { // Find has made room for one more name
 		*c.slotOf(name) = uint32(len(c.elements))
 	}
 	c.jsonBytes += c.maxSize(e)

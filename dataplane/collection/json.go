@@ -43,7 +43,10 @@ func Decode(t Type, data []byte) (*Collection, error) {
 	if t == SortedSet && !slices.IsSortedFunc(c.elements, c.compare) { // JSON libraries reorder an object
 		slices.SortFunc(c.elements, c.compare)
 	}
-	if t != List && !c.buildIndex() {
+	if t == List { // a list has no names to index
+		return c, nil
+	}
+	if areDistinct := c.buildIndex(); !areDistinct {
 		return nil, &MalformedError{t}
 	}
 	return c, nil
@@ -69,7 +72,7 @@ func (c *Collection) Footprint() int {
 // That can be eight times the size of the JSON.
 func DecodedSize(t Type, data []byte) int {
 	if len(data) > MaxBytes {
-		return 0
+		return 0 // Decode rejects the value before it allocates
 	}
 	n := mostElements(t, data)
 	if t == List {
@@ -120,7 +123,10 @@ func (c *Collection) parseElement(start int) (end int, ok bool) {
 
 	if c.typ.isObject() {
 		second, ok := skip(data, end, ':')
-		if end, hasEscapes = scanString(data, second); !ok || end == 0 {
+		if !ok {
+			return 0, false
+		}
+		if end, hasEscapes = scanString(data, second); end == 0 {
 			return 0, false
 		}
 		if c.typ == SortedSet {
@@ -146,7 +152,7 @@ func skip(data []byte, i int, delimiter byte) (next int, ok bool) {
 		switch c := data[i]; {
 		case c == delimiter && !ok:
 			ok = true
-		case c > ' ' || !isSpace(c):
+		case c > ' ' || !isSpace(c): // the first test is a shortcut for most bytes
 			return i, ok
 		}
 	}
@@ -186,11 +192,11 @@ func (c *Collection) Encode(limit int) ([]byte, error) {
 	limit = min(limit, MaxBytes)
 
 	// Reject a collection that cannot fit before sorting or allocating anything.
-	least := 1
+	minSize := len("[")
 	for _, e := range c.elements {
-		least += max(e.json.size(), e.name.size()) + 1
+		minSize += max(e.json.size(), e.name.size()) + len(",")
 	}
-	if least > limit {
+	if minSize > limit {
 		return nil, &TooLargeError{c.typ, limit}
 	}
 
@@ -221,5 +227,7 @@ func (c *Collection) appendElement(out []byte, e element) []byte {
 	case e.score == 0: // Redis stores -0 as 0
 		return append(out, `:"0"`...)
 	}
-	return append(AppendScore(append(out, `:"`...), e.score), '"')
+	out = append(out, `:"`...)
+	out = AppendScore(out, e.score)
+	return append(out, '"')
 }

@@ -44,7 +44,7 @@ func parseDigits(text []byte) (n int64, ok bool) {
 		return 0, false
 	}
 	for _, c := range text {
-		if c-'0' > 9 {
+		if c < '0' || c > '9' {
 			return 0, false
 		}
 		n = 10*n + int64(c-'0')
@@ -54,6 +54,7 @@ func parseDigits(text []byte) (n int64, ok bool) {
 
 // AppendScore appends the fewest digits that give the same score again. It uses an exponent where Valkey does.
 func AppendScore(out []byte, score float64) []byte {
+	const maxPlainInteger = 1 << 62
 	switch {
 	case math.IsNaN(score):
 		return append(out, "nan"...)
@@ -61,12 +62,13 @@ func AppendScore(out []byte, score float64) []byte {
 		return append(out, "inf"...)
 	case math.IsInf(score, -1):
 		return append(out, "-inf"...)
-	case score != 0 && score == math.Trunc(score) && math.Abs(score) <= 1<<62:
+	case score != 0 && score == math.Trunc(score) && math.Abs(score) <= maxPlainInteger: // -0 would lose its sign here
 		return strconv.AppendInt(out, int64(score), 10)
 	}
 
-	mantissa, text, _ := bytes.Cut(strconv.AppendFloat(make([]byte, 0, 32), score, 'e', -1, 64), []byte{'e'})
-	exponent, _ := strconv.Atoi(string(text))
+	scientific := strconv.AppendFloat(make([]byte, 0, 32), score, 'e', -1, 64)
+	mantissa, exponentText, _ := bytes.Cut(scientific, []byte{'e'})
+	exponent, _ := strconv.Atoi(string(exponentText))
 	_, fraction, _ := bytes.Cut(mantissa, []byte{'.'})
 	zeros := exponent - len(fraction) // without an exponent, this many zeros follow the digits; negative for decimals
 
@@ -75,6 +77,10 @@ func AppendScore(out []byte, score float64) []byte {
 	if hasLittlePadding || isModerateFraction {
 		return strconv.AppendFloat(out, score, 'f', -1, 64)
 	}
-	out = append(append(out, mantissa...), 'e', text[0])
-	return append(out, bytes.TrimLeft(text[1:], "0")...)
+
+	// Go pads the exponent to two digits, and Valkey does not.
+	sign := exponentText[0]
+	out = append(out, mantissa...)
+	out = append(out, 'e', sign)
+	return append(out, bytes.TrimLeft(exponentText[1:], "0")...)
 }

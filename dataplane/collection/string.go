@@ -25,11 +25,16 @@ func isText(data []byte) bool {
 	return utf8.Valid(data) && !bytes.ContainsFunc(data, isControl)
 }
 
+// needsBase64 is also true for a text that begins with the prefix, which would otherwise be mistaken for Base64.
+func needsBase64(data []byte) bool { return !isText(data) || hasBinaryPrefix(data) }
+
 // appendQuoted appends the JSON string for any bytes.
 func appendQuoted(out, data []byte) []byte {
 	out = append(out, '"')
-	if !isText(data) || hasBinaryPrefix(data) {
-		return append(base64.StdEncoding.AppendEncode(append(out, binaryPrefix...), data), '"')
+	if needsBase64(data) {
+		out = append(out, binaryPrefix...)
+		out = base64.StdEncoding.AppendEncode(out, data)
+		return append(out, '"')
 	}
 
 	for {
@@ -46,7 +51,7 @@ func appendQuoted(out, data []byte) []byte {
 // quotedSize returns how many bytes appendQuoted appends.
 func quotedSize(data []byte) int {
 	const quotes = 2
-	if !isText(data) || hasBinaryPrefix(data) {
+	if needsBase64(data) {
 		return quotes + len(binaryPrefix) + base64.StdEncoding.EncodedLen(len(data))
 	}
 	size := quotes + len(data)
@@ -64,11 +69,12 @@ func appendUnquoted(out, quoted []byte) []byte {
 		return out
 	}
 
-	both, err := base64.StdEncoding.AppendDecode(out, out[start+len(binaryPrefix):])
+	// Decode behind the Base64 text, and then move the result over it.
+	extended, err := base64.StdEncoding.AppendDecode(out, out[start+len(binaryPrefix):])
 	if err != nil {
 		return out
 	}
-	return append(out[:start], both[len(out):]...)
+	return append(out[:start], extended[len(out):]...)
 }
 
 // appendUnescaped appends the text of a valid JSON string.
@@ -130,8 +136,11 @@ func nextSpecial(data []byte, i int) int {
 	const ones, highBits = 0x0101010101010101, 0x8080808080808080
 	for ; i+8 <= len(data); i += 8 {
 		w := binary.LittleEndian.Uint64(data[i:])
-		below := (w - ones*' ') | ((w ^ ones*'"') - ones) | ((w ^ ones*'\\') - ones)
-		if found := below &^ w & highBits; found != 0 {
+		controls := w - ones*' '
+		quotes := (w ^ ones*'"') - ones
+		backslashes := (w ^ ones*'\\') - ones
+		asciiHighBits := highBits &^ w
+		if found := (controls | quotes | backslashes) & asciiHighBits; found != 0 {
 			return i + bits.TrailingZeros64(found)/8
 		}
 	}
