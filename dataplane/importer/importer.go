@@ -108,7 +108,8 @@ func (i *Importer) Flush(ctx context.Context) {
 
 	i.slots <- struct{}{}
 	i.running.Go(func() {
-		i.send(ctx, batch, 1)
+		const firstAttempt = 1
+		i.send(ctx, batch, firstAttempt)
 		for _, w := range batch {
 			i.pending.Delete(w.Key)
 		}
@@ -143,19 +144,22 @@ func (i *Importer) send(ctx context.Context, batch []write, attempt int) {
 		i.correctTTLs(ctx, batch, results)
 	}
 
+	mayRetry := attempt < Attempts
 	var again []write
 	for n, w := range batch {
-		failure := err
+		recordErr := err // without results, the error of the batch applies to each record
 		if results != nil {
-			failure = results[n].Err
+			recordErr = results[n].Err
 		}
-		if errors.Is(failure, client.ErrOutcomeUnknown) && attempt < Attempts && ctx.Err() == nil {
+		if errors.Is(recordErr, client.ErrOutcomeUnknown) && mayRetry && ctx.Err() == nil {
 			again = append(again, w)
 			continue
 		}
-		w.done(failure)
+		w.done(recordErr)
 	}
-	i.send(ctx, again, attempt+1)
+	if len(again) > 0 {
+		i.send(ctx, again, attempt+1)
+	}
 }
 
 // prepare returns the records that have not expired, with their operations. It reports the others.
@@ -180,7 +184,7 @@ func (i *Importer) correctTTLs(ctx context.Context, batch []write, results []cli
 	var touches []client.Op
 	for n, result := range results {
 		if w := batch[n]; result.Err == nil && w.ExpiresAt != nil {
-			ttl := max(w.timeLeft(), time.Millisecond)
+			ttl := max(w.timeLeft(), time.Millisecond) // an overdue value expires as soon as possible
 			touches = append(touches, client.TouchOp(w.Key, ttl, client.IfMatch(result.ETag)))
 		}
 	}

@@ -1,7 +1,6 @@
 package redissource
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -51,6 +50,7 @@ func (s *Source) Usage(ctx context.Context) (*Usage, error) {
 	return u, ctx.Err()
 }
 
+// add asks one server, and merges its replies into u.
 func (u *Usage) add(c conn) error {
 	info := fields{}
 	for _, section := range []string{"default", "commandstats"} {
@@ -66,15 +66,23 @@ func (u *Usage) add(c conn) error {
 	}
 	u.addCalls(info.withPrefix("cmdstat_"))
 	u.addEviction(info)
+	return u.addNotifications(c)
+}
 
+// addNotifications keeps the first setting that enables notifications.
+func (u *Usage) addNotifications(c conn) error {
 	const setting = "notify-keyspace-events"
 	settings, err := redis.StringMap(c.do("config", "get", setting))
 	if err != nil && !isUnavailable(err) {
 		return err
 	}
 	events, isKnown := settings[setting]
-	u.Unknown.Notifications = u.Unknown.Notifications || !isKnown
-	u.Notifications = cmp.Or(u.Notifications, printable(events))
+	if !isKnown { // this includes a server whose CONFIG is unavailable
+		u.Unknown.Notifications = true
+	}
+	if u.Notifications == "" {
+		u.Notifications = printable(events)
+	}
 	return nil
 }
 
@@ -117,7 +125,10 @@ func (u *Usage) Missing() (needed map[string][]string, ignored []string) {
 	needed = map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(u.Calls)) {
 		switch support := holdfast.SupportOf(name); {
-		case support.IsSupported, name == fieldTTLCommand: // an application that reads such TTLs also sets them
+		case support.IsSupported:
+			continue
+		case name == fieldTTLCommand:
+			continue // the import itself sends it, and an application that reads such TTLs also sets them
 		case support.IsProbe, slices.Contains(administrative, name):
 			ignored = append(ignored, name)
 		default:

@@ -1,7 +1,6 @@
 package redissource
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -35,22 +34,31 @@ func (s *Source) addCluster(ranges []any) error {
 			return malformed("CLUSTER SLOTS has an invalid or repeated range, %d to %d", first, last)
 		}
 
-		for i, node := range nodes {
-			addr, id, err := s.parseNode(node)
-			switch {
-			case err != nil:
-				return err
-			case i == 0:
-				sh := s.shardOf(addr, id)
-				sh.slots = appendSlots(sh.slots, first, last)
-			case !slices.Contains(s.replicas, addr):
-				s.replicas = append(s.replicas, addr)
-			}
+		if err := s.addRange(first, last, nodes); err != nil {
+			return err
 		}
 	}
 
 	if len(s.shards) == 0 {
 		return errors.New("the node belongs to no cluster with slots")
+	}
+	return nil
+}
+
+// addRange adds the nodes that serve a range of slots. The primary comes first.
+func (s *Source) addRange(first, last int, nodes []any) error {
+	for i, node := range nodes {
+		addr, id, err := s.parseNode(node)
+		if err != nil {
+			return err
+		}
+
+		if i == 0 {
+			sh := s.findOrAddShard(addr, id)
+			sh.slots = appendSlots(sh.slots, first, last)
+		} else if !slices.Contains(s.replicas, addr) {
+			s.replicas = append(s.replicas, addr)
+		}
 	}
 	return nil
 }
@@ -71,17 +79,18 @@ func (s *Source) parseNode(reply any) (addr, id string, err error) {
 // scanArray stores the first elements of an array from CLUSTER SLOTS, and returns the others.
 func scanArray(reply any, into ...any) ([]any, error) {
 	elements, err := redis.Values(reply, nil)
-	if err == nil {
-		elements, err = redis.Scan(elements, into...)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("parse CLUSTER SLOTS: %w", err)
 	}
-	return elements, nil
+	rest, err := redis.Scan(elements, into...)
+	if err != nil {
+		return nil, fmt.Errorf("parse CLUSTER SLOTS: %w", err)
+	}
+	return rest, nil
 }
 
-// shardOf returns the shard of a primary, and adds it if it is new.
-func (s *Source) shardOf(addr, id string) *shard {
+// findOrAddShard returns the shard of a primary.
+func (s *Source) findOrAddShard(addr, id string) *shard {
 	if i := slices.IndexFunc(s.shards, func(sh *shard) bool { return sh.id == id }); i >= 0 {
 		return s.shards[i]
 	}
@@ -110,12 +119,17 @@ func (s *Source) checkSlots(c conn, sh *shard) error {
 
 	const idColumn, flagsColumn, slotsColumn = 0, 2, 8
 	for line := range strings.Lines(nodes) {
-		switch columns := strings.Fields(line); {
-		case len(columns) < slotsColumn || !strings.Contains(columns[flagsColumn], "myself"):
-		case columns[idColumn] != sh.id:
+		columns := strings.Fields(line)
+		isOwnLine := len(columns) >= slotsColumn && strings.Contains(columns[flagsColumn], "myself")
+		if !isOwnLine {
+			continue
+		}
+
+		if columns[idColumn] != sh.id {
 			return ConfigError{fmt.Errorf("the address leads to node %s, and not to %s; "+
 				"each primary must announce its own address", printable(columns[idColumn]), sh.id)}
-		case isSameSlots(columns[slotsColumn:], sh.slots):
+		}
+		if isSameSlots(columns[slotsColumn:], sh.slots) {
 			return nil
 		}
 	}
@@ -128,8 +142,11 @@ func isSameSlots(ranges []string, want []int) bool {
 	var slots []int
 	for _, text := range ranges {
 		from, to, _ := strings.Cut(text, "-")
+		if to == "" {
+			to = from
+		}
 		first, firstErr := strconv.Atoi(from)
-		last, lastErr := strconv.Atoi(cmp.Or(to, from))
+		last, lastErr := strconv.Atoi(to)
 		if firstErr != nil || lastErr != nil || len(slots) > slotCount {
 			return false
 		}

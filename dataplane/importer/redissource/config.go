@@ -60,16 +60,19 @@ func (c Config) parse() (e endpoint, err error) {
 	password, _ := u.User.Password()
 	e.user = cmp.Or(u.User.Username(), c.User)
 	e.password = cmp.Or(password, c.Password)
-	switch {
-	case e.user != "" && e.password == "":
+	if e.user != "" && e.password == "" {
 		return e, errors.New("a user is given, but no password; " +
 			"for a password without a user, write redis://:PASSWORD@HOST")
-	case u.Scheme == "rediss":
-		e.tls, err = c.loadTLS()
-	case c.CAFile != "" || c.CertFile != "" || c.KeyFile != "":
-		err = errors.New("certificates need TLS: begin the URL with rediss://")
 	}
-	return e, err
+
+	if u.Scheme == "rediss" {
+		e.tls, err = c.loadTLS()
+		return e, err
+	}
+	if c.CAFile != "" || c.CertFile != "" || c.KeyFile != "" {
+		return e, errors.New("certificates need TLS: begin the URL with rediss://")
+	}
+	return e, nil
 }
 
 func (c Config) loadTLS() (*tls.Config, error) {
@@ -103,8 +106,8 @@ func (e *endpoint) tlsFor(addr string) *tls.Config {
 	}
 	config := e.tls.Clone()
 	config.ServerName = hostOf(addr)
-	if first := hostOf(e.addr); net.ParseIP(config.ServerName) != nil && net.ParseIP(first) == nil {
-		config.ServerName = first
+	if urlHost := hostOf(e.addr); net.ParseIP(config.ServerName) != nil && net.ParseIP(urlHost) == nil {
+		config.ServerName = urlHost
 	}
 	return config
 }

@@ -20,7 +20,7 @@ type Key struct {
 	Err      error // an UnfitError, or a ConfigError if the user may not read the key
 }
 
-// UnfitError explains why Holdfast cannot store a key.
+// UnfitError explains why Holdfast cannot store a key. The checks in this file return "" for a key that may fit.
 type UnfitError string
 
 // Error implements error.
@@ -30,54 +30,54 @@ func unfit(format string, args ...any) UnfitError { return UnfitError(fmt.Sprint
 
 // kind describes how to read the values of one type.
 type kind struct {
-	length     string // the command that returns the number of bytes or elements
-	maxLength  int    // a longer value cannot fit
-	readAll    string // the command that returns the value
-	hasRange   bool   // readAll takes a range, which bounds the reply if the value has grown since its length was read
-	options    []any
-	collection *collection.Type // nil for a string
-	overhead   int              // Redis needs at most this much memory for an element, besides its bytes
+	lengthCommand string // the command that returns the number of bytes or elements
+	maxLength     int    // a longer value cannot fit
+	readCommand   string // the command that returns the value
+	hasRange      bool   // readCommand takes a range, which bounds the reply if the value has grown meanwhile
+	options       []any
+	collection    *collection.Type // nil for a string
+	overhead      int              // Redis needs at most this much memory for an element, besides its bytes
 }
 
 // kinds describes the types that Holdfast supports. Each divisor in maxLength is less than the average JSON size of an
 // element when there are that many distinct ones.
 var kinds = map[string]*kind{
 	"string": {
-		length:    "strlen",
-		maxLength: int(request.Limits{}.WithDefaults().MaxValueBytes),
-		readAll:   "getrange",
-		hasRange:  true,
+		lengthCommand: "strlen",
+		maxLength:     int(request.Limits{}.WithDefaults().MaxValueBytes),
+		readCommand:   "getrange",
+		hasRange:      true,
 	},
 	"list": {
-		length:     "llen",
-		maxLength:  collection.MaxBytes / 3,
-		readAll:    "lrange",
-		hasRange:   true,
-		collection: new(collection.List),
-		overhead:   16,
+		lengthCommand: "llen",
+		maxLength:     collection.MaxBytes / 3,
+		readCommand:   "lrange",
+		hasRange:      true,
+		collection:    new(collection.List),
+		overhead:      16,
 	},
 	"set": {
-		length:     "scard",
-		maxLength:  collection.MaxBytes / 5,
-		readAll:    "smembers",
-		collection: new(collection.Set),
-		overhead:   96,
+		lengthCommand: "scard",
+		maxLength:     collection.MaxBytes / 5,
+		readCommand:   "smembers",
+		collection:    new(collection.Set),
+		overhead:      96,
 	},
 	"hash": {
-		length:     "hlen",
-		maxLength:  collection.MaxBytes / 8,
-		readAll:    "hgetall",
-		collection: new(collection.Hash),
-		overhead:   112,
+		lengthCommand: "hlen",
+		maxLength:     collection.MaxBytes / 8,
+		readCommand:   "hgetall",
+		collection:    new(collection.Hash),
+		overhead:      112,
 	},
 	"zset": {
-		length:     "zcard",
-		maxLength:  collection.MaxBytes / 9,
-		readAll:    "zrange",
-		hasRange:   true,
-		options:    []any{"withscores"},
-		collection: new(collection.SortedSet),
-		overhead:   176,
+		lengthCommand: "zcard",
+		maxLength:     collection.MaxBytes / 9,
+		readCommand:   "zrange",
+		hasRange:      true,
+		options:       []any{"withscores"},
+		collection:    new(collection.SortedSet),
+		overhead:      176,
 	},
 }
 
@@ -92,9 +92,9 @@ func (k *kind) hasPairs() bool {
 // value can never pass for one that fits.
 func (k *kind) read(name string) command {
 	if !k.hasRange {
-		return command{k.readAll, name}
+		return command{k.readCommand, name}
 	}
-	return append(command{k.readAll, name, 0, k.maxLength}, k.options...)
+	return append(command{k.readCommand, name, 0, k.maxLength}, k.options...)
 }
 
 func (k *kind) checkLength(length int) UnfitError {
@@ -150,7 +150,7 @@ func (c *candidate) checkName(version partition.ClusterVersion) UnfitError {
 	return ""
 }
 
-// finish returns the key after the last step.
+// finish encodes a key whose reads are complete, and returns it with its record or its error.
 func (c *candidate) finish(version partition.ClusterVersion) Key {
 	switch {
 	case c.Err != nil:
@@ -158,6 +158,7 @@ func (c *candidate) finish(version partition.ClusterVersion) Key {
 	case c.isStale:
 		c.unfit = unfit("the key has changed during each of %d reads; stop its writers", readAttempts)
 	case c.unfit != "":
+		// An earlier check has rejected the key, and its reason stands.
 	case c.kind.isCollection():
 		c.Record.ContentType = c.kind.collection.ContentType()
 		c.Record.Value, c.unfit = c.kind.encode(c.elements, version)
@@ -172,7 +173,7 @@ func (c *candidate) finish(version partition.ClusterVersion) Key {
 	return c.Key
 }
 
-// encode returns the value that Holdfast stores for the reply of readAll.
+// encode returns the value that Holdfast stores for the reply of readCommand.
 func (k *kind) encode(elements [][]byte, version partition.ClusterVersion) ([]byte, UnfitError) {
 	c := collection.New(*k.collection)
 	switch c.Type() {

@@ -48,18 +48,18 @@ type candidate struct {
 	isStale  bool       // the key has changed between two steps, and must be read again
 }
 
-// isOpen reports whether the next step applies to the key.
-func (c *candidate) isOpen() bool {
+// isPending reports whether the next step applies to the key.
+func (c *candidate) isPending() bool {
 	isRejected := c.Err != nil || c.unfit != ""
 	return !isRejected && !c.isGone && !c.isStale
 }
 
-func (c *candidate) isOpenCollection() bool { return c.isOpen() && c.kind.isCollection() }
+func (c *candidate) isPendingCollection() bool { return c.isPending() && c.kind.isCollection() }
 
-func (c *candidate) isOpenHash() bool { return c.isOpen() && c.Type == "hash" }
+func (c *candidate) isPendingHash() bool { return c.isPending() && c.Type == "hash" }
 
-// noteChange marks the key as stale after WRONGTYPE. It returns any other error.
-func (c *candidate) noteChange(err error) error {
+// absorbWrongType marks the key as stale after WRONGTYPE. It returns any other error.
+func (c *candidate) absorbWrongType(err error) error {
 	if hasCode(err, "WRONGTYPE") {
 		c.isStale = true
 		return nil
@@ -68,7 +68,7 @@ func (c *candidate) noteChange(err error) error {
 }
 
 func (r *reader) readDatabase(database int) error {
-	if err := r.use(database); err != nil {
+	if err := r.selectDatabase(database); err != nil {
 		return err
 	}
 
@@ -79,7 +79,8 @@ func (r *reader) readDatabase(database int) error {
 			return err
 		}
 		for attempt := 1; len(names) > 0; attempt++ {
-			if names, err = r.readKeys(database, names, attempt == readAttempts); err != nil {
+			isLastAttempt := attempt == readAttempts
+			if names, err = r.readKeys(database, names, isLastAttempt); err != nil {
 				return err
 			}
 		}
@@ -87,8 +88,9 @@ func (r *reader) readDatabase(database int) error {
 			return nil
 		}
 
-		repeats++
-		if next != cursor {
+		if next == cursor {
+			repeats++
+		} else {
 			repeats = 0
 		}
 		if repeats == maxCursorRepeats {
@@ -138,7 +140,7 @@ func groups(keys []*candidate) (all [][]*candidate) {
 	start := 0
 	bytes := 0
 	for i, c := range keys {
-		if !c.isOpen() {
+		if !c.isPending() {
 			continue
 		}
 		if bytes > 0 && bytes+c.bytes > groupBytes {
@@ -190,7 +192,7 @@ func outcomeOf(replies []any) any {
 
 // readTypes reads each key's type. It also detects the keys that SCAN lists although the user may not read them.
 func (r *reader) readTypes(keys []*candidate) error {
-	return r.ask(keys, (*candidate).isOpen,
+	return r.ask(keys, (*candidate).isPending,
 		func(c *candidate) []command { return []command{{"type", c.Name}} },
 		func(c *candidate, reply any) (err error) {
 			c.Type, err = redis.String(reply, nil)
@@ -211,27 +213,31 @@ func (r *reader) readTypes(keys []*candidate) error {
 }
 
 func (r *reader) readLengths(keys []*candidate) error {
-	return r.ask(keys, (*candidate).isOpen,
-		func(c *candidate) []command { return []command{{c.kind.length, c.Name}} },
+	return r.ask(keys, (*candidate).isPending,
+		func(c *candidate) []command { return []command{{c.kind.lengthCommand, c.Name}} },
 		func(c *candidate, reply any) (err error) {
-			c.length, err = redis.Int(reply, nil)
+			if c.length, err = redis.Int(reply, nil); err != nil {
+				return c.absorbWrongType(err)
+			}
+
 			c.unfit = c.kind.checkLength(c.length)
 			c.bytes = c.length
 			if c.kind.isCollection() {
 				c.bytes = c.length * elementBytes
 			}
-			return c.noteChange(err)
+			return nil
 		})
 }
 
 // readMemory finds collections with few but huge elements. MEMORY USAGE visits each element, so it runs in groups.
 func (r *reader) readMemory(keys []*candidate) error {
+	const allElements = 0
 	for _, group := range groups(keys) {
 		if r.lacksMemoryUsage {
 			return nil
 		}
-		err := r.ask(group, (*candidate).isOpenCollection,
-			func(c *candidate) []command { return []command{{"memory", "usage", c.Name, "samples", 0}} },
+		err := r.ask(group, (*candidate).isPendingCollection,
+			func(c *candidate) []command { return []command{{"memory", "usage", c.Name, "samples", allElements}} },
 			func(c *candidate, reply any) error {
 				bytes, err := redis.Int(reply, nil)
 				switch {
@@ -258,7 +264,7 @@ func (r *reader) readMemory(keys []*candidate) error {
 // one that spans several slots.
 func (r *reader) readValues(keys []*candidate) error {
 	sent := time.Now() // the server reads a TTL later, so a value never expires later than at the source
-	return r.ask(keys, (*candidate).isOpen,
+	return r.ask(keys, (*candidate).isPending,
 		func(c *candidate) []command {
 			return []command{{"multi"}, c.kind.read(c.Name), {"pttl", c.Name}, {"exec"}}
 		},
@@ -267,7 +273,7 @@ func (r *reader) readValues(keys []*candidate) error {
 			if err != nil {
 				return err
 			}
-			return c.noteChange(c.setValue(results, sent))
+			return c.absorbWrongType(c.setValue(results, sent))
 		})
 }
 
@@ -322,7 +328,7 @@ func (r *reader) readFieldTTLs(keys []*candidate) error {
 	}
 
 	const noField = -2
-	return r.ask(keys, (*candidate).isOpenHash,
+	return r.ask(keys, (*candidate).isPendingHash,
 		func(c *candidate) []command {
 			args := command{fieldTTLCommand, c.Name, "fields", len(c.elements) / 2}
 			for pair := range slices.Chunk(c.elements, 2) {
@@ -333,10 +339,10 @@ func (r *reader) readFieldTTLs(keys []*candidate) error {
 		func(c *candidate, reply any) error {
 			ttls, err := redis.Int64s(reply, nil)
 			switch {
-			case isMissing(err):
+			case isMissingFeature(err):
 				r.lacksFieldTTLs = true
 			case err != nil:
-				return c.noteChange(err)
+				return c.absorbWrongType(err)
 			case slices.ContainsFunc(ttls, func(ttl int64) bool { return ttl >= 0 }):
 				c.unfit = "fields of the hash expire; Holdfast has TTLs only for whole keys"
 			case slices.Contains(ttls, noField):

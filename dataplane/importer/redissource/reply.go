@@ -35,7 +35,7 @@ func malformed(format string, args ...any) error {
 // length a server announces, and recurses without a limit. Here, the memory grows only with the bytes that arrive.
 func readReply(in *bufio.Reader, depth int) (any, error) {
 	line, err := in.ReadSlice('\n')
-	if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
+	if err != nil && !errors.Is(err, bufio.ErrBufferFull) { // an overlong line is reported as malformed below
 		return nil, err
 	}
 	line, isComplete := bytes.CutSuffix(line, []byte("\r\n"))
@@ -58,14 +58,15 @@ func readReply(in *bufio.Reader, depth int) (any, error) {
 		return nil, malformed("%.40q is not part of the Redis protocol", line)
 	case marker == ':':
 		return n, nil
-	case n == -1:
+	case n == -1: // this length stands for null
 		return nil, nil
 	case n < 0 || n > math.MaxInt32:
 		return nil, malformed("the length %d is out of range", n)
 	case marker == '$':
 		return readString(in, int(n))
+	default:
+		return readArray(in, int(n), depth+1)
 	}
-	return readArray(in, int(n), depth+1)
 }
 
 func readString(in *bufio.Reader, length int) ([]byte, error) {

@@ -54,23 +54,27 @@ func New(config Config) (*Source, error) {
 
 // Discover finds the servers of the source, and their databases.
 func (s *Source) Discover(ctx context.Context) error {
-	err := s.withConn(ctx, s.addr, s.findServers)
-	if s.tls == nil && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) {
-		return fmt.Errorf("%w; if the server needs TLS, begin the URL with rediss://", err)
-	}
-	if err != nil {
+	if err := s.withConn(ctx, s.addr, s.findServers); err != nil {
+		wasDisconnected := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+		if wasDisconnected && s.tls == nil {
+			return fmt.Errorf("%w; if the server needs TLS, begin the URL with rediss://", err)
+		}
 		return err
 	}
 
-	for _, sh := range s.shards {
-		err := s.withConn(ctx, sh.addr, func(c conn) (err error) {
-			if err := s.checkSlots(c, sh); err != nil {
-				return err
-			}
-			sh.databases, err = s.findDatabases(c)
+	return s.forEachShard(ctx, func(c conn, sh *shard) (err error) {
+		if err = s.checkSlots(c, sh); err != nil {
 			return err
-		})
-		if err != nil {
+		}
+		sh.databases, err = s.findDatabases(c)
+		return err
+	})
+}
+
+// forEachShard calls use with a new connection to each shard, and stops at the first error.
+func (s *Source) forEachShard(ctx context.Context, use func(conn, *shard) error) error {
+	for _, sh := range s.shards {
+		if err := s.withConn(ctx, sh.addr, func(c conn) error { return use(c, sh) }); err != nil {
 			return err
 		}
 	}
@@ -112,13 +116,13 @@ func (s *Source) findServers(c conn) error {
 	switch mode := hello["mode"]; mode {
 	case "sentinel":
 		return ConfigError{errors.New("the server is a Sentinel: name the primary or a replica")}
-	case "cluster", "":
+	case "cluster", "": // a server that withholds its mode may belong to a cluster
 		slots, err := redis.Values(c.do("cluster", "slots"))
 		if err == nil {
 			return s.addCluster(slots)
 		}
 		// Mistaking a cluster's node for a standalone server would hide the other shards.
-		if mode == "cluster" || !isMissing(err) {
+		if mode == "cluster" || !isMissingFeature(err) {
 			return err
 		}
 	}
@@ -144,7 +148,7 @@ func checkReplication(c conn) error {
 // findDatabases counts the keys of the databases that the URL asks for.
 func (s *Source) findDatabases(c conn) (map[int]int, error) {
 	if s.database != allDatabases {
-		if err := c.use(s.database); err != nil {
+		if err := c.selectDatabase(s.database); err != nil {
 			return nil, err
 		}
 		keys, err := redis.Int(c.do("dbsize"))
@@ -165,15 +169,16 @@ func (s *Source) findDatabases(c conn) (map[int]int, error) {
 
 	databases := map[int]int{}
 	for name, counts := range info.withPrefix("db") {
-		switch n, err := strconv.Atoi(name); {
-		case err != nil: // another field begins with "db"
-		case n < 0:
-			return nil, malformed("INFO lists the database %d", n)
-		default:
-			databases[n] = counts.number("keys")
+		n, err := strconv.Atoi(name)
+		if err != nil {
+			continue // another field begins with "db"
 		}
+		if n < 0 {
+			return nil, malformed("INFO lists the database %d", n)
+		}
+		databases[n] = counts.number("keys")
 	}
-	if len(databases) == 0 {
+	if len(databases) == 0 { // the server is empty, or withholds INFO
 		return probeDatabases(c)
 	}
 	return databases, nil
@@ -183,8 +188,8 @@ func (s *Source) findDatabases(c conn) (map[int]int, error) {
 func probeDatabases(c conn) (map[int]int, error) {
 	databases := map[int]int{}
 	for n := range maxProbedDatabases {
-		err := c.use(n)
-		if isMissing(err) {
+		err := c.selectDatabase(n)
+		if isMissingFeature(err) {
 			break
 		}
 		if err != nil {
@@ -203,35 +208,27 @@ func probeDatabases(c conn) (map[int]int, error) {
 // Read calls visit for each key that exists during the whole call. As with SCAN, a key may come twice. version is the
 // cluster version of the target, which decides what fits.
 func (s *Source) Read(ctx context.Context, version partition.ClusterVersion, visit func(Key)) error {
-	for _, sh := range s.shards {
-		err := s.withConn(ctx, sh.addr, func(c conn) error {
-			r := reader{conn: c, version: version, visit: visit}
-			for _, n := range slices.Sorted(maps.Keys(sh.databases)) {
-				if err := r.readDatabase(n); err != nil {
-					return err
-				}
+	err := s.forEachShard(ctx, func(c conn, sh *shard) error {
+		r := reader{conn: c, version: version, visit: visit}
+		for _, n := range slices.Sorted(maps.Keys(sh.databases)) {
+			if err := r.readDatabase(n); err != nil {
+				return err
 			}
-			return nil
-		})
-		if err != nil {
-			return err
 		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	return s.checkUnchanged(ctx)
 }
 
 // checkUnchanged fails if Read may have missed keys. They can move from a shard that was not read yet to one that was.
 func (s *Source) checkUnchanged(ctx context.Context) error {
-	for _, sh := range s.shards {
-		err := s.withConn(ctx, sh.addr, func(c conn) error {
-			if err := s.checkSlots(c, sh); err != nil {
-				return err
-			}
-			return checkReplication(c)
-		})
-		if err != nil {
+	return s.forEachShard(ctx, func(c conn, sh *shard) error {
+		if err := s.checkSlots(c, sh); err != nil {
 			return err
 		}
-	}
-	return nil
+		return checkReplication(c)
+	})
 }
