@@ -52,7 +52,9 @@ func (c *Conn) Send(command ...string) {
 }
 
 func (c *Conn) queueLength(kind byte, n int) {
-	c.out = append(strconv.AppendInt(append(c.out, kind), int64(n), 10), "\r\n"...)
+	c.out = append(c.out, kind)
+	c.out = strconv.AppendInt(c.out, int64(n), 10)
+	c.out = append(c.out, "\r\n"...)
 }
 
 // Flush writes the queued commands. It reads no replies meanwhile, so a server may stop a very long pipeline.
@@ -74,7 +76,7 @@ func (c *Conn) Receive() (Reply, error) {
 	if err := c.Flush(); err != nil {
 		return Reply{}, err
 	}
-	if _, err := c.in.Peek(1); err != nil {
+	if _, err := c.in.Peek(1); err != nil { // readReply would report an EOF as unexpected
 		return Reply{}, err
 	}
 	return readReply(c.in)

@@ -66,7 +66,7 @@ func readReply(in *bufio.Reader) (Reply, error) {
 	case line == "_\r\n" || line == "$-1\r\n" || line == "*-1\r\n":
 		r.IsNull = true
 		return r, nil
-	case strings.Contains("+-:,#(", line[:1]):
+	case strings.Contains("+-:,#(", line[:1]): // these types consist of one line
 		r.Text = text
 		return r, nil
 	}
@@ -100,7 +100,7 @@ func readBulk(in *bufio.Reader, n int) (string, error) {
 }
 
 func readItems(in *bufio.Reader, n int) ([]Reply, error) {
-	items := []Reply{}
+	items := []Reply{} // String recognizes an aggregate by items that are not nil
 	for range n {
 		item, err := readReply(in)
 		if err != nil {
@@ -116,6 +116,7 @@ var ErrMalformed = errors.New("malformed reply")
 
 func malformed(text string) error { return fmt.Errorf("%w: %.100q", ErrMalformed, text) }
 
+// insideReply converts the error of a read in the middle of a reply, where the input must not end.
 func insideReply(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

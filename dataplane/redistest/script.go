@@ -30,8 +30,8 @@ func ParseScript(script string) (steps []Step) {
 
 // Check returns an error unless a reply is the one that the step wants.
 func (s Step) Check(r Reply) error {
-	prefix, isOpen := strings.CutSuffix(s.Want, "...")
-	if got := r.String(); got == s.Want || (isOpen && strings.HasPrefix(got, prefix)) {
+	prefix, wantsPrefix := strings.CutSuffix(s.Want, "...")
+	if got := r.String(); got == s.Want || (wantsPrefix && strings.HasPrefix(got, prefix)) {
 		return nil
 	}
 	return fmt.Errorf("%.200s: got %.300s, want %.300s", strings.Join(s.Command, " "), r, s.Want)
