@@ -18,15 +18,16 @@ var ErrMalformed = errors.New("malformed reply")
 func (r *Reply) Encode(out []byte) []byte {
 	out = append(out, byte(r.kind))
 	switch r.kind {
-	case kindNull, kindNullArray:
+	case kindNull, kindNullArray: // these have no content
 	case kindInteger, kindBoolean:
 		out = binary.AppendUvarint(out, uint64(r.integer))
 	case kindArray, kindPairs, kindSet, kindMap:
-		out = append(binary.AppendUvarint(out, uint64(r.itemCount())), r.bytes...)
+		out = binary.AppendUvarint(out, uint64(r.itemCount()))
+		out = append(out, r.bytes...) // a Packer has encoded its items already
 		for i := range r.Items {
 			out = r.Items[i].Encode(out)
 		}
-	default:
+	default: // all other kinds are strings
 		out = binary.AppendUvarint(out, uint64(len(r.text)+len(r.bytes)))
 		out = append(append(out, r.text...), r.bytes...)
 	}
@@ -47,15 +48,17 @@ func decode(in *codec.Reader, depth int) Reply {
 	}
 
 	switch r.kind {
-	case kindNull, kindNullArray:
+	case kindNull, kindNullArray: // these have no content
 	case kindInteger, kindBoolean:
 		r.integer = int64(in.Uvarint("integer"))
 	case kindArray, kindPairs, kindSet, kindMap:
-		count := in.Count(1, "items")
+		const minItemBytes = 1
+		count := in.Count(minItemBytes, "items")
 		if (r.kind == kindMap || r.kind == kindPairs) && count%2 != 0 {
 			in.Fail("pairs")
 		}
-		r.Items = make([]Reply, 0, min(count, 16))
+		const maxPreallocated = 16 // a corrupt count must not cause a large allocation
+		r.Items = make([]Reply, 0, min(count, maxPreallocated))
 		for len(r.Items) < count && in.Err() == nil {
 			r.Items = append(r.Items, decode(in, depth+1))
 		}

@@ -15,7 +15,7 @@ func (r *Reader) Await() error {
 // result, which is valid only until the next call of any method.
 func (r *Reader) BorrowPair(name string, l Limits) [][]byte {
 	rest, ok := bytes.CutPrefix(r.buffer[r.start:r.end], []byte("*2\r\n"))
-	if !ok || l.IsUntrusted {
+	if !ok || l.IsUntrusted { // only Read enforces the limits for untrusted clients
 		return nil
 	}
 

@@ -8,8 +8,8 @@ import (
 
 const spaces = " \t\r\n\v\f"
 
-// inline parses a command in the format that people type: one line of words, which are quoted if they contain spaces.
-func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
+// parseInline parses a command as people type it: one line of words, which are quoted if they contain spaces.
+func (r *Reader) parseInline(line []byte, l Limits) (args [][]byte, err error) {
 	total := 0
 	for line = bytes.TrimLeft(line, spaces); len(line) > 0; line = bytes.TrimLeft(line, spaces) {
 		var word []byte
@@ -24,7 +24,8 @@ func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 			return nil, ProtocolError("unauthenticated inline request")
 		case len(word) > l.ArgumentBytes || total > l.CommandBytes:
 			return onlyName(args), ErrTooLarge
-		case !r.memory.ReserveCommand(total):
+		}
+		if !r.memory.ReserveCommand(total) {
 			return onlyName(args), ErrNoMemory
 		}
 	}
@@ -35,7 +36,7 @@ func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 func cutWord(line []byte) (word, rest []byte, err error) {
 	const unbalanced = ProtocolError("unbalanced quotes in request")
 	word = []byte{}
-	quote := byte(0)
+	quote := byte(0) // the open quote, or 0 outside quotes
 	for i := 0; i < len(line); i++ {
 		switch c := line[i]; {
 		case quote == 0 && isSpace(c):

@@ -69,7 +69,7 @@ type Reader struct {
 	small      []byte
 	buffer     []byte    // either small or one of largeBuffers
 	start, end int       // the range of the buffer that is not parsed yet
-	isBusy     bool      // the small buffer was not enough for the latest commands
+	needsLarge bool      // the small buffer was not enough for the latest commands
 	isInside   bool      // a part of a command has been read
 	borrowed   [2][]byte // the result of BorrowPair
 }
@@ -85,28 +85,36 @@ func (r *Reader) IsInsideCommand() bool { return r.isInside || r.start < r.end }
 
 // Read returns the arguments of the next command, at least one. They belong to the caller. Read reads from the
 // source only if no whole command is in the buffer. Errors of the source are returned as they are.
-func (r *Reader) Read(l Limits) (args [][]byte, err error) {
-	for len(args) == 0 && err == nil {
-		r.isInside = false
-		var line []byte
-		if line, err = r.line(); err != nil {
-			return nil, err
+func (r *Reader) Read(l Limits) ([][]byte, error) {
+	for {
+		args, err := r.readCommand(l)
+		if err != nil {
+			return args, err // args may contain the name of a skipped command
 		}
-
-		r.isInside = true
-		if len(line) > 0 && line[0] == '*' {
-			args, err = r.array(line[1:], l)
-		} else {
-			args, err = r.inline(line, l)
+		if len(args) > 0 { // empty lines and empty arrays are ignored
+			return args, nil
 		}
 	}
+}
 
+func (r *Reader) readCommand(l Limits) (args [][]byte, err error) {
+	line, err := r.readLine()
+	if err != nil {
+		return nil, err
+	}
+
+	r.isInside = true
+	if len(line) > 0 && line[0] == '*' {
+		args, err = r.readArray(line[1:], l)
+	} else {
+		args, err = r.parseInline(line, l)
+	}
 	r.isInside = false
 	return args, err
 }
 
-// array reads a command in the format that client libraries send.
-func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
+// readArray reads a command in the format that client libraries send.
+func (r *Reader) readArray(length []byte, l Limits) ([][]byte, error) {
 	count, ok := ParseInt(length)
 	switch {
 	case !ok || count > math.MaxInt32:
@@ -115,11 +123,12 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 		return nil, ProtocolError("unauthenticated multibulk length")
 	}
 
-	args := make([][]byte, 0, max(0, min(count, 8)))
+	const maxPreallocated = 8 // no memory is reserved for the announced count
+	args := make([][]byte, 0, max(0, min(count, maxPreallocated)))
 	total := 0
 	var skipped error // once this is set, the remaining arguments are read and dropped
 	for range count {
-		size, err := r.argumentSize(l)
+		size, err := r.readArgumentSize(l)
 		if err != nil {
 			return nil, err
 		}
@@ -129,7 +138,7 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 
 		var arg []byte
 		if skipped == nil {
-			if arg, err = r.argument(size, total+ArgumentOverhead); err != nil {
+			if arg, err = r.readArgument(size, total+ArgumentOverhead); err != nil {
 				return nil, err
 			}
 			args = append(args, arg)
@@ -142,7 +151,7 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 		rest := size - len(arg)
 		if skipped != nil {
 			args = onlyName(args)
-			r.memory.ReserveCommand(0)
+			r.memory.ReserveCommand(0) // this releases the memory of the dropped arguments
 		}
 		if err = r.endArgument(rest); err != nil {
 			return nil, err
@@ -159,8 +168,8 @@ func onlyName(args [][]byte) [][]byte {
 	return [][]byte{args[0]}
 }
 
-func (r *Reader) argumentSize(l Limits) (int, error) {
-	line, err := r.line()
+func (r *Reader) readArgumentSize(l Limits) (int, error) {
+	line, err := r.readLine()
 	if err != nil {
 		return 0, err
 	}
@@ -178,9 +187,9 @@ func (r *Reader) argumentSize(l Limits) (int, error) {
 	}
 }
 
-// argument reads an argument, growing its buffer as the bytes arrive. held is the memory that the command already uses.
-// If memory runs out, argument returns the part that it has read, or nil.
-func (r *Reader) argument(size, held int) (arg []byte, err error) {
+// readArgument reads an argument, growing its buffer as the bytes arrive. held is the memory that the command already
+// uses. If memory runs out, it returns the part that it has read, or nil. An empty argument is not nil.
+func (r *Reader) readArgument(size, held int) (arg []byte, err error) {
 	for arg == nil || len(arg) < size {
 		if len(arg) == cap(arg) {
 			room := min(size, max(4*len(arg), firstArgumentStep))
@@ -230,8 +239,8 @@ func (r *Reader) endArgument(rest int) error {
 	return nil
 }
 
-// line returns the next line without its end. The result is valid until the next read.
-func (r *Reader) line() ([]byte, error) {
+// readLine returns the next line without its end. The result is valid until the next read.
+func (r *Reader) readLine() ([]byte, error) {
 	for searched := 0; ; {
 		unread := r.buffer[r.start:r.end]
 		if n := bytes.IndexByte(unread[searched:], '\n'); n >= 0 {
@@ -252,21 +261,24 @@ func (r *Reader) line() ([]byte, error) {
 // fill reads more bytes from the source.
 func (r *Reader) fill() error {
 	r.borrowed = [2][]byte{} // the borrowed arguments must not keep an earlier buffer alive
-	wasBusy := r.isBusy
+	neededLarge := r.needsLarge
 	if !r.IsInsideCommand() {
-		r.isBusy = false
+		r.needsLarge = false
 		r.Discard()
 		// Wait for the first byte alone, so that an idle client holds no large buffer but its next long pipeline is
 		// still read in one piece.
-		if wasBusy {
-			if err := r.readUpTo(1); err != nil || r.buffer[0] == '\n' {
+		if neededLarge {
+			if err := r.readUpTo(1); err != nil {
 				return err
+			}
+			if r.buffer[0] == '\n' { // the byte is a whole line, so no more may follow
+				return nil
 			}
 		}
 	}
 
 	unread := r.buffer[r.start:r.end]
-	if wasBusy && len(r.buffer) == minBuffer {
+	if neededLarge && len(r.buffer) == minBuffer {
 		isRequired := len(unread) == minBuffer
 		if r.memory.ReserveBuffer(maxBuffer, isRequired) {
 			r.buffer = largeBuffers.Get().(*[maxBuffer]byte)[:]
@@ -287,7 +299,8 @@ func (r *Reader) Discard() {
 	if len(r.buffer) == maxBuffer {
 		largeBuffers.Put((*[maxBuffer]byte)(r.buffer))
 		r.buffer = r.small
-		r.memory.ReserveBuffer(0, false)
+		const isRequired = false
+		r.memory.ReserveBuffer(0, isRequired)
 	}
 }
 
@@ -295,7 +308,7 @@ func (r *Reader) Discard() {
 func (r *Reader) readUpTo(limit int) error {
 	n, err := r.source.Read(r.buffer[r.end:limit])
 	r.end += n
-	r.isBusy = r.isBusy || r.end >= minBuffer
+	r.needsLarge = r.needsLarge || r.end >= minBuffer
 	if n > 0 {
 		return nil // the next read returns the error again
 	}

@@ -8,7 +8,7 @@ type Version int
 // Reply is a reply in either version of the protocol. The zero value is Null.
 type Reply struct {
 	kind    kind
-	integer int64
+	integer int64 // the value of an integer or a boolean, or the number of packed items
 	text    string
 	bytes   []byte
 	// Items are the elements of an array or a set, or the alternating names and values of a map. A Packer leaves
@@ -80,7 +80,7 @@ func Unsupported(text string) Reply {
 // Int returns an integer.
 func Int[T int | int64](n T) Reply { return Reply{kind: kindInteger, integer: int64(n)} }
 
-// Bool returns the integer 1 or 0.
+// Bool returns the integer 1 or 0 in both versions, as most commands do. For the type of version 3, see Boolean.
 func Bool(b bool) Reply {
 	if b {
 		return Int(1)
@@ -145,9 +145,9 @@ func (r *Reply) In(v Version) Reply {
 	return nested
 }
 
-// Detach copies the bytes that the reply shares with values.
+// Detach replaces the bytes that were passed to Bytes with copies, so that their buffers can be freed.
 func (r *Reply) Detach() {
-	if !r.IsAggregate() {
+	if !r.IsAggregate() { // packed items are copies already
 		r.bytes = bytes.Clone(r.bytes)
 	}
 	for i := range r.Items {
@@ -177,8 +177,8 @@ func (r *Reply) Size() int {
 // ItemBytes is the size of a Reply itself, and so of each element of Items.
 const ItemBytes = 80
 
-// Weight returns the size that a job must hold for the reply. Because a job reserves twice what it holds, half of the
-// footprint suffices.
+// Weight returns the size that a running command must account for. Because the server reserves twice that size, half of
+// the footprint suffices.
 func (r *Reply) Weight() int { return max(r.Size(), r.Footprint()/2) }
 
 // Footprint returns the memory that the reply refers to, in bytes. Shared bytes count each time.

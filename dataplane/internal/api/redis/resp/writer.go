@@ -51,14 +51,14 @@ func (w *Writer) WriteReply(r *Reply) {
 	case (r.kind == kindMap || r.kind == kindPairs) && v == 3:
 		w.writeNumber(r.Type(v), r.itemCount()/2)
 		w.writeItems(r)
-	default:
+	default: // the reply is an aggregate whose length counts single items
 		w.writeNumber(r.Type(v), r.itemCount())
 		w.writeItems(r)
 	}
 }
 
-// room returns the free capacity of the buffer, which it first raises to at least MinRoom.
-func (w *Writer) room() int {
+// ensureRoom raises the free capacity of the buffer to at least MinRoom, and returns it.
+func (w *Writer) ensureRoom() int {
 	if cap(w.Buffer)-len(w.Buffer) < MinRoom {
 		w.MakeRoom()
 	}
@@ -67,14 +67,14 @@ func (w *Writer) room() int {
 
 func write[T string | []byte](w *Writer, data T) {
 	for len(data) > 0 {
-		n := min(len(data), w.room())
+		n := min(len(data), w.ensureRoom())
 		w.Buffer = append(w.Buffer, data[:n]...)
 		data = data[n:]
 	}
 }
 
 func (w *Writer) writeByte(c byte) {
-	w.room()
+	w.ensureRoom()
 	w.Buffer = append(w.Buffer, c)
 }
 
@@ -87,7 +87,7 @@ func (w *Writer) writeBoolean(b bool) {
 }
 
 func (w *Writer) writeNumber(prefix byte, n int64) {
-	w.writeByte(prefix)
+	w.writeByte(prefix) // this leaves room for the number
 	w.Buffer = append(strconv.AppendInt(w.Buffer, n, 10), "\r\n"...)
 }
 
@@ -103,7 +103,11 @@ func (w *Writer) writeLine(r *Reply) {
 	w.writeByte(r.Type(w.Version))
 	write(w, r.bytes) // this is set only for a packed number
 	for i := range len(r.text) {
-		w.writeByte(max(r.text[i], ' '))
+		c := r.text[i]
+		if c < ' ' {
+			c = ' '
+		}
+		w.writeByte(c)
 	}
 	write(w, "\r\n")
 }
@@ -122,7 +126,7 @@ func (w *Writer) writeItems(r *Reply) {
 	}
 }
 
-// writePacked writes the first of the packed items, and returns the rest.
+// writePacked writes the first of the items that a Packer has encoded, and returns the rest.
 func (w *Writer) writePacked(packed []byte) (rest []byte) {
 	n, size := binary.Uvarint(packed[1:])
 	rest = packed[1+size:]
@@ -130,9 +134,10 @@ func (w *Writer) writePacked(packed []byte) (rest []byte) {
 	case kindInteger:
 		w.writeNumber(':', int64(n))
 		return rest
-	case kindArray:
+	case kindArray: // a packed array is always a pair
 		w.writeNumber('*', 2)
-		return w.writePacked(w.writePacked(rest))
+		rest = w.writePacked(rest)
+		return w.writePacked(rest)
 	default:
 		w.WriteReply(&Reply{kind: k, bytes: rest[:n]})
 		return rest[n:]

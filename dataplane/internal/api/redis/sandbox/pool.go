@@ -59,6 +59,7 @@ func (p *Pool) Run(ctx context.Context, s *Script) (reply resp.Reply, err error)
 	return reply, err
 }
 
+// runWithRetries tries further workers while the chosen one turns out to have exited before it received the script.
 func (p *Pool) runWithRetries(ctx context.Context, s *Script) (resp.Reply, error) {
 	for ctx.Err() == nil {
 		reply, err := p.runOnce(ctx, s)
@@ -81,17 +82,24 @@ func (p *Pool) runOnce(ctx context.Context, s *Script) (reply resp.Reply, err er
 	isFinished := false
 	cancelKill := context.AfterFunc(ctx, w.kill)
 	defer func() {
-		if !cancelKill() || !isFinished || !p.addIdle(w) {
+		isAlive := cancelKill()
+		isKept := false
+		if isAlive && isFinished {
+			isKept = p.addIdle(w)
+		}
+		if !isKept {
 			w.close()
 		}
 	}()
 
-	reply, err = w.run(s, p.cpuTime)
-	isFinished = err == nil
-	if errors.Is(err, ErrWorker) && ctx.Err() != nil {
-		err = ErrDeadline
+	if reply, err = w.run(s, p.cpuTime); err != nil {
+		if errors.Is(err, ErrWorker) && ctx.Err() != nil { // the deadline has killed the worker
+			return reply, ErrDeadline
+		}
+		return reply, err
 	}
-	return reply, err
+	isFinished = true
+	return reply, nil
 }
 
 // takeIdle returns the worker that was used last, or nil.
@@ -105,6 +113,7 @@ func (p *Pool) takeIdle() (w *process) {
 	return w
 }
 
+// addIdle keeps a worker for the next script. It returns false if the pool is closed.
 func (p *Pool) addIdle(w *process) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -78,14 +78,9 @@ func closeAll(files ...*os.File) {
 func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
 	wasIdle := w.hasGreeted
 	if !w.hasGreeted {
-		kind, m, err := w.receive()
-		if err != nil {
-			return resp.Null, w.failure(err)
+		if err := w.awaitGreeting(); err != nil {
+			return resp.Null, err
 		}
-		if kind != kindGreeting || m.Integer() != protocolVersion {
-			return resp.Null, fmt.Errorf("%w: the binary was replaced by another version; restart the node", ErrWorker)
-		}
-		w.hasGreeted = true
 	}
 
 	kind := kindRun
@@ -97,9 +92,22 @@ func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
 		if wasIdle {
 			return resp.Null, errExitedWhileIdle
 		}
-		return resp.Null, w.failure(err)
+		return resp.Null, w.killAndExplain(err)
 	}
 	return w.serveCommands(s)
+}
+
+// awaitGreeting waits until a new worker has set its limits, and checks the version of its protocol.
+func (w *process) awaitGreeting() error {
+	kind, m, err := w.receive()
+	if err != nil {
+		return w.killAndExplain(err)
+	}
+	if kind != kindGreeting || m.Integer() != protocolVersion {
+		return fmt.Errorf("%w: the binary was replaced by another version; restart the node", ErrWorker)
+	}
+	w.hasGreeted = true
+	return nil
 }
 
 // serveCommands runs the commands that the worker sends, until it sends the script's reply.
@@ -107,7 +115,7 @@ func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 	for {
 		h, err := w.readHeader()
 		if err != nil {
-			return resp.Null, w.failure(err)
+			return resp.Null, w.killAndExplain(err)
 		}
 		if s.Reserve != nil {
 			if err := s.Reserve(h.weight); err != nil {
@@ -116,13 +124,15 @@ func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 		}
 
 		m, err := w.readBody(h)
-		switch {
-		case err != nil:
-			return resp.Null, w.failure(err)
-		case h.kind == kindReply:
+		if err != nil {
+			return resp.Null, w.killAndExplain(err)
+		}
+		if h.kind == kindReply {
 			return m, nil
-		case h.kind != kindCommand || len(m.Items) == 0 || s.Call == nil:
-			return resp.Null, w.failure(resp.ErrMalformed)
+		}
+		isCommand := h.kind == kindCommand && len(m.Items) > 0
+		if !isCommand || s.Call == nil { // a script that is only compiled sends no commands
+			return resp.Null, w.killAndExplain(resp.ErrMalformed)
 		}
 
 		args := make([][]byte, len(m.Items))
@@ -134,7 +144,7 @@ func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 			return resp.Null, err
 		}
 		if err = w.send(kindReply, reply); err != nil {
-			return resp.Null, w.failure(err)
+			return resp.Null, w.killAndExplain(err)
 		}
 	}
 }
@@ -147,14 +157,14 @@ func arrayOf(list [][]byte) resp.Reply {
 	return resp.Array(items...)
 }
 
-// failure kills the worker, and uses its exit code to explain why the pipe failed.
-func (w *process) failure(cause error) error {
+// killAndExplain kills the worker, and uses its exit code to explain why the pipe failed.
+func (w *process) killAndExplain(cause error) error {
 	w.kill()
 	state, _ := w.wait() // after an error the state is nil, and its exit code is -1
 	switch code := state.ExitCode(); {
 	case code == exitTime:
 		return ErrTimeLimit
-	case code == exitMemory && w.hasGreeted:
+	case code == exitMemory && w.hasGreeted: // before the greeting, no script can have been the cause
 		return ErrMemoryLimit
 	}
 
@@ -166,6 +176,6 @@ func (w *process) kill() { _ = w.process.Kill() } // an error means that the wor
 
 func (w *process) close() {
 	w.kill()
-	_, _ = w.wait() // only failure needs the exit code
+	_, _ = w.wait() // only killAndExplain needs the exit code
 	closeAll(w.files...)
 }

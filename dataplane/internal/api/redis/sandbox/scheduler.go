@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -9,22 +8,22 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// scheduler decides which script receives the next worker, by the rules in DESIGN.md. It is safe for concurrent use.
+// scheduler shares the workers fairly among the callers' roles: see DESIGN.md. It is safe for concurrent use.
 type scheduler struct {
 	workers int
 
 	mu      sync.Mutex
 	roles   map[string]*role // the roles with running or waiting scripts
 	running int
-	turns   uint64 // a logical clock for role.lastTurn
+	clock   uint64 // a logical clock for role.lastServed
 }
 
 // role tracks the scripts of one role. The scheduler's lock guards it.
 type role struct {
-	scripts  int // counts the scripts that run or wait
-	running  int
-	lastTurn uint64
-	waiting  []chan struct{} // closing a channel gives its script a worker
+	scripts    int // counts the scripts that run or wait
+	running    int
+	lastServed uint64          // when the role appeared, or last finished a script
+	waiting    []chan struct{} // closing a channel gives its script a worker
 	// shares limit each text to half of the workers, so that an endless script does not stop the role's others.
 	// The hash of the text selects the share.
 	shares map[uint8]chan struct{}
@@ -42,10 +41,10 @@ func (s *scheduler) withWorker(ctx context.Context, script *Script, run func()) 
 		return
 	}
 
-	turn := s.enqueue(r)
-	defer s.release(r, turn)
+	granted := s.enqueue(r)
+	defer s.release(r, granted)
 	select {
-	case <-turn:
+	case <-granted:
 		run()
 	case <-ctx.Done():
 	}
@@ -57,8 +56,8 @@ func (s *scheduler) enter(name string, hash uint8) (r *role, share chan struct{}
 	defer s.mu.Unlock()
 
 	if r = s.roles[name]; r == nil {
-		s.turns++
-		r = &role{lastTurn: s.turns, shares: map[uint8]chan struct{}{}}
+		s.clock++
+		r = &role{lastServed: s.clock, shares: map[uint8]chan struct{}{}}
 		s.roles[name] = r
 	}
 	if r.shares[hash] == nil {
@@ -82,24 +81,24 @@ func (s *scheduler) enqueue(r *role) chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	turn := make(chan struct{})
-	r.waiting = append(r.waiting, turn)
+	granted := make(chan struct{})
+	r.waiting = append(r.waiting, granted)
 	s.assignLocked()
-	return turn
+	return granted
 }
 
 // release frees a script's worker, or its place in the queue.
-func (s *scheduler) release(r *role, turn chan struct{}) {
+func (s *scheduler) release(r *role, granted chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if i := slices.Index(r.waiting, turn); i >= 0 {
+	if i := slices.Index(r.waiting, granted); i >= 0 {
 		r.waiting = slices.Delete(r.waiting, i, i+1)
 		return
 	}
 
-	s.turns++
-	r.lastTurn = s.turns
+	s.clock++
+	r.lastServed = s.clock
 	r.running--
 	s.running--
 	s.assignLocked()
@@ -115,19 +114,26 @@ func (s *scheduler) assignLocked() {
 }
 
 // nextLocked returns the role that should receive a worker now, or nil. It prefers the role with the fewest workers,
-// and then the one whose last turn is the oldest.
+// and then the one that was served least recently.
 func (s *scheduler) nextLocked() (next *role) {
 	for name, r := range s.roles {
 		free := s.workers - s.running
-		if r.running > 0 && name != "" {
+		if r.running > 0 && name != "" { // the name is empty if authorization is off, so that no other role exists
 			free-- // a script cannot be preempted, so the last worker stays free for a role that has none
 		}
 		if free <= 0 || len(r.waiting) == 0 {
 			continue
 		}
-		if next == nil || cmp.Or(cmp.Compare(r.running, next.running), cmp.Compare(r.lastTurn, next.lastTurn)) < 0 {
+		if next == nil || r.precedes(next) {
 			next = r
 		}
 	}
 	return next
+}
+
+func (r *role) precedes(other *role) bool {
+	if r.running != other.running {
+		return r.running < other.running
+	}
+	return r.lastServed < other.lastServed
 }

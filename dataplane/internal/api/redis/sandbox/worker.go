@@ -64,11 +64,14 @@ func serve() error {
 		return fmt.Errorf("set resource limits: %w", err)
 	}
 
-	err := node.send(kindGreeting, resp.Int(protocolVersion))
-	for err == nil {
-		err = serveScript(node, in, w)
+	if err := node.send(kindGreeting, resp.Int(protocolVersion)); err != nil {
+		return err
 	}
-	return err
+	for {
+		if err := serveScript(node, in, w); err != nil {
+			return err
+		}
+	}
 }
 
 func serveScript(node pipes, in *interpreter.Interpreter, w *watchdog) error {
@@ -86,10 +89,10 @@ func serveScript(node pipes, in *interpreter.Interpreter, w *watchdog) error {
 	if kind == kindRun && !reply.IsError() {
 		reply = in.Run(text, keys, args)
 	}
-	wasLarge := w.stop()
+	hasMuchGarbage := w.stop()
 
 	err = node.send(kindReply, reply)
-	if wasLarge {
+	if hasMuchGarbage { // collect after the reply, so that the client does not wait
 		debug.FreeOSMemory()
 	}
 	return err
@@ -98,6 +101,8 @@ func serveScript(node pipes, in *interpreter.Interpreter, w *watchdog) error {
 // confine sets the limits of the worker. It cannot open a file or a socket afterwards.
 func confine() error {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP) // systemd signals all processes of a service
+
+	// Collect garbage rarely while the heap is small, but before it reaches the watchdog's limit.
 	debug.SetGCPercent(400)
 	debug.SetMemoryLimit(MaxMemory * 3 / 4)
 	debug.SetMaxStack(MaxMemory / 4)
