@@ -76,6 +76,8 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 	state := in.environment.NewState()
 	defer state.Close()
 	in.version = 2
+
+	// The globals outlive the script, so its arguments must be removed afterwards.
 	state.Globals.Set("KEYS", in.toLua(keys))
 	defer state.Globals.Set("KEYS", false)
 	state.Globals.Set("ARGV", in.toLua(args))
@@ -91,20 +93,22 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 		return resp.Error(message)
 	}
 
+	const depth = 0
 	c := converter{version: in.version}
-	reply = c.toReply(lua.At(results, 0), 0)
+	reply = c.toReply(lua.At(results, 0), depth)
 	if c.isTooLarge {
 		return resp.Unsupported("the reply of the script is too large, or nested too deeply; nothing was applied")
 	}
 	return reply
 }
 
+// errorText returns the message for an uncaught error. One of Holdfast's own gets its code from resp.Unsupported.
 func errorText(err *lua.Error) string {
 	t, isTable := err.Value.(*lua.Table)
 	if err.IsFatal || (err.IsUnsupported && !isTable) {
 		return lualib.Describe(err.Value)
 	}
-	if text, ok := t.Get("err").(string); ok {
+	if text, ok := t.Get("err").(string); ok { // a nil table counts as empty
 		return text
 	}
 	if isTable {

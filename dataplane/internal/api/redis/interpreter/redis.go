@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"strings"
 
-	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lualib"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -34,8 +33,8 @@ func Digest(text []byte) string {
 // redisLibrary returns the table of https://redis.io/docs/latest/develop/programmability/lua-api/.
 func (in *Interpreter) redisLibrary() *lua.Table {
 	t := lualib.Functions{
-		"call":               in.command(true),
-		"pcall":              in.command(false),
+		"call":               in.redisCall,
+		"pcall":              in.redisPCall,
 		"setresp":            in.setVersion,
 		"error_reply":        errorReply,
 		"status_reply":       statusReply,
@@ -118,7 +117,7 @@ func errorReply(c lua.Call) []lua.Value {
 	}
 
 	message := strings.TrimPrefix(text, "-")
-	if !strings.Contains(message, " ") {
+	if !strings.Contains(message, " ") { // a single word lacks an error code
 		message = "ERR " + message
 	}
 	return lualib.Return(tagged("err", strings.Trim(message, "\r\n")))
@@ -133,18 +132,22 @@ func (in *Interpreter) setVersion(c lua.Call) []lua.Value {
 	return nil
 }
 
-// command returns redis.call if raisesErrors is set, and redis.pcall otherwise.
-func (in *Interpreter) command(raisesErrors bool) func(lua.Call) []lua.Value {
-	return func(c lua.Call) []lua.Value {
-		reply := in.send(c)
-		if raisesErrors && reply.IsUnsupported() { // the node decides whether the script may continue
-			c.Decline(tagged("err", reply.Content()))
-		}
-		if raisesErrors && reply.IsError() {
-			raise(c, reply.Content())
-		}
-		return lualib.Return(in.toLua(&reply))
+// redisCall implements redis.call, which raises the error of a command.
+func (in *Interpreter) redisCall(c lua.Call) []lua.Value {
+	reply := in.send(c)
+	if reply.IsUnsupported() { // the node decides whether the script may continue
+		c.Decline(tagged("err", reply.Content()))
 	}
+	if reply.IsError() {
+		raise(c, reply.Content())
+	}
+	return lualib.Return(in.toLua(&reply))
+}
+
+// redisPCall implements redis.pcall, which returns the error of a command as a value.
+func (in *Interpreter) redisPCall(c lua.Call) []lua.Value {
+	reply := in.send(c)
+	return lualib.Return(in.toLua(&reply))
 }
 
 // PermissionCheck precedes a command that the node must check but not run. The node replies with an error unless the
@@ -153,7 +156,7 @@ const PermissionCheck = "acl_check_cmd"
 
 func (in *Interpreter) checkPermission(c lua.Call) []lua.Value {
 	c.Args = append([]lua.Value{PermissionCheck}, c.Args...)
-	in.command(true)(c)
+	in.redisCall(c)
 	return lualib.Return(true)
 }
 
@@ -181,123 +184,4 @@ func (in *Interpreter) send(c lua.Call) resp.Reply {
 		c.Abort("the command is too large; Holdfast allows %d MiB", MaxReplyBytes>>20)
 	}
 	return in.call(args)
-}
-
-// toLua converts the reply of a command into a Lua value, according to its RESP type.
-func (in *Interpreter) toLua(r *resp.Reply) lua.Value {
-	switch r.Type(in.version) {
-	case '_': // null
-		if in.version == 3 {
-			return nil
-		}
-		return false
-	case ':': // integer
-		return float64(r.Integer())
-	case '+':
-		return tagged("ok", r.Content())
-	case '-':
-		return tagged("err", r.Content())
-	case '%':
-		t := &lua.Table{}
-		for i := 1; i < len(r.Items); i += 2 {
-			t.Set(in.toLua(&r.Items[i-1]), in.toLua(&r.Items[i]))
-		}
-		return tagged("map", t)
-	case '~':
-		t := &lua.Table{}
-		for i := range r.Items {
-			t.Set(in.toLua(&r.Items[i]), true)
-		}
-		return tagged("set", t)
-	case ',':
-		n, _ := collection.ParseBound([]byte(r.Content())) // only scores are doubles
-		return tagged("double", n)
-	case '*': // array
-		items := r.In(in.version).Items
-		t := &lua.Table{}
-		for i := range items {
-			t.SetAt(i+1, in.toLua(&items[i]))
-		}
-		return t
-	}
-	return r.Content()
-}
-
-// converter turns the result of a script into a reply. It tracks the size, because even a small table yields a huge
-// reply if it contains itself.
-type converter struct {
-	version    resp.Version
-	bytes      int
-	isTooLarge bool
-}
-
-func (c *converter) toReply(v lua.Value, depth int) (r resp.Reply) {
-	c.isTooLarge = c.isTooLarge || depth > maxReplyDepth
-	if c.isTooLarge {
-		return resp.Null
-	}
-
-	switch v := v.(type) {
-	case float64:
-		r = resp.Int(lua.Truncate(v))
-	case string:
-		r = resp.Text(v)
-	case bool:
-		if c.version == 3 {
-			r = resp.Boolean(v)
-		} else if v {
-			r = resp.Int(1)
-		}
-	case *lua.Table:
-		r = c.tableToReply(v, depth+1)
-	}
-
-	c.bytes += itemBytes + len(r.Content())
-	c.isTooLarge = c.isTooLarge || c.bytes > MaxReplyBytes
-	return r
-}
-
-// tableToReply converts a tagged table into the type that its tag names, and any other table into an array.
-func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
-	if text, ok := t.Get("err").(string); ok {
-		return resp.Error(shorten(text))
-	}
-	if text, ok := t.Get("ok").(string); ok {
-		return resp.Status(text)
-	}
-	if n, ok := t.Get("double").(float64); ok {
-		return resp.Double(string(collection.AppendScore(nil, n)))
-	}
-	if text, ok := t.Get("big_number").(string); ok {
-		return resp.BigNumber(strings.NewReplacer("\r", " ", "\n", " ").Replace(text))
-	}
-	verbatim, _ := t.Get("verbatim_string").(*lua.Table)
-	if text, ok := verbatim.Get("string").(string); ok {
-		return resp.Verbatim(text)
-	}
-
-	var items []resp.Reply
-	if m, ok := t.Get("map").(*lua.Table); ok {
-		for key, v := range m.All() {
-			if c.isTooLarge {
-				break
-			}
-			items = append(items, c.toReply(key, depth), c.toReply(v, depth))
-		}
-		return resp.Map(items...)
-	}
-	if set, ok := t.Get("set").(*lua.Table); ok {
-		for key := range set.All() {
-			if c.isTooLarge {
-				break
-			}
-			items = append(items, c.toReply(key, depth))
-		}
-		return resp.Set(items...)
-	}
-
-	for i := 1; t.At(i) != nil && !c.isTooLarge; i++ {
-		items = append(items, c.toReply(t.At(i), depth))
-	}
-	return resp.Array(items...)
 }

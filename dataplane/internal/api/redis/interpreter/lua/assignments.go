@@ -6,7 +6,7 @@ import "slices"
 func (c *compiler) declaration() statement {
 	if c.accept("function") {
 		v := c.addVariable(c.expect(tokenName))
-		function := c.function(c.line, false)
+		function := c.function(c.line)
 		return func(f *frame) flow {
 			v.declare(f, nil) // the function may capture itself
 			*v.place(f) = function.value(f)
@@ -39,25 +39,26 @@ func declare(v *variable, e *expression) statement {
 
 // namedFunction compiles what follows "function" in a statement.
 func (c *compiler) namedFunction(line int) statement {
-	defer c.keepVariables(len(c.visible))
+	defer c.truncateVariables(len(c.visible))
 
 	target := c.variable()
 	for c.accept(".") {
 		target = c.index(target, constant(c.expect(tokenName)))
 	}
-	isMethod := c.accept(":")
-	if isMethod {
+	var implicit []string
+	if c.accept(":") {
+		implicit = []string{"self"}
 		target = c.index(target, constant(c.expect(tokenName)))
 	}
 
 	a := assignment{scope: c.scope}
 	a.addTarget(target)
-	return a.from([]*expression{c.function(line, isMethod)}, line)
+	return a.build([]*expression{c.function(line, implicit...)}, line)
 }
 
 // assignment compiles an assignment whose first target has already been parsed.
 func (c *compiler) assignment(first *expression) statement {
-	defer c.keepVariables(len(c.visible))
+	defer c.truncateVariables(len(c.visible))
 	a := assignment{scope: c.scope}
 	for target := first; ; target = c.suffixed() {
 		if target.assign == nil && target.object == nil {
@@ -71,7 +72,7 @@ func (c *compiler) assignment(first *expression) statement {
 
 	c.expect("=")
 	list := c.expressions()
-	return a.from(list, c.lastLine)
+	return a.build(list, c.lastLine)
 }
 
 // assignment builds a statement that keeps Lua's order. It evaluates the objects and keys of the targets, then the
@@ -106,8 +107,8 @@ func (a *assignment) saveParts(target *expression, local *variable) {
 	}
 }
 
-// from returns the statement that assigns the values of list to the targets.
-func (a *assignment) from(list []*expression, line int) statement {
+// build returns the statement that assigns the values of list to the targets.
+func (a *assignment) build(list []*expression, line int) statement {
 	targets := a.targets
 	if len(targets) == 1 && len(list) == 1 {
 		return sequence(append(a.steps, func(f *frame) flow {

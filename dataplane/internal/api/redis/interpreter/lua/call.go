@@ -9,13 +9,18 @@ type Call struct {
 	Args []Value
 }
 
+// callerLevel is the argument of State.Position for the function that has called the running one.
+const callerLevel = 1
+
 // Fail raises an error with the position of the caller.
-func (c Call) Fail(format string, args ...any) { c.Throw(c.Position(1) + fmt.Sprintf(format, args...)) }
+func (c Call) Fail(format string, args ...any) {
+	c.Throw(c.Position(callerLevel) + fmt.Sprintf(format, args...))
+}
 
 // Abort raises an error that the script cannot catch. Use it where Redis would succeed, because a script that caught
 // the error would continue with a wrong result.
 func (c Call) Abort(format string, args ...any) {
-	panic(&Error{Value: c.Position(1) + fmt.Sprintf(format, args...), Line: c.innermostLine(), IsFatal: true})
+	panic(&Error{Value: c.Position(callerLevel) + fmt.Sprintf(format, args...), Line: c.innermostLine(), IsFatal: true})
 }
 
 // Decline raises an error for a missing feature that scripts probe for. If the script does not catch the error, it ends
@@ -27,15 +32,23 @@ func (c Call) Decline(v Value) {
 // Require rejects argument i with the given reason unless ok is true.
 func (c Call) Require(ok bool, i int, reason string) {
 	if !ok {
-		c.Fail("bad argument #%d to '%s' (%s)", i, c.frames[c.depth-1].function.name, reason)
+		c.rejectArgument(i, reason)
 	}
 }
 
+func (c Call) rejectArgument(i int, reason string) {
+	c.Fail("bad argument #%d to '%s' (%s)", i, c.frames[c.depth-1].function.name, reason)
+}
+
 func (c Call) requireType(ok bool, i int, want string) {
-	if !ok {
-		c.Require(i <= len(c.Args), i, want+" expected, got no value")
-		c.Require(false, i, want+" expected, got "+TypeName(c.Arg(i)))
+	if ok {
+		return
 	}
+	got := "no value"
+	if i <= len(c.Args) {
+		got = TypeName(c.Arg(i))
+	}
+	c.rejectArgument(i, want+" expected, got "+got)
 }
 
 // Arg returns an argument, or nil if it is missing.

@@ -90,8 +90,8 @@ func (s *scope) addVariables(names []string) (added []*variable) {
 	return added
 }
 
-// keepVariables ends the scope of all but the first count variables.
-func (s *scope) keepVariables(count int) { s.visible = s.visible[:count] }
+// truncateVariables ends the scope of all but the first count variables.
+func (s *scope) truncateVariables(count int) { s.visible = s.visible[:count] }
 
 // resolve returns the named local variable, or nil. Every function between its declaration and this use captures it.
 func (s *scope) resolve(name string) *variable {
@@ -138,11 +138,12 @@ func (c *compiler) variable() *expression {
 	}
 }
 
-// function compiles the parameters and the body of a function that begins on the given line.
-func (c *compiler) function(line int, isMethod bool) *expression {
+// function compiles the parameters and the body of a function that begins on the given line. A method has the implicit
+// parameter self.
+func (c *compiler) function(line int, implicit ...string) *expression {
 	compiled := &code{chunk: c.chunk}
 	c.scope = &scope{code: compiled, outer: c.scope}
-	c.parameters(isMethod)
+	c.parameters(implicit)
 	compiled.body = c.block()
 	c.expectClosing("end", "function", line)
 	captures := c.captures
@@ -166,12 +167,8 @@ func (c *compiler) function(line int, isMethod bool) *expression {
 	}}
 }
 
-func (c *compiler) parameters(isMethod bool) {
-	var names []string
-	if isMethod {
-		names = append(names, "self")
-	}
-
+func (c *compiler) parameters(implicit []string) {
+	names := implicit
 	c.expect("(")
 	for hasMore := c.kind != ")"; hasMore; hasMore = c.accept(",") {
 		if c.accept("...") {
@@ -183,7 +180,7 @@ func (c *compiler) parameters(isMethod bool) {
 	c.expect(")")
 
 	c.code.parameters = c.addVariables(names)
-	if c.hasDots {
+	if c.hasDots { // Lua 5.1 also offers the extra arguments as a table
 		c.code.arg = c.addVariable("arg")
 	}
 }

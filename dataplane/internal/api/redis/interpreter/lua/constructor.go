@@ -25,8 +25,10 @@ func (c *compiler) constructor() *expression {
 	t := &constructor{}
 	for hasMore := c.kind != "}"; hasMore; {
 		next := c.field()
-		hasMore = (c.accept(",") || c.accept(";")) && c.kind != "}"
-		if !hasMore && next.key == nil && next.value.values != nil {
+		hasSeparator := c.accept(",") || c.accept(";")
+		hasMore = hasSeparator && c.kind != "}"
+		isMultiValued := next.key == nil && next.value.values != nil
+		if !hasMore && isMultiValued {
 			t.trailing = next.value
 			break
 		}

@@ -39,14 +39,14 @@ func (s *State) Resume(co *Coroutine, args []Value) ([]Value, *Error) {
 	}
 
 	co.passed = args
-	if s.switchTo(co) {
+	if hasYielded := s.switchTo(co); hasYielded {
 		co.status = statusSuspended
 		return co.passed, nil
 	}
 
 	co.status = statusDead
 	delete(s.started, co)
-	if co.err != nil && co.err.IsFatal {
+	if co.err != nil && co.err.IsFatal { // a script must not catch such an error by running in a coroutine
 		panic(co.err)
 	}
 	return co.passed, co.err

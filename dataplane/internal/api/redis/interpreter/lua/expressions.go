@@ -58,7 +58,7 @@ var precedences = map[string]int{
 	"^": 8,
 }
 
-func (c *compiler) expression() *expression { return c.above(0) }
+func (c *compiler) expression() *expression { return c.subexpression(0) }
 
 func (c *compiler) expressions() []*expression {
 	list := []*expression{c.expression()}
@@ -68,14 +68,14 @@ func (c *compiler) expressions() []*expression {
 	return list
 }
 
-// above compiles an expression, stopping at the first binary operator whose precedence does not exceed limit.
-func (c *compiler) above(limit int) (e *expression) {
+// subexpression compiles an expression, stopping at the first binary operator whose precedence does not exceed limit.
+func (c *compiler) subexpression(limit int) (e *expression) {
 	c.descend()
 	defer c.ascend()
 
 	operator := c.kind
 	if c.accept("not") || c.accept("-") || c.accept("#") {
-		e = c.unary(operator, c.above(unaryPrecedence))
+		e = c.unary(operator, c.subexpression(unaryPrecedence))
 	} else {
 		e = c.simple()
 	}
@@ -86,7 +86,7 @@ func (c *compiler) above(limit int) (e *expression) {
 		if operator == ".." || operator == "^" { // these are right associative
 			precedence--
 		}
-		e = c.binary(operator, e, c.above(precedence))
+		e = c.binary(operator, e, c.subexpression(precedence))
 	}
 	return e
 }
@@ -104,7 +104,7 @@ func (c *compiler) unary(operator string, e *expression) *expression {
 		}}
 	}
 
-	if folded := fold(negation, e, e); folded != nil {
+	if folded := fold(negation, e, e); folded != nil { // as in Lua, negation receives its operand twice
 		return folded
 	}
 	return &expression{value: func(f *frame) Value {
@@ -172,7 +172,7 @@ func (c *compiler) concatenation(left, right *expression) *expression {
 	line := c.lastLine
 	operands := []*expression{left, right.operand()}
 	if right.joined != nil {
-		operands = append(operands[:1], right.joined...)
+		operands = append(operands[:1], right.joined...) // a chain is joined in one step
 	}
 
 	return &expression{joined: operands, value: func(f *frame) Value {
@@ -195,7 +195,7 @@ func (c *compiler) simple() *expression {
 	case c.accept("false"):
 		return constant(false)
 	case c.accept("function"):
-		return c.function(c.line, false)
+		return c.function(c.line)
 	case c.kind == "{":
 		return c.constructor()
 	case c.kind == "...":
@@ -303,7 +303,7 @@ func (c *compiler) methodCall(object *expression, method string) *expression {
 		f.line = line
 		callee := f.Index(self, key, object.name)
 		args := f.list(list, self)
-		f.line = line
+		f.line = line // the arguments may have changed it
 		return f.callable(callee, args, name)
 	})
 }

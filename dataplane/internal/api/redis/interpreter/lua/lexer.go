@@ -133,7 +133,7 @@ func (l *lexer) number() float64 {
 	if l.takeOne("eE") {
 		l.takeOne("+-")
 	}
-	l.takeAll(letters + digits)
+	l.takeAll(letters + digits) // this takes hexadecimal digits, and makes 1a one malformed token
 
 	n, ok := parseNumber(l.text())
 	if !ok {
@@ -187,14 +187,14 @@ func (l *lexer) isAtLongBracket() bool {
 func (l *lexer) bracketed(what string) string {
 	level, _, _ := strings.Cut(l.rest[1:], "[")
 	closing := "]" + level + "]"
-	l.take(len(closing))
+	l.take(len(closing)) // the opening bracket has the same length
 
 	text, _, ok := strings.Cut(l.rest, closing)
 	if !ok {
 		l.failAtEnd("unfinished long " + what)
 	}
 	l.take(len(text) + len(closing))
-	return strings.TrimPrefix(text, "\n")
+	return strings.TrimPrefix(text, "\n") // Lua ignores a newline directly after the opening bracket
 }
 
 // accept skips the token if it is of the given kind, and reports whether it was.

@@ -118,12 +118,12 @@ func (op arithmetic) compute(s *State, a, b Value, left, right *expression) Valu
 	}
 
 	handler := s.eitherHandler(a, b, op.event)
-	switch {
-	case handler != nil:
-	case isLeftNumber:
+	if handler == nil {
+		// Blame the first operand that is not a number. raiseType does not return.
+		if !isLeftNumber {
+			s.raiseType("perform arithmetic on", a, left.name)
+		}
 		s.raiseType("perform arithmetic on", b, right.name)
-	default:
-		s.raiseType("perform arithmetic on", a, left.name)
 	}
 	return At(s.Call(handler, a, b), 0)
 }
@@ -244,12 +244,14 @@ func (s *State) concat(values []Value, operands []*expression) Value {
 		i := len(values) - 2
 		handler := s.eitherHandler(values[i], values[i+1], "__concat")
 		if handler == nil {
-			if _, ok := ToText(values[i]); ok {
-				i++
+			culprit := i
+			if _, isText := ToText(values[i]); isText {
+				culprit = i + 1
 			}
-			s.raiseType("concatenate", values[i], operands[i].name)
+			s.raiseType("concatenate", values[culprit], operands[culprit].name)
 		}
-		values = append(values[:i], At(s.Call(handler, values[i], values[i+1]), 0))
+		joined := At(s.Call(handler, values[i], values[i+1]), 0)
+		values = append(values[:i], joined)
 	}
 	return values[0]
 }

@@ -98,11 +98,13 @@ func Pow(x, y float64) float64 {
 	rough := math.Pow(x, y)
 	isIntegerPower := x == math.Trunc(x) && y == math.Trunc(y) && y >= 0
 	isExact := isIntegerPower && math.Abs(rough) < maxExactInteger
+	isOutOfRange := rough == 0 || !IsFinite(rough) || !IsFinite(x) || !IsFinite(y)
 	switch {
 	case math.IsNaN(rough):
 		return negativeNaN
-	case isExact, y == 2, rough == 0, !IsFinite(rough), !IsFinite(x), !IsFinite(y):
+	case isExact, isOutOfRange, y == 2: // a square is one multiplication, which rounds only once
 		return rough
 	}
-	return math.Copysign(wideLog(math.Abs(x)).times(wide{high: y}).exp(), rough)
+	magnitude := wideLog(math.Abs(x)).times(wide{high: y}).exp()
+	return math.Copysign(magnitude, rough)
 }

@@ -41,8 +41,8 @@ type code struct {
 type frame struct {
 	*State
 	function  *Function
-	slots     []Value // the local variables
-	dots      []Value
+	slots     []Value   // the local variables
+	dots      []Value   // the extra arguments, which "..." yields
 	line      int       // an operation that can fail sets the line first
 	results   []Value   // the results, or the arguments for tail
 	tail      *Function // the function that replaces this one
@@ -176,16 +176,19 @@ func (f *frame) bind(args []Value) {
 	f.declare(c.parameters, args)
 
 	f.dots = args[min(len(args), len(c.parameters)):]
-	switch {
-	case c.arg == nil:
-	case c.usesDots:
-		c.arg.declare(f, nil)
-	default:
-		extra := &Table{array: slices.Clone(f.dots)}
-		extra.resize(len(f.dots), 1)
-		extra.Set("n", float64(len(f.dots)))
-		c.arg.declare(f, extra)
+	if c.arg == nil { // the function takes no extra arguments
+		return
 	}
+	if c.usesDots {
+		c.arg.declare(f, nil)
+		return
+	}
+
+	const otherKeys = 1 // the key "n"
+	extra := &Table{array: slices.Clone(f.dots)}
+	extra.resize(len(f.dots), otherKeys)
+	extra.Set("n", float64(len(f.dots)))
+	c.arg.declare(f, extra)
 }
 
 func (f *frame) declare(variables []*variable, values []Value) {

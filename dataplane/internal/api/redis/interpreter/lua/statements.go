@@ -12,12 +12,12 @@ const (
 	flowTailCall
 )
 
-// afterLoop returns the flow of a loop whose body ended it with w.
-func (w flow) afterLoop() flow {
-	if w == flowBreak {
+// afterLoop returns the flow of a loop whose body has ended it.
+func (ending flow) afterLoop() flow {
+	if ending == flowBreak {
 		return flowNext
 	}
-	return w
+	return ending
 }
 
 // statement is a compiled statement.
@@ -30,8 +30,8 @@ func sequence(list []statement) statement {
 
 	return func(f *frame) flow {
 		for _, s := range list {
-			if w := s(f); w != flowNext {
-				return w
+			if ending := s(f); ending != flowNext {
+				return ending
 			}
 		}
 		return flowNext
@@ -43,7 +43,7 @@ func (c *compiler) isAtEndOfBlock() bool {
 }
 
 func (c *compiler) block() statement {
-	defer c.keepVariables(len(c.visible))
+	defer c.truncateVariables(len(c.visible))
 	return c.statements()
 }
 
@@ -53,9 +53,13 @@ func (c *compiler) statements() statement {
 	defer c.ascend()
 
 	var list []statement
-	for isLast := false; !isLast && !c.isAtEndOfBlock(); c.accept(";") {
-		isLast = c.kind == "return" || c.kind == "break"
+	for !c.isAtEndOfBlock() {
+		mustBeLast := c.kind == "return" || c.kind == "break"
 		list = append(list, c.statement())
+		c.accept(";")
+		if mustBeLast {
+			break
+		}
 	}
 	return sequence(list)
 }
@@ -125,7 +129,7 @@ func (c *compiler) conditional(line int) statement {
 
 // loopBody compiles "do ... end", in which the loop's variables are visible.
 func (c *compiler) loopBody(keyword string, line int, names ...string) (statement, []*variable) {
-	defer c.keepVariables(len(c.visible))
+	defer c.truncateVariables(len(c.visible))
 	variables := c.addVariables(names)
 	c.expect("do")
 	c.loops++
@@ -141,8 +145,8 @@ func (c *compiler) whileLoop(line int) statement {
 
 	return func(f *frame) flow {
 		for IsTrue(condition.value(f)) {
-			if w := body(f); w != flowNext {
-				return w.afterLoop()
+			if ending := body(f); ending != flowNext {
+				return ending.afterLoop()
 			}
 		}
 		return flowNext
@@ -150,7 +154,7 @@ func (c *compiler) whileLoop(line int) statement {
 }
 
 func (c *compiler) repeatLoop(line int) statement {
-	defer c.keepVariables(len(c.visible))
+	defer c.truncateVariables(len(c.visible))
 	c.loops++
 	body := c.statements()
 	c.loops--
@@ -159,8 +163,11 @@ func (c *compiler) repeatLoop(line int) statement {
 
 	return func(f *frame) flow {
 		for {
-			if w := body(f); w != flowNext || IsTrue(condition.value(f)) {
-				return w.afterLoop()
+			if ending := body(f); ending != flowNext {
+				return ending.afterLoop()
+			}
+			if IsTrue(condition.value(f)) {
+				return flowNext
 			}
 		}
 	}
@@ -197,8 +204,8 @@ func (c *compiler) forLoop(line int) statement {
 			}
 
 			f.declare(variables, values)
-			if w := body(f); w != flowNext {
-				return w.afterLoop()
+			if ending := body(f); ending != flowNext {
+				return ending.afterLoop()
 			}
 		}
 	}
@@ -207,7 +214,8 @@ func (c *compiler) forLoop(line int) statement {
 func (c *compiler) numericLoop(line int, name string) statement {
 	list := []*expression{c.expression()}
 	c.expect(",")
-	list = append(list, c.expression(), constant(1.0))
+	defaultStep := constant(1.0)
+	list = append(list, c.expression(), defaultStep)
 	if c.accept(",") {
 		list[2] = c.expression().operand()
 	}
@@ -223,8 +231,8 @@ func (c *compiler) numericLoop(line int, name string) statement {
 		// Lua begins one step early, which can round the first value.
 		for i := first - step + step; isWithinLimit(i, limit, step); i += step {
 			variables[0].declare(f, i)
-			if w := body(f); w != flowNext {
-				return w.afterLoop()
+			if ending := body(f); ending != flowNext {
+				return ending.afterLoop()
 			}
 		}
 		return flowNext

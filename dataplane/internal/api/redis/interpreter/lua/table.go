@@ -17,7 +17,7 @@ const maxArrayBits = 26
 type Table struct {
 	array      []Value     // the values of the keys from 1 on
 	nodes      []node      // the length is 0 or a power of two
-	unused     int         // the search for a free node continues downwards from this position
+	lastFree   int         // the search for a free node continues downwards from this position
 	lastLong   *hashedText // the last long key; nil in a read-only table, which outlives the script
 	Meta       *Table
 	IsReadOnly bool // scripts cannot change the table, but Set can
@@ -39,6 +39,7 @@ type hashedText struct {
 	hash uint32
 }
 
+// hashText is the hash function of Redis's Lua, on which the order of pairs depends.
 func (t *Table) hashText(text string) uint32 {
 	if t.lastLong != nil && t.lastLong.text == text {
 		return t.lastLong.hash
@@ -64,7 +65,7 @@ func (t *Table) home(key Value) int {
 	case float64:
 		if k != 0 { // 0 and -0 are one key
 			raw := math.Float64bits(k)
-			hash = (uint32(raw) + uint32(raw>>32)) % (mask | 1)
+			hash = (uint32(raw) + uint32(raw>>32)) % (mask | 1) // Lua hashes numbers with an odd modulus
 		}
 	case bool:
 		if k {
@@ -184,10 +185,10 @@ func (t *Table) add(key Value) int {
 	}
 
 	// The key's home is taken, so find a free node.
-	for t.unused > 0 && t.node(t.unused).key != nil {
-		t.unused--
+	for t.lastFree > 0 && t.node(t.lastFree).key != nil {
+		t.lastFree--
 	}
-	spare := t.unused
+	spare := t.lastFree
 	if spare == 0 {
 		return 0
 	}
@@ -225,7 +226,8 @@ func (t *Table) rehash(newKey Value) {
 		}
 	}
 
-	count(newKey, true)
+	const anyValue = true
+	count(newKey, anyValue)
 	for i, v := range t.array {
 		count(float64(i+1), v)
 	}
@@ -257,7 +259,7 @@ func (t *Table) resize(length, otherKeys int) {
 	if otherKeys > 0 {
 		t.nodes = make([]node, 1<<bits.Len(uint(otherKeys-1)))
 	}
-	t.unused = len(t.nodes)
+	t.lastFree = len(t.nodes)
 
 	for i := length; i < len(old.array); i++ {
 		if old.array[i] != nil {
@@ -279,7 +281,7 @@ func (t *Table) Len() int {
 		// The array ends without a hole, so search the nodes for an absent key by doubling.
 		present = absent
 		for absent++; t.At(absent) != nil; absent *= 2 {
-			if absent > math.MaxInt32/2 {
+			if absent > math.MaxInt32/2 { // Lua's integer would overflow, so it searches linearly
 				return t.lenBeforeHole()
 			}
 			present = absent

@@ -114,7 +114,8 @@ func parseNumber(text string) (float64, bool) {
 	}
 
 	n, err := strconv.ParseFloat(text, 64)
-	isValid := (err == nil || errors.Is(err, strconv.ErrRange)) && !strings.Contains(text, "_")
+	isParsed := err == nil || errors.Is(err, strconv.ErrRange) // an overflow yields infinity, as in C
+	isValid := isParsed && !strings.Contains(text, "_")        // only Go allows underscores
 	if isValid && len(text) > maxParsedDigits {
 		if exact, ok := new(big.Rat).SetString(text); ok && exact.Sign() != 0 {
 			n, _ = exact.Float64()

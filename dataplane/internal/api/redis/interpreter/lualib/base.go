@@ -21,6 +21,8 @@ const (
 	maxHandlerErrors = 200
 	// maxChunkName is how much of a text Lua quotes when it names that text in an error.
 	maxChunkName = 43
+	// callerLevel selects the position of the function that has called a library function.
+	callerLevel = 1
 )
 
 // missingGlobals exist in some version of Redis, so portable scripts probe for them.
@@ -91,10 +93,11 @@ func (e *Environment) NewState() *lua.State {
 
 func rejectGlobal(c lua.Call) []lua.Value {
 	const message = "Script attempted to access nonexistent global variable '%s'"
-	if slices.Contains(missingGlobals, c.Text(2)) {
-		c.Decline(c.Position(1) + fmt.Sprintf(message+", which Holdfast does not support", c.Text(2)))
+	name := c.Text(2)
+	if slices.Contains(missingGlobals, name) {
+		c.Decline(c.Position(callerLevel) + fmt.Sprintf(message+", which Holdfast does not support", name))
 	}
-	c.Fail(message, c.Text(2))
+	c.Fail(message, name)
 	return nil
 }
 
@@ -135,7 +138,8 @@ func assert(c lua.Call) []lua.Value {
 }
 
 func throw(c lua.Call) []lua.Value {
-	c.Throw(withPosition(c, c.Arg(1), c.IntOr(2, 1)))
+	level := c.IntOr(2, callerLevel)
+	c.Throw(withPosition(c, c.Arg(1), level))
 	return nil
 }
 
@@ -174,10 +178,13 @@ func xpcall(c lua.Call) []lua.Value {
 		return withStatus(results, nil)
 	}
 
+	cause := err.Value
 	for i := 0; isFunction && i < maxHandlerErrors; i++ {
-		if results, err = c.Try(handler, err.Value); err == nil {
-			return Return(false, lua.At(results, 0))
+		handled, handlerErr := c.Try(handler, cause)
+		if handlerErr == nil {
+			return Return(false, lua.At(handled, 0))
 		}
+		cause = handlerErr.Value
 	}
 	return Return(false, "error in error handling")
 }
@@ -249,7 +256,10 @@ func unpack(c lua.Call) []lua.Value {
 
 func getMetatable(c lua.Call) []lua.Value {
 	meta := c.Metatable(c.Any(1))
-	if shown := meta.Get("__metatable"); shown != nil || meta == nil {
+	if meta == nil {
+		return Return(nil)
+	}
+	if shown := meta.Get("__metatable"); shown != nil {
 		return Return(shown)
 	}
 	return Return(meta)
@@ -293,7 +303,7 @@ func parseUnsigned(text string, base int) (float64, bool) {
 		return float64(n), strings.Trim(text, digits[:base]) == ""
 	}
 	if isNegative {
-		n = -n
+		n = -n // the result wraps around, as in C
 	}
 	return float64(n), err == nil
 }

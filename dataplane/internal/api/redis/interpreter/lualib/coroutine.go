@@ -40,7 +40,7 @@ func wrap(c lua.Call) []lua.Value {
 	return Return(lua.NewFunction("wrap", func(c lua.Call) []lua.Value {
 		results, err := c.Resume(co, c.Args)
 		if err != nil {
-			c.Throw(withPosition(c, err.Value, 1))
+			c.Throw(withPosition(c, err.Value, callerLevel))
 		}
 		return results
 	}))

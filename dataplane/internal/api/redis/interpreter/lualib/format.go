@@ -24,18 +24,19 @@ var quoting = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`
 // format implements string.format. It follows C's directives, which differ from those of package fmt in many details.
 func format(c lua.Call) []lua.Value {
 	var out strings.Builder
-	for rest, i := c.Text(1), 2; rest != ""; {
-		before, after, ok := strings.Cut(rest, "%")
+	nextArg := 2
+	for rest := c.Text(1); rest != ""; {
+		before, after, hasPercent := strings.Cut(rest, "%")
 		out.WriteString(before)
 		rest = after
 		if strings.HasPrefix(rest, "%") {
 			out.WriteByte('%')
 			rest = rest[1:]
-		} else if ok {
+		} else if hasPercent {
 			var d directive
 			d, rest = cutDirective(c, rest)
-			out.WriteString(d.format(c, i))
-			i++
+			out.WriteString(d.format(c, nextArg))
+			nextArg++
 		}
 	}
 	return Return(out.String())
@@ -96,8 +97,9 @@ func (d directive) format(c lua.Call, i int) string {
 		n := c.Number(i)
 		return d.pad(d.sign(math.Signbit(n)), d.float(math.Abs(n)), lua.IsFinite(n))
 	case 'c':
+		// A number beyond C's int becomes a zero byte, which is the low byte of both bounds.
 		n := max(math.MinInt32, min(lua.Truncate(c.Number(i)), math.MaxInt32+1))
-		return lua.BeforeZero(d.pad("", string([]byte{byte(n)}), false))
+		return lua.BeforeZero(d.padText(string([]byte{byte(n)})))
 	case 'q':
 		return `"` + quoting.Replace(c.Text(i)) + `"`
 	case 's':
@@ -108,7 +110,7 @@ func (d directive) format(c lua.Call, i int) string {
 		if len(text) >= longText {
 			return text
 		}
-		return d.pad("", lua.BeforeZero(text), false)
+		return d.padText(lua.BeforeZero(text))
 	}
 	c.Fail("invalid option '%%%c' to 'format'", d.verb)
 	return ""
@@ -140,10 +142,9 @@ func (d directive) unsigned(number float64) string {
 	digits := d.withPrecision(strconv.FormatUint(n, bases[d.verb]))
 	prefix := ""
 	switch {
-	case !d.has("#"):
-	case d.verb == 'x' && n != 0:
+	case d.has("#") && d.verb == 'x' && n != 0:
 		prefix = "0x"
-	case d.verb == 'o' && !strings.HasPrefix(digits, "0"):
+	case d.has("#") && d.verb == 'o' && !strings.HasPrefix(digits, "0"):
 		prefix = "0"
 	}
 	return d.pad(prefix, digits, d.precision < 0)
@@ -172,6 +173,11 @@ func (d directive) float(n float64) string {
 		fraction += strings.Repeat("0", max(0, d.precision-significant))
 	}
 	return whole + "." + fraction + text[len(mantissa):]
+}
+
+func (d directive) padText(text string) string {
+	const allowsZeros = false
+	return d.pad("", text, allowsZeros)
 }
 
 // pad joins a prefix, such as a sign, to a text, and pads the result to the directive's width.

@@ -12,6 +12,8 @@ import (
 )
 
 const (
+	// topJSONDepth is the depth of the outermost value.
+	topJSONDepth = 1
 	// maxJSONDepth is cjson's limit for nesting.
 	maxJSONDepth = 1000
 	// cjson rejects an array that is longer than both sparseSafeLength, and sparseRatio times its elements.
@@ -33,7 +35,7 @@ func jsonLibrary() *lua.Table {
 
 func encode(c lua.Call) []lua.Value {
 	c.Require(len(c.Args) == 1, 1, "expected 1 argument")
-	return Return(string(appendValue(c, nil, c.Arg(1), 1)))
+	return Return(string(appendValue(c, nil, c.Arg(1), topJSONDepth)))
 }
 
 func appendValue(c lua.Call, out []byte, v lua.Value, depth int) []byte {
@@ -65,7 +67,8 @@ func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
 	if length := arrayLength(c, t); length > 0 {
 		out = append(out, '[')
 		for i := range length {
-			out = appendValue(c, append(out, separator...), t.At(i+1), depth+1)
+			out = append(out, separator...)
+			out = appendValue(c, out, t.At(i+1), depth+1)
 			separator = ","
 		}
 		return append(out, ']')
@@ -83,8 +86,10 @@ func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
 			c.Fail("Cannot serialise %s: table key must be a number or string", lua.TypeName(key))
 		}
 
-		out = appendQuoted(append(out, separator...), name)
-		out = appendValue(c, append(out, ':'), v, depth+1)
+		out = append(out, separator...)
+		out = appendQuoted(out, name)
+		out = append(out, ':')
+		out = appendValue(c, out, v, depth+1)
 		separator = ","
 	}
 	return append(out, '}')
@@ -140,7 +145,7 @@ func decode(c lua.Call) []lua.Value {
 	}
 
 	d := decoder{call: c, text: text, rest: text}
-	v := d.value(1)
+	v := d.value(topJSONDepth)
 	d.skipSpaces()
 	d.require(d.rest == "", "the end")
 	return Return(v)
@@ -200,7 +205,9 @@ func (d *decoder) table(closing string, depth int) *lua.Table {
 
 	t := &lua.Table{}
 	for i := 1; !d.accept(closing); i++ {
-		d.require(i == 1 || d.accept(","), "comma or end")
+		if i > 1 {
+			d.require(d.accept(","), "comma or end")
+		}
 		if closing == "]" {
 			t.SetAt(i, d.value(depth+1))
 			continue

@@ -21,10 +21,27 @@ const (
 func msgpackLibrary() *lua.Table {
 	return Functions{
 		"pack":         packMessages,
-		"unpack":       func(c lua.Call) []lua.Value { return unpackMessages(c, 0, 0) },
-		"unpack_one":   func(c lua.Call) []lua.Value { return unpackMessages(c, 1, c.IntOr(2, 0)) },
-		"unpack_limit": func(c lua.Call) []lua.Value { return unpackMessages(c, c.Int(2), c.IntOr(3, 0)) },
+		"unpack":       unpackAll,
+		"unpack_one":   unpackOne,
+		"unpack_limit": unpackLimit,
 	}.Table()
+}
+
+func unpackAll(c lua.Call) []lua.Value {
+	const noLimit, offset = 0, 0
+	return unpackMessages(c, noLimit, offset)
+}
+
+func unpackOne(c lua.Call) []lua.Value {
+	const limit = 1
+	offset := c.IntOr(2, 0)
+	return unpackMessages(c, limit, offset)
+}
+
+func unpackLimit(c lua.Call) []lua.Value {
+	limit := c.Int(2)
+	offset := c.IntOr(3, 0)
+	return unpackMessages(c, limit, offset)
 }
 
 func packMessages(c lua.Call) []lua.Value {
@@ -162,7 +179,8 @@ func (u *unpacker) value(depth int) lua.Value {
 		return take(u, msgp.ReadFloat64Bytes)
 	case msgp.ArrayType:
 		t := &lua.Table{}
-		for i := range int(min(take(u, msgp.ReadArrayHeaderBytes), math.MaxInt32)) {
+		length := take(u, msgp.ReadArrayHeaderBytes)
+		for i := range int(min(length, math.MaxInt32)) {
 			t.SetAt(i+1, u.value(depth+1))
 		}
 		return t
@@ -173,7 +191,7 @@ func (u *unpacker) value(depth int) lua.Value {
 			u.call.RawSet(t, key, u.value(depth+1))
 		}
 		return t
-	default:
+	default: // the read fails for anything but a string
 		return take(u, msgp.ReadStringBytes)
 	}
 }

@@ -27,12 +27,16 @@ type matcher struct {
 	captures         []capture
 }
 
-func newMatcher(c lua.Call, allowsAnchor bool) *matcher {
-	m := &matcher{call: c, subject: c.Text(1), pattern: lua.BeforeZero(c.Text(2))}
-	if allowsAnchor {
-		m.pattern, m.isAnchored = strings.CutPrefix(m.pattern, "^")
-	}
+// newMatcher returns a matcher for the first two arguments of a call. A leading ^ anchors the pattern.
+func newMatcher(c lua.Call) *matcher {
+	m := newUnanchoredMatcher(c)
+	m.pattern, m.isAnchored = strings.CutPrefix(m.pattern, "^")
 	return m
+}
+
+// newUnanchoredMatcher is like newMatcher, but treats ^ as an ordinary character, as gmatch does.
+func newUnanchoredMatcher(c lua.Call) *matcher {
+	return &matcher{call: c, subject: c.Text(1), pattern: lua.BeforeZero(c.Text(2))}
 }
 
 // search finds the first match from an offset on.
@@ -98,21 +102,21 @@ func (m *matcher) matches(at int, pattern string) bool {
 	class, rest := m.cutClass(pattern)
 	switch byteAt(rest, 0) {
 	case '?':
-		return (m.has(at, class) && m.matches(at+1, rest[1:])) || m.matches(at, rest[1:])
+		return (m.hasClassAt(at, class) && m.matches(at+1, rest[1:])) || m.matches(at, rest[1:])
 	case '+':
-		return m.has(at, class) && m.longest(at+1, class, rest[1:])
+		return m.hasClassAt(at, class) && m.longest(at+1, class, rest[1:])
 	case '*':
 		return m.longest(at, class, rest[1:])
 	case '-':
 		return m.shortest(at, class, rest[1:])
 	}
-	return m.has(at, class) && m.matches(at+1, rest)
+	return m.hasClassAt(at, class) && m.matches(at+1, rest)
 }
 
 // longest matches as many characters of a class as still let the rest of the pattern match.
 func (m *matcher) longest(at int, class, rest string) bool {
 	end := at
-	for m.has(end, class) {
+	for m.hasClassAt(end, class) {
 		end++
 	}
 	for end >= at && !m.matches(end, rest) {
@@ -124,7 +128,7 @@ func (m *matcher) longest(at int, class, rest string) bool {
 // shortest matches as few characters of a class as let the rest of the pattern match.
 func (m *matcher) shortest(at int, class, rest string) bool {
 	for ; !m.matches(at, rest); at++ {
-		if !m.has(at, class) {
+		if !m.hasClassAt(at, class) {
 			return false
 		}
 	}
@@ -194,7 +198,8 @@ func (m *matcher) frontier(at int, pattern string) bool {
 		m.call.Fail("missing '[' after '%%f' in pattern")
 	}
 	set, rest := m.cutClass(pattern)
-	return !isInSet(byteAt(m.subject, at-1), set) && isInSet(byteAt(m.subject, at), set) && m.matches(at, rest)
+	entersSet := !isInSet(byteAt(m.subject, at-1), set) && isInSet(byteAt(m.subject, at), set)
+	return entersSet && m.matches(at, rest)
 }
 
 // cutClass splits a pattern after its first character class: a, %a or [a].
@@ -221,8 +226,8 @@ func (m *matcher) cutClass(pattern string) (class, rest string) {
 	return "", ""
 }
 
-// has reports whether the subject's character at an offset belongs to a class.
-func (m *matcher) has(at int, class string) bool {
+// hasClassAt reports whether the subject's character at an offset belongs to a class.
+func (m *matcher) hasClassAt(at int, class string) bool {
 	switch {
 	case at >= len(m.subject):
 		return false
@@ -282,7 +287,7 @@ func isInClass(b, name byte) bool {
 		ok = isDigit(b) || ('a' <= b|lowerBit && b|lowerBit <= 'f')
 	case 'z':
 		ok = b == 0
-	default:
+	default: // % escapes any other character
 		return b == name
 	}
 

@@ -54,7 +54,9 @@ func between(text string, first, last int) string {
 func substring(c lua.Call) []lua.Value {
 	text := c.Text(1)
 	c.Number(2) // the start is not optional
-	return Return(between(text, position(c, 2, text, 1), position(c, 3, text, len(text))))
+	first := position(c, 2, text, 1)
+	last := position(c, 3, text, len(text))
+	return Return(between(text, first, last))
 }
 
 func toBytes(c lua.Call) (values []lua.Value) {
@@ -109,15 +111,17 @@ func changeCase(text string, from, to byte) string {
 
 // searchStart returns the offset at which find and match begin.
 func searchStart(c lua.Call, text string) int {
-	return min(max(position(c, 3, text, 1)-1, 0), len(text))
+	offset := position(c, 3, text, 1) - 1
+	return min(max(offset, 0), len(text))
 }
 
 func find(c lua.Call) []lua.Value {
-	m := newMatcher(c, true)
+	m := newMatcher(c)
 	from := searchStart(c, m.subject)
 	wanted := c.Text(2)
 
-	if lua.IsTrue(c.Arg(4)) || !strings.ContainsAny(lua.BeforeZero(wanted), patternSpecials) {
+	wantsPlainSearch := lua.IsTrue(c.Arg(4))
+	if wantsPlainSearch || !strings.ContainsAny(lua.BeforeZero(wanted), patternSpecials) {
 		i := strings.Index(m.subject[from:], wanted)
 		if i < 0 {
 			return Return(nil)
@@ -128,18 +132,19 @@ func find(c lua.Call) []lua.Value {
 	if !m.search(from) {
 		return Return(nil)
 	}
-	return append(Return(float64(m.start+1), float64(m.end)), m.results()[:len(m.captures)]...)
+	captures := m.results()[:len(m.captures)] // unlike match, find does not substitute the whole match
+	return append(Return(float64(m.start+1), float64(m.end)), captures...)
 }
 
 func match(c lua.Call) []lua.Value {
-	if m := newMatcher(c, true); m.search(searchStart(c, m.subject)) {
+	if m := newMatcher(c); m.search(searchStart(c, m.subject)) {
 		return m.results()
 	}
 	return Return(nil)
 }
 
 func matchAll(c lua.Call) []lua.Value {
-	m := newMatcher(c, false)
+	m := newUnanchoredMatcher(c)
 	from := 0
 	return Return(lua.NewFunction("gmatch", func(lua.Call) []lua.Value {
 		if !m.search(from) {
@@ -151,7 +156,7 @@ func matchAll(c lua.Call) []lua.Value {
 }
 
 func substitute(c lua.Call) []lua.Value {
-	m := newMatcher(c, true)
+	m := newMatcher(c)
 	limit := c.IntOr(4, len(m.subject)+1)
 	if m.isAnchored {
 		limit = min(limit, 1)

@@ -49,11 +49,15 @@ func (f field) padding(offset int) int {
 	return (unit - offset&(unit-1)) & (unit - 1)
 }
 
-// parseFields returns the fields of the format in the first argument. With skipsUnknown it ignores unknown letters and
-// digits, as struct.size does in Redis.
-func parseFields(c lua.Call, skipsUnknown bool) (fields []field) {
+// unknownOptions decides how a format treats unknown letters and digits. In Redis, only struct.size skips them.
+type unknownOptions bool
+
+const rejectUnknown, skipUnknown unknownOptions = false, true
+
+// parseFields returns the fields of the format in the first argument.
+func parseFields(c lua.Call, unknown unknownOptions) (fields []field) {
 	format := lua.BeforeZero(c.Text(1))
-	numberOr := func(otherwise int) int {
+	cutNumberOr := func(otherwise int) int {
 		rest := strings.TrimLeft(format, "0123456789")
 		if rest == format {
 			return otherwise
@@ -72,23 +76,23 @@ func parseFields(c lua.Call, skipsUnknown bool) (fields []field) {
 		format = format[1:]
 		size, isField := fieldSizes[f.option]
 		switch f.option {
-		case ' ':
+		case ' ': // spaces only separate options
 		case '<', '>':
 			f.isBigEndian = f.option == '>'
 		case '!':
-			f.alignment = numberOr(nativeAlignment)
+			f.alignment = cutNumberOr(nativeAlignment)
 			if f.alignment == 0 || f.alignment&(f.alignment-1) != 0 {
 				c.Fail("alignment %d is not a power of 2", f.alignment)
 			}
 		case 'c':
-			size = numberOr(size)
+			size = cutNumberOr(size)
 		case 'i', 'I':
-			size = numberOr(size)
+			size = cutNumberOr(size)
 			if size > maxIntegerBytes {
 				c.Fail("integral size %d is larger than limit of %d", size, maxIntegerBytes)
 			}
 		default:
-			isSkipped := skipsUnknown && isInSet(f.option, "[%w]")
+			isSkipped := unknown == skipUnknown && isInSet(f.option, "[%w]")
 			c.Require(isField || isSkipped, 1, "invalid format option '"+string(f.option)+"'")
 		}
 
@@ -103,7 +107,7 @@ func parseFields(c lua.Call, skipsUnknown bool) (fields []field) {
 func packStruct(c lua.Call) []lua.Value {
 	var out []byte
 	arg := 1
-	for _, f := range parseFields(c, false) {
+	for _, f := range parseFields(c, rejectUnknown) {
 		out = append(out, make([]byte, f.padding(len(out)))...)
 		if f.option != 'x' {
 			arg++
@@ -181,11 +185,11 @@ func unpackStruct(c lua.Call) []lua.Value {
 	}
 
 	var values []lua.Value
-	for _, f := range parseFields(c, false) {
+	for _, f := range parseFields(c, rejectUnknown) {
 		offset += f.padding(offset)
 		data := cut(f.size)
 		switch {
-		case f.option == 'x':
+		case f.option == 'x': // a padding byte has no value
 		case f.option == 's':
 			data = lua.BeforeZero(text[offset:])
 			if offset+len(data) == len(text) {
@@ -211,7 +215,7 @@ func unpackStruct(c lua.Call) []lua.Value {
 
 func structSize(c lua.Call) []lua.Value {
 	size := 0
-	for _, f := range parseFields(c, true) {
+	for _, f := range parseFields(c, skipUnknown) {
 		c.Require(f.option != 's', 1, "option 's' has no fixed size")
 		c.Require(f.option != 'c' || f.size > 0, 1, "option 'c0' has no fixed size")
 		size += f.padding(size) + f.size

@@ -20,7 +20,8 @@ func tableLibrary() *lua.Table {
 func concat(c lua.Call) []lua.Value {
 	t := c.Table(1)
 	var parts []string
-	for i, last := c.IntOr(3, 1), c.IntOr(4, t.Len()); i <= last; i++ {
+	first, last := c.IntOr(3, 1), c.IntOr(4, t.Len())
+	for i := first; i <= last; i++ {
 		text, ok := lua.ToText(t.At(i))
 		if !ok {
 			c.Fail("invalid value (%s) at index %d in table for 'concat'", lua.TypeName(t.At(i)), i)
@@ -107,8 +108,10 @@ func (s sorter) sort(low, high int) {
 		// Order the first, the middle and the last element.
 		s.order(low, high)
 		middle := (low + high) / 2
-		if middle > low && !s.order(low, middle) {
-			s.order(middle, high)
+		if middle > low {
+			if hasSwapped := s.order(low, middle); !hasSwapped {
+				s.order(middle, high)
+			}
 		}
 		if high-low <= 2 {
 			return

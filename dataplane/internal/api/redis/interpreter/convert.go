@@ -1,0 +1,136 @@
+package interpreter
+
+import (
+	//nolint:gosec // the protocol names scripts by SHA-1
+
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/collection"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter/lua"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+)
+
+// toLua converts the reply of a command into a Lua value, according to its RESP type.
+func (in *Interpreter) toLua(r *resp.Reply) lua.Value {
+	switch r.Type(in.version) {
+	case '_': // null
+		if in.version == 3 {
+			return nil
+		}
+		return false
+	case ':': // integer
+		return float64(r.Integer())
+	case '+':
+		return tagged("ok", r.Content())
+	case '-':
+		return tagged("err", r.Content())
+	case '%':
+		t := &lua.Table{}
+		for i := 1; i < len(r.Items); i += 2 {
+			t.Set(in.toLua(&r.Items[i-1]), in.toLua(&r.Items[i]))
+		}
+		return tagged("map", t)
+	case '~':
+		t := &lua.Table{}
+		for i := range r.Items {
+			t.Set(in.toLua(&r.Items[i]), true)
+		}
+		return tagged("set", t)
+	case ',':
+		n, _ := collection.ParseBound([]byte(r.Content())) // only scores are doubles
+		return tagged("double", n)
+	case '*': // array
+		items := r.In(in.version).Items
+		t := &lua.Table{}
+		for i := range items {
+			t.SetAt(i+1, in.toLua(&items[i]))
+		}
+		return t
+	default: // string
+		return r.Content()
+	}
+}
+
+// converter turns the result of a script into a reply. It tracks the size, because even a small table yields a huge
+// reply if it contains itself.
+type converter struct {
+	version    resp.Version
+	bytes      int
+	isTooLarge bool
+}
+
+// toReply returns null for a value without a counterpart, such as a function, or false in RESP2.
+func (c *converter) toReply(v lua.Value, depth int) (r resp.Reply) {
+	if depth > maxReplyDepth {
+		c.isTooLarge = true
+	}
+	if c.isTooLarge {
+		return resp.Null
+	}
+
+	switch v := v.(type) {
+	case float64:
+		r = resp.Int(lua.Truncate(v))
+	case string:
+		r = resp.Text(v)
+	case bool:
+		if c.version == 3 {
+			r = resp.Boolean(v)
+		} else if v {
+			r = resp.Int(1)
+		}
+	case *lua.Table:
+		r = c.tableToReply(v, depth+1)
+	}
+
+	c.bytes += itemBytes + len(r.Content())
+	if c.bytes > MaxReplyBytes {
+		c.isTooLarge = true
+	}
+	return r
+}
+
+// tableToReply converts a tagged table into the type that its tag names, and any other table into an array.
+func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
+	if text, ok := t.Get("err").(string); ok {
+		return resp.Error(shorten(text))
+	}
+	if text, ok := t.Get("ok").(string); ok {
+		return resp.Status(text)
+	}
+	if n, ok := t.Get("double").(float64); ok {
+		return resp.Double(string(collection.AppendScore(nil, n)))
+	}
+	if text, ok := t.Get("big_number").(string); ok {
+		return resp.BigNumber(strings.NewReplacer("\r", " ", "\n", " ").Replace(text))
+	}
+	verbatim, _ := t.Get("verbatim_string").(*lua.Table)
+	if text, ok := verbatim.Get("string").(string); ok {
+		return resp.Verbatim(text)
+	}
+
+	var items []resp.Reply
+	if m, ok := t.Get("map").(*lua.Table); ok {
+		for key, v := range m.All() {
+			if c.isTooLarge {
+				break
+			}
+			items = append(items, c.toReply(key, depth), c.toReply(v, depth))
+		}
+		return resp.Map(items...)
+	}
+	if set, ok := t.Get("set").(*lua.Table); ok {
+		for key := range set.All() {
+			if c.isTooLarge {
+				break
+			}
+			items = append(items, c.toReply(key, depth))
+		}
+		return resp.Set(items...)
+	}
+
+	for i := 1; t.At(i) != nil && !c.isTooLarge; i++ {
+		items = append(items, c.toReply(t.At(i), depth))
+	}
+	return resp.Array(items...)
+}
